@@ -3,11 +3,11 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --profile dist --locked -p eyrie
+RUN cargo build --release --locked -p eyrie
 
 FROM debian:bookworm-slim
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
-COPY --from=build /src/target/dist/eyrie /usr/local/bin/eyrie
+COPY --from=build /src/target/release/eyrie /usr/local/bin/eyrie
 COPY deploy/store/entrypoint.sh /usr/local/bin/eyrie-entrypoint
 RUN for name in etcd etcdctl etcdutl milvus-backup; do ln -s eyrie /usr/local/bin/$name; done \
     && chmod 0755 /usr/local/bin/eyrie-entrypoint \

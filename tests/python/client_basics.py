@@ -84,7 +84,7 @@ def lock(client):
 
 def upkeep(client):
     status = client.status()
-    assert status.version.startswith("3.5."), status.version
+    assert status.version.startswith("3.7."), status.version
     assert [list(m.peer_urls) for m in client.members] == [["http://localhost:2380"]]
     revision = client.get("py/t")[1]
     client.put("py/t", "3")

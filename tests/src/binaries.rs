@@ -48,6 +48,14 @@ impl Program {
         Ok(Program::siblings(&peers::etcd()?))
     }
 
+    /// The same program, reporting the release of upstream's programs to its clients: 3.5.
+    pub fn like_upstream(mut self) -> Program {
+        if !self.is_upstream() {
+            self.serve.push("--etcd-version=3.5".into());
+        }
+        self
+    }
+
     /// Whether this is upstream etcd, as in a trial run of the tests themselves.
     pub fn is_upstream(&self) -> bool {
         self.name != "eyrie"

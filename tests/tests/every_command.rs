@@ -26,6 +26,7 @@ const GOES_ON: Duration = Duration::from_secs(2);
 const COMMANDS: &str = "\
 json     ctl put a 1
 json     ctl get a
+json     ctl get a --stream
 json     ctl txn < value(\"a\") = \"1\"\\n\\nput b 2\\n\\n\\n\\n
 json     ctl del b
 text     ctl compaction 2
@@ -36,6 +37,7 @@ json     ctl endpoint health
 json     ctl endpoint status
 json     ctl endpoint hashkv
 json     ctl member list
+json     ctl member list --consistency s
 json     ctl member add learner --learner --peer-urls=http://127.0.0.1:1
 json     ctl member update LEARNER --peer-urls=http://127.0.0.1:2
 fails    ctl member promote LEARNER
@@ -51,12 +53,15 @@ goes-on  ctl elect chair me
 goes-on  ctl watch a
 goes-on  ctl make-mirror 127.0.0.1:22379
 text     ctl completion bash
+text     ctl completion powershell
+text     ctl options
 text     ctl version
 text     ctl check datascale --load s
 goes-on  ctl check perf --load s
-json     ctl downgrade validate 3.4
+json     ctl downgrade validate 3.6
 fails    ctl downgrade enable 3.4
-fails    ctl downgrade cancel
+json     ctl downgrade enable 3.6
+json     ctl downgrade cancel
 text     ctl snapshot save {dir}/s.db
 json     ctl snapshot status {dir}/s.db
 text     ctl snapshot restore {dir}/s.db --data-dir {dir}/restored-by-ctl
@@ -85,6 +90,7 @@ text     utl defrag --data-dir {dir}/restored
 fails    utl backup --data-dir {dir}/restored --backup-dir {dir}/copied
 text     utl migrate --data-dir {dir}/etcd/data --target-version 3.6
 text     utl migrate --from {dir}/etcd/data --data-dir {dir}/adopted
+text     utl completion bash
 text     utl version
 text     version
 text     backup keygen {dir}/key

@@ -67,8 +67,8 @@ fn moved() -> Result<()> {
         let digest: Value = serde_json::from_str(&ok(&ours, &["hashkv", text(&saved)?, "-w", "json"])?)?;
         ensure!(digest["hash"] == snapshot["hash"], "{release}: hashkv says {digest}, upstream {snapshot}");
         let status: Value = serde_json::from_str(&ok(&ours, &["snapshot", "status", text(&saved)?, "-w", "json"])?)?;
-        let version = (release != "3.5").then(|| Value::from(format!("{release}.0")));
-        ensure!(status.get("version") == version.as_ref(), "{release}: {status}");
+        let version = if release == "3.5" { String::new() } else { format!("{release}.0") };
+        ensure!(status["version"] == version, "{release}: {status}");
 
         let restored = Setup { data: dir.join("restored"), ..Setup::new(&ours, &dir)? };
         ok(&ours, &["snapshot", "restore", text(&saved)?, "--data-dir", text(&restored.data)?])?;
@@ -121,7 +121,7 @@ fn backed_up() -> Result<()> {
         let file = dir.path().join("file.db");
         eyrie.run(&["restore", "--archive", &archive, "--to", "etcd-snapshot", text(&file)?])?;
         let status: Value = serde_json::from_str(&ok(&ours, &["snapshot", "status", text(&file)?, "-w", "json"])?)?;
-        ensure!(status.get("version").is_none(), "{status}");
+        ensure!(status["version"] == "", "{status}");
     }
     Ok(())
 }
@@ -182,13 +182,7 @@ fn converted() -> Result<()> {
         utl(&ours, &[&["migrate", "--data-dir", text(&etcd)?, "--target-version", target], more].concat())
     };
     let upstream = Program::upstream()?;
-    for (target, stored) in [
-        ("3.6", "3.6.0".into()),
-        ("3.5", Value::Null),
-        ("3.7", "3.7.0".into()),
-        ("3.7", "3.7.0".into()),
-        ("3.5", Value::Null),
-    ] {
+    for (target, stored) in [("3.6", "3.6.0"), ("3.5", ""), ("3.7", "3.7.0"), ("3.7", "3.7.0"), ("3.5", "")] {
         let out = to(target, &[])?;
         ensure!(out.status.success(), "to {target}: {}", String::from_utf8_lossy(&out.stderr));
         ensure!(version()? == stored, "to {target}: {} is stored", version()?);
@@ -221,7 +215,7 @@ fn converted() -> Result<()> {
     served_by_3_5(Database::later("3.6.0")).data_dir(&etcd, &log)?;
     refused("3.5", 1, "cannot downgrade storage, WAL contains newer entries")?;
     ensure!(version()? == "3.6.0");
-    ensure!(to("3.5", &["--force"])?.status.success() && version()?.is_null(), "not forced");
+    ensure!(to("3.5", &["--force"])?.status.success() && version()? == "", "not forced");
     Ok(())
 }
 

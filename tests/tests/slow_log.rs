@@ -1,4 +1,5 @@
-//! A log whose disk is slow: heartbeats go on, nobody is elected without need, and a leader whose disk hangs gives way.
+//! A log whose disk is slow: heartbeats go on, nobody is elected without need, and a leader whose disk hangs gives way. A single
+//! member goes on with everything but writes.
 
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -7,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::Program;
 use eyrie_tests::cluster::Cluster;
 use eyrie_tests::place::wait_until;
+use eyrie_tests::store::Setup;
 use eyrie_tests::verdict::Verdict;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -22,6 +24,11 @@ fn a_leader_with_a_slow_disk_goes_on_leading() -> Verdict {
 #[test]
 fn a_leader_whose_disk_hangs_gives_way() -> Verdict {
     Ok(slow(Duration::from_secs(6), false)?)
+}
+
+#[test]
+fn a_single_member_whose_disk_hangs_answers_readers() -> Verdict {
+    Ok(hanging()?)
 }
 
 /// Every `fdatasync` of a running member takes so long, until this is dropped.
@@ -99,5 +106,31 @@ fn slow(by: Duration, leads_on: bool) -> Result<()> {
     }
     drop(slowed);
     three.agree(&[0, 1, 2])?;
+    Ok(())
+}
+
+/// The write blocks one of the threads that serve clients. New connections must not go to that thread.
+fn hanging() -> Result<()> {
+    if std::thread::available_parallelism()?.get() < 2 {
+        println!("a member has one thread for clients here");
+        return Ok(());
+    }
+    let dir = tempfile::tempdir()?;
+    let store = Setup::new(&Program::under_test()?, dir.path())?.start()?;
+    store.etcdctl_ok(&["put", "before", "value"])?;
+    let slowed = Slowed::new(store.pid(), Duration::from_secs(8))?;
+    std::thread::scope(|threads| -> Result<()> {
+        let writing = threads.spawn(|| store.etcdctl_ok(&["put", "during", "value", "--command-timeout=30s"]));
+        std::thread::sleep(Duration::from_secs(1));
+        for number in 0..6 {
+            let read = store.etcdctl_ok(&["get", "before", "--print-value-only", "--command-timeout=2s"])?;
+            ensure!(read.trim() == "value", "read {number}: {read}");
+        }
+        ensure!(!writing.is_finished(), "the disk did not hang");
+        drop(slowed);
+        writing.join().map_err(|_| anyhow::anyhow!("the writer panicked"))??;
+        Ok(())
+    })?;
+    ensure!(store.etcdctl_ok(&["get", "during", "--print-value-only"])?.trim() == "value");
     Ok(())
 }

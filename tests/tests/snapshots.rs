@@ -180,7 +180,7 @@ fn served(setup: &Setup, facts: &Facts) -> Result<()> {
 
 fn adopted() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let (upstream, ours) = (Program::upstream()?, Program::under_test()?);
+    let (upstream, ours) = (Program::upstream()?, Program::under_test()?.like_upstream());
     let old = Setup::new(&upstream, dir.path())?;
     let mut store = old.start()?;
     fill(&store)?;

@@ -13,6 +13,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::{Program, source_dir};
 use eyrie_tests::conversation::compare::{self, Difference};
+use eyrie_tests::conversation::later;
 use eyrie_tests::etcd_files::{Database, Log};
 use eyrie_tests::store::{Setup, bounded};
 use eyrie_tests::verdict::Verdict;
@@ -28,7 +29,7 @@ fn the_offline_tool_sounds_like_upstreams() -> Verdict {
 }
 
 fn same() -> Result<()> {
-    let (upstream, ours) = (Program::upstream()?, Program::under_test()?);
+    let (upstream, ours) = (Program::upstream()?, Program::under_test()?.like_upstream());
     let dir = tempfile::tempdir()?;
     let files = make_files(dir.path())?;
     let named = dir.path().join("etcdutl");
@@ -74,8 +75,11 @@ fn every_command_and_flag_works() -> Verdict {
 
 /// Lines that must succeed, in one folder, one after another; with them every flag of every help page is used. `=` stands before
 /// what the output must hold, and `json` says that it is JSON.
-const WORKING: [(&str, &str); 26] = [
-    ("version -w json", "=API version: 3.5"),
+const WORKING: [(&str, &str); 29] = [
+    ("version -w json", "=API version: 3.7"),
+    ("completion powershell", "=Register-ArgumentCompleter"),
+    ("snapshot status up.db", "=, 32, 19, "),
+    ("snapshot status up.db -w json", "=\"totalKey\":19,"),
     ("snapshot status up.db -w json", "json"),
     ("snapshot status up.db -w fields", "=\"Revision\" : 32"),
     ("snapshot status up.db -w table", "=| REVISION |"),
@@ -255,5 +259,5 @@ fn normal(text: &str) -> String {
     let text = TRACE.replace_all(&text, "");
     let text = LOG.replace_all(&text, "log $1: $2");
     let text = PAGES.replace_all(&text, "N pages of");
-    VERSION.replace_all(&text, "3.5.X").into_owned()
+    later::removed(&VERSION.replace_all(&text, "3.5.X"))
 }

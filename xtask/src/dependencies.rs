@@ -216,6 +216,7 @@ const RULES: &[Rule] = &[
             "blake3",
             "bytes",
             "chrono",
+            "crc32c",
             "croner",
             "eyrie-api",
             "eyrie-archive",

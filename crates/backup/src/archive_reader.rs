@@ -69,8 +69,23 @@ impl KeySpace {
 ///
 /// # Errors
 /// It does not match its catalog record or can't be decrypted, or the bucket or the temporary file failed.
-#[boxed]
 pub async fn full(
+    bucket: &Bucket,
+    point: &RecoveryPoint,
+    identities: &Identities,
+    scratch: &Path,
+) -> Result<SnapshotFile> {
+    let file = full_unchecked(bucket, point, identities, scratch).await?;
+    file.check_content().map_err(|fault| invalid_database(&point.full.taken.stored.path, &fault))?;
+    Ok(file)
+}
+
+/// Same as [`full`], without a check of the file's content.
+///
+/// # Errors
+/// As for [`full`].
+#[boxed]
+pub(crate) async fn full_unchecked(
     bucket: &Bucket,
     point: &RecoveryPoint,
     identities: &Identities,
@@ -78,19 +93,14 @@ pub async fn full(
 ) -> Result<SnapshotFile> {
     let taken = &point.full.taken;
     let name = &taken.stored.path;
-    let failed = |cause: std::io::Error| {
-        Error::new(ErrorKind::LocalFile, cause.to_string())
-            .context(format!("cannot write a temporary file in {}", scratch.display()))
-            .advise("free disk space there, then run the same command again")
-    };
+    let failed = |cause| temporary_fault(scratch, &cause);
     let reading = bucket.read_stream(name.as_str(), ByteRange::ALL).await?;
     if reading.len != taken.stored.len {
         return Err(Error::damaged(name, "size mismatch"));
     }
     let bytes = reading.bytes.map_err(Error::from);
     let mut plain = open(bytes, Encoding::of(name), identities, taken.plain.len).await?;
-    let path = scratch.join(format!("eyrie-inside-{}-{}.db", std::process::id(), ids::random_hex(4)));
-    let mut file = create_nameless(&path).map_err(failed)?;
+    let mut file = create_temporary(scratch).map_err(failed)?;
     let (mut hash, mut len) = (Sha256::new(), 0u64);
     while let Some(chunk) = plain.try_next().await? {
         hash.update(&chunk);
@@ -101,7 +111,8 @@ pub async fn full(
     if len != taken.plain.len || <[u8; 32]>::from(hash.finalize()) != taken.plain.sha256.0 {
         return Err(Error::damaged(name, "checksum mismatch"));
     }
-    SnapshotFile::open_for_restore(&nameless(&file), false).map_err(|fault| invalid_database(name, &fault))
+    // the hash at its end is a part of what was just verified
+    SnapshotFile::open(&nameless(&file), true).map_err(|fault| invalid_database(name, &fault))
 }
 
 /// The database of a full snapshot can't be read.
@@ -113,12 +124,12 @@ pub(crate) fn invalid_database(name: impl std::fmt::Display, fault: &SnapshotFau
 /// Downloads several segments in parallel.
 ///
 /// # Errors
-/// A segment is damaged, or the bucket failed.
+/// A segment is damaged, or the bucket failed; or the visitor's error.
 pub async fn tail(
     bucket: &Bucket,
     point: &RecoveryPoint,
     identities: &Identities,
-    mut visit: impl FnMut(RevisionChanges),
+    mut visit: impl FnMut(RevisionChanges) -> Result<()>,
 ) -> Result<()> {
     let mut before = None;
     let fetches = point.tail.iter().map(|segment| change_log_segment(bucket, segment, identities));
@@ -131,7 +142,7 @@ pub async fn tail(
         before = Some(hash);
         for revised in segment.revisions {
             if revised.revision.0 > point.full.taken.revision.0 && is_wanted(&point.stop, &revised) {
-                visit(revised);
+                visit(revised)?;
             }
         }
     }
@@ -176,7 +187,11 @@ pub async fn keys_at(
     source::history(&file, |revised| space.take(revised))
         .map_err(|fault| invalid_database(&point.full.taken.stored.path, &fault))?;
     space.revision = space.revision.max(point.full.taken.revision);
-    tail(bucket, point, identities, |revised| space.take(revised)).await?;
+    tail(bucket, point, identities, |revised| {
+        space.take(revised);
+        Ok(())
+    })
+    .await?;
     Ok(space)
 }
 
@@ -187,18 +202,26 @@ fn is_wanted(stop: &EndBound, revised: &RevisionChanges) -> bool {
     }
 }
 
+/// A temporary file can't be written or read.
+pub(crate) fn temporary_fault(scratch: &Path, cause: &std::io::Error) -> Error {
+    Error::new(ErrorKind::LocalFile, cause.to_string())
+        .context(format!("cannot use a temporary file in {}", scratch.display()))
+        .advise("free disk space there, then run the same command again")
+}
+
 /// A path to an open, unlinked file.
-pub(crate) fn nameless(file: &File) -> PathBuf {
+fn nameless(file: &File) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()))
 }
 
-/// Creates an unlinked temporary file, so that a crash leaves no copy of the cluster's keys and secrets behind. On file
-/// systems without `O_TMPFILE`, the file has a name until it is unlinked here.
-pub(crate) fn create_nameless(path: &Path) -> std::io::Result<File> {
-    if let Some(file) = atomic::create_unnamed(atomic::parent_of(path)) {
+/// Creates an unlinked temporary file in a folder, so that a crash leaves no copy of the cluster's keys and secrets behind.
+/// On file systems without `O_TMPFILE`, the file has a name until it is unlinked here.
+pub(crate) fn create_temporary(scratch: &Path) -> std::io::Result<File> {
+    let path = scratch.join(format!("eyrie-inside-{}-{}.db", std::process::id(), ids::random_hex(4)));
+    if let Some(file) = atomic::create_unnamed(atomic::parent_of(&path)) {
         return Ok(file);
     }
-    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(path)?;
+    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
     std::fs::remove_file(path)?;
     Ok(file)
 }

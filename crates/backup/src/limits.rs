@@ -147,8 +147,6 @@ pub const OBJECT_LEN_MAX: u64 = 5 << 40;
 pub const COPY_RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Bytes of keys and values that may wait for a slow bucket before reading from the source pauses.
 pub const TAIL_WAITING_MAX: usize = 64 << 20;
-/// Keys per page when the key space is read.
-pub const PAGE_KEYS: i64 = 1000;
 /// Largest archive file that is decoded in memory: index files and change-log segments are much smaller.
 pub const UNPACK_LEN_MAX: u64 = 512 << 20;
 /// Interval at which missing objects are checked again, and at which a full snapshot is compared with the tracked
@@ -188,3 +186,12 @@ pub const DRILL_OUTPUT_LEN_MAX: usize = 64 << 10;
 pub const DRILL_OBJECTS_READ: usize = 100;
 /// Interval of progress requests on an idle watch.
 pub const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+/// Records that are restored are sorted in portions that take this much memory. With more of them, they are merged from a
+/// temporary file.
+pub const SORTED_RUN_LEN: usize = 12 << 20;
+/// Records that one thread passes to another at once, and the number of such batches that may wait.
+pub const RECORDS_AT_ONCE: (usize, usize) = (4096, 4);
+/// Most bytes that are read at once from each portion.
+pub const MERGE_READ_LEN: usize = 256 << 10;
+/// Most bytes that are read at once from all of them.
+pub const MERGE_READS_LEN: usize = 32 << 20;

@@ -13,6 +13,7 @@ mod notify;
 mod open_files;
 mod output;
 mod progress;
+mod proxy;
 mod run;
 mod serve;
 mod up;
@@ -48,7 +49,10 @@ fn main() {
     let args: Vec<OsString> = args.collect();
     let called = Path::new(&program).file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     exit(match called.as_str() {
-        "etcd" => serve::run("etcd", args),
+        "etcd" => match args.first().and_then(|word| proxy::COMMANDS.into_iter().find(|command| word == command)) {
+            Some(command) => proxy::refuse(command),
+            None => serve::run("etcd", args),
+        },
         "etcdctl" => eyrie_ctl::run("etcdctl", args, utl),
         "etcdutl" => utl(args),
         "milvus-backup" => milvus_backup::run("milvus-backup", args),
@@ -68,6 +72,7 @@ fn eyrie(program: &str, mut args: Vec<OsString>) -> i32 {
         "agent" => agent::run(args),
         "mirror" => mirror::run(program, args),
         "doctor" => doctor::run(args),
+        command if proxy::COMMANDS.contains(&command) => proxy::refuse(command),
         "version" | "--version" | "-version" => {
             output::out(&version::text());
             0

@@ -1,7 +1,7 @@
 //! Tests the binary as a process: program names, exit codes, signals, output.
 
-use std::io::Read;
-use std::net::TcpListener;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
@@ -39,7 +39,8 @@ impl Member {
         let url = format!("http://127.0.0.1:{port}");
         let mut command = Command::new(EYRIE);
         clean(&mut command).arg("serve").arg("--data-dir").arg(dir.join("data"));
-        command.args([format!("-listen-client-urls={url}"), format!("-advertise-client-urls={url}")]).args(more);
+        command.args([format!("-listen-client-urls={url}"), format!("-advertise-client-urls={url}")]);
+        command.arg(format!("-listen-peer-urls=http://127.0.0.1:{}", free_port())).args(more);
         command.envs(variables.iter().copied()).stdout(Stdio::null()).stderr(Stdio::piped());
         Self(command.spawn().unwrap())
     }
@@ -80,14 +81,20 @@ fn it_is_what_it_is_called() {
         std::os::unix::fs::symlink(EYRIE, &path).unwrap();
         path.to_str().unwrap().to_string()
     };
-    let (code, version, _) = run(&link("etcd"), &["--version"]);
-    assert_eq!((code, version.lines().next()), (0, Some("etcd Version: 3.5.34")));
+    let etcd = link("etcd");
+    let (code, version, _) = run(&etcd, &["--version"]);
+    assert_eq!((code, version.lines().next()), (0, Some("etcd Version: 3.7.1")));
     assert_eq!(version.lines().count(), 5);
     assert!(version.contains("\nEyrie Version: "));
+    for (program, command) in [(&etcd[..], "grpc-proxy"), (EYRIE, "grpc-proxy"), (EYRIE, "gateway")] {
+        let (code, _, error) = run(program, &[command, "start", "--endpoints=a:1"]);
+        assert!(code == 2 && error.starts_with(&format!("Eyrie has no `{command}`. Use ")), "{error}");
+        assert!(error.contains("--endpoints=HOST1:2379") && error.contains("HAProxy"), "{error}");
+    }
     let (code, version, _) = run(&link("etcdctl"), &["version"]);
-    assert!(code == 0 && version.starts_with("etcdctl version: 3.5.34\n"), "{version}");
+    assert!(code == 0 && version.starts_with("etcdctl version: 3.7.1\n"), "{version}");
     let (code, version, _) = run(&link("etcdutl"), &["version"]);
-    assert!(code == 0 && version.starts_with("etcdutl version: 3.5.34\n"), "{version}");
+    assert!(code == 0 && version.starts_with("etcdutl version: 3.7.1\n"), "{version}");
     let (code, help, _) = run(EYRIE, &[]);
     assert!(code == 0 && help.contains("eyrie up"));
     let (code, _, error) = run(EYRIE, &["serv"]);
@@ -153,6 +160,102 @@ fn a_signal_ends_it_gracefully_and_the_data_stays() {
     assert_eq!(run(EYRIE, &["ctl", &endpoint, "get", "foo"]).1, "foo\nbar\n");
     member.signal("INT");
     assert_eq!(member.end().0.signal(), Some(2));
+}
+
+#[test]
+fn kubeadms_command_line_starts_a_member() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = |name: &str| format!("{}/../ctl/tests/conversation/certs/{name}", env!("CARGO_MANIFEST_DIR"));
+    let (ca, cert, key) = (file("ca.pem"), file("member.pem"), file("member.key"));
+    let (client, peer, metrics) = (free_port(), free_port(), free_port());
+    let flags = format!(
+        "--advertise-client-urls=https://127.0.0.1:{client} --cert-file={cert} --client-cert-auth=true \
+         --feature-gates=InitialCorruptCheck=true --initial-advertise-peer-urls=https://127.0.0.1:{peer} \
+         --initial-cluster=node=https://127.0.0.1:{peer} --key-file={key} \
+         --listen-client-urls=https://127.0.0.1:{client} --listen-metrics-urls=http://127.0.0.1:{metrics} \
+         --listen-peer-urls=https://127.0.0.1:{peer} --name=node --peer-cert-file={cert} --peer-client-cert-auth=true \
+         --peer-key-file={key} --peer-trusted-ca-file={ca} --snapshot-count=10000 --trusted-ca-file={ca} \
+         --watch-progress-notify-interval=5s"
+    );
+    let mut command = Command::new(EYRIE);
+    clean(&mut command).arg("serve").arg("--data-dir").arg(dir.path().join("etcd")).args(flags.split(' '));
+    let member = Member(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
+    let end = Instant::now() + Duration::from_secs(30);
+    while !["/livez", "/readyz"].iter().all(|path| is_ok(metrics, path)) {
+        assert!(Instant::now() < end, "the probes of Kubernetes fail");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    let endpoint = format!("--endpoints=https://127.0.0.1:{client}");
+    let files = [format!("--cacert={ca}"), format!("--cert={cert}"), format!("--key={key}")];
+    let (code, out, error) = run(EYRIE, &["ctl", &endpoint, &files[0], &files[1], &files[2], "put", "a", "1"]);
+    assert_eq!((code, out.as_str()), (0, "OK\n"), "{error}");
+    member.signal("TERM");
+    member.end();
+}
+
+/// Whether an HTTP page has status 200.
+fn is_ok(port: u16, path: &str) -> bool {
+    http(port, &format!("GET {path}"), "").is_ok_and(|answer| answer.split(' ').nth(1) == Some("200"))
+}
+
+/// Makes an HTTP request; returns the complete response.
+fn http(port: u16, request: &str, body: &str) -> std::io::Result<String> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
+    let mut answer = String::new();
+    write!(stream, "{request} HTTP/1.0\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}", body.len())?;
+    stream.read_to_string(&mut answer)?;
+    Ok(answer)
+}
+
+#[test]
+fn etcdctl_uses_a_given_token_and_limits_sizes() {
+    let dir = tempfile::tempdir().unwrap();
+    let port = free_port();
+    let _member = Member::start(dir.path(), port, &["--bcrypt-cost=4"], &[]);
+    wait_ready(port);
+    let endpoint = format!("--endpoints=127.0.0.1:{port}");
+    let ctl = |line: &str| run(EYRIE, &[&["ctl", &endpoint], &line.split(' ').collect::<Vec<_>>()[..]].concat());
+    for line in ["user add root:pw", "user grant-role root root", "auth enable"] {
+        let (code, _, error) = ctl(line);
+        assert_eq!(code, 0, "{line}: {error}");
+    }
+    let answer = http(port, "POST /v3/auth/authenticate", r#"{"name":"root","password":"pw"}"#).unwrap();
+    let token = answer.split("\"token\":\"").nth(1).and_then(|rest| rest.split('"').next()).unwrap();
+    assert_eq!(ctl("put a 1").0, 1, "a login is needed");
+    // The token is used instead of the wrong login, also for the lease of a lock.
+    let with_token = |line: &str| ctl(&format!("--auth-jwt-token={token} --user=root:wrong {line}"));
+    assert_eq!(with_token("put a 1").1, "OK\n");
+    assert_eq!(with_token("lock door echo locked").1, "locked\n");
+    assert_eq!(with_token("endpoint health").0, 0);
+    assert_eq!(ctl("--auth-jwt-token=wrong get a").0, 1);
+
+    let value = "x".repeat(3000);
+    let (code, _, error) = with_token(&format!("--max-request-bytes=2000 put b {value}"));
+    assert!(code == 1 && error.contains("trying to send message larger than max (3006 vs. 2000)"), "{error}");
+    assert_eq!(with_token(&format!("put b {value}")).0, 0);
+    let (code, _, error) = with_token("--max-recv-bytes=2000 get b");
+    assert!(code == 1 && error.contains("the limit is: 2000 bytes"), "{error}");
+    assert_eq!(with_token("--max-recv-bytes=4000 get b").1, format!("b\n{value}\n"));
+}
+
+#[test]
+fn offline_commands_wait_until_the_member_has_stopped() {
+    let dir = tempfile::tempdir().unwrap();
+    let port = free_port();
+    let member = Member::start(dir.path(), port, &[], &[]);
+    wait_ready(port);
+    let data = dir.path().join("data").display().to_string();
+    let defrag = ["utl", "defrag", "--data-dir", &data];
+    let (code, _, error) = run(EYRIE, &[&defrag[..], &["--timeout=200ms"]].concat());
+    assert!(code == 1 && error.contains("is in use by another process"), "{error}");
+    let mut waiting = Command::new(EYRIE).args(defrag).stderr(Stdio::piped()).spawn().unwrap();
+    std::thread::sleep(Duration::from_millis(300));
+    assert!(waiting.try_wait().unwrap().is_none(), "it does not wait");
+    member.signal("TERM");
+    member.end();
+    let output = waiting.wait_with_output().unwrap();
+    let log = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && log.contains("waiting for another process"), "{log}");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use eyrie_api::client::{Address, CallError, Client, Config, Deadline, Tls, TlsFiles, User};
 use tokio::time::Instant;
+use tonic::metadata::AsciiMetadataValue;
 
 use crate::Local;
 use crate::cli::{CommandPath, Parsed};
@@ -109,16 +110,40 @@ impl Context {
             insecure_skip_verify: parsed.bool("insecure-skip-tls-verify"),
         })
         .map_err(Failure::args)?;
+        let token = token(parsed)?;
+        let user =
+            if token.is_some() { None } else { user(&parsed.text("user"), &parsed.text("password"), "Password: ")? };
+        // As in etcdctl, 0 means the default.
+        let limit = |name: &str| usize::try_from(parsed.int(name)).ok().filter(|bytes| *bytes > 0);
         Ok(Config {
             endpoints: endpoints.into_iter().map(Address::new).collect(),
             dial_timeout: parsed.duration("dial-timeout"),
             keepalive_time: parsed.duration("keepalive-time"),
             keepalive_timeout: parsed.duration("keepalive-timeout"),
             tls,
-            user: user(&parsed.text("user"), &parsed.text("password"), "Password: ")?,
+            user,
+            token,
+            request_bytes_max: limit("max-request-bytes"),
+            reply_bytes_max: limit("max-recv-bytes").unwrap_or(usize::MAX),
             report: logger.report(),
         })
     }
+}
+
+/// The token of `--auth-jwt-token`.
+///
+/// # Errors
+/// It has characters that no token has, such as a line break.
+fn token(parsed: &Parsed) -> Result<Option<AsciiMetadataValue>, Failure> {
+    let text = parsed.text("auth-jwt-token");
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let mut token = AsciiMetadataValue::try_from(text.as_str()).map_err(|_| {
+        Failure::args("--auth-jwt-token is not a token: it has a line break or another special character")
+    })?;
+    token.set_sensitive(true);
+    Ok(Some(token))
 }
 
 /// Splits `name[:password]`; prompts for the password on the terminal if it is not given.

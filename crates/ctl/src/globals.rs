@@ -9,7 +9,7 @@ use crate::zaplog;
 const PREFIX: &str = "ETCDCTL_";
 
 /// Flags that every command accepts.
-pub(crate) static GLOBALS: [Flag; 18] = [
+pub(crate) static GLOBALS: [Flag; 21] = [
     Flag::list("endpoints", "127.0.0.1:2379", "gRPC endpoints"),
     Flag::bool("debug", "enable client-side debug logging"),
     Flag::text("write-out", "simple", "set the output format (fields, json, protobuf, simple, table)").short('w'),
@@ -18,6 +18,8 @@ pub(crate) static GLOBALS: [Flag; 18] = [
     Flag::duration("command-timeout", "5s", "timeout for short running command (excluding dial timeout)"),
     Flag::duration("keepalive-time", "2s", "keepalive time for client connections"),
     Flag::duration("keepalive-timeout", "6s", "keepalive timeout for client connections"),
+    Flag::int("max-request-bytes", "0", "maximum size of a request in bytes (0 leaves the limit to the server)"),
+    Flag::int("max-recv-bytes", "0", "maximum size of a response in bytes (0 means no limit)"),
     Flag::yes("insecure-transport", "disable transport security for client connections"),
     Flag::yes("insecure-discovery", "accept insecure SRV records describing cluster endpoints"),
     Flag::bool(
@@ -27,6 +29,11 @@ pub(crate) static GLOBALS: [Flag; 18] = [
     Flag::text("cert", "", "identify secure client using this TLS certificate file"),
     Flag::text("key", "", "identify secure client using this TLS key file"),
     Flag::text("cacert", "", "verify certificates of TLS-enabled secure servers using this CA bundle"),
+    Flag::text(
+        "auth-jwt-token",
+        "",
+        "JWT token used for authentication (if this option is used, --user and --password should not be set)",
+    ),
     Flag::text("user", "", "username[:password] for authentication (prompt if password is not supplied)"),
     Flag::text(
         "password",

@@ -1,4 +1,4 @@
-//! `etcdctl`: the command-line client, compatible with etcd 3.5 in arguments, output and exit codes.
+//! `etcdctl`: the command-line client, compatible with etcd 3.5 to 3.7 in arguments, output and exit codes.
 //!
 //! It uses only the public API and works with any etcd. Operations on files (snapshot status and restore) are delegated
 //! to [`Local`]. `tree` declares the commands, `commands` executes them with a client of [`eyrie_api`], and `print`

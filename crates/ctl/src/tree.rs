@@ -52,12 +52,12 @@ pub(crate) fn by_name(name: &str) -> Option<&'static Command> {
     COMMANDS.iter().find(|command| command.name == name)
 }
 
-static COMMANDS: [Command; 24] = [
+static COMMANDS: [Command; 25] = [
     group!("alarm", "<subcommand>", "Alarm related commands", &ALARM),
     group!("auth", "<enable or disable>", "Enable or disable authentication", &AUTH),
     group!("check", "<subcommand>", "commands for checking properties of the etcd cluster", &CHECK),
     flagged!("compaction", "[options] <revision>", "Compacts the event history in etcd", kv::compaction, &COMPACTION),
-    plain!("completion", "<bash|zsh|fish>", "Prints a completion script for a shell", program::completion),
+    plain!("completion", "<bash|zsh|fish|powershell>", "Prints a completion script for a shell", program::completion),
     Command {
         persistent: &CLUSTER,
         ..flagged!(
@@ -100,6 +100,7 @@ static COMMANDS: [Command; 24] = [
         "Transfers leadership to another etcd cluster member.",
         maintenance::move_leader
     ),
+    plain!("options", "", "Prints the flags that every command accepts", program::options),
     Command {
         long: PUT_LONG,
         ..flagged!(
@@ -231,15 +232,16 @@ static ENDPOINT: [Command; 3] = [
     Command {
         long: "When --write-out is set to simple, this command prints out comma-separated status lists for each \
                endpoint.\n\
-               The items in the lists are endpoint, ID, version, db size, is leader, is learner, raft term, raft \
-               index, raft applied index, errors.",
+               The items in the lists are endpoint, ID, version, storage version, db size, in use, percentage not in \
+               use, quota, is leader, is learner, raft term, raft index, raft applied index, errors, downgrade target \
+               version, downgrade enabled.",
         ..plain!("status", "", "Prints out the status of endpoints specified in `--endpoints` flag", endpoint::status)
     },
 ];
 
 static HASHKV: [Flag; 1] = [Flag::int("rev", "0", "maximum revision to hash (default: all revisions)")];
 
-static GET: [Flag; 14] = [
+static GET: [Flag; 15] = [
     Flag::text("consistency", "l", "Linearizable(l) or Serializable(s)"),
     Flag::text("order", "", "Order of results; ASCEND or DESCEND (ASCEND by default)"),
     Flag::text("sort-by", "", "Sort target; CREATE, KEY, MODIFY, VALUE, or VERSION"),
@@ -254,6 +256,7 @@ static GET: [Flag; 14] = [
     Flag::int("max-create-rev", "0", "Maximum create revision"),
     Flag::int("min-mod-rev", "0", "Minimum modification revision"),
     Flag::int("max-mod-rev", "0", "Maximum modification revision"),
+    Flag::bool("stream", "Receive the result in parts, which is faster for large ranges (needs a server of 3.7)"),
 ];
 
 static LEASE: [Command; 5] = [
@@ -301,7 +304,7 @@ static MEMBER: [Command; 5] = [
         long: "When --write-out is set to simple, this command prints out comma-separated member lists for each \
                endpoint.\n\
                The items in the lists are ID, Status, Name, Peer Addrs, Client Addrs, Is Learner.",
-        ..plain!("list", "", "Lists all members in the cluster", member::list)
+        ..flagged!("list", "", "Lists all members in the cluster", member::list, &MEMBER_LIST)
     },
     Command {
         long: "Promotes a non-voting learner member to a voting one in the cluster.",
@@ -315,6 +318,8 @@ static MEMBER_ADD: [Flag; 2] = [
     Flag::text("peer-urls", "", "comma separated peer URLs for the new member."),
     Flag::bool("learner", "indicates if the new member is raft learner"),
 ];
+static MEMBER_LIST: [Flag; 1] =
+    [Flag::text("consistency", "l", "Consistency of the list; linearizable (l) or serializable (s)")];
 static MEMBER_UPDATE: [Flag; 1] = [Flag::text("peer-urls", "", "comma separated peer URLs for the updated member.")];
 
 static PUT: [Flag; 4] = [

@@ -57,6 +57,11 @@ impl StorageVersion {
         self.major
     }
 
+    /// Whether this is the minor release before `later`.
+    pub fn is_previous_minor_of(self, later: Self) -> bool {
+        self.major == later.major && self.minor.checked_add(1) == Some(later.minor)
+    }
+
     /// The text that etcd stores. Its patch number is always 0.
     pub fn stored(self) -> String {
         format!("{self}.0")
@@ -113,6 +118,13 @@ pub fn belongs(bucket: Bucket, key: &[u8], value: &[u8]) -> bool {
         Bucket::Cluster => key == CLUSTER_VERSION && is_written(value),
         _ => true,
     }
+}
+
+/// The cluster version in a database with the format of [`WRITTEN`], for this one of a member: etcd refuses to start with
+/// a later one than its own.
+pub(crate) fn written_cluster_version(row: &[u8]) -> String {
+    let version = std::str::from_utf8(row).ok().and_then(|text| text.parse::<StorageVersion>().ok());
+    version.unwrap_or(WRITTEN).min(WRITTEN).stored()
 }
 
 /// Whether this cluster version, such as `3.5.0`, is at most [`WRITTEN`].
@@ -186,6 +198,19 @@ mod tests {
             let fault = checked(text).unwrap_err().to_string();
             assert!(fault.contains(name) && fault.contains("Eyrie reads 3.5 to 3.7"), "{fault}");
             assert_eq!(fault.contains("downgrade enable 3.7"), text == "3.8.0", "{fault}");
+        }
+    }
+
+    #[test]
+    fn snapshots_have_a_cluster_version_that_every_release_accepts() {
+        for (own, written) in [
+            ("3.5.0", "3.5.0"),
+            ("3.7.0", "3.5.0"),
+            ("3.6.0+downgrade", "3.5.0"),
+            ("3.5.0+downgrade", "3.5.0"),
+            ("", "3.5.0"),
+        ] {
+            assert_eq!(written_cluster_version(own.as_bytes()), written, "{own}");
         }
     }
 

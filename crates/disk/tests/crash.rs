@@ -24,7 +24,7 @@ const META: WalMeta = WalMeta { cluster: 1, member: 1 };
 const WAL: WalOptions = WalOptions { segment_bytes: SEGMENT_BYTES_MIN };
 
 fn options() -> Options {
-    Options { flush_interval: Duration::from_millis(3), reserve_bytes: 0, ..Options::default() }
+    Options { flush_interval: Some(Duration::from_millis(3)), reserve_bytes: 0, ..Options::default() }
 }
 
 fn change(index: u64) -> Change {

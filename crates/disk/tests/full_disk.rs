@@ -101,7 +101,7 @@ fn change(index: u64) -> Change {
 
 fn tables_on(disk: &Tiny, reserve_bytes: u64) -> (PathBuf, RedbTables, Options) {
     let path = disk.path().join("tables.redb");
-    let options = Options { flush_interval: Duration::from_millis(2), reserve_bytes, ..Options::default() };
+    let options = Options { flush_interval: Some(Duration::from_millis(2)), reserve_bytes, ..Options::default() };
     RedbTables::create(&path).unwrap();
     let tables = RedbTables::open(&path, options.clone()).unwrap();
     (path, tables, options)

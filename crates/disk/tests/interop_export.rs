@@ -21,7 +21,7 @@ fn view(records: i64, value_len: usize) -> MemView {
     let tombstone = record(b"key-00000000", b"", 0, 0, 0, 0);
     view.history.insert((eyrie_state::Position { main: records + 2, sub: 0 }, true), tombstone);
     view.put_small(Bucket::Lease, &7587i64.to_be_bytes(), b"\x08\xa3\x3b\x10\x90\x1c");
-    view.put_small(Bucket::Cluster, b"clusterVersion", b"3.5.0");
+    view.put_small(Bucket::Cluster, b"clusterVersion", b"3.7.0");
     view
 }
 

@@ -42,11 +42,11 @@ fn change(index: u64, ops: Vec<TableOp>) -> Change {
 }
 
 fn quick() -> Options {
-    Options { flush_interval: Duration::from_millis(1), reserve_bytes: 0, ..Options::default() }
+    Options { flush_interval: Some(Duration::from_millis(1)), reserve_bytes: 0, ..Options::default() }
 }
 
 fn lazy() -> Options {
-    Options { flush_interval: Duration::from_secs(3600), reserve_bytes: 0, ..Options::default() }
+    Options { flush_interval: Some(Duration::from_secs(3600)), reserve_bytes: 0, ..Options::default() }
 }
 
 fn fresh(dir: &Path, options: Options) -> RedbTables {
@@ -217,7 +217,7 @@ fn every_commit_is_told_with_its_time() {
 #[test]
 fn defragmentation_gives_room_back_while_writes_go_on() {
     let dir = tempfile::tempdir().unwrap();
-    let mut tables = fresh(dir.path(), Options { flush_interval: Duration::from_millis(5), ..quick() });
+    let mut tables = fresh(dir.path(), Options { flush_interval: Some(Duration::from_millis(5)), ..quick() });
     for chunk in 0..100i64 {
         let ops = (0..500).map(|i| TableOp::PutRecord {
             at: at(chunk + 1, i),

@@ -38,8 +38,6 @@ pub const IMPORT_SILENCE_MAX: Duration = Duration::from_secs(1800);
 pub const IMPORTS_WAITING: usize = 32;
 /// Timeout of a request to Milvus's etcd.
 pub const ETCD_CALL_LIMIT: Duration = Duration::from_secs(10);
-/// Keys per response of Milvus's etcd.
-pub const ETCD_PAGE: i64 = 1000;
 /// Maximum size of such a response in bytes: the entry of a segment has a few hundred bytes.
 pub const ETCD_ANSWER_LEN_MAX: usize = 64 << 20;
 /// How long to wait for the replicate configuration of a new secondary.

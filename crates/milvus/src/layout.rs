@@ -256,14 +256,12 @@ impl RootFinder {
 
 /// Splits a key before a folder: the prefix, and the folder with the rest.
 fn at_folder<'k>(key: &'k str, folder: &str) -> Option<(&'k str, &'k str)> {
-    let mut from = 0;
-    while let Some(at) = key[from..].find(folder).map(|at| at + from) {
-        if key[..at].ends_with('/') && key[at + folder.len()..].starts_with('/') {
-            return Some((&key[..at - 1], &key[at..]));
-        }
-        from = at + folder.len();
-    }
-    None
+    let (bytes, folder) = (key.as_bytes(), folder.as_bytes());
+    let is_here = |at: usize| {
+        bytes[at] == b'/' && bytes[at + 1..].strip_prefix(folder).is_some_and(|rest| rest.first() == Some(&b'/'))
+    };
+    let at = (0..bytes.len()).find(|at| is_here(*at))?;
+    Some((&key[..at], &key[at + 1..]))
 }
 
 /// Whether a key below one of the marker folders is written only by Milvus. A folder name such as `session` is not

@@ -44,7 +44,7 @@ fn main() {
 }
 
 fn measure(watchers: usize, per_stream: usize, pause: Duration) {
-    let hub = WatchHub::new(Revision(1));
+    let hub = WatchHub::new(Revision(1), Default::default());
     let service = WatchService::new(
         hub.clone(),
         Now(hub.clone()),

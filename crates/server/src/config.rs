@@ -4,8 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub mod auth;
+mod release;
 
 pub use self::auth::{AuthSettings, JwtSettings, TokenKind};
+pub use self::release::EtcdRelease;
 
 /// A URL that the member listens on or advertises.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -164,8 +166,8 @@ pub struct Config {
     pub compaction_batch_limit: usize,
     /// Pause between compaction steps.
     pub compaction_sleep_interval: Duration,
-    /// Maximum delay before staged changes are committed to the tables.
-    pub backend_batch_interval: Duration,
+    /// Maximum delay before staged changes are committed to the tables; `None` adapts it to the load.
+    pub backend_batch_interval: Option<Duration>,
     /// Serve the JSON gateway.
     pub enable_grpc_gateway: bool,
     /// Add histograms of request durations.
@@ -194,6 +196,8 @@ pub struct Config {
     pub digest_time: Duration,
     /// Rebuild a member with corrupt data automatically from the others.
     pub self_repair: bool,
+    /// The etcd release that is reported to clients and peers.
+    pub etcd_release: EtcdRelease,
     /// Certificates for clients.
     pub client_tls: TlsConfig,
     /// Certificates for peers.
@@ -259,7 +263,7 @@ impl Default for Config {
             lease_checkpoint: true,
             compaction_batch_limit: 1000,
             compaction_sleep_interval: Duration::from_millis(10),
-            backend_batch_interval: Duration::from_millis(100),
+            backend_batch_interval: None,
             enable_grpc_gateway: true,
             extensive_metrics: false,
             cors: vec!["*".into()],
@@ -274,6 +278,7 @@ impl Default for Config {
             corrupt_check_time: Duration::ZERO,
             digest_time: Duration::from_secs(600),
             self_repair: true,
+            etcd_release: EtcdRelease::DEFAULT,
             client_tls: TlsConfig::default(),
             peer_tls: TlsConfig::default(),
             tls: TlsBounds::default(),

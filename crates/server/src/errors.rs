@@ -29,9 +29,12 @@ pub enum ServeError {
     /// The connection to the leader is lost; the request may still be executed.
     #[error("request timed out, possibly due to connection lost")]
     TimeoutConnectionLost,
-    /// This member is a learner.
+    /// This member is a learner. The code depends on the reported release.
     #[error("rpc not supported for learner")]
-    Learner,
+    Learner(Code),
+    /// The client's version in the metadata is not UTF-8. Rejected since etcd 3.6.
+    #[error("invalid client api version")]
+    InvalidClientVersion,
     /// Too few members are connected to change the membership safely.
     #[error("unhealthy cluster")]
     Unhealthy,
@@ -132,7 +135,8 @@ impl From<ServeError> for Status {
             ServeError::TimeoutConnectionLost => {
                 Status::unavailable("etcdserver: request timed out, possibly due to connection lost")
             }
-            ServeError::Learner => Status::unavailable("etcdserver: rpc not supported for learner"),
+            ServeError::Learner(code) => Status::new(code, "etcdserver: rpc not supported for learner"),
+            ServeError::InvalidClientVersion => Status::invalid_argument("etcdserver: invalid client api version"),
             ServeError::Unhealthy => Status::unavailable("etcdserver: unhealthy cluster"),
             // etcd's table says ResourceExhausted, but its server sends this error as Unknown.
             ServeError::TooManyRequests => Status::unknown("etcdserver: too many requests"),

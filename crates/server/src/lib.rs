@@ -36,10 +36,10 @@ pub mod tls;
 mod types;
 pub mod watch;
 
-pub use config::Config;
+pub use config::{Config, EtcdRelease};
 pub use errors::{Fatal, ServeError};
 pub use node::bootstrap_ids;
 pub use server::Server;
 pub use store::Store;
-pub use telemetry::version::{CLUSTER_VERSION, EYRIE_VERSION, VERSION};
+pub use telemetry::version::{EYRIE_VERSION, VERSION};
 pub use telemetry::{log, metrics, version};

@@ -8,6 +8,15 @@ pub(crate) const PROPOSALS_WAITING_MAX: usize = 5_000;
 pub(crate) const PROPOSALS_PER_BATCH_MAX: usize = 2_048;
 /// Bytes passed to Raft in one round, for the same reason.
 pub(crate) const PROPOSAL_BYTES_PER_BATCH_MAX: usize = 8 << 20;
+/// Items in one round up to which the member counts as idle: then the I/O thread that brought them runs the raft loop.
+pub(crate) const QUIET_BATCH_MAX: usize = 4;
+/// An iteration of the raft loop on an I/O thread that takes longer shows a slow disk: many times the usual sync.
+pub(crate) const IO_ITERATION_MAX: Duration = Duration::from_millis(50);
+/// How long I/O threads leave the log to the raft thread after that.
+pub(crate) const SLOW_DISK_PAUSE: Duration = Duration::from_secs(10);
+/// An I/O thread that has been in an iteration for longer counts as stalled: it gets no new connections, and leases do not
+/// expire.
+pub(crate) const IO_ITERATION_STALLED: Duration = Duration::from_millis(500);
 /// Batches of committed entries that may wait for the apply thread.
 pub(crate) const APPLY_BATCHES_WAITING_MAX: usize = 64;
 /// Bytes that may wait for the log's disk; beyond it entries from the leader are dropped, and it sends them again.
@@ -22,6 +31,16 @@ pub(crate) const COMMANDS_PER_LOCK_MAX: usize = 64;
 pub(crate) const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;
 /// Defragmentations and hashes that run or wait for each other; further ones wait without a thread.
 pub(crate) const BACKGROUND_JOBS_MAX: usize = 16;
+/// Keys of a range stream visited under one lock of the state, so that writes wait for microseconds only.
+pub(crate) const RANGE_PART_KEYS: usize = 512;
+/// Bytes of records after which a message of a range stream ends: some tenths of a millisecond of work on the thread that
+/// also serves other clients. With the largest value, a message is still below the usual limit of clients (4 MiB).
+pub(crate) const RANGE_PART_BYTES: usize = 256 * 1024;
+/// How long compaction keeps the revision of a range stream: enough for the largest stores, while a client that does not
+/// read cannot keep old revisions on the disk.
+pub(crate) const REVISION_PINNED_MAX: Duration = Duration::from_secs(120);
+/// How often a delayed compaction checks whether it can begin.
+pub(crate) const COMPACTION_DELAY_CHECK: Duration = Duration::from_millis(100);
 /// Size of one message in a snapshot stream (etcd's figure).
 pub(crate) const SNAPSHOT_CHUNK_BYTES: usize = 32 * 1024;
 /// The default quota: 2 GiB (etcd's figure).

@@ -76,7 +76,7 @@ impl Server {
         let node::Started { shared, threads, dir } = started?;
         let store = Store::new(shared, config);
         let peers = peers.into_iter().zip(config.listen_peer_urls.iter().map(|url| url.tls)).collect();
-        let peers = peer_server::serve(store.shared_arc(), &store.as_system(), peers)?;
+        let peers = peer_server::serve(store.shared_arc(), &store.as_system(), peers, config.client_workers())?;
         let (maintenance, stop_maintenance) = run_maintenance(&store, config)?;
         let services = GrpcCounted::new(Services::new(&store, config), store.metrics().grpc.clone());
         let context = source::context(&store, services.clone(), config);
@@ -103,7 +103,7 @@ impl Server {
         ] {
             serving.extend(urls.iter().zip(listeners).map(|(url, listener)| endpoint(&dispatch, url, listener)));
         }
-        let client_workers = ClientWorkers::serve(config, store.shared(), serving)?;
+        let client_workers = ClientWorkers::serve(config, store.shared_arc(), serving)?;
         log_client_urls(config);
         Ok(Self { store, threads, peers, client_workers, maintenance, stop_maintenance, _dir: dir })
     }

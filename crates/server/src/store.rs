@@ -1,6 +1,7 @@
 //! The interface of the store for services: a handle that acts on behalf of a caller.
 
 mod proposals;
+mod range_parts;
 mod reads;
 mod tables;
 
@@ -12,8 +13,9 @@ use eyrie_raft::RaftStatus;
 use eyrie_state::auth::LeaseAccess;
 use eyrie_state::{Author, Command, KeyRange, LeaseId, Revision};
 
+pub(crate) use self::range_parts::{RangeParts, RangeStep};
 use crate::auth::{Caller, Credentials};
-use crate::config::Config;
+use crate::config::{Config, EtcdRelease};
 use crate::errors::ServeError;
 use crate::lease::Lessor;
 use crate::limits::QUOTA_BYTES_DEFAULT;
@@ -41,7 +43,9 @@ struct Rules {
     request_bytes_max: usize,
     txn_ops_max: usize,
     lease_ttl_secs_min: i64,
-    quota_bytes: Option<u64>,
+    /// Negative: no quota.
+    quota_bytes: i64,
+    release: EtcdRelease,
 }
 
 impl std::fmt::Debug for Store {
@@ -63,7 +67,8 @@ impl Store {
             request_bytes_max: config.max_request_bytes,
             txn_ops_max: config.max_txn_ops,
             lease_ttl_secs_min: i64::try_from(ttl_min).unwrap_or(i64::MAX),
-            quota_bytes: u64::try_from(quota).ok(),
+            quota_bytes: quota,
+            release: config.etcd_release,
         };
         let caller = Caller::Client(Arc::new(Credentials::None));
         Self { shared, rules: Arc::new(rules), caller }
@@ -77,6 +82,12 @@ impl Store {
     /// A handle that acts for the caller with these credentials.
     pub(crate) fn as_user(&self, credentials: Credentials) -> Self {
         Self { caller: Caller::Client(Arc::new(credentials)), ..self.clone() }
+    }
+
+    /// Returns this handle while the member exists. For whatever the member itself contains.
+    pub(crate) fn weak(&self) -> impl Fn() -> Option<Self> + Send + use<> {
+        let (shared, rules, caller) = (Arc::downgrade(&self.shared), self.rules.clone(), self.caller.clone());
+        move || Some(Self { shared: shared.upgrade()?, rules: rules.clone(), caller: caller.clone() })
     }
 
     /// The user for whom this handle acts, in this state.
@@ -170,6 +181,11 @@ impl Store {
         &self.shared
     }
 
+    /// Whether a slow disk blocks an I/O thread, and with it the clients of that thread.
+    pub(crate) fn io_thread_is_stalled(&self) -> bool {
+        self.shared.raft.stalled_io_thread(self.shared.clock.now()).is_some()
+    }
+
     /// The metrics of this member.
     pub fn metrics(&self) -> &Arc<Metrics> {
         &self.shared.metrics
@@ -228,7 +244,7 @@ impl Store {
     /// # Errors
     /// [`ServeError::Learner`], if this member is a learner.
     pub(crate) fn refuse_if_learner(&self) -> Result<(), ServeError> {
-        if self.is_learner() { Err(ServeError::Learner) } else { Ok(()) }
+        if self.is_learner() { Err(ServeError::Learner(self.release().precondition_code())) } else { Ok(()) }
     }
 
     /// Minimum TTL of a lease in seconds: one and a half election timeouts.
@@ -238,6 +254,16 @@ impl Store {
 
     /// The quota in bytes; `None` when there is none.
     pub fn quota_bytes(&self) -> Option<u64> {
+        u64::try_from(self.rules.quota_bytes).ok()
+    }
+
+    /// The quota as configured, with the default for 0; negative when there is none.
+    pub(crate) fn quota_setting(&self) -> i64 {
         self.rules.quota_bytes
+    }
+
+    /// The etcd release that this member reports.
+    pub(crate) fn release(&self) -> EtcdRelease {
+        self.rules.release
     }
 }

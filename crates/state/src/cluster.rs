@@ -12,6 +12,10 @@ use crate::ids::MemberId;
 use crate::limits::LEARNERS_MAX;
 use crate::response::RequestError;
 
+/// The end of a cluster version that a downgrade has set, until another one is set. It is build metadata of a semantic
+/// version, so that members that do not know it ignore it.
+pub(crate) const DOWNGRADE_MARK: &str = "+downgrade";
+
 /// The applied membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Cluster {

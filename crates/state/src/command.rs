@@ -5,6 +5,7 @@
 use bytes::Bytes;
 
 use crate::auth::{AuthChange, Author};
+use crate::cluster::DOWNGRADE_MARK;
 use crate::ids::{LeaseId, MemberId, Revision};
 
 /// A contiguous range of keys.
@@ -276,6 +277,22 @@ pub enum Command {
     ClusterVersion(String),
     /// Change users or roles, or enable or disable authentication.
     Auth(AuthChange),
+}
+
+impl Command {
+    /// Whether applying it takes a short, bounded time.
+    pub fn is_quick(&self) -> bool {
+        match self {
+            Command::Put(_) => true,
+            Command::Txn(txn) => txn.is_small(),
+            _ => false,
+        }
+    }
+
+    /// Begins a downgrade to this version, such as `3.6.0`: sets the cluster version. [`Command::ClusterVersion`] ends it.
+    pub fn downgrade(target: &str) -> Self {
+        Self::ClusterVersion(format!("{target}{DOWNGRADE_MARK}"))
+    }
 }
 
 /// A command with its author.

@@ -48,6 +48,11 @@ impl CompactionScan {
         Self { target, cursor: None, visited: false, collected: BTreeMap::new(), dropping: false }
     }
 
+    /// A step has visited keys.
+    fn has_begun(&self) -> bool {
+        self.visited || self.cursor.is_some()
+    }
+
     /// All keys were visited and all collected positions dropped.
     fn is_done(&self) -> bool {
         self.visited && self.collected.is_empty()
@@ -101,6 +106,12 @@ impl<T: Tables> State<T> {
         self.compaction.scan.is_some()
     }
 
+    /// The target of a compaction that has not removed anything yet. Until the next [`State::compaction_step`], earlier
+    /// revisions can still be read with [`State::plan_part`].
+    pub fn compaction_to_begin(&self) -> Option<Revision> {
+        self.compaction.scan.as_ref().filter(|scan| !scan.has_begun()).map(|scan| scan.target)
+    }
+
     /// The revision of the last completed compaction.
     pub fn compaction_finished(&self) -> Option<Revision> {
         self.compaction.finished
@@ -151,7 +162,7 @@ impl<T: Tables> State<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{Command, Put};
+    use crate::command::{Command, KeyRange, Put};
     use crate::ids::{LogIndex, Term};
     use crate::tables::{MemTables, Records};
 
@@ -195,5 +206,23 @@ mod tests {
             }
         }
         assert_eq!((dropped, positions(&state)), (16, vec![18, 19, 20, 21]));
+    }
+
+    #[test]
+    fn earlier_revisions_stay_readable_until_a_compaction_begins() {
+        let mut state = State::open(MemTables::default()).unwrap();
+        for n in 1..=9_u64 {
+            let put = Put { key: "key".into(), value: n.to_string().into(), ..Put::default() };
+            state.apply(LogIndex(n), Term(1), Command::Put(put)).unwrap();
+        }
+        let read = |state: &State<MemTables>| {
+            let plan = state.plan_part(KeyRange::One("key".into()), Revision(4), 10);
+            plan.run(10, 1000, false).unwrap().kvs.iter().map(|kv| kv.value.clone()).collect::<Vec<_>>()
+        };
+        assert_eq!(state.compaction_to_begin(), None);
+        state.apply(LogIndex(10), Term(1), Command::Compact { revision: Revision(8) }).unwrap();
+        assert_eq!((state.compaction_to_begin(), read(&state)), (Some(Revision(8)), vec![Bytes::from("3")]));
+        state.compaction_step(100).unwrap();
+        assert_eq!((state.compaction_to_begin(), read(&state)), (None, vec![]));
     }
 }

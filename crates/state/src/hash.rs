@@ -52,7 +52,7 @@ impl<T: Tables> State<T> {
     }
 
     fn kept(&self, compacted: i64, revision: i64) -> Vec<Position> {
-        let survive = |at: i64| self.index.all().filter_map(move |(_, history)| history.at(at));
+        let survive = |at: i64| self.index.histories().filter_map(move |history| history.at(at));
         let mut any = false;
         let mut kept: Vec<_> = survive(revision).inspect(|_| any = true).filter(|at| at.main <= compacted).collect();
         if !any {

@@ -2,6 +2,8 @@
 
 use std::cmp::Ordering;
 
+use bytes::Bytes;
+
 use crate::command::{KeyRange, Range, SortOrder, SortTarget};
 use crate::ids::{Position, Revision};
 use crate::index::KeyIndex;
@@ -65,7 +67,10 @@ impl<T: Tables> State<T> {
     }
 
     /// Resolves the requested revision and checks that it is readable. `None` and numbers below 1 mean the current one.
-    pub(crate) fn readable(&self, revision: Option<Revision>) -> Result<Revision, RequestError> {
+    ///
+    /// # Errors
+    /// The revision is compacted or in the future.
+    pub fn readable(&self, revision: Option<Revision>) -> Result<Revision, RequestError> {
         match revision.filter(|revision| revision.0 > 0) {
             None => Ok(self.revision),
             Some(revision) if revision > self.revision => Err(RequestError::FutureRevision),
@@ -96,10 +101,18 @@ impl<R: Records> RangePlan<R> {
 
 /// Reads one pair.
 pub(crate) fn fetch(records: &impl Records, at: Position, keys_only: bool) -> Result<KeyValue, TableFault> {
-    let record = records
-        .record(at)?
-        .ok_or_else(|| damaged_record(at, "the record is in the index, but missing in the tables"))?;
-    record::key_value(&record, keys_only).map_err(|what| damaged_record(at, what))
+    key_value(&record_at(records, at)?, at, keys_only)
+}
+
+/// Reads the record of a key that is in the index.
+pub(crate) fn record_at(records: &impl Records, at: Position) -> Result<Bytes, TableFault> {
+    let missing = || damaged_record(at, "the record is in the index, but missing in the tables");
+    records.record(at)?.ok_or_else(missing)
+}
+
+/// Decodes a record.
+pub(crate) fn key_value(record: &Bytes, at: Position, keys_only: bool) -> Result<KeyValue, TableFault> {
+    record::key_value(record, keys_only).map_err(|what| damaged_record(at, what))
 }
 
 /// Selects the positions of a range at a revision that the caller has checked.

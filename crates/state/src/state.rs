@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::auth::Auth;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, DOWNGRADE_MARK};
 use crate::command::{AlarmKind, Member};
 use crate::compaction::Compaction;
 use crate::ids::{LeaseId, LogIndex, MemberId, Revision, Term};
@@ -88,7 +88,13 @@ impl<T: Tables> State<T> {
 
     /// The cluster version (such as `3.5.0`), once it is set: the highest version that all members support.
     pub fn cluster_version(&self) -> Option<&str> {
-        self.cluster.version.as_deref()
+        let version = self.cluster.version.as_deref()?;
+        Some(version.strip_suffix(DOWNGRADE_MARK).unwrap_or(version))
+    }
+
+    /// The version to which the cluster is being downgraded. It is already the cluster version.
+    pub fn downgrade_target(&self) -> Option<&str> {
+        self.cluster.version.as_deref()?.strip_suffix(DOWNGRADE_MARK)
     }
 
     /// Users, roles, and whether authentication is enabled.

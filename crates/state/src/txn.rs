@@ -9,7 +9,7 @@ use std::cell::OnceCell;
 use std::cmp::Ordering;
 use std::slice;
 
-use crate::command::{Compare, CompareResult, CompareTarget, Op, Put, Range, Txn};
+use crate::command::{Compare, CompareResult, CompareTarget, KeyRange, Op, Put, Range, Txn};
 use crate::fatal::ReadError;
 use crate::ids::Revision;
 use crate::index::Live;
@@ -19,10 +19,27 @@ use crate::state::State;
 use crate::tables::{Records, TableFault, Tables};
 use crate::write::Write;
 
+/// Conditions and operations of a small transaction.
+const SMALL_TXN_MAX: usize = 16;
+
 impl Txn {
     /// Whether both branches contain only range reads. As in etcd, a nested transaction always counts as a write.
     pub fn is_read_only(&self) -> bool {
         self.success.iter().chain(&self.failure).all(|op| matches!(op, Op::Range(_)))
+    }
+
+    /// Whether it concerns only few keys, each by its name.
+    pub(crate) fn is_small(&self) -> bool {
+        let is_one = |keys: &KeyRange| matches!(keys, KeyRange::One(_));
+        let ops = || self.success.iter().chain(&self.failure);
+        self.compare.len() + ops().count() <= SMALL_TXN_MAX
+            && self.compare.iter().all(|compare| is_one(&compare.keys))
+            && ops().all(|op| match op {
+                Op::Put(_) => true,
+                Op::Range(range) => is_one(&range.keys),
+                Op::DeleteRange(delete) => is_one(&delete.keys),
+                Op::Txn(_) => false,
+            })
     }
 
     /// Whether it contains a put at any depth.

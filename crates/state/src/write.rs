@@ -76,7 +76,7 @@ impl<'s, T: Tables> Write<'s, T> {
             before.extend(self.delete(key));
         } else {
             let found = self.state.index.range(&delete.keys);
-            let keys: Vec<Box<[u8]>> = found.filter(|(_, h)| h.live().is_some()).map(|(k, _)| Box::from(k)).collect();
+            let keys: Vec<_> = found.filter(|(_, h)| h.live().is_some()).map(|(key, _)| key.to_vec()).collect();
             before.extend(keys.iter().filter_map(|key| self.delete(key)));
         }
         let deleted = before.len() as i64;

@@ -31,7 +31,8 @@ fn opens(dir: &TempDir, input: &[u8], check_bytes_max: u64) -> bool {
     let path = dir.path().join("tables.redb");
     std::fs::write(&path, input).expect("write the tables");
     let flush_interval = Duration::from_secs(3600);
-    let options = Options { flush_interval, reserve_bytes: 0, check_bytes_max, ..Options::default() };
+    let options =
+        Options { flush_interval: Some(flush_interval), reserve_bytes: 0, check_bytes_max, ..Options::default() };
     let Ok(tables) = RedbTables::open(&path, options) else { return false };
     let end = Position { main: i64::MAX, sub: 0 };
     let scanned = tables.records().scan(Position::default(), end, &mut |at, tombstone, bytes| {

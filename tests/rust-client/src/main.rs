@@ -45,6 +45,12 @@ async fn keys(client: &mut Client) -> Done {
     assert_eq!(got.kvs()[0].version(), 2);
     let old = GetOptions::new().with_revision(before.header().ok_or("no header")?.revision() - 1);
     assert_eq!(client.get("rs/3", Some(old)).await?.kvs()[0].value(), b"6");
+    let mut parts = client.kv_client().get_stream("rs/", Some(GetOptions::new().with_prefix())).await?;
+    let mut streamed = Vec::new();
+    while let Some(part) = parts.message().await? {
+        streamed.extend(part.kvs().iter().map(|kv| kv.key().to_vec()));
+    }
+    assert_eq!(streamed, (0..10).map(|i| format!("rs/{i}").into_bytes()).collect::<Vec<_>>());
     let gone = client.delete("rs/", Some(DeleteOptions::new().with_prefix())).await?;
     assert_eq!(gone.deleted(), 10);
     match client.put("", "x", None).await {
@@ -133,7 +139,7 @@ async fn election(client: &mut Client) -> Done {
 
 async fn upkeep(client: &mut Client) -> Done {
     let status = client.status().await?;
-    assert!(status.version().starts_with("3.5."), "{}", status.version());
+    assert!(status.version().starts_with("3.7."), "{}", status.version());
     assert_eq!(client.member_list().await?.members().len(), 1);
     let now = client.get("rs/txn", None).await?.header().ok_or("no header")?.revision();
     client.compact(now, None).await?;

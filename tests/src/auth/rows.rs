@@ -128,6 +128,7 @@ fn b64(bytes: &[u8]) -> String {
 }
 
 const RANGE: (&str, &str) = ("/etcdserverpb.KV/Range", "/v3/kv/range");
+const STREAM: (&str, &str) = ("/etcdserverpb.KV/RangeStream", "");
 const PUT: (&str, &str) = ("/etcdserverpb.KV/Put", "/v3/kv/put");
 const DELETE: (&str, &str) = ("/etcdserverpb.KV/DeleteRange", "/v3/kv/deleterange");
 const TXN: (&str, &str) = ("/etcdserverpb.KV/Txn", "/v3/kv/txn");
@@ -181,6 +182,7 @@ fn keys() -> Vec<Row> {
         row("range to the end of all keys", RANGE, Root, |_| range("r1", "\0", false)),
         row("range of all keys", RANGE, Root, |_| range("\0", "\0", false)),
         row("range of what may only be written", RANGE, Root, |_| range("w1", "", false)),
+        row("stream of a range", STREAM, Root, |_| range("z", "", false)).skip_upstream(),
         row("put inside", PUT, Inside, |_| put("r2", 0, false)),
         row("put inside with the previous pair", PUT, Inside, |_| put("r2", 0, true)),
         row("put outside", PUT, Root, |_| put("y", 0, false)),
@@ -454,9 +456,11 @@ fn users() -> Vec<Row> {
             (pb::AuthEnableRequest {}, empty())
         }),
         Row { switches_off: true, ..disable },
-        row("status of authentication", ("/etcdserverpb.Auth/AuthStatus", "/v3/auth/status"), Root, move |_| {
+        // Before 3.7 it needed root.
+        row("status of authentication", ("/etcdserverpb.Auth/AuthStatus", "/v3/auth/status"), Nothing, move |_| {
             (pb::AuthStatusRequest {}, empty())
-        }),
+        })
+        .skip_upstream(),
         row("log in", ("/etcdserverpb.Auth/Authenticate", "/v3/auth/authenticate"), Nothing, move |_| {
             (
                 pb::AuthenticateRequest { name: s("bare"), password: s("pw") },

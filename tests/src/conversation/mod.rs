@@ -12,6 +12,7 @@
 //! fails the test.
 
 pub mod compare;
+pub mod later;
 mod normal;
 mod run;
 mod script;
@@ -38,7 +39,7 @@ pub struct Cast {
 /// # Errors
 /// Every difference that is not on the list, and every entry of the list that no longer differs, in one message.
 pub fn same(name: &str) -> Result<()> {
-    let (upstream, ours) = (Program::upstream()?, Program::under_test()?);
+    let (upstream, ours) = (Program::upstream()?, Program::under_test()?.like_upstream());
     let casts = [
         Cast { name: "upstream", client: upstream.clone(), server: upstream.clone() },
         Cast { name: "store", client: upstream, server: ours.clone() },

@@ -10,6 +10,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use regex::{Captures, Regex};
 
+use super::later;
+
 /// Ids that are computed from the member's URLs and so must be equal everywhere.
 const FIXED_IDS: [u64; 2] = [0x8e9e_05c5_2164_694d, 0xcdf8_1819_4e3a_8c32];
 
@@ -94,7 +96,7 @@ impl Words {
         for (rule, to) in RULES.iter() {
             text = rule.replace_all(&text, *to).into_owned();
         }
-        text
+        later::removed(&text)
     }
 
     fn inside_base64(&mut self, text: &str) -> Option<String> {

@@ -6,9 +6,11 @@
 //! | `latency` | puts at half of upstream's maximum rate, with the same rate for both sides |
 //! | `watch` | a thousand watchers on one prefix, writers at full speed |
 //! | `cluster` | three members: puts through the leader, reads through a follower |
+//! | `single` | one client at a time: a writer, 100 and 1,000 puts a second, a reader |
 //! | `housekeeping` | puts at a low fixed rate during defragmentation, snapshot and compaction |
 
 mod housekeeping;
+mod single;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -19,29 +21,34 @@ use super::load::{self, Outcome, Pace, Plan, Watchers};
 use super::report::Results;
 use super::sides::{Member, Side};
 use super::wire;
+pub(crate) use single::{one_connection, one_writer};
 
 /// All cases in execution order.
-pub(crate) const ALL: [&str; 9] =
-    ["put", "range", "memory", "start", "snapshot", "latency", "watch", "cluster", "housekeeping"];
+pub(crate) const ALL: [&str; 10] =
+    ["put", "range", "memory", "start", "snapshot", "latency", "single", "watch", "cluster", "housekeeping"];
 
 /// Connections, and concurrent calls per connection, for workloads at full speed.
 const CONNECTIONS: usize = 16;
 const IN_FLIGHT: u32 = 64;
 /// Concurrent calls per connection at an open pace: enough for the backlog of a long stall.
 const IN_FLIGHT_OPEN: u32 = 4096;
-const VALUE_BYTES: usize = 256;
+pub(crate) const VALUE_BYTES: usize = 256;
 const WATCH_VALUE_BYTES: usize = 32;
 /// Workload sizes.
 #[derive(Clone, Copy)]
 pub(crate) struct Scale {
     /// Number of distinct keys.
     pub(crate) keys: u64,
+    /// Size of their values, at most `VALUE_BYTES`.
+    pub(crate) value_bytes: usize,
     /// Duration of each range workload.
     pub(crate) range_time: Duration,
     /// Delay between the end of the load and the memory measurement.
     pub(crate) memory_calm: Duration,
     /// Duration of the `latency` case.
     pub(crate) latency_time: Duration,
+    /// Duration of each workload of the `single` case.
+    pub(crate) single_time: Duration,
     /// Number of puts in the `watch` case.
     pub(crate) watched_puts: u64,
     /// Number of connections with 100 watches each.
@@ -57,9 +64,11 @@ pub(crate) struct Scale {
 /// Sizes for published results.
 pub(crate) const FULL: Scale = Scale {
     keys: 1_000_000,
+    value_bytes: VALUE_BYTES,
     range_time: Duration::from_secs(5),
     memory_calm: Duration::from_secs(5),
     latency_time: Duration::from_secs(15),
+    single_time: Duration::from_secs(8),
     watched_puts: 10_000,
     watch_connections: 10,
     revisions: 500_000,
@@ -70,9 +79,11 @@ pub(crate) const FULL: Scale = Scale {
 /// Sizes for a quick functional check.
 pub(crate) const QUICK: Scale = Scale {
     keys: 50_000,
+    value_bytes: VALUE_BYTES,
     range_time: Duration::from_secs(2),
     memory_calm: Duration::from_secs(1),
     latency_time: Duration::from_secs(5),
+    single_time: Duration::from_secs(2),
     watched_puts: 300,
     watch_connections: 10,
     revisions: 50_000,
@@ -105,9 +116,10 @@ impl Bench<'_> {
     /// If the side fails or loses acknowledged data, which makes a comparison meaningless.
     pub(crate) fn round(&self, side: &Side, results: &mut Results) -> Result<()> {
         type Case<'a> = fn(&Bench<'a>, &Side, &mut Results) -> Result<()>;
-        let parts: [(&str, &[&str], Case<'_>); 5] = [
+        let parts: [(&str, &[&str], Case<'_>); 6] = [
             ("the journey with many keys", &["put", "range", "memory", "start", "snapshot"], Bench::journey),
             ("latency", &["latency"], Bench::latency),
+            ("single", &["single"], Bench::single),
             ("watch", &["watch"], Bench::watch),
             ("three members", &["cluster"], Bench::cluster),
             ("housekeeping", &["housekeeping"], Bench::housekeeping),
@@ -158,7 +170,7 @@ impl Bench<'_> {
         let cpu = all_cpu()? - before;
         full_speed(side, "cluster.put", &outcome, cpu, results);
         let before = all_cpu()?;
-        let outcome = self.gets(follower, false)?;
+        let outcome = gets(follower, false, CONNECTIONS, IN_FLIGHT, self.scale.range_time)?;
         let cpu = all_cpu()? - before;
         full_speed(side, "cluster.range", &outcome, cpu, results);
         for member in &members {
@@ -227,7 +239,8 @@ impl Bench<'_> {
 
     fn fill(&self, side: &Side, member: &Member, results: &mut Results) -> Result<()> {
         let cpu = member.cpu()?;
-        let outcome = puts(member, Pace::Closed, self.scale.keys, Duration::MAX, u64::MAX)?.all_well()?;
+        let outcome = puts_of(self.scale.value_bytes, member, Pace::Closed, self.scale.keys, Duration::MAX, u64::MAX)?;
+        let outcome = outcome.all_well()?;
         let cpu = member.cpu()? - cpu;
         member.check("k/", self.scale.keys, self.scale.keys, 0)?;
         if self.wants("put") {
@@ -243,7 +256,7 @@ impl Bench<'_> {
     fn range(&self, side: &Side, member: &Member, serializable: bool, results: &mut Results) -> Result<()> {
         let key = key(1);
         let cpu = member.cpu()?;
-        let outcome = self.gets(member, serializable)?;
+        let outcome = gets(member, serializable, CONNECTIONS, IN_FLIGHT, self.scale.range_time)?;
         let cpu = member.cpu()? - cpu;
         full_speed(
             side,
@@ -257,31 +270,12 @@ impl Bench<'_> {
         let answer = load::ask(member.address, wire::RANGE, &message, Duration::from_secs(10))?;
         let pairs = wire::ranged(&answer).context("the answer to a range is not one")?;
         match pairs[..] {
-            [pair] if pair.len() > key.len() + VALUE_BYTES && pair[2..].starts_with(&key) => Ok(()),
+            [pair] if pair.len() > key.len() + self.scale.value_bytes && pair[2..].starts_with(&key) => Ok(()),
             _ => Err(anyhow!("a range of one stored key answered {} pairs, or another pair", pairs.len())),
         }
     }
 
     /// Reads single existing keys.
-    fn gets(&self, member: &Member, serializable: bool) -> Result<Outcome> {
-        let key = key(1);
-        load::run(
-            &mut Plan {
-                address: member.address,
-                path: wire::RANGE,
-                connections: CONNECTIONS,
-                in_flight: IN_FLIGHT,
-                pace: Pace::Closed,
-                calls_max: u64::MAX,
-                time_max: self.scale.range_time,
-                stop: None,
-                message: &mut |_, message| wire::range(message, &key, serializable),
-            },
-            None,
-        )?
-        .all_well()
-    }
-
     fn latency(&self, side: &Side, results: &mut Results) -> Result<()> {
         let dir = self.fresh("latency")?;
         let member = side.start(&dir)?;
@@ -356,6 +350,18 @@ impl Bench<'_> {
 /// # Errors
 /// See [`load::run`].
 pub(crate) fn puts(member: &Member, pace: Pace, calls_max: u64, time_max: Duration, keys: u64) -> Result<Outcome> {
+    puts_of(VALUE_BYTES, member, pace, calls_max, time_max, keys)
+}
+
+/// Like [`puts`], with values of this size, at most `VALUE_BYTES`.
+fn puts_of(
+    value_bytes: usize,
+    member: &Member,
+    pace: Pace,
+    calls_max: u64,
+    time_max: Duration,
+    keys: u64,
+) -> Result<Outcome> {
     let value = noise(VALUE_BYTES);
     load::run(
         &mut Plan {
@@ -367,10 +373,36 @@ pub(crate) fn puts(member: &Member, pace: Pace, calls_max: u64, time_max: Durati
             calls_max,
             time_max,
             stop: None,
-            message: &mut |call, message| wire::put(message, &key(call % keys), at(&value, call)),
+            message: &mut |call, message| wire::put(message, &key(call % keys), &at(&value, call)[..value_bytes]),
         },
         None,
     )
+}
+
+/// Reads one key as fast as possible.
+fn gets(
+    member: &Member,
+    serializable: bool,
+    connections: usize,
+    in_flight: u32,
+    time_max: Duration,
+) -> Result<Outcome> {
+    let key = key(1);
+    load::run(
+        &mut Plan {
+            address: member.address,
+            path: wire::RANGE,
+            connections,
+            in_flight,
+            pace: Pace::Closed,
+            calls_max: u64::MAX,
+            time_max,
+            stop: None,
+            message: &mut |_, message| wire::range(message, &key, serializable),
+        },
+        None,
+    )?
+    .all_well()
 }
 
 /// Records rejected calls. Servers may reject calls at an open pace.

@@ -26,6 +26,10 @@ const STALL_MAX: Duration = Duration::from_secs(120);
 /// Longest wait, so that the stop flag is checked regularly.
 const SLEEP_MAX: Duration = Duration::from_millis(50);
 
+/// Above this rate, calls that are due within a millisecond start together: waking up for each of them would take most of a core.
+const FREQUENT: u64 = 10_000;
+const FREQUENT_PAUSE: Duration = Duration::from_millis(1);
+
 /// When calls start.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Pace {
@@ -241,7 +245,8 @@ impl Run<'_, '_> {
             return Ok(SLEEP_MAX);
         }
         let due = Duration::from_nanos(self.issued * 1_000_000_000 / per_second);
-        Ok(due.saturating_sub(self.begin.elapsed()).min(SLEEP_MAX))
+        let pause = if per_second > FREQUENT { FREQUENT_PAUSE } else { Duration::ZERO };
+        Ok(due.saturating_sub(self.begin.elapsed()).max(pause).min(SLEEP_MAX))
     }
 
     fn start(&mut self, link: &mut Link, tag: u64) -> bool {

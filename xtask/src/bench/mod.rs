@@ -13,6 +13,7 @@ mod report;
 mod rpo;
 mod sides;
 mod take;
+mod trace;
 mod wire;
 mod words;
 
@@ -20,7 +21,7 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
-use cases::{Bench, FULL, QUICK};
+use cases::{Bench, FULL, QUICK, Scale};
 use report::Results;
 use sides::Side;
 
@@ -30,8 +31,10 @@ use crate::shell;
 const USAGE: &str = "\
 cargo xtask bench [options]
   --rounds N      alternating rounds (5)
-  --only CASES    some of: put, range, memory, start, snapshot, latency, watch, cluster, housekeeping (comma between)
+  --only CASES    some of: put, range, memory, start, snapshot, latency, single, watch, cluster, housekeeping (comma between)
   --rate N        puts a second in the case latency (half of what upstream does at full speed)
+  --keys N        keys in the cases with many (1000000)
+  --value N       size of their values in bytes, at most 256 (256)
   --quick         small amounts, to see that everything works
   --beside BINARY compare with another build of Eyrie instead of upstream; more than 3 % worse counts as missed
   --dir DIR       where the data dirs lie, the same disk for both (<target>/bench)
@@ -41,6 +44,7 @@ cargo xtask bench [options]
   logical --help  instead: logical backups of a real Milvus, beside a plain parallel copy
   rpo --help      instead: how far a backup's tail is behind, and what it costs
   take --help     instead: backups of a Milvus with many objects, beside another build
+  trace --help    instead: every system call and wait of one put
 Upstream's binaries come from <target>/peers/etcd or ETCD_PEERS_DIR. EYRIE_BIN names another binary to stand in
 Eyrie's place; without it, `cargo build --release -p eyrie` makes it.";
 
@@ -54,6 +58,8 @@ struct Options {
     cases: Vec<String>,
     quick: bool,
     rate: Option<u64>,
+    keys: Option<u64>,
+    value_bytes: Option<usize>,
     beside: Option<PathBuf>,
     dir: PathBuf,
     markdown: bool,
@@ -65,17 +71,15 @@ struct Options {
 /// # Errors
 /// If a side can't be run or loses acknowledged data. Missed targets are not errors.
 pub(crate) fn main(args: &[String]) -> Result<()> {
-    if let Some(("mirror", rest)) = args.split_first().map(|(first, rest)| (first.as_str(), rest)) {
-        return mirror::main(rest);
-    }
-    if let Some(("rpo", rest)) = args.split_first().map(|(first, rest)| (first.as_str(), rest)) {
-        return rpo::main(rest);
-    }
-    if let Some(("take", rest)) = args.split_first().map(|(first, rest)| (first.as_str(), rest)) {
-        return take::main(rest);
-    }
-    if let Some(("logical", rest)) = args.split_first().map(|(first, rest)| (first.as_str(), rest)) {
-        return logical::main(rest);
+    if let Some((first, rest)) = args.split_first() {
+        match first.as_str() {
+            "mirror" => return mirror::main(rest),
+            "rpo" => return rpo::main(rest),
+            "take" => return take::main(rest),
+            "logical" => return logical::main(rest),
+            "trace" => return trace::main(rest),
+            _ => {}
+        }
     }
     let Some(options) = parse(args)? else {
         println!("{USAGE}");
@@ -87,8 +91,13 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         None => Side::upstream(&peers),
     };
     let eyrie = Side::eyrie(&peers, eyrie_binary()?);
+    let scale = if options.quick { QUICK } else { FULL };
     let mut bench = Bench {
-        scale: if options.quick { QUICK } else { FULL },
+        scale: Scale {
+            keys: options.keys.unwrap_or(scale.keys),
+            value_bytes: options.value_bytes.unwrap_or(scale.value_bytes),
+            ..scale
+        },
         cases: &options.cases,
         dir: options.dir.clone(),
         latency_rate: 0,
@@ -105,7 +114,8 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     }
     let mut results = Results::beside(&other);
     for round in 1..=options.rounds {
-        for side in [&other, &eyrie] {
+        // Whichever runs second may find a warmer or a busier disk.
+        for side in if round % 2 == 1 { [&other, &eyrie] } else { [&eyrie, &other] } {
             eprintln!("round {round} of {}: {}", options.rounds, side.name);
             bench.round(side, &mut results)?;
         }
@@ -124,6 +134,8 @@ fn parse(args: &[String]) -> Result<Option<Options>> {
         cases: cases::ALL.map(str::to_string).to_vec(),
         quick: false,
         rate: None,
+        keys: None,
+        value_bytes: None,
         beside: None,
         dir: shell::target_dir().join("bench"),
         markdown: false,
@@ -136,6 +148,8 @@ fn parse(args: &[String]) -> Result<Option<Options>> {
             "--rounds" => options.rounds = value()?.parse().context("bench: --rounds takes a number")?,
             "--only" => options.cases = value()?.split(',').map(str::to_string).collect(),
             "--rate" => options.rate = Some(value()?.parse().context("bench: --rate takes a number")?),
+            "--keys" => options.keys = Some(value()?.parse().context("bench: --keys takes a number")?),
+            "--value" => options.value_bytes = Some(value()?.parse().context("bench: --value takes a number")?),
             "--quick" => options.quick = true,
             "--beside" => options.beside = Some(PathBuf::from(value()?)),
             "--dir" => options.dir = PathBuf::from(value()?),
@@ -150,6 +164,9 @@ fn parse(args: &[String]) -> Result<Option<Options>> {
     }
     if options.rounds == 0 || options.rate == Some(0) {
         bail!("bench: --rounds and --rate must be at least 1");
+    }
+    if options.keys == Some(0) || options.value_bytes.is_some_and(|bytes| bytes > cases::VALUE_BYTES) {
+        bail!("bench: --keys must be at least 1, and --value at most {}", cases::VALUE_BYTES);
     }
     if options.markdown && options.beside.is_some() {
         bail!("bench: --markdown writes the comparison with upstream, so it excludes --beside");

@@ -251,6 +251,11 @@ impl Member {
         Ok(())
     }
 
+    /// The process id.
+    pub(crate) fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     fn pid(&self) -> Result<Pid> {
         Pid::from_raw(self.child.id() as i32).context("a process without an id")
     }

@@ -32,6 +32,11 @@ impl CallError {
             || self.code() == Some(Code::InvalidArgument) && words == "etcdserver: revision of auth store is old"
     }
 
+    /// Whether a learner rejected the request. Only voting members serve most requests.
+    pub fn is_from_learner(&self) -> bool {
+        self.message() == "etcdserver: rpc not supported for learner"
+    }
+
     /// The server's error message, if it returned one.
     pub fn message(&self) -> &str {
         match self {

@@ -1,6 +1,6 @@
 //! An etcd client with several endpoints; its errors use etcd's wording.
 //!
-//! Reads are retried while a server is unavailable; a write is sent at most once. An expired auth token is renewed once
+//! Reads are retried while a server is unavailable; a write is processed at most once. An expired auth token is renewed once
 //! per call, which is safe because the server did not process the rejected request.
 
 mod address;
@@ -8,6 +8,7 @@ mod connect;
 mod failure;
 mod login;
 mod page;
+mod range;
 mod session;
 mod tls;
 
@@ -19,6 +20,8 @@ pub use address::Address;
 pub use connect::dial;
 pub use failure::{CallError, os_error};
 pub use page::{Page, page};
+use prost::Message;
+pub use range::RangeReader;
 pub use session::Session;
 pub use tls::{Tls, TlsFiles};
 use tokio::sync::Mutex;
@@ -51,13 +54,19 @@ pub struct Config {
     pub tls: Tls,
     /// User to authenticate as.
     pub user: Option<User>,
+    /// Token for all requests, instead of one that the server issues to the user.
+    pub token: Option<AsciiMetadataValue>,
+    /// Maximum size in bytes of the request of a unary call. `None` leaves the limit to the server.
+    pub request_bytes_max: Option<usize>,
+    /// Maximum size of a response in bytes; see [`Client::reply_bytes_max`].
+    pub reply_bytes_max: usize,
     /// Called for every failed attempt of a unary call.
     pub report: fn(&FailedAttempt<'_>),
 }
 
 impl Config {
-    /// etcdctl's defaults: a connect timeout and keep-alive interval of two seconds, no user, and no reports of failed
-    /// attempts.
+    /// etcdctl's defaults: a connect timeout and keep-alive interval of two seconds, no user, no size limits, and no
+    /// reports of failed attempts.
     pub fn new(endpoints: Vec<Address>, tls: Tls) -> Config {
         Config {
             endpoints,
@@ -66,6 +75,9 @@ impl Config {
             keepalive_timeout: Duration::from_secs(6),
             tls,
             user: None,
+            token: None,
+            request_bytes_max: None,
+            reply_bytes_max: usize::MAX,
             report: |_| {},
         }
     }
@@ -149,7 +161,8 @@ impl Client {
     }
 
     fn token(&self) -> Option<AsciiMetadataValue> {
-        self.token.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        let issued = self.token.lock().unwrap_or_else(PoisonError::into_inner);
+        self.config.token.as_ref().or(issued.as_ref()).cloned()
     }
 
     /// Returns a client with the same configuration and token, and its own connection.
@@ -174,10 +187,15 @@ impl Client {
         &self.config.endpoints
     }
 
+    /// Maximum size of a response in bytes, which callers set on the generated client that they create for a call.
+    pub fn reply_bytes_max(&self) -> usize {
+        self.config.reply_bytes_max
+    }
+
     /// Makes a unary call and reports every failed attempt.
     ///
     /// # Errors
-    /// The server returned an error, or the deadline passed.
+    /// The request is too large, the server returned an error, or the deadline passed.
     pub async fn call<T, R, F, S>(
         &self,
         deadline: Deadline,
@@ -186,10 +204,17 @@ impl Client {
         send: S,
     ) -> Result<R, CallError>
     where
-        T: Clone,
+        T: Clone + Message,
         S: Fn(Channel, Request<T>) -> F,
         F: Future<Output = Result<Response<R>, Status>>,
     {
+        if let Some(max) = self.config.request_bytes_max {
+            let len = message.encoded_len();
+            if len > max {
+                let text = format!("trying to send message larger than max ({len} vs. {max})");
+                return Err(Status::resource_exhausted(text).into());
+            }
+        }
         let mut attempt = 0;
         let mut trouble = None;
         let mut renewed = self.config.user.is_none();
@@ -213,7 +238,9 @@ impl Client {
                 self.log_in().await?;
                 continue;
             }
-            let again = repeat == Repeat::Read && error.code() == Some(Code::Unavailable);
+            // A learner has not processed the request, and another endpoint may.
+            let elsewhere = error.is_from_learner() && self.config.endpoints.len() > 1;
+            let again = elsewhere || repeat == Repeat::Read && error.code() == Some(Code::Unavailable);
             if !again || attempt >= READ_ATTEMPTS_MAX {
                 return Err(error);
             }

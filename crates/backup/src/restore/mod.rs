@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! plan      resolve the recovery point ─▶ read full snapshot + change log ─▶ choose keys and objects ─▶ Plan
-//! execute   copy objects (each atomically) ─▶ write and verify snapshot file ─▶ data directories, read back
+//! execute   copy objects (each atomically) ─▶ write data directories or a snapshot file, read back
 //! report    what was done, and the next steps
 //! ```
 //! [`prepare`] makes the plan. It changes nothing and detects all foreseeable errors, including wrong keys.

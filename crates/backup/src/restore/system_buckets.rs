@@ -1,7 +1,7 @@
 //! All buckets of etcd's database except `key`: leases, users, roles, cluster version. They are copied from the full
 //! snapshot, since a watch does not include them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
 use eyrie_disk::snapshot::{SnapshotFault, SnapshotFile};
@@ -62,8 +62,9 @@ impl SystemBuckets {
             meta.sort();
         }
         let leases = self.rows(Bucket::Lease);
-        for (id, count) in keys.leases() {
-            if leases.iter().any(|(key, _)| **key == LeaseRow::key(id)) {
+        let known: HashSet<Bytes> = leases.iter().map(|(key, _)| key.clone()).collect();
+        for (&id, count) in keys.leases() {
+            if known.contains(&LeaseRow::key(id)[..]) {
                 continue;
             }
             let row = LeaseRow { id, ttl_secs: LEASE_TTL_UNKNOWN_SECS, remaining_secs: 0 };

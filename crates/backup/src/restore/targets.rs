@@ -139,15 +139,6 @@ impl MetadataTo {
         }
     }
 
-    /// Path of the snapshot file until it is complete: next to the target, or in the temporary directory.
-    pub(super) fn scratch_file(&self, scratch: &Path, nonce: &str) -> PathBuf {
-        match self {
-            Self::Members(_) => scratch.join(format!("eyrie-restore-{}-{nonce}.db", std::process::id())),
-            // a fixed name, so that files of interrupted runs are overwritten
-            Self::Snapshot(file) => beside(file, "part"),
-        }
-    }
-
     fn marker(&self) -> PathBuf {
         match self {
             Self::Snapshot(file) => beside(file, "json"),
@@ -219,7 +210,7 @@ fn read_marker(path: &Path) -> Result<Option<RestoreMarker>> {
 }
 
 /// `.NAME.eyrie-restore.ENDING` next to a file or directory.
-fn beside(path: &Path, ending: &str) -> PathBuf {
+pub(super) fn beside(path: &Path, ending: &str) -> PathBuf {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
     let name = absolute.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     atomic::parent_of(&absolute).join(format!(".{name}.eyrie-restore.{ending}"))

@@ -128,7 +128,7 @@ impl Source {
     /// Sends a read request. If access is denied, authenticates again and retries once.
     async fn read<T, R, F, S>(&self, message: T, send: S) -> Result<R, CallError>
     where
-        T: Clone,
+        T: Clone + prost::Message,
         S: Fn(Channel, Request<T>) -> F,
         F: Future<Output = Result<Response<R>, Status>>,
     {

@@ -1,16 +1,17 @@
-//! Reads the key space at one revision, page by page.
+//! Reads the key space at one revision.
 
 use async_recursion::async_recursion as boxed;
+use bytes::Bytes;
 use eyrie_api::client::CallError;
 use eyrie_api::mvccpb::KeyValue;
+use eyrie_api::pb::RangeRequest;
 use eyrie_api::pb::kv_client::KvClient;
-use eyrie_api::pb::{RangeRequest, RangeResponse};
 use eyrie_state::{LeaseId, Revision};
 
 use super::Source;
-use crate::Result;
 use crate::change::Event;
-use crate::limits::{MESSAGE_LEN_MAX, PAGE_KEYS};
+use crate::limits::{ASK_LIMIT, MESSAGE_LEN_MAX};
+use crate::{ErrorKind, Result};
 
 impl Source {
     /// Visits every live key at `revision`, in key order. Returns `false` if that revision is compacted.
@@ -35,19 +36,28 @@ impl Source {
     /// # Errors
     /// The source does not respond, or rejects the request.
     pub async fn pairs_at(&self, revision: Revision, mut visit: impl FnMut(KeyValue)) -> Result<bool> {
-        let mut from = vec![0];
+        let all = Bytes::from_static(b"\0");
+        let request =
+            RangeRequest { key: all.clone(), range_end: all, revision: revision.0, ..RangeRequest::default() };
+        let mut pairs = self.client.read_range(None, request);
+        let mut logged_in = false;
         loop {
-            let page = match self.page(revision, from, PAGE_KEYS).await {
-                Ok(page) => page,
+            let read = tokio::time::timeout(ASK_LIMIT, pairs.next()).await.unwrap_or(Err(CallError::Deadline(None)));
+            let error = match read {
+                Ok(Some(kvs)) => {
+                    kvs.into_iter().for_each(&mut visit);
+                    continue;
+                }
+                Ok(None) => return Ok(true),
                 Err(error) if error.message().contains("revision has been compacted") => return Ok(false),
-                Err(error) => return Err(self.failed("read the keys", &error)),
+                Err(error) => error,
             };
-            from = page.kvs.last().map(|kv| kv.key.to_vec()).unwrap_or_default();
-            from.push(0);
-            page.kvs.into_iter().for_each(&mut visit);
-            if !page.more {
-                return Ok(true);
+            let failure = self.failed("read the keys", &error);
+            // The token may have expired. With a new one, the reader continues behind the last pair.
+            if logged_in || failure.kind != ErrorKind::SourceDenied || self.client.log_in().await.is_err() {
+                return Err(failure);
             }
+            logged_in = true;
         }
     }
 
@@ -57,21 +67,15 @@ impl Source {
     /// It does not.
     #[boxed]
     pub async fn read_any(&self) -> Result<()> {
-        let read = self.page(Revision(0), vec![0], 1).await;
-        read.map(drop).map_err(|error| self.failed("read a key", &error))
-    }
-
-    async fn page(&self, revision: Revision, from: Vec<u8>, limit: i64) -> Result<RangeResponse, CallError> {
         let request = RangeRequest {
-            key: from.into(),
-            range_end: vec![0].into(),
-            limit,
-            revision: revision.0,
+            key: b"\0".to_vec().into(),
+            range_end: b"\0".to_vec().into(),
+            limit: 1,
             ..RangeRequest::default()
         };
-        self.read(request, |channel, request| async move {
+        let read = self.read(request, |channel, request| async move {
             KvClient::new(channel).max_decoding_message_size(MESSAGE_LEN_MAX).range(request).await
-        })
-        .await
+        });
+        read.await.map(drop).map_err(|error| self.failed("read a key", &error))
     }
 }

@@ -376,7 +376,9 @@ async fn members_that_die_while_they_are_read_cost_no_revision() {
         let endpoints: Vec<String> = cluster.iter().map(|etcd| etcd.endpoint.clone()).collect();
         let (tell, goal) = tokio::sync::watch::channel(0);
         let all = source(&endpoints.join(",")).await;
-        let listener = listen(all.follow(anchor.clone(), Some(strides(60, 40))), goal.clone());
+        // also a slow machine writes enough for batched reads
+        let busy = BatchSettings { busy_rate: 20, ..strides(60, 10) };
+        let listener = listen(all.follow(anchor.clone(), Some(busy)), goal.clone());
         let stop = Arc::new(AtomicBool::new(false));
         let mut writers = Vec::new();
         for n in 0..WRITERS {

@@ -1,8 +1,8 @@
 //! The Milvus whose metadata is in the cluster: its size, its release and special features.
 
 use eyrie_api::client::{Client, Repeat};
+use eyrie_api::etcdserverpb::RangeRequest;
 use eyrie_api::etcdserverpb::kv_client::KvClient;
-use eyrie_api::etcdserverpb::{RangeRequest, RangeResponse};
 use eyrie_api::mvccpb::KeyValue;
 use eyrie_milvus::{Catalog, Description, Layout};
 
@@ -21,8 +21,6 @@ const PASSED_OVER: [&str; 6] = [
 ];
 /// With more keys, only the version is read, to limit the load on the cluster.
 const KEYS_READ_MAX: i64 = 100_000;
-/// Number of keys per response; values have some hundred bytes each.
-const PAGE_KEYS: i64 = 1000;
 
 /// Counts the collections and segments below a root path.
 pub(super) async fn size(client: &Client, root: &str) -> Option<Milvus> {
@@ -88,29 +86,24 @@ fn spans(meta: &str) -> Vec<Span> {
 }
 
 async fn count(client: &Client, span: &Span) -> Option<i64> {
-    range(client, span, RangeRequest { count_only: true, ..RangeRequest::default() }).await.map(|reply| reply.count)
-}
-
-async fn read(client: &Client, mut span: Span, into: &mut Vec<KeyValue>) -> Option<()> {
-    loop {
-        let reply = range(client, &span, RangeRequest { limit: PAGE_KEYS, ..RangeRequest::default() }).await?;
-        let last = reply.kvs.last().map(|kv| kv.key.clone());
-        into.extend(reply.kvs);
-        match last.filter(|_| reply.more) {
-            // Milvus's keys are UTF-8
-            Some(last) => span.0 = format!("{}\0", String::from_utf8_lossy(&last)),
-            None => return Some(()),
-        }
-    }
-}
-
-async fn range(client: &Client, span: &Span, request: RangeRequest) -> Option<RangeResponse> {
-    let (key, range_end) = (span.0.clone().into(), span.1.clone().into());
-    let request = RangeRequest { key, range_end, serializable: true, ..request };
+    let request = RangeRequest { count_only: true, ..request(span) };
     let reply = client.call(deadline(), Repeat::Read, request, |channel, request| async move {
         KvClient::new(channel).range(request).await
     });
-    reply.await.ok()
+    reply.await.ok().map(|reply| reply.count)
+}
+
+async fn read(client: &Client, span: Span, into: &mut Vec<KeyValue>) -> Option<()> {
+    let mut pairs = client.read_range(deadline(), request(&span));
+    while let Some(kvs) = pairs.next().await.ok()? {
+        into.extend(kvs);
+    }
+    Some(())
+}
+
+fn request(span: &Span) -> RangeRequest {
+    let (key, range_end) = (span.0.clone().into(), span.1.clone().into());
+    RangeRequest { key, range_end, serializable: true, ..RangeRequest::default() }
 }
 
 #[cfg(test)]

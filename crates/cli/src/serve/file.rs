@@ -1,12 +1,18 @@
-//! The configuration file: YAML or JSON with flag names as keys, and TLS settings in two nested maps.
+//! The configuration file: YAML or JSON with flag names as keys, and some settings in nested maps.
 
 use eyrie_text::yaml::{self, Kind as Found, Node};
 
-use super::flag_values::{FlagValues, from_file};
+use super::flag_values::{FlagValues, Note, from_file};
 use super::flags::{self, Kind};
 
-/// The nested maps, and the flag for each of their keys.
-const SUB_MAPS: [(&str, &[(&str, &str)]); 2] = [
+/// A key that has the value of a flag with another name.
+type KeyOfFlag = (&'static str, &'static str);
+
+/// Keys that are spelled differently from their flags.
+const OTHER_NAMES: [KeyOfFlag; 1] = [("experimental-snapshot-catch-up-entries", "snapshot-catchup-entries")];
+
+/// The nested maps, and the flag for each of their keys. A dot leads to a map inside.
+const MAPS: [(&str, &[KeyOfFlag]); 4] = [
     (
         "client-transport-security",
         &[
@@ -39,15 +45,34 @@ const SUB_MAPS: [(&str, &[(&str, &str)]); 2] = [
             ("allowed-cns", "peer-cert-allowed-cn"),
             ("allowed-hostname", "peer-cert-allowed-hostname"),
             ("allowed-hostnames", "peer-cert-allowed-hostname"),
-            ("skip-client-san-verification", "experimental-peer-skip-client-san-verification"),
+            ("skip-client-san-verification", "peer-skip-client-san-verification"),
+        ],
+    ),
+    ("socket-options", &[("reuse-port", "socket-reuse-port"), ("reuse-address", "socket-reuse-address")]),
+    (
+        "discovery-config",
+        &[
+            ("token", "discovery-token"),
+            ("endpoints", "discovery-endpoints"),
+            ("dial-timeout", "discovery-dial-timeout"),
+            ("request-timeout", "discovery-request-timeout"),
+            ("keepalive-time", "discovery-keepalive-time"),
+            ("keepalive-timeout", "discovery-keepalive-timeout"),
+            ("secure.cert", "discovery-cert"),
+            ("secure.key", "discovery-key"),
+            ("secure.cacert", "discovery-cacert"),
+            ("secure.insecure-transport", "discovery-insecure-transport"),
+            ("secure.insecure-skip-tls-verify", "discovery-insecure-skip-tls-verify"),
+            ("auth.username", "discovery-user"),
+            ("auth.password", "discovery-password"),
         ],
     ),
 ];
 
-/// Parses the text of the file at `path`.
+/// Parses the text of the file at `path`. Unknown keys are noted, because they may belong to another release of etcd.
 ///
 /// # Errors
-/// The invalid key or line, and the most similar valid key.
+/// The invalid line or value, or the misspelt key with the likely one.
 pub(super) fn read(path: &str, text: &str) -> Result<FlagValues, String> {
     let map = match yaml::node(text).map_err(|error| format!("{path}: {error}"))? {
         Node::Map(map) => map,
@@ -56,43 +81,52 @@ pub(super) fn read(path: &str, text: &str) -> Result<FlagValues, String> {
     };
     let mut given = FlagValues::default();
     for (key, value) in map {
-        if let Some((_, inner)) = SUB_MAPS.iter().find(|(name, _)| *name == key) {
-            sub_map(&mut given, path, &key, inner, value)?;
-            continue;
+        let name = OTHER_NAMES.iter().find(|(other, _)| *other == key).map_or(key.as_str(), |(_, name)| *name);
+        if let Some((map, keys)) = MAPS.iter().find(|(name, _)| *name == key) {
+            nested(&mut given, path, map, keys, "", value)?;
+        } else if let Some(flag) = flags::find(name) {
+            set(&mut given, path, flag.name, &key, value)?;
+        } else {
+            let names = flags::all().map(|flag| flag.name).chain(MAPS.iter().map(|(name, _)| *name));
+            unknown(&mut given, path, &key, flags::misspelt(&key, names))?;
         }
-        let Some(flag) = flags::find(&key) else {
-            let names = flags::all().map(|flag| flag.name).chain(SUB_MAPS.iter().map(|(name, _)| *name));
-            return Err(unknown(path, &key, flags::nearest_of(&key, names)));
-        };
-        set(&mut given, path, flag.name, &key, value)?;
     }
     Ok(given)
 }
 
-fn sub_map(
+/// Reads a map whose keys begin with `above`: that of the setting `name`, or one inside.
+fn nested(
     given: &mut FlagValues,
     path: &str,
     name: &str,
-    keys: &[(&'static str, &'static str)],
+    keys: &[KeyOfFlag],
+    above: &str,
     value: Node,
 ) -> Result<(), String> {
     let map = match value {
         Node::Map(map) => map,
         Node::Scalar { kind: Found::Null, .. } => return Ok(()),
-        _ => return Err(format!("{path}: {name} must be a map")),
+        _ => {
+            let key = format!("{name}.{above}");
+            return Err(format!("{path}: {} must be a map", key.trim_end_matches('.')));
+        }
     };
     for (key, value) in map {
-        let Some((_, flag)) = keys.iter().find(|(name, _)| *name == key) else {
-            let near = flags::nearest_of(&key, keys.iter().map(|(name, _)| *name));
-            return Err(unknown(path, &format!("{name}.{key}"), near));
-        };
-        set(given, path, flag, &format!("{name}.{key}"), value)?;
+        let (below, full) = (format!("{above}{key}."), format!("{above}{key}"));
+        if let Some((_, flag)) = keys.iter().find(|(key, _)| *key == full) {
+            set(given, path, flag, &format!("{name}.{full}"), value)?;
+        } else if keys.iter().any(|(key, _)| key.starts_with(&below)) {
+            nested(given, path, name, keys, &below, value)?;
+        } else {
+            let names = keys.iter().filter_map(|(key, _)| key.strip_prefix(above));
+            unknown(given, path, &format!("{name}.{full}"), flags::misspelt(&key, names))?;
+        }
     }
     Ok(())
 }
 
 fn set(given: &mut FlagValues, path: &str, flag: &str, key: &str, value: Node) -> Result<(), String> {
-    let Some(flag) = flags::find(flag) else { return Err(unknown(path, key, None)) };
+    let Some(flag) = flags::find(flag) else { return unknown(given, path, key, None) };
     let Some(text) = scalar(&value, flag.kind).map_err(|why| format!("{path}: key {key}: {why}"))? else {
         return Ok(());
     };
@@ -128,7 +162,14 @@ fn scalar(value: &Node, kind: Kind) -> Result<Option<String>, String> {
     .or_else(|| (found != Found::Null && !text.is_empty()).then(|| text.clone())))
 }
 
-fn unknown(path: &str, key: &str, near: Option<&str>) -> String {
-    let hint = near.map(|near| format!("; did you mean {near}?")).unwrap_or_default();
-    format!("{path}: unknown key {key}{hint}")
+/// Notes an unknown key.
+///
+/// # Errors
+/// The key is a misspelling of `meant`, so ignoring it would ignore the user's setting.
+fn unknown(given: &mut FlagValues, path: &str, key: &str, meant: Option<&str>) -> Result<(), String> {
+    if let Some(meant) = meant {
+        return Err(format!("{path}: unknown key {key}; did you mean {meant}?"));
+    }
+    given.notes.push(Note::UnknownKey(key.to_owned()));
+    Ok(())
 }

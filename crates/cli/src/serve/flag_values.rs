@@ -5,14 +5,21 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::flags::{self, Flag, FlagSupport, Kind};
-use super::values;
+use super::{feature_gates, values};
 
 /// The configured values by canonical flag name.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct FlagValues {
-    values: BTreeMap<&'static str, String>,
+    values: BTreeMap<&'static str, GivenValue>,
     /// Notes to log once logging is set up.
     pub(crate) notes: Vec<Note>,
+}
+
+/// A value, and the name under which it was given.
+#[derive(Debug, PartialEq, Eq)]
+struct GivenValue {
+    flag: &'static str,
+    text: String,
 }
 
 /// A note that does not prevent the start.
@@ -20,8 +27,12 @@ pub(crate) struct FlagValues {
 pub(crate) enum Note {
     /// A flag without effect was given.
     NoEffect(&'static str, &'static str),
+    /// A feature gate without effect was set.
+    GateNoEffect(&'static str, &'static str),
     /// An `ETCD_` variable does not correspond to any flag.
     UnknownVariable(String),
+    /// A key of the configuration file does not correspond to any flag.
+    UnknownKey(String),
     /// These flags and variables were ignored because a file was given.
     FileOnly(Vec<String>),
 }
@@ -44,18 +55,52 @@ pub(crate) enum Stop {
 impl FlagValues {
     /// The value of the flag with this canonical name.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
-        self.values.get(name).map(String::as_str)
+        self.values.get(name).map(|value| value.text.as_str())
     }
 
-    fn set(&mut self, flag: &'static Flag, value: String) {
-        let meaning = flags::find(flag.canonical()).map_or(&flag.meaning, |flag| &flag.meaning);
-        if let FlagSupport::NoEffect(why) = meaning {
-            let note = Note::NoEffect(flag.name, why);
-            if !self.notes.contains(&note) && value != flag.default {
-                self.notes.push(note);
+    /// Sets a value. Feature gates are added to those that are set already.
+    ///
+    /// # Errors
+    /// The flag was given under its older name with another value.
+    fn set(&mut self, flag: &'static Flag, text: String) -> Result<(), String> {
+        self.note_no_effect(flag, &text);
+        let mut value = GivenValue { flag: flag.name, text };
+        if let Some(before) = self.values.get(flag.canonical()) {
+            if before.flag != value.flag && !values::are_equal(flag.kind, &before.text, &value.text) {
+                return Err(format!(
+                    "cannot specify both flags: --{}={} and --{}={} at the same time, please just use --{}",
+                    before.flag,
+                    before.text,
+                    value.flag,
+                    value.text,
+                    flag.canonical()
+                ));
+            }
+            if flag.kind == Kind::Gates {
+                value.text = format!("{},{}", before.text, value.text);
             }
         }
         self.values.insert(flag.canonical(), value);
+        Ok(())
+    }
+
+    /// Notes a flag or feature gate that has no effect, unless its value is the default.
+    fn note_no_effect(&mut self, flag: &'static Flag, text: &str) {
+        let meaning = flags::find(flag.canonical()).map_or(&flag.meaning, |flag| &flag.meaning);
+        let why = match meaning {
+            FlagSupport::NoEffect(why) => Some(*why),
+            FlagSupport::Gate(name) => feature_gates::find(name).and_then(|gate| gate.no_effect()),
+            _ => None,
+        };
+        let mut notes: Vec<Note> = Vec::new();
+        notes.extend(why.filter(|_| text != flag.default).map(|why| Note::NoEffect(flag.name, why)));
+        if flag.kind == Kind::Gates {
+            let given = feature_gates::parse(text).unwrap_or_default();
+            let changed = feature_gates::GATES.iter().filter(|gate| given.get(gate.name) == Some(&!gate.default()));
+            notes.extend(changed.filter_map(|gate| Some(Note::GateNoEffect(gate.name, gate.no_effect()?))));
+        }
+        notes.retain(|note| !self.notes.contains(note));
+        self.notes.extend(notes);
     }
 
     fn is_set(&self, flag: &Flag) -> bool {
@@ -88,8 +133,12 @@ pub(crate) fn read(
     }
     eyrie_text::path(&path).map_err(|why| Stop::Verify(format!("open {path}: {why}")))?;
     let text = open(Path::new(&path)).map_err(|error| Stop::Verify(format!("open {path}: {error}")))?;
-    let mut ignored: Vec<String> =
-        given.values.keys().filter(|name| **name != "config-file").map(|name| format!("--{name}")).collect();
+    let mut ignored: Vec<String> = given
+        .values
+        .values()
+        .filter(|value| value.flag != "config-file")
+        .map(|value| format!("--{}", value.flag))
+        .collect();
     ignored.extend(
         variables.iter().filter(|(name, _)| name != "ETCD_CONFIG_FILE" && is_flags(name)).map(|(name, _)| name.clone()),
     );
@@ -142,7 +191,7 @@ fn arguments(args: &[String]) -> Result<FlagValues, Stop> {
         })?;
         let wrong = |why| Stop::Usage(format!("invalid value {value:?} for flag -{name}: {why}"));
         flag.check_paths(&value).map_err(wrong)?;
-        given.set(flag, value);
+        given.set(flag, value).map_err(Stop::Verify)?;
     }
     Ok(given)
 }
@@ -166,7 +215,7 @@ fn environment(given: &mut FlagValues, variables: &[(String, String)]) -> Result
                 _ => format!("invalid value {value:?} for {name}: {why}{}", choices(flag.kind)),
             })
         })?;
-        given.set(flag, value.clone());
+        given.set(flag, value.clone()).map_err(Stop::Verify)?;
     }
     Ok(())
 }
@@ -189,8 +238,7 @@ pub(super) fn from_file(given: &mut FlagValues, flag: &'static Flag, key: &str, 
         _ => format!("invalid value {value:?} for key {key}: {why}{}", choices(flag.kind)),
     })?;
     flag.check_paths(&value).map_err(|why| format!("invalid value {value:?} for key {key}: {why}"))?;
-    given.set(flag, value);
-    Ok(())
+    given.set(flag, value)
 }
 
 /// Flags whose values etcd checks only during verification, with other error messages.

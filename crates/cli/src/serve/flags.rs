@@ -1,4 +1,4 @@
-//! All flags of etcd 3.5 and 3.6 and their support. `--help` and docs/configuration.md are generated from this table.
+//! All flags of etcd 3.5 to 3.7 and their support. `--help` and docs/configuration.md are generated from this table.
 //!
 //! Invariant: an unsupported flag that concerns security or replication is rejected, never ignored.
 //! The file is long because it is a table.
@@ -10,7 +10,7 @@ pub(crate) struct Flag {
     pub(crate) name: &'static str,
     /// Type of the value.
     pub(crate) kind: Kind,
-    /// The default of etcd 3.5, as in etcd's help.
+    /// The default, as in etcd's help.
     pub(crate) default: &'static str,
     /// How it is supported.
     pub(crate) meaning: FlagSupport,
@@ -35,6 +35,8 @@ pub(crate) enum Kind {
     List,
     /// One of these words.
     OneOf(&'static [&'static str]),
+    /// Feature gates: `Name=true,Other=false`.
+    Gates,
 }
 
 /// How a flag is supported.
@@ -46,8 +48,10 @@ pub(crate) enum FlagSupport {
     NoEffect(&'static str),
     /// The member does not start, unless the value is empty or one of `harmless`.
     Refused { harmless: &'static [&'static str], why: &'static str },
-    /// An alias of another flag.
-    Same(&'static str),
+    /// The name of another flag in etcd 3.5.
+    Older(&'static str),
+    /// The flag of etcd 3.5 for this feature gate.
+    Gate(&'static str),
 }
 
 /// A section of the table.
@@ -72,7 +76,7 @@ impl Flag {
     /// The name under which the value is stored.
     pub(crate) fn canonical(&self) -> &'static str {
         match self.meaning {
-            FlagSupport::Same(other) => other,
+            FlagSupport::Older(new) => new,
             _ => self.name,
         }
     }
@@ -110,8 +114,11 @@ const fn refused(
 ) -> Flag {
     Flag { name, kind, default, meaning: FlagSupport::Refused { harmless, why } }
 }
-const fn same(name: &'static str, kind: Kind, default: &'static str, other: &'static str) -> Flag {
-    Flag { name, kind, default, meaning: FlagSupport::Same(other) }
+const fn older(name: &'static str, kind: Kind, default: &'static str, new: &'static str) -> Flag {
+    Flag { name, kind, default, meaning: FlagSupport::Older(new) }
+}
+const fn gate(name: &'static str, default: &'static str, gate: &'static str) -> Flag {
+    Flag { name, kind: Kind::Bool, default, meaning: FlagSupport::Gate(gate) }
 }
 
 const NO_DISCOVERY: &str =
@@ -122,7 +129,7 @@ const NO_TRACING: &str = "there is no OpenTelemetry exporter";
 const FIXED: &str = "not adjustable";
 const LEGACY: &str = "ignored by etcd 3.5 too";
 
-use Kind::{Bool, Duration, Int, List, OneOf, Text, Uint, Urls};
+use Kind::{Bool, Duration, Gates, Int, List, OneOf, Text, Uint, Urls};
 
 /// All flags by section.
 pub(crate) const SECTIONS: &[Section] = &[
@@ -177,7 +184,7 @@ pub(crate) const SECTIONS: &[Section] = &[
                 "backend-batch-interval",
                 Duration,
                 "",
-                "maximum time before logged changes are committed to the database; the default is 100ms",
+                "maximum time before logged changes are committed to the database; the default is 1s, and 100ms under load",
             ),
             no_effect("backend-batch-limit", Int, "0", "batches are limited by bytes"),
             here("max-txn-ops", Uint, "128", "maximum number of operations in a transaction"),
@@ -446,29 +453,24 @@ pub(crate) const SECTIONS: &[Section] = &[
                 "log rotation is not supported; log to stderr and let the service manager rotate, or use logrotate with copytruncate",
             ),
             no_effect("log-rotation-config-json", Text, "", "log rotation is not supported"),
-            no_effect("experimental-enable-distributed-tracing", Bool, "false", NO_TRACING),
-            no_effect("experimental-distributed-tracing-address", Text, "localhost:4317", NO_TRACING),
-            no_effect("experimental-distributed-tracing-service-name", Text, "etcd", NO_TRACING),
-            no_effect("experimental-distributed-tracing-instance-id", Text, "", NO_TRACING),
-            no_effect("experimental-distributed-tracing-sampling-rate", Int, "0", NO_TRACING),
-            same("enable-distributed-tracing", Bool, "false", "experimental-enable-distributed-tracing"),
-            same("distributed-tracing-address", Text, "localhost:4317", "experimental-distributed-tracing-address"),
-            same("distributed-tracing-service-name", Text, "etcd", "experimental-distributed-tracing-service-name"),
-            same("distributed-tracing-instance-id", Text, "", "experimental-distributed-tracing-instance-id"),
-            same("distributed-tracing-sampling-rate", Int, "0", "experimental-distributed-tracing-sampling-rate"),
+            no_effect("enable-distributed-tracing", Bool, "false", NO_TRACING),
+            no_effect("distributed-tracing-address", Text, "localhost:4317", NO_TRACING),
+            no_effect("distributed-tracing-service-name", Text, "etcd", NO_TRACING),
+            no_effect("distributed-tracing-instance-id", Text, "", NO_TRACING),
+            no_effect("distributed-tracing-sampling-rate", Int, "0", NO_TRACING),
+            older("experimental-enable-distributed-tracing", Bool, "false", "enable-distributed-tracing"),
+            older("experimental-distributed-tracing-address", Text, "localhost:4317", "distributed-tracing-address"),
+            older("experimental-distributed-tracing-service-name", Text, "etcd", "distributed-tracing-service-name"),
+            older("experimental-distributed-tracing-instance-id", Text, "", "distributed-tracing-instance-id"),
+            older("experimental-distributed-tracing-sampling-rate", Int, "0", "distributed-tracing-sampling-rate"),
         ],
     },
     Section {
         title: "Checks, limits, maintenance",
         flags: &[
+            here("feature-gates", Gates, "", "features to enable or disable: `Name=true,Other=false`"),
             here(
-                "experimental-initial-corrupt-check",
-                Bool,
-                "false",
-                "check the complete database at startup, before serving requests",
-            ),
-            here(
-                "experimental-corrupt-check-time",
+                "corrupt-check-time",
                 Duration,
                 "0s",
                 "interval for checking the complete database and comparing the members' hashes; corruption raises the CORRUPT \
@@ -480,87 +482,68 @@ pub(crate) const SECTIONS: &[Section] = &[
                 "true",
                 "in clusters of three or more members, quarantine a corrupt log or database and rebuild the member from the others (not in etcd)",
             ),
-            no_effect("experimental-compact-hash-check-enabled", Bool, "false", FIXED),
-            no_effect("experimental-compact-hash-check-time", Duration, "1m0s", FIXED),
             here(
-                "experimental-compaction-batch-limit",
-                Uint,
-                "1000",
-                "number of revisions deleted per compaction step",
+                "etcd-version",
+                OneOf(&["3.5", "3.6", "3.7"]),
+                "3.7",
+                "the etcd release that this member reports to its clients (not in etcd)",
             ),
-            here("experimental-compaction-sleep-interval", Duration, "10ms", "pause after each compaction step"),
-            no_effect(
-                "experimental-enable-lease-checkpoint",
-                Bool,
-                "false",
-                "the remaining TTL of leases is always persisted",
-            ),
-            no_effect(
-                "experimental-enable-lease-checkpoint-persist",
-                Bool,
-                "false",
-                "the remaining TTL of leases is always persisted",
-            ),
+            no_effect("compact-hash-check-time", Duration, "1m0s", FIXED),
+            here("compaction-batch-limit", Uint, "1000", "number of revisions deleted per compaction step"),
+            here("compaction-sleep-interval", Duration, "10ms", "pause after each compaction step"),
             here(
-                "experimental-watch-progress-notify-interval",
+                "watch-progress-notify-interval",
                 Duration,
                 "10m0s",
                 "interval of progress notifications for idle watchers that requested them",
             ),
-            here("experimental-warning-apply-duration", Duration, "100ms", "log commands that take longer to apply"),
+            here("warning-apply-duration", Duration, "100ms", "log commands that take longer to apply"),
             no_effect(
-                "experimental-warning-unary-request-duration",
+                "warning-unary-request-duration",
                 Duration,
                 "300ms",
-                "slow requests are logged according to experimental-warning-apply-duration",
+                "slow requests are logged according to warning-apply-duration",
             ),
             here(
-                "experimental-peer-skip-client-san-verification",
+                "peer-skip-client-san-verification",
                 Bool,
                 "false",
                 "do not check that a peer certificate is valid for the address of the peer",
             ),
+            no_effect("memory-mlock", Bool, "false", "memory is not locked; most data is not kept in memory"),
             no_effect(
-                "experimental-memory-mlock",
-                Bool,
-                "false",
-                "memory is not locked; most data is not kept in memory",
-            ),
-            no_effect(
-                "experimental-txn-mode-write-with-shared-buffer",
-                Bool,
-                "true",
-                "transactions never copy the buffer",
-            ),
-            no_effect(
-                "experimental-bootstrap-defrag-threshold-megabytes",
+                "bootstrap-defrag-threshold-megabytes",
                 Uint,
                 "0",
                 "defragmentation does not block; run `etcdctl defrag` at any time",
             ),
-            no_effect("experimental-snapshot-catchup-entries", Uint, "5000", FIXED),
-            no_effect("experimental-stop-grpc-service-on-defrag", Bool, "false", "defragmentation does not block"),
-            no_effect("experimental-downgrade-check-time", Duration, "5s", FIXED),
-            here("experimental-max-learners", Uint, "1", "maximum number of learners in the cluster, up to 16"),
-            same("corrupt-check-time", Duration, "0s", "experimental-corrupt-check-time"),
-            same("compact-hash-check-time", Duration, "1m0s", "experimental-compact-hash-check-time"),
-            same("compaction-batch-limit", Uint, "1000", "experimental-compaction-batch-limit"),
-            same("compaction-sleep-interval", Duration, "10ms", "experimental-compaction-sleep-interval"),
-            same("watch-progress-notify-interval", Duration, "10m0s", "experimental-watch-progress-notify-interval"),
-            same("warning-apply-duration", Duration, "100ms", "experimental-warning-apply-duration"),
-            same("warning-unary-request-duration", Duration, "300ms", "experimental-warning-unary-request-duration"),
-            same("peer-skip-client-san-verification", Bool, "false", "experimental-peer-skip-client-san-verification"),
-            same("memory-mlock", Bool, "false", "experimental-memory-mlock"),
-            same(
-                "bootstrap-defrag-threshold-megabytes",
+            no_effect("snapshot-catchup-entries", Uint, "5000", FIXED),
+            no_effect("downgrade-check-time", Duration, "5s", FIXED),
+            here("max-learners", Uint, "1", "maximum number of learners in the cluster, up to 16"),
+            older("experimental-corrupt-check-time", Duration, "0s", "corrupt-check-time"),
+            older("experimental-compact-hash-check-time", Duration, "1m0s", "compact-hash-check-time"),
+            older("experimental-compaction-batch-limit", Uint, "1000", "compaction-batch-limit"),
+            older("experimental-compaction-sleep-interval", Duration, "10ms", "compaction-sleep-interval"),
+            older("experimental-watch-progress-notify-interval", Duration, "10m0s", "watch-progress-notify-interval"),
+            older("experimental-warning-apply-duration", Duration, "100ms", "warning-apply-duration"),
+            older("experimental-warning-unary-request-duration", Duration, "300ms", "warning-unary-request-duration"),
+            older("experimental-peer-skip-client-san-verification", Bool, "false", "peer-skip-client-san-verification"),
+            older("experimental-memory-mlock", Bool, "false", "memory-mlock"),
+            older(
+                "experimental-bootstrap-defrag-threshold-megabytes",
                 Uint,
                 "0",
-                "experimental-bootstrap-defrag-threshold-megabytes",
+                "bootstrap-defrag-threshold-megabytes",
             ),
-            same("snapshot-catchup-entries", Uint, "5000", "experimental-snapshot-catchup-entries"),
-            same("downgrade-check-time", Duration, "5s", "experimental-downgrade-check-time"),
-            same("max-learners", Uint, "1", "experimental-max-learners"),
-            here("feature-gates", Text, "", "feature gates of etcd 3.6; only InitialCorruptCheck has an effect"),
+            older("experimental-snapshot-catchup-entries", Uint, "5000", "snapshot-catchup-entries"),
+            older("experimental-downgrade-check-time", Duration, "5s", "downgrade-check-time"),
+            older("experimental-max-learners", Uint, "1", "max-learners"),
+            gate("experimental-initial-corrupt-check", "false", "InitialCorruptCheck"),
+            gate("experimental-compact-hash-check-enabled", "false", "CompactHashCheck"),
+            gate("experimental-enable-lease-checkpoint", "false", "LeaseCheckpoint"),
+            gate("experimental-enable-lease-checkpoint-persist", "false", "LeaseCheckpointPersist"),
+            gate("experimental-txn-mode-write-with-shared-buffer", "true", "TxnModeWriteWithSharedBuffer"),
+            gate("experimental-stop-grpc-service-on-defrag", "false", "StopGRPCServiceOnDefrag"),
         ],
     },
     Section {
@@ -609,11 +592,18 @@ pub(crate) fn nearest(typed: &str) -> Option<&'static str> {
 
 /// The most similar of `names`, if at most a third of the letters differ. A missing `experimental-` counts as one.
 pub(crate) fn nearest_of<'a>(typed: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let distance = |name: &str| {
-        let plain = strsim::damerau_levenshtein(typed, name);
-        let unprefixed = name.strip_prefix("experimental-").map(|name| strsim::damerau_levenshtein(typed, name) + 1);
-        unprefixed.map_or(plain, |unprefixed| unprefixed.min(plain))
-    };
-    let (name, distance) = names.map(|name| (name, distance(name))).min_by_key(|(_, distance)| *distance)?;
+    let (name, distance) = names.map(|name| (name, distance(typed, name))).min_by_key(|(_, distance)| *distance)?;
     (distance * 3 <= typed.len().max(3)).then_some(name)
+}
+
+/// The name that `typed` misspells: at most two letters differ, apart from case and separators.
+pub(crate) fn misspelt<'a>(typed: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    let typed = typed.to_lowercase().replace('_', "-");
+    nearest_of(&typed, names).filter(|name| distance(&typed, name) <= 2)
+}
+
+fn distance(typed: &str, name: &str) -> usize {
+    let plain = strsim::damerau_levenshtein(typed, name);
+    let unprefixed = name.strip_prefix("experimental-").map(|name| strsim::damerau_levenshtein(typed, name) + 1);
+    unprefixed.map_or(plain, |unprefixed| unprefixed.min(plain))
 }

@@ -1,6 +1,7 @@
 //! `--help`: formats the table of flags.
 
-use super::flags::{Flag, FlagSupport, Kind, SECTIONS};
+use super::feature_gates::{self, GATES};
+use super::flags::{self, Flag, FlagSupport, Kind, SECTIONS};
 
 /// The complete help text.
 pub(super) fn text(program: &str) -> String {
@@ -18,17 +19,33 @@ pub(super) fn text(program: &str) -> String {
         }
         text.push_str(&format!("\n{}:\n", section.title));
         for (flag, what) in shown {
-            text.push_str(&format!("  --{} {}\n    {}.\n", flag.name, default(flag), upper(what)));
+            text.push_str(&format!("  {} {}\n    {}.\n", names(flag), default(flag), upper(&what)));
         }
     }
     text
 }
 
-fn shown(flag: &Flag) -> Option<&'static str> {
+/// The description of a flag that has an effect. Older names are listed with the new one.
+fn shown(flag: &Flag) -> Option<String> {
     match flag.meaning {
-        FlagSupport::Here(what) => Some(what),
+        FlagSupport::Here(what) if flag.kind == Kind::Gates => {
+            let gates = GATES.iter().filter(|gate| gate.no_effect().is_none());
+            let gates: Vec<String> = gates.map(|gate| format!("{}={}", gate.name, gate.default())).collect();
+            Some(format!("{what}; those with an effect are {}", gates.join(", ")))
+        }
+        FlagSupport::Here(what) => Some(what.into()),
+        FlagSupport::Gate(name) if feature_gates::find(name)?.no_effect().is_none() => {
+            Some(format!("older form of --feature-gates={name}=true"))
+        }
         _ => None,
     }
+}
+
+/// The names of a flag: `--new, --old`.
+fn names(flag: &'static Flag) -> String {
+    let older = flags::all().filter(|other| matches!(other.meaning, FlagSupport::Older(new) if new == flag.name));
+    let names: Vec<String> = [flag].into_iter().chain(older).map(|flag| format!("--{}", flag.name)).collect();
+    names.join(", ")
 }
 
 fn default(flag: &Flag) -> String {

@@ -2,6 +2,7 @@
 
 mod auth;
 mod discover;
+mod feature_gates;
 mod file;
 mod flag_values;
 pub(crate) mod flags;
@@ -91,6 +92,12 @@ fn tell(note: &Note) {
     match note {
         Note::NoEffect(flag, why) => {
             log::info!("flag is accepted and has no effect", "flag" = format!("--{flag}"), "reason" = why);
+        }
+        Note::GateNoEffect(gate, why) => {
+            log::info!("feature gate is accepted and has no effect", "feature-gate" = gate, "reason" = why);
+        }
+        Note::UnknownKey(key) => {
+            log::warn!("ignoring an unknown key of the configuration file", "key" = key);
         }
         // Log only the name: the value may be a secret of another program.
         Note::UnknownVariable(name) => log::warn!("unrecognized environment variable", "environment-variable" = name),

@@ -14,7 +14,7 @@ use eyrie_state::limits::LEARNERS_MAX;
 
 use super::flag_values::FlagValues;
 use super::flags::{self, FlagSupport};
-use super::{discover, tls, values};
+use super::{discover, feature_gates, tls, values};
 
 /// The logging configuration. It is read first, so that errors in the rest can be logged.
 pub(crate) fn log_config(given: &FlagValues) -> LogConfig {
@@ -78,31 +78,28 @@ pub(crate) fn config(given: &FlagValues) -> Result<Config, String> {
         auto_compaction: auto_compaction(given)?,
         watch_progress_notify_interval: positive(
             given,
-            "experimental-watch-progress-notify-interval",
+            "watch-progress-notify-interval",
             defaults.watch_progress_notify_interval,
         )?,
         lease_checkpoint: true,
-        compaction_batch_limit: number(given, "experimental-compaction-batch-limit", 0usize),
-        compaction_sleep_interval: time(
-            given,
-            "experimental-compaction-sleep-interval",
-            defaults.compaction_sleep_interval,
-        ),
-        backend_batch_interval: time(given, "backend-batch-interval", defaults.backend_batch_interval),
+        compaction_batch_limit: number(given, "compaction-batch-limit", 0usize),
+        compaction_sleep_interval: time(given, "compaction-sleep-interval", defaults.compaction_sleep_interval),
+        backend_batch_interval: given_time(given, "backend-batch-interval"),
         enable_grpc_gateway: switch(given, "enable-grpc-gateway", true),
         extensive_metrics: given.get("metrics") == Some("extensive"),
         cors: list(given, "cors"),
         host_whitelist: list(given, "host-whitelist"),
         auth: super::auth::settings(given)?,
-        warning_apply_duration: time(given, "experimental-warning-apply-duration", defaults.warning_apply_duration),
+        warning_apply_duration: time(given, "warning-apply-duration", defaults.warning_apply_duration),
         grpc_keepalive_min_time: time(given, "grpc-keepalive-min-time", defaults.grpc_keepalive_min_time),
         grpc_keepalive_interval: time(given, "grpc-keepalive-interval", defaults.grpc_keepalive_interval),
         grpc_keepalive_timeout: time(given, "grpc-keepalive-timeout", defaults.grpc_keepalive_timeout),
         unsafe_no_fsync: switch(given, "unsafe-no-fsync", false),
-        initial_corrupt_check: switch(given, "experimental-initial-corrupt-check", false) || gates(given)?,
-        corrupt_check_time: time(given, "experimental-corrupt-check-time", defaults.corrupt_check_time),
-        digest_time: time(given, "experimental-corrupt-check-time", defaults.digest_time),
+        initial_corrupt_check: feature_gates::is_enabled(given, "InitialCorruptCheck")?,
+        corrupt_check_time: time(given, "corrupt-check-time", defaults.corrupt_check_time),
+        digest_time: time(given, "corrupt-check-time", defaults.digest_time),
         self_repair: switch(given, "self-repair", true),
+        etcd_release: given.get("etcd-version").map_or(Ok(defaults.etcd_release), str::parse)?,
         client_tls: tls::clients(given),
         peer_tls: tls::peers(given),
         tls: tls::bounds(given)?,
@@ -300,34 +297,6 @@ fn auto_compaction(given: &FlagValues) -> Result<AutoCompaction, String> {
     }
 }
 
-/// `--feature-gates=InitialCorruptCheck=true,...`: whether to check the tables at startup.
-fn gates(given: &FlagValues) -> Result<bool, String> {
-    const KNOWN: [&str; 9] = [
-        "InitialCorruptCheck",
-        "CompactHashCheck",
-        "LeaseCheckpoint",
-        "LeaseCheckpointPersist",
-        "TxnModeWriteWithSharedBuffer",
-        "StopGRPCServiceOnDefrag",
-        "SetMemberLocalAddr",
-        "AllAlpha",
-        "AllBeta",
-    ];
-    let mut check = false;
-    for part in given.get("feature-gates").unwrap_or_default().split(',').filter(|part| !part.is_empty()) {
-        let (name, value) = part.split_once('=').ok_or_else(|| format!("missing bool value for {part}"))?;
-        if !KNOWN.contains(&name) {
-            let near = flags::nearest_of(name, KNOWN.into_iter());
-            let hint = near.map(|near| format!(" (did you mean {near}?)")).unwrap_or_default();
-            return Err(format!("unrecognized feature gate: {name}{hint}"));
-        }
-        let value =
-            values::boolean(value).ok_or_else(|| format!("invalid value of {name}={value}, use true or false"))?;
-        check |= value && name == "InitialCorruptCheck";
-    }
-    Ok(check)
-}
-
 fn max_request_bytes(given: &FlagValues, default: usize) -> Result<usize, String> {
     /// A larger request would exceed the maximum size of a log record.
     const MOST: usize = 512 << 20;
@@ -336,9 +305,9 @@ fn max_request_bytes(given: &FlagValues, default: usize) -> Result<usize, String
 }
 
 fn max_learners(given: &FlagValues) -> Result<usize, String> {
-    let most = number(given, "experimental-max-learners", 1usize);
+    let most = number(given, "max-learners", 1usize);
     if most == 0 || most > LEARNERS_MAX {
-        return Err(format!("--experimental-max-learners={most} must be between 1 and {LEARNERS_MAX}"));
+        return Err(format!("--max-learners={most} must be between 1 and {LEARNERS_MAX}"));
     }
     Ok(most)
 }
@@ -347,8 +316,12 @@ pub(super) fn number<N: std::str::FromStr>(given: &FlagValues, name: &str, defau
     given.get(name).and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
+fn given_time(given: &FlagValues, name: &str) -> Option<Duration> {
+    given.get(name).and_then(|text| values::duration(text).ok())
+}
+
 fn time(given: &FlagValues, name: &str, default: Duration) -> Duration {
-    given.get(name).and_then(|text| values::duration(text).ok()).unwrap_or(default)
+    given_time(given, name).unwrap_or(default)
 }
 
 fn positive(given: &FlagValues, name: &str, default: Duration) -> Result<Duration, String> {

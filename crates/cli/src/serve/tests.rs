@@ -2,6 +2,7 @@
 
 mod deployment;
 mod page;
+mod releases;
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use eyrie_server::log::{Format, Level, Output};
 
 use super::flag_values::{self, FlagValues, Note, Stop};
 use super::flags::{FlagSupport, Kind};
-use super::{flags, settings, values};
+use super::{feature_gates, flags, settings, values};
 
 /// Parses a command line, split at white space without quoting, with variables and one file.
 fn read(line: &str, variables: &[(&str, &str)], file: &str) -> Result<FlagValues, Stop> {
@@ -287,10 +288,7 @@ fn checks_between_flags_speak_as_etcd_does() {
             "--auto-compaction-retention 5x",
             "error parsing CompactionRetention: time: unknown unit \"x\" in duration \"5x\"",
         ),
-        (
-            "--feature-gates InitialCorruptChek=true",
-            "unrecognized feature gate: InitialCorruptChek (did you mean InitialCorruptCheck?)",
-        ),
+        ("--max-learners 17", "--max-learners=17 must be between 1 and 16"),
     ] {
         assert_eq!(refused(&format!("{own} {line}")), text, "{line}");
     }
@@ -352,7 +350,7 @@ client-transport-security:
     assert_eq!((config.name.as_str(), config.listen_client_urls.len()), ("one", 2));
     assert_eq!(config.auto_compaction, AutoCompaction::Revision(1000));
     assert_eq!(config.warning_apply_duration, Duration::from_millis(200));
-    assert_eq!(config.backend_batch_interval, Duration::from_millis(50));
+    assert_eq!(config.backend_batch_interval, Some(Duration::from_millis(50)));
     assert!(!config.enable_grpc_gateway);
     let log = settings::log_config(&given);
     assert_eq!(log.outputs, [Output::Stderr, Output::File("/tmp/x.log".into())]);
@@ -437,8 +435,12 @@ fn the_table_is_sound() {
     assert_eq!(names.len(), count, "a flag stands twice");
     for flag in flags::all() {
         let canonical = flags::find(flag.canonical()).unwrap_or_else(|| panic!("{} leads nowhere", flag.name));
-        assert!(!matches!(canonical.meaning, FlagSupport::Same(_)), "{}", flag.name);
-        assert_eq!(canonical.kind, flag.kind, "{}", flag.name);
+        assert!(!matches!(canonical.meaning, FlagSupport::Older(_)), "{}", flag.name);
+        assert_eq!((canonical.kind, canonical.default), (flag.kind, flag.default), "{}", flag.name);
+        if let FlagSupport::Gate(name) = flag.meaning {
+            let gate = feature_gates::find(name).unwrap_or_else(|| panic!("{} leads nowhere", flag.name));
+            assert_eq!(flag.default, gate.default().to_string(), "{name}");
+        }
         let computed = flag.default.contains("${");
         let takes_empty =
             flag.default.is_empty() && matches!(flag.kind, Kind::Text | Kind::List | Kind::Urls | Kind::Duration);

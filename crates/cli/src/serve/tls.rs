@@ -40,7 +40,7 @@ pub(super) fn peers(given: &FlagValues) -> TlsConfig {
         crl_file: file(given, "peer-crl-file"),
         allowed_cns: names(given, "peer-cert-allowed-cn"),
         allowed_hostnames: names(given, "peer-cert-allowed-hostname"),
-        skip_client_san_verification: switch(given, "experimental-peer-skip-client-san-verification", false),
+        skip_client_san_verification: switch(given, "peer-skip-client-san-verification", false),
         auto: switch(given, "peer-auto-tls", false),
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use eyrie_server::config::{Address, Url};
 
+use super::feature_gates;
 use super::flags::Kind;
 
 /// Checks a value against its type.
@@ -23,6 +24,16 @@ pub(crate) fn check(kind: Kind, text: &str) -> Result<(), String> {
         Kind::Urls => urls(text).map(|_| ()),
         Kind::OneOf(names) if names.contains(&text) => Ok(()),
         Kind::OneOf(_) => Err("invalid value".into()),
+        Kind::Gates => feature_gates::parse(text).map(|_| ()),
+    }
+}
+
+/// Whether two valid values of a type are the same, such as `1m` and `60s`.
+pub(crate) fn are_equal(kind: Kind, one: &str, other: &str) -> bool {
+    match kind {
+        Kind::Bool => boolean(one) == boolean(other),
+        Kind::Duration => duration(one) == duration(other),
+        _ => one == other,
     }
 }
 

@@ -6,21 +6,22 @@ use std::time::Instant;
 use eyrie_ctl::cli::Parsed;
 use eyrie_ctl::exit::{Done, Failure};
 use eyrie_ctl::size;
-use eyrie_disk::datadir::DataDir;
+use eyrie_disk::datadir::{DataDir, DirError};
 use eyrie_disk::tables::{Options, RedbTables, Sizes};
 use serde_json::json;
 
-use super::zap;
+use super::{lock, zap};
 
 const PLACE: &str = "utl/defrag.rs";
 
 pub(super) fn run(parsed: &Parsed) -> Done {
     let dir = parsed.text("data-dir");
-    defragment(&dir).map_err(|cause| Failure::error(format!("Failed to defragment etcd data[{dir}] ({cause})")))
+    defragment(parsed, &dir).map_err(|cause| Failure::error(format!("Failed to defragment etcd data[{dir}] ({cause})")))
 }
 
-fn defragment(dir: &str) -> Result<(), Box<dyn std::error::Error>> {
-    let held = DataDir::open(Path::new(dir), None)?;
+fn defragment(parsed: &Parsed, dir: &str) -> Result<(), Box<dyn std::error::Error>> {
+    let is_locked = |error: &DirError| matches!(error, DirError::InUse { .. });
+    let held = lock::wait(parsed, is_locked, || DataDir::open(Path::new(dir), None))?;
     let path = held.tables_path();
     let tables = RedbTables::open(&path, Options::default())?;
     let begun = Instant::now();

@@ -7,11 +7,11 @@ use eyrie_ctl::cli::Parsed;
 use eyrie_ctl::exit::{Done, Failure};
 use eyrie_ctl::{Format, NamedValue};
 use eyrie_disk::datadir::{DataDir, Kind};
-use eyrie_disk::etcd::{self, Converted, EtcdDir, Imported};
+use eyrie_disk::etcd::{self, ConvertFault, Converted, EtcdDir, Imported, SourceFault};
 use eyrie_disk::storage_version::{SUPPORTED, StorageVersion};
 use serde_json::json;
 
-use super::zap;
+use super::{lock, zap};
 use crate::output::out;
 
 const PLACE: &str = "utl/migrate.rs";
@@ -38,8 +38,10 @@ pub(super) fn run(parsed: &Parsed) -> Done {
     }
     let (from, to) = (&parsed.text("from"), &parsed.text("data-dir"));
     let optional = |name: &str| Some(parsed.text(name)).filter(|text| !text.is_empty());
-    let source = EtcdDir::open(Path::new(from), optional("from-wal-dir").as_deref().map(Path::new));
-    let source = source.map_err(Failure::error)?;
+    let from_wal_dir = optional("from-wal-dir");
+    let is_locked = |fault: &SourceFault| matches!(fault, SourceFault::Running(_));
+    let open = || EtcdDir::open(Path::new(from), from_wal_dir.as_deref().map(Path::new));
+    let source = lock::wait(parsed, is_locked, open).map_err(Failure::error)?;
     zap::line(
         "info",
         PLACE,
@@ -107,7 +109,9 @@ fn convert(parsed: &Parsed) -> Done {
     }
     let wal_dir = Some(parsed.text("wal-dir")).filter(|text| !text.is_empty());
     let version = |version: StorageVersion| ("storage-version", json!(version.to_string()));
-    match etcd::convert(dir, wal_dir.as_deref().map(Path::new), target, parsed.bool("force")).map_err(Failure::error)? {
+    let is_locked = |fault: &ConvertFault| matches!(fault, ConvertFault::Source(SourceFault::Running(_)));
+    let convert = || etcd::convert(dir, wal_dir.as_deref().map(Path::new), target, parsed.bool("force"));
+    match lock::wait(parsed, is_locked, convert).map_err(Failure::error)? {
         Converted::Unchanged => zap::line("info", PLACE, "storage version up-to-date", &[version(target)]),
         Converted::Steps(steps) => {
             for step in steps {

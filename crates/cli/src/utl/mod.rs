@@ -3,11 +3,12 @@
 //! ```text
 //! arguments -> command (tree, parsed by eyrie_ctl::cli) -> operation (eyrie-disk) -> output, exit code
 //! ```
-//! Messages, layout and exit codes are those of etcdutl 3.5. It never connects to a server.
+//! Messages, layout and exit codes are those of etcdutl. It never connects to a server.
 
 pub(crate) mod cluster;
 mod defrag;
 mod hashkv;
+mod lock;
 mod migrate;
 mod restore;
 mod snapshot;

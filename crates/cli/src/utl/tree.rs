@@ -13,11 +13,13 @@ type Command = cli::Command<Run>;
 pub(super) static ETCDUTL: Program<Run> = Program { root: &ROOT, layout: Layout::Cobra };
 
 static ROOT: Command = Command {
-    persistent: &[WRITE_OUT],
+    persistent: &[TIMEOUT, WRITE_OUT],
     children: &COMMANDS,
     ..Command::new("etcdutl", "", "An administrative command line tool for etcd3.")
 };
 
+const TIMEOUT: Flag =
+    Flag::duration("timeout", "10s", "time to wait for a data directory that is in use (0s waits forever)");
 const WRITE_OUT: Flag =
     Flag::text("write-out", "simple", "set the output format (fields, json, protobuf, simple, table)").short('w');
 
@@ -29,8 +31,7 @@ static COMMANDS: [Command; 8] = [
     },
     Command {
         run: Some(completion),
-        hidden: true,
-        ..Command::new("completion", "<bash|zsh|fish>", "Prints a completion script for a shell")
+        ..Command::new("completion", "<bash|zsh|fish|powershell>", "Prints a completion script for a shell")
     },
     Command {
         flags: &[Flag::path("data-dir", "Required. Defragments a data directory not in use by etcd.").required()],

@@ -9,6 +9,7 @@ pub(super) fn script<R>(root: &'static Command<R>, shell: &str) -> Option<String
         "bash" => Some(bash(root)),
         "zsh" => Some(format!("#compdef {program}\nautoload -U +X bashcompinit && bashcompinit\n{}", bash(root))),
         "fish" => Some(fish(root)),
+        "powershell" => Some(powershell(root)),
         _ => None,
     }
 }
@@ -25,6 +26,13 @@ fn paths<R>(root: &'static Command<R>) -> Vec<CommandPath<R>> {
     paths
 }
 
+/// The subcommands and flags that can follow a command.
+fn candidates<R>(path: &CommandPath<R>) -> Vec<String> {
+    let children = path.command().listed().map(|child| child.name.to_owned());
+    let flags = path.flags().into_iter().filter(|flag| !flag.hidden).map(|flag| format!("--{}", flag.name));
+    children.chain(flags).collect()
+}
+
 fn bash<R>(root: &'static Command<R>) -> String {
     let program = root.name;
     let mut script = format!(
@@ -35,9 +43,7 @@ fn bash<R>(root: &'static Command<R>) -> String {
     for path in paths(root) {
         // A command without subcommands may be followed by arguments.
         let arguments = if path.is_root() || !path.command().children.is_empty() { "" } else { "*" };
-        let children = path.command().listed().map(|child| child.name.to_owned());
-        let flags = path.flags().into_iter().filter(|flag| !flag.hidden).map(|flag| format!("--{}", flag.name));
-        let next: Vec<String> = children.chain(flags).collect();
+        let next = candidates(&path);
         let pattern = format!("\"{}\"{arguments}", path.names_below_root());
         script.push_str(&format!("        {pattern}) candidates=\"{}\" ;;\n", next.join(" ")));
     }
@@ -74,4 +80,52 @@ fn fish<R>(root: &'static Command<R>) -> String {
         }
     }
     script
+}
+
+fn powershell<R>(root: &'static Command<R>) -> String {
+    let program = root.name;
+    let mut script = format!(
+        "Register-ArgumentCompleter -Native -CommandName '{program}' -ScriptBlock {{\n    \
+         param($wordToComplete, $commandAst, $cursorPosition)\n    $candidates = @{{\n"
+    );
+    for path in paths(root) {
+        let next: Vec<String> = candidates(&path).iter().map(|word| format!("'{word}'")).collect();
+        script.push_str(&format!("        '{}' = @({})\n", path.names_below_root(), next.join(", ")));
+    }
+    script.push_str(
+        r#"    }
+    $path = ''
+    foreach ($element in @($commandAst.CommandElements | Select-Object -Skip 1)) {
+        $word = $element.ToString()
+        if ($word -eq $wordToComplete) { break }
+        $longer = "$path $word".Trim()
+        if ($candidates.ContainsKey($longer)) { $path = $longer }
+    }
+    $candidates[$path] | Where-Object { $_ -like "$wordToComplete*" } | ForEach-Object {
+        [System.Management.Automation.CompletionResult]::new($_, $_, 'ParameterValue', $_)
+    }
+}
+"#,
+    );
+    script
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tree::ETCDCTL;
+
+    #[test]
+    fn every_shell_gets_all_commands() {
+        for (shell, line) in [
+            ("bash", "        \"member list\"*) candidates=\"--consistency --help --endpoints "),
+            ("zsh", "#compdef etcdctl\n"),
+            ("fish", "complete -c etcdctl -f -n '__fish_use_subcommand' -a 'options' "),
+            ("powershell", "        'member list' = @('--consistency', '--help', '--endpoints', "),
+        ] {
+            let script = script(ETCDCTL.root, shell).unwrap();
+            assert!(script.contains(line), "{shell}:\n{script}");
+        }
+        assert_eq!(script(ETCDCTL.root, "cmd"), None);
+    }
 }

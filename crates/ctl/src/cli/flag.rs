@@ -272,7 +272,7 @@ impl Parsed {
     }
 
     /// The value of a duration flag.
-    pub(crate) fn duration(&self, name: &str) -> Duration {
+    pub fn duration(&self, name: &str) -> Duration {
         duration::parse(&self.text(name)).unwrap_or_default()
     }
 

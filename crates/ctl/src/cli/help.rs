@@ -29,6 +29,13 @@ pub(super) fn page<R>(layout: Layout, path: &CommandPath<R>, with_help: bool) ->
     }
 }
 
+/// The flags that a command shares with its descendants, one in each line.
+pub(super) fn persistent_flags<R>(command: &Command<R>) -> String {
+    let mut flags = described(command.persistent);
+    flags.sort_by_key(|(flag, _)| flag.name);
+    cobra_flags(&flags)
+}
+
 /// The flags that are listed, with their descriptions.
 fn described(flags: impl IntoIterator<Item = &'static Flag>) -> Vec<(&'static Flag, String)> {
     flags.into_iter().filter(|flag| !flag.hidden).map(|flag| (flag, flag.usage.to_owned())).collect()

@@ -21,9 +21,9 @@ use crate::exit::{self, Done, Failure};
 use crate::screen::{error_line, line, out};
 
 /// The release of etcd's tools with which the programs are compatible.
-const VERSION: &str = "3.5.34";
+const VERSION: &str = "3.7.1";
 /// The supported API version.
-const API_VERSION: &str = "3.5";
+const API_VERSION: &str = "3.7";
 
 /// A program: its commands, and the layout of its help pages.
 pub struct Program<R: 'static> {
@@ -83,13 +83,19 @@ impl<R: Copy> Program<R> {
         Ok(())
     }
 
+    /// Prints the flags that every command accepts. Never fails.
+    pub fn print_options(&self) -> Done {
+        out(format!("The following options can be passed to any command:\n\n{}", help::persistent_flags(self.root)));
+        Ok(())
+    }
+
     /// Prints the completion script for the shell that the first argument names.
     ///
     /// # Errors
     /// The shell is missing or not supported.
     pub fn print_completion(&self, parsed: &Parsed) -> Done {
         let script = completion::script(self.root, &parsed.arg(0));
-        out(script.ok_or_else(|| Failure::args("completion needs one argument: bash, zsh or fish"))?);
+        out(script.ok_or_else(|| Failure::args("completion needs one argument: bash, zsh, fish or powershell"))?);
         Ok(())
     }
 

@@ -19,7 +19,6 @@ use eyrie_api::mvccpb::KeyValue;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::kv::REPLY_BYTES_MAX;
 use super::range::prefix_end;
 
 /// A position in the queue.
@@ -130,9 +129,10 @@ pub(crate) async fn leave(client: &Client, place: &Place, deadline: Deadline) ->
 }
 
 async fn range(client: &Client, request: RangeRequest) -> Result<RangeResponse, CallError> {
+    let max = client.reply_bytes_max();
     client
         .call(None, Repeat::Read, request, |channel, request| async move {
-            KvClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX).range(request).await
+            KvClient::new(channel).max_decoding_message_size(max).range(request).await
         })
         .await
 }
@@ -142,9 +142,10 @@ async fn range(client: &Client, request: RangeRequest) -> Result<RangeResponse, 
 /// # Errors
 /// The request failed.
 pub(crate) async fn txn(client: &Client, request: TxnRequest) -> Result<TxnResponse, CallError> {
+    let max = client.reply_bytes_max();
     client
         .call(None, Repeat::Write, request, |channel, request| async move {
-            KvClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX).txn(request).await
+            KvClient::new(channel).max_decoding_message_size(max).txn(request).await
         })
         .await
 }
@@ -184,7 +185,8 @@ impl<'a> Follow<'a> {
         let _ = sender.try_send(WatchRequest { request_union: Some(union) });
         let channel = self.client.channel(None).await?;
         let request = self.client.request_with_leader(ReceiverStream::new(receiver));
-        let reply = WatchClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX).watch(request).await;
+        let max = self.client.reply_bytes_max();
+        let reply = WatchClient::new(channel).max_decoding_message_size(max).watch(request).await;
         let stream = reply.map_err(CallError::from)?.into_inner();
         self.open = Some((sender, stream));
         Ok(())

@@ -100,7 +100,9 @@ pub(crate) async fn health(mut context: Context) -> Done {
     let config = context.config(Logger::Production)?;
     let printer = context.printer()?;
     let endpoints = if context.parsed.bool("cluster") {
-        let link = context.connect_with(Config { report: Logger::ClientDefault.report(), ..config.clone() }).await?;
+        let mut config = config.clone();
+        config.report = Logger::ClientDefault.report();
+        let link = context.connect_with(config).await?;
         chosen(&context, &link).await?
     } else {
         config.endpoints.clone()
@@ -108,7 +110,8 @@ pub(crate) async fn health(mut context: Context) -> Done {
     let timeout = context.parsed.duration("command-timeout");
     let mut probes = JoinSet::new();
     for endpoint in endpoints {
-        let config = Config { endpoints: vec![endpoint], ..config.clone() };
+        let mut config = config.clone();
+        config.endpoints = vec![endpoint];
         probes.spawn(probe(config, timeout));
     }
     let healths = probes.join_all().await;

@@ -1,8 +1,8 @@
 //! `get`, `put`, `del`, `compaction`.
 
-use eyrie_api::client::Repeat;
-use eyrie_api::etcdserverpb::CompactionRequest;
+use eyrie_api::client::{CallError, Client, Deadline, Repeat};
 use eyrie_api::etcdserverpb::kv_client::KvClient;
+use eyrie_api::etcdserverpb::{CompactionRequest, RangeRequest, RangeResponse};
 
 use super::range;
 use crate::context::Context;
@@ -10,19 +10,24 @@ use crate::exit::{Done, Failure};
 use crate::go::number;
 use crate::screen::line;
 
-/// The client does not limit the size of responses.
-pub(crate) const REPLY_BYTES_MAX: usize = usize::MAX;
-
 /// `get KEY [END]`
 pub(crate) async fn get(mut context: Context) -> Done {
     let request = range::get(&context.parsed)?;
     let mut link = context.connect().await?;
-    let reply = link
-        .client
-        .call(link.deadline(), Repeat::Read, request, |channel, request| async move {
-            KvClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX).range(request).await
-        })
-        .await?;
+    let reply = if context.parsed.bool("stream") {
+        let deadline = link.deadline();
+        let reply = stream(&link.client, deadline, request);
+        match deadline {
+            Some(at) => tokio::time::timeout_at(at, reply).await.unwrap_or(Err(CallError::Deadline(None)))?,
+            None => reply.await?,
+        }
+    } else {
+        let max = link.client.reply_bytes_max();
+        let reply = link.client.call(link.deadline(), Repeat::Read, request, |channel, request| async move {
+            KvClient::new(channel).max_decoding_message_size(max).range(request).await
+        });
+        reply.await?
+    };
     if context.parsed.bool("count-only") && link.printer.format() != "fields" {
         return Err(Failure::args("--count-only is only for `--write-out=fields`"));
     }
@@ -35,14 +40,30 @@ pub(crate) async fn get(mut context: Context) -> Done {
     link.printer.get(&reply)
 }
 
+/// Reads a range as a stream, and joins its parts.
+async fn stream(client: &Client, deadline: Deadline, request: RangeRequest) -> Result<RangeResponse, CallError> {
+    let channel = client.channel(deadline).await?;
+    let mut kv = KvClient::new(channel).max_decoding_message_size(client.reply_bytes_max());
+    let mut parts = kv.range_stream(client.request(request)).await?.into_inner();
+    let mut reply = RangeResponse::default();
+    while let Some(part) = parts.message().await? {
+        let part = part.range_response.unwrap_or_default();
+        reply.kvs.extend(part.kvs);
+        // Only the last part has these.
+        (reply.header, reply.more, reply.count) = (part.header, part.more, part.count);
+    }
+    Ok(reply)
+}
+
 /// `put KEY [VALUE]`
 pub(crate) async fn put(mut context: Context) -> Done {
     let request = range::put(&context.parsed, std::io::stdin().lock())?;
     let link = context.connect().await?;
+    let max = link.client.reply_bytes_max();
     let reply = link
         .client
         .call(link.deadline(), Repeat::Write, request, |channel, request| async move {
-            KvClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX).put(request).await
+            KvClient::new(channel).max_decoding_message_size(max).put(request).await
         })
         .await?;
     link.printer.put(&reply)
@@ -52,10 +73,11 @@ pub(crate) async fn put(mut context: Context) -> Done {
 pub(crate) async fn del(mut context: Context) -> Done {
     let request = range::del(&context.parsed)?;
     let link = context.connect().await?;
+    let max = link.client.reply_bytes_max();
     let reply = link
         .client
         .call(link.deadline(), Repeat::Write, request, |channel, request| async move {
-            KvClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX).delete_range(request).await
+            KvClient::new(channel).max_decoding_message_size(max).delete_range(request).await
         })
         .await?;
     link.printer.del(&reply)

@@ -12,7 +12,6 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-use super::kv::REPLY_BYTES_MAX;
 use crate::context::{Context, Link};
 use crate::exit::{self, Done, Failure};
 use crate::go::number;
@@ -66,10 +65,11 @@ pub(crate) async fn time_to_live(mut context: Context) -> Done {
     let keys = context.parsed.bool("keys");
     let link = context.connect().await?;
     let request = LeaseTimeToLiveRequest { id: lease_id(&context)?, keys };
+    let max = link.client.reply_bytes_max();
     let reply = link
         .client
         .call(None, Repeat::Read, request, |channel, request| async move {
-            LeaseClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX).lease_time_to_live(request).await
+            LeaseClient::new(channel).max_decoding_message_size(max).lease_time_to_live(request).await
         })
         .await
         .map_err(|error| Failure::new(exit::BAD_CONNECTION, error.text()))?;
@@ -79,10 +79,11 @@ pub(crate) async fn time_to_live(mut context: Context) -> Done {
 /// `lease list`
 pub(crate) async fn list(mut context: Context) -> Done {
     let link = context.connect().await?;
+    let max = link.client.reply_bytes_max();
     let reply = link
         .client
         .call(None, Repeat::Read, LeaseLeasesRequest {}, |channel, request| async move {
-            LeaseClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX).lease_leases(request).await
+            LeaseClient::new(channel).max_decoding_message_size(max).lease_leases(request).await
         })
         .await
         .map_err(|error| Failure::new(exit::BAD_CONNECTION, error.text()))?;
@@ -153,6 +154,9 @@ async fn keep_on(link: &Link, id: i64) -> Done {
 type Renewals = (mpsc::Sender<LeaseKeepAliveRequest>, tonic::Streaming<LeaseKeepAliveResponse>);
 
 /// Opens a stream and sends the first renewal.
+///
+/// # Errors
+/// The server rejected the stream.
 async fn open(client: &Client, channel: Channel, id: i64) -> Result<Renewals, tonic::Status> {
     let (sender, receiver) = mpsc::channel(1);
     // The queue has a capacity of one and is empty, so this can't fail.

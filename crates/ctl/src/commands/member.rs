@@ -7,6 +7,7 @@ use eyrie_api::etcdserverpb::{
     MemberRemoveRequest, MemberUpdateRequest,
 };
 
+use super::range;
 use crate::context::{Context, Link};
 use crate::exit::{Done, Failure};
 use crate::go::number;
@@ -14,18 +15,23 @@ use crate::screen::line;
 
 /// `member list`
 pub(crate) async fn list(mut context: Context) -> Done {
+    let linearizable = range::is_linearizable(&context.parsed)?;
     let link = context.connect().await?;
-    let reply = members(&link.client, link.deadline()).await?;
+    let reply = ask_members(&link.client, link.deadline(), linearizable).await?;
     link.printer.member_list(&reply)
 }
 
-/// Fetches the member list.
+/// Fetches the current member list.
 ///
 /// # Errors
 /// The request failed.
 pub(crate) async fn members(client: &Client, deadline: Deadline) -> Result<MemberListResponse, CallError> {
+    ask_members(client, deadline, true).await
+}
+
+async fn ask_members(client: &Client, deadline: Deadline, linearizable: bool) -> Result<MemberListResponse, CallError> {
     client
-        .call(deadline, Repeat::Read, MemberListRequest { linearizable: true }, |channel, request| async move {
+        .call(deadline, Repeat::Read, MemberListRequest { linearizable }, |channel, request| async move {
             ClusterClient::new(channel).member_list(request).await
         })
         .await

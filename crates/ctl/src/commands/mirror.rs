@@ -16,15 +16,12 @@ use eyrie_api::etcdserverpb::{
 use eyrie_api::mvccpb::event::EventType;
 
 use super::concurrency::{Follow, txn};
-use super::kv::REPLY_BYTES_MAX;
 use super::range::prefix_range;
 use crate::context::{Context, Link, user};
 use crate::exit::{self, Done, Failure};
 use crate::screen::line;
 use crate::zaplog::Logger;
 
-/// Keys per read request.
-const PAGE: i64 = 1000;
 /// Interval between two reports of the number of copied keys.
 const REPORT: Duration = Duration::from_secs(30);
 
@@ -87,40 +84,22 @@ fn destination(context: &mut Context) -> Result<Config, Failure> {
     })
     .map_err(Failure::args)?;
     Ok(Config {
-        endpoints: vec![Address::new(parsed.arg(0))],
         dial_timeout: parsed.duration("dial-timeout"),
         keepalive_time: parsed.duration("keepalive-time"),
         keepalive_timeout: parsed.duration("keepalive-timeout"),
-        tls,
         user: user(&parsed.text("dest-user"), &parsed.text("dest-password"), "Destination Password: ")?,
         report: Logger::ClientDefault.report(),
+        ..Config::new(vec![Address::new(parsed.arg(0))], tls)
     })
 }
 
 /// Copies all keys at one revision and returns that revision.
 async fn copy(link: &Link, to: &Client, names: &Names, total: &AtomicI64) -> Result<i64, CallError> {
-    let (mut key, range_end) = prefix_range(&names.prefix);
-    let mut revision = 0;
-    loop {
-        let request = RangeRequest {
-            key: key.clone(),
-            range_end: range_end.clone(),
-            limit: PAGE,
-            revision,
-            serializable: revision != 0,
-            ..RangeRequest::default()
-        };
-        let page = link
-            .client
-            .call(None, Repeat::Read, request, |channel, request| async move {
-                KvClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX).range(request).await
-            })
-            .await?;
-        if revision == 0 {
-            revision = page.header.as_ref().map(|header| header.revision).unwrap_or_default();
-        }
-        for kv in &page.kvs {
-            let put = PutRequest { key: names.renamed(&kv.key), value: kv.value.clone(), ..PutRequest::default() };
+    let (key, range_end) = prefix_range(&names.prefix);
+    let mut pairs = link.client.read_range(None, RangeRequest { key, range_end, ..RangeRequest::default() });
+    while let Some(kvs) = pairs.next().await? {
+        for kv in kvs {
+            let put = PutRequest { key: names.renamed(&kv.key), value: kv.value, ..PutRequest::default() };
             to.call(
                 None,
                 Repeat::Write,
@@ -130,11 +109,8 @@ async fn copy(link: &Link, to: &Client, names: &Names, total: &AtomicI64) -> Res
             .await?;
             total.fetch_add(1, Ordering::Relaxed);
         }
-        match page.kvs.last() {
-            Some(last) if page.more => key = [last.key.as_ref(), b"\0"].concat().into(),
-            _ => return Ok(revision),
-        }
     }
+    Ok(pairs.revision())
 }
 
 /// Replicates later changes; each revision of the source becomes one transaction at the destination.

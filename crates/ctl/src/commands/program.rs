@@ -1,4 +1,4 @@
-//! `version` and `completion`.
+//! `version`, `completion` and `options`.
 
 use crate::context::Context;
 use crate::exit::Done;
@@ -9,7 +9,12 @@ pub(crate) async fn version(_: Context) -> Done {
     ETCDCTL.print_version()
 }
 
-/// `completion bash|zsh|fish`
+/// `completion bash|zsh|fish|powershell`
 pub(crate) async fn completion(context: Context) -> Done {
     ETCDCTL.print_completion(&context.parsed)
+}
+
+/// `options`
+pub(crate) async fn options(_: Context) -> Done {
+    ETCDCTL.print_options()
 }

@@ -65,14 +65,7 @@ pub(crate) fn get(parsed: &Parsed) -> Result<RangeRequest, Failure> {
     if parsed.bool("keys-only") && parsed.bool("count-only") {
         return Err(Failure::args("`--keys-only` and `--count-only` cannot be set at the same time, choose one"));
     }
-    let serializable = match parsed.text("consistency").as_str() {
-        "s" => true,
-        "l" => false,
-        other => {
-            let text = format!("unknown consistency flag {}", quote(other.as_bytes()));
-            return Err(Failure::new(exit::BAD_FEATURE, text));
-        }
-    };
+    let serializable = !is_linearizable(parsed)?;
     let (key, range_end) = range(parsed)?;
     let (order, target) = sorting(parsed)?;
     Ok(RangeRequest {
@@ -90,6 +83,21 @@ pub(crate) fn get(parsed: &Parsed) -> Result<RangeRequest, Failure> {
         min_create_revision: parsed.int("min-create-rev"),
         max_create_revision: parsed.int("max-create-rev"),
     })
+}
+
+/// Reads the flag `--consistency`.
+///
+/// # Errors
+/// Its value is neither `l` nor `s`.
+pub(crate) fn is_linearizable(parsed: &Parsed) -> Result<bool, Failure> {
+    match parsed.text("consistency").as_str() {
+        "l" => Ok(true),
+        "s" => Ok(false),
+        other => {
+            let text = format!("unknown consistency flag {}", quote(other.as_bytes()));
+            Err(Failure::new(exit::BAD_FEATURE, text))
+        }
+    }
 }
 
 fn sorting(parsed: &Parsed) -> Result<(SortOrder, SortTarget), Failure> {

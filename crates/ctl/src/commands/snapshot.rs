@@ -13,7 +13,6 @@ use eyrie_api::etcdserverpb::SnapshotRequest;
 use eyrie_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use sha2::{Digest, Sha256};
 
-use super::kv::REPLY_BYTES_MAX;
 use crate::context::Context;
 use crate::exit::{self, Done, Failure};
 use crate::go::{os_error, size};
@@ -93,7 +92,7 @@ async fn receive(client: &Client, deadline: Deadline, mut file: File) -> Result<
         );
         error.text()
     })?;
-    let mut maintenance = MaintenanceClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX);
+    let mut maintenance = MaintenanceClient::new(channel).max_decoding_message_size(client.reply_bytes_max());
     let refused = |status| {
         let error = CallError::from(status);
         zaplog::client(

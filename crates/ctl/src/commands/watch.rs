@@ -18,7 +18,6 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming};
 
-use super::kv::REPLY_BYTES_MAX;
 use super::range::prefix_range;
 use super::txn_input;
 use super::watch_args::{Environment, split};
@@ -200,7 +199,7 @@ async fn open(client: &Arc<Client>, watches: &[Watch]) -> Result<Opened, Failure
             let _ = sender.try_send(WatchRequest { request_union });
         }
         let request = client.request_with_leader(ReceiverStream::new(receiver));
-        match WatchClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX).watch(request).await {
+        match WatchClient::new(channel).max_decoding_message_size(client.reply_bytes_max()).watch(request).await {
             Ok(response) => return Ok((sender, response.into_inner())),
             Err(status) if is_final(&status) => return Err(CallError::from(status).into()),
             Err(_) => {

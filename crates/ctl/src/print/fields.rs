@@ -154,8 +154,12 @@ impl Printer for Fields {
     fn status(&self, statuses: &[(String, StatusResponse)]) -> Done {
         for (endpoint, status) in statuses {
             header(&status.header)?;
+            let downgrade = status.downgrade_info.clone().unwrap_or_default();
             field("Version", quote(status.version.as_bytes()));
+            field("StorageVersion", quote(status.storage_version.as_bytes()));
             field("DBSize", status.db_size);
+            field("DBSizeInUse", status.db_size_in_use);
+            field("DBSizeQuota", status.db_size_quota);
             field("Leader", status.leader);
             field("IsLearner", status.is_learner);
             field("RaftIndex", status.raft_index);
@@ -163,6 +167,8 @@ impl Printer for Fields {
             field("RaftAppliedIndex", status.raft_applied_index);
             field("Errors", format!("[{}]", status.errors.join(" ")));
             field("Endpoint", quote(endpoint.as_bytes()));
+            field("DowngradeTargetVersion", quote(downgrade.target_version.as_bytes()));
+            field("DowngradeEnabled", downgrade.enabled);
             line("");
         }
         Ok(())
@@ -173,6 +179,7 @@ impl Printer for Fields {
             header(&reply.header)?;
             field("Endpoint", quote(endpoint.as_bytes()));
             field("Hash", reply.hash);
+            field("HashRevision", reply.hash_revision);
             line("");
         }
         Ok(())

@@ -5,11 +5,11 @@ use eyrie_api::etcdserverpb::{
     AlarmResponse, AuthRoleAddResponse, AuthRoleDeleteResponse, AuthRoleGetResponse, AuthRoleGrantPermissionResponse,
     AuthRoleListResponse, AuthRoleRevokePermissionResponse, AuthStatusResponse, AuthUserAddResponse,
     AuthUserChangePasswordResponse, AuthUserDeleteResponse, AuthUserGetResponse, AuthUserGrantRoleResponse,
-    AuthUserListResponse, AuthUserRevokeRoleResponse, DeleteRangeResponse, DowngradeResponse, HashKvResponse,
-    LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeResponse, LeaseTimeToLiveResponse,
-    Member, MemberAddResponse, MemberListResponse, MemberPromoteResponse, MemberRemoveResponse, MemberUpdateResponse,
-    MoveLeaderResponse, PutResponse, RangeResponse, ResponseHeader, ResponseOp, StatusResponse, TxnResponse,
-    WatchResponse, response_op::Response,
+    AuthUserListResponse, AuthUserRevokeRoleResponse, DeleteRangeResponse, DowngradeInfo, DowngradeResponse,
+    HashKvResponse, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeResponse,
+    LeaseTimeToLiveResponse, Member, MemberAddResponse, MemberListResponse, MemberPromoteResponse,
+    MemberRemoveResponse, MemberUpdateResponse, MoveLeaderResponse, PutResponse, RangeResponse, ResponseHeader,
+    ResponseOp, StatusResponse, TxnResponse, WatchResponse, response_op::Response,
 };
 use eyrie_api::mvccpb::{Event, KeyValue};
 use prost::Message;
@@ -149,6 +149,10 @@ fn permission(permission: &Permission) -> String {
         .end()
 }
 
+fn downgrade(info: &DowngradeInfo) -> String {
+    Object::new().some("enabled", info.enabled).some_text("targetVersion", &info.target_version).end()
+}
+
 fn operation(response: &ResponseOp) -> String {
     let inner = match &response.response {
         Some(Response::ResponseRange(reply)) => Object::new().raw("response_range", reply.json()),
@@ -225,20 +229,29 @@ reply! {
             Object::new().some("memberID", alarm.member_id).some("alarm", alarm.alarm).end()
         })
         .end();
-    StatusResponse: |reply| begin(&reply.header)
-        .some_text("version", &reply.version)
-        .some("dbSize", reply.db_size)
-        .some("leader", reply.leader)
-        .some("raftIndex", reply.raft_index)
-        .some("raftTerm", reply.raft_term)
-        .some("raftAppliedIndex", reply.raft_applied_index)
-        .some_texts("errors", &reply.errors)
-        .some("dbSizeInUse", reply.db_size_in_use)
-        .some("isLearner", reply.is_learner)
-        .end();
+    StatusResponse: |reply| {
+        let object = begin(&reply.header)
+            .some_text("version", &reply.version)
+            .some("dbSize", reply.db_size)
+            .some("leader", reply.leader)
+            .some("raftIndex", reply.raft_index)
+            .some("raftTerm", reply.raft_term)
+            .some("raftAppliedIndex", reply.raft_applied_index)
+            .some_texts("errors", &reply.errors)
+            .some("dbSizeInUse", reply.db_size_in_use)
+            .some("isLearner", reply.is_learner)
+            .some_text("storageVersion", &reply.storage_version)
+            .some("dbSizeQuota", reply.db_size_quota);
+        match &reply.downgrade_info {
+            Some(info) => object.raw("downgradeInfo", downgrade(info)),
+            None => object,
+        }
+        .end()
+    };
     HashKvResponse: |reply| begin(&reply.header)
         .some("hash", reply.hash)
         .some("compact_revision", reply.compact_revision)
+        .some("hash_revision", reply.hash_revision)
         .end();
     AuthStatusResponse: |reply| begin(&reply.header)
         .some("enabled", reply.enabled)

@@ -3,6 +3,7 @@
 //!
 //! After normalization of ids and times, the outputs must be equal. The script is `script.txt`.
 
+mod later;
 mod normal;
 mod place;
 mod script;
@@ -12,20 +13,6 @@ use std::path::Path;
 
 use place::{Outcome, Server};
 use script::Step;
-
-/// Help lines that upstream 3.5.1 does not have: flags and commands of later releases.
-const LATER: [&str; 10] = [
-    "\tcompletion\t",
-    "\tdowngrade ",
-    "--range[",
-    "--min-create-rev",
-    "--max-create-rev",
-    "--min-mod-rev",
-    "--max-mod-rev",
-    "--bump-revision",
-    "--mark-compacted",
-    "\tcompletion",
-];
 
 #[test]
 fn both_say_the_same() {
@@ -41,9 +28,9 @@ fn both_say_the_same() {
             let theirs = scope.spawn(|| upstream.run(&upstream_ctl, step));
             (ours.run(&our_ctl, step), theirs.join().expect("a side panicked"))
         });
-        let mut said = ours.told(step, said);
+        let mut said = later::without_columns(step, ours.told(step, said));
         if said.stdout.starts_with("NAME:") {
-            said.stdout = without_later(&said.stdout);
+            said.stdout = later::without_help(&said.stdout);
         }
         compare(step, &upstream.told(step, expected), &said, &mut failures);
     }
@@ -58,7 +45,7 @@ fn every_help_page_is_the_same() {
         let step = Step::raw(words.iter().cloned().chain(["--help".to_owned()]));
         let expected = place::call(&upstream_ctl, &step, &[], Path::new("."));
         let mut said = place::call(&our_ctl, &step, &[], Path::new("."));
-        said.stdout = without_later(&said.stdout);
+        said.stdout = later::without_help(&said.stdout);
         compare(&step, &expected, &said, &mut failures);
     }
     assert!(failures.is_empty(), "{} pages differ:\n\n{}", failures.len(), failures.join("\n"));
@@ -106,12 +93,6 @@ fn commands(ctl: &Path) -> BTreeSet<Vec<String>> {
     }
     assert!(commands.len() > 40, "only {} commands found", commands.len());
     commands
-}
-
-fn without_later(page: &str) -> String {
-    let kept: Vec<&str> = page.split('\n').filter(|line| !LATER.iter().any(|later| line.contains(later))).collect();
-    // Upstream's version is the newest that a package registry provides; this client implements a later one.
-    kept.join("\n").replace("3.5.34", "3.5.1")
 }
 
 fn compare(step: &Step, expected: &Outcome, said: &Outcome, failures: &mut Vec<String>) {

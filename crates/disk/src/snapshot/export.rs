@@ -5,12 +5,13 @@
 use std::io::{self, BufWriter, Write};
 
 use bytes::Bytes;
-use eyrie_state::record::position_key;
+use eyrie_state::record::{CLUSTER_VERSION, position_key};
 use eyrie_state::{Bucket, TableFault};
 use sha2::{Digest, Sha256};
 
 use super::{HASH_LEN, Source};
 use crate::bbolt::{BucketPlan, Image, WriteFault};
+use crate::storage_version::written_cluster_version;
 
 const KEY_BUCKET: &str = "key";
 const WRITE_BUFFER_LEN: usize = 64 * 1024;
@@ -34,7 +35,11 @@ impl<S: Source> Export<S> {
         for bucket in Bucket::ALL {
             let mut pairs = Vec::new();
             source.small(bucket, &mut |key, value| {
-                pairs.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+                let value = match (bucket, key) {
+                    (Bucket::Cluster, CLUSTER_VERSION) => written_cluster_version(value).into(),
+                    _ => Bytes::copy_from_slice(value),
+                };
+                pairs.push((Bytes::copy_from_slice(key), value));
             })?;
             if bucket == Bucket::Meta {
                 let (index, term) = source.applied();

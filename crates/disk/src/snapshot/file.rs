@@ -221,7 +221,10 @@ impl SnapshotFile {
     }
 
     /// Checks the content except for the history.
-    fn check_buckets(&self) -> Result<(), SnapshotFault> {
+    ///
+    /// # Errors
+    /// [`SnapshotFault`] names the first problem.
+    pub fn check_buckets(&self) -> Result<(), SnapshotFault> {
         if self.database.bucket(b"key")?.is_none() {
             return Err(SnapshotFault::Foreign("bucket \"key\" is missing".into()));
         }
@@ -236,7 +239,10 @@ impl SnapshotFile {
     }
 
     /// Same as [`SnapshotFile::history`], but also checks that revisions are strictly increasing.
-    pub(crate) fn history_in_order<E: From<SnapshotFault>>(
+    ///
+    /// # Errors
+    /// As for [`SnapshotFile::history`].
+    pub fn history_in_order<E: From<SnapshotFault>>(
         &self,
         mut visit: impl FnMut(Position, bool, &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {

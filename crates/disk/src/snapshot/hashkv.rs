@@ -68,21 +68,35 @@ impl SnapshotFile {
         Ok(HashKv { hash, revision: upto, compact_revision })
     }
 
+    /// The same as `hash_kv(0)`, without any state per key: `is_live` is called for each record in order, and returns
+    /// whether it is the live record of its key.
+    ///
+    /// # Errors
+    /// [`HashFault`] if a record is invalid.
+    pub fn hash_kv_of(&self, mut is_live: impl FnMut(Position, &[u8]) -> bool) -> Result<HashKv, HashFault> {
+        let compact_revision = self.compact_revision()?;
+        let (mut revision, mut hash, mut any) = (compact_revision.max(1), crc32c::crc32c(b"key"), false);
+        self.history::<SnapshotFault>(|at, tombstone, record| {
+            revision = revision.max(at.main);
+            let is_live = is_live(at, record);
+            any |= is_live;
+            if at.main > compact_revision || is_live {
+                let (name, len) = position_key(at, tombstone);
+                hash = crc32c::crc32c_append(hash, &name[..len]);
+                hash = crc32c::crc32c_append(hash, record);
+            }
+            Ok(())
+        })?;
+        // without keys, etcd's rule is another one
+        if any { Ok(HashKv { hash, revision, compact_revision }) } else { self.hash_kv(0) }
+    }
+
     /// The last compacted revision, or -1 if there was no compaction.
     ///
     /// # Errors
     /// [`SnapshotFault`] if the stored revision is invalid.
     pub fn compact_revision(&self) -> Result<i64, SnapshotFault> {
-        let mut revision = -1;
-        for (key, value) in self.small(Bucket::Meta)? {
-            if key == META_COMPACT_FINISHED || key == META_COMPACT_SCHEDULED {
-                let (at, _) = parse_position_key(&value).ok_or_else(|| {
-                    SnapshotFault::Foreign(format!("meta {} is not a revision", String::from_utf8_lossy(&key)))
-                })?;
-                revision = revision.max(at.main);
-            }
-        }
-        Ok(revision)
+        compact_revision(&self.small(Bucket::Meta)?)
     }
 
     /// Positions of the records at or before the compaction that are still visible at `upto`.
@@ -120,6 +134,20 @@ impl SnapshotFile {
         })?;
         Ok(last)
     }
+}
+
+/// The last compacted revision in the rows of bucket `meta`, or -1.
+pub(super) fn compact_revision(meta: &[(Bytes, Bytes)]) -> Result<i64, SnapshotFault> {
+    let mut revision = -1;
+    for (key, value) in meta {
+        if key == META_COMPACT_FINISHED || key == META_COMPACT_SCHEDULED {
+            let (at, _) = parse_position_key(value).ok_or_else(|| {
+                SnapshotFault::Foreign(format!("meta {} is not a revision", String::from_utf8_lossy(key)))
+            })?;
+            revision = revision.max(at.main);
+        }
+    }
+    Ok(revision)
 }
 
 /// Positions of the records that aren't tombstones, ascending.

@@ -9,11 +9,13 @@
 use std::path::Path;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
+use bytes::Bytes;
 use eyrie_raft::{HardState, LogStart};
 use eyrie_state::record::{META_COMPACT_FINISHED, META_COMPACT_SCHEDULED, revision_bytes};
 use eyrie_state::{Bucket, LogIndex, Member, Position, TableFault, Term, member_json, member_key};
 
 use super::file::is_bump;
+use super::hashkv::compact_revision;
 use super::{SnapshotFault, SnapshotFile};
 use crate::datadir::{DataDir, DirError};
 use crate::storage_version;
@@ -67,7 +69,35 @@ pub enum InstallError {
     },
 }
 
-/// Changes made to the file's content.
+/// What a data directory is created from: a snapshot file, or live keys that were never in one.
+pub trait Content: Sync {
+    /// Visits all records of history. Their positions must be strictly increasing.
+    ///
+    /// # Errors
+    /// The visitor's error, or [`InstallError::Snapshot`] if the content is invalid.
+    fn visit_history(&self, visit: &mut Visitor<'_>) -> Result<(), InstallError>;
+
+    /// The rows of a small bucket, in order.
+    ///
+    /// # Errors
+    /// [`SnapshotFault`] if they can't be read.
+    fn rows(&self, bucket: Bucket) -> Result<Vec<(Bytes, Bytes)>, SnapshotFault>;
+}
+
+/// Takes the position of a record, whether it is a tombstone, and its bytes.
+pub type Visitor<'a> = dyn FnMut(Position, bool, &[u8]) -> Result<(), InstallError> + 'a;
+
+impl Content for SnapshotFile {
+    fn visit_history(&self, visit: &mut Visitor<'_>) -> Result<(), InstallError> {
+        self.history_in_order(visit)
+    }
+
+    fn rows(&self, bucket: Bucket) -> Result<Vec<(Bytes, Bytes)>, SnapshotFault> {
+        self.small(bucket)
+    }
+}
+
+/// Changes made to the content.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Edits {
     /// Replaces the members in the file.
@@ -97,16 +127,16 @@ struct HistorySummary {
     bumped_to: i64,
 }
 
-/// Loads the tables of `dir` from a verified file, makes them durable and reads them back.
+/// Loads the tables of `dir` from verified content, makes them durable and reads them back.
 pub(crate) fn load_tables(
     dir: &DataDir,
-    file: &SnapshotFile,
+    content: &impl Content,
     edits: &Edits,
     applied: (LogIndex, Term),
 ) -> Result<Installed, InstallError> {
     let path = dir.tables_path();
     let mut builder = TablesBuilder::create(&path)?;
-    let read = fill(&mut builder, file, edits)?;
+    let read = fill(&mut builder, content, edits)?;
     builder.finish(applied)?;
     read_back(&path, read)
 }
@@ -148,9 +178,9 @@ impl StagedTables {
     }
 }
 
-/// Adds the content of `file` to the tables, changed by `edits`.
-fn fill(builder: &mut TablesBuilder, file: &SnapshotFile, edits: &Edits) -> Result<HistorySummary, InstallError> {
-    let read = load_history(builder, file)?;
+/// Adds the content to the tables, changed by `edits`.
+fn fill(builder: &mut TablesBuilder, content: &impl Content, edits: &Edits) -> Result<HistorySummary, InstallError> {
+    let read = load_history(builder, content)?;
     for bucket in Bucket::ALL {
         match (bucket, &edits.members) {
             (Bucket::Members, Some(members)) => {
@@ -160,11 +190,11 @@ fn fill(builder: &mut TablesBuilder, file: &SnapshotFile, edits: &Edits) -> Resu
             }
             (Bucket::MembersRemoved, _) if edits.forget_removed => {}
             (Bucket::Meta, _) => {
-                let scheduled = scheduled_compaction(file, edits, read.newest, read.bumped_to)?;
-                put_marks(builder, file, scheduled)?;
+                let scheduled = scheduled_compaction(content, edits, read.newest, read.bumped_to)?;
+                put_marks(builder, content, scheduled)?;
             }
             _ => {
-                for (key, value) in file.small(bucket)? {
+                for (key, value) in content.rows(bucket)? {
                     if storage_version::belongs(bucket, &key, &value) {
                         builder.put(bucket, &key, &value)?;
                     }
@@ -191,11 +221,11 @@ fn read_back(path: &Path, read: HistorySummary) -> Result<Installed, InstallErro
 }
 
 /// Copies the history. Another thread reads and encodes the records; this one writes them.
-fn load_history(builder: &mut TablesBuilder, file: &SnapshotFile) -> Result<HistorySummary, InstallError> {
+fn load_history(builder: &mut TablesBuilder, content: &impl Content) -> Result<HistorySummary, InstallError> {
     std::thread::scope(|scope| {
         let (sender, full_batches) = sync_channel::<Batch>(BATCHES_AHEAD);
         let (empty_sender, empty_receiver) = sync_channel::<Batch>(BATCHES_AHEAD + 2);
-        let reader = scope.spawn(move || read_history(file, &sender, &empty_receiver));
+        let reader = scope.spawn(move || read_history(content, &sender, &empty_receiver));
         let mut written = Ok(());
         for batch in full_batches {
             match builder.push_batch(batch) {
@@ -214,12 +244,12 @@ fn load_history(builder: &mut TablesBuilder, file: &SnapshotFile) -> Result<Hist
 
 /// Keeps reading after the writer has stopped: the writer reports the error.
 fn read_history(
-    file: &SnapshotFile,
+    content: &impl Content,
     sender: &SyncSender<Batch>,
     empty: &Receiver<Batch>,
 ) -> Result<HistorySummary, InstallError> {
     let (mut read, mut batch, mut taken) = (HistorySummary::default(), Batch::default(), true);
-    file.history_in_order::<InstallError>(|at, tombstone, record| {
+    content.visit_history(&mut |at, tombstone, record| {
         if is_bump(record) {
             read.bumped_to = at.main;
             return Ok(());
@@ -249,14 +279,14 @@ pub(crate) fn finish(dir: &DataDir, start: &LogStart, hard_state: &HardState) ->
     Ok(dir.finish()?)
 }
 
-/// The revision at which the tables must be compacted, if the file doesn't already record it.
+/// The revision at which the tables must be compacted, if the content doesn't already record it.
 fn scheduled_compaction(
-    file: &SnapshotFile,
+    content: &impl Content,
     edits: &Edits,
     newest: i64,
     bumped_to: i64,
 ) -> Result<Option<i64>, InstallError> {
-    let compacted = file.compact_revision()?;
+    let compacted = compact_revision(&content.rows(Bucket::Meta)?)?;
     let latest = newest.max(bumped_to).max(compacted).max(1);
     if edits.bump_revision > 0 {
         let bump = i64::try_from(edits.bump_revision).ok().and_then(|by| latest.checked_add(by));
@@ -267,8 +297,8 @@ fn scheduled_compaction(
 }
 
 /// Writes bucket `meta` with only the compaction marks. The rest belongs to the old cluster's log.
-fn put_marks(builder: &mut TablesBuilder, file: &SnapshotFile, scheduled: Option<i64>) -> Result<(), InstallError> {
-    for (key, value) in file.small(Bucket::Meta)? {
+fn put_marks(builder: &mut TablesBuilder, content: &impl Content, scheduled: Option<i64>) -> Result<(), InstallError> {
+    for (key, value) in content.rows(Bucket::Meta)? {
         let replaced = scheduled.is_some() && key == META_COMPACT_SCHEDULED;
         if (key == META_COMPACT_SCHEDULED || key == META_COMPACT_FINISHED) && !replaced {
             builder.put(Bucket::Meta, &key, &value)?;

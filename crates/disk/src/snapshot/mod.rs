@@ -17,9 +17,9 @@ pub use export::{Export, ExportFault};
 pub use file::{SnapshotFault, SnapshotFile, Status, UnverifiedSnapshot};
 pub use hash::hash_all;
 pub use hashkv::{HashFault, HashKv};
-pub use install::InstallError;
+pub use install::{Content, InstallError, Visitor};
 pub(crate) use install::{Edits, finish, load_tables};
-pub use restore::{RestoreTarget, Restored, restore, restore_unproven};
+pub use restore::{RestoreTarget, Restored, restore, restore_content, restore_unproven};
 pub use source::Source;
 
 /// Length in bytes of the SHA-256 at the end of a snapshot file.

@@ -5,10 +5,12 @@
 
 use std::path::Path;
 
+use bytes::Bytes;
 use eyrie_raft::{HardState, LogStart, Membership};
-use eyrie_state::{LogIndex, Member, Term};
+use eyrie_state::record::AUTH_ENABLED;
+use eyrie_state::{Bucket, LogIndex, Member, Term};
 
-use super::install::{Edits, Installed, StagedTables, finish, load_tables};
+use super::install::{Content, Edits, Installed, StagedTables, finish, load_tables};
 use super::{InstallError, SnapshotFile, UnverifiedSnapshot};
 use crate::datadir::{DataDir, Identity};
 
@@ -51,9 +53,17 @@ pub struct Restored {
 /// [`InstallError`]; the data directory is then unchanged or marked unfinished.
 pub fn restore(file: &SnapshotFile, target: RestoreTarget<'_>) -> Result<Restored, InstallError> {
     file.ensure_content()?;
-    let plan = Plan::new(file, &target)?;
+    restore_content(file, target)
+}
+
+/// Same as [`restore`], for any content.
+///
+/// # Errors
+/// [`InstallError`]; the data directory is then unchanged or marked unfinished.
+pub fn restore_content(content: &impl Content, target: RestoreTarget<'_>) -> Result<Restored, InstallError> {
+    let plan = Plan::new(content, &target)?;
     let dir = DataDir::create_for_restore(target.data_dir, target.wal_dir, target.identity)?;
-    let installed = load_tables(&dir, file, &plan.edits, plan.applied())?;
+    let installed = load_tables(&dir, content, &plan.edits, plan.applied())?;
     plan.finish(&dir, installed)
 }
 
@@ -88,7 +98,7 @@ struct Plan {
 }
 
 impl Plan {
-    fn new(file: &SnapshotFile, target: &RestoreTarget<'_>) -> Result<Self, InstallError> {
+    fn new(content: &impl Content, target: &RestoreTarget<'_>) -> Result<Self, InstallError> {
         let mut voters: Vec<u64> = target.members.iter().map(|member| member.id.0).collect();
         voters.sort_unstable();
         let start = LogStart {
@@ -98,7 +108,8 @@ impl Plan {
         };
         let members = Some(target.members.clone());
         let edits = Edits { members, forget_removed: true, bump_revision: target.bump_revision };
-        Ok(Self { edits, start, auth_enabled: file.auth_enabled()? })
+        let is_enabled = |(key, value): &(Bytes, Bytes)| key == AUTH_ENABLED && **value == [1];
+        Ok(Self { edits, start, auth_enabled: content.rows(Bucket::Auth)?.iter().any(is_enabled) })
     }
 
     fn applied(&self) -> (LogIndex, Term) {

@@ -51,8 +51,9 @@ const RECORD_EXTRA_BYTES: u64 = 5;
 /// Options of the tables.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Maximum time between staging and committing a change.
-    pub flush_interval: Duration,
+    /// Maximum time between staging and committing a change. `None`: a second while little is staged, so that commits rarely
+    /// delay the syncs of the log on the same disk; else 100 ms, so that they stay small.
+    pub flush_interval: Option<Duration>,
     /// If more bytes than this are staged, they are committed immediately.
     pub flush_bytes: usize,
     /// Size of redb's page cache, in bytes.
@@ -93,7 +94,7 @@ impl fmt::Debug for OnCommit {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            flush_interval: Duration::from_millis(100),
+            flush_interval: None,
             flush_bytes: 8 << 20,
             cache_bytes: 32 << 20,
             reserve_bytes: 32 << 20,
@@ -210,6 +211,11 @@ impl TablesHandle {
         let file_bytes = store::disk_bytes(&self.shared.path)?;
         let in_use = base.header().bytes + base.header().records * RECORD_EXTRA_BYTES + FILE_BYTES_MIN;
         Ok(Sizes { file_bytes, in_use_bytes: in_use.min(file_bytes) })
+    }
+
+    /// Whether staging may have to wait for the disk soon.
+    pub fn is_behind(&self) -> bool {
+        self.shared.staged_bytes() > self.shared.options.flush_bytes
     }
 
     /// The free space on the tables' disk. If it is short, the server rejects writes. Costs one system call.

@@ -15,7 +15,7 @@ use std::{
         atomic::{AtomicBool, Ordering},
         mpsc,
     },
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use eyrie_state::{Change, LogIndex, Position, TableFault, TableOp, Term};
@@ -32,6 +32,10 @@ use super::{
     view::Snapshot,
 };
 
+/// How long a staged change waits for its commit by default, while at most `FEW_BYTES` are staged, and with more.
+const INTERVAL_WITH_FEW: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_millis(100);
+const FEW_BYTES: usize = 512 << 10;
 /// Staging blocks while more than this many flushes are pending.
 const BACKLOG_FLUSHES: usize = 8;
 /// Maximum number of staged bytes while the disk is full. Nothing can be committed then and the server rejects writes,
@@ -137,6 +141,12 @@ impl Shared {
         mem.active_bytes + mem.frozen_bytes
     }
 
+    /// How long a staged change may wait for its commit.
+    fn interval(&self) -> Duration {
+        let has_few = || self.mem.read().active_bytes <= FEW_BYTES;
+        self.options.flush_interval.unwrap_or_else(|| if has_few() { INTERVAL_WITH_FEW } else { INTERVAL })
+    }
+
     pub(super) fn check(&self) -> Result<(), TableFault> {
         if self.faulty.load(Ordering::Acquire) {
             return Err(self
@@ -152,19 +162,21 @@ impl Shared {
     /// Stages a change, which is visible immediately. Blocks while too much is staged.
     pub(super) fn stage(&self, change: Change) -> Result<(), TableFault> {
         self.check()?;
-        let (was_empty, active_bytes, staged_bytes) = {
+        let (bytes_before, active_bytes, staged_bytes) = {
             let mut mem = self.mem.write();
             mem.last = check_order(&self.path, &change, mem.last)?;
-            let was_empty = mem.active_bytes == 0;
+            let bytes_before = mem.active_bytes;
             let (mark, bytes) = mem.active.push(change.ops, change.applied);
             mem.mark = mark;
             // A change without operations still advances the log position, and must be committed.
             mem.active_bytes = bytes.max(1);
             mem.applied = change.applied.unwrap_or(mem.applied);
             mem.staged += 1;
-            (was_empty, mem.active_bytes, mem.active_bytes + mem.frozen_bytes)
+            (bytes_before, mem.active_bytes, mem.active_bytes + mem.frozen_bytes)
         };
-        if was_empty || active_bytes > self.options.flush_bytes {
+        // The writer thread waits for the first change, and less long from here on.
+        let is_due_sooner = bytes_before == 0 || (bytes_before <= FEW_BYTES && active_bytes > FEW_BYTES);
+        if is_due_sooner || active_bytes > self.options.flush_bytes {
             let mut control = self.control.lock();
             control.waiting_since.get_or_insert_with(Instant::now);
             control.commit_now |= active_bytes > self.options.flush_bytes;
@@ -324,7 +336,7 @@ impl Writer {
                 self.shared.to_writer.wait(&mut control);
                 continue;
             };
-            let due = since + self.shared.options.flush_interval;
+            let due = since + self.shared.interval();
             if control.commit_now || Instant::now() >= due {
                 return Next::Commit;
             }

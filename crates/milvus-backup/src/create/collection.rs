@@ -1,6 +1,6 @@
 //! Backup of one collection: metadata and segments.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_api::milvus as pb;
 use eyrie_milvus::logical::CollectionName;
@@ -28,6 +28,8 @@ pub(super) struct Done {
 
 /// State of a segment whose rows are in object storage.
 const FLUSHED: i32 = 4;
+/// States that a segment soon leaves: its flush is being completed, or compaction replaced it.
+const PASSING: [i32; 2] = [5, 6];
 /// Level of a segment that contains only deletes.
 const LEVEL_ZERO: i32 = 1;
 
@@ -164,11 +166,28 @@ impl Run<'_> {
     }
 
     /// Segments whose rows are in object storage, according to Milvus.
+    ///
+    /// Milvus may report a flush as complete before its segments have that state. So this waits for segments in a
+    /// [`PASSING`] state; later ones have only later rows.
     async fn flushed_segments(&self, name: &CollectionName) -> Result<Vec<pb::PersistentSegmentInfo>> {
+        let mut infos = self.listed_segments(name).await?;
+        let passing = |info: &pb::PersistentSegmentInfo| PASSING.contains(&info.state);
+        let awaited: BTreeSet<i64> = infos.iter().filter(|info| passing(info)).map(|info| info.segment_id).collect();
+        if !awaited.is_empty() {
+            let left = || async {
+                let infos = self.listed_segments(name).await?;
+                Ok(!infos.iter().any(|info| passing(info) && awaited.contains(&info.segment_id)))
+            };
+            self.until_flushed(&name.to_string(), left).await?;
+            infos = self.listed_segments(name).await?;
+        }
+        Ok(infos.into_iter().filter(|info| info.state == FLUSHED).collect())
+    }
+
+    async fn listed_segments(&self, name: &CollectionName) -> Result<Vec<pb::PersistentSegmentInfo>> {
         let request =
             pb::GetPersistentSegmentInfoRequest { db_name: name.database.clone(), collection_name: name.name.clone() };
-        let infos = self.milvus.get_persistent_segment_info(request).await?.infos;
-        Ok(infos.into_iter().filter(|info| info.state == FLUSHED).collect())
+        Ok(self.milvus.get_persistent_segment_info(request).await?.infos)
     }
 
     /// Lists the segments, copies their binlogs and adds them to the metadata.

@@ -91,7 +91,7 @@ impl Run<'_> {
     }
 
     /// Polls until `flushed` returns true.
-    async fn until_flushed(&self, what: &str, flushed: impl AsyncFn() -> Result<bool>) -> Result<()> {
+    pub(super) async fn until_flushed(&self, what: &str, flushed: impl AsyncFn() -> Result<bool>) -> Result<()> {
         let began = Instant::now();
         let mut backoff = poll_backoff();
         while !flushed().await? {

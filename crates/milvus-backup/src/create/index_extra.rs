@@ -13,8 +13,8 @@ use bytes::Bytes;
 use eyrie_api::client::{Address, CallError, Client, Config, Repeat, Tls, TlsFiles, User};
 use eyrie_api::milvus::FieldSchema;
 use eyrie_api::milvus_log::{FieldIndex, SegmentInfo};
+use eyrie_api::pb::RangeRequest;
 use eyrie_api::pb::kv_client::KvClient;
-use eyrie_api::pb::{RangeRequest, RangeResponse};
 use eyrie_milvus::logical::meta::{BackupInfo, CollectionBackup, IndexInfo};
 use eyrie_object_storage::progress::Reporter;
 use prost::Message;
@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use super::Options;
 use crate::config::EtcdSettings;
-use crate::limits::{ETCD_ANSWER_LEN_MAX, ETCD_CALL_LIMIT, ETCD_PAGE};
+use crate::limits::{ETCD_ANSWER_LEN_MAX, ETCD_CALL_LIMIT};
 use crate::schema;
 use crate::{Error, ErrorKind, Result};
 
@@ -65,13 +65,24 @@ impl IndexExtra {
         let client = Client::new(Config { user, ..Config::new(addresses, tls) });
         let client = client.await.map_err(|error| unreadable(&endpoints, &error))?;
         let extra = IndexExtra { client, root: format!("{}/meta/", settings.root), endpoints };
-        if extra.page("", None, 1).await?.kvs.is_empty() {
+        if extra.is_empty().await? {
             let what = format!("etcd at {} has no keys under {}", extra.endpoints, extra.root);
             return Err(
                 Error::new(ErrorKind::NotFound, what).advise("set milvus.etcd.rootPath to Milvus's etcd.rootPath")
             );
         }
         Ok(extra)
+    }
+
+    async fn is_empty(&self) -> Result<bool> {
+        let key = self.root.clone().into_bytes();
+        let request =
+            RangeRequest { range_end: prefix_end(&key), key: key.into(), limit: 1, ..RangeRequest::default() };
+        let deadline = Some(Instant::now() + ETCD_CALL_LIMIT);
+        let read = self.client.call(deadline, Repeat::Read, request, |channel, request| async move {
+            KvClient::new(channel).max_decoding_message_size(ETCD_ANSWER_LEN_MAX).range(request).await
+        });
+        Ok(read.await.map_err(|error| unreadable(&self.endpoints, &error))?.kvs.is_empty())
     }
 
     /// Adds the metadata from etcd to each collection.
@@ -142,32 +153,27 @@ impl IndexExtra {
 
     /// The values of all keys with this prefix.
     async fn all(&self, prefix: &str) -> Result<Vec<Bytes>> {
-        let (mut values, mut after) = (Vec::new(), None);
+        let key = format!("{}{prefix}", self.root).into_bytes();
+        let request = RangeRequest { range_end: prefix_end(&key), key: key.into(), ..RangeRequest::default() };
+        let mut pairs = self.client.read_range(None, request);
+        let mut values = Vec::new();
         loop {
-            let page = self.page(prefix, after, ETCD_PAGE).await?;
-            after = page.kvs.last().map(|last| last.key.clone());
-            values.extend(page.kvs.into_iter().map(|kv| kv.value));
-            if !page.more {
-                return Ok(values);
+            let read = tokio::time::timeout(ETCD_CALL_LIMIT, pairs.next()).await;
+            match read.unwrap_or(Err(CallError::Deadline(None))).map_err(|error| unreadable(&self.endpoints, &error))? {
+                Some(kvs) => values.extend(kvs.into_iter().map(|kv| kv.value)),
+                None => return Ok(values),
             }
         }
     }
+}
 
-    async fn page(&self, prefix: &str, after: Option<Bytes>, limit: i64) -> Result<RangeResponse> {
-        let first = format!("{}{prefix}", self.root).into_bytes();
-        let mut end = first.clone();
-        // The prefix ends with a slash, so incrementing its last byte can't overflow.
-        if let Some(last) = end.last_mut() {
-            *last += 1;
-        }
-        let key = after.map_or(first, |after| [after.as_ref(), &[0]].concat());
-        let request = RangeRequest { key: key.into(), range_end: end.into(), limit, ..RangeRequest::default() };
-        let deadline = Some(Instant::now() + ETCD_CALL_LIMIT);
-        let read = self.client.call(deadline, Repeat::Read, request, |channel, request| async move {
-            KvClient::new(channel).max_decoding_message_size(ETCD_ANSWER_LEN_MAX).range(request).await
-        });
-        read.await.map_err(|error| unreadable(&self.endpoints, &error))
+/// The first key behind all that begin with `prefix`, which ends with a slash.
+fn prefix_end(prefix: &[u8]) -> Bytes {
+    let mut end = prefix.to_vec();
+    if let Some(last) = end.last_mut() {
+        *last += 1;
     }
+    end.into()
 }
 
 /// Turns an etcd failure into a warning, unless the backup is for a new standby.

@@ -74,6 +74,8 @@ struct State {
     stuck: Vec<String>,
     /// Collections whose flush never completes.
     slow: Vec<String>,
+    /// How many times segments are still listed as being flushed.
+    flushing: usize,
     /// The call that never gets a response.
     held: Option<(usize, Held)>,
     version: String,
@@ -208,6 +210,11 @@ impl FakeMilvus {
     /// The description of a collection.
     pub(crate) fn description(&self, name: &str) -> String {
         self.state.lock().unwrap().collections[name].schema.description.clone()
+    }
+
+    /// Lists segments as being flushed this many times, though their flush is complete.
+    pub(crate) fn is_flushing(&self, times: usize) {
+        self.state.lock().unwrap().flushing = times;
     }
 
     /// Drops a collection.

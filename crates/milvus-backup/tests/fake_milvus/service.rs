@@ -97,7 +97,12 @@ impl MilvusService for FakeMilvus {
     ) -> Answer<pb::GetPersistentSegmentInfoResponse> {
         self.meet().await?;
         let collection = found!(self, &request.get_ref().collection_name, GetPersistentSegmentInfoResponse);
-        let infos = collection.segments;
+        let mut infos = collection.segments;
+        let state = &mut self.state.lock().unwrap();
+        if let Some(left) = state.flushing.checked_sub(1) {
+            state.flushing = left;
+            infos.iter_mut().for_each(|info| info.state = 5);
+        }
         Ok(Response::new(pb::GetPersistentSegmentInfoResponse { status: Some(ok()), infos }))
     }
 

@@ -27,6 +27,8 @@ impl Etcd {
 
 #[tonic::async_trait]
 impl Kv for Etcd {
+    type RangeStreamStream = tokio_stream::Empty<Result<pb::RangeStreamResponse, Status>>;
+
     async fn range(&self, request: Request<pb::RangeRequest>) -> Answer<pb::RangeResponse> {
         if self.0.is_empty() {
             return Err(Status::permission_denied("etcdserver: permission denied"));
@@ -42,6 +44,10 @@ impl Kv for Etcd {
         });
         let more = found.next().is_some();
         Ok(Response::new(pb::RangeResponse { kvs: kvs.into_iter().collect(), more, ..Default::default() }))
+    }
+
+    async fn range_stream(&self, _: Request<pb::RangeRequest>) -> Answer<Self::RangeStreamStream> {
+        Err(Status::unimplemented("an older etcd"))
     }
 
     async fn put(&self, _: Request<pb::PutRequest>) -> Answer<pb::PutResponse> {

@@ -1,6 +1,7 @@
-//! Operations on the cluster: membership changes, replacement of corrupt members, comparison of their data, and
+//! Operations on the cluster: membership changes, its version, replacement of corrupt members, comparison of their data, and
 //! requests of peers.
 
+mod cluster_version;
 mod corruption_check;
 mod member_replacement;
 pub(crate) mod members;

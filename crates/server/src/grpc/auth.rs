@@ -66,11 +66,13 @@ impl pb::auth_server::Auth for AuthService {
     }
 
     async fn auth_status(&self, _: Request<pb::AuthStatusRequest>) -> ServiceResult<pb::AuthStatusResponse> {
-        let read = |auth: &Auth, author: &Author| {
-            root(auth, author)?;
-            Ok((auth.enabled(), auth.revision().0))
-        };
-        let (header, (enabled, auth_revision)) = self.read(read).await?;
+        self.store.linearize().await?;
+        // Authorized by the table of methods: whether it needs a user depends on the release.
+        let (revision, enabled, auth_revision) = self.store.read(|state| {
+            let auth = state.auth();
+            (state.revision(), auth.enabled(), auth.revision().0)
+        });
+        let header = Some(self.store.header(revision));
         Ok(Response::new(pb::AuthStatusResponse { header, enabled, auth_revision }))
     }
 

@@ -27,7 +27,7 @@ pub(crate) async fn authenticate(
     headers: &HeaderMap,
     extensions: &Extensions,
 ) -> Result<Option<Store>, ServeError> {
-    let required_role = required_role(path);
+    let required_role = required_role(path, store.release());
     if required_role == RequiredRole::Nothing || !store.read(|state| state.auth().enabled()) {
         return Ok(None);
     }

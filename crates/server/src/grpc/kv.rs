@@ -1,12 +1,16 @@
 //! Service `KV`.
 
+use std::time::Instant;
+
 use eyrie_api::pb;
 use eyrie_state::{Command, CommandResponse, RequestError, Revision, validate};
 use tonic::{Request, Response, Status};
 
 use crate::convert;
 use crate::errors::ServeError;
+use crate::grpc::range_stream::RangeMessages;
 use crate::store::Store;
+use crate::telemetry::metrics::RequestKind;
 
 /// See the module.
 #[derive(Debug, Clone)]
@@ -20,9 +24,12 @@ impl KvService {
         let range = convert::range(request)?;
         if !serializable {
             self.store.refuse_if_learner()?;
-            self.store.linearize().await?;
         }
-        let (revision, answer) = self.store.range(&range)?;
+        let begun = Instant::now();
+        let current = if serializable { Ok(()) } else { self.store.linearize().await };
+        let answered = current.and_then(|()| self.store.range(&range));
+        self.completed(RequestKind::Range, answered.is_ok(), begun);
+        let (revision, answer) = answered?;
         Ok(convert::range_response(self.store.header(revision), answer))
     }
 
@@ -57,16 +64,21 @@ impl KvService {
         let txn = convert::txn(request, self.store.txn_ops_max())?;
         validate::txn(&txn, self.store.txn_ops_max()).map_err(ServeError::from)?;
         let (revision, answer) = if txn.is_read_only() {
-            if !serializable {
-                self.store.linearize().await?;
-            }
-            self.store.read_txn(&txn)?
+            let begun = Instant::now();
+            let current = if serializable { Ok(()) } else { self.store.linearize().await };
+            let answered = current.and_then(|()| self.store.read_txn(&txn));
+            self.completed(RequestKind::ReadonlyTxn, answered.is_ok(), begun);
+            answered?
         } else {
             let (revision, answer) = self.store.propose(Command::Txn(txn)).await?;
             let CommandResponse::Txn(answer) = answer else { return Err(mismatch("transaction")) };
             (revision, answer)
         };
         Ok(convert::txn_response(self.store.header(revision), answer))
+    }
+
+    fn completed(&self, kind: RequestKind, success: bool, begun: Instant) {
+        self.store.metrics().requests.completed(kind, success, begun.elapsed());
     }
 
     async fn compact(&self, request: pb::CompactionRequest) -> Result<pb::CompactionResponse, Status> {
@@ -84,8 +96,14 @@ impl KvService {
 
 #[tonic::async_trait]
 impl pb::kv_server::Kv for KvService {
+    type RangeStreamStream = RangeMessages;
+
     async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
         Ok(Response::new(self.range(request.into_inner()).await?))
+    }
+
+    async fn range_stream(&self, request: Request<pb::RangeRequest>) -> Result<Response<RangeMessages>, Status> {
+        Ok(Response::new(self.stream(request.into_inner()).await?))
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {

@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, Request, Response, header};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
@@ -16,6 +16,8 @@ use hyper::body::Incoming;
 use prost::Message;
 use tonic::Status;
 
+use crate::config::EtcdRelease;
+use crate::errors::ServeError;
 use crate::grpc::authenticate;
 use crate::grpc::kv::KvService;
 use crate::telemetry::metrics::{GrpcStats, RunningCall};
@@ -119,6 +121,9 @@ impl KvFastPath {
             if call != Call::Range {
                 kv.store.refuse_if_learner()?;
             }
+            if stats.has_invalid_client_version && kv.store.release() >= EtcdRelease::V3_6 {
+                return Err(ServeError::InvalidClientVersion.into());
+            }
             match call {
                 Call::Range => Ok(framed(&kv.range(decoded(message)?).await?)),
                 Call::Put => Ok(framed(&kv.put(decoded(message)?).await?)),
@@ -150,11 +155,12 @@ fn decoded<M: Message + Default>(message: Bytes) -> Result<M, Status> {
 
 fn framed<M: Message>(answer: &M) -> Bytes {
     let len = answer.encoded_len();
-    let mut out = BytesMut::with_capacity(HEAD_LEN + len);
-    out.put_u8(0);
-    out.put_u32(u32::try_from(len).unwrap_or(u32::MAX));
+    // `BytesMut` would take a call for each byte of a number.
+    let mut out = Vec::with_capacity(HEAD_LEN + len);
+    out.push(0);
+    out.extend_from_slice(&u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes());
     answer.encode_raw(&mut out);
-    out.freeze()
+    out.into()
 }
 
 /// Reads the single message of a request body. It is usually the first chunk, which is not copied then.

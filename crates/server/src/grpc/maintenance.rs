@@ -14,11 +14,12 @@ use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
 
+use crate::config::EtcdRelease;
 use crate::errors::ServeError;
+use crate::grpc::downgrade;
 use crate::limits::SNAPSHOT_CHUNK_BYTES;
 use crate::node::background::{StreamThrottle, run_background};
 use crate::store::Store;
-use crate::telemetry::version::{CLUSTER_VERSION, VERSION};
 use crate::{convert, log_info};
 
 /// Messages of a snapshot stream that may wait for a slow client.
@@ -75,11 +76,14 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
                 AlarmKind::NoSpace => "NOSPACE",
                 AlarmKind::Corrupt => "CORRUPT",
             };
-            format!("memberID:{} alarm:{kind} ", alarm.member)
+            // The space at the end is etcd's, up to 3.6.
+            let end = if self.store.release() < EtcdRelease::V3_7 { " " } else { "" };
+            format!("memberID:{} alarm:{kind}{end}", alarm.member)
         }));
+        let since_3_6 = self.status_since_3_6();
         Ok(Response::new(pb::StatusResponse {
             header: Some(self.store.header(self.store.revision())),
-            version: VERSION.to_owned(),
+            version: self.store.release().version().to_owned(),
             db_size: to_signed(sizes.file_bytes),
             db_size_in_use: to_signed(sizes.in_use_bytes),
             leader: raft_status.leader,
@@ -88,7 +92,7 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
             raft_applied_index: self.store.applied(),
             errors,
             is_learner: self.store.is_learner(),
-            ..Default::default()
+            ..since_3_6
         }))
     }
 
@@ -128,12 +132,13 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
         let view = self.store.read(|state| state.tables().records());
         let metrics = self.store.metrics().clone();
         let throttle = StreamThrottle::new(self.store.shared_arc().clone());
+        let version = self.storage_version();
         let (to_client, messages) = mpsc::channel(SNAPSHOT_MESSAGES_WAITING_MAX);
         std::thread::Builder::new()
             .name("snapshot".into())
             .spawn(move || {
                 let begun = Instant::now();
-                if send_snapshot(view, &to_client, throttle) {
+                if send_snapshot(view, &to_client, version, throttle) {
                     metrics.disk.backend_snapshot.observe(begun.elapsed().as_secs_f64());
                 }
             })
@@ -161,60 +166,52 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
         &self,
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
-        use pb::downgrade_request::DowngradeAction;
-        let request = request.into_inner();
-        let invalid = |text: &str| ServeError::other(Code::InvalidArgument, format!("etcdserver: {text}"));
-        match DowngradeAction::try_from(request.action) {
-            Ok(DowngradeAction::Validate | DowngradeAction::Enable) => {
-                let target = minor(&request.version).ok_or_else(|| invalid("wrong downgrade target version format"))?;
-                let current = minor(CLUSTER_VERSION).unwrap_or((3, 5));
-                let one_below = current.1.checked_sub(1).map(|below| (current.0, below));
-                if Some(target) != one_below {
-                    return Err(invalid("invalid downgrade target version").into());
-                }
-                if request.action == i32::from(DowngradeAction::Enable) {
-                    return Err(Status::unimplemented(
-                        "etcdserver: a store of Eyrie is not downgraded in place: restore a snapshot with the older etcd",
-                    ));
-                }
-                let header = Some(self.store.header(self.store.revision()));
-                Ok(Response::new(pb::DowngradeResponse { header, version: CLUSTER_VERSION.to_owned() }))
-            }
-            Ok(DowngradeAction::Cancel) => {
-                Err(ServeError::other(Code::FailedPrecondition, "etcdserver: no inflight downgrade job").into())
-            }
-            Err(_) => Err(Status::unknown("etcdserver: unknown method")),
-        }
+        Ok(Response::new(downgrade::downgrade(&self.store, request.into_inner()).await?))
     }
 }
 
 impl MaintenanceService {
+    /// The storage version, which follows the cluster version. Empty before 3.6, and until it is known.
+    fn storage_version(&self) -> String {
+        if self.store.release() < EtcdRelease::V3_6 {
+            return String::new();
+        }
+        self.store.read(|state| state.cluster_version().unwrap_or_default().to_owned())
+    }
+
+    /// The fields of a status that etcd has since 3.6. They are empty if an earlier release is reported.
+    fn status_since_3_6(&self) -> pb::StatusResponse {
+        if self.store.release() < EtcdRelease::V3_6 {
+            return pb::StatusResponse::default();
+        }
+        let target = self.store.read(|state| state.downgrade_target().map(str::to_owned));
+        pb::StatusResponse {
+            storage_version: self.storage_version(),
+            db_size_quota: self.store.quota_setting(),
+            downgrade_info: Some(pb::DowngradeInfo {
+                enabled: target.is_some(),
+                target_version: target.unwrap_or_default(),
+            }),
+            ..Default::default()
+        }
+    }
+
     async fn change(&self, command: Command) -> Result<(Revision, Vec<Alarm>), ServeError> {
         let (revision, answer) = self.store.propose_now(command).await?;
         Ok((revision, if let CommandResponse::Alarm(alarms) = answer { alarms } else { Vec::new() }))
     }
 }
 
-/// Major and minor version of a string like `3.4.0` or `3.4`.
-fn minor(version: &str) -> Option<(u64, u64)> {
-    let mut parts = version.strip_prefix('v').unwrap_or(version).split('.');
-    let major = parts.next()?.parse().ok()?;
-    let minor = parts.next()?.parse().ok()?;
-    if parts.next().is_some_and(|patch| patch.parse::<u64>().is_err()) || parts.next().is_some() {
-        return None;
-    }
-    Some((major, minor))
-}
-
 /// Returns whether everything was sent.
 fn send_snapshot(
     view: impl Source,
     to_client: &mpsc::Sender<Result<pb::SnapshotResponse, Status>>,
+    version: String,
     throttle: StreamThrottle,
 ) -> bool {
     lower_thread_priority();
     let result = Export::plan(view).map_err(|fault| fault.to_string()).and_then(|export| {
-        let out = Chunks { to_client, buffer: BytesMut::new(), remaining: export.len(), throttle };
+        let out = Chunks { to_client, buffer: BytesMut::new(), remaining: export.len(), version, throttle };
         export.write_to(out).map_err(|fault| fault.to_string())?.finish().map_err(|error| error.to_string())
     });
     if let Err(why) = &result {
@@ -230,6 +227,8 @@ struct Chunks<'a> {
     buffer: BytesMut,
     /// Bytes not sent yet, including the hash.
     remaining: u64,
+    /// The storage version in every message.
+    version: String,
     throttle: StreamThrottle,
 }
 
@@ -240,7 +239,7 @@ impl Chunks<'_> {
         self.remaining -= blob.len() as u64;
         // etcd counts the database only: 0 bytes remain when the hash follows.
         let remaining_bytes = self.remaining.saturating_sub(HASH_LEN);
-        let message = pb::SnapshotResponse { remaining_bytes, blob, ..Default::default() };
+        let message = pb::SnapshotResponse { header: None, remaining_bytes, blob, version: self.version.clone() };
         self.to_client.blocking_send(Ok(message)).map_err(|_| std::io::Error::other("the client disconnected"))?;
         self.throttle.record(SNAPSHOT_CHUNK_BYTES);
         Ok(())

@@ -1,5 +1,7 @@
 //! The role that each gRPC method requires. A test checks that the table contains every method of the API.
 
+use crate::config::EtcdRelease;
+
 /// What a call requires before it reaches its service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RequiredRole {
@@ -20,6 +22,8 @@ use RequiredRole::{EachMessage, Known, Nothing, Root};
 pub(super) const TABLE: &[(&str, RequiredRole)] = &[
     // Permissions for keys are checked by the read itself, and when a command is applied.
     ("/etcdserverpb.KV/Range", Known),
+    // After the request is validated, as in etcd.
+    ("/etcdserverpb.KV/RangeStream", EachMessage),
     ("/etcdserverpb.KV/Put", Known),
     ("/etcdserverpb.KV/DeleteRange", Known),
     ("/etcdserverpb.KV/Txn", Known),
@@ -75,8 +79,13 @@ pub(super) const TABLE: &[(&str, RequiredRole)] = &[
     ("/grpc.health.v1.Health/Watch", Nothing),
 ];
 
-/// The requirement for this path. A method that is not in the table requires root.
-pub(super) fn required_role(path: &str) -> RequiredRole {
+/// The requirement for this path in the reported release. A method that is unknown there requires root.
+pub(super) fn required_role(path: &str, release: EtcdRelease) -> RequiredRole {
+    match path {
+        "/etcdserverpb.KV/RangeStream" if release < EtcdRelease::V3_7 => return Root,
+        "/etcdserverpb.Auth/AuthStatus" if release >= EtcdRelease::V3_7 => return Nothing,
+        _ => {}
+    }
     TABLE.iter().find(|(known, _)| *known == path).map_or(Root, |(_, required_role)| *required_role)
 }
 
@@ -106,7 +115,19 @@ mod tests {
 
     #[test]
     fn unknown_methods_require_root() {
-        assert_eq!(required_role("/etcdserverpb.KV/RangeStream"), Root);
-        assert_eq!(required_role(""), Root);
+        assert_eq!(required_role("/etcdserverpb.KV/Unknown", EtcdRelease::V3_7), Root);
+        assert_eq!(required_role("", EtcdRelease::V3_5), Root);
+    }
+
+    #[test]
+    fn the_reported_release_decides_about_some_methods() {
+        for (release, stream, status) in [
+            (EtcdRelease::V3_5, Root, Root),
+            (EtcdRelease::V3_6, Root, Root),
+            (EtcdRelease::V3_7, EachMessage, Nothing),
+        ] {
+            assert_eq!(required_role("/etcdserverpb.KV/RangeStream", release), stream);
+            assert_eq!(required_role("/etcdserverpb.Auth/AuthStatus", release), status);
+        }
     }
 }

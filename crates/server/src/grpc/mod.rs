@@ -3,6 +3,7 @@
 mod auth;
 mod authenticate;
 mod cluster;
+mod downgrade;
 pub(crate) mod election;
 pub(crate) mod health;
 mod kv;
@@ -11,6 +12,7 @@ mod lease;
 pub(crate) mod lock;
 mod maintenance;
 mod method_policy;
+mod range_stream;
 pub(crate) mod require_leader;
 pub(crate) mod wait_queue;
 #[cfg(test)]

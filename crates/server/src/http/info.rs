@@ -11,13 +11,12 @@ use serde_json::json;
 
 use crate::http::{Context, plain};
 use crate::telemetry::metrics::process;
+use crate::telemetry::version;
 
-/// `{"etcdserver":"3.5.34","etcdcluster":"3.5.0"}`
+/// The versions of this member and the cluster.
 pub(super) fn version(context: &Context) -> Response {
     let cluster = context.health.cluster_version();
-    let cluster = cluster.as_deref().unwrap_or("not_decided");
-    let text = format!("{{\"etcdserver\":\"{}\",\"etcdcluster\":\"{cluster}\"}}", crate::VERSION);
-    typed("application/json", text)
+    typed("application/json", version::page(context.health.release(), cluster.as_deref()))
 }
 
 /// The fields of Go's `expvar` page that apply here.

@@ -25,6 +25,7 @@ use axum::response::Response;
 use http::{HeaderValue, Method, Request, StatusCode, header};
 
 pub use self::gateway::{BoxError, GrpcService};
+use crate::config::EtcdRelease;
 use crate::telemetry::metrics::Metrics;
 
 /// A boxed future, for methods of trait objects.
@@ -42,6 +43,10 @@ pub trait HealthSource: Send + Sync + 'static {
     }
     /// Reads one key without credentials; the error is the text that a client would get.
     fn read(&self, linearizable: bool) -> BoxFuture<'_, Result<(), String>>;
+    /// The etcd release that this member reports.
+    fn release(&self) -> EtcdRelease {
+        EtcdRelease::DEFAULT
+    }
     /// The cluster version; `None` before it is decided.
     fn cluster_version(&self) -> Option<String>;
     /// The Raft status, for `/debug/vars`.

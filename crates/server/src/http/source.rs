@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ::http::{Request, Response};
+use eyrie_disk::storage_version::StorageVersion;
 use eyrie_state::{AlarmKind, Range};
 use tonic::body::Body;
 
-use crate::config::Config;
+use crate::config::{Config, EtcdRelease};
 use crate::http::{BoxError, BoxFuture, Context, HealthSource, grpc_service};
 use crate::store::Store;
 use crate::telemetry::metrics::Metrics;
@@ -21,8 +22,16 @@ where
 {
     let metrics = store.metrics().clone();
     metrics.server.set_id(store.identity().member.0);
-    let source = store.clone();
-    metrics.on_scrape(move |metrics| update_gauges(&source, metrics));
+    metrics.server.set_version(store.release().version());
+    for (name, stage, enabled) in features(config) {
+        metrics.server.set_feature(name, stage, enabled);
+    }
+    let source = store.weak();
+    metrics.on_scrape(move |metrics| {
+        if let Some(store) = source() {
+            update_gauges(&store, metrics);
+        }
+    });
     Context {
         gateway: config.enable_grpc_gateway.then(|| grpc_service(services)),
         // Only reads one key, and does not return its value.
@@ -33,15 +42,26 @@ where
     }
 }
 
+/// etcd's feature gates with their stages, and whether this member does what they enable.
+fn features(config: &Config) -> [(&'static str, &'static str, bool); 9] {
+    [
+        ("CompactHashCheck", "ALPHA", false),
+        ("FastLeaseKeepAlive", "BETA", false),
+        ("InitialCorruptCheck", "ALPHA", config.initial_corrupt_check),
+        ("LeaseCheckpoint", "ALPHA", config.lease_checkpoint),
+        ("LeaseCheckpointPersist", "ALPHA", config.lease_checkpoint),
+        ("PriorityRequest", "ALPHA", false),
+        ("SetMemberLocalAddr", "ALPHA", false),
+        ("StopGRPCServiceOnDefrag", "ALPHA", false),
+        ("TxnModeWriteWithSharedBuffer", "BETA", true),
+    ]
+}
+
 struct Health(Store);
 
 impl HealthSource for Health {
     fn alarms(&self) -> Vec<&'static str> {
-        let name = |kind| match kind {
-            AlarmKind::NoSpace => "NOSPACE",
-            AlarmKind::Corrupt => "CORRUPT",
-        };
-        self.0.read(|state| state.alarms().map(|alarm| name(alarm.kind)).collect())
+        self.0.read(|state| state.alarms().map(|alarm| alarm_name(alarm.kind)).collect())
     }
 
     fn has_leader(&self) -> bool {
@@ -65,6 +85,10 @@ impl HealthSource for Health {
         })
     }
 
+    fn release(&self) -> EtcdRelease {
+        self.0.release()
+    }
+
     fn cluster_version(&self) -> Option<String> {
         self.0.read(|state| state.cluster_version().map(str::to_owned))
     }
@@ -79,6 +103,13 @@ impl HealthSource for Health {
             "lead": format!("{:x}", raft_status.leader),
             "raftState": if raft_status.is_leader { "StateLeader" } else { "StateFollower" },
         })
+    }
+}
+
+fn alarm_name(kind: AlarmKind) -> &'static str {
+    match kind {
+        AlarmKind::NoSpace => "NOSPACE",
+        AlarmKind::Corrupt => "CORRUPT",
     }
 }
 
@@ -113,9 +144,15 @@ fn update_gauges(store: &Store, metrics: &Metrics) {
     metrics.mvcc.keys.set(gauge(keys as u64));
     metrics.mvcc.current_revision.set(revision);
     metrics.mvcc.compact_revision.set(compacted);
-    if let Some(version) = version {
-        metrics.server.set_cluster_version(&version);
+    if let Some(version) = version.and_then(|version| version.parse::<StorageVersion>().ok()) {
+        metrics.server.set_cluster_version(&version.to_string());
     }
+    let (members, alarms): (Vec<u64>, Vec<_>) = store.read(|state| {
+        let alarms = state.alarms().map(|alarm| (alarm.member.0, alarm_name(alarm.kind)));
+        (state.members().map(|member| member.id.0).collect(), alarms.collect())
+    });
+    metrics.network.set_members(store.identity().member.0, members.into_iter());
+    metrics.server.set_alarms(alarms);
     let watch = store.hub().stats();
     metrics.mvcc.watchers.set(gauge(watch.watchers.load(Ordering::Relaxed)));
     metrics.mvcc.watch_streams.set(gauge(watch.streams.load(Ordering::Relaxed)));

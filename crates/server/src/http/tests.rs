@@ -102,10 +102,10 @@ async fn failed_checks_are_named() {
 
 #[tokio::test]
 async fn other_paths_respond_as_in_etcd() {
-    let version = format!("{{\"etcdserver\":\"{}\",\"etcdcluster\":\"3.5.0\"}}", crate::VERSION);
+    let version = crate::version::page(EtcdRelease::DEFAULT, Some("3.5.0"));
     assert_eq!(get(Member::default(), "/version").await, (200, version));
     let undecided = Member { without_leader: true, ..Member::default() };
-    assert!(get(undecided, "/version").await.1.ends_with("\"etcdcluster\":\"not_decided\"}"));
+    assert!(get(undecided, "/version").await.1.contains("\"etcdcluster\":\"not_decided\""));
     for path in ["/", "/members", "/v2/keys", "/health/", "/v3/kv/range"] {
         assert_eq!(get(Member::default(), path).await, page(404, "404 page not found\n"), "{path}");
     }

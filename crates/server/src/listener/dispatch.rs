@@ -19,7 +19,7 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 use tower::{Service, ServiceExt};
 
-use crate::config::Config;
+use crate::config::{Config, EtcdRelease};
 use crate::errors::ServeError;
 use crate::grpc::election::ElectionService;
 use crate::grpc::health::HealthService;
@@ -140,6 +140,9 @@ impl Services {
             && let Err(refusal) = self.store.refuse_if_learner()
         {
             return Status::from(refusal).into_http();
+        }
+        if self.store.release() >= EtcdRelease::V3_6 && has_invalid_client_version(request.headers()) {
+            return Status::from(ServeError::InvalidClientVersion).into_http();
         }
         let response = match service.as_str() {
             "etcdserverpb.KV" => infallible(self.kv.call(request.map(Body::new)).await),
@@ -278,13 +281,17 @@ fn stream_ends(path: &str) -> Option<Phase> {
         | "/etcdserverpb.Lease/LeaseKeepAlive"
         | "/v3electionpb.Election/Observe"
         | "/grpc.health.v1.Health/Watch" => Some(Phase::Draining),
-        "/etcdserverpb.Maintenance/Snapshot" => Some(Phase::Stopped),
+        "/etcdserverpb.KV/RangeStream" | "/etcdserverpb.Maintenance/Snapshot" => Some(Phase::Stopped),
         _ => None,
     }
 }
 
 fn wants_leader(headers: &HeaderMap) -> bool {
     headers.get("hasleader").is_some_and(|value: &HeaderValue| value == "true")
+}
+
+fn has_invalid_client_version(headers: &HeaderMap) -> bool {
+    headers.get("client-api-version").is_some_and(|version| std::str::from_utf8(version.as_bytes()).is_err())
 }
 
 /// Whether a learner serves this method, because it needs no other member.

@@ -1,6 +1,6 @@
 //! The client I/O threads, each with a single-threaded runtime.
 //!
-//! One thread accepts connections and distributes them in turn. Sharing the port between threads (SO_REUSEPORT) would
+//! Another thread accepts connections and distributes them in turn. Sharing the port between threads (SO_REUSEPORT) would
 //! distribute them unevenly, and would let a second process listen on the same port unnoticed.
 
 mod authority_fix;
@@ -28,7 +28,7 @@ use crate::limits::{
     STREAMS_PER_CONNECTION_MAX,
 };
 use crate::log_warn;
-use crate::node::MemberState;
+use crate::node::{MemberState, run_iterations};
 use crate::socket::Listener;
 use crate::telemetry::rate_limit::LogRateLimiter;
 use crate::tls::ServerTls;
@@ -61,7 +61,7 @@ impl ClientWorkers {
     /// A thread or runtime cannot be started.
     pub(crate) fn serve(
         config: &Config,
-        shared: &MemberState,
+        shared: &Arc<MemberState>,
         listeners: Vec<(Listener, Endpoint)>,
     ) -> Result<Self, Fatal> {
         let count = config.client_workers();
@@ -75,36 +75,29 @@ impl ClientWorkers {
         let slots = PENDING_CONNECTIONS_MAX.min(open_max / 2 / count);
         let rejections = LogRateLimiter::new(REJECTIONS_LOGGED_MAX, REJECTIONS_LOGGED_INTERVAL);
         let limits = Arc::new(ConnectionLimits { http2, open: AtomicUsize::new(0), open_max, rejections });
-        let mut workers = Vec::with_capacity(count);
-        let mut threads = Vec::with_capacity(count);
-        let mut listeners = Some(listeners);
+        let mut threads = Vec::with_capacity(count + 1);
         let (mut senders, mut receivers) = (Vec::new(), Vec::new());
         for _ in 0..count {
             let (sender, receiver) = mpsc::channel(CONNECTIONS_ASSIGNED_MAX);
             senders.push(sender);
             receivers.push(receiver);
         }
+        let acceptor =
+            Acceptor { workers: senders, next: AtomicUsize::new(0), limits: limits.clone(), shared: shared.clone() };
+        threads.push(client_thread("accept".into(), accept_all(acceptor, listeners))?);
         for (number, receiver) in receivers.into_iter().enumerate() {
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()
-                .map_err(|error| Fatal::Other(format!("cannot start a client thread: {error}")))?;
-            let accept = if number == 0 { listeners.take().unwrap_or_default() } else { Vec::new() };
-            let (senders, lifecycle) = (senders.clone(), shared.lifecycle.clone());
-            workers.push(number);
+            let (shared, lifecycle) = (shared.clone(), shared.lifecycle.clone());
             let (completions, read_completions) = (shared.completions.clone(), shared.read_completions.clone());
             let release_memory = config.release_memory;
             let limits = limits.clone();
-            let body = move || {
-                runtime.block_on(async {
-                    tokio::spawn(completions.deliver(number));
-                    tokio::spawn(read_completions.deliver(number));
-                    tokio::spawn(release_memory_periodically(release_memory));
-                    serve_connections(receiver, accept, senders, limits, slots, lifecycle).await;
-                });
+            let serve = async move {
+                tokio::spawn(completions.deliver(number));
+                tokio::spawn(read_completions.deliver(number));
+                tokio::spawn(run_iterations(shared, number));
+                tokio::spawn(release_memory_periodically(release_memory));
+                serve_connections(receiver, limits, slots, lifecycle).await;
             };
-            let thread = std::thread::Builder::new().name(format!("client-{number}")).spawn(body);
-            threads.push(thread.map_err(|error| Fatal::Other(format!("cannot start a client thread: {error}")))?);
+            threads.push(client_thread(format!("client-{number}"), serve)?);
         }
         Ok(Self { threads })
     }
@@ -125,6 +118,13 @@ impl ClientWorkers {
     }
 }
 
+/// Starts a thread that runs only this.
+fn client_thread(name: String, work: impl Future<Output = ()> + Send + 'static) -> Result<JoinHandle<()>, Fatal> {
+    let failed = |error: std::io::Error| Fatal::Other(format!("cannot start a client thread: {error}"));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+    std::thread::Builder::new().name(name).spawn(move || runtime.block_on(work)).map_err(failed)
+}
+
 async fn release_memory_periodically(memory: fn()) {
     let mut tick = tokio::time::interval(RELEASE_MEMORY_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -136,18 +136,10 @@ async fn release_memory_periodically(memory: fn()) {
 
 async fn serve_connections(
     mut assigned: mpsc::Receiver<Accepted>,
-    listeners: Vec<(Listener, Endpoint)>,
-    workers: Vec<mpsc::Sender<Accepted>>,
     limits: Arc<ConnectionLimits>,
     slots: usize,
     lifecycle: Lifecycle,
 ) {
-    let next = Arc::new(AtomicUsize::new(0));
-    for (listener, endpoint) in listeners {
-        let endpoint = Arc::new(EndpointShared { dispatch: Arc::new(endpoint.dispatch), tls: endpoint.tls });
-        tokio::spawn(accept(listener, endpoint, workers.clone(), next.clone(), limits.clone(), lifecycle.clone()));
-    }
-    drop(workers);
     let pending = Arc::new(PendingConnections::new(slots, PENDING_IDLE_MIN));
     let mut open = tokio::task::JoinSet::new();
     let draining = lifecycle.reached(Phase::Draining);
@@ -178,35 +170,40 @@ async fn serve_connections(
     }
 }
 
-async fn accept(
-    listener: Listener,
-    endpoint: Arc<EndpointShared>,
+/// Distributes accepted connections.
+struct Acceptor {
     workers: Vec<mpsc::Sender<Accepted>>,
-    next: Arc<AtomicUsize>,
+    next: AtomicUsize,
     limits: Arc<ConnectionLimits>,
-    lifecycle: Lifecycle,
-) {
-    let assign = async |connection| {
+    shared: Arc<MemberState>,
+}
+
+impl Acceptor {
+    async fn assign(&self, connection: Connection, endpoint: &Arc<EndpointShared>) {
         // At the limit, new connections are closed at once instead of waiting.
-        if limits.open.load(Ordering::Relaxed) >= limits.open_max {
-            if limits.rejections.allow() {
-                log_warn!("too many connections: new ones are rejected", "open" = limits.open_max);
+        if self.limits.open.load(Ordering::Relaxed) >= self.limits.open_max {
+            if self.limits.rejections.allow() {
+                log_warn!("too many connections: new ones are rejected", "open" = self.limits.open_max);
             }
             return;
         }
-        limits.open.fetch_add(1, Ordering::Relaxed);
-        let worker = next.fetch_add(1, Ordering::Relaxed) % workers.len();
-        if workers[worker].send((connection, endpoint.clone())).await.is_err() {
-            limits.open.fetch_sub(1, Ordering::Relaxed);
+        self.limits.open.fetch_add(1, Ordering::Relaxed);
+        let mut worker = self.next.fetch_add(1, Ordering::Relaxed) % self.workers.len();
+        if self.shared.raft.stalled_io_thread(self.shared.clock.now()) == Some(worker) {
+            worker = (worker + 1) % self.workers.len();
         }
-    };
-    let accepting = async {
+        if self.workers[worker].send((connection, endpoint.clone())).await.is_err() {
+            self.limits.open.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
+    async fn accept(&self, listener: Listener, endpoint: &Arc<EndpointShared>) {
         match listener {
             Listener::Tcp(listener) => {
                 let Ok(listener) = tokio::net::TcpListener::from_std(listener) else { return };
                 loop {
                     match listener.accept().await.and_then(|(stream, _)| stream.into_std()) {
-                        Ok(stream) => assign(Connection::Tcp(stream)).await,
+                        Ok(stream) => self.assign(Connection::Tcp(stream), endpoint).await,
                         Err(error) => pause_after_error(&error).await,
                     }
                 }
@@ -215,17 +212,27 @@ async fn accept(
                 let Ok(listener) = tokio::net::UnixListener::from_std(listener) else { return };
                 loop {
                     match listener.accept().await.and_then(|(stream, _)| stream.into_std()) {
-                        Ok(stream) => assign(Connection::Unix(stream)).await,
+                        Ok(stream) => self.assign(Connection::Unix(stream), endpoint).await,
                         Err(error) => pause_after_error(&error).await,
                     }
                 }
             }
         }
-    };
-    tokio::select! {
-        () = accepting => {}
-        () = lifecycle.reached(Phase::Draining) => {}
     }
+}
+
+/// Accepts connections on all listeners until the member drains.
+async fn accept_all(acceptor: Acceptor, listeners: Vec<(Listener, Endpoint)>) {
+    let draining = acceptor.shared.lifecycle.reached(Phase::Draining);
+    let acceptor = Arc::new(acceptor);
+    let mut accepting = tokio::task::JoinSet::new();
+    for (listener, endpoint) in listeners {
+        let endpoint = Arc::new(EndpointShared { dispatch: Arc::new(endpoint.dispatch), tls: endpoint.tls });
+        let acceptor = acceptor.clone();
+        accepting.spawn(async move { acceptor.accept(listener, &endpoint).await });
+    }
+    // The listeners are closed with the tasks.
+    draining.await;
 }
 
 async fn pause_after_error(error: &std::io::Error) {

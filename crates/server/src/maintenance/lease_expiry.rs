@@ -17,6 +17,10 @@ pub(crate) async fn expiry_loop(store: Store) {
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
+        if store.io_thread_is_stalled() {
+            // Its clients cannot renew their leases. The lessor's clock stops until the next call.
+            continue;
+        }
         // Called on followers, too, so that the lessor's clock gets every tick.
         let expired = store.lessor().expired(LEASES_REVOKED_PER_TICK_MAX);
         if !store.raft_status().is_leader {

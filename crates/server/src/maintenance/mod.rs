@@ -13,11 +13,12 @@ use crate::errors::ServeError;
 use crate::limits::REVISION_COMPACTION_INTERVAL;
 use crate::node::background::run_background;
 use crate::store::Store;
-use crate::telemetry::version::CLUSTER_VERSION;
 use crate::{log_info, log_warn};
 
 /// How often a member without a leader tries to publish itself.
 const PUBLISH_RETRY: Duration = Duration::from_millis(20);
+/// How often the leader compares the cluster version with the versions of the members.
+const VERSION_INTERVAL: Duration = Duration::from_millis(500);
 /// How often free disk space and request timeouts are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Periodic compaction compacts at least this often (etcd's figure).
@@ -25,23 +26,22 @@ const PERIODIC_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 /// Samples of the revision in one interval of periodic compaction (etcd's figure).
 const SAMPLES_PER_INTERVAL: u32 = 10;
 
-/// Publishes this member's name and client URLs. Returns once that is applied.
+/// Publishes this member's name and client URLs. Returns once that is applied and the cluster version is known.
 pub(crate) async fn publish(store: &Store, config: &Config) {
     let id = store.identity().member;
     let urls = config.advertise_client_urls.clone();
-    loop {
-        let known = store.read(|state| {
-            let same = state.member(id).is_some_and(|m| m.name == config.name && m.client_urls == urls);
-            same && state.cluster_version() == Some(CLUSTER_VERSION)
-        });
-        if known && store.linearize().await.is_ok() {
-            break;
+    let publish = async || -> Result<bool, ServeError> {
+        if store.read(|state| state.member(id).is_some_and(|m| m.name == config.name && m.client_urls == urls)) {
+            store.linearize().await?;
+        } else {
+            let (name, client_urls) = (config.name.clone(), urls.clone());
+            store.propose_now(Command::MemberPublish { id, name, client_urls }).await?;
         }
-        let name = config.name.clone();
-        let published = store.propose_now(Command::MemberPublish { id, name, client_urls: urls.clone() }).await;
-        if published.is_ok() && store.propose_now(Command::ClusterVersion(CLUSTER_VERSION.into())).await.is_ok() {
-            break;
-        }
+        // If that fails, for example on a full disk, a known version stays until the next check.
+        let _ = store.update_cluster_version().await;
+        Ok(store.read(|state| state.cluster_version().is_some()))
+    };
+    while !publish().await.unwrap_or(false) {
         tokio::time::sleep(PUBLISH_RETRY).await;
     }
     let (name, member) = (&config.name, format!("{:x}", id.0));
@@ -79,8 +79,17 @@ pub(crate) async fn run_maintenance(store: Store, config: Config) {
         check_regularly(&store),
         checks,
         digests,
+        update_cluster_version_regularly(&store),
         repair
     );
+}
+
+async fn update_cluster_version_regularly(store: &Store) {
+    loop {
+        tokio::time::sleep(VERSION_INTERVAL).await;
+        // An error means that there is no leader or quorum now; the next round tries again.
+        let _ = store.update_cluster_version().await;
+    }
 }
 
 async fn compare_members_regularly(store: &Store, pause: Duration) {

@@ -12,7 +12,17 @@ use tokio::sync::oneshot;
 use crate::types::batch_queue::BatchQueue;
 
 thread_local! {
-    static CLIENT_THREAD: Cell<usize> = const { Cell::new(usize::MAX) };
+    static IO_THREAD: Cell<Option<usize>> = const { Cell::new(None) };
+}
+
+/// The number of the calling I/O thread: client threads first, then the one for peers. `None` on other threads.
+pub(crate) fn io_thread() -> Option<usize> {
+    IO_THREAD.get()
+}
+
+/// Gives the calling I/O thread its number.
+pub(crate) fn number_io_thread(number: usize) {
+    IO_THREAD.set(Some(number));
 }
 
 /// A response with its receiver.
@@ -24,14 +34,14 @@ pub(crate) struct CompletionQueues<T>(Vec<BatchQueue<Answer<T>>>);
 /// The receiver of a response, and its client I/O thread.
 pub(crate) struct Waiter<T> {
     sender: oneshot::Sender<T>,
-    thread: usize,
+    thread: Option<usize>,
 }
 
 impl<T> Waiter<T> {
     /// A receiver on the current client I/O thread.
     pub(crate) fn new() -> (Self, oneshot::Receiver<T>) {
         let (sender, receiver) = oneshot::channel();
-        (Self { sender, thread: CLIENT_THREAD.get() }, receiver)
+        (Self { sender, thread: io_thread() }, receiver)
     }
 
     /// The receiver was dropped.
@@ -52,11 +62,12 @@ impl<T> CompletionQueues<T> {
         Self((0..threads).map(|_| BatchQueue::default()).collect())
     }
 
-    /// Delivers many responses. Receivers outside the client I/O threads get theirs directly.
+    /// Delivers many responses. Receivers on the calling thread, and outside the client I/O threads, get theirs directly.
     pub(crate) fn answer(&self, due: impl IntoIterator<Item = (Waiter<T>, T)>) {
+        let here = io_thread();
         let mut by_thread: Vec<Vec<Answer<T>>> = self.0.iter().map(|_| Vec::new()).collect();
         for (waiter, answer) in due {
-            match by_thread.get_mut(waiter.thread) {
+            match waiter.thread.filter(|thread| Some(*thread) != here).and_then(|thread| by_thread.get_mut(thread)) {
                 Some(answers) => answers.push((waiter.sender, answer)),
                 None => waiter.answer(answer),
             }
@@ -70,7 +81,7 @@ impl<T> CompletionQueues<T> {
 
     /// Delivers the responses in queue `number`, forever. Runs on that client I/O thread.
     pub(crate) async fn deliver(self: Arc<Self>, number: usize) {
-        CLIENT_THREAD.set(number);
+        number_io_thread(number);
         let Some(queue) = self.0.get(number) else { return };
         loop {
             for (sender, answer) in queue.take().await {

@@ -1,4 +1,7 @@
-//! Where requests wait for the raft thread: many threads put in, one takes all at once.
+//! Where requests wait for the raft loop: many threads put in, one takes all at once.
+//!
+//! While little arrives, the I/O thread that brought it is asked to run the loop itself, after everything else that it has
+//! received. Else the raft thread is woken.
 
 use std::path::PathBuf;
 use std::sync::OnceLock;
@@ -8,11 +11,11 @@ use std::time::Duration;
 use eyrie_raft::{Host, Input};
 use eyrie_state::{CommandResponse, RequestError, Revision};
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use crate::errors::ServeError;
-use crate::limits::{PROPOSALS_WAITING_MAX, READERS_WAITING_MAX};
-use crate::node::completions::Waiter;
+use crate::limits::{PROPOSALS_WAITING_MAX, QUIET_BATCH_MAX, READERS_WAITING_MAX};
+use crate::node::completions::{Waiter, io_thread};
 
 /// The outcome of a proposal: what the state machine answered once it was applied.
 pub(crate) type Outcome = Result<(Revision, Result<CommandResponse, RequestError>), ServeError>;
@@ -40,7 +43,7 @@ pub(crate) struct ArrivedSnapshot {
     pub(crate) done: oneshot::Sender<bool>,
 }
 
-/// One thing for the raft thread to do.
+/// One thing for the raft loop to do.
 pub(crate) enum Item {
     /// An input for the driver.
     Input(Input<Member>),
@@ -59,19 +62,73 @@ struct Waiting {
     /// This many readers wake the thread; `None`: no number does.
     readers_awaited: Option<usize>,
     closed: bool,
+    /// Who may run the raft loop, because little arrives.
+    runners: Runners,
+    /// The I/O thread that was asked to take the items.
+    left_to: Option<usize>,
+}
+
+/// The threads that may run the raft loop.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(crate) enum Runners {
+    #[default]
+    RaftThread,
+    /// Client threads too.
+    Clients,
+    /// The thread for peers too.
+    Everyone,
+}
+
+/// Who has to be woken after an item was added.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Wake {
+    Nobody,
+    RaftThread,
+    IoThread(usize),
+}
+
+impl Waiting {
+    /// Who has to be woken after items were added where `before` items waited already. `io_thread`: the thread that added
+    /// them, if it may run the loop.
+    fn wake(&mut self, before: usize, io_thread: Option<usize>) -> Wake {
+        match (self.left_to, io_thread) {
+            (None, Some(thread)) if before == 0 => {
+                self.left_to = Some(thread);
+                Wake::IoThread(thread)
+            }
+            (None, _) if before == 0 => Wake::RaftThread,
+            (None, _) => Wake::Nobody,
+            // That thread takes this item too, unless it is busy or there is enough for the raft thread.
+            (left_to, _) if left_to == io_thread && self.items.len() <= QUIET_BATCH_MAX => Wake::Nobody,
+            (Some(_), _) => {
+                self.left_to = None;
+                Wake::RaftThread
+            }
+        }
+    }
 }
 
 /// See the module.
-#[derive(Default)]
 pub(crate) struct Inbox {
     waiting: Mutex<Waiting>,
-    thread: OnceLock<Thread>,
+    raft_thread: OnceLock<Thread>,
+    /// One per I/O thread.
+    io_threads: Vec<Notify>,
 }
 
 impl Inbox {
-    /// Names the thread that takes; called once, by that thread.
+    /// An inbox for a member with this number of I/O threads.
+    pub(crate) fn new(io_threads: usize) -> Self {
+        Self {
+            waiting: Mutex::default(),
+            raft_thread: OnceLock::new(),
+            io_threads: (0..io_threads).map(|_| Notify::new()).collect(),
+        }
+    }
+
+    /// Makes the calling thread the raft thread.
     pub(crate) fn read_here(&self) {
-        let _ = self.thread.set(std::thread::current());
+        let _ = self.raft_thread.set(std::thread::current());
     }
 
     /// Adds a request of a client.
@@ -79,7 +136,7 @@ impl Inbox {
     /// # Errors
     /// [`ServeError::TooManyRequests`] when full, [`ServeError::Stopped`] after [`Inbox::close`].
     pub(crate) fn put(&self, input: Input<Member>) -> Result<(), ServeError> {
-        let was_empty = {
+        let wake = {
             let mut waiting = self.waiting.lock();
             if waiting.closed {
                 return Err(ServeError::Stopped);
@@ -88,15 +145,15 @@ impl Inbox {
                 return Err(ServeError::TooManyRequests);
             }
             waiting.items.push(Item::Input(input));
-            waiting.items.len() == 1
+            let before = waiting.items.len() - 1;
+            let may_run = waiting.runners >= Runners::Clients;
+            waiting.wake(before, io_thread().filter(|_| may_run))
         };
-        if was_empty {
-            self.wake();
-        }
+        self.wake_one(wake);
         Ok(())
     }
 
-    /// Asks the thread to finish and stop; there is always room for that.
+    /// Asks the member to finish and stop; there is always room for that.
     pub(crate) fn stop(&self) {
         self.waiting.lock().items.push(Item::Stop);
         self.wake();
@@ -139,19 +196,21 @@ impl Inbox {
     /// Adds what other members sent. Their number is not limited here: the connection waits while [`Inbox::peer_backlog`] is
     /// long. Returns whether the thread still runs.
     pub(crate) fn put_from_peer(&self, inputs: Vec<Input<Member>>) -> bool {
-        let was_empty = {
+        let wake = {
             let mut waiting = self.waiting.lock();
             if waiting.closed {
                 return false;
             }
-            let was_empty = waiting.items.is_empty() && !inputs.is_empty();
+            if inputs.is_empty() {
+                return true;
+            }
+            let before = waiting.items.len();
             waiting.from_peers += inputs.len();
             waiting.items.extend(inputs.into_iter().map(Item::Input));
-            was_empty
+            let may_run = waiting.runners == Runners::Everyone;
+            waiting.wake(before, io_thread().filter(|_| may_run))
         };
-        if was_empty {
-            self.wake();
-        }
+        self.wake_one(wake);
         true
     }
 
@@ -160,28 +219,46 @@ impl Inbox {
         self.waiting.lock().from_peers
     }
 
-    /// Wakes the thread.
+    /// Wakes the raft thread.
     pub(crate) fn wake(&self) {
-        if let Some(thread) = self.thread.get() {
+        if let Some(thread) = self.raft_thread.get() {
             thread.unpark();
         }
     }
 
-    /// Takes everything; sleeps up to `patience` when there is nothing. The result may be empty. `in_driver` proposals wait
-    /// in the driver.
-    pub(crate) fn take(&self, patience: Duration, in_driver: usize) -> Vec<Item> {
-        let items = self.take_now(in_driver);
-        if !items.is_empty() || patience.is_zero() {
-            return items;
+    fn wake_one(&self, wake: Wake) {
+        match wake {
+            Wake::Nobody => {}
+            Wake::RaftThread => self.wake(),
+            Wake::IoThread(thread) => match self.io_threads.get(thread) {
+                Some(thread) => thread.notify_one(),
+                None => self.wake(),
+            },
         }
-        std::thread::park_timeout(patience);
-        self.take_now(in_driver)
     }
 
-    fn take_now(&self, in_driver: usize) -> Vec<Item> {
+    /// Returns when I/O thread `thread` is asked to run the raft loop.
+    pub(crate) async fn left_to(&self, thread: usize) {
+        match self.io_threads.get(thread) {
+            Some(thread) => thread.notified().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Sleeps until the raft thread is woken, at most for `patience`. To be called by that thread.
+    pub(crate) fn sleep(&self, patience: Duration) {
+        if !patience.is_zero() {
+            std::thread::park_timeout(patience);
+        }
+    }
+
+    /// Takes everything. `in_driver` proposals wait in the driver. `runners` may run the loop next, if little has arrived.
+    pub(crate) fn take(&self, in_driver: usize, runners: Runners) -> Vec<Item> {
         let mut waiting = self.waiting.lock();
         waiting.from_peers = 0;
         waiting.in_driver = in_driver;
+        waiting.left_to = None;
+        waiting.runners = if waiting.items.len() <= QUIET_BATCH_MAX { runners } else { Runners::RaftThread };
         std::mem::take(&mut waiting.items)
     }
 
@@ -211,5 +288,43 @@ fn waiter_of(item: Item) -> Option<Waiter<Outcome>> {
     match item {
         Item::Input(Input::Propose(proposal)) => Some(proposal.waiter),
         Item::Input(_) | Item::Stop => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_thread_that_brought_few_items_takes_them() {
+        let mut waiting = Waiting::default();
+        let mut add = |io_thread| {
+            waiting.items.push(Item::Stop);
+            let before = waiting.items.len() - 1;
+            waiting.wake(before, io_thread)
+        };
+        assert_eq!(add(Some(1)), Wake::IoThread(1));
+        assert_eq!(add(Some(1)), Wake::Nobody, "that thread takes both");
+        assert_eq!(add(Some(0)), Wake::RaftThread, "thread 1 may be busy");
+        assert_eq!(add(Some(1)), Wake::Nobody, "the raft thread takes all");
+    }
+
+    #[test]
+    fn many_items_are_left_to_the_raft_thread() {
+        let mut waiting = Waiting::default();
+        let mut woken = Vec::new();
+        for before in 0..=QUIET_BATCH_MAX {
+            waiting.items.push(Item::Stop);
+            woken.push(waiting.wake(before, Some(0)));
+        }
+        assert_eq!((woken[0], woken[QUIET_BATCH_MAX]), (Wake::IoThread(0), Wake::RaftThread));
+
+        let inbox = Inbox::new(1);
+        let runners = |inbox: &Inbox| inbox.waiting.lock().runners;
+        for (count, expected) in [(1, Runners::Everyone), (QUIET_BATCH_MAX + 1, Runners::RaftThread)] {
+            (0..count).for_each(|_| inbox.stop());
+            assert_eq!(inbox.take(0, Runners::Everyone).len(), count);
+            assert_eq!(runners(&inbox), expected);
+        }
     }
 }

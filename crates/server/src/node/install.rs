@@ -45,7 +45,11 @@ pub(super) fn install(
         shared.table_bytes.store(sizes.file_bytes, Ordering::Relaxed);
     }
     shared.lessor.replace(state.leases().map(crate::node::start::lease_times), grace);
-    let old = std::mem::replace(&mut *shared.state.write(), state);
+    let old = {
+        let mut current = shared.state.write();
+        shared.pinned_revisions.release_all();
+        std::mem::replace(&mut *current, state)
+    };
     *shared.tables.write() = handle;
     shared.replacing_tables.store(false, Ordering::Release);
     drop(old);

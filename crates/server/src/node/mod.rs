@@ -1,22 +1,27 @@
 //! The node: the raft thread and apply thread of one member, and the state that its threads share.
 //!
 //! ```text
-//! Store::propose ─▶ inbox ─▶ raft thread (log, one sync per round) ─▶ apply thread ─▶ state, watchers, leases
+//! Store::propose ─▶ inbox ─▶ raft loop (log, one sync per iteration) ─▶ apply ─▶ state, watchers, leases
 //!       ▲                                                                   │
 //!       └─────────────────────────── response ──────────────────────────────┘
 //! ```
 
+mod apply;
+mod apply_queue;
 mod apply_thread;
 pub(crate) mod background;
 mod bootstrap;
 pub mod bootstrap_ids;
+mod clock;
 pub(crate) mod completions;
 mod force_new_cluster;
 mod inbox;
 mod install;
 pub(crate) mod peer;
 mod pending;
+mod pinned_revisions;
 mod progress;
+mod raft_loop;
 mod raft_thread;
 mod self_repair;
 mod start;
@@ -28,18 +33,22 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+pub(crate) use clock::Clock;
 use eyrie_disk::tables::TablesHandle;
 use eyrie_raft::{Entry, MembershipChange, SnapshotMark};
 use eyrie_state::Member;
 pub(crate) use inbox::{ArrivedSnapshot, Inbox, Outcome, Proposal};
 use parking_lot::{Mutex, RwLock};
-pub(crate) use raft_thread::Clock;
+pub(crate) use pinned_revisions::RevisionPin;
+pub(crate) use raft_thread::run_iterations;
 pub(crate) use start::{Started, start};
 use tokio::sync::Notify;
 
 use self::inbox::ReadIndexResult;
 use self::pending::PendingProposals;
+use self::pinned_revisions::PinnedRevisions;
 use self::progress::{DiskFull, Progress, ShutdownReason};
+use self::raft_thread::RaftRunner;
 use crate::auth::Authenticator;
 use crate::errors::{Fatal, ServeError};
 use crate::lease::Lessor;
@@ -64,6 +73,7 @@ pub(crate) struct MemberState {
     /// Size of the tables in bytes: the last measured size, plus what was proposed since.
     pub(crate) table_bytes: AtomicU64,
     pub(crate) inbox: Inbox,
+    pub(crate) raft: RaftRunner,
     pub(crate) pending: PendingProposals,
     pub(crate) completions: Arc<CompletionQueues<Outcome>>,
     /// Completions of linearizable reads.
@@ -85,12 +95,14 @@ pub(crate) struct MemberState {
     /// Corruption was found and logged.
     pub(crate) corruption_reported: AtomicBool,
     pub(crate) applied_changed: Notify,
+    /// Revisions that compaction has to keep for range streams.
+    pub(crate) pinned_revisions: PinnedRevisions,
     pub(crate) compaction_done: Notify,
     pub(crate) ending: ShutdownReason,
     pub(crate) lifecycle: Lifecycle,
 }
 
-/// What the raft thread sends to the apply thread, in order.
+/// What the raft loop sends to the apply thread, in order.
 pub(crate) enum ToApply {
     /// Committed entries.
     Entries(Vec<Entry>),

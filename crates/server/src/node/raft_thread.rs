@@ -1,408 +1,130 @@
-//! The raft thread: passes what arrives to the driver, and executes the driver's actions.
+//! Decides which thread runs the raft loop: the raft thread, or the I/O thread that brought something, while little arrives.
 //!
 //! ```text
-//! inbox ─▶ Driver ─▶ messages to peers, writes to the log ─▶ durable ─▶ committed entries ─▶ apply thread
+//! busy   client thread ─▶ inbox ─▶ raft thread ─▶ apply thread ─▶ client thread
+//! idle   client thread ─▶ inbox, one iteration of the loop, response
 //! ```
-//! While one batch is being synced, the next one gathers in the inbox (group commit).
+//! Waking threads takes longer than everything else that a single write needs beside its sync. The raft thread remains
+//! responsible for time and for whatever I/O threads leave to it.
 
 use std::sync::Arc;
-use std::sync::mpsc::{SyncSender, TrySendError};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
-use eyrie_disk::transfer;
-use eyrie_raft::{Action, Driver, Input, LogStart, Message, NextRequest, ProposalError, RaftStatus};
-use eyrie_state::RequestError;
+use parking_lot::Mutex;
 
-use crate::errors::{Fatal, ServeError};
-use crate::limits::{LOG_ENTRIES_KEPT_MAX, RELEASE_MEMORY_INTERVAL, STALLED_ELECTION_TIMEOUTS_MAX};
-use crate::node::completions::Waiter;
-use crate::node::inbox::{Item, Member, Outcome};
-use crate::node::peer::{push_forwarded, push_result};
-use crate::node::wal_writer::{WalCommand, WalWriter};
-use crate::node::{MemberState, ToApply};
-use crate::{log_info, log_warn};
+use crate::errors::Fatal;
+use crate::limits::{IO_ITERATION_MAX, IO_ITERATION_STALLED, SLOW_DISK_PAUSE};
+use crate::log_warn;
+use crate::node::MemberState;
+use crate::node::completions::number_io_thread;
+use crate::node::inbox::Runners;
+use crate::node::raft_loop::RaftLoop;
 
-/// How often log segments are looked for that can be dropped.
-const RELEASE_INTERVAL: Duration = Duration::from_secs(10);
-
-/// How often a stopping member checks whether another one leads.
-const STOP_INTERVAL: Duration = Duration::from_millis(10);
-
-/// What the raft thread owns.
-pub(super) struct RaftThread {
-    pub(super) shared: Arc<MemberState>,
-    pub(super) driver: Driver<Member>,
-    pub(super) wal: WalWriter,
-    pub(super) apply: SyncSender<ToApply>,
-    pub(super) timing: Timing,
-    /// Log entries kept on disk for followers.
-    pub(super) snapshot_count: u64,
-    pub(super) release_memory: fn(),
+/// See the module.
+#[derive(Default)]
+pub(crate) struct RaftRunner {
+    /// `None` before the start, during an iteration, and after the end, an error or a panic.
+    raft_loop: Mutex<Option<Box<RaftLoop>>>,
+    /// Why an iteration on an I/O thread failed.
+    failure: Mutex<Option<Fatal>>,
+    io_thread: IoIteration,
 }
 
-/// Intervals from the configuration.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Timing {
-    pub(super) tick: Duration,
-    pub(super) election_timeout: Duration,
+/// The iteration that runs on an I/O thread now.
+#[derive(Default)]
+struct IoIteration {
+    thread: AtomicUsize,
+    /// When it began, in nanoseconds; 0: none runs.
+    since: AtomicU64,
 }
 
-/// When periodic work is due.
-struct Schedule {
-    tick: Duration,
-    release: Duration,
-    release_memory: Duration,
-}
-
-impl RaftThread {
-    /// Runs until stopped.
+impl RaftRunner {
+    /// The raft thread: runs until the member has stopped.
     ///
     /// # Errors
     /// The log cannot be written, or consensus is impossible: the member must stop.
-    pub(super) fn run(mut self) -> Result<(), Fatal> {
-        let result = self.run_until_stopped();
-        if result.is_err() {
-            // Clients learn it now, not only when everything has ended.
-            self.driver.stop(None, self.shared.clock.now());
-            if let Ok(actions) = self.driver.poll(self.shared.clock.now()) {
-                for action in actions {
-                    if let Action::Fail(waiter, error) = action {
-                        self.fail(waiter, error);
-                    }
-                }
-            }
-            self.shared.pending.fail_all(&ServeError::Stopped);
-        }
-        result
-    }
-
-    fn run_until_stopped(&mut self) -> Result<(), Fatal> {
-        self.shared.inbox.read_here();
-        self.driver.start().map_err(Fatal::raft)?;
-        self.follow_membership()?;
-        let now = self.shared.clock.now();
-        let mut next = Schedule { tick: now + self.timing.tick, release: now + RELEASE_INTERVAL, release_memory: now };
-        let mut successor = None;
-        loop {
-            self.process()?;
-            let now = self.shared.clock.now();
-            if successor.is_some() && self.driver.is_stopped(now) {
-                self.report_handover(successor.flatten());
-                return self.wal.close();
-            }
-            let mut patience = next.tick.saturating_sub(now).min(self.wal.retry_after()).min(self.read_patience(now));
-            if successor.is_some() {
-                patience = patience.min(STOP_INTERVAL);
-            }
-            let items = self.shared.inbox.take(patience, self.driver.waiting());
-            let now = self.shared.clock.now();
-            self.do_periodic_work(&mut next, items.is_empty(), now)?;
-            for item in items {
-                match item {
-                    Item::Input(input) => self.driver.input(input, now).map_err(Fatal::raft)?,
-                    Item::Stop if successor.is_none() => successor = Some(self.begin_stop(now)),
-                    Item::Stop => {}
-                }
-            }
-            if successor.is_some() {
-                // Readers learn that the member has stopped.
-                drop(self.shared.inbox.take_readers());
-            } else {
-                self.request_read_index(now);
-            }
-        }
-    }
-
-    fn do_periodic_work(&mut self, next: &mut Schedule, is_idle: bool, now: Duration) -> Result<(), Fatal> {
-        if now >= next.tick {
-            self.tick(now);
-            next.tick = now + self.timing.tick;
-        }
-        if now >= next.release {
-            self.release_log();
-            // The log may have been busy when the membership changed.
-            self.follow_membership()?;
-            next.release = now + RELEASE_INTERVAL;
-        }
-        if !is_idle {
-            return Ok(());
-        }
-        if self.shared.inbox.is_closed() {
-            // The apply thread has failed. Nobody can request a stop any more, and no commit would reveal the failure.
-            return Err(Fatal::apply_ended());
-        }
-        if !self.driver.is_writing() {
-            self.wal.mark_synced();
-        }
-        if now >= next.release_memory {
-            (self.release_memory)();
-            next.release_memory = now + RELEASE_MEMORY_INTERVAL;
+    pub(super) fn run(&self, shared: &MemberState, mut raft_loop: RaftLoop) -> Result<(), Fatal> {
+        shared.inbox.read_here();
+        raft_loop.start().inspect_err(|_| raft_loop.fail_all())?;
+        *self.raft_loop.lock() = Some(Box::new(raft_loop));
+        while let Some(patience) = self.iterate()? {
+            shared.inbox.sleep(patience);
         }
         Ok(())
     }
 
-    /// Executes everything that the driver wants, until it waits for something.
-    fn process(&mut self) -> Result<(), Fatal> {
-        self.report_applied()?;
-        loop {
-            let now = self.shared.clock.now();
-            if let Some(status) = self.wal.poll()? {
-                self.driver.log_status(status, now);
-            }
-            let actions = self.driver.poll(now).map_err(Fatal::raft)?;
-            if actions.is_empty() {
-                break;
-            }
-            for action in actions {
-                self.execute(action)?;
-            }
+    /// Runs an iteration on the raft thread. Returns for how long nothing is due; `None` once the member has stopped.
+    fn iterate(&self) -> Result<Option<Duration>, Fatal> {
+        let mut slot = self.raft_loop.lock();
+        // Taken out, so that nobody continues with half an iteration after an error or a panic.
+        let Some(mut raft_loop) = slot.take() else {
+            return Err(self.failure.lock().take().unwrap_or_else(|| Fatal::panicked("raft")));
+        };
+        let stopped = raft_loop.iterate().and_then(|()| raft_loop.stop()).inspect_err(|_| raft_loop.fail_all())?;
+        if stopped {
+            return Ok(None);
         }
-        self.follow_leader();
-        Ok(())
+        let patience = raft_loop.patience();
+        *slot = Some(raft_loop);
+        Ok(Some(patience))
     }
 
-    fn execute(&mut self, action: Action<Member>) -> Result<(), Fatal> {
-        match action {
-            Action::Send(messages) => self.send(messages),
-            Action::Write { number, entries, hard_state } => {
-                self.wal.request(WalCommand::Write { number, entries, hard_state });
-            }
-            Action::ReserveSpace(bytes) => self.wal.request(WalCommand::Reserve(bytes)),
-            Action::RestartLog { number, start, hard_state } => {
-                log_info!("installing a snapshot from the leader; the log was reset", "index" = &start.index);
-                self.wal.request(WalCommand::Restart { number, start, hard_state });
-            }
-            Action::InstallSnapshot(mark, snapshot) => {
-                self.shared.progress.committed_up_to(mark.index);
-                self.follow_membership()?;
-                self.send_to_apply(ToApply::Install { snapshot, mark })?;
-            }
-            Action::DiscardSnapshot(snapshot) => {
-                transfer::discard(&snapshot.path).map_err(|fault| Fatal::Other(fault.to_string()))?;
-                let _ = snapshot.done.send(false);
-            }
-            Action::Apply(entries) => {
-                if let Some(last) = entries.last() {
-                    self.shared.progress.committed_up_to(last.index);
-                }
-                self.send_to_apply(ToApply::Entries(entries))?;
-            }
-            Action::Await { first, term, waiters } => self.shared.pending.add(first, term, waiters),
-            Action::Read(readers, index) => {
-                self.shared.read_completions.answer(readers.into_iter().map(|reader| (reader, Ok(index))));
-            }
-            Action::Forward(to, proposals) => {
-                let link = self.shared.peers.link(to);
-                if !link.is_some_and(|link| push_forwarded(&link, &proposals)) {
-                    self.driver.forward_failed(proposals.into_iter().map(|proposal| proposal.number));
-                }
-            }
-            Action::ForwardResult(to, result) => {
-                if let Some(link) = self.shared.peers.link(to) {
-                    // Lost with the connection: then the follower gives up on its own.
-                    push_result(&link, result);
-                }
-            }
-            Action::Fail(waiter, error) => self.fail(waiter, error),
+    /// Runs an iteration on I/O thread `thread`. Returns whether nothing is left for the raft thread.
+    fn iterate_on(&self, shared: &MemberState, thread: usize) -> bool {
+        let Some(mut slot) = self.raft_loop.try_lock() else { return false };
+        let begun = shared.clock.now();
+        let Some(mut raft_loop) = slot.take_if(|raft_loop| raft_loop.runners(begun) != Runners::RaftThread) else {
+            return false;
+        };
+        self.io_thread.begin(thread, begun);
+        let result = raft_loop.iterate();
+        self.io_thread.end();
+        if let Err(fatal) = result {
+            raft_loop.fail_all();
+            *self.failure.lock() = Some(fatal);
+            return false;
         }
-        Ok(())
+        let now = shared.clock.now();
+        let took = now.saturating_sub(begun);
+        if took > IO_ITERATION_MAX {
+            raft_loop.disk_is_slow_until(now + SLOW_DISK_PAUSE);
+        }
+        if took > IO_ITERATION_STALLED {
+            let took = format!("{took:?}");
+            log_warn!("the disk of the log did not respond; some clients had to wait. Check the disk", "took" = &took);
+        }
+        let is_done = !raft_loop.needs_raft_thread();
+        *slot = Some(raft_loop);
+        is_done
     }
 
-    fn fail(&self, waiter: Waiter<Outcome>, error: ProposalError) {
-        self.shared.metrics.server.proposals_failed.inc();
-        waiter.answer(Err(error.into()));
-    }
-
-    fn send(&mut self, messages: Vec<Message>) {
-        for member in self.shared.peers.send(messages) {
-            self.driver.unreachable(member);
-        }
-    }
-
-    fn send_to_apply(&self, item: ToApply) -> Result<(), Fatal> {
-        match self.apply.try_send(item) {
-            Ok(()) => Ok(()),
-            Err(TrySendError::Full(item)) => self.apply.send(item).map_err(|_| Fatal::apply_ended()),
-            Err(TrySendError::Disconnected(_)) => Err(Fatal::apply_ended()),
-        }
-    }
-
-    /// Tells the driver what the apply thread has done.
-    fn report_applied(&mut self) -> Result<(), Fatal> {
-        // Read first: the changes up to there are in the list by then.
-        let applied = self.shared.progress.applied();
-        let changes = std::mem::take(&mut *self.shared.changes.lock());
-        let has_changes = !changes.is_empty();
-        self.driver.applied(applied, changes).map_err(Fatal::raft)?;
-        if has_changes { self.follow_membership() } else { Ok(()) }
-    }
-
-    fn follow_membership(&mut self) -> Result<(), Fatal> {
-        let (own, membership) = (self.shared.identity.member.0, self.driver.node().membership());
-        self.shared.progress.update_votes(own, &membership);
-        match (membership.voters == [own], self.wal.has_thread()) {
-            (false, false) => self.wal.start_thread(),
-            (true, true) if !self.driver.is_writing() => {
-                let status = self.wal.stop_thread()?;
-                status.into_iter().for_each(|status| self.driver.log_status(status, self.shared.clock.now()));
-                Ok(())
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn tick(&mut self, now: Duration) {
-        self.driver.tick(now);
-        if !self.driver.node().status().is_leader {
-            return;
-        }
-        if !self.shared.progress.is_alone() {
-            self.shared.progress.update_followers(self.driver.node().progress());
-        }
-        let stalled = self.driver.write_stalled_for(now);
-        if stalled > self.timing.election_timeout * STALLED_ELECTION_TIMEOUTS_MAX && self.driver.node().can_propose() {
-            self.transfer_from_stalled_disk(stalled, now);
-        }
-    }
-
-    /// This leader's disk does not respond: that of another member may.
-    fn transfer_from_stalled_disk(&mut self, stalled: Duration, now: Duration) {
-        let Some(successor) = self.successor() else { return };
-        let (to, stalled) = (format!("{successor:x}"), format!("{stalled:?}"));
-        log_warn!(
-            "the disk of the log does not respond: transferring leadership so that writes continue. Check the disk of this member",
-            "waited" = &stalled,
-            "to" = &to
-        );
-        // Cannot fail: it is no message.
-        let _ = self.driver.input(Input::TransferLeader(successor), now);
-    }
-
-    fn successor(&self) -> Option<u64> {
-        self.driver.successor(|member| self.shared.peers.connected_for(member).is_some())
-    }
-
-    /// Stops to accept proposals and transfers leadership. Returns to whom.
-    fn begin_stop(&mut self, now: Duration) -> Option<u64> {
-        let successor = self.successor().filter(|_| self.driver.node().status().is_leader);
-        if let Some(successor) = successor {
-            let to = format!("{successor:x}");
-            log_info!("transferring leadership before stopping", "to" = &to);
-        }
-        self.driver.stop(successor, now);
-        self.shared.pending.fail_all(&ServeError::Stopped);
-        successor
-    }
-
-    fn report_handover(&self, successor: Option<u64>) {
-        let Some(successor) = successor else { return };
-        let to = format!("{successor:x}");
-        if self.driver.node().status().is_leader {
-            log_warn!("leadership transfer failed; the other members will elect a leader", "asked" = &to);
-        } else {
-            log_info!("transferred leadership", "asked" = &to);
-        }
-    }
-
-    /// How long the thread may sleep with regard to readers. The inbox wakes it when enough of them wait.
-    fn read_patience(&self, now: Duration) -> Duration {
-        let inbox = &self.shared.inbox;
-        let next = self.driver.next_read_request(now);
-        let enough = inbox.await_readers(next.readers());
-        match next {
-            // Other work is due before a request expires.
-            NextRequest::InFlight => Duration::MAX,
-            NextRequest::Now => Duration::ZERO,
-            NextRequest::For(_) | NextRequest::ForOrAfter(..) if enough => Duration::ZERO,
-            NextRequest::For(_) => Duration::MAX,
-            NextRequest::ForOrAfter(_, rest) => rest,
-        }
-    }
-
-    fn request_read_index(&mut self, now: Duration) {
-        let expired = self.driver.expire_read_request(now);
-        self.shared.metrics.server.slow_read_indexes.inc_by(expired as u64);
-        let next = self.driver.next_read_request(now);
-        if self.shared.inbox.await_readers(next.readers()) {
-            self.driver.request_read_index(self.shared.inbox.take_readers(), |reader| !reader.is_gone(), now);
-        }
-    }
-
-    /// Publishes and logs a change of the leader.
-    fn follow_leader(&mut self) {
-        let now = self.driver.node().status();
-        let before = self.shared.progress.update_status(now, self.shared.clock.now());
-        if (now.leader, now.term, now.is_leader) == (before.leader, before.term, before.is_leader) {
-            return;
-        }
-        if now.is_leader && !before.is_leader {
-            self.shared.promote_leases(self.timing.election_timeout);
-        }
-        if now.leader != before.leader && now.leader != 0 {
-            self.shared.metrics.server.leader_changes.inc();
-        }
-        log_leader_change(self.shared.identity.member.0, before, now);
-    }
-
-    /// Drops log segments that the durable tables replace.
-    fn release_log(&mut self) {
-        let (durable, _) = self.shared.tables().durable_applied();
-        let keep = self.snapshot_count.min(LOG_ENTRIES_KEPT_MAX);
-        if durable.0 <= self.wal.start_index().saturating_add(keep) {
-            return;
-        }
-        let index = durable.0 - keep;
-        let Some(term) = self.driver.node().term_of(index) else { return };
-        let membership = self.driver.node().membership();
-        self.wal.request(WalCommand::Release(LogStart { index, term, membership }));
+    /// The I/O thread that has been in an iteration for long, so that its connections have to wait.
+    pub(crate) fn stalled_io_thread(&self, now: Duration) -> Option<usize> {
+        let since = Duration::from_nanos(self.io_thread.since.load(Ordering::Acquire));
+        let is_stalled = !since.is_zero() && now.saturating_sub(since) > IO_ITERATION_STALLED;
+        is_stalled.then(|| self.io_thread.thread.load(Ordering::Acquire))
     }
 }
 
-fn log_leader_change(own: u64, before: RaftStatus, now: RaftStatus) {
-    let (member, term) = (format!("{own:x}"), now.term);
-    if now.is_leader && !before.is_leader {
-        log_info!("became leader", "member-id" = &member, "term" = &term);
+impl IoIteration {
+    fn begin(&self, thread: usize, now: Duration) {
+        self.thread.store(thread, Ordering::Release);
+        self.since.store(u64::try_from(now.as_nanos()).unwrap_or(u64::MAX).max(1), Ordering::Release);
     }
-    if before.is_leader && !now.is_leader {
-        log_warn!("lost leadership", "member-id" = &member, "term" = &term);
-    }
-    if now.leader == before.leader {
-        return;
-    }
-    let (old, new) = (format!("{:x}", before.leader), format!("{:x}", now.leader));
-    if now.leader == 0 {
-        log_warn!("lost the leader", "leader" = &old, "term" = &term);
-    } else if !now.is_leader {
-        log_info!("elected leader", "leader" = &new, "term" = &term);
+
+    fn end(&self) {
+        self.since.store(0, Ordering::Release);
     }
 }
 
-impl From<ProposalError> for ServeError {
-    fn from(error: ProposalError) -> Self {
-        match error {
-            ProposalError::NoLeader => ServeError::NoLeader,
-            ProposalError::TooMany => ServeError::TooManyRequests,
-            ProposalError::DiskFull => ServeError::DiskFull,
-            ProposalError::LeaderDiskFull => RequestError::NoSpace.into(),
-            ProposalError::TimedOut => ServeError::Timeout,
-            ProposalError::LeaderReplaced => ServeError::TimeoutLeaderFailed,
-            ProposalError::ConnectionLost => ServeError::TimeoutConnectionLost,
-            ProposalError::Stopped => ServeError::Stopped,
+/// Runs iterations on the calling I/O thread, with number `thread`, whenever it has brought something. Never returns.
+pub(crate) async fn run_iterations(shared: Arc<MemberState>, thread: usize) {
+    number_io_thread(thread);
+    loop {
+        shared.inbox.left_to(thread).await;
+        if !shared.raft.iterate_on(&shared, thread) {
+            shared.inbox.wake();
         }
-    }
-}
-
-/// Time since the member started, for the driver.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Clock(Instant);
-
-impl Clock {
-    pub(super) fn start() -> Self {
-        Self(Instant::now())
-    }
-
-    /// The time since the start.
-    pub(crate) fn now(self) -> Duration {
-        self.0.elapsed()
     }
 }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
 use eyrie_disk::datadir::{self, DataDir, Kind};
@@ -21,16 +20,18 @@ use crate::errors::Fatal;
 use crate::lease::Lessor;
 use crate::lifecycle::Lifecycle;
 use crate::limits::{
-    APPLY_BATCHES_WAITING_MAX, LEASE_TICK, LOG_BYTES_IN_FLIGHT_MAX, LOG_ENTRIES_KEPT_MAX, PROPOSAL_BYTES_PER_BATCH_MAX,
-    PROPOSALS_PER_BATCH_MAX, PROPOSALS_WAITING_MAX, TABLE_CACHE_BYTES,
+    LEASE_TICK, LOG_BYTES_IN_FLIGHT_MAX, LOG_ENTRIES_KEPT_MAX, PROPOSAL_BYTES_PER_BATCH_MAX, PROPOSALS_PER_BATCH_MAX,
+    PROPOSALS_WAITING_MAX, TABLE_CACHE_BYTES,
 };
+use crate::node::apply::Applier;
+use crate::node::apply_queue::ApplyQueue;
 use crate::node::apply_thread::ApplyThread;
 use crate::node::completions::CompletionQueues;
 use crate::node::peer::{Peers, membership};
 use crate::node::progress::{DiskFull, Progress, ShutdownReason};
-use crate::node::raft_thread::{Clock, RaftThread, Timing};
+use crate::node::raft_loop::{LoopSettings, RaftLoop, Timing};
 use crate::node::wal_writer::WalWriter;
-use crate::node::{Inbox, MemberState, Threads, bootstrap, force_new_cluster, self_repair};
+use crate::node::{Clock, Inbox, MemberState, Threads, bootstrap, force_new_cluster, self_repair};
 use crate::telemetry::metrics::Metrics;
 use crate::tls::PeerTls;
 use crate::types::{DurableState, Identity};
@@ -111,18 +112,19 @@ fn open_and_run(config: &Config, tls: Option<PeerTls>, begun: Instant) -> Result
     let shared = Arc::new(MemberState {
         clock: Clock::start(),
         identity,
-        watch_hub: WatchHub::new(state.revision()),
+        watch_hub: WatchHub::new(state.revision(), metrics.watch.clone()),
         state: RwLock::new(state),
         table_bytes: AtomicU64::new(handle.sizes().map_err(Fatal::tables)?.file_bytes),
         tables: RwLock::new(handle),
         replacing_tables: AtomicBool::new(false),
         data_dir: dir.path().to_path_buf(),
-        inbox: Inbox::default(),
+        inbox: Inbox::new(config.client_workers() + 1),
+        raft: Default::default(),
         pending: Default::default(),
         completions: Arc::new(CompletionQueues::new(config.client_workers())),
         read_completions: Arc::new(CompletionQueues::new(config.client_workers())),
         changes: Default::default(),
-        peers: Peers::new(identity, seed, tls),
+        peers: Peers::new(identity, seed, tls, config.etcd_release),
         progress: Progress::default(),
         disk_full: DiskFull::default(),
         tables_full: DiskFull::default(),
@@ -131,6 +133,7 @@ fn open_and_run(config: &Config, tls: Option<PeerTls>, begun: Instant) -> Result
         metrics,
         corruption_reported: AtomicBool::new(false),
         applied_changed: Notify::new(),
+        pinned_revisions: Default::default(),
         compaction_done: Notify::new(),
         ending: ShutdownReason::default(),
         lifecycle: Lifecycle::default(),
@@ -232,28 +235,28 @@ fn spawn(
     wal: Wal,
     table_options: Options,
 ) -> Result<Threads, Fatal> {
-    let (to_apply, committed) = sync_channel(APPLY_BATCHES_WAITING_MAX);
-    let raft = RaftThread {
-        shared: shared.clone(),
-        driver: Driver::new(node, settings(config)),
-        wal: WalWriter::new(wal, shared.clone(), !config.unsafe_no_fsync),
-        apply: to_apply,
+    let applier = Applier { shared: shared.clone(), warning_apply_duration: config.warning_apply_duration };
+    let (to_apply, committed) = ApplyQueue::new(applier.clone());
+    let loop_settings = LoopSettings {
         timing: Timing { tick: config.heartbeat_interval, election_timeout: config.election_timeout },
         snapshot_count: config.snapshot_count,
         release_memory: config.release_memory,
     };
+    let wal = WalWriter::new(wal, shared.clone(), !config.unsafe_no_fsync);
+    let driver = Driver::new(node, settings(config));
+    let raft_loop = RaftLoop::new(shared.clone(), driver, wal, to_apply, loop_settings);
+    let runner = shared.clone();
     let apply = ApplyThread {
-        shared: shared.clone(),
+        applier,
         committed,
         table_options,
         election_timeout: config.election_timeout,
-        warning_apply_duration: config.warning_apply_duration,
         compaction_keys_per_step: config.compaction_batch_limit,
         compaction_pause: config.compaction_sleep_interval,
         release_memory: config.release_memory,
     };
     Ok(Threads {
-        raft: thread("raft", shared, move || raft.run())?,
+        raft: thread("raft", shared, move || runner.raft.run(&runner, raft_loop))?,
         apply: thread("apply", shared, move || apply.run())?,
         shared: shared.clone(),
     })

@@ -1,8 +1,9 @@
-//! Writes the log for the raft thread: on that thread while this member is the only voter, else on one of its own.
+//! Writes the log for the Raft loop: on the thread that runs the loop while this member is the only voter, else on one of its
+//! own.
 //!
 //! ```text
-//! only voter       the raft thread appends and syncs                      no peer waits for a heartbeat
-//! several voters   requests ─▶ thread `wal`: append, one sync for all ─▶ status ─▶ raft thread
+//! only voter       the Raft loop appends and syncs                        no peer waits for a heartbeat
+//! several voters   requests ─▶ thread `wal`: append, one sync for all ─▶ status ─▶ Raft loop
 //! ```
 //! So a slow disk delays no heartbeat. A full disk delays writes; they are retried until there is room.
 

@@ -4,9 +4,10 @@
 //! moved several times.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use eyrie_raft::{Input, MembershipChange};
-use eyrie_state::{Command, CommandResponse, Op, RequestError, Revision, Txn};
+use eyrie_state::{AuthChange, Command, CommandResponse, Op, RequestError, Revision, Txn};
 
 use tokio::sync::oneshot;
 
@@ -14,15 +15,16 @@ use crate::errors::ServeError;
 use crate::node::completions::Waiter;
 use crate::node::{Outcome, Proposal};
 use crate::store::Store;
+use crate::telemetry::metrics::RequestKind;
 
 /// The result of a proposed command.
 type Applied = Result<(Revision, CommandResponse), ServeError>;
-/// The receiver of the outcome of a queued command.
-type Queued = oneshot::Receiver<Outcome>;
 
-async fn applied(outcome: Queued) -> Applied {
-    let (revision, outcome) = outcome.await.map_err(|_| ServeError::Stopped)??;
-    Ok((revision, outcome?))
+/// A queued command.
+struct Queued {
+    outcome: oneshot::Receiver<Outcome>,
+    since: Duration,
+    kind: Option<RequestKind>,
 }
 
 impl Store {
@@ -35,7 +37,7 @@ impl Store {
         let queued = self.queue_within_quota(&command);
         async move {
             if let Some(outcome) = queued? {
-                return applied(outcome).await;
+                return self.completion(outcome).await;
             }
             Box::pin(self.raise_no_space()).await?;
             Err(RequestError::NoSpace.into())
@@ -46,9 +48,9 @@ impl Store {
     ///
     /// # Errors
     /// As for [`Store::propose`].
-    pub fn propose_now(&self, command: Command) -> impl Future<Output = Applied> + Send + use<> {
+    pub fn propose_now(&self, command: Command) -> impl Future<Output = Applied> + Send + use<'_> {
         let queued = self.queue_if_disk_has_room(&command);
-        async move { applied(queued?).await }
+        async move { self.completion(queued?).await }
     }
 
     /// As [`Store::propose_now`], but only if this member is the leader: never forwards the command, which would be
@@ -57,12 +59,12 @@ impl Store {
     /// # Errors
     /// As for [`Store::propose`].
     pub(crate) async fn propose_as_leader(&self, command: Command) -> Applied {
-        applied(self.queue(&command, None, true)?).await
+        self.completion(self.queue(&command, None, true)?).await
     }
 
     /// As [`Store::propose_now`], for a command that changes the membership, also in Raft.
     pub(crate) async fn propose_change(&self, command: Command, change: MembershipChange) -> Applied {
-        applied(self.queue(&command, Some(change), false)?).await
+        self.completion(self.queue(&command, Some(change), false)?).await
     }
 
     /// Queues a command; `None` if it would exceed the quota.
@@ -92,7 +94,18 @@ impl Store {
         let since = self.shared.clock.now();
         let proposal = Proposal { data: data.into(), change, local_only: leader_only, waiter, since };
         self.shared.inbox.put(Input::Propose(proposal))?;
-        Ok(outcome)
+        Ok(Queued { outcome, since, kind: kind_of(command) })
+    }
+
+    /// Waits until a command is applied.
+    async fn completion(&self, Queued { outcome, since, kind }: Queued) -> Applied {
+        let applied = outcome.await.map_err(|_| ServeError::Stopped).flatten();
+        if let Some(kind) = kind {
+            let took = self.shared.clock.now().saturating_sub(since);
+            self.shared.metrics.requests.completed(kind, applied.is_ok(), took);
+        }
+        let (revision, outcome) = applied?;
+        Ok((revision, outcome?))
     }
 
     /// Fails requests that have waited for longer than the time limit. They may still be executed.
@@ -108,7 +121,7 @@ impl Store {
 
     /// Whether the store stays below its quota with this command.
     fn has_room_for(&self, command: &Command) -> Result<bool, ServeError> {
-        let Some(quota) = self.rules.quota_bytes else { return Ok(true) };
+        let Some(quota) = self.quota_bytes() else { return Ok(true) };
         let cost = quota_cost(command);
         if cost == 0 || self.shared.table_bytes.fetch_add(cost, Ordering::Relaxed) + cost < quota {
             return Ok(true);
@@ -126,6 +139,40 @@ impl Store {
         }
         Ok(())
     }
+}
+
+/// The kind of a request in the metrics; `None` for those that etcd does not count.
+fn kind_of(command: &Command) -> Option<RequestKind> {
+    Some(match command {
+        Command::Put(_) => RequestKind::Put,
+        Command::DeleteRange(_) => RequestKind::DeleteRange,
+        Command::Txn(_) => RequestKind::Txn,
+        Command::Compact { .. } => RequestKind::Compaction,
+        Command::LeaseGrant { .. } => RequestKind::LeaseGrant,
+        Command::LeaseRevoke { .. } => RequestKind::LeaseRevoke,
+        Command::LeaseCheckpoint { .. } => RequestKind::LeaseCheckpoint,
+        Command::AlarmActivate { .. } | Command::AlarmDeactivate { .. } => RequestKind::Alarm,
+        Command::MemberPublish { .. } => RequestKind::ClusterMemberAttrSet,
+        Command::ClusterVersion(_) => RequestKind::ClusterVersionSet,
+        Command::Auth(change) => match change {
+            AuthChange::Enable => RequestKind::AuthEnable,
+            AuthChange::Disable => RequestKind::AuthDisable,
+            AuthChange::UserAdd { .. } => RequestKind::AuthUserAdd,
+            AuthChange::UserDelete { .. } => RequestKind::AuthUserDelete,
+            AuthChange::UserPassword { .. } => RequestKind::AuthUserChangePassword,
+            AuthChange::UserGrant { .. } => RequestKind::AuthUserGrantRole,
+            AuthChange::UserRevoke { .. } => RequestKind::AuthUserRevokeRole,
+            AuthChange::RoleAdd { .. } => RequestKind::AuthRoleAdd,
+            AuthChange::RoleDelete { .. } => RequestKind::AuthRoleDelete,
+            AuthChange::RoleGrant { .. } => RequestKind::AuthRoleGrantPermission,
+            AuthChange::RoleRevoke { .. } => RequestKind::AuthRoleRevokePermission,
+            AuthChange::Token { .. } => RequestKind::Authenticate,
+        },
+        Command::MemberUpdate { .. }
+        | Command::MemberAdd(_)
+        | Command::MemberRemove { .. }
+        | Command::MemberPromote { .. } => return None,
+    })
 }
 
 /// The maximum size that a command can add to the tables, estimated as in etcd.

@@ -1,5 +1,7 @@
 //! Linearizable and local reads.
 
+use std::time::Instant;
+
 use eyrie_state::{Range, RangeAnswer, Revision, Txn, TxnAnswer};
 
 use crate::errors::ServeError;
@@ -27,6 +29,13 @@ impl Store {
     /// The request is invalid or not permitted, or the tables are corrupt.
     pub fn range(&self, range: &Range) -> Result<(Revision, RangeAnswer), ServeError> {
         self.shared.metrics.mvcc.ranges.inc();
+        let begun = Instant::now();
+        let result = self.read_range(range);
+        self.shared.metrics.requests.range_read(result.is_ok(), begun.elapsed());
+        result
+    }
+
+    fn read_range(&self, range: &Range) -> Result<(Revision, RangeAnswer), ServeError> {
         let plan = self.read(|state| {
             self.permit_read(state, &range.keys)?;
             Ok::<_, ServeError>(state.plan_range(range)?)

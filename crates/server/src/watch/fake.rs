@@ -10,6 +10,7 @@ use eyrie_state::{
 };
 use parking_lot::{Mutex, RwLock};
 
+use crate::telemetry::metrics::WatchTimes;
 use crate::watch::hub::{Bounds, WatchHub};
 use crate::watch::source::{Source, View, before};
 
@@ -27,7 +28,7 @@ impl Fake {
 
     pub(super) fn with_bounds(bounds: Bounds) -> Self {
         let state = State::open(MemTables::default()).expect("empty tables");
-        let hub = WatchHub::with_bounds(state.revision(), bounds);
+        let hub = WatchHub::with_bounds(state.revision(), WatchTimes::default(), bounds);
         Self { state: Arc::new(RwLock::new(state)), hub, applying: Arc::default() }
     }
 

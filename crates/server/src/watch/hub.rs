@@ -10,6 +10,7 @@ use eyrie_state::{Event, Revision};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
+use crate::telemetry::metrics::WatchTimes;
 use crate::watch::encode::put_state_event;
 use crate::watch::group::{Group, Matched};
 use crate::watch::limits::{BUFFERED_BYTES_MAX, BUFFERED_REVISIONS_MAX};
@@ -27,6 +28,7 @@ struct Hub {
     published: AtomicI64,
     stopped: AtomicBool,
     stats: Arc<WatchStats>,
+    times: WatchTimes,
     next_stream: AtomicU64,
     bounds: Bounds,
 }
@@ -51,17 +53,18 @@ struct HubState {
 }
 
 impl WatchHub {
-    /// Creates a hub for a store at `revision`.
-    pub fn new(revision: Revision) -> Self {
-        Self::with_bounds(revision, Bounds { bytes: BUFFERED_BYTES_MAX, revisions: BUFFERED_REVISIONS_MAX })
+    /// Creates a hub for a store at `revision`. Its streams record their durations in `times`.
+    pub fn new(revision: Revision, times: WatchTimes) -> Self {
+        Self::with_bounds(revision, times, Bounds { bytes: BUFFERED_BYTES_MAX, revisions: BUFFERED_REVISIONS_MAX })
     }
 
-    pub(super) fn with_bounds(revision: Revision, bounds: Bounds) -> Self {
+    pub(super) fn with_bounds(revision: Revision, times: WatchTimes, bounds: Bounds) -> Self {
         Self(Arc::new(Hub {
             state: Mutex::default(),
             published: AtomicI64::new(revision.0),
             stopped: AtomicBool::new(false),
             stats: Arc::default(),
+            times,
             next_stream: AtomicU64::new(0),
             bounds,
         }))
@@ -131,6 +134,11 @@ impl WatchHub {
     /// The watch metrics.
     pub fn stats(&self) -> &Arc<WatchStats> {
         &self.0.stats
+    }
+
+    /// The durations of responses.
+    pub(super) fn times(&self) -> &WatchTimes {
+        &self.0.times
     }
 
     /// Registers a stream on the current runtime.

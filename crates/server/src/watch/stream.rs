@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use eyrie_api::pb;
@@ -220,12 +220,16 @@ where
                 Poll::Pending => return Ok(()),
                 // The client has ended its requests, but still reads responses.
                 Poll::Ready(None) => self.requests = None,
-                Poll::Ready(Some(request)) => match request?.request_union {
-                    Some(RequestUnion::CreateRequest(request)) => self.create(request),
-                    Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id),
-                    Some(RequestUnion::ProgressRequest(_)) => self.progress_request(),
-                    None => {}
-                },
+                Poll::Ready(Some(request)) => {
+                    let (request, begun) = (request?, Instant::now());
+                    match request.request_union {
+                        Some(RequestUnion::CreateRequest(request)) => self.create(request),
+                        Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id),
+                        Some(RequestUnion::ProgressRequest(_)) => self.progress_request(),
+                        None => {}
+                    }
+                    self.hub.times().request_answered(begun.elapsed());
+                }
             }
         }
         Ok(())
@@ -323,6 +327,7 @@ impl<S: Source, R> WatchStream<S, R> {
     }
 
     fn pull(&mut self, number: u64) -> Result<(), Status> {
+        let begun = Instant::now();
         let Some(watcher) = self.watchers.get_mut(&number) else { return Ok(()) };
         let token = SleepToken { watcher: number, number: watcher.idle_periods.wrapping_add(1) };
         let batch = match watcher.group.pull(watcher.next, &self.waker, token) {
@@ -346,11 +351,12 @@ impl<S: Source, R> WatchStream<S, R> {
             self.live.push_back(number);
         }
         let (bytes, events) = watcher.group.bytes(batch, &self.source).map_err(corrupt)?;
-        self.send(number, last, bytes, events);
+        self.send(number, last, bytes, events, begun);
         Ok(())
     }
 
-    fn send(&mut self, number: u64, revision: Revision, bytes: Bytes, events: usize) {
+    /// Queues the response with these events, whose preparation began at `begun`.
+    fn send(&mut self, number: u64, revision: Revision, bytes: Bytes, events: usize, begun: Instant) {
         let Some(watcher) = self.watchers.get_mut(&number) else { return };
         watcher.quiet = watcher.quiet.map(|_| false);
         WatchStats::add(&self.hub.stats().events, events as u64);
@@ -360,6 +366,7 @@ impl<S: Source, R> WatchStream<S, R> {
         } else {
             self.out.push_back(Frame::of_events(header, watcher.id, bytes));
         }
+        self.hub.times().events_sent(events, begun.elapsed());
     }
 }
 

@@ -42,7 +42,7 @@ fn the_encoding_is_stable() {
         client_urls: vec![],
         learner: true,
     };
-    let small: [(Command, &[u8]); 13] = [
+    let small: [(Command, &[u8]); 14] = [
         (Command::DeleteRange(DeleteRange { keys: KeyRange::From("a".into()), prev_kv: true }), b"\x02\x01\x02\x01a"),
         (Command::Compact { revision: Revision(300) }, b"\x04\xac\x02"),
         (Command::LeaseGrant { id: LeaseId(7), ttl_secs: 60 }, b"\x05\x07\x3c"),
@@ -59,6 +59,7 @@ fn the_encoding_is_stable() {
         (Command::MemberRemove { id: MemberId(200) }, b"\x0d\xc8\x01"),
         (Command::MemberPromote { id: MemberId(200) }, b"\x0e\xc8\x01"),
         (Command::ClusterVersion("3.5.0".into()), b"\x0f\x053.5.0"),
+        (Command::downgrade("3.6.0"), b"\x0f\x0f3.6.0+downgrade"),
     ];
     for (command, want) in small {
         assert_eq!(command.encode(), [b"\x01", want].concat(), "{command:?}");

@@ -76,10 +76,18 @@ impl History {
     }
 
     /// Rebuilds a history from the tables: all changes, and the metadata of the newest record.
-    pub(crate) fn rebuilt(marks: &[Mark], create: i64, version: i64, lease: LeaseSlot) -> Self {
+    pub(crate) fn rebuilt(marks: &[Mark], create: i64, version: i64) -> Self {
         match marks {
-            [only] if !only.tombstone && create == only.main && version == 1 => Self::once(*only, lease),
-            _ => History::Many(Box::new(Many { create, version, marks: SmallVec::from_slice(marks), lease })),
+            [only] if !only.tombstone && create == only.main && version == 1 => Self::once(*only, None),
+            _ => History::Many(Box::new(Many { create, version, marks: SmallVec::from_slice(marks), lease: None })),
+        }
+    }
+
+    /// Attaches the newest state to a lease.
+    pub(crate) fn attach(&mut self, slot: LeaseSlot) {
+        match self {
+            History::Once { lease, .. } => *lease = slot,
+            History::Many(many) => many.lease = slot,
         }
     }
 

@@ -150,8 +150,9 @@ impl Script {
         let state = self.state();
         let line = state.compacted().map_or("never".into(), |line| line.to_string());
         let version = state.cluster_version().unwrap_or("unknown");
+        let downgrade = state.downgrade_target().map_or(String::new(), |target| format!(" downgrade-to={target}"));
         format!(
-            "rev={} compacted={line} pending={} keys={} cluster-version={version} applied={}\n",
+            "rev={} compacted={line} pending={} keys={} cluster-version={version}{downgrade} applied={}\n",
             state.revision(),
             state.compaction_pending(),
             state.key_count(),

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use rustix::event::{Timespec, epoll};
 use rustix::fd::OwnedFd;
+use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create, timerfd_settime};
 
 use super::{SLEEP_MAX, Watchers};
 use crate::bench::h2lite::{Connection, Happening};
@@ -14,9 +15,16 @@ use crate::bench::h2lite::{Connection, Happening};
 /// Bytes per socket read.
 const READ_BYTES: usize = 256 * 1024;
 
+/// Shortest sleep: a timer of zero would never fire.
+const SLEEP_MIN: Duration = Duration::from_micros(10);
+/// The timer among the events.
+const TIMER: u64 = u64::MAX;
+
 /// Connections that share an epoll instance.
 pub(super) struct Links {
     poll: OwnedFd,
+    /// Ends short sleeps. The timeout of epoll would be rounded up to whole milliseconds.
+    timer: OwnedFd,
     pub(super) all: Vec<Link>,
     pub(super) buffer: Vec<u8>,
     ready: Vec<epoll::Event>,
@@ -34,8 +42,15 @@ pub(super) struct Link {
 impl Links {
     pub(super) fn connect(address: SocketAddr, path: &str, connections: usize) -> Result<Self> {
         let poll = epoll::create(epoll::CreateFlags::CLOEXEC).context("create an epoll")?;
-        let mut links =
-            Self { poll, all: Vec::new(), buffer: vec![0; READ_BYTES], ready: Vec::with_capacity(connections + 64) };
+        let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC).context("create a timer")?;
+        epoll::add(&poll, &timer, epoll::EventData::new_u64(TIMER), epoll::EventFlags::IN)?;
+        let mut links = Self {
+            poll,
+            timer,
+            all: Vec::new(),
+            buffer: vec![0; READ_BYTES],
+            ready: Vec::with_capacity(connections + 64),
+        };
         for _ in 0..connections {
             let socket = TcpStream::connect(address).with_context(|| format!("connect to {address}"))?;
             socket.set_nodelay(true)?;
@@ -80,10 +95,18 @@ impl Links {
     }
 
     pub(super) fn wait(&mut self, at_most: Duration) -> Result<Vec<epoll::Event>> {
+        let at_most = at_most.max(SLEEP_MIN);
         let timeout = Timespec { tv_sec: at_most.as_secs() as i64, tv_nsec: i64::from(at_most.subsec_nanos()) };
+        if at_most < SLEEP_MAX {
+            let once = Itimerspec { it_interval: Timespec { tv_sec: 0, tv_nsec: 0 }, it_value: timeout };
+            timerfd_settime(&self.timer, TimerfdTimerFlags::empty(), &once).context("set a timer")?;
+        }
         self.ready.clear();
         match epoll::wait(&self.poll, rustix::buffer::spare_capacity(&mut self.ready), Some(&timeout)) {
-            Ok(_) | Err(rustix::io::Errno::INTR) => Ok(self.ready.clone()),
+            Ok(_) | Err(rustix::io::Errno::INTR) => {
+                self.ready.retain(|event| event.data.u64() != TIMER);
+                Ok(self.ready.clone())
+            }
             Err(error) => Err(error).context("wait for the server"),
         }
     }

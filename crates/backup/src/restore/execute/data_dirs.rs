@@ -1,13 +1,16 @@
 //! Writes the data directories of a new cluster's members.
 
+use bytes::Bytes;
 use eyrie_disk::datadir::{DataDir, Identity, Kind, refusal};
-use eyrie_disk::snapshot::{RestoreTarget, SnapshotFile, restore};
+use eyrie_disk::snapshot::{Content, InstallError, RestoreTarget, SnapshotFault, Visitor, restore_content};
+use eyrie_state::Bucket;
 
-use crate::Result;
+use super::Restored;
 use crate::restore::targets::ClusterTo;
+use crate::{Error, ErrorKind, Result};
 
-/// Writes every directory that does not exist yet, reads it back, and compares it with the file.
-pub(super) fn write(to: &ClusterTo, file: &SnapshotFile) -> Result<()> {
+/// Writes every directory that does not exist yet, reads it back, and compares it with what was written.
+pub(super) fn write(to: &ClusterTo, restored: &Restored) -> Result<()> {
     for one in &to.write {
         let kind = DataDir::inspect(&one.data_dir)?;
         if matches!(kind, Kind::Eyrie { .. }) {
@@ -19,7 +22,29 @@ pub(super) fn write(to: &ClusterTo, file: &SnapshotFile) -> Result<()> {
         let identity = Identity { cluster: to.cluster, member: one.member, name: one.name.clone() };
         let (data_dir, wal_dir) = (one.data_dir.as_path(), one.wal_dir.as_deref());
         let members = to.founders.clone();
-        restore(file, RestoreTarget { data_dir, wal_dir, identity, members, bump_revision: 0 })?;
+        let target = RestoreTarget { data_dir, wal_dir, identity, members, bump_revision: 0 };
+        let (written, expected) = (restore_content(restored, target)?.records, restored.keys.digest().keys);
+        if written != expected {
+            let cause = format!("{} has {written} keys instead of {expected}", data_dir.display());
+            return Err(Error::new(ErrorKind::Unverified, cause));
+        }
     }
     Ok(())
+}
+
+impl Content for Restored {
+    fn visit_history(&self, visit: &mut Visitor<'_>) -> Result<(), InstallError> {
+        for live in self.keys.in_history() {
+            let live = live.map_err(|cause| {
+                let path = self.keys.scratch().display().to_string();
+                SnapshotFault::Io { verb: "read", path, cause }
+            })?;
+            visit(live.at, false, &live.bytes)?;
+        }
+        Ok(())
+    }
+
+    fn rows(&self, bucket: Bucket) -> Result<Vec<(Bytes, Bytes)>, SnapshotFault> {
+        Ok(self.buckets.get(bucket).to_vec())
+    }
 }

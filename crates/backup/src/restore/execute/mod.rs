@@ -1,17 +1,14 @@
 //! Executes the plan of a restore.
 //!
 //! ```text
-//! objects (each atomically) ─▶ snapshot_file, verified ─▶ data_dirs, read back ─▶ RestoreReport
+//! objects (each atomically) ─▶ snapshot_file or data_dirs, read back ─▶ RestoreReport
 //! ```
 
 mod data_dirs;
 mod objects;
 mod snapshot_file;
 
-use std::path::Path;
-
 use async_recursion::async_recursion as boxed;
-use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
 
@@ -38,7 +35,7 @@ impl PreparedRestore {
         if let Some(to) = request.metadata {
             reporter.step("writing the metadata");
             let expected = marker_of(&plan, &to);
-            let write = move || write_metadata(&to, &expected, &keys, &buckets, &request.scratch);
+            let write = move || write_metadata(&to, &expected, &Restored { keys, buckets });
             marker = Some(tokio::task::spawn_blocking(write).await??);
         }
         Ok(RestoreReport {
@@ -100,18 +97,17 @@ fn marker_of(plan: &Plan, to: &MetadataTo) -> RestoreMarker {
     }
 }
 
-fn write_metadata(
-    to: &MetadataTo,
-    marker: &RestoreMarker,
-    keys: &LiveKeys,
-    buckets: &SystemBuckets,
-    scratch: &Path,
-) -> Result<RestoreMarkerGuard> {
+/// The metadata to write.
+struct Restored {
+    keys: LiveKeys,
+    buckets: SystemBuckets,
+}
+
+fn write_metadata(to: &MetadataTo, marker: &RestoreMarker, restored: &Restored) -> Result<RestoreMarkerGuard> {
     let marker = to.write_marker(marker)?;
-    let path = to.scratch_file(scratch, &ids::random_hex(4));
     match to {
-        MetadataTo::Snapshot(file) => drop(snapshot_file::write(keys, buckets, &path, Some(file))?),
-        MetadataTo::Members(cluster) => data_dirs::write(cluster, &snapshot_file::write(keys, buckets, &path, None)?)?,
+        MetadataTo::Snapshot(file) => snapshot_file::write(restored, file)?,
+        MetadataTo::Members(cluster) => data_dirs::write(cluster, restored)?,
     }
     Ok(marker)
 }

@@ -1,6 +1,7 @@
 //! Writes live keys as a snapshot file in etcd's format, compacted at its revision.
 
 use std::fs::File;
+use std::io;
 use std::path::Path;
 
 use eyrie_disk::atomic;
@@ -9,55 +10,46 @@ use eyrie_disk::snapshot::{Export, SnapshotFault, SnapshotFile, Source};
 use eyrie_state::record::POSITION_KEY_LEN;
 use eyrie_state::{Bucket, LogIndex, Position, TableFault, Term};
 
-use crate::restore::live_keys::LiveKeys;
+use super::Restored;
+use crate::restore::live_keys::{History, Record};
 use crate::restore::system_buckets::SystemBuckets;
-use crate::{Error, ErrorKind, Result, archive_reader};
+use crate::restore::targets::beside;
+use crate::{Error, ErrorKind, Result};
 
-/// Writes the file, reads it back, and verifies its structure, keys and buckets.
-///
-/// `finish` gives it a durable name after verification; otherwise the file is unlinked when this returns.
-pub(super) fn write(
-    keys: &LiveKeys,
-    buckets: &SystemBuckets,
-    scratch: &Path,
-    finish: Option<&Path>,
-) -> Result<SnapshotFile> {
-    let stays = finish.is_some();
-    let file = if stays { atomic::create(scratch) } else { archive_reader::create_nameless(scratch) };
-    let file = file.map_err(|cause| Error::local("make", scratch, cause))?;
-    let path = if stays { scratch.to_path_buf() } else { archive_reader::nameless(&file) };
-    let written = export(keys, buckets, &file, scratch, stays).and_then(|()| verify(keys, buckets, &path, stays));
-    let named = written.and_then(|file| match finish {
-        Some(path) => {
-            atomic::rename(scratch, path).map(|()| file).map_err(|cause| Error::local("name", scratch, cause))
-        }
-        None => Ok(file),
-    });
-    if named.is_err() && stays {
-        let _ = std::fs::remove_file(scratch);
+/// Writes the file, reads it back, and verifies its structure, keys and buckets. Only then it gets its durable name.
+pub(super) fn write(restored: &Restored, target: &Path) -> Result<()> {
+    // a fixed name, so that files of interrupted runs are overwritten
+    let part = beside(target, "part");
+    let file = atomic::create(&part).map_err(|cause| Error::local("make", &part, cause))?;
+    let written = export(restored, &file, &part).and_then(|()| verify(restored, &part));
+    let named =
+        written.and_then(|()| atomic::rename(&part, target).map_err(|cause| Error::local("name", &part, cause)));
+    if named.is_err() {
+        let _ = std::fs::remove_file(&part);
     }
     named
 }
 
-fn export(keys: &LiveKeys, buckets: &SystemBuckets, file: &File, path: &Path, stays: bool) -> Result<()> {
-    let export = Export::plan(Image { keys, buckets }).map_err(|fault| Error::local("write", path, fault))?;
+fn export(restored: &Restored, file: &File, path: &Path) -> Result<()> {
+    let export = Export::plan(restored).map_err(|fault| Error::local("write", path, fault))?;
     export.write_to(file).map_err(|fault| Error::local("write", path, fault))?;
-    if stays { file.sync_all().map_err(|cause| Error::local("write", path, cause)) } else { Ok(()) }
+    file.sync_all().map_err(|cause| Error::local("write", path, cause))
 }
 
-/// Compares all relevant data with what is in memory. The trailing hash is for later readers, so it is checked only if
-/// the file stays.
-fn verify(keys: &LiveKeys, buckets: &SystemBuckets, path: &Path, stays: bool) -> Result<SnapshotFile> {
-    let file = SnapshotFile::open_for_restore(path, !stays).map_err(unreadable)?;
-    let mut wanted = keys.in_history().into_iter();
+/// Compares the written file with what it must contain.
+fn verify(Restored { keys, buckets }: &Restored, path: &Path) -> Result<()> {
+    let file = SnapshotFile::open_for_restore(path, false).map_err(unreadable)?;
+    let mut wanted = keys.in_history();
     let mut equal = true;
     let visited = file.history::<SnapshotFault>(|at, tombstone, record| {
-        equal &= !tombstone && wanted.next().is_some_and(|live| live.at == at && live.record == record);
+        let is_wanted = |live: io::Result<Record>| live.is_ok_and(|live| live.at == at && live.bytes == record);
+        equal &= !tombstone && wanted.next().is_some_and(is_wanted);
         Ok(())
     });
     visited.map_err(unreadable)?;
     if !equal || wanted.next().is_some() {
-        let (expected, found) = (keys.digest(), LiveKeys::of(&file).map_err(unreadable)?.digest());
+        let found = History::of(&file, keys.scratch()).map_err(unreadable)?.live_keys()?;
+        let (expected, found) = (keys.digest(), found.digest());
         let cause = format!("the written snapshot file has the wrong content: expected {expected}, found {found}");
         return Err(Error::new(ErrorKind::Unverified, cause));
     }
@@ -66,28 +58,28 @@ fn verify(keys: &LiveKeys, buckets: &SystemBuckets, path: &Path, stays: bool) ->
         let cause = "the written snapshot file has wrong users, roles, leases or store metadata";
         return Err(Error::new(ErrorKind::Unverified, cause));
     }
-    Ok(file)
+    Ok(())
 }
 
-fn unreadable(fault: SnapshotFault) -> Error {
+fn unreadable(fault: impl std::fmt::Display) -> Error {
     Error::new(ErrorKind::Unverified, fault.to_string()).context("cannot read back the written snapshot file")
 }
 
-/// The content of the file.
-struct Image<'a> {
-    keys: &'a LiveKeys,
-    buckets: &'a SystemBuckets,
-}
-
-impl Source for Image<'_> {
+impl Source for &Restored {
     fn history_extent(&self) -> Result<Extent, TableFault> {
-        let live = self.keys.in_history();
-        let bytes = live.iter().map(|live| (POSITION_KEY_LEN + live.record.len()) as u64).sum();
-        Ok(Extent { records: live.len() as u64, bytes, key_len_max: POSITION_KEY_LEN })
+        let records = self.keys.digest().keys;
+        let bytes = self.keys.records_len() + records * POSITION_KEY_LEN as u64;
+        Ok(Extent { records, bytes, key_len_max: POSITION_KEY_LEN })
     }
 
     fn history(&self, visit: &mut dyn FnMut(Position, bool, &[u8]) -> bool) -> Result<(), TableFault> {
-        let _ = self.keys.in_history().into_iter().all(|live| visit(live.at, false, &live.record));
+        for live in self.keys.in_history() {
+            let live =
+                live.map_err(|cause| TableFault::Io { place: "a temporary file".into(), what: cause.to_string() })?;
+            if !visit(live.at, false, &live.bytes) {
+                break;
+            }
+        }
         Ok(())
     }
 
@@ -111,35 +103,33 @@ mod tests {
 
     use super::*;
     use crate::change::{Event, RevisionChanges};
+    use crate::restore::live_keys::LiveKeys;
 
     fn keys(values: &[&'static str]) -> LiveKeys {
-        let mut keys = LiveKeys::default();
+        let mut keys = History::new(std::env::temp_dir());
         for (value, revision) in values.iter().zip(2..) {
             let (key, value) = (Bytes::from(format!("key-{revision}")), Bytes::from(*value));
             let event = Event::Put { key, value, create_revision: Revision(revision), version: 1, lease: LeaseId(0) };
-            keys.apply(&RevisionChanges { revision: Revision(revision), received_at: TimeMs(0), events: vec![event] });
+            keys.apply(&RevisionChanges { revision: Revision(revision), received_at: TimeMs(0), events: vec![event] })
+                .unwrap();
         }
-        keys
+        keys.live_keys().unwrap()
     }
 
     #[test]
     fn a_file_with_other_content_is_detected() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
-        let (written, buckets) = (keys(&["one", "two"]), SystemBuckets::compacted(3));
-        export(&written, &buckets, &File::create_new(&path).unwrap(), &path, true).unwrap();
-        for stays in [false, true] {
-            let verify = |keys: &LiveKeys, buckets| verify(keys, buckets, &path, stays).map(drop);
-            verify(&written, &buckets).unwrap();
-            for other in [&["one"][..], &["one", "twO"], &["one", "two", "three"]] {
-                let error = verify(&keys(other), &buckets).unwrap_err();
-                assert!(
-                    error.kind == ErrorKind::Unverified && error.cause.contains("found 2 keys"),
-                    "{other:?}: {error}"
-                );
-            }
-            let error = verify(&written, &SystemBuckets::compacted(2)).unwrap_err();
-            assert!(error.cause.contains("leases"), "{error}");
+        let restored =
+            |values, compacted| Restored { keys: keys(values), buckets: SystemBuckets::compacted(compacted) };
+        let written = restored(&["one", "two"], 3);
+        export(&written, &File::create_new(&path).unwrap(), &path).unwrap();
+        verify(&written, &path).unwrap();
+        for other in [&["one"][..], &["one", "twO"], &["one", "two", "three"]] {
+            let error = verify(&restored(other, 3), &path).unwrap_err();
+            assert!(error.kind == ErrorKind::Unverified && error.cause.contains("found 2 keys"), "{other:?}: {error}");
         }
+        let error = verify(&restored(&["one", "two"], 2), &path).unwrap_err();
+        assert!(error.cause.contains("leases"), "{error}");
     }
 }

@@ -8,14 +8,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use eyrie_archive::RecoveryPoint;
 use eyrie_archive::record::FullTaken;
 use eyrie_archive::resolve::EndBound;
-use eyrie_disk::snapshot::SnapshotFile;
+use eyrie_disk::snapshot::{HashKv, SnapshotFile};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::limits::MIRROR_PROGRESS_EVERY;
 use eyrie_object_storage::progress::Reporter;
 
-use crate::archive_reader::{self, invalid_database};
-use crate::restore::live_keys::LiveKeys;
+use crate::archive_reader::{self, invalid_database, temporary_fault};
+use crate::restore::live_keys::{History, LiveKeys, LoadFault};
 use crate::restore::system_buckets::SystemBuckets;
 use crate::{Error, ErrorKind, Result};
 
@@ -70,58 +70,63 @@ async fn read_all(
     scratch: &Path,
 ) -> Result<Metadata> {
     let taken = &point.full.taken;
-    let file = archive_reader::full(archive, point, identities, scratch).await?;
-    let (full, name) = (taken.clone(), taken.stored.path.clone());
-    let (mut keys, buckets) = tokio::task::spawn_blocking(move || load(&file, &full)).await??;
-    if keys.revision != taken.revision.0 || keys.len() as u64 != taken.keys {
-        let what = format!(
-            "it has {} keys at revision {}, but the catalog recorded {} at revision {}",
-            keys.len(),
-            keys.revision,
-            taken.keys,
-            taken.revision
-        );
-        return Err(Error::damaged(name, what));
-    }
+    let file = archive_reader::full_unchecked(archive, point, identities, scratch).await?;
+    let (full, name, scratch) = (taken.clone(), taken.stored.path.clone(), scratch.to_path_buf());
+    let (mut history, buckets) = tokio::task::spawn_blocking(move || load(&file, &full, &scratch)).await??;
     let mut at_ms = taken.taken_at_ms.0;
     archive_reader::tail(archive, point, identities, |revised| {
-        keys.apply(&revised);
         at_ms = i64::try_from(revised.received_at.0).unwrap_or(i64::MAX);
+        history.apply(&revised)
     })
     .await?;
     if let EndBound::Revision(wanted) = point.stop
-        && wanted.0 != keys.revision
+        && wanted.0 != history.revision
     {
-        let what = format!("with its change log it reaches revision {}, but {wanted} was requested", keys.revision);
+        let what = format!("with its change log it reaches revision {}, but {wanted} was requested", history.revision);
         return Err(Error::damaged(name, what));
     }
+    let keys = tokio::task::spawn_blocking(|| history.live_keys()).await??;
     Ok(Metadata { revision: keys.revision, keys, buckets, at_ms, stored_bytes: stored_bytes(point) })
 }
 
-/// Loads a full snapshot. Its digest must match the one that the source's members returned when it was taken.
-fn load(file: &SnapshotFile, taken: &FullTaken) -> Result<(LiveKeys, SystemBuckets)> {
-    let invalid = |fault| invalid_database(&taken.stored.path, &fault);
-    std::thread::scope(|scope| {
-        let hashing = scope.spawn(|| if taken.members.is_empty() { Ok(None) } else { file.hash_kv(0).map(Some) });
-        let keys = LiveKeys::of(file).map_err(invalid)?;
-        let buckets = SystemBuckets::of(file).map_err(invalid)?;
-        let hash = hashing.join().map_err(|_| Error::new(ErrorKind::Internal, "hashing the full snapshot failed"))?;
-        let hash = hash.map_err(|fault| {
+/// Loads a full snapshot, and compares it with what the catalog recorded: revision, number of keys, and the digest that
+/// the source's members returned when it was taken.
+fn load(file: &SnapshotFile, taken: &FullTaken, scratch: &Path) -> Result<(History, SystemBuckets)> {
+    let name = &taken.stored.path;
+    let mut history = History::of(file, scratch).map_err(|fault| match fault {
+        LoadFault::Snapshot(fault) => invalid_database(name, &fault),
+        LoadFault::Temporary(cause) => temporary_fault(scratch, &cause),
+    })?;
+    let keys = history.count()?;
+    if history.revision != taken.revision.0 || keys != taken.keys {
+        let what = format!(
+            "it has {keys} keys at revision {}, but the catalog recorded {} at revision {}",
+            history.revision, taken.keys, taken.revision
+        );
+        return Err(Error::damaged(name, what));
+    }
+    if !taken.members.is_empty() {
+        let hash = history.hash_kv(file).map_err(|fault| {
             Error::new(ErrorKind::Damaged, format!("{fault}. Nothing was changed"))
                 .context("cannot compare the full snapshot with the hashes from the cluster members")
         })?;
-        for member in &taken.members {
-            let Some(hash) = hash.filter(|hash| hash.compact_revision == member.compact_revision.0) else { continue };
-            if (hash.revision, hash.hash) != (member.revision.0, member.hash) {
-                let cause = format!(
-                    "the full snapshot of revision {} has hash {:08x}, but member {} had {:08x} when the snapshot was \
-                     taken. Nothing was changed",
-                    member.revision, hash.hash, member.member, member.hash
-                );
-                return Err(Error::new(ErrorKind::Damaged, cause)
-                    .advise("run `eyrie backup verify`, then choose a point in time that uses another full snapshot"));
-            }
+        compare(hash, taken)?;
+    }
+    Ok((history, SystemBuckets::of(file).map_err(|fault| invalid_database(name, &fault))?))
+}
+
+fn compare(hash: HashKv, taken: &FullTaken) -> Result<()> {
+    let members = taken.members.iter().filter(|member| member.compact_revision.0 == hash.compact_revision);
+    for member in members {
+        if (hash.revision, hash.hash) != (member.revision.0, member.hash) {
+            let cause = format!(
+                "the full snapshot of revision {} has hash {:08x}, but member {} had {:08x} when the snapshot was \
+                 taken. Nothing was changed",
+                member.revision, hash.hash, member.member, member.hash
+            );
+            return Err(Error::new(ErrorKind::Damaged, cause)
+                .advise("run `eyrie backup verify`, then choose a point in time that uses another full snapshot"));
         }
-        Ok((keys, buckets))
-    })
+    }
+    Ok(())
 }

@@ -174,7 +174,7 @@ pub(super) fn edits(
         reports.push(transform.report().clone());
     }
     let edits: Vec<Edit> = edits.into_values().collect();
-    match collisions(keys, &edits).first() {
+    match collisions(keys, &edits)?.first() {
         Some(taken) => {
             let cause = format!("the new root is in use: key {} already exists", taken.escape_ascii());
             Err(Error::new(ErrorKind::Request, cause).advise("choose another --to-root-path"))

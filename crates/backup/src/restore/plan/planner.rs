@@ -70,8 +70,8 @@ impl<'p> Planner<'p> {
         began: Instant,
     ) -> Result<PreparedRestore> {
         let (archive, request, point) = (self.archive, self.request, self.point);
-        let source_digest = metadata.keys.digest();
-        let mut keys = metadata.keys;
+        let source_digest = metadata.keys.digest().clone();
+        let keys = metadata.keys;
         let Selection { found, left_out, removals, moved, objects } =
             self.select(&keys, metadata.revision, reporter).await?;
         let milvus = found.iter().map(|found| Description::of(&found.layout, &found.catalog)).collect();
@@ -79,7 +79,7 @@ impl<'p> Planner<'p> {
         if request.metadata.is_some() {
             not_restored.extend(left_out.iter().map(ToString::to_string));
         }
-        let changes = self.change_keys(&mut keys, removals, &found, objects.keys_to_remove, objects.roots)?;
+        let (keys, changes) = self.change_keys(keys, removals, &found, objects.keys_to_remove, objects.roots)?;
         not_restored.extend(changes.iter().flat_map(|report| report.lost.iter().map(ToString::to_string)));
         let final_revision = self.final_revision(&keys)?;
         let mut buckets = metadata.buckets;
@@ -98,7 +98,7 @@ impl<'p> Planner<'p> {
             full: point.full.taken.revision,
             segments: point.tail.len(),
             source_digest,
-            restored_digest: keys.digest(),
+            restored_digest: keys.digest().clone(),
             final_revision: Revision(final_revision),
             metadata: request.metadata.as_ref().map(MetadataTo::names).unwrap_or_default(),
             objects: objects.plan,
@@ -170,18 +170,17 @@ impl<'p> Planner<'p> {
     /// Changes the keys so that Milvus can start with them, if requested.
     fn change_keys(
         &self,
-        keys: &mut LiveKeys,
+        keys: LiveKeys,
         removals: Vec<Edit>,
         found: &[Found],
         keys_to_remove: Vec<KeysToRemove>,
         roots: Option<(ObjectRoot, ObjectRoot)>,
-    ) -> Result<Vec<TransformReport>> {
+    ) -> Result<(LiveKeys, Vec<TransformReport>)> {
         let Some(changes) = self.request.changes.as_ref().filter(|_| self.request.metadata.is_some()) else {
-            return Ok(Vec::new());
+            return Ok((keys, Vec::new()));
         };
-        let (edits, reports) = milvus::edits(keys, removals, found, keys_to_remove, changes, roots)?;
-        keys.edit(edits);
-        Ok(reports)
+        let (edits, reports) = milvus::edits(&keys, removals, found, keys_to_remove, changes, roots)?;
+        Ok((keys.edit(edits)?, reports))
     }
 
     /// The latest revision of the restored store.

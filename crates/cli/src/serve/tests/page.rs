@@ -1,6 +1,7 @@
 //! Compares docs/configuration.md with the table of flags.
 
-use crate::serve::flags::{FlagSupport, SECTIONS};
+use crate::serve::feature_gates::GATES;
+use crate::serve::flags::{self, FlagSupport, SECTIONS};
 
 #[test]
 fn the_page_is_the_table() {
@@ -19,15 +20,15 @@ fn the_page_is_the_table() {
 fn page() -> String {
     let mut text = String::from(
         "# Configuration\n\n\
-         `eyrie serve` (also as `etcd`) accepts the flags of etcd 3.5, and those that 3.6 renamed. This page is generated from the table \
-         in `crates/cli/src/serve/flags.rs`; a test compares them.\n\n\
+         `eyrie serve` (also as `etcd`) accepts all flags of etcd 3.5, 3.6 and 3.7. This page is generated from the table in \
+         `crates/cli/src/serve/flags.rs`; a test compares them.\n\n\
          - One dash or two, `--flag value` or `--flag=value`; a boolean alone means true and takes a value only with `=`.\n\
          - Each flag is also an environment variable: `--data-dir` is `ETCD_DATA_DIR`. Giving both is an error, as in etcd. For an \
          unknown `ETCD_` variable, only its name is logged as a warning; its value may be a secret (etcd logs it).\n\
-         - `--config-file` (YAML or JSON, keys are names of flags; TLS in the maps `client-transport-security` and \
-         `peer-transport-security`) replaces all flags and variables. A key that does not exist is an error here; etcd ignores it. \
-         Lists may be YAML lists. A duration without a unit is in nanoseconds. Text is used as written \
-         (`name: 00123`), and numbers may be quoted.\n\
+         - `--config-file` replaces all flags and variables. It is YAML or JSON; keys are names of flags, and as in etcd the maps \
+         `client-transport-security`, `peer-transport-security`, `socket-options` and `discovery-config`. An unknown key is logged \
+         and ignored; one that looks misspelt is an error that names the likely key. Lists may be YAML lists. A duration \
+         without a unit is in nanoseconds. Text is used as written (`name: 00123`), and numbers may be quoted.\n\
          - Configuration, certificates and keys may be in UTF-8 or UTF-16, with any line ends. What copying from a web page or chat \
          leaves (no-break spaces, typographic quotes, code fences) is an error that names the line.\n\
          - Quotes around the value of an environment variable, a carriage return at its end, and a path with an unexpanded `~` or \
@@ -46,11 +47,35 @@ fn page() -> String {
                 FlagSupport::Here(what) => what.to_string(),
                 FlagSupport::NoEffect(why) => format!("no effect: {why}"),
                 FlagSupport::Refused { why, .. } => format!("**refused**: {why}"),
-                FlagSupport::Same(other) => format!("the same as `{other}` (3.6 name)"),
+                // They are listed with the new name, or with the feature gate.
+                FlagSupport::Older(_) | FlagSupport::Gate(_) => continue,
             };
+            let older = older(|other| matches!(other, FlagSupport::Older(new) if *new == flag.name));
+            let older = older.map(|older| format!(", `{older}`")).unwrap_or_default();
             let default = if flag.default.is_empty() { "''" } else { flag.default };
-            text.push_str(&format!("| `{}` | `{default}` | {meaning} |\n", flag.name));
+            text.push_str(&format!("| `{}`{older} | `{default}` | {meaning} |\n", flag.name));
         }
     }
+    text.push_str(
+        "\n## Feature gates\n\n\
+         `--feature-gates=Name=true,Other=false`. `AllAlpha` and `AllBeta` set all gates of a stage that are not set by name.\n\n\
+         | Gate | Flag in 3.5 | Stage | Default | Here |\n|---|---|---|---|---|\n",
+    );
+    for gate in &GATES {
+        let meaning = match &gate.meaning {
+            FlagSupport::NoEffect(why) => format!("no effect: {why}"),
+            FlagSupport::Here(what) => what.to_string(),
+            other => panic!("{}: {other:?}", gate.name),
+        };
+        let flag = older(|other| matches!(other, FlagSupport::Gate(name) if *name == gate.name));
+        let flag = flag.map(|flag| format!("`{flag}`")).unwrap_or_default();
+        let stage = format!("{:?}", gate.stage).to_lowercase();
+        text.push_str(&format!("| `{}` | {flag} | {stage} | `{}` | {meaning} |\n", gate.name, gate.default()));
+    }
     text
+}
+
+/// The name of the flag with this meaning.
+fn older(is_it: impl Fn(&FlagSupport) -> bool) -> Option<&'static str> {
+    flags::all().find(|flag| is_it(&flag.meaning)).map(|flag| flag.name)
 }

@@ -32,7 +32,7 @@ use crate::limits::{
     REJECTIONS_LOGGED_MAX,
 };
 use crate::log_warn;
-use crate::node::MemberState;
+use crate::node::{MemberState, run_iterations};
 use crate::socket::Listener;
 use crate::store::Store;
 use crate::telemetry::rate_limit::LogRateLimiter;
@@ -52,7 +52,8 @@ impl PeerThread {
     }
 }
 
-/// Serves peers on these listeners (those with `true` over TLS) and connects to them, until stopped.
+/// Serves peers on these listeners (those with `true` over TLS) and connects to them, until stopped. `thread_number` is that
+/// of the I/O thread.
 ///
 /// # Errors
 /// The thread cannot be started.
@@ -60,6 +61,7 @@ pub(crate) fn serve(
     shared: &Arc<MemberState>,
     store: &Store,
     listeners: Vec<(Listener, bool)>,
+    thread_number: usize,
 ) -> Result<PeerThread, Fatal> {
     let failed = |error: std::io::Error| Fatal::Other(format!("cannot start the peer thread: {error}"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
@@ -68,6 +70,7 @@ pub(crate) fn serve(
     let shared = shared.clone();
     let body = move || {
         runtime.block_on(async move {
+            tokio::spawn(run_iterations(shared.clone(), thread_number));
             shared.peers.run_on(tokio::runtime::Handle::current(), shared.clone());
             let slots = Arc::new(tokio::sync::Semaphore::new(PEER_CONNECTIONS_MAX));
             let rejections = Arc::new(LogRateLimiter::new(REJECTIONS_LOGGED_MAX, REJECTIONS_LOGGED_INTERVAL));

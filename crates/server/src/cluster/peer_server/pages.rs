@@ -5,6 +5,7 @@ use http::{HeaderValue, Request, Response, StatusCode, header};
 use tonic::body::Body;
 
 use crate::cluster::peer_server::service::PeerService;
+use crate::telemetry::version::page as page_of_versions;
 
 /// Responds to every request that is not a gRPC call of a peer.
 pub(super) fn respond<B>(service: &PeerService, request: &Request<B>) -> Response<Body> {
@@ -36,8 +37,7 @@ fn members(service: &PeerService) -> String {
 
 fn version(service: &PeerService) -> String {
     let cluster = service.store.read(|state| state.cluster_version().map(str::to_owned));
-    let cluster = cluster.as_deref().unwrap_or("not_decided").to_owned();
-    format!("{{\"etcdserver\":\"{}\",\"etcdcluster\":\"{cluster}\"}}", crate::VERSION)
+    page_of_versions(service.store.release(), cluster.as_deref())
 }
 
 fn page(status: StatusCode, kind: &'static str, text: String) -> Response<Body> {

@@ -98,7 +98,7 @@ impl wire::peer_server::Peer for PeerService {
         Ok(Response::new(wire::MembersResponse {
             cluster: identity.cluster.0,
             members,
-            version: crate::VERSION.into(),
+            version: self.store.release().version().into(),
             from: identity.member.0,
             leader: raft_status.leader,
             revision,
@@ -176,7 +176,13 @@ impl PeerService {
             let (peer, why) = (format!("{:x}", hello.from), status.message().to_owned());
             log_warn!("rejected a connection from a peer", "remote-peer-id" = &peer, "error" = &why);
         }
-        rejection.map_or(Ok(hello), Err)
+        if let Some(status) = rejection {
+            return Err(status);
+        }
+        if let Some(link) = self.shared.peers.link(hello.from) {
+            link.reports(&hello.version);
+        }
+        Ok(hello)
     }
 }
 
@@ -184,11 +190,9 @@ fn rejection(shared: &MemberState, hello: &wire::Hello) -> Option<Status> {
     let own = shared.identity;
     if hello.protocol != PROTOCOL {
         return Some(Status::failed_precondition(format!(
-            "peer protocol mismatch: the other member uses version {} (Eyrie {}), this one version {PROTOCOL} (Eyrie \
-             {}). Run the same release on all members",
-            hello.protocol,
-            hello.version,
-            crate::VERSION
+            "peer protocol mismatch: the other member uses version {}, this one version {PROTOCOL}. Run the same release \
+             of Eyrie on all members",
+            hello.protocol
         )));
     }
     if hello.cluster != own.cluster.0 {

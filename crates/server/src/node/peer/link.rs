@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use eyrie_api::peer::part::What;
 use eyrie_api::peer::{Batch, Hello, Part};
+use eyrie_disk::storage_version::StorageVersion;
 use eyrie_raft::Message;
 use parking_lot::Mutex;
 use tokio_stream::Stream;
@@ -24,6 +25,8 @@ pub(crate) struct Link {
     round_trip_nanos: AtomicU64,
     /// How far the peer's clock is ahead of the local one, in nanoseconds.
     clock_ahead_nanos: std::sync::atomic::AtomicI64,
+    /// The minor release of etcd that the peer reported last.
+    release: Mutex<Option<StorageVersion>>,
     /// For unary calls, apart from the message stream.
     channel: Mutex<Option<tonic::transport::Channel>>,
 }
@@ -48,6 +51,7 @@ impl Link {
             queue: Mutex::default(),
             round_trip_nanos: AtomicU64::new(0),
             clock_ahead_nanos: Default::default(),
+            release: Mutex::default(),
             channel: Mutex::default(),
         }
     }
@@ -145,6 +149,16 @@ impl Link {
     pub(crate) fn last_pulse(&self) -> (Duration, i64) {
         let round_trip = Duration::from_nanos(self.round_trip_nanos.load(Ordering::Relaxed));
         (round_trip, self.clock_ahead_nanos.load(Ordering::Relaxed))
+    }
+
+    /// Records the version in the peer's greeting.
+    pub(crate) fn reports(&self, version: &str) {
+        *self.release.lock() = version.parse().ok();
+    }
+
+    /// The minor release of etcd that the peer reported last; `None` until it has connected to this member.
+    pub(crate) fn reported_release(&self) -> Option<StorageVersion> {
+        *self.release.lock()
     }
 
     /// The channel for unary calls; `make` creates it if there is none.

@@ -17,7 +17,7 @@ pub(crate) mod snapshot_receiver;
 mod snapshot_sender;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use eyrie_api::peer::Hello;
@@ -32,8 +32,8 @@ pub(crate) use self::forwarding::{push_forwarded, push_result};
 pub(crate) use self::join::{ask_members, ask_to_replace, founded_already, joined_as};
 pub(crate) use self::link::Link;
 pub(crate) use self::member::{from_wire, membership, to_wire};
+use crate::config::EtcdRelease;
 use crate::node::MemberState;
-use crate::telemetry::version::VERSION;
 use crate::tls::PeerTls;
 use crate::types::Identity;
 
@@ -46,22 +46,24 @@ pub(crate) const REMOVED: &str = "the member has been permanently removed from t
 pub(crate) struct Peers {
     identity: Identity,
     instance: u64,
+    release: EtcdRelease,
     /// TLS for peers whose URL says https.
     tls: Option<PeerTls>,
     links: RwLock<BTreeMap<u64, Arc<Link>>>,
     removed: RwLock<BTreeSet<u64>>,
-    /// The runtime for the links, once the member serves its peers.
-    runs_on: OnceLock<(tokio::runtime::Handle, Arc<MemberState>)>,
+    /// The runtime for the links, once the member serves its peers. Weak, since the state contains this.
+    runs_on: OnceLock<(tokio::runtime::Handle, Weak<MemberState>)>,
     /// The running tasks of the links, by member.
     running: Mutex<BTreeMap<u64, tokio::task::JoinHandle<()>>>,
 }
 
 impl Peers {
     /// Creates it without links. `instance` identifies this process.
-    pub(crate) fn new(identity: Identity, instance: u64, tls: Option<PeerTls>) -> Self {
+    pub(crate) fn new(identity: Identity, instance: u64, tls: Option<PeerTls>, release: EtcdRelease) -> Self {
         Self {
             identity,
             instance,
+            release,
             tls,
             links: RwLock::default(),
             removed: RwLock::default(),
@@ -107,12 +109,13 @@ impl Peers {
 
     /// Runs all links, existing and future ones, on this runtime.
     pub(crate) fn run_on(&self, runtime: tokio::runtime::Handle, shared: Arc<MemberState>) {
-        let _ = self.runs_on.set((runtime, shared));
+        let _ = self.runs_on.set((runtime, Arc::downgrade(&shared)));
         self.start_links();
     }
 
     fn start_links(&self) {
         let Some((runtime, shared)) = self.runs_on.get() else { return };
+        let Some(shared) = shared.upgrade() else { return };
         let links = self.links.read();
         let mut running = self.running.lock();
         running.retain(|id, task| links.contains_key(id) && !task.is_finished());
@@ -149,6 +152,7 @@ impl Peers {
 
     fn send_snapshot(&self, link: &Arc<Link>, message: Message) -> bool {
         let Some((runtime, shared)) = self.runs_on.get() else { return false };
+        let Some(shared) = shared.upgrade() else { return false };
         runtime.spawn(snapshot_sender::send(shared.clone(), link.clone(), message));
         true
     }
@@ -160,7 +164,7 @@ impl Peers {
             cluster: self.identity.cluster.0,
             from: self.identity.member.0,
             to,
-            version: VERSION.into(),
+            version: self.release.version().into(),
             instance: self.instance,
         }
     }

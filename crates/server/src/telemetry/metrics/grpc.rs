@@ -13,7 +13,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use bytes::Bytes;
-use http::{HeaderMap, Request, Response};
+use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body::{Body, Frame, SizeHint};
 use parking_lot::RwLock;
 use pin_project_lite::pin_project;
@@ -140,9 +140,17 @@ impl GrpcStats {
         let method = &self.methods[at];
         method.started.fetch_add(1, Relaxed);
         let stream = method.kind != "unary";
-        let version = headers.get("client-api-version").and_then(|value| value.to_str().ok());
+        let value = headers.get("client-api-version");
+        let version = value.and_then(|value| value.to_str().ok());
         self.count_client(version.unwrap_or("unknown"), stream);
-        RunningCall { stats: self.clone(), at, begun: method.times.is_some().then(Instant::now), done: false }
+        let is_text = |value: &HeaderValue| std::str::from_utf8(value.as_bytes()).is_ok();
+        RunningCall {
+            stats: self.clone(),
+            at,
+            begun: method.times.is_some().then(Instant::now),
+            has_invalid_client_version: version.is_none() && !value.is_none_or(is_text),
+            done: false,
+        }
     }
 
     fn count_client(&self, version: &str, stream: bool) {
@@ -205,6 +213,8 @@ pub(crate) struct RunningCall {
     stats: Arc<GrpcStats>,
     at: usize,
     begun: Option<Instant>,
+    /// The client's version in the metadata is not UTF-8.
+    pub(crate) has_invalid_client_version: bool,
     done: bool,
 }
 

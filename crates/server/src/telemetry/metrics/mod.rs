@@ -11,13 +11,16 @@
 //! names that end in `_total` are gauges, as in etcd: existing `rate()` rules depend on it.
 
 mod disk;
+mod durations;
 pub mod grpc;
 mod lease;
 mod mvcc;
 mod network;
 pub mod process;
 mod register;
+mod requests;
 mod server;
+mod watch;
 
 use parking_lot::Mutex;
 use prometheus::{IntCounter, Registry, TextEncoder};
@@ -28,7 +31,9 @@ pub use self::grpc::{GrpcCounted, GrpcStats};
 pub use self::lease::Lease;
 pub use self::mvcc::Mvcc;
 pub use self::network::Network;
+pub use self::requests::{RequestKind, Requests};
 pub use self::server::{ApplyOp, Server};
+pub use self::watch::WatchTimes;
 
 /// All metrics of one member.
 pub struct Metrics {
@@ -36,6 +41,10 @@ pub struct Metrics {
     hooks: Mutex<Vec<Hook>>,
     /// `etcd_server_*`, `etcd_cluster_version`.
     pub server: Server,
+    /// `etcd_server_*_duration_seconds` of requests.
+    pub requests: Requests,
+    /// `etcd_debugging_server_watch_send_loop_*`.
+    pub watch: WatchTimes,
     /// `etcd_disk_*`.
     pub disk: Disk,
     /// `etcd_mvcc_*`, `etcd_debugging_mvcc_*`.
@@ -62,6 +71,8 @@ impl Metrics {
         let registry = Registry::new();
         Self {
             server: Server::new(&registry),
+            requests: Requests::new(&registry),
+            watch: WatchTimes::new(&registry),
             disk: Disk::new(&registry),
             mvcc: Mvcc::new(&registry),
             lease: Lease::new(&registry),

@@ -14,6 +14,7 @@ pub struct Network {
     /// Round-trip times by peer.
     round_trip: HistogramVec,
     active: IntGaugeVec,
+    known: IntGaugeVec,
     disconnected: IntCounterVec,
     clock_ahead: GaugeVec,
     /// The peers at the last update: id, whether connected, and the last recorded round-trip time.
@@ -30,6 +31,7 @@ impl Network {
             round_trip: HistogramVec::new(round_trip.buckets(bounds), &["To"]).expect(CONSTANT),
             active: gauges("etcd_network_active_peers", "The current number of active peer connections.")
                 .expect(CONSTANT),
+            known: gauges("etcd_network_known_peers", "The current number of known peers.").expect(CONSTANT),
             disconnected: IntCounterVec::new(
                 Opts::new("etcd_network_disconnected_peers_total", "The total number of disconnected peers."),
                 &["Local", "Remote"],
@@ -42,9 +44,10 @@ impl Network {
             .expect(CONSTANT),
             previous: Mutex::default(),
         };
-        let all: [Box<dyn prometheus::core::Collector>; 4] = [
+        let all: [Box<dyn prometheus::core::Collector>; 5] = [
             Box::new(network.round_trip.clone()),
             Box::new(network.active.clone()),
+            Box::new(network.known.clone()),
             Box::new(network.disconnected.clone()),
             Box::new(network.clock_ahead.clone()),
         ];
@@ -52,6 +55,15 @@ impl Network {
             registry.register(family).expect(CONSTANT);
         }
         network
+    }
+
+    /// Sets all members of the cluster, including this one.
+    pub(crate) fn set_members(&self, own: u64, members: impl Iterator<Item = u64>) {
+        let local = format!("{own:x}");
+        self.known.reset();
+        for member in members {
+            self.known.with_label_values(&[&local, &format!("{member:x}")]).set(1);
+        }
     }
 
     /// Updates the metrics of all peers: id, last round-trip time if connected, and clock difference in nanoseconds.

@@ -50,6 +50,9 @@ pub struct Server {
     healthcheck: IntGaugeVec,
     healthchecks: IntCounterVec,
     id: IntGaugeVec,
+    version: IntGaugeVec,
+    features: IntGaugeVec,
+    alarms: IntGaugeVec,
     cluster_version: IntGaugeVec,
 }
 
@@ -94,13 +97,6 @@ impl Server {
         let apply_options = apply_options.buckets(bounds(0.0001, 20));
         let apply = HistogramVec::new(apply_options, &["version", "op", "success"]).expect(CONSTANT);
         let apply = register(registry, apply);
-        let version = gauges(
-            registry,
-            "etcd_server_version",
-            "Which version is running. 1 for 'server_version' label with current version.",
-            &["server_version"],
-        );
-        version.with_label_values(&[crate::VERSION]).set(1);
         let server = Self {
             has_leader: gauge(
                 registry,
@@ -217,6 +213,25 @@ impl Server {
                 "The total number of each kind of healthcheck.",
                 &["type", "name", "status"],
             ),
+            version: gauges(
+                registry,
+                "etcd_server_version",
+                "Which version is running. 1 for 'server_version' label with current version.",
+                &["server_version"],
+            ),
+            features: gauges(
+                registry,
+                "etcd_server_feature_enabled",
+                "Whether or not a feature is enabled. 1 is enabled, 0 is not.",
+                &["name", "stage"],
+            ),
+            alarms: gauges(
+                registry,
+                "etcd_debugging_server_alarms",
+                "Alarms for every member in cluster. 1 for 'server_id' label with current ID. 2 for 'alarm_type' label \
+                 with type of this alarm",
+                &["server_id", "alarm_type"],
+            ),
             id: gauges(
                 registry,
                 "etcd_server_id",
@@ -246,6 +261,25 @@ impl Server {
     pub fn set_id(&self, member: u64) {
         self.id.reset();
         self.id.with_label_values(&[&format!("{member:x}")]).set(1);
+    }
+
+    /// Sets the etcd version that this member reports.
+    pub fn set_version(&self, version: &str) {
+        self.version.reset();
+        self.version.with_label_values(&[version]).set(1);
+    }
+
+    /// Sets whether a feature gate is enabled. The stage is in capitals.
+    pub fn set_feature(&self, name: &str, stage: &str, enabled: bool) {
+        self.features.with_label_values(&[name, stage]).set(i64::from(enabled));
+    }
+
+    /// Sets the active alarms: member and type.
+    pub fn set_alarms(&self, alarms: impl IntoIterator<Item = (u64, &'static str)>) {
+        self.alarms.reset();
+        for (member, kind) in alarms {
+            self.alarms.with_label_values(&[&format!("{member:x}"), kind]).set(1);
+        }
     }
 
     /// Sets the cluster version: major and minor only, like `3.5`.

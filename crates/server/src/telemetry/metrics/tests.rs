@@ -1,6 +1,8 @@
 //! Compares the metrics with those of etcd 3.5.1 (`etcd-3.5.1.families`: name and type of each family of a running
 //! member).
 
+use std::time::Duration;
+
 use crate::telemetry::metrics::*;
 
 /// Metrics of etcd that Eyrie does not have, and why.
@@ -24,6 +26,7 @@ fn families(text: &str) -> Vec<(String, String)> {
 fn fill(metrics: &Metrics) {
     // etcd exports labelled metrics once they have a value; a member sets these at start.
     metrics.server.set_id(0x8e9e_05c5_2164_694d);
+    metrics.server.set_version("3.5.34");
     metrics.server.set_cluster_version("3.5");
     metrics.grpc.touch();
 }
@@ -45,6 +48,37 @@ fn all_metrics_of_etcd_exist_with_their_types() {
     names.sort();
     names.dedup();
     assert_eq!(names.len(), here.len(), "a family appears twice");
+}
+
+#[test]
+fn metrics_of_later_releases_exist_with_their_types() {
+    let metrics = Metrics::new(false);
+    metrics.server.set_feature("InitialCorruptCheck", "ALPHA", true);
+    metrics.server.set_alarms([(0x8e9e_05c5_2164_694d, "NOSPACE")]);
+    metrics.network.set_members(1, [1, 10].into_iter());
+    metrics.requests.completed(RequestKind::Put, true, Duration::from_micros(1500));
+    metrics.requests.range_read(false, Duration::from_micros(150));
+    metrics.watch.events_sent(10, Duration::from_millis(20));
+    let text = metrics.render().unwrap();
+    for line in [
+        "# TYPE etcd_server_feature_enabled gauge",
+        "etcd_server_feature_enabled{name=\"InitialCorruptCheck\",stage=\"ALPHA\"} 1",
+        "etcd_debugging_server_alarms{alarm_type=\"NOSPACE\",server_id=\"8e9e05c52164694d\"} 1",
+        "etcd_network_known_peers{Local=\"1\",Remote=\"a\"} 1",
+        "# TYPE etcd_server_request_duration_seconds histogram",
+        "etcd_server_request_duration_seconds_bucket{success=\"true\",type=\"Put\",le=\"0.001\"} 0",
+        "etcd_server_request_duration_seconds_bucket{success=\"true\",type=\"Put\",le=\"0.002\"} 1",
+        "etcd_server_request_duration_seconds_bucket{success=\"true\",type=\"Put\",le=\"8.192\"} 1",
+        "etcd_server_request_duration_seconds_bucket{success=\"true\",type=\"Put\",le=\"+Inf\"} 1",
+        "etcd_server_range_duration_seconds_bucket{success=\"false\",le=\"0.0002\"} 1",
+        "etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds_bucket{le=\"0.016\"} 0",
+        "etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds_bucket{le=\"0.002\"} 1",
+        "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds_count 0",
+        "etcd_debugging_server_watch_send_loop_progress_duration_seconds_sum 0",
+    ] {
+        assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
+    }
+    assert!(!text.contains("type=\"LeaseGrant\""), "without a value, it has no line");
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Sends history to the watchers of a stream that are behind, until they reach the buffer of their group.
 
+use std::time::Instant;
+
 use eyrie_api::pb;
 use eyrie_state::Revision;
 use tonic::Status;
@@ -32,6 +34,7 @@ impl<S: Source, R> WatchStream<S, R> {
             if next >= section.to || prepared >= PREPARED_BYTES_MAX {
                 break;
             }
+            let begun = Instant::now();
             let prev_kv = self.watchers[&number].group.filter.prev_kv();
             let make = || section.events(reader, next, prev_kv, &self.source);
             let (bytes, events, fresh) = shared.get_or(reader, next, make).map_err(corrupt)?;
@@ -39,7 +42,7 @@ impl<S: Source, R> WatchStream<S, R> {
                 prepared += bytes.len();
             }
             if events > 0 {
-                self.send(number, view.revision, bytes, events);
+                self.send(number, view.revision, bytes, events, begun);
             }
             self.behind.remove(&(next, number));
             self.move_to(number, section.to);

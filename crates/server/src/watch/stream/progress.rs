@@ -60,6 +60,7 @@ impl<S: Source, R> WatchStream<S, R> {
         if ticker.poll_tick(cx).is_pending() {
             return;
         }
+        let begun = Instant::now();
         // Read the revision before the buffers: events that are missing in a buffer are then newer than the revision.
         let published = self.hub.published();
         let mut quiet = Vec::new();
@@ -74,6 +75,7 @@ impl<S: Source, R> WatchStream<S, R> {
         for id in quiet {
             self.send_progress(id, published);
         }
+        self.hub.times().progress_sent(begun.elapsed());
     }
 }
 

@@ -1,0 +1,298 @@
+//! The live keys of one revision with all metadata that etcd stores for them: what is restored, and how it is verified.
+//!
+//! ```text
+//! full snapshot ─▶ History ─▶ LiveKeys ─▶ edits, one revision later ─▶ digest (restored)
+//! change log    ─▶            digest (source)
+//! ```
+//! Only live keys are restored, as if the store was compacted at its revision. Clients can't use the history of another
+//! store, and it could be many times larger than the quota.
+//!
+//! Keys are sorted in [`runs`], mostly in a temporary file. Only Milvus's keys are also kept in memory.
+
+mod digest;
+mod edit;
+mod runs;
+
+use std::collections::{BTreeMap, HashSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::sync_channel;
+
+use bytes::Bytes;
+use eyrie_api::mvccpb::KeyValue;
+use eyrie_disk::snapshot::{HashFault, HashKv, SnapshotFault, SnapshotFile};
+use eyrie_milvus::{RootFinder, Roots};
+use eyrie_state::{LeaseId, Position, record};
+use prost::Message;
+
+pub use self::digest::{Digest, Digester};
+pub(crate) use self::edit::{Edit, collisions};
+use self::runs::Runs;
+pub(crate) use self::runs::{InHistory, Record};
+use crate::archive_reader::temporary_fault;
+use crate::change::{Event, RevisionChanges};
+use crate::limits::RECORDS_AT_ONCE;
+use crate::{Error, ErrorKind, Result};
+
+/// All records of a store up to one revision, from which its live keys are determined.
+#[derive(Debug)]
+pub(crate) struct History {
+    pub(crate) revision: i64,
+    runs: Runs,
+    /// The last record without a key, which only raises the revision.
+    bump: Option<Position>,
+    /// `None` after a change.
+    summary: Option<Summary>,
+}
+
+/// The live keys.
+#[derive(Debug)]
+pub(crate) struct LiveKeys {
+    pub(crate) revision: i64,
+    runs: Runs,
+    summary: Summary,
+    /// The records of keys that belong to a Milvus, by key.
+    milvus: BTreeMap<Bytes, Bytes>,
+}
+
+/// What is known of all live keys.
+#[derive(Debug)]
+struct Summary {
+    digest: Digest,
+    records_len: u64,
+    /// The leases attached to keys, with the number of keys.
+    leases: BTreeMap<LeaseId, u64>,
+    /// Where the keys of Milvus instances are.
+    roots: Vec<Roots>,
+}
+
+/// Why the records of a snapshot file can't be sorted.
+#[derive(Debug)]
+pub(crate) enum LoadFault {
+    /// The file is damaged.
+    Snapshot(SnapshotFault),
+    /// A temporary file failed.
+    Temporary(io::Error),
+}
+
+impl History {
+    /// Reads a snapshot file, and checks its content. `scratch` is a folder for temporary files.
+    pub(crate) fn of(file: &SnapshotFile, scratch: &Path) -> Result<Self, LoadFault> {
+        let mut history = Self::new(scratch.to_path_buf());
+        history.read(file)?;
+        Ok(history)
+    }
+
+    fn read(&mut self, file: &SnapshotFile) -> Result<(), LoadFault> {
+        file.check_buckets()?;
+        self.revision = file.compact_revision()?.max(1);
+        file.history_in_order::<LoadFault>(|at, tombstone, record| {
+            self.revision = self.revision.max(at.main);
+            if record.is_empty() {
+                self.bump = Some(at);
+                return Ok(());
+            }
+            self.runs.push(at, tombstone, record).map_err(LoadFault::Temporary)
+        })
+    }
+
+    /// No records. `scratch` is a folder for temporary files.
+    pub(crate) fn new(scratch: PathBuf) -> Self {
+        Self { revision: 1, runs: Runs::new(scratch), bump: None, summary: None }
+    }
+
+    /// The number of live keys.
+    pub(crate) fn count(&mut self) -> Result<u64> {
+        let summary = self.summary()?;
+        let keys = summary.digest.keys;
+        self.summary = Some(summary);
+        Ok(keys)
+    }
+
+    /// The `HashKV` of the snapshot file, after [`History::count`].
+    pub(crate) fn hash_kv(&self, file: &SnapshotFile) -> Result<HashKv, HashFault> {
+        let mut number = 0;
+        file.hash_kv_of(|at, record| {
+            if record.is_empty() {
+                return self.bump == Some(at);
+            }
+            number += 1;
+            self.runs.is_live(number - 1)
+        })
+    }
+
+    /// Applies the changes of one revision.
+    pub(crate) fn apply(&mut self, revised: &RevisionChanges) -> Result<()> {
+        let main = revised.revision.0;
+        for (event, sub) in revised.events.iter().zip(0..) {
+            let (tombstone, kv) = match event {
+                Event::Delete { key } => (true, KeyValue { key: key.clone(), ..KeyValue::default() }),
+                Event::Put { key, value, create_revision, version, lease } => {
+                    let (create_revision, lease) = (create_revision.0, lease.0);
+                    let (key, value, mod_revision) = (key.clone(), value.clone(), main);
+                    (false, KeyValue { key, value, create_revision, mod_revision, version: *version, lease })
+                }
+            };
+            self.push(Position { main, sub }, tombstone, &kv)?;
+        }
+        (self.revision, self.summary) = (main, None);
+        Ok(())
+    }
+
+    fn push(&mut self, at: Position, tombstone: bool, kv: &KeyValue) -> Result<()> {
+        self.runs.push(at, tombstone, &kv.encode_to_vec()).map_err(|cause| self.fault(&cause))
+    }
+
+    /// Finds the live keys.
+    pub(crate) fn live_keys(mut self) -> Result<LiveKeys> {
+        let (summary, mut milvus) = (self.summary()?, BTreeMap::new());
+        if !summary.roots.is_empty() {
+            let merged = self.runs.merge(|record| {
+                if summary.roots.iter().any(|roots| roots.claim(record.key()).is_some()) {
+                    // not a part of a larger block
+                    let record = Bytes::copy_from_slice(&record.bytes);
+                    milvus.insert(record.slice(record::view(&record).unwrap_or_default().key), record);
+                }
+            });
+            merged.map_err(|cause| self.fault(&cause))?;
+        }
+        Ok(LiveKeys { revision: self.revision, runs: self.runs, summary, milvus })
+    }
+
+    fn summary(&mut self) -> Result<Summary> {
+        if let Some(summary) = self.summary.take() {
+            return Ok(summary);
+        }
+        let (at_once, waiting) = RECORDS_AT_ONCE;
+        let (sender, batches) = sync_channel::<Vec<Record>>(waiting);
+        let (merged, summary) = std::thread::scope(|scope| {
+            let summary = scope.spawn(|| Summary::of(batches.into_iter().flatten()));
+            let mut batch = Vec::with_capacity(at_once);
+            let merged = self.runs.merge(|record| {
+                batch.push(record.clone());
+                if batch.len() == at_once {
+                    // the other thread ends only after this one
+                    let _ = sender.send(std::mem::replace(&mut batch, Vec::with_capacity(at_once)));
+                }
+            });
+            let _ = sender.send(batch);
+            drop(sender);
+            (merged, summary.join())
+        });
+        merged.map_err(|cause| self.fault(&cause))?;
+        summary.map_err(|_| Error::new(ErrorKind::Internal, "hashing the keys failed"))
+    }
+
+    fn fault(&self, cause: &io::Error) -> Error {
+        temporary_fault(self.runs.scratch(), cause)
+    }
+}
+
+impl Summary {
+    /// Of the live records, in key order.
+    fn of(records: impl Iterator<Item = Record>) -> Self {
+        let (mut digester, mut finder) = (Digester::default(), RootFinder::default());
+        let (mut records_len, mut leases) = (0, BTreeMap::<LeaseId, u64>::new());
+        for record in records {
+            let view = record::view(&record.bytes).unwrap_or_default();
+            let numbers = [view.create_revision, view.mod_revision, view.version, view.lease.0];
+            digester.take(record.key(), &record.bytes[view.value], numbers);
+            finder.see(record.key());
+            records_len += record.bytes.len() as u64;
+            if view.lease.0 != 0 {
+                *leases.entry(view.lease).or_default() += 1;
+            }
+        }
+        Self { digest: digester.finish(), records_len, leases, roots: finder.roots() }
+    }
+}
+
+impl LiveKeys {
+    /// Applies edits of Milvus's keys like one transaction, all in the next revision. Without edits, the revision stays
+    /// the same.
+    pub(crate) fn edit(self, edits: Vec<Edit>) -> Result<Self> {
+        if edits.is_empty() {
+            return Ok(self);
+        }
+        let Self { revision, runs, mut milvus, .. } = self;
+        let mut history = History { revision, runs, bump: None, summary: None };
+        // remove all first, since a key may move to the former name of another
+        let last = Position { main: revision, sub: u32::MAX };
+        for edit in &edits {
+            history.push(last, true, &KeyValue { key: edit.key.clone(), ..KeyValue::default() })?;
+        }
+        let main = revision + 1;
+        let puts = edits.into_iter().filter_map(|Edit { key, to }| Some((key, to?)));
+        for ((key, (new, value)), sub) in puts.zip(0..) {
+            let old = milvus.remove(&key).and_then(|record| KeyValue::decode(record).ok()).unwrap_or_default();
+            let old = if new == key { old } else { KeyValue { lease: old.lease, ..KeyValue::default() } };
+            let create_revision = if old.version > 0 { old.create_revision } else { main };
+            let (version, lease) = (old.version + 1, old.lease);
+            let kv = KeyValue { key: new, value, create_revision, mod_revision: main, version, lease };
+            history.push(Position { main, sub }, false, &kv)?;
+        }
+        drop(milvus);
+        history.revision = main;
+        history.live_keys()
+    }
+
+    /// Keys and values of all Milvus instances, in key order.
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = (&[u8], &[u8])> + Clone {
+        self.milvus.iter().map(|(key, record)| {
+            let value = record::view(record).unwrap_or_default().value;
+            (key.as_ref(), &record[value])
+        })
+    }
+
+    /// Which of these keys exist.
+    fn existing<'n>(&self, names: &HashSet<&'n [u8]>) -> Result<HashSet<&'n [u8]>> {
+        let mut existing = HashSet::new();
+        for record in self.runs.in_history() {
+            let record = record.map_err(|cause| temporary_fault(self.runs.scratch(), &cause))?;
+            existing.extend(names.get(record.key()));
+        }
+        Ok(existing)
+    }
+
+    /// All records, in the order in which they were written.
+    pub(crate) fn in_history(&self) -> InHistory<'_> {
+        self.runs.in_history()
+    }
+
+    /// The folder of temporary files.
+    pub(crate) fn scratch(&self) -> &Path {
+        self.runs.scratch()
+    }
+
+    /// Total size of the records.
+    pub(crate) fn records_len(&self) -> u64 {
+        self.summary.records_len
+    }
+
+    /// The leases attached to keys, with the number of keys.
+    pub(crate) fn leases(&self) -> &BTreeMap<LeaseId, u64> {
+        &self.summary.leases
+    }
+
+    pub(crate) fn digest(&self) -> &Digest {
+        &self.summary.digest
+    }
+}
+
+impl From<SnapshotFault> for LoadFault {
+    fn from(fault: SnapshotFault) -> Self {
+        Self::Snapshot(fault)
+    }
+}
+
+impl std::fmt::Display for LoadFault {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Snapshot(fault) => fault.fmt(f),
+            Self::Temporary(cause) => write!(f, "a temporary file failed: {cause}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,39 @@
+//! `--timeout`: how long a command waits for a data directory that another process has locked.
+
+use std::fmt::Display;
+use std::time::{Duration, Instant};
+
+use eyrie_ctl::cli::Parsed;
+use serde_json::json;
+
+use super::zap;
+
+const PLACE: &str = "utl/lock.rs";
+/// Interval between two attempts.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Calls `open` until it does not find a lock, or until the time of `--timeout` has passed.
+///
+/// # Errors
+/// The last error of `open`.
+pub(super) fn wait<T, E: Display>(
+    parsed: &Parsed,
+    is_locked: impl Fn(&E) -> bool,
+    open: impl Fn() -> Result<T, E>,
+) -> Result<T, E> {
+    let (timeout, began) = (parsed.duration("timeout"), Instant::now());
+    let mut waits = false;
+    loop {
+        match open() {
+            Err(error) if is_locked(&error) && (timeout.is_zero() || began.elapsed() < timeout) => {
+                if !waits {
+                    let fields = [("error", json!(error.to_string()))];
+                    zap::line("warn", PLACE, "waiting for another process to release the data directory", &fields);
+                }
+                waits = true;
+                std::thread::sleep(PAUSE);
+            }
+            result => return result,
+        }
+    }
+}

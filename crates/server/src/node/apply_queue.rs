@@ -1,0 +1,79 @@
+//! Passes committed entries to the apply thread, or applies them at once while that has nothing to do.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
+use std::time::Duration;
+
+use eyrie_raft::Entry;
+
+use crate::errors::Fatal;
+use crate::limits::{APPLY_BATCHES_WAITING_MAX, QUIET_BATCH_MAX};
+use crate::node::ToApply;
+use crate::node::apply::{Applier, Decoded};
+
+/// The end of the raft loop, which is the only sender.
+pub(super) struct ApplyQueue {
+    sender: SyncSender<ToApply>,
+    /// Items that the apply thread has not finished yet.
+    unfinished: Arc<AtomicUsize>,
+    applier: Applier,
+}
+
+/// The end of the apply thread.
+pub(super) struct CommittedItems {
+    receiver: Receiver<ToApply>,
+    unfinished: Arc<AtomicUsize>,
+}
+
+impl ApplyQueue {
+    pub(super) fn new(applier: Applier) -> (Self, CommittedItems) {
+        let (sender, receiver) = sync_channel(APPLY_BATCHES_WAITING_MAX);
+        let unfinished = Arc::new(AtomicUsize::new(0));
+        (Self { sender, unfinished: unfinished.clone(), applier }, CommittedItems { receiver, unfinished })
+    }
+
+    /// Applies entries on this thread, if that is quick and nothing is before them.
+    ///
+    /// # Errors
+    /// An entry cannot be read, the tables are corrupt, or the apply thread has ended.
+    pub(super) fn apply(&self, entries: Vec<Entry>) -> Result<(), Fatal> {
+        // Staging would wait for the disk if the tables were far behind.
+        if entries.len() > QUIET_BATCH_MAX
+            || self.unfinished.load(Ordering::Acquire) > 0
+            || self.applier.shared.tables().is_behind()
+        {
+            return self.send(ToApply::Entries(entries));
+        }
+        let decoded = entries.iter().cloned().map(Decoded::new).collect::<Result<Vec<_>, _>>()?;
+        if !decoded.iter().all(Decoded::is_quick) {
+            return self.send(ToApply::Entries(entries));
+        }
+        self.applier.apply_decoded(decoded).map(drop)
+    }
+
+    /// Passes this to the apply thread. Waits while too much is there.
+    ///
+    /// # Errors
+    /// The apply thread has ended.
+    pub(super) fn send(&self, item: ToApply) -> Result<(), Fatal> {
+        self.unfinished.fetch_add(1, Ordering::AcqRel);
+        match self.sender.try_send(item) {
+            Ok(()) => Ok(()),
+            Err(TrySendError::Full(item)) => self.sender.send(item).map_err(|_| Fatal::apply_ended()),
+            Err(TrySendError::Disconnected(_)) => Err(Fatal::apply_ended()),
+        }
+    }
+}
+
+impl CommittedItems {
+    /// The next item. [`CommittedItems::finished`] must follow.
+    pub(super) fn next(&self, patience: Duration) -> Result<ToApply, RecvTimeoutError> {
+        self.receiver.recv_timeout(patience)
+    }
+
+    /// The last item was processed.
+    pub(super) fn finished(&self) {
+        self.unfinished.fetch_sub(1, Ordering::AcqRel);
+    }
+}

@@ -1,0 +1,153 @@
+//! Compares the index with a plain map of lists, with enough keys for many leaves.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use proptest::prelude::*;
+
+use super::*;
+use crate::ids::Position;
+
+/// The revisions of each key's changes, and whether they are tombstones.
+type Model = BTreeMap<Vec<u8>, Vec<(i64, bool)>>;
+
+#[derive(Debug, Clone)]
+enum Step {
+    /// Neighbouring keys.
+    Put(Run),
+    Delete(Run),
+    /// A compaction at this share of the revisions, in parts of so many keys.
+    Compact(f64, usize),
+    Range(Vec<u8>, Vec<u8>),
+}
+
+/// `count` keys: a prefix, and numbers from `first` on.
+#[derive(Debug, Clone)]
+struct Run {
+    prefix: Vec<u8>,
+    first: usize,
+    every: usize,
+    count: usize,
+}
+
+impl Run {
+    fn keys(&self) -> Vec<Vec<u8>> {
+        let number = |n: usize| (self.first + n * self.every) % 1000;
+        (0..self.count).map(|n| [&self.prefix[..], format!("{:03}", number(n)).as_bytes()].concat()).collect()
+    }
+}
+
+/// Nested, neighbouring, and so long that few keys fit into a leaf.
+fn prefix() -> impl Strategy<Value = Vec<u8>> {
+    let long = vec![b'b'; 3000];
+    prop::sample::select(vec![b"".to_vec(), b"a".to_vec(), b"a/b/c/d/e/".to_vec(), b"a/b/c/x/".to_vec(), long])
+}
+
+fn run() -> impl Strategy<Value = Run> {
+    (prefix(), 0_usize..1000, 1_usize..30, 1_usize..400).prop_map(|(prefix, first, every, count)| Run {
+        prefix,
+        first,
+        every,
+        count,
+    })
+}
+
+fn key() -> impl Strategy<Value = Vec<u8>> {
+    (prefix(), 0..1000, 0_usize..4)
+        .prop_map(|(prefix, number, len)| [&prefix[..], &format!("{number:03}").as_bytes()[..len]].concat())
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    prop_oneof![
+        5 => run().prop_map(Step::Put),
+        3 => run().prop_map(Step::Delete),
+        2 => (0.0..1.0, 1_usize..2000).prop_map(|(share, budget)| Step::Compact(share, budget)),
+        4 => (key(), key()).prop_map(|(from, to)| Step::Range(from, to)),
+    ]
+}
+
+/// Removes what a compaction removes, and returns how many changes that were.
+fn compact(model: &mut Model, revision: i64) -> usize {
+    let mut dropped = 0;
+    model.retain(|_, changes| {
+        let covered = changes.partition_point(|(main, _)| *main <= revision);
+        let newest = covered.checked_sub(1).map(|at| changes[at]);
+        let is_gone = newest.is_some_and(|(main, tombstone)| tombstone && main < revision);
+        let end = if is_gone { covered } else { covered.saturating_sub(1) };
+        dropped += changes.drain(..end).count();
+        !changes.is_empty()
+    });
+    dropped
+}
+
+fn is_live(changes: &[(i64, bool)]) -> bool {
+    changes.last().is_some_and(|(_, tombstone)| !tombstone)
+}
+
+fn same(index: &KeyIndex, model: &Model, keys: &KeyRange) {
+    let found = index.range(keys).map(|(key, history)| (key.to_vec(), history.newest_until(i64::MAX)));
+    let found: Vec<_> = found.map(|(key, newest)| (key, newest.map(|mark| (mark.main, mark.tombstone)))).collect();
+    let is_in = |key: &[u8]| match keys {
+        KeyRange::One(one) => one == key,
+        KeyRange::Span(from, to) => &from[..] <= key && key < &to[..],
+        KeyRange::From(from) => &from[..] <= key,
+    };
+    let expected = model.iter().filter(|(key, _)| is_in(key));
+    let expected: Vec<_> = expected.map(|(key, changes)| (key.clone(), changes.last().copied())).collect();
+    assert!(found == expected, "{keys:?}: {} keys, expected {}", found.len(), expected.len());
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn the_index_equals_a_plain_map(steps in prop::collection::vec(step(), 1..30)) {
+        let (mut index, mut model, mut revision) = (KeyIndex::default(), Model::new(), 1);
+        for step in steps {
+            match step {
+                Step::Put(run) => for key in run.keys() {
+                    revision += 1;
+                    let (before, _) = index.put(&key, Mark::live(Position { main: revision, sub: 0 }), None);
+                    let changes = model.entry(key).or_default();
+                    prop_assert_eq!(before.is_some(), is_live(changes));
+                    changes.push((revision, false));
+                }
+                Step::Delete(run) => for key in run.keys() {
+                    revision += 1;
+                    let before = index.delete(&key, Mark::tombstone(Position { main: revision, sub: 0 }));
+                    let changes = model.get_mut(&key).filter(|changes| is_live(changes));
+                    prop_assert_eq!(before.is_some(), changes.is_some());
+                    changes.into_iter().for_each(|changes| changes.push((revision, true)));
+                }
+                Step::Compact(share, budget) => {
+                    #[allow(clippy::cast_possible_truncation)]
+                    let at = (revision as f64 * share) as i64;
+                    let (mut cursor, mut dropped) = (None, 0);
+                    loop {
+                        let mut marks = Vec::new();
+                        cursor = index.compact(at, cursor.as_deref(), budget, &mut marks);
+                        prop_assert!(marks.len() <= budget);
+                        dropped += marks.len();
+                        if cursor.is_none() {
+                            break;
+                        }
+                    }
+                    prop_assert_eq!(dropped, compact(&mut model, at));
+                }
+                Step::Range(from, to) => {
+                    same(&index, &model, &KeyRange::One(from.clone().into()));
+                    same(&index, &model, &KeyRange::From(to.clone().into()));
+                    same(&index, &model, &KeyRange::Span(from.into(), to.into()));
+                }
+            }
+            prop_assert_eq!(index.live_count(), model.values().filter(|changes| is_live(changes)).count());
+        }
+        same(&index, &model, &KeyRange::From(Bytes::new()));
+        for (key, changes) in &model {
+            let live = index.get(key).and_then(History::live).map(|live| live.at.main);
+            prop_assert_eq!(live, changes.last().filter(|(_, tombstone)| !tombstone).map(|(main, _)| *main));
+        }
+        // Compactions leave no empty leaves. Only the first one stays, for its bound.
+        prop_assert!(index.leaves.values().skip(1).all(|leaf| leaf.len() > 0));
+    }
+}
