@@ -1,6 +1,6 @@
 //! Where a process runs: beside us on the host, or in a network namespace that has nothing but its loopback.
 //!
-//! Milvus listens on all interfaces whatever it is told, so it lives in a [`Place::LogTableMismatch`]; so do the programs that talk to it.
+//! Milvus listens on all interfaces whatever it is told, so it lives in a [`Place::Namespace`]; so do the programs that talk to it.
 
 use std::ffi::OsStr;
 use std::process::{Child, Command, Stdio};
@@ -16,7 +16,7 @@ pub enum Place {
     #[default]
     Host,
     /// A namespace of its own, held open by a sleeping process.
-    LogTableMismatch(Arc<Namespace>),
+    Namespace(Arc<Namespace>),
 }
 
 /// The process that holds a network namespace open.
@@ -32,7 +32,10 @@ impl Place {
         let mut unshare = Command::new("unshare");
         unshare.arg(if by_root { "-n" } else { "-rn" });
         // The marker on stdout says that the loopback is up; the holder then sleeps until it is killed.
-        unshare.args(["sh", "-c", "ip link set lo up && echo up && exec sleep 86400"]);
+        // Outgoing connections get ports above all that tests listen on, so that they can't take one of those.
+        let script = "echo 40000 64999 > /proc/sys/net/ipv4/ip_local_port_range
+                      ip link set lo up && echo up && exec sleep 86400";
+        unshare.args(["sh", "-c", script]);
         unshare.stdin(Stdio::null()).stdout(Stdio::piped());
         let mut holder =
             unshare.spawn().context("start `unshare` (Debian packages util-linux and iproute2 are needed)")?;
@@ -44,14 +47,14 @@ impl Place {
             let _ = holder.wait();
             bail!("could not make a network namespace: run as root, or allow unprivileged user namespaces");
         }
-        Ok(Place::LogTableMismatch(Arc::new(Namespace { holder, by_root })))
+        Ok(Place::Namespace(Arc::new(Namespace { holder, by_root })))
     }
 
     /// A command that runs in this place. Its pid is the pid of the program itself.
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
         match self {
             Place::Host => Command::new(program),
-            Place::LogTableMismatch(ns) => {
+            Place::Namespace(ns) => {
                 let mut c = Command::new("nsenter");
                 if !ns.by_root {
                     c.args(["-U", "--preserve-credentials"]);
@@ -67,7 +70,7 @@ impl Place {
     /// # Errors
     /// Without the right to do so: run as root.
     pub fn enter(&self) -> Result<()> {
-        let Place::LogTableMismatch(ns) = self else { return Ok(()) };
+        let Place::Namespace(ns) = self else { return Ok(()) };
         let file = std::fs::File::open(format!("/proc/{}/ns/net", ns.holder.id()))?;
         nix::sched::setns(file, nix::sched::CloneFlags::CLONE_NEWNET).context("enter a network namespace: run as root")
     }

@@ -106,7 +106,7 @@ goes-on  agent --config {dir}/eyrie.yaml
 json     mirror {dir}/archive {dir}/mirrored
 finds    doctor
 goes-on  up --data {dir}/up --port 32379
-goes-on  serve --data-dir {dir}/served --listen-client-urls http://127.0.0.1:42379 --advertise-client-urls http://127.0.0.1:42379 --listen-peer-urls http://127.0.0.1:42380
+goes-on  serve --data-dir {dir}/served --listen-client-urls http://127.0.0.1:31379 --advertise-client-urls http://127.0.0.1:31379 --listen-peer-urls http://127.0.0.1:31380
 json     milvus-backup check
 json     milvus-backup config show
 text     milvus-backup config migrate
