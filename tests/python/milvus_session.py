@@ -1,6 +1,6 @@
 """A small life on a real Milvus: one collection, filled, indexed and searched.
 
-usage: milvus_session.py HOST:PORT create|small|more|unflushed|compact|drop|digest NAME
+usage: milvus_session.py HOST:PORT create|small|more|unflushed|compact|alter|drop|digest NAME
        milvus_session.py HOST:PORT state any
 
 Every row is a function of its primary key, so any run can tell whether any row is right. `digest` prints one line of JSON: equal
@@ -16,7 +16,7 @@ import time
 import numpy as np
 
 logging.disable(logging.CRITICAL)
-from pymilvus import Collection, CollectionSchema, DataType, FieldSchema, connections, utility  # noqa: E402
+from pymilvus import Collection, CollectionSchema, DataType, FieldSchema, Role, connections, db, utility  # noqa: E402
 
 DIM = 32
 ROWS = 3000
@@ -74,6 +74,29 @@ def compact(name):
     collection = Collection(name)
     collection.compact(timeout=PATIENCE)
     collection.wait_for_compaction_completed(timeout=PATIENCE)
+
+
+def alter(name):
+    """One change of each kind. The rows of the collection stay the same."""
+    collection = Collection(name)
+    collection.create_partition("winter")
+    collection.set_properties({"collection.autocompaction.enabled": "false"})
+    utility.create_alias(name, "current")
+    utility.drop_alias("current")
+    db.create_database("zoo")
+    utility.create_user("reader", "first-password")
+    role = Role("readers")
+    role.create()
+    role.add_user("reader")
+    role.grant("Collection", name, "Search")
+    other = Collection("draft", schema(), shards_num=1)
+    insert(other, 0, 10)
+    other.flush(timeout=PATIENCE)
+    insert(other, 10, 10)
+    other.delete("id in [1, 2, 3]")
+    other.flush(timeout=PATIENCE)
+    utility.rename_collection("draft", "final")
+    utility.drop_collection("final")
 
 
 def state():
@@ -142,7 +165,9 @@ def digest_now(name):
 def main():
     address, what, name = sys.argv[1:]
     host, port = address.split(":")
-    connections.connect(host=host, port=port, timeout=60)
+    # A grant needs the name of a user, even if Milvus asks for none.
+    login = {"user": "root", "password": "Milvus"} if what == "alter" else {}
+    connections.connect(host=host, port=port, timeout=60, **login)
     if what == "create":
         create(name)
     elif what == "small":
@@ -153,9 +178,11 @@ def main():
         unflushed(name)
     elif what == "compact":
         compact(name)
+    elif what == "alter":
+        alter(name)
     elif what == "drop":
         utility.drop_collection(name, timeout=PATIENCE)
-    if what in ("state", "drop", "unflushed", "compact"):
+    if what in ("state", "drop", "unflushed", "compact", "alter"):
         print(json.dumps(state() if what == "state" else {"wrong": 0}))
     else:
         print(json.dumps(digest(name)))

@@ -47,7 +47,8 @@ impl Backup {
         self.program("agent", args)
     }
 
-    fn program(&self, what: &str, args: &[&str]) -> Result<Command> {
+    /// Any command of the program.
+    pub fn program(&self, what: &str, args: &[&str]) -> Result<Command> {
         let mut command = self.place.command(&Program::under_test()?.serve[0]);
         command.arg(what).args(args).stdin(Stdio::null());
         command.env_remove("STATE_DIRECTORY").env("XDG_STATE_HOME", &self.state);

@@ -22,6 +22,8 @@
 //! faults     clusters that are hurt in one way each while their history is written down
 //! crashpoint     a process killed at the Nth system call that changes files
 //! milvus     a real Milvus on a store
+//! recorded_milvus    the keys and objects of a stopped one
+//! files      the content of a folder, and the commands of a page
 //! open_calls calls of every kind that wait, and how each ends
 //! watching   one watch stream, of which every answer is seen
 //! moto       an S3 server
@@ -37,6 +39,7 @@ pub mod container;
 pub mod conversation;
 pub mod etcd_files;
 pub mod faults;
+pub mod files;
 pub mod history;
 pub mod load;
 pub mod machine;
@@ -47,6 +50,7 @@ pub mod open_calls;
 pub mod peers;
 pub mod place;
 pub mod ports;
+pub mod recorded_milvus;
 pub mod small_disk;
 pub mod store;
 pub mod surface;

@@ -68,23 +68,27 @@ impl Milvus {
         Milvus::start_at(dir, place, endpoint, Storage::Folder, PORTS + PORTS_STEP)
     }
 
+    /// A second Milvus with the variables in a file, which must name its store and its bucket. Its proxy has the port 19630.
+    pub fn start_with(dir: &Path, place: &Place, variables: &Path) -> Result<Milvus> {
+        let line = format!("set -a; . {}; {}", variables.display(), Milvus::command_line(dir)?);
+        Milvus::run(dir, place, &line, PORTS + PORTS_STEP, None)
+    }
+
+    /// The shell command that runs a second Milvus, whose store and bucket come from its environment.
+    pub fn command_line(dir: &Path) -> Result<String> {
+        configure(dir, "127.0.0.1:1", Storage::Folder, PORTS + PORTS_STEP)
+    }
+
     fn start_at(dir: &Path, place: &Place, endpoint: &str, storage: Storage, ports: u16) -> Result<Milvus> {
-        let peer = peers::milvus()?;
-        let configs = dir.join("configs");
-        std::fs::create_dir_all(&configs)?;
-        std::fs::write(configs.join("milvus.yaml"), config(dir, endpoint, storage, ports))?;
-        let glog = glog_config(&peer)?;
-        std::fs::copy(glog, configs.join("glog.conf"))?;
+        let line = configure(dir, endpoint, storage, ports)?;
+        let s3 = (storage == Storage::S3).then(|| S3::start(dir, place)).transpose()?;
+        Milvus::run(dir, place, &line, ports, s3)
+    }
+
+    fn run(dir: &Path, place: &Place, line: &str, ports: u16, s3: Option<S3>) -> Result<Milvus> {
         let log = File::options().create(true).append(true).open(dir.join("log"))?;
-        let s3 = match storage {
-            Storage::Folder => None,
-            Storage::S3 => Some(S3::start(dir, place)?),
-            Storage::At(..) => None,
-        };
-        let bin = peer.join("dist/bin");
-        let mut c = place.command(bin.join("milvus"));
-        c.args(["run", "standalone"]).current_dir(dir).env("LD_LIBRARY_PATH", &bin).env("DEPLOY_MODE", "STANDALONE");
-        c.env("METRICS_PORT", (ports + 39).to_string()).env("MILVUSCONF", &configs);
+        let mut c = place.command("sh");
+        c.args(["-c", line]).env("METRICS_PORT", (ports + 39).to_string());
         let child = c.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn().context("start milvus")?;
         let mut milvus = Milvus { dir: dir.to_path_buf(), place: place.clone(), child, ports, _s3: s3 };
         milvus.wait_healthy()?;
@@ -179,6 +183,19 @@ impl Drop for S3 {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
+}
+
+/// Writes the configuration, and returns the shell command that runs Milvus with it.
+fn configure(dir: &Path, endpoint: &str, storage: Storage, ports: u16) -> Result<String> {
+    let (peer, configs) = (peers::milvus()?, dir.join("configs"));
+    std::fs::create_dir_all(&configs)?;
+    std::fs::write(configs.join("milvus.yaml"), config(dir, endpoint, storage, ports))?;
+    std::fs::copy(glog_config(&peer)?, configs.join("glog.conf"))?;
+    let (dir, peer) = (dir.display(), peer.display());
+    Ok(format!(
+        "cd '{dir}' && exec env LD_LIBRARY_PATH='{peer}/dist/bin' DEPLOY_MODE=STANDALONE MILVUSCONF='{dir}/configs' \
+         '{peer}/dist/bin/milvus' run standalone"
+    ))
 }
 
 /// All that differs from the server's built-in configuration.

@@ -50,15 +50,20 @@ __main__.main(['start', '--in-memory', '--host', '127.0.0.1', '--port', port, '-
 /// The schemas of Kubernetes, and what compares objects with them.
 const KUBERNETES_PACKAGES: [&str; 1] = ["kubernetes-validate==1.37.0"];
 
+/// Packages of the npm registry for tests in a browser.
+const BROWSER_PACKAGES: [&str; 2] = ["playwright-core@1.64.1", "axe-core@4.14.1"];
+
 /// Fetches all peers; what `scripts/test` runs before the tests, so that no test waits for a download.
 pub fn fetch_all() -> Result<()> {
     type Peer = (&'static str, fn() -> Result<PathBuf>);
-    let peers: [Peer; 8] = [
+    let peers: [Peer; 10] = [
         ("etcd 3.5.1", etcd),
         ("Milvus 2.3.5", milvus),
         ("Python client", python_client),
         ("Rust client", rust_client),
         ("S3 server (moto)", moto),
+        ("S3 client (minio-go)", s3_client),
+        ("browser tools", browser_tools),
         ("Azure server (azurite)", azurite),
         ("GCS server (gcp-storage-emulator)", gcs),
         ("schemas of Kubernetes", kubernetes),
@@ -112,8 +117,7 @@ pub fn moto() -> Result<PathBuf> {
 /// A folder with `run PORT ACCOUNT:KEY`, an Azure blob server with its files in the working folder.
 pub fn azurite() -> Result<PathBuf> {
     once("azurite", |dir| {
-        let npm = ["install", "--no-audit", "--no-fund", "--loglevel=error", AZURITE_PACKAGE, "--prefix"];
-        run(Command::new("npm").args(npm).arg(dir))?;
+        npm_install(dir, &[AZURITE_PACKAGE])?;
         script(dir, AZURITE_RUN)
     })
 }
@@ -140,6 +144,26 @@ pub fn rust_client() -> Result<PathBuf> {
     build.args(["build", "-q", "--locked", "--manifest-path"]).arg(manifest).env("CARGO_TARGET_DIR", &target);
     run(&mut build).context("the crate etcd-client needs `protoc`: apt-get install protobuf-compiler")?;
     Ok(target.join("debug/rust-client"))
+}
+
+/// The program built from `tests/s3-client` on Debian's package of minio-go, the S3 client of Milvus.
+pub fn s3_client() -> Result<PathBuf> {
+    let (_lock, program) = (lock("s3-client")?, peers_dir()?.join("s3-client"));
+    let mut build = Command::new("go");
+    build.args(["build", "-o"]).arg(&program).arg(source_dir().join("s3-client/main.go"));
+    build.env("GO111MODULE", "off").env("GOPATH", "/usr/share/gocode").env("GOCACHE", peers_dir()?.join("go"));
+    run(&mut build).context("it needs the Debian packages golang-go and golang-github-minio-minio-go-v7-dev")?;
+    Ok(program)
+}
+
+/// A folder whose `node_modules` drive a browser and check the accessibility of pages.
+pub fn browser_tools() -> Result<PathBuf> {
+    once("browser-tools", |dir| npm_install(dir, &BROWSER_PACKAGES))
+}
+
+fn npm_install(dir: &Path, packages: &[&str]) -> Result<()> {
+    let flags = ["install", "--no-audit", "--no-fund", "--loglevel=error", "--prefix"];
+    run(Command::new("npm").args(flags).arg(dir).args(packages))
 }
 
 /// Makes `target/peers/<name>` with `make`, unless it is there already.

@@ -98,6 +98,9 @@ json     backup take --config {dir}/eyrie.yaml
 goes-on  backup tail --config {dir}/eyrie.yaml --take-over
 json     backup list --config {dir}/eyrie.yaml
 json     backup show --config {dir}/eyrie.yaml
+json     backup history --config {dir}/eyrie.yaml --key a
+json     backup diff --config {dir}/eyrie.yaml --to live
+goes-on  backup open --config {dir}/eyrie.yaml --listen-etcd 127.0.0.1:0
 json     backup verify --config {dir}/eyrie.yaml
 json     backup expire --config {dir}/eyrie.yaml
 json     backup restore --config {dir}/eyrie.yaml --at latest --data-dir {dir}/back --to-bucket {dir}/objects-back

@@ -1,25 +1,18 @@
 //! Each page in docs/runbooks is tried word by word: every command of it, in its order, on a recorded Milvus that was lost in
 //! just that way. Only names of files, addresses and directories are put in place of the page's.
 
-use std::collections::BTreeMap;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use eyrie_tests::binaries::{Program, source_dir};
+use eyrie_tests::files::{commands, files};
 use eyrie_tests::place::wait_until;
+use eyrie_tests::recorded_milvus;
 use eyrie_tests::store::{Setup, Store, bounded};
 use eyrie_tests::verdict::Verdict;
 use rustix::process::{Pid, Signal, kill_process};
-
-#[path = "../../crates/milvus/tests/common/escape.rs"]
-mod escape;
-
-use escape::unescape;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -97,9 +90,9 @@ impl Lost {
         let dir = tempfile::tempdir()?;
         let setup = Setup::new(&Program::upstream()?, dir.path())?;
         let store = setup.start()?;
+        recorded_milvus::write(&store, &dir.path().join("objects"))?;
         let page = std::fs::read_to_string(source_dir().join("../docs/runbooks").join(page))?;
         let lost = Lost { dir, page, setup, store: Some(store) };
-        lost.record()?;
         let config = format!(
             "source:\n  endpoints: [http://{}]\nmilvus:\n  bucket:\n    url: file://{}\narchive:\n  url: file://{}\n",
             lost.setup.endpoint(),
@@ -110,38 +103,6 @@ impl Lost {
         let taken = lost.shell("eyrie backup take --config eyrie.yaml")?;
         ensure!(taken.contains("The archive is complete up to revision"), "{taken}");
         Ok(lost)
-    }
-
-    /// Puts what a real Milvus was seen to keep: its keys, and files of the length of its objects.
-    fn record(&self) -> Result<()> {
-        let text = std::fs::read_to_string(source_dir().join("../crates/milvus/tests/golden/v2_3.txt"))?;
-        let (keys, objects) = text.split_once("\nobjects\n").context("objects")?;
-        let keys = keys.split_once("\nkeys\n").context("keys")?.1;
-        let put = |line: &str| {
-            let (key, value) = line.split_once(' ').unwrap_or((line, ""));
-            let (key, value) = (STANDARD.encode(unescape(key)), STANDARD.encode(unescape(value)));
-            format!("{{\"requestPut\":{{\"key\":\"{key}\",\"value\":\"{value}\"}}}}")
-        };
-        let lines: Vec<&str> = keys.lines().filter(|line| !line.is_empty()).collect();
-        for some in lines.chunks(100) {
-            let puts: Vec<String> = some.iter().map(|line| put(line)).collect();
-            let body = format!("{{\"success\":[{}]}}", puts.join(","));
-            let url = format!("http://{}/v3/kv/txn", self.setup.endpoint());
-            let mut curl = Command::new("curl");
-            curl.args(["-sf", "-m", "20", "--data-binary", "@-", &url]).stdin(Stdio::piped()).stdout(Stdio::piped());
-            let mut curl = curl.spawn()?;
-            curl.stdin.take().context("stdin of curl")?.write_all(body.as_bytes())?;
-            let out = curl.wait_with_output()?;
-            ensure!(out.status.success(), "{}", String::from_utf8_lossy(&out.stdout));
-        }
-        for line in objects.lines().filter(|line| !line.is_empty()) {
-            let (path, len) = line.split_once(' ').context("an object")?;
-            let file = self.path("objects").join(path);
-            std::fs::create_dir_all(file.parent().context("a folder")?)?;
-            let bytes: Vec<u8> = (0..len.parse::<usize>()?).map(|at| (at * 31 + path.len()) as u8).collect();
-            std::fs::write(file, bytes)?;
-        }
-        Ok(())
     }
 
     /// Runs every command of the page but the one that goes on for ever; there must be so many.
@@ -213,28 +174,4 @@ impl Lost {
         shell.args(["-c", &command]).stdin(Stdio::null()).env("XDG_STATE_HOME", self.path("state"));
         Ok(shell)
     }
-}
-
-/// The commands in the blocks of a page, each on one line.
-fn commands(page: &str) -> Vec<String> {
-    let blocks = page.split("```").skip(1).step_by(2);
-    let text: String = blocks.map(|block| block.replace("\\\n", " ") + "\n").collect();
-    text.lines().map(str::trim).filter(|line| line.starts_with("eyrie ")).map(str::to_owned).collect()
-}
-
-/// All files below a folder, by their path in it.
-fn files(folder: &Path) -> Result<BTreeMap<String, Vec<u8>>> {
-    let mut all = BTreeMap::new();
-    let mut open = vec![folder.to_path_buf()];
-    while let Some(dir) = open.pop() {
-        for entry in std::fs::read_dir(&dir)? {
-            let path = entry?.path();
-            if path.is_dir() {
-                open.push(path);
-            } else {
-                all.insert(path.strip_prefix(folder)?.display().to_string(), std::fs::read(&path)?);
-            }
-        }
-    }
-    Ok(all)
 }

@@ -4,6 +4,7 @@
 
 pub mod backoff;
 pub mod client;
+pub mod listener;
 
 /// Declares a module with the messages and stubs of one protobuf package.
 macro_rules! package {

@@ -284,7 +284,7 @@ impl Catalog {
     }
 
     /// Why the revisions from `from` to `to` are lost.
-    pub(crate) fn cause_of(&self, line: &Timeline, from: Revision, to: Option<Revision>) -> Cause {
+    pub fn cause_of(&self, line: &Timeline, from: Revision, to: Option<Revision>) -> Cause {
         let meets = |first: Revision, last: Option<Revision>| {
             to.is_none_or(|to| first <= to) && last.is_none_or(|last| last >= from)
         };

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use eyrie_archive::names::Encoding;
 use eyrie_archive::record;
 use eyrie_archive::resolve::{EndBound, RecoveryPoint};
-use eyrie_archive::{Revision, UnixMillis};
+use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Revision, Scope, StoredPath, TimelineId, UnixMillis};
 use eyrie_disk::atomic;
 use eyrie_disk::snapshot::{SnapshotFault, SnapshotFile};
 pub use eyrie_milvus::Description;
@@ -26,22 +26,109 @@ use futures::{StreamExt, TryStreamExt};
 use sha2::{Digest, Sha256};
 
 use crate::change::{Event, RevisionChanges};
+use crate::config::Config;
 use crate::download;
 use crate::limits::TAIL_FETCHES;
-use crate::source;
+use crate::point_in_time;
+use crate::source::{self, Source};
 use crate::tail::segment::Segment;
 use crate::{Error, ErrorKind, Result};
+
+/// An archive with everything that is needed to read it.
+#[derive(Debug, Clone)]
+pub struct ArchiveReader {
+    /// Its bucket.
+    pub bucket: Bucket,
+    /// The private keys, if it is encrypted.
+    pub identities: Identities,
+    /// A folder for temporary files.
+    pub scratch: PathBuf,
+}
+
+/// A downloaded and verified full snapshot.
+pub(crate) struct Snapshot {
+    file: SnapshotFile,
+    name: StoredPath,
+}
+
+impl ArchiveReader {
+    /// The archive of a configuration.
+    ///
+    /// # Errors
+    /// Its settings are invalid.
+    pub fn open(config: &Config, identities: Identities) -> Result<Self> {
+        let scratch = config.source.spool.clone().unwrap_or_else(std::env::temp_dir);
+        Ok(Self { bucket: Bucket::open(&config.archive)?, identities, scratch })
+    }
+
+    /// The recovery point of the metadata at a point in time. It ends at a revision.
+    ///
+    /// # Errors
+    /// It can't be restored, or the archive can't be read.
+    #[boxed]
+    pub async fn resolve(
+        &self,
+        catalog: &Catalog,
+        at: PointInTime,
+        timeline: Option<TimelineId>,
+    ) -> Result<RecoveryPoint> {
+        let request = RestoreRequest { at, timeline, scope: Scope::MetadataOnly };
+        point_in_time::resolve(&self.bucket, catalog, &self.identities, request).await
+    }
+
+    /// The live keys at a recovery point.
+    ///
+    /// # Errors
+    /// As [`keys_at`].
+    pub async fn keys(&self, point: &RecoveryPoint) -> Result<KeySpace> {
+        keys_at(&self.bucket, point, &self.identities, &self.scratch).await
+    }
+
+    pub(crate) async fn snapshot(&self, taken: &record::FullTaken) -> Result<Snapshot> {
+        let file = full(&self.bucket, taken, &self.identities, &self.scratch).await?;
+        Ok(Snapshot { file, name: taken.stored.path.clone() })
+    }
+}
+
+impl Snapshot {
+    /// Visits all changes that it has, oldest first. Together they give its live keys.
+    pub(crate) fn visit(&self, mut visit: impl FnMut(&Event)) -> Result<()> {
+        source::history(&self.file, |changes| changes.events.iter().for_each(&mut visit))
+            .map_err(|fault| invalid_database(&self.name, &fault))
+    }
+}
 
 /// The live keys at one revision.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeySpace {
     /// The revision.
     pub revision: Revision,
+    /// When the backup received it, or when it was read from the source.
+    pub at_ms: UnixMillis,
     /// Keys and values, in key order.
     pub pairs: BTreeMap<Bytes, Bytes>,
 }
 
 impl KeySpace {
+    /// Reads all keys that the source has now.
+    ///
+    /// # Errors
+    /// The source does not respond, or rejects the request.
+    #[boxed]
+    pub async fn of_source(source: &Source) -> Result<Self> {
+        let revision = source.fit_members().await?.iter().map(|member| member.revision.0).max().unwrap_or(0);
+        let mut space = Self { revision: Revision(revision), at_ms: crate::catalog::now(), pairs: BTreeMap::new() };
+        match source.pairs_at(eyrie_state::Revision(revision), |kv| drop(space.pairs.insert(kv.key, kv.value))).await? {
+            true => Ok(space),
+            false => Err(Error::new(ErrorKind::SourceUnavailable, "the source was compacted while its keys were read")),
+        }
+    }
+
+    /// Keys and values, in key order.
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> + Clone {
+        self.pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref()))
+    }
+
     fn take(&mut self, revised: RevisionChanges) {
         for event in revised.events {
             match event {
@@ -50,33 +137,33 @@ impl KeySpace {
             }
         }
         self.revision = Revision(revised.revision.0);
+        self.at_ms = UnixMillis(i64::try_from(revised.received_at.0).unwrap_or(i64::MAX));
     }
 
     /// Describes every Milvus instance in the key space; for an unsupported layout, returns the reason.
     pub fn describe(&self) -> Vec<Result<Description, String>> {
-        let pairs = || self.pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref()));
-        Layout::detect(pairs())
+        Layout::detect(self.iter())
             .into_iter()
             .map(|layout| match layout.check() {
-                Ok(()) => Ok(Description::of(&layout, &MilvusCatalog::read(&layout.roots, pairs()))),
+                Ok(()) => Ok(Description::of(&layout, &MilvusCatalog::read(&layout.roots, self.iter()))),
                 Err(refusal) => Err(refusal.to_string()),
             })
             .collect()
     }
 }
 
-/// Downloads the full snapshot of a recovery point into an unlinked temporary file in `scratch`, and verifies it.
+/// Downloads a full snapshot into an unlinked temporary file in `scratch`, and verifies it.
 ///
 /// # Errors
 /// It does not match its catalog record or can't be decrypted, or the bucket or the temporary file failed.
 pub async fn full(
     bucket: &Bucket,
-    point: &RecoveryPoint,
+    taken: &record::FullTaken,
     identities: &Identities,
     scratch: &Path,
 ) -> Result<SnapshotFile> {
-    let file = full_unchecked(bucket, point, identities, scratch).await?;
-    file.check_content().map_err(|fault| invalid_database(&point.full.taken.stored.path, &fault))?;
+    let file = full_unchecked(bucket, taken, identities, scratch).await?;
+    file.check_content().map_err(|fault| invalid_database(&taken.stored.path, &fault))?;
     Ok(file)
 }
 
@@ -87,11 +174,10 @@ pub async fn full(
 #[boxed]
 pub(crate) async fn full_unchecked(
     bucket: &Bucket,
-    point: &RecoveryPoint,
+    taken: &record::FullTaken,
     identities: &Identities,
     scratch: &Path,
 ) -> Result<SnapshotFile> {
-    let taken = &point.full.taken;
     let name = &taken.stored.path;
     let failed = |cause| temporary_fault(scratch, &cause);
     let reading = bucket.read_stream(name.as_str(), ByteRange::ALL).await?;
@@ -132,7 +218,7 @@ pub async fn tail(
     mut visit: impl FnMut(RevisionChanges) -> Result<()>,
 ) -> Result<()> {
     let mut before = None;
-    let fetches = point.tail.iter().map(|segment| change_log_segment(bucket, segment, identities));
+    let fetches: Vec<_> = point.tail.iter().map(|segment| change_log_segment(bucket, segment, identities)).collect();
     let mut fetched = futures::stream::iter(fetches).buffered(TAIL_FETCHES);
     for record in &point.tail {
         let Some((segment, hash)) = fetched.try_next().await? else { break };
@@ -175,18 +261,19 @@ pub async fn change_log_segment(
 ///
 /// # Errors
 /// As [`full`] and [`tail`].
-#[boxed(?Send)]
+#[boxed]
 pub async fn keys_at(
     bucket: &Bucket,
     point: &RecoveryPoint,
     identities: &Identities,
     scratch: &Path,
 ) -> Result<KeySpace> {
-    let file = full(bucket, point, identities, scratch).await?;
+    let file = full(bucket, &point.full.taken, identities, scratch).await?;
     let mut space = KeySpace::default();
     source::history(&file, |revised| space.take(revised))
         .map_err(|fault| invalid_database(&point.full.taken.stored.path, &fault))?;
     space.revision = space.revision.max(point.full.taken.revision);
+    space.at_ms = point.full.taken.taken_at_ms;
     tail(bucket, point, identities, |revised| {
         space.take(revised);
         Ok(())

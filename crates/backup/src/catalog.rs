@@ -80,6 +80,32 @@ pub async fn read(bucket: &Bucket, pin: Option<Link>) -> Result<Reading> {
     }
 }
 
+/// Adds the records that were written since the catalog was read, with one request each. Returns whether there were any.
+///
+/// # Errors
+/// As [`read`].
+#[boxed]
+pub async fn refresh(bucket: &Bucket, reading: &mut Reading) -> Result<bool> {
+    let before = reading.catalog.head();
+    let name = eyrie_archive::names::record;
+    let is_current = loop {
+        let head = reading.catalog.head();
+        match bucket.read(name(head.seq.next()).as_str()).await {
+            Ok(bytes) if reading.catalog.follow(bytes.to_vec()) => {}
+            Ok(_) => break false,
+            // the next record is also missing if retention has deleted it, or if the archive is gone
+            Err(error) if error.is_not_found() => {
+                break head != before || bucket.stat(name(head.seq).as_str()).await?.is_some();
+            }
+            Err(error) => return Err(error.into()),
+        }
+    };
+    if !is_current {
+        *reading = read(bucket, Some(reading.catalog.head())).await?;
+    }
+    Ok(reading.catalog.head() != before)
+}
+
 fn unreadable(bucket: &Bucket, cause: &Unreadable) -> Error {
     let (kind, next) = match cause {
         Unreadable::Empty => (ErrorKind::NoArchive, None),

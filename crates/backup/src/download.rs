@@ -52,9 +52,20 @@ pub(crate) async fn object_stream(
     entry: &Entry,
     identities: &Identities,
 ) -> Result<BoxStream<'static, Result<Bytes>>> {
-    let (name, expected) = (entry.stored.path.to_string(), entry.sha256);
-    let encoding = Encoding::of(&entry.stored.path);
-    let content = open(reading.bytes.map_err(Error::from), encoding, identities, entry.len).await?;
+    let (stored, encoding) = (reading.bytes.map_err(Error::from), Encoding::of(&entry.stored.path));
+    let content = match encoding == Encoding::default() {
+        true => stored.boxed(),
+        false => open(stored, encoding, identities, entry.len).await?,
+    };
+    Ok(verified(content, entry.stored.path.to_string(), entry.sha256))
+}
+
+/// Ends the content of the file `name` with an error if its hash is wrong.
+pub(crate) fn verified(
+    content: BoxStream<'static, Result<Bytes>>,
+    name: String,
+    expected: Sha256,
+) -> BoxStream<'static, Result<Bytes>> {
     let state = (content, sha2::Sha256::new(), name);
     let checked = futures::stream::try_unfold(state, move |(mut content, mut hash, name)| async move {
         match content.try_next().await? {
@@ -66,7 +77,7 @@ pub(crate) async fn object_stream(
             None => Err(Error::damaged(name, "checksum mismatch")),
         }
     });
-    Ok(checked.boxed())
+    checked.boxed()
 }
 
 /// Reads an object of the archive into memory.

@@ -195,3 +195,23 @@ pub const RECORDS_AT_ONCE: (usize, usize) = (4096, 4);
 pub const MERGE_READ_LEN: usize = 256 << 10;
 /// Most bytes that are read at once from all of them.
 pub const MERGE_READS_LEN: usize = 32 << 20;
+/// Change-log segments that the history downloads at once.
+pub const HISTORY_FETCHES: usize = 4;
+/// Interval at which a reader that follows the archive looks for new records.
+pub const FOLLOW_EVERY: Duration = Duration::from_secs(1);
+/// Keys that `diff` prints of each kind of difference.
+pub const DIFFERENT_KEYS_SHOWN: usize = 50;
+/// Pause of a promotion before it copies new changes.
+pub const PROMOTION_EVERY: Duration = Duration::from_millis(500);
+/// Pause of a promotion after a failure.
+pub const PROMOTION_RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// Failed copies in a row at which a promotion pauses, since a bucket is probably unavailable.
+pub const PROMOTION_FAILURES_MAX: usize = 64;
+/// Most copies of a promotion that are recorded with one sync.
+pub const PROMOTION_RECORDED_AT_ONCE: usize = 256;
+/// Size of the cache for the objects that the Milvus of a drill reads.
+pub const DRILL_CACHE_LEN: u64 = 2 << 30;
+/// Pause between requests to the Milvus of a drill while it starts or loads.
+pub const DRILL_MILVUS_POLL: Duration = Duration::from_millis(250);
+/// Quota in bytes of the store of a drill or an opened point in time: larger than any metadata of Milvus.
+pub const RESTORED_QUOTA: i64 = 16 << 30;

@@ -24,6 +24,18 @@ pub(crate) fn parse<T: CommandFactory + FromArgMatches>(args: impl IntoIterator<
     })
 }
 
+/// Parses a number of bytes with an optional suffix K, M or G (powers of 1024).
+pub(crate) fn size(text: &str) -> Result<u64, String> {
+    let (number, factor) = match text.trim_end_matches(['B', 'b', 'i']).char_indices().next_back() {
+        Some((at, 'K' | 'k')) => (&text[..at], 1 << 10),
+        Some((at, 'M' | 'm')) => (&text[..at], 1 << 20),
+        Some((at, 'G' | 'g')) => (&text[..at], 1 << 30),
+        _ => (text, 1),
+    };
+    let bytes = number.parse::<u64>().ok().and_then(|number| number.checked_mul(factor));
+    bytes.ok_or_else(|| "expected a size such as 500M or 20G".into())
+}
+
 /// Rejects paths that the shell did not expand (`--data-dir=~/x`), and variables whose value is in quotes.
 fn check(command: &Command, matches: &ArgMatches) -> Result<(), String> {
     for argument in command.get_arguments() {

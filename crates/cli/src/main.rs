@@ -6,6 +6,7 @@ mod agent;
 mod arguments;
 mod backup;
 mod doctor;
+mod local_store;
 mod memory;
 mod milvus_backup;
 mod mirror;

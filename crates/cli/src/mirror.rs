@@ -398,16 +398,10 @@ fn summary(report: &Report) -> String {
     text
 }
 
-/// Parses a number of bytes with an optional suffix K, M or G (powers of 1024).
+/// Parses a rate in bytes per second.
 fn bytes(text: &str) -> Result<u64, String> {
-    let (number, factor) = match text.trim_end_matches(['B', 'b', 'i']).char_indices().next_back() {
-        Some((at, 'K' | 'k')) => (&text[..at], 1 << 10),
-        Some((at, 'M' | 'm')) => (&text[..at], 1 << 20),
-        Some((at, 'G' | 'g')) => (&text[..at], 1 << 30),
-        _ => (text, 1),
-    };
-    match number.parse::<u64>().ok().and_then(|number| number.checked_mul(factor)) {
-        Some(bytes) if bytes > 0 => Ok(bytes),
+    match crate::arguments::size(text) {
+        Ok(bytes) if bytes > 0 => Ok(bytes),
         _ => Err("expected a rate such as 500K, 20M or 1G".into()),
     }
 }

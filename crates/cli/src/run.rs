@@ -36,8 +36,7 @@ pub(crate) fn until_signal(config: &Config, tell: impl Fn(Moment)) -> i32 {
         Ok(signals) => signals,
         Err(error) => return failed(&format!("cannot install signal handlers: {error}")),
     };
-    let config =
-        &Config { release_memory: memory::release_memory, open_files: open_files::allowed(), ..config.clone() };
+    let config = &for_this_process(config);
     let mut damage: Option<String> = None;
     let mut starting = Some(notify::extend_timeout());
     let (server, ended) = loop {
@@ -80,6 +79,11 @@ pub(crate) fn until_signal(config: &Config, tell: impl Fn(Moment)) -> i32 {
         }
         Ok(number) => stop(server, number, tell, &runtime, &mut term, &mut int),
     }
+}
+
+/// Adds what a member needs to know of its process.
+pub(crate) fn for_this_process(config: &Config) -> Config {
+    Config { release_memory: memory::release_memory, open_files: open_files::allowed(), ..config.clone() }
 }
 
 /// Stops the member after a signal; a second signal ends the process immediately.

@@ -5,12 +5,9 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
-use eyrie_server::config::{Address, AutoCompaction, Url};
-use eyrie_server::log::{Format, Level, LogConfig, Output};
-use eyrie_server::{Config, log};
 
-use crate::output;
 use crate::run::{self, Moment};
+use crate::{local_store, output};
 
 /// Start a local store that only this machine can reach
 ///
@@ -53,7 +50,8 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
         eprintln!("  Use another directory:  {program} up --data DIR");
         return 1;
     }
-    let config = config(options.port, store);
+    let peer_url = format!("http://127.0.0.1:{}", options.port.wrapping_add(1));
+    let config = local_store::config("eyrie", store, ([127, 0, 0, 1], options.port).into(), peer_url);
     let code = run::until_signal(&config, |moment| match moment {
         Moment::Ready => output::line(&greeting(program, &options, continued)),
         Moment::Stopping => output::line("\nStopping ..."),
@@ -68,24 +66,7 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
 
 fn prepare(data: &Path, log_file: &Path) -> std::io::Result<()> {
     std::fs::create_dir_all(data)?;
-    log::init(&LogConfig { level: Level::Info, format: Format::Json, outputs: vec![Output::File(log_file.into())] })
-}
-
-fn config(port: u16, store: PathBuf) -> Config {
-    let url = |port: u16| Url { tls: false, address: Address::Tcp("127.0.0.1".into(), port) };
-    let (client, peer) = (url(port), url(port.wrapping_add(1)));
-    Config {
-        name: "eyrie".into(),
-        data_dir: store,
-        advertise_client_urls: vec![client.to_string()],
-        initial_advertise_peer_urls: vec![peer.to_string()],
-        initial_cluster: vec![("eyrie".into(), peer.to_string())],
-        listen_client_urls: vec![client],
-        // Single member: no peers.
-        listen_peer_urls: vec![],
-        auto_compaction: AutoCompaction::Off,
-        ..Config::default()
-    }
+    local_store::log_to(log_file)
 }
 
 fn greeting(program: &str, options: &Options, continued: bool) -> String {

@@ -34,6 +34,7 @@ pub mod salvage;
 pub mod scheduled;
 mod schema;
 mod sealing;
+pub mod search;
 pub mod secondary;
 pub mod server;
 pub mod store;

@@ -304,7 +304,7 @@ answers! {
     GetPersistentSegmentInfoResponse ImportResponse GetImportStateResponse BackupRbacResponse
     ListCredUsersResponse SelectRoleResponse SelectGrantResponse FlushAllResponse GetFlushAllStateResponse
     DescribeSnapshotResponse ExportSnapshotResponse GetExportSnapshotStateResponse RestoreExternalSnapshotResponse
-    GetRestoreSnapshotStateResponse GetReplicateConfigurationResponse
+    GetRestoreSnapshotStateResponse GetReplicateConfigurationResponse SearchResults
 }
 
 calls! {
@@ -326,6 +326,7 @@ calls! {
     Read get_load_state(GetLoadStateRequest) -> GetLoadStateResponse;
     Read get_collection_statistics(GetCollectionStatisticsRequest) -> GetCollectionStatisticsResponse;
     Read query(QueryRequest) -> QueryResults;
+    Read search(SearchRequest) -> SearchResults;
     Read show_partitions(ShowPartitionsRequest) -> ShowPartitionsResponse;
     Read has_partition(HasPartitionRequest) -> BoolResponse;
     Write create_partition(CreatePartitionRequest) -> Status;

@@ -124,6 +124,8 @@ pub struct Segment {
     pub compacted_from: Vec<SegmentId>,
     /// Whether it was created by compaction.
     pub by_compaction: bool,
+    /// Whether a compaction replaced it.
+    pub compacted: bool,
     /// Whether queries can see it: it is not fake, importing or invisible.
     pub visible: bool,
     /// Whether the segment's key exists. Logs without it are leftovers.
@@ -251,7 +253,7 @@ impl Catalog {
             }
             (Key::FileResource(_), Value::FileResource(_)) => self.file_resources += 1,
             (Key::CollectionLoad(id), _) => self.collection(id).loaded = true,
-            (Key::Segment(path), Value::Segment(segment)) => self.take_segment(path, *segment),
+            (Key::Segment(path), Value::Segment(segment)) => self.segment(path).take(*segment),
             (Key::Logs(kind, path, field), Value::Logs(logs)) => {
                 self.segment(path).add(kind, field, &logs);
             }
@@ -294,29 +296,6 @@ impl Catalog {
         }
         for (id, name) in info.partition_ids.into_iter().zip(info.partition_names) {
             collection.partitions.entry(PartitionId(id)).or_insert(name);
-        }
-    }
-
-    fn take_segment(&mut self, path: SegmentPath, info: proto::SegmentInfo) {
-        let segment = self.segment(path);
-        segment.has_key = true;
-        segment.state = SegmentState::from_number(info.state);
-        segment.level = SegmentLevel::from_number(info.level);
-        segment.rows = info.num_of_rows;
-        segment.channel = info.insert_channel;
-        segment.storage_version = info.storage_version;
-        segment.has_manifest = !info.manifest_path.is_empty();
-        segment.compacted_from = info.compaction_from.into_iter().map(SegmentId).collect();
-        segment.by_compaction = info.created_by_compaction;
-        segment.visible = !info.is_fake && !info.is_importing && !info.is_invisible;
-        let families = [
-            (LogKind::Insert, info.binlogs),
-            (LogKind::Stats, info.statslogs),
-            (LogKind::Delta, info.deltalogs),
-            (LogKind::Bm25, info.bm25statslogs),
-        ];
-        for (kind, family) in families {
-            family.iter().for_each(|logs| segment.add(kind, FieldId(logs.field_id), logs));
         }
     }
 
@@ -372,7 +351,37 @@ impl Segment {
         self.has_key && !matches!(self.state, SegmentState::Dropped | SegmentState::Unknown)
     }
 
-    fn leftover() -> Segment {
+    /// Number of entries in its delete logs.
+    pub fn deletes(&self) -> i64 {
+        let sums = self.logs.get(&LogKind::Delta).into_iter().flat_map(BTreeMap::values);
+        sums.map(|sum| sum.entries).fold(0, i64::saturating_add)
+    }
+
+    /// Takes the value of its key.
+    pub(crate) fn take(&mut self, info: proto::SegmentInfo) {
+        self.has_key = true;
+        self.state = SegmentState::from_number(info.state);
+        self.level = SegmentLevel::from_number(info.level);
+        self.rows = info.num_of_rows;
+        self.channel = info.insert_channel;
+        self.storage_version = info.storage_version;
+        self.has_manifest = !info.manifest_path.is_empty();
+        self.compacted_from = info.compaction_from.into_iter().map(SegmentId).collect();
+        self.by_compaction = info.created_by_compaction;
+        self.compacted = info.compacted;
+        self.visible = !info.is_fake && !info.is_importing && !info.is_invisible;
+        let families = [
+            (LogKind::Insert, info.binlogs),
+            (LogKind::Stats, info.statslogs),
+            (LogKind::Delta, info.deltalogs),
+            (LogKind::Bm25, info.bm25statslogs),
+        ];
+        for (kind, family) in families {
+            family.iter().for_each(|logs| self.add(kind, FieldId(logs.field_id), logs));
+        }
+    }
+
+    pub(crate) fn leftover() -> Segment {
         Segment {
             state: SegmentState::Unknown,
             level: SegmentLevel::Legacy,
@@ -382,13 +391,14 @@ impl Segment {
             has_manifest: false,
             compacted_from: Vec::new(),
             by_compaction: false,
+            compacted: false,
             visible: false,
             has_key: false,
             logs: BTreeMap::new(),
         }
     }
 
-    fn add(&mut self, kind: LogKind, field: FieldId, logs: &proto::FieldBinlog) {
+    pub(crate) fn add(&mut self, kind: LogKind, field: FieldId, logs: &proto::FieldBinlog) {
         let sum = self.logs.entry(kind).or_default().entry(field).or_default();
         for log in &logs.binlogs {
             sum.files += 1;

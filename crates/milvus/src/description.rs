@@ -7,7 +7,6 @@ use serde::Serialize;
 
 use crate::catalog::{Catalog, CollectionState, DEFAULT_DATABASE};
 use crate::ids::{CollectionId, DatabaseId, SegmentPath};
-use crate::key::LogKind;
 use crate::layout::{Generation, Layout};
 use crate::queue::QueueKind;
 use crate::release::Release;
@@ -104,7 +103,7 @@ pub struct SegmentCounts {
 }
 
 /// Lower field IDs are Milvus's system fields: row ID and timestamp.
-const FIRST_USER_FIELD: i64 = 100;
+pub(crate) const FIRST_USER_FIELD: i64 = 100;
 
 impl Description {
     /// Summarizes the deployment at `layout`.
@@ -214,8 +213,7 @@ impl CollectionDescription {
             if segment.is_live() {
                 rows += segment.visible_rows();
                 log_bytes += segment.log_bytes();
-                let deltas = segment.logs.get(&LogKind::Delta);
-                deletes += deltas.map_or(0, |fields| fields.values().map(|sum| sum.entries).sum());
+                deletes += segment.deletes();
             }
         }
         CollectionDescription {

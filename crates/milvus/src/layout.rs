@@ -218,6 +218,11 @@ impl RootFinder {
         }
     }
 
+    /// The number of deployments found so far.
+    pub fn count(&self) -> usize {
+        self.metas.len()
+    }
+
     /// The roots found so far, in order.
     pub fn roots(&self) -> Vec<Roots> {
         let roots = self.metas.iter().map(|prefix| {

@@ -7,6 +7,7 @@
 //!               References       (objects in use)        ◀───────┤
 //!               ConsistencyCheck (metadata vs. objects)  ◀───────┤
 //!               Description      (summary for users)     ◀───────┤
+//!               history          (events for users)      ◀───────┤
 //!               downgrade        (older releases)        ◀───────┤
 //!               Transform        (changes on restore)    ◀───────┘
 //! ```
@@ -21,6 +22,7 @@ pub mod consistency;
 pub mod description;
 mod documents;
 pub mod downgrade;
+pub mod history;
 pub mod ids;
 pub mod key;
 pub mod layout;
@@ -28,6 +30,7 @@ mod limits;
 pub mod logical;
 pub mod object;
 pub mod queue;
+pub mod readable;
 pub mod references;
 pub mod release;
 pub mod roots;

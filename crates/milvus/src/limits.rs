@@ -39,3 +39,6 @@ pub(crate) const TEXT_LEN_MAX: u64 = 65_535;
 /// Maximum size of one block of a manifest, in bytes. An Avro container stores all lists in one block, which has a few
 /// kilobytes for most segments.
 pub(crate) const MANIFEST_TEXT_BYTES_MAX: usize = 16 << 20;
+
+/// Longest time between the first step of dropping a collection and the change of its state, in milliseconds.
+pub(crate) const DROP_STEPS_MS: i64 = 30_000;

@@ -54,6 +54,16 @@ impl QueueKind {
         }
     }
 
+    /// The value of Milvus's setting `mq.type`.
+    pub fn setting(self) -> &'static str {
+        match self {
+            QueueKind::RocksMq => "rocksmq",
+            QueueKind::Kafka => "kafka",
+            QueueKind::Pulsar => "pulsar",
+            QueueKind::Woodpecker => "woodpecker",
+        }
+    }
+
     /// The encoded start position of an empty queue.
     pub fn start(self) -> &'static [u8] {
         match self {

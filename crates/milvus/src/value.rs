@@ -11,7 +11,8 @@ use crate::proto;
 pub const TOMBSTONE: [u8; 3] = [0xE2, 0x9B, 0xBC];
 
 /// A decoded value, limited to what a backup needs.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Value {
     /// The entry is deleted; Milvus removes the key later.
     Tombstone,

@@ -9,7 +9,13 @@ fn generated_code_is_up_to_date() {
     let crate_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
     let dir = tempfile::tempdir().unwrap();
     let descriptors = protox::compile(["meta.proto"], [crate_dir.join("proto")]).unwrap();
-    prost_build::Config::new().btree_map(["."]).out_dir(dir.path()).compile_fds(descriptors).unwrap();
+    let mut config = prost_build::Config::new();
+    config
+        .type_attribute(".", "#[derive(serde::Serialize)]")
+        .btree_map(["."])
+        .out_dir(dir.path())
+        .compile_fds(descriptors)
+        .unwrap();
     let (new, committed) = (dir.path().join("meta.rs"), crate_dir.join("src/generated/meta.rs"));
     if std::env::var_os("EYRIE_BLESS").is_some() {
         fs::copy(&new, &committed).unwrap();

@@ -1,4 +1,4 @@
-//! Text for users: sizes, and the uniform form of error messages.
+//! Text for users: sizes, names, and the uniform form of error messages.
 
 /// Formats a number of bytes with a binary unit and two decimals: `9 B`, `1.00 MiB`. Negative numbers count as 0.
 pub fn byte_size(bytes: impl TryInto<u64>) -> String {
@@ -26,9 +26,42 @@ pub fn error_message(what: &str, safe: &str, next: &str) -> String {
     }
 }
 
+/// Escapes what could change a terminal or the order of text, or is invisible: control characters, direction marks and
+/// bytes that are not UTF-8.
+pub fn printable(name: impl AsRef<[u8]>) -> String {
+    let mut text = String::new();
+    for chunk in name.as_ref().utf8_chunks() {
+        for letter in chunk.valid().chars() {
+            let is_mark = matches!(letter as u32, 0x61c | 0x200b..=0x200f | 0x2028..=0x202e | 0x2060..=0x2069 | 0xfeff);
+            if is_mark || letter.is_control() { text.extend(letter.escape_default()) } else { text.push(letter) }
+        }
+        text += &chunk.invalid().escape_ascii().to_string();
+    }
+    text
+}
+
+/// Quotes a word for bash and zsh, if that is needed. The result is [`printable`].
+pub fn shell_word(word: impl AsRef<[u8]>) -> String {
+    let (word, shown) = (word.as_ref(), printable(&word));
+    if !word.is_empty() && word.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_./:,@+".contains(byte)) {
+        shown
+    } else if shown.as_bytes() == word {
+        format!("'{}'", shown.replace('\'', r"'\''"))
+    } else {
+        format!("$'{}'", word.escape_ascii())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_cannot_change_a_terminal_or_a_command() {
+        assert_eq!(printable(b"\x1b[2J\xe2\x80\xae\n\xff \xc3\xa9"), r"\u{1b}[2J\u{202e}\n\xff é");
+        let words = ["a/b-1", "", "it's $(id)", "a'\n"].map(shell_word);
+        assert_eq!(words, ["a/b-1", "''", r"'it'\''s $(id)'", r"$'a\'\n'"]);
+    }
 
     #[test]
     fn sizes_have_binary_units() {

@@ -5,15 +5,15 @@
 //! because a backup syncs what it writes.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
+use super::milvus::Milvus;
 use super::report::median;
-use super::sides::{Member, Side};
+use super::sides::Side;
 use crate::peers::Peers;
 use crate::shell;
 
@@ -25,26 +25,8 @@ cargo xtask bench logical [options]
   --dir DIR       where Milvus's objects and the copies lie (<target>/bench/logical)
 Milvus and upstream's etcd come from <target>/peers. EYRIE_BIN names another binary.";
 
-/// Time for Milvus to start.
-const START_MAX: Duration = Duration::from_secs(180);
 /// Pause before each measurement.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Fills a collection without flushing or indexing it. Arguments: address, first key, number of rows.
-const FILL: &str = "\
-import sys
-import numpy as np
-from pymilvus import Collection, CollectionSchema, DataType, FieldSchema, connections, utility
-address, first, rows = sys.argv[1], int(sys.argv[2]), int(sys.argv[3])
-host, port = address.split(':')
-connections.connect('default', host=host, port=port, timeout=60)
-fields = [FieldSchema('id', DataType.INT64, is_primary=True), FieldSchema('vector', DataType.FLOAT_VECTOR, dim=128)]
-collection = Collection('bench', CollectionSchema(fields), shards_num=1)
-for start in range(first, first + rows, 10000):
-    keys = range(start, min(start + 10000, first + rows))
-    collection.insert([list(keys), np.random.default_rng(start).random((len(keys), 128), dtype=np.float32)])
-collection.flush(timeout=600)
-";
-
 struct Options {
     rounds: usize,
     rows: u64,
@@ -65,7 +47,7 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     let _ = fs::remove_dir_all(&options.dir);
     fs::create_dir_all(&options.dir)?;
     let etcd = Side::upstream(&Peers::find()?).start(&options.dir.join("etcd"))?;
-    let milvus = Milvus::start(&options, &etcd)?;
+    let milvus = Milvus::start(&options.dir, etcd.address, &[])?;
     milvus.fill(0, options.rows)?;
     let bench = Bench { options: &options, eyrie, milvus };
     let (mut plain, mut whole, mut skipped, mut more) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
@@ -214,102 +196,4 @@ impl Bench<'_> {
         }
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
-}
-
-/// A Milvus server on free ports. It is killed on drop, because this version ignores termination requests.
-struct Milvus {
-    child: Child,
-    python: PathBuf,
-    objects: PathBuf,
-    port: u16,
-    log: PathBuf,
-}
-
-impl Milvus {
-    fn start(options: &Options, etcd: &Member) -> Result<Milvus> {
-        let peer = shell::target_dir().join("peers/milvus");
-        let (python, bin) = (peer.join("bin/python"), peer.join("dist/bin"));
-        if !bin.join("milvus").is_file() {
-            bail!("no Milvus at {}.\n  Next: `cargo xtask peers` fetches it.", peer.display());
-        }
-        let dir = &options.dir;
-        let (configs, objects, log) = (dir.join("configs"), dir.join("objects"), dir.join("milvus.log"));
-        fs::create_dir_all(&configs)?;
-        let ports: Vec<u16> = free_ports(9)?;
-        fs::write(configs.join("milvus.yaml"), config(dir, &etcd.address.to_string(), &objects, &ports))?;
-        fs::copy(glog_config(&peer)?, configs.join("glog.conf"))?;
-        let file = fs::File::create(&log)?;
-        let mut command = Command::new(bin.join("milvus"));
-        command.args(["run", "standalone"]).current_dir(dir).env("LD_LIBRARY_PATH", &bin).env("MILVUSCONF", &configs);
-        command.env("DEPLOY_MODE", "STANDALONE").env("METRICS_PORT", ports[8].to_string());
-        let child = command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).spawn()?;
-        let mut milvus = Milvus { child, python, objects, port: ports[0], log };
-        let (url, began) = (format!("http://127.0.0.1:{}/healthz", ports[8]), Instant::now());
-        while !shell::output("curl", &["-sS", "--fail", "--noproxy", "*", &url])
-            .is_ok_and(|said| said.starts_with("OK"))
-        {
-            if began.elapsed() > START_MAX || milvus.child.try_wait()?.is_some() {
-                bail!("Milvus does not get healthy; its log is {}", milvus.log.display());
-            }
-            std::thread::sleep(Duration::from_millis(500));
-        }
-        Ok(milvus)
-    }
-
-    fn fill(&self, first: u64, rows: u64) -> Result<()> {
-        let mut command = Command::new(&self.python);
-        command.args(["-W", "ignore", "-c", FILL, &format!("127.0.0.1:{}", self.port)]);
-        let output = command.arg(first.to_string()).arg(rows.to_string()).stdin(Stdio::null()).output()?;
-        if !output.status.success() {
-            let said = String::from_utf8_lossy(&output.stderr);
-            bail!("the rows can't be written: {}\nMilvus's log is {}", said.trim_end(), self.log.display());
-        }
-        Ok(())
-    }
-}
-
-impl Drop for Milvus {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-/// The logging configuration from the Milvus Python package, without which the server crashes at startup.
-fn glog_config(peer: &Path) -> Result<PathBuf> {
-    for version in fs::read_dir(peer.join("lib"))? {
-        let file = version?.path().join("site-packages/milvus/data/glog.conf");
-        if file.is_file() {
-            return Ok(file);
-        }
-    }
-    bail!("no glog.conf in {}", peer.display())
-}
-
-/// Returns distinct ports that are currently free.
-fn free_ports(count: usize) -> Result<Vec<u16>> {
-    let held: Vec<TcpListener> =
-        (0..count).map(|_| TcpListener::bind(("127.0.0.1", 0))).collect::<std::io::Result<_>>()?;
-    held.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
-}
-
-/// The settings that differ from the server's defaults.
-fn config(dir: &Path, etcd: &str, objects: &Path, ports: &[u16]) -> String {
-    let (dir, objects) = (dir.display(), objects.display());
-    let [proxy, internal, root, query, query_node, data, data_node, index, _] = ports else { return String::new() };
-    format!(
-        "etcd: {{ endpoints: '{etcd}', rootPath: bench, use: {{ embed: false }} }}\n\
-         localStorage: {{ path: {objects} }}\n\
-         rocksmq: {{ path: {dir}/rocksmq }}\n\
-         mq: {{ type: rocksmq }}\n\
-         proxy: {{ port: {proxy}, internalPort: {internal} }}\n\
-         rootCoord: {{ port: {root} }}\n\
-         queryCoord: {{ port: {query} }}\n\
-         queryNode: {{ port: {query_node} }}\n\
-         dataCoord: {{ port: {data} }}\n\
-         dataNode: {{ port: {data_node} }}\n\
-         indexNode: {{ port: {index} }}\n\
-         log: {{ level: warn, stdout: true }}\n\
-         common: {{ storageType: local }}\n"
-    )
 }

@@ -8,7 +8,9 @@ mod h2lite;
 mod histogram;
 mod load;
 mod logical;
+mod milvus;
 mod mirror;
+mod open;
 mod report;
 mod rpo;
 mod sides;
@@ -42,6 +44,7 @@ cargo xtask bench [options]
                   write the results into docs/benchmarks.md
   mirror --help   instead: a folder to an S3 server, beside rclone
   logical --help  instead: logical backups of a real Milvus, beside a plain parallel copy
+  open --help     instead: a Milvus on an opened point in time, beside a restore
   rpo --help      instead: how far a backup's tail is behind, and what it costs
   take --help     instead: backups of a Milvus with many objects, beside another build
   trace --help    instead: every system call and wait of one put
@@ -74,6 +77,7 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     if let Some((first, rest)) = args.split_first() {
         match first.as_str() {
             "mirror" => return mirror::main(rest),
+            "open" => return open::main(rest),
             "rpo" => return rpo::main(rest),
             "take" => return take::main(rest),
             "logical" => return logical::main(rest),

@@ -215,7 +215,7 @@ fn memory_of(process: u32) -> Option<f64> {
 }
 
 /// Encodes a protobuf message from integer and bytes fields.
-fn message(numbers: &[(u8, u64)], texts: &[(u8, &[u8])]) -> Vec<u8> {
+pub(super) fn message(numbers: &[(u8, u64)], texts: &[(u8, &[u8])]) -> Vec<u8> {
     let mut message = Vec::new();
     numbers.iter().for_each(|(number, value)| field_number(&mut message, *number, *value));
     texts.iter().for_each(|(number, value)| field_bytes(&mut message, *number, value));

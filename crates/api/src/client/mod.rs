@@ -23,6 +23,7 @@ pub use page::{Page, page};
 use prost::Message;
 pub use range::RangeReader;
 pub use session::Session;
+pub(crate) use tls::identity;
 pub use tls::{Tls, TlsFiles};
 use tokio::sync::Mutex;
 use tokio::time::Instant;

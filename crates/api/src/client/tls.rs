@@ -136,7 +136,10 @@ impl Tls {
 }
 
 /// Reads the client's certificate chain and its key.
-fn identity(cert: &str, key: &str) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), String> {
+pub(crate) fn identity(
+    cert: &str,
+    key: &str,
+) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), String> {
     let (cert_text, key_text) = (read(cert)?, read(key)?);
     let chain = certificates(&cert_text)
         .ok_or_else(|| format!("tls: failed to find any PEM data in certificate input ({cert})"))?;

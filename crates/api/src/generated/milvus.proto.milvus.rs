@@ -385,6 +385,48 @@ pub struct QueryRequest {
     pub consistency_level: i32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SearchRequest {
+    #[prost(string, tag = "2")]
+    pub db_name: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub collection_name: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "6")]
+    pub placeholder_group: ::core::option::Option<PlaceholderGroup>,
+    /// 1: the filter is a Boolean expression.
+    #[prost(int32, tag = "7")]
+    pub dsl_type: i32,
+    #[prost(message, repeated, tag = "9")]
+    pub search_params: ::prost::alloc::vec::Vec<KeyValuePair>,
+    #[prost(int64, tag = "12")]
+    pub nq: i64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlaceholderGroup {
+    #[prost(message, repeated, tag = "1")]
+    pub placeholders: ::prost::alloc::vec::Vec<PlaceholderValue>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PlaceholderValue {
+    #[prost(string, tag = "1")]
+    pub tag: ::prost::alloc::string::String,
+    #[prost(int32, tag = "2")]
+    pub data_type: i32,
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub values: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SearchResults {
+    #[prost(message, optional, tag = "1")]
+    pub status: ::core::option::Option<Status>,
+    #[prost(message, optional, tag = "2")]
+    pub results: ::core::option::Option<SearchResultData>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SearchResultData {
+    #[prost(float, repeated, tag = "4")]
+    pub scores: ::prost::alloc::vec::Vec<f32>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct QueryResults {
     #[prost(message, optional, tag = "1")]
     pub status: ::core::option::Option<Status>,
@@ -1731,6 +1773,27 @@ pub mod milvus_service_client {
                 .insert(GrpcMethod::new("milvus.proto.milvus.MilvusService", "Query"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn search(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SearchRequest>,
+        ) -> std::result::Result<tonic::Response<super::SearchResults>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/milvus.proto.milvus.MilvusService/Search",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("milvus.proto.milvus.MilvusService", "Search"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn show_partitions(
             &mut self,
             request: impl tonic::IntoRequest<super::ShowPartitionsRequest>,
@@ -2811,6 +2874,12 @@ pub mod milvus_service_server {
             &self,
             request: tonic::Request<super::QueryRequest>,
         ) -> std::result::Result<tonic::Response<super::QueryResults>, tonic::Status> {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        async fn search(
+            &self,
+            request: tonic::Request<super::SearchRequest>,
+        ) -> std::result::Result<tonic::Response<super::SearchResults>, tonic::Status> {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         async fn show_partitions(
@@ -3978,6 +4047,51 @@ pub mod milvus_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = QuerySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/milvus.proto.milvus.MilvusService/Search" => {
+                    #[allow(non_camel_case_types)]
+                    struct SearchSvc<T: MilvusService>(pub Arc<T>);
+                    impl<
+                        T: MilvusService,
+                    > tonic::server::UnaryService<super::SearchRequest>
+                    for SearchSvc<T> {
+                        type Response = super::SearchResults;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SearchRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MilvusService>::search(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SearchSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -278,6 +278,13 @@ impl Catalog {
         Ok(())
     }
 
+    /// Applies the stored record that follows the newest one, for a reader that follows a writer. Returns `false`
+    /// without a change unless it is intact and fits; [`Catalog::replay`] then finds out why.
+    pub fn follow(&mut self, bytes: Vec<u8>) -> bool {
+        let Ok(record) = codec::decode_record(&bytes) else { return false };
+        record.archive == self.archive && self.check(&record).is_ok() && self.commit(Draft { record, bytes }).is_ok()
+    }
+
     /// The name and content of the next checkpoint file. Create the file, then draft [`Catalog::checkpoint_record`].
     pub fn checkpoint_file(&self) -> (StoredPath, Vec<u8>) {
         (names::checkpoint(self.head.seq.next()), codec::encode_state(self))

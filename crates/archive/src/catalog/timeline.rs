@@ -106,12 +106,16 @@ pub struct Seen {
 impl Timeline {
     /// The change-log segments that continue `full` without a gap, in order. The first may begin before the snapshot.
     pub fn chain(&self, full: &Full) -> impl Iterator<Item = &TailPiece> {
-        let mut next = full.taken.revision.next();
+        self.chain_after(full.taken.revision)
+    }
+    /// The same for the state at a revision.
+    pub fn chain_after(&self, revision: Revision) -> impl Iterator<Item = &TailPiece> {
+        let mut next = revision.next();
         let from = self.tail.range(..=next).next_back().map_or(next, |(first, _)| *first);
         self.tail
             .range(from..)
             .map(|(_, piece)| piece)
-            .skip_while(move |piece| piece.segment.last < full.taken.revision.next())
+            .skip_while(move |piece| piece.segment.last < revision.next())
             .take_while(move |piece| {
                 let follows = piece.segment.first <= next;
                 next = piece.segment.last.next();

@@ -1,47 +1,43 @@
-//! Child processes of a drill: the store and the user's command. They end with the drill, even if it is killed.
+//! Child processes of a drill: the store and the user's commands. They end with the drill, or with the next one if it
+//! is killed.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use super::CommandReport;
-use crate::limits::{DRILL_OUTPUT_LEN_MAX, DRILL_START_LIMIT, DRILL_STOP_LIMIT};
+use crate::limits::{DRILL_OUTPUT_LEN_MAX, DRILL_START_LIMIT, DRILL_STOP_LIMIT, RESTORED_QUOTA};
+use crate::open::MEMBER_NAME;
+use crate::restore::ClusterTo;
+use crate::scratch::Scratch;
 use crate::source::{Source, SourceConfig};
-
-/// Advertised peer URL; no peer connects to it.
-pub(super) const PEER_URL: &str = "http://localhost:2380";
 
 /// Interval between checks of a process.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// Quota in bytes, larger than any metadata of Milvus.
-const QUOTA: &str = "17179869184";
-
-/// Stores the store's process id, so that the next drill can clean up after one that was killed.
-const PID_FILE: &str = "store.pid";
 
 /// A running store; killed on drop.
 pub(super) struct Store {
     child: Child,
     log: PathBuf,
     pub(super) source: Source,
-    pub(super) endpoint: String,
+    pub(super) address: SocketAddr,
 }
 
 impl Store {
     /// Starts `program serve` on a data directory, on free loopback ports.
-    pub(super) async fn open(program: &Path, data: &Path, scratch: &Path) -> Result<Self, String> {
+    pub(super) async fn open(program: &Path, data: &Path, scratch: &Scratch) -> Result<Self, String> {
         let started = Self::start(program, data, scratch);
-        let (child, log, endpoint) = started.map_err(|error| format!("cannot start {}: {error}", program.display()))?;
-        let config = SourceConfig { endpoints: vec![endpoint.clone()], ..SourceConfig::default() };
+        let (child, log, address) = started.map_err(|error| format!("cannot start {}: {error}", program.display()))?;
+        let config = SourceConfig { endpoints: vec![format!("http://{address}")], ..SourceConfig::default() };
         let mut child = Some(child);
         match Source::connect(&config).await {
-            Ok(source) => Ok(Self { child: child.take().ok_or("the store has exited")?, log, source, endpoint }),
+            Ok(source) => Ok(Self { child: child.take().ok_or("the store has exited")?, log, source, address }),
             Err(error) => {
                 child.iter_mut().for_each(|child| drop(child.kill().and_then(|()| child.wait())));
                 Err(error.to_string())
@@ -49,24 +45,25 @@ impl Store {
         }
     }
 
-    fn start(program: &Path, data: &Path, scratch: &Path) -> std::io::Result<(Child, PathBuf, String)> {
-        let [client, peer] = free_ports()?.map(|port| format!("http://127.0.0.1:{port}"));
-        let log = scratch.join("store.log");
+    fn start(program: &Path, data: &Path, scratch: &Scratch) -> std::io::Result<(Child, PathBuf, SocketAddr)> {
+        let addresses = free_ports()?.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+        let [client, peer] = addresses.map(|address| format!("http://{address}"));
+        let log = scratch.path().join("store.log");
         let file = File::create(&log)?;
         let child = Command::new(program)
             .arg("serve")
-            .args(["--name", "drill", "--quota-backend-bytes", QUOTA, "--data-dir"])
+            .args(["--name", MEMBER_NAME, "--quota-backend-bytes", &RESTORED_QUOTA.to_string(), "--data-dir"])
             .arg(data)
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", PEER_URL])
-            .args(["--initial-cluster", &format!("drill={PEER_URL}")])
+            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", ClusterTo::PEER_URL])
+            .args(["--initial-cluster", &format!("{MEMBER_NAME}={}", ClusterTo::PEER_URL)])
             .stdin(Stdio::null())
             .stdout(file.try_clone()?)
             .stderr(file)
             .process_group(0)
             .spawn()?;
-        std::fs::write(scratch.join(PID_FILE), child.id().to_string())?;
-        Ok((child, log, client))
+        scratch.record_child("store", child.id())?;
+        Ok((child, log, addresses[0]))
     }
 
     /// Waits until the store responds to a read.
@@ -109,73 +106,68 @@ impl Drop for Store {
     }
 }
 
-/// Runs the user's command against the store. At the time limit, kills it and all processes it started.
-pub(super) async fn run(
-    command: &str,
-    store: &Store,
-    variables: &[(&str, String)],
-    scratch: &Path,
-    limit: Duration,
-) -> std::io::Result<CommandReport> {
-    let log = scratch.join("command.log");
-    let file = File::create(&log)?;
-    let mut shell = Command::new("sh");
-    shell.args(["-c", command]).env("EYRIE_ENDPOINT", &store.endpoint).env("ETCDCTL_ENDPOINTS", &store.endpoint);
-    shell.env("ETCDCTL_API", "3").envs(variables.iter().map(|(name, value)| (name, value)));
-    let since = Instant::now();
-    let child = shell.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).process_group(0).spawn()?;
-    let mut group = Group(child);
-    let code = loop {
-        if let Some(status) = group.0.try_wait()? {
-            break status.code();
-        }
-        if since.elapsed() > limit {
-            break None;
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    };
-    drop(group);
-    let took_ms = u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX);
-    Ok(CommandReport { code, took_ms, output: tail_of(&log) })
+/// A command of the user with all processes that it started; ended on drop.
+pub(super) struct Group {
+    child: Child,
+    log: PathBuf,
 }
 
-/// A process group; killed on drop.
-struct Group(Child);
+impl Group {
+    /// Passes a command to `sh -c`. Its files in `scratch` begin with `name`.
+    pub(super) fn start(
+        name: &str,
+        command: &str,
+        variables: &[(String, String)],
+        scratch: &Scratch,
+    ) -> std::io::Result<Self> {
+        let log = scratch.path().join(name).with_extension("log");
+        let file = File::create(&log)?;
+        let mut shell = Command::new("sh");
+        shell.args(["-c", command]).envs(variables.iter().cloned());
+        let child = shell.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).process_group(0).spawn()?;
+        let group = Self { child, log };
+        scratch.record_child(name, group.child.id())?;
+        Ok(group)
+    }
 
-impl Drop for Group {
-    fn drop(&mut self) {
-        if let Some(pid) = pid(&self.0) {
-            let _ = kill_process_group(pid, Signal::KILL);
+    pub(super) fn ended(&mut self) -> Option<ExitStatus> {
+        self.child.try_wait().ok().flatten()
+    }
+
+    /// Waits for its end; kills it at the time limit.
+    pub(super) async fn finish(mut self, limit: Duration) -> CommandReport {
+        let since = Instant::now();
+        while self.ended().is_none() && since.elapsed() < limit {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        let _ = self.0.wait();
+        let code = self.ended().and_then(|status| status.code());
+        CommandReport { code, took_ms: super::millis(since.elapsed()), output: tail_of(&self.log) }
+    }
+
+    /// Asks it to end before it is killed, so that it can remove a container.
+    pub(super) async fn stop(self) {
+        self.signal(Signal::TERM);
+        self.finish(DRILL_STOP_LIMIT).await;
+    }
+
+    /// The end of its output, short enough for a message.
+    pub(super) fn last_lines(&self) -> String {
+        let output = tail_of(&self.log);
+        let lines: Vec<String> = output.lines().map(|line| format!("    {line:.300}")).collect();
+        lines[lines.len().saturating_sub(8)..].join("\n")
+    }
+
+    fn signal(&self, signal: Signal) {
+        if let Some(pid) = pid(&self.child) {
+            let _ = kill_process_group(pid, signal);
+        }
     }
 }
 
-/// Kills stores of interrupted drills, and removes their directories.
-pub(super) fn clear_leftovers(folder: &Path, prefix: &str) {
-    let Ok(entries) = std::fs::read_dir(folder) else { return };
-    for entry in entries.flatten() {
-        let name = entry.file_name();
-        let Some(owner) =
-            name.to_str().and_then(|name| name.strip_prefix(prefix)).and_then(|rest| rest.split('-').next())
-        else {
-            continue;
-        };
-        if owner.parse::<u32>().is_err() || Path::new("/proc").join(owner).exists() {
-            continue;
-        }
-        let path = entry.path();
-        let pid = std::fs::read_to_string(path.join(PID_FILE)).ok().and_then(|text| text.trim().parse::<i32>().ok());
-        // process ids are reused: match only a process that serves this directory
-        let ours = |pid: &i32| {
-            let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-            let place = path.as_os_str().as_encoded_bytes();
-            line.windows(place.len()).any(|part| part == place)
-        };
-        if let Some(pid) = pid.filter(ours).and_then(Pid::from_raw) {
-            let _ = kill_process(pid, Signal::KILL);
-        }
-        let _ = std::fs::remove_dir_all(&path);
+impl Drop for Group {
+    fn drop(&mut self) {
+        self.signal(Signal::KILL);
+        let _ = self.child.wait();
     }
 }
 
@@ -183,11 +175,15 @@ fn pid(child: &Child) -> Option<Pid> {
     Pid::from_raw(i32::try_from(child.id()).ok()?)
 }
 
-/// Keeps both ports bound until both are known, so that they differ.
-fn free_ports() -> std::io::Result<[u16; 2]> {
-    let bind = || std::net::TcpListener::bind("127.0.0.1:0");
-    let both = [bind()?, bind()?];
-    Ok([both[0].local_addr()?.port(), both[1].local_addr()?.port()])
+/// Keeps all ports bound until all are known, so that they differ.
+pub(super) fn free_ports<const N: usize>() -> std::io::Result<[u16; N]> {
+    let (mut ports, mut bound) = ([0; N], Vec::new());
+    for port in &mut ports {
+        let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        *port = socket.local_addr()?.port();
+        bound.push(socket);
+    }
+    Ok(ports)
 }
 
 fn tail_of(log: &Path) -> String {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use eyrie_archive::record::Source;
 use eyrie_milvus::{Layout, ObjectRoot, References, Roots, UnsupportedLayout, find_root};
-use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
+use eyrie_object_storage::bucket::{Bucket, BucketUrl};
 
 use crate::change::Event;
 use crate::config::MilvusSection;
@@ -37,18 +37,23 @@ pub struct Found {
     pub kept: Vec<References>,
 }
 
+impl MilvusSection {
+    /// Where the objects are in the bucket.
+    pub fn objects_at(&self) -> ObjectRoot {
+        match &self.bucket.url {
+            BucketUrl::File(path) => ObjectRoot::folder(&path.display().to_string()),
+            _ => ObjectRoot::bucket(&self.root_path),
+        }
+    }
+}
+
 impl MilvusBucket {
     /// Opens the configured bucket.
     ///
     /// # Errors
     /// Invalid settings, or unreadable secrets.
     pub fn open(section: &MilvusSection) -> Result<Self> {
-        let config: &BucketConfig = &section.bucket;
-        let objects_at = match &config.url {
-            BucketUrl::File(path) => ObjectRoot::folder(&path.display().to_string()),
-            _ => ObjectRoot::bucket(&section.root_path),
-        };
-        let bucket = Bucket::open(config)?;
+        let (bucket, objects_at) = (Bucket::open(&section.bucket)?, section.objects_at());
         let parallel = bucket.parallel();
         Ok(Self { bucket, objects_at, root: section.root.clone(), parallel })
     }

@@ -21,8 +21,10 @@ mod targets;
 
 pub use eyrie_milvus::{ObjectRoot, Release};
 
+pub(crate) use self::execute::copy_object;
 pub use self::live_keys::{Digest, Digester};
-pub use self::plan::{LeftOut, ObjectsPlan, Plan, PreparedRestore, parse_at, prepare};
+pub use self::plan::{LeftOut, ObjectsPlan, Plan, PreparedRestore, prepare};
 pub use self::report::RestoreReport;
 pub use self::request::{Changes, InstanceSelection, ObjectMode, ObjectsTo, Request};
+pub(crate) use self::targets::beside;
 pub use self::targets::{ClusterTo, MemberTo, MetadataTo};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use eyrie_archive::{Link, PointInTime, TimelineId};
-use eyrie_milvus::{Layout, ObjectRoot, Release};
+use eyrie_milvus::{Generation, Layout, ObjectRoot, QueueKind, Release};
 use eyrie_object_storage::bucket::Bucket;
 
 use super::targets::MetadataTo;
@@ -80,9 +80,18 @@ pub struct Changes {
     pub which: InstanceSelection,
     /// The Milvus release that will run on the restored data; `None`: the same or a newer one.
     pub release: Option<Release>,
+    /// Milvus will run beside the source. Settings in etcd that could connect it to the source's storage are removed.
+    pub beside_source: bool,
+    /// Milvus will use rocksmq, if its keys allow that.
+    pub embedded_queue: bool,
 }
 
 impl Changes {
+    /// The type of the empty message queue. Since 2.6, the keys record the type, so it can't change.
+    pub(crate) fn empty_queue(&self, generation: Generation, at_source: Option<QueueKind>) -> QueueKind {
+        at_source.filter(|_| !self.embedded_queue || generation >= Generation::V2_6).unwrap_or(QueueKind::RocksMq)
+    }
+
     /// Whether the target release is older than the one that wrote these keys.
     pub(super) fn is_downgrade(&self, layout: &Layout) -> bool {
         self.release.is_some_and(|release| release < layout.release())

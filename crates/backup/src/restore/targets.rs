@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use eyrie_disk::atomic;
 use eyrie_disk::datadir::{DataDir, Kind};
+use eyrie_object_storage::ids;
 use eyrie_state::{ClusterId, Member, MemberId};
 use serde::{Deserialize, Serialize};
 
@@ -149,6 +150,19 @@ impl MetadataTo {
 }
 
 impl ClusterTo {
+    /// The default peer URL of etcd and of its restore.
+    pub const PEER_URL: &str = "http://localhost:2380";
+
+    /// A cluster of one member. Its IDs are random, so that clients can't mistake it for another.
+    pub(crate) fn single(name: &str, data_dir: PathBuf) -> Self {
+        let id = || u64::from_str_radix(&ids::random_hex(8), 16).unwrap_or(1).max(1);
+        let (cluster, member, name) = (ClusterId(id()), MemberId(id()), name.to_owned());
+        let peer_urls = vec![Self::PEER_URL.to_owned()];
+        let founder = Member { id: member, name: name.clone(), peer_urls, client_urls: Vec::new(), learner: false };
+        let write = vec![MemberTo { name, member, data_dir, wal_dir: None }];
+        Self { cluster, founders: vec![founder], write, folder: None }
+    }
+
     fn check_unused(&self, has_marker: bool) -> Result<()> {
         if let Some(folder) = &self.folder {
             self.check_folder(folder)?;
@@ -210,7 +224,7 @@ fn read_marker(path: &Path) -> Result<Option<RestoreMarker>> {
 }
 
 /// `.NAME.eyrie-restore.ENDING` next to a file or directory.
-pub(super) fn beside(path: &Path, ending: &str) -> PathBuf {
+pub(crate) fn beside(path: &Path, ending: &str) -> PathBuf {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
     let name = absolute.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     atomic::parent_of(&absolute).join(format!(".{name}.eyrie-restore.{ending}"))

@@ -3,18 +3,18 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use eyrie_backup::Result;
 use eyrie_backup::config::Config;
-use eyrie_backup::drill::{self, DrillReport, DrillRequest};
+use eyrie_backup::drill::{self, DrillReport, DrillRequest, MilvusCommand};
 use eyrie_backup::restore::{ObjectRoot, ObjectsTo};
 use eyrie_backup::snapshot::MilvusBucket;
-use eyrie_backup::{Error, Result};
-use eyrie_object_storage::bucket::{Bucket, BucketUrl};
+use eyrie_object_storage::bucket::{Bucket, BucketUrl, SecretSource};
 use eyrie_object_storage::crypto::Identities;
 use serde_json::json;
 
 use super::restore::pinned;
 use super::settings::{Moment, Settings, other_bucket};
-use super::{DONE, FAILED, Output, REFUSED, invalid};
+use super::{DONE, FAILED, Output, REFUSED, invalid, print_error, stop_signal};
 use crate::output::out;
 use crate::progress::{self, Progress};
 
@@ -24,8 +24,14 @@ The command is run by `sh -c` with these variables:
   EYRIE_ENDPOINT, ETCDCTL_ENDPOINTS   the restored store
   EYRIE_REVISION                      the revision that was restored
   EYRIE_BUCKET                        the bucket of --objects-to
+  EYRIE_MILVUS                        host:port of the Milvus of --milvus
 
   eyrie backup drill --config eyrie.yaml --command 'etcdctl get --prefix by-dev/meta/root-coord | grep -q birds'
+
+The command of --milvus must run Milvus in the foreground. It gets all settings as variables that Milvus reads
+(ETCD_ENDPOINTS, MINIO_ADDRESS, PROXY_PORT, ...), and as the files milvus.env and user.yaml in $EYRIE_OPENED:
+
+  eyrie backup drill --config eyrie.yaml --milvus 'milvus run standalone'
 
 Exit code: 0 the backup can be restored, 1 the test found a problem (see the output), 2 nothing was tested.")]
 pub(super) struct Drill {
@@ -36,7 +42,13 @@ pub(super) struct Drill {
     /// Custom check of the restored store; it must exit with 0
     #[arg(long, value_name = "COMMAND")]
     command: Option<String>,
-    /// Timeout of the custom check, in seconds
+    /// Start a Milvus on the point in time without copying its objects, then load, count and search every collection
+    #[arg(long, value_name = "COMMAND", conflicts_with = "objects_to")]
+    milvus: Option<String>,
+    /// User of that Milvus, if it requires one; the password is in the variable MILVUS_PASSWORD
+    #[arg(long, value_name = "NAME", requires = "milvus")]
+    milvus_user: Option<String>,
+    /// Timeout of the custom check, of the start of Milvus and of each collection, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 600)]
     command_limit: u64,
     /// Read all objects completely; by default only their existence is checked, and a hundred are read
@@ -63,14 +75,22 @@ impl Drill {
     pub(super) async fn run(self) -> i32 {
         let (bucket, identities, request) = match self.open() {
             Ok(opened) => opened,
-            Err(error) => return self.refused(&error),
+            Err(error) => return print_error(self.output, &error, REFUSED),
         };
         let progress = Progress::new("drill", self.output);
-        let drilled = drill::drill(&bucket, &identities, &request, &progress.reporter()).await;
+        let reporter = progress.reporter();
+        // its child processes end when it is dropped
+        let drilled = async {
+            tokio::select! {
+                () = stop_signal()? => Err(invalid("the drill was interrupted").advise("run it again")),
+                drilled = drill::drill(&bucket, &identities, &request, &reporter) => drilled,
+            }
+        };
+        let drilled = drilled.await;
         progress.finish();
         let report = match drilled {
             Ok(report) => report,
-            Err(error) => return self.refused(&error),
+            Err(error) => return print_error(self.output, &error, REFUSED),
         };
         let recorded = match self.no_record {
             true => Ok(()),
@@ -86,7 +106,10 @@ impl Drill {
         let program = std::env::current_exe()
             .map_err(|error| invalid(format!("cannot determine the path of this program: {error}")))?;
         let scratch = self.scratch.clone().or(config.source.spool.clone()).unwrap_or_else(std::env::temp_dir);
+        let password = || SecretSource::Env("MILVUS_PASSWORD".into()).resolve();
+        let login = self.milvus_user.clone().map(|user| password().map(|password| (user, password))).transpose()?;
         let request = DrillRequest {
+            milvus: self.milvus.clone().map(|command| MilvusCommand { command, login }),
             at: self.moment.at,
             timeline: self.moment.timeline(),
             read_data: self.read_data,
@@ -123,13 +146,5 @@ impl Drill {
                 }
             }
         }
-    }
-
-    fn refused(&self, error: &Error) -> i32 {
-        match self.output {
-            Output::Json => progress::json(&json!({"event": "refused", "error": error.to_string()})),
-            Output::Text => eprintln!("Error: {error}"),
-        }
-        REFUSED
     }
 }

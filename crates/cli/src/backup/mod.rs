@@ -1,8 +1,11 @@
 //! `eyrie backup`: continuous backup of a complete Milvus to a bucket.
 
+mod diff;
 mod drill;
 mod expire;
+mod history;
 mod list;
+mod open;
 mod restore;
 mod settings;
 mod show;
@@ -13,7 +16,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
-use eyrie_backup::{Error, ErrorKind};
+use eyrie_backup::{Error, ErrorKind, Result};
 
 pub(crate) use crate::progress::Output;
 
@@ -35,6 +38,8 @@ const REFUSED: i32 = 2;
 Common tasks:
   List what can be restored:     eyrie backup list --config eyrie.yaml
   Show the contents:             eyrie backup show --config eyrie.yaml
+  Find out what happened:        eyrie backup history --config eyrie.yaml
+  Run a Milvus on the past:      eyrie backup open --config eyrie.yaml --at 10:42:06
   Back up now:                   eyrie backup take --config eyrie.yaml
   Check the archive:             eyrie backup verify --config eyrie.yaml --read-data
   Repair a damaged archive:      eyrie backup verify --config eyrie.yaml --repair
@@ -61,6 +66,12 @@ enum Command {
     List(list::List),
     /// Show a summary of the archive's contents
     Show(show::Show),
+    /// Show what happened and when: to collections, rows and users, or to keys
+    History(Box<history::History>),
+    /// Show what differs between two points in time, or between one and the source
+    Diff(Box<diff::Diff>),
+    /// Serve a point in time as etcd and S3 for a Milvus, within seconds and without a restore
+    Open(Box<open::Open>),
     /// Verify the archive and report damaged files and affected revisions
     Verify(verify::Verify),
     /// Delete data according to the retention policy
@@ -87,7 +98,12 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         Ok(arguments) => arguments,
         Err(code) => return code,
     };
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+    let mut runtime = match arguments.command {
+        // these serve many objects at once
+        Command::Open(_) | Command::Drill(_) => tokio::runtime::Builder::new_multi_thread(),
+        _ => tokio::runtime::Builder::new_current_thread(),
+    };
+    let runtime = match runtime.enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return refused(&format!("cannot start: {error}")),
     };
@@ -97,6 +113,9 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
             Command::Tail(tail) => tail.run().await,
             Command::List(list) => list.run().await,
             Command::Show(show) => show.run().await,
+            Command::History(history) => history.run().await,
+            Command::Diff(diff) => diff.run().await,
+            Command::Open(open) => open.run().await,
             Command::Verify(verify) => verify.run().await,
             Command::Expire(expire) => expire.run().await,
             Command::Restore(restore) => restore.run().await,
@@ -127,6 +146,44 @@ impl Keygen {
 /// An error of the command line.
 fn invalid(cause: impl Into<String>) -> Error {
     Error::new(ErrorKind::Request, cause)
+}
+
+/// Completes at Ctrl-C or SIGTERM.
+fn stop_signal() -> Result<impl Future<Output = ()>> {
+    take::stop().map_err(|cause| Error::new(ErrorKind::Internal, format!("cannot install signal handlers: {cause}")))
+}
+
+/// Runs work that only reads until Ctrl-C or SIGTERM.
+async fn until_stopped(work: impl Future<Output = Result<()>>) -> Result<()> {
+    tokio::select! {
+        () = stop_signal()? => Ok(()),
+        ended = work => ended,
+    }
+}
+
+/// Prints the error that ends a command, and returns the exit code for its kind.
+fn ended(output: Output, error: &Error) -> i32 {
+    use eyrie_object_storage::ErrorKind::{Config, Identity, KeyFile, NoMatchingKey};
+    let code = match error.kind {
+        ErrorKind::Config
+        | ErrorKind::Request
+        | ErrorKind::NoArchive
+        | ErrorKind::NotRestorable
+        | ErrorKind::ObjectsMissing
+        | ErrorKind::Storage(Config | Identity | KeyFile | NoMatchingKey) => REFUSED,
+        _ => FAILED,
+    };
+    print_error(output, error, code)
+}
+
+/// Prints an error as text or as an event, and returns the exit code.
+fn print_error(output: Output, error: &dyn std::fmt::Display, code: i32) -> i32 {
+    let event = if code == REFUSED { "refused" } else { "failed" };
+    match output {
+        Output::Json => crate::progress::json(&serde_json::json!({"event": event, "error": error.to_string()})),
+        Output::Text => eprintln!("Error: {error}"),
+    }
+    code
 }
 
 /// Prints why nothing was done.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use eyrie_archive::Link;
 use eyrie_backup::catalog;
-use eyrie_backup::config::{Config, MilvusSection};
+use eyrie_backup::config::Config;
 use eyrie_backup::limits::BUMP_REVISION;
 use eyrie_backup::restore::{
     Changes, ClusterTo, InstanceSelection, MemberTo, MetadataTo, ObjectMode, ObjectRoot, ObjectsTo, Release, Request,
@@ -12,18 +12,15 @@ use eyrie_backup::restore::{
 };
 use eyrie_backup::snapshot::MilvusBucket;
 use eyrie_backup::{Error, Result};
-use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
+use eyrie_object_storage::bucket::{Bucket, BucketUrl};
 use eyrie_object_storage::crypto::Identities;
 use serde_json::json;
 
-use super::settings::{Moment, Settings, other_bucket};
-use super::{DONE, FAILED, Output, REFUSED, invalid};
+use super::settings::{Moment, Settings, target_bucket};
+use super::{DONE, FAILED, Output, REFUSED, invalid, print_error};
 use crate::output::out;
 use crate::progress::{self, Progress};
 use crate::utl::cluster::{Bootstrap, parse_cluster};
-
-/// The default peer URL of etcd's own restore.
-const PEER_URL: &str = "http://localhost:2380";
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -136,7 +133,7 @@ impl Restore {
         let opened = self.open().await;
         let (bucket, identities, request) = match opened {
             Ok(opened) => opened,
-            Err(error) => return self.fail("refused", &error, REFUSED),
+            Err(error) => return print_error(self.output, &error, REFUSED),
         };
         let progress = Progress::new("restore", self.output);
         let reporter = progress.reporter();
@@ -144,7 +141,7 @@ impl Restore {
             Ok(prepared) => prepared,
             Err(error) => {
                 progress.finish();
-                return self.fail("refused", &error, REFUSED);
+                return print_error(self.output, &error, REFUSED);
             }
         };
         if self.dry_run {
@@ -169,8 +166,8 @@ impl Restore {
                 drop(report);
                 std::process::exit(DONE)
             }
-            Err(error) => self.fail(
-                "failed",
+            Err(error) => print_error(
+                self.output,
                 &format!("{error}\nUnfinished data is marked as unfinished. Run the same command again to continue."),
                 FAILED,
             ),
@@ -215,6 +212,7 @@ impl Restore {
             keep_queue: flags.keep_queue,
             which,
             release: flags.for_milvus.flatten(),
+            ..Changes::default()
         });
         Ok(Request {
             at: self.moment.at,
@@ -228,15 +226,6 @@ impl Restore {
             pin: None,
             disable_auth: false,
         })
-    }
-
-    /// Prints an error, and returns the exit code.
-    fn fail(&self, event: &str, error: &dyn std::fmt::Display, code: i32) -> i32 {
-        match self.output {
-            Output::Json => progress::json(&json!({"event": event, "error": error.to_string()})),
-            Output::Text => eprintln!("Error: {error}"),
-        }
-        code
     }
 }
 
@@ -260,7 +249,7 @@ impl MetadataFlags {
     /// The members whose data directories are written.
     fn cluster(&self, dir: &Path, token: &str) -> Result<ClusterTo> {
         let only = self.name.as_deref().unwrap_or("default");
-        let list = self.initial_cluster.clone().unwrap_or_else(|| format!("{only}={PEER_URL}"));
+        let list = self.initial_cluster.clone().unwrap_or_else(|| format!("{only}={}", ClusterTo::PEER_URL));
         let listed = parse_cluster(&list).map_err(invalid)?;
         let all = self.name.is_none() && listed.len() > 1;
         if all && self.wal_dir.is_some() {
@@ -325,7 +314,7 @@ impl ObjectFlags {
             let to = ObjectsTo { bucket: source.bucket, at: Some(source.objects_at), from, into_existing };
             return Ok((to, section.bucket.url.clone()));
         };
-        let bucket = self.bucket(address, config.milvus.as_ref())?;
+        let bucket = target_bucket(address, self.to_bucket_config.as_deref(), config)?;
         let at = match (&bucket.url, &self.to_bucket_root) {
             (BucketUrl::File(path), _) => Some(ObjectRoot::folder(&path.display().to_string())),
             (_, Some(root)) => Some(ObjectRoot::bucket(root)),
@@ -334,17 +323,5 @@ impl ObjectFlags {
         let url = bucket.url.clone();
         let bucket = Bucket::open(&bucket)?;
         Ok((ObjectsTo { bucket, at, from, into_existing }, url))
-    }
-
-    /// The target bucket: with its own settings if given, else with those of the source bucket if both are of the same
-    /// type.
-    fn bucket(&self, address: &str, source: Option<&MilvusSection>) -> Result<BucketConfig> {
-        let new = other_bucket(address, self.to_bucket_config.as_deref())?;
-        let same_type =
-            |source: &&MilvusSection| std::mem::discriminant(&source.bucket.url) == std::mem::discriminant(&new.url);
-        match source.filter(same_type).filter(|_| self.to_bucket_config.is_none()) {
-            Some(source) => Ok(BucketConfig { url: new.url, ..source.bucket.clone() }),
-            None => Ok(new),
-        }
     }
 }

@@ -3,8 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use eyrie_archive::{PointInTime, TimelineId};
+use eyrie_backup::archive_reader::ArchiveReader;
 use eyrie_backup::config::{Config, MilvusSection, check_endpoints};
-use eyrie_backup::restore::parse_at;
+use eyrie_backup::point_in_time::parse_at;
 use eyrie_backup::{Error, Result};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, SecretSource};
 use eyrie_object_storage::crypto::Identities;
@@ -40,7 +41,7 @@ pub(super) struct Settings {
 /// The point in time, and the private keys.
 #[derive(clap::Args)]
 pub(super) struct Moment {
-    /// Point in time: latest, a revision, or a time such as 2026-11-22T12:04:05Z
+    /// Point in time: latest, a revision, or a time such as 10:42:06, '15m ago' or 2026-11-22T12:04:05Z
     #[arg(long, value_name = "MOMENT", default_value = "latest", value_parser = parse_at)]
     pub(super) at: PointInTime,
     /// Timeline, if there are several (see list)
@@ -80,6 +81,21 @@ impl Settings {
         let config = self.config()?;
         let bucket = Bucket::open(&config.archive)?;
         Ok((config, bucket))
+    }
+
+    /// The configuration and the archive, for commands that only read it.
+    pub(super) fn reader(&self, identities: Identities) -> Result<(Config, ArchiveReader)> {
+        let config = self.config()?;
+        let reader = ArchiveReader::open(&config, identities)?;
+        Ok((config, reader))
+    }
+
+    /// The flags with which another command reads the same archive, quoted for a shell.
+    pub(super) fn flags(&self, identities: &[PathBuf]) -> String {
+        let config = self.config.iter().map(|path| ("config", path.display().to_string()));
+        let archive = self.archive.iter().map(|address| ("archive", address.clone()));
+        let all = config.chain(archive).chain(identities.iter().map(|path| ("identity", path.display().to_string())));
+        all.map(|(flag, value)| format!("--{flag} {}", eyrie_text::shell_word(value))).collect::<Vec<_>>().join(" ")
     }
 
     /// The configuration, with flags taking precedence.
@@ -125,6 +141,16 @@ impl Settings {
 pub(super) fn other_bucket(address: &str, settings: Option<&Path>) -> Result<BucketConfig> {
     BucketUrl::parse(address)?;
     crate::mirror::config(address, settings, None).map_err(invalid)
+}
+
+/// A new bucket for Milvus: with its own settings if given, else with those of the old one if both are of the same type.
+pub(super) fn target_bucket(address: &str, settings: Option<&Path>, config: &Config) -> Result<BucketConfig> {
+    let new = other_bucket(address, settings)?;
+    let same_type = |old: &&MilvusSection| std::mem::discriminant(&old.bucket.url) == std::mem::discriminant(&new.url);
+    match config.milvus.as_ref().filter(same_type).filter(|_| settings.is_none()) {
+        Some(old) => Ok(BucketConfig { url: new.url, ..old.bucket.clone() }),
+        None => Ok(new),
+    }
 }
 
 fn bucket(address: &str) -> Result<BucketConfig> {

@@ -16,7 +16,7 @@ use crate::schema;
 use crate::{Error, ErrorKind, Result};
 
 /// Property that makes rows expire.
-pub(super) const TTL: &str = "collection.ttl.seconds";
+pub(crate) const TTL: &str = "collection.ttl.seconds";
 /// Property that accepts function outputs in inserted rows, and the first version that supports it.
 const KEEP_OUTPUTS: &str = "disable_func_runtime_check";
 const KEEPS_OUTPUTS: Version = Version(2, 6, 8);

@@ -38,7 +38,7 @@ use futures::StreamExt;
 use tokio::sync::Semaphore;
 
 pub use self::changes::{Changes, Single, Without};
-pub(super) use self::collection::count_loaded;
+pub(super) use self::collection::{TTL, count, count_loaded};
 pub(super) use self::handover::Handover;
 use self::journal::Journal;
 pub use self::journal::Unfinished;

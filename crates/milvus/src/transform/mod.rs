@@ -49,6 +49,8 @@ pub struct Options {
     pub snapshots: BTreeSet<Key>,
     /// Whether an older Milvus release will use the metadata, as checked by [`crate::downgrade`].
     pub downgrade: bool,
+    /// Whether Milvus will run beside the source, and must not use its storage, queue or ports.
+    pub beside_source: bool,
 }
 
 impl Options {
@@ -61,6 +63,7 @@ impl Options {
             strip: KeysToRemove::default(),
             snapshots: BTreeSet::new(),
             downgrade: false,
+            beside_source: false,
         }
     }
 }
@@ -194,6 +197,7 @@ impl Transform {
         Ok(match key {
             Key::Session(_) => Some(ChangeReason::Session),
             Key::Release if self.options.downgrade => Some(ChangeReason::NewerRelease),
+            Key::Config(name) if self.options.beside_source && is_connection(name) => Some(ChangeReason::Connection),
             Key::SnapshotWork(..) => Some(ChangeReason::SnapshotWork),
             Key::Snapshot(..) => {
                 let snapshot: proto::SnapshotInfo = message(key, value)?;
@@ -302,4 +306,24 @@ fn is_compaction_without_result(state: i32) -> bool {
     const PIPELINING: i32 = 2;
     const ANALYZING: i32 = 6;
     matches!(state, EXECUTING | PIPELINING | ANALYZING)
+}
+
+/// Whether a setting names storage, a queue or a port. Settings in etcd take precedence over files and variables, and
+/// Milvus ignores case and separators in their names.
+fn is_connection(setting: &str) -> bool {
+    const SECTIONS: [&str; 10] = [
+        "etcd",
+        "minio",
+        "localstorage",
+        "commonstoragetype",
+        "mq",
+        "kafka",
+        "pulsar",
+        "rocksmq",
+        "natsmq",
+        "woodpecker",
+    ];
+    let name = setting.to_ascii_lowercase().replace(['.', '/', '_'], "");
+    SECTIONS.iter().any(|section| name.starts_with(section))
+        || ["coordport", "nodeport", "proxyport", "internalport"].iter().any(|port| name.ends_with(port))
 }

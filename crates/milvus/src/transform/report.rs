@@ -19,6 +19,8 @@ use crate::time::utc;
 pub enum ChangeReason {
     /// A session of a stopped process. Without its lease it would never expire.
     Session,
+    /// A setting that names the source's storage, queue or ports.
+    Connection,
     /// Its objects are missing and not required.
     ObjectsGone,
     /// An interrupted import.
@@ -92,6 +94,7 @@ impl ChangeReason {
     /// Description of the reason for users.
     pub fn words(self) -> &'static str {
         match self {
+            ChangeReason::Connection => "settings of the source's storage, queue or ports were omitted",
             ChangeReason::Session => "sessions of stopped processes were omitted",
             ChangeReason::ObjectsGone => {
                 "keys of dropped segments and deleted indexes with missing objects were omitted"

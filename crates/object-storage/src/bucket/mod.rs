@@ -197,7 +197,8 @@ impl Bucket {
 
     /// Returns this bucket without the restriction to portable names. For copies, which keep the names of their
     /// sources.
-    pub(crate) fn with_any_name(&self) -> Self {
+    #[must_use]
+    pub fn with_any_name(&self) -> Self {
         Self { any_name: true, ..self.clone() }
     }
 

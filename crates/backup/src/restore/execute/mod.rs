@@ -12,6 +12,7 @@ use async_recursion::async_recursion as boxed;
 use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
 
+pub(crate) use self::objects::copy as copy_object;
 use super::live_keys::LiveKeys;
 use super::plan::{Plan, PreparedRestore};
 use super::report::{RestoreReport, next_steps};

@@ -12,7 +12,7 @@ use crate::restore::plan::MovedFile;
 use crate::{Error, ErrorKind, Result, download};
 
 /// Copies one object to its new name.
-pub(super) async fn copy(
+pub(crate) async fn copy(
     archive: &Bucket,
     identities: &Identities,
     entry: &Entry,

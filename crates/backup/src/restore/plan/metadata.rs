@@ -70,7 +70,7 @@ async fn read_all(
     scratch: &Path,
 ) -> Result<Metadata> {
     let taken = &point.full.taken;
-    let file = archive_reader::full_unchecked(archive, point, identities, scratch).await?;
+    let file = archive_reader::full_unchecked(archive, taken, identities, scratch).await?;
     let (full, name, scratch) = (taken.clone(), taken.stored.path.clone(), scratch.to_path_buf());
     let (mut history, buckets) = tokio::task::spawn_blocking(move || load(&file, &full, &scratch)).await??;
     let mut at_ms = taken.taken_at_ms.0;

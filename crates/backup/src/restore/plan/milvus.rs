@@ -151,12 +151,13 @@ pub(super) fn edits(
     for (at, (one, strip)) in found.iter().zip(keys_to_remove).enumerate() {
         let queue = match changes.keep_queue {
             true => Queue::Kept,
-            false => Queue::Lost(one.catalog.queue().unwrap_or(QueueKind::RocksMq)),
+            false => Queue::Lost(changes.empty_queue(one.layout.generation, one.catalog.queue())),
         };
         let to_root = to_root.clone().filter(|to| moves == Some(at) && *to != one.layout.roots.root);
         let objects = objects.clone().filter(|(from, to)| one.references.is_some() && from != to);
         let (snapshots, downgrade) = (one.snapshots.left_out.clone(), changes.is_downgrade(&one.layout));
-        let options = Options { to_root, objects, queue, strip, snapshots, downgrade };
+        let options =
+            Options { to_root, objects, queue, strip, snapshots, downgrade, beside_source: changes.beside_source };
         let mut transform = Transform::new(&one.layout, &one.catalog, options);
         for (key, value) in keys.pairs() {
             let outcome = transform.apply(key, value).map_err(|bad| {

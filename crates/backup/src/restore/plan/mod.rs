@@ -14,7 +14,6 @@ mod milvus;
 mod milvus_snapshots;
 mod objects;
 mod planner;
-mod point_in_time;
 mod prepare;
 
 use std::fmt;
@@ -27,7 +26,6 @@ use serde::Serialize;
 
 pub use self::instances::LeftOut;
 pub(super) use self::milvus_snapshots::{MovedFile, MovedFiles};
-pub use self::point_in_time::parse_at;
 pub use self::prepare::{PreparedRestore, prepare};
 use super::live_keys::Digest;
 use super::report::write_list;

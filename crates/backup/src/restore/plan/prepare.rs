@@ -9,11 +9,11 @@ use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 
 use super::planner::Planner;
-use super::{MovedFiles, Plan, instances, metadata, point_in_time};
+use super::{MovedFiles, Plan, instances, metadata};
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::request::{InstanceSelection, ObjectMode, Request};
 use crate::restore::system_buckets::SystemBuckets;
-use crate::{ErrorKind, Result, catalog};
+use crate::{ErrorKind, Result, catalog, point_in_time};
 
 /// A validated restore. Nothing is written yet.
 #[derive(Debug)]
@@ -48,6 +48,12 @@ impl PreparedRestore {
     /// The record of the full snapshot.
     pub fn full(&self) -> Seq {
         self.full
+    }
+
+    /// Takes the objects that would be copied unchanged out of the plan, with their names in the target bucket.
+    pub(crate) fn split_off_unchanged(mut self) -> (Self, Vec<(Entry, String)>) {
+        let unchanged = self.copies.extract_if(.., |(entry, _)| self.moved.get(&entry.source).is_none()).collect();
+        (self, unchanged)
     }
 
     /// Removes all object copies from the plan.

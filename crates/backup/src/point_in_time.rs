@@ -1,14 +1,16 @@
-//! Resolves the user's point in time to a revision.
+//! Points in time as users write and read them, and their revisions.
 
+use chrono::{DateTime, Days, Local, LocalResult, NaiveTime, TimeZone};
 use eyrie_archive::resolve::EndBound;
-use eyrie_archive::{Catalog, PointInTime, RecoveryPoint, RestoreRequest, Revision, UnixMillis};
+use eyrie_archive::{Catalog, Period, PointInTime, RecoveryPoint, RestoreRequest, Revision, UnixMillis};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 
 use crate::tail::segment::Segment;
 use crate::{Result, archive_reader};
 
-/// Parses `latest`, a revision, or a time: `2026-11-22T12:04:05Z`, with another offset, or as printed by `backup list`.
+/// Parses `latest`, a revision, or a time: `2026-11-22T12:04:05Z`, with another offset, or as printed by `backup list`
+/// and `history`; `10:42:06`, the last such local time; or `15m ago`.
 ///
 /// # Errors
 /// Describes the expected format.
@@ -22,19 +24,36 @@ pub fn parse_at(text: &str) -> Result<PointInTime, String> {
         let revision = number.parse().map_err(|_| format!("`{text}` is larger than any revision"))?;
         return Ok(PointInTime::Revision(Revision(revision)));
     }
-    let listed = text.strip_suffix(" UTC").map(|time| format!("{}Z", time.replacen(' ', "T", 1)));
-    let time = listed.as_deref().unwrap_or(text);
-    match chrono::DateTime::parse_from_rfc3339(time) {
-        Ok(at) => Ok(PointInTime::Time(UnixMillis(at.timestamp_millis()))),
-        Err(_) => Err(format!(
-            "`{text}` is not a point in time: use `latest`, a revision such as 4711, or a time with its UTC offset \
-             such as 2026-11-22T12:04:05Z or 2026-11-22T13:04:05+01:00"
-        )),
+    parse_time(text, &Local::now()).map(|unix_ms| PointInTime::Time(UnixMillis(unix_ms)))
+}
+
+/// Formats a time in the local zone, in a form that [`parse_at`] accepts: `2026-11-22 13:04:05 +01:00`.
+pub fn local_time(at: UnixMillis) -> String {
+    Local.timestamp_millis_opt(at.0).single().map_or_else(|| at.to_string(), |at| at.format("%F %T %:z").to_string())
+}
+
+fn parse_time(text: &str, now: &DateTime<impl TimeZone>) -> Result<i64, String> {
+    if let Ok(period) = text.strip_suffix("ago").map_or(text, str::trim).parse::<Period>() {
+        return Ok(now.timestamp_millis().saturating_sub_unsigned(period.millis()));
     }
+    if let Ok(time) = text.parse::<NaiveTime>() {
+        let day = now.date_naive() - Days::new(u64::from(time > now.time()));
+        return match now.timezone().from_local_datetime(&day.and_time(time)) {
+            LocalResult::Single(at) => Ok(at.timestamp_millis()),
+            _ => Err(format!("clocks were changed at `{text}`: add date and UTC offset, as in {day}T{time}+01:00")),
+        };
+    }
+    let at = DateTime::parse_from_rfc3339(&text.replace(" UTC", "Z").replace(" +", "+").replace(" -", "-"));
+    at.map(|at| at.timestamp_millis()).map_err(|_| {
+        format!(
+            "`{text}` is not a point in time: use `latest`, a revision such as 4711, a local time such as 10:42:06, \
+             `15m ago`, or a time with its UTC offset such as 2026-11-22T12:04:05Z or 2026-11-22T13:04:05+01:00"
+        )
+    })
 }
 
 /// The recovery point of a request. It ends at a revision, even if a time was requested.
-pub(super) async fn resolve(
+pub(crate) async fn resolve(
     bucket: &Bucket,
     catalog: &Catalog,
     identities: &Identities,
@@ -75,6 +94,15 @@ mod tests {
         for text in ["", "yesterday", "2026-11-22", "2026-11-22T12:04:05", "-5", "99999999999999999999"] {
             assert!(parse_at(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn a_time_of_day_is_the_last_one_in_the_local_zone() {
+        let now = DateTime::parse_from_rfc3339("2026-11-22T00:30:00+01:00").unwrap();
+        let secs_ago = |text| (now.timestamp_millis() - parse_time(text, &now).unwrap()) / 1000;
+        assert_eq!(["00:29", "0:29:58", "23:30", "15m ago", "2h"].map(secs_ago), [60, 2, 3600, 900, 7200]);
+        let at = UnixMillis(now.timestamp_millis());
+        assert_eq!(parse_at(&local_time(at)), Ok(PointInTime::Time(at)));
     }
 
     #[test]

@@ -1,0 +1,89 @@
+//! A TCP listener with optional TLS, for the HTTP servers of the backup.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::ServerConfig;
+use rustls::crypto::ring;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio_rustls::TlsAcceptor;
+
+use crate::client::identity;
+
+/// Time for a TLS handshake.
+const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
+/// Handshakes at once.
+const HANDSHAKES_MAX: usize = 256;
+/// Pause after a failed `accept`, which usually means that no file descriptor is free.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// An accepted connection.
+pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
+
+/// The listener.
+pub struct Listener {
+    socket: TcpListener,
+    address: SocketAddr,
+    tls: Option<TlsAcceptor>,
+    handshakes: JoinSet<io::Result<(Box<dyn Connection>, SocketAddr)>>,
+}
+
+impl Listener {
+    /// Listens on an address; with the files of a certificate and its key, for TLS.
+    ///
+    /// # Errors
+    /// Describes why the address or a file can't be used.
+    pub async fn bind(address: SocketAddr, tls: Option<(&Path, &Path)>) -> Result<Self, String> {
+        let tls = tls.map(|(certificate, key)| acceptor(certificate, key)).transpose()?;
+        let bound = TcpListener::bind(address).await.and_then(|socket| Ok((socket.local_addr()?, socket)));
+        let (address, socket) = bound.map_err(|cause| format!("cannot listen on {address}: {cause}"))?;
+        Ok(Self { socket, address, tls, handshakes: JoinSet::new() })
+    }
+
+    /// The address, with the port that was chosen for port 0.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// The address with `http://` or `https://`.
+    pub fn url(&self) -> String {
+        format!("http{}://{}", if self.tls.is_some() { "s" } else { "" }, self.address)
+    }
+
+    /// The next connection with its peer, after the handshake. Can be cancelled without losing one.
+    pub async fn accept(&mut self) -> (Box<dyn Connection>, SocketAddr) {
+        loop {
+            let accepted = tokio::select! {
+                accepted = self.socket.accept(), if self.handshakes.len() < HANDSHAKES_MAX => accepted,
+                Some(ended) = self.handshakes.join_next() => match ended {
+                    Ok(Ok(connection)) => return connection,
+                    _ => continue,
+                },
+            };
+            let Ok((stream, peer)) = accepted else {
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+                continue;
+            };
+            let _ = stream.set_nodelay(true);
+            let Some(tls) = &self.tls else { return (Box::new(stream), peer) };
+            let handshake = tokio::time::timeout(HANDSHAKE_LIMIT, tls.accept(stream));
+            self.handshakes.spawn(async move { Ok((Box::new(handshake.await??) as Box<dyn Connection>, peer)) });
+        }
+    }
+}
+
+fn acceptor(certificate: &Path, key: &Path) -> Result<TlsAcceptor, String> {
+    let (chain, private) = identity(&certificate.to_string_lossy(), &key.to_string_lossy())?;
+    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, private))
+        .map_err(|cause| format!("cannot use {} with the key {}: {cause}", certificate.display(), key.display()))?;
+    Ok(Arc::new(config).into())
+}

@@ -1,0 +1,152 @@
+//! Starts a Milvus on the opened point in time of a drill, and searches every collection.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::{Duration, Instant};
+
+use eyrie_api::listener::Listener;
+use eyrie_milvus::Description;
+use eyrie_milvus::catalog::CollectionState;
+use eyrie_milvus::description::CollectionDescription;
+use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus_backup::Milvus;
+use eyrie_milvus_backup::search::{self, Searched};
+use eyrie_object_storage::bucket::Secret;
+use serde::Serialize;
+
+use super::store::{Group, Store, free_ports};
+use super::{Drill, millis};
+use crate::limits::DRILL_MILVUS_POLL;
+use crate::open::{Access, Addresses, Opened};
+
+/// The settings of Milvus's ports. The first is that for clients.
+const PORTS: [&str; 10] = [
+    "proxy.port",
+    "proxy.internalPort",
+    "rootCoord.port",
+    "queryCoord.port",
+    "queryNode.port",
+    "dataCoord.port",
+    "dataNode.port",
+    "indexNode.port",
+    "streamingNode.port",
+    "metrics.port",
+];
+
+/// How a drill starts Milvus.
+#[derive(Debug, Clone)]
+pub struct MilvusCommand {
+    /// Runs Milvus in the foreground; passed to `sh -c`, with Milvus's settings in its environment.
+    pub command: String,
+    /// User and password, if that Milvus requires them.
+    pub login: Option<(String, Secret)>,
+}
+
+/// What the Milvus of a drill answered.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct MilvusReport {
+    /// Milliseconds from the start of the drill until it listed its collections.
+    pub answered_ms: Option<u64>,
+    /// The collections that were checked.
+    pub collections: Vec<Searched>,
+}
+
+/// A Milvus that was started.
+pub(super) struct RunningMilvus {
+    pub(super) process: Group,
+    pub(super) address: SocketAddr,
+    /// Its environment, for the user's command.
+    pub(super) variables: Vec<(String, String)>,
+}
+
+impl Drill<'_> {
+    /// Starts Milvus. It can work once the returned listener is served with the returned keys.
+    pub(super) async fn start_milvus(
+        &self,
+        command: &MilvusCommand,
+        opened: &Opened,
+        store: &Store,
+    ) -> Result<(RunningMilvus, Listener, Access), String> {
+        let failed = |cause: std::io::Error| format!("cannot start the command of --milvus: {cause}");
+        let listener = Listener::bind((Ipv4Addr::LOCALHOST, 0).into(), None).await?;
+        let secret_key = opened.state().secret_key.clone();
+        let access = Access { bucket: "drill".into(), access_key: "drill".into(), secret_key };
+        let at = Addresses { etcd: store.address, s3: listener.address(), certificate: None };
+        let mut settings = opened
+            .milvus_settings(&at, &access)
+            .ok_or("this point in time has no Milvus whose objects are archived")?;
+        let ports = free_ports::<{ PORTS.len() }>().map_err(failed)?;
+        PORTS.iter().zip(ports).for_each(|(key, port)| settings.set(key, port));
+        opened.write_settings(&settings).map_err(|error| error.to_string())?;
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, ports[0]));
+        let variables = vec![
+            ("EYRIE_MILVUS".to_owned(), address.to_string()),
+            ("EYRIE_OPENED".to_owned(), opened.path().display().to_string()),
+        ];
+        let all: Vec<_> = settings.variables().chain(variables.clone()).collect();
+        let process = Group::start("milvus", &command.command, &all, self.scratch).map_err(failed)?;
+        Ok((RunningMilvus { process, address, variables }, listener, access))
+    }
+
+    /// Loads, counts and searches the collections that the metadata has, one at a time.
+    pub(super) async fn search_all(
+        &self,
+        command: &MilvusCommand,
+        running: &mut RunningMilvus,
+        expected: &Description,
+        report: &mut MilvusReport,
+    ) -> Result<(), String> {
+        let (address, limit) = (running.address, self.request.command_limit);
+        let connect = async || search::connect(address, command.login.clone()).await.map_err(|error| error.what);
+        let milvus = running.retry(limit, connect).await.map_err(|why| format!("Milvus does not answer: {why}"))?;
+        report.answered_ms = Some(millis(self.began.elapsed()));
+        for database in &expected.databases {
+            let exists = |one: &&CollectionDescription| one.state == CollectionState::Created && !one.name.is_empty();
+            for collection in database.collections.iter().filter(exists) {
+                let name = CollectionName { database: database.name.clone(), name: collection.name.clone() };
+                self.reporter.step(format!("searching {name}"));
+                let searched = running.retry(limit, async || check(&milvus, &name, collection).await).await;
+                report.collections.push(searched.map_err(|why| format!("collection {name}: {why}"))?);
+                if !collection.loaded {
+                    // only to free memory for the next one
+                    let _ = search::release(&milvus, &name).await;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl RunningMilvus {
+    /// Repeats an attempt until it succeeds, Milvus ends, or the time is over. A Milvus that is still loading answers
+    /// with errors or with a part of the rows.
+    async fn retry<T>(&mut self, limit: Duration, attempt: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
+        let (began, mut last) = (Instant::now(), "no response".to_owned());
+        while let Some(left) = limit.checked_sub(began.elapsed()) {
+            match tokio::time::timeout(left, attempt()).await {
+                Ok(Ok(done)) => return Ok(done),
+                Ok(Err(why)) => last = why,
+                Err(_) => break,
+            }
+            if let Some(status) = self.process.ended() {
+                let output = self.process.last_lines();
+                return Err(format!("the command of --milvus must keep running, but ended with {status}:\n{output}"));
+            }
+            tokio::time::sleep(DRILL_MILVUS_POLL).await;
+        }
+        Err(format!("{last} (after {} s, the --command-limit):\n{}", limit.as_secs(), self.process.last_lines()))
+    }
+}
+
+async fn check(milvus: &Milvus, name: &CollectionName, expected: &CollectionDescription) -> Result<Searched, String> {
+    let searched = search::load_and_search(milvus, name).await.map_err(|error| error.what)?;
+    let (rows, stored) = (i64::try_from(searched.rows).unwrap_or(i64::MAX), expected.rows);
+    // a delete removes no row, one, or several with the same primary key
+    let may_have_fewer = expected.deletes > 0 || searched.rows_expire;
+    if rows > stored || (rows < stored && !may_have_fewer) {
+        return Err(format!("Milvus counts {rows} rows, but the metadata has {stored}"));
+    }
+    if rows > 0 && searched.results == Some(0) {
+        return Err(format!("a search in its {rows} rows has no result"));
+    }
+    Ok(searched)
+}

@@ -1,0 +1,148 @@
+//! One line of the history.
+
+use bytes::Bytes;
+use eyrie_archive::catalog::Full;
+use eyrie_archive::{Cause, Revision, Timeline, TimelineId, UnixMillis};
+use eyrie_milvus::history::MilvusEvent;
+use eyrie_milvus::readable::{Format, Readable};
+use eyrie_text::printable;
+use serde::{Serialize, Serializer};
+
+/// A revision in an archive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct Position {
+    /// Its timeline.
+    pub timeline: TimelineId,
+    /// The revision.
+    pub revision: Revision,
+    /// When the backup received it.
+    pub at_ms: UnixMillis,
+}
+
+/// Something that happened, and when.
+#[derive(Debug, Clone, Serialize)]
+pub struct HistoryEntry {
+    /// The first known revision with this change.
+    #[serde(flatten)]
+    pub at: Position,
+    /// The last known revision without any part of it: the one to open or restore.
+    pub before_revision: Option<Revision>,
+    /// Whether it is in the change log. Otherwise it was found in a full snapshot, and happened earlier.
+    pub exact: bool,
+    /// A description on one line, without control characters.
+    pub text: String,
+    /// The details.
+    #[serde(flatten)]
+    pub what: Happened,
+}
+
+/// The details of an entry. In JSON, each has a `kind` and an `action`.
+#[derive(Debug, Clone, Serialize)]
+#[serde(untagged)]
+pub enum Happened {
+    /// A change in Milvus.
+    Milvus(MilvusEvent),
+    /// A change of a key.
+    Key(KeyChange),
+    /// An interruption of the change log.
+    Interruption {
+        /// `gap` or `restore`.
+        kind: &'static str,
+        /// `found`.
+        action: &'static str,
+        /// Its extent and cause.
+        detail: String,
+    },
+}
+
+/// A key was written or deleted.
+#[derive(Debug, Clone)]
+pub struct KeyChange {
+    /// The key.
+    pub key: Bytes,
+    /// Its new value.
+    pub value: Option<Bytes>,
+}
+
+impl Position {
+    pub(super) fn of(timeline: &Timeline, full: &Full) -> Self {
+        Self { timeline: timeline.id, revision: full.taken.revision, at_ms: full.taken.taken_at_ms }
+    }
+}
+
+impl HistoryEntry {
+    pub(super) fn new(at: Position, before_revision: Option<Revision>, exact: bool, what: Happened) -> Self {
+        let when = match (exact, before_revision) {
+            (true, _) => "",
+            (false, Some(_)) => "within that gap: ",
+            (false, None) => "earlier: ",
+        };
+        let text = match &what {
+            Happened::Milvus(event) => format!("{when}{event}"),
+            Happened::Key(change) => match change.readable() {
+                Some(Readable { format: Format::Hex, text }) => {
+                    format!("{when}put {} = 0x{text}", printable(&change.key))
+                }
+                Some(Readable { text, .. }) => format!("{when}put {} = {text}", printable(&change.key)),
+                None => format!("{when}deleted {}", printable(&change.key)),
+            },
+            Happened::Interruption { kind, detail, .. } => format!("{kind}: {detail}"),
+        };
+        Self { at, before_revision, exact, text: printable(text), what }
+    }
+}
+
+impl Happened {
+    pub(super) fn gap(before: Position, after: Position, cause: &Cause) -> Self {
+        let (first, last, since) = (before.revision.next(), after.revision, before.at_ms);
+        let detail = format!("the changes of revisions {first} to {last}, since {since}, are not known: {cause}");
+        Self::Interruption { kind: "gap", action: "found", detail }
+    }
+
+    pub(super) fn restore(timeline: &Timeline) -> Self {
+        let from = timeline.parent.map(|at| format!(" from revision {} of timeline {}", at.revision, at.timeline));
+        let detail = format!("timeline {} begins{}: {}", timeline.id, from.unwrap_or_default(), timeline.why);
+        Self::Interruption { kind: "restore", action: "found", detail }
+    }
+
+    /// The change in Milvus, if it is one.
+    pub fn in_milvus(&self) -> Option<&MilvusEvent> {
+        match self {
+            Self::Milvus(event) => Some(event),
+            _ => None,
+        }
+    }
+
+    /// The names of its kind and its action.
+    pub fn names(&self) -> [&'static str; 2] {
+        match self {
+            Self::Milvus(event) => [event.kind.name(), event.action.name()],
+            Self::Key(change) => ["key", change.action()],
+            Self::Interruption { kind, action, .. } => [kind, action],
+        }
+    }
+}
+
+impl KeyChange {
+    /// Copies both, so that an entry does not keep a complete segment in memory.
+    pub(super) fn new(key: &Bytes, value: Option<&Bytes>) -> Self {
+        Self { key: Bytes::copy_from_slice(key), value: value.map(|value| Bytes::copy_from_slice(value)) }
+    }
+
+    fn action(&self) -> &'static str {
+        if self.value.is_some() { "put" } else { "deleted" }
+    }
+
+    fn readable(&self) -> Option<Readable> {
+        self.value.as_ref().map(|value| Readable::of(&self.key, value))
+    }
+}
+
+impl Serialize for KeyChange {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let (format, value) = self.readable().map(|value| (value.format, value.text)).unzip();
+        let key = std::str::from_utf8(&self.key).map_or_else(|_| printable(&self.key), str::to_owned);
+        serde_json::json!({"kind": "key", "action": self.action(), "key": key, "format": format, "value": value})
+            .serialize(to)
+    }
+}

@@ -1,0 +1,239 @@
+//! What happened in the source, read from the archive: in terms of Milvus, or as changes of keys.
+//!
+//! ```text
+//! last full snapshot before `since` ─▶ change log up to `until` ─▶ entries
+//!                  where the change log breaks: next full snapshot ─▶ the gap, and the net changes within it
+//! ```
+
+mod diff;
+mod entry;
+mod query;
+
+use std::collections::BTreeSet;
+
+use async_recursion::async_recursion as boxed;
+use bytes::Bytes;
+use eyrie_archive::catalog::Full;
+use eyrie_archive::record::Segment;
+use eyrie_archive::{Catalog, Revision, Timeline, UnixMillis};
+use eyrie_milvus::history::{Deployments, MilvusEvent};
+use eyrie_milvus::ids::CollectionId;
+use futures::{StreamExt, TryStreamExt};
+
+pub use self::diff::{Difference, Differences, KeyDifferences, ObjectDifferences};
+pub use self::entry::{Happened, HistoryEntry, KeyChange, Position};
+use self::query::Bounds;
+pub use self::query::{HistoryQuery, KeySelection, KindFilter};
+use crate::Result;
+use crate::archive_reader::{self, ArchiveReader};
+use crate::change::RevisionChanges;
+use crate::limits::HISTORY_FETCHES;
+
+/// Receives the entries, oldest first.
+pub trait Sink: FnMut(HistoryEntry) + Send {}
+
+impl<F: FnMut(HistoryEntry) + Send> Sink for F {}
+
+/// Reads an archive's history, and continues when it has grown.
+pub struct History {
+    archive: ArchiveReader,
+    query: HistoryQuery,
+    bounds: Bounds,
+    /// Everything up to here is reported.
+    position: Option<Position>,
+    milvus: Deployments,
+    has_milvus: bool,
+    /// The value of the one selected key.
+    value: Option<Bytes>,
+    /// The collections that had the selected name, so that they stay selected when they are renamed.
+    selected: BTreeSet<CollectionId>,
+}
+
+impl History {
+    /// Prepares a query.
+    ///
+    /// # Errors
+    /// Its timeline does not exist, or it ends before it begins.
+    pub fn new(archive: ArchiveReader, query: HistoryQuery, catalog: &Catalog) -> Result<Self> {
+        let (bounds, milvus, selected) = (Bounds::of(&query, catalog)?, Deployments::default(), BTreeSet::new());
+        Ok(Self { archive, query, bounds, position: None, milvus, has_milvus: false, value: None, selected })
+    }
+
+    /// Reports everything in the catalog that was not reported yet. After an error, it continues at the same place.
+    ///
+    /// # Errors
+    /// A file is damaged or can't be decrypted, or the bucket failed.
+    #[boxed]
+    pub async fn advance(&mut self, catalog: &Catalog, sink: &mut dyn Sink) -> Result<()> {
+        loop {
+            if let Some(timeline) = self.position.and_then(|position| catalog.timeline(position.timeline))
+                && self.replay(catalog, timeline, sink).await?
+            {
+                return Ok(());
+            }
+            let Some((timeline, full)) = self.next_full(catalog) else { return Ok(()) };
+            self.continue_at(catalog, timeline, full, sink).await?;
+        }
+    }
+
+    /// Continues at the next full snapshot, after a segment could not be read; `false` if there is none.
+    ///
+    /// # Errors
+    /// As [`History::advance`].
+    #[boxed]
+    pub async fn skip_damage(&mut self, catalog: &Catalog, sink: &mut dyn Sink) -> Result<bool> {
+        let Some((timeline, full)) = self.next_full(catalog) else { return Ok(false) };
+        self.continue_at(catalog, timeline, full, sink).await.map(|()| true)
+    }
+
+    /// The last revision that was read, and the Milvus deployments at it.
+    pub fn state(&self) -> Option<(Position, &Deployments)> {
+        Some((self.position?, &self.milvus))
+    }
+
+    /// Whether a Milvus was among the keys so far.
+    pub fn has_milvus(&self) -> bool {
+        self.has_milvus || !self.milvus.roots().is_empty()
+    }
+
+    /// Reads the change log that continues at the position. Returns whether nothing further is wanted or archived.
+    async fn replay(&mut self, catalog: &Catalog, timeline: &Timeline, sink: &mut dyn Sink) -> Result<bool> {
+        let Some(Position { revision: from, .. }) = self.position else { return Ok(false) };
+        let at = |revision, at_ms| Position { timeline: timeline.id, revision, at_ms };
+        let (mut wanted, mut is_beyond) = (Vec::<&Segment>::new(), false);
+        let segments = timeline.chain_after(from).map(|piece| &piece.segment);
+        for segment in segments.take_while(|segment| !catalog.is_damaged(&segment.stored.path)) {
+            let last = at(segment.last, segment.last_at_ms);
+            is_beyond = self.bounds.is_after(at(segment.first, segment.first_at_ms));
+            if is_beyond {
+                break;
+            } else if wanted.is_empty() && !self.needs_state() && self.bounds.is_before(last) {
+                self.position = Some(last);
+            } else {
+                wanted.push(segment);
+            }
+        }
+        let ArchiveReader { bucket, identities, .. } = self.archive.clone();
+        let fetches: Vec<_> =
+            wanted.into_iter().map(|one| archive_reader::change_log_segment(&bucket, one, &identities)).collect();
+        let mut fetched = futures::stream::iter(fetches).buffered(HISTORY_FETCHES);
+        while let Some((segment, _)) = fetched.try_next().await? {
+            for changes in segment.revisions.iter().filter(|changes| changes.revision.0 > from.0) {
+                let at_ms = UnixMillis(i64::try_from(changes.received_at.0).unwrap_or(i64::MAX));
+                self.apply(at(Revision(changes.revision.0), at_ms), changes, sink);
+            }
+        }
+        // a full snapshot may be recorded before the change log has reached it
+        let head = timeline.tail_head.filter(|_| timeline.id == catalog.current().id);
+        Ok(is_beyond || self.position.is_some_and(|now| self.bounds.is_after(now) || head == Some(now.revision)))
+    }
+
+    fn apply(&mut self, now: Position, changes: &RevisionChanges, sink: &mut dyn Sink) {
+        self.position = Some(now);
+        let pairs = changes.events.iter().map(|event| (event.key(), event.value()));
+        let found: Vec<Happened> = match &self.query.keys {
+            Some(keys) => {
+                let pairs = pairs.filter(|(key, _)| keys.has(key)).inspect(|(_, value)| self.value = value.cloned());
+                pairs.map(|(key, value)| Happened::Key(KeyChange::new(key, value))).collect()
+            }
+            None => {
+                let pairs: Vec<_> = pairs.map(|(key, value)| (&**key, value.map(|value| &**value))).collect();
+                self.milvus.apply(now.revision.0, now.at_ms.0, &pairs).into_iter().map(Happened::Milvus).collect()
+            }
+        };
+        for what in found {
+            let first = what.in_milvus().and_then(|event| event.first_revision).map_or(now.revision, Revision);
+            if self.is_selected(&what) && !self.bounds.is_before(now) && !self.bounds.is_after(now) {
+                sink(HistoryEntry::new(now, Some(first.before()), true, what));
+            }
+        }
+    }
+
+    /// The full snapshot to begin with, or the first one after the position.
+    fn next_full<'c>(&self, catalog: &'c Catalog) -> Option<(&'c Timeline, &'c Full)> {
+        let timelines = catalog.timelines().filter(|timeline| self.query.timeline.is_none_or(|id| id == timeline.id));
+        let all = timelines.flat_map(|timeline| timeline.fulls.values().map(move |full| (timeline, full)));
+        let all: Vec<_> = all.filter(|(_, full)| !catalog.is_damaged(&full.taken.stored.path)).collect();
+        let found = match self.position {
+            Some(now) => all.iter().find(|(of, full)| (of.id, full.taken.revision) > (now.timeline, now.revision)),
+            None => all.iter().rfind(|(of, full)| self.bounds.is_before(Position::of(of, full))).or(all.first()),
+        };
+        found.copied()
+    }
+
+    /// Reads a full snapshot, and reports how the history got there.
+    async fn continue_at(
+        &mut self,
+        catalog: &Catalog,
+        timeline: &Timeline,
+        full: &Full,
+        sink: &mut dyn Sink,
+    ) -> Result<()> {
+        let now = Position::of(timeline, full);
+        let mut found = if self.needs_state() { self.load(full).await? } else { Vec::new() };
+        let last = self.position.replace(now);
+        let before = last.filter(|last| last.timeline == timeline.id);
+        match before {
+            Some(before) => {
+                let cause = catalog.cause_of(timeline, before.revision.next(), Some(now.revision));
+                found.insert(0, Happened::gap(before, now, &cause));
+            }
+            None if self.bounds.is_after(now) => return Ok(()),
+            None => {
+                found.retain(|what| what.in_milvus().is_none());
+                found.splice(..0, last.map(|_| Happened::restore(timeline)));
+            }
+        }
+        for what in found {
+            if self.is_selected(&what) && !self.bounds.is_before(now) {
+                sink(HistoryEntry::new(now, before.map(|before| before.revision), false, what));
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the state by that of a full snapshot, and returns the differences.
+    async fn load(&mut self, full: &Full) -> Result<Vec<Happened>> {
+        let snapshot = self.archive.snapshot(&full.taken).await?;
+        if let Some(KeySelection::Key(key)) = &self.query.keys {
+            let mut value = None;
+            snapshot.visit(|event| {
+                if event.key() == key {
+                    value = event.value().cloned();
+                }
+            })?;
+            let change = (value != self.value).then(|| Happened::Key(KeyChange::new(key, value.as_ref())));
+            self.value = value;
+            return Ok(change.into_iter().collect());
+        }
+        let mut milvus = Deployments::default();
+        snapshot.visit(|event| milvus.discover(event.key()))?;
+        if !milvus.roots().is_empty() {
+            snapshot.visit(|event| milvus.load((event.key(), event.value().map(|value| &**value))))?;
+        }
+        let differences = self.milvus.differences(&milvus);
+        (self.has_milvus, self.milvus) = (self.has_milvus(), milvus);
+        Ok(differences.into_iter().map(Happened::Milvus).collect())
+    }
+
+    /// Whether entries depend on earlier revisions, so that reading must begin with a full snapshot.
+    fn needs_state(&self) -> bool {
+        !matches!(self.query.keys, Some(KeySelection::Prefix(_)))
+    }
+
+    fn is_selected(&mut self, what: &Happened) -> bool {
+        what.in_milvus().is_none_or(|event| self.is_of_selection(event))
+            && (self.query.kinds.is_empty() || self.query.kinds.iter().any(|kind| kind.has(what)))
+    }
+
+    fn is_of_selection(&mut self, event: &MilvusEvent) -> bool {
+        if self.query.root.as_ref().is_some_and(|root| eyrie_milvus::find_root([&*event.root], root).is_none()) {
+            return false;
+        }
+        let Some(name) = &self.query.collection else { return true };
+        if event.is_of(name) || event.detail.starts_with(&format!("renamed from `{name}`")) {
+            self.selected.extend(event.collection_id);
+        }
+        event.collection_id.is_some_and(|id| self.selected.contains(&id))
+    }
+}

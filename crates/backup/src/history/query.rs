@@ -1,0 +1,123 @@
+//! Which part of the history is wanted.
+
+use std::cmp::Ordering;
+use std::str::FromStr;
+
+use bytes::Bytes;
+use eyrie_archive::{Catalog, PointInTime, ResolveError, Revision, TimelineId, UnixMillis};
+use eyrie_milvus::history::{Action, Subject};
+
+use super::{Happened, Position};
+use crate::{Error, ErrorKind, Result};
+
+/// Selects entries. The default is everything that happened in Milvus.
+#[derive(Debug, Clone, Default)]
+pub struct HistoryQuery {
+    /// The first point in time; `Latest` selects only what is archived from now on.
+    pub since: Option<PointInTime>,
+    /// The last point in time.
+    pub until: Option<PointInTime>,
+    /// Only this timeline. Without it, revisions in `since` and `until` are those of the current one.
+    pub timeline: Option<TimelineId>,
+    /// Only the Milvus at this `etcd.rootPath`.
+    pub root: Option<String>,
+    /// Only this collection, and interruptions: `name`, `database.name` or its ID.
+    pub collection: Option<String>,
+    /// Only entries that match one of these.
+    pub kinds: Vec<KindFilter>,
+    /// Changes of these keys instead of those in Milvus.
+    pub keys: Option<KeySelection>,
+}
+
+/// Selects keys.
+#[derive(Debug, Clone)]
+pub enum KeySelection {
+    /// One key.
+    Key(Bytes),
+    /// All keys that begin with these bytes.
+    Prefix(Bytes),
+}
+
+/// A kind (`index`), an action (`dropped`), or both (`index.dropped`).
+#[derive(Debug, Clone)]
+pub struct KindFilter(Vec<&'static str>);
+
+/// The first and the last wanted position.
+pub(super) struct Bounds {
+    since: Option<Bound>,
+    until: Option<Bound>,
+}
+
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+enum Bound {
+    Revision(TimelineId, Revision),
+    Time(UnixMillis),
+}
+
+impl KeySelection {
+    pub(super) fn has(&self, key: &[u8]) -> bool {
+        match self {
+            Self::Key(wanted) => key == wanted,
+            Self::Prefix(prefix) => key.starts_with(prefix),
+        }
+    }
+}
+
+impl KindFilter {
+    /// Whether an entry matches.
+    pub fn has(&self, what: &Happened) -> bool {
+        self.0.iter().all(|word| what.names().contains(word))
+    }
+}
+
+impl FromStr for KindFilter {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (kinds, actions) =
+            ([Subject::NAMES, &["key", "gap", "restore"]].concat(), [Action::NAMES, &["put"]].concat());
+        let known = |word: &str| kinds.iter().chain(&actions).find(|name| name.eq_ignore_ascii_case(word)).copied();
+        text.trim().split(['.', '-', '_']).map(known).collect::<Option<_>>().map(Self).ok_or_else(|| {
+            let (kinds, actions) = (kinds.join(", "), actions.join(", "));
+            format!("use a kind ({kinds}), an action ({actions}), or both, such as collection.dropped")
+        })
+    }
+}
+
+impl Bounds {
+    pub(super) fn of(query: &HistoryQuery, catalog: &Catalog) -> Result<Self> {
+        let newest = catalog.current().id;
+        let asked = query.timeline.unwrap_or(newest);
+        let timeline = catalog.timeline(asked).ok_or(ResolveError::NoTimeline { asked, newest })?;
+        let bound = |at| match at {
+            PointInTime::Latest => Bound::Revision(asked, timeline.newest_revision().unwrap_or_default().next()),
+            PointInTime::Revision(revision) => Bound::Revision(asked, revision),
+            PointInTime::Time(at_ms) => Bound::Time(at_ms),
+        };
+        let (since, until) = (query.since.map(bound), query.until.filter(|at| *at != PointInTime::Latest).map(bound));
+        if let (Some(since), Some(until)) = (since, until)
+            && std::mem::discriminant(&since) == std::mem::discriminant(&until)
+            && since > until
+        {
+            return Err(Error::new(ErrorKind::Request, "--since is later than --until").advise("swap them"));
+        }
+        Ok(Self { since, until })
+    }
+
+    pub(super) fn is_before(&self, position: Position) -> bool {
+        self.since.is_some_and(|since| since.compare(position).is_gt())
+    }
+
+    pub(super) fn is_after(&self, position: Position) -> bool {
+        self.until.is_some_and(|until| until.compare(position).is_lt())
+    }
+}
+
+impl Bound {
+    fn compare(self, position: Position) -> Ordering {
+        match self {
+            Self::Revision(timeline, revision) => (timeline, revision).cmp(&(position.timeline, position.revision)),
+            Self::Time(at_ms) => at_ms.cmp(&position.at_ms),
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! The directory of an opened point in time. `docs/format/opened.md` describes it.
+
+use std::fs::{File, TryLockError};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use eyrie_archive::index::{decode_piece, encode_piece};
+use eyrie_archive::{Entry, Line, Revision, Sha256, SourcePath, TimelineId, UnixMillis};
+use eyrie_disk::atomic;
+use eyrie_milvus::Description;
+use serde::{Deserialize, Serialize};
+
+use crate::restore::Changes;
+use crate::scratch::Scratch;
+use crate::{Error, ErrorKind, Result};
+
+/// The format version.
+pub(super) const FORMAT: u32 = 1;
+
+const STATE: &str = "opened.json";
+const OBJECTS: &str = "objects.index";
+const STORE: &str = "store";
+const BUCKET: &str = "bucket";
+/// Exists until the state is written. Nothing was served then, so the other files can be deleted.
+const INCOMPLETE: &str = "eyrie-open-incomplete";
+
+/// What is opened.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct OpenedState {
+    pub(super) version: u32,
+    /// The ID of the archive.
+    pub archive: String,
+    /// The timeline.
+    pub timeline: TimelineId,
+    /// The revision.
+    pub revision: Revision,
+    /// Its time by the backup's clock.
+    pub at_ms: UnixMillis,
+    pub(super) objects_sha256: Sha256,
+    /// Milvus's `minio.rootPath`; `None` if the archive has no objects.
+    pub root_path: Option<String>,
+    /// The Milvus instances.
+    pub milvus: Vec<OpenedMilvus>,
+    /// The secret access key, unless the user gives one.
+    pub secret_key: String,
+    /// The address of the new bucket, once a promotion has begun.
+    pub promoted_to: Option<String>,
+}
+
+/// The settings that a Milvus must share with the source.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct OpenedMilvus {
+    /// Its `etcd.rootPath`.
+    pub root: String,
+    /// Its release, as text.
+    pub version: String,
+    /// The `mq.type` for which its keys are prepared.
+    pub queue: String,
+    /// Its `msgChannel.chanNamePrefix.cluster`, if it has a channel.
+    pub channel_prefix: Option<String>,
+}
+
+/// The directory, locked against other processes.
+pub struct OpenedDirectory {
+    path: PathBuf,
+    _lock: File,
+    _temporary: Option<Scratch>,
+}
+
+impl OpenedMilvus {
+    pub(super) fn of(milvus: &Description, changes: &Changes) -> Self {
+        let prefix = milvus.channels.keys().find_map(|name| Some(name.split_once("-rootcoord-dml_")?.0.to_owned()));
+        let queue = changes.empty_queue(milvus.generation, milvus.queue).setting().to_owned();
+        Self { root: milvus.root.clone(), version: milvus.version(), queue, channel_prefix: prefix }
+    }
+}
+
+impl OpenedDirectory {
+    /// A new directory in `folder` that is deleted on drop.
+    ///
+    /// # Errors
+    /// It can't be created.
+    pub fn temporary(folder: &Path) -> Result<Self> {
+        let scratch = Scratch::make(folder, "eyrie-open-")?;
+        let kept = Self::kept(&scratch.path().join("opened"))?;
+        Ok(Self { _temporary: Some(scratch), ..kept })
+    }
+
+    /// A directory that is new, empty, or was opened before.
+    ///
+    /// # Errors
+    /// It has other content, or is in use.
+    pub fn kept(path: &Path) -> Result<Self> {
+        let failed = |cause| Error::local("use", path, cause);
+        let refused = |why: &str| Error::new(ErrorKind::Request, format!("{} {why}", path.display()));
+        let lock = atomic::create_dir(path).and_then(|()| File::open(path)).map_err(failed)?;
+        lock.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => refused("is open in another process").advise("stop that one first"),
+            TryLockError::Error(cause) => failed(cause),
+        })?;
+        let directory = Self { path: std::path::absolute(path).map_err(failed)?, _lock: lock, _temporary: None };
+        if path.join(STATE).try_exists().map_err(failed)? {
+            absent(atomic::remove(&path.join(INCOMPLETE))).map_err(failed)?;
+        } else if path.join(INCOMPLETE).exists() {
+            directory.clear().map_err(failed)?;
+        } else if path.read_dir().map_err(failed)?.flatten().any(|entry| entry.file_name() != "lost+found") {
+            return Err(
+                refused(&format!("is not empty, and has no {STATE}")).advise("choose a new directory for --keep")
+            );
+        }
+        Ok(directory)
+    }
+
+    /// What was opened here before, if anything.
+    ///
+    /// # Errors
+    /// The file is damaged, or from a newer version.
+    pub fn state(&self) -> Result<Option<OpenedState>> {
+        let damaged = |cause: &dyn std::fmt::Display| self.damaged(format!("{STATE}: {cause}"));
+        let json: serde_json::Value = match std::fs::read(self.path.join(STATE)) {
+            Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(cause) => return Err(damaged(&cause)),
+            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|cause| damaged(&cause))?,
+        };
+        if json["version"].as_u64() > Some(FORMAT.into()) {
+            let cause = format!("{} was written by a newer version of eyrie", self.path.display());
+            return Err(Error::new(ErrorKind::ArchiveNewer, cause));
+        }
+        serde_json::from_value(json).map(Some).map_err(|cause| damaged(&cause))
+    }
+
+    /// Marks the directory as incomplete, before anything else is written.
+    pub(super) fn begin(&self) -> Result<()> {
+        let marked = atomic::create(&self.path.join(INCOMPLETE)).and_then(|_| atomic::sync_dir(&self.path));
+        marked.map_err(|cause| Error::local("write", &self.path, cause))
+    }
+
+    pub(super) fn write_state(&self, state: &OpenedState) -> Result<()> {
+        self.write(STATE, &serde_json::to_vec_pretty(state).expect("the state can always be serialized"))?;
+        absent(atomic::remove(&self.path.join(INCOMPLETE))).map_err(|cause| Error::local("write", &self.path, cause))
+    }
+
+    /// Stores the archive's entries under the names by which they are served; returns the hash of the file.
+    pub(super) fn write_objects(&self, objects: Vec<(Entry, String)>) -> Result<Sha256> {
+        let line = |(entry, name)| Ok(Line::Mirrored(Entry { source: SourcePath::new(name)?, ..entry }));
+        let mut lines = objects.into_iter().map(line).collect::<Result<Vec<_>>>()?;
+        lines.sort_by(|one, other| one.source().cmp(other.source()));
+        let bytes = encode_piece(&lines);
+        self.write(OBJECTS, &bytes).map(|()| Sha256::of(&bytes))
+    }
+
+    /// The archive's entries, ordered by name.
+    pub(super) fn objects(&self, state: &OpenedState) -> Result<Vec<Entry>> {
+        if !self.store().read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
+            return Err(self.damaged(format!("{STORE} is missing or empty")));
+        }
+        let damaged = |cause: &dyn std::fmt::Display| self.damaged(format!("{OBJECTS}: {cause}"));
+        let bytes = std::fs::read(self.path.join(OBJECTS)).map_err(|cause| damaged(&cause))?;
+        if Sha256::of(&bytes) != state.objects_sha256 {
+            return Err(damaged(&"checksum mismatch"));
+        }
+        let lines = decode_piece(&bytes).map_err(|cause| damaged(&cause))?;
+        Ok(lines
+            .into_iter()
+            .filter_map(|line| if let Line::Mirrored(entry) = line { Some(entry) } else { None })
+            .collect())
+    }
+
+    /// Replaces a file atomically. Only the owner can read it.
+    pub(super) fn write(&self, name: &str, bytes: &[u8]) -> Result<()> {
+        let path = self.path.join(name);
+        atomic::write(&path, bytes).map_err(|cause| Error::local("write", &path, cause))
+    }
+
+    pub(super) fn damaged(&self, cause: impl std::fmt::Display) -> Error {
+        Error::local("continue", &self.path, format!("{cause}. The archive is not affected"))
+            .advise("keep this directory if it has changes that you need, and open the point in time in a new one")
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub(super) fn store(&self) -> PathBuf {
+        self.path.join(STORE)
+    }
+
+    pub(super) fn bucket(&self) -> PathBuf {
+        self.path.join(BUCKET)
+    }
+
+    /// Deletes what an interrupted attempt wrote.
+    fn clear(&self) -> io::Result<()> {
+        absent(std::fs::remove_dir_all(self.store()))?;
+        absent(std::fs::remove_dir_all(self.bucket()))?;
+        absent(std::fs::remove_file(crate::restore::beside(&self.store(), "json")))
+    }
+}
+
+/// A deletion also succeeds if there was nothing to delete.
+fn absent(deleted: io::Result<()>) -> io::Result<()> {
+    deleted.or_else(|cause| if cause.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(cause) })
+}

@@ -1,0 +1,221 @@
+//! Opens a point in time without copying its objects: a data directory with its metadata, and a bucket that reads from
+//! the archive and keeps changes on local disk.
+//!
+//! ```text
+//! create    plan of a restore ─▶ store/, objects.index, bucket/ ─▶ opened.json, last
+//! resume    opened.json and objects.index; the archive's catalog is not needed
+//! serve     S3 request ─▶ LayeredBucket ─▶ ArchivedObjects ─▶ archive, or the new bucket of a promotion
+//! promote   all objects and changes ─▶ new bucket, while they are served
+//! ```
+//! Nothing is written to the archive or the source.
+
+mod directory;
+mod milvus_settings;
+mod origin;
+mod promotion;
+
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use async_recursion::async_recursion as boxed;
+use eyrie_api::listener::Listener;
+use eyrie_archive::{Link, PointInTime, TimelineId};
+use eyrie_milvus::ObjectRoot;
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::ids;
+use eyrie_object_storage::progress::Reporter;
+pub use eyrie_s3_endpoint::Access;
+use eyrie_s3_endpoint::LayeredBucket;
+use futures::TryStreamExt;
+
+pub use self::directory::{OpenedDirectory, OpenedMilvus, OpenedState};
+pub use self::milvus_settings::{Addresses, MilvusSettings};
+use self::origin::ArchivedObjects;
+pub use self::promotion::Promotion;
+use crate::archive_reader::ArchiveReader;
+use crate::limits::BUMP_REVISION;
+use crate::restore::{
+    self, Changes, ClusterTo, InstanceSelection, MetadataTo, ObjectMode, ObjectsTo, PreparedRestore, Request,
+    RestoreReport,
+};
+use crate::{Error, Result, catalog};
+
+/// The name of the store's only member.
+pub const MEMBER_NAME: &str = "default";
+
+/// What to open.
+#[derive(Debug, Clone)]
+pub struct OpenRequest {
+    /// The point in time.
+    pub at: PointInTime,
+    /// Its timeline.
+    pub timeline: Option<TimelineId>,
+    /// The Milvus instances.
+    pub which: InstanceSelection,
+    /// The object root at the source; `None`: derived from the names in the archive.
+    pub objects_from: Option<ObjectRoot>,
+    /// Prepare the keys for an empty message queue of the source's type, instead of the embedded one.
+    pub same_queue_type: bool,
+    /// Open it even if objects are missing in the archive.
+    pub partial: bool,
+    /// Disable etcd's authentication.
+    pub disable_auth: bool,
+    /// The newest catalog record seen earlier.
+    pub pin: Option<Link>,
+}
+
+/// A validated request. Nothing is written yet.
+pub struct PreparedOpen {
+    /// The restore of the metadata.
+    pub restore: PreparedRestore,
+    changes: Changes,
+    /// Receives the few objects whose content a restore changes.
+    rewritten: Bucket,
+}
+
+/// An opened point in time.
+pub struct Opened {
+    directory: OpenedDirectory,
+    state: OpenedState,
+    objects: Arc<ArchivedObjects>,
+    bucket: LayeredBucket,
+}
+
+impl OpenRequest {
+    /// Reads the metadata, and checks that the archive has the objects and that they can be decrypted.
+    ///
+    /// # Errors
+    /// As for a restore.
+    #[boxed(?Send)]
+    pub async fn prepare(
+        self,
+        archive: &ArchiveReader,
+        into: &OpenedDirectory,
+        reporter: &Reporter,
+    ) -> Result<PreparedOpen> {
+        let catalog = catalog::read(&archive.bucket, self.pin).await?.catalog;
+        let timeline = archive.resolve(&catalog, self.at, self.timeline).await?.timeline;
+        let (rewritten, from) = (Bucket::memory(), self.objects_from);
+        let at = from.clone().filter(|root| !root.is_folder());
+        let objects = match catalog.timeline(timeline).is_some_and(|timeline| timeline.source.objects) {
+            true => ObjectMode::Restore(ObjectsTo { bucket: rewritten.clone(), at, from, into_existing: false }),
+            false => ObjectMode::Skip,
+        };
+        let embedded_queue = !self.same_queue_type;
+        let changes = Changes { which: self.which, beside_source: true, embedded_queue, ..Changes::default() };
+        let request = Request {
+            at: self.at,
+            timeline: Some(timeline),
+            metadata: Some(MetadataTo::Members(ClusterTo::single(MEMBER_NAME, into.store()))),
+            objects,
+            changes: Some(changes.clone()),
+            bump_revision: BUMP_REVISION,
+            partial: self.partial,
+            scratch: archive.scratch.clone(),
+            pin: self.pin,
+            disable_auth: self.disable_auth,
+        };
+        let restore = restore::prepare(&archive.bucket, &archive.identities, request, reporter).await?;
+        Ok(PreparedOpen { restore, changes, rewritten })
+    }
+}
+
+impl PreparedOpen {
+    /// Writes the directory, which [`Opened::resume`] then opens.
+    ///
+    /// # Errors
+    /// The directory can't be written. The next attempt begins anew.
+    #[boxed(?Send)]
+    pub async fn write(
+        self,
+        archive: &ArchiveReader,
+        into: &OpenedDirectory,
+        reporter: &Reporter,
+    ) -> Result<RestoreReport> {
+        let plan = self.restore.plan().clone();
+        let (restore, served) = self.restore.split_off_unchanged();
+        into.begin()?;
+        let report = restore.run(reporter).await?;
+        let failed = |cause| Error::local("write", &into.bucket(), cause);
+        LayeredBucket::create(&into.bucket()).map_err(failed)?;
+        let nothing = Arc::new(ArchivedObjects::new(archive, Vec::new()));
+        let bucket = LayeredBucket::open(&into.bucket(), std::iter::empty(), nothing, 0).map_err(failed)?;
+        for object in self.rewritten.list("").try_collect::<Vec<_>>().await? {
+            let content = self.rewritten.read_max(&object.key, object.stat.len).await?;
+            bucket.put(object.key, content).await.map_err(failed)?;
+        }
+        into.write_state(&OpenedState {
+            version: directory::FORMAT,
+            archive: plan.archive,
+            timeline: plan.timeline,
+            revision: plan.revision,
+            at_ms: plan.at_ms,
+            objects_sha256: into.write_objects(served)?,
+            root_path: plan.objects.map(|objects| objects.prefix.trim_end_matches('/').to_owned()),
+            milvus: plan.milvus.iter().map(|milvus| OpenedMilvus::of(milvus, &self.changes)).collect(),
+            secret_key: ids::random_hex(16),
+            promoted_to: None,
+        })?;
+        Ok(report)
+    }
+}
+
+impl Opened {
+    /// Opens a directory that was written completely, with a cache of `cache_len` bytes.
+    ///
+    /// # Errors
+    /// Its files are missing or damaged.
+    pub fn resume(directory: OpenedDirectory, archive: &ArchiveReader, cache_len: u64) -> Result<Self> {
+        let state = directory.state()?.ok_or_else(|| directory.damaged("it is incomplete"))?;
+        let objects = Arc::new(ArchivedObjects::new(archive, directory.objects(&state)?));
+        let bucket = LayeredBucket::open(&directory.bucket(), objects.all(state.at_ms), objects.clone(), cache_len)
+            .map_err(|cause| directory.damaged(cause))?;
+        Ok(Self { directory, state, objects, bucket })
+    }
+
+    /// What is opened.
+    pub fn state(&self) -> &OpenedState {
+        &self.state
+    }
+
+    /// Its directory.
+    pub fn path(&self) -> &Path {
+        self.directory.path()
+    }
+
+    /// The data directory of its store.
+    pub fn store(&self) -> PathBuf {
+        self.directory.store()
+    }
+
+    /// The number and the size of the archived objects.
+    pub fn archived_objects(&self) -> (u64, u64) {
+        self.objects.all(self.state.at_ms).fold((0, 0), |(count, bytes), object| (count + 1, bytes + object.len))
+    }
+
+    /// Checks that one of the objects that only the archive has can be read and decrypted.
+    ///
+    /// # Errors
+    /// It can't.
+    #[boxed]
+    pub async fn check_archive(&self) -> Result<()> {
+        match self.bucket.pending_exports().iter().find(|pending| pending.is_of_origin()) {
+            Some(pending) => self.objects.read_archived(&pending.key).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// Serves the bucket through S3 until the future is dropped. Failures are reported as warnings.
+    #[boxed]
+    pub async fn serve(&self, listener: Listener, access: Access, reporter: Reporter) -> Infallible {
+        // clients repeat a failed request many times
+        let last = std::sync::Mutex::new(String::new());
+        let warn = move |message: String| {
+            if last.lock().is_ok_and(|mut last| std::mem::replace(&mut *last, message.clone()) != message) {
+                reporter.warn(message);
+            }
+        };
+        eyrie_s3_endpoint::serve(listener, self.bucket.clone(), access, Arc::new(warn)).await
+    }
+}

@@ -1,0 +1,96 @@
+//! `diff`: what differs between two points in time, or between one and the source.
+
+use eyrie_archive::{PointInTime, TimelineId};
+use eyrie_backup::archive_reader::KeySpace;
+use eyrie_backup::history::Differences;
+use eyrie_backup::point_in_time::{local_time, parse_at};
+use eyrie_backup::source::Source;
+use eyrie_backup::{Result, catalog};
+use serde_json::json;
+
+use super::restore::pinned;
+use super::settings::{Moment, Settings};
+use super::{DONE, Output, ended};
+use crate::output::out;
+
+#[derive(clap::Args)]
+#[command(after_help = "\
+Common tasks:
+  What a restore would undo:  eyrie backup diff --config eyrie.yaml --at 10:42 --to latest
+  What is not archived yet:   eyrie backup diff --config eyrie.yaml --at latest --to live
+
+Exit code: 0 compared, with or without differences, 1 failed, 2 the command line is wrong.")]
+pub(super) struct Diff {
+    #[command(flatten)]
+    settings: Settings,
+    #[command(flatten)]
+    moment: Moment,
+    /// The other side: a point in time as for --at, or `live` for the source [default: latest; live for --at latest]
+    #[arg(long, value_name = "MOMENT", value_parser = parse_side)]
+    to: Option<Side>,
+    /// Timeline of --to [default: the current one, or that of its time]
+    #[arg(long, value_name = "N")]
+    to_timeline: Option<u32>,
+    /// Compare the etcd keys with this prefix instead
+    #[arg(long, value_name = "PREFIX")]
+    prefix: Option<String>,
+    /// Output format
+    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    output: Output,
+}
+
+#[derive(Clone, Copy)]
+enum Side {
+    Archived(PointInTime),
+    Live,
+}
+
+impl Diff {
+    pub(super) async fn run(self) -> i32 {
+        self.print().await.map_or_else(|error| ended(self.output, &error), |()| DONE)
+    }
+
+    async fn print(&self) -> Result<()> {
+        let (config, archive) = self.settings.reader(self.moment.identities()?)?;
+        let catalog = catalog::read(&archive.bucket, pinned(&config, &archive.bucket)).await?.catalog;
+        let archived = async |at, timeline| -> Result<_> {
+            let point = archive.resolve(&catalog, at, timeline).await?;
+            Ok((archive.keys(&point).await?, Some(point.timeline)))
+        };
+        let old = archived(self.moment.at, self.moment.timeline()).await?;
+        let default =
+            if self.moment.at == PointInTime::Latest { Side::Live } else { Side::Archived(PointInTime::Latest) };
+        let new = match self.to.unwrap_or(default) {
+            Side::Archived(at) => archived(at, self.to_timeline.map(TimelineId)).await?,
+            Side::Live => {
+                let source = Source::connect(&self.settings.with_source()?.source()?).await?;
+                (KeySpace::of_source(&source).await?, None)
+            }
+        };
+        let differences = match &self.prefix {
+            Some(prefix) => Differences::of_keys(&old.0, &new.0, prefix.as_bytes()),
+            None => Differences::between(&old.0, &new.0, self.settings.milvus_root()),
+        };
+        if self.output == Output::Json {
+            let mut all = json!(differences);
+            for (name, (keys, timeline)) in [("from", old), ("to", new)] {
+                all[name] = json!({"revision": keys.revision, "at_ms": keys.at_ms, "timeline": timeline, "live": timeline.is_none()});
+            }
+            out(&format!("{all}\n"));
+            return Ok(());
+        }
+        let [from, to] = [old, new].map(|(keys, timeline)| {
+            let of = timeline.map_or("the live source".into(), |timeline| format!("timeline {timeline}"));
+            format!("revision {} of {of} ({})", keys.revision, local_time(keys.at_ms))
+        });
+        out(&format!("From {from}\nto   {to}:\n{differences}"));
+        Ok(())
+    }
+}
+
+fn parse_side(text: &str) -> Result<Side, String> {
+    match text.trim().eq_ignore_ascii_case("live") {
+        true => Ok(Side::Live),
+        false => parse_at(text).map(Side::Archived).map_err(|why| format!("{why}; or `live`")),
+    }
+}

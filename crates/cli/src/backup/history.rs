@@ -1,0 +1,165 @@
+//! `history`: what happened, and when.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use std::path::PathBuf;
+
+use eyrie_archive::{PointInTime, TimelineId};
+use eyrie_backup::history::{self, HistoryEntry, HistoryQuery, KeySelection, KindFilter};
+use eyrie_backup::limits::FOLLOW_EVERY;
+use eyrie_backup::point_in_time::{local_time, parse_at};
+use eyrie_backup::{Error, ErrorKind, Result, catalog};
+use eyrie_object_storage as storage;
+use serde_json::json;
+
+use super::restore::pinned;
+use super::settings::{Settings, identities};
+use super::{DONE, Output, ended, until_stopped};
+use crate::output::out;
+
+#[derive(clap::Args)]
+#[command(after_help = "\
+Common tasks:
+  What was dropped:           eyrie backup history --config eyrie.yaml --kind dropped
+  One collection, one day:    eyrie backup history --config eyrie.yaml --collection birds --since '1d ago'
+  Watch what happens:         eyrie backup history --config eyrie.yaml --since latest --follow
+  Keys with their values:     eyrie backup history --config eyrie.yaml --prefix /registry/
+
+Times are those at which the backup received a change.")]
+pub(super) struct History {
+    #[command(flatten)]
+    settings: Settings,
+    /// First point in time: a revision, 10:42, '2h ago', 2026-11-22T12:04:05Z, or latest [default: the oldest]
+    #[arg(long, visible_alias = "from", value_name = "MOMENT", value_parser = parse_at)]
+    since: Option<PointInTime>,
+    /// Last point in time [default: latest]
+    #[arg(long, visible_alias = "to", value_name = "MOMENT", value_parser = parse_at)]
+    until: Option<PointInTime>,
+    /// Only this timeline (see list)
+    #[arg(long, value_name = "N")]
+    timeline: Option<u32>,
+    /// Only this collection: its name, database.name, or its ID
+    #[arg(long, short, value_name = "NAME", group = "subject")]
+    collection: Option<String>,
+    /// Only these kinds (collection, index, rows, user, gap, ...), actions (dropped, ...), or both (index.dropped)
+    #[arg(long, value_name = "KIND,...", value_delimiter = ',')]
+    kind: Vec<KindFilter>,
+    /// Show the values of this etcd key instead
+    #[arg(long, value_name = "KEY", group = "subject")]
+    key: Option<OsString>,
+    /// Show the changes of all etcd keys with this prefix instead
+    #[arg(long, value_name = "PREFIX", group = "subject")]
+    prefix: Option<OsString>,
+    /// Go on with new changes as they are archived, until Ctrl-C
+    #[arg(long, short, conflicts_with = "until")]
+    follow: bool,
+    /// File with a private key, if the archive is encrypted; may be repeated
+    #[arg(long, value_name = "FILE")]
+    identity: Vec<PathBuf>,
+    /// Output format
+    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    output: Output,
+}
+
+/// Prints entries.
+struct Printer {
+    output: Output,
+    /// Revisions of other timelines are printed with theirs.
+    current: TimelineId,
+    /// Whether the source has several Milvus, so that each line names its own.
+    names_roots: bool,
+    count: u64,
+    last_drop: Option<HistoryEntry>,
+}
+
+impl History {
+    pub(super) async fn run(self) -> i32 {
+        let printed = if self.follow { until_stopped(self.print()).await } else { self.print().await };
+        printed.map_or_else(|error| ended(self.output, &error), |()| DONE)
+    }
+
+    async fn print(&self) -> Result<()> {
+        let (config, archive) = self.settings.reader(identities(&self.identity)?)?;
+        let mut reading = catalog::read(&archive.bucket, pinned(&config, &archive.bucket)).await?;
+        reading.damage.iter().for_each(|damage| eprintln!("Warning: the archive's catalog is damaged: {damage}"));
+        let (catalog, mut query) = (&reading.catalog, self.query());
+        let names_roots = catalog.fulls().iter().any(|(_, full)| full.taken.milvus_roots.iter().flatten().count() > 1);
+        let mut printer =
+            Printer { output: self.output, current: catalog.current().id, names_roots, count: 0, last_drop: None };
+        let mut history = history::History::new(archive.clone(), query.clone(), catalog)?;
+        history.advance(catalog, &mut |entry| printer.print(entry)).await?;
+        if query.keys.is_none() && !history.has_milvus() && !catalog.current().source.objects {
+            if printer.count == 0 && self.collection.is_none() {
+                eprintln!(
+                    "The archive has no Milvus. These are the changes of all keys; --prefix and --key select some."
+                );
+                query.keys = Some(KeySelection::Prefix(Vec::new().into()));
+                history = history::History::new(archive.clone(), query, catalog)?;
+                history.advance(catalog, &mut |entry| printer.print(entry)).await?;
+            } else {
+                eprintln!("The archive has no Milvus. --prefix '' shows the changes of all keys.");
+            }
+        }
+        if !self.follow {
+            self.conclude(&printer);
+            return Ok(());
+        }
+        loop {
+            tokio::time::sleep(FOLLOW_EVERY).await;
+            let followed = async {
+                catalog::refresh(&archive.bucket, &mut reading).await?;
+                history.advance(&reading.catalog, &mut |entry| printer.print(entry)).await
+            };
+            match followed.await {
+                Err(error @ Error { kind: ErrorKind::Storage(storage::ErrorKind::Unavailable), .. }) => {
+                    eprintln!("Warning: {}; trying again", error.what());
+                }
+                followed => followed?,
+            }
+        }
+    }
+
+    fn query(&self) -> HistoryQuery {
+        let bytes = |text: &Option<OsString>| text.clone().map(|text| text.into_vec().into());
+        HistoryQuery {
+            since: self.since,
+            until: self.until,
+            timeline: self.timeline.map(TimelineId),
+            root: self.settings.milvus_root().map(str::to_owned),
+            collection: self.collection.clone(),
+            kinds: self.kind.clone(),
+            keys: bytes(&self.key).map(KeySelection::Key).or(bytes(&self.prefix).map(KeySelection::Prefix)),
+        }
+    }
+
+    fn conclude(&self, printer: &Printer) {
+        if printer.count == 0 {
+            eprintln!("No change matches. The history begins at the oldest full snapshot; see `eyrie backup list`.");
+        }
+        if let Some(HistoryEntry { at, before_revision: Some(before), .. }) = &printer.last_drop {
+            let timeline =
+                if at.timeline == printer.current { String::new() } else { format!(" --timeline {}", at.timeline) };
+            let flags = self.settings.flags(&self.identity);
+            eprintln!(
+                "\nTo start a Milvus on the state before the last drop:\n  eyrie backup open {flags} --at {before}{timeline}"
+            );
+        }
+    }
+}
+
+impl Printer {
+    fn print(&mut self, entry: HistoryEntry) {
+        self.count += 1;
+        if self.output == Output::Json {
+            return out(&format!("{}\n", json!(entry)));
+        }
+        let (at, root) = (entry.at, entry.what.in_milvus().filter(|_| self.names_roots));
+        let root = root.map(|event| format!("{}: ", eyrie_text::printable(&event.root))).unwrap_or_default();
+        let timeline =
+            if at.timeline == self.current { String::new() } else { format!(" of timeline {}", at.timeline) };
+        out(&format!("{}  {root}{}  revision {}{timeline}\n", local_time(at.at_ms), entry.text, at.revision));
+        if matches!(entry.what.names(), ["collection" | "partition", "dropped"]) {
+            self.last_drop = Some(entry);
+        }
+    }
+}

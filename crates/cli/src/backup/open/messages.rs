@@ -1,0 +1,105 @@
+//! What `open` prints when it serves, when the archive is no longer needed, and when it ends.
+
+use std::os::unix::ffi::OsStrExt;
+
+use eyrie_backup::open::{Access, Addresses, Opened};
+use eyrie_backup::point_in_time::local_time;
+use eyrie_text::{byte_size, printable, shell_word};
+use serde_json::{Value, json};
+
+use super::Open;
+use crate::output;
+use crate::progress::{self, Output};
+
+pub(super) fn opened(flags: &Open, opened: &Opened, at: &Addresses, access: &Access) {
+    let (state, (objects, bytes)) = (opened.state(), opened.archived_objects());
+    let (etcd, s3) =
+        (format!("http://{}", at.etcd), format!("http{}://{}", at.certificate.as_ref().map_or("", |_| "s"), at.s3));
+    // one that the user gave may be valid elsewhere, too
+    let secret_key = Some(state.secret_key.as_str()).filter(|random| *random == access.secret_key);
+    let (revision, timeline, time) = (state.revision, state.timeline, local_time(state.at_ms));
+    let mut text = format!("Revision {revision} of timeline {timeline} ({time}) is open.\n\n  etcd      {etcd}\n");
+    if let Some(root_path) = &state.root_path {
+        text += &format!("  S3        {s3}, bucket {}, root path `{root_path}`\n", access.bucket);
+        text += &format!("  keys      {} and {}\n", access.access_key, secret_key.unwrap_or("your secret key"));
+        text += &format!("  objects   {objects} ({}), read from the archive on demand\n", byte_size(bytes));
+    }
+    text += &match (state.milvus.first(), &state.root_path) {
+        (None, _) => String::new(),
+        (Some(_), None) => {
+            "\nThe archive has no objects, so no Milvus can run on it. Never give a Milvus this store and \
+                            the live bucket:\nit would delete newer objects.\n"
+                .into()
+        }
+        (Some(milvus), Some(_)) => format!(
+            "\nStart Milvus {} with these settings; beside another Milvus, also give it other ports:\n\n  \
+             (set -a; . {}; milvus run standalone)\n\nThe same as a file for Milvus: {}\n",
+            milvus.version,
+            file(opened, "milvus.env"),
+            file(opened, "user.yaml")
+        ),
+    };
+    if let Some(milvus) = state.milvus.first().filter(|milvus| matches!(&*milvus.queue, "kafka" | "pulsar")) {
+        text += &format!("Set the address of an empty {} there first, never that of the source.\n", milvus.queue);
+    }
+    if let [first, _, ..] = &state.milvus[..] {
+        text += &format!("They are for the Milvus at `{}`; --milvus-root selects another.\n", printable(&first.root));
+    }
+    text += "\nThe archive and the source are not changed. ";
+    text += match flags.keep {
+        Some(_) => "Ctrl-C stops; the same command continues.",
+        None => "Ctrl-C stops and discards all writes; --keep DIR keeps them.",
+    };
+    let event = json!({
+        "event": "opened", "revision": revision, "timeline": timeline, "at_ms": state.at_ms, "etcd": etcd, "s3": s3,
+        "bucket": access.bucket, "root_path": state.root_path, "access_key": access.access_key,
+        "secret_key": secret_key, "objects": objects, "bytes": bytes, "milvus": state.milvus,
+        "directory": opened.path().to_string_lossy(),
+    });
+    print(flags, &event, &text);
+}
+
+pub(super) fn independent(flags: &Open, opened: &Opened) {
+    let bucket = opened.state().promoted_to.as_deref().unwrap_or_default();
+    let text = format!(
+        "\nAll objects are in {bucket}: the archive is no longer needed. New writes are copied there, too.\n  Next: to \
+         use that bucket directly, stop Milvus, then press Ctrl-C here."
+    );
+    print(flags, &json!({"event": "promoted", "bucket": bucket}), &text);
+}
+
+/// `left`: for a promotion, the number and the size of the objects that only the archive has.
+pub(super) fn closed(flags: &Open, opened: &Opened, left: Option<(u64, u64)>) {
+    let (bucket, directory) = (opened.state().promoted_to.as_deref().unwrap_or_default(), opened.path().display());
+    let text = match left {
+        Some((0, _)) => format!(
+            "Stopped. {bucket} has all objects and changes.\nNext:\n  1. eyrie serve --data-dir {}\n  2. start Milvus on \
+             that store and that bucket, with minio.rootPath `{}` and the message queue that it used here\n  3. set both \
+             in eyrie.yaml, and start the backup",
+            file(opened, "store"),
+            opened.state().root_path.as_deref().unwrap_or_default()
+        ),
+        Some((objects, bytes)) => format!(
+            "Stopped. {bucket} still lacks {objects} objects ({}), so do not use it yet. All writes are kept in \
+             {directory}.\n  Next: run the same command again to continue.",
+            byte_size(bytes)
+        ),
+        None if flags.keep.is_some() => {
+            format!("Stopped. All writes are kept in {directory}; the same command continues.")
+        }
+        None => "Stopped. All writes were discarded.".into(),
+    };
+    let promoted = left.is_some_and(|(objects, _)| objects == 0);
+    print(flags, &json!({"event": "closed", "kept": flags.keep.is_some(), "promoted": promoted}), &format!("\n{text}"));
+}
+
+fn file(opened: &Opened, name: &str) -> String {
+    shell_word(opened.path().join(name).as_os_str().as_bytes())
+}
+
+fn print(flags: &Open, event: &Value, text: &str) {
+    match flags.output {
+        Output::Json => progress::json(event),
+        Output::Text => output::line(text),
+    }
+}

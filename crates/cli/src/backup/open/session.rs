@@ -1,0 +1,125 @@
+//! Runs the store, the S3 endpoint and the promotion until Ctrl-C.
+
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+
+use eyrie_api::listener::Listener;
+use eyrie_backup::config::Config;
+use eyrie_backup::limits::RESTORED_QUOTA;
+use eyrie_backup::open::{Addresses, MEMBER_NAME, Opened, Promotion};
+use eyrie_backup::restore::ClusterTo;
+use eyrie_backup::{Error, ErrorKind, Result};
+use eyrie_object_storage::progress::Reporter;
+use eyrie_server::Server;
+
+use super::{Open, messages};
+use crate::backup::{invalid, stop_signal};
+use crate::progress::Progress;
+use crate::{local_store, notify};
+
+pub(super) async fn run(flags: &Open) -> Result<()> {
+    let mut stop = std::pin::pin!(stop_signal()?);
+    let (config, mut archive) = flags.settings.reader(flags.moment.identities()?)?;
+    archive.scratch = flags.scratch.clone().unwrap_or(archive.scratch);
+    let secret_key = flags.secret_key()?;
+    let (reserved, etcd, listener) = listen(flags).await?;
+    let (opened, promotion) = tokio::select! {
+        opened = flags.open(&config, &archive) => opened?,
+        () = &mut stop => return Ok(()),
+    };
+    let progress =
+        promotion.as_ref().map_or_else(|| Progress::status(flags.output), |_| Progress::new("promote", flags.output));
+    let reporter = progress.reporter();
+    match opened.check_archive().await {
+        Err(error) if error.kind == ErrorKind::Storage(eyrie_object_storage::ErrorKind::NoMatchingKey) => {
+            return Err(error);
+        }
+        Err(error) => reporter.warn(error.to_string()),
+        Ok(()) => {}
+    }
+    warn_about_address(etcd, &config, &reporter);
+    let access = flags.access(&config, secret_key.unwrap_or_else(|| opened.state().secret_key.clone()));
+    let certificate = flags.cert_file.as_ref().and_then(|path| std::path::absolute(path).ok());
+    let at = Addresses { etcd: reachable(etcd), s3: reachable(listener.address()), certificate };
+    if let Some(settings) = opened.milvus_settings(&at, &access) {
+        opened.write_settings(&settings)?;
+    }
+    drop(reserved);
+    let server = start_store(&opened, etcd)?;
+    let serving = async {
+        server.ready().await;
+        notify::ready();
+        messages::opened(flags, &opened, &at, &access);
+        let Some(promotion) = &promotion else { return std::future::pending().await };
+        let independent = || {
+            progress.finish();
+            messages::independent(flags, &opened);
+        };
+        promotion.run(&reporter, &independent).await
+    };
+    let served = tokio::select! {
+        () = &mut stop => Ok(()),
+        why = server.failed() => Err(why),
+        never = serving => match never {},
+        never = opened.serve(listener, access.clone(), reporter.clone()) => match never {},
+    };
+    progress.finish();
+    notify::stopping();
+    let stopped = tokio::task::spawn_blocking(|| server.stop().map_err(|why| why.to_string())).await?;
+    served.and(stopped).map_err(store_failed)?;
+    finish(flags, &opened, promotion, &reporter).await
+}
+
+/// Takes both addresses before anything is written. The store's is only reserved.
+async fn listen(flags: &Open) -> Result<(TcpListener, SocketAddr, Listener)> {
+    let bound = TcpListener::bind(flags.listen_etcd).and_then(|socket| Ok((socket.local_addr()?, socket)));
+    let (etcd, reserved) = bound.map_err(|cause| {
+        invalid(format!("cannot listen on {}: {cause}", flags.listen_etcd))
+            .advise("add --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0 to use free ports")
+    })?;
+    let tls = flags.cert_file.as_deref().zip(flags.key_file.as_deref());
+    let listener = Listener::bind(flags.listen_s3, tls).await.map_err(|cause| match tls {
+        Some(_) => invalid(cause).advise("check --listen-s3, --cert-file and --key-file"),
+        None => invalid(cause).advise("add --listen-s3 127.0.0.1:0 to use a free port"),
+    })?;
+    Ok((reserved, etcd, listener))
+}
+
+fn warn_about_address(etcd: SocketAddr, config: &Config, reporter: &Reporter) {
+    if !etcd.ip().is_loopback() {
+        reporter.warn(format!("the store on {etcd} has no TLS, and asks for a password only if the source did"));
+    }
+    let names = [reachable(etcd).to_string(), format!("localhost:{}", etcd.port())];
+    if config.source.endpoints.iter().any(|endpoint| names.iter().any(|name| endpoint.ends_with(name))) {
+        reporter.warn(format!(
+            "{etcd} is the address of the source. Its Milvus and its backup must stay stopped, or they will use this \
+             store; --listen-etcd sets another address"
+        ));
+    }
+}
+
+fn start_store(opened: &Opened, address: SocketAddr) -> Result<Server> {
+    local_store::log_to(&opened.path().join("store.log")).map_err(store_failed)?;
+    let config = local_store::config(MEMBER_NAME, opened.store(), address, ClusterTo::PEER_URL.into());
+    let config = eyrie_server::Config { quota_backend_bytes: RESTORED_QUOTA, ..crate::run::for_this_process(&config) };
+    tokio::task::block_in_place(|| Server::start(&config)).map_err(store_failed)
+}
+
+/// Completes a promotion if only changes are left to copy, and says what to do next.
+async fn finish(flags: &Open, opened: &Opened, promotion: Option<Promotion>, reporter: &Reporter) -> Result<()> {
+    let left = promotion.as_ref().map(Promotion::only_in_archive);
+    if let (Some(promotion), Some((0, _))) = (promotion, left) {
+        let context = "the new bucket lacks changes that are only in the directory of --keep, so do not use it yet";
+        promotion.copy_pending(reporter).await.map_err(|error| error.context(context))?;
+    }
+    messages::closed(flags, opened, left);
+    Ok(())
+}
+
+/// The address for clients on this host.
+fn reachable(address: SocketAddr) -> SocketAddr {
+    if address.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, address.port()).into() } else { address }
+}
+
+fn store_failed(why: impl ToString) -> Error {
+    Error::new(ErrorKind::LocalFile, why.to_string()).context("the store failed")
+}

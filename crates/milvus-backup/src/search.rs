@@ -1,0 +1,120 @@
+//! Checks that a collection can be loaded and searched, for restore drills.
+
+use std::net::SocketAddr;
+
+use async_recursion::async_recursion as boxed;
+use eyrie_api::milvus as pb;
+use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus::salvage::schema::type_name;
+use eyrie_object_storage::bucket::Secret;
+use serde::Serialize;
+
+use crate::config::{MilvusSettings, Tls};
+use crate::restore::{TTL, count, count_loaded};
+use crate::{Error, ErrorKind, Milvus, Result};
+
+/// What Milvus answered for a collection.
+#[derive(Debug, Clone, Serialize)]
+pub struct Searched {
+    /// The collection, as `database.name`.
+    pub collection: String,
+    /// Its rows.
+    pub rows: u64,
+    /// Whether it was loaded. That needs an index on each vector field.
+    pub loaded: bool,
+    /// The results of a search for ten neighbours; `None` if it is not loaded, or has no dense vectors.
+    pub results: Option<usize>,
+    /// Whether its rows have a time to live.
+    pub rows_expire: bool,
+}
+
+/// Connects without TLS, and lists the collections.
+///
+/// # Errors
+/// Milvus is not ready.
+#[boxed]
+pub async fn connect(address: SocketAddr, login: Option<(String, Secret)>) -> Result<Milvus> {
+    let ((user, password), (ca, server_name, identity, rest, management)) = (login.unzip(), Default::default());
+    let (address, port, tls) = (address.ip().to_string(), address.port(), Tls::Disabled);
+    let settings = MilvusSettings { address, port, user, password, tls, ca, server_name, identity, rest, management };
+    let milvus = Milvus::connect(&settings).await?;
+    milvus.show_collections(pb::ShowCollectionsRequest::default()).await?;
+    Ok(milvus)
+}
+
+/// Begins to load a collection; once it is loaded, counts its rows and searches each field with dense vectors.
+///
+/// # Errors
+/// It is not loaded yet, or Milvus failed.
+#[boxed]
+pub async fn load_and_search(milvus: &Milvus, name: &CollectionName) -> Result<Searched> {
+    let described = milvus.collection(name).await?;
+    let rows_expire = described.properties.iter().any(|one| one.key == TTL && one.value != "0");
+    let (collection, indexes) = (name.to_string(), milvus.indexes(&name.database, &name.name).await?);
+    let fields = described.schema.unwrap_or_default().fields;
+    let vectors = fields.iter().filter(|field| type_name(field.data_type).ends_with("Vector"));
+    let indexed = vectors.map(|field| Some((field, indexes.iter().find(|index| index.field_name == field.name)?)));
+    let Some(indexed) = indexed.collect::<Option<Vec<_>>>() else {
+        return Ok(Searched {
+            collection,
+            rows: count(milvus, name).await?,
+            loaded: false,
+            results: None,
+            rows_expire,
+        });
+    };
+    let (db_name, collection_name) = (name.database.clone(), name.name.clone());
+    let load = pb::LoadCollectionRequest { db_name, collection_name, replica_number: 1 };
+    if milvus.load_collection(load.clone()).await.is_err() {
+        // it was loaded with more replicas, or only in part
+        release(milvus, name).await?;
+        milvus.load_collection(load).await?;
+    }
+    let rows =
+        count_loaded(milvus, name).await?.ok_or_else(|| Error::new(ErrorKind::Unavailable, "it is not loaded"))?;
+    let mut found = Vec::new();
+    for (field, index) in indexed {
+        if let Some(request) = search_request(name, field, index) {
+            found.push(milvus.search(request).await?.results.map_or(0, |results| results.scores.len()));
+        }
+    }
+    Ok(Searched { collection, rows, loaded: true, results: found.into_iter().min(), rows_expire })
+}
+
+/// Releases a collection.
+///
+/// # Errors
+/// Milvus failed.
+#[boxed]
+pub async fn release(milvus: &Milvus, name: &CollectionName) -> Result<()> {
+    let (db_name, collection_name) = (name.database.clone(), name.name.clone());
+    milvus.release_collection(pb::ReleaseCollectionRequest { db_name, collection_name }).await.map(drop)
+}
+
+/// A search for a constant vector; `None` for a field without a dimension.
+fn search_request(
+    name: &CollectionName,
+    field: &pb::FieldSchema,
+    index: &pb::IndexDescription,
+) -> Option<pb::SearchRequest> {
+    let dimension: usize = field.type_params.iter().find(|one| one.key == "dim")?.value.parse().ok()?;
+    let bits = match type_name(field.data_type).as_str() {
+        "BinaryVector" => 1,
+        "Int8Vector" => 8,
+        "Float16Vector" | "BFloat16Vector" => 16,
+        _ => 32,
+    };
+    // a small positive number in each of these types
+    let values = vec![vec![0x3c; dimension * bits / 8]];
+    let placeholders = vec![pb::PlaceholderValue { tag: "$0".into(), data_type: field.data_type, values }];
+    let params = [("anns_field", field.name.as_str()), ("topk", "10"), ("params", "{}"), ("round_decimal", "-1")];
+    let params = params.into_iter().map(|(key, value)| pb::KeyValuePair { key: key.into(), value: value.into() });
+    Some(pb::SearchRequest {
+        db_name: name.database.clone(),
+        collection_name: name.name.clone(),
+        placeholder_group: Some(pb::PlaceholderGroup { placeholders }),
+        dsl_type: 1,
+        search_params: params.chain(index.params.iter().filter(|one| one.key == "metric_type").cloned()).collect(),
+        nq: 1,
+    })
+}

@@ -1,0 +1,143 @@
+//! A change in Milvus, and its description.
+
+use std::fmt;
+
+use serde::{Serialize, Serializer};
+
+use crate::ids::CollectionId;
+
+/// Declares an enum whose variants have a name in filters, JSON and text.
+macro_rules! named {
+    ($(#[$doc:meta])* $name:ident { $($variant:ident = $word:literal,)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+        pub enum $name {
+            $(#[doc = $word] #[serde(rename = $word)] $variant,)*
+        }
+
+        impl $name {
+            /// The names of all variants.
+            pub const NAMES: &[&str] = &[$($word),*];
+
+            /// The name in filters, JSON and text.
+            pub fn name(self) -> &'static str {
+                Self::NAMES[self as usize]
+            }
+        }
+    };
+}
+
+named! {
+    /// What changed.
+    Subject {
+        Database = "database",
+        Collection = "collection",
+        Field = "field",
+        Partition = "partition",
+        Index = "index",
+        Alias = "alias",
+        User = "user",
+        Role = "role",
+        Grant = "grant",
+        Rows = "rows",
+    }
+}
+
+named! {
+    /// How it changed. `changed` is the net change of rows between two states.
+    Action {
+        Created = "created",
+        Altered = "altered",
+        Dropped = "dropped",
+        Loaded = "loaded",
+        Released = "released",
+        Flushed = "flushed",
+        Compacted = "compacted",
+        Deleted = "deleted",
+        Changed = "changed",
+    }
+}
+
+/// A change in one Milvus.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct MilvusEvent {
+    /// The `etcd.rootPath` of the Milvus.
+    pub root: String,
+    /// What changed.
+    pub kind: Subject,
+    /// How it changed.
+    pub action: Action,
+    /// The name of what changed; for rows, that of their collection.
+    pub name: String,
+    /// The database of the collection.
+    pub database: Option<String>,
+    /// The collection that changed, or that the subject belongs to.
+    pub collection: Option<String>,
+    /// Its ID, which stays when it is renamed.
+    #[serde(serialize_with = "as_text")]
+    pub collection_id: Option<CollectionId>,
+    /// The number of rows affected.
+    pub rows: Option<i64>,
+    /// Details, such as changed properties. Never contains a password hash.
+    pub detail: String,
+    /// For a drop that took several revisions: the first of them.
+    #[serde(skip)]
+    pub first_revision: Option<i64>,
+}
+
+impl MilvusEvent {
+    /// Whether the event concerns a collection, given as `name`, `database.name` or ID.
+    pub fn is_of(&self, wanted: &str) -> bool {
+        let (Some(database), Some(name), Some(id)) = (&self.database, &self.collection, self.collection_id) else {
+            return false;
+        };
+        wanted == name || wanted == format!("{database}.{name}") || wanted.parse() == Ok(id.0)
+    }
+}
+
+impl fmt::Display for MilvusEvent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let collection = self.collection.as_ref().map(|name| match self.database.as_deref() {
+            None | Some("default") => format!("`{name}`"),
+            Some(database) => format!("`{database}.{name}`"),
+        });
+        let (kind, action, name) = (self.kind.name(), self.action.name(), &self.name);
+        let mut rows = self.rows.map(|rows| format!("{} {}", grouped(rows), if rows == 1 { "row" } else { "rows" }));
+        match (self.kind, collection) {
+            (Subject::Rows, Some(collection)) if self.action == Action::Changed => {
+                return write!(f, "rows of {collection} changed: {}", self.detail);
+            }
+            (Subject::Rows, Some(collection)) => {
+                write!(f, "{} {action} in {collection}", rows.take().unwrap_or_default())?;
+            }
+            (Subject::Collection, Some(collection)) => write!(f, "collection {collection} {action}")?,
+            (Subject::Grant, _) if self.action == Action::Dropped => write!(f, "{name} revoked")?,
+            (Subject::Grant, _) => write!(f, "{name} granted")?,
+            (_, Some(collection)) => write!(f, "{kind} `{name}` of {collection} {action}")?,
+            (_, None) => write!(f, "{kind} `{name}` {action}")?,
+        }
+        match (rows, self.detail.as_str()) {
+            (None, "") => Ok(()),
+            (None, detail) => write!(f, " ({detail})"),
+            (Some(rows), "") => write!(f, " ({rows})"),
+            (Some(rows), detail) => write!(f, " ({rows}; {detail})"),
+        }
+    }
+}
+
+/// Formats a number with thousands separators: `3,000,000`.
+pub fn grouped(number: i64) -> String {
+    let mut text = number.to_string();
+    let first_digit = usize::from(number < 0);
+    let mut at = text.len();
+    while at > first_digit + 3 {
+        at -= 3;
+        text.insert(at, ',');
+    }
+    text
+}
+
+/// IDs are text in JSON, because they exceed the 53 bits that many readers keep of a number.
+fn as_text<S: Serializer>(id: &Option<CollectionId>, to: S) -> Result<S::Ok, S::Error> {
+    id.map(|id| id.to_string()).serialize(to)
+}

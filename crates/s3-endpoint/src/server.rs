@@ -1,0 +1,108 @@
+//! Accepts connections, and checks signatures and bucket names.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use eyrie_api::listener::Listener;
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use s3s::access::{S3Access, S3AccessContext};
+use s3s::auth::{S3Auth, SecretKey};
+use s3s::host::{S3Host, VirtualHost};
+use s3s::service::S3ServiceBuilder;
+use s3s::{S3Result, s3_error};
+use tokio::task::JoinSet;
+
+use crate::api::{Api, Warn};
+use crate::bucket::LayeredBucket;
+use crate::limits::{BLOCK_LEN, CONNECTIONS_MAX, IDLE_LIMIT};
+
+/// What a client must know.
+#[derive(Clone)]
+pub struct Access {
+    /// The name of the bucket.
+    pub bucket: String,
+    /// The access key ID.
+    pub access_key: String,
+    /// The secret access key.
+    pub secret_key: String,
+}
+
+impl Access {
+    /// Whether S3 allows this name for a bucket.
+    pub fn is_bucket_name(name: &str) -> bool {
+        s3s::path::check_bucket_name(name)
+    }
+}
+
+/// Serves the bucket until the future is dropped, which closes all connections. `warn` receives the failures that an
+/// operator must know.
+pub async fn serve(
+    mut listener: Listener,
+    bucket: LayeredBucket,
+    access: Access,
+    warn: Arc<dyn Fn(String) + Send + Sync>,
+) -> Infallible {
+    let mut service = S3ServiceBuilder::new(Api { bucket, name: access.bucket.clone(), warn: warn.clone() });
+    let guard = Guard { access, warn };
+    service.set_auth(guard.clone());
+    service.set_access(guard.clone());
+    service.set_host(guard);
+    let service = service.build();
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(IDLE_LIMIT).max_buf_size(BLOCK_LEN);
+    let mut connections = JoinSet::new();
+    loop {
+        tokio::select! {
+            (stream, _) = listener.accept(), if connections.len() < CONNECTIONS_MAX => {
+                connections.spawn(http.serve_connection(TokioIo::new(stream), service.clone()));
+            }
+            Some(_) = connections.join_next() => {}
+        }
+    }
+}
+
+#[derive(Clone)]
+struct Guard {
+    access: Access,
+    warn: Warn,
+}
+
+#[async_trait::async_trait]
+impl S3Auth for Guard {
+    async fn get_secret_key(&self, access_key: &str) -> S3Result<SecretKey> {
+        if access_key == self.access.access_key {
+            return Ok(self.access.secret_key.as_str().into());
+        }
+        (self.warn)(format!("a client was rejected: its access key is not `{}`", self.access.access_key));
+        Err(s3_error!(InvalidAccessKeyId, "The access key is unknown."))
+    }
+}
+
+#[async_trait::async_trait]
+impl S3Access for Guard {
+    async fn check(&self, context: &mut S3AccessContext<'_>) -> S3Result<()> {
+        let only = &self.access.bucket;
+        if context.credentials().is_none() {
+            return Err(s3_error!(AccessDenied, "The request is not signed."));
+        }
+        match context.s3_path().get_bucket_name() {
+            Some(name) if name != only => {
+                (self.warn)(format!("a client asked for the bucket `{name}`, but the only one is `{only}`"));
+                Err(s3_error!(NoSuchBucket, "The only bucket is {only}."))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A host name that begins with the bucket's name means virtual-host style, any other one path style.
+impl S3Host for Guard {
+    fn parse_host_header<'a>(&'a self, host: &'a str) -> S3Result<VirtualHost<'a>> {
+        let bucket = self.access.bucket.as_str();
+        Ok(match host.strip_prefix(bucket).and_then(|rest| rest.strip_prefix('.')) {
+            Some(domain) => VirtualHost::new(domain).with_bucket(bucket),
+            None => VirtualHost::new(host),
+        })
+    }
+}

@@ -1,0 +1,173 @@
+//! The cache and the overlay. `tests/tests/opened.rs` compares the S3 calls with another server.
+
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::{StreamExt, TryStreamExt};
+use parking_lot::Mutex;
+
+use super::*;
+
+const LEN: u64 = 100_000;
+
+/// All objects have the same content. `damaged` fails its verification, and `stalled` never ends.
+#[derive(Default)]
+struct Archive {
+    reads: Mutex<Vec<String>>,
+}
+
+impl Origin for Archive {
+    fn read<'a>(&'a self, key: &'a str, _: bool) -> BoxFuture<'a, io::Result<ByteStream>> {
+        self.reads.lock().push(key.to_owned());
+        let blocks = (0..10).map(|block| Ok(content(block * LEN / 10..(block + 1) * LEN / 10).into()));
+        let failure = async {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            Err(io::Error::other("checksum mismatch"))
+        };
+        let end = match key {
+            "damaged" => futures::stream::once(failure).boxed(),
+            "stalled" => futures::stream::pending().boxed(),
+            _ => futures::stream::empty().boxed(),
+        };
+        Box::pin(async { Ok(futures::stream::iter(blocks).chain(end).boxed()) })
+    }
+}
+
+fn content(range: Range<u64>) -> Vec<u8> {
+    range.map(|at| (at % 251) as u8).collect()
+}
+
+fn open(dir: &Path, keys: &[&str], cache_len: u64) -> (LayeredBucket, Arc<Archive>) {
+    if !dir.join("blobs").exists() {
+        LayeredBucket::create(dir).unwrap();
+    }
+    let archive = Arc::<Archive>::default();
+    let objects = keys.iter().map(|&key| OriginObject { key: key.into(), len: LEN, etag: "e".into(), modified_ms: 0 });
+    (LayeredBucket::open(dir, objects, archive.clone(), cache_len).unwrap(), archive)
+}
+
+/// The bytes that arrive, and whether the stream ends without an error.
+async fn read(bucket: &LayeredBucket, key: &str, range: Range<u64>) -> (Vec<u8>, bool) {
+    let (mut all, content) = (Vec::new(), bucket.read(key, &bucket.get(key).unwrap(), range).await.unwrap());
+    let ended = content.map_ok(|block| all.extend(block)).try_collect::<()>().await;
+    (all, ended.is_ok())
+}
+
+fn files(dir: PathBuf) -> Vec<PathBuf> {
+    std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect()
+}
+
+async fn eventually(holds: impl Fn() -> bool) {
+    let waiting = async {
+        while !holds() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), waiting).await.unwrap();
+}
+
+#[tokio::test]
+async fn ranges_are_exact_and_those_of_damaged_objects_never_complete() {
+    for cache_len in [0, 10 * LEN] {
+        let dir = tempfile::tempdir().unwrap();
+        let (bucket, _) = open(dir.path(), &["intact", "damaged"], cache_len);
+        for range in [0..LEN, 0..1, 9_999..30_000, LEN - 1..LEN] {
+            assert_eq!(read(&bucket, "intact", range.clone()).await, (content(range.clone()), true));
+            let (arrived, is_ok) = read(&bucket, "damaged", range.clone()).await;
+            assert!(!is_ok && (arrived.len() as u64) < range.end - range.start, "{range:?}, cache of {cache_len}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_cache_downloads_once_and_evicts_the_least_recently_used() {
+    let dir = tempfile::tempdir().unwrap();
+    let (bucket, archive) = open(dir.path(), &["a", "b", "c"], 2 * LEN);
+    for key in ["a", "b", "a", "c", "a", "b"] {
+        tokio::join!(read(&bucket, key, 0..LEN), read(&bucket, key, 5..10));
+        assert!(files(dir.path().join("cache")).len() <= 2);
+    }
+    assert_eq!(*archive.reads.lock(), ["a", "b", "c", "b"]);
+}
+
+#[tokio::test]
+async fn slices_of_an_index_are_read_ahead_in_their_order() {
+    let dir = tempfile::tempdir().unwrap();
+    let (bucket, archive) = open(dir.path(), &["i/s_7", "i/s_8", "i/s_9", "i/s_10", "i/s_11", "j/s_9"], 8 * LEN);
+    read(&bucket, "i/s_8", 0..LEN).await;
+    assert_eq!(*archive.reads.lock(), ["i/s_8", "i/s_9", "i/s_10"]);
+}
+
+#[tokio::test]
+async fn a_client_that_hangs_up_ends_the_download() {
+    let dir = tempfile::tempdir().unwrap();
+    let (bucket, _) = open(dir.path(), &["stalled"], LEN);
+    let content = bucket.read("stalled", &bucket.get("stalled").unwrap(), 0..LEN).await.unwrap();
+    eventually(|| files(dir.path().join("cache")).len() == 1).await;
+    drop(content);
+    eventually(|| files(dir.path().join("cache")).is_empty()).await;
+}
+
+#[tokio::test]
+async fn changes_survive_a_restart_and_unrecorded_files_do_not() {
+    let dir = tempfile::tempdir().unwrap();
+    let (bucket, _) = open(dir.path(), &["a", "b"], 0);
+    bucket.put("a".into(), "replaced".into()).await.unwrap();
+    bucket.put("a".into(), content(0..2_000_000).into()).await.unwrap();
+    bucket.overlay.change(|writer| writer.delete(&["b".into()])).await.unwrap().unwrap();
+    assert_eq!(files(dir.path().join("blobs")).len(), 1);
+    drop(bucket);
+    std::fs::write(dir.path().join("blobs/99"), "interrupted").unwrap();
+    let (bucket, _) = open(dir.path(), &["a", "b"], 0);
+    assert_eq!(read(&bucket, "a", 500_000..1_900_000).await, (content(500_000..1_900_000), true));
+    assert!(bucket.get("b").is_none());
+    assert_eq!(files(dir.path().join("blobs")).len(), 1);
+}
+
+#[tokio::test]
+async fn damage_in_the_overlay_is_an_error_and_deletes_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let (bucket, archive) = open(dir.path(), &[], 0);
+    bucket.put("a".into(), "right".into()).await.unwrap();
+    std::fs::write(&files(dir.path().join("blobs"))[0], "wrong").unwrap();
+    assert_eq!(read(&bucket, "a", 1..2).await, (Vec::new(), false));
+    drop(bucket);
+    std::fs::write(dir.path().join("overlay.redb"), "").unwrap();
+    assert!(LayeredBucket::open(dir.path(), std::iter::empty(), archive, 0).is_err());
+    assert_eq!(files(dir.path().join("blobs")).len(), 1);
+}
+
+#[tokio::test]
+async fn an_object_that_changes_during_its_export_stays_pending() {
+    let dir = tempfile::tempdir().unwrap();
+    let pending = |bucket: &LayeredBucket| bucket.pending_exports().into_iter().map(|one| one.key).collect::<Vec<_>>();
+    let (bucket, _) = open(dir.path(), &["a", "b"], 0);
+    let begun = bucket.pending_exports();
+    bucket.put("a".into(), Bytes::new()).await.unwrap();
+    bucket.set_exported(begun).await.unwrap();
+    assert_eq!(pending(&bucket), ["a"]);
+    drop(bucket);
+    assert_eq!(pending(&open(dir.path(), &["a", "b"], 0).0), ["a"]);
+}
+
+#[test]
+fn pages_of_any_size_list_each_name_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let (bucket, _) =
+        open(dir.path(), &["a", "p/", "p/a", "p/a/", "p/a/1", "p/a/\u{10ffff}z", "p/a0", "p/b/1", "q"], 0);
+    for max in 1..7 {
+        let (mut names, mut next) = (Vec::new(), Some(String::new()));
+        while let Some(after) = next {
+            let page = bucket.overlay.names.read().list("p/", "/", &after, max);
+            names.extend(page.objects.into_iter().map(|(key, _)| key).chain(page.prefixes));
+            next = page.next;
+        }
+        names.sort();
+        assert_eq!(names, ["p/", "p/a", "p/a/", "p/a0", "p/b/"], "pages of {max}");
+    }
+}

@@ -1,0 +1,181 @@
+//! `open` on a recorded Milvus, used through Milvus's S3 client.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use eyrie_tests::binaries::source_dir;
+use eyrie_tests::certificates::{Authority, Says};
+use eyrie_tests::client::Client;
+use eyrie_tests::files::files;
+use eyrie_tests::{peers, recorded_milvus};
+
+use crate::world::{PATIENCE, SECRET, World, has_all, output};
+
+const S3: &str = "http://127.0.0.1:9000";
+
+fn recorded() -> Result<World> {
+    let world = World::new("milvus: {bucket: {dir}/objects}")?;
+    recorded_milvus::write(&world.store, &world.path("objects"))?;
+    Ok(world)
+}
+
+fn client(world: &World, mode: &str, url: &str) -> Result<Command> {
+    let mut command = world.place.command(peers::s3_client()?);
+    command.args([mode, url, "a-bucket", SECRET]);
+    Ok(command)
+}
+
+fn ask(world: &World, mode: &str, url: &str) -> Result<String> {
+    Ok(output(&mut client(world, mode, url)?, 0)?.0)
+}
+
+fn assert_same_lines(found: &str, expected: &str) {
+    let different: Vec<_> = found.lines().zip(expected.lines()).filter(|(found, expected)| found != expected).collect();
+    assert!(different.is_empty() && found.len() == expected.len(), "{different:#?}");
+}
+
+#[test]
+fn calls_have_the_results_of_another_server_with_a_restore() -> Result<()> {
+    let mut world = recorded()?;
+    let other = world.s3(&["a-bucket"])?;
+    world.run(&format!("take --recipient {}", world.keygen()?))?;
+    world.run("restore --identity key --objects-only --to-bucket s3://a-bucket")?;
+    let expected = ask(&world, "calls", &other.endpoint())?;
+    has_all(&expected, &["412 PreconditionFailed", "404 NoSuchKey", "416 InvalidRange", "400 EntityTooSmall"])?;
+    let before = (files(&world.path("archive"))?, files(&world.path("objects"))?);
+
+    let mut opened = world.open("--identity key")?;
+    assert_same_lines(&ask(&world, "calls", S3)?, &expected);
+    let rejected = "put x 403 InvalidAccessKeyId\nput x 403 SignatureDoesNotMatch\nput x 403 AccessDenied\n\
+                    put x 403 SignatureDoesNotMatch\nput x 403 SignatureDoesNotMatch\nput x 400 BadDigest\n\
+                    get x 404 NoSuchKey\n";
+    assert_same_lines(&ask(&world, "rejected", S3)?, rejected);
+    opened.stop()?;
+    assert!(!std::fs::exists(opened.event("opened")?["directory"].as_str().context("a directory")?)?);
+
+    let authority = Authority::new(&world.path("authority"))?;
+    let pair = authority.issue("s3", Says::named("s3"))?;
+    let _opened =
+        world.open(&format!("--identity key --cache-size 0 --cert-file {} --key-file {}", pair.cert(), pair.key()))?;
+    let (found, _) = output(client(&world, "calls", "https://127.0.0.1:9000")?.arg(authority.certificate()), 0)?;
+    assert_same_lines(&found, &expected);
+    let mut trailers = world.place.command(peers::moto()?.join("bin/python"));
+    output(trailers.arg(source_dir().join("python/s3_trailers.py")).arg(SECRET).arg(authority.certificate()), 0)?;
+    assert!(before == (files(&world.path("archive"))?, files(&world.path("objects"))?));
+    Ok(())
+}
+
+#[test]
+fn kills_lose_no_write_and_the_promotion_continues() -> Result<()> {
+    let mut world = recorded()?;
+    let new = world.s3(&["a-bucket"])?;
+    world.run("take")?;
+    std::fs::write(world.path("slow.yaml"), "requests-per-sec: 20\nparallel: 2")?;
+    let (fast, slow) = ("--keep past --promote s3://a-bucket", "--promote-config slow.yaml");
+    for millis in (0..120).step_by(6) {
+        let _killed = world.start(&format!("open {fast} {slow}"))?;
+        std::thread::sleep(Duration::from_millis(millis));
+    }
+    let mut acknowledged = Vec::new();
+    for round in 0..if std::env::var_os("EYRIE_LONG").is_some() { 100 } else { 6 } {
+        let killed = world.open(&format!("{fast} {}", if round % 3 == 2 { "" } else { slow }))?;
+        world.run(&format!("eyrie ctl put round/{round} written"))?;
+        let mut writer = Client::start(client(&world, "write", S3)?)?;
+        writer.wait_for("deleted", round % 5, PATIENCE)?;
+        drop(killed);
+        assert!(writer.end(PATIENCE).is_err());
+        acknowledged.append(&mut writer.lines.lock().unwrap());
+    }
+    world.open(fast)?.event("promoted")?;
+    let archived = files(&world.path("archive/objects"))?.len();
+    std::fs::remove_dir_all(world.path("archive"))?;
+
+    let mut opened = world.open("--keep past")?;
+    let served = ask(&world, "dump", S3)?;
+    for line in acknowledged {
+        match line.strip_prefix("deleted ") {
+            Some(key) => assert!(!served.contains(&format!("{key} ")), "{key} is back"),
+            None => assert!(served.contains(&line), "lost: {line}"),
+        }
+    }
+    assert_eq!(served.lines().filter(|line| line.starts_with("get files/") && line.ends_with(']')).count(), archived);
+    has_all(&world.run("eyrie ctl get --prefix round/")?, &["round/0", "round/5"])?;
+    ask(&world, "calls", S3)?;
+    let served = ask(&world, "dump", S3)?;
+    opened.stop()?;
+    assert_eq!(opened.event("closed")?["promoted"], true);
+    let without_folders: String = served.split_inclusive('\n').filter(|line| !line.contains("/ [0")).collect();
+    assert_same_lines(&ask(&world, "dump", &new.endpoint())?, &without_folders);
+    Ok(())
+}
+
+#[test]
+fn a_damaged_object_is_not_served() -> Result<()> {
+    let world = recorded()?;
+    let objects = files(&world.path("objects"))?;
+    world.run("take")?;
+    let (name, mut content) = files(&world.path("archive/objects"))?.pop_last().context("an object")?;
+    let middle = content.len() / 2;
+    content[middle] ^= 1;
+    std::fs::write(world.path("archive/objects").join(&name), content)?;
+    let mut opened = world.open("")?;
+    let served = ask(&world, "dump", S3)?;
+    let failed: Vec<_> =
+        served.lines().filter_map(|line| line.strip_prefix("get files/")?.strip_suffix(" 503 SlowDown")).collect();
+    assert!(matches!(failed[..], [one] if objects.contains_key(one) && name.contains(one)), "{name}: {served}");
+    has_all(&opened.event("warned")?.to_string(), &["cannot serve the object", failed[0]])
+}
+
+#[test]
+fn settings_in_etcd_that_lead_to_the_source_are_removed() -> Result<()> {
+    let world = recorded()?;
+    for setting in ["minio/address", "kafka.brokerList", "proxy/maxFieldNum"] {
+        world.store.etcdctl_ok(&["put", &format!("by-dev/config/{setting}"), "1"])?;
+    }
+    world.run("take")?;
+    let _opened = world.open("")?;
+    assert_eq!(
+        world.run("eyrie ctl get --prefix by-dev/config/ --keys-only")?.trim(),
+        "by-dev/config/proxy/maxFieldNum"
+    );
+    Ok(())
+}
+
+#[test]
+fn what_could_lose_data_is_refused() -> Result<()> {
+    let world = recorded()?;
+    world.run(&format!("take --recipient {}", world.keygen()?))?;
+    world.refuses("open", "no private key")?;
+    world.refuses("open --identity key --keep data", "is not empty")?;
+    world.refuses("open --identity key --keep archive/past", "overlap")?;
+    let mut opened = world.open("--identity key --keep past")?;
+    world.refuses("open --identity key", "--listen-etcd")?;
+    world.refuses("open --keep past --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0", "another process")?;
+    opened.stop()?;
+    world.refuses("open --keep past", "no private key")?;
+    world.refuses("open --identity key --keep past --at 1", "leave out --at")?;
+    let promote = |to: &str| format!("--identity key --keep past --promote {}", world.path(to).display());
+    world.refuses(&format!("open {}", promote("objects")), "overlap")?;
+    world.refuses(&format!("open {}", promote("data")), "is not empty")?;
+    world.open(&promote("new"))?.event("promoted")?;
+    world.refuses(&format!("open {}", promote("other")), "is being promoted")?;
+
+    let complete = files(&world.path("new"))?;
+    std::fs::remove_dir_all(world.path("new/files/stats_log"))?;
+    world.open(&promote("new"))?.event("promoted")?;
+    assert!(files(&world.path("new"))? == complete, "lost copies are made again");
+    std::fs::write(world.path("new/files/written-directly"), "1")?;
+    world.refuses(&format!("open {}", promote("new")), "in use already")
+}
+
+#[test]
+fn a_directory_of_format_1_continues() -> Result<()> {
+    let world = World::new("")?;
+    let fixture = source_dir().join("released/opened-1.tar.zst");
+    output(Command::new("tar").arg("-xf").arg(fixture).current_dir(world.path("")), 0)?;
+    let _opened = world.open("--keep past")?;
+    assert_same_lines(&ask(&world, "dump", S3)?, &std::fs::read_to_string(world.path("objects.txt"))?);
+    assert_eq!(world.run("eyrie ctl get written --print-value-only")?, "while it was open\n");
+    Ok(())
+}
