@@ -80,7 +80,6 @@ def alter(name):
     """One change of each kind. The rows of the collection stay the same."""
     collection = Collection(name)
     collection.create_partition("winter")
-    collection.set_properties({"collection.autocompaction.enabled": "false"})
     utility.create_alias(name, "current")
     utility.drop_alias("current")
     db.create_database("zoo")

@@ -42,6 +42,11 @@ impl Client {
         Ok(Client { child, lines, reader: Some(reader) })
     }
 
+    /// Its process ID.
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Whether it still runs.
     pub fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))

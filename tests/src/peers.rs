@@ -51,7 +51,14 @@ __main__.main(['start', '--in-memory', '--host', '127.0.0.1', '--port', port, '-
 const KUBERNETES_PACKAGES: [&str; 1] = ["kubernetes-validate==1.37.0"];
 
 /// Packages of the npm registry for tests in a browser.
-const BROWSER_PACKAGES: [&str; 2] = ["playwright-core@1.64.1", "axe-core@4.14.1"];
+const BROWSER_PACKAGES: [&str; 6] = [
+    "ajv@8.20.0",
+    "typescript@5.9.3",
+    "openapi-typescript@7.13.0",
+    "prettier@3.10.3",
+    "playwright-core@1.64.1",
+    "axe-core@4.14.1",
+];
 
 /// Fetches all peers; what `scripts/test` runs before the tests, so that no test waits for a download.
 pub fn fetch_all() -> Result<()> {
@@ -156,7 +163,7 @@ pub fn s3_client() -> Result<PathBuf> {
     Ok(program)
 }
 
-/// A folder whose `node_modules` drive a browser and check the accessibility of pages.
+/// A folder whose `node_modules` drive a browser and check pages and their scripts.
 pub fn browser_tools() -> Result<PathBuf> {
     once("browser-tools", |dir| npm_install(dir, &BROWSER_PACKAGES))
 }

@@ -106,6 +106,8 @@ json     backup expire --config {dir}/eyrie.yaml
 json     backup restore --config {dir}/eyrie.yaml --at latest --data-dir {dir}/back --to-bucket {dir}/objects-back
 json     backup drill --config {dir}/eyrie.yaml
 goes-on  agent --config {dir}/eyrie.yaml
+goes-on  console --config {dir}/eyrie.yaml
+text     completion zsh
 json     mirror {dir}/archive {dir}/mirrored
 finds    doctor
 goes-on  up --data {dir}/up --port 32379

@@ -1,5 +1,6 @@
 //! A TCP listener with optional TLS, for the HTTP servers of the backup.
 
+use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -32,7 +33,7 @@ pub struct Listener {
     socket: TcpListener,
     address: SocketAddr,
     tls: Option<TlsAcceptor>,
-    handshakes: JoinSet<io::Result<(Box<dyn Connection>, SocketAddr)>>,
+    handshakes: JoinSet<io::Result<Box<dyn Connection>>>,
 }
 
 impl Listener {
@@ -57,8 +58,22 @@ impl Listener {
         format!("http{}://{}", if self.tls.is_some() { "s" } else { "" }, self.address)
     }
 
-    /// The next connection with its peer, after the handshake. Can be cancelled without losing one.
-    pub async fn accept(&mut self) -> (Box<dyn Connection>, SocketAddr) {
+    /// Runs a task for each connection, at most `limit` at once. Dropping the future ends them all.
+    pub async fn serve<F>(mut self, limit: usize, serve: impl Fn(Box<dyn Connection>) -> F) -> Infallible
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        let mut connections = JoinSet::new();
+        loop {
+            tokio::select! {
+                stream = self.accept(), if connections.len() < limit => drop(connections.spawn(serve(stream))),
+                Some(_) = connections.join_next() => {}
+            }
+        }
+    }
+
+    /// The next connection, after the handshake. Can be cancelled without losing one.
+    async fn accept(&mut self) -> Box<dyn Connection> {
         loop {
             let accepted = tokio::select! {
                 accepted = self.socket.accept(), if self.handshakes.len() < HANDSHAKES_MAX => accepted,
@@ -67,14 +82,14 @@ impl Listener {
                     _ => continue,
                 },
             };
-            let Ok((stream, peer)) = accepted else {
+            let Ok((stream, _)) = accepted else {
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             };
             let _ = stream.set_nodelay(true);
-            let Some(tls) = &self.tls else { return (Box::new(stream), peer) };
+            let Some(tls) = &self.tls else { return Box::new(stream) };
             let handshake = tokio::time::timeout(HANDSHAKE_LIMIT, tls.accept(stream));
-            self.handshakes.spawn(async move { Ok((Box::new(handshake.await??) as Box<dyn Connection>, peer)) });
+            self.handshakes.spawn(async move { Ok(Box::new(handshake.await??) as Box<dyn Connection>) });
         }
     }
 }

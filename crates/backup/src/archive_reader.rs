@@ -45,6 +45,11 @@ pub struct ArchiveReader {
     pub scratch: PathBuf,
 }
 
+/// Receives changes of keys.
+pub trait Visitor: FnMut(&Event) + Send {}
+
+impl<F: FnMut(&Event) + Send> Visitor for F {}
+
 /// A downloaded and verified full snapshot.
 pub(crate) struct Snapshot {
     file: SnapshotFile,
@@ -79,9 +84,34 @@ impl ArchiveReader {
     /// The live keys at a recovery point.
     ///
     /// # Errors
-    /// As [`keys_at`].
+    /// As [`full`] and [`tail`].
+    #[boxed]
     pub async fn keys(&self, point: &RecoveryPoint) -> Result<KeySpace> {
-        keys_at(&self.bucket, point, &self.identities, &self.scratch).await
+        let mut pairs = BTreeMap::new();
+        let mut apply = |event: &Event| match event {
+            Event::Put { key, value, .. } => drop(pairs.insert(key.clone(), value.clone())),
+            Event::Delete { key } => drop(pairs.remove(key)),
+        };
+        let (revision, at_ms) = self.visit(point, &mut apply).await?;
+        Ok(KeySpace { revision, at_ms, pairs })
+    }
+
+    /// Visits changes that together give the live keys at a recovery point. Returns its revision and time.
+    ///
+    /// # Errors
+    /// As [`full`] and [`tail`].
+    #[boxed]
+    pub async fn visit(&self, point: &RecoveryPoint, visit: &mut dyn Visitor) -> Result<(Revision, UnixMillis)> {
+        let taken = &point.full.taken;
+        self.snapshot(taken).await?.visit(&mut *visit)?;
+        let mut last = (taken.revision, taken.taken_at_ms);
+        tail(&self.bucket, point, &self.identities, |changes| {
+            changes.events.iter().for_each(&mut *visit);
+            last = (Revision(changes.revision.0), UnixMillis(i64::try_from(changes.received_at.0).unwrap_or(i64::MAX)));
+            Ok(())
+        })
+        .await?;
+        Ok(last)
     }
 
     pub(crate) async fn snapshot(&self, taken: &record::FullTaken) -> Result<Snapshot> {
@@ -116,28 +146,14 @@ impl KeySpace {
     /// The source does not respond, or rejects the request.
     #[boxed]
     pub async fn of_source(source: &Source) -> Result<Self> {
-        let revision = source.fit_members().await?.iter().map(|member| member.revision.0).max().unwrap_or(0);
-        let mut space = Self { revision: Revision(revision), at_ms: crate::catalog::now(), pairs: BTreeMap::new() };
-        match source.pairs_at(eyrie_state::Revision(revision), |kv| drop(space.pairs.insert(kv.key, kv.value))).await? {
-            true => Ok(space),
-            false => Err(Error::new(ErrorKind::SourceUnavailable, "the source was compacted while its keys were read")),
-        }
+        let mut pairs = BTreeMap::new();
+        let revision = source.pairs_now(b"", |kv| drop(pairs.insert(kv.key, kv.value))).await?;
+        Ok(Self { revision: Revision(revision.0), at_ms: crate::catalog::now(), pairs })
     }
 
     /// Keys and values, in key order.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> + Clone {
         self.pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref()))
-    }
-
-    fn take(&mut self, revised: RevisionChanges) {
-        for event in revised.events {
-            match event {
-                Event::Put { key, value, .. } => drop(self.pairs.insert(key, value)),
-                Event::Delete { key } => drop(self.pairs.remove(&key)),
-            }
-        }
-        self.revision = Revision(revised.revision.0);
-        self.at_ms = UnixMillis(i64::try_from(revised.received_at.0).unwrap_or(i64::MAX));
     }
 
     /// Describes every Milvus instance in the key space; for an unsupported layout, returns the reason.
@@ -268,18 +284,9 @@ pub async fn keys_at(
     identities: &Identities,
     scratch: &Path,
 ) -> Result<KeySpace> {
-    let file = full(bucket, &point.full.taken, identities, scratch).await?;
-    let mut space = KeySpace::default();
-    source::history(&file, |revised| space.take(revised))
-        .map_err(|fault| invalid_database(&point.full.taken.stored.path, &fault))?;
-    space.revision = space.revision.max(point.full.taken.revision);
-    space.at_ms = point.full.taken.taken_at_ms;
-    tail(bucket, point, identities, |revised| {
-        space.take(revised);
-        Ok(())
-    })
-    .await?;
-    Ok(space)
+    ArchiveReader { bucket: bucket.clone(), identities: identities.clone(), scratch: scratch.to_owned() }
+        .keys(point)
+        .await
 }
 
 fn is_wanted(stop: &EndBound, revised: &RevisionChanges) -> bool {

@@ -80,30 +80,23 @@ pub async fn read(bucket: &Bucket, pin: Option<Link>) -> Result<Reading> {
     }
 }
 
-/// Adds the records that were written since the catalog was read, with one request each. Returns whether there were any.
+/// The catalog with the records that were written since it was read, with one request each; `None` if there are none.
 ///
 /// # Errors
 /// As [`read`].
 #[boxed]
-pub async fn refresh(bucket: &Bucket, reading: &mut Reading) -> Result<bool> {
-    let before = reading.catalog.head();
-    let name = eyrie_archive::names::record;
-    let is_current = loop {
-        let head = reading.catalog.head();
-        match bucket.read(name(head.seq.next()).as_str()).await {
-            Ok(bytes) if reading.catalog.follow(bytes.to_vec()) => {}
-            Ok(_) => break false,
+pub async fn read_newer(bucket: &Bucket, known: &Reading) -> Result<Option<Reading>> {
+    let (name, mut newer) = (eyrie_archive::names::record, None::<Reading>);
+    loop {
+        let head = newer.as_ref().unwrap_or(known).catalog.head().seq;
+        match bucket.read(name(head.next()).as_str()).await {
+            Ok(bytes) if newer.get_or_insert_with(|| known.clone()).catalog.follow(bytes.to_vec()) => {}
+            Err(error) if !error.is_not_found() => return Err(error.into()),
             // the next record is also missing if retention has deleted it, or if the archive is gone
-            Err(error) if error.is_not_found() => {
-                break head != before || bucket.stat(name(head.seq).as_str()).await?.is_some();
-            }
-            Err(error) => return Err(error.into()),
+            Err(_) if newer.is_some() || bucket.stat(name(head).as_str()).await?.is_some() => return Ok(newer),
+            _ => return read(bucket, Some(known.catalog.head())).await.map(Some),
         }
-    };
-    if !is_current {
-        *reading = read(bucket, Some(reading.catalog.head())).await?;
     }
-    Ok(reading.catalog.head() != before)
 }
 
 fn unreadable(bucket: &Bucket, cause: &Unreadable) -> Error {

@@ -12,7 +12,7 @@ use eyrie_object_storage::bucket::{Bucket, BucketConfig, SecretSource};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::agent::AgentSection;
+use crate::agent::{AgentSection, ConsoleSection};
 use crate::limits::{SEGMENT_AGE, SEGMENT_LEN};
 use crate::pin::{PinFile, state_folder};
 use crate::source::SourceConfig;
@@ -44,6 +44,9 @@ pub struct Config {
     /// Schedules of `eyrie agent`.
     #[serde(default)]
     pub agent: AgentSection,
+    /// The web console.
+    #[serde(default)]
+    pub console: ConsoleSection,
     /// Directory for local state; default: the system's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<PathBuf>,
@@ -181,6 +184,9 @@ impl Config {
         if self.tail.segment_age_ms < 50 || self.tail.segment_age_ms > 600_000 {
             return Err(invalid("`tail.segment-age-ms` must be between 50 and 600000"));
         }
+        if self.console.cert_file.is_some() != self.console.key_file.is_some() {
+            return Err(invalid("only one of `console.cert-file` and `console.key-file` is set; set both or neither"));
+        }
         self.retention.check()?;
         if let Some(logical) = &self.logical {
             logical.check().map_err(invalid)?;
@@ -217,6 +223,7 @@ impl Config {
             retention: Policy::default(),
             logical: None,
             agent: AgentSection::default(),
+            console: ConsoleSection::default(),
             state: None,
         }
     }

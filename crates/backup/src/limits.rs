@@ -215,3 +215,7 @@ pub const DRILL_CACHE_LEN: u64 = 2 << 30;
 pub const DRILL_MILVUS_POLL: Duration = Duration::from_millis(250);
 /// Quota in bytes of the store of a drill or an opened point in time: larger than any metadata of Milvus.
 pub const RESTORED_QUOTA: i64 = 16 << 30;
+/// Messages of the agent that are kept for the console.
+pub const LOG_LINES: usize = 200;
+/// Characters of each.
+pub const LOG_LINE_CHARS: usize = 1000;

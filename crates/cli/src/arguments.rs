@@ -115,6 +115,7 @@ mod tests {
         for command in [
             crate::agent::Arguments::command(),
             crate::backup::Arguments::command(),
+            crate::console::Arguments::command(),
             crate::doctor::Args::command(),
             crate::milvus_backup::Arguments::command(),
             crate::mirror::Arguments::command(),

@@ -5,6 +5,8 @@
 mod agent;
 mod arguments;
 mod backup;
+mod completion;
+mod console;
 mod doctor;
 mod local_store;
 mod memory;
@@ -28,15 +30,17 @@ use std::process::exit;
 const HELP: &str = "\
 Eyrie: an etcd-compatible metadata store, and backup for Milvus.
 
-  eyrie up         start a local store without configuration
+  eyrie up         start a local store with backup and console, without configuration
   eyrie serve      start a member with etcd's flags, ETCD_* variables or --config-file
   eyrie ctl        send requests to a member, as etcdctl does    (eyrie ctl put foo bar)
   eyrie utl        work on files of a stopped member, as etcdutl (eyrie utl snapshot restore ...)
   eyrie backup     back up Milvus to a bucket, and restore it    (eyrie backup take --config eyrie.yaml)
   eyrie agent      run all backup tasks as a daemon              (eyrie agent --config eyrie.yaml)
+  eyrie console    serve the web console without an agent        (eyrie console --config eyrie.yaml)
   eyrie milvus-backup  back up collections through Milvus's API, as milvus-backup and in its format
   eyrie mirror     synchronize one bucket or folder to another   (eyrie mirror /data s3://backup/data)
   eyrie doctor     diagnose an Eyrie or etcd cluster
+  eyrie completion print the completion script for a shell       (eyrie completion bash)
   eyrie version    print the version
 
 Called etcd, etcdctl, etcdutl or milvus-backup (by a link of that name), it acts as that program.
@@ -71,6 +75,8 @@ fn eyrie(program: &str, mut args: Vec<OsString>) -> i32 {
         "backup" => backup::run(args),
         "milvus-backup" => milvus_backup::run(&format!("{program} milvus-backup"), args),
         "agent" => agent::run(args),
+        "console" => console::run(args),
+        "completion" => completion::run(args),
         "mirror" => mirror::run(program, args),
         "doctor" => doctor::run(args),
         command if proxy::COMMANDS.contains(&command) => proxy::refuse(command),
@@ -83,9 +89,8 @@ fn eyrie(program: &str, mut args: Vec<OsString>) -> i32 {
             0
         }
         other => {
-            let commands =
-                ["up", "serve", "ctl", "utl", "backup", "milvus-backup", "agent", "mirror", "doctor", "version"];
-            let near = serve::flags::nearest_of(other, commands.into_iter());
+            let all = completion::all_commands();
+            let near = serve::flags::nearest_of(other, all.get_subcommands().map(clap::Command::get_name));
             let hint = near.map(|near| format!(" Did you mean `{program} {near}`?")).unwrap_or_default();
             eprintln!("There is no command `{other}`.{hint}\n\n{HELP}");
             2

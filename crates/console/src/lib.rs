@@ -1,1 +1,27 @@
-//! x
+//! The web console, and the JSON API that it and scripts use.
+//!
+//! ```text
+//! browser ─▶ server: assets ─▶ access: host, origin, token ─▶ api
+//!                                                              ├─▶ archive: catalog and events, followed in the background
+//!                                                              ├─▶ cluster: samples of the last hour
+//!                                                              ├─▶ moment: keys of the source or the archive, read per request
+//!                                                              └─▶ the agent's status and jobs
+//! ```
+//! It runs on threads of its own, so that no page delays the backup. It never restores or changes keys: it shows the
+//! commands that do. The pages are in `web/`, the API's definition is `openapi.yaml`.
+
+mod access;
+mod api;
+mod archive;
+mod assets;
+mod cluster;
+mod commands;
+mod events;
+mod limits;
+mod moment;
+mod protection;
+mod ranges;
+mod server;
+
+pub use self::cluster::{ClusterView, Finding, Histogram, Inspector, MemberView};
+pub use self::server::{Console, Setup};

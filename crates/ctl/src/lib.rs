@@ -28,12 +28,18 @@ use exit::{Done, Failure};
 pub use go::size;
 pub use print::{Format, NamedValue};
 use screen::error_line;
+pub use screen::progress_bar;
 use tree::{ETCDCTL, Run};
 
 /// Runs `etcdutl` with these arguments (without the program name) and returns its exit code.
 ///
 /// Required by the deprecated `snapshot status` and `snapshot restore`, which read and write snapshot files.
 pub type Local = fn(Vec<OsString>) -> i32;
+
+/// The declarations of all commands.
+pub fn commands() -> &'static cli::Command<impl Sized> {
+    ETCDCTL.root
+}
 
 /// Runs one invocation of `etcdctl` and returns its exit code.
 ///

@@ -4,6 +4,8 @@
 
 use std::io::Write;
 
+use indicatif::{ProgressBar, ProgressStyle};
+
 /// Exit code after the reader closed the pipe (128 + SIGPIPE).
 const CLOSED_PIPE: i32 = 141;
 
@@ -13,6 +15,17 @@ pub(crate) fn out(bytes: impl AsRef<[u8]>) {
     if stdout.write_all(bytes.as_ref()).and_then(|()| stdout.flush()).is_err() {
         std::process::exit(CLOSED_PIPE);
     }
+}
+
+/// The columns of the terminal, if standard output is one.
+pub(crate) fn width() -> Option<usize> {
+    Some(rustix::termios::tcgetwinsize(std::io::stdout()).ok()?.ws_col.into()).filter(|columns| *columns > 0)
+}
+
+/// A progress bar for bytes. It shows only if standard error is a terminal, and disappears on drop.
+pub fn progress_bar() -> ProgressBar {
+    let style = ProgressStyle::with_template("{msg}[{wide_bar}] {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left");
+    ProgressBar::no_length().with_style(style.expect("the template is valid").progress_chars("=> "))
 }
 
 /// Writes one line to standard output.

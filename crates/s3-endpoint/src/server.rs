@@ -11,7 +11,6 @@ use s3s::auth::{S3Auth, SecretKey};
 use s3s::host::{S3Host, VirtualHost};
 use s3s::service::S3ServiceBuilder;
 use s3s::{S3Result, s3_error};
-use tokio::task::JoinSet;
 
 use crate::api::{Api, Warn};
 use crate::bucket::LayeredBucket;
@@ -38,7 +37,7 @@ impl Access {
 /// Serves the bucket until the future is dropped, which closes all connections. `warn` receives the failures that an
 /// operator must know.
 pub async fn serve(
-    mut listener: Listener,
+    listener: Listener,
     bucket: LayeredBucket,
     access: Access,
     warn: Arc<dyn Fn(String) + Send + Sync>,
@@ -51,15 +50,7 @@ pub async fn serve(
     let service = service.build();
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(IDLE_LIMIT).max_buf_size(BLOCK_LEN);
-    let mut connections = JoinSet::new();
-    loop {
-        tokio::select! {
-            (stream, _) = listener.accept(), if connections.len() < CONNECTIONS_MAX => {
-                connections.spawn(http.serve_connection(TokioIo::new(stream), service.clone()));
-            }
-            Some(_) = connections.join_next() => {}
-        }
-    }
+    listener.serve(CONNECTIONS_MAX, move |stream| http.serve_connection(TokioIo::new(stream), service.clone())).await
 }
 
 #[derive(Clone)]

@@ -1,5 +1,6 @@
-//! Looking at the past: `backup history`, `diff`, `open` and `drill --milvus`.
+//! Looking at the past: `backup history`, `diff`, `open`, `drill --milvus` and the console.
 
+mod console;
 mod history;
 mod opened;
 mod real_milvus;

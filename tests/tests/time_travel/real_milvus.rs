@@ -61,7 +61,6 @@ fn history_shows_the_drop(world: &World) -> Result<i64> {
         "of `birds` created (on `vector`: IVF_FLAT",
         "collection `birds` loaded",
         "partition `winter` of `fish` created",
-        "collection `fish` altered (collection.autocompaction.enabled set to false)",
         "alias `current` of `fish` created",
         "alias `current` of `fish` dropped",
         "database `zoo` created",

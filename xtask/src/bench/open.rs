@@ -27,7 +27,7 @@ cargo xtask bench open [options]
   --rounds N      rounds for each size, of which the first has a restore (5)
   --s3 BUCKET     keep the archive in this empty bucket instead of a folder; its server and keys are
                   AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
-  --dir DIR       where objects and archives lie (<target>/bench/open)
+  --dir DIR       where its folder `open` with objects and archives lies (<target>/bench)
 Milvus and upstream's etcd come from <target>/peers. EYRIE_BIN names another binary.";
 
 /// The size of the slices of an index.
@@ -203,7 +203,7 @@ impl Bench {
 
     fn restore_and_ask(&self) -> Result<[f64; 3]> {
         let (dir, began) = (self.round()?, now()?);
-        run(self.backup(&["restore", "--data-dir", "round/store", "--to-bucket"]).arg(dir.join("objects")))?;
+        run(self.backup(&["restore", "--data-dir", "round/store"]).arg("--to-bucket").arg(dir.join("objects")))?;
         let addresses: Vec<_> =
             free_ports(2)?.into_iter().map(|port| SocketAddr::from(([127, 0, 0, 1], port))).collect();
         let mut serve = Command::new(&self.eyrie);

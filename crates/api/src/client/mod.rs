@@ -21,7 +21,7 @@ pub use connect::dial;
 pub use failure::{CallError, os_error};
 pub use page::{Page, page};
 use prost::Message;
-pub use range::RangeReader;
+pub use range::{RangeReader, prefix_end};
 pub use session::Session;
 pub(crate) use tls::identity;
 pub use tls::{Tls, TlsFiles};

@@ -1,5 +1,6 @@
 //! Reads a large range at one revision: as a stream, or in pages from servers that have no streams.
 
+use prost::bytes::Bytes;
 use tonic::Streaming;
 
 use super::{CallError, Client, Deadline, Repeat};
@@ -37,6 +38,18 @@ enum Next {
     /// This stream, and whether it has returned anything.
     Stream(Box<Streaming<RangeStreamResponse>>, bool),
     End,
+}
+
+/// The end of the range that contains all keys with the given prefix.
+pub fn prefix_end(prefix: &[u8]) -> Bytes {
+    match prefix.iter().rposition(|byte| *byte != 0xff) {
+        Some(at) => {
+            let mut end = prefix[..=at].to_vec();
+            end[at] += 1;
+            end.into()
+        }
+        None => Bytes::from_static(b"\0"),
+    }
 }
 
 impl Client {

@@ -1,4 +1,4 @@
-//! The `agent` section of `eyrie.yaml`.
+//! The sections `agent` and `console` of `eyrie.yaml`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -70,6 +70,40 @@ pub struct Target {
     /// A program and its arguments; it receives the same JSON on standard input.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub command: Vec<String>,
+}
+
+/// The web console.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields, default)]
+pub struct ConsoleSection {
+    /// Whether the agent serves it.
+    pub enabled: bool,
+    /// Its address. Without one: port 9280 on loopback, or a free port if that is in use.
+    pub listen: Option<SocketAddr>,
+    /// The token for reading.
+    pub read_token: Option<SecretSource>,
+    /// The token for reading, and for running, pausing and cancelling jobs.
+    pub admin_token: Option<SecretSource>,
+    /// The certificate, for TLS.
+    pub cert_file: Option<PathBuf>,
+    /// Its private key.
+    pub key_file: Option<PathBuf>,
+    /// The private key of an encrypted archive, to show its content.
+    pub identity: Option<SecretSource>,
+}
+
+impl Default for ConsoleSection {
+    fn default() -> Self {
+        let (listen, read_token, admin_token, cert_file, key_file, identity) = Default::default();
+        Self { enabled: true, listen, read_token, admin_token, cert_file, key_file, identity }
+    }
+}
+
+impl ConsoleSection {
+    /// The address to try.
+    pub fn address(&self) -> SocketAddr {
+        self.listen.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 9280)))
+    }
 }
 
 impl Default for AgentSection {

@@ -121,15 +121,16 @@ impl JobHistory {
         self.written.jobs.as_ref().and_then(|jobs| jobs.get(job.name())).cloned().unwrap_or_default()
     }
 
-    /// The job to run now, if any.
-    pub(super) fn due(&self, section: &AgentSection, now: TimeMs) -> Option<Job> {
-        let now_ms = i64::try_from(now.0).unwrap_or(i64::MAX);
-        Job::ALL.into_iter().find(|job| {
+    /// When each scheduled job is due, in milliseconds since 1970. A failed one waits for its retry.
+    pub(super) fn schedule(&self, section: &AgentSection, now: TimeMs) -> BTreeMap<Job, u64> {
+        let signed = |millis: u64| i64::try_from(millis).unwrap_or(i64::MAX);
+        let due = |job: Job| {
             let last = self.written.ran_at_ms.get(job.name()).copied().unwrap_or_default();
-            let last = i64::try_from(last).unwrap_or(i64::MAX);
-            let waits = self.failed.get(job).is_some_and(|(times, at)| now.0.saturating_sub(*at) < pause(*times));
-            job.when(section).is_due(last, now_ms, section.time_zone) && !waits
-        })
+            let scheduled = job.when(section).due(signed(last), signed(now.0), section.time_zone)?;
+            let retry = self.failed.get(&job).map_or(0, |(times, at)| at.saturating_add(pause(*times)));
+            Some((job, u64::try_from(scheduled).ok()?.max(retry)))
+        };
+        Job::ALL.into_iter().filter_map(due).collect()
     }
 
     /// Records a completed run that started at `began`; the job is next due at its first scheduled time after that.
@@ -186,6 +187,13 @@ fn pause(times: u32) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::agent::JobControl;
+
+    impl JobHistory {
+        fn due(&self, section: &AgentSection, now: TimeMs) -> Option<Job> {
+            JobControl::default().next(self.schedule(section, now), now)
+        }
+    }
     use crate::agent::When;
 
     const HOUR: u64 = 3_600_000;

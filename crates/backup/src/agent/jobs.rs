@@ -8,16 +8,17 @@ use eyrie_archive::record::Drilled;
 use eyrie_milvus_backup::scheduled::{self, ScheduledRun};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
-use eyrie_object_storage::progress::{Event, Reporter};
+use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::time::TimeMs;
 
+use super::AgentHandle;
 use super::config::AgentSection;
 use super::job_history::JobResult;
 use super::schedule::When;
 use super::status::{Status, drill_result};
 use crate::catalog;
 use crate::config::Config;
-use crate::drill::{self, DrillReport, DrillRequest};
+use crate::drill::{self, DrillRequest};
 use crate::expire::Outcome;
 use crate::objects;
 use crate::snapshot::BackupJob;
@@ -61,7 +62,13 @@ impl Job {
         }
     }
 
-    pub(super) fn when(self, section: &AgentSection) -> &When {
+    /// Whether it can be stopped while it runs. Retention must complete the deletions that it has recorded.
+    pub fn can_be_cancelled(self) -> bool {
+        self != Self::Expire
+    }
+
+    /// Its schedule.
+    pub fn when(self, section: &AgentSection) -> &When {
         match self {
             Self::Full => &section.full,
             Self::Reconcile => &section.reconcile,
@@ -114,17 +121,23 @@ fn damage(report: &Report) -> String {
 ///
 /// # Errors
 /// The reason for the failure.
-pub(super) async fn run(job: Job, backup: &BackupJob, tail: &TailHandle, status: &Status) -> Result<JobReport, String> {
+pub(super) async fn run(
+    job: Job,
+    backup: &BackupJob,
+    tail: &TailHandle,
+    agent: &AgentHandle,
+) -> Result<JobReport, String> {
+    let reporter = agent.jobs.reporter(backup.reporter.clone());
     let seed = TimeMs::now().0;
     let percent = f64::from(backup.config.agent.sample_percent);
     match job {
-        Job::Full => full(tail, status).await,
+        Job::Full => full(tail, &agent.status).await,
         Job::Reconcile => verify(backup, tail, CheckDepth::Structure).await,
         Job::Verify => verify(backup, tail, CheckDepth::Sample { percent, seed }).await,
         Job::VerifyData => verify(backup, tail, CheckDepth::Data).await,
         Job::Expire => expire(backup, tail).await,
-        Job::Drill => drill(backup, tail).await,
-        Job::Logical => logical(backup).await,
+        Job::Drill => drill(backup, tail, reporter).await,
+        Job::Logical => logical(backup, reporter).await,
     }
 }
 
@@ -179,9 +192,8 @@ async fn expire(backup: &BackupJob, tail: &TailHandle) -> Result<JobReport, Stri
     }
 }
 
-/// Runs a restore drill and records its result. Runs on a separate thread, since long computations would block the
-/// tail.
-async fn drill(backup: &BackupJob, tail: &TailHandle) -> Result<JobReport, String> {
+/// Runs a restore drill and records its result.
+async fn drill(backup: &BackupJob, tail: &TailHandle, reporter: Reporter) -> Result<JobReport, String> {
     let section = &backup.config.agent;
     let identities = Identities::load(section.drill_identity.as_ref()).map_err(|error| error.to_string())?;
     let program =
@@ -192,50 +204,42 @@ async fn drill(backup: &BackupJob, tail: &TailHandle) -> Result<JobReport, Strin
         pin: backup.config.pin(&backup.archive).read().ok().flatten(),
         ..DrillRequest::new(program, scratch.unwrap_or_else(std::env::temp_dir))
     };
-    let (config, (sender, ended)) = (backup.config.archive.clone(), tokio::sync::oneshot::channel());
-    std::thread::Builder::new()
-        .name("drill".into())
-        .spawn(move || {
-            // open the bucket again: connections are bound to the runtime that created them
-            let run = || -> Result<DrillReport, String> {
-                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-                let runtime = runtime.map_err(|error| error.to_string())?;
-                let archive = Bucket::open(&config).map_err(|error| error.to_string())?;
-                let report = runtime.block_on(drill::drill(&archive, &identities, &request, &Reporter::none()));
-                report.map_err(|error| error.to_string())
-            };
-            let _ = sender.send(run());
-        })
-        .map_err(|error| format!("cannot start a thread for the drill: {error}"))?;
-    let report = ended.await.map_err(|_| "the drill stopped unexpectedly".to_owned())??;
+    // open the bucket again: connections are bound to the runtime that created them
+    let config = backup.config.archive.clone();
+    let report = on_own_thread(Job::Drill, async move || {
+        drill::drill(&Bucket::open(&config)?, &identities, &request, &reporter).await
+    })
+    .await?;
     let Some(drilled) = report.record() else { return Err(report.wrong.join("; ")) };
     let recorded = tail.record(vec![RecordBody::Drilled(drilled.clone())]).await;
     recorded.map_err(|error| error.to_string())?;
     Ok(JobReport::Drilled(Box::new(drilled)))
 }
 
-/// Takes a logical backup. Runs on a separate thread, since hashing would block the tail.
-async fn logical(backup: &BackupJob) -> Result<JobReport, String> {
+async fn logical(backup: &BackupJob, reporter: Reporter) -> Result<JobReport, String> {
     let section = backup.config.logical.clone().ok_or("there is no section `logical` in eyrie.yaml")?;
-    let (outer, (sender, ended)) = (backup.reporter.clone(), tokio::sync::oneshot::channel());
-    let reporter = Reporter::new(move |event| {
-        if matches!(event, Event::Info(_) | Event::Warning(_)) {
-            outer.report(event);
-        }
-    });
-    std::thread::Builder::new()
-        .name("logical".into())
-        .spawn(move || {
-            let run = || -> Result<ScheduledRun, String> {
-                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-                let runtime = runtime.map_err(|error| error.to_string())?;
-                runtime.block_on(scheduled::run(&section, &reporter)).map_err(|error| error.to_string())
-            };
-            let _ = sender.send(run());
-        })
-        .map_err(|error| format!("cannot start a thread for the logical backup: {error}"))?;
-    let ran = ended.await.map_err(|_| "the logical backup stopped unexpectedly".to_owned())??;
+    let ran = on_own_thread(Job::Logical, async move || scheduled::run(&section, &reporter).await).await?;
     Ok(JobReport::Logical(Box::new(ran)))
+}
+
+/// Runs work whose computations would block the tail. Dropping the future stops it.
+async fn on_own_thread<T: Send + 'static, E: ToString>(
+    job: Job,
+    work: impl AsyncFnOnce() -> Result<T, E> + Send + 'static,
+) -> Result<T, String> {
+    let (mut sender, ended) = tokio::sync::oneshot::channel();
+    let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Err(error) => drop(sender.send(Err(error.to_string()))),
+        Ok(runtime) => runtime.block_on(async {
+            tokio::select! {
+                result = work() => drop(sender.send(result.map_err(|error| error.to_string()))),
+                () = sender.closed() => {}
+            }
+        }),
+    };
+    let thread = std::thread::Builder::new().name(job.name().into()).spawn(run);
+    thread.map_err(|error| format!("cannot start a thread for the job {}: {error}", job.name()))?;
+    ended.await.map_err(|_| format!("the job {} stopped unexpectedly", job.name()))?
 }
 
 /// Path of the job history file.

@@ -8,6 +8,7 @@
 //! `tail/retry_policy.rs` decides which failures end the agent.
 
 mod config;
+mod control;
 mod http;
 mod job_history;
 mod jobs;
@@ -28,7 +29,8 @@ use eyrie_object_storage::time::TimeMs;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-pub use self::config::{AgentSection, Target};
+pub use self::config::{AgentSection, ConsoleSection, Target};
+pub use self::control::{JobControl, Jobs, LogLine, RunningJob};
 use self::http::Pages;
 use self::job_history::JobHistory;
 pub use self::job_history::{JobResult, JobState};
@@ -65,6 +67,16 @@ pub struct Agent {
     options: StartOptions,
     archive: Bucket,
     listener: TcpListener,
+    handle: AgentHandle,
+}
+
+/// What a console sees and controls of an agent.
+#[derive(Debug, Clone, Default)]
+pub struct AgentHandle {
+    /// The state of the backup, and the results of jobs.
+    pub status: Arc<Status>,
+    /// The jobs.
+    pub jobs: JobControl,
 }
 
 impl std::fmt::Debug for Agent {
@@ -90,7 +102,12 @@ impl Agent {
                 .context(format!("cannot listen on {listen}"))
                 .advise("set another address in `agent.listen`")
         })?;
-        Ok(Self { config, options, archive, listener })
+        Ok(Self { config, options, archive, listener, handle: AgentHandle::default() })
+    }
+
+    /// Its handle.
+    pub fn handle(&self) -> AgentHandle {
+        self.handle.clone()
     }
 
     /// Runs until `stop` completes. Calls `ready` when the source is watched for the first time.
@@ -109,12 +126,12 @@ impl Agent {
 
     #[boxed(?Send)]
     async fn run_until(self, ready: Box<dyn Fn() + Send + Sync>, reporter: Reporter, stopped: Stopped) -> Result<()> {
-        let Self { config, options, archive, listener } = self;
-        let status = Arc::new(Status::default());
+        let Self { config, options, archive, listener, handle } = self;
+        let status = &handle.status;
         let pages = Pages { status: status.clone(), healthy_lag: Duration::from_secs(config.agent.healthy_lag_secs) };
         let server = tokio::spawn(http::serve_pages(listener, pages, stopped.clone().wait()));
         let (notices, delivered) = Notifications::begin(config.agent.notify.clone(), status.clone());
-        let dispatcher = EventDispatcher { notices, archive: archive.to_string(), status };
+        let dispatcher = EventDispatcher { notices, archive: archive.to_string(), agent: handle };
         let reporter = dispatching(&reporter, &dispatcher, ready);
         let outcome = Supervisor { config, options, archive, reporter, dispatcher, stopped }.run().await;
         server.abort();
@@ -132,7 +149,8 @@ fn dispatching(
 ) -> Reporter {
     let (reporter, dispatcher, once) = (reporter.clone(), dispatcher.clone(), std::sync::Once::new());
     Reporter::new(move |event| {
-        dispatcher.status.update(&event, TimeMs::now());
+        dispatcher.agent.status.update(&event, TimeMs::now());
+        dispatcher.agent.jobs.observe(&event);
         match &event {
             Event::Begun { .. } => once.call_once(&ready),
             Event::Failed { what: "history", message } => {
@@ -160,9 +178,9 @@ impl Supervisor {
         let mut failing = false;
         let mut history = JobHistory::open(jobs::history_path(&self.config, &self.archive), TimeMs::now());
         for job in Job::ALL {
-            self.dispatcher.status.set_job(job, history.state(job));
+            self.dispatcher.agent.status.set_job(job, history.state(job));
         }
-        self.dispatcher.status.locked(history.locked_files());
+        self.dispatcher.agent.status.locked(history.locked_files());
         loop {
             let error = match self.follow(&mut history, &retry).await {
                 Ok(()) => return Ok(()),
@@ -172,7 +190,8 @@ impl Supervisor {
                 return Ok(());
             }
             let message = error.to_string();
-            self.dispatcher.status.tail_failed(message.clone());
+            self.dispatcher.agent.status.tail_failed(message.clone());
+            self.dispatcher.agent.jobs.ended("interrupted");
             if error.kind == ErrorKind::WriterActive && self.options.standby {
                 self.pause(STANDBY_EVERY).await;
                 continue;
@@ -224,13 +243,21 @@ impl Supervisor {
         handle: &TailHandle,
         history: &mut JobHistory,
     ) -> std::convert::Infallible {
-        let status = &self.dispatcher.status;
+        let agent @ AgentHandle { status, jobs: control } = &self.dispatcher.agent;
         self.read_catalog(backup).await;
         loop {
             tokio::time::sleep(SCHEDULE_TICK).await;
             let began = TimeMs::now();
-            let Some(job) = history.due(&self.config.agent, began).filter(|_| status.now().running) else { continue };
-            let outcome = jobs::run(job, backup, handle, status).await;
+            let next = control.next(history.schedule(&self.config.agent, began), began);
+            let Some(job) = next.filter(|_| status.now().running) else { continue };
+            let Some(outcome) = control.run(job, jobs::run(job, backup, handle, agent)).await else {
+                if job == Job::Full {
+                    handle.cancel_full().await;
+                }
+                history.ended(job, began, status.job(job));
+                control.ended("cancelled");
+                continue;
+            };
             let (result, detail) = match &outcome {
                 Ok(report) => report.result(),
                 Err(why) => (JobResult::Failed, Some(why.clone())),
@@ -254,6 +281,7 @@ impl Supervisor {
                 let message = format!("{} succeeds again", job.name());
                 self.dispatcher.notify("job-recovered", Severity::Info, message);
             }
+            control.ended(result.word());
             self.read_catalog(backup).await;
         }
     }
@@ -261,7 +289,7 @@ impl Supervisor {
     /// Reads known damage and the last drill from the catalog; other processes may have recorded them.
     async fn read_catalog(&self, backup: &BackupJob) {
         if let Ok(reading) = catalog::read(&backup.archive, None).await {
-            self.dispatcher.status.read(&reading);
+            self.dispatcher.agent.status.read(&reading);
         }
     }
 
@@ -272,7 +300,7 @@ impl Supervisor {
     }
 
     fn report_job(&self, job: Job, report: &JobReport) {
-        let status = &self.dispatcher.status;
+        let status = &self.dispatcher.agent.status;
         match report {
             JobReport::Nothing => {}
             JobReport::Verified(verified) => {
@@ -338,7 +366,7 @@ impl Supervisor {
 struct EventDispatcher {
     notices: Notifications,
     archive: String,
-    status: Arc<Status>,
+    agent: AgentHandle,
 }
 
 impl EventDispatcher {

@@ -61,10 +61,9 @@ impl When {
         }
     }
 
-    /// Whether a scheduled time has passed since `last_ms`. A `last_ms` in the future (the clock was set back) counts
-    /// as now.
-    pub fn is_due(&self, last_ms: i64, now_ms: i64, zone: Zone) -> bool {
-        self.next(last_ms.min(now_ms), zone).is_some_and(|next| next <= now_ms)
+    /// When a job is due that last ran at `last_ms`. A time in the future (the clock was set back) counts as now.
+    pub fn due(&self, last_ms: i64, now_ms: i64, zone: Zone) -> Option<i64> {
+        self.next(last_ms.min(now_ms), zone)
     }
 
     /// Whether the job is disabled.
@@ -106,7 +105,7 @@ mod tests {
     #[test]
     fn what_was_missed_is_due_once() {
         let when = When::parse("0 */6 * * *").unwrap();
-        let due = |last: i64, now: i64| when.is_due(last, now, Zone::Utc);
+        let due = |last: i64, now: i64| when.due(last, now, Zone::Utc).is_some_and(|due| due <= now);
         assert!(!due(SUNDAY, SUNDAY + 6 * HOUR - 1));
         assert!(due(SUNDAY, SUNDAY + 6 * HOUR));
         // three days down: due once, and after the run not before the next scheduled time
@@ -122,7 +121,7 @@ mod tests {
         let ran = SUNDAY + 3 * HOUR;
         // the clock was set back ten years: the next run is a week after the new time
         let then = ran - 10 * 365 * 24 * HOUR;
-        assert!(!when.is_due(ran, then, Zone::Utc));
+        assert!(when.due(ran, then, Zone::Utc) > Some(then));
         let next = when.next(then, Zone::Utc).unwrap();
         assert!(next - then <= 7 * 24 * HOUR);
         assert!(When::parse("never").unwrap().next(0, Zone::Utc).is_none());

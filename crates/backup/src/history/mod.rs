@@ -86,9 +86,9 @@ impl History {
         self.continue_at(catalog, timeline, full, sink).await.map(|()| true)
     }
 
-    /// The last revision that was read, and the Milvus deployments at it.
-    pub fn state(&self) -> Option<(Position, &Deployments)> {
-        Some((self.position?, &self.milvus))
+    /// Replaces the access to the same archive, after its secrets have changed.
+    pub fn set_archive(&mut self, archive: ArchiveReader) {
+        self.archive = archive;
     }
 
     /// Whether a Milvus was among the keys so far.
@@ -96,7 +96,7 @@ impl History {
         self.has_milvus || !self.milvus.roots().is_empty()
     }
 
-    /// Reads the change log that continues at the position. Returns whether nothing further is wanted or archived.
+    /// Reads the change log that continues at the position. Returns whether nothing further is wanted.
     async fn replay(&mut self, catalog: &Catalog, timeline: &Timeline, sink: &mut dyn Sink) -> Result<bool> {
         let Some(Position { revision: from, .. }) = self.position else { return Ok(false) };
         let at = |revision, at_ms| Position { timeline: timeline.id, revision, at_ms };
@@ -123,9 +123,7 @@ impl History {
                 self.apply(at(Revision(changes.revision.0), at_ms), changes, sink);
             }
         }
-        // a full snapshot may be recorded before the change log has reached it
-        let head = timeline.tail_head.filter(|_| timeline.id == catalog.current().id);
-        Ok(is_beyond || self.position.is_some_and(|now| self.bounds.is_after(now) || head == Some(now.revision)))
+        Ok(is_beyond || self.position.is_some_and(|now| self.bounds.is_after(now)))
     }
 
     fn apply(&mut self, now: Position, changes: &RevisionChanges, sink: &mut dyn Sink) {
@@ -207,10 +205,7 @@ impl History {
             return Ok(change.into_iter().collect());
         }
         let mut milvus = Deployments::default();
-        snapshot.visit(|event| milvus.discover(event.key()))?;
-        if !milvus.roots().is_empty() {
-            snapshot.visit(|event| milvus.load((event.key(), event.value().map(|value| &**value))))?;
-        }
+        snapshot.visit(|event| milvus.load((event.key(), event.value().map(|value| &**value))))?;
         let differences = self.milvus.differences(&milvus);
         (self.has_milvus, self.milvus) = (self.has_milvus(), milvus);
         Ok(differences.into_iter().map(Happened::Milvus).collect())
@@ -223,7 +218,7 @@ impl History {
 
     fn is_selected(&mut self, what: &Happened) -> bool {
         what.in_milvus().is_none_or(|event| self.is_of_selection(event))
-            && (self.query.kinds.is_empty() || self.query.kinds.iter().any(|kind| kind.has(what)))
+            && (self.query.kinds.is_empty() || self.query.kinds.iter().any(|kind| kind.has(what.names())))
     }
 
     fn is_of_selection(&mut self, event: &MilvusEvent) -> bool {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use eyrie_archive::{Catalog, PointInTime, ResolveError, Revision, TimelineId, UnixMillis};
 use eyrie_milvus::history::{Action, Subject};
 
-use super::{Happened, Position};
+use super::Position;
 use crate::{Error, ErrorKind, Result};
 
 /// Selects entries. The default is everything that happened in Milvus.
@@ -64,9 +64,9 @@ impl KeySelection {
 }
 
 impl KindFilter {
-    /// Whether an entry matches.
-    pub fn has(&self, what: &Happened) -> bool {
-        self.0.iter().all(|word| what.names().contains(word))
+    /// Whether an entry with this kind and action matches.
+    pub fn has(&self, names: [&str; 2]) -> bool {
+        self.0.iter().all(|word| names.contains(word))
     }
 }
 

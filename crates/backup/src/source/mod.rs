@@ -74,6 +74,33 @@ impl std::fmt::Debug for Source {
     }
 }
 
+impl SourceConfig {
+    /// The settings of a client, with the certificates read.
+    ///
+    /// # Errors
+    /// Invalid files or endpoints.
+    pub fn client(&self) -> Result<Config> {
+        if self.endpoints.is_empty() {
+            return Err(failure::unusable_settings("no endpoints are set")
+                .advise("set `endpoints` in the section `source`, or pass --etcd URL"));
+        }
+        let files = TlsFiles {
+            cacert: self.ca_file.clone(),
+            cert: self.cert_file.clone(),
+            key: self.key_file.clone(),
+            insecure_transport: true,
+            insecure_skip_verify: self.insecure_skip_verify,
+        };
+        let tls = Tls::read(&files).map_err(failure::unusable_settings)?;
+        let mut client = Config::new(self.endpoints.iter().map(Address::new).collect(), tls);
+        client.user = self.user.clone();
+        if let Some(limit) = self.dial_timeout {
+            client.dial_timeout = limit;
+        }
+        Ok(client)
+    }
+}
+
 impl Source {
     /// Reads the certificates and authenticates.
     ///
@@ -81,23 +108,7 @@ impl Source {
     /// Invalid files or endpoints, or a failed login.
     #[boxed]
     pub async fn connect(config: &SourceConfig) -> Result<Self> {
-        if config.endpoints.is_empty() {
-            return Err(failure::unusable_settings("no endpoints are set")
-                .advise("set `endpoints` in the section `source`, or pass --etcd URL"));
-        }
-        let files = TlsFiles {
-            cacert: config.ca_file.clone(),
-            cert: config.cert_file.clone(),
-            key: config.key_file.clone(),
-            insecure_transport: true,
-            insecure_skip_verify: config.insecure_skip_verify,
-        };
-        let tls = Tls::read(&files).map_err(failure::unusable_settings)?;
-        let mut client = Config::new(config.endpoints.iter().map(Address::new).collect(), tls);
-        client.user = config.user.clone();
-        if let Some(limit) = config.dial_timeout {
-            client.dial_timeout = limit;
-        }
+        let client = config.client()?;
         let endpoints = config.endpoints.join(",");
         let client =
             Client::new(client).await.map_err(|error| failure::of_call("log in to etcd", &endpoints, &error))?;

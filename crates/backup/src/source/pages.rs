@@ -2,7 +2,7 @@
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use eyrie_api::client::CallError;
+use eyrie_api::client::{CallError, prefix_end};
 use eyrie_api::mvccpb::KeyValue;
 use eyrie_api::pb::RangeRequest;
 use eyrie_api::pb::kv_client::KvClient;
@@ -11,7 +11,7 @@ use eyrie_state::{LeaseId, Revision};
 use super::Source;
 use crate::change::Event;
 use crate::limits::{ASK_LIMIT, MESSAGE_LEN_MAX};
-use crate::{ErrorKind, Result};
+use crate::{Error, ErrorKind, Result};
 
 impl Source {
     /// Visits every live key at `revision`, in key order. Returns `false` if that revision is compacted.
@@ -35,10 +35,30 @@ impl Source {
     ///
     /// # Errors
     /// The source does not respond, or rejects the request.
-    pub async fn pairs_at(&self, revision: Revision, mut visit: impl FnMut(KeyValue)) -> Result<bool> {
-        let all = Bytes::from_static(b"\0");
-        let request =
-            RangeRequest { key: all.clone(), range_end: all, revision: revision.0, ..RangeRequest::default() };
+    pub async fn pairs_at(&self, revision: Revision, visit: impl FnMut(KeyValue)) -> Result<bool> {
+        Ok(self.read_pairs(b"", revision, visit).await?.is_some())
+    }
+
+    /// Visits the keys with a prefix at the latest revision, and returns that.
+    ///
+    /// # Errors
+    /// The source does not respond, or rejects the request.
+    pub async fn pairs_now(&self, prefix: &[u8], visit: impl FnMut(KeyValue)) -> Result<Revision> {
+        let read = self.read_pairs(prefix, Revision(0), visit).await?;
+        read.ok_or_else(|| {
+            Error::new(ErrorKind::SourceUnavailable, "the source was compacted while its keys were read")
+        })
+    }
+
+    /// Returns the revision that was read; `None` if it is compacted.
+    async fn read_pairs(
+        &self,
+        prefix: &[u8],
+        revision: Revision,
+        mut visit: impl FnMut(KeyValue),
+    ) -> Result<Option<Revision>> {
+        let (key, range_end) = (Bytes::copy_from_slice(prefix.max(b"\0")), prefix_end(prefix));
+        let request = RangeRequest { key, range_end, revision: revision.0, ..RangeRequest::default() };
         let mut pairs = self.client.read_range(None, request);
         let mut logged_in = false;
         loop {
@@ -48,8 +68,8 @@ impl Source {
                     kvs.into_iter().for_each(&mut visit);
                     continue;
                 }
-                Ok(None) => return Ok(true),
-                Err(error) if error.message().contains("revision has been compacted") => return Ok(false),
+                Ok(None) => return Ok(Some(Revision(pairs.revision()))),
+                Err(error) if error.message().contains("revision has been compacted") => return Ok(None),
                 Err(error) => error,
             };
             let failure = self.failed("read the keys", &error);

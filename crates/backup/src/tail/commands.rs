@@ -25,6 +25,7 @@ enum TailCommand {
     Repair(Vec<String>),
     RebuildIndex,
     Full,
+    CancelFull,
 }
 
 /// Input of a retention run.
@@ -100,6 +101,11 @@ impl TailHandle {
     pub async fn full(&self) {
         let _ = self.0.send(TailCommand::Full).await;
     }
+
+    /// Stops a requested full snapshot, unless it is stored already.
+    pub async fn cancel_full(&self) {
+        let _ = self.0.send(TailCommand::CancelFull).await;
+    }
 }
 
 impl CommandReceiver {
@@ -147,6 +153,11 @@ impl Run<'_> {
             }
             TailCommand::RebuildIndex => {
                 self.rebuild_index();
+                Ok(())
+            }
+            TailCommand::CancelFull => {
+                self.full_wanted = false;
+                self.full.take().inspect(JoinHandle::abort);
                 Ok(())
             }
             TailCommand::Full => {

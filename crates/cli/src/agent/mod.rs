@@ -5,13 +5,13 @@ use std::path::PathBuf;
 
 use clap::Parser;
 use eyrie_backup::ErrorKind;
-use eyrie_backup::agent::{Agent, StartOptions};
+use eyrie_backup::agent::{Agent, ConsoleSection, StartOptions};
 use eyrie_backup::config::Config;
 
 use crate::backup::Output;
 use crate::backup::take::stop;
-use crate::notify;
 use crate::progress::{self, Progress};
+use crate::{console, notify};
 
 /// Stopped on request.
 const DONE: i32 = 0;
@@ -24,6 +24,7 @@ const REFUSED: i32 = 2;
 ///
 /// Archives every change, mirrors objects, and takes full snapshots, verifies, repairs and expires on schedule.
 /// Metrics, health and status are served at `agent.listen`: /metrics, /healthz, /readyz, /status.
+/// The web console is at `console.listen`, by default 127.0.0.1:9280.
 #[derive(Parser)]
 #[command(
     name = "eyrie agent",
@@ -70,19 +71,27 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         Ok(runtime) => runtime,
         Err(error) => return refused(&format!("cannot start: {error}")),
     };
+    let stop = match runtime.block_on(async { stop() }) {
+        Ok(stop) => stop,
+        Err(error) => return refused(&format!("cannot install signal handlers: {error}")),
+    };
+    let Arguments { config: file, standby, take_over, accept_damage, output } = arguments;
+    let agent = match runtime.block_on(Agent::start(config.clone(), StartOptions { standby, take_over, accept_damage }))
+    {
+        Ok(agent) => agent,
+        Err(error) => return refused(&error.to_string()),
+    };
+    match config.console.enabled.then(|| console::start(&config, &file, Some(agent.handle()))) {
+        Some(Ok(started)) => eprintln!("{}", console::announcement(&started)),
+        // a console that nobody has asked for must not stop the backup
+        Some(Err(error)) if config.console == ConsoleSection::default() => eprintln!("Warning: no console: {error}"),
+        Some(Err(error)) => return refused(&error.to_string()),
+        None => {}
+    }
     runtime.block_on(async {
-        let stop = match stop() {
-            Ok(stop) => stop,
-            Err(error) => return refused(&format!("cannot install signal handlers: {error}")),
-        };
         let stopping = async move {
             stop.await;
             notify::stopping();
-        };
-        let Arguments { standby, take_over, accept_damage, output, .. } = arguments;
-        let agent = match Agent::start(config, StartOptions { standby, take_over, accept_damage }).await {
-            Ok(agent) => agent,
-            Err(error) => return refused(&error.to_string()),
         };
         let progress = Progress::status(output);
         let ended = agent.run(notify::ready, progress::backup::reporter(&progress), stopping).await;

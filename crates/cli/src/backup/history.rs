@@ -107,7 +107,9 @@ impl History {
         loop {
             tokio::time::sleep(FOLLOW_EVERY).await;
             let followed = async {
-                catalog::refresh(&archive.bucket, &mut reading).await?;
+                if let Some(newer) = catalog::read_newer(&archive.bucket, &reading).await? {
+                    reading = newer;
+                }
                 history.advance(&reading.catalog, &mut |entry| printer.print(entry)).await
             };
             match followed.await {

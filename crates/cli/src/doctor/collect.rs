@@ -23,8 +23,19 @@ const LIMIT: Duration = Duration::from_secs(5);
 /// Maximum number of members to query.
 const MEMBERS_MAX: usize = 32;
 
-/// Inspects the members at the configured endpoints or, with `all`, those in the cluster's member list.
-pub(super) async fn observe(mut config: Config, all: bool, root: &str) -> Observations {
+/// Which members are inspected.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Members {
+    /// Those at the configured endpoints.
+    Given,
+    /// Those in the cluster's member list.
+    Listed,
+    /// The same, but only if the endpoints leave some out: listed addresses may not be reachable from here.
+    ListedIfMore,
+}
+
+/// Inspects members. With the `root` of a Milvus, also that and this machine.
+pub(super) async fn observe(mut config: Config, which: Members, root: Option<&str>) -> Observations {
     let mut seen = Observations { now_secs: now().as_secs() as i64, ..Observations::default() };
     seen.machine = (std::thread::available_parallelism().map_or(0, usize::from), memory_bytes());
     let response = match Client::new(config.clone()).await {
@@ -33,16 +44,20 @@ pub(super) async fn observe(mut config: Config, all: bool, root: &str) -> Observ
     };
     let (client, listed) = response.unzip();
     let urls: Vec<String> = listed.iter().flatten().filter_map(|member| member.client_ur_ls.first().cloned()).collect();
+    let all = which == Members::Listed || (which == Members::ListedIfMore && urls.len() > config.endpoints.len());
     if all && !urls.is_empty() {
         config.endpoints = urls.into_iter().map(Address::new).collect();
     }
     config.endpoints.truncate(MEMBERS_MAX);
-    seen.here = stores_here(&config.endpoints);
+    seen.here = root.map(|_| stores_here(&config.endpoints)).unwrap_or_default();
     seen.listed = listed.iter().flatten().map(as_listed).collect();
     let of_cluster = async {
-        match &client {
-            Some(client) => tokio::join!(alarms(client), milvus::size(client, root), milvus::metadata(client, root)),
-            None => (Vec::new(), None, None),
+        match (&client, root) {
+            (Some(client), None) => (alarms(client).await, None, None),
+            (Some(client), Some(root)) => {
+                tokio::join!(alarms(client), milvus::size(client, root), milvus::metadata(client, root))
+            }
+            (None, _) => (Vec::new(), None, None),
         }
     };
     ((seen.alarms, seen.milvus, seen.metadata), seen.members) = tokio::join!(of_cluster, members(&config));

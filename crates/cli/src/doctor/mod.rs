@@ -4,6 +4,7 @@
 //! Eyrie and etcd, is read-only, and needs only the client port.
 
 mod collect;
+mod console;
 mod milvus;
 mod model;
 mod rules;
@@ -14,6 +15,8 @@ use clap::{Parser, ValueEnum};
 use eyrie_api::client::{Address, Config, Tls, TlsFiles, User};
 use eyrie_text::byte_size;
 
+use self::collect::Members;
+pub(crate) use self::console::inspector;
 use self::model::{MemberStatus, Observations};
 use self::rules::{Finding, Severity, findings};
 use crate::output;
@@ -85,7 +88,8 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
             return USAGE;
         }
     };
-    let seen = runtime.block_on(collect::observe(config, args.cluster, &args.root_path));
+    let members = if args.cluster { Members::Listed } else { Members::Given };
+    let seen = runtime.block_on(collect::observe(config, members, Some(&args.root_path)));
     let found = findings(&seen);
     match args.output {
         Output::Text => output::out(&text(&seen, &found)),
@@ -150,18 +154,22 @@ fn text(seen: &Observations, found: &[Finding]) -> String {
 }
 
 fn state(status: &MemberStatus) -> String {
-    let role = match status {
-        MemberStatus { learner: true, .. } => "learner",
-        MemberStatus { leader: 0, .. } => "without a leader",
-        MemberStatus { leader, member, .. } if leader == member => "leader",
-        _ => "follower",
-    };
+    let role = role(status);
     format!(
         "{role}, version {}, database size {}, revision {}",
         status.version,
         byte_size(status.db_bytes),
         status.revision
     )
+}
+
+fn role(status: &MemberStatus) -> &'static str {
+    match status {
+        MemberStatus { learner: true, .. } => "learner",
+        MemberStatus { leader: 0, .. } => "without a leader",
+        MemberStatus { leader, member, .. } if leader == member => "leader",
+        _ => "follower",
+    }
 }
 
 fn json(seen: &Observations, found: &[Finding]) -> String {

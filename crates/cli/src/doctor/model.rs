@@ -133,6 +133,12 @@ impl Metrics {
         self.values.get(name).copied()
     }
 
+    /// The bounds of a histogram in seconds, with the number of events up to each.
+    pub(crate) fn histogram(&self, name: &str) -> Option<Vec<(f64, f64)>> {
+        let secs = |bound: u128| if bound == u128::MAX { f64::INFINITY } else { bound as f64 / 1e9 };
+        Some(self.buckets.get(name)?.iter().map(|(bound, count)| (secs(*bound), *count)).collect())
+    }
+
     /// The quantile `share` of a histogram, and its number of events. `None` if there are no events, or if the quantile
     /// is above the last bound.
     pub(crate) fn below(&self, histogram: &str, share: f64) -> Option<(Duration, f64)> {

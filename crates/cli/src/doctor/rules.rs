@@ -74,6 +74,12 @@ pub(crate) struct Finding {
     pub(crate) then: String,
 }
 
+/// A member's quota, if it has one.
+pub(super) fn quota_bytes(metrics: &Metrics) -> Option<f64> {
+    let configured = metrics.get("etcd_server_quota_backend_bytes").filter(|bytes| *bytes >= 0.0)?;
+    Some(if configured == 0.0 { QUOTA_DEFAULT } else { configured })
+}
+
 /// All findings, most severe first.
 pub(crate) fn findings(seen: &Observations) -> Vec<Finding> {
     let mut found = Findings(Vec::new());
@@ -236,11 +242,7 @@ impl Findings {
     }
 
     fn quota(&mut self, about: &str, status: &MemberStatus, metrics: &Metrics) {
-        let quota = match metrics.get("etcd_server_quota_backend_bytes") {
-            Some(bytes) if bytes > 0.0 => bytes,
-            Some(0.0) => QUOTA_DEFAULT,
-            _ => return,
-        };
+        let Some(quota) = quota_bytes(metrics) else { return };
         let share = status.db_bytes as f64 / quota;
         if share < QUOTA_NEAR {
             return;

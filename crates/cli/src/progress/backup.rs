@@ -6,7 +6,7 @@ use eyrie_backup::progress::{Event, Reporter};
 use eyrie_text::byte_size;
 use serde_json::{Value, json};
 
-use super::Progress;
+use super::{BYTES, ITEMS, Progress};
 
 /// Returns a reporter whose events are shown in `progress`.
 pub(crate) fn reporter(progress: &Arc<Progress>) -> Reporter {
@@ -49,33 +49,46 @@ impl State {
                 ));
             }
             Event::Failed { message, .. } => progress.line(&format!("Warning: {message}")),
-            Event::FullReading { bytes, of } => progress.step(&transfer("reading the full snapshot", *bytes, *of)),
-            Event::FullStoring { bytes, of } => progress.step(&transfer("storing the full snapshot", *bytes, *of)),
-            Event::Verifying { files, of_files, bytes, of_bytes } => {
-                let (bytes, of_bytes) = (byte_size(*bytes), byte_size(*of_bytes));
-                progress.step(&format!("checked {files} of {of_files} files, {bytes} of {of_bytes} read"));
+            Event::FullReading { bytes, of } => {
+                progress.partial_step(&transfer("reading the full snapshot", *bytes, *of), BYTES, *bytes, *of)
             }
-            Event::Deleting { files, of_files } => progress.step(&format!("deleted {files} of {of_files} files")),
+            Event::FullStoring { bytes, of } => {
+                progress.partial_step(&transfer("storing the full snapshot", *bytes, *of), BYTES, *bytes, *of)
+            }
+            Event::Verifying { files, of_files, bytes, of_bytes } => {
+                let (form, done, total) =
+                    if *of_bytes > 0 { (BYTES, *bytes, *of_bytes) } else { (ITEMS, *files, *of_files) };
+                let (bytes, of_bytes) = (byte_size(*bytes), byte_size(*of_bytes));
+                let message = format!("checked {files} of {of_files} files, {bytes} of {of_bytes} read");
+                progress.partial_step(&message, form, done, total);
+            }
+            Event::Deleting { files, of_files } => {
+                progress.partial_step(&format!("deleted {files} of {of_files} files"), ITEMS, *files, *of_files)
+            }
             Event::Begun { revision } => self.revision = revision.0,
             Event::Progress(_) | Event::Received { .. } | Event::Behind { .. } | Event::Silent { .. } => {}
             Event::TailCut { last, lag_ms, .. } => {
                 (self.revision, self.lag_ms) = (last.0, *lag_ms);
                 self.segments += 1;
-                progress.step(&self.line());
+                self.show_status(progress);
             }
             Event::UpToDate { revision, .. } => {
                 self.revision = revision.0;
-                progress.step(&self.line());
+                self.show_status(progress);
             }
             Event::Objects(count) => {
                 (self.objects, self.bytes, self.open) = (count.objects, count.bytes, count.open);
-                progress.step(&self.line());
+                self.show_status(progress);
             }
             Event::Recoverable { revision } => {
                 self.recoverable = revision.0;
-                progress.step(&self.line());
+                self.show_status(progress);
             }
         }
+    }
+
+    fn show_status(&self, progress: &Progress) {
+        progress.partial_step(&self.line(), ITEMS, self.objects, self.objects + self.open);
     }
 
     /// The status line, without what is not known yet.

@@ -20,6 +20,11 @@ const LINE_EVERY: Duration = Duration::from_secs(5);
 /// Interval between JSON lines.
 const JSON_EVERY: Duration = Duration::from_secs(1);
 
+/// The forms of the display on a terminal: a line, or a line with a bar below it.
+const STATUS: &str = "{wide_msg}";
+const BYTES: &str = "{wide_msg}\n{prefix}[{wide_bar}] {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left";
+const ITEMS: &str = "{wide_msg}\n{prefix}[{wide_bar}] {human_pos} of {human_len}, {per_sec:0}, {eta} left";
+
 /// Output format
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Output {
@@ -70,13 +75,12 @@ impl Progress {
     /// Shows the completed and the total work: JSON if requested, otherwise a bar on a terminal and lines in a pipe.
     pub(crate) fn new(verb: &'static str, output: Output) -> Arc<Self> {
         let first_line = if output == Output::Json { JSON_EVERY } else { LINE_EVERY };
-        let template = "{prefix} [{bar:30}] {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left  {msg}";
-        Self::start(verb, output, template, Some(0), first_line)
+        Self::start(verb, output, BYTES, Some(0), first_line)
     }
 
     /// Shows the current step only, for commands without a known total.
     pub(crate) fn status(output: Output) -> Arc<Self> {
-        Self::start("", output, "{wide_msg}", None, Duration::ZERO)
+        Self::start("", output, STATUS, None, Duration::ZERO)
     }
 
     fn start(
@@ -129,6 +133,16 @@ impl Progress {
             Display::Lines if self.is_due(LINE_EVERY) => eprintln!("{message}"),
             Display::Lines | Display::Json => {}
         }
+    }
+
+    /// Shows a step of a command that has no total of its own, on a terminal with a bar while the step is incomplete.
+    fn partial_step(&self, message: &str, template: &str, done: u64, total: u64) {
+        if let Display::Terminal(bar) = &self.display {
+            set_style(bar, if done < total { template } else { STATUS });
+            bar.set_length(total);
+            bar.set_position(done);
+        }
+        self.step(message);
     }
 
     /// Prints a message as a JSON event or as text.
@@ -224,11 +238,15 @@ fn seconds_left(done: u64, total: u64, seconds: f64) -> Option<u64> {
 
 fn bar(verb: &'static str, template: &str, total: Option<u64>) -> ProgressBar {
     let bar = ProgressBar::with_draw_target(total, ProgressDrawTarget::stderr());
+    set_style(&bar, template);
+    bar.set_prefix(format!("{verb} ").trim_start().to_owned());
+    bar
+}
+
+fn set_style(bar: &ProgressBar, template: &str) {
     if let Ok(style) = ProgressStyle::with_template(template) {
         bar.set_style(style.progress_chars("=> "));
     }
-    bar.set_prefix(verb);
-    bar
 }
 
 /// Prints one line of JSON to standard output; ignores a closed pipe.

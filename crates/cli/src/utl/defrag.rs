@@ -10,6 +10,7 @@ use eyrie_disk::datadir::{DataDir, DirError};
 use eyrie_disk::tables::{Options, RedbTables, Sizes};
 use serde_json::json;
 
+use super::progress::while_writing;
 use super::{lock, zap};
 
 const PLACE: &str = "utl/defrag.rs";
@@ -36,7 +37,7 @@ fn defragment(parsed: &Parsed, dir: &str) -> Result<(), Box<dyn std::error::Erro
         ]
     };
     zap::line("info", PLACE, "defragmenting", &named(&before));
-    tables.handle().defragment()?;
+    while_writing(before.in_use_bytes, || tables.handle().defragment())?;
     let after = tables.handle().sizes()?;
     let mut fields = named(&after).to_vec();
     let gained = i128::from(after.file_bytes) - i128::from(before.file_bytes);

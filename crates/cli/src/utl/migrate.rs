@@ -11,6 +11,7 @@ use eyrie_disk::etcd::{self, ConvertFault, Converted, EtcdDir, Imported, SourceF
 use eyrie_disk::storage_version::{SUPPORTED, StorageVersion};
 use serde_json::json;
 
+use super::progress::{file_len, while_writing};
 use super::{lock, zap};
 use crate::output::out;
 
@@ -63,7 +64,9 @@ pub(super) fn run(parsed: &Parsed) -> Done {
         zap::line("warn", PLACE, super::restore::AUTH_WARNING, &[]);
     }
     let (wal_dir, name) = (optional("wal-dir"), optional("name"));
-    let adopted = source.import(Path::new(to), wal_dir.as_deref().map(Path::new), name.as_deref());
+    let adopted = while_writing(file_len(&Path::new(from).join("member/snap/db")), || {
+        source.import(Path::new(to), wal_dir.as_deref().map(Path::new), name.as_deref())
+    });
     let adopted = adopted.map_err(Failure::error)?;
     zap::line("info", PLACE, "adopted data directory", &[("from", json!(from)), ("data-dir", json!(to))]);
     print_adopted(&adopted, from, to, format)

@@ -10,6 +10,7 @@ mod defrag;
 mod hashkv;
 mod lock;
 mod migrate;
+mod progress;
 mod restore;
 mod snapshot;
 mod tree;
@@ -47,4 +48,9 @@ fn backup(_: &Parsed) -> Done {
 
 fn save(_: &Parsed) -> Done {
     Err(Failure::args("In order to download snapshot use: `etcdctl snapshot save ...`"))
+}
+
+/// The declarations of all commands.
+pub(crate) fn commands() -> &'static eyrie_ctl::cli::Command<impl Sized> {
+    tree::ETCDUTL.root
 }

@@ -10,6 +10,7 @@ use eyrie_disk::snapshot::{RestoreTarget, SnapshotFile, restore_unproven};
 use serde_json::json;
 
 use super::cluster::{Bootstrap, all_named};
+use super::progress::{file_len, while_writing};
 use super::zap;
 
 const PLACE: &str = "utl/restore.rs";
@@ -93,7 +94,7 @@ fn one_member(
         members: bootstrap.members,
         bump_revision,
     };
-    let restored = restore_unproven(snapshot, target).map_err(Failure::error)?;
+    let restored = while_writing(file_len(file), || restore_unproven(snapshot, target)).map_err(Failure::error)?;
     // Logged only now, because the file is verified while the tables are built.
     zap::line("info", PLACE, "Trimming membership information from the backend...", &[]);
     for (id, peer_urls) in added {

@@ -3,6 +3,7 @@
 use std::io::Read;
 
 use bytes::Bytes;
+pub(crate) use eyrie_api::client::prefix_end;
 use eyrie_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use eyrie_api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 
@@ -13,18 +14,6 @@ use crate::go::quote::quote;
 
 const CONFLICT: &str = "`--prefix` and `--from-key` cannot be set at the same time, choose one";
 const TOO_MANY: &str = "too many arguments, only accept one argument when `--prefix` or `--from-key` is set";
-
-/// The end of the range that contains all keys with the given prefix.
-pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
-    match prefix.iter().rposition(|byte| *byte != 0xff) {
-        Some(at) => {
-            let mut end = prefix[..=at].to_vec();
-            end[at] += 1;
-            end.into()
-        }
-        None => Bytes::from_static(b"\0"),
-    }
-}
 
 /// Key and range end for all keys with the given prefix; an empty prefix selects all keys.
 pub(crate) fn prefix_range(prefix: &[u8]) -> (Bytes, Bytes) {

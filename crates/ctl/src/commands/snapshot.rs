@@ -113,15 +113,19 @@ async fn receive(client: &Client, deadline: Deadline, mut file: File) -> Result<
     );
     let mut stream = opened.map_err(refused)?.into_inner();
     let (mut hasher, mut tail, mut len) = (Sha256::new(), Vec::new(), 0u64);
+    let bar = crate::progress_bar();
     while let Some(chunk) = stream.message().await.map_err(refused)? {
         file.write_all(&chunk.blob).map_err(|error| format!("could not write the snapshot ({error})"))?;
         len += chunk.blob.len() as u64;
+        bar.set_length(len.saturating_add(chunk.remaining_bytes));
+        bar.set_position(len);
         // Exclude the last bytes from the hash: they are the checksum.
         tail.extend_from_slice(&chunk.blob);
         let known = tail.len().saturating_sub(HASH_LEN);
         hasher.update(&tail[..known]);
         tail.drain(..known);
     }
+    drop(bar);
     zaplog::client("info", "v3/maintenance.go:219", "completed snapshot read; closing", &[]);
     if len % PAGE_PART != HASH_LEN as u64 {
         return Err(format!("sha256 checksum not found [bytes: {len}]"));

@@ -31,10 +31,20 @@ impl Printer for Table {
     }
 }
 
-/// Prints a table.
+/// Prints a table. On a terminal that is too narrow for it, each row becomes a list.
 pub(super) fn show(head: &[&str], rows: &[Vec<String>]) -> Done {
-    screen::out(draw(head, rows));
+    screen::out(fitted(head, rows, screen::width()));
     Ok(())
+}
+
+fn fitted(head: &[&str], rows: &[Vec<String>], width: Option<usize>) -> String {
+    let table = draw(head, rows);
+    if width.is_none_or(|width| table.find('\n') <= Some(width)) {
+        return table;
+    }
+    let longest = head.iter().map(|title| title.len()).max().unwrap_or(0);
+    let line = |(title, cell): (&&str, &String)| format!("{:longest$}  {cell}\n", title.to_uppercase());
+    rows.iter().map(|row| head.iter().zip(row).map(line).collect()).collect::<Vec<String>>().join("\n")
 }
 
 /// Formats a table.
@@ -69,6 +79,13 @@ fn draw(head: &[&str], rows: &[Vec<String>]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rows_become_lists_only_on_a_narrow_terminal() {
+        let (head, rows) = (["id", "name"], [vec!["1".into(), "a".into()], vec!["2".into(), "b".into()]]);
+        assert_eq!(fitted(&head, &rows, Some(12)), "ID    1\nNAME  a\n\nID    2\nNAME  b\n");
+        assert_eq!([None, Some(13)].map(|width| fitted(&head, &rows, width)), [(); 2].map(|()| draw(&head, &rows)));
+    }
 
     #[test]
     fn a_table_is_drawn_as_operators_know_it() {

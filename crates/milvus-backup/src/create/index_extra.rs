@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use eyrie_api::client::{Address, CallError, Client, Config, Repeat, Tls, TlsFiles, User};
+use eyrie_api::client::{Address, CallError, Client, Config, Repeat, Tls, TlsFiles, User, prefix_end};
 use eyrie_api::milvus::FieldSchema;
 use eyrie_api::milvus_log::{FieldIndex, SegmentInfo};
 use eyrie_api::pb::RangeRequest;
@@ -165,15 +165,6 @@ impl IndexExtra {
             }
         }
     }
-}
-
-/// The first key behind all that begin with `prefix`, which ends with a slash.
-fn prefix_end(prefix: &[u8]) -> Bytes {
-    let mut end = prefix.to_vec();
-    if let Some(last) = end.last_mut() {
-        *last += 1;
-    }
-    end.into()
 }
 
 /// Turns an etcd failure into a warning, unless the backup is for a new standby.

@@ -14,6 +14,8 @@ mod summary;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
+
 pub use self::event::{Action, MilvusEvent, Subject, grouped};
 use self::inventory::Inventory;
 pub use self::summary::{CollectionSummary, NamedPart, SegmentSummary};
@@ -27,31 +29,39 @@ pub type KeyChange<'a> = (&'a [u8], Option<&'a [u8]>);
 pub struct Deployments {
     finder: RootFinder,
     all: Vec<Inventory>,
+    /// Keys that matter, but do not prove that there is a Milvus, and belong to none so far.
+    unclaimed: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
 }
 
 impl Deployments {
     /// Reads a complete key space.
-    pub fn of<'a>(pairs: impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone) -> Self {
+    pub fn of<'a>(pairs: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Self {
         let mut deployments = Self::default();
-        pairs.clone().for_each(|(key, _)| deployments.discover(key));
         pairs.for_each(|(key, value)| deployments.load((key, Some(value))));
         deployments
     }
 
     /// Adds the deployment of a key, if it is new.
-    pub fn discover(&mut self, key: &[u8]) {
+    fn discover(&mut self, key: &[u8]) {
         self.finder.see(key);
         if self.finder.count() > self.all.len() {
             for roots in self.finder.roots() {
                 if !self.all.iter().any(|known| known.is_at(&roots)) {
-                    self.all.push(Inventory::new(roots));
+                    let mut new = Inventory::new(roots);
+                    self.unclaimed.iter().for_each(|(key, value)| new.load((key, value.as_deref())));
+                    self.all.push(new);
                 }
             }
         }
     }
 
-    /// Applies a change without reporting it. Its deployment must be known from [`Deployments::discover`].
-    pub fn load(&mut self, change: KeyChange<'_>) {
+    /// Applies a change without reporting it.
+    pub fn load(&mut self, change @ (key, value): KeyChange<'_>) {
+        self.discover(key);
+        let matters = |key: &str| key.contains("/field-index/") || key.contains("/querycoord-collection-loadinfo/");
+        if !self.owns(key) && std::str::from_utf8(key).is_ok_and(matters) {
+            self.unclaimed.insert(key.to_vec(), value.map(<[u8]>::to_vec));
+        }
         self.all.iter_mut().for_each(|one| one.load(change));
     }
 

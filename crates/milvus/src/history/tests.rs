@@ -122,6 +122,24 @@ fn a_move_to_another_database_is_no_drop() {
 }
 
 #[test]
+fn a_changed_property_is_named() {
+    let schema = Some(proto::CollectionSchema { name: "birds".into(), ..Default::default() });
+    let properties = vec![proto::KeyValuePair { key: "collection.ttl.seconds".into(), value: "60".into() }];
+    let info = proto::CollectionInfo { schema, properties, ..Default::default() };
+    assert_eq!(
+        Milvus::with_birds().texts([put("root-coord/database/collection-info/1/7", &info)]),
+        ["collection `birds` altered (collection.ttl.seconds set to 60)"]
+    );
+}
+
+#[test]
+fn keys_count_that_come_before_their_milvus_is_recognized() {
+    let writes = [load(), collection(1, "birds", 0)];
+    let pairs = writes.iter().map(|(key, value)| (key.as_bytes(), value.as_deref().unwrap()));
+    assert!(Deployments::of(pairs).collections()[0].loaded);
+}
+
+#[test]
 fn password_hashes_and_invalid_values_are_not_reported() {
     let mut milvus = Milvus::with_birds();
     assert_eq!(milvus.texts([raw("root-coord/credential/users/app", b"one")]), ["user `app` created"]);

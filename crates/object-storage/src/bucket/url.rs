@@ -48,6 +48,15 @@ pub enum BucketUrl {
 }
 
 impl BucketUrl {
+    /// The same place, independent of the working directory.
+    #[must_use]
+    pub fn absolute(&self) -> Self {
+        match self {
+            Self::File(path) => Self::File(std::path::absolute(path).unwrap_or_else(|_| path.clone())),
+            other => other.clone(),
+        }
+    }
+
     /// Parses an address.
     ///
     /// # Errors

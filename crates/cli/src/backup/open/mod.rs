@@ -92,7 +92,7 @@ impl Open {
     async fn open(&self, config: &Config, archive: &ArchiveReader) -> Result<(Opened, Option<Promotion>)> {
         let directory = match &self.keep {
             Some(path) => {
-                Self::check_apart(config, &BucketUrl::File(std::path::absolute(path).unwrap_or_default()))?;
+                Self::check_apart(config, &BucketUrl::File(path.clone()))?;
                 OpenedDirectory::kept(path)?
             }
             None => OpenedDirectory::temporary(&archive.scratch)?,
@@ -106,7 +106,7 @@ impl Open {
         if let Some(address) = self.promote.clone().or(opened.state().promoted_to.clone()) {
             let target = target_bucket(&address, self.promote_config.as_deref(), config)?;
             Self::check_apart(config, &target.url)?;
-            promotion = Some(opened.promote(target.url.to_string(), Bucket::open(&target)?).await?);
+            promotion = Some(opened.promote(target.url.absolute().to_string(), Bucket::open(&target)?).await?);
         }
         Ok((opened, promotion))
     }
@@ -161,7 +161,11 @@ impl Open {
     /// Refuses to write into the archive or the source's bucket.
     fn check_apart(config: &Config, written: &BucketUrl) -> Result<()> {
         let source = config.milvus.as_ref().map(|milvus| ("Milvus's bucket", &milvus.bucket.url));
-        match source.into_iter().chain([("the archive", &config.archive.url)]).find(|(_, url)| url.overlaps(written)) {
+        match source
+            .into_iter()
+            .chain([("the archive", &config.archive.url)])
+            .find(|(_, url)| url.absolute().overlaps(&written.absolute()))
+        {
             Some((name, url)) => {
                 Err(invalid(format!("{written} and {name} {url} overlap")).advise("choose another place"))
             }

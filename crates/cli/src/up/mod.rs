@@ -1,15 +1,19 @@
-//! `eyrie up`: runs a local store without configuration.
+//! `eyrie up`: runs a local store with its backup and console, without configuration.
 
+mod backup;
+
+use std::cell::Cell;
 use std::ffi::OsString;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
 
+use self::backup::{Backup, Settings};
 use crate::run::{self, Moment};
 use crate::{local_store, output};
 
-/// Start a local store that only this machine can reach
+/// Start a local store, a continuous backup of it and the web console, for this machine only
 ///
 /// The data is stored in ./eyrie-data and used again at the next start. Press Ctrl-C to stop.
 #[derive(Parser)]
@@ -21,6 +25,18 @@ pub(super) struct Options {
     /// Data directory
     #[arg(long, default_value = "eyrie-data", value_name = "DIR")]
     data: PathBuf,
+    /// Also back up Milvus's objects: its bucket, or its folder for local storage. Later starts remember it
+    #[arg(long, value_name = "ADDRESS")]
+    milvus_bucket: Option<String>,
+    /// Milvus's minio.rootPath in that bucket [default: files]
+    #[arg(long, value_name = "PATH", requires = "milvus_bucket")]
+    milvus_bucket_root: Option<String>,
+    /// Port of the console [default: 9280, or a free one]
+    #[arg(long, value_name = "PORT")]
+    console_port: Option<u16>,
+    /// Start only the store
+    #[arg(long, conflicts_with_all = ["milvus_bucket", "console_port"])]
+    no_backup: bool,
 }
 
 /// Runs until Ctrl-C; returns the exit code.
@@ -42,6 +58,14 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
         eprintln!("Nothing was started, and nothing was changed.");
         return 1;
     }
+    // with port 0, no client can know the store's address
+    let settings = match (!options.no_backup && options.port != 0).then(|| Settings::of(&options)).transpose() {
+        Ok(settings) => settings,
+        Err(error) => {
+            eprintln!("Error: {error}\nNothing was started. With --no-backup, the store starts alone.");
+            return 1;
+        }
+    };
     let store = options.data.join("store");
     let continued = std::fs::read_dir(&store).is_ok_and(|mut entries| entries.next().is_some());
     let log_file = options.data.join("eyrie.log");
@@ -52,9 +76,18 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
     }
     let peer_url = format!("http://127.0.0.1:{}", options.port.wrapping_add(1));
     let config = local_store::config("eyrie", store, ([127, 0, 0, 1], options.port).into(), peer_url);
+    let running = Cell::new(None);
     let code = run::until_signal(&config, |moment| match moment {
-        Moment::Ready => output::line(&greeting(program, &options, continued)),
-        Moment::Stopping => output::line("\nStopping ..."),
+        Moment::Ready => {
+            let failed = |error| eprintln!("Warning: the store runs WITHOUT A BACKUP: {error}");
+            let backup = settings.as_ref().and_then(|settings| settings.start().map_err(failed).ok());
+            output::line(&greeting(program, &options, continued, settings.as_ref().zip(backup.as_ref())));
+            running.set(backup);
+        }
+        Moment::Stopping => {
+            output::line("\nStopping ...");
+            running.take().into_iter().for_each(Backup::stop);
+        }
         Moment::Stopped => output::line(&format!("Stopped. The data is kept in {}.", options.data.display())),
     });
     if code != 0 {
@@ -69,21 +102,31 @@ fn prepare(data: &Path, log_file: &Path) -> std::io::Result<()> {
     local_store::log_to(log_file)
 }
 
-fn greeting(program: &str, options: &Options, continued: bool) -> String {
-    let Options { port, data } = options;
-    let at = endpoint(*port);
+fn greeting(program: &str, options: &Options, continued: bool, backup: Option<(&Settings, &Backup)>) -> String {
+    let (Options { port, data, .. }, at) = (options, endpoint(options.port));
     let state = if continued { "using the existing data" } else { "new and empty" };
+    let mut places = format!("  Store     http://127.0.0.1:{port}  (this machine only, no password)\n");
+    let mut commands =
+        ["put greeting hello", "get greeting"].map(|words| format!("  {program} ctl{at} {words}\n")).concat();
+    if let Some((Settings { config, file, .. }, backup)) = backup {
+        if let Some(console) = &backup.console {
+            places += &format!("  Console   {}\n", console.url);
+            places.extend(
+                console.token_file.iter().map(|file| format!("            admin token: in {}\n", file.display())),
+            );
+        }
+        let content = match &config.milvus {
+            Some(milvus) => format!("keys, and Milvus's objects from {}", milvus.bucket.url),
+            None => "keys only; --milvus-bucket ADDRESS adds Milvus's objects".into(),
+        };
+        places += &format!("  Archive   {}\n            {content}\n", config.archive.url);
+        commands +=
+            &format!("  {program} backup history --config {}\n", eyrie_text::shell_word(file.display().to_string()));
+    }
     format!(
-        "Eyrie is running: an etcd-compatible store, {state}.\n\n  \
-           Clients connect to   http://127.0.0.1:{port}  (this machine only, no password)\n  \
-           The data is in       {}\n  \
-           The log is           {}\n\n\
-         Try it in another terminal:\n\n  \
-           {program} ctl{at} put greeting hello\n  \
-           {program} ctl{at} get greeting\n  \
-           {program} ctl{at} watch --prefix ''\n  \
-           {program} ctl{at} snapshot save backup.db\n\n\
-         Any etcdctl works, too. Press Ctrl-C to stop. The data is kept; the same command starts the store with it again.",
+        "Eyrie is running: an etcd-compatible store, {state}.\n\n{places}  Data      {}, with the log in {}\n\n\
+         Try it in another terminal:\n\n{commands}\n\
+         Any etcdctl works, too. Ctrl-C stops; the same command continues with the data.",
         data.join("store").display(),
         data.join("eyrie.log").display(),
     )

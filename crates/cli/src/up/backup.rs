@@ -1,0 +1,137 @@
+//! The continuous backup and the console of `eyrie up`. If they fail, the store goes on.
+
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::time::Duration;
+
+use eyrie_backup::agent::{Agent, StartOptions};
+use eyrie_backup::config::Config;
+use eyrie_backup::progress::{Event, Reporter};
+use eyrie_console::Console;
+use eyrie_object_storage::bucket::BucketUrl;
+use eyrie_object_storage::progress;
+use eyrie_server::log;
+use serde_yaml_ng::Value;
+use tokio::sync::oneshot;
+
+use super::Options;
+
+/// Time for the backup to store what it has received. Its next start continues in any case.
+const STOP_LIMIT: Duration = Duration::from_secs(10);
+
+const HEADER: &str =
+    "# The backup of `eyrie up`, which sets `source.endpoints` and what its flags say. Other changes are kept.\n";
+
+/// The configuration, and its file in the data directory.
+pub(super) struct Settings {
+    pub(super) config: Config,
+    pub(super) file: PathBuf,
+    /// The new content of the file, if it changes.
+    text: Option<String>,
+}
+
+/// A running backup.
+pub(super) struct Backup {
+    pub(super) console: Option<Console>,
+    stop: oneshot::Sender<()>,
+    ended: Receiver<()>,
+}
+
+impl Settings {
+    /// Applies the flags to the file of an earlier run, or to the defaults. Writes nothing.
+    pub(super) fn of(options: &Options) -> Result<Self, Box<dyn std::error::Error>> {
+        let (data, file) = (std::path::absolute(&options.data)?, options.data.join("eyrie.yaml"));
+        let (mut old, mut earlier) = (Value::Null, None);
+        if file.exists() {
+            earlier = Some(Config::read(&file)?);
+            old = serde_yaml_ng::from_str(&eyrie_text::read(&file)?)?;
+        }
+        let (mut new, within) = (old.clone(), |name: &str| Value::from(data.join(name).to_string_lossy()));
+        new["source"]["endpoints"] = vec![format!("127.0.0.1:{}", options.port)].into();
+        // also when the directory was moved or copied
+        if earlier.as_ref().is_none_or(has_default_places) {
+            (new["archive"], new["state"]) = (within("archive"), within("state"));
+        }
+        if let Some(address) = &options.milvus_bucket {
+            let url = BucketUrl::parse(address)?.absolute();
+            if url.overlaps(&BucketUrl::File(data.join("archive"))) {
+                return Err(
+                    format!("--milvus-bucket {url} overlaps the archive. Give Milvus a folder of its own.").into()
+                );
+            }
+            if earlier.and_then(|config| config.milvus).is_none_or(|milvus| milvus.bucket.url != url) {
+                new["milvus"]["bucket"] = url.to_string().into();
+            }
+        }
+        if let Some(root) = &options.milvus_bucket_root {
+            new["milvus"]["root-path"] = root.as_str().into();
+        }
+        let text = format!("{HEADER}{}", serde_yaml_ng::to_string(&new)?);
+        let mut config = Config::parse(&text)?;
+        let address = config.console.address().ip();
+        config.console.listen = options.console_port.map(|port| (address, port).into()).or(config.console.listen);
+        if new["agent"]["listen"].is_null() {
+            // the default port belongs to `eyrie agent`
+            config.agent.listen.set_port(0);
+        }
+        Ok(Self { config, file, text: (new != old).then_some(text) })
+    }
+
+    /// Writes the file, and starts the backup and the console. The store must be running.
+    pub(super) fn start(&self) -> Result<Backup, Box<dyn std::error::Error + Send + Sync>> {
+        if let Some(text) = &self.text {
+            eyrie_disk::atomic::write(&self.file, text.as_bytes())?;
+        }
+        let (config, file) = (self.config.clone(), self.file.clone());
+        let ((started, result), (running, ended), (stop, stopped)) =
+            (sync_channel(1), sync_channel(0), oneshot::channel());
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        std::thread::Builder::new().name("backup".into()).spawn(move || {
+            let _running = running;
+            // after a restart in a new container, the last writer looks active for a minute
+            let agent = match runtime
+                .block_on(Agent::start(config.clone(), StartOptions { standby: true, ..Default::default() }))
+            {
+                Ok(agent) => agent,
+                Err(error) => return drop(started.send(Err(error))),
+            };
+            let console = config.console.enabled.then(|| crate::console::start(&config, &file, Some(agent.handle())));
+            let _ = started
+                .send(Ok(console.and_then(|console| console.inspect_err(|error| eprintln!("Warning: {error}")).ok())));
+            if let Err(error) =
+                runtime.block_on(agent.run(|| {}, Reporter::new(report), async { stopped.await.unwrap_or(()) }))
+            {
+                eprintln!(
+                    "Warning: the store goes on WITHOUT A BACKUP, whose settings are in {}: {error}",
+                    file.display()
+                );
+            }
+        })?;
+        Ok(Backup { console: result.recv()??, stop, ended })
+    }
+}
+
+impl Backup {
+    /// Stops the backup, and waits for it.
+    pub(super) fn stop(self) {
+        drop(self.stop);
+        let _ = self.ended.recv_timeout(STOP_LIMIT);
+    }
+}
+
+fn has_default_places(config: &Config) -> bool {
+    config.state.as_deref().and_then(Path::parent).is_some_and(|data| {
+        config.archive == eyrie_object_storage::bucket::BucketConfig::new(BucketUrl::File(data.join("archive")))
+    })
+}
+
+fn report(event: Event) {
+    match event {
+        Event::Progress(progress::Event::Info(message)) => log::info!("backup", "message" = message),
+        Event::Progress(progress::Event::Warning(message)) | Event::Failed { message, .. } => {
+            eprintln!("Warning: backup: {message}");
+            log::warn!("backup", "message" = message);
+        }
+        _ => {}
+    }
+}

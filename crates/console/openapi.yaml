@@ -1,0 +1,531 @@
+openapi: 3.1.0
+info:
+  title: Eyrie console
+  version: "1"
+  description: >-
+    Times are milliseconds since 1970, UTC. In texts, control characters and direction marks are escaped.
+    Later releases may add fields and values.
+servers: [{url: /api/v1}]
+security: [{}, {token: []}]
+
+paths:
+  /overview:
+    get:
+      summary: Whether everything is protected, with the main figures
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Overview"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /live:
+    get:
+      summary: Server-sent events, each with an Overview as its data, every 1 to 5 seconds
+      responses:
+        "200": {description: OK, content: {text/event-stream: {schema: {type: string}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /timeline:
+    get:
+      summary: Recoverable ranges, full snapshots, restores and events, merged into columns
+      parameters:
+        - $ref: "#/components/parameters/from_ms"
+        - $ref: "#/components/parameters/to_ms"
+        - $ref: "#/components/parameters/bins"
+        - $ref: "#/components/parameters/find"
+        - $ref: "#/components/parameters/kind"
+        - $ref: "#/components/parameters/collection"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Timeline"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /events:
+    get:
+      summary: Events, newest first
+      parameters:
+        - $ref: "#/components/parameters/from_ms"
+        - $ref: "#/components/parameters/to_ms"
+        - $ref: "#/components/parameters/find"
+        - $ref: "#/components/parameters/kind"
+        - $ref: "#/components/parameters/collection"
+        - $ref: "#/components/parameters/offset"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Events"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /point:
+    get:
+      summary: What a moment contains, what has changed since, and the commands to go back to it
+      parameters:
+        - $ref: "#/components/parameters/at"
+        - $ref: "#/components/parameters/timeline"
+        - $ref: "#/components/parameters/collection"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Point"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /collections:
+    get:
+      summary: Databases and collections, largest first
+      parameters:
+        - $ref: "#/components/parameters/at"
+        - $ref: "#/components/parameters/timeline"
+        - $ref: "#/components/parameters/find"
+        - $ref: "#/components/parameters/offset"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Collections"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /collection:
+    get:
+      summary: One collection
+      parameters:
+        - $ref: "#/components/parameters/at"
+        - $ref: "#/components/parameters/timeline"
+        - $ref: "#/components/parameters/collection"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/CollectionDetails"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /keys:
+    get:
+      summary: What follows a prefix up to the next slash; with `find`, the keys that contain it
+      parameters:
+        - $ref: "#/components/parameters/at"
+        - $ref: "#/components/parameters/timeline"
+        - $ref: "#/components/parameters/prefix"
+        - $ref: "#/components/parameters/prefix_hex"
+        - $ref: "#/components/parameters/find"
+        - $ref: "#/components/parameters/offset"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Keys"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /key:
+    get:
+      summary: The value of a key; null if it does not exist
+      parameters:
+        - $ref: "#/components/parameters/at"
+        - $ref: "#/components/parameters/timeline"
+        - $ref: "#/components/parameters/key"
+        - $ref: "#/components/parameters/key_hex"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Key"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /key-changes:
+    get:
+      summary: The newest 100 archived changes of a key or a prefix
+      parameters:
+        - $ref: "#/components/parameters/key"
+        - $ref: "#/components/parameters/key_hex"
+        - $ref: "#/components/parameters/prefix"
+        - $ref: "#/components/parameters/prefix_hex"
+        - $ref: "#/components/parameters/find"
+        - $ref: "#/components/parameters/since"
+        - $ref: "#/components/parameters/until"
+        - $ref: "#/components/parameters/timeline"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/KeyChanges"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /cluster:
+    get:
+      summary: Members, alarms, findings of `eyrie doctor`, and latencies of the last hour
+      parameters:
+        - $ref: "#/components/parameters/findings"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Cluster"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /jobs:
+    get:
+      summary: The agent's jobs and its log
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Jobs"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /jobs/{job}/{action}:
+    post:
+      summary: Runs, pauses, resumes or cancels a job; needs the admin token
+      security: [{token: []}]
+      parameters:
+        - {name: job, in: path, required: true, schema: {enum: [full, reconcile, verify, verify-data, expire, drill, logical]}}
+        - {name: action, in: path, required: true, schema: {enum: [run, pause, resume, cancel]}}
+        - $ref: "#/components/parameters/minutes"
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Jobs"}}}}
+        default: {$ref: "#/components/responses/Problem"}
+  /openapi.json:
+    get:
+      summary: This document
+      responses:
+        "200": {description: OK, content: {application/json: {schema: {type: object}}}}
+        default: {$ref: "#/components/responses/Problem"}
+
+components:
+  securitySchemes:
+    token: {type: http, scheme: bearer}
+  responses:
+    Problem:
+      description: 400 invalid, 401 no valid token, 403 not allowed, 404 not found, 409 not possible now, 503 unreadable
+      content: {application/json: {schema: {$ref: "#/components/schemas/Problem"}}}
+  parameters:
+    at: {name: at, in: query, schema: {type: string}, description: "`now` (the default), `latest`, a revision or a time"}
+    timeline: {name: timeline, in: query, schema: {type: integer}, description: "The timeline of a revision"}
+    from_ms: {name: from_ms, in: query, schema: {type: integer}, description: "Beginning of the period"}
+    to_ms: {name: to_ms, in: query, schema: {type: integer}, description: "End of the period"}
+    bins: {name: bins, in: query, schema: {type: integer}, description: "Number of columns, at most 1200"}
+    find: {name: find, in: query, schema: {type: string}, description: "A part of the text or name"}
+    kind: {name: kind, in: query, schema: {type: string}, description: "A kind, an action, or both, as for `backup history`"}
+    collection: {name: collection, in: query, schema: {type: string}, description: "The ID of a collection"}
+    offset: {name: offset, in: query, schema: {type: integer}, description: "Entries to skip; a page has 100"}
+    prefix: {name: prefix, in: query, schema: {type: string}, description: "The beginning of the keys"}
+    prefix_hex: {name: prefix_hex, in: query, schema: {type: string}, description: "The same in hexadecimal"}
+    key: {name: key, in: query, schema: {type: string}, description: "A key"}
+    key_hex: {name: key_hex, in: query, schema: {type: string}, description: "The same in hexadecimal"}
+    since: {name: since, in: query, schema: {type: string}, description: "A revision, a time, or a period such as `1d`"}
+    until: {name: until, in: query, schema: {type: string}, description: "A revision or a time"}
+    minutes: {name: minutes, in: query, schema: {type: integer}, description: "Length of a pause, 60 by default and 1440 at most"}
+    findings: {name: findings, in: query, schema: {type: boolean}, description: "With false, the last sample without a new diagnosis"}
+  schemas:
+    Problem:
+      type: object
+      required: [error, next]
+      properties:
+        error: {type: string, description: What failed}
+        next: {type: string, description: What to do}
+    Overview:
+      type: object
+      required: [now_ms, role, protection, rpo_ms, recoverable_revision, oldest_ms, verification, drill, archive, cluster, jobs, latest_event, events_added]
+      properties:
+        now_ms: {type: integer, description: The server's clock}
+        role: {enum: [reader, admin]}
+        protection: {$ref: "#/components/schemas/Protection"}
+        rpo_ms: {type: [integer, "null"], description: Age of the newest complete moment}
+        recoverable_revision: {type: [integer, "null"]}
+        oldest_ms: {type: [integer, "null"], description: The oldest moment}
+        verification: {oneOf: [{$ref: "#/components/schemas/Verification"}, {type: "null"}]}
+        drill: {oneOf: [{$ref: "#/components/schemas/Drill"}, {type: "null"}]}
+        archive: {oneOf: [{$ref: "#/components/schemas/Storage"}, {type: "null"}]}
+        cluster: {oneOf: [{$ref: "#/components/schemas/ClusterSummary"}, {type: "null"}]}
+        jobs: {oneOf: [{$ref: "#/components/schemas/JobsSummary"}, {type: "null"}]}
+        latest_event: {oneOf: [{$ref: "#/components/schemas/Event"}, {type: "null"}]}
+        events_added: {type: integer, description: Grows with each event}
+    Protection:
+      type: object
+      required: [level, state, sentence, advice, command]
+      properties:
+        level: {enum: [ok, warning, critical]}
+        state: {enum: [protected, unverified, metadata_only, drill_failed, behind, stopped, never_backed_up, damaged, archive_unreachable]}
+        sentence: {type: string}
+        advice: {type: [string, "null"]}
+        command: {type: [string, "null"]}
+    Verification:
+      type: object
+      required: [at_ms, ok, depth]
+      properties:
+        at_ms: {type: integer}
+        ok: {type: boolean}
+        depth: {enum: [structure, sample, data]}
+    Drill:
+      type: object
+      required: [at_ms, ok, rto_ms]
+      properties:
+        at_ms: {type: integer}
+        ok: {type: boolean}
+        rto_ms: {type: integer, description: Time until the restored store served}
+    Storage:
+      type: object
+      required: [address, encrypted, objects, stored_bytes]
+      properties:
+        address: {type: string}
+        encrypted: {type: boolean}
+        objects: {type: integer}
+        stored_bytes: {type: integer}
+    ClusterSummary:
+      type: object
+      required: [members, responding, leader, alarms]
+      properties:
+        members: {type: integer}
+        responding: {type: integer}
+        leader: {type: [string, "null"]}
+        alarms: {type: array, items: {type: string}}
+    JobsSummary:
+      type: object
+      required: [running, failing, version]
+      properties:
+        running: {type: [string, "null"]}
+        failing: {type: array, items: {type: string}}
+        version: {type: integer, description: Grows with each change of the jobs}
+    Timeline:
+      type: object
+      required: [from_ms, to_ms, ranges, fulls, restores, events, drops]
+      properties:
+        from_ms: {type: integer}
+        to_ms: {type: integer}
+        ranges: {type: array, items: {$ref: "#/components/schemas/Range"}}
+        fulls: {type: array, items: {$ref: "#/components/schemas/Mark"}}
+        restores: {type: array, items: {$ref: "#/components/schemas/Mark"}}
+        events: {type: array, items: {$ref: "#/components/schemas/Mark"}}
+        drops: {type: array, items: {$ref: "#/components/schemas/Mark"}}
+    Range:
+      type: object
+      required: [from_ms, to_ms, state, timeline, revisions, cause]
+      properties:
+        from_ms: {type: integer}
+        to_ms: {type: integer}
+        state: {enum: [recoverable, expired, metadata_only, gap]}
+        timeline: {type: integer}
+        revisions: {type: array, items: {type: [integer, "null"]}, description: First and last}
+        cause: {type: [string, "null"]}
+    Mark:
+      type: object
+      required: [at_ms, count]
+      properties:
+        at_ms: {type: integer, description: The first in its column}
+        count: {type: integer}
+    Events:
+      type: object
+      required: [events, more, added, complete, problem]
+      properties:
+        events: {type: array, items: {$ref: "#/components/schemas/Event"}}
+        more: {type: boolean}
+        added: {type: integer}
+        complete: {type: boolean, description: Whether all history has been read}
+        problem: {oneOf: [{$ref: "#/components/schemas/Problem"}, {type: "null"}]}
+    Event:
+      type: object
+      required: [timeline, revision, at_ms, before_revision, kind, action, text, collection]
+      properties:
+        timeline: {type: integer}
+        revision: {type: integer}
+        at_ms: {type: integer}
+        before_revision: {type: [integer, "null"], description: The revision to go back to}
+        kind: {type: string}
+        action: {type: string}
+        text: {type: string}
+        collection: {oneOf: [{$ref: "#/components/schemas/CollectionName"}, {type: "null"}]}
+    CollectionName:
+      type: object
+      required: [id, name]
+      properties:
+        id: {type: string}
+        name: {type: string, description: As database.name}
+    Point:
+      type: object
+      required: [timeline, revision, has_objects, missing, content, problem, steps]
+      properties:
+        timeline: {type: integer}
+        revision: {type: integer}
+        has_objects: {type: boolean}
+        missing: {type: [string, "null"], description: Why objects are missing}
+        content: {oneOf: [{$ref: "#/components/schemas/Content"}, {type: "null"}]}
+        problem: {oneOf: [{$ref: "#/components/schemas/Problem"}, {type: "null"}]}
+        steps: {type: array, items: {$ref: "#/components/schemas/Step"}}
+    Content:
+      type: object
+      required: [at_ms, has_milvus, totals, compared_with, difference_count, differences]
+      properties:
+        at_ms: {type: integer}
+        has_milvus: {type: boolean}
+        totals: {$ref: "#/components/schemas/Totals"}
+        compared_with: {$ref: "#/components/schemas/ReadAt"}
+        difference_count: {type: integer}
+        differences: {type: array, items: {type: string}, description: The first thousand}
+    Step:
+      type: object
+      required: [id, purpose, command]
+      properties:
+        id: {enum: [open, milvus, move, plan, restore]}
+        purpose: {type: string}
+        command: {type: string, description: Quoted for bash and zsh}
+    ReadAt:
+      type: object
+      required: [revision, at_ms, timeline]
+      properties:
+        revision: {type: integer}
+        at_ms: {type: integer}
+        timeline: {type: [integer, "null"], description: Null for the live source}
+    Totals:
+      type: object
+      required: [collections, rows, bytes]
+      properties:
+        collections: {type: integer}
+        rows: {type: integer}
+        bytes: {type: integer}
+    Collections:
+      type: object
+      required: [read, roots, databases, totals, collections, more]
+      properties:
+        read: {$ref: "#/components/schemas/ReadAt"}
+        roots: {type: array, items: {type: string}}
+        databases: {type: array, items: {type: string}}
+        totals: {$ref: "#/components/schemas/Totals"}
+        collections: {type: array, items: {$ref: "#/components/schemas/Collection"}}
+        more: {type: boolean}
+    Collection:
+      type: object
+      required: [id, root, database, name, loaded, rows, deletes, bytes, segments, indexes]
+      properties:
+        id: {type: string}
+        root: {type: string}
+        database: {type: string}
+        name: {type: string}
+        loaded: {type: boolean}
+        rows: {type: integer, description: Flushed rows before deletes}
+        deletes: {type: integer, description: Not compacted yet}
+        bytes: {type: integer, description: Size of its logs}
+        segments: {type: integer}
+        indexes: {type: integer}
+    CollectionDetails:
+      type: object
+      required: [read, collection, fields, partitions, indexes, aliases, segments]
+      properties:
+        read: {$ref: "#/components/schemas/ReadAt"}
+        collection: {$ref: "#/components/schemas/Collection"}
+        fields: {type: array, items: {$ref: "#/components/schemas/Part"}}
+        partitions: {type: array, items: {$ref: "#/components/schemas/Part"}}
+        indexes: {type: array, items: {$ref: "#/components/schemas/Part"}}
+        aliases: {type: array, items: {type: string}}
+        segments: {type: array, items: {$ref: "#/components/schemas/Segment"}}
+    Part:
+      type: object
+      required: [name, detail]
+      properties:
+        name: {type: string}
+        detail: {type: string}
+    Segment:
+      type: object
+      required: [id, state, rows, bytes]
+      properties:
+        id: {type: string}
+        state: {type: string}
+        rows: {type: integer}
+        bytes: {type: integer}
+    Keys:
+      type: object
+      required: [read, prefix, count, partial, entries, more]
+      properties:
+        read: {$ref: "#/components/schemas/ReadAt"}
+        prefix: {$ref: "#/components/schemas/KeyName"}
+        count: {type: integer}
+        partial: {type: boolean, description: Whether there were too many keys to count}
+        entries: {type: array, items: {$ref: "#/components/schemas/KeyEntry"}}
+        more: {type: boolean}
+    KeyEntry:
+      type: object
+      required: [key, is_prefix, count, bytes]
+      properties:
+        key: {$ref: "#/components/schemas/KeyName"}
+        is_prefix: {type: boolean}
+        count: {type: integer}
+        bytes: {type: integer}
+    KeyName:
+      type: object
+      required: [text, hex]
+      properties:
+        text: {type: string}
+        hex: {type: string, description: The exact bytes}
+    Key:
+      type: object
+      required: [read, key, value]
+      properties:
+        read: {$ref: "#/components/schemas/ReadAt"}
+        key: {$ref: "#/components/schemas/KeyName"}
+        value: {oneOf: [{$ref: "#/components/schemas/Value"}, {type: "null"}]}
+    Value:
+      type: object
+      required: [format, text, hex, bytes, cut]
+      properties:
+        format: {enum: [milvus, json, text, hex, hidden]}
+        text: {type: string}
+        hex: {type: string}
+        bytes: {type: integer}
+        cut: {type: boolean, description: Whether only the beginning is here}
+    KeyChanges:
+      type: object
+      required: [count, changes]
+      properties:
+        count: {type: integer}
+        changes: {type: array, items: {$ref: "#/components/schemas/KeyChange"}}
+    KeyChange:
+      type: object
+      required: [read, exact, key, value, note]
+      properties:
+        read: {$ref: "#/components/schemas/ReadAt"}
+        exact: {type: boolean, description: False if it happened earlier}
+        key: {oneOf: [{$ref: "#/components/schemas/KeyName"}, {type: "null"}]}
+        value: {oneOf: [{$ref: "#/components/schemas/Value"}, {type: "null"}]}
+        note: {type: [string, "null"], description: Describes a gap or a restore}
+    Cluster:
+      type: object
+      required: [members, alarms, findings, samples]
+      properties:
+        members: {type: array, items: {$ref: "#/components/schemas/Member"}}
+        alarms: {type: array, items: {type: string}}
+        findings: {type: array, items: {$ref: "#/components/schemas/Finding"}}
+        samples: {type: array, items: {$ref: "#/components/schemas/Sample"}}
+    Member:
+      type: object
+      required: [name, endpoint, role, version, revision, database_bytes, quota_bytes]
+      properties:
+        name: {type: string}
+        endpoint: {type: string}
+        role: {type: string}
+        version: {type: [string, "null"]}
+        revision: {type: [integer, "null"]}
+        database_bytes: {type: [integer, "null"]}
+        quota_bytes: {type: [integer, "null"]}
+    Finding:
+      type: object
+      required: [severity, about, what, next]
+      properties:
+        severity: {enum: [note, warning, critical]}
+        about: {type: string}
+        what: {type: string}
+        next: {type: string}
+    Sample:
+      type: object
+      required: [at_ms, member, of, p50_ms, p99_ms]
+      properties:
+        at_ms: {type: integer}
+        member: {type: string}
+        of: {enum: [request, sync, commit]}
+        p50_ms: {type: number}
+        p99_ms: {type: number}
+    Jobs:
+      type: object
+      required: [following, objects_waiting, time_zone, jobs, log]
+      properties:
+        following: {type: boolean, description: Whether the continuous backup runs}
+        objects_waiting: {type: integer}
+        time_zone: {enum: [utc, local]}
+        jobs: {type: array, items: {$ref: "#/components/schemas/Job"}}
+        log: {type: array, items: {$ref: "#/components/schemas/LogLine"}}
+    Job:
+      type: object
+      required: [name, schedule, last, next_ms, late, requested, paused_until_ms, can_cancel, running]
+      properties:
+        name: {enum: [full, reconcile, verify, verify-data, expire, drill, logical]}
+        schedule: {type: string}
+        last: {$ref: "#/components/schemas/JobResult"}
+        next_ms: {type: [integer, "null"]}
+        late: {type: boolean}
+        requested: {type: boolean}
+        paused_until_ms: {type: [integer, "null"]}
+        can_cancel: {type: boolean}
+        running: {oneOf: [{$ref: "#/components/schemas/JobProgress"}, {type: "null"}]}
+    JobResult:
+      type: object
+      required: [result, last_run_ms, last_success_ms, detail]
+      properties:
+        result: {enum: [never, ok, damaged, failed, unknown]}
+        last_run_ms: {type: [integer, "null"]}
+        last_success_ms: {type: [integer, "null"]}
+        detail: {type: [string, "null"]}
+    JobProgress:
+      type: object
+      required: [began_ms, step, step_began_ms, done, total, unit, cancelled]
+      properties:
+        began_ms: {type: integer}
+        step: {type: string}
+        step_began_ms: {type: integer}
+        done: {type: integer}
+        total: {type: integer, description: 0 if unknown}
+        unit: {enum: [bytes, files]}
+        cancelled: {type: boolean}
+    LogLine:
+      type: object
+      required: [at_ms, job, warning, text]
+      properties:
+        at_ms: {type: integer}
+        job: {type: [string, "null"], description: The job that was running}
+        warning: {type: boolean}
+        text: {type: string}

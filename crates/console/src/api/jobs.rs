@@ -1,0 +1,65 @@
+//! The agent's jobs: their state and log, and the only routes that change something.
+
+use std::time::Duration;
+
+use axum::extract::Path;
+use axum::http::StatusCode;
+use eyrie_backup::agent::{AgentHandle, Job};
+use eyrie_object_storage::time::TimeMs;
+use serde_json::json;
+
+use super::{Answer, Call, Json, Problem};
+use crate::limits::{LATE_MS, PAUSE_MINUTES};
+
+pub(super) async fn jobs(call: Call) -> Answer {
+    let (agent, now, section) = (agent(&call)?, TimeMs::now(), &call.shared.config.agent);
+    let (status, control) = (agent.status.now(), agent.jobs.now());
+    let jobs = Job::ALL.map(|job| {
+        let (next_ms, running) = (control.due_ms.get(&job), control.running.as_ref().filter(|run| run.job == job));
+        json!({
+            "name": job.name(),
+            "schedule": String::from(job.when(section).clone()),
+            "last": status.jobs[job.name()],
+            "next_ms": next_ms,
+            "late": running.is_none() && next_ms.is_some_and(|due| now.0.saturating_sub(*due) > LATE_MS),
+            "requested": control.requested.contains(&job),
+            "paused_until_ms": control.paused_until(job, now),
+            "can_cancel": job.can_be_cancelled(),
+            "running": running,
+        })
+    });
+    Ok(Json(json!({
+        "following": status.running,
+        "objects_waiting": status.objects_open,
+        "time_zone": section.time_zone,
+        "jobs": jobs,
+        "log": control.log.iter().rev().collect::<Vec<_>>(),
+    })))
+}
+
+pub(super) async fn act(Path((name, action)): Path<(String, String)>, call: Call) -> Answer {
+    let (control, unknown) = (&agent(&call)?.jobs, |what| Problem::not_found(what, "see /api/v1/openapi.json"));
+    let job = Job::ALL.into_iter().find(|job| job.name() == name).ok_or_else(|| unknown("there is no such job"))?;
+    match action.as_str() {
+        "run" => control.request(job),
+        "pause" => match call.get("minutes")?.unwrap_or(PAUSE_MINUTES.0) {
+            minutes if (1..=PAUSE_MINUTES.1).contains(&minutes) => {
+                control.pause(job, Duration::from_secs(60 * minutes))
+            }
+            _ => return Err(Problem::invalid(format!("`minutes` must be between 1 and {}", PAUSE_MINUTES.1))),
+        },
+        "resume" => control.resume(job),
+        "cancel" => {
+            control.cancel(job).map_err(|why| Problem::new(StatusCode::CONFLICT, why, "see the state of the job"))?
+        }
+        _ => return Err(unknown("there is no such action")),
+    }
+    jobs(call).await
+}
+
+fn agent(call: &Call) -> Result<&AgentHandle, Problem> {
+    let alone = || {
+        Problem::not_found("this console runs without an agent, so it has no jobs", "open the console of `eyrie agent`")
+    };
+    call.shared.agent.as_ref().ok_or_else(alone)
+}

@@ -1,0 +1,119 @@
+//! The timeline: its picture, its events, and one point of it.
+
+use eyrie_archive::{EndBound, MissingData, PointInTime};
+use eyrie_backup::history::Difference;
+use eyrie_milvus::history::Deployments;
+use eyrie_object_storage::time::TimeMs;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::{Answer, Call, Json, Problem};
+use crate::events::Filter;
+use crate::limits::{BINS_MAX, DETAILS_MAX, PAGE_LEN};
+use crate::moment::Moment;
+use crate::ranges::Bins;
+
+/// What one column has of one kind.
+#[derive(Serialize)]
+struct Mark {
+    /// The time of the first.
+    at_ms: i64,
+    count: u64,
+}
+
+pub(super) async fn timeline(call: Call) -> Answer {
+    let (known, filter) = (call.shared.archive.known().await, filter(&call)?);
+    let to_ms = call.get("to_ms")?.unwrap_or(TimeMs::now().0 as i64);
+    let from_ms = call.get("from_ms")?.or(known.ranges.first().map(|range| range.from_ms)).unwrap_or(0);
+    let bins = Bins { from_ms, to_ms, count: call.get("bins")?.unwrap_or(BINS_MAX).clamp(1, BINS_MAX) };
+    let timelines = || known.catalog().into_iter().flat_map(|catalog| catalog.timelines());
+    let fulls = timelines().flat_map(|timeline| timeline.fulls.values()).map(|full| full.taken.taken_at_ms.0);
+    let restores = timelines().filter(|timeline| timeline.id.0 > 1).map(|timeline| timeline.began_at_ms.0);
+    let (events, mut drops) = (call.shared.archive.events.read(), Vec::new());
+    let selected = events.between(from_ms, to_ms).iter().filter(|event| filter.has(event));
+    let selected = selected.inspect(|event| drops.extend(event.is_loss().then_some(event.at.at_ms.0)));
+    Ok(Json(json!({
+        "from_ms": from_ms,
+        "to_ms": to_ms,
+        "ranges": bins.merge(&known.ranges),
+        "fulls": marks(bins, fulls),
+        "restores": marks(bins, restores),
+        "events": marks(bins, selected.map(|event| event.at.at_ms.0)),
+        "drops": marks(bins, drops.into_iter()),
+    })))
+}
+
+pub(super) async fn events(call: Call) -> Answer {
+    call.shared.archive.known().await;
+    let (events, filter) = (call.shared.archive.events.read(), filter(&call)?);
+    let within = events.between(call.get("from_ms")?.unwrap_or(i64::MIN), call.get("to_ms")?.unwrap_or(i64::MAX));
+    let mut selected = within.iter().rev().filter(|event| filter.has(event)).skip(call.offset()?);
+    Ok(Json(json!({
+        "events": selected.by_ref().take(PAGE_LEN).collect::<Vec<_>>(),
+        "more": selected.next().is_some(),
+        "added": events.added,
+        "complete": events.is_complete,
+        "problem": events.failure.clone().map(Problem::from),
+    })))
+}
+
+/// The commands need only the catalog, so they are there even if the content can't be read.
+pub(super) async fn point(call: Call) -> Answer {
+    let (known, reader) = (call.shared.archive.known().await, call.shared.archive.reader());
+    let (catalog, at, timeline) =
+        (known.required_catalog()?, call.at()?.unwrap_or(PointInTime::Latest), call.timeline()?);
+    let point = match reader.resolve(catalog, at, timeline).await {
+        Ok(point) => point,
+        Err(error) => {
+            let request = eyrie_archive::RestoreRequest { at, timeline, scope: eyrie_archive::Scope::MetadataOnly };
+            catalog.resolve(request).map_err(|_| error)?
+        }
+    };
+    let (EndBound::Revision(revision) | EndBound::Time { first: revision, .. }) = point.stop;
+    let (mut content, mut problem, mut collection) = (None, None, None);
+    match Moment::Archived(reader, point.clone()).milvus().await {
+        Ok((read, then)) => {
+            collection = then.collections().into_iter().find(|one| one.id == call.text("collection"));
+            content = Some(content_of(&call, read.at_ms, &then).await?);
+        }
+        Err(error) => problem = Some(Problem::from(error)),
+    }
+    Ok(Json(json!({
+        "timeline": point.timeline,
+        "revision": revision,
+        "has_objects": point.lacks != Some(MissingData::NotKept),
+        "missing": point.lacks.as_ref().filter(|lacks| **lacks != MissingData::NotKept).map(ToString::to_string),
+        "content": content,
+        "problem": problem,
+        "steps": call.shared.commands.steps(catalog, &point, revision.0, collection.as_ref()),
+    })))
+}
+
+async fn content_of(call: &Call, at_ms: i64, then: &Deployments) -> Result<Value, Problem> {
+    let (compared_with, now) = Moment::find(&call.shared, None, None).await?.milvus().await?;
+    let (collections, differences) = (then.collections(), Difference::between(then, &now));
+    Ok(json!({
+        "at_ms": at_ms,
+        "has_milvus": !then.roots().is_empty() || !now.roots().is_empty(),
+        "totals": super::milvus::totals(&collections),
+        "compared_with": compared_with,
+        "difference_count": differences.len(),
+        "differences": differences.iter().take(DETAILS_MAX).map(|one| &one.text).collect::<Vec<_>>(),
+    }))
+}
+
+fn filter(call: &Call) -> Result<Filter, Problem> {
+    Ok(Filter {
+        find: call.text("find").to_lowercase(),
+        kind: call.get("kind")?,
+        collection_id: call.get("collection")?,
+    })
+}
+
+fn marks(bins: Bins, times: impl Iterator<Item = i64>) -> Vec<Mark> {
+    let mut columns: Vec<Option<Mark>> = std::iter::repeat_with(|| None).take(bins.count).collect();
+    for (column, at_ms) in times.filter_map(|at_ms| Some((bins.of(at_ms)?, at_ms))) {
+        columns[column].get_or_insert(Mark { at_ms, count: 0 }).count += 1;
+    }
+    columns.into_iter().flatten().collect()
+}

@@ -1,0 +1,160 @@
+//! Follows the archive in the background: its catalog, and the events in its history.
+
+use std::sync::Arc;
+
+use eyrie_archive::catalog::Full;
+use eyrie_archive::{Catalog, PointInTime, Reading, UnixMillis};
+use eyrie_backup::archive_reader::ArchiveReader;
+use eyrie_backup::config::Config;
+use eyrie_backup::history::{History, HistoryQuery};
+use eyrie_backup::{Error, ErrorKind, Result, catalog};
+use eyrie_object_storage as storage;
+use eyrie_object_storage::bucket::Bucket;
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
+
+use crate::events::Events;
+use crate::limits::{HISTORY_RETRY_PAUSE, REFRESH_EVERY, RESPONSE_LIMIT};
+use crate::ranges::{self, Range};
+
+/// The archive.
+pub(crate) struct Archive {
+    reader: Mutex<ArchiveReader>,
+    known: watch::Sender<Known>,
+    pub(crate) events: RwLock<Events>,
+    /// Whether a client has asked for events.
+    is_history_wanted: watch::Sender<bool>,
+}
+
+/// What is known of the archive.
+#[derive(Clone, Default)]
+pub(crate) struct Known {
+    /// The last catalog that could be read.
+    pub(crate) reading: Option<Arc<Reading>>,
+    pub(crate) ranges: Arc<Vec<Range>>,
+    /// Why the last attempt failed.
+    pub(crate) failure: Option<Error>,
+}
+
+impl Archive {
+    pub(crate) fn new(reader: ArchiveReader) -> Self {
+        let (known, events, is_history_wanted) = Default::default();
+        Self { reader: Mutex::new(reader), known, events, is_history_wanted }
+    }
+
+    pub(crate) fn reader(&self) -> ArchiveReader {
+        self.reader.lock().clone()
+    }
+
+    /// Waits for the first attempt to read the catalog.
+    pub(crate) async fn known(&self) -> Known {
+        self.is_history_wanted.send_if_modified(|is_wanted| !std::mem::replace(is_wanted, true));
+        let _ = self.known.subscribe().wait_for(|known| known.reading.is_some() || known.failure.is_some()).await;
+        self.known.borrow().clone()
+    }
+
+    pub(crate) async fn follow_catalog(&self, config: &Config) {
+        loop {
+            let mut refresh = std::pin::pin!(self.refresh(config));
+            let refreshed = match tokio::time::timeout(RESPONSE_LIMIT, &mut refresh).await {
+                Ok(refreshed) => refreshed,
+                Err(_) => {
+                    self.set_failure(Some(
+                        storage::Error::new(storage::ErrorKind::Unavailable, "no response yet").into(),
+                    ));
+                    refresh.await
+                }
+            };
+            // secrets may have been replaced
+            if let Some(bucket) = refreshed.is_err().then(|| Bucket::open(&config.archive).ok()).flatten() {
+                self.reader.lock().bucket = bucket;
+            }
+            self.set_failure(refreshed.err());
+            tokio::time::sleep(REFRESH_EVERY).await;
+        }
+    }
+
+    /// Reads the history, and then each change. For a source without a Milvus, this waits for the first client.
+    pub(crate) async fn follow_history(&self) {
+        let (mut known, mut is_wanted) = (self.known.subscribe(), self.is_history_wanted.subscribe());
+        tokio::select! {
+            _ = known.wait_for(|known| known.catalog().is_some_and(has_milvus)) => {}
+            _ = is_wanted.wait_for(|is_wanted| *is_wanted) => {}
+        }
+        let mut history = None;
+        loop {
+            let reading = known.borrow_and_update().reading.clone();
+            let advanced = match reading {
+                Some(reading) => self.advance(&mut history, &reading.catalog).await,
+                None => Ok(()),
+            };
+            self.events.write().set_result(advanced.clone());
+            match advanced {
+                Ok(()) => drop(known.changed().await),
+                Err(error) if error.kind == ErrorKind::Storage(storage::ErrorKind::NoMatchingKey) => return,
+                Err(_) => tokio::time::sleep(HISTORY_RETRY_PAUSE).await,
+            }
+        }
+    }
+
+    async fn advance(&self, history: &mut Option<History>, catalog: &Catalog) -> Result<()> {
+        let history = match history {
+            Some(history) => history,
+            None => history.insert(History::new(self.reader(), query(catalog), catalog)?),
+        };
+        history.set_archive(self.reader());
+        let mut sink = |entry| self.events.write().push(entry);
+        while let Err(error) = history.advance(catalog, &mut sink).await {
+            if error.kind != ErrorKind::Damaged || !history.skip_damage(catalog, &mut sink).await? {
+                return Err(error);
+            }
+        }
+        let mut events = self.events.write();
+        events.has_milvus = history.has_milvus();
+        events.forget_before(catalog.fulls().iter().map(|(_, full)| full.taken.taken_at_ms.0).min().unwrap_or(0));
+        Ok(())
+    }
+
+    async fn refresh(&self, config: &Config) -> Result<()> {
+        let (bucket, last) = (self.reader().bucket, self.known.borrow().reading.clone());
+        let newer = match last {
+            Some(last) => catalog::read_newer(&bucket, &last).await?,
+            None => Some(catalog::read(&bucket, config.pin(&bucket).read().ok().flatten()).await?),
+        };
+        if let Some(reading) = newer {
+            let ranges = Arc::new(ranges::of(&reading.catalog));
+            self.known.send_replace(Known { reading: Some(Arc::new(reading)), ranges, failure: None });
+        }
+        Ok(())
+    }
+
+    fn set_failure(&self, failure: Option<Error>) {
+        self.known.send_if_modified(|known| std::mem::replace(&mut known.failure, failure) != known.failure);
+    }
+}
+
+impl Known {
+    pub(crate) fn catalog(&self) -> Option<&Catalog> {
+        self.reading.as_ref().map(|reading| &reading.catalog)
+    }
+
+    /// The catalog, or why there is none.
+    pub(crate) fn required_catalog(&self) -> Result<&Catalog> {
+        let none = || Error::new(ErrorKind::NoArchive, "there is no backup yet");
+        self.catalog().ok_or_else(|| self.failure.clone().unwrap_or_else(none))
+    }
+}
+
+/// Whether the source had a Milvus at its last full snapshot, or is configured to have one.
+pub(crate) fn has_milvus(catalog: &Catalog) -> bool {
+    let roots = catalog.current().newest_full().and_then(|full| full.taken.milvus_roots.as_ref());
+    catalog.current().source.objects || roots.is_some_and(|roots| !roots.is_empty())
+}
+
+/// Leaves out the time before the source had a Milvus, so that the snapshots of a large plain etcd are not all read.
+fn query(catalog: &Catalog) -> HistoryQuery {
+    let is_plain = |full: &&Full| full.taken.milvus_roots.as_ref().is_some_and(Vec::is_empty);
+    let last_plain = catalog.timelines().flat_map(|timeline| timeline.fulls.values()).take_while(is_plain).last();
+    let since = last_plain.map(|full| PointInTime::Time(UnixMillis(full.taken.taken_at_ms.0 + 1)));
+    HistoryQuery { since, ..HistoryQuery::default() }
+}

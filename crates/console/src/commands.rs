@@ -1,0 +1,92 @@
+//! The commands that the console shows: complete, quoted for a shell, and writing only to new places.
+
+use std::path::{Path, PathBuf};
+
+use eyrie_archive::{Catalog, RecoveryPoint};
+use eyrie_backup::config::Config;
+use eyrie_milvus::history::CollectionSummary;
+use eyrie_object_storage::bucket::{BucketUrl, SecretSource};
+use eyrie_text::shell_word;
+use serde::Serialize;
+
+/// A command with its purpose.
+#[derive(Serialize)]
+pub(crate) struct Step {
+    /// `open`, `milvus`, `move`, `plan` or `restore`.
+    id: &'static str,
+    purpose: &'static str,
+    command: String,
+}
+
+/// Writes commands for one configuration.
+pub(crate) struct Commands {
+    program: String,
+    config: String,
+    identity: String,
+    milvus_bucket: Option<BucketUrl>,
+}
+
+impl Commands {
+    pub(crate) fn new(program: &str, file: &Path, config: &Config) -> Self {
+        let identity = match &config.console.identity {
+            Some(SecretSource::File(path)) => quoted(path),
+            _ => "FILE_WITH_PRIVATE_KEY".into(),
+        };
+        let program = if program.contains('/') { quoted(Path::new(program)) } else { shell_word(program) };
+        let milvus_bucket = config.milvus.as_ref().map(|milvus| milvus.bucket.url.clone());
+        Self { program, config: quoted(file), identity, milvus_bucket }
+    }
+
+    /// A command of this program with the configuration, and with the private key if it needs that.
+    pub(crate) fn line(&self, words: &str, catalog: Option<&Catalog>) -> String {
+        let reads_content = ["backup drill", "backup open", "backup restore"].contains(&words);
+        let is_encrypted = catalog.is_some_and(|catalog| !catalog.sealed_to().is_empty());
+        let identity =
+            if reads_content && is_encrypted { format!(" --identity {}", self.identity) } else { String::new() };
+        format!("{} {words} --config {}{identity}", self.program, self.config)
+    }
+
+    /// The ways back to a revision: for one collection, and for everything.
+    pub(crate) fn steps(
+        &self,
+        catalog: &Catalog,
+        point: &RecoveryPoint,
+        revision: i64,
+        collection: Option<&CollectionSummary>,
+    ) -> Vec<Step> {
+        let has_objects = catalog.timeline(point.timeline).is_some_and(|timeline| timeline.source.objects);
+        let partial = if has_objects && point.lacks.is_some() { " --partial" } else { "" };
+        let at = |words| {
+            format!("{} --timeline {} --at {revision}{partial}", self.line(words, Some(catalog)), point.timeline)
+        };
+        let (past, restored) = (format!("past-{revision}"), format!("restored-{revision}"));
+        let root = collection.map(|one| format!(" --milvus-root={}", shell_word(&one.root))).unwrap_or_default();
+        let open =
+            format!("{}{root} --keep {past} --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0", at("backup open"));
+        let mut steps = vec![("open", "Serve this moment beside the live system, within seconds", open)];
+        if has_objects {
+            let start =
+                format!("(set -a; . {past}/milvus.env; PROXY_PORT=19630 METRICS_PORT=9191 milvus run standalone)");
+            steps.push(("milvus", "Start a second Milvus on it, in another terminal", start));
+            steps.extend(collection.map(|one| {
+                let name = shell_word(format!("{}.{}", one.database, one.name));
+                let flags = format!("--config {past}/backup.yaml --set milvus.port=19630 --to-config backup.yaml");
+                let purpose = "Copy this collection into the live Milvus, whose settings are in backup.yaml";
+                ("move", purpose, format!("{} milvus-backup move {flags} --collections={name}", self.program))
+            }));
+        }
+        let objects = match &self.milvus_bucket {
+            _ if !has_objects => " --metadata-only".to_owned(),
+            None | Some(BucketUrl::File(_)) => format!(" --to-bucket \"$PWD\"/{restored}/objects"),
+            Some(bucket) => format!(" --to-bucket {} --to-bucket-root {restored}", shell_word(bucket.to_string())),
+        };
+        let restore = format!("{} --data-dir {restored}/store{objects}", at("backup restore"));
+        steps.push(("plan", "See what a restore would do", format!("{restore} --dry-run")));
+        steps.push(("restore", "Restore into new places; it prints the next steps", restore));
+        steps.into_iter().map(|(id, purpose, command)| Step { id, purpose, command }).collect()
+    }
+}
+
+fn quoted(path: &Path) -> String {
+    shell_word(std::path::absolute(path).unwrap_or_else(|_| PathBuf::from(path)).as_os_str().as_encoded_bytes())
+}

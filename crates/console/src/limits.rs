@@ -1,0 +1,48 @@
+//! Sizes and time limits.
+
+use std::time::Duration;
+
+/// Interval at which the catalog is read for new records.
+pub(crate) const REFRESH_EVERY: Duration = Duration::from_secs(2);
+/// Time after which an archive or a source that does not respond is shown as such.
+pub(crate) const RESPONSE_LIMIT: Duration = Duration::from_secs(10);
+/// Pause before the history is read again after a failure.
+pub(crate) const HISTORY_RETRY_PAUSE: Duration = Duration::from_secs(30);
+/// Events in memory, each about 150 bytes. Beyond that, the oldest are dropped.
+pub(crate) const EVENTS_MAX: usize = 1_200_000;
+/// Flushes, deletes and compactions among them, so that these never displace a drop.
+pub(crate) const ROW_EVENTS_MAX: usize = 100_000;
+/// Columns of the timeline: about one per pixel.
+pub(crate) const BINS_MAX: usize = 1200;
+/// Entries in one page of a list.
+pub(crate) const PAGE_LEN: usize = 100;
+/// Segments and differences in one response.
+pub(crate) const DETAILS_MAX: usize = 1000;
+/// Names of keys that one request holds in memory.
+pub(crate) const KEYS_MAX: usize = 500_000;
+/// Bytes of a value that are shown.
+pub(crate) const VALUE_LEN_MAX: usize = 64 << 10;
+/// Requests that read keys at once.
+pub(crate) const READS_MAX: usize = 2;
+/// Interval between samples of the cluster.
+pub(crate) const SAMPLE_EVERY: Duration = Duration::from_secs(30);
+/// Samples that are kept: one hour.
+pub(crate) const SAMPLES_MAX: usize = 120;
+/// Age up to which a diagnosis is used again. It reads Milvus's keys.
+pub(crate) const DIAGNOSIS_AGE_MAX: Duration = Duration::from_secs(20);
+/// Interval of live updates while a job runs, and the shortest one.
+pub(crate) const LIVE_BUSY: Duration = Duration::from_secs(1);
+/// Interval of live updates otherwise.
+pub(crate) const LIVE_IDLE: Duration = Duration::from_secs(5);
+/// A job counts as late this many milliseconds after its time: another one may run for hours.
+pub(crate) const LATE_MS: u64 = 6 * 3600 * 1000;
+/// Minutes of a pause: the default, and the most.
+pub(crate) const PAUSE_MINUTES: (u64, u64) = (60, 24 * 60);
+/// Characters of a token.
+pub(crate) const TOKEN_LEN_MIN: usize = 12;
+/// Delay of the response to a wrong token.
+pub(crate) const WRONG_TOKEN_DELAY: Duration = Duration::from_millis(500);
+/// Open connections, so that the backup never lacks file descriptors.
+pub(crate) const CONNECTIONS_MAX: usize = 128;
+/// Time until a connection without a request is closed.
+pub(crate) const IDLE_LIMIT: Duration = Duration::from_secs(30);

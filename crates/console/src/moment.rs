@@ -1,0 +1,78 @@
+//! Reads the keys of the present from the source, and those of the past from the archive. Keeps nothing in memory.
+
+use eyrie_archive::{PointInTime, RecoveryPoint, TimelineId};
+use eyrie_backup::archive_reader::ArchiveReader;
+use eyrie_backup::change::Event;
+use eyrie_backup::source::Source;
+use eyrie_backup::{Error, ErrorKind, Result};
+use eyrie_milvus::history::{Deployments, KeyChange};
+use eyrie_object_storage::time::TimeMs;
+use serde::Serialize;
+
+use crate::limits::RESPONSE_LIMIT;
+use crate::server::Shared;
+
+/// Where keys are read.
+pub(crate) enum Moment {
+    Live(Source),
+    Archived(ArchiveReader, RecoveryPoint),
+}
+
+/// The revision that was read.
+#[derive(Clone, Copy, Serialize)]
+pub(crate) struct ReadAt {
+    pub(crate) revision: i64,
+    pub(crate) at_ms: i64,
+    /// `None` for the source.
+    pub(crate) timeline: Option<TimelineId>,
+}
+
+impl Moment {
+    /// A point in time of the archive. Without one, the source; or the archive's newest if that does not respond.
+    pub(crate) async fn find(shared: &Shared, at: Option<PointInTime>, timeline: Option<TimelineId>) -> Result<Self> {
+        let archived = async {
+            let (known, reader) = (shared.archive.known().await, shared.archive.reader());
+            let point = reader.resolve(known.required_catalog()?, at.unwrap_or(PointInTime::Latest), timeline).await?;
+            Ok(Self::Archived(reader, point))
+        };
+        if at.is_some() {
+            return archived.await;
+        }
+        let live = async {
+            let source = Source::connect(&shared.config.source()?).await?;
+            source.read_any().await.map(|()| Self::Live(source))
+        };
+        let silent = |_| Err(Error::new(ErrorKind::SourceUnavailable, "the source does not respond"));
+        match tokio::time::timeout(RESPONSE_LIMIT / 4, live).await.unwrap_or_else(silent) {
+            Err(error) => archived.await.map_err(|_| error),
+            live => live,
+        }
+    }
+
+    /// Visits changes that together give the keys with a prefix.
+    pub(crate) async fn visit(&self, prefix: &[u8], visit: &mut (dyn FnMut(KeyChange<'_>) + Send)) -> Result<ReadAt> {
+        match self {
+            Self::Live(source) => {
+                let revision = source.pairs_now(prefix, |pair| visit((&pair.key, Some(&pair.value)))).await?;
+                Ok(ReadAt { revision: revision.0, at_ms: TimeMs::now().0 as i64, timeline: None })
+            }
+            Self::Archived(reader, point) => {
+                let (revision, at_ms) = reader
+                    .visit(point, &mut |event: &Event| {
+                        if event.key().starts_with(prefix) {
+                            visit((event.key(), event.value().map(|value| &**value)));
+                        }
+                    })
+                    .await?;
+                Ok(ReadAt { revision: revision.0, at_ms: at_ms.0, timeline: Some(point.timeline) })
+            }
+        }
+    }
+
+    /// All Milvus deployments.
+    pub(crate) async fn milvus(&self) -> Result<(ReadAt, Deployments)> {
+        let mut milvus = Deployments::default();
+        let read = self.visit(b"", &mut |change| milvus.load(change)).await?;
+        Ok((read, milvus))
+    }
+}

@@ -1,0 +1,133 @@
+// Jobs: progress, results, schedule and log, and for an admin the buttons.
+
+import * as api from "../api.js";
+import { fill, h } from "../dom.js";
+import { SECOND, bytes, count, duration, now, number, time } from "../format.js";
+import {
+  announce,
+  ask,
+  askForToken,
+  badge,
+  button,
+  card,
+  failure,
+  note,
+  p,
+  region,
+  row,
+  table,
+  timeColumn,
+} from "../widgets.js";
+
+const LEVELS = { ok: "ok", failed: "critical", damaged: "critical", never: "muted", unknown: "muted" };
+/** What an action does, for those that ask first. @type {Record<string, string>} */
+const QUESTIONS = {
+  Pause: "It will not start for one hour. The continuous backup goes on.",
+  Cancel: "It stops now, and runs again at its next scheduled time.",
+  "Run expire": "This deletes what the retention policy no longer keeps. `eyrie backup expire --dry-run` lists it.",
+};
+
+/** @param {Api["Overview"]} overview @returns {Page} */
+export function open(overview) {
+  const [all, result] = [region(), h("div", { class: "stack" })];
+  let actions = 0;
+
+  /** @param {string} verb @param {Api["Job"]} job */
+  function action(verb, { name }) {
+    const title = `${verb} ${name}`;
+    const question = QUESTIONS[title] ?? QUESTIONS[verb];
+    async function act() {
+      await api.post(`/jobs/${name}/${verb.toLowerCase()}`);
+      announce(`${title}: accepted`);
+      fill(result);
+      actions++;
+      update();
+    }
+    return button(
+      verb,
+      () => (question ? ask(title, p(question), act) : act().catch((error) => fill(result, failure(error)))),
+      title,
+    );
+  }
+
+  /** @param {Api["Job"]} job */
+  const buttons = (job) =>
+    row(
+      job.requested || (job.running && job.can_cancel) ? action("Cancel", job) : !job.running && action("Run", job),
+      job.next_ms !== null && action(job.paused_until_ms ? "Resume" : "Pause", job),
+    );
+
+  function update() {
+    all.show([overview.jobs, overview.protection.state, actions], async (signal) =>
+      overview.jobs
+        ? page(await api.get("/jobs", {}, signal), overview.role === "admin" ? buttons : undefined)
+        : p("This console runs without an agent. The jobs are in the console of `eyrie agent`."),
+    );
+  }
+  return { content: [result, all.element], update, live: (latest) => ((overview = latest), update()) };
+}
+
+/** @param {Api["Jobs"]} found @param {Column<Api["Job"]>["show"]} buttons */
+function page({ following, objects_waiting, time_zone, jobs, log }, buttons) {
+  const line = (/** @type {Api["LogLine"]} */ one) => [one.warning && [badge("warning", "warning"), " "], one.text];
+  return [
+    card(
+      "Schedule and results",
+      p(
+        following ? "The continuous backup is running. " : "Jobs wait until the continuous backup runs. ",
+        objects_waiting > 0 && `${count(objects_waiting, "object")} still to be copied.`,
+      ),
+      !buttons && row(button("Enter the admin token", askForToken), note("to run, pause or cancel jobs.")),
+      table("Jobs", jobs, [
+        { title: "Job", kind: "short", value: (job) => job.name },
+        { title: "State", value: (job) => job.last.result, show: state },
+        { title: "Next", kind: "short", value: next },
+        { title: `Cron (${time_zone})`, kind: "short", value: (job) => job.schedule },
+        ...(buttons ? [{ title: "Actions", show: buttons }] : []),
+      ]),
+    ),
+    card(
+      "Log",
+      table(
+        "Log",
+        log,
+        [
+          timeColumn((one) => one.at_ms),
+          { title: "During", kind: "short", value: (one) => one.job },
+          { title: "Message", value: (one) => one.text, show: line },
+        ],
+        "Nothing since the agent started.",
+      ),
+    ),
+  ];
+}
+
+/** @param {Api["Job"]} job */
+function state({ name, last, running }) {
+  if (!running) {
+    return [
+      badge(LEVELS[last.result], last.result === "never" ? "never ran" : last.result),
+      last.last_run_ms !== null && ` ${time(last.last_run_ms)}`,
+      last.detail && p(last.detail),
+    ];
+  }
+  const { step, step_began_ms, done, total, unit, cancelled } = running;
+  const [amount, rate] = [unit === "bytes" ? bytes : number, done / Math.max(1, now() - step_began_ms)];
+  return [
+    badge("", cancelled ? "stopping" : "running"),
+    ` ${step}`,
+    h("progress", { "aria-label": `Progress of ${name}`, ...(total ? { value: done, max: total } : {}) }),
+    done > 0 &&
+      total > 0 &&
+      note(
+        `${amount(done)} of ${amount(total)}, ${amount(Math.round(rate * SECOND))}/s, ${duration((total - done) / rate)} left`,
+      ),
+  ];
+}
+
+/** @param {Api["Job"]} job */
+function next({ requested, paused_until_ms, next_ms, late }) {
+  if (requested) return "as soon as possible";
+  if (paused_until_ms) return `paused until ${time(paused_until_ms)}`;
+  return next_ms === null ? "not scheduled" : late ? `late by ${duration(now() - next_ms)}` : time(next_ms);
+}

@@ -1,0 +1,108 @@
+// Overview: six figures, the last days, and the latest event.
+
+import * as address from "../address.js";
+import * as api from "../api.js";
+import * as chart from "../chart.js";
+import { fill, h } from "../dom.js";
+import { MINUTE, ago, bytes, count, duration, time } from "../format.js";
+import { card, command, link, note, p, region } from "../widgets.js";
+
+const DEPTHS = { structure: "all files looked up", sample: "a sample read", data: "every byte read" };
+
+/** @param {Api["Overview"]} first @returns {Page} */
+export function open(first) {
+  const [list, strip, latest, advice] = [h("dl", { class: "figures" }), region(), region(), region()];
+  /** @param {Api["Overview"]} overview */
+  function live(overview) {
+    const { latest_event: event, protection, now_ms } = overview;
+    fill(list, figures(overview));
+    latest.show(
+      event,
+      () =>
+        event &&
+        p(`Latest event, ${time(event.at_ms)}: `, link(address.to("timeline", address.before(event)), event.text)),
+    );
+    const { level, advice: text, command: line } = protection;
+    advice.show([level, text], () => level === "ok" && text && line && card("Test a restore", command(line, text)));
+    strip.show([Math.floor(now_ms / MINUTE), event, protection.state, innerWidth], async (signal) => {
+      const period = chart.recent(overview);
+      const data = await api.get("/timeline", { ...period, bins: 400 }, signal);
+      return data.ranges.length
+        ? [chart.timeline(data, period, strip.element.clientWidth), chart.legend()]
+        : note("The first moment appears when the first full snapshot is complete.");
+    });
+  }
+  return {
+    content: [list, card("What can be restored", strip.element, latest.element), advice.element],
+    update: () => live(first),
+    live,
+  };
+}
+
+/** @param {Api["Overview"]} overview */
+function figures({ rpo_ms, recoverable_revision, drill, verification, archive, cluster, jobs }) {
+  /** @param {string} title @param {Content[] | null} known The figure and its detail. @param {string} unknown */
+  const figure = (title, known, unknown, isBad = false) =>
+    h(
+      "div",
+      { class: "card" },
+      h("dt", {}, title),
+      h("dd", { class: isBad ? "figure critical" : "figure" }, known?.[0] ?? "–"),
+      h("dd", {}, known?.[1] ?? unknown),
+    );
+  return [
+    figure(
+      "You would lose (RPO)",
+      rpo_ms === null ? null : [duration(rpo_ms), `recoverable up to revision ${recoverable_revision}`],
+      "everything: there is no backup",
+    ),
+    figure(
+      "Restore tested",
+      drill && [ago(drill.at_ms), drill.ok ? `it worked; RTO ${duration(drill.rto_ms)}` : "it failed"],
+      "never",
+      drill?.ok === false,
+    ),
+    figure(
+      "Archive verified",
+      verification && [
+        ago(verification.at_ms),
+        `${DEPTHS[verification.depth]}; ${verification.ok ? "no damage" : "damaged"}`,
+      ],
+      "not yet",
+      verification?.ok === false,
+    ),
+    figure(
+      "Stored",
+      archive && [
+        bytes(archive.stored_bytes),
+        `${count(archive.objects, "object")}, ${archive.encrypted ? "" : "not "}encrypted, in ${archive.address}`,
+      ],
+      "the archive has not been read",
+    ),
+    figure(
+      "Cluster",
+      cluster && [
+        `${cluster.responding} of ${count(cluster.members, "member")}`,
+        link(
+          address.to("cluster"),
+          [cluster.leader ? `leader: ${cluster.leader}` : "no leader", ...cluster.alarms].join("; "),
+        ),
+      ],
+      "waiting for its answer",
+      !!cluster && (cluster.responding < cluster.members || !cluster.leader || cluster.alarms.length > 0),
+    ),
+    figure(
+      "Jobs",
+      jobs && [
+        jobs.failing.length ? `${jobs.failing.length} failing` : jobs.running ? "1 running" : "Idle",
+        link(
+          address.to("jobs"),
+          [...jobs.failing, jobs.running && `running: ${jobs.running}`].filter(Boolean).join("; ") ||
+            "schedule and log",
+        ),
+      ],
+      "this console runs without an agent",
+      !!jobs?.failing.length,
+    ),
+  ];
+}

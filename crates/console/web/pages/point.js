@@ -1,0 +1,64 @@
+// The chosen moment of the timeline: its content, what has changed since, and the commands to go back.
+
+import * as address from "../address.js";
+import { h } from "../dom.js";
+import { bytes, count, time } from "../format.js";
+import { badge, card, command, link, note, p, problem } from "../widgets.js";
+
+const DIFFERENCES_SHOWN = 8;
+
+/** @param {Api["Point"]} found */
+export function point({ timeline, revision, has_objects, missing, content, problem: unreadable, steps }) {
+  const there = { at: revision, timeline };
+  const commands = (/** @type {string[]} */ ...ids) =>
+    steps.filter((step) => ids.includes(step.id)).map((step) => command(step.command, step.purpose));
+  const lacks =
+    missing ??
+    (!has_objects &&
+      content?.has_milvus &&
+      "the archive has no objects, and an old store with a newer bucket loses rows");
+  return card(
+    `Revision ${revision}`,
+    p(
+      lacks ? [badge("warning", "! Metadata only"), ` ${lacks}. `] : [badge("ok", "✓ Recoverable"), " "],
+      content && time(content.at_ms),
+    ),
+    unreadable && problem(unreadable),
+    content &&
+      p(
+        content.has_milvus && [
+          link(address.to("milvus", there), count(content.totals.collections, "collection")),
+          `, ${count(content.totals.rows, "row")}, ${bytes(content.totals.bytes)}. `,
+        ],
+        link(address.to("keys", there), "Its keys"),
+        ", and ",
+        link(address.to("keys", { since: revision + 1, timeline }), "their changes since"),
+        ".",
+      ),
+    content?.has_milvus && differences(content),
+    h("h3", {}, steps.some((step) => step.id === "move") ? "Take back this collection" : "Look at it"),
+    commands("open", "milvus", "move"),
+    h("h3", {}, "Take back everything"),
+    commands("plan", "restore"),
+  );
+}
+
+/** @param {Api["Content"]} content */
+function differences({ differences, difference_count, compared_with }) {
+  const list = (/** @type {string[]} */ texts) =>
+    h(
+      "ul",
+      {},
+      texts.map((text) => h("li", {}, text)),
+    );
+  const more = difference_count - DIFFERENCES_SHOWN;
+  return [
+    h(
+      "h3",
+      {},
+      compared_with.timeline === null ? "Changed since then" : `Changed until revision ${compared_with.revision}`,
+    ),
+    differences.length ? list(differences.slice(0, DIFFERENCES_SHOWN)) : note("Nothing in Milvus."),
+    more > 0 && h("details", {}, h("summary", {}, `${more} more`), list(differences.slice(DIFFERENCES_SHOWN))),
+  ];
+}

@@ -1,0 +1,147 @@
+// Goes through each page of the console that tests/time_travel/console.rs has prepared, and prints the commands that it
+// shows for the moment before the drop.
+//
+// usage: node pages.js URL ADMIN_TOKEN HOSTILE_NAME_AS_SHOWN PROCESS_ID
+
+const assert = require("node:assert/strict");
+const fs = require("node:fs");
+const session = require("./session.js");
+
+const [url, token, hostile, pid] = process.argv.slice(2);
+let page, inspect;
+
+const sees = (text) =>
+  page.locator("#status, #page, dialog").getByText(text).filter({ visible: true }).first().waitFor();
+// Links and buttons are used with the keyboard.
+const follow = (name) => page.getByRole("link", { name, exact: true }).first().press("Enter");
+const press = (name, within = page) => within.getByRole("button", { name, exact: true }).first().press("Enter");
+const parameter = (name) => new URLSearchParams(page.url().split("?")[1]).get(name);
+
+async function enter(label, text) {
+  await page.locator("[aria-busy]").first().waitFor({ state: "detached" });
+  await page.getByLabel(label, { exact: true }).fill(text);
+  await page.keyboard.press("Enter");
+}
+
+async function exportsText(table) {
+  const [download] = await Promise.all([page.waitForEvent("download"), press(`${table} as CSV`)]);
+  const csv = fs.readFileSync(await download.path(), "utf8");
+  assert.ok(csv.includes(`\r\n"'${hostile.replaceAll('"', '""')}"`), csv);
+}
+
+async function overview() {
+  await page.goto(url);
+  await sees(/Everything is protected.*in 1 gap/);
+  await Promise.all([sees("1 failing"), sees("leader: eyrie"), sees("full snapshot")]);
+  const bytes = await page.evaluate(() =>
+    performance.getEntries().reduce((sum, one) => sum + (one.transferSize ?? 0), 0),
+  );
+  assert.ok(bytes > 10_000 && bytes < 200_000, `${bytes} bytes`);
+  await inspect("overview");
+}
+
+async function timeline() {
+  await follow("Timeline");
+  await follow(`collection \`${hostile}\` dropped (0 rows)`);
+  await sees(/--collections=\$'default\.=/);
+  const quoted = await page.getByText("milvus-backup move").textContent();
+  await follow("collection `birds` dropped (3,000 rows)");
+  await Promise.all([sees("--collections=default.birds"), sees("4,100 rows")]);
+  await page.getByRole("listitem").getByText("collection `birds` dropped").waitFor();
+  const commands = await page.locator("#page .command code").allTextContents();
+  await press("Copy", page.locator("#page"));
+  await page.getByRole("status").getByText("Copied").waitFor();
+  assert.equal(await page.evaluate(() => navigator.clipboard.readText()), commands[0]);
+  await inspect("timeline");
+
+  const [before, chart] = [parameter("at"), page.getByRole("application")];
+  await chart.press("ArrowLeft");
+  await page.waitForURL(() => Number(parameter("at")) < Number(before));
+  await chart.press("-");
+  await page.waitForURL(() => parameter("from") !== null);
+  await chart.locator(".gap").click({ force: true });
+  await sees(/cannot be restored.*Nearest: revision/);
+  await press("Year");
+  await page.waitForURL(() => parameter("to") - parameter("from") > 3e10);
+  await page.reload();
+  await sees(": 1 gap, ");
+  assert.ok((await chart.locator(".gap").boundingBox()).width >= 2, "a short gap stays visible");
+  console.log(JSON.stringify({ commands, quoted }));
+  return before;
+}
+
+async function milvus(before) {
+  await follow("Milvus");
+  await sees(/1 collection with 1,100 flushed rows .* now/);
+  await enter("Moment", before);
+  await follow("birds");
+  await Promise.all(["FloatVector, dim 32", "IVF_FLAT", "_default", "rows flushed in `birds`"].map(sees));
+  await inspect("milvus");
+  await follow(`collection \`${hostile}\` dropped (0 rows)`);
+  await follow("2 collections");
+  await follow(hostile);
+  await sees(`default.${hostile}`);
+  await exportsText("Collections");
+}
+
+async function keys(before) {
+  await follow("Keys");
+  await follow(hostile);
+  await page.getByLabel("Value").getByText(hostile).waitFor();
+  await exportsText("Keys");
+  await inspect("hostile");
+  for (const part of ["by-dev/", "meta/", "root-coord/", "credential/", "users/", "root"]) await follow(part);
+  await sees("may be a secret");
+  await page.goto(`${url}/#keys?at=${before}&find=meta/root-coord/database/collection-info`);
+  await follow(/collection-info\/1\/\d{18}/);
+  await sees('"name": "birds"');
+  for (const change of await page
+    .locator("summary")
+    .first()
+    .waitFor()
+    .then(() => page.locator("summary").all()))
+    await change.press("Enter");
+  await sees(/\+\s+"state": 2/);
+  await inspect("keys");
+}
+
+async function cluster() {
+  await follow("Cluster");
+  await Promise.all(["The leader is eyrie", "of 2.0 GiB", "Last: p50", "Checked at"].map(sees));
+  await inspect("cluster");
+}
+
+async function jobs() {
+  const dialog = page.getByRole("dialog");
+  await follow("Jobs");
+  await sees("there is no section `logical`");
+  await press("Enter the admin token");
+  await enter("Token", "not the token");
+  await sees("The token is wrong");
+  await inspect("token");
+  await enter("Token", token);
+  await press("Pause full");
+  await press("Pause full", dialog);
+  await sees("paused until");
+  await press("Run verify-data");
+  await sees(/verify-data ended after .* ok/);
+  await press("Run drill");
+  await sees("running the command");
+  await inspect("jobs");
+  await press("Cancel drill");
+  await press("Cancel drill", dialog);
+  await sees(/drill ended after .* cancelled/);
+}
+
+async function silence() {
+  process.kill(Number(pid), "SIGSTOP");
+  await sees("Eyrie has not answered since").finally(() => process.kill(Number(pid), "SIGCONT"));
+  await sees("Everything is protected");
+}
+
+session(url, async (...tools) => {
+  [page, inspect] = tools;
+  await overview();
+  const before = await timeline();
+  for (const step of [milvus, keys, cluster, jobs, silence]) await step(before);
+});
