@@ -2,6 +2,7 @@
 
 mod bench;
 mod dependencies;
+mod dist;
 mod fuzz;
 mod layers;
 mod peers;
@@ -15,6 +16,7 @@ cargo xtask verify [--no-tests]   all checks: format, clippy, dependency rules, 
 cargo xtask dependencies          only the dependency rules, between crates and within the server
 cargo xtask peers                 fetch the foreign programs that tests and benchmark stand beside
 cargo xtask bench [--help]        Eyrie beside upstream etcd, ratios printed
+cargo xtask dist [--help]         tar archive, Debian package and container root file system
 cargo xtask fuzz TARGET|all --seconds N [--seed S]
 cargo xtask fuzz --list           broken input for every decoder, for a bounded time";
 
@@ -26,6 +28,7 @@ fn main() -> ExitCode {
         "dependencies" => dependencies::check().and_then(|()| layers::check()),
         "peers" => shell::run("cargo", &["run", "--locked", "-p", "eyrie-tests", "--bin", "fetch-peers"], &[]),
         "bench" => bench::main(rest),
+        "dist" => dist::main(rest),
         "fuzz" => fuzz::main(rest),
         "" | "help" | "--help" => {
             println!("{USAGE}");

@@ -1,0 +1,15 @@
+# /etc/eyrie/eyrie.yaml, for eyrie-agent.service. All settings: docs/backup.md, docs/agent.md and docs/console.md.
+# The variables for `!env` go to /etc/eyrie/agent.env.
+source:
+  endpoints: [http://127.0.0.1:2379]
+# For a first try. An archive belongs on other hardware: s3://backups/milvus
+archive: /var/lib/eyrie/archive
+# The public key that `eyrie backup keygen` prints.
+# recipients: [age1...]
+# Without this section, only metadata is archived.
+# milvus:
+#   bucket:
+#     url: s3://a-bucket
+#     endpoint: http://127.0.0.1:9000
+#     access-key: !env MILVUS_ACCESS_KEY
+#     secret-key: !env MILVUS_SECRET_KEY
