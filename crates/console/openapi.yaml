@@ -491,7 +491,7 @@ components:
         log: {type: array, items: {$ref: "#/components/schemas/LogLine"}}
     Job:
       type: object
-      required: [name, schedule, last, next_ms, late, requested, paused_until_ms, can_cancel, running]
+      required: [name, schedule, last, next_ms, late, requested, paused_until_ms, can_run, can_cancel, running]
       properties:
         name: {enum: [full, reconcile, verify, verify-data, expire, drill, logical]}
         schedule: {type: string}
@@ -500,6 +500,7 @@ components:
         late: {type: boolean}
         requested: {type: boolean}
         paused_until_ms: {type: [integer, "null"]}
+        can_run: {type: boolean, description: Whether it has the settings that it needs}
         can_cancel: {type: boolean}
         running: {oneOf: [{$ref: "#/components/schemas/JobProgress"}, {type: "null"}]}
     JobResult:

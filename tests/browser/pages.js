@@ -1,4 +1,4 @@
-// Goes through each page of the console that tests/time_travel/console.rs has prepared, and prints the commands that it
+// Goes through each page of the console that tests/tests/time_travel/console.rs has prepared, and prints the commands that it
 // shows for the moment before the drop.
 //
 // usage: node pages.js URL ADMIN_TOKEN HOSTILE_NAME_AS_SHOWN PROCESS_ID
@@ -114,7 +114,7 @@ async function cluster() {
 async function jobs() {
   const dialog = page.getByRole("dialog");
   await follow("Jobs");
-  await sees("there is no section `logical`");
+  await sees("missing.yaml");
   await press("Enter the admin token");
   await enter("Token", "not the token");
   await sees("The token is wrong");

@@ -38,7 +38,7 @@ fn violations(metadata: &Value) -> Result<Vec<String>> {
         seen.insert(name);
         let Some(rule) = RULES.iter().find(|rule| rule.package == name) else {
             violations.push(format!(
-                "crate {name} has no rule. Add one to xtask/src/dependencies.rs, or make it a module of another crate."
+                "crate {name} has no rule. Add one to xtask/src/dependencies/rules.rs, or make it a module of another crate."
             ));
             continue;
         };
@@ -54,7 +54,7 @@ fn violations(metadata: &Value) -> Result<Vec<String>> {
     }
     for rule in RULES.iter().filter(|rule| !seen.contains(rule.package)) {
         violations.push(format!(
-            "crate {} has a rule, but does not exist. Remove it from xtask/src/dependencies.rs.",
+            "crate {} has a rule, but does not exist. Remove it from xtask/src/dependencies/rules.rs.",
             rule.package
         ));
     }
@@ -66,7 +66,7 @@ impl Rule {
         let kind = kind.map_or(String::new(), |kind| format!(" ({kind})"));
         format!(
             "crate {} depends on {used}{kind}, which its rule does not allow.\n  Reason: {}.\n  Do without it, or move the code \
-             to a crate that may use it. If the reason still holds, add {used} to the rule in xtask/src/dependencies.rs.",
+             to a crate that may use it. If the reason still holds, add {used} to the rule in xtask/src/dependencies/rules.rs.",
             self.package, self.reason,
         )
     }

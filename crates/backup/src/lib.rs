@@ -17,6 +17,7 @@ pub mod objects;
 pub mod open;
 pub mod pin;
 pub mod point_in_time;
+mod ports;
 pub mod progress;
 pub mod restore;
 mod scratch;

@@ -21,7 +21,8 @@ export function svg(tag, attributes = {}, ...content) {
  * @param {Element} element @param {Content[]} content
  */
 export function fill(element, ...content) {
-  const name = (/** @type {Element} */ one) => one.tagName + (one.getAttribute("aria-label") ?? one.textContent);
+  const name = (/** @type {Element} */ one) =>
+    one.tagName + (one.getAttribute("name") ?? one.getAttribute("aria-label") ?? one.textContent);
   const focused = element.contains(document.activeElement) ? document.activeElement : null;
   const alike = () =>
     focused ? [...element.querySelectorAll(focused.tagName)].filter((one) => name(one) === name(focused)) : [];

@@ -97,7 +97,7 @@ function showStatus(level, word, text, next) {
     shownAdvice = content.textContent ?? "";
     fill(advice, [...content.childNodes]);
   }
-  if (state !== shownState) announce(text);
+  if (state !== shownState) announce(state);
   shownState = state;
 }
 

@@ -24,7 +24,7 @@ export const button = (text, click, label) => h("button", { type: "button", clic
 /** @param {string} label @param {string} name @param {string} [placeholder] */
 export const field = (label, name, placeholder) =>
   h("label", {}, label, h("input", { name, placeholder, autocapitalize: "off", spellcheck: "false" }));
-export const momentField = () => field("Moment", "at", "now, revision, 2h ago");
+export const momentField = () => field("Moment", "at", "revision, 2h ago");
 
 /** @param {string} label @param {string} name @param {Record<string, string>} options Texts by value. */
 export function choice(label, name, options) {

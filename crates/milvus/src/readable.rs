@@ -67,10 +67,11 @@ pub fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// Whether a text has a word that is used for secrets.
+/// Whether a text has a word that is used for secrets, or a URL with a login.
 pub(crate) fn suggests_secret(text: &str) -> bool {
-    let text = text.to_ascii_lowercase().replace(['-', '_', '.'], "").replace("tokenizer", "");
-    SECRET_WORDS.iter().any(|word| text.contains(word))
+    let text = text.to_ascii_lowercase().replace(['-', '_', '.', ' '], "").replace("tokenizer", "");
+    let has_login = |rest: &str| rest.split(['/', '"', '\n']).next().is_some_and(|host| host.contains('@'));
+    SECRET_WORDS.iter().any(|word| text.contains(word)) || text.split("://").skip(1).any(has_login)
 }
 
 fn is_json(text: &str) -> bool {
@@ -91,7 +92,9 @@ mod tests {
 
     #[test]
     fn values_get_the_most_readable_form() {
-        let cases: [(&str, &[u8], Format, &str); 7] = [
+        let cases: [(&str, &[u8], Format, &str); 9] = [
+            ("a", b"pg://app:key@db/x", Format::Hidden, ""),
+            ("a", b"-----BEGIN PRIVATE KEY-----", Format::Hidden, ""),
             ("a/b/root-coord/partitions/1/2", b"\x12\x03old", Format::Milvus, "\"partition_name\":\"old\""),
             ("a", b"{\"id\": 470000000000000001}", Format::Json, "470000000000000001"),
             ("a", b"{ two\nlines", Format::Text, "two\nlines"),

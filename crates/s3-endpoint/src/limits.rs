@@ -8,8 +8,10 @@ pub(crate) const BLOCK_LEN: usize = 512 << 10;
 pub(crate) const DOWNLOADS_MAX: usize = 16;
 /// Objects that are read ahead of a request: Milvus loads about eight slices of an index at once.
 pub(crate) const READ_AHEAD_OBJECTS: usize = 8;
-/// Their total size in bytes.
-pub(crate) const READ_AHEAD_LEN: u64 = 128 << 20;
+/// Time for which they stay in memory without a request.
+pub(crate) const READ_AHEAD_KEPT: Duration = Duration::from_secs(10);
+/// Memory for objects; half of it may be read ahead of one request.
+pub(crate) const MEMORY_CACHE_LEN: u64 = 128 << 20;
 /// Names in a folder that are considered for read-ahead: an index of 16 GiB.
 pub(crate) const READ_AHEAD_NAMES: usize = 1024;
 /// What a cached object counts at least, so that the size of the cache also bounds the number of files.

@@ -1,4 +1,4 @@
-//! The cache and the overlay. `tests/tests/opened.rs` compares the S3 calls with another server.
+//! The cache and the overlay. `tests/tests/time_travel/opened.rs` compares the S3 calls with another server.
 
 use std::io;
 use std::ops::Range;
@@ -19,6 +19,8 @@ const LEN: u64 = 100_000;
 #[derive(Default)]
 struct Archive {
     reads: Mutex<Vec<String>>,
+    /// Each open download has a reference.
+    open: Arc<()>,
 }
 
 impl Origin for Archive {
@@ -34,7 +36,8 @@ impl Origin for Archive {
             "stalled" => futures::stream::pending().boxed(),
             _ => futures::stream::empty().boxed(),
         };
-        Box::pin(async { Ok(futures::stream::iter(blocks).chain(end).boxed()) })
+        let open = self.open.clone();
+        Box::pin(async { Ok(futures::stream::iter(blocks).chain(end).inspect(move |_| drop(open.clone())).boxed()) })
     }
 }
 
@@ -89,16 +92,27 @@ async fn the_cache_downloads_once_and_evicts_the_least_recently_used() {
     let dir = tempfile::tempdir().unwrap();
     let (bucket, archive) = open(dir.path(), &["a", "b", "c"], 2 * LEN);
     for key in ["a", "b", "a", "c", "a", "b"] {
-        tokio::join!(read(&bucket, key, 0..LEN), read(&bucket, key, 5..10));
+        tokio::join!(read(&bucket, key, 5..10), read(&bucket, key, 0..LEN));
         assert!(files(dir.path().join("cache")).len() <= 2);
     }
     assert_eq!(*archive.reads.lock(), ["a", "b", "c", "b"]);
 }
 
 #[tokio::test]
+async fn a_complete_object_gets_a_file_only_at_its_second_download() {
+    let dir = tempfile::tempdir().unwrap();
+    let (bucket, archive) = open(dir.path(), &["a", "b"], LEN);
+    for (key, in_files) in [("a", 0), ("a", 0), ("b", 0), ("a", 1), ("b", 1), ("a", 1)] {
+        assert_eq!(read(&bucket, key, 0..LEN).await, (content(0..LEN), true));
+        assert_eq!(files(dir.path().join("cache")).len(), in_files);
+    }
+    assert_eq!(*archive.reads.lock(), ["a", "b", "a"]);
+}
+
+#[tokio::test]
 async fn slices_of_an_index_are_read_ahead_in_their_order() {
     let dir = tempfile::tempdir().unwrap();
-    let (bucket, archive) = open(dir.path(), &["i/s_7", "i/s_8", "i/s_9", "i/s_10", "i/s_11", "j/s_9"], 8 * LEN);
+    let (bucket, archive) = open(dir.path(), &["i/s_7", "i/s_8", "i/s_9", "i/s_10", "i/s_11", "j/s_9"], 4 * LEN);
     read(&bucket, "i/s_8", 0..LEN).await;
     assert_eq!(*archive.reads.lock(), ["i/s_8", "i/s_9", "i/s_10"]);
 }
@@ -106,11 +120,11 @@ async fn slices_of_an_index_are_read_ahead_in_their_order() {
 #[tokio::test]
 async fn a_client_that_hangs_up_ends_the_download() {
     let dir = tempfile::tempdir().unwrap();
-    let (bucket, _) = open(dir.path(), &["stalled"], LEN);
+    let (bucket, archive) = open(dir.path(), &["stalled"], LEN);
     let content = bucket.read("stalled", &bucket.get("stalled").unwrap(), 0..LEN).await.unwrap();
-    eventually(|| files(dir.path().join("cache")).len() == 1).await;
+    eventually(|| Arc::strong_count(&archive.open) == 2).await;
     drop(content);
-    eventually(|| files(dir.path().join("cache")).is_empty()).await;
+    eventually(|| Arc::strong_count(&archive.open) == 1).await;
 }
 
 #[tokio::test]

@@ -87,8 +87,7 @@ fn a_drop_in_a_real_milvus_is_found_in_the_browser_and_the_shown_commands_undo_i
     let words =
         output(&mut world.shell(&format!("printf '%s|' {}", shown["quoted"].as_str().context("a command")?)), 0)?.0;
     has_all(&words, &[&format!("|--collections=default.{HOSTILE}|")])?;
-    drop(milvus);
-    undo(&world, &serde_json::from_value(shown["commands"].clone())?, &recorded)
+    undo(&world, milvus, &serde_json::from_value(shown["commands"].clone())?, &recorded)
 }
 
 /// Starts `eyrie up` after its store was compacted while the backup was off. Its drills run until they are cancelled.
@@ -106,14 +105,16 @@ fn up_after_a_gap(world: &World) -> Result<Client> {
     std::thread::sleep(Duration::from_secs(10));
     stop(up)?;
     let file = world.path("eyrie-data/eyrie.yaml");
-    std::fs::write(&file, std::fs::read_to_string(&file)? + "agent: {drill-command: sleep 300}\n")?;
+    std::fs::write(
+        &file,
+        std::fs::read_to_string(&file)? + "agent: {drill-command: sleep 300}\nlogical: {config: missing.yaml}\n",
+    )?;
     let up = world.serving("eyrie up", "Any etcdctl")?;
     world.shows("overview", "in 1 gap").map(|_| up)
 }
 
 /// Takes back the collection, and then everything.
-fn undo(world: &World, [open, _, copy, plan, restore]: &[String; 5], recorded: &str) -> Result<()> {
-    let live = Milvus::start(&world.path("milvus"), &world.place, "127.0.0.1:2379")?;
+fn undo(world: &World, live: Milvus, [open, _, copy, plan, restore]: &[String; 5], recorded: &str) -> Result<()> {
     let mut opened = Running(Client::start(world.shell(&format!("{open} -w json")))?);
     let revision = opened.event("opened")?["revision"].clone();
     let past =
@@ -169,6 +170,7 @@ fn local_clients_read_but_other_sites_and_names_do_not() -> Result<()> {
         ("jobs/full/run", &[&admin], 405),
         ("jobs/full/run", &["-XPOST", &admin, "-HOrigin: http://127.0.0.1:8080"], 403),
         ("jobs/full/run", &["-XPOST", &admin, "-HSec-Fetch-Site: same-site"], 403),
+        ("jobs/logical/run", &["-XPOST", &admin], 409),
         ("jobs/logical/cancel", &["-XPOST", &admin], 409),
     ] {
         assert_eq!(world.request(URL, route, arguments)?.0, status, "{route} {arguments:?}");

@@ -13,24 +13,10 @@ use eyrie_milvus_backup::search::{self, Searched};
 use eyrie_object_storage::bucket::Secret;
 use serde::Serialize;
 
-use super::store::{Group, Store, free_ports};
+use super::store::{Group, Store};
 use super::{Drill, millis};
 use crate::limits::DRILL_MILVUS_POLL;
 use crate::open::{Access, Addresses, Opened};
-
-/// The settings of Milvus's ports. The first is that for clients.
-const PORTS: [&str; 10] = [
-    "proxy.port",
-    "proxy.internalPort",
-    "rootCoord.port",
-    "queryCoord.port",
-    "queryNode.port",
-    "dataCoord.port",
-    "dataNode.port",
-    "indexNode.port",
-    "streamingNode.port",
-    "metrics.port",
-];
 
 /// How a drill starts Milvus.
 #[derive(Debug, Clone)]
@@ -74,10 +60,9 @@ impl Drill<'_> {
         let mut settings = opened
             .milvus_settings(&at, &access)
             .ok_or("this point in time has no Milvus whose objects are archived")?;
-        let ports = free_ports::<{ PORTS.len() }>().map_err(failed)?;
-        PORTS.iter().zip(ports).for_each(|(key, port)| settings.set(key, port));
+        let port = settings.use_free_ports(true).map_err(failed)?;
         opened.write_settings(&settings).map_err(|error| error.to_string())?;
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, ports[0]));
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let variables = vec![
             ("EYRIE_MILVUS".to_owned(), address.to_string()),
             ("EYRIE_OPENED".to_owned(), opened.path().display().to_string()),

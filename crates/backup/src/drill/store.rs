@@ -3,7 +3,7 @@
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -14,6 +14,7 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use super::CommandReport;
 use crate::limits::{DRILL_OUTPUT_LEN_MAX, DRILL_START_LIMIT, DRILL_STOP_LIMIT, RESTORED_QUOTA};
 use crate::open::MEMBER_NAME;
+use crate::ports::free_ports;
 use crate::restore::ClusterTo;
 use crate::scratch::Scratch;
 use crate::source::{Source, SourceConfig};
@@ -173,17 +174,6 @@ impl Drop for Group {
 
 fn pid(child: &Child) -> Option<Pid> {
     Pid::from_raw(i32::try_from(child.id()).ok()?)
-}
-
-/// Keeps all ports bound until all are known, so that they differ.
-pub(super) fn free_ports<const N: usize>() -> std::io::Result<[u16; N]> {
-    let (mut ports, mut bound) = ([0; N], Vec::new());
-    for port in &mut ports {
-        let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        *port = socket.local_addr()?.port();
-        bound.push(socket);
-    }
-    Ok(ports)
 }
 
 fn tail_of(log: &Path) -> String {

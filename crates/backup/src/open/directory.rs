@@ -69,7 +69,10 @@ pub struct OpenedDirectory {
 
 impl OpenedMilvus {
     pub(super) fn of(milvus: &Description, changes: &Changes) -> Self {
-        let prefix = milvus.channels.keys().find_map(|name| Some(name.split_once("-rootcoord-dml_")?.0.to_owned()));
+        let prefix = milvus
+            .channels
+            .keys()
+            .find_map(|name| Some(name.split_once("-rootcoord-dml_").or(name.split_once("-_"))?.0.to_owned()));
         let queue = changes.empty_queue(milvus.generation, milvus.queue).setting().to_owned();
         Self { root: milvus.root.clone(), version: milvus.version(), queue, channel_prefix: prefix }
     }

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::{Access, Opened};
 use crate::Result;
+use crate::ports::free_ports;
 
 /// Where an opened point in time is served.
 #[derive(Debug, Clone)]
@@ -26,6 +27,20 @@ pub struct MilvusSettings(Vec<(String, Value)>);
 
 /// A host that never exists, so that a Milvus does not fall back on the source's queue.
 const NO_BROKER: &str = "set-an-empty-broker.invalid";
+
+/// The settings of Milvus's ports. Clients use only the first two: requests, and metrics.
+const PORTS: [&str; 10] = [
+    "proxy.port",
+    "metrics.port",
+    "proxy.internalPort",
+    "rootCoord.port",
+    "queryCoord.port",
+    "queryNode.port",
+    "dataCoord.port",
+    "dataNode.port",
+    "indexNode.port",
+    "streamingNode.port",
+];
 
 impl Opened {
     /// The settings for the first Milvus instance; `None` if there is none, or if the archive has no objects.
@@ -96,8 +111,18 @@ impl Opened {
 }
 
 impl MilvusSettings {
-    /// Adds a setting.
-    pub fn set(&mut self, key: &str, value: impl Into<Value>) {
+    /// Sets ports that are free on this host, so that Milvus can run beside another: those between its roles, and
+    /// optionally those `for_clients`, of which it returns the one for requests.
+    ///
+    /// # Errors
+    /// No port is free.
+    pub fn use_free_ports(&mut self, for_clients: bool) -> std::io::Result<u16> {
+        let ports = free_ports::<{ PORTS.len() }>()?;
+        PORTS.iter().zip(ports).skip(if for_clients { 0 } else { 2 }).for_each(|(key, port)| self.set(key, port));
+        Ok(ports[0])
+    }
+
+    fn set(&mut self, key: &str, value: impl Into<Value>) {
         self.0.push((key.to_owned(), value.into()));
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use eyrie_backup::agent::{AgentHandle, Job};
+use eyrie_backup::config::Config;
 use eyrie_object_storage::time::TimeMs;
 use serde_json::json;
 
@@ -24,6 +25,7 @@ pub(super) async fn jobs(call: Call) -> Answer {
             "late": running.is_none() && next_ms.is_some_and(|due| now.0.saturating_sub(*due) > LATE_MS),
             "requested": control.requested.contains(&job),
             "paused_until_ms": control.paused_until(job, now),
+            "can_run": missing_setting(job, &call.shared.config).is_none(),
             "can_cancel": job.can_be_cancelled(),
             "running": running,
         })
@@ -41,7 +43,10 @@ pub(super) async fn act(Path((name, action)): Path<(String, String)>, call: Call
     let (control, unknown) = (&agent(&call)?.jobs, |what| Problem::not_found(what, "see /api/v1/openapi.json"));
     let job = Job::ALL.into_iter().find(|job| job.name() == name).ok_or_else(|| unknown("there is no such job"))?;
     match action.as_str() {
-        "run" => control.request(job),
+        "run" => match missing_setting(job, &call.shared.config) {
+            Some(next) => return Err(Problem::new(StatusCode::CONFLICT, "this job is not configured", next)),
+            None => control.request(job),
+        },
         "pause" => match call.get("minutes")?.unwrap_or(PAUSE_MINUTES.0) {
             minutes if (1..=PAUSE_MINUTES.1).contains(&minutes) => {
                 control.pause(job, Duration::from_secs(60 * minutes))
@@ -62,4 +67,15 @@ fn agent(call: &Call) -> Result<&AgentHandle, Problem> {
         Problem::not_found("this console runs without an agent, so it has no jobs", "open the console of `eyrie agent`")
     };
     call.shared.agent.as_ref().ok_or_else(alone)
+}
+
+/// What to set before a job can succeed. Without it, a run would only leave a failure on record.
+fn missing_setting(job: Job, config: &Config) -> Option<&'static str> {
+    match job {
+        Job::Logical if config.logical.is_none() => Some("add the section `logical`"),
+        Job::Drill if !config.recipients.is_empty() && config.agent.drill_identity.is_none() => {
+            Some("set `agent.drill-identity`")
+        }
+        _ => None,
+    }
 }

@@ -36,7 +36,7 @@ function findingsOf({ findings }) {
   if (!findings.length) return p("No problems found.");
   return findings.map(({ severity, about, what, next }) => [
     p(badge(severity, severity), ` ${about}: ${what}.`),
-    /^(eyrie|etcdctl) /.test(next) ? command(next) : note(`Next: ${next}`),
+    advice(next),
   ]);
 }
 
@@ -110,4 +110,10 @@ function latencies({ members, samples }) {
       h("div", { class: "columns" }, charts),
     )
   );
+}
+
+/** A command at the end can be copied. @param {string} next */
+function advice(next) {
+  const [, purpose, line] = next.match(/^(|.*?: )(eyrie (?:(?!, |; |\. | \().)*)$/) ?? [];
+  return line ? command(line, purpose) : note(`Next: ${next}`);
 }

@@ -43,17 +43,22 @@ export function open(overview) {
       actions++;
       update();
     }
-    return button(
+    const element = button(
       verb,
       () => (question ? ask(title, p(question), act) : act().catch((error) => fill(result, failure(error)))),
       title,
     );
+    // the focus stays when one of two buttons replaces the other
+    element.name = `${name} ${verb === "Run" || verb === "Cancel" ? "run" : "pause"}`;
+    return element;
   }
 
   /** @param {Api["Job"]} job */
   const buttons = (job) =>
     row(
-      job.requested || (job.running && job.can_cancel) ? action("Cancel", job) : !job.running && action("Run", job),
+      job.requested || (job.running && job.can_cancel)
+        ? action("Cancel", job)
+        : !job.running && job.can_run && action("Run", job),
       job.next_ms !== null && action(job.paused_until_ms ? "Resume" : "Pause", job),
     );
 

@@ -24,7 +24,7 @@ import {
 /** @param {Api["Overview"]} overview @returns {Page} */
 export function open(overview) {
   const [list, details, dropped] = [region(), region(), region()];
-  const form = filters([momentField(), field("Find", "find", "birds")]);
+  const form = filters([momentField(), field("Find", "find", "a name")]);
   function show() {
     const { at, timeline, find, offset, collection } = address.params();
     // reading all collections is too much work for each flush

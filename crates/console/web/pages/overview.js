@@ -24,11 +24,15 @@ export function open(first) {
     );
     const { level, advice: text, command: line } = protection;
     advice.show([level, text], () => level === "ok" && text && line && card("Test a restore", command(line, text)));
-    strip.show([Math.floor(now_ms / MINUTE), event, protection.state, innerWidth], async (signal) => {
+    strip.show([Math.floor(now_ms / MINUTE), event, protection.state], async (signal) => {
       const period = chart.recent(overview);
       const data = await api.get("/timeline", { ...period, bins: 400 }, signal);
+      const picture = h("div");
+      const draw = () => fill(picture, chart.timeline(data, period, strip.element.clientWidth));
+      draw();
+      new ResizeObserver(draw).observe(picture);
       return data.ranges.length
-        ? [chart.timeline(data, period, strip.element.clientWidth), chart.legend()]
+        ? [picture, chart.legend()]
         : note("The first moment appears when the first full snapshot is complete.");
     });
   }

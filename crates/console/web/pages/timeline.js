@@ -48,7 +48,7 @@ export function open(overview) {
   const [gaps, list, details] = [region(), region(), region()];
   const view = new View(chart.recent(overview), (key) => pressed(key));
   const form = filters([
-    field("Find", "find", "birds"),
+    field("Find", "find", "a name"),
     choice("Kind", "kind", { "": "all", ...Object.fromEntries(KINDS.map((kind) => [kind, kind])) }),
     field("Moment", "at", "revision, 2h ago"),
   ]);

@@ -1,8 +1,8 @@
 //! Restores one collection: creates, fills, counts and loads it.
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus::logical::meta::{CollectionSchema, IndexInfo};
+use eyrie_milvus::logical::{CollectionName, is_load_wanted};
 use eyrie_object_storage::ids;
 use prost::Message;
 use tokio::time::Instant;
@@ -287,7 +287,7 @@ impl Run<'_> {
 
     /// Loads the collection if it was loaded and has an index.
     async fn load(&self, item: &Item) -> Result<()> {
-        let was_loaded = item.collection.load_state == "Loaded";
+        let was_loaded = is_load_wanted(&item.collection.load_state);
         if !was_loaded || !self.options.rebuild_index || self.options.no_load || item.action == Action::Fill {
             return Ok(());
         }

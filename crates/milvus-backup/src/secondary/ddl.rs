@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use eyrie_api::milvus as pb;
 use eyrie_api::milvus_log as log;
+use eyrie_milvus::logical::is_load_wanted;
 use eyrie_milvus::logical::meta::{
     CollectionBackup, CollectionSchema, DatabaseBackup, IndexInfo, PartitionBackup, RbacMeta,
 };
@@ -169,7 +170,7 @@ impl Source<'_> {
     /// Loads the partitions that were loaded, with the replica number configured in the target.
     pub(super) fn load(&self) -> Broadcast {
         let partitions = &self.collection.partition_backups;
-        let loaded = |partition: &&PartitionBackup| matches!(partition.load_state.as_str(), "Loaded" | "Loading");
+        let loaded = |partition: &&PartitionBackup| is_load_wanted(&partition.load_state);
         let mut partition_ids: Vec<i64> = partitions.iter().filter(loaded).map(|one| one.partition_id).collect();
         if partition_ids.is_empty() {
             partition_ids = self.partition_ids();

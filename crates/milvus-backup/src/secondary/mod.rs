@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::milvus as pb;
+use eyrie_milvus::logical::is_load_wanted;
 use eyrie_milvus::logical::meta::{BackupInfo, DatabaseBackup};
 use eyrie_milvus::logical::{BackupName, CollectionName};
 use eyrie_object_storage::progress::Reporter;
@@ -288,7 +289,7 @@ impl Run<'_> {
             let what = format!("Milvus imported none of the {} rows in the backup", collection.rows());
             return Err(Error::new(ErrorKind::Damaged, what).advise("check that Milvus can read the backup storage"));
         }
-        if matches!(collection.load_state.as_str(), "Loaded" | "Loading") {
+        if is_load_wanted(&collection.load_state) {
             self.stream.send(|_| Ok(source.load()))?;
         }
         Ok(rows)
@@ -351,7 +352,7 @@ fn planned(item: &Item) -> Planned {
         bytes: item.collection.size,
         segments: item.collection.segments().count(),
         indexes: item.collection.index_infos.len(),
-        load: matches!(item.collection.load_state.as_str(), "Loaded" | "Loading"),
+        load: is_load_wanted(&item.collection.load_state),
     }
 }
 

@@ -28,3 +28,9 @@ pub use manifest::Manifest;
 pub use meta_files::{FormatError, MetaFiles, assemble, read_full};
 pub use names::{CollectionName, Filter, Rename, Renames};
 pub use validate::{Breach, breaches};
+
+/// Whether a collection or partition with this `load_state` is meant to be loaded. After a start of Milvus, loaded ones
+/// are `Loading` for a while.
+pub fn is_load_wanted(load_state: &str) -> bool {
+    matches!(load_state, "Loaded" | "Loading")
+}

@@ -32,7 +32,7 @@ pub(super) fn opened(flags: &Open, opened: &Opened, at: &Addresses, access: &Acc
                 .into()
         }
         (Some(milvus), Some(_)) => format!(
-            "\nStart Milvus {} with these settings; beside another Milvus, also give it other ports:\n\n  \
+            "\nStart Milvus {} with these settings; beside another Milvus, also set PROXY_PORT and METRICS_PORT:\n\n  \
              (set -a; . {}; milvus run standalone)\n\nThe same as a file for Milvus: {}\n",
             milvus.version,
             file(opened, "milvus.env"),

@@ -40,7 +40,10 @@ pub(super) async fn run(flags: &Open) -> Result<()> {
     let access = flags.access(&config, secret_key.unwrap_or_else(|| opened.state().secret_key.clone()));
     let certificate = flags.cert_file.as_ref().and_then(|path| std::path::absolute(path).ok());
     let at = Addresses { etcd: reachable(etcd), s3: reachable(listener.address()), certificate };
-    if let Some(settings) = opened.milvus_settings(&at, &access) {
+    if let Some(mut settings) = opened.milvus_settings(&at, &access) {
+        settings
+            .use_free_ports(false)
+            .map_err(|cause| invalid(format!("cannot find free ports for Milvus: {cause}")))?;
         opened.write_settings(&settings)?;
     }
     drop(reserved);
