@@ -12,3 +12,11 @@ pub(crate) fn release_memory() {
     // SAFETY: no arguments, no result; mimalloc is this process's allocator and allows the call from any thread.
     unsafe { libmimalloc_sys::mi_collect(true) }
 }
+
+/// Turns off transparent huge pages, which double the resident memory of a daemon that mostly waits.
+#[allow(unsafe_code)]
+pub(crate) fn use_small_pages() {
+    // SAFETY: only integers are passed. A kernel that rejects the request changes nothing.
+    #[cfg(target_os = "linux")]
+    let _ = unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1_usize, 0_usize, 0_usize, 0_usize) };
+}

@@ -70,8 +70,8 @@ impl Commands {
             steps.push(("milvus", "Start a second Milvus on it, in another terminal", start));
             steps.extend(collection.map(|one| {
                 let name = shell_word(format!("{}.{}", one.database, one.name));
-                let flags = format!("--config {past}/backup.yaml --set milvus.port=19630 --to-config backup.yaml");
-                let purpose = "Copy this collection into the live Milvus, whose settings are in backup.yaml";
+                let (purpose, target) = self.live_milvus();
+                let flags = format!("--config {past}/backup.yaml --set milvus.port=19630 {target}");
                 ("move", purpose, format!("{} milvus-backup move {flags} --collections={name}", self.program))
             }));
         }
@@ -84,6 +84,20 @@ impl Commands {
         steps.push(("plan", "See what a restore would do", format!("{restore} --dry-run")));
         steps.push(("restore", "Restore into new places; it prints the next steps", restore));
         steps.into_iter().map(|(id, purpose, command)| Step { id, purpose, command }).collect()
+    }
+
+    /// The purpose of a `move` into the live Milvus, and its flags. A bucket's keys must not be shown, so it needs a file.
+    fn live_milvus(&self) -> (&'static str, String) {
+        match &self.milvus_bucket {
+            Some(BucketUrl::File(folder)) => (
+                "Copy this collection into the live Milvus on localhost:19530; for another, add --to-config FILE",
+                format!("--to-set milvus.storage.provider=local --to-set milvus.storage.rootPath={}", quoted(folder)),
+            ),
+            _ => (
+                "Copy this collection into the live Milvus, whose settings are in backup.yaml (docs/milvus-backup.md)",
+                "--to-config backup.yaml".into(),
+            ),
+        }
     }
 }
 

@@ -119,7 +119,6 @@ fn undo(world: &World, live: Milvus, [open, _, copy, plan, restore]: &[String; 5
     let revision = opened.event("opened")?["revision"].clone();
     let past =
         Milvus::start_with(&world.path("second"), &world.place, &world.path(&format!("past-{revision}/milvus.env")))?;
-    eyrie_tests::backup::write_settings(&world.path(""))?;
     output(&mut world.shell(copy), 0)?;
     assert_eq!(live.session("digest", "birds")?, recorded);
     drop((live, past));

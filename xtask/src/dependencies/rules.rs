@@ -321,6 +321,7 @@ pub(super) const RULES: &[Rule] = &[
             "eyrie-state",
             "eyrie-text",
             "indicatif",
+            "libc",
             "libmimalloc-sys",
             "mimalloc",
             "rustix",

@@ -39,7 +39,7 @@ use crate::restore::{
     self, Changes, ClusterTo, InstanceSelection, MetadataTo, ObjectMode, ObjectsTo, PreparedRestore, Request,
     RestoreReport,
 };
-use crate::{Error, Result, catalog};
+use crate::{Error, ErrorKind, Result, catalog};
 
 /// The name of the store's only member.
 pub const MEMBER_NAME: &str = "default";
@@ -116,7 +116,13 @@ impl OpenRequest {
             pin: self.pin,
             disable_auth: self.disable_auth,
         };
-        let restore = restore::prepare(&archive.bucket, &archive.identities, request, reporter).await?;
+        let restore = restore::prepare(&archive.bucket, &archive.identities, request, reporter).await;
+        let restore = restore.map_err(|error| match error.kind {
+            ErrorKind::ObjectsMissing => {
+                error.advise("choose another point in time (eyrie backup list), or open what is archived: --partial")
+            }
+            _ => error,
+        })?;
         Ok(PreparedOpen { restore, changes, rewritten })
     }
 }

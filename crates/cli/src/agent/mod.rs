@@ -11,7 +11,7 @@ use eyrie_backup::config::Config;
 use crate::backup::Output;
 use crate::backup::take::stop;
 use crate::progress::{self, Progress};
-use crate::{console, notify};
+use crate::{console, memory, notify};
 
 /// Stopped on request.
 const DONE: i32 = 0;
@@ -54,6 +54,7 @@ pub(super) struct Arguments {
 
 /// Runs the command and returns the exit code.
 pub(crate) fn run(args: Vec<OsString>) -> i32 {
+    memory::use_small_pages();
     let args = std::iter::once(OsString::from("eyrie agent")).chain(args);
     let arguments = match crate::arguments::parse::<Arguments>(args) {
         Ok(arguments) => arguments,
