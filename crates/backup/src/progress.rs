@@ -4,6 +4,8 @@ use eyrie_object_storage::progress;
 use eyrie_object_storage::time::TimeMs;
 use eyrie_state::Revision;
 
+use crate::history::WithoutMilvus;
+
 /// Reports the events of a backup. Called often from the run's own task, so the callback must not block.
 pub type Reporter = progress::Reporter<Event>;
 
@@ -49,6 +51,8 @@ pub enum Event {
         lag_ms: u64,
         /// Its stored size in bytes.
         stored_len: u64,
+        /// Its revisions, if no Milvus appears in them.
+        without_milvus: Option<WithoutMilvus>,
     },
     /// The archive has everything up to this revision, the source's latest.
     UpToDate {

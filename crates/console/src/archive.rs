@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use eyrie_archive::catalog::Full;
 use eyrie_archive::{Catalog, PointInTime, Reading, UnixMillis};
+use eyrie_backup::agent::AgentHandle;
 use eyrie_backup::archive_reader::ArchiveReader;
 use eyrie_backup::config::Config;
 use eyrie_backup::history::{History, HistoryQuery};
@@ -75,7 +76,7 @@ impl Archive {
     }
 
     /// Reads the history, and then each change. For a source without a Milvus, this waits for the first client.
-    pub(crate) async fn follow_history(&self) {
+    pub(crate) async fn follow_history(&self, agent: Option<&AgentHandle>) {
         let (mut known, mut is_wanted) = (self.known.subscribe(), self.is_history_wanted.subscribe());
         tokio::select! {
             _ = known.wait_for(|known| known.catalog().is_some_and(has_milvus)) => {}
@@ -85,7 +86,7 @@ impl Archive {
         loop {
             let reading = known.borrow_and_update().reading.clone();
             let advanced = match reading {
-                Some(reading) => self.advance(&mut history, &reading.catalog).await,
+                Some(reading) => self.advance(&mut history, &reading.catalog, agent).await,
                 None => Ok(()),
             };
             self.events.write().set_result(advanced.clone());
@@ -97,12 +98,18 @@ impl Archive {
         }
     }
 
-    async fn advance(&self, history: &mut Option<History>, catalog: &Catalog) -> Result<()> {
+    async fn advance(
+        &self,
+        history: &mut Option<History>,
+        catalog: &Catalog,
+        agent: Option<&AgentHandle>,
+    ) -> Result<()> {
         let history = match history {
             Some(history) => history,
             None => history.insert(History::new(self.reader(), query(catalog), catalog)?),
         };
         history.set_archive(self.reader());
+        history.may_skip(agent.and_then(|agent| agent.status.now().without_milvus));
         let mut sink = |entry| self.events.write().push(entry);
         while let Err(error) = history.advance(catalog, &mut sink).await {
             if error.kind != ErrorKind::Damaged || !history.skip_damage(catalog, &mut sink).await? {

@@ -80,7 +80,7 @@ impl Console {
             config,
         });
         let (handle, indexed) = (runtime.handle().clone(), shared.clone());
-        let index = move || handle.block_on(indexed.archive.follow_history());
+        let index = move || handle.block_on(indexed.archive.follow_history(indexed.agent.as_ref()));
         let all = async move {
             tokio::join!(
                 serve(listener, &shared),

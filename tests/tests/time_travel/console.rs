@@ -154,6 +154,23 @@ fn the_sentence_follows_what_can_be_restored() -> Result<()> {
 }
 
 #[test]
+fn the_archive_of_a_plain_etcd_is_not_read_for_events_until_a_milvus_appears() -> Result<()> {
+    let world = World::new("")?;
+    let mut agent = world.start("eyrie agent --config eyrie.yaml")?;
+    agent.event("full_taken")?;
+    world.store.etcdctl_ok(&["put", "a", "1"])?;
+    agent.event("tail_cut")?;
+    let mut unreadable = files(&world.path("archive"))?;
+    unreadable.retain(|name, _| name.contains("tail/") || name.contains("full/"));
+    assert_eq!(unreadable.len(), 2, "a snapshot and a segment");
+    unreadable.keys().try_for_each(|name| std::fs::remove_file(world.path("archive").join(name)))?;
+    world.shows("overview", "\"recoverable_revision\":2")?;
+    world.shows("events", "\"complete\":true")?;
+    recorded_milvus::write(&world.store, &world.path("objects"))?;
+    world.shows("events?kind=collection.created", "\"action\":\"created\"").map(drop)
+}
+
+#[test]
 fn local_clients_read_but_other_sites_and_names_do_not() -> Result<()> {
     let world = World::new("")?;
     let _agent = world.start("eyrie agent --config eyrie.yaml")?;

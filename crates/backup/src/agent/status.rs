@@ -14,6 +14,7 @@ use super::job_history::{JobResult, JobState};
 use super::jobs::Job;
 use super::metrics::Metrics;
 use crate::expire::Outcome;
+use crate::history::WithoutMilvus;
 use crate::limits::REVISIONS_REMEMBERED;
 use crate::progress::Event;
 use crate::verify::Report;
@@ -51,6 +52,9 @@ pub struct State {
     pub jobs: BTreeMap<&'static str, JobState>,
     /// The last restore drill recorded in the catalog.
     pub last_drill: Option<LastDrill>,
+    /// The newest archived revisions, as far back as no Milvus appears in them.
+    #[serde(skip)]
+    pub without_milvus: Option<WithoutMilvus>,
     /// Revisions that can't be restored yet: the last one of each message, and when it was received.
     #[serde(skip)]
     behind: VecDeque<(i64, u64)>,
@@ -109,7 +113,8 @@ impl Status {
                 // lower than before if the source was restored
                 state.source_revision = revision.0;
             }
-            Event::TailCut { last, stored_len, .. } => {
+            Event::TailCut { last, stored_len, without_milvus, .. } => {
+                state.without_milvus = without_milvus.map(|new| new.after(state.without_milvus));
                 state.archived_revision = state.archived_revision.max(last.0);
                 metrics.bytes.with_label_values(&["tail"]).inc_by(*stored_len);
             }
@@ -327,7 +332,7 @@ mod tests {
 
     fn cut(last: i64) -> Event {
         let (first, last) = (Revision(last), Revision(last));
-        Event::TailCut { first, last, events: 1, lag_ms: 0, stored_len: 7 }
+        Event::TailCut { first, last, events: 1, lag_ms: 0, stored_len: 7, without_milvus: None }
     }
 
     fn recoverable(revision: i64) -> Event {

@@ -8,6 +8,7 @@
 mod diff;
 mod entry;
 mod query;
+mod without_milvus;
 
 use std::collections::BTreeSet;
 
@@ -24,6 +25,7 @@ pub use self::diff::{Difference, Differences, KeyDifferences, ObjectDifferences}
 pub use self::entry::{Happened, HistoryEntry, KeyChange, Position};
 use self::query::Bounds;
 pub use self::query::{HistoryQuery, KeySelection, KindFilter};
+pub use self::without_milvus::WithoutMilvus;
 use crate::Result;
 use crate::archive_reader::{self, ArchiveReader};
 use crate::change::RevisionChanges;
@@ -43,6 +45,7 @@ pub struct History {
     position: Option<Position>,
     milvus: Deployments,
     has_milvus: bool,
+    skippable: Option<WithoutMilvus>,
     /// The value of the one selected key.
     value: Option<Bytes>,
     /// The collections that had the selected name, so that they stay selected when they are renamed.
@@ -56,7 +59,17 @@ impl History {
     /// Its timeline does not exist, or it ends before it begins.
     pub fn new(archive: ArchiveReader, query: HistoryQuery, catalog: &Catalog) -> Result<Self> {
         let (bounds, milvus, selected) = (Bounds::of(&query, catalog)?, Deployments::default(), BTreeSet::new());
-        Ok(Self { archive, query, bounds, position: None, milvus, has_milvus: false, value: None, selected })
+        Ok(Self {
+            archive,
+            query,
+            bounds,
+            position: None,
+            milvus,
+            has_milvus: false,
+            skippable: None,
+            value: None,
+            selected,
+        })
     }
 
     /// Reports everything in the catalog that was not reported yet. After an error, it continues at the same place.
@@ -91,6 +104,11 @@ impl History {
         self.archive = archive;
     }
 
+    /// Names revisions that need not be read, unless a Milvus has appeared before them or keys are selected.
+    pub fn may_skip(&mut self, revisions: Option<WithoutMilvus>) {
+        self.skippable = revisions.filter(|_| self.query.keys.is_none());
+    }
+
     /// Whether a Milvus was among the keys so far.
     pub fn has_milvus(&self) -> bool {
         self.has_milvus || !self.milvus.roots().is_empty()
@@ -105,9 +123,11 @@ impl History {
         for segment in segments.take_while(|segment| !catalog.is_damaged(&segment.stored.path)) {
             let last = at(segment.last, segment.last_at_ms);
             is_beyond = self.bounds.is_after(at(segment.first, segment.first_at_ms));
+            let has_no_entries = (!self.needs_state() && self.bounds.is_before(last))
+                || self.skippable.is_some_and(|known| known.contains(timeline.id, segment) && !self.has_milvus());
             if is_beyond {
                 break;
-            } else if wanted.is_empty() && !self.needs_state() && self.bounds.is_before(last) {
+            } else if wanted.is_empty() && has_no_entries {
                 self.position = Some(last);
             } else {
                 wanted.push(segment);
@@ -192,10 +212,9 @@ impl History {
 
     /// Replaces the state by that of a full snapshot, and returns the differences.
     async fn load(&mut self, full: &Full) -> Result<Vec<Happened>> {
-        let snapshot = self.archive.snapshot(&full.taken).await?;
         if let Some(KeySelection::Key(key)) = &self.query.keys {
             let mut value = None;
-            snapshot.visit(|event| {
+            self.archive.snapshot(&full.taken).await?.visit(|event| {
                 if event.key() == key {
                     value = event.value().cloned();
                 }
@@ -205,7 +224,10 @@ impl History {
             return Ok(change.into_iter().collect());
         }
         let mut milvus = Deployments::default();
-        snapshot.visit(|event| milvus.load((event.key(), event.value().map(|value| &**value))))?;
+        if full.taken.milvus_roots.as_ref().is_none_or(|roots| !roots.is_empty()) {
+            let snapshot = self.archive.snapshot(&full.taken).await?;
+            snapshot.visit(|event| milvus.load((event.key(), event.value().map(|value| &**value))))?;
+        }
         let differences = self.milvus.differences(&milvus);
         (self.has_milvus, self.milvus) = (self.has_milvus(), milvus);
         Ok(differences.into_iter().map(Happened::Milvus).collect())

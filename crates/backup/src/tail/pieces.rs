@@ -11,6 +11,7 @@ use super::run::Run;
 use super::segment::Segment;
 use crate::catalog::sha;
 use crate::change::RevisionChanges;
+use crate::history::WithoutMilvus;
 use crate::progress::Event;
 use crate::upload::{self, Packed};
 use crate::{Result, source};
@@ -76,13 +77,14 @@ impl Run<'_> {
         let mirrored_to = self.mirror.as_ref().and_then(|mirror| mirror.mirrored_to(self.writer.catalog(), Some(last)));
         let up_to_date_ms = self.up_to_date.filter(|(revision, _)| *revision == last).map(|(_, at)| millis(at));
         self.writer.append(RecordBody::TailCut(TailCut { segment, mirrored_to, up_to_date_ms })).await?;
+        let without_milvus = WithoutMilvus::of(self.writer.catalog().current().id, &revisions);
         self.remember(recorded, revisions, previous);
         self.previous = plain.sha256.0;
         self.done.pieces += 1;
         self.done.events += events;
         let lag_ms = TimeMs::now().0.saturating_sub(first_at.0);
         let (first, last) = (eyrie_state::Revision(first.0), eyrie_state::Revision(last.0));
-        self.backup.reporter.report(Event::TailCut { first, last, events, lag_ms, stored_len });
+        self.backup.reporter.report(Event::TailCut { first, last, events, lag_ms, stored_len, without_milvus });
         self.report_recoverable();
         Ok(())
     }

@@ -123,7 +123,7 @@ fn machine(event: &Event) -> Option<Value> {
         Event::FullTaken { revision, keys, stored_len, members } => json!({
             "event": "full_taken", "revision": revision.0, "keys": keys, "stored_bytes": stored_len, "members": members,
         }),
-        Event::TailCut { first, last, events, lag_ms, stored_len } => {
+        Event::TailCut { first, last, events, lag_ms, stored_len, .. } => {
             json!({
                 "event": "tail_cut", "first": first.0, "last": last.0, "events": events, "lag_ms": lag_ms,
                 "stored_bytes": stored_len,
