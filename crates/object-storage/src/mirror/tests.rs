@@ -226,7 +226,8 @@ async fn names_that_look_alike_are_different_objects() {
 
 #[tokio::test]
 async fn what_a_folder_cannot_hold_is_named_and_all_else_is_copied() {
-    let dir = tempfile::tempdir().unwrap();
+    let parent = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir_in(&parent).unwrap();
     let target = Bucket::at(dir.path().to_str().unwrap()).unwrap();
     target.put("only-here", "x").await.unwrap();
     let long = "x".repeat(256);
