@@ -5,7 +5,7 @@ use std::process::Command;
 
 const SCRIPT: &str = r#"
 strip -o eyrie "$(dirname "$XTASK")/eyrie"
-export EYRIE_BIN=eyrie SOURCE_DATE_EPOCH=1800000000
+export EYRIE_BIN=eyrie SOURCE_DATE_EPOCH=1700000000
 "$XTASK" dist --out one
 (umask 077; TZ=Asia/Tokyo "$XTASK" dist --out other/folder)
 (cd one; sha256sum --check ../other/folder/SHA256SUMS)
@@ -28,12 +28,13 @@ test "$(completed backup hi) $(completed ctl get --keys-o) $(completed milvus-ba
 ip link set lo up
 mount -t proc proc root/proc
 mount --rbind /dev root/dev
-inside() { env -i PATH=/usr/bin:/usr/local/bin HOME=/root "$(command -v chroot)" root "$@"; }
+inside() { env -i PATH=/usr/bin:/usr/local/bin:/bin HOME=/root "$(command -v chroot)" root "$@"; }
 inside eyrie up &
 until curl -s --noproxy '*' 127.0.0.1:9280/api/v1/overview | grep -q 'Everything is protected'; do sleep 0.2; done
 inside eyrie-entrypoint etcdctl put greeting hello
 inside eyrie backup take --config /usr/share/doc/eyrie/examples/eyrie.yaml
-inside eyrie backup drill --config /usr/share/doc/eyrie/examples/eyrie.yaml --command 'etcdctl get greeting' | grep hello
+inside eyrie backup drill --config /usr/share/doc/eyrie/examples/eyrie.yaml \
+  --command 'test "$(etcdctl get greeting --print-value-only)" = hello'
 "#;
 
 #[test]
