@@ -158,7 +158,7 @@ pub(crate) fn has_milvus(catalog: &Catalog) -> bool {
     catalog.current().source.objects || roots.is_some_and(|roots| !roots.is_empty())
 }
 
-/// Leaves out the time before the source had a Milvus, so that the snapshots of a large plain etcd are not all read.
+/// Leaves out the time before the source had a Milvus, so that the old change log of a large plain etcd is not read.
 fn query(catalog: &Catalog) -> HistoryQuery {
     let is_plain = |full: &&Full| full.taken.milvus_roots.as_ref().is_some_and(Vec::is_empty);
     let last_plain = catalog.timelines().flat_map(|timeline| timeline.fulls.values()).take_while(is_plain).last();
