@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::binaries::source_dir;
+use crate::moto::Moto;
 use crate::peers;
 use crate::place::{Place, wait_until};
 use crate::store::bounded;
@@ -26,6 +27,7 @@ const SESSION_LIMIT: Duration = Duration::from_secs(240);
 
 /// Port of the S3 server, in the same namespace.
 const S3_PORT: u16 = 19900;
+const _: () = assert!(PORTS + 2 * PORTS_STEP <= S3_PORT && S3_PORT < crate::ports::FIRST);
 
 /// Where Milvus keeps its objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,11 +47,8 @@ pub struct Milvus {
     child: Child,
     /// The first of its ports.
     ports: u16,
-    _s3: Option<S3>,
+    _s3: Option<Moto>,
 }
-
-/// A running S3 server; killed when dropped.
-struct S3(Child);
 
 impl Milvus {
     /// Starts Milvus with its files in `dir`, on the store at `endpoint` (or several with commas between them), and waits until it
@@ -81,11 +80,11 @@ impl Milvus {
 
     fn start_at(dir: &Path, place: &Place, endpoint: &str, storage: Storage, ports: u16) -> Result<Milvus> {
         let line = configure(dir, endpoint, storage, ports)?;
-        let s3 = (storage == Storage::S3).then(|| S3::start(dir, place)).transpose()?;
+        let s3 = (storage == Storage::S3).then(|| Moto::start(dir, place, S3_PORT)).transpose()?;
         Milvus::run(dir, place, &line, ports, s3)
     }
 
-    fn run(dir: &Path, place: &Place, line: &str, ports: u16, s3: Option<S3>) -> Result<Milvus> {
+    fn run(dir: &Path, place: &Place, line: &str, ports: u16, s3: Option<Moto>) -> Result<Milvus> {
         let log = File::options().create(true).append(true).open(dir.join("log"))?;
         let mut c = place.command("sh");
         c.args(["-c", line]).env("METRICS_PORT", (ports + 39).to_string());
@@ -162,26 +161,6 @@ impl Milvus {
 impl Drop for Milvus {
     fn drop(&mut self) {
         let _ = self.kill9();
-    }
-}
-
-impl S3 {
-    fn start(dir: &Path, place: &Place) -> Result<S3> {
-        let log = File::create(dir.join("s3.log"))?;
-        let mut c = place.command(peers::moto()?.join("bin/python"));
-        c.args(["-m", "moto.server", "-H", "127.0.0.1", "-p", &S3_PORT.to_string()]);
-        let mut s3 = S3(c.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn().context("start moto")?);
-        let url = format!("http://127.0.0.1:{S3_PORT}/");
-        let ready = wait_until(START_LIMIT, || !matches!(s3.0.try_wait(), Ok(None)) || place.get(&url).is_some());
-        ensure!(ready && matches!(s3.0.try_wait(), Ok(None)), "the S3 server does not start");
-        Ok(s3)
-    }
-}
-
-impl Drop for S3 {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 

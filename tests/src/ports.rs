@@ -11,7 +11,9 @@ use anyhow::{Context, Result};
 
 use crate::binaries::target_dir;
 
-const FIRST: u16 = 12_000;
+/// Ports that a test writes out, in a network namespace of its own, must be below this one: a store in the same namespace has
+/// ports from here.
+pub const FIRST: u16 = 20_000;
 const LAST: u16 = 31_999;
 
 /// Locks live as long as this process.

@@ -51,7 +51,7 @@ json     ctl lease revoke LEASE
 text     ctl lock door echo locked
 goes-on  ctl elect chair me
 goes-on  ctl watch a
-goes-on  ctl make-mirror 127.0.0.1:22379
+goes-on  ctl make-mirror 127.0.0.1:12379
 text     ctl completion bash
 text     ctl completion powershell
 text     ctl options
@@ -111,7 +111,7 @@ text     completion zsh
 json     mirror {dir}/archive {dir}/mirrored
 finds    doctor
 goes-on  up --data {dir}/up --port 32379
-goes-on  serve --data-dir {dir}/served --listen-client-urls http://127.0.0.1:31379 --advertise-client-urls http://127.0.0.1:31379 --listen-peer-urls http://127.0.0.1:31380
+goes-on  serve --data-dir {dir}/served --listen-client-urls http://127.0.0.1:13379 --advertise-client-urls http://127.0.0.1:13379 --listen-peer-urls http://127.0.0.1:13380
 json     milvus-backup check
 json     milvus-backup config show
 text     milvus-backup config migrate
@@ -189,7 +189,7 @@ fn all() -> Result<()> {
     let _store = setup.start()?;
     let mut second = Setup::new(&program, &dir.path().join("second"))?;
     std::fs::create_dir_all(dir.path().join("second"))?;
-    (second.place, second.client_port) = (place.clone(), 22379);
+    (second.place, second.client_port) = (place.clone(), 12379);
     let _second = second.start()?;
     std::fs::create_dir_all(dir.path().join("etcd"))?;
     let mut upstream = Setup::new(&Program::upstream()?, &dir.path().join("etcd"))?;
