@@ -13,14 +13,17 @@ use std::ops::Bound;
 use crate::command::KeyRange;
 
 mod bulk;
+mod collected;
 mod history;
 mod leaf;
 #[cfg(test)]
 mod model_tests;
 
-pub(crate) use bulk::{IndexBuilder, RecordMeta};
+pub(crate) use bulk::IndexBuilder;
+pub(crate) use collected::RecordMeta;
 pub(crate) use history::{History, LeaseSlot, Live, Mark};
 pub(crate) use leaf::Key;
+pub(crate) use leaf::common_len;
 use leaf::{KEYS_MAX, Leaf};
 
 /// All keys with their histories, in key order.

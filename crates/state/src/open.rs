@@ -46,25 +46,39 @@ impl<T: Tables> State<T> {
 }
 
 fn load_history(records: &impl Records) -> Result<IndexBuilder, FatalError> {
-    let mut bulk = IndexBuilder::default();
-    let mut wrong: Option<(Position, &'static str)> = None;
-    let end = Position { main: i64::MAX, sub: u32::MAX };
-    records.scan(Position::default(), end, &mut |at, tombstone, bytes| {
-        let ordered = at.main > 0 && bulk.last().is_none_or(|last| last < at);
-        match record::view(bytes) {
-            Ok(view) if ordered => {
-                let mark = if tombstone { Mark::tombstone(at) } else { Mark::live(at) };
-                let RecordView { create_revision: create, version, lease, key, .. } = view;
-                bulk.add(&bytes[key], mark, RecordMeta { create, version, lease });
-            }
-            Ok(_) => wrong = Some((at, "its revision is not greater than the previous one")),
-            Err(what) => wrong = Some((at, what)),
-        }
-        wrong.is_none()
+    let (mut older, mut newer) = (Half::default(), Half::default());
+    records.scan_halves(&mut |at, tombstone, bytes| older.add(at, tombstone, bytes), &mut |at, tombstone, bytes| {
+        newer.add(at, tombstone, bytes)
     })?;
-    match wrong {
-        Some((at, what)) => Err(damaged_record(at, what).into()),
-        None => Ok(bulk),
+    let overlap = newer.index.first().filter(|first| Some(*first) <= older.index.last());
+    if let Some((at, what)) = older.wrong.or(overlap.map(|at| (at, OUT_OF_ORDER))).or(newer.wrong) {
+        return Err(damaged_record(at, what).into());
+    }
+    older.index.append(newer.index);
+    Ok(older.index)
+}
+
+const OUT_OF_ORDER: &str = "its revision is not greater than the previous one";
+
+/// What one thread has read of the history. Aligned, so that the two don't write to the same cache line.
+#[derive(Default)]
+#[repr(align(128))]
+struct Half {
+    index: IndexBuilder,
+    /// The first invalid record.
+    wrong: Option<(Position, &'static str)>,
+}
+
+impl Half {
+    fn add(&mut self, at: Position, tombstone: bool, bytes: &[u8]) {
+        let is_ordered = at.main > 0 && self.index.last() < Some(at);
+        match record::view(bytes) {
+            Ok(RecordView { create_revision: create, version, lease, key, .. }) if is_ordered => {
+                let mark = if tombstone { Mark::tombstone(at) } else { Mark::live(at) };
+                self.index.add(&bytes[key], mark, RecordMeta { create, version, lease });
+            }
+            view => self.wrong = self.wrong.or(Some((at, view.err().unwrap_or(OUT_OF_ORDER)))),
+        }
     }
 }
 

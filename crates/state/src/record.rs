@@ -281,7 +281,7 @@ pub(crate) struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    #[inline]
+    #[inline(always)]
     pub(crate) fn field(&mut self) -> Result<Option<(u64, Field)>, &'static str> {
         if self.at == self.bytes.len() {
             return Ok(None);
@@ -304,6 +304,10 @@ impl Reader<'_> {
 
     #[inline]
     fn number(&mut self) -> Result<u64, &'static str> {
+        if let Some(&byte @ ..0x80) = self.bytes.get(self.at) {
+            self.at += 1;
+            return Ok(byte.into());
+        }
         let (n, len) = varint(&self.bytes[self.at..]).ok_or("a number is cut off")?;
         self.at += len;
         Ok(n)

@@ -135,7 +135,29 @@ pub trait Records: Clone + Send + Sync + 'static {
         to: Position,
         visit: &mut dyn FnMut(Position, bool, &Bytes) -> bool,
     ) -> Result<(), TableFault>;
+
+    /// Visits all records in two parts, possibly on two threads: the older and the newer ones, each in order.
+    ///
+    /// # Errors
+    /// As for [`Records::record`].
+    fn scan_halves(&self, older: &mut VisitRecord<'_>, _newer: &mut VisitRecord<'_>) -> Result<(), TableFault> {
+        self.scan_all(older)
+    }
+
+    /// Visits all records in order.
+    ///
+    /// # Errors
+    /// As for [`Records::record`].
+    fn scan_all(&self, visit: &mut VisitRecord<'_>) -> Result<(), TableFault> {
+        self.scan(Position::default(), Position { main: i64::MAX, sub: u32::MAX }, &mut |at, tombstone, record| {
+            visit(at, tombstone, record);
+            true
+        })
+    }
 }
+
+/// Receives the position of a record, whether it is a tombstone, and its bytes.
+pub type VisitRecord<'a> = dyn FnMut(Position, bool, &[u8]) + Send + 'a;
 
 /// The durable tables of one member.
 pub trait Tables: Send + Sync + 'static {

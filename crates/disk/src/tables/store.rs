@@ -15,8 +15,8 @@ use std::{
     },
 };
 
-use bytes::{Bytes, BytesMut};
-use eyrie_state::{Bucket, Position, TableFault};
+use bytes::Bytes;
+use eyrie_state::{Bucket, Position, TableFault, VisitRecord};
 use redb::{Database, ReadOnlyTable, ReadableDatabase, ReadableTable, ReadableTableMetadata};
 
 use super::{
@@ -189,7 +189,7 @@ impl ReadTransaction {
             None
         };
         let totals = from == Position::default() && to == POSITION_MAX;
-        Ok(HistoryReader { base: self, range, totals: totals.then(TableHeader::default) })
+        Ok(HistoryReader { base: self, range, totals: totals.then(TableHeader::default), last_len: 0 })
     }
 
     /// Verifies all small buckets and compares count and checksum with the header.
@@ -220,16 +220,21 @@ impl ReadTransaction {
         ))
     }
 
-    /// Verifies every record of history, and compares count and checksum with the header. Two threads read one half
-    /// each.
-    pub(super) fn check_history(&self) -> Result<ContentChecksum, TableFault> {
-        let ends = catch_storage_panic(self.store.path(), || Ok((self.history.first()?, self.history.last()?)))?;
-        let (Some((first, _)), Some((last, _))) = ends else { return self.check_total(ContentChecksum::default()) };
-        let (low, high) = (format::position(first.value()).main, format::position(last.value()).main);
-        let middle = Position { main: low + (high - low) / 2, sub: 0 };
+    /// Verifies and visits every record of history, and compares count and checksum with the header. Two threads read one
+    /// half of the revisions each.
+    pub(super) fn check_history(
+        &self,
+        older: &mut VisitRecord<'_>,
+        newer: &mut VisitRecord<'_>,
+    ) -> Result<ContentChecksum, TableFault> {
+        let [low, high] = catch_storage_panic(self.store.path(), || {
+            let ends = [self.history.first()?, self.history.last()?];
+            Ok(ends.map(|end| end.map_or(0, |(key, _)| format::position(key.value()).main)))
+        })?;
+        let middle = format::key(Position { main: low.midpoint(high), sub: 0 });
         let (lower, upper) = std::thread::scope(|scope| {
-            let lower = scope.spawn(|| self.checksum_of(Bound::Unbounded, Bound::Excluded(&format::key(middle))));
-            let upper = self.checksum_of(Bound::Included(&format::key(middle)), Bound::Unbounded);
+            let lower = scope.spawn(|| self.checksum_of(Bound::Unbounded, Bound::Excluded(&middle), older));
+            let upper = self.checksum_of(Bound::Included(&middle), Bound::Unbounded, newer);
             (lower.join().unwrap_or_else(|_| Err(damaged(self.store.path(), "the reader stopped"))), upper)
         });
         let mut found = lower?;
@@ -241,13 +246,16 @@ impl ReadTransaction {
         &self,
         low: Bound<&[u8; KEY_LEN]>,
         high: Bound<&[u8; KEY_LEN]>,
+        visit: &mut VisitRecord<'_>,
     ) -> Result<ContentChecksum, TableFault> {
         let found = catch_storage_panic(self.store.path(), || {
             let mut found = ContentChecksum::default();
             for row in self.history.range::<&[u8; KEY_LEN]>((low, high))? {
                 let (key, value) = row?;
-                if let Err(e) = format::open_record(key.value(), value.value()) {
-                    return Ok(Err((format::position(key.value()), e)));
+                let at = format::position(key.value());
+                match format::open_record(key.value(), value.value()) {
+                    Ok((tombstone, record)) => visit(at, tombstone, record),
+                    Err(e) => return Ok(Err((at, e))),
                 }
                 found += ContentChecksum { records: 1, sum: u64::from(format::crc_of(value.value())) };
             }
@@ -309,6 +317,8 @@ pub(super) struct HistoryReader<'a> {
     range: Option<redb::Range<'static, &'static [u8; KEY_LEN], &'static [u8]>>,
     /// Counts of the records read, if everything is read.
     totals: Option<TableHeader>,
+    /// Bytes in the last batch: the next one is likely to have as many.
+    last_len: usize,
 }
 
 impl HistoryReader<'_> {
@@ -319,7 +329,7 @@ impl HistoryReader<'_> {
         let Some(range) = self.range.as_mut() else { return Ok(Vec::new()) };
         let totals = &mut self.totals;
         let mut entries: Vec<(Position, bool, usize)> = Vec::with_capacity(limit.min(1024));
-        let mut data = BytesMut::new();
+        let mut data = Vec::with_capacity(self.last_len + self.last_len / 8);
         let bad = catch_storage_panic(self.base.store.path(), || {
             while entries.len() < limit && data.len() < bytes_max {
                 let Some(next) = range.next() else { break };
@@ -345,7 +355,8 @@ impl HistoryReader<'_> {
             self.range = None;
             self.compare()?;
         }
-        let mut data = data.freeze();
+        self.last_len = data.len().min(bytes_max);
+        let mut data = Bytes::from(data);
         Ok(entries.into_iter().map(|(at, tombstone, len)| (at, tombstone, data.split_to(len))).collect())
     }
 

@@ -15,7 +15,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use eyrie_state::{Bucket, LogIndex, Position, Records, TableFault, Term};
+use eyrie_state::{Bucket, LogIndex, Position, Records, TableFault, Term, VisitRecord};
 
 use super::{
     ContentChecksum,
@@ -95,7 +95,7 @@ impl Snapshot {
     /// # Errors
     /// Same as [`Snapshot::full_scan`].
     pub fn check_history(&self) -> Result<ContentChecksum, TableFault> {
-        self.base.check_history()
+        self.base.check_history(&mut |_, _, _| {}, &mut |_, _, _| {})
     }
 
     pub(super) fn oldest_first(&self) -> impl Iterator<Item = (&Arc<Buffer>, Mark)> {
@@ -155,6 +155,11 @@ impl Snapshot {
 }
 
 impl Records for Snapshot {
+    fn scan_halves(&self, older: &mut VisitRecord<'_>, newer: &mut VisitRecord<'_>) -> Result<(), TableFault> {
+        let is_committed = self.frozen.is_empty() && self.mark == Mark::default();
+        if is_committed { self.base.check_history(older, newer).map(drop) } else { self.scan_all(older) }
+    }
+
     fn record(&self, at: Position) -> Result<Option<Bytes>, TableFault> {
         let newest_first =
             [(&self.active, Some(self.mark))].into_iter().chain(self.frozen.iter().rev().map(|b| (b, None)));
