@@ -43,20 +43,14 @@ impl SnapshotFile {
     pub fn hash_kv(&self, revision: i64) -> Result<HashKv, HashFault> {
         let compact_revision = self.compact_revision()?;
         let mut current = compact_revision.max(1);
-        self.history::<SnapshotFault>(|at, _, _| {
-            current = current.max(at.main);
-            Ok(())
-        })?;
         if revision > 0 && revision <= compact_revision {
             return Err(HashFault::Compacted);
         }
-        if revision > current {
-            return Err(HashFault::Future);
-        }
-        let upto = if revision == 0 { current } else { revision };
+        let upto = if revision == 0 { i64::MAX } else { revision };
         let kept = self.kept(upto, compact_revision)?;
         let mut hash = crc32c::crc32c(b"key");
         self.history::<SnapshotFault>(|at, tombstone, record| {
+            current = current.max(at.main);
             let dropped = at.main <= compact_revision && kept.binary_search(&at).is_err();
             if at.main <= upto && !dropped {
                 let (name, len) = position_key(at, tombstone);
@@ -65,7 +59,10 @@ impl SnapshotFile {
             }
             Ok(())
         })?;
-        Ok(HashKv { hash, revision: upto, compact_revision })
+        if revision > current {
+            return Err(HashFault::Future);
+        }
+        Ok(HashKv { hash, revision: upto.min(current), compact_revision })
     }
 
     /// The same as `hash_kv(0)`, without any state per key: `is_live` is called for each record in order, and returns

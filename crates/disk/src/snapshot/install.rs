@@ -23,7 +23,7 @@ use crate::tables::{Batch, ContentChecksum, Options, RedbTables, TablesBuilder, 
 use crate::wal::{Wal, WalError, WalMeta, WalOptions};
 
 /// Batches waiting to be written, beside the ones being read and written.
-const BATCHES_AHEAD: usize = 1;
+const BATCHES_AHEAD: usize = 16;
 
 /// Why no data directory was created. A partly written one is marked unfinished.
 #[derive(Debug, thiserror::Error)]
@@ -208,7 +208,9 @@ fn fill(builder: &mut TablesBuilder, content: &impl Content, edits: &Edits) -> R
 /// Opens the written tables as a member does, and compares their history with what was read.
 fn read_back(path: &Path, read: HistorySummary) -> Result<Installed, InstallError> {
     let written = read.checksum;
-    let found = RedbTables::open(path, Options::default())?.view().check_history()?;
+    // Every page is read once: a larger cache would only push them out of the processor's.
+    let options = Options { cache_bytes: 1 << 20, ..Options::default() };
+    let found = RedbTables::open(path, options)?.view().check_history()?;
     if written != found {
         return Err(InstallError::ReadBackMismatch {
             written: written.records,

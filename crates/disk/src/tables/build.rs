@@ -18,11 +18,14 @@ use super::{
 };
 use crate::atomic;
 
-/// Bytes collected per redb transaction.
-const CHUNK_BYTES: usize = 8 << 20;
+/// Bytes collected per redb transaction: few enough to stay in the processor's cache while they are copied and hashed.
+const CHUNK_BYTES: usize = 256 << 10;
+/// Every so many transactions one is durable, because redb keeps a list of all pages since the last such one in memory.
+const CHUNKS_PER_SYNC: u64 = 1024;
 /// The same for a copy made while the tables are in use.
 const THROTTLED_CHUNK_BYTES: usize = 2 << 20;
-const BUILD_CACHE_BYTES: usize = 64 << 20;
+/// redb writes the pages in its cache in any order. Those of a small one can be joined again.
+const BUILD_CACHE_BYTES: usize = 1 << 20;
 
 /// Encoded records of history, in order, for a [`TablesBuilder`]. Can be filled on another thread than the one that
 /// writes.
@@ -132,7 +135,7 @@ impl TablesBuilder {
         Ok(Some(builder))
     }
 
-    /// Creates a file beside tables in use: small chunks, each of them synced.
+    /// Creates a file beside tables in use. Each chunk is synced.
     pub(super) fn create_throttled(
         path: &Path,
         cache_bytes: usize,
@@ -284,7 +287,8 @@ impl TablesBuilder {
     }
 
     fn durability(&self) -> Durability {
-        if self.sync_chunks { Durability::Immediate } else { Durability::None }
+        let is_due = (self.chunks + 1).is_multiple_of(CHUNKS_PER_SYNC);
+        if self.sync_chunks || is_due { Durability::Immediate } else { Durability::None }
     }
 
     fn write(&mut self, durability: Durability) -> Result<(), TableFault> {

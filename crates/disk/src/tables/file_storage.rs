@@ -14,7 +14,7 @@ use std::{
 use parking_lot::Mutex;
 use redb::{BackendError, StorageBackend, backends::FileBackend};
 
-use super::space::DiskSpaceMonitor;
+use super::{early_syncs::EarlySyncs, space::DiskSpaceMonitor};
 
 /// redb's file backend with two changes: writes wait for free space, and files being built are written in long runs.
 #[derive(Debug)]
@@ -27,8 +27,9 @@ pub(super) struct FileStorage {
 }
 
 /// Collected writes that don't overlap.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct PendingWrites {
+    syncs: EarlySyncs,
     /// Offset in the file to offset in `bytes` and length.
     ranges: BTreeMap<u64, (usize, usize)>,
     bytes: Vec<u8>,
@@ -56,7 +57,8 @@ impl FileStorage {
         waits_for_space: Arc<AtomicBool>,
         joins_writes: bool,
     ) -> Result<Self, redb::DatabaseError> {
-        let pending = joins_writes.then(Mutex::default);
+        let collect = |syncs| PendingWrites { syncs, ranges: BTreeMap::new(), bytes: Vec::new(), run: Vec::new() };
+        let pending = joins_writes.then(|| EarlySyncs::new(&file)).transpose()?.map(collect).map(Mutex::new);
         Ok(Self { file: FileBackend::new(file)?, disk_space, waits_for_space, pending })
     }
 
@@ -88,7 +90,7 @@ impl FileStorage {
     }
 
     fn write_out(&self, pending: &mut PendingWrites) -> io::Result<()> {
-        let PendingWrites { ranges, bytes, run } = pending;
+        let PendingWrites { syncs, ranges, bytes, run } = pending;
         let mut begin = 0;
         run.clear();
         for (offset, (at, len)) in &*ranges {
@@ -99,6 +101,7 @@ impl FileStorage {
             run.extend_from_slice(&bytes[*at..at + len]);
         }
         self.write_run(begin, run)?;
+        syncs.written(bytes.len())?;
         ranges.clear();
         bytes.clear();
         Ok(())
@@ -128,6 +131,7 @@ impl StorageBackend for FileStorage {
     }
     fn sync_data(&self) -> io::Result<()> {
         self.write_pending()?;
+        self.pending.iter().try_for_each(|pending| pending.lock().syncs.wait())?;
         self.file.sync_data()
     }
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {

@@ -8,6 +8,7 @@
 mod buffer;
 mod build;
 mod defrag;
+mod early_syncs;
 mod file_storage;
 mod format;
 mod panic_guard;
