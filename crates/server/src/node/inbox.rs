@@ -226,6 +226,15 @@ impl Inbox {
         }
     }
 
+    /// Asks for an iteration after a write to the log. While little arrives, the thread for peers runs it: it sends what follows.
+    pub(crate) fn wake_after_write(&self) {
+        let mut waiting = self.waiting.lock();
+        let is_quiet = waiting.runners == Runners::Everyone && waiting.items.is_empty();
+        let wake = waiting.wake(0, self.io_threads.len().checked_sub(1).filter(|_| is_quiet));
+        drop(waiting);
+        self.wake_one(wake);
+    }
+
     fn wake_one(&self, wake: Wake) {
         match wake {
             Wake::Nobody => {}

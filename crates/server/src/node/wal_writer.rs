@@ -246,7 +246,7 @@ impl Queue {
                 executor.shared.inbox.wake();
                 return executor;
             }
-            executor.shared.inbox.wake();
+            executor.shared.inbox.wake_after_write();
         }
     }
 
