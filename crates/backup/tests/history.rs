@@ -212,6 +212,25 @@ async fn an_object_that_vanished_is_a_hole_until_nothing_needs_it() {
     assert!(why.contains("gone"), "{why}");
 }
 
+#[tokio::test]
+async fn an_object_whose_name_cannot_be_archived_is_a_hole_and_stops_nothing() {
+    for name in [b"a\x1bb", b"a\\b"] {
+        let (mut etcd, segment) = (Etcd::start().await, Segment::recorded());
+        let (milvus, archive) = (Bucket::memory(), Bucket::memory());
+        segment.store(&milvus).await;
+        segment.write(&mut etcd).await;
+        // a finished index with one file
+        let (key, index) = ("by-dev/meta/segment-index/1/2/3/4", b"\x08\x01\x10\x02\x18\x03(\x050\x04@\x01H\x03Z\x03");
+        etcd.put(key, [&index[..], name].concat()).await;
+        let backup = backup(&etcd, Some(&milvus), &archive).await;
+        take(&backup).await.unwrap();
+        assert_eq!(must_be_whole(&archive).await.current().holes.len(), 1);
+        let deleted = etcd.delete(key).await;
+        take(&backup).await.unwrap();
+        must_be_recoverable(&archive, deleted, segment.needed().count()).await;
+    }
+}
+
 /// The objects in a complete archive of the segment.
 async fn read_wanted(_: &Etcd, segment: &Segment, milvus: &Bucket) -> Vec<String> {
     let mut etcd = Etcd::start().await;

@@ -340,11 +340,12 @@ fn segment_of_manifest(path: &str) -> Option<SegmentPath> {
     Some(SegmentPath { collection, partition, segment: SegmentId(segment) })
 }
 
-/// Whether a path from a value is safe to use: no `..`, no empty components, and at most as long as S3 allows.
+/// Whether a path from a value is safe to use: no `..`, no empty components, no characters that an archive refuses, and at
+/// most as long as S3 allows.
 pub(crate) fn is_safe_path(path: &str) -> bool {
     !path.is_empty()
         && path.len() <= PATH_BYTES_MAX
-        && !path.contains('\0')
+        && !path.contains(|letter: char| letter.is_control() || letter == '\\')
         && path.split('/').all(|part| !matches!(part, "" | "." | ".."))
 }
 
