@@ -216,6 +216,13 @@ pub struct FullTaken {
     pub stored: Stored,
 }
 
+impl FullTaken {
+    /// Whether the snapshot is known to have no keys of a Milvus.
+    pub fn is_without_milvus(&self) -> bool {
+        self.milvus_roots.as_ref().is_some_and(Vec::is_empty)
+    }
+}
+
 /// A member's HashKV response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberDigest {

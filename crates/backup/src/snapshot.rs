@@ -114,9 +114,7 @@ impl BackupJob {
             .snapshot(&members[0], &mut |bytes, of| self.reporter.report(Event::FullReading { bytes, of }))
             .await?;
         let comparison = self.source.agree(&downloaded.digest, &members).await?;
-        let mut last = None;
-        downloaded.history(|revised| last = Some(revised))?;
-        let end = last.filter(|revised| !revised.events.is_empty()).map(|revised| source::digest(&revised));
+        let end = downloaded.last.as_ref().filter(|revised| !revised.events.is_empty()).map(source::digest);
         let milvus = milvus::find(&downloaded, self.milvus.as_ref())?;
         Ok(FullSnapshot { downloaded, comparison, taken_at, end, milvus })
     }

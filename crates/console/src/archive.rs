@@ -160,7 +160,7 @@ pub(crate) fn has_milvus(catalog: &Catalog) -> bool {
 
 /// Leaves out the time before the source had a Milvus, so that the old change log of a large plain etcd is not read.
 fn query(catalog: &Catalog) -> HistoryQuery {
-    let is_plain = |full: &&Full| full.taken.milvus_roots.as_ref().is_some_and(Vec::is_empty);
+    let is_plain = |full: &&Full| full.taken.is_without_milvus();
     let last_plain = catalog.timelines().flat_map(|timeline| timeline.fulls.values()).take_while(is_plain).last();
     let since = last_plain.map(|full| PointInTime::Time(UnixMillis(full.taken.taken_at_ms.0 + 1)));
     HistoryQuery { since, ..HistoryQuery::default() }

@@ -199,7 +199,7 @@ impl RootFinder {
     /// Processes one key.
     pub fn see(&mut self, key: &[u8]) {
         let Ok(key) = std::str::from_utf8(key) else { return };
-        for mark in MARKS {
+        for mark in MARKS.into_iter().filter(|mark| key.contains(mark)) {
             if let Some((prefix, rest)) = at_folder(key, mark)
                 && !self.metas.contains(prefix)
                 && prefix.rsplit('/').next() != Some("snapshots")
@@ -223,14 +223,16 @@ impl RootFinder {
         self.metas.len()
     }
 
+    /// Whether a key can matter to [`Layout::detect`] for any of the keys seen so far.
+    pub fn matters(&self, key: &[u8]) -> bool {
+        let roots = self.metas.iter().map(|prefix| root_and_meta(prefix).0);
+        roots.chain(self.woodpeckers.iter().map(String::as_str)).any(|prefix| key.starts_with(prefix.as_bytes()))
+    }
+
     /// The roots found so far, in order.
     pub fn roots(&self) -> Vec<Roots> {
         let roots = self.metas.iter().map(|prefix| {
-            let (root, meta) = match prefix.rsplit_once('/') {
-                None => ("", prefix.as_str()),
-                Some(("", meta)) => ("/", meta),
-                Some(split) => split,
-            };
+            let (root, meta) = root_and_meta(prefix);
             let mut roots = Roots { meta: meta.to_owned(), ..Roots::new(root) };
             let kv = self.kvs.iter().filter_map(|kv| below_root(kv, root)).find(|kv| !kv.contains('/'));
             if let Some(kv) = kv {
@@ -256,6 +258,15 @@ impl RootFinder {
                 }),
             }
         }
+    }
+}
+
+/// Splits a metadata prefix before its last folder.
+fn root_and_meta(prefix: &str) -> (&str, &str) {
+    match prefix.rsplit_once('/') {
+        None => ("", prefix),
+        Some(("", meta)) => ("/", meta),
+        Some(split) => split,
     }
 }
 

@@ -224,7 +224,7 @@ impl History {
             return Ok(change.into_iter().collect());
         }
         let mut milvus = Deployments::default();
-        if full.taken.milvus_roots.as_ref().is_none_or(|roots| !roots.is_empty()) {
+        if !full.taken.is_without_milvus() {
             let snapshot = self.archive.snapshot(&full.taken).await?;
             snapshot.visit(|event| milvus.load((event.key(), event.value().map(|value| &**value))))?;
         }

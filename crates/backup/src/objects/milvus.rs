@@ -90,14 +90,17 @@ impl MilvusBucket {
 /// # Errors
 /// [`ErrorKind::UnsupportedLayout`]: an included instance stores its metadata elsewhere.
 pub(crate) fn find(snapshot: &DownloadedSnapshot, bucket: Option<&MilvusBucket>) -> Result<Found> {
+    if snapshot.milvus.count() == 0 && bucket.is_none() {
+        return Ok(Found { roots: Vec::new(), kept: Vec::new() });
+    }
     let mut keys: BTreeMap<Bytes, Bytes> = BTreeMap::new();
     snapshot.history(|revised| {
-        for event in revised.events {
+        for event in revised.events.into_iter().filter(|event| snapshot.milvus.matters(event.key())) {
             match event {
                 // only values of sessions are needed to detect the layout
                 Event::Put { key, value, .. } => {
                     let session = key.windows(9).any(|part| part == b"/session/");
-                    keys.insert(key, if session { value } else { Bytes::new() });
+                    keys.insert(Bytes::copy_from_slice(&key), if session { value } else { Bytes::new() });
                 }
                 Event::Delete { key } => drop(keys.remove(&key)),
             }

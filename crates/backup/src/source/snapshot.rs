@@ -18,6 +18,7 @@ use eyrie_api::pb::SnapshotRequest;
 use eyrie_api::pb::maintenance_client::MaintenanceClient;
 use eyrie_disk::snapshot::{HASH_LEN, HashFault, HashKv, SnapshotFault, SnapshotFile};
 use eyrie_disk::storage_version::{self, StorageVersionFault};
+use eyrie_milvus::RootFinder;
 use eyrie_object_storage::time::TimeMs;
 use eyrie_state::record;
 use eyrie_state::{Position, Revision};
@@ -47,8 +48,10 @@ pub struct DownloadedSnapshot {
     pub key_count: u64,
     /// The `HashKV` that a member with the same data returns, with the compacted revision.
     pub digest: HashKv,
-    /// The last change in it, by which a watch recognizes the store.
-    pub last: Option<(Bytes, Option<Bytes>)>,
+    /// The changes of its last revision, by which a watch recognizes the store.
+    pub last: Option<RevisionChanges>,
+    /// Has seen all keys of its history.
+    pub(crate) milvus: RootFinder,
 }
 
 impl std::fmt::Debug for DownloadedSnapshot {
@@ -171,7 +174,6 @@ fn event(bytes: &[u8], tombstone: bool) -> Event {
 #[derive(Debug, Default)]
 pub struct TrailerCheck {
     body: Sha256,
-    all: Sha256,
     held: Vec<u8>,
     len: u64,
 }
@@ -179,7 +181,6 @@ pub struct TrailerCheck {
 impl TrailerCheck {
     /// Processes the next bytes.
     pub fn update(&mut self, bytes: &[u8]) {
-        self.all.update(bytes);
         self.len += bytes.len() as u64;
         if bytes.len() >= HASH_LEN {
             let (body, tail) = bytes.split_at(bytes.len() - HASH_LEN);
@@ -213,10 +214,10 @@ impl TrailerCheck {
         if self.len % 512 != HASH_LEN as u64 {
             return Err(format!("it is truncated after {} bytes", self.len));
         }
-        if self.body.finalize().as_slice() != self.held {
+        if self.body.clone().finalize().as_slice() != self.held {
             return Err("its content does not match the SHA-256 at its end".into());
         }
-        Ok((self.len, self.all.finalize().into()))
+        Ok((self.len, self.body.chain_update(&self.held).finalize().into()))
     }
 }
 
@@ -253,25 +254,26 @@ impl Scratch {
             other => damaged(other.to_string()),
         })?;
         let mut live: HashSet<[u8; 16]> = HashSet::new();
-        let (mut revision, mut last) = (Revision(1), None);
+        let (mut revision, mut last, mut milvus) = (Revision(1), None, RootFinder::default());
         history(&database, |revised| {
             revision = revised.revision;
-            for event in revised.events {
+            for event in &revised.events {
                 let mut name = [0; 16];
                 name.copy_from_slice(&Sha256::digest(event.key())[..16]);
                 match event.value() {
                     Some(_) => live.insert(name),
                     None => live.remove(&name),
                 };
-                last = Some((event.key().clone(), event.value().cloned()));
+                milvus.see(event.key());
             }
+            last = Some(revised);
         })
         .map_err(|fault| damaged(fault.to_string()))?;
         let digest = database.hash_kv(0).map_err(|fault: HashFault| damaged(fault.to_string()))?;
         let file = self.file.try_clone().map_err(|cause| failed("reopen", self.path.display(), cause))?;
         let revision = Revision(revision.0.max(digest.revision));
         let key_count = live.len() as u64;
-        Ok(DownloadedSnapshot { file, database, member, len, sha256, revision, key_count, digest, last })
+        Ok(DownloadedSnapshot { file, database, member, len, sha256, revision, key_count, digest, last, milvus })
     }
 }
 
