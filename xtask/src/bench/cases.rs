@@ -275,7 +275,6 @@ impl Bench<'_> {
         }
     }
 
-    /// Reads single existing keys.
     fn latency(&self, side: &Side, results: &mut Results) -> Result<()> {
         let dir = self.fresh("latency")?;
         let member = side.start(&dir)?;
@@ -380,7 +379,7 @@ fn puts_of(
 }
 
 /// Reads one key as fast as possible.
-fn gets(
+pub(crate) fn gets(
     member: &Member,
     serializable: bool,
     connections: usize,
@@ -423,7 +422,7 @@ fn full_speed(side: &Side, case: &str, outcome: &Outcome, cpu: Duration, results
 }
 
 /// The key of a call. Keys are distinct, and their order differs from that of the calls.
-fn key(call: u64) -> [u8; 18] {
+pub(crate) fn key(call: u64) -> [u8; 18] {
     let mut key = *b"k/0000000000000000";
     // Multiplication by an odd number is a permutation of the 64-bit integers.
     let mut number = call.wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -435,7 +434,7 @@ fn key(call: u64) -> [u8; 18] {
 }
 
 /// Returns incompressible bytes from which values of length `len` can be cut at many offsets.
-fn noise(len: usize) -> Vec<u8> {
+pub(crate) fn noise(len: usize) -> Vec<u8> {
     let mut state = 0x2545_f491_4f6c_dd1d_u64;
     (0..NOISE_PLACES + len)
         .map(|_| {
@@ -450,7 +449,7 @@ fn noise(len: usize) -> Vec<u8> {
 const NOISE_PLACES: usize = 1 << 16;
 
 /// The value of a call.
-fn at(noise: &[u8], call: u64) -> &[u8] {
+pub(crate) fn at(noise: &[u8], call: u64) -> &[u8] {
     let place = call as usize % NOISE_PLACES;
     &noise[place..place + VALUE_BYTES]
 }

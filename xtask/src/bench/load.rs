@@ -251,10 +251,10 @@ impl Run<'_, '_> {
 
     fn start(&mut self, link: &mut Link, tag: u64) -> bool {
         self.scratch.clear();
-        if !link.http.may_start(512) {
+        (self.plan.message)(self.issued, &mut self.scratch);
+        if !link.http.may_start(self.scratch.len()) {
             return false;
         }
-        (self.plan.message)(self.issued, &mut self.scratch);
         link.http.start(tag, &self.scratch, true);
         self.issued += 1;
         true

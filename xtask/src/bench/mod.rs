@@ -4,6 +4,7 @@
 //! Results are medians and their ratios. This is not a test: a missed target is not a failure.
 
 mod cases;
+mod floor;
 mod h2lite;
 mod histogram;
 mod load;
@@ -13,9 +14,11 @@ mod mirror;
 mod open;
 mod report;
 mod rpo;
+mod scale;
 mod sides;
 mod take;
 mod trace;
+mod usage;
 mod wire;
 mod words;
 
@@ -46,6 +49,7 @@ cargo xtask bench [options]
   logical --help  instead: logical backups of a real Milvus, beside a plain parallel copy
   open --help     instead: a Milvus on an opened point in time, beside a restore
   rpo --help      instead: how far a backup's tail is behind, and what it costs
+  scale --help    instead: a member, a backup and a restore with millions of keys
   take --help     instead: backups of a Milvus with many objects, beside another build
   trace --help    instead: every system call and wait of one put
 Upstream's binaries come from <target>/peers/etcd or ETCD_PEERS_DIR. EYRIE_BIN names another binary to stand in
@@ -79,6 +83,7 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
             "mirror" => return mirror::main(rest),
             "open" => return open::main(rest),
             "rpo" => return rpo::main(rest),
+            "scale" => return scale::main(rest),
             "take" => return take::main(rest),
             "logical" => return logical::main(rest),
             "trace" => return trace::main(rest),

@@ -231,9 +231,7 @@ impl Bench {
         let (open, event) = self.open()?;
         let keys = format!("eyrie:{}", text(&event, "secret_key"));
         let served = self.rate(&format!("{}/a-bucket/files", text(&event, "s3")), &keys, names)?;
-        let status = fs::read_to_string(format!("/proc/{}/status", open.0.id()))?;
-        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB")).context("VmHWM")?;
-        Ok([direct, served, peak.trim().parse::<f64>()? * 1024.0 / 1e6])
+        Ok([direct, served, super::usage::memory(open.0.id(), "VmHWM")? as f64 / 1e6])
     }
 
     /// Megabytes a second with which curl reads these objects, one after the other. A folder is read from its disk.

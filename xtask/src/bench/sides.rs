@@ -9,12 +9,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{load, wire};
+use super::{load, usage, wire};
 use crate::peers::Peers;
 
 /// Name of another build of Eyrie.
 pub(crate) const OTHER_BUILD: &str = "other build";
 
+/// The most that upstream recommends.
+const QUOTA_BYTES: u64 = 8 << 30;
 /// Time for a server to respond after its start.
 const START_MAX: Duration = Duration::from_secs(120);
 /// Time for a server to exit after SIGTERM.
@@ -31,24 +33,36 @@ pub(crate) struct Side {
     utl: PathBuf,
     /// Upstream's etcdctl, used for both sides.
     ctl: PathBuf,
+    quota_bytes: u64,
 }
 
 impl Side {
     /// Upstream etcd.
     pub(crate) fn upstream(peers: &Peers) -> Self {
-        Self { name: "upstream", server: peers.etcd.clone(), utl: peers.etcdutl.clone(), ctl: peers.etcdctl.clone() }
+        Self {
+            name: "upstream",
+            server: peers.etcd.clone(),
+            utl: peers.etcdutl.clone(),
+            ctl: peers.etcdctl.clone(),
+            quota_bytes: QUOTA_BYTES,
+        }
     }
 
     /// Eyrie, or the binary named by `EYRIE_BIN`. If an `etcdutl` lies next to the binary, it is an upstream release.
     pub(crate) fn eyrie(peers: &Peers, binary: PathBuf) -> Self {
         let beside = binary.with_file_name("etcdutl");
         let utl = if beside.exists() { beside } else { binary.clone() };
-        Self { name: "eyrie", server: binary, utl, ctl: peers.etcdctl.clone() }
+        Self { name: "eyrie", server: binary, utl, ctl: peers.etcdctl.clone(), quota_bytes: QUOTA_BYTES }
     }
 
     /// Another build of Eyrie, in upstream's place.
     pub(crate) fn other_build(peers: &Peers, binary: PathBuf) -> Self {
         Self { name: OTHER_BUILD, ..Self::eyrie(peers, binary) }
+    }
+
+    /// This side with a quota that is never reached.
+    pub(crate) fn without_quota(self) -> Self {
+        Self { quota_bytes: 1 << 40, ..self }
     }
 
     /// The first line of `--version`.
@@ -112,7 +126,7 @@ impl Side {
         command.arg(format!("--listen-peer-urls={peer_url}"));
         command.arg(format!("--initial-advertise-peer-urls={peer_url}"));
         command.arg(format!("--initial-cluster={cluster}"));
-        command.args(["--quota-backend-bytes=8589934592", "--log-level=warn"]);
+        command.arg(format!("--quota-backend-bytes={}", self.quota_bytes)).arg("--log-level=warn");
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         end_with_us(&mut command);
         let child = command.spawn().with_context(|| format!("start {}", self.server.display()))?;
@@ -206,10 +220,7 @@ impl Member {
     /// # Errors
     /// If the process has exited.
     pub(crate) fn memory(&self) -> Result<u64> {
-        let status = self.proc("status")?;
-        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).context("status: no RssAnon")?;
-        let kib: u64 = line.trim().trim_end_matches("kB").trim().parse().context("RssAnon: not a number")?;
-        Ok(kib * 1024)
+        usage::memory(self.id(), "RssAnon")
     }
 
     /// Runs upstream's etcdctl against this member.
@@ -226,19 +237,27 @@ impl Member {
         move |args| ctl(&side, address, args)
     }
 
-    /// Checks with etcdctl that the store has all acknowledged data: `keys` keys after `changes` changes. Each of the
-    /// `unsure` failed calls may or may not have taken effect.
+    /// The number of keys with a prefix, and the store's revision.
     ///
     /// # Errors
-    /// If the number of keys or the revision is wrong, which invalidates the results.
-    pub(crate) fn check(&self, prefix: &str, keys: u64, changes: u64, unsure: u64) -> Result<()> {
+    /// If etcdctl fails.
+    pub(crate) fn count(&self, prefix: &str) -> Result<(u64, u64)> {
         let answer = self.ctl(&["get", prefix, "--prefix", "--count-only", "-w", "fields"])?;
         let field = |name: &str| -> Result<u64> {
             let line =
                 answer.lines().find_map(|line| line.strip_prefix(name)).context("etcdctl get: a field is missing")?;
             line.trim_start_matches(" : ").parse().context("etcdctl get: not a number")
         };
-        let (count, revision) = (field("\"Count\"")?, field("\"Revision\"")?);
+        Ok((field("\"Count\"")?, field("\"Revision\"")?))
+    }
+
+    /// Checks with etcdctl that the store has all acknowledged data: `keys` keys after `changes` changes. Each of the
+    /// `unsure` failed calls may or may not have taken effect.
+    ///
+    /// # Errors
+    /// If the number of keys or the revision is wrong, which invalidates the results.
+    pub(crate) fn check(&self, prefix: &str, keys: u64, changes: u64, unsure: u64) -> Result<()> {
+        let (count, revision) = self.count(prefix)?;
         // An empty store has revision 1.
         let at = changes + 1;
         if !(keys..=keys + unsure).contains(&count) || !(at..=at + unsure).contains(&revision) {
@@ -258,11 +277,6 @@ impl Member {
 
     fn pid(&self) -> Result<Pid> {
         Pid::from_raw(self.child.id() as i32).context("a process without an id")
-    }
-
-    fn proc(&self, file: &str) -> Result<String> {
-        let path = format!("/proc/{}/{file}", self.child.id());
-        std::fs::read_to_string(&path).with_context(|| format!("read {path} (has {} ended?)", self.side.name))
     }
 
     /// The last lines of the member's log.

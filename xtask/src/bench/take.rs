@@ -5,14 +5,15 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::process::Command;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
 
 use super::load;
 use super::report::median;
 use super::sides::Side;
+use super::usage::{self, Usage};
 use super::wire::{self, field_bytes, field_number};
 use crate::peers::Peers;
 use crate::shell;
@@ -35,22 +36,12 @@ const FIELDS: [u64; 5] = [0, 1, 100, 101, 102];
 const LOGS: u64 = 100;
 const SEGMENT: u64 = FIELDS.len() as u64 * LOGS;
 const OBJECT_BYTES: usize = 300;
-/// Interval for sampling the memory of a run.
-const LOOK: Duration = Duration::from_millis(5);
 
 struct Options {
     rounds: usize,
     objects: u64,
     dir: PathBuf,
     beside: PathBuf,
-}
-
-/// Measurements of one backup.
-#[derive(Debug, Clone, Copy)]
-struct Taken {
-    seconds: f64,
-    /// Peak memory in bytes.
-    memory: f64,
 }
 
 /// `cargo xtask bench take`.
@@ -70,7 +61,7 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     milvus.begin()?;
     let mut segments = options.objects / SEGMENT;
     milvus.fill(0..segments)?;
-    let (mut first, mut again): ([Vec<Taken>; 2], [Vec<Taken>; 2]) = Default::default();
+    let (mut first, mut again): ([Vec<Usage>; 2], [Vec<Usage>; 2]) = Default::default();
     for round in 1..=options.rounds {
         let order = if round % 2 == 1 { [0, 1] } else { [1, 0] };
         for side in order {
@@ -175,7 +166,7 @@ impl Installation {
     }
 
     /// Takes a backup with the given build into the archive `name`.
-    fn take(&self, eyrie: &Path, dir: &Path, name: &str) -> Result<Taken> {
+    fn take(&self, eyrie: &Path, dir: &Path, name: &str) -> Result<Usage> {
         let place = dir.join(name);
         fs::create_dir_all(&place)?;
         let config = format!(
@@ -186,32 +177,11 @@ impl Installation {
             place.join("state").display()
         );
         fs::write(place.join("eyrie.yaml"), config)?;
-        let log = place.join("log");
-        let file = fs::File::create(&log)?;
-        let mut command = Command::new(eyrie);
-        command.args(["backup", "take", "--config"]).arg(place.join("eyrie.yaml")).stdin(Stdio::null());
-        let began = Instant::now();
-        let mut child = command.stdout(file.try_clone()?).stderr(file).spawn()?;
-        let mut memory = 0.0;
-        loop {
-            if let Some(status) = child.try_wait()? {
-                if !status.success() {
-                    bail!("{command:?}: {status}\n{}", fs::read_to_string(&log)?);
-                }
-                return Ok(Taken { seconds: began.elapsed().as_secs_f64(), memory });
-            }
-            memory = memory_of(child.id()).unwrap_or(0.0).max(memory);
-            std::thread::sleep(LOOK);
-        }
+        usage::of(
+            Command::new(eyrie).args(["backup", "take", "--config"]).arg(place.join("eyrie.yaml")),
+            &place.join("log"),
+        )
     }
-}
-
-/// Anonymous memory of a process in bytes. `None` if it has exited.
-fn memory_of(process: u32) -> Option<f64> {
-    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
-    let kib: f64 = line.trim().trim_end_matches("kB").trim().parse().ok()?;
-    Some(kib * 1024.0)
 }
 
 /// Encodes a protobuf message from integer and bytes fields.
@@ -236,8 +206,8 @@ fn now() -> u64 {
     (now_ns() / 1_000_000 - 60_000) << 18
 }
 
-fn row(name: &str, sides: &[Vec<Taken>; 2], objects: u64) {
-    let of = |side: usize, part: fn(&Taken) -> f64| median(&sides[side].iter().map(part).collect::<Vec<_>>());
+fn row(name: &str, sides: &[Vec<Usage>; 2], objects: u64) {
+    let of = |side: usize, part: fn(&Usage) -> f64| median(&sides[side].iter().map(part).collect::<Vec<_>>());
     let [beside, eyrie] = [0, 1].map(|side| of(side, |taken| taken.seconds));
     let more = (of(1, |taken| taken.memory) - of(0, |taken| taken.memory)) / objects as f64;
     println!(

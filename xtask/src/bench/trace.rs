@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use super::cases::{one_connection, one_writer};
+use super::cases::{gets, one_connection, one_writer};
 use super::load::Pace;
 use super::sides::{Member, Side};
 use crate::peers::Peers;
@@ -19,6 +19,8 @@ use crate::shell;
 const USAGE: &str = "\
 cargo xtask bench trace [options]
   --rate N        puts a second, evenly spaced (one after the other)
+  --three         three members; a is the leader
+  --read          a linearizable read instead of a put
   --dir DIR       where the data dir lies (<target>/bench)
 Needs `perf` and the right to trace system calls. EYRIE_BIN names another binary in place of this build.";
 
@@ -44,11 +46,13 @@ const SENDS: [&str; 3] = ["writev", "sendto", "write"];
 /// Puts before the trace.
 const WARM_UP: Duration = Duration::from_secs(1);
 const RECORDED: Duration = Duration::from_secs(1);
-/// More puts than this are never on the way at once, so a longer group is not one put.
-const CALLS_PER_PUT_MAX: usize = 200;
+/// Fewer bytes are a wake-up or a control frame of HTTP/2.
+const MESSAGE_BYTES_MIN: i64 = 32;
 
 struct Options {
     rate: Option<u64>,
+    three: bool,
+    read: bool,
     dir: PathBuf,
 }
 
@@ -60,6 +64,12 @@ struct Call {
     thread: String,
     name: String,
     result: i64,
+}
+
+/// When the server was woken for a request, and when its response was sent.
+struct Request {
+    begin: u64,
+    end: u64,
 }
 
 /// `cargo xtask bench trace`.
@@ -76,27 +86,34 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     let data_dir = options.dir.join("trace");
     let recorded = options.dir.join("trace.perf");
     let _ = std::fs::remove_dir_all(&data_dir);
-    let member = side.start(&data_dir)?;
-    let text = record(&member, options.rate, &recorded)?;
-    member.stop()?;
+    let members = if options.three { side.start_three(&data_dir)? } else { vec![side.start(&data_dir)?] };
+    let mut text = record(&members, &options, &recorded)?;
+    for (member, name) in members.into_iter().zip('a'..) {
+        text = text.replace(&format!(" {}/", member.id()), &format!(" {name}/"));
+        member.stop()?;
+    }
     std::fs::remove_dir_all(&data_dir)?;
     std::fs::remove_file(&recorded)?;
-    let mut puts = puts(&calls(&text));
-    if puts.is_empty() {
-        bail!("bench trace: no put was traced; does `perf trace true` work here?");
+    let calls = calls(&text);
+    let mut requests = requests(&calls);
+    if requests.is_empty() {
+        bail!("bench trace: no request was traced; does `perf trace true` work here?");
     }
-    puts.sort_by_key(|put| length(put));
-    print(&puts);
+    requests.sort_by_key(|request| request.end - request.begin);
+    print!("{} requests. ", requests.len());
+    print(&requests[requests.len() / 2], &calls);
     Ok(())
 }
 
 fn parse(args: &[String]) -> Result<Option<Options>> {
-    let mut options = Options { rate: None, dir: shell::target_dir().join("bench") };
+    let mut options = Options { rate: None, three: false, read: false, dir: shell::target_dir().join("bench") };
     let mut args = args.iter();
     while let Some(arg) = args.next() {
         let mut value = || args.next().with_context(|| format!("bench trace: {arg} needs a value\n\n{USAGE}"));
         match arg.as_str() {
             "--rate" => options.rate = Some(value()?.parse().context("--rate takes a number")?),
+            "--three" => options.three = true,
+            "--read" => options.read = true,
             "--dir" => options.dir = PathBuf::from(value()?),
             "--help" | "-h" => return Ok(None),
             other => bail!("bench trace: unknown argument {other}\n\n{USAGE}"),
@@ -106,15 +123,20 @@ fn parse(args: &[String]) -> Result<Option<Options>> {
 }
 
 /// Records the system calls of a member while one client writes; as text, one line per beginning and end of a call.
-fn record(member: &Member, rate: Option<u64>, file: &Path) -> Result<String> {
+fn record(members: &[Member], options: &Options, file: &Path) -> Result<String> {
+    let member = &members[0];
+    let processes = members.iter().map(|member| member.id().to_string()).collect::<Vec<_>>().join(",");
     one_writer(member, WARM_UP)?;
     let events = CALLS.iter().flat_map(|call| ["enter", "exit"].map(|side| format!("syscalls:sys_{side}_{call}")));
     let events = events.collect::<Vec<_>>().join(",");
     std::thread::scope(|scope| {
-        let pace = rate.map_or(Pace::Closed, Pace::Open);
-        let writer = scope.spawn(move || one_connection(member, pace, 1, RECORDED * 2, 0));
+        let pace = options.rate.map_or(Pace::Closed, Pace::Open);
+        let writer = scope.spawn(move || match options.read {
+            true => gets(member, false, 1, 1, RECORDED * 2),
+            false => one_connection(member, pace, 1, RECORDED * 2, 0),
+        });
         let perf = Command::new("perf")
-            .args(["record", "--quiet", "--pid", &member.id().to_string(), "--event", &events, "--output"])
+            .args(["record", "--quiet", "--pid", &processes, "--event", &events, "--output"])
             .arg(file)
             .args(["--", "sleep", &RECORDED.as_secs().to_string()])
             .stdin(Stdio::null())
@@ -126,7 +148,7 @@ fn record(member: &Member, rate: Option<u64>, file: &Path) -> Result<String> {
         writer.join().map_err(|_| anyhow::anyhow!("the writer panicked"))??.all_well()?;
         shell::output(
             "perf",
-            &["script", "--ns", "--fields", "comm,tid,time,event,trace", "--input", &file.display().to_string()],
+            &["script", "--ns", "--fields", "comm,pid,tid,time,event,trace", "--input", &file.display().to_string()],
         )
     })
 }
@@ -142,14 +164,15 @@ fn calls(text: &str) -> Vec<Call> {
         } else if let Some(name) = event.strip_prefix("sys_exit_") {
             let Some(begin) = begun.remove(&(id, name.to_owned())) else { continue };
             let result = i64::from_str_radix(rest.trim_start_matches("0x"), 16).unwrap_or(0);
-            calls.push(Call { begin, took: time - begin, thread: thread.to_owned(), name: name.to_owned(), result });
+            let thread = format!("{} {thread}", id.split('/').next().unwrap_or_default());
+            calls.push(Call { begin, took: time - begin, thread, name: name.to_owned(), result });
         }
     }
     calls.sort_by_key(|call| call.begin);
     calls
 }
 
-/// The parts of a line such as `client-0  499 81290.748777753:  syscalls:sys_exit_epoll_wait: 0x1`.
+/// The parts of a line such as `client-0 a/499 81290.748777753:  syscalls:sys_exit_epoll_wait: 0x1`.
 fn fields(line: &str) -> Option<(&str, &str, u64, &str, &str)> {
     let (head, rest) = line.split_once(": ")?;
     let (head, time) = head.trim().rsplit_once(' ')?;
@@ -160,67 +183,36 @@ fn fields(line: &str) -> Option<(&str, &str, u64, &str, &str)> {
     Some((thread.trim(), id, time, event, rest.trim()))
 }
 
-/// The calls of each put: from the end of the wait for its request until its response is sent.
-fn puts(calls: &[Call]) -> Vec<Vec<Call>> {
-    let mut by_end: Vec<&Call> = calls.iter().collect();
-    by_end.sort_by_key(|call| call.begin + call.took);
-    let mut puts = Vec::new();
-    let mut woken: Option<&Call> = None;
-    let mut begun: Option<&Call> = None;
-    let mut synced = false;
-    for call in by_end {
-        let has_request = matches!(call.name.as_str(), "recvfrom" | "read") && call.result > 256;
-        if has_request {
-            begun = woken.filter(|woken| woken.thread == call.thread).or(Some(call));
-            synced = false;
-        } else if call.name.ends_with("sync") {
-            synced = true;
-        } else if POLLS.contains(&call.name.as_str()) {
-            woken = Some(call);
-        } else if SENDS.contains(&call.name.as_str())
-            && call.result > 16
-            && synced
-            && let Some(first) = begun.take()
-        {
-            let (begin, end) = (first.begin + first.took, call.begin + call.took);
-            let during = |other: &&Call| other.begin + other.took >= begin && other.begin < end;
-            let put: Vec<Call> = calls.iter().filter(during).cloned().collect();
-            if put.len() <= CALLS_PER_PUT_MAX {
-                puts.push(put);
-            }
+/// Finds the requests in the calls of the threads for clients.
+fn requests(calls: &[Call]) -> Vec<Request> {
+    let (mut requests, mut woken, mut begun) = (Vec::new(), HashMap::new(), None);
+    for call in calls.iter().filter(|call| call.thread.contains("client")) {
+        let (name, end) = (call.name.as_str(), call.begin + call.took);
+        if POLLS.contains(&name) {
+            woken.insert(&call.thread, end);
+        } else if call.result >= MESSAGE_BYTES_MIN && matches!(name, "recvfrom" | "read") {
+            begun = Some(woken.remove(&call.thread).unwrap_or(call.begin));
+        } else if call.result >= MESSAGE_BYTES_MIN && SENDS.contains(&name) {
+            requests.extend(begun.take().map(|begin| Request { begin, end }));
         }
     }
-    puts
+    requests
 }
 
-/// When a put began and ended.
-fn span(put: &[Call]) -> (u64, u64) {
-    let begin = put.iter().filter(|call| POLLS.contains(&call.name.as_str())).map(|call| call.begin + call.took).min();
-    let end = put.iter().filter(|call| SENDS.contains(&call.name.as_str())).map(|call| call.begin + call.took).max();
-    (begin.unwrap_or(0), end.unwrap_or(0))
+/// The calls that end during a request.
+fn during<'a>(request: &Request, calls: &'a [Call]) -> impl Iterator<Item = &'a Call> {
+    calls.iter().filter(|call| (request.begin..=request.end).contains(&(call.begin + call.took)))
 }
 
-fn length(put: &[Call]) -> u64 {
-    let (begin, end) = span(put);
-    end.saturating_sub(begin)
-}
-
-fn print(puts: &[Vec<Call>]) {
+fn print(request: &Request, calls: &[Call]) {
     let micros = |nanos: u64| nanos as f64 / 1_000.0;
-    let put = &puts[puts.len() / 2];
-    let (begin, end) = span(put);
-    println!("{} puts; the median one took {:.0} µs on the server:\n", puts.len(), micros(end - begin));
-    println!("{:>8} {:>8}  {:14} system call", "at µs", "took µs", "thread");
-    for call in put {
-        let at = (call.begin as f64 - begin as f64) / 1_000.0;
-        println!("{at:8.1} {:8.1}  {:14} {}", micros(call.took), call.thread, call.name);
+    println!("The median one took {:.0} µs on the server:\n", micros(request.end - request.begin));
+    println!("{:>8} {:>8}  {:16} system call", "ends, µs", "took µs", "member, thread");
+    let mut calls: Vec<_> = during(request, calls).map(|call| (call.begin + call.took - request.begin, call)).collect();
+    calls.sort_by_key(|(end, _)| *end);
+    for (end, call) in calls {
+        println!("{:8.1} {:8.1}  {:16} {}", micros(end), micros(call.took), call.thread, call.name);
     }
-    let mut syncs: Vec<u64> = puts
-        .iter()
-        .map(|put| put.iter().filter(|call| call.name.ends_with("sync")).map(|call| call.took).sum())
-        .collect();
-    syncs.sort_unstable();
-    println!("\nMedian time in syncs: {:.0} µs.", micros(syncs[syncs.len() / 2]));
 }
 
 #[cfg(test)]
@@ -230,21 +222,21 @@ mod tests {
     #[test]
     fn a_put_reaches_from_its_request_to_its_response() {
         let text = "
-        client-0   499 12.000001000:  syscalls:sys_enter_epoll_wait: epfd: 0x00000018, events: 0x5975ff89000
-            raft   495 12.000002000:       syscalls:sys_enter_futex: uaddr: 0x7f9b1c001008, op: 0x00000089
-        client-0   499 12.000010000:  syscalls:sys_exit_epoll_wait: 0x1
-        client-0   499 12.000011000:    syscalls:sys_enter_recvfrom: fd: 0x00000048
-        client-0   499 12.000012000:    syscalls:sys_exit_recvfrom: 0x15e
-            raft   495 12.000020000:       syscalls:sys_exit_futex: 0x0
-            raft   495 12.000021000:   syscalls:sys_enter_fdatasync: fd: 0x0000000d
-            raft   495 12.000121000:   syscalls:sys_exit_fdatasync: 0x0
-        client-0   499 12.000130000:    syscalls:sys_enter_writev: fd: 0x00000048, vec: 0x7f9b233bd2e8
-        client-0   499 12.000140000:     syscalls:sys_exit_writev: 0x40
-        client-0   499 12.000150000: syscalls:sys_enter_epoll_wait: epfd: 0x00000018, events: 0x5975ff89000";
-        let puts = puts(&calls(text));
-        assert_eq!(puts.len(), 1);
-        assert_eq!(length(&puts[0]), 130_000);
-        let names: Vec<&str> = puts[0].iter().map(|call| call.name.as_str()).collect();
+        client-0 a/499 12.000001000:  syscalls:sys_enter_epoll_wait: epfd: 0x00000018, events: 0x5975ff89000
+            raft a/495 12.000002000:       syscalls:sys_enter_futex: uaddr: 0x7f9b1c001008, op: 0x00000089
+        client-0 a/499 12.000010000:  syscalls:sys_exit_epoll_wait: 0x1
+        client-0 a/499 12.000011000:    syscalls:sys_enter_recvfrom: fd: 0x00000048
+        client-0 a/499 12.000012000:    syscalls:sys_exit_recvfrom: 0x15e
+            raft a/495 12.000020000:       syscalls:sys_exit_futex: 0x0
+            raft a/495 12.000021000:   syscalls:sys_enter_fdatasync: fd: 0x0000000d
+            raft a/495 12.000121000:   syscalls:sys_exit_fdatasync: 0x0
+        client-0 a/499 12.000130000:    syscalls:sys_enter_writev: fd: 0x00000048, vec: 0x7f9b233bd2e8
+        client-0 a/499 12.000140000:     syscalls:sys_exit_writev: 0x40
+        client-0 a/499 12.000150000: syscalls:sys_enter_epoll_wait: epfd: 0x00000018, events: 0x5975ff89000";
+        let calls = calls(text);
+        let [request] = &requests(&calls)[..] else { panic!("not one request") };
+        assert_eq!(request.end - request.begin, 130_000);
+        let names: Vec<&str> = during(request, &calls).map(|call| call.name.as_str()).collect();
         assert_eq!(names, ["epoll_wait", "futex", "recvfrom", "fdatasync", "writev"]);
     }
 }

@@ -4,6 +4,8 @@
 pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
 /// `/etcdserverpb.KV/Range`.
 pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
+/// `/etcdserverpb.KV/Txn`.
+pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 /// `/etcdserverpb.Watch/Watch`.
 pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
@@ -11,6 +13,14 @@ pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 pub(crate) fn put(message: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     field_bytes(message, 1, key);
     field_bytes(message, 2, value);
+}
+
+/// Adds a put to a `TxnRequest` without conditions.
+pub(crate) fn put_in_txn(message: &mut Vec<u8>, key: &[u8], value: &[u8]) {
+    let (mut request, mut operation) = (Vec::new(), Vec::new());
+    put(&mut request, key, value);
+    field_bytes(&mut operation, 2, &request);
+    field_bytes(message, 2, &operation);
 }
 
 /// A `RangeRequest` of one key.
