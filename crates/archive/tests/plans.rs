@@ -28,7 +28,7 @@ fn entry(source: &str, len: u64, uses: &[(i64, Option<i64>)]) -> Entry {
         to: to.map(Revision),
     };
     let uses = uses.iter().map(one).collect();
-    Entry { sha256: hash(source.as_str()), source, len, stored, lived_ms: LivedMillis(5), uses }
+    Entry { sha256: hash(source.as_str()), source, len, crc32c: None, stored, lived_ms: LivedMillis(5), uses }
 }
 
 fn index(entries: &[Entry]) -> Index {

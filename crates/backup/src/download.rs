@@ -52,28 +52,68 @@ pub(crate) async fn object_stream(
     entry: &Entry,
     identities: &Identities,
 ) -> Result<BoxStream<'static, Result<Bytes>>> {
-    let (stored, encoding) = (reading.bytes.map_err(Error::from), Encoding::of(&entry.stored.path));
-    let content = match encoding == Encoding::default() {
-        true => stored.boxed(),
-        false => open(stored, encoding, identities, entry.len).await?,
-    };
-    Ok(verified(content, entry.stored.path.to_string(), entry.sha256))
+    let content = decoded(reading, entry, identities).await?;
+    Ok(verified(content, entry.stored.path.to_string(), Check::hash(entry)))
 }
 
-/// Ends the content of the file `name` with an error if its hash is wrong.
+/// Like [`object_stream`], but not verified.
+pub(crate) async fn decoded(
+    reading: Reading,
+    entry: &Entry,
+    identities: &Identities,
+) -> Result<BoxStream<'static, Result<Bytes>>> {
+    let (stored, encoding) = (reading.bytes.map_err(Error::from), Encoding::of(&entry.stored.path));
+    if encoding == Encoding::default() {
+        Ok(stored.boxed())
+    } else {
+        open(stored, encoding, identities, entry.len).await
+    }
+}
+
+/// What an object's content is compared with, and what was computed so far.
+pub(crate) enum Check {
+    Hash(Sha256, sha2::Sha256),
+    Checksum(u32, u32),
+}
+
+impl Check {
+    fn hash(entry: &Entry) -> Self {
+        Self::Hash(entry.sha256, sha2::Sha256::new())
+    }
+
+    /// For a reader who waits. A checksum finds damage, but not a forgery.
+    pub(crate) fn quickest(entry: &Entry) -> Self {
+        entry.crc32c.map_or_else(|| Self::hash(entry), |expected| Self::Checksum(expected, 0))
+    }
+
+    fn update(&mut self, chunk: &[u8]) {
+        match self {
+            Self::Hash(_, hash) => hash.update(chunk),
+            Self::Checksum(_, sum) => *sum = crc32c::crc32c_append(*sum, chunk),
+        }
+    }
+
+    fn passes(self) -> bool {
+        match self {
+            Self::Hash(expected, hash) => Sha256(hash.finalize().into()) == expected,
+            Self::Checksum(expected, sum) => sum == expected,
+        }
+    }
+}
+
+/// Ends the content of the file `name` with an error if it fails the check.
 pub(crate) fn verified(
     content: BoxStream<'static, Result<Bytes>>,
     name: String,
-    expected: Sha256,
+    check: Check,
 ) -> BoxStream<'static, Result<Bytes>> {
-    let state = (content, sha2::Sha256::new(), name);
-    let checked = futures::stream::try_unfold(state, move |(mut content, mut hash, name)| async move {
+    let checked = futures::stream::try_unfold((content, check, name), |(mut content, mut check, name)| async move {
         match content.try_next().await? {
             Some(chunk) => {
-                hash.update(&chunk);
-                Ok(Some((chunk, (content, hash, name))))
+                check.update(&chunk);
+                Ok(Some((chunk, (content, check, name))))
             }
-            None if Sha256(hash.finalize().into()) == expected => Ok(None),
+            None if check.passes() => Ok(None),
             None => Err(Error::damaged(name, "checksum mismatch")),
         }
     });

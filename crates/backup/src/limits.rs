@@ -189,8 +189,8 @@ pub const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 /// Records that are restored are sorted in portions that take this much memory. With more of them, they are merged from a
 /// temporary file.
 pub const SORTED_RUN_LEN: usize = 12 << 20;
-/// Records that one thread passes to another at once, and the number of such batches that may wait.
-pub const RECORDS_AT_ONCE: (usize, usize) = (4096, 4);
+/// Bytes of records that go to the hashing thread at once, and how many such batches may wait.
+pub const HASHED_BATCHES: (usize, usize) = (256 << 10, 8);
 /// Most bytes that are read at once from each portion.
 pub const MERGE_READ_LEN: usize = 256 << 10;
 /// Most bytes that are read at once from all of them.
@@ -219,3 +219,5 @@ pub const RESTORED_QUOTA: i64 = 16 << 30;
 pub const LOG_LINES: usize = 200;
 /// Characters of each.
 pub const LOG_LINE_CHARS: usize = 1000;
+/// Smaller objects get no CRC-32C in the index: their SHA-256 takes less time than the request for them.
+pub(crate) const CHECKSUMMED_LEN_MIN: u64 = 256 << 10;

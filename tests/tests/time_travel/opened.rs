@@ -20,6 +20,17 @@ fn recorded() -> Result<World> {
     Ok(world)
 }
 
+/// With two objects that are verified by their CRC-32C. Returns the name of the one that is read as a single block.
+fn recorded_with_large_objects() -> Result<(World, String)> {
+    let world = recorded()?;
+    let names: Vec<_> =
+        files(&world.path("objects"))?.into_keys().filter(|name| name.starts_with("insert_log")).collect();
+    for (name, len) in names.iter().zip([300_000_u32, 3_000_000]) {
+        std::fs::write(world.path("objects").join(name), (0..len).map(|at| (at % 251) as u8).collect::<Vec<_>>())?;
+    }
+    Ok((world, names[0].clone()))
+}
+
 fn client(world: &World, mode: &str, url: &str) -> Result<Command> {
     let mut command = world.place.command(peers::s3_client()?);
     command.args([mode, url, "a-bucket", SECRET]);
@@ -37,7 +48,7 @@ fn assert_same_lines(found: &str, expected: &str) {
 
 #[test]
 fn calls_have_the_results_of_another_server_with_a_restore() -> Result<()> {
-    let mut world = recorded()?;
+    let (mut world, _) = recorded_with_large_objects()?;
     let other = world.s3(&["a-bucket"])?;
     world.run(&format!("take --recipient {}", world.keygen()?))?;
     world.run("restore --identity key --objects-only --to-bucket s3://a-bucket")?;
@@ -112,18 +123,21 @@ fn kills_lose_no_write_and_the_promotion_continues() -> Result<()> {
 
 #[test]
 fn a_damaged_object_is_not_served() -> Result<()> {
-    let world = recorded()?;
-    let objects = files(&world.path("objects"))?;
+    let (world, large) = recorded_with_large_objects()?;
+    let small = files(&world.path("objects"))?.pop_last().context("an object")?.0;
     world.run("take")?;
-    let (name, mut content) = files(&world.path("archive/objects"))?.pop_last().context("an object")?;
-    let middle = content.len() / 2;
-    content[middle] ^= 1;
-    std::fs::write(world.path("archive/objects").join(&name), content)?;
+    for (name, mut content) in files(&world.path("archive/objects"))? {
+        if name.ends_with(&large) || name.ends_with(&small) {
+            let middle = content.len() / 2;
+            content[middle] ^= 1;
+            std::fs::write(world.path("archive/objects").join(&name), content)?;
+        }
+    }
     let mut opened = world.open("")?;
     let served = ask(&world, "dump", S3)?;
     let failed: Vec<_> =
         served.lines().filter_map(|line| line.strip_prefix("get files/")?.strip_suffix(" 503 SlowDown")).collect();
-    assert!(matches!(failed[..], [one] if objects.contains_key(one) && name.contains(one)), "{name}: {served}");
+    assert_eq!(failed, [&large, &small], "{served}");
     has_all(&opened.event("warned")?.to_string(), &["cannot serve the object", failed[0]])
 }
 

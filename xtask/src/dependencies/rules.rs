@@ -135,6 +135,7 @@ pub(super) const RULES: &[Rule] = &[
         may_use: &[
             "async-recursion",
             "age",
+            "crc32c",
             "base64",
             "blake3",
             "bytes",

@@ -165,7 +165,15 @@ impl RandomHistory {
             let stored = common::stored(names::object(&source, names::Encoding::default()).unwrap());
             self.archive.files.insert(stored.path.to_string(), Vec::new());
             let uses = vec![ReferencedRange { timeline, from, to }];
-            lines.push(Line::Mirrored(Entry { source, len: 7, sha256: hash("7"), stored, lived_ms, uses }));
+            lines.push(Line::Mirrored(Entry {
+                source,
+                len: 7,
+                sha256: hash("7"),
+                crc32c: None,
+                stored,
+                lived_ms,
+                uses,
+            }));
         }
         let open = |entry: &&Entry| entry.uses.iter().any(|one| one.timeline == timeline && one.to.is_none());
         let used: Vec<SourcePath> = self.index.entries().filter(open).map(|entry| entry.source.clone()).collect();

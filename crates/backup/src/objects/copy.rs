@@ -1,5 +1,8 @@
 //! Copies one object from the source bucket to the archive, with its length and hash, encrypted if the archive is.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
 use bytes::{Bytes, BytesMut};
 use eyrie_archive::names::{self, Encoding, Version};
 use eyrie_archive::record::Stored;
@@ -10,7 +13,7 @@ use eyrie_object_storage::crypto::Recipients;
 use futures::TryStreamExt;
 
 use super::tracker::{Content, Wanted, What};
-use crate::limits::DOCUMENT_BYTES_MAX;
+use crate::limits::{CHECKSUMMED_LEN_MIN, DOCUMENT_BYTES_MAX};
 use crate::upload;
 use crate::{Error, ErrorKind};
 
@@ -20,14 +23,15 @@ pub(super) struct Copied {
     pub(super) source: SourcePath,
     pub(super) len: u64,
     pub(super) sha256: Sha256,
+    crc32c: Option<u32>,
     pub(super) stored: Stored,
 }
 
 impl Copied {
     /// Its entry in the object index.
     pub(super) fn entry(&self, lived_ms: LivedMillis, uses: Vec<ReferencedRange>) -> Entry {
-        let Self { source, len, sha256, stored } = self.clone();
-        Entry { source, len, sha256, stored, lived_ms, uses }
+        let Self { source, len, sha256, crc32c, stored } = self.clone();
+        Entry { source, len, sha256, crc32c: crc32c.filter(|_| len >= CHECKSUMMED_LEN_MIN), stored, lived_ms, uses }
     }
 }
 
@@ -112,7 +116,7 @@ async fn store(
     if !seal_to.is_nobody() {
         let name = |wrap| names::object_again(&source, version, wrap);
         let packed = upload::bytes(to, seal_to, name, bytes).await.map_err(of_upload)?;
-        return Ok(Copied { len, sha256: packed.plain.sha256, stored: packed.stored, source });
+        return Ok(Copied { len, sha256: packed.plain.sha256, crc32c: None, stored: packed.stored, source });
     }
     let target = names::object_again(&source, version, Encoding::default());
     let target = target.map_err(invalid_name)?;
@@ -122,7 +126,7 @@ async fn store(
     match to.stat(target.as_str()).await.map_err(failed)? {
         Some(stat) if stat.len == len => {
             let stored = Stored { path: target, len, sha256, locked_until_ms: None };
-            Ok(Copied { source, len, sha256, stored })
+            Ok(Copied { source, len, sha256, crc32c: None, stored })
         }
         _ => Err(inconsistent(format!("{path} was written without an error, but is missing or has the wrong size"))),
     }
@@ -161,18 +165,21 @@ async fn one(
         let copied = copied.map_err(|error| classified(from, path, error))?;
         let sha256 = copied.hash.map(Sha256).ok_or_else(|| inconsistent(format!("{path} has no checksum")))?;
         let stored = Stored { path: target, len: copied.len, sha256, locked_until_ms: None };
-        return Ok(Copied { source, len: copied.len, sha256, stored });
+        return Ok(Copied { source, len: copied.len, sha256, crc32c: copied.crc32c, stored });
     }
     let reading = from.read_stream(path, ByteRange::ALL).await.map_err(|error| classified(from, path, error))?;
     let len = reading.len;
     let named = source.clone();
-    let bytes = reading.bytes.map_err(Error::from);
+    let checksum = Arc::new(AtomicU32::new(0));
+    let sum = checksum.clone();
+    let add = move |chunk: &Bytes| sum.store(crc32c::crc32c_append(sum.load(Relaxed), chunk), Relaxed);
+    let bytes = reading.bytes.map_err(Error::from).inspect_ok(add);
     let packed = upload::stream(to, seal_to, |wrap| names::object_again(&named, version, wrap), bytes).await;
     let packed = packed.map_err(of_upload)?;
     if packed.plain.len != len {
         return Err(inconsistent(format!("{path} has {len} bytes, but {} were received", packed.plain.len)));
     }
-    Ok(Copied { source, len, sha256: packed.plain.sha256, stored: packed.stored })
+    Ok(Copied { source, len, sha256: packed.plain.sha256, crc32c: Some(checksum.load(Relaxed)), stored: packed.stored })
 }
 
 /// Copies everything below a path. The content is known from a listing only, so an object in it never counts as

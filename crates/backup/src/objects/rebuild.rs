@@ -123,7 +123,7 @@ pub async fn read(bucket: &Bucket, catalog: &Catalog, from: Option<&Bucket>, key
             Some(version) => vec![ReferencedRange { timeline: version.timeline, from: version.revision, to: None }],
             None => uses.clone(),
         };
-        let entry = Entry { source, len, sha256, stored, lived_ms, uses };
+        let entry = Entry { source, len, sha256, crc32c: None, stored, lived_ms, uses };
         reading.index.apply(&[Line::Mirrored(entry)]);
         reading.found += 1;
     }

@@ -12,6 +12,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 
 use crate::archive_reader::ArchiveReader;
+use crate::download::Check;
 use crate::{Error, ErrorKind, Result, download, restore};
 
 /// The archived objects.
@@ -41,7 +42,8 @@ impl ArchivedObjects {
     pub(super) async fn read_archived(&self, key: &str) -> Result<BoxStream<'static, Result<Bytes>>> {
         let entry = self.entry(key)?;
         let file = download::open_object(&self.archive.bucket, entry).await.map_err(explained)?;
-        download::object_stream(file, entry, &self.archive.identities).await
+        let content = download::decoded(file, entry, &self.archive.identities).await?;
+        Ok(download::verified(content, entry.stored.path.to_string(), Check::quickest(entry)))
     }
 
     /// Copies an object to a bucket, and verifies it.
@@ -51,7 +53,7 @@ impl ArchivedObjects {
 
     async fn read_copy(&self, bucket: &Bucket, key: &str) -> Result<BoxStream<'static, Result<Bytes>>> {
         let content = bucket.read_stream(key, ByteRange::ALL).await?.bytes.map_err(Error::from).boxed();
-        Ok(download::verified(content, format!("{bucket}/{key}"), self.entry(key)?.sha256))
+        Ok(download::verified(content, format!("{bucket}/{key}"), Check::quickest(self.entry(key)?)))
     }
 
     fn entry(&self, key: &str) -> Result<&Entry> {

@@ -166,7 +166,15 @@ impl Sample {
             let uses = vec![ReferencedRange { timeline, from: Revision(*from), to: to.map(Revision) }];
             let (len, sha256) = (packed.plain.len, packed.plain.sha256);
             bytes += len;
-            lines.push(Line::Mirrored(Entry { source, len, sha256, stored: packed.stored, lived_ms, uses }));
+            lines.push(Line::Mirrored(Entry {
+                source,
+                len,
+                sha256,
+                crc32c: None,
+                stored: packed.stored,
+                lived_ms,
+                uses,
+            }));
         }
         let piece = self.store_piece(encode_piece(&lines)).await;
         let (objects, stored_bytes) = (lines.len() as u64, bytes);

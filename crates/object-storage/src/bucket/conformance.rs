@@ -110,6 +110,7 @@ async fn streams_of_every_length(bucket: &Bucket) {
         let written = written.unwrap();
         assert_eq!(written.len, len as u64);
         assert_eq!(written.hash[..], sha2::Sha256::digest(&body)[..]);
+        assert_eq!(written.crc32c, crc32c::crc32c(&body));
         assert!(bucket.read("stream").await.unwrap() == body, "{len}");
         assert_eq!(bucket.sha256("stream").await.unwrap(), (len as u64, written.hash));
         let other = Hash::Blake3;
@@ -136,6 +137,7 @@ async fn copies_are_equal(bucket: &Bucket) {
         assert_eq!(bucket.read(to).await.unwrap(), "content");
         if check == CopyCheck::Hash {
             assert_eq!(copied.hash.unwrap()[..], sha2::Sha256::digest("content")[..]);
+            assert_eq!(copied.crc32c, Some(crc32c::crc32c(b"content")));
         }
     }
     let other = Bucket::memory();

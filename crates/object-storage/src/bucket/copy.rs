@@ -9,6 +9,7 @@ use super::Bucket;
 use super::error::{Action, StoreError};
 use super::hash::Hash;
 use super::object_store::{ByteRange, CopySource, Stat};
+use super::write::Written;
 use crate::limits::{COPY_ATTEMPTS, SLOWEST_SERVER_COPY_BYTES_PER_SEC};
 use crate::{Error, ErrorKind, Result};
 
@@ -30,6 +31,8 @@ pub struct Copied {
     pub len: u64,
     /// Hash of the content. `None` only for server-side copies with [`CopyCheck::Length`].
     pub hash: Option<[u8; 32]>,
+    /// CRC-32C of the content, if it was hashed.
+    pub crc32c: Option<u32>,
     /// Whether the store copied the object itself.
     pub server_side: bool,
     /// Metadata of the copy.
@@ -89,13 +92,16 @@ impl Bucket {
     /// See [`Bucket::read_stream`].
     #[boxed]
     pub async fn hash(&self, key: &str, hash: Hash) -> Result<(u64, [u8; 32])> {
-        let reading = self.read_stream(key, ByteRange::ALL).await?;
-        let mut bytes = reading.bytes;
+        self.read_back(key, hash).await.map(|read| (read.len, read.hash))
+    }
+
+    async fn read_back(&self, key: &str, hash: Hash) -> Result<Written> {
+        let mut bytes = self.read_stream(key, ByteRange::ALL).await?.bytes;
         let mut hasher = hash.hasher();
         while let Some(piece) = bytes.try_next().await? {
             hasher.update(&piece);
         }
-        Ok((reading.len, hasher.finish()))
+        Ok(hasher.finish())
     }
 
     async fn copy_once(&self, source: &Bucket, from: &str, to: &str, check: CopyCheck, hash: Hash) -> Result<Copied> {
@@ -104,17 +110,24 @@ impl Bucket {
             CopyCheck::Length | CopyCheck::Hash => self.copy_within_store(source, from, to).await?,
         };
         if let Some((len, stat)) = within {
-            let hash = match check {
+            let read = match check {
                 CopyCheck::Length | CopyCheck::Streamed => None,
-                CopyCheck::Hash => Some(self.hash(to, hash).await?.1),
+                CopyCheck::Hash => Some(self.read_back(to, hash).await?),
             };
-            return Ok(Copied { len, hash, server_side: true, stat });
+            let (hash, crc32c) = read.map(|read| (read.hash, read.crc32c)).unzip();
+            return Ok(Copied { len, hash, crc32c, server_side: true, stat });
         }
         let reading = source.read_stream(from, ByteRange::ALL).await?;
         let target = self.with_any_name();
         let written = target.write_hashed::<_, Error>(to, reading.bytes, Some(reading.len), hash).await?;
         let stat = self.compared(to, written.len).await?;
-        Ok(Copied { len: written.len, hash: Some(written.hash), server_side: false, stat })
+        Ok(Copied {
+            len: written.len,
+            hash: Some(written.hash),
+            crc32c: Some(written.crc32c),
+            server_side: false,
+            stat,
+        })
     }
 
     /// Copies server-side. Returns `None` if the store can't do this.

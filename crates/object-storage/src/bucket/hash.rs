@@ -2,6 +2,8 @@
 
 use sha2::Digest;
 
+use super::write::Written;
+
 /// Hash function for object contents. Both produce 32 bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hash {
@@ -16,36 +18,47 @@ impl Hash {
     pub fn of(self, bytes: &[u8]) -> [u8; 32] {
         let mut hasher = self.hasher();
         hasher.update(bytes);
-        hasher.finish()
+        hasher.finish().hash
     }
 
     pub(super) fn hasher(self) -> Hasher {
-        match self {
-            Self::Sha256 => Hasher::Sha256(sha2::Sha256::new()),
-            Self::Blake3 => Hasher::Blake3(Box::default()),
-        }
+        let state = match self {
+            Self::Sha256 => State::Sha256(sha2::Sha256::new()),
+            Self::Blake3 => State::Blake3(Box::default()),
+        };
+        Hasher { state, len: 0, crc32c: 0 }
     }
 }
 
-/// State of an incremental hash.
+/// Computes length, hash and checksum of a content.
 #[derive(Clone)]
-pub(super) enum Hasher {
+pub(super) struct Hasher {
+    state: State,
+    len: u64,
+    crc32c: u32,
+}
+
+#[derive(Clone)]
+enum State {
     Sha256(sha2::Sha256),
     Blake3(Box<blake3::Hasher>),
 }
 
 impl Hasher {
     pub(super) fn update(&mut self, bytes: &[u8]) {
-        match self {
-            Self::Sha256(hasher) => hasher.update(bytes),
-            Self::Blake3(hasher) => drop(hasher.update(bytes)),
+        self.len += bytes.len() as u64;
+        self.crc32c = crc32c::crc32c_append(self.crc32c, bytes);
+        match &mut self.state {
+            State::Sha256(hasher) => hasher.update(bytes),
+            State::Blake3(hasher) => drop(hasher.update(bytes)),
         }
     }
 
-    pub(super) fn finish(self) -> [u8; 32] {
-        match self {
-            Self::Sha256(hasher) => hasher.finalize().into(),
-            Self::Blake3(hasher) => hasher.finalize().into(),
-        }
+    pub(super) fn finish(self) -> Written {
+        let hash = match self.state {
+            State::Sha256(hasher) => hasher.finalize().into(),
+            State::Blake3(hasher) => hasher.finalize().into(),
+        };
+        Written { len: self.len, hash, crc32c: self.crc32c }
     }
 }

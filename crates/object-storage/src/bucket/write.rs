@@ -37,6 +37,8 @@ pub struct Written {
     pub len: u64,
     /// Hash of the content.
     pub hash: [u8; 32],
+    /// CRC-32C of the content.
+    pub crc32c: u32,
 }
 
 impl Bucket {
@@ -320,7 +322,7 @@ impl<'a> StreamWriter<'a> {
             let (put, hash) = futures::join!(self.bucket.put(self.shown, whole), hashing);
             put?;
             let hash = hash.map_err(|fault| self.bucket.error(fault, Action::Write, self.shown))?;
-            return Ok(Written { len: self.len, hash: hash.finish() });
+            return Ok(hash.finish());
         }
         if !self.gathered.is_empty() {
             let part = self.gathered.split().freeze();
@@ -332,7 +334,7 @@ impl<'a> StreamWriter<'a> {
         {
             return Err(self.fail(fault).await);
         }
-        Ok(Written { len: self.len, hash: self.hash.clone().finish() })
+        Ok(self.hash.clone().finish())
     }
 
     /// A call may wait for all parts in flight, each with its own retries.

@@ -31,7 +31,7 @@ use self::runs::Runs;
 pub(crate) use self::runs::{InHistory, Record};
 use crate::archive_reader::temporary_fault;
 use crate::change::{Event, RevisionChanges};
-use crate::limits::RECORDS_AT_ONCE;
+use crate::limits::HASHED_BATCHES;
 use crate::{Error, ErrorKind, Result};
 
 /// All records of a store up to one revision, from which its live keys are determined.
@@ -163,16 +163,17 @@ impl History {
         if let Some(summary) = self.summary.take() {
             return Ok(summary);
         }
-        let (at_once, waiting) = RECORDS_AT_ONCE;
-        let (sender, batches) = sync_channel::<Vec<Record>>(waiting);
+        let (at_once, waiting) = HASHED_BATCHES;
+        let (sender, batches) = sync_channel::<Batch>(waiting);
         let (merged, summary) = std::thread::scope(|scope| {
-            let summary = scope.spawn(|| Summary::of(batches.into_iter().flatten()));
-            let mut batch = Vec::with_capacity(at_once);
+            let summary = scope.spawn(|| Summary::of(batches));
+            let mut batch = Batch::default();
             let merged = self.runs.merge(|record| {
-                batch.push(record.clone());
-                if batch.len() == at_once {
+                batch.spans.push(batch.bytes.len()..batch.bytes.len() + record.bytes.len());
+                batch.bytes.extend_from_slice(&record.bytes);
+                if batch.bytes.len() >= at_once {
                     // the other thread ends only after this one
-                    let _ = sender.send(std::mem::replace(&mut batch, Vec::with_capacity(at_once)));
+                    let _ = sender.send(std::mem::take(&mut batch));
                 }
             });
             let _ = sender.send(batch);
@@ -188,19 +189,28 @@ impl History {
     }
 }
 
+/// Records for another thread. They are copied, because two threads are slow at counting references to the same block.
+#[derive(Default)]
+struct Batch {
+    bytes: Vec<u8>,
+    spans: Vec<std::ops::Range<usize>>,
+}
+
 impl Summary {
     /// Of the live records, in key order.
-    fn of(records: impl Iterator<Item = Record>) -> Self {
+    fn of(batches: impl IntoIterator<Item = Batch>) -> Self {
         let (mut digester, mut finder) = (Digester::default(), RootFinder::default());
         let (mut records_len, mut leases) = (0, BTreeMap::<LeaseId, u64>::new());
-        for record in records {
-            let view = record::view(&record.bytes).unwrap_or_default();
-            let numbers = [view.create_revision, view.mod_revision, view.version, view.lease.0];
-            digester.take(record.key(), &record.bytes[view.value], numbers);
-            finder.see(record.key());
-            records_len += record.bytes.len() as u64;
-            if view.lease.0 != 0 {
-                *leases.entry(view.lease).or_default() += 1;
+        for Batch { bytes, spans } in batches {
+            records_len += bytes.len() as u64;
+            for record in spans.into_iter().map(|span| &bytes[span]) {
+                let view = record::view(record).unwrap_or_default();
+                let numbers = [view.create_revision, view.mod_revision, view.version, view.lease.0];
+                digester.take(&record[view.key.clone()], &record[view.value], numbers);
+                finder.see(&record[view.key]);
+                if view.lease.0 != 0 {
+                    *leases.entry(view.lease).or_default() += 1;
+                }
             }
         }
         Self { digest: digester.finish(), records_len, leases, roots: finder.roots() }

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use eyrie_state::key_sort::{self, Sortable};
 use eyrie_state::{Position, record};
 
 use crate::archive_reader;
@@ -48,10 +49,6 @@ type Buffers = (Vec<u8>, Vec<Pushed>);
 /// A record in the buffer.
 #[derive(Debug)]
 struct Pushed {
-    /// Its number among the records of the run.
-    number: u32,
-    /// The eight bytes after the common prefix of all keys in the buffer, so that most comparisons do not access it.
-    head: u64,
     at: Position,
     tombstone: bool,
     record: Range<usize>,
@@ -115,8 +112,7 @@ impl Runs {
         self.buffer.extend_from_slice(bytes);
         let key = record::view(bytes).unwrap_or_default().key;
         let (record, key) = (start..self.buffer.len(), start + key.start..start + key.end);
-        let number = u32::try_from(self.pushed.len()).map_err(io::Error::other)?;
-        self.pushed.push(Pushed { number, head: 0, at, tombstone, record, key });
+        self.pushed.push(Pushed { at, tombstone, record, key });
         Ok(())
     }
 
@@ -132,11 +128,11 @@ impl Runs {
         for (run, cursor) in cursors.iter_mut().enumerate() {
             next.extend(cursor.next()?.map(|record| Next { record, run }));
         }
-        let mut last: Option<Bytes> = None;
+        let mut last: Option<Vec<u8>> = None;
         while let Some(mut top) = next.peek_mut() {
             let (run, record) = (top.run, &top.record);
             if last.as_deref() != Some(record.key()) {
-                last = Some(record.bytes.slice(record.key.clone()));
+                record.key().clone_into(last.get_or_insert_default());
                 if !record.tombstone {
                     let number = self.runs[run].first + record.number;
                     live[number / 64] |= 1 << (number % 64);
@@ -154,7 +150,7 @@ impl Runs {
 
     /// The records that the last [`Runs::merge`] visited, in the order of their positions.
     pub(super) fn in_history(&self) -> InHistory<'_> {
-        InHistory { runs: self, next: 0, records: Vec::new().into_iter().flatten() }
+        InHistory { runs: self, next: 0, records: None }
     }
 
     /// Whether the last [`Runs::merge`] visited the record that was pushed after `number` others.
@@ -163,15 +159,21 @@ impl Runs {
     }
 
     /// The live records of a run, in the order of their positions.
-    fn live_of(&self, run: &Run) -> io::Result<Vec<Option<Record>>> {
-        let (mut cursor, mut records) = (self.cursor(run, MERGE_READ_LEN), vec![None; run.pushed]);
+    fn live_of<'a>(&'a self, run: &'a Run) -> io::Result<Cursor<'a>> {
+        let mut cursor = self.cursor(run, 0);
+        cursor.fill(usize::try_from(run.len).map_err(io::Error::other)?)?;
+        let (by_key, mut spans, mut start) = (cursor.block.clone(), vec![0..0; run.pushed], 0);
         while let Some(record) = cursor.next()? {
+            let end = by_key.len() - cursor.block.len();
             if self.is_live(run.first + record.number) {
-                let number = record.number;
-                *records.get_mut(number).ok_or_else(changed)? = Some(record);
+                *spans.get_mut(record.number).ok_or_else(changed)? = start..end;
             }
+            start = end;
         }
-        Ok(records)
+        // In a loop of its own, the cache misses of these copies overlap.
+        let mut by_position = Vec::with_capacity(by_key.len());
+        spans.into_iter().for_each(|span| by_position.extend_from_slice(&by_key[span]));
+        Ok(Cursor { block: by_position.into(), ..cursor })
     }
 
     fn cursor<'a>(&'a self, run: &'a Run, read_len: usize) -> Cursor<'a> {
@@ -193,7 +195,7 @@ impl Runs {
         let first = self.pushed_to_runs();
         if !to_file {
             let mut out = Vec::with_capacity(buffer.len() + pushed.len() * HEAD_LEN);
-            let run = encode(&buffer, &mut pushed, first, &mut out)?;
+            let run = encode(&buffer, &pushed, first, &mut out)?;
             self.runs.push(Run { place: Place::Memory(out.into()), ..run });
             return Ok(());
         }
@@ -204,7 +206,7 @@ impl Runs {
         self.writing = Some(std::thread::spawn(move || {
             let offset = (&*file).stream_position()?;
             let mut out = BufWriter::with_capacity(MERGE_READ_LEN, &*file);
-            let run = encode(&buffer, &mut pushed, first, &mut out)?;
+            let run = encode(&buffer, &pushed, first, &mut out)?;
             out.flush()?;
             buffer.clear();
             pushed.clear();
@@ -237,33 +239,13 @@ impl Runs {
     }
 }
 
-/// Sorts by key, the newest record of a key first.
-fn sort(buffer: &[u8], pushed: &mut [Pushed]) {
-    let Some(first) = pushed.first() else { return };
-    let mut common = &buffer[first.key.clone()];
-    for one in pushed.iter() {
-        let equal = common.iter().zip(&buffer[one.key.clone()]).take_while(|(a, b)| a == b).count();
-        common = &common[..equal];
-    }
-    let common = common.len();
-    for one in pushed.iter_mut() {
-        let rest = &buffer[one.key.clone()][common..];
-        let mut head = [0; 8];
-        let len = rest.len().min(8);
-        head[..len].copy_from_slice(&rest[..len]);
-        one.head = u64::from_be_bytes(head);
-    }
-    pushed.sort_unstable_by(|a, b| {
-        let keys = || buffer[a.key.clone()].cmp(&buffer[b.key.clone()]);
-        a.head.cmp(&b.head).then_with(keys).then(b.at.cmp(&a.at))
-    });
-}
-
 /// Sorts records and writes the newest one of each key.
-fn encode(buffer: &[u8], pushed: &mut [Pushed], first: usize, out: &mut impl Write) -> io::Result<Run> {
-    sort(buffer, pushed);
+fn encode(buffer: &[u8], pushed: &[Pushed], first: usize, out: &mut impl Write) -> io::Result<Run> {
+    let mut newest_first: Vec<_> = (0..pushed.len()).rev().map(Sortable::from).collect();
+    key_sort::sort(&mut newest_first, |number| &buffer[pushed[number].key.clone()]);
     let (mut len, mut checksum, mut last) = (0, 0, None);
-    for one in pushed.iter() {
+    for Sortable { place: number, .. } in newest_first {
+        let one = &pushed[number];
         let key = &buffer[one.key.clone()];
         if last.replace(key) == Some(key) {
             continue;
@@ -274,8 +256,7 @@ fn encode(buffer: &[u8], pushed: &mut [Pushed], first: usize, out: &mut impl Wri
         rest.put_i64_le(one.at.main);
         rest.put_u32_le(one.at.sub);
         rest.put_u8(u8::from(one.tombstone));
-        rest.put_u32_le(one.number);
-        for len in [record.len(), one.key.start - one.record.start, one.key.end - one.record.start] {
+        for len in [number, record.len(), one.key.start - one.record.start, one.key.end - one.record.start] {
             rest.put_u32_le(u32::try_from(len).map_err(io::Error::other)?);
         }
         for bytes in [&head[..], record] {
@@ -343,7 +324,7 @@ fn changed() -> io::Error {
 pub(crate) struct InHistory<'a> {
     runs: &'a Runs,
     next: usize,
-    records: std::iter::Flatten<std::vec::IntoIter<Option<Record>>>,
+    records: Option<Cursor<'a>>,
 }
 
 impl Iterator for InHistory<'_> {
@@ -351,13 +332,13 @@ impl Iterator for InHistory<'_> {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            if let Some(record) = self.records.next() {
-                return Some(Ok(record));
+            if let Some(record) = self.records.as_mut().and_then(|records| records.next().transpose()) {
+                return Some(record);
             }
             let run = self.runs.runs.get(self.next)?;
             self.next += 1;
             match self.runs.live_of(run) {
-                Ok(records) => self.records = records.into_iter().flatten(),
+                Ok(records) => self.records = Some(records),
                 Err(cause) => {
                     self.next = usize::MAX;
                     return Some(Err(cause));

@@ -242,7 +242,8 @@ mod tests {
             let path = names::object(&source, names::Encoding::default()).unwrap();
             let stored = Stored { path, len: 1, sha256: Sha256::of(b"x"), locked_until_ms: None };
             let sha256 = Sha256::of(b"x");
-            let entry = Entry { source, len: 1, sha256, stored, lived_ms: LivedMillis(0), uses: Vec::new() };
+            let entry =
+                Entry { source, len: 1, sha256, crc32c: None, stored, lived_ms: LivedMillis(0), uses: Vec::new() };
             index.apply(&[Line::Mirrored(entry)]);
         }
         index

@@ -139,7 +139,7 @@ async fn move_files(
 
 impl MovedFile {
     fn new(part: SnapshotPart, target: &ObjectTarget<'_>, archived: &Entry, moved: &[u8]) -> Self {
-        let restored = Entry { len: moved.len() as u64, sha256: Sha256::of(moved), ..archived.clone() };
+        let restored = Entry { len: moved.len() as u64, sha256: Sha256::of(moved), crc32c: None, ..archived.clone() };
         Self { part, from: target.from.clone(), to: target.at.clone(), archived: archived.clone(), restored }
     }
 
