@@ -5,6 +5,8 @@
 
 use crate::index::common_len;
 
+/// How many sorted items to [`fetch`] before the first of them is used.
+pub const FETCHED_AT_ONCE: usize = 128;
 /// Fewer items are sorted by comparing their keys.
 const ITEMS_MIN: usize = 8;
 /// So are those that are left after this many passes, which bounds time and stack for keys that are prefixes of each other.
@@ -27,6 +29,18 @@ impl<T> From<T> for Sortable<T> {
 /// Sorts by key. Items with equal keys keep their order.
 pub fn sort<'k, T: Copy>(items: &mut [Sortable<T>], key: impl Fn(T) -> &'k [u8]) {
     sort_after(items, &key, 0, PASSES_MAX);
+}
+
+/// Loads short, scattered slices into the processor's cache, which then waits for their misses at the same time.
+#[inline]
+pub fn fetch<'a>(slices: impl Iterator<Item = &'a [u8]>) {
+    let mut sum = 0;
+    for bytes in slices {
+        if let [first, .., last] = bytes {
+            sum ^= first ^ bytes[bytes.len() / 2] ^ last;
+        }
+    }
+    std::hint::black_box(sum);
 }
 
 /// Sorts items whose keys are equal in their first `equal` bytes.

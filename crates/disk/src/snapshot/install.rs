@@ -23,7 +23,7 @@ use crate::tables::{Batch, ContentChecksum, Options, RedbTables, TablesBuilder, 
 use crate::wal::{Wal, WalError, WalMeta, WalOptions};
 
 /// Batches waiting to be written, beside the ones being read and written.
-const BATCHES_AHEAD: usize = 16;
+const BATCHES_AHEAD: usize = 48;
 
 /// Why no data directory was created. A partly written one is marked unfinished.
 #[derive(Debug, thiserror::Error)]

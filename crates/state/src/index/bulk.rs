@@ -5,12 +5,10 @@ use super::collected::{Collected, Place, Record, RecordMeta};
 use super::leaf::{KEYS_MAX, Leaf};
 use super::{History, KeyIndex, LeaseSlot, Mark};
 use crate::ids::{LeaseId, Position};
-use crate::key_sort::{self, Sortable};
+use crate::key_sort::{self, FETCHED_AT_ONCE, Sortable};
 
 /// With fewer records, a second thread takes longer to start than it saves.
 const TWO_THREADS_MIN: usize = 100_000;
-/// Records that are fetched before the first is used, so that the processor waits for their cache misses at the same time.
-const FETCHED_AT_ONCE: usize = 128;
 
 /// Collects records and builds the index from them.
 #[derive(Default)]
@@ -121,8 +119,7 @@ impl IndexBuilder {
 
 fn fetch<'a>(records: &'a Collected, places: &[Sortable<Place>]) -> Vec<Record<'a>> {
     let fetched: Vec<Record<'_>> = places.iter().map(|item| records.read(item.place)).collect();
-    // The end of a key is mostly in the next cache line.
-    std::hint::black_box(fetched.iter().fold(0, |sum, record| sum ^ record.key.last().unwrap_or(&0)));
+    key_sort::fetch(fetched.iter().map(|record| record.key));
     fetched
 }
 

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use eyrie_state::key_sort::{self, Sortable};
+use eyrie_state::key_sort::{self, FETCHED_AT_ONCE, Sortable};
 use eyrie_state::{Position, record};
 
 use crate::archive_reader;
@@ -243,8 +243,12 @@ impl Runs {
 fn encode(buffer: &[u8], pushed: &[Pushed], first: usize, out: &mut impl Write) -> io::Result<Run> {
     let mut newest_first: Vec<_> = (0..pushed.len()).rev().map(Sortable::from).collect();
     key_sort::sort(&mut newest_first, |number| &buffer[pushed[number].key.clone()]);
+    let fetch = |next: &&[Sortable<usize>]| {
+        let records: Vec<&[u8]> = next.iter().map(|item| &buffer[pushed[item.place].record.clone()]).collect();
+        key_sort::fetch(records.into_iter());
+    };
     let (mut len, mut checksum, mut last) = (0, 0, None);
-    for Sortable { place: number, .. } in newest_first {
+    for &Sortable { place: number, .. } in newest_first.chunks(FETCHED_AT_ONCE).inspect(fetch).flatten() {
         let one = &pushed[number];
         let key = &buffer[one.key.clone()];
         if last.replace(key) == Some(key) {

@@ -72,7 +72,13 @@ async fn read_all(
     let taken = &point.full.taken;
     let file = archive_reader::full_unchecked(archive, taken, identities, scratch).await?;
     let (full, name, scratch) = (taken.clone(), taken.stored.path.clone(), scratch.to_path_buf());
-    let (mut history, buckets) = tokio::task::spawn_blocking(move || load(&file, &full, &scratch)).await??;
+    let (mut history, buckets) = tokio::task::spawn_blocking(move || {
+        let loaded = load(&file, &full, &scratch);
+        // deleting a gigabyte takes half a second
+        tokio::task::spawn_blocking(move || drop(file));
+        loaded
+    })
+    .await??;
     let mut at_ms = taken.taken_at_ms.0;
     archive_reader::tail(archive, point, identities, |revised| {
         at_ms = i64::try_from(revised.received_at.0).unwrap_or(i64::MAX);
