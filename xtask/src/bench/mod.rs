@@ -211,6 +211,13 @@ fn conclusion(options: &Options, other: &Side, eyrie: &Side, results: &Results) 
         options.rounds,
         if options.quick { " A quick run: small amounts, not for comparison." } else { "" },
     )?;
+    let responds_early = (0..5).any(|patch| other.version().is_ok_and(|text| text.ends_with(&format!(" 3.5.{patch}"))));
+    if responds_early && options.cases.iter().any(|case| case == "single") {
+        writeln!(
+            text,
+            "A single member of this etcd responds before it syncs. To compare latencies, set ETCD_PEERS_DIR to 3.5.5 or later."
+        )?;
+    }
     writeln!(text, "{} of {targets} targets met, {missed} missed.\n", targets - missed)?;
     text.push_str(&results.table());
     Ok(text)

@@ -107,6 +107,7 @@ fn measure(binary: &Path, dir: &Path, keys: u64, rounds: usize) -> Result<()> {
     row("`serve`, restart", &(0..rounds).map(restart).collect::<Result<Vec<_>>>()?);
     let restore = |_| {
         let _ = fs::remove_dir_all(&restored);
+        shell::output("sync", &[])?;
         backup(&["restore", "--metadata-only", "--data-dir", "restored"])
     };
     row("`backup restore`", &(0..rounds).map(restore).collect::<Result<Vec<_>>>()?);

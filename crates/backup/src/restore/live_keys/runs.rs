@@ -39,7 +39,7 @@ pub(super) struct Runs {
     /// One bit for each pushed record: whether it is the live record of its key.
     live: Vec<u64>,
     file: Option<Arc<File>>,
-    /// Sorts and writes a run while the next one is read.
+    /// Writes a run while the next one is read and sorted.
     writing: Option<JoinHandle<io::Result<(Run, Buffers)>>>,
 }
 
@@ -189,13 +189,15 @@ impl Runs {
         if self.pushed.is_empty() {
             return Ok(());
         }
+        // here, while the records are in this core's cache
+        let order = sorted(&self.buffer, &self.pushed);
         let next = self.wait()?;
         let mut buffer = std::mem::replace(&mut self.buffer, next.0);
         let mut pushed = std::mem::replace(&mut self.pushed, next.1);
         let first = self.pushed_to_runs();
         if !to_file {
             let mut out = Vec::with_capacity(buffer.len() + pushed.len() * HEAD_LEN);
-            let run = encode(&buffer, &pushed, first, &mut out)?;
+            let run = encode(&buffer, &pushed, &order, first, &mut out)?;
             self.runs.push(Run { place: Place::Memory(out.into()), ..run });
             return Ok(());
         }
@@ -206,7 +208,7 @@ impl Runs {
         self.writing = Some(std::thread::spawn(move || {
             let offset = (&*file).stream_position()?;
             let mut out = BufWriter::with_capacity(MERGE_READ_LEN, &*file);
-            let run = encode(&buffer, &pushed, first, &mut out)?;
+            let run = encode(&buffer, &pushed, &order, first, &mut out)?;
             out.flush()?;
             buffer.clear();
             pushed.clear();
@@ -223,7 +225,8 @@ impl Runs {
     /// Waits for the run that is being written. Returns its buffers.
     fn wait(&mut self) -> io::Result<Buffers> {
         let Some(writing) = self.writing.take() else { return Ok(Buffers::default()) };
-        let (run, buffers) = writing.join().map_err(|_| io::Error::other("the thread that sorts records failed"))??;
+        let (run, buffers) =
+            writing.join().map_err(|_| io::Error::other("the thread that writes records failed"))??;
         self.runs.push(run);
         Ok(buffers)
     }
@@ -239,16 +242,27 @@ impl Runs {
     }
 }
 
-/// Sorts records and writes the newest one of each key.
-fn encode(buffer: &[u8], pushed: &[Pushed], first: usize, out: &mut impl Write) -> io::Result<Run> {
-    let mut newest_first: Vec<_> = (0..pushed.len()).rev().map(Sortable::from).collect();
-    key_sort::sort(&mut newest_first, |number| &buffer[pushed[number].key.clone()]);
+/// The numbers of the records by key, the newest one of a key first.
+fn sorted(buffer: &[u8], pushed: &[Pushed]) -> Vec<Sortable<usize>> {
+    let mut order: Vec<_> = (0..pushed.len()).rev().map(Sortable::from).collect();
+    key_sort::sort(&mut order, |number| &buffer[pushed[number].key.clone()]);
+    order
+}
+
+/// Writes the first record of each key.
+fn encode(
+    buffer: &[u8],
+    pushed: &[Pushed],
+    order: &[Sortable<usize>],
+    first: usize,
+    out: &mut impl Write,
+) -> io::Result<Run> {
     let fetch = |next: &&[Sortable<usize>]| {
         let records: Vec<&[u8]> = next.iter().map(|item| &buffer[pushed[item.place].record.clone()]).collect();
         key_sort::fetch(records.into_iter());
     };
     let (mut len, mut checksum, mut last) = (0, 0, None);
-    for &Sortable { place: number, .. } in newest_first.chunks(FETCHED_AT_ONCE).inspect(fetch).flatten() {
+    for &Sortable { place: number, .. } in order.chunks(FETCHED_AT_ONCE).inspect(fetch).flatten() {
         let one = &pushed[number];
         let key = &buffer[one.key.clone()];
         if last.replace(key) == Some(key) {
@@ -293,9 +307,12 @@ impl Cursor<'_> {
             return if is_same { Ok(None) } else { Err(changed()) };
         }
         self.fill(HEAD_LEN)?;
-        let at = Position { main: self.block.get_i64_le(), sub: self.block.get_u32_le() };
-        let tombstone = self.block.get_u8() != 0;
-        let [number, len, key, key_end] = [(); 4].map(|()| self.block.get_u32_le() as usize);
+        let head = self.block.first_chunk::<HEAD_LEN>().ok_or_else(changed)?;
+        let word = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
+        let (at, tombstone) =
+            (Position { main: i64::from(word(4)) << 32 | i64::from(word(0)), sub: word(8) }, head[12] != 0);
+        let (number, len, key, key_end) = (word(13) as usize, word(17) as usize, word(21) as usize, word(25) as usize);
+        self.block.advance(HEAD_LEN);
         self.fill(len)?;
         if key > key_end || key_end > len {
             return Err(changed());
