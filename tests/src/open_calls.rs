@@ -21,8 +21,8 @@ use tokio_stream::StreamExt;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status, Streaming};
 
-/// A pause of the reader after each message of a snapshot, so that it lasts.
-const SNAPSHOT_PAUSE: Duration = Duration::from_millis(10);
+/// A pause of the reader after each message of a snapshot (128 KiB), so that it lasts.
+const SNAPSHOT_PAUSE: Duration = Duration::from_millis(40);
 
 /// How a call ended.
 #[derive(Debug)]
