@@ -138,7 +138,8 @@ impl Cluster {
     pub fn agree(&self, members: &[usize]) -> Result<u64> {
         let end = Instant::now() + AGREE_LIMIT;
         loop {
-            let text = self.etcdctl_all(members, &["endpoint", "hashkv", "-w", "json"])?;
+            // Hashes are computed at low priority, which takes long on a busy machine.
+            let text = self.etcdctl_all(members, &["endpoint", "hashkv", "-w", "json", "--command-timeout=30s"])?;
             let all: Value = serde_json::from_str(&text).with_context(|| text.clone())?;
             let hashes: Vec<_> = all.as_array().context("a list")?.iter().collect();
             let of = |one: &Value| (one["HashKV"]["hash"].as_u64(), one["HashKV"]["header"]["revision"].as_i64());
