@@ -197,6 +197,7 @@ fn eyrie_binary() -> Result<PathBuf> {
 /// Summarizes versions, machine and targets.
 fn conclusion(options: &Options, other: &Side, eyrie: &Side, results: &Results) -> Result<String> {
     let (targets, missed) = results.missed();
+    let version = other.version()?;
     let mut text = String::new();
     if let Some(date) = &options.date {
         writeln!(text, "Measured {date}.")?;
@@ -206,12 +207,12 @@ fn conclusion(options: &Options, other: &Side, eyrie: &Side, results: &Results) 
         text,
         "Beside {}: {}. Eyrie: {}. Medians of {} alternating rounds, with the lowest and highest.{}",
         other.name,
-        other.version()?,
+        version,
         eyrie.version()?,
         options.rounds,
         if options.quick { " A quick run: small amounts, not for comparison." } else { "" },
     )?;
-    let responds_early = (0..5).any(|patch| other.version().is_ok_and(|text| text.ends_with(&format!(" 3.5.{patch}"))));
+    let responds_early = (0..5).any(|patch| version.ends_with(&format!(" 3.5.{patch}")));
     if responds_early && options.cases.iter().any(|case| case == "single") {
         writeln!(
             text,
