@@ -33,7 +33,7 @@ pub struct Entry {
     pub len: u64,
     /// Hash of its content at the source.
     pub sha256: Sha256,
-    /// CRC-32C of the same, which is ten times quicker to check. Absent for small objects, and from some writers.
+    /// CRC-32C of the same, which is quicker to check. Absent for small objects, and from some writers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crc32c: Option<u32>,
     /// The file in the archive.

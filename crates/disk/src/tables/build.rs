@@ -22,7 +22,7 @@ use crate::atomic;
 const CHUNK_BYTES: usize = 256 << 10;
 /// Every so many transactions one is durable, because redb keeps a list of all pages since the last such one in memory.
 const CHUNKS_PER_SYNC: u64 = 1024;
-/// The same for a copy made while the tables are in use.
+/// Bytes per transaction for a copy made while the tables are in use.
 const THROTTLED_CHUNK_BYTES: usize = 2 << 20;
 /// redb writes the pages in its cache in any order. Those of a small one can be joined again.
 const BUILD_CACHE_BYTES: usize = 1 << 20;

@@ -74,7 +74,7 @@ async fn read_all(
     let (full, name, scratch) = (taken.clone(), taken.stored.path.clone(), scratch.to_path_buf());
     let (mut history, buckets) = tokio::task::spawn_blocking(move || {
         let loaded = load(&file, &full, &scratch);
-        // deleting a gigabyte takes half a second
+        // deleting a large file is slow, and nothing needs to wait for it
         tokio::task::spawn_blocking(move || drop(file));
         loaded
     })
