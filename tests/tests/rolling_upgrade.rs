@@ -1,7 +1,7 @@
 //! Members of an earlier release and new ones in one cluster, and the way back.
 //!
 //! `EYRIE_EARLIER` names the program of the earlier release:
-//! `EYRIE_EARLIER=/path/to/eyrie cargo nextest run -p eyrie-tests --test rolling_upgrade --run-ignored only`
+//! `EYRIE_EARLIER=/path/to/eyrie cargo nextest run -p eyrie-tests rolling_upgrade:: --run-ignored only`
 
 use std::ffi::OsString;
 use std::time::Duration;

@@ -1,11 +1,10 @@
 //! Runs all checks that a change must pass, fastest first, without modifying files.
 
-use anyhow::{Result, bail};
+use std::fs;
+
+use anyhow::{Result, bail, ensure};
 
 use crate::{dependencies, layers, shell};
-
-/// The fuzz targets are a separate workspace.
-const FUZZ: &str = "fuzz/Cargo.toml";
 
 /// `cargo xtask verify [--no-tests]`.
 ///
@@ -20,22 +19,34 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         }
     }
     shell::run("cargo", &["fmt", "--all", "--check"], &[])?;
-    shell::run("cargo", &["fmt", "--manifest-path", FUZZ, "--check"], &[])?;
     dependencies::check()?;
     layers::check()?;
-    shell::run("cargo", &["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"], &[])?;
-    let target = shell::target_dir();
-    let target = target.to_string_lossy();
+    check_test_modules()?;
     shell::run(
         "cargo",
-        &["clippy", "--manifest-path", FUZZ, "--target-dir", &target, "--all-targets", "--", "-D", "warnings"],
+        &["clippy", "--workspace", "--all-targets", "--all-features", "--locked", "--", "-D", "warnings"],
         &[],
     )?;
     shell::run("cargo", &["doc", "--workspace", "--no-deps", "--locked"], &[("RUSTDOCFLAGS", "-D warnings")])?;
     if tests {
         shell::run("cargo", &["nextest", "run", "--workspace", "--locked"], &[])?;
-        shell::run("cargo", &["test", "--quiet", "--manifest-path", FUZZ, "--target-dir", &target], &[])?;
     }
     println!("verify: all checks passed{}", if tests { "" } else { " (tests not run)" });
+    Ok(())
+}
+
+/// A file of tests that `tests/main.rs` does not name would never run.
+fn check_test_modules() -> Result<()> {
+    for package in fs::read_dir(shell::root())?.chain(fs::read_dir(shell::root().join("crates"))?) {
+        let dir = package?.path().join("tests");
+        let Ok(main) = fs::read_to_string(dir.join("main.rs")) else { continue };
+        for entry in fs::read_dir(&dir)? {
+            let path = entry?.path();
+            let is_module = path.extension().is_some_and(|extension| extension == "rs") || path.join("mod.rs").exists();
+            let line = format!("mod {};", path.file_stem().unwrap_or_default().display());
+            let is_named = path.ends_with("main.rs") || main.lines().any(|other| other == line);
+            ensure!(!is_module || is_named, "{} is not compiled: add `{line}` to main.rs beside it", path.display());
+        }
+    }
     Ok(())
 }

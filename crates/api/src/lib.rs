@@ -1,10 +1,12 @@
 //! gRPC messages and stubs of etcd and Milvus, an etcd client, and pauses between retries.
 //!
-//! The code in `generated/` is created from `proto/` by `EYRIE_BLESS=1 cargo test -p eyrie-api --test generated`.
+//! The code in `generated/` is created from `proto/` by `EYRIE_BLESS=1 cargo test -p eyrie-api generated::`.
 
 pub mod backoff;
 pub mod client;
+pub mod connection;
 pub mod listener;
+pub mod unary;
 
 /// Declares a module with the messages and stubs of one protobuf package.
 macro_rules! package {

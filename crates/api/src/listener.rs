@@ -7,14 +7,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use rustls::ServerConfig;
 use rustls::crypto::ring;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
 use crate::client::identity;
+use crate::connection::Connection;
 
 /// Time for a TLS handshake.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
@@ -22,11 +23,6 @@ const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 const HANDSHAKES_MAX: usize = 256;
 /// Pause after a failed `accept`, which usually means that no file descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-
-/// An accepted connection.
-pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
 /// The listener.
 pub struct Listener {
@@ -41,6 +37,7 @@ impl Listener {
     ///
     /// # Errors
     /// Describes why the address or a file can't be used.
+    #[boxed]
     pub async fn bind(address: SocketAddr, tls: Option<(&Path, &Path)>) -> Result<Self, String> {
         let tls = tls.map(|(certificate, key)| acceptor(certificate, key)).transpose()?;
         let bound = TcpListener::bind(address).await.and_then(|socket| Ok((socket.local_addr()?, socket)));
@@ -73,6 +70,7 @@ impl Listener {
     }
 
     /// The next connection, after the handshake. Can be cancelled without losing one.
+    #[boxed]
     async fn accept(&mut self) -> Box<dyn Connection> {
         loop {
             let accepted = tokio::select! {

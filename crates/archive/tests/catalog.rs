@@ -1,11 +1,11 @@
 //! The catalog survives a round trip; damage is reported, and the intact records around it are used.
 
-mod common;
-
-use common::{Archive, hash};
 use eyrie_archive::{
     Catalog, Damage, Link, Load, RecordBody, Revision, Seq, Start, Step, StoredPath, Unreadable, record,
 };
+
+use crate::common;
+use crate::common::{Archive, hash};
 
 #[test]
 fn a_written_archive_is_read_back_and_may_be_continued() {

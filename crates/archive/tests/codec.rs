@@ -1,8 +1,5 @@
 //! Records survive a round trip, and invalid input never causes a panic.
 
-mod common;
-
-use common::{Archive, hash};
 use eyrie_archive::{
     ArchiveId, LivedMillis, PointInTime, Policy, Record, RecordBody, ReferencedRange, RestoreRequest, Revision, Scope,
     Seq, Sha256, SourcePath, StoredPath, TimelineId, UnixMillis, WriterId,
@@ -18,6 +15,9 @@ use eyrie_archive::{
     retention::plan,
 };
 use proptest::{collection::vec, option, prelude::*, sample::select};
+
+use crate::common;
+use crate::common::{Archive, hash};
 
 fn sha() -> impl Strategy<Value = Sha256> {
     any::<[u8; 32]>().prop_map(Sha256)

@@ -1,9 +1,6 @@
 //! Which points in time can be restored: each test builds a history and checks the results of `list` and `restore
 //! --at`.
 
-mod common;
-
-use common::{Archive, Chance, source};
 use eyrie_archive::{
     EndBound, PointInTime, RecordBody, ResolveError, RestoreRequest, Revision, RevisionRange, Scope, Seq, SourcePath,
     TimelineId, UnixMillis, UnrecoverableRange,
@@ -12,6 +9,9 @@ use eyrie_archive::{
         Verified,
     },
 };
+
+use crate::common;
+use crate::common::{Archive, Chance, source};
 
 /// The ranges of the current timeline, one per line.
 fn told(archive: &Archive) -> Vec<String> {

@@ -1,10 +1,7 @@
 //! Plans for restore, verification and merges, and the object index.
 
-mod common;
-
 use std::collections::BTreeMap;
 
-use common::{Archive, hash};
 use eyrie_archive::{
     Entry, Index, Line, LivedMillis, PointInTime, ReferencedRange, RestoreRequest, Revision, Scope, SourcePath,
     StoredPath, TimelineId,
@@ -14,6 +11,9 @@ use eyrie_archive::{
     restore::{Objects, RestoreBlocked, RestoreOptions, Step, restore_plan},
     verify::{Look, verify_plan},
 };
+
+use crate::common;
+use crate::common::{Archive, hash};
 
 fn path(text: &str) -> SourcePath {
     SourcePath::new(text).unwrap()

@@ -4,18 +4,17 @@
 
 #![allow(clippy::disallowed_methods, reason = "how long a test runs is set from outside")]
 
-mod common;
-mod random_history;
-
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::{Archive, hash};
 use eyrie_archive::{
     Entry, LivedMillis, RecordBody, Revision, SourcePath, TimelineId, UnixMillis, names,
     record::DeletionDone,
     retention::{Decision, KeepReason, Kept, Listed, Period, Policy, RetainedItem, Rule, plan},
 };
-use random_history::RandomHistory;
+
+use crate::common;
+use crate::common::{Archive, hash};
+use crate::random_history::RandomHistory;
 
 const HISTORIES: [u64; 2] = [1000, 100_000];
 const STEPS: u64 = 60;

@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use eyrie_archive::names::Encoding;
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Entry, Sha256};
-use eyrie_object_storage::bucket::{Bucket, ByteRange, Reading};
+use eyrie_object_storage::bucket::{Bucket, ByteRange, Reading, crc32c_append};
 use eyrie_object_storage::crypto::{Identities, open};
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, TryStreamExt};
@@ -89,7 +89,7 @@ impl Check {
     fn update(&mut self, chunk: &[u8]) {
         match self {
             Self::Hash(_, hash) => hash.update(chunk),
-            Self::Checksum(_, sum) => *sum = crc32c::crc32c_append(*sum, chunk),
+            Self::Checksum(_, sum) => *sum = crc32c_append(*sum, chunk),
         }
     }
 

@@ -2,11 +2,8 @@
 
 #![allow(clippy::disallowed_methods, reason = "how long a test runs is set from outside")]
 
-mod common;
-
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::{Etcd, Segment, backup, must_be_recoverable, take};
 use eyrie_archive::{PointInTime, RestoreRequest, Scope};
 use eyrie_backup::archive_reader;
 use eyrie_backup::objects::read_index;
@@ -14,6 +11,9 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
 use eyrie_object_storage::crypto::Identities;
 use futures::StreamExt;
+
+use crate::common;
+use crate::common::{Etcd, Segment, backup, must_be_recoverable, take};
 
 /// Parallel runs: each has its own archive, and mostly waits between retries.
 const AT_ONCE: usize = 48;

@@ -1,12 +1,12 @@
 //! Continued, compacted and contested history, and missing objects.
 
-mod common;
-#[path = "history/strides.rs"]
+use crate::common;
+
 mod strides;
 
 use std::time::Duration;
 
-use common::{Etcd, Segment, backup, must_be_recoverable, must_be_whole, take, wait_for};
+use crate::common::{Etcd, Segment, backup, must_be_recoverable, must_be_whole, take, wait_for};
 use eyrie_archive::record::GapCause;
 use eyrie_archive::{PointInTime, RestoreRequest, Scope};
 use eyrie_backup::archive_reader;

@@ -1,15 +1,9 @@
 //! Milvus 3.0: segments with a manifest and shared long texts, names written again after a restore, and unknown kinds
 //! of keys.
 
-mod common;
-
-use eyrie_object_storage::progress::Reporter;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use common::manifest::Manifest;
-use common::snapshot::{Lists, SegmentFile, description};
-use common::{Etcd, Segment, backup, live_pairs, must_be_whole, take, verbatim};
 use eyrie_archive::{PointInTime, RestoreRequest, Revision, Scope, TimelineId};
 use eyrie_backup::catalog;
 use eyrie_backup::restore::{Changes, MetadataTo, ObjectMode, ObjectRoot, ObjectsTo, Request, prepare};
@@ -18,8 +12,13 @@ use eyrie_milvus::proto::{Binlog, FieldBinlog, SegmentInfo, SnapshotInfo};
 use eyrie_object_storage::bucket::faults::FaultInjector;
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
+use eyrie_object_storage::progress::Reporter;
 use futures::TryStreamExt;
 use prost::Message;
+
+use crate::common::manifest::Manifest;
+use crate::common::snapshot::{Lists, SegmentFile, description};
+use crate::common::{Etcd, Segment, backup, live_pairs, must_be_whole, take, verbatim};
 
 const SEGMENT: &str = "by-dev/meta/datacoord-meta/s/100/101/200";
 const FOLDER: &str = "files/insert_log/100/101/200";

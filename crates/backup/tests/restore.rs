@@ -1,14 +1,10 @@
 //! A restore reproduces the source at any revision, for any destination, after an interruption at any call; and rejects
 //! a manipulated archive.
 
-mod common;
-mod restore_requests;
 mod several;
 
-use eyrie_object_storage::progress::Reporter;
 use std::path::Path;
 
-use common::{Etcd, backup, take, wait_for};
 use eyrie_archive::{PointInTime, Revision, UnixMillis};
 use eyrie_backup::archive_reader;
 use eyrie_backup::catalog::OpenOptions;
@@ -19,11 +15,15 @@ use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
+use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
-use restore_requests::{
+use tokio::sync::oneshot;
+
+use crate::common;
+use crate::common::{Etcd, backup, take, wait_for};
+use crate::restore_requests::{
     cluster, contents, files_of, forge, live_keys, metadata_only, milvus_archive, note_of, restore, whole,
 };
-use tokio::sync::oneshot;
 
 /// Parallel restores.
 const AT_ONCE: usize = 4;

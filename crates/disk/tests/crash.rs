@@ -100,7 +100,7 @@ fn promises_survive_kill_9() {
     let mut promised = 0;
     for round in 0..25u64 {
         let mut child = Command::new(env::current_exe().unwrap())
-            .args(["--exact", "promises_survive_kill_9", "--nocapture"])
+            .args(["--exact", "crash::promises_survive_kill_9", "--nocapture"])
             .env(CHILD, dir.path())
             .stdout(Stdio::piped())
             .spawn()

@@ -1,12 +1,11 @@
 //! etcd's programs accept Eyrie's exported snapshots and compute equal figures.
 
-mod interop;
-
 use std::path::Path;
 
 use eyrie_disk::snapshot::{Export, SnapshotFile};
 use eyrie_state::{Bucket, LogIndex, Term};
-use interop::{Etcd, MemView, ok, record};
+
+use crate::interop::{Etcd, MemView, ok, record};
 
 /// `records` puts to a third as many keys, some with leases, some deleted at the end.
 fn view(records: i64, value_len: usize) -> MemView {

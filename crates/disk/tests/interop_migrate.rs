@@ -1,7 +1,5 @@
 //! Imports a stopped etcd's data directory without data loss and without changing the source.
 
-mod interop;
-
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -9,7 +7,8 @@ use eyrie_disk::datadir::DataDir;
 use eyrie_disk::etcd::{EtcdDir, SourceFault};
 use eyrie_disk::tables::{Options, RedbTables};
 use eyrie_state::{Revision, State};
-use interop::Etcd;
+
+use crate::interop::Etcd;
 
 fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();

@@ -1,7 +1,5 @@
 //! Restores etcd's snapshots: the content is equal, or the file is rejected before anything is written.
 
-mod interop;
-
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
@@ -12,7 +10,8 @@ use eyrie_disk::snapshot::{
 use eyrie_disk::tables::{Options, RedbTables};
 use eyrie_disk::wal::{Wal, WalMeta, WalOptions};
 use eyrie_state::{ClusterId, LeaseId, Member, MemberId, Revision, State};
-use interop::{Etcd, ok};
+
+use crate::interop::{Etcd, ok};
 
 /// The snapshot and HashKV of a store with history, deletes, transactions, leases, an alarm and a compaction.
 fn upstream_snapshot(dir: &Path) -> (std::path::PathBuf, u32, i64) {

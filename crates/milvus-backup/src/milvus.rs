@@ -1,19 +1,21 @@
 //! Client for Milvus's public gRPC API: a shared connection, retries, and errors with advice.
 
 use std::fmt;
-use std::future::Future;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use base64::Engine;
+use bytes::Bytes;
 use eyrie_api::backoff::Backoff;
 use eyrie_api::client::{Address, Config, Tls as ClientTls, TlsFiles, dial};
 use eyrie_api::milvus as pb;
-use eyrie_api::milvus::milvus_service_client::MilvusServiceClient;
+use eyrie_api::unary::{self, Call, Unary};
 use eyrie_milvus::logical::CollectionName;
+use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
+use tonic_prost::ProstCodec;
 
 use super::config::{MilvusSettings, Tls};
 use crate::limits::{
@@ -66,7 +68,7 @@ enum Repeat {
 /// A connection to Milvus. Clones share it.
 #[derive(Clone)]
 pub struct Milvus {
-    client: MilvusServiceClient<Channel>,
+    channel: Channel,
     login: Option<AsciiMetadataValue>,
     place: String,
     version_text: String,
@@ -93,9 +95,8 @@ impl Milvus {
                 .advise("check milvus.address and milvus.port (v2: milvus.grpc), and that Milvus is running")
         };
         let channel = dial(&address(settings), &config(settings)?).await.map_err(unreachable)?;
-        let client = MilvusServiceClient::new(channel).max_decoding_message_size(MILVUS_ANSWER_LEN_MAX);
         let mut milvus = Milvus {
-            client,
+            channel,
             login: login(settings)?,
             place: place.clone(),
             version_text: String::new(),
@@ -133,18 +134,25 @@ impl Milvus {
         &self.place
     }
 
-    async fn call<Q, A, R>(
+    async fn call<Q: Unary<Response: Answer>>(&self, name: &str, repeat: Repeat, request: Q) -> Result<Q::Response> {
+        let mut answer = Q::Response::default();
+        let mut receive = |bytes| {
+            answer = unary::decode(bytes)?;
+            Ok(answer.status())
+        };
+        self.attempts(name, repeat, Call::new(request), &mut receive).await?;
+        Ok(answer)
+    }
+
+    /// Sends a request until `receive` finds success in the response, or it can't be retried.
+    #[boxed]
+    async fn attempts(
         &self,
         name: &str,
         repeat: Repeat,
-        request: Q,
-        send: impl Fn(MilvusServiceClient<Channel>, Request<Q>) -> R,
-    ) -> Result<A>
-    where
-        Q: Clone,
-        A: Answer,
-        R: Future<Output = std::result::Result<Response<A>, Status>>,
-    {
+        request: Call,
+        receive: &mut (dyn FnMut(Bytes) -> std::result::Result<pb::Status, Status> + Send),
+    ) -> Result<()> {
         let began = tokio::time::Instant::now();
         let (mut attempt, mut backoff) = (1, Backoff::new(MILVUS_PAUSE_FIRST, MILVUS_PAUSE_MAX));
         loop {
@@ -152,16 +160,15 @@ impl Milvus {
             if let Some(login) = &self.login {
                 asked.metadata_mut().insert("authorization", login.clone());
             }
-            let sent = tokio::time::timeout(MILVUS_CALL_LIMIT, send(self.client.clone(), asked)).await;
+            let sent = unary::send(self.channel.clone(), asked, MILVUS_ANSWER_LEN_MAX);
+            let sent = tokio::time::timeout(MILVUS_CALL_LIMIT, sent).await;
             let sent = sent.unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")));
             // Rate-limited calls were not executed and can always be retried; calls that broke off may have been
             // executed.
-            let (failure, limited, passing) = match sent {
-                Ok(answer) => {
-                    let answer = answer.into_inner();
-                    let status = answer.status();
+            let (failure, limited, passing) = match sent.and_then(&mut *receive) {
+                Ok(status) => {
                     if (status.error_code, status.code) == (0, 0) {
-                        return Ok(answer);
+                        return Ok(());
                     }
                     let limited = status.error_code == RATE_LIMIT.0 || status.code == RATE_LIMIT.1;
                     (self.refused(name, &status), limited, false)
@@ -228,8 +235,11 @@ impl Milvus {
         if let Some(login) = &self.login {
             request.metadata_mut().insert("authorization", login.clone());
         }
-        let opened = self.client.clone().create_replicate_stream(request).await;
-        opened.map(Response::into_inner).map_err(|status| self.broken("create_replicate_stream", &status))
+        let broken = |status| self.broken("create_replicate_stream", &status);
+        let mut grpc = tonic::client::Grpc::new(self.channel.clone()).max_decoding_message_size(MILVUS_ANSWER_LEN_MAX);
+        grpc.ready().await.map_err(|error| broken(Status::unavailable(error.to_string())))?;
+        let path = PathAndQuery::from_static("/milvus.proto.milvus.MilvusService/CreateReplicateStream");
+        grpc.streaming(request, path, ProstCodec::default()).await.map(Response::into_inner).map_err(broken)
     }
 
     /// Describes a collection.
@@ -278,10 +288,7 @@ macro_rules! calls {
         #[allow(dead_code, reason = "the whole of what this program may ask, on one page")]
         impl Milvus {
             $(pub(super) async fn $name(&self, request: pb::$request) -> Result<pb::$answer> {
-                self.call(stringify!($name), Repeat::$repeat, request, |mut client, request| async move {
-                    client.$name(request).await
-                })
-                .await
+                self.call(stringify!($name), Repeat::$repeat, request).await
             })*
         }
     };

@@ -1,11 +1,6 @@
 //! Logical backups with a fake Milvus: interruptions at every call to the bucket and to Milvus, failing collections,
 //! unlisted binlogs, and imports without rows.
 
-mod cases;
-mod environment;
-mod fake_milvus;
-
-use environment::{RestClient, ask, served, serving, suffix, world, world_in};
 use eyrie_milvus::logical::{BackupName, Filter, Manifest};
 use eyrie_milvus::salvage::PrimaryKey;
 use eyrie_milvus_backup::create::{self, Options};
@@ -13,8 +8,10 @@ use eyrie_milvus_backup::restore::{self, Action};
 use eyrie_milvus_backup::store::State;
 use eyrie_milvus_backup::{ErrorKind, server, verify};
 use eyrie_object_storage::progress::Reporter;
-use fake_milvus::{Row, Segment, log_of};
 use futures::TryStreamExt;
+
+use crate::environment::{RestClient, ask, served, serving, suffix, world, world_in};
+use crate::fake_milvus::{Row, Segment, log_of};
 
 #[tokio::test]
 async fn what_is_backed_up_comes_back_counted() {

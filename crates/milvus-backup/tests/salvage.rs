@@ -1,7 +1,5 @@
 //! Salvage from generated buckets: verdicts on segments, and rows imported into a fake Milvus.
 
-mod fake_milvus;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -17,8 +15,9 @@ use eyrie_milvus_backup::store::Store;
 use eyrie_milvus_backup::{Clients, Error, ErrorKind, Milvus};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::progress::Reporter;
-use fake_milvus::FakeMilvus;
 use futures::TryStreamExt;
+
+use crate::fake_milvus::FakeMilvus;
 
 const COLLECTION: i64 = 500;
 const PARTITION: i64 = 501;

@@ -1,9 +1,5 @@
 //! `restore secondary` into a fake standby that validates and applies each message of the replicate stream.
 
-mod fake_milvus;
-mod source_backup;
-mod standby;
-
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -21,9 +17,12 @@ use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::progress::{Event, Reporter};
 use futures::TryStreamExt;
 use prost::Message;
-use source_backup::{FLUSH, backup, content, delete_log};
-use standby::etcd::Etcd;
-use standby::{Break, SOURCE, Standby, TARGET};
+
+use crate::fake_milvus;
+use crate::source_backup::{FLUSH, backup, content, delete_log};
+use crate::standby;
+use crate::standby::etcd::Etcd;
+use crate::standby::{Break, SOURCE, Standby, TARGET};
 
 /// Longer than any restore here takes, and shorter than the timeout for missing confirmations.
 const TEST_LIMIT: Duration = Duration::from_secs(60);

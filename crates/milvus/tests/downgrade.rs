@@ -1,11 +1,10 @@
 //! Checks which metadata older Milvus releases can read.
 
 #[allow(dead_code, reason = "the fixtures of others are files")]
-mod common;
-
-use common::Fixture;
 use eyrie_milvus::downgrade::{Feature, Unreadable, check};
 use eyrie_milvus::{Layout, Release};
+
+use crate::common::Fixture;
 
 const SEGMENT: &str = "a/meta/datacoord-meta/s/100/101/200 = 1:200 2:100 3:101 5:9 6:4";
 

@@ -3,15 +3,14 @@
 //!
 //! `EYRIE_BLESS=1 cargo test -p eyrie-milvus` updates the expected output; review the diff before committing.
 
-mod common;
-
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use common::Fixture;
 use eyrie_milvus::consistency::ConsistencyCheck;
 use eyrie_milvus::transform::{Options, Outcome, Queue, Transform};
 use eyrie_milvus::{Catalog, Description, Key, Layout, ObjectRoot, QueueKind, References, Value};
+
+use crate::common::Fixture;
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "fixtures are files; the crate itself never opens one")]

@@ -1,15 +1,14 @@
 //! Property tests: references updated event by event equal those built from the final state, and arbitrary bytes never
 //! cause a panic.
 
-mod common;
-
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::Fixture;
 use eyrie_milvus::consistency::ConsistencyCheck;
 use eyrie_milvus::transform::{Options, Queue, Transform};
 use eyrie_milvus::{Catalog, Description, Key, Layout, LossImpact, ObjectRoot, QueueKind, References, Roots, Value};
 use proptest::prelude::*;
+
+use crate::common::Fixture;
 
 /// One event: a key gets the value of another key or a corrupt value, or is deleted.
 #[derive(Clone, Debug)]

@@ -1,11 +1,10 @@
 //! Detection of deployments, consistency checks and transforms.
 
-mod common;
-
-use common::Fixture;
 use eyrie_milvus::consistency::{ConsistencyCheck, KeysToRemove, Verdict};
 use eyrie_milvus::transform::{ChangeReason, Options, Queue, Transform};
 use eyrie_milvus::{Catalog, Change, Layout, LossImpact, ObjectRoot, References, Roots, UnsupportedLayout};
+
+use crate::common::Fixture;
 
 fn detect(pairs: &[(&str, &str)]) -> Vec<Layout> {
     Layout::detect(pairs.iter().map(|(key, value)| (key.as_bytes(), value.as_bytes())))

@@ -1,7 +1,5 @@
 //! `KV.RangeStream` as clients see it.
 
-mod member;
-
 use std::time::Duration;
 
 use eyrie_api::client::Repeat;
@@ -10,8 +8,9 @@ use eyrie_api::pb::kv_client::KvClient;
 use eyrie_api::pb::range_request::{SortOrder, SortTarget};
 use eyrie_api::pb::{self, RangeRequest, RangeResponse};
 use eyrie_server::EtcdRelease;
-use member::Member;
 use tonic::{Code, Status, Streaming};
+
+use crate::member::Member;
 
 const KEYS: usize = 2500;
 
@@ -46,10 +45,7 @@ fn streamed(member: &Member, request: RangeRequest) -> Vec<RangeResponse> {
 }
 
 fn ranged(member: &Member, request: RangeRequest) -> RangeResponse {
-    let send = |channel, request| async move {
-        KvClient::new(channel).max_decoding_message_size(usize::MAX).range(request).await
-    };
-    member.run(async |client| client.call(None, Repeat::Read, request, send).await.unwrap())
+    member.run(async |client| client.call(None, Repeat::Read, request).await.unwrap())
 }
 
 #[test]
@@ -89,8 +85,7 @@ fn refusals_are_etcds() {
     let member = Member::start(dir.path(), EtcdRelease::V3_7);
     (0..5).for_each(|_| member.put("key", vec![]));
     let compact = pb::CompactionRequest { revision: 4, physical: true };
-    let send = |channel, request| async move { KvClient::new(channel).compact(request).await };
-    member.run(async |client| client.call(None, Repeat::Write, compact, send).await.map(drop).unwrap());
+    member.run(async |client| client.call(None, Repeat::Write, compact).await.map(drop).unwrap());
     let sorts = "RangeStream does not support custom sort orders";
     let filters = "RangeStream does not support revision filters";
     let descending = SortOrder::Descend.into();
@@ -150,8 +145,7 @@ fn a_stream_waits_for_its_client_and_keeps_its_revision() {
     // Neither later changes nor their compaction are visible.
     (0..32).for_each(|n| member.put(&format!("large{n:02}"), vec![]));
     let compact = pb::CompactionRequest { revision: 65, physical: false };
-    let send = |channel, request| async move { KvClient::new(channel).compact(request).await };
-    member.run(async |client| client.call(None, Repeat::Write, compact, send).await.map(drop).unwrap());
+    member.run(async |client| client.call(None, Repeat::Write, compact).await.map(drop).unwrap());
     std::thread::sleep(Duration::from_millis(500));
     let (parts, error) = member.run(async |_| rest(stream).await);
     assert!(error.is_none(), "{error:?}");
@@ -162,8 +156,7 @@ fn a_stream_waits_for_its_client_and_keeps_its_revision() {
     // The compaction continues once the stream has ended.
     let compact = pb::CompactionRequest { revision: 65 + 1, physical: true };
     member.put("one more", vec![]);
-    let send = |channel, request| async move { KvClient::new(channel).compact(request).await };
-    member.run(async |client| client.call(None, Repeat::Write, compact, send).await.map(drop).unwrap());
+    member.run(async |client| client.call(None, Repeat::Write, compact).await.map(drop).unwrap());
 }
 
 #[test]

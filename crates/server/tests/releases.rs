@@ -1,16 +1,15 @@
 //! What members answer depends on the etcd release that they report, and the cluster version on all of them.
 
-mod member;
-
 use eyrie_api::pb::auth_client::AuthClient;
 use eyrie_api::pb::downgrade_request::DowngradeAction;
 use eyrie_api::pb::kv_client::KvClient;
 use eyrie_api::pb::maintenance_client::MaintenanceClient;
 use eyrie_api::pb::{self, DowngradeInfo};
 use eyrie_server::EtcdRelease::{V3_5, V3_6, V3_7};
-use member::Member;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Status};
+
+use crate::member::Member;
 
 const ONLY_3_5: &str = r#"{"etcdserver":"3.5.34","etcdcluster":"3.5.0"}"#;
 const ONLY_3_7: &str = r#"{"etcdserver":"3.7.1","etcdcluster":"3.7.0","storage":"3.7.0"}"#;

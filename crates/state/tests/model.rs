@@ -1,12 +1,11 @@
 //! Compares the state with a simple model: a complete map of pairs for each revision.
 
-mod reference_model;
-
 use bytes::Bytes;
 use eyrie_state::*;
 use proptest::collection::vec;
 use proptest::prelude::*;
-use reference_model::{Model, Pairs};
+
+use crate::reference_model::{Model, Pairs};
 
 /// Two states: one is compacted in steps and reopened, the other is never compacted or restarted.
 struct Pair {

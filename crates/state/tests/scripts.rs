@@ -4,11 +4,9 @@
 //! `EYRIE_BLESS=1 cargo test -p eyrie-state` writes the current responses to the files; review the diff before
 //! committing it.
 
-mod script;
-
 use std::path::Path;
 
-use script::Script;
+use crate::script::Script;
 
 /// Runs every script and reports all that differ.
 #[test]

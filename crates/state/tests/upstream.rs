@@ -1,7 +1,7 @@
 //! Compares HashKV with a real etcd after the same requests.
 //!
 //! Needs the etcd binaries, so it is ignored by default:
-//! `EYRIE_PEER_ETCD=<folder with etcd and etcdctl> cargo test -p eyrie-state --test upstream -- --ignored`
+//! `EYRIE_PEER_ETCD=<folder with etcd and etcdctl> cargo test -p eyrie-state upstream:: -- --ignored`
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a test that starts a foreign process")]
 

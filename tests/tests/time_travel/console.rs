@@ -15,7 +15,7 @@ use eyrie_tests::{peers, recorded_milvus};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::world::{PATIENCE, Running, World, has_all, output};
+use super::world::{PATIENCE, Running, World, has_all, output};
 
 const URL: &str = "http://127.0.0.1:9280";
 const HOSTILE: &str = "=1+1<img src=x onerror=alert(1)>\"'$(id)\x1b[2J\u{202e}\nend";

@@ -5,7 +5,7 @@ use eyrie_tests::files::files;
 use eyrie_tests::recorded_milvus;
 use serde_json::json;
 
-use crate::world::{World, has_all, output};
+use super::world::{World, has_all, output};
 
 fn texts(world: &World, flags: &str) -> Result<Vec<String>> {
     let entries = world.json(&format!("history {flags}"))?;

@@ -10,7 +10,7 @@ use eyrie_tests::client::Client;
 use eyrie_tests::files::files;
 use eyrie_tests::{peers, recorded_milvus};
 
-use crate::world::{PATIENCE, SECRET, World, has_all, output};
+use super::world::{PATIENCE, SECRET, World, has_all, output};
 
 const S3: &str = "http://127.0.0.1:9000";
 

@@ -7,7 +7,7 @@ use eyrie_tests::milvus::{Milvus, Storage};
 use eyrie_tests::store::Setup;
 use serde_json::{Value, json};
 
-use crate::world::{World, has_all, output};
+use super::world::{World, has_all, output};
 
 /// The flags for the second archive.
 const ENCRYPTED_IN_S3: &str = "--archive s3://backups/milvus --identity key";

@@ -3,8 +3,6 @@
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -14,6 +12,7 @@ use super::failure::os_error;
 use super::tls::Tls;
 use super::{Address, CallError, Config, Deadline};
 use crate::backoff::Backoff;
+use crate::connection::{Connection, Connector};
 
 /// Initial and maximum delay after all endpoints failed.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
@@ -97,25 +96,24 @@ async fn channel(address: &Address, config: &Config) -> Result<Channel, String> 
         .keep_alive_while_idle(true);
     let (address, tls) = (address.clone(), secure.then(|| config.tls.clone()));
     let limit = config.dial_timeout.max(Duration::from_millis(1));
-    let connector = tower::service_fn(move |_: Uri| {
+    let connector = Connector::new(move || {
         let (address, tls) = (address.clone(), tls.clone());
         async move {
             let stream = tokio::time::timeout(limit, stream(&address, tls))
                 .await
                 .unwrap_or_else(|_| Err(dial_text(&address, "i/o timeout")));
-            stream.map(|(stream, _)| TokioIo::new(stream)).map_err(std::io::Error::other)
+            stream.map(|(stream, _)| stream).map_err(std::io::Error::other)
         }
     });
-    endpoint.connect_with_connector(connector).await.map_err(|error| deepest(&error).to_string())
+    connector.connect(endpoint).await.map_err(|error| deepest(&error).to_string())
 }
 
-/// A bidirectional byte stream.
-pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
-
 /// Opens a socket and, if required, performs the TLS handshake. Also returns the server's certificate.
-pub(super) async fn stream(address: &Address, tls: Option<Tls>) -> Result<(Box<dyn Stream>, Option<Vec<u8>>), String> {
-    let (host, plain): (&str, Box<dyn Stream>) = if address.is_unix() {
+pub(super) async fn stream(
+    address: &Address,
+    tls: Option<Tls>,
+) -> Result<(Box<dyn Connection>, Option<Vec<u8>>), String> {
+    let (host, plain): (&str, Box<dyn Connection>) = if address.is_unix() {
         let stream = UnixStream::connect(address.dialled()).await.map_err(|error| refusal(address, &error))?;
         ("localhost", Box::new(stream))
     } else {

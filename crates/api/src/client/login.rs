@@ -4,8 +4,8 @@ use tokio::time::Instant;
 use tonic::metadata::AsciiMetadataValue;
 
 use super::{CallError, Client, User};
-use crate::etcdserverpb::AuthenticateRequest;
-use crate::etcdserverpb::auth_client::AuthClient;
+use crate::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
+use crate::unary::{Call, decode};
 
 /// The server's error if authentication is disabled; then no token is needed.
 const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
@@ -19,9 +19,8 @@ pub(super) async fn token(client: &Client) -> Result<Option<AsciiMetadataValue>,
     };
     let deadline = Some(Instant::now() + client.config.dial_timeout);
     let request = AuthenticateRequest { name, password };
-    let send = |channel, request| async move { AuthClient::new(channel).authenticate(request).await };
-    let reply = client.attempt(deadline, request, &send).await.inspect_err(|error| client.failed(0, error));
-    match reply {
+    let reply = client.attempt(deadline, Call::new(request)).await.inspect_err(|error| client.failed(0, error));
+    match reply.and_then(|reply| Ok(decode::<AuthenticateResponse>(reply)?)) {
         Ok(reply) => AsciiMetadataValue::try_from(reply.token).map(Some).map_err(|_| {
             CallError::Local("the server's login token is not printable; check that the endpoint is etcd".into())
         }),

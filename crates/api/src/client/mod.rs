@@ -12,15 +12,15 @@ mod range;
 mod session;
 mod tls;
 
-use std::future::Future;
 use std::sync::PoisonError;
 use std::time::Duration;
 
 pub use address::Address;
+use async_recursion::async_recursion as boxed;
 pub use connect::dial;
 pub use failure::{CallError, os_error};
 pub use page::{Page, page};
-use prost::Message;
+use prost::bytes::Bytes;
 pub use range::{RangeReader, prefix_end};
 pub use session::Session;
 pub(crate) use tls::identity;
@@ -29,7 +29,9 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Request, Status};
+
+use crate::unary::{self, Call, Unary};
 
 /// Maximum number of attempts for a read.
 const READ_ATTEMPTS_MAX: u32 = 100;
@@ -141,6 +143,7 @@ impl Client {
     ///
     /// # Errors
     /// Authentication failed or timed out.
+    #[boxed]
     pub async fn new(config: Config) -> Result<Client, CallError> {
         let shown = config.endpoints.first().map(|address| address.shown().to_owned()).unwrap_or_default();
         let mut client = Client { channel: Mutex::new(None), token: None.into(), target: String::new(), config };
@@ -155,6 +158,7 @@ impl Client {
     ///
     /// # Errors
     /// Authentication failed or timed out.
+    #[boxed]
     pub async fn log_in(&self) -> Result<(), CallError> {
         let token = login::token(self).await?;
         *self.token.lock().unwrap_or_else(PoisonError::into_inner) = token;
@@ -188,7 +192,7 @@ impl Client {
         &self.config.endpoints
     }
 
-    /// Maximum size of a response in bytes, which callers set on the generated client that they create for a call.
+    /// Maximum size of a response in bytes, which callers set on the generated client that they create for a stream.
     pub fn reply_bytes_max(&self) -> usize {
         self.config.reply_bytes_max
     }
@@ -197,30 +201,27 @@ impl Client {
     ///
     /// # Errors
     /// The request is too large, the server returned an error, or the deadline passed.
-    pub async fn call<T, R, F, S>(
+    pub async fn call<T: Unary>(
         &self,
         deadline: Deadline,
         repeat: Repeat,
         message: T,
-        send: S,
-    ) -> Result<R, CallError>
-    where
-        T: Clone + Message,
-        S: Fn(Channel, Request<T>) -> F,
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
-        if let Some(max) = self.config.request_bytes_max {
-            let len = message.encoded_len();
-            if len > max {
-                let text = format!("trying to send message larger than max ({len} vs. {max})");
-                return Err(Status::resource_exhausted(text).into());
-            }
+    ) -> Result<T::Response, CallError> {
+        let len = message.encoded_len();
+        Ok(unary::decode(self.attempts(deadline, repeat, Call::new(message), len).await?)?)
+    }
+
+    #[boxed]
+    async fn attempts(&self, deadline: Deadline, repeat: Repeat, call: Call, len: usize) -> Result<Bytes, CallError> {
+        if let Some(max) = self.config.request_bytes_max.filter(|max| len > *max) {
+            let text = format!("trying to send message larger than max ({len} vs. {max})");
+            return Err(Status::resource_exhausted(text).into());
         }
         let mut attempt = 0;
         let mut trouble = None;
         let mut renewed = self.config.user.is_none();
         loop {
-            let error = match self.attempt(deadline, message.clone(), &send).await {
+            let error = match self.attempt(deadline, call.clone()).await {
                 Ok(reply) => return Ok(reply),
                 // A read can be retried after a broken connection.
                 Err(CallError::Broken(why)) if repeat == Repeat::Read => {
@@ -255,24 +256,21 @@ impl Client {
         (self.config.report)(&failed);
     }
 
-    async fn attempt<T, R, F, S>(&self, deadline: Deadline, message: T, send: &S) -> Result<R, CallError>
-    where
-        S: Fn(Channel, Request<T>) -> F,
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
+    async fn attempt(&self, deadline: Deadline, call: Call) -> Result<Bytes, CallError> {
         let channel = self.channel(deadline).await?;
-        let call = send(channel, self.request(message));
+        let call = unary::send(channel, self.request(call), self.config.reply_bytes_max);
         let reply = match deadline {
             None => call.await,
             Some(at) => tokio::time::timeout_at(at, call).await.map_err(|_| CallError::Deadline(None))?,
         };
-        reply.map(Response::into_inner).map_err(CallError::from)
+        reply.map_err(CallError::from)
     }
 
     /// Returns the connection, opening it on first use. Waits until an endpoint responds.
     ///
     /// # Errors
     /// The deadline passed first.
+    #[boxed]
     pub async fn channel(&self, deadline: Deadline) -> Result<Channel, CallError> {
         let mut place = self.channel.lock().await;
         if let Some(channel) = &*place {

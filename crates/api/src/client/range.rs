@@ -108,10 +108,7 @@ impl RangeReader<'_> {
     async fn page(&mut self) -> Result<Vec<KeyValue>, CallError> {
         let limit = i64::try_from(self.page_pairs).unwrap_or(i64::MAX);
         let request = RangeRequest { limit, ..self.rest.clone() };
-        let bytes_max = self.client.reply_bytes_max();
-        let call = self.client.call(self.deadline, Repeat::Read, request, |channel, request| async move {
-            KvClient::new(channel).max_decoding_message_size(bytes_max).range(request).await
-        });
+        let call = self.client.call(self.deadline, Repeat::Read, request);
         let RangeResponse { header, kvs, more, count } = call.await?;
         if self.rest.revision == 0 {
             self.rest.revision = header.map_or(0, |header| header.revision);

@@ -23,11 +23,7 @@ impl Session {
     /// The lease was not granted.
     pub async fn begin(client: &std::sync::Arc<Client>, ttl_secs: i64) -> Result<Session, CallError> {
         let request = LeaseGrantRequest { ttl: ttl_secs, id: 0 };
-        let granted = client
-            .call(None, Repeat::Write, request, |channel, request| async move {
-                LeaseClient::new(channel).lease_grant(request).await
-            })
-            .await?;
+        let granted = client.call(None, Repeat::Write, request).await?;
         let (announce, ended) = watch::channel(false);
         let (client, lease) = (client.clone(), granted.id);
         tokio::spawn(async move {

@@ -8,7 +8,7 @@ use eyrie_archive::names::{self, Encoding, Version};
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Entry, LivedMillis, ReferencedRange, Sha256, SourcePath};
 use eyrie_object_storage as storage;
-use eyrie_object_storage::bucket::{Bucket, ByteRange, CopyCheck};
+use eyrie_object_storage::bucket::{Bucket, ByteRange, CopyCheck, crc32c_append};
 use eyrie_object_storage::crypto::Recipients;
 use futures::TryStreamExt;
 
@@ -172,7 +172,7 @@ async fn one(
     let named = source.clone();
     let checksum = Arc::new(AtomicU32::new(0));
     let sum = checksum.clone();
-    let add = move |chunk: &Bytes| sum.store(crc32c::crc32c_append(sum.load(Relaxed), chunk), Relaxed);
+    let add = move |chunk: &Bytes| sum.store(crc32c_append(sum.load(Relaxed), chunk), Relaxed);
     let bytes = reading.bytes.map_err(Error::from).inspect_ok(add);
     let packed = upload::stream(to, seal_to, |wrap| names::object_again(&named, version, wrap), bytes).await;
     let packed = packed.map_err(of_upload)?;

@@ -8,7 +8,6 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use eyrie_api::client::{CallError, Repeat};
 use eyrie_api::pb::HashKvRequest;
-use eyrie_api::pb::maintenance_client::MaintenanceClient;
 use eyrie_disk::snapshot::HashKv;
 use eyrie_state::{MemberId, Revision};
 use tokio::time::Instant;
@@ -67,11 +66,7 @@ impl Source {
         let client = self.at(member);
         loop {
             let request = HashKvRequest { revision: revision.0 };
-            let response = client
-                .call(soon(), Repeat::Read, request, |channel, request| async move {
-                    MaintenanceClient::new(channel).hash_kv(request).await
-                })
-                .await;
+            let response = client.call(soon(), Repeat::Read, request).await;
             match response {
                 Ok(response) => {
                     return Ok(MemberDigest {

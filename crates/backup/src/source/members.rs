@@ -2,7 +2,6 @@
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::client::{Address, CallError, Client, Repeat};
-use eyrie_api::pb::maintenance_client::MaintenanceClient;
 use eyrie_api::pb::{AlarmType, StatusRequest};
 use eyrie_state::{ClusterId, MemberId, Revision, Term};
 use tokio::time::Instant;
@@ -124,11 +123,7 @@ impl Source {
 }
 
 async fn status(client: &Client, address: &Address) -> Result<Member, CallError> {
-    let status = client
-        .call(Some(Instant::now() + STATUS_LIMIT), Repeat::Read, StatusRequest {}, |channel, request| async move {
-            MaintenanceClient::new(channel).status(request).await
-        })
-        .await?;
+    let status = client.call(Some(Instant::now() + STATUS_LIMIT), Repeat::Read, StatusRequest {}).await?;
     let header = status.header.unwrap_or_default();
     let corrupt = status.errors.iter().any(|error| error.contains(AlarmType::Corrupt.as_str_name()));
     Ok(Member {

@@ -18,7 +18,6 @@ mod pages;
 mod snapshot;
 mod watch;
 
-use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,14 +28,13 @@ pub(crate) use change_stream::diverged;
 pub use change_stream::{ChangeStream, ResumePoint, SourceEvent, digest};
 pub use compare_members::{MemberComparison, MemberDigest};
 use eyrie_api::client::{Address, CallError, Client, Config, Repeat, Tls, TlsFiles, User};
+use eyrie_api::unary::Unary;
 pub(crate) use failure::unreachable;
 pub use members::Member;
 pub use snapshot::{DownloadedSnapshot, TrailerCheck, history};
 use tokio::time::Instant;
-use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
 
-use crate::limits::ASK_LIMIT;
+use crate::limits::{ASK_LIMIT, MESSAGE_LEN_MAX};
 use crate::{Error, ErrorKind, Result};
 
 /// Connection settings of an etcd cluster.
@@ -94,6 +92,7 @@ impl SourceConfig {
         let tls = Tls::read(&files).map_err(failure::unusable_settings)?;
         let mut client = Config::new(self.endpoints.iter().map(Address::new).collect(), tls);
         client.user = self.user.clone();
+        client.reply_bytes_max = MESSAGE_LEN_MAX;
         if let Some(limit) = self.dial_timeout {
             client.dial_timeout = limit;
         }
@@ -137,18 +136,13 @@ impl Source {
     }
 
     /// Sends a read request. If access is denied, authenticates again and retries once.
-    async fn read<T, R, F, S>(&self, message: T, send: S) -> Result<R, CallError>
-    where
-        T: Clone + prost::Message,
-        S: Fn(Channel, Request<T>) -> F,
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
-        let refused = match self.client.call(soon(), Repeat::Read, message.clone(), &send).await {
+    async fn read<T: Unary + Clone>(&self, message: T) -> Result<T::Response, CallError> {
+        let refused = match self.client.call(soon(), Repeat::Read, message.clone()).await {
             Err(error) if self.failed("read", &error).kind == ErrorKind::SourceDenied => error,
             other => return other,
         };
         self.client.log_in().await.map_err(|_| refused)?;
-        self.client.call(soon(), Repeat::Read, message, &send).await
+        self.client.call(soon(), Repeat::Read, message).await
     }
 
     /// Classifies a failed request. `doing` is a verb.

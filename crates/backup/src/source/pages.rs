@@ -5,12 +5,11 @@ use bytes::Bytes;
 use eyrie_api::client::{CallError, prefix_end};
 use eyrie_api::mvccpb::KeyValue;
 use eyrie_api::pb::RangeRequest;
-use eyrie_api::pb::kv_client::KvClient;
 use eyrie_state::{LeaseId, Revision};
 
 use super::Source;
 use crate::change::Event;
-use crate::limits::{ASK_LIMIT, MESSAGE_LEN_MAX};
+use crate::limits::ASK_LIMIT;
 use crate::{Error, ErrorKind, Result};
 
 impl Source {
@@ -93,9 +92,7 @@ impl Source {
             limit: 1,
             ..RangeRequest::default()
         };
-        let read = self.read(request, |channel, request| async move {
-            KvClient::new(channel).max_decoding_message_size(MESSAGE_LEN_MAX).range(request).await
-        });
+        let read = self.read(request);
         read.await.map(drop).map_err(|error| self.failed("read a key", &error))
     }
 }

@@ -21,7 +21,6 @@ use std::sync::atomic::AtomicU64;
 
 use eyrie_api::backoff::Backoff;
 use eyrie_api::client::CallError;
-use eyrie_api::pb::kv_client::KvClient;
 use eyrie_api::pb::watch_client::WatchClient;
 use eyrie_api::pb::watch_request::RequestUnion;
 use eyrie_api::pb::{
@@ -404,7 +403,7 @@ impl WatchTask {
     /// The cheapest read request: a single key that is unlikely to exist.
     async fn ask(&self, revision: i64) -> Result<RangeResponse, CallError> {
         let request = RangeRequest { key: vec![0].into(), revision, ..RangeRequest::default() };
-        self.source.read(request, |channel, request| async move { KvClient::new(channel).range(request).await }).await
+        self.source.read(request).await
     }
 
     fn is_ours(&self, response: &RangeResponse) -> Result<(), End> {

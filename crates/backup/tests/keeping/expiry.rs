@@ -13,7 +13,7 @@ use eyrie_backup::verify::{CheckDepth, Options, verify};
 use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
 use eyrie_object_storage::bucket::{Action, Bucket};
 
-use crate::sample::{HOUR, Sample, contents, copy_of, now};
+use super::sample::{HOUR, Sample, contents, copy_of, now};
 
 /// Twelve days with a full snapshot each, an object each that the next day no longer needs, and an orphaned file.
 async fn archive() -> Sample {

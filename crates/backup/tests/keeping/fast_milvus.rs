@@ -15,8 +15,8 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::time::TimeMs;
 use prost::Message;
 
+use super::sample::now;
 use crate::common::manifest::Manifest;
-use crate::sample::now;
 
 /// States of a segment, as numbered by Milvus.
 const GROWING: i32 = 2;

@@ -12,7 +12,7 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 
-use crate::sample::{HOUR, Sample, contents, copy_of};
+use super::sample::{HOUR, Sample, contents, copy_of};
 
 /// Three index files and two chains; the names have unusual characters.
 async fn archive(sample: &mut Sample) {
@@ -224,7 +224,7 @@ async fn an_answer_that_is_cut_off_is_no_damage() {
 async fn damaged_objects_are_copied_anew_and_those_that_are_nowhere_are_named() {
     let mut sample = Sample::open(50).await;
     archive(&mut sample).await;
-    let milvus = crate::sample::hasty();
+    let milvus = super::sample::hasty();
     for name in ["files/a", "files/e"] {
         milvus.put(name, format!("the object {name}")).await.unwrap();
     }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use eyrie_api::client::{Address, Client, Config as ClientConfig, Repeat, Tls, TlsFiles, User};
 use eyrie_api::pb::auth_client::AuthClient;
-use eyrie_api::pb::kv_client::KvClient;
 use eyrie_api::pb::{AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest};
 use eyrie_archive::record::GapCause;
 use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Revision, Scope};
@@ -252,8 +251,7 @@ async fn put(client: &Client, value: &str) -> i64 {
     for tries in 0.. {
         let request = PutRequest { key: "a".into(), value: value.to_owned().into(), ..PutRequest::default() };
         let limit = Some(tokio::time::Instant::now() + Duration::from_secs(5));
-        let send = |channel, request| async move { KvClient::new(channel).put(request).await };
-        match client.call(limit, Repeat::Write, request, send).await {
+        match client.call(limit, Repeat::Write, request).await {
             Ok(answer) => return answer.header.unwrap().revision,
             Err(error) => assert!(tries < 100, "{}", error.text()),
         }

@@ -26,8 +26,8 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::bucket::faults::FaultInjector;
 use eyrie_object_storage::crypto::Recipients;
 
-use crate::fast_milvus::{Chance, Milvus};
-use crate::sample::{HOUR, hasty, now, stored_full};
+use super::fast_milvus::{Chance, Milvus};
+use super::sample::{HOUR, hasty, now, stored_full};
 
 const HISTORIES: [u64; 2] = [250, 10_000];
 const STEPS: u64 = 80;

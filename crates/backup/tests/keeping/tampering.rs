@@ -13,7 +13,7 @@ use eyrie_backup::verify::{CheckDepth, Options, Report, record, verify};
 use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
 use eyrie_object_storage::bucket::{Action, Bucket};
 
-use crate::sample::{Sample, contents, copy_of};
+use super::sample::{Sample, contents, copy_of};
 
 /// Two chains, three objects, an old checkpoint and a newer one.
 async fn archive() -> Sample {

@@ -8,8 +8,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use eyrie_api::client::{Address, CallError, Client, Config, Deadline, Page, Repeat, page};
 use eyrie_api::etcdserverpb::alarm_request::AlarmAction;
-use eyrie_api::etcdserverpb::cluster_client::ClusterClient;
-use eyrie_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use eyrie_api::etcdserverpb::{AlarmRequest, AlarmType, Member, MemberListRequest, StatusRequest};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -99,9 +97,7 @@ async fn first_response(client: &Client) -> Option<(Client, Vec<Member>)> {
 /// The cluster's member list; `None` if the endpoint does not return it.
 async fn members_listed(client: &Client) -> Option<Vec<Member>> {
     let request = MemberListRequest { linearizable: false };
-    let listed = client.call(deadline(), Repeat::Read, request, |channel, request| async move {
-        ClusterClient::new(channel).member_list(request).await
-    });
+    let listed = client.call(deadline(), Repeat::Read, request);
     listed.await.ok().map(|listed| listed.members)
 }
 
@@ -119,9 +115,7 @@ fn as_listed(member: &Member) -> Listed {
 /// The active alarms: member id and type.
 async fn alarms(client: &Client) -> Vec<(u64, String)> {
     let request = AlarmRequest { action: AlarmAction::Get.into(), member_id: 0, alarm: AlarmType::None.into() };
-    let alarms = client.call(deadline(), Repeat::Read, request, |channel, request| async move {
-        MaintenanceClient::new(channel).alarm(request).await
-    });
+    let alarms = client.call(deadline(), Repeat::Read, request);
     let kind = |alarm| AlarmType::try_from(alarm).map_or("UNKNOWN", |alarm| alarm.as_str_name()).to_owned();
     let alarms = alarms.await.map(|alarms| alarms.alarms).unwrap_or_default();
     alarms.into_iter().map(|alarm| (alarm.member_id, kind(alarm.alarm))).collect()
@@ -170,9 +164,7 @@ fn unwrapped(trouble: &str) -> &str {
 }
 
 async fn ask(client: &Client) -> Result<MemberStatus, String> {
-    let reply = client.call(deadline(), Repeat::Read, StatusRequest {}, |channel, request| async move {
-        MaintenanceClient::new(channel).status(request).await
-    });
+    let reply = client.call(deadline(), Repeat::Read, StatusRequest {});
     let reply = reply.await.map_err(|error| plain(&error))?;
     let header = reply.header.unwrap_or_default();
     Ok(MemberStatus {

@@ -2,7 +2,6 @@
 
 use eyrie_api::client::{Client, Repeat};
 use eyrie_api::etcdserverpb::RangeRequest;
-use eyrie_api::etcdserverpb::kv_client::KvClient;
 use eyrie_api::mvccpb::KeyValue;
 use eyrie_milvus::{Catalog, Description, Layout};
 
@@ -87,9 +86,7 @@ fn spans(meta: &str) -> Vec<Span> {
 
 async fn count(client: &Client, span: &Span) -> Option<i64> {
     let request = RangeRequest { count_only: true, ..request(span) };
-    let reply = client.call(deadline(), Repeat::Read, request, |channel, request| async move {
-        KvClient::new(channel).range(request).await
-    });
+    let reply = client.call(deadline(), Repeat::Read, request);
     reply.await.ok().map(|reply| reply.count)
 }
 

@@ -1,7 +1,6 @@
 //! `auth enable`, `disable`, `status`.
 
 use eyrie_api::client::{CallError, Client, Deadline, Repeat};
-use eyrie_api::etcdserverpb::auth_client::AuthClient;
 use eyrie_api::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthStatusRequest, AuthUserGrantRoleRequest,
 };
@@ -32,33 +31,19 @@ pub(crate) async fn enable(mut context: Context) -> Done {
 }
 
 async fn ask_enable(client: &Client, deadline: Deadline) -> Result<(), CallError> {
-    client
-        .call(deadline, Repeat::Write, AuthEnableRequest {}, |channel, request| async move {
-            AuthClient::new(channel).auth_enable(request).await
-        })
-        .await
-        .map(drop)
+    client.call(deadline, Repeat::Write, AuthEnableRequest {}).await.map(drop)
 }
 
 async fn give_root_role(link: &Link, deadline: Deadline) -> Done {
     let request = AuthRoleAddRequest { name: "root".into() };
-    let added = link
-        .client
-        .call(deadline, Repeat::Write, request, |channel, request| async move {
-            AuthClient::new(channel).role_add(request).await
-        })
-        .await;
+    let added = link.client.call(deadline, Repeat::Write, request).await;
     match added {
         Ok(_) => {}
         Err(error) if error.message() == ROLE_EXISTS => {}
         Err(error) => return Err(error.into()),
     }
     let request = AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
-    link.client
-        .call(deadline, Repeat::Write, request, |channel, request| async move {
-            AuthClient::new(channel).user_grant_role(request).await
-        })
-        .await?;
+    link.client.call(deadline, Repeat::Write, request).await?;
     Ok(())
 }
 
@@ -68,11 +53,7 @@ pub(crate) async fn disable(mut context: Context) -> Done {
         return Err(Failure::args("auth disable command does not accept any arguments"));
     }
     let link = context.connect().await?;
-    link.client
-        .call(link.deadline(), Repeat::Write, AuthDisableRequest {}, |channel, request| async move {
-            AuthClient::new(channel).auth_disable(request).await
-        })
-        .await?;
+    link.client.call(link.deadline(), Repeat::Write, AuthDisableRequest {}).await?;
     line("Authentication Disabled");
     Ok(())
 }
@@ -83,11 +64,6 @@ pub(crate) async fn status(mut context: Context) -> Done {
         return Err(Failure::args("auth status command does not accept any arguments"));
     }
     let link = context.connect().await?;
-    let reply = link
-        .client
-        .call(link.deadline(), Repeat::Read, AuthStatusRequest {}, |channel, request| async move {
-            AuthClient::new(channel).auth_status(request).await
-        })
-        .await?;
+    let reply = link.client.call(link.deadline(), Repeat::Read, AuthStatusRequest {}).await?;
     link.printer.auth_status(&reply)
 }

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eyrie_api::client::{Client, Repeat};
-use eyrie_api::etcdserverpb::kv_client::KvClient;
 use eyrie_api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
@@ -179,12 +178,7 @@ fn load(context: &Context, sizes: [(u64, usize); 4]) -> Result<Load, Failure> {
 async fn refuse_keys(link: &Link, prefix: &[u8]) -> Done {
     let (key, range_end) = prefix_range(prefix);
     let request = RangeRequest { key, range_end, limit: 1, ..RangeRequest::default() };
-    let reply = link
-        .client
-        .call(link.deadline(), Repeat::Read, request, |channel, request| async move {
-            KvClient::new(channel).range(request).await
-        })
-        .await?;
+    let reply = link.client.call(link.deadline(), Repeat::Read, request).await?;
     if reply.kvs.is_empty() {
         return Ok(());
     }
@@ -214,11 +208,7 @@ async fn write(clients: Vec<Arc<Client>>, puts: mpsc::Receiver<PutRequest>) -> V
             loop {
                 let Some(put) = puts.lock().await.recv().await else { return outcomes };
                 let began = Instant::now();
-                let reply = client
-                    .call(None, Repeat::Write, put, |channel, request| async move {
-                        KvClient::new(channel).put(request).await
-                    })
-                    .await;
+                let reply = client.call(None, Repeat::Write, put).await;
                 outcomes.push(Outcome { took: began.elapsed(), error: reply.err().map(|error| error.text()) });
             }
         });
@@ -241,21 +231,12 @@ async fn clean_up(context: &Context, link: &Link, prefix: &[u8]) -> Done {
     let deadline = || Some(Instant::now() + CLEANUP);
     let (key, range_end) = prefix_range(prefix);
     let request = DeleteRangeRequest { key, range_end, prev_kv: false };
-    let deleted = link
-        .client
-        .call(deadline(), Repeat::Write, request, |channel, request| async move {
-            KvClient::new(channel).delete_range(request).await
-        })
-        .await?;
+    let deleted = link.client.call(deadline(), Repeat::Write, request).await?;
     let revision = deleted.header.map(|header| header.revision).unwrap_or_default();
     if context.parsed.bool("auto-compact") {
         line(format!("Compacting with revision {revision}"));
         let request = CompactionRequest { revision, physical: true };
-        link.client
-            .call(deadline(), Repeat::Write, request, |channel, request| async move {
-                KvClient::new(channel).compact(request).await
-            })
-            .await?;
+        link.client.call(deadline(), Repeat::Write, request).await?;
         line(format!("Compacted with revision {revision}"));
     }
     if context.parsed.bool("auto-defrag") {

@@ -5,7 +5,6 @@
 use bytes::Bytes;
 use eyrie_api::client::{CallError, Client, Deadline, Repeat};
 use eyrie_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use eyrie_api::etcdserverpb::kv_client::KvClient;
 use eyrie_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use eyrie_api::etcdserverpb::request_op::Request;
 use eyrie_api::etcdserverpb::response_op::Response;
@@ -120,21 +119,11 @@ pub(crate) async fn read(client: &Client, key: &Bytes) -> Result<RangeResponse, 
 /// The delete failed.
 pub(crate) async fn leave(client: &Client, place: &Place, deadline: Deadline) -> Result<(), CallError> {
     let request = DeleteRangeRequest { key: place.key.clone(), ..DeleteRangeRequest::default() };
-    client
-        .call(deadline, Repeat::Write, request, |channel, request| async move {
-            KvClient::new(channel).delete_range(request).await
-        })
-        .await
-        .map(drop)
+    client.call(deadline, Repeat::Write, request).await.map(drop)
 }
 
 async fn range(client: &Client, request: RangeRequest) -> Result<RangeResponse, CallError> {
-    let max = client.reply_bytes_max();
-    client
-        .call(None, Repeat::Read, request, |channel, request| async move {
-            KvClient::new(channel).max_decoding_message_size(max).range(request).await
-        })
-        .await
+    client.call(None, Repeat::Read, request).await
 }
 
 /// Sends a transaction.
@@ -142,12 +131,7 @@ async fn range(client: &Client, request: RangeRequest) -> Result<RangeResponse, 
 /// # Errors
 /// The request failed.
 pub(crate) async fn txn(client: &Client, request: TxnRequest) -> Result<TxnResponse, CallError> {
-    let max = client.reply_bytes_max();
-    client
-        .call(None, Repeat::Write, request, |channel, request| async move {
-            KvClient::new(channel).max_decoding_message_size(max).txn(request).await
-        })
-        .await
+    client.call(None, Repeat::Write, request).await
 }
 
 fn created_at(key: &Bytes, revision: i64) -> Compare {

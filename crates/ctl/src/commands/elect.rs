@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use eyrie_api::client::{CallError, Repeat, Session};
-use eyrie_api::etcdserverpb::kv_client::KvClient;
 use eyrie_api::etcdserverpb::{PutRequest, WatchCreateRequest};
 use eyrie_api::mvccpb::event::EventType;
 
@@ -65,10 +64,7 @@ async fn campaign(link: &Link, mut session: Session, name: &[u8], proposal: &[u8
 async fn proclaim(link: &Link, key: &Bytes, proposal: &[u8], lease: i64) -> Result<(), CallError> {
     let request =
         PutRequest { key: key.clone(), value: Bytes::copy_from_slice(proposal), lease, ..PutRequest::default() };
-    link.client
-        .call(None, Repeat::Write, request, |channel, request| async move { KvClient::new(channel).put(request).await })
-        .await
-        .map(drop)
+    link.client.call(None, Repeat::Write, request).await.map(drop)
 }
 
 /// Prints every leader and its proposals.

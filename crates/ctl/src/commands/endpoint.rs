@@ -5,8 +5,6 @@ use std::time::Duration;
 
 use eyrie_api::client::{Address, CallError, Client, Config, Deadline, Repeat};
 use eyrie_api::etcdserverpb::alarm_request::AlarmAction;
-use eyrie_api::etcdserverpb::kv_client::KvClient;
-use eyrie_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use eyrie_api::etcdserverpb::{
     AlarmRequest, AlarmResponse, AlarmType, HashKvRequest, RangeRequest, StatusRequest, StatusResponse,
 };
@@ -61,11 +59,7 @@ pub(crate) async fn status(mut context: Context) -> Done {
 /// # Errors
 /// The request failed.
 pub(crate) async fn ask_status(client: &Client, deadline: Deadline) -> Result<StatusResponse, CallError> {
-    client
-        .call(deadline, Repeat::Read, StatusRequest {}, |channel, request| async move {
-            MaintenanceClient::new(channel).status(request).await
-        })
-        .await
+    client.call(deadline, Repeat::Read, StatusRequest {}).await
 }
 
 /// `endpoint hashkv`
@@ -75,13 +69,7 @@ pub(crate) async fn hash_kv(mut context: Context) -> Done {
     let mut hashes = Vec::new();
     let mut last_error = None;
     for endpoint in chosen(&context, &link).await? {
-        let reply = link
-            .client
-            .to_endpoint(endpoint.clone())
-            .call(link.deadline(), Repeat::Read, request, |channel, request| async move {
-                MaintenanceClient::new(channel).hash_kv(request).await
-            })
-            .await;
+        let reply = link.client.to_endpoint(endpoint.clone()).call(link.deadline(), Repeat::Read, request).await;
         match reply {
             Ok(reply) => hashes.push((endpoint.typed().to_owned(), reply)),
             Err(error) => {
@@ -132,12 +120,7 @@ async fn probe(config: Config, timeout: Duration) -> Health {
     let began = Instant::now();
     let deadline = Some(began + timeout);
     let request = RangeRequest { key: "health".into(), ..RangeRequest::default() };
-    let read =
-        client
-            .call(deadline, Repeat::Read, request, |channel, request| async move {
-                KvClient::new(channel).range(request).await
-            })
-            .await;
+    let read = client.call(deadline, Repeat::Read, request).await;
     let mut health = Health { endpoint, healthy: false, took: began.elapsed(), error: String::new() };
     match read {
         Err(error) if error.message() != DENIED => health.error = error.text(),
@@ -156,11 +139,7 @@ async fn probe(config: Config, timeout: Duration) -> Health {
 /// The request failed.
 pub(crate) async fn alarms(client: &Client, deadline: Deadline) -> Result<AlarmResponse, CallError> {
     let request = AlarmRequest { action: AlarmAction::Get as i32, member_id: 0, alarm: AlarmType::None as i32 };
-    client
-        .call(deadline, Repeat::Read, request, |channel, request| async move {
-            MaintenanceClient::new(channel).alarm(request).await
-        })
-        .await
+    client.call(deadline, Repeat::Read, request).await
 }
 
 fn alarm_text(reply: &AlarmResponse) -> String {

@@ -22,10 +22,7 @@ pub(crate) async fn get(mut context: Context) -> Done {
             None => reply.await?,
         }
     } else {
-        let max = link.client.reply_bytes_max();
-        let reply = link.client.call(link.deadline(), Repeat::Read, request, |channel, request| async move {
-            KvClient::new(channel).max_decoding_message_size(max).range(request).await
-        });
+        let reply = link.client.call(link.deadline(), Repeat::Read, request);
         reply.await?
     };
     if context.parsed.bool("count-only") && link.printer.format() != "fields" {
@@ -59,13 +56,7 @@ async fn stream(client: &Client, deadline: Deadline, request: RangeRequest) -> R
 pub(crate) async fn put(mut context: Context) -> Done {
     let request = range::put(&context.parsed, std::io::stdin().lock())?;
     let link = context.connect().await?;
-    let max = link.client.reply_bytes_max();
-    let reply = link
-        .client
-        .call(link.deadline(), Repeat::Write, request, |channel, request| async move {
-            KvClient::new(channel).max_decoding_message_size(max).put(request).await
-        })
-        .await?;
+    let reply = link.client.call(link.deadline(), Repeat::Write, request).await?;
     link.printer.put(&reply)
 }
 
@@ -73,13 +64,7 @@ pub(crate) async fn put(mut context: Context) -> Done {
 pub(crate) async fn del(mut context: Context) -> Done {
     let request = range::del(&context.parsed)?;
     let link = context.connect().await?;
-    let max = link.client.reply_bytes_max();
-    let reply = link
-        .client
-        .call(link.deadline(), Repeat::Write, request, |channel, request| async move {
-            KvClient::new(channel).max_decoding_message_size(max).delete_range(request).await
-        })
-        .await?;
+    let reply = link.client.call(link.deadline(), Repeat::Write, request).await?;
     link.printer.del(&reply)
 }
 
@@ -91,11 +76,7 @@ pub(crate) async fn compaction(mut context: Context) -> Done {
     let revision = number::parse_int(&context.parsed.arg(0), 10).map_err(Failure::error)?;
     let request = CompactionRequest { revision, physical: context.parsed.bool("physical") };
     let link = context.connect().await?;
-    link.client
-        .call(link.deadline(), Repeat::Write, request, |channel, request| async move {
-            KvClient::new(channel).compact(request).await
-        })
-        .await?;
+    link.client.call(link.deadline(), Repeat::Write, request).await?;
     line(format!("compacted revision {revision}"));
     Ok(())
 }

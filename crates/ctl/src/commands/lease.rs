@@ -24,15 +24,9 @@ pub(crate) async fn grant(mut context: Context) -> Done {
     }
     let ttl = number::parse_int(&context.parsed.arg(0), 10).map_err(|why| Failure::args(format!("bad TTL ({why})")))?;
     let link = context.connect().await?;
-    let reply = link
-        .client
-        .call(link.deadline(), Repeat::Write, LeaseGrantRequest { ttl, id: 0 }, |channel, request| async move {
-            LeaseClient::new(channel).lease_grant(request).await
-        })
-        .await
-        .map_err(|error| Failure {
-            note: error.note(),
-            ..Failure::error(format!("failed to grant lease ({})", error.text()))
+    let reply =
+        link.client.call(link.deadline(), Repeat::Write, LeaseGrantRequest { ttl, id: 0 }).await.map_err(|error| {
+            Failure { note: error.note(), ..Failure::error(format!("failed to grant lease ({})", error.text())) }
         })?;
     link.printer.grant(&reply)
 }
@@ -44,16 +38,9 @@ pub(crate) async fn revoke(mut context: Context) -> Done {
     }
     let id = lease_id(&context)?;
     let link = context.connect().await?;
-    let reply = link
-        .client
-        .call(link.deadline(), Repeat::Write, LeaseRevokeRequest { id }, |channel, request| async move {
-            LeaseClient::new(channel).lease_revoke(request).await
-        })
-        .await
-        .map_err(|error| Failure {
-            note: error.note(),
-            ..Failure::error(format!("failed to revoke lease ({})", error.text()))
-        })?;
+    let reply = link.client.call(link.deadline(), Repeat::Write, LeaseRevokeRequest { id }).await.map_err(|error| {
+        Failure { note: error.note(), ..Failure::error(format!("failed to revoke lease ({})", error.text())) }
+    })?;
     link.printer.revoke(id, &reply)
 }
 
@@ -65,12 +52,9 @@ pub(crate) async fn time_to_live(mut context: Context) -> Done {
     let keys = context.parsed.bool("keys");
     let link = context.connect().await?;
     let request = LeaseTimeToLiveRequest { id: lease_id(&context)?, keys };
-    let max = link.client.reply_bytes_max();
     let reply = link
         .client
-        .call(None, Repeat::Read, request, |channel, request| async move {
-            LeaseClient::new(channel).max_decoding_message_size(max).lease_time_to_live(request).await
-        })
+        .call(None, Repeat::Read, request)
         .await
         .map_err(|error| Failure::new(exit::BAD_CONNECTION, error.text()))?;
     link.printer.time_to_live(&reply, keys)
@@ -79,12 +63,9 @@ pub(crate) async fn time_to_live(mut context: Context) -> Done {
 /// `lease list`
 pub(crate) async fn list(mut context: Context) -> Done {
     let link = context.connect().await?;
-    let max = link.client.reply_bytes_max();
     let reply = link
         .client
-        .call(None, Repeat::Read, LeaseLeasesRequest {}, |channel, request| async move {
-            LeaseClient::new(channel).max_decoding_message_size(max).lease_leases(request).await
-        })
+        .call(None, Repeat::Read, LeaseLeasesRequest {})
         .await
         .map_err(|error| Failure::new(exit::BAD_CONNECTION, error.text()))?;
     link.printer.leases(&reply)

@@ -3,7 +3,6 @@
 use eyrie_api::client::{CallError, Client, Deadline, Repeat};
 use eyrie_api::etcdserverpb::alarm_request::AlarmAction;
 use eyrie_api::etcdserverpb::downgrade_request::DowngradeAction;
-use eyrie_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use eyrie_api::etcdserverpb::{AlarmRequest, AlarmType, DefragmentRequest, DowngradeRequest, MoveLeaderRequest};
 
 use super::endpoint::{alarms, ask_status, chosen};
@@ -34,12 +33,7 @@ pub(crate) async fn alarm_disarm(mut context: Context) -> Done {
     for alarm in &shown.alarms {
         let request =
             AlarmRequest { action: AlarmAction::Deactivate as i32, member_id: alarm.member_id, alarm: alarm.alarm };
-        let reply = link
-            .client
-            .call(deadline, Repeat::Write, request, |channel, request| async move {
-                MaintenanceClient::new(channel).alarm(request).await
-            })
-            .await?;
+        let reply = link.client.call(deadline, Repeat::Write, request).await?;
         lowered.extend(reply.alarms);
     }
     // The result combines several responses, so no header applies; etcdctl prints none either.
@@ -78,12 +72,7 @@ pub(crate) async fn defrag(mut context: Context) -> Done {
 /// # Errors
 /// The request failed.
 pub(crate) async fn ask_defrag(client: &Client, deadline: Deadline) -> Result<(), CallError> {
-    client
-        .call(deadline, Repeat::Write, DefragmentRequest {}, |channel, request| async move {
-            MaintenanceClient::new(channel).defragment(request).await
-        })
-        .await
-        .map(drop)
+    client.call(deadline, Repeat::Write, DefragmentRequest {}).await.map(drop)
 }
 
 /// `move-leader ID`
@@ -100,11 +89,7 @@ pub(crate) async fn move_leader(mut context: Context) -> Done {
         if status.header.map(|header| header.member_id) != Some(status.leader) {
             continue;
         }
-        let reply = client
-            .call(deadline, Repeat::Write, MoveLeaderRequest { target_id }, |channel, request| async move {
-                MaintenanceClient::new(channel).move_leader(request).await
-            })
-            .await?;
+        let reply = client.call(deadline, Repeat::Write, MoveLeaderRequest { target_id }).await?;
         return link.printer.move_leader(status.leader, target_id, &reply);
     }
     let endpoints: Vec<&str> = link.client.endpoints().iter().map(|endpoint| endpoint.typed()).collect();
@@ -140,11 +125,6 @@ fn target_version(context: &Context) -> Result<String, Failure> {
 async fn downgrade(mut context: Context, action: DowngradeAction, version: String, done: &str) -> Done {
     let link = context.connect().await?;
     let request = DowngradeRequest { action: action as i32, version };
-    let reply = link
-        .client
-        .call(link.deadline(), Repeat::Write, request, |channel, request| async move {
-            MaintenanceClient::new(channel).downgrade(request).await
-        })
-        .await?;
+    let reply = link.client.call(link.deadline(), Repeat::Write, request).await?;
     link.printer.downgrade(done, &reply)
 }

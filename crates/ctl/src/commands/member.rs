@@ -1,7 +1,6 @@
 //! `member list`, `add`, `remove`, `update`, `promote`.
 
 use eyrie_api::client::{CallError, Client, Deadline, Repeat};
-use eyrie_api::etcdserverpb::cluster_client::ClusterClient;
 use eyrie_api::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
     MemberRemoveRequest, MemberUpdateRequest,
@@ -30,11 +29,7 @@ pub(crate) async fn members(client: &Client, deadline: Deadline) -> Result<Membe
 }
 
 async fn ask_members(client: &Client, deadline: Deadline, linearizable: bool) -> Result<MemberListResponse, CallError> {
-    client
-        .call(deadline, Repeat::Read, MemberListRequest { linearizable }, |channel, request| async move {
-            ClusterClient::new(channel).member_list(request).await
-        })
-        .await
+    client.call(deadline, Repeat::Read, MemberListRequest { linearizable }).await
 }
 
 /// `member add NAME --peer-urls=…`
@@ -50,12 +45,7 @@ pub(crate) async fn add(mut context: Context) -> Done {
     let link = context.connect().await?;
     crate::peer_urls::parse(&peer_ur_ls).map_err(Failure::error)?;
     let request = MemberAddRequest { peer_ur_ls, is_learner: context.parsed.bool("learner") };
-    let reply = link
-        .client
-        .call(link.deadline(), Repeat::Write, request, |channel, request| async move {
-            ClusterClient::new(channel).member_add(request).await
-        })
-        .await?;
+    let reply = link.client.call(link.deadline(), Repeat::Write, request).await?;
     link.printer.member_add(&reply)?;
     if link.printer.format() == "simple" {
         advise(&name, settled_members(&link, &reply).await?, &reply);
@@ -94,12 +84,7 @@ fn advise(name: &str, members: Vec<Member>, added: &MemberAddResponse) {
 pub(crate) async fn remove(mut context: Context) -> Done {
     let id = member_id(&context)?;
     let link = context.connect().await?;
-    let reply = link
-        .client
-        .call(link.deadline(), Repeat::Write, MemberRemoveRequest { id }, |channel, request| async move {
-            ClusterClient::new(channel).member_remove(request).await
-        })
-        .await?;
+    let reply = link.client.call(link.deadline(), Repeat::Write, MemberRemoveRequest { id }).await?;
     link.printer.member_remove(id, &reply)
 }
 
@@ -110,12 +95,7 @@ pub(crate) async fn update(mut context: Context) -> Done {
     let link = context.connect().await?;
     crate::peer_urls::parse(&peer_ur_ls).map_err(Failure::error)?;
     let request = MemberUpdateRequest { id, peer_ur_ls };
-    let reply = link
-        .client
-        .call(link.deadline(), Repeat::Write, request, |channel, request| async move {
-            ClusterClient::new(channel).member_update(request).await
-        })
-        .await?;
+    let reply = link.client.call(link.deadline(), Repeat::Write, request).await?;
     link.printer.member_update(id, &reply)
 }
 
@@ -123,12 +103,7 @@ pub(crate) async fn update(mut context: Context) -> Done {
 pub(crate) async fn promote(mut context: Context) -> Done {
     let id = member_id(&context)?;
     let link = context.connect().await?;
-    let reply = link
-        .client
-        .call(link.deadline(), Repeat::Write, MemberPromoteRequest { id }, |channel, request| async move {
-            ClusterClient::new(channel).member_promote(request).await
-        })
-        .await?;
+    let reply = link.client.call(link.deadline(), Repeat::Write, MemberPromoteRequest { id }).await?;
     link.printer.member_promote(id, &reply)
 }
 

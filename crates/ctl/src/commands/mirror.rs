@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eyrie_api::client::{Address, CallError, Client, Config, Repeat, Tls, TlsFiles};
-use eyrie_api::etcdserverpb::kv_client::KvClient;
 use eyrie_api::etcdserverpb::request_op::Request;
 use eyrie_api::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchResponse,
@@ -100,13 +99,7 @@ async fn copy(link: &Link, to: &Client, names: &Names, total: &AtomicI64) -> Res
     while let Some(kvs) = pairs.next().await? {
         for kv in kvs {
             let put = PutRequest { key: names.renamed(&kv.key), value: kv.value, ..PutRequest::default() };
-            to.call(
-                None,
-                Repeat::Write,
-                put,
-                |channel, request| async move { KvClient::new(channel).put(request).await },
-            )
-            .await?;
+            to.call(None, Repeat::Write, put).await?;
             total.fetch_add(1, Ordering::Relaxed);
         }
     }

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use eyrie_api::authpb::Permission;
 use eyrie_api::authpb::permission::Type;
 use eyrie_api::client::{CallError, Client, Repeat};
-use eyrie_api::etcdserverpb::auth_client::AuthClient;
 use eyrie_api::etcdserverpb::{
     AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest, AuthRoleGetResponse, AuthRoleGrantPermissionRequest,
     AuthRoleListRequest, AuthRoleRevokePermissionRequest,
@@ -20,12 +19,7 @@ pub(crate) async fn add(mut context: Context) -> Done {
     let name = one_name(&context, "role add command requires role name as its argument")?;
     let link = context.connect().await?;
     let request = AuthRoleAddRequest { name: name.clone() };
-    let reply = link
-        .client
-        .call(None, Repeat::Write, request, |channel, request| async move {
-            AuthClient::new(channel).role_add(request).await
-        })
-        .await?;
+    let reply = link.client.call(None, Repeat::Write, request).await?;
     link.printer.role_add(&name, &reply)
 }
 
@@ -34,12 +28,7 @@ pub(crate) async fn delete(mut context: Context) -> Done {
     let name = one_name(&context, "role delete command requires role name as its argument")?;
     let link = context.connect().await?;
     let request = AuthRoleDeleteRequest { role: name.clone() };
-    let reply = link
-        .client
-        .call(None, Repeat::Write, request, |channel, request| async move {
-            AuthClient::new(channel).role_delete(request).await
-        })
-        .await?;
+    let reply = link.client.call(None, Repeat::Write, request).await?;
     link.printer.role_delete(&name, &reply)
 }
 
@@ -57,11 +46,7 @@ pub(crate) async fn get(mut context: Context) -> Done {
 /// The request failed.
 pub(crate) async fn ask_role(client: &Client, name: &str) -> Result<AuthRoleGetResponse, CallError> {
     let request = AuthRoleGetRequest { role: name.to_owned() };
-    client
-        .call(None, Repeat::Read, request, |channel, request| async move {
-            AuthClient::new(channel).role_get(request).await
-        })
-        .await
+    client.call(None, Repeat::Read, request).await
 }
 
 /// `role list`
@@ -70,12 +55,7 @@ pub(crate) async fn list(mut context: Context) -> Done {
         return Err(Failure::args("role list command requires no arguments"));
     }
     let link = context.connect().await?;
-    let reply = link
-        .client
-        .call(None, Repeat::Read, AuthRoleListRequest {}, |channel, request| async move {
-            AuthClient::new(channel).role_list(request).await
-        })
-        .await?;
+    let reply = link.client.call(None, Repeat::Read, AuthRoleListRequest {}).await?;
     link.printer.role_list(&reply)
 }
 
@@ -97,12 +77,7 @@ pub(crate) async fn grant_permission(mut context: Context) -> Done {
     let link = context.connect().await?;
     let perm = Some(Permission { perm_type: kind as i32, key, range_end });
     let request = AuthRoleGrantPermissionRequest { name: name.clone(), perm };
-    let reply = link
-        .client
-        .call(None, Repeat::Write, request, |channel, request| async move {
-            AuthClient::new(channel).role_grant_permission(request).await
-        })
-        .await?;
+    let reply = link.client.call(None, Repeat::Write, request).await?;
     link.printer.role_grant(&name, &reply)
 }
 
@@ -118,12 +93,7 @@ pub(crate) async fn revoke_permission(mut context: Context) -> Done {
     let link = context.connect().await?;
     let request =
         AuthRoleRevokePermissionRequest { role: role.clone(), key: key.clone(), range_end: range_end.clone() };
-    let reply = link
-        .client
-        .call(None, Repeat::Write, request, |channel, request| async move {
-            AuthClient::new(channel).role_revoke_permission(request).await
-        })
-        .await?;
+    let reply = link.client.call(None, Repeat::Write, request).await?;
     // If a single key was extended to a prefix, print the key as given.
     link.printer.role_revoke(&role, &key, &range_end, &reply)
 }

@@ -4,7 +4,6 @@ use std::io::BufRead;
 
 use eyrie_api::client::Repeat;
 use eyrie_api::etcdserverpb::TxnRequest;
-use eyrie_api::etcdserverpb::kv_client::KvClient;
 
 use super::txn_input::{comparison, operation};
 use crate::context::Context;
@@ -29,14 +28,8 @@ pub(crate) async fn run(mut context: Context) -> Done {
     let success = section(operation)?;
     prompt("failure requests (get, put, del):");
     let failure = section(operation)?;
-    let max = link.client.reply_bytes_max();
     // Like etcdctl, never retry a transaction, not even a read-only one.
-    let reply = link
-        .client
-        .call(None, Repeat::Write, TxnRequest { compare, success, failure }, |channel, request| async move {
-            KvClient::new(channel).max_decoding_message_size(max).txn(request).await
-        })
-        .await?;
+    let reply = link.client.call(None, Repeat::Write, TxnRequest { compare, success, failure }).await?;
     link.printer.txn(&reply)
 }
 

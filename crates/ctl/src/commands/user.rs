@@ -2,7 +2,6 @@
 
 use eyrie_api::authpb::UserAddOptions;
 use eyrie_api::client::Repeat;
-use eyrie_api::etcdserverpb::auth_client::AuthClient;
 use eyrie_api::etcdserverpb::{
     AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserDeleteRequest, AuthUserGetRequest,
     AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserRevokeRoleRequest,
@@ -22,12 +21,7 @@ pub(crate) async fn add(mut context: Context) -> Done {
     let link = context.connect().await?;
     let options = Some(UserAddOptions { no_password: context.parsed.bool("no-password") });
     let request = AuthUserAddRequest { name: name.clone(), password, options, hashed_password: String::new() };
-    let reply = link
-        .client
-        .call(None, Repeat::Write, request, |channel, request| async move {
-            AuthClient::new(channel).user_add(request).await
-        })
-        .await?;
+    let reply = link.client.call(None, Repeat::Write, request).await?;
     link.printer.user_add(&name, &reply)
 }
 
@@ -57,12 +51,7 @@ pub(crate) async fn delete(mut context: Context) -> Done {
     let name = one_name(&context, "user delete command requires user name as its argument")?;
     let link = context.connect().await?;
     let request = AuthUserDeleteRequest { name: name.clone() };
-    let reply = link
-        .client
-        .call(None, Repeat::Write, request, |channel, request| async move {
-            AuthClient::new(channel).user_delete(request).await
-        })
-        .await?;
+    let reply = link.client.call(None, Repeat::Write, request).await?;
     link.printer.user_delete(&name, &reply)
 }
 
@@ -71,12 +60,7 @@ pub(crate) async fn get(mut context: Context) -> Done {
     let name = one_name(&context, "user get command requires user name as its argument")?;
     let link = context.connect().await?;
     let request = AuthUserGetRequest { name: name.clone() };
-    let reply = link
-        .client
-        .call(None, Repeat::Read, request, |channel, request| async move {
-            AuthClient::new(channel).user_get(request).await
-        })
-        .await?;
+    let reply = link.client.call(None, Repeat::Read, request).await?;
     if !context.parsed.bool("detail") {
         return link.printer.user_get(&name, &reply);
     }
@@ -94,12 +78,7 @@ pub(crate) async fn list(mut context: Context) -> Done {
         return Err(Failure::args("user list command requires no arguments"));
     }
     let link = context.connect().await?;
-    let reply = link
-        .client
-        .call(None, Repeat::Read, AuthUserListRequest {}, |channel, request| async move {
-            AuthClient::new(channel).user_list(request).await
-        })
-        .await?;
+    let reply = link.client.call(None, Repeat::Read, AuthUserListRequest {}).await?;
     link.printer.user_list(&reply)
 }
 
@@ -112,12 +91,7 @@ pub(crate) async fn passwd(mut context: Context) -> Done {
     };
     let link = context.connect().await?;
     let request = AuthUserChangePasswordRequest { name, password, hashed_password: String::new() };
-    let reply = link
-        .client
-        .call(None, Repeat::Write, request, |channel, request| async move {
-            AuthClient::new(channel).user_change_password(request).await
-        })
-        .await?;
+    let reply = link.client.call(None, Repeat::Write, request).await?;
     link.printer.user_password(&reply)
 }
 
@@ -129,12 +103,7 @@ pub(crate) async fn grant_role(mut context: Context) -> Done {
     let (user, role) = (context.parsed.arg(0), context.parsed.arg(1));
     let link = context.connect().await?;
     let request = AuthUserGrantRoleRequest { user: user.clone(), role: role.clone() };
-    let reply = link
-        .client
-        .call(None, Repeat::Write, request, |channel, request| async move {
-            AuthClient::new(channel).user_grant_role(request).await
-        })
-        .await?;
+    let reply = link.client.call(None, Repeat::Write, request).await?;
     link.printer.user_grant(&user, &role, &reply)
 }
 
@@ -146,12 +115,7 @@ pub(crate) async fn revoke_role(mut context: Context) -> Done {
     let (user, role) = (context.parsed.arg(0), context.parsed.arg(1));
     let link = context.connect().await?;
     let request = AuthUserRevokeRoleRequest { name: user.clone(), role: role.clone() };
-    let reply = link
-        .client
-        .call(None, Repeat::Write, request, |channel, request| async move {
-            AuthClient::new(channel).user_revoke_role(request).await
-        })
-        .await?;
+    let reply = link.client.call(None, Repeat::Write, request).await?;
     link.printer.user_revoke(&user, &role, &reply)
 }
 

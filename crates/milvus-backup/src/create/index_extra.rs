@@ -14,7 +14,6 @@ use eyrie_api::client::{Address, CallError, Client, Config, Repeat, Tls, TlsFile
 use eyrie_api::milvus::FieldSchema;
 use eyrie_api::milvus_log::{FieldIndex, SegmentInfo};
 use eyrie_api::pb::RangeRequest;
-use eyrie_api::pb::kv_client::KvClient;
 use eyrie_milvus::logical::meta::{BackupInfo, CollectionBackup, IndexInfo};
 use eyrie_object_storage::progress::Reporter;
 use prost::Message;
@@ -62,7 +61,7 @@ impl IndexExtra {
         let addresses = settings.endpoints.iter().map(Address::new).collect();
         let user = settings.user.as_ref();
         let user = user.map(|(name, password)| User { name: name.clone(), password: password.reveal().to_owned() });
-        let client = Client::new(Config { user, ..Config::new(addresses, tls) });
+        let client = Client::new(Config { user, reply_bytes_max: ETCD_ANSWER_LEN_MAX, ..Config::new(addresses, tls) });
         let client = client.await.map_err(|error| unreadable(&endpoints, &error))?;
         let extra = IndexExtra { client, root: format!("{}/meta/", settings.root), endpoints };
         if extra.is_empty().await? {
@@ -79,9 +78,7 @@ impl IndexExtra {
         let request =
             RangeRequest { range_end: prefix_end(&key), key: key.into(), limit: 1, ..RangeRequest::default() };
         let deadline = Some(Instant::now() + ETCD_CALL_LIMIT);
-        let read = self.client.call(deadline, Repeat::Read, request, |channel, request| async move {
-            KvClient::new(channel).max_decoding_message_size(ETCD_ANSWER_LEN_MAX).range(request).await
-        });
+        let read = self.client.call(deadline, Repeat::Read, request);
         Ok(read.await.map_err(|error| unreadable(&self.endpoints, &error))?.kvs.is_empty())
     }
 

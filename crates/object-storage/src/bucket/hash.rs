@@ -30,6 +30,13 @@ impl Hash {
     }
 }
 
+/// The CRC-32C of a content with the checksum `sum`, followed by `bytes`. That of no content is 0.
+pub fn crc32c_append(sum: u32, bytes: &[u8]) -> u32 {
+    let mut digest = crc_fast::Digest::new_with_init_state(crc_fast::CrcAlgorithm::Crc32Iscsi, (!sum).into());
+    digest.update(bytes);
+    digest.finalize() as u32
+}
+
 /// Computes length, hash and checksum of a content.
 #[derive(Clone)]
 pub(super) struct Hasher {
@@ -47,7 +54,7 @@ enum State {
 impl Hasher {
     pub(super) fn update(&mut self, bytes: &[u8]) {
         self.len += bytes.len() as u64;
-        self.crc32c = crc32c::crc32c_append(self.crc32c, bytes);
+        self.crc32c = crc32c_append(self.crc32c, bytes);
         match &mut self.state {
             State::Sha256(hasher) => hasher.update(bytes),
             State::Blake3(hasher) => drop(hasher.update(bytes)),

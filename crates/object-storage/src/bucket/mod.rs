@@ -65,7 +65,7 @@ pub use self::config::BucketConfig;
 pub use self::copy::{Copied, CopyCheck};
 pub use self::error::Action;
 use self::error::StoreError;
-pub use self::hash::Hash;
+pub use self::hash::{Hash, crc32c_append};
 pub use self::http::cause;
 pub use self::key::Key;
 use self::memory::Memory;

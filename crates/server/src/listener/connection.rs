@@ -23,7 +23,7 @@ use crate::listener::pending::PendingConnections;
 use crate::listener::write_coalescing::CoalescingWriter;
 use crate::log_warn;
 use crate::telemetry::rate_limit::LogRateLimiter;
-use crate::tls::{ClientIdentity, ServerStream, ServerTls};
+use crate::tls::{ClientIdentity, ServerTls};
 
 /// One accepted connection.
 pub(super) enum Connection {
@@ -108,9 +108,10 @@ impl PollReadable for tokio::net::UnixStream {
 }
 
 /// A connection on which the client has sent its first byte.
-enum Handshaken<S> {
-    Plain(S),
-    Secure(Box<ServerStream<S>>, Option<ClientIdentity>),
+struct Handshaken {
+    /// Boxed, so that HTTP is compiled once for all kinds of sockets.
+    stream: Box<dyn eyrie_api::connection::Connection>,
+    identity: Option<ClientIdentity>,
 }
 
 /// Keeps the connection pending until the client has sent its first byte, then serves it.
@@ -123,12 +124,7 @@ async fn serve<S: PollReadable>(socket: S, from: &str, context: ConnectionContex
     };
     drop(slot);
     match handshake_result {
-        Ok(Some(Handshaken::Plain(socket))) => {
-            serve_http(TokioIo::new(AuthorityRewriter::new(socket)), None, &context).await
-        }
-        Ok(Some(Handshaken::Secure(stream, identity))) => {
-            serve_http(TokioIo::new(AuthorityRewriter::new(stream)), identity, &context).await
-        }
+        Ok(Some(handshaken)) => serve_http(handshaken, &context).await,
         Ok(None) => {}
         Err(error) => {
             if context.limits.rejections.allow() {
@@ -141,13 +137,13 @@ async fn serve<S: PollReadable>(socket: S, from: &str, context: ConnectionContex
 
 /// Waits for the first byte, and does the TLS handshake if the endpoint requires it. `None`: the client sent nothing,
 /// and the connection is closed.
-async fn handshake<S: PollReadable>(socket: S, endpoint: &EndpointShared) -> std::io::Result<Option<Handshaken<S>>> {
+async fn handshake<S: PollReadable>(socket: S, endpoint: &EndpointShared) -> std::io::Result<Option<Handshaken>> {
     // Before the first byte, no memory is allocated for the handshake.
     match tokio::time::timeout(FIRST_BYTE_TIMEOUT, socket.wait_readable()).await {
         Ok(readable) => readable?,
         Err(_) => return Ok(None),
     }
-    let Some(tls) = &endpoint.tls else { return Ok(Some(Handshaken::Plain(socket))) };
+    let Some(tls) = &endpoint.tls else { return Ok(Some(Handshaken { stream: Box::new(socket), identity: None })) };
     let timed_out =
         || std::io::Error::new(std::io::ErrorKind::TimedOut, format!("no handshake within {HANDSHAKE_TIMEOUT:?}"));
     let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(socket)).await;
@@ -158,14 +154,12 @@ async fn handshake<S: PollReadable>(socket: S, endpoint: &EndpointShared) -> std
         // Clients that only inspect the certificate disconnect here, which is not an error.
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::UnexpectedEof => Ok(None),
         Ok(Err(error)) => Err(error),
-        Ok(Ok(_)) => Ok(Some(Handshaken::Secure(stream, identity))),
+        Ok(Ok(_)) => Ok(Some(Handshaken { stream, identity })),
     }
 }
 
-async fn serve_http<I>(io: I, identity: Option<ClientIdentity>, context: &ConnectionContext)
-where
-    I: hyper::rt::Read + hyper::rt::Write + Unpin + Send + 'static,
-{
+async fn serve_http(Handshaken { stream, identity }: Handshaken, context: &ConnectionContext) {
+    let io = TokioIo::new(AuthorityRewriter::new(stream));
     let http2 = context.limits.http2;
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder

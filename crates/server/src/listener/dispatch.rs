@@ -105,11 +105,7 @@ impl Services {
     }
 
     /// Handles one gRPC request; one that still waits at shutdown fails with `Unavailable`.
-    async fn respond<B>(self, request: Request<B>) -> Response<Body>
-    where
-        B: http_body::Body<Data = bytes::Bytes> + Send + 'static,
-        B::Error: Into<tonic::codegen::StdError> + Send + 'static,
-    {
+    async fn respond(self, request: Request<Body>) -> Response<Body> {
         let stream_ends = stream_ends(request.uri().path());
         let ended = self.store.shared().lifecycle.reached(stream_ends.unwrap_or(Phase::Stopped));
         tokio::select! {
@@ -119,11 +115,7 @@ impl Services {
         }
     }
 
-    async fn handle<B>(mut self, request: Request<B>, stream_ends: Option<Phase>) -> Response<Body>
-    where
-        B: http_body::Body<Data = bytes::Bytes> + Send + 'static,
-        B::Error: Into<tonic::codegen::StdError> + Send + 'static,
-    {
+    async fn handle(mut self, request: Request<Body>, stream_ends: Option<Phase>) -> Response<Body> {
         let wants_leader = wants_leader(request.headers());
         if wants_leader && !wait_for_leader(&self.store, stream_ends.is_some()).await {
             return Status::from(ServeError::NoLeader).into_http();
@@ -145,15 +137,15 @@ impl Services {
             return Status::from(ServeError::InvalidClientVersion).into_http();
         }
         let response = match service.as_str() {
-            "etcdserverpb.KV" => infallible(self.kv.call(request.map(Body::new)).await),
-            "etcdserverpb.Watch" => infallible(self.watch.call(request.map(Body::new)).await),
-            "v3lockpb.Lock" => infallible(self.lock.call(request.map(Body::new)).await),
-            "v3electionpb.Election" => infallible(self.election.call(request.map(Body::new)).await),
-            "grpc.health.v1.Health" => infallible(self.health.call(request.map(Body::new)).await),
-            "etcdserverpb.Lease" => infallible(self.lease.call(request.map(Body::new)).await),
-            "etcdserverpb.Cluster" => infallible(self.cluster.call(request.map(Body::new)).await),
-            "etcdserverpb.Maintenance" => infallible(self.maintenance.call(request.map(Body::new)).await),
-            "etcdserverpb.Auth" => infallible(self.auth.call(request.map(Body::new)).await),
+            "etcdserverpb.KV" => infallible(self.kv.call(request).await),
+            "etcdserverpb.Watch" => infallible(self.watch.call(request).await),
+            "v3lockpb.Lock" => infallible(self.lock.call(request).await),
+            "v3electionpb.Election" => infallible(self.election.call(request).await),
+            "grpc.health.v1.Health" => infallible(self.health.call(request).await),
+            "etcdserverpb.Lease" => infallible(self.lease.call(request).await),
+            "etcdserverpb.Cluster" => infallible(self.cluster.call(request).await),
+            "etcdserverpb.Maintenance" => infallible(self.maintenance.call(request).await),
+            "etcdserverpb.Auth" => infallible(self.auth.call(request).await),
             _ => return Status::unimplemented(format!("unknown service {service}")).into_http(),
         };
         let response = self.with_go_texts(response, &service, &method);
@@ -205,7 +197,7 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let services = self.clone();
+        let (services, request) = (self.clone(), request.map(Body::new));
         Box::pin(async move { Ok(services.respond(request).await) })
     }
 }

@@ -5,8 +5,6 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use eyrie_api::client::{self, Client, Repeat, Tls, TlsFiles};
-use eyrie_api::pb::kv_client::KvClient;
-use eyrie_api::pb::maintenance_client::MaintenanceClient;
 use eyrie_api::pb::{self, PutRequest, StatusRequest, StatusResponse};
 use eyrie_server::config::{Address, Url};
 use eyrie_server::{Config, EtcdRelease, Server};
@@ -88,8 +86,7 @@ impl Member {
 
     pub fn put(&self, key: &str, value: Vec<u8>) {
         let put = PutRequest { key: key.to_owned().into(), value: value.into(), ..PutRequest::default() };
-        let send = |channel, request| async move { KvClient::new(channel).put(request).await };
-        self.run(async |client| client.call(None, Repeat::Write, put, send).await.map(drop).unwrap());
+        self.run(async |client| client.call(None, Repeat::Write, put).await.map(drop).unwrap());
     }
 
     /// Puts as many keys in each transaction as the member allows.
@@ -104,14 +101,12 @@ impl Member {
         let puts: Vec<_> = keys.map(put).collect();
         for success in puts.chunks(128) {
             let txn = pb::TxnRequest { success: success.to_vec(), ..pb::TxnRequest::default() };
-            let send = |channel, request| async move { KvClient::new(channel).txn(request).await };
-            self.run(async |client| client.call(None, Repeat::Write, txn, send).await.map(drop).unwrap());
+            self.run(async |client| client.call(None, Repeat::Write, txn).await.map(drop).unwrap());
         }
     }
 
     pub fn status(&self) -> StatusResponse {
-        let send = |channel, request| async move { MaintenanceClient::new(channel).status(request).await };
-        self.run(async |client| client.call(None, Repeat::Read, StatusRequest {}, send).await.unwrap())
+        self.run(async |client| client.call(None, Repeat::Read, StatusRequest {}).await.unwrap())
     }
 
     /// An HTTP page of the client port.

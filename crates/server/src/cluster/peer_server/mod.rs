@@ -14,13 +14,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
+use eyrie_api::connection::Connection;
 use eyrie_api::peer::peer_server::PeerServer;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tonic::body::Body;
 use tower::Service;
@@ -109,7 +109,7 @@ async fn accept(listener: Listener, endpoint: Endpoint) {
                     Ok((stream, from)) => {
                         let _ = stream.set_nodelay(true);
                         let endpoint = endpoint.clone();
-                        tokio::spawn(async move { endpoint.serve(stream, Some(from.ip()), slot).await });
+                        tokio::spawn(async move { endpoint.serve(Box::new(stream), Some(from.ip()), slot).await });
                     }
                     Err(error) => pause_after_error(&error).await,
                 }
@@ -122,7 +122,7 @@ async fn accept(listener: Listener, endpoint: Endpoint) {
                 match listener.accept().await {
                     Ok((stream, _)) => {
                         let endpoint = endpoint.clone();
-                        tokio::spawn(async move { endpoint.serve(stream, None, slot).await });
+                        tokio::spawn(async move { endpoint.serve(Box::new(stream), None, slot).await });
                     }
                     Err(error) => pause_after_error(&error).await,
                 }
@@ -132,13 +132,10 @@ async fn accept(listener: Listener, endpoint: Endpoint) {
 }
 
 impl Endpoint {
-    async fn serve<S>(self, stream: S, from: Option<IpAddr>, _slot: tokio::sync::OwnedSemaphorePermit)
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
-        let Some(tls) = &self.tls else { return connected(TokioIo::new(stream), self.service).await };
+    async fn serve(self, stream: Box<dyn Connection>, from: Option<IpAddr>, _slot: tokio::sync::OwnedSemaphorePermit) {
+        let Some(tls) = &self.tls else { return connected(stream, self.service).await };
         match tls.accept(stream, from, &self.service.shared.peers.hosts()).await {
-            Ok(stream) => connected(TokioIo::new(stream), self.service).await,
+            Ok(stream) => connected(Box::new(stream), self.service).await,
             Err(error) => {
                 if self.rejections.allow() {
                     let (from, error) = (from.map_or("unix".into(), |from| from.to_string()), error.to_string());
@@ -155,10 +152,7 @@ async fn pause_after_error(error: &std::io::Error) {
     tokio::time::sleep(ACCEPT_PAUSE).await;
 }
 
-async fn connected<I>(io: I, service: PeerService)
-where
-    I: hyper::rt::Read + hyper::rt::Write + Unpin + Send + 'static,
-{
+async fn connected(stream: Box<dyn Connection>, service: PeerService) {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http2()
@@ -183,7 +177,7 @@ where
     };
     tokio::select! {
         // Connection errors are ignored: the peer reconnects.
-        _ = builder.serve_connection(io, handler) => {}
+        _ = builder.serve_connection(TokioIo::new(stream), handler) => {}
         () = first_request_timeout => {}
     }
 }

@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use eyrie_api::backoff::Backoff;
+use eyrie_api::connection::{Connection, Connector};
 use eyrie_api::peer::Pulse;
 use eyrie_api::peer::part::What;
 use eyrie_api::peer::peer_client::PeerClient;
 use eyrie_raft::Input;
-use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
@@ -73,7 +72,7 @@ fn is_removal(status: &Status) -> bool {
 
 /// Runs one connection, and returns why it ended.
 async fn run_stream(shared: &Arc<MemberState>, link: &Arc<Link>) -> Status {
-    let channel = match endpoint().connect_with_connector(connector(shared.peers.tls(), link.clone())).await {
+    let channel = match connector(shared.peers.tls(), link.clone()).connect(endpoint()).await {
         Ok(channel) => channel,
         Err(error) => return Status::unavailable(chain(&error)),
     };
@@ -159,39 +158,20 @@ const WINDOW_BYTES: u32 = 4 << 20;
 /// A channel for unary calls, apart from the message stream; it connects on first use.
 pub(super) fn channel(tls: Option<PeerTls>, link: &Arc<Link>) -> Channel {
     let target = link.clone();
-    link.channel(|| endpoint().connect_with_connector_lazy(connector(tls, target)))
+    link.channel(|| connector(tls, target).connect_lazily(endpoint()))
 }
 
-/// A connection to a peer, with or without TLS.
-pub(super) trait Connection: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> Connection for S {}
-
-pub(super) fn connector(
-    tls: Option<PeerTls>,
-    link: Arc<Link>,
-) -> impl tower::Service<
-    http::Uri,
-    Response = TokioIo<Box<dyn Connection>>,
-    Error = std::io::Error,
-    Future = impl Future<Output = std::io::Result<TokioIo<Box<dyn Connection>>>> + Send,
-> + Send
-+ 'static {
-    tower::service_fn(move |_| {
-        let (tls, urls) = (tls.clone(), link.urls());
-        async move { connect_any(tls.as_ref(), &urls).await }
-    })
+/// Connects to a peer at the URLs that its link has at that time.
+pub(super) fn connector(tls: Option<PeerTls>, link: Arc<Link>) -> Connector {
+    Connector::new(move || connect_any(tls.clone(), link.urls()))
 }
 
 /// Connects to the first of several URLs that responds.
-pub(super) async fn connect_any(
-    tls: Option<&PeerTls>,
-    urls: &[String],
-) -> std::io::Result<TokioIo<Box<dyn Connection>>> {
+pub(super) async fn connect_any(tls: Option<PeerTls>, urls: Vec<String>) -> std::io::Result<Box<dyn Connection>> {
     let mut why = std::io::Error::other("the member has no peer URL");
     for url in urls {
-        match connect(tls, url).await {
-            Ok(line) => return Ok(TokioIo::new(line)),
+        match connect(tls.as_ref(), &url).await {
+            Ok(connection) => return Ok(connection),
             Err(error) => why = std::io::Error::new(error.kind(), format!("{url}: {error}")),
         }
     }

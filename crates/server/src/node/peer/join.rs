@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::task::Poll;
 use std::time::Duration;
 
+use eyrie_api::connection::Connector;
 use eyrie_api::peer::peer_client::PeerClient;
 use eyrie_api::peer::{MembersRequest, MembersResponse, ReplaceRequest, ReplaceResponse};
 use eyrie_state::{Member, MemberId};
@@ -63,11 +64,8 @@ async fn ask<T>(
 ) -> Result<T, String> {
     let asked = async {
         let (tls, target) = (tls.cloned(), url.to_owned());
-        let connector = tower::service_fn(move |_: http::Uri| {
-            let (tls, target) = (tls.clone(), target.clone());
-            async move { connect::connect_any(tls.as_ref(), &[target]).await }
-        });
-        let channel = connect::endpoint().connect_with_connector(connector).await.map_err(|e| connect::chain(&e))?;
+        let connector = Connector::new(move || connect::connect_any(tls.clone(), vec![target.clone()]));
+        let channel = connector.connect(connect::endpoint()).await.map_err(|e| connect::chain(&e))?;
         call(PeerClient::new(channel)).await.map(tonic::Response::into_inner).map_err(|status| match status.code() {
             tonic::Code::Unimplemented | tonic::Code::Unknown | tonic::Code::Internal => {
                 "the server at this URL does not use Eyrie's peer protocol (it may be an etcd member, or a client port)"

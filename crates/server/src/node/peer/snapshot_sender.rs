@@ -178,7 +178,7 @@ impl Sending {
 
     async fn dial(&self) -> Result<Channel, String> {
         let connector = connect::connector(self.shared.peers.tls(), self.link.clone());
-        connect::endpoint().connect_with_connector(connector).await.map_err(|error| connect::chain(&error))
+        connector.connect(connect::endpoint()).await.map_err(|error| connect::chain(&error))
     }
 }
 

@@ -1,0 +1,12 @@
+//! Maintenance of an archive: detection of tampering, interrupted retention, rebuilding the index, consistency of
+//! metadata and objects, outages, and stores without conditional writes.
+
+mod deploy;
+mod expiry;
+mod fast_milvus;
+mod index;
+mod outages;
+mod pair;
+mod sample;
+mod tampering;
+mod unconditional;

@@ -1,0 +1,9 @@
+//! The integration tests of this package, as one program: each further one would be compiled and linked by itself.
+
+mod common;
+mod crash_recovery;
+mod history;
+mod keeping;
+mod milvus_3;
+mod restore;
+mod restore_requests;

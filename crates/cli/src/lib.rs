@@ -1,0 +1,105 @@
+//! The `eyrie` binary. Called as `etcd`, `etcdctl`, `etcdutl` or `milvus-backup`, it acts as that program.
+//!
+//! It only has the command-line interface; the other crates do the work.
+
+mod agent;
+mod arguments;
+mod backup;
+mod completion;
+mod console;
+mod doctor;
+mod local_store;
+mod memory;
+mod milvus_backup;
+mod mirror;
+mod notify;
+mod open_files;
+mod output;
+mod progress;
+mod proxy;
+mod run;
+mod serve;
+mod up;
+mod utl;
+mod version;
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::exit;
+
+const HELP: &str = "\
+Eyrie: an etcd-compatible metadata store, and backup for Milvus.
+
+  eyrie up         start a local store with backup and console, without configuration
+  eyrie serve      start a member with etcd's flags, ETCD_* variables or --config-file
+  eyrie ctl        send requests to a member, as etcdctl does    (eyrie ctl put foo bar)
+  eyrie utl        work on files of a stopped member, as etcdutl (eyrie utl snapshot restore ...)
+  eyrie backup     back up Milvus to a bucket, and restore it    (eyrie backup take --config eyrie.yaml)
+  eyrie agent      run all backup tasks as a daemon              (eyrie agent --config eyrie.yaml)
+  eyrie console    serve the web console without an agent        (eyrie console --config eyrie.yaml)
+  eyrie milvus-backup  back up collections through Milvus's API, as milvus-backup and in its format
+  eyrie mirror     synchronize one bucket or folder to another   (eyrie mirror /data s3://backup/data)
+  eyrie doctor     diagnose an Eyrie or etcd cluster
+  eyrie completion print the completion script for a shell       (eyrie completion bash)
+  eyrie version    print the version
+
+Called etcd, etcdctl, etcdutl or milvus-backup (by a link of that name), it acts as that program.
+Add --help to any command for details. To try Eyrie: eyrie up
+";
+
+/// Runs the command that the process was started with, and exits.
+pub fn main() -> ! {
+    let mut args = std::env::args_os();
+    let program = args.next().unwrap_or_else(|| "eyrie".into());
+    let program = program.to_string_lossy().into_owned();
+    let args: Vec<OsString> = args.collect();
+    let called = Path::new(&program).file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+    exit(match called.as_str() {
+        "etcd" => match args.first().and_then(|word| proxy::COMMANDS.into_iter().find(|command| word == command)) {
+            Some(command) => proxy::refuse(command),
+            None => serve::run("etcd", args),
+        },
+        "etcdctl" => eyrie_ctl::run("etcdctl", args, utl),
+        "etcdutl" => utl(args),
+        "milvus-backup" => milvus_backup::run("milvus-backup", args),
+        _ => eyrie(&program, args),
+    })
+}
+
+fn eyrie(program: &str, mut args: Vec<OsString>) -> i32 {
+    let first = if args.is_empty() { OsString::from("help") } else { args.remove(0) };
+    match first.to_string_lossy().as_ref() {
+        "up" => up::run(program, args),
+        "serve" => serve::run(&format!("{program} serve"), args),
+        "ctl" => eyrie_ctl::run(&format!("{program} ctl"), args, utl),
+        "utl" => utl(args),
+        "backup" => backup::run(args),
+        "milvus-backup" => milvus_backup::run(&format!("{program} milvus-backup"), args),
+        "agent" => agent::run(args),
+        "console" => console::run(args),
+        "completion" => completion::run(args),
+        "mirror" => mirror::run(program, args),
+        "doctor" => doctor::run(args),
+        command if proxy::COMMANDS.contains(&command) => proxy::refuse(command),
+        "version" | "--version" | "-version" => {
+            output::out(&version::text());
+            0
+        }
+        "help" | "--help" | "-help" | "-h" => {
+            output::out(HELP);
+            0
+        }
+        other => {
+            let all = completion::all_commands();
+            let near = serve::flags::nearest_of(other, all.get_subcommands().map(clap::Command::get_name));
+            let hint = near.map(|near| format!(" Did you mean `{program} {near}`?")).unwrap_or_default();
+            eprintln!("There is no command `{other}`.{hint}\n\n{HELP}");
+            2
+        }
+    }
+}
+
+/// Help and errors use the name `etcdutl` regardless of the program name, as those of etcdctl do.
+fn utl(args: Vec<OsString>) -> i32 {
+    utl::run(std::iter::once("etcdutl".into()).chain(args).collect())
+}

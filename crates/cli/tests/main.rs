@@ -1,0 +1,4 @@
+//! The integration tests of this package, as one program: each further one would be compiled and linked by itself.
+
+mod mirror;
+mod program;

@@ -1,0 +1,10 @@
+//! The integration tests of this package, as one program: each further one would be compiled and linked by itself.
+
+mod cases;
+mod environment;
+mod fake_milvus;
+mod logical;
+mod salvage;
+mod secondary;
+mod source_backup;
+mod standby;

@@ -1,0 +1,10 @@
+//! The integration tests of this package, as one program: each further one would be compiled and linked by itself.
+
+mod common;
+mod downgrade;
+mod generated;
+mod golden;
+mod histories;
+mod layouts;
+mod logical;
+mod salvage;
