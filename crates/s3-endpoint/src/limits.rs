@@ -12,6 +12,10 @@ pub(crate) const READ_AHEAD_OBJECTS: usize = 8;
 pub(crate) const READ_AHEAD_KEPT: Duration = Duration::from_secs(10);
 /// Memory for objects; half of it may be read ahead of one request.
 pub(crate) const MEMORY_CACHE_LEN: u64 = 128 << 20;
+/// Bytes per second of one download from which the origin counts as fast. Cloud buckets stay below 100 MB.
+pub(crate) const FAST_ORIGIN_RATE: f64 = 150e6;
+/// What is read ahead of a fast origin, and kept of it: one slice of an index. More would only leave the processor's cache.
+pub(crate) const FAST_ORIGIN_LEN: u64 = 16 << 20;
 /// Names in a folder that are considered for read-ahead: an index of 16 GiB.
 pub(crate) const READ_AHEAD_NAMES: usize = 1024;
 /// What a cached object counts at least, so that the size of the cache also bounds the number of files.

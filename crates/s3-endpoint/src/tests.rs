@@ -117,6 +117,32 @@ async fn slices_of_an_index_are_read_ahead_in_their_order() {
     assert_eq!(*archive.reads.lock(), ["i/s_8", "i/s_9", "i/s_10"]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn less_is_read_ahead_of_a_fast_origin() {
+    const SLICE: u64 = 16 << 20;
+    struct Slices(Duration, Mutex<usize>);
+    impl Origin for Slices {
+        fn read<'a>(&'a self, _: &'a str, _: bool) -> BoxFuture<'a, io::Result<ByteStream>> {
+            *self.1.lock() += 1;
+            Box::pin(async {
+                tokio::time::sleep(self.0).await;
+                Ok(futures::stream::iter([Ok(vec![0; SLICE as usize].into())]).boxed())
+            })
+        }
+    }
+    for (millis, ahead) in [(200, 4), (20, 1)] {
+        let (dir, origin) = (tempfile::tempdir().unwrap(), Arc::new(Slices(Duration::from_millis(millis), Mutex::new(0))));
+        let objects = (10..40).map(|n| OriginObject { key: n.to_string(), len: SLICE, etag: "e".into(), modified_ms: 0 });
+        LayeredBucket::create(dir.path()).unwrap();
+        let bucket = LayeredBucket::open(dir.path(), objects, origin.clone(), 1 << 30).unwrap();
+        for key in (10..20).map(|n| n.to_string()) {
+            bucket.read(&key, &bucket.get(&key).unwrap(), 0..SLICE).await.unwrap().count().await;
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        assert_eq!(*origin.1.lock(), 10 + ahead);
+    }
+}
+
 #[tokio::test]
 async fn a_client_that_hangs_up_ends_the_download() {
     let dir = tempfile::tempdir().unwrap();

@@ -10,6 +10,8 @@ pub(crate) const PROPOSALS_PER_BATCH_MAX: usize = 2_048;
 pub(crate) const PROPOSAL_BYTES_PER_BATCH_MAX: usize = 8 << 20;
 /// Items in one round up to which the member counts as idle: then the I/O thread that brought them runs the raft loop.
 pub(crate) const QUIET_BATCH_MAX: usize = 4;
+/// Such rounds in a row after a larger one, before a client thread syncs the log again. A busy member has single ones, too.
+pub(crate) const QUIET_ROUNDS_MIN: usize = 8;
 /// An iteration of the raft loop on an I/O thread that takes longer shows a slow disk: many times the usual sync.
 pub(crate) const IO_ITERATION_MAX: Duration = Duration::from_millis(50);
 /// How long I/O threads leave the log to the raft thread after that.

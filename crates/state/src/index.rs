@@ -26,11 +26,14 @@ pub(crate) use leaf::Key;
 pub(crate) use leaf::common_len;
 use leaf::{KEYS_MAX, Leaf};
 
+/// The lowest key that a leaf may have. A short one lies in the tree itself, which saves a cache miss per comparison.
+type LeafBound = smallvec::SmallVec<[u8; 24]>;
+
 /// All keys with their histories, in key order.
 #[derive(Debug, Default)]
 pub(crate) struct KeyIndex {
     /// Each leaf has the keys from its own bound to that of the next leaf. The first bound is empty.
-    leaves: BTreeMap<Box<[u8]>, Leaf>,
+    leaves: BTreeMap<LeafBound, Leaf>,
     /// Number of keys whose newest change is not a tombstone.
     live: usize,
 }
@@ -49,7 +52,7 @@ impl KeyIndex {
     pub(crate) fn put(&mut self, key: &[u8], at: Mark, lease: LeaseSlot) -> (Option<Live>, Live) {
         let before = match self.leaf_mut(key) {
             None => {
-                self.leaves.insert(Box::default(), Leaf::of(b"", std::iter::once(key), vec![History::once(at, lease)]));
+                self.leaves.insert(LeafBound::new(), Leaf::of(b"", std::iter::once(key), vec![History::once(at, lease)]));
                 None
             }
             Some(leaf) => match leaf.find(key) {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::connect::stream;
@@ -27,6 +28,7 @@ pub struct Page {
 ///
 /// # Errors
 /// The member is unreachable, is not trusted, or does not respond in time.
+#[boxed]
 pub async fn page(address: &Address, tls: &Tls, path: &str, limit: Duration) -> Result<Page, String> {
     let secure = address.is_secure() || (tls.wanted && !address.is_plain());
     let getting = async {

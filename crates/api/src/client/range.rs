@@ -1,5 +1,6 @@
 //! Reads a large range at one revision: as a stream, or in pages from servers that have no streams.
 
+use async_recursion::async_recursion as boxed;
 use prost::bytes::Bytes;
 use tonic::Streaming;
 
@@ -77,7 +78,8 @@ impl RangeReader<'_> {
     ///
     /// # Errors
     /// The server rejected the request, for example because the revision was compacted, or the deadline passed.
-    pub async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, CallError> {
+    #[boxed]
+pub async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, CallError> {
         loop {
             let kvs = match std::mem::replace(&mut self.next, Next::Page) {
                 Next::Page => self.page().await?,

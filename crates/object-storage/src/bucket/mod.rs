@@ -56,6 +56,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
@@ -250,7 +251,8 @@ impl Bucket {
     ///
     /// # Errors
     /// Any error of the store, except [`ErrorKind::NotFound`].
-    pub async fn stat(&self, key: &str) -> Result<Option<Stat>> {
+    #[boxed]
+pub async fn stat(&self, key: &str) -> Result<Option<Stat>> {
         let full = self.key(key, Action::Stat)?;
         self.attempts(Action::Stat, key, || self.shared.body.stat(&full)).await
     }
@@ -259,7 +261,8 @@ impl Bucket {
     ///
     /// # Errors
     /// [`ErrorKind::Locked`] if a lock or legal hold forbids it, and any error of the store.
-    pub async fn delete(&self, key: &str) -> Result<()> {
+    #[boxed]
+pub async fn delete(&self, key: &str) -> Result<()> {
         let full = self.key(key, Action::Delete)?;
         self.attempts(Action::Delete, key, || self.shared.body.delete(&full)).await
     }
@@ -281,7 +284,8 @@ impl Bucket {
     ///
     /// # Errors
     /// Any error of the store.
-    pub async fn folders(&self) -> Result<Vec<String>> {
+    #[boxed]
+pub async fn folders(&self) -> Result<Vec<String>> {
         let asked = || self.shared.body.folders(&self.prefix);
         let folders: std::collections::BTreeSet<String> = match self.attempts(Action::List, "", asked).await? {
             Some(folders) => folders.into_iter().filter(|name| key::oddity(name).is_none()).collect(),

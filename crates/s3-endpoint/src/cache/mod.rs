@@ -19,11 +19,12 @@ use std::sync::Arc;
 use eyrie_disk::atomic;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use self::entry::Entry;
 use self::tier::Tier;
 use crate::bucket::Origin;
-use crate::limits::{DOWNLOADS_MAX, MEMORY_CACHE_LEN};
+use crate::limits::{DOWNLOADS_MAX, FAST_ORIGIN_LEN, FAST_ORIGIN_RATE, MEMORY_CACHE_LEN};
 use crate::streams::{ByteStream, verified_range};
 
 /// The cache.
@@ -49,6 +50,8 @@ struct State {
     seen: HashSet<String>,
     /// The name of the last file.
     last_file: u64,
+    /// Bytes per second of the fastest recent download.
+    peak_rate: f64,
 }
 
 impl Cache {
@@ -59,7 +62,7 @@ impl Cache {
         }
         atomic::create_dir(&dir)?;
         let (memory, files) = (Tier::new(capacity.min(MEMORY_CACHE_LEN)), Tier::new(capacity));
-        let state = Mutex::new(State { memory, files, seen: HashSet::new(), last_file: 0 });
+        let state = Mutex::new(State { memory, files, seen: HashSet::new(), last_file: 0, peak_rate: 0.0 });
         Ok(Arc::new(Self { dir, origin, downloads: Semaphore::new(DOWNLOADS_MAX), state }))
     }
 
@@ -75,6 +78,10 @@ impl Cache {
     pub(crate) fn read_ahead(self: &Arc<Self>, next: Vec<Wanted>) {
         let mut state = self.state.lock();
         let mut left = state.memory.capacity() / 2;
+        if state.peak_rate >= FAST_ORIGIN_RATE {
+            state.memory.evict_down_to(FAST_ORIGIN_LEN);
+            left = left.min(FAST_ORIGIN_LEN.max(next.first().map_or(0, |wanted| wanted.len)));
+        }
         for wanted in next {
             if wanted.len > left || self.downloads.available_permits() <= DOWNLOADS_MAX / 2 {
                 return;
@@ -88,7 +95,7 @@ impl Cache {
 
     /// `None` if there is no room.
     fn read_cached(self: &Arc<Self>, wanted: &Wanted, range: Range<u64>) -> Option<ByteStream> {
-        let State { memory, files, seen, last_file } = &mut *self.state.lock();
+        let State { memory, files, seen, last_file, .. } = &mut *self.state.lock();
         // A client that asks for everything and hangs up has enough. One that asks for a range comes back for more.
         let (key, is_complete) = (&wanted.key, range == (0..wanted.len));
         let is_new = seen.insert(key.clone());
@@ -113,7 +120,10 @@ impl Cache {
     async fn download(self: Arc<Self>, wanted: Wanted, entry: Arc<Entry>, may_cancel: bool) {
         let download = async {
             let _permit = self.downloads.acquire().await;
-            entry.write(self.origin.read(&wanted.key, wanted.exported).await?).await
+            let began = Instant::now();
+            entry.write(self.origin.read(&wanted.key, wanted.exported).await?).await?;
+            self.state.lock().add_rate(wanted.len as f64 / began.elapsed().as_secs_f64().max(1e-6));
+            io::Result::Ok(())
         };
         let abandoned = async {
             loop {
@@ -142,6 +152,11 @@ impl Cache {
 }
 
 impl State {
+    /// The peak fades slowly, since single downloads are slow when they are small or share the network.
+    fn add_rate(&mut self, rate: f64) {
+        self.peak_rate = rate.max(self.peak_rate * 0.9);
+    }
+
     fn remove(&mut self, key: &str) {
         self.memory.remove(key);
         self.files.remove(key);

@@ -76,7 +76,7 @@ impl Tier {
     }
 
     /// Keeps objects that are being read or written, or were just read ahead. Returns whether it was enough.
-    fn evict_down_to(&mut self, len: u64) -> bool {
+    pub(super) fn evict_down_to(&mut self, len: u64) -> bool {
         let may_go = |slot: &Slot| {
             Arc::strong_count(&slot.entry) == 1
                 && slot.unread_since.is_none_or(|since| since.elapsed() > READ_AHEAD_KEPT)

@@ -4,12 +4,13 @@
 //! reads the message directly from the request body, and responds with one data frame and trailers. Requests with
 //! unusual features (compression, another content type) take the generic path.
 
+use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
-use http::{HeaderMap, HeaderValue, Request, Response, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, header};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -29,6 +30,7 @@ type Authenticating = Pin<Box<dyn Future<Output = Authenticated> + Send>>;
 /// The gRPC message header: compression flag and length.
 const HEAD_LEN: usize = 5;
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
+const STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const OK: HeaderValue = HeaderValue::from_static("0");
 
 /// The calls with a fast path.
@@ -51,8 +53,7 @@ impl Call {
             _ => return None,
         };
         let supported = request.headers().get(header::CONTENT_TYPE) == Some(&GRPC)
-            && !request.headers().contains_key("grpc-encoding")
-            && !request.headers().contains_key("hasleader");
+&& !request.headers().keys().any(|name| matches!(name.as_str(), "grpc-encoding" | "hasleader"));
         supported.then_some(call)
     }
 }
@@ -97,7 +98,7 @@ impl KvFastPath {
         self,
         call: Call,
         request: Request<Incoming>,
-    ) -> impl Future<Output = Response<ResponseBody>> + Send {
+    ) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> + Send {
         let stats = self.0.stats.begin_at(self.0.methods[call as usize], request.headers());
         let caller = self.caller(&request);
         self.execute(call, request.into_body(), stats, caller)
@@ -109,7 +110,7 @@ impl KvFastPath {
         body: Incoming,
         mut stats: RunningCall,
         caller: Option<Authenticating>,
-    ) -> Response<ResponseBody> {
+    ) -> Result<Response<ResponseBody>, Infallible> {
         let response = async {
             let caller = match caller {
                 Some(caller) => caller.await?,
@@ -138,12 +139,12 @@ impl KvFastPath {
                 stats.end(0);
                 let mut response = Response::new(ResponseBody::Unary { data: Some(data), trailers: true });
                 response.headers_mut().insert(header::CONTENT_TYPE, GRPC);
-                response
+                Ok(response)
             }
             Err(status) => {
                 let status: Status = status;
                 stats.end(i32::from(status.code()) as usize);
-                status.into_http()
+                Ok(status.into_http())
             }
         }
     }
@@ -240,7 +241,7 @@ impl Body for ResponseBody {
                     return Poll::Ready(None);
                 }
                 let mut status = HeaderMap::with_capacity(1);
-                status.insert("grpc-status", OK);
+                status.insert(STATUS, OK);
                 Poll::Ready(Some(Ok(Frame::trailers(status))))
             }
             ResponseBody::Generic(body) => Pin::new(body).poll_frame(context),

@@ -13,7 +13,7 @@ use eyrie_api::pb::lease_server::LeaseServer;
 use eyrie_api::pb::maintenance_server::MaintenanceServer;
 use eyrie_api::v3electionpb::election_server::ElectionServer;
 use eyrie_api::v3lockpb::lock_server::LockServer;
-use futures::future::Either;
+use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Request, Response, header};
 use tonic::body::Body;
 use tonic::{Code, Status};
@@ -213,20 +213,14 @@ pub(crate) struct Dispatch {
 }
 
 impl Dispatch {
+    /// The future is boxed, because spawning its task would copy it many times.
     pub(crate) fn call(
         self: &Arc<Self>,
         request: Request<hyper::body::Incoming>,
-    ) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> + Send + use<> {
-        let answering = match (&self.fast_path, Call::of(&request)) {
-            (Some(fast_path), Some(call)) => Either::Left(fast_path.clone().respond(call, request)),
-            // Boxed, since the future of every call would have the size of its largest branch.
-            _ => Either::Right(Box::pin(self.clone().serve_generic(request))),
-        };
-        async move {
-            match answering {
-                Either::Left(fast) => Ok(fast.await),
-                Either::Right(generic) => generic.await,
-            }
+    ) -> BoxFuture<'static, Result<Response<ResponseBody>, Infallible>> {
+        match (&self.fast_path, Call::of(&request)) {
+            (Some(fast_path), Some(call)) => Box::pin(fast_path.clone().respond(call, request)),
+            _ => Box::pin(self.clone().serve_generic(request)),
         }
     }
 

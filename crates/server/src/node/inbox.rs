@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use crate::errors::ServeError;
-use crate::limits::{PROPOSALS_WAITING_MAX, QUIET_BATCH_MAX, READERS_WAITING_MAX};
+use crate::limits::{PROPOSALS_WAITING_MAX, QUIET_BATCH_MAX, QUIET_ROUNDS_MIN, READERS_WAITING_MAX};
 use crate::node::completions::{Waiter, io_thread};
 
 /// The outcome of a proposal: what the state machine answered once it was applied.
@@ -64,6 +64,8 @@ struct Waiting {
     closed: bool,
     /// Who may run the raft loop, because little arrives.
     runners: Runners,
+    /// Small rounds that must follow before the member counts as idle.
+    busy_rounds: usize,
     /// The I/O thread that was asked to take the items.
     left_to: Option<usize>,
 }
@@ -267,7 +269,12 @@ impl Inbox {
         waiting.from_peers = 0;
         waiting.in_driver = in_driver;
         waiting.left_to = None;
-        waiting.runners = if waiting.items.len() <= QUIET_BATCH_MAX { runners } else { Runners::RaftThread };
+        waiting.busy_rounds = match runners {
+            _ if waiting.items.len() <= QUIET_BATCH_MAX => waiting.busy_rounds.saturating_sub(1),
+            Runners::Clients => QUIET_ROUNDS_MIN,
+            Runners::Everyone | Runners::RaftThread => 1,
+        };
+        waiting.runners = if waiting.busy_rounds == 0 { runners } else { Runners::RaftThread };
         std::mem::take(&mut waiting.items)
     }
 
@@ -316,6 +323,18 @@ mod tests {
         assert_eq!(add(Some(1)), Wake::Nobody, "that thread takes both");
         assert_eq!(add(Some(0)), Wake::RaftThread, "thread 1 may be busy");
         assert_eq!(add(Some(1)), Wake::Nobody, "the raft thread takes all");
+    }
+
+    #[test]
+    fn one_small_round_under_load_makes_no_client_thread_wait_for_the_disk() {
+        let inbox = Inbox::new(1);
+        let round = |items| {
+            (0..items).for_each(|_| inbox.stop());
+            inbox.take(0, Runners::Clients);
+            inbox.waiting.lock().runners
+        };
+        assert_eq!([1, 100, 1].map(round), [Runners::Clients, Runners::RaftThread, Runners::RaftThread]);
+        assert_eq!([1; QUIET_ROUNDS_MIN].map(round).last(), Some(&Runners::Clients));
     }
 
     #[test]

@@ -65,7 +65,7 @@ impl IndexBuilder {
             })
         };
         let mut index = KeyIndex::default();
-        let mut leaves: Vec<(Box<[u8]>, Leaf)> = Vec::new();
+        let mut leaves: Vec<(super::LeafBound, Leaf)> = Vec::new();
         for mut part in parts {
             for (leaf, place, lease) in part.leased {
                 let leaf = &mut part.leaves[leaf];
@@ -76,7 +76,7 @@ impl IndexBuilder {
             leaves.extend(part.leaves.into_iter().map(|leaf| (leaf.key(0).to_vec().into(), leaf)));
         }
         if let Some((bound, _)) = leaves.first_mut() {
-            *bound = Box::default();
+            bound.clear();
         }
         index.leaves = leaves.into_iter().collect();
         index

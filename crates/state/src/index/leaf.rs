@@ -8,6 +8,8 @@
 
 use std::ops::Range;
 
+use smallvec::SmallVec;
+
 use super::history::{Compacted, History, Mark};
 
 /// Maximum number of keys in a leaf. Larger leaves take a little less memory, but more time to insert a key.
@@ -18,7 +20,7 @@ const RESTS_LEN_MAX: usize = 4 << 10;
 /// See the module. The keys are in order, each once.
 #[derive(Debug, Default)]
 pub(super) struct Leaf {
-    prefix: Box<[u8]>,
+    prefix: SmallVec<[u8; 16]>,
     rests: Vec<u8>,
     ends: Vec<u32>,
     histories: Vec<History>,
@@ -223,7 +225,7 @@ impl Leaf {
         }
         (1..).zip(&mut self.ends).for_each(|(count, place)| *place += end(moved.len() * count));
         self.rests = rests;
-        self.prefix = Box::from(&self.prefix[..len]);
+        self.prefix = SmallVec::from_slice(&self.prefix[..len]);
     }
 }
 
