@@ -131,8 +131,10 @@ async fn less_is_read_ahead_of_a_fast_origin() {
         }
     }
     for (millis, ahead) in [(200, 4), (20, 1)] {
-        let (dir, origin) = (tempfile::tempdir().unwrap(), Arc::new(Slices(Duration::from_millis(millis), Mutex::new(0))));
-        let objects = (10..40).map(|n| OriginObject { key: n.to_string(), len: SLICE, etag: "e".into(), modified_ms: 0 });
+        let (dir, origin) =
+            (tempfile::tempdir().unwrap(), Arc::new(Slices(Duration::from_millis(millis), Mutex::new(0))));
+        let objects =
+            (10..40).map(|n| OriginObject { key: n.to_string(), len: SLICE, etag: "e".into(), modified_ms: 0 });
         LayeredBucket::create(dir.path()).unwrap();
         let bucket = LayeredBucket::open(dir.path(), objects, origin.clone(), 1 << 30).unwrap();
         for key in (10..20).map(|n| n.to_string()) {

@@ -52,7 +52,8 @@ impl KeyIndex {
     pub(crate) fn put(&mut self, key: &[u8], at: Mark, lease: LeaseSlot) -> (Option<Live>, Live) {
         let before = match self.leaf_mut(key) {
             None => {
-                self.leaves.insert(LeafBound::new(), Leaf::of(b"", std::iter::once(key), vec![History::once(at, lease)]));
+                self.leaves
+                    .insert(LeafBound::new(), Leaf::of(b"", std::iter::once(key), vec![History::once(at, lease)]));
                 None
             }
             Some(leaf) => match leaf.find(key) {

@@ -27,7 +27,8 @@ pub(crate) struct Write<'s, T: Tables> {
 impl<'s, T: Tables> Write<'s, T> {
     pub(crate) fn begin(state: &'s mut State<T>) -> Self {
         let next = Revision(state.revision.0 + 1);
-        Self { state, ops: Vec::new(), events: Vec::new(), next, records: OnceCell::new() }
+        // Most commands change one key.
+        Self { state, ops: Vec::with_capacity(1), events: Vec::with_capacity(1), next, records: OnceCell::new() }
     }
 
     pub(crate) fn end(self) -> (Vec<TableOp>, Vec<Event>) {

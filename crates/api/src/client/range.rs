@@ -79,7 +79,7 @@ impl RangeReader<'_> {
     /// # Errors
     /// The server rejected the request, for example because the revision was compacted, or the deadline passed.
     #[boxed]
-pub async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, CallError> {
+    pub async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, CallError> {
         loop {
             let kvs = match std::mem::replace(&mut self.next, Next::Page) {
                 Next::Page => self.page().await?,

@@ -252,7 +252,7 @@ impl Bucket {
     /// # Errors
     /// Any error of the store, except [`ErrorKind::NotFound`].
     #[boxed]
-pub async fn stat(&self, key: &str) -> Result<Option<Stat>> {
+    pub async fn stat(&self, key: &str) -> Result<Option<Stat>> {
         let full = self.key(key, Action::Stat)?;
         self.attempts(Action::Stat, key, || self.shared.body.stat(&full)).await
     }
@@ -262,7 +262,7 @@ pub async fn stat(&self, key: &str) -> Result<Option<Stat>> {
     /// # Errors
     /// [`ErrorKind::Locked`] if a lock or legal hold forbids it, and any error of the store.
     #[boxed]
-pub async fn delete(&self, key: &str) -> Result<()> {
+    pub async fn delete(&self, key: &str) -> Result<()> {
         let full = self.key(key, Action::Delete)?;
         self.attempts(Action::Delete, key, || self.shared.body.delete(&full)).await
     }
@@ -285,7 +285,7 @@ pub async fn delete(&self, key: &str) -> Result<()> {
     /// # Errors
     /// Any error of the store.
     #[boxed]
-pub async fn folders(&self) -> Result<Vec<String>> {
+    pub async fn folders(&self) -> Result<Vec<String>> {
         let asked = || self.shared.body.folders(&self.prefix);
         let folders: std::collections::BTreeSet<String> = match self.attempts(Action::List, "", asked).await? {
             Some(folders) => folders.into_iter().filter(|name| key::oddity(name).is_none()).collect(),

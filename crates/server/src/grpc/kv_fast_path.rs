@@ -53,7 +53,7 @@ impl Call {
             _ => return None,
         };
         let supported = request.headers().get(header::CONTENT_TYPE) == Some(&GRPC)
-&& !request.headers().keys().any(|name| matches!(name.as_str(), "grpc-encoding" | "hasleader"));
+            && !request.headers().keys().any(|name| matches!(name.as_str(), "grpc-encoding" | "hasleader"));
         supported.then_some(call)
     }
 }

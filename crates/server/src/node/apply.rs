@@ -30,9 +30,9 @@ pub(super) struct Decoded {
 /// The content of an entry, decoded before the state is locked.
 enum Work {
     Nothing,
-    Command(Box<AuthoredCommand>),
+    Command(AuthoredCommand),
     /// A membership change for Raft, which is only done if the state accepts the command.
-    Membership(MembershipChange, Box<AuthoredCommand>),
+    Membership(MembershipChange, AuthoredCommand),
 }
 
 /// The result of an entry.
@@ -52,7 +52,7 @@ impl Applier {
         let mut compacted = false;
         let mut entries = entries.into_iter().peekable();
         while entries.peek().is_some() {
-            let mut work = Vec::with_capacity(COMMANDS_PER_LOCK_MAX);
+            let mut work = Vec::with_capacity(entries.len().min(COMMANDS_PER_LOCK_MAX));
             for entry in entries.by_ref().take(COMMANDS_PER_LOCK_MAX) {
                 work.push(Decoded::new(entry)?);
             }
@@ -81,13 +81,13 @@ impl Applier {
                     }
                     Work::Command(proposal) => {
                         let kind = CommandKind::of(&proposal.command);
-                        let applied = state.apply(LogIndex(index), Term(term), *proposal).map_err(Fatal::halt)?;
+                        let applied = state.apply(LogIndex(index), Term(term), proposal).map_err(Fatal::halt)?;
                         compacted |= matches!(applied.outcome, Ok(CommandResponse::Compact));
                         Some((applied, kind))
                     }
                     Work::Membership(change, command) => {
                         let kind = CommandKind::of(&command.command);
-                        let applied = state.apply(LogIndex(index), Term(term), *command).map_err(Fatal::halt)?;
+                        let applied = state.apply(LogIndex(index), Term(term), command).map_err(Fatal::halt)?;
                         changes.push((index, applied.outcome.is_ok().then_some(change)));
                         Some((applied, kind))
                     }
@@ -177,7 +177,7 @@ impl Decoded {
 
 fn read(entry: Entry) -> Result<Work, Fatal> {
     let index = entry.index;
-    let command = |data| AuthoredCommand::decode(data).map(Box::new).map_err(|error| Fatal::entry(index, &error));
+    let command = |data| AuthoredCommand::decode(data).map_err(|error| Fatal::entry(index, &error));
     if entry.data.is_empty() {
         return Ok(Work::Nothing);
     }

@@ -26,12 +26,8 @@ impl PendingProposals {
     }
 
     /// Answers the waiters of applied entries, given in the order of their indexes with their terms.
-    pub(crate) fn answer(
-        &self,
-        queues: &CompletionQueues<Outcome>,
-        outcomes: impl IntoIterator<Item = (u64, u64, Outcome)>,
-    ) {
-        let mut due = Vec::new();
+    pub(crate) fn answer(&self, queues: &CompletionQueues<Outcome>, outcomes: Vec<(u64, u64, Outcome)>) {
+        let mut due = Vec::with_capacity(outcomes.len());
         {
             let mut pending = self.0.lock();
             for (index, term, outcome) in outcomes {
