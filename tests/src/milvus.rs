@@ -172,7 +172,7 @@ fn configure(dir: &Path, endpoint: &str, storage: Storage, ports: u16) -> Result
     std::fs::copy(glog_config(&peer)?, configs.join("glog.conf"))?;
     let (dir, peer) = (dir.display(), peer.display());
     Ok(format!(
-        "cd '{dir}' && exec env LD_LIBRARY_PATH='{peer}/dist/bin' DEPLOY_MODE=STANDALONE MILVUSCONF='{dir}/configs' \
+        "cd '{dir}' && exec env -u MALLOC_CONF LD_LIBRARY_PATH='{peer}/dist/bin' DEPLOY_MODE=STANDALONE MILVUSCONF='{dir}/configs' \
          '{peer}/dist/bin/milvus' run standalone"
     ))
 }

@@ -26,6 +26,8 @@ pub(crate) use single::{one_connection, one_writer};
 /// All cases in execution order.
 pub(crate) const ALL: [&str; 10] =
     ["put", "range", "memory", "start", "snapshot", "latency", "single", "watch", "cluster", "housekeeping"];
+/// The cases that share one store.
+pub(crate) const MANY_KEYS: [&str; 5] = ["put", "range", "memory", "start", "snapshot"];
 
 /// Connections, and concurrent calls per connection, for workloads at full speed.
 const CONNECTIONS: usize = 16;
@@ -117,7 +119,7 @@ impl Bench<'_> {
     pub(crate) fn round(&self, side: &Side, results: &mut Results) -> Result<()> {
         type Case<'a> = fn(&Bench<'a>, &Side, &mut Results) -> Result<()>;
         let parts: [(&str, &[&str], Case<'_>); 6] = [
-            ("the journey with many keys", &["put", "range", "memory", "start", "snapshot"], Bench::journey),
+            ("many keys", &MANY_KEYS, Bench::many_keys),
             ("latency", &["latency"], Bench::latency),
             ("single", &["single"], Bench::single),
             ("watch", &["watch"], Bench::watch),
@@ -195,15 +197,15 @@ impl Bench<'_> {
         Ok(())
     }
 
-    fn journey(&self, side: &Side, results: &mut Results) -> Result<()> {
-        let dir = self.fresh("journey")?;
+    fn many_keys(&self, side: &Side, results: &mut Results) -> Result<()> {
+        let dir = self.fresh("many_keys")?;
         let member = side.start(&dir)?;
         self.fill(side, &member, results)?;
         if self.wants("range") {
             self.range(side, &member, false, results)?;
             self.range(side, &member, true, results)?;
         }
-        let snapshot = self.dir.join("journey.snapshot");
+        let snapshot = self.dir.join("many_keys.snapshot");
         if self.wants("snapshot") {
             let _ = std::fs::remove_file(&snapshot);
             let begin = Instant::now();

@@ -52,6 +52,7 @@ impl Milvus {
         fs::copy(glog_config(&peer)?, configs.join("glog.conf"))?;
         let file = fs::File::create(&log)?;
         let mut command = Command::new(bin.join("milvus"));
+        command.env_remove("MALLOC_CONF"); // meant for the compiler
         command.args(["run", "standalone"]).current_dir(dir).env("LD_LIBRARY_PATH", &bin).env("MILVUSCONF", &configs);
         command
             .env("DEPLOY_MODE", "STANDALONE")

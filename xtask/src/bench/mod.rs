@@ -13,6 +13,7 @@ mod milvus;
 mod mirror;
 mod open;
 mod report;
+mod rounds;
 mod rpo;
 mod scale;
 mod sides;
@@ -42,6 +43,7 @@ cargo xtask bench [options]
   --value N       size of their values in bytes, at most 256 (256)
   --quick         small amounts, to see that everything works
   --beside BINARY compare with another build of Eyrie instead of upstream; more than 3 % worse counts as missed
+  --together      with --beside: run both at the same time, so that a host whose speed varies slows both alike
   --dir DIR       where the data dirs lie, the same disk for both (<target>/bench)
   --markdown --date YYYY-MM-DD
                   write the results into docs/benchmarks.md
@@ -64,6 +66,7 @@ struct Options {
     rounds: usize,
     cases: Vec<String>,
     quick: bool,
+    together: bool,
     rate: Option<u64>,
     keys: Option<u64>,
     value_bytes: Option<usize>,
@@ -121,14 +124,7 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
             None => bench.half_speed(&other)?,
         };
     }
-    let mut results = Results::beside(&other);
-    for round in 1..=options.rounds {
-        // Whichever runs second may find a warmer or a busier disk.
-        for side in if round % 2 == 1 { [&other, &eyrie] } else { [&eyrie, &other] } {
-            eprintln!("round {round} of {}: {}", options.rounds, side.name);
-            bench.round(side, &mut results)?;
-        }
-    }
+    let results = rounds::run(&bench, [&other, &eyrie], options.rounds, options.together)?;
     let text = conclusion(&options, &other, &eyrie, &results)?;
     println!("\n{text}");
     if options.markdown {
@@ -142,6 +138,7 @@ fn parse(args: &[String]) -> Result<Option<Options>> {
         rounds: 5,
         cases: cases::ALL.map(str::to_string).to_vec(),
         quick: false,
+        together: false,
         rate: None,
         keys: None,
         value_bytes: None,
@@ -159,6 +156,7 @@ fn parse(args: &[String]) -> Result<Option<Options>> {
             "--rate" => options.rate = Some(value()?.parse().context("bench: --rate takes a number")?),
             "--keys" => options.keys = Some(value()?.parse().context("bench: --keys takes a number")?),
             "--value" => options.value_bytes = Some(value()?.parse().context("bench: --value takes a number")?),
+            "--together" => options.together = true,
             "--quick" => options.quick = true,
             "--beside" => options.beside = Some(PathBuf::from(value()?)),
             "--dir" => options.dir = PathBuf::from(value()?),
@@ -179,6 +177,9 @@ fn parse(args: &[String]) -> Result<Option<Options>> {
     }
     if options.markdown && options.beside.is_some() {
         bail!("bench: --markdown writes the comparison with upstream, so it excludes --beside");
+    }
+    if options.together && options.beside.is_none() {
+        bail!("bench: --together needs --beside, since only sides of similar speed stay in step");
     }
     if options.markdown && options.date.is_none() {
         bail!("bench: --markdown needs --date YYYY-MM-DD, which the page tells");
@@ -205,11 +206,12 @@ fn conclusion(options: &Options, other: &Side, eyrie: &Side, results: &Results) 
     writeln!(text, "{}.", machine()?)?;
     writeln!(
         text,
-        "Beside {}: {}. Eyrie: {}. Medians of {} alternating rounds, with the lowest and highest.{}",
+        "Beside {}: {}. Eyrie: {}. Medians of {} {} rounds, with the lowest and highest.{}",
         other.name,
         version,
         eyrie.version()?,
         options.rounds,
+        if options.together { "simultaneous" } else { "alternating" },
         if options.quick { " A quick run: small amounts, not for comparison." } else { "" },
     )?;
     let responds_early = (0..5).any(|patch| version.ends_with(&format!(" 3.5.{patch}")));

@@ -27,6 +27,7 @@ cargo xtask bench open [options]
   --rounds N      rounds for each size, of which the first has a restore (5)
   --s3 BUCKET     keep the archive in this empty bucket instead of a folder; its server and keys are
                   AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+  --encrypt       encrypt the archive
   --dir DIR       where its folder `open` with objects and archives lies (<target>/bench)
 Milvus and upstream's etcd come from <target>/peers. EYRIE_BIN names another binary.";
 
@@ -66,6 +67,7 @@ struct Bench {
     sizes: Vec<u64>,
     rounds: usize,
     s3: Option<String>,
+    encrypt: bool,
     dir: PathBuf,
     eyrie: PathBuf,
 }
@@ -91,7 +93,12 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     let (bulk, objects) = (milvus.python(PREPARE, &[])?, milvus.objects.display().to_string());
     drop(milvus);
     let archive = bench.s3.as_ref().map_or(format!("{}/archive", dir.display()), |bucket| format!("s3://{bucket}"));
-    let source = format!("source: {{endpoints: ['{}']}}\nmilvus: {{bucket: {objects}}}", etcd.address);
+    let mut source = format!("source: {{endpoints: ['{}']}}\nmilvus: {{bucket: {objects}}}", etcd.address);
+    if bench.encrypt {
+        let created =
+            shell::output(&bench.eyrie.to_string_lossy(), &["backup", "keygen", &dir.join("key").to_string_lossy()])?;
+        source += &format!("\nrecipients: [{}]", created.lines().next().context("a public key")?);
+    }
     fs::write(dir.join("eyrie.yaml"), format!("{source}\narchive: {archive}\nstate: {}/state\n", dir.display()))?;
     std::io::copy(&mut fs::File::open("/dev/urandom")?.take(OBJECT_LEN), &mut fs::File::create(dir.join("random"))?)?;
     let mut names = Vec::new();
@@ -122,13 +129,14 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
 
 fn parse(args: &[String]) -> Result<Option<Bench>> {
     let (mut sizes, mut rounds, mut s3, mut dir) = (vec![1, 20], 5, None, shell::target_dir().join("bench"));
-    let mut args = args.iter();
+    let (mut args, mut encrypt) = (args.iter(), false);
     while let Some(arg) = args.next() {
         let mut value = || args.next().with_context(|| format!("bench open: {arg} needs a value\n\n{USAGE}"));
         match arg.as_str() {
             "--sizes" => sizes = value()?.split(',').map(str::parse).collect::<Result<_, _>>().context("--sizes")?,
             "--rounds" => rounds = value()?.parse().context("--rounds takes a number")?,
             "--s3" => s3 = Some(value()?.clone()),
+            "--encrypt" => encrypt = true,
             "--dir" => dir = std::path::absolute(value()?)?,
             "--help" | "-h" => return Ok(None),
             other => bail!("bench open: unknown argument {other}\n\n{USAGE}"),
@@ -138,7 +146,7 @@ fn parse(args: &[String]) -> Result<Option<Bench>> {
         rounds > 0 && sizes[0] > 0 && sizes.is_sorted(),
         "bench open: at least 1 round, and ascending sizes from 1"
     );
-    Ok(Some(Bench { sizes, rounds, s3, dir: dir.join("open"), eyrie: super::eyrie_binary()? }))
+    Ok(Some(Bench { sizes, rounds, s3, encrypt, dir: dir.join("open"), eyrie: super::eyrie_binary()? }))
 }
 
 /// Adds a flushed segment whose logs are links to one file of random bytes, and returns their names.
@@ -167,6 +175,9 @@ impl Bench {
     fn backup(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.eyrie);
         command.arg("backup").args(args).args(["--config", "eyrie.yaml"]).current_dir(&self.dir);
+        if self.encrypt && args != ["take"] {
+            command.args(["--identity", "key"]);
+        }
         command
     }
 
@@ -227,19 +238,35 @@ impl Bench {
             }
             None => (format!("file://{}/archive", self.dir.display()), ":".into()),
         };
-        let direct = self.rate(&format!("{bucket}/objects"), &keys, names)?;
+        self.drop_page_cache(names)?;
+        let direct = Self::rate(
+            &format!("{bucket}/objects"),
+            &keys,
+            &names.iter().map(|name| self.stored(name)).collect::<Vec<_>>(),
+        )?;
         let (open, event) = self.open()?;
         let keys = format!("eyrie:{}", text(&event, "secret_key"));
-        let served = self.rate(&format!("{}/a-bucket/files", text(&event, "s3")), &keys, names)?;
+        self.drop_page_cache(names)?;
+        let served = Self::rate(&format!("{}/a-bucket/files", text(&event, "s3")), &keys, names)?;
         Ok([direct, served, super::usage::memory(open.0.id(), "VmHWM")? as f64 / 1e6])
     }
 
-    /// Megabytes a second with which curl reads these objects, one after the other. A folder is read from its disk.
-    fn rate(&self, url: &str, keys: &str, names: &[String]) -> Result<f64> {
+    /// The name of an object in the archive. Random bytes are not compressed.
+    fn stored(&self, name: &str) -> String {
+        format!("{name}{}", if self.encrypt { ".age" } else { "" })
+    }
+
+    /// Makes the next read of a folder use its disk.
+    fn drop_page_cache(&self, names: &[String]) -> Result<()> {
         for name in names.iter().filter(|_| self.s3.is_none()) {
-            let file = fs::File::open(self.dir.join("archive/objects").join(name))?;
+            let file = fs::File::open(self.dir.join("archive/objects").join(self.stored(name)))?;
             rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
         }
+        Ok(())
+    }
+
+    /// Megabytes a second with which curl reads these objects, one after the other.
+    fn rate(url: &str, keys: &str, names: &[String]) -> Result<f64> {
         let mut curl = Command::new("curl");
         curl.args(["-sSf", "--fail-early", "--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:s3", "--user", keys]);
         curl.args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"])

@@ -119,6 +119,7 @@ impl Figure {
     /// The target beside another build of Eyrie: not worse. The load generator is the same for both.
     fn beside_build(&self) -> Target {
         match self.target {
+            _ if self.id.ends_with(".extra") => RatioAtMost(1.0 + NOISE),
             OwnAtMost(most) => OwnAtMost(most),
             _ if [".client", ".offered", ".floor"].iter().any(|end| self.id.ends_with(end)) => Shown,
             _ if self.unit == "/s" => RatioAtLeast(1.0 - NOISE),
@@ -154,6 +155,13 @@ impl Results {
         let known = known.unwrap_or_else(|| panic!("no line in the table for {id}"));
         self.figures.entry((known.id, side.name)).or_default().push(value);
         eprintln!("    {:9} {:58} {:>12} {}", side.name, known.what, pretty(value), known.unit);
+    }
+
+    /// Adds the figures of further rounds.
+    pub(crate) fn append(&mut self, more: Self) {
+        for (row, values) in more.figures {
+            self.figures.entry(row).or_default().extend(values);
+        }
     }
 
     /// Formats the table as Markdown.

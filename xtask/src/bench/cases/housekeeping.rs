@@ -29,7 +29,7 @@ impl Bench<'_> {
         std::thread::sleep(CALM);
 
         let stop = AtomicBool::new(false);
-        let snapshot = self.clients_dir().join(format!("eyrie-bench-{}.snapshot", std::process::id()));
+        let snapshot = self.clients_dir().join(format!("eyrie-bench-{}-{}.snapshot", side.name, std::process::id()));
         let remote = member.remote();
         let (outcome, works) = std::thread::scope(|scope| {
             let works = scope.spawn(|| {
