@@ -36,6 +36,9 @@ const IN_FLIGHT: u32 = 64;
 const IN_FLIGHT_OPEN: u32 = 4096;
 pub(crate) const VALUE_BYTES: usize = 256;
 const WATCH_VALUE_BYTES: usize = 32;
+/// A file system may pass freed blocks to the disk only after its sync.
+const DISCARD_TIME: Duration = Duration::from_secs(1);
+
 /// Workload sizes.
 #[derive(Clone, Copy)]
 pub(crate) struct Scale {
@@ -233,8 +236,8 @@ impl Bench<'_> {
             let member = side.start(&dir)?;
             member.check("k/", self.scale.keys, self.scale.keys, 0)?;
             member.stop()?;
-            self.remove(&dir)?;
             std::fs::remove_file(&snapshot).context("remove the snapshot")?;
+            self.remove(&dir)?;
         }
         Ok(())
     }
@@ -341,8 +344,12 @@ impl Bench<'_> {
         Ok(dir)
     }
 
+    /// Waits until the disk has freed the blocks, which would stall the syncs of the next case.
     fn remove(&self, dir: &Path) -> Result<()> {
-        std::fs::remove_dir_all(dir).with_context(|| format!("remove {}", dir.display()))
+        std::fs::remove_dir_all(dir).with_context(|| format!("remove {}", dir.display()))?;
+        rustix::fs::sync();
+        std::thread::sleep(DISCARD_TIME);
+        Ok(())
     }
 }
 

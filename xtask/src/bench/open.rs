@@ -24,7 +24,7 @@ use crate::shell;
 const USAGE: &str = "\
 cargo xtask bench open [options]
   --sizes GIB,..  sizes of the objects, ascending (1,20); the disk needs room for twice the last
-  --rounds N      rounds for each size, of which the first has a restore (5)
+  --rounds N      rounds for each size, of which the first has a restore (5); three times as many of reads
   --s3 BUCKET     keep the archive in this empty bucket instead of a folder; its server and keys are
                   AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
   --encrypt       encrypt the archive
@@ -117,7 +117,7 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     }
     // the same amount in every round, and more than the cache has room for if there is that much
     names.truncate(4 * OBJECTS as usize);
-    let read = (0..bench.rounds).map(|_| bench.read(&names)).collect::<Result<Vec<_>>>()?;
+    let read = (0..3 * bench.rounds).map(|_| bench.read(&names)).collect::<Result<Vec<_>>>()?;
     let [direct, served, memory] = medians(&read);
     println!(
         "sequential reads, MB/s: bucket {direct:.0}, endpoint {served:.0} = {:.2}; {memory:.0} MB resident at most",
