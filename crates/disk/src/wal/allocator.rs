@@ -1,6 +1,7 @@
 //! Preallocation of WAL segments by a background thread.
 //!
 //! Segments are filled with zeros, not only reserved: a later sync then writes no metadata (0.18 instead of 0.30 ms).
+//! The thread pauses often, but keeps its priority: on a busy machine, appends would have to wait for it.
 
 use std::{
     fs::{self, File},
@@ -19,13 +20,13 @@ use std::{
 use rustix::fs::FallocateFlags;
 
 use super::SEGMENT_BYTES_MIN;
-use crate::{atomic, lower_thread_priority};
+use crate::atomic;
 
 const ZEROS: &[u8] = &[0; 256 * 1024];
 /// Bytes between two syncs: a large dirty backlog would delay the WAL's own syncs.
 const ZEROS_PER_SYNC: u64 = 2 << 20;
 /// Size from which a segment is used as it is if an append waits for it. Completing it would stop all writes for 100 ms.
-const AWAITED_BYTES_MIN: u64 = 8 << 20;
+const AWAITED_BYTES_MIN: u64 = 4 << 20;
 /// Pause of the background thread between two syncs.
 const PAUSE: Duration = Duration::from_millis(4);
 
@@ -80,7 +81,6 @@ impl SegmentAllocator {
         self.command.is_awaited.store(false, Ordering::Relaxed);
         let (path, want, command) = (self.dir.join(NEXT), self.want, self.command.clone());
         let spawned = thread::Builder::new().name("wal-prepare".into()).spawn(move || {
-            lower_thread_priority();
             let _ = sender.send(make(&path, want, SEGMENT_BYTES_MIN, Some(&command)));
         });
         if let Ok(handle) = spawned {

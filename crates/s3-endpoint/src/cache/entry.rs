@@ -43,7 +43,7 @@ impl Entry {
             match file.clone() {
                 Some(file) => blocking(move || (&*file).write_all(&block)).await?,
                 // a small block may be a part of a large buffer, which it would keep
-                None if block.len() < BLOCK_LEN / 2 => self.blocks.lock().push((at, Bytes::copy_from_slice(&block))),
+                None if block.len() < BLOCK_LEN / 4 => self.blocks.lock().push((at, Bytes::copy_from_slice(&block))),
                 None => self.blocks.lock().push((at, block)),
             }
             self.progress.send_replace(Progress::Written(written));

@@ -62,7 +62,8 @@ impl Cache {
         }
         atomic::create_dir(&dir)?;
         let (memory, files) = (Tier::new(capacity.min(MEMORY_CACHE_LEN)), Tier::new(capacity));
-        let state = Mutex::new(State { memory, files, seen: HashSet::new(), last_file: 0, peak_rate: 0.0 });
+        let state =
+            Mutex::new(State { memory, files, seen: HashSet::new(), last_file: 0, peak_rate: FAST_ORIGIN_RATE });
         Ok(Arc::new(Self { dir, origin, downloads: Semaphore::new(DOWNLOADS_MAX), state }))
     }
 
