@@ -59,6 +59,20 @@ fn crashed(wal: &Wal, dir: &Path) -> tempfile::TempDir {
 }
 
 #[test]
+fn segments_double_up_to_their_configured_size() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut wal = Wal::create(dir.path(), META, &start(0, 0), WalOptions { segment_bytes: 12 << 20 }).unwrap();
+    for index in 1..=25 {
+        wal.append(&[entry(index, 1, 1 << 20)], None).unwrap();
+    }
+    wal.sync().unwrap();
+    drop(wal);
+    let sizes: Vec<_> = segments(dir.path()).iter().map(|path| fs::metadata(path).unwrap().len() >> 20).collect();
+    assert_eq!(sizes, [4, 8, 12, 12]);
+    assert_eq!(open(dir.path()).unwrap().entries.len(), 25);
+}
+
+#[test]
 fn what_was_synced_comes_back_and_can_be_continued() {
     let dir = tempfile::tempdir().unwrap();
     let mut wal = create(dir.path());

@@ -25,8 +25,6 @@ use crate::atomic;
 const ZEROS: &[u8] = &[0; 256 * 1024];
 /// Bytes between two syncs: a large dirty backlog would delay the WAL's own syncs.
 const ZEROS_PER_SYNC: u64 = 2 << 20;
-/// Size from which a segment is used as it is if an append waits for it. Completing it would stop all writes for 100 ms.
-const AWAITED_BYTES_MIN: u64 = 4 << 20;
 /// Pause of the background thread between two syncs.
 const PAUSE: Duration = Duration::from_millis(4);
 
@@ -58,8 +56,8 @@ pub(super) struct SegmentAllocator {
 pub(super) struct PreallocCommand {
     /// The log is being closed: stop.
     cancel: AtomicBool,
-    /// An append waits for the segment: skip the pauses, and end it early.
-    is_awaited: AtomicBool,
+    /// An append waits for the segment: skip the pauses.
+    skip_pauses: AtomicBool,
 }
 
 impl SegmentAllocator {
@@ -72,14 +70,15 @@ impl SegmentAllocator {
         self.want
     }
 
-    /// Starts preallocating the next segment, unless one is ready or in progress.
-    pub(super) fn start(&mut self) {
+    /// Starts preallocating the next segment, unless one is ready or in progress. It has at most twice the size of the
+    /// `current` one, so that it is ready before that is full.
+    pub(super) fn start(&mut self, current: u64) {
         if self.pending.is_some() || self.ready.is_some() {
             return;
         }
         let (sender, pending) = mpsc::sync_channel(1);
-        self.command.is_awaited.store(false, Ordering::Relaxed);
-        let (path, want, command) = (self.dir.join(NEXT), self.want, self.command.clone());
+        self.command.skip_pauses.store(false, Ordering::Relaxed);
+        let (path, want, command) = (self.dir.join(NEXT), self.want.min(2 * current), self.command.clone());
         let spawned = thread::Builder::new().name("wal-prepare".into()).spawn(move || {
             let _ = sender.send(make(&path, want, SEGMENT_BYTES_MIN, Some(&command)));
         });
@@ -100,7 +99,7 @@ impl SegmentAllocator {
 
     /// Returns the preallocated segment if it holds `need` bytes, otherwise creates one now. Waits for one in progress.
     pub(super) fn take(&mut self, need: u64) -> io::Result<PreallocatedSegment> {
-        self.command.is_awaited.store(true, Ordering::Relaxed);
+        self.command.skip_pauses.store(true, Ordering::Relaxed);
         let pending = self.pending.take();
         let ready = self.ready.take().or_else(|| pending.and_then(|pending| pending.recv().ok()));
         self.join();
@@ -123,7 +122,7 @@ impl SegmentAllocator {
 impl Drop for SegmentAllocator {
     fn drop(&mut self) {
         self.command.cancel.store(true, Ordering::Relaxed);
-        self.command.is_awaited.store(true, Ordering::Relaxed);
+        self.command.skip_pauses.store(true, Ordering::Relaxed);
         self.join();
         let _ = fs::remove_file(self.dir.join(NEXT));
     }
@@ -141,7 +140,7 @@ pub(super) fn make(
     let mut len = want.max(min).next_multiple_of(4096);
     loop {
         match fill(path, len, command) {
-            Ok(segment) => return Ok(segment),
+            Ok(file) => return Ok(PreallocatedSegment { file, path: path.to_path_buf(), len }),
             Err(e) => {
                 let _ = fs::remove_file(path);
                 if !is_no_space(&e) || len / 2 < min {
@@ -153,7 +152,7 @@ pub(super) fn make(
     }
 }
 
-fn fill(path: &Path, len: u64, command: Option<&PreallocCommand>) -> io::Result<PreallocatedSegment> {
+fn fill(path: &Path, len: u64, command: Option<&PreallocCommand>) -> io::Result<File> {
     let file = atomic::create(path)?;
     match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, len) {
         Ok(()) => {}
@@ -170,41 +169,16 @@ fn fill(path: &Path, len: u64, command: Option<&PreallocCommand>) -> io::Result<
         if command.cancel.load(Ordering::Relaxed) {
             return Err(io::ErrorKind::Interrupted.into());
         }
-        let is_awaited = command.is_awaited.load(Ordering::Relaxed);
-        if is_awaited && (AWAITED_BYTES_MIN..len).contains(&at) {
-            file.set_len(at)?;
-            break;
-        }
-        if at.is_multiple_of(ZEROS_PER_SYNC) && !is_awaited {
+        if at.is_multiple_of(ZEROS_PER_SYNC) && !command.skip_pauses.load(Ordering::Relaxed) {
             file.sync_data()?;
             thread::sleep(PAUSE);
         }
     }
     file.sync_all()?;
-    Ok(PreallocatedSegment { file, path: path.to_path_buf(), len: at })
+    Ok(file)
 }
 
 /// Whether the error means a full disk, an exceeded quota or a file size limit.
 pub(super) fn is_no_space(e: &io::Error) -> bool {
     matches!(e.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_segment_that_an_append_waits_for_ends_early() {
-        let dir = tempfile::tempdir().unwrap();
-        let command = PreallocCommand { is_awaited: true.into(), ..PreallocCommand::default() };
-        let segment = make(&dir.path().join(NEXT), 64 << 20, SEGMENT_BYTES_MIN, Some(&command)).unwrap();
-        assert_eq!((segment.len, segment.file.metadata().unwrap().len()), (AWAITED_BYTES_MIN, AWAITED_BYTES_MIN));
-
-        let mut allocator = SegmentAllocator::new(dir.path(), 3 * AWAITED_BYTES_MIN);
-        allocator.start();
-        assert!(
-            allocator.take(2 * AWAITED_BYTES_MIN).unwrap().len >= 2 * AWAITED_BYTES_MIN,
-            "but it is never too small"
-        );
-    }
 }

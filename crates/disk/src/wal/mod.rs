@@ -135,7 +135,7 @@ impl Wal {
             poisoned: false,
             buffer: Vec::new(),
         };
-        wal.allocator.start();
+        wal.allocator.start(first);
         Ok(wal)
     }
 
@@ -437,7 +437,7 @@ impl Wal {
 
     fn prepare_ahead(&mut self) {
         if self.offset > self.current().len / PREPARE_AT || self.current().len < self.allocator.want() {
-            self.allocator.start();
+            self.allocator.start(self.current().len);
         }
     }
 }
