@@ -63,9 +63,13 @@ fn install_handlers() {
     // Without a stack for signals, libFuzzer could not save an input that overflows the usual one.
     let stack = vec![0_u8; 1 << 20].leak();
     let stack = libc::stack_t { ss_sp: stack.as_mut_ptr().cast(), ss_flags: 0, ss_size: stack.len() };
-    // SAFETY: the stack is never freed or used otherwise, and the handler does not unwind.
+    // SAFETY: the stack is never freed or used otherwise, zeros are a valid `sigaction`, and the handler does not unwind.
     unsafe {
         libc::sigaltstack(&stack, std::ptr::null_mut());
+        let mut action: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(libc::SIGSEGV, std::ptr::null(), &mut action);
+        action.sa_flags |= libc::SA_ONSTACK;
+        libc::sigaction(libc::SIGSEGV, &action, std::ptr::null_mut());
         libc::atexit(allow_exit_for_damaged_tables);
     }
 }
