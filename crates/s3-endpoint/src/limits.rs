@@ -12,9 +12,9 @@ pub(crate) const READ_AHEAD_OBJECTS: usize = 8;
 pub(crate) const READ_AHEAD_KEPT: Duration = Duration::from_secs(10);
 /// Memory for objects; half of it may be read ahead of one request.
 pub(crate) const MEMORY_CACHE_LEN: u64 = 128 << 20;
-/// Bytes per second of one download from which the origin counts as fast. Cloud buckets stay below 100 MB.
+/// Bytes per second of one download from which the origin counts as fast. Meant to exceed a cloud bucket's rate.
 pub(crate) const FAST_ORIGIN_RATE: f64 = 150e6;
-/// What is read ahead of a fast origin, and kept of it: one slice of an index. More would only leave the processor's cache.
+/// What is read ahead of a fast origin, and kept of it: one slice of an index. More is slower.
 pub(crate) const FAST_ORIGIN_LEN: u64 = 16 << 20;
 /// Names in a folder that are considered for read-ahead: an index of 16 GiB.
 pub(crate) const READ_AHEAD_NAMES: usize = 1024;
