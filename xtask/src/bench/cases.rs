@@ -148,7 +148,7 @@ impl Bench<'_> {
         let member = side.start(&dir)?;
         let outcome = puts(&member, Pace::Closed, u64::MAX, Duration::from_secs(5), u64::MAX)?.all_well()?;
         member.stop()?;
-        self.remove(&dir)?;
+        self.remove(side, &dir)?;
         Ok(((outcome.rate() / 2.0) as u64 / 100 * 100).max(100))
     }
 
@@ -161,28 +161,23 @@ impl Bench<'_> {
         let members = side.start_three(&dir)?;
         let outcome = puts(&members[0], Pace::Closed, u64::MAX, Duration::from_secs(5), u64::MAX)?.all_well()?;
         members.into_iter().try_for_each(Member::stop)?;
-        self.remove(&dir)?;
+        self.remove(side, &dir)?;
         Ok(((outcome.rate() / 2.0) as u64 / 100 * 100).max(100))
     }
 
     fn cluster(&self, side: &Side, results: &mut Results) -> Result<()> {
         let dir = self.fresh("cluster")?;
         let members = side.start_three(&dir)?;
-        let all_cpu = || members.iter().map(Member::cpu).sum::<Result<Duration>>();
         let (leader, follower) = (&members[0], &members[1]);
-        let before = all_cpu()?;
         let outcome = puts(leader, Pace::Closed, self.scale.keys / 4, Duration::MAX, u64::MAX)?.all_well()?;
-        let cpu = all_cpu()? - before;
-        full_speed(side, "cluster.put", &outcome, cpu, results);
-        let before = all_cpu()?;
+        full_speed(side, "cluster.put", &outcome, results);
         let outcome = gets(follower, false, CONNECTIONS, IN_FLIGHT, self.scale.range_time)?;
-        let cpu = all_cpu()? - before;
-        full_speed(side, "cluster.range", &outcome, cpu, results);
+        full_speed(side, "cluster.range", &outcome, results);
         for member in &members {
             member.check("k/", self.scale.keys / 4, self.scale.keys / 4, 0)?;
         }
         members.into_iter().try_for_each(Member::stop)?;
-        self.remove(&dir)?;
+        self.remove(side, &dir)?;
 
         let dir = self.fresh("cluster-latency")?;
         let members = side.start_three(&dir)?;
@@ -190,7 +185,7 @@ impl Bench<'_> {
         let outcome = puts(&members[0], pace, u64::MAX, self.scale.latency_time, u64::MAX)?;
         members[0].check("k/", outcome.done, outcome.done, outcome.failed)?;
         members.into_iter().try_for_each(Member::stop)?;
-        self.remove(&dir)?;
+        self.remove(side, &dir)?;
         refused(side, "cluster.latency", &outcome, results);
         results.add(side, "cluster.latency.offered", self.cluster_rate as f64);
         results.add(side, "cluster.latency.rate", outcome.rate());
@@ -221,14 +216,14 @@ impl Bench<'_> {
             if self.wants("start") {
                 results.add(side, "start.time", member.started_after.as_secs_f64());
             }
-            std::thread::sleep(self.scale.memory_calm);
+            side.rest(self.scale.memory_calm);
             if self.wants("memory") {
                 results.add(side, "memory.restarted", mib(member.memory()?));
             }
             member.check("k/", self.scale.keys, self.scale.keys, 0)?;
             member.stop()?;
         }
-        self.remove(&dir)?;
+        self.remove(side, &dir)?;
         if self.wants("snapshot") {
             let dir = self.fresh("restored")?;
             let took = side.restore(&snapshot, &dir)?;
@@ -237,22 +232,20 @@ impl Bench<'_> {
             member.check("k/", self.scale.keys, self.scale.keys, 0)?;
             member.stop()?;
             std::fs::remove_file(&snapshot).context("remove the snapshot")?;
-            self.remove(&dir)?;
+            self.remove(side, &dir)?;
         }
         Ok(())
     }
 
     fn fill(&self, side: &Side, member: &Member, results: &mut Results) -> Result<()> {
-        let cpu = member.cpu()?;
         let outcome = puts_of(self.scale.value_bytes, member, Pace::Closed, self.scale.keys, Duration::MAX, u64::MAX)?;
         let outcome = outcome.all_well()?;
-        let cpu = member.cpu()? - cpu;
         member.check("k/", self.scale.keys, self.scale.keys, 0)?;
         if self.wants("put") {
-            full_speed(side, "put", &outcome, cpu, results);
+            full_speed(side, "put", &outcome, results);
         }
         if self.wants("memory") {
-            std::thread::sleep(self.scale.memory_calm);
+            side.rest(self.scale.memory_calm);
             results.add(side, "memory.loaded", mib(member.memory()?));
         }
         Ok(())
@@ -260,16 +253,8 @@ impl Bench<'_> {
 
     fn range(&self, side: &Side, member: &Member, serializable: bool, results: &mut Results) -> Result<()> {
         let key = key(1);
-        let cpu = member.cpu()?;
         let outcome = gets(member, serializable, CONNECTIONS, IN_FLIGHT, self.scale.range_time)?;
-        let cpu = member.cpu()? - cpu;
-        full_speed(
-            side,
-            if serializable { "range.serializable" } else { "range.linearizable" },
-            &outcome,
-            cpu,
-            results,
-        );
+        full_speed(side, if serializable { "range.serializable" } else { "range.linearizable" }, &outcome, results);
         let mut message = Vec::new();
         wire::range(&mut message, &key, serializable);
         let answer = load::ask(member.address, wire::RANGE, &message, Duration::from_secs(10))?;
@@ -283,20 +268,18 @@ impl Bench<'_> {
     fn latency(&self, side: &Side, results: &mut Results) -> Result<()> {
         let dir = self.fresh("latency")?;
         let member = side.start(&dir)?;
-        let cpu = member.cpu()?;
         let pace = Pace::Open(self.latency_rate);
         let outcome = puts(&member, pace, u64::MAX, self.scale.latency_time, u64::MAX)?;
-        let cpu = member.cpu()? - cpu;
         member.check("k/", outcome.done, outcome.done, outcome.failed)?;
         member.stop()?;
-        self.remove(&dir)?;
+        self.remove(side, &dir)?;
         refused(side, "latency", &outcome, results);
         results.add(side, "latency.offered", self.latency_rate as f64);
         results.add(side, "latency.rate", outcome.rate());
         results.add(side, "latency.p50", millis(outcome.latencies.quantile(0.5)));
         results.add(side, "latency.p99", millis(outcome.latencies.quantile(0.99)));
         results.add(side, "latency.max", millis(outcome.latencies.max()));
-        results.add(side, "latency.cpu", cpu.as_secs_f64() * 100_000.0 / outcome.done as f64);
+        results.add(side, "latency.cpu", outcome.server_cpu.as_secs_f64() * 100_000.0 / outcome.done as f64);
         Ok(())
     }
 
@@ -307,10 +290,9 @@ impl Bench<'_> {
         wire::watch_create(&mut create, b"k/");
         let mut watchers = Watchers::open(member.address, self.scale.watch_connections, 100, &create)?;
         let value = noise(WATCH_VALUE_BYTES);
-        let cpu = member.cpu()?;
         let outcome = load::run(
             &mut Plan {
-                address: member.address,
+                member: &member,
                 path: wire::PUT,
                 connections: CONNECTIONS,
                 in_flight: IN_FLIGHT,
@@ -323,13 +305,12 @@ impl Bench<'_> {
             Some(&mut watchers),
         )?
         .all_well()?;
-        let cpu = member.cpu()? - cpu;
         member.check("k/", self.scale.watched_puts, self.scale.watched_puts, 0)?;
         member.stop()?;
-        self.remove(&dir)?;
+        self.remove(side, &dir)?;
         let events = (self.scale.watched_puts * self.scale.watch_connections as u64 * 100) as f64;
         results.add(side, "watch.rate", events / outcome.elapsed.as_secs_f64());
-        results.add(side, "watch.cpu", cpu.as_secs_f64() * 1e6 / events);
+        results.add(side, "watch.cpu", outcome.server_cpu.as_secs_f64() * 1e6 / events);
         results.add(side, "watch.client", outcome.client_cpu.as_secs_f64() * 1e6 / events);
         Ok(())
     }
@@ -339,16 +320,16 @@ impl Bench<'_> {
         std::fs::create_dir_all(&self.dir).with_context(|| format!("create {}", self.dir.display()))?;
         let dir = self.dir.join(name);
         if dir.exists() {
-            self.remove(&dir)?;
+            std::fs::remove_dir_all(&dir).with_context(|| format!("remove {}", dir.display()))?;
         }
         Ok(dir)
     }
 
     /// Waits until the disk has freed the blocks, which would stall the syncs of the next case.
-    fn remove(&self, dir: &Path) -> Result<()> {
+    fn remove(&self, side: &Side, dir: &Path) -> Result<()> {
         std::fs::remove_dir_all(dir).with_context(|| format!("remove {}", dir.display()))?;
         rustix::fs::sync();
-        std::thread::sleep(DISCARD_TIME);
+        side.rest(DISCARD_TIME);
         Ok(())
     }
 }
@@ -373,7 +354,7 @@ fn puts_of(
     let value = noise(VALUE_BYTES);
     load::run(
         &mut Plan {
-            address: member.address,
+            member,
             path: wire::PUT,
             connections: CONNECTIONS,
             in_flight: if matches!(pace, Pace::Closed) { IN_FLIGHT } else { IN_FLIGHT_OPEN },
@@ -398,7 +379,7 @@ pub(crate) fn gets(
     let key = key(1);
     load::run(
         &mut Plan {
-            address: member.address,
+            member,
             path: wire::RANGE,
             connections,
             in_flight,
@@ -421,10 +402,10 @@ fn refused(side: &Side, case: &str, outcome: &Outcome, results: &mut Results) {
     }
 }
 
-fn full_speed(side: &Side, case: &str, outcome: &Outcome, cpu: Duration, results: &mut Results) {
+fn full_speed(side: &Side, case: &str, outcome: &Outcome, results: &mut Results) {
     let calls = outcome.done as f64;
     results.add(side, &format!("{case}.rate"), outcome.rate());
-    results.add(side, &format!("{case}.cpu"), cpu.as_secs_f64() * 100_000.0 / calls);
+    results.add(side, &format!("{case}.cpu"), outcome.server_cpu.as_secs_f64() * 100_000.0 / calls);
     results.add(side, &format!("{case}.p50"), millis(outcome.latencies.quantile(0.5)));
     results.add(side, &format!("{case}.p99"), millis(outcome.latencies.quantile(0.99)));
     results.add(side, &format!("{case}.client"), outcome.client_cpu.as_secs_f64() * 1e6 / calls);

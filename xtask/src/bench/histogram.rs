@@ -1,9 +1,9 @@
-//! A latency histogram with exponentially growing buckets: constant size, and an error of at most 1.6%.
+//! A latency histogram with exponentially growing buckets: constant size, and an error of at most 0.4%.
 
 use std::time::Duration;
 
 /// Buckets per power of two.
-const STEPS: usize = 64;
+const STEPS: usize = 256;
 /// Number of powers of two: up to 2^40 ns, about 18 minutes.
 const DOUBLINGS: usize = 40;
 
@@ -75,10 +75,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bucket_is_at_most_a_64th_wide_and_holds_its_value() {
-        for nanos in (0..200).chain([1_000, 4_095, 4_096, 123_456_789, 60_000_000_000]) {
+    fn a_bucket_is_at_most_a_256th_wide_and_holds_its_value() {
+        for nanos in (0..600).chain([1_000, 4_095, 4_096, 123_456_789, 60_000_000_000]) {
             let top = upper(bucket(nanos));
-            assert!(top >= nanos && top - nanos <= nanos / 64 + 1, "{nanos} is in the bucket up to {top}");
+            assert!(top >= nanos && top - nanos <= nanos / 256 + 1, "{nanos} is in the bucket up to {top}");
         }
     }
 

@@ -19,6 +19,8 @@ use anyhow::{Context, Result, bail};
 
 use super::h2lite::{Connection, Happening};
 use super::histogram::Histogram;
+use super::sides::Member;
+use super::turns::TURN;
 use links::{Link, Links};
 
 /// A run without progress for this long fails. Upstream's defragmentation blocks for many seconds.
@@ -41,8 +43,8 @@ pub(crate) enum Pace {
 
 /// A workload.
 pub(crate) struct Plan<'a> {
-    /// Server address.
-    pub(crate) address: SocketAddr,
+    /// The server.
+    pub(crate) member: &'a Member,
     /// gRPC method.
     pub(crate) path: &'static str,
     /// Number of connections.
@@ -55,7 +57,7 @@ pub(crate) struct Plan<'a> {
     pub(crate) calls_max: u64,
     /// Stop after this time.
     pub(crate) time_max: Duration,
-    /// Stop when this flag is set.
+    /// Stop when this flag is set. Such a workload accompanies other work, so it is not divided into turns.
     pub(crate) stop: Option<&'a AtomicBool>,
     /// Writes the message of call `i`.
     pub(crate) message: &'a mut dyn FnMut(u64, &mut Vec<u8>),
@@ -87,6 +89,8 @@ pub(crate) struct Outcome {
     pub(crate) samples: Vec<Sample>,
     /// CPU time of the load generator's thread.
     pub(crate) client_cpu: Duration,
+    /// CPU time of all members.
+    pub(crate) server_cpu: Duration,
 }
 
 impl Outcome {
@@ -112,7 +116,12 @@ impl Outcome {
 /// # Errors
 /// If a connection fails or there is no progress for [`STALL_MAX`]. Failed calls are counted and are not errors.
 pub(crate) fn run(plan: &mut Plan<'_>, watchers: Option<&mut Watchers>) -> Result<Outcome> {
-    let mut links = Links::connect(plan.address, plan.path, plan.connections)?;
+    let side = &plan.member.side;
+    let in_turns = side.takes_turns() && plan.stop.is_none();
+    if in_turns {
+        side.meet();
+    }
+    let mut links = Links::connect(plan.member.address, plan.path, plan.connections)?;
     links.settle()?;
     let watched = match watchers {
         Some(watchers) => {
@@ -125,6 +134,7 @@ pub(crate) fn run(plan: &mut Plan<'_>, watchers: Option<&mut Watchers>) -> Resul
         first_watcher: plan.connections,
         events_per_call: watched,
         begin: Instant::now(),
+        turn_end: if in_turns { TURN } else { Duration::MAX },
         issued: 0,
         next_link: 0,
         scratch: Vec::new(),
@@ -132,9 +142,13 @@ pub(crate) fn run(plan: &mut Plan<'_>, watchers: Option<&mut Watchers>) -> Resul
         events: 0,
         plan,
     };
-    let cpu = thread_cpu()?;
+    let (cpu, server_cpu) = (thread_cpu()?, side.cpu()?);
     run.drive(&mut links)?;
     run.outcome.client_cpu = thread_cpu()?.saturating_sub(cpu);
+    run.outcome.server_cpu = side.cpu()? - server_cpu;
+    if in_turns {
+        side.meet();
+    }
     Ok(run.outcome)
 }
 
@@ -144,7 +158,10 @@ struct Run<'a, 'p> {
     /// Index of the first watcher connection.
     first_watcher: usize,
     events_per_call: u64,
+    /// Moves forward by the turns of the other side.
     begin: Instant,
+    /// No call starts later than this after `begin`, until the other side has had a turn.
+    turn_end: Duration,
     issued: u64,
     next_link: usize,
     scratch: Vec<u8>,
@@ -154,7 +171,21 @@ struct Run<'a, 'p> {
 
 impl Run<'_, '_> {
     fn drive(&mut self, links: &mut Links) -> Result<()> {
-        let mut last_move = self.begin;
+        loop {
+            self.drive_turn(links)?;
+            if !self.has_more(self.begin.elapsed()) {
+                return Ok(());
+            }
+            // At an open pace, the calls that were held back must not count as late.
+            let used = if matches!(self.plan.pace, Pace::Closed) { self.begin.elapsed() } else { self.turn_end };
+            self.plan.member.side.pass()?;
+            self.begin += self.begin.elapsed().saturating_sub(used);
+            self.turn_end = used + TURN;
+        }
+    }
+
+    fn drive_turn(&mut self, links: &mut Links) -> Result<()> {
+        let mut last_move = Instant::now();
         for index in 0..self.first_watcher {
             self.fill(&mut links.all[index]);
             links.flush(index)?;
@@ -195,9 +226,14 @@ impl Run<'_, '_> {
     }
 
     fn may_issue(&self) -> bool {
+        let elapsed = self.begin.elapsed();
+        elapsed < self.turn_end && self.has_more(elapsed)
+    }
+
+    fn has_more(&self, elapsed: Duration) -> bool {
         self.issued < self.plan.calls_max
             && !self.plan.stop.is_some_and(|stop| stop.load(Ordering::Relaxed))
-            && self.begin.elapsed() < self.plan.time_max
+            && elapsed < self.plan.time_max
     }
 
     fn is_over(&self) -> bool {
@@ -241,7 +277,7 @@ impl Run<'_, '_> {
         for index in (0..self.first_watcher).filter(|index| touched[index % 256]) {
             links.flush(index)?;
         }
-        if refused > 0 {
+        if refused > 0 || !self.may_issue() {
             return Ok(SLEEP_MAX);
         }
         let due = Duration::from_nanos(self.issued * 1_000_000_000 / per_second);

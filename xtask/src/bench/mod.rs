@@ -1,7 +1,7 @@
 //! `cargo xtask bench`: compares Eyrie with upstream etcd, using the same load generator and arguments.
 //!
 //! Rounds alternate (upstream, eyrie, upstream, …), so that variations of the machine's speed affect both sides.
-//! Results are medians and their ratios. This is not a test: a missed target is not a failure.
+//! Results are medians over the rounds. This is not a test: a missed target is not a failure.
 
 mod cases;
 mod floor;
@@ -19,6 +19,7 @@ mod scale;
 mod sides;
 mod take;
 mod trace;
+mod turns;
 mod usage;
 mod wire;
 mod words;
@@ -43,7 +44,7 @@ cargo xtask bench [options]
   --value N       size of their values in bytes, at most 256 (256)
   --quick         small amounts, to see that everything works
   --beside BINARY compare with another build of Eyrie instead of upstream; more than 3 % worse counts as missed
-  --together      with --beside: run both at the same time, so that a host whose speed varies slows both alike
+  --whole-rounds  with --beside: alternate after each round, as with upstream, instead of every 250 ms
   --dir DIR       where the data dirs lie, the same disk for both (<target>/bench)
   --markdown --date YYYY-MM-DD
                   write the results into docs/benchmarks.md
@@ -66,7 +67,7 @@ struct Options {
     rounds: usize,
     cases: Vec<String>,
     quick: bool,
-    together: bool,
+    interleaved: bool,
     rate: Option<u64>,
     keys: Option<u64>,
     value_bytes: Option<usize>,
@@ -108,6 +109,8 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         scale: Scale {
             keys: options.keys.unwrap_or(scale.keys),
             value_bytes: options.value_bytes.unwrap_or(scale.value_bytes),
+            // What keeps upstream busy for seconds would take two builds only two turns.
+            watched_puts: scale.watched_puts * if options.beside.is_some() { 10 } else { 1 },
             ..scale
         },
         cases: &options.cases,
@@ -124,7 +127,7 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
             None => bench.half_speed(&other)?,
         };
     }
-    let results = rounds::run(&bench, [&other, &eyrie], options.rounds, options.together)?;
+    let results = rounds::run(&bench, [&other, &eyrie], options.rounds, options.interleaved)?;
     let text = conclusion(&options, &other, &eyrie, &results)?;
     println!("\n{text}");
     if options.markdown {
@@ -138,7 +141,7 @@ fn parse(args: &[String]) -> Result<Option<Options>> {
         rounds: 5,
         cases: cases::ALL.map(str::to_string).to_vec(),
         quick: false,
-        together: false,
+        interleaved: true,
         rate: None,
         keys: None,
         value_bytes: None,
@@ -156,7 +159,7 @@ fn parse(args: &[String]) -> Result<Option<Options>> {
             "--rate" => options.rate = Some(value()?.parse().context("bench: --rate takes a number")?),
             "--keys" => options.keys = Some(value()?.parse().context("bench: --keys takes a number")?),
             "--value" => options.value_bytes = Some(value()?.parse().context("bench: --value takes a number")?),
-            "--together" => options.together = true,
+            "--whole-rounds" => options.interleaved = false,
             "--quick" => options.quick = true,
             "--beside" => options.beside = Some(PathBuf::from(value()?)),
             "--dir" => options.dir = PathBuf::from(value()?),
@@ -178,9 +181,7 @@ fn parse(args: &[String]) -> Result<Option<Options>> {
     if options.markdown && options.beside.is_some() {
         bail!("bench: --markdown writes the comparison with upstream, so it excludes --beside");
     }
-    if options.together && options.beside.is_none() {
-        bail!("bench: --together needs --beside, since only sides of similar speed stay in step");
-    }
+    options.interleaved &= options.beside.is_some();
     if options.markdown && options.date.is_none() {
         bail!("bench: --markdown needs --date YYYY-MM-DD, which the page tells");
     }
@@ -211,7 +212,7 @@ fn conclusion(options: &Options, other: &Side, eyrie: &Side, results: &Results) 
         version,
         eyrie.version()?,
         options.rounds,
-        if options.together { "simultaneous" } else { "alternating" },
+        if options.interleaved { "interleaved" } else { "alternating" },
         if options.quick { " A quick run: small amounts, not for comparison." } else { "" },
     )?;
     let responds_early = (0..5).any(|patch| version.ends_with(&format!(" 3.5.{patch}")));

@@ -119,7 +119,8 @@ impl Figure {
     /// The target beside another build of Eyrie: not worse. The load generator is the same for both.
     fn beside_build(&self) -> Target {
         match self.target {
-            _ if self.id.ends_with(".extra") => RatioAtMost(1.0 + NOISE),
+            // These are computed from rows that have a target.
+            _ if [".extra", ".ratio"].iter().any(|end| self.id.ends_with(end)) => Shown,
             OwnAtMost(most) => OwnAtMost(most),
             _ if [".client", ".offered", ".floor"].iter().any(|end| self.id.ends_with(end)) => Shown,
             _ if self.unit == "/s" => RatioAtLeast(1.0 - NOISE),
@@ -203,12 +204,12 @@ impl Results {
             Some(false) => "MISSED",
             None => "",
         };
-        let ratio = median(eyrie) / median(upstream);
+        let ratios = ratios(eyrie, upstream);
         Some([
             figure.what.to_string(),
             cell(upstream, figure.unit),
             cell(eyrie, figure.unit),
-            if ratio.is_finite() { pretty(ratio) } else { "–".to_string() },
+            if ratios.iter().all(|ratio| ratio.is_finite()) { cell(&ratios, "×") } else { "–".to_string() },
             target,
             verdict.to_string(),
         ])
@@ -216,7 +217,7 @@ impl Results {
 
     fn met(&self, figure: &Figure) -> Option<bool> {
         let (upstream, eyrie) = self.both(figure)?;
-        let ratio = median(eyrie) / median(upstream);
+        let ratio = median(&ratios(eyrie, upstream));
         match self.target(figure) {
             RatioAtLeast(wanted) => Some(ratio >= wanted),
             RatioAtMost(wanted) => Some(ratio <= wanted),
@@ -228,6 +229,11 @@ impl Results {
     fn both(&self, figure: &Figure) -> Option<(&[f64], &[f64])> {
         Some((self.figures.get(&(figure.id, self.other))?, self.figures.get(&(figure.id, "eyrie"))?))
     }
+}
+
+/// The ratio within each round: the speed of the machine differs between rounds.
+fn ratios(own: &[f64], other: &[f64]) -> Vec<f64> {
+    own.iter().zip(other).map(|(own, other)| own / other).collect()
 }
 
 /// Formats the median and the range.
@@ -290,7 +296,10 @@ mod tests {
         results.figures.insert(("start.time", "eyrie"), vec![0.2]);
         let table = results.table();
         let line = |what: &str| table.lines().find(|line| line.contains(what)).unwrap_or_default().to_string();
-        assert!(line("throughput").contains("MISSED") && line("throughput").contains("| 2.00 "), "{table}");
+        assert!(
+            line("throughput").contains("MISSED") && line("throughput").contains("| 2.20 × (1.67–8.18) "),
+            "{table}"
+        );
         assert!(line("start on").contains("met"), "{table}");
         assert_eq!(results.missed(), (2, 1));
     }

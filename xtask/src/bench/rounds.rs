@@ -1,20 +1,19 @@
-//! Runs the cases on two sides, in turns or at the same time.
+//! Runs the cases on two sides, round after round.
 
 use anyhow::Result;
 
-use super::cases::{Bench, MANY_KEYS};
+use super::cases::Bench;
 use super::report::Results;
 use super::sides::Side;
+use super::turns::Turns;
 
-/// Eyrie is the second of `sides`.
-pub(super) fn run(bench: &Bench<'_>, mut sides: [&Side; 2], rounds: usize, together: bool) -> Result<Results> {
+/// Eyrie is the second of `sides`. Unless `interleaved`, one side runs a whole round, then the other.
+pub(super) fn run(bench: &Bench<'_>, mut sides: [&Side; 2], rounds: usize, interleaved: bool) -> Result<Results> {
     let mut results = Results::beside(sides[0]);
     for round in 1..=rounds {
         eprintln!("round {round} of {rounds}");
-        if together {
-            for cases in bench.cases.chunk_by(|a, b| [a, b].iter().all(|case| MANY_KEYS.contains(&case.as_str()))) {
-                run_together(&Bench { cases, dir: bench.dir.clone(), ..*bench }, sides, &mut results)?;
-            }
+        if interleaved {
+            interleave(bench, sides, &mut results)?;
         } else {
             sides.iter().try_for_each(|side| bench.round(side, &mut results))?;
         }
@@ -24,16 +23,16 @@ pub(super) fn run(bench: &Bench<'_>, mut sides: [&Side; 2], rounds: usize, toget
     Ok(results)
 }
 
-/// Each side has half of the machine, and so gets half of each fixed load.
-fn run_together(bench: &Bench<'_>, sides: [&Side; 2], results: &mut Results) -> Result<()> {
-    let run = |side: &Side| {
-        let (latency_rate, cluster_rate) = (bench.latency_rate.div_ceil(2), bench.cluster_rate.div_ceil(2));
-        let half = Bench { dir: bench.dir.join(side.name), latency_rate, cluster_rate, ..*bench };
-        let mut figures = Results::beside(side);
-        half.round(side, &mut figures).map(|()| figures)
+fn interleave(bench: &Bench<'_>, sides: [&Side; 2], results: &mut Results) -> Result<()> {
+    let run = |side: Side| {
+        let mut figures = Results::beside(&side);
+        Bench { dir: bench.dir.join(side.name), ..*bench }.round(&side, &mut figures).map(|()| figures)
     };
     std::thread::scope(|scope| {
-        for thread in sides.map(|side| scope.spawn(|| run(side))) {
+        let threads: Vec<_> = (sides.into_iter().zip(Turns::pair()))
+            .map(|(side, turns)| scope.spawn(move || turns.run(|| run(side.in_turns(turns.clone())))))
+            .collect();
+        for thread in threads {
             results.append(thread.join().expect("a case does not panic")?);
         }
         Ok(())

@@ -127,7 +127,7 @@ fn at_rest(member: &Member, took: Duration) -> Result<Usage> {
 fn fill(member: &Member, keys: u64) -> Result<Duration> {
     let values = noise(super::cases::VALUE_BYTES);
     let mut plan = Plan {
-        address: member.address,
+        member,
         path: wire::TXN,
         connections: 8,
         in_flight: 2,

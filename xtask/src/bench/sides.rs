@@ -4,11 +4,13 @@ use std::net::{SocketAddr, TcpListener};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
 
+use super::turns::Turns;
 use super::{load, usage, wire};
 use crate::peers::Peers;
 
@@ -23,6 +25,8 @@ const START_MAX: Duration = Duration::from_secs(120);
 const STOP_MAX: Duration = Duration::from_secs(60);
 /// Poll interval while a server starts.
 const START_POLL: Duration = Duration::from_millis(2);
+/// Time for a follower to finish its last sync. If it were suspended in it, it would take its disk for a slow one.
+const LAST_SYNC: Duration = Duration::from_millis(2);
 
 /// One of the two stores.
 #[derive(Clone)]
@@ -34,6 +38,9 @@ pub(crate) struct Side {
     /// Upstream's etcdctl, used for both sides.
     ctl: PathBuf,
     quota_bytes: u64,
+    turns: Option<Turns>,
+    /// Process ids of the running members.
+    members: Arc<Mutex<Vec<u32>>>,
 }
 
 impl Side {
@@ -45,6 +52,8 @@ impl Side {
             utl: peers.etcdutl.clone(),
             ctl: peers.etcdctl.clone(),
             quota_bytes: QUOTA_BYTES,
+            turns: None,
+            members: Arc::default(),
         }
     }
 
@@ -52,7 +61,7 @@ impl Side {
     pub(crate) fn eyrie(peers: &Peers, binary: PathBuf) -> Self {
         let beside = binary.with_file_name("etcdutl");
         let utl = if beside.exists() { beside } else { binary.clone() };
-        Self { name: "eyrie", server: binary, utl, ctl: peers.etcdctl.clone(), quota_bytes: QUOTA_BYTES }
+        Self { name: "eyrie", server: binary, utl, ..Self::upstream(peers) }
     }
 
     /// Another build of Eyrie, in upstream's place.
@@ -63,6 +72,51 @@ impl Side {
     /// This side with a quota that is never reached.
     pub(crate) fn without_quota(self) -> Self {
         Self { quota_bytes: 1 << 40, ..self }
+    }
+
+    /// This side, sharing the machine with another.
+    pub(crate) fn in_turns(&self, turns: Turns) -> Self {
+        Self { turns: Some(turns), ..self.clone() }
+    }
+
+    /// Whether this side shares the machine with another.
+    pub(crate) fn takes_turns(&self) -> bool {
+        self.turns.is_some()
+    }
+
+    /// See [`Turns::meet`].
+    pub(crate) fn meet(&self) {
+        self.turns.iter().for_each(Turns::meet);
+    }
+
+    /// Leaves the machine idle for this long. Sides that take turns share the pause.
+    pub(crate) fn rest(&self, time: Duration) {
+        let begin = Instant::now();
+        self.meet();
+        std::thread::sleep(time.saturating_sub(begin.elapsed()));
+    }
+
+    /// Gives the other side a turn. The members are suspended, so that their background work stays in their own turns.
+    ///
+    /// # Errors
+    /// If a member has exited.
+    pub(crate) fn pass(&self) -> Result<()> {
+        std::thread::sleep(LAST_SYNC);
+        self.members().iter().try_for_each(|member| signal(*member, Signal::STOP))?;
+        self.turns.iter().for_each(Turns::pass);
+        self.members().iter().try_for_each(|member| signal(*member, Signal::CONT))
+    }
+
+    /// CPU time that the running members have used.
+    ///
+    /// # Errors
+    /// If a member has exited.
+    pub(crate) fn cpu(&self) -> Result<Duration> {
+        self.members().iter().map(|member| cpu_of(*member)).sum()
+    }
+
+    fn members(&self) -> MutexGuard<'_, Vec<u32>> {
+        self.members.lock().expect("nothing panics with this lock")
     }
 
     /// The first line of `--version`.
@@ -82,6 +136,7 @@ impl Side {
     /// If it exits or does not respond within [`START_MAX`]. The message includes the end of its log.
     pub(crate) fn start(&self, data_dir: &Path) -> Result<Member> {
         let peer_url = format!("http://{}", free_address()?);
+        self.meet();
         let begin = Instant::now();
         let mut member = self.spawn("bench", data_dir, &peer_url, &format!("bench={peer_url}"))?;
         member.await_answer(begin)?;
@@ -130,6 +185,7 @@ impl Side {
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         end_with_us(&mut command);
         let child = command.spawn().with_context(|| format!("start {}", self.server.display()))?;
+        self.members().push(child.id());
         Ok(Member { child, address, started_after: Duration::ZERO, side: self.clone(), log_path })
     }
 
@@ -159,7 +215,8 @@ pub(crate) struct Member {
     pub(crate) address: SocketAddr,
     /// Time from process start to the first response.
     pub(crate) started_after: Duration,
-    side: Side,
+    /// The side that started it.
+    pub(crate) side: Side,
     log_path: PathBuf,
 }
 
@@ -194,7 +251,7 @@ impl Member {
     /// # Errors
     /// If it does not exit within [`STOP_MAX`], or exits with an error.
     pub(crate) fn stop(mut self) -> Result<()> {
-        kill_process(self.pid()?, Signal::TERM).context("stop the member")?;
+        signal(self.id(), Signal::TERM)?;
         let begin = Instant::now();
         loop {
             if self.child.try_wait()?.is_some() {
@@ -275,10 +332,6 @@ impl Member {
         self.child.id()
     }
 
-    fn pid(&self) -> Result<Pid> {
-        Pid::from_raw(self.child.id() as i32).context("a process without an id")
-    }
-
     /// The last lines of the member's log.
     pub(crate) fn log_end(&self) -> String {
         let log = std::fs::read_to_string(&self.log_path).unwrap_or_default();
@@ -290,11 +343,17 @@ impl Member {
 impl Drop for Member {
     /// Stops the server after a failed run.
     fn drop(&mut self) {
+        self.side.members().retain(|member| *member != self.id());
         if matches!(self.child.try_wait(), Ok(None)) {
             let _ = self.child.kill();
             let _ = self.child.wait();
         }
     }
+}
+
+fn signal(process: u32, signal: Signal) -> Result<()> {
+    let pid = Pid::from_raw(process as i32).context("a process without an id")?;
+    kill_process(pid, signal).with_context(|| format!("send {signal:?} to process {process}"))
 }
 
 /// Makes the child exit with this process, even if this process is killed.

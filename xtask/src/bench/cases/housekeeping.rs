@@ -26,7 +26,7 @@ impl Bench<'_> {
         let keys = self.scale.revisions / 10;
         let loaded = puts(&member, Pace::Closed, self.scale.revisions + keys, Duration::MAX, keys)?.all_well()?;
         member.check("k/", keys, loaded.done, 0)?;
-        std::thread::sleep(CALM);
+        side.rest(CALM);
 
         let stop = AtomicBool::new(false);
         let snapshot = self.clients_dir().join(format!("eyrie-bench-{}-{}.snapshot", side.name, std::process::id()));
@@ -40,7 +40,7 @@ impl Bench<'_> {
             let value = noise(VALUE_BYTES);
             let outcome = load::run(
                 &mut Plan {
-                    address: member.address,
+                    member: &member,
                     path: wire::PUT,
                     connections: CONNECTIONS,
                     in_flight: IN_FLIGHT_OPEN,
@@ -69,8 +69,10 @@ impl Bench<'_> {
         }
         member.check("k/", keys, loaded.done + outcome.done, outcome.failed)?;
         member.stop()?;
+        // Deleting files would disturb the other side.
+        side.meet();
         let _ = std::fs::remove_file(&snapshot);
-        self.remove(&dir)
+        self.remove(side, &dir)
     }
 
     /// Folder for client files, in memory if possible: a client on another host would not load the member's disk.

@@ -38,7 +38,7 @@ impl Bench<'_> {
         results.add(side, "single.range.p50", millis(reader.latencies.quantile(0.5)));
         member.check("k/", done, done, 0)?;
         member.stop()?;
-        self.remove(&dir)?;
+        self.remove(side, &dir)?;
 
         let dir = self.fresh("single-cluster")?;
         self.floor(side, "single.cluster", 3, Pace::Closed, results)?;
@@ -46,7 +46,7 @@ impl Bench<'_> {
         let writer = one_writer(&members[0], time)?;
         members[0].check("k/", writer.done, writer.done, 0)?;
         members.into_iter().try_for_each(Member::stop)?;
-        self.remove(&dir)?;
+        self.remove(side, &dir)?;
         results.add(side, "single.cluster.p50", millis(writer.latencies.quantile(0.5)));
         results.add(side, "single.cluster.p99", millis(writer.latencies.quantile(0.99)));
         Ok(())
@@ -54,6 +54,10 @@ impl Bench<'_> {
 
     /// Measures the floor of a case, right before the case itself.
     fn floor(&self, side: &Side, case: &str, copies: usize, pace: Pace, results: &mut Results) -> Result<()> {
+        // It is the same for two builds.
+        if side.takes_turns() {
+            return Ok(());
+        }
         let times = floor::latencies(&self.dir, copies, pace, self.scale.single_time / 4)?;
         results.add(side, &format!("{case}.p50.floor"), millis(times.quantile(0.5)));
         if matches!(pace, Pace::Open(_)) {
@@ -85,7 +89,7 @@ pub(crate) fn one_connection(
     let value = noise(VALUE_BYTES);
     load::run(
         &mut Plan {
-            address: member.address,
+            member,
             path: wire::PUT,
             connections: 1,
             in_flight,
