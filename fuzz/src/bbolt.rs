@@ -1,7 +1,7 @@
 //! bbolt files, in memory: the structure only.
 
 use bytes::Bytes;
-use eyrie_disk::bbolt::{BucketPlan, Database, Extent, Image, WriteFault};
+use eyrie_disk::bbolt::{BucketPlan, Database, Extent, Image};
 use eyrie_state::LeaseId;
 use eyrie_state::record::LeaseRow;
 
@@ -52,7 +52,7 @@ pub(super) fn image(pairs: u32) -> Vec<u8> {
             let (key, len) = eyrie_state::record::position_key(at, false);
             sink(&key[..len], &record(n))?;
         }
-        Ok::<(), WriteFault<String>>(())
+        Ok::<(), eyrie_disk::Error>(())
     });
     written.expect("write an image")
 }

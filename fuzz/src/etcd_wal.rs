@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use bytes::Bytes;
 use eyrie_api::pb;
-use eyrie_disk::bbolt::{BucketPlan, Image, WriteFault};
+use eyrie_disk::bbolt::{BucketPlan, Image};
 use eyrie_disk::etcd::EtcdDir;
 use eyrie_state::{Member, MemberId, member_json, member_key};
 use prost::Message;
@@ -69,7 +69,7 @@ fn data_dir() -> TempDir {
             BucketPlan::Small(vec![("consistent_index".into(), number(APPLIED)), ("term".into(), number(2))]),
         ),
     ];
-    let written = Image::plan(buckets).write(Vec::new(), |_, _| Ok::<(), WriteFault<String>>(()));
+    let written = Image::plan(buckets).write(Vec::new(), |_, _| Ok::<(), eyrie_disk::Error>(()));
     std::fs::write(dir.path().join("member/snap/db"), written.expect("write an image")).expect("write the database");
     dir
 }

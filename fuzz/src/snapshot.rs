@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use eyrie_disk::snapshot::{SnapshotFault, SnapshotFile};
+use eyrie_disk::snapshot::SnapshotFile;
 use eyrie_state::Bucket;
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
@@ -33,7 +33,7 @@ pub(super) const TARGET: Target = Target {
         }
         let status = file.status().expect("the status of a checked file");
         let mut pairs = 0;
-        file.history::<SnapshotFault>(|_, _, _| {
+        file.history::<eyrie_disk::Error>(|_, _, _| {
             pairs += 1;
             Ok(())
         })

@@ -15,6 +15,8 @@ use eyrie_tests::verdict::Verdict;
 
 /// Crash points of the short form.
 const SAMPLE: u64 = 40;
+/// Failed syncs of the short form.
+const SYNC_SAMPLE: u64 = 12;
 /// Requests before and after the compaction.
 const STEPS: u64 = 20;
 
@@ -30,10 +32,7 @@ fn killed_in_the_middle_of_a_write() -> Verdict {
 
 #[test]
 fn a_failed_sync_stops_the_member() -> Verdict {
-    let mut dice = Rng::from_env();
-    let total = count("count-syncs")?;
-    for _ in 0..3 {
-        let nth = 1 + total / 4 + dice.below(total / 2);
+    for nth in points(count("count-syncs")?, SYNC_SAMPLE) {
         failed_sync(nth).with_context(|| format!("sync {nth} failed"))?;
     }
     Ok(())
@@ -47,30 +46,37 @@ fn failed_sync(nth: u64) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let ended = runtime.block_on(async {
         let wire = Wire::new(&setup.endpoint())?;
-        workload(&wire, &ledger, &mut store).await
+        workload(&wire, &ledger, &mut store).await?;
+        // The number of syncs varies, and a failed defragmentation alone stops no member.
+        load::scripted(&wire, &ledger, 5, 10 * STEPS).await
     });
     ensure!(report(dir.path()).contains("sync"), "no sync was failed: {ended:?}");
     let status = store.wait_end(Duration::from_secs(15)).context("the member goes on after a failed sync")?;
     ensure!(!status.success(), "the member ended as if all was well after a failed sync");
     let log = store.log_tail(30).to_lowercase();
-    ensure!(log.contains("sync") && !log.contains("panicked"), "the log does not say what happened:\n{log}");
+    ensure!(log.contains("sync failed") && !log.contains("panicked"), "the log does not say what happened:\n{log}");
     recovered(dir.path(), &setup, &ledger, &runtime)
 }
 
 fn crash_everywhere(kind: &str) -> Verdict {
     let total = count("count")?;
+    for nth in points(total, SAMPLE) {
+        crash_at(kind, nth).with_context(|| format!("{kind} at call {nth} of about {total}"))?;
+    }
+    Ok(())
+}
+
+/// The calls to visit. A sample is spread evenly.
+fn points(total: u64, sample: u64) -> Vec<u64> {
     let mut dice = Rng::from_env();
     let one = std::env::var("EYRIE_POINT").ok().and_then(|p| p.parse().ok());
     let points: Vec<u64> = match (one, std::env::var_os("EYRIE_LONG")) {
         (Some(point), _) => vec![point],
         (None, Some(_)) => (1..=total).collect(),
-        (None, None) => (0..SAMPLE).map(|i| 1 + (i * total + dice.below(total)) / SAMPLE).collect(),
+        (None, None) => (0..sample).map(|i| 1 + (i * total + dice.below(total)) / sample).collect(),
     };
-    println!("{total} calls that change files, {} of them visited", points.len());
-    for nth in points {
-        crash_at(kind, nth).with_context(|| format!("{kind} at call {nth} of about {total}"))?;
-    }
-    Ok(())
+    println!("{total} calls, {} of them visited", points.len());
+    points
 }
 
 /// How many calls the workload makes.

@@ -11,55 +11,31 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize, de::DeserializeOwned, de::IgnoredAny};
 
 use crate::{
+    Error, ErrorKind,
     ids::Sha256,
     limits::{FORMAT, RECORD_BYTES_MAX},
     record::{Record, RecordBody},
 };
 
-/// Error when a record or checkpoint can't be encoded or decoded.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum DecodeError {
-    /// Written by a newer version.
-    #[error("written by a newer version of eyrie ({what}). Nothing was changed. Use that version")]
-    Newer {
-        /// The unsupported format or record type.
-        what: String,
-    },
-    /// The bytes are corrupt.
-    #[error("the content is corrupt: {what}")]
-    Damaged {
-        /// What is wrong.
-        what: String,
-    },
-    /// The record exceeds the size limit.
-    #[error("the size is {len} bytes, more than the limit of {max}")]
-    TooLong {
-        /// Its length in bytes.
-        len: usize,
-        /// The limit in bytes.
-        max: usize,
-    },
-}
-
 /// Encodes a record.
 ///
 /// # Errors
-/// [`DecodeError::TooLong`] if the record exceeds [`RECORD_BYTES_MAX`].
-pub fn encode_record(record: &Record) -> Result<Vec<u8>, DecodeError> {
+/// [`ErrorKind::Damaged`] if the record exceeds [`RECORD_BYTES_MAX`].
+pub fn encode_record(record: &Record) -> Result<Vec<u8>, Error> {
     let bytes = frame("record", record);
     if bytes.len() > RECORD_BYTES_MAX {
-        return Err(DecodeError::TooLong { len: bytes.len(), max: RECORD_BYTES_MAX });
+        return Err(too_long(bytes.len()));
     }
     Ok(bytes)
 }
 
-/// Decodes a record. Unknown fields are ignored; unknown record types result in [`DecodeError::Newer`].
+/// Decodes a record. Unknown fields are ignored; unknown record types result in [`ErrorKind::Newer`].
 ///
 /// # Errors
-/// [`DecodeError`] if the bytes are too long, corrupt or from a newer version.
-pub fn decode_record(bytes: &[u8]) -> Result<Record, DecodeError> {
+/// If the bytes are too long, corrupt or from a newer version.
+pub fn decode_record(bytes: &[u8]) -> Result<Record, Error> {
     if bytes.len() > RECORD_BYTES_MAX {
-        return Err(DecodeError::TooLong { len: bytes.len(), max: RECORD_BYTES_MAX });
+        return Err(too_long(bytes.len()));
     }
     let inner = unframe("record", bytes)?;
     newer_record(inner)?;
@@ -72,7 +48,7 @@ pub(crate) fn encode_state<T: Serialize>(state: &T) -> Vec<u8> {
 }
 
 /// Decodes the state in a checkpoint file.
-pub(crate) fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+pub(crate) fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     let inner = unframe("state", bytes)?;
     newer_version(inner)?;
     Ok(parse::<Versioned<T>>(inner)?.state)
@@ -94,25 +70,26 @@ struct Peek {
     what: BTreeMap<String, IgnoredAny>,
 }
 
-fn newer_version(json: &[u8]) -> Result<(), DecodeError> {
+fn newer_version(json: &[u8]) -> Result<(), Error> {
     let version: Version = parse(json)?;
     if version.v > FORMAT {
-        return Err(DecodeError::Newer { what: format!("format {}; this version supports up to {FORMAT}", version.v) });
+        return Err(newer(&format!("format {}; this version supports up to {FORMAT}", version.v)));
     }
     Ok(())
 }
 
-fn newer_record(json: &[u8]) -> Result<(), DecodeError> {
+fn newer_record(json: &[u8]) -> Result<(), Error> {
     newer_version(json)?;
     let peek: Peek = parse(json)?;
     match peek.what.keys().find(|kind| !RecordBody::NAMES.contains(&kind.as_str())) {
-        Some(kind) => Err(DecodeError::Newer { what: format!("record type {kind:?}") }),
+        Some(kind) => Err(newer(&format!("record type {kind:?}"))),
         None => Ok(()),
     }
 }
 
-fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, DecodeError> {
-    serde_json::from_slice(json).map_err(|error| DecodeError::Damaged { what: error.to_string() })
+fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, Error> {
+    serde_json::from_slice(json)
+        .map_err(|error| Error::new(ErrorKind::Damaged, format!("the content is corrupt: {error}")))
 }
 
 fn frame<T: Serialize>(name: &str, value: &T) -> Vec<u8> {
@@ -124,8 +101,8 @@ fn frame<T: Serialize>(name: &str, value: &T) -> Vec<u8> {
     bytes
 }
 
-fn unframe<'a>(name: &str, bytes: &'a [u8]) -> Result<&'a [u8], DecodeError> {
-    let damaged = |what: &str| DecodeError::Damaged { what: what.into() };
+fn unframe<'a>(name: &str, bytes: &'a [u8]) -> Result<&'a [u8], Error> {
+    let damaged = |what: &str| Error::new(ErrorKind::Damaged, format!("the content is corrupt: {what}"));
     let head = format!("{{\"{name}\":");
     let rest = bytes.strip_prefix(head.as_bytes()).ok_or_else(|| damaged("the beginning is not valid"))?;
     let rest = rest.strip_suffix(b"\"}\n").ok_or_else(|| damaged("the end is missing"))?;
@@ -136,4 +113,12 @@ fn unframe<'a>(name: &str, bytes: &'a [u8]) -> Result<&'a [u8], DecodeError> {
         return Err(damaged("the hash does not match"));
     }
     Ok(inner)
+}
+
+fn too_long(len: usize) -> Error {
+    Error::new(ErrorKind::Damaged, format!("the size is {len} bytes, more than the limit of {RECORD_BYTES_MAX}"))
+}
+
+fn newer(what: &str) -> Error {
+    Error::new(ErrorKind::Newer, format!("written by a newer version of eyrie ({what})"))
 }

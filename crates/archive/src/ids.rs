@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Error;
 use crate::limits::{PATH_BYTES_MAX, WORD_BYTES_MAX};
 
 /// Declares a newtype for a number.
@@ -139,10 +140,10 @@ impl From<Sha256> for String {
 }
 
 impl std::str::FromStr for Sha256 {
-    type Err = BadName;
+    type Err = Error;
 
-    fn from_str(text: &str) -> Result<Self, BadName> {
-        let bad = || BadName { what: "a sha256", name: shorten(text), why: "not 64 lower-case hex digits" };
+    fn from_str(text: &str) -> Result<Self, Error> {
+        let bad = || Error::invalid_text("a sha256", &shorten(text), "not 64 lower-case hex digits");
         let digit = |byte: u8| match byte {
             b'0'..=b'9' => Ok(byte - b'0'),
             b'a'..=b'f' => Ok(byte - b'a' + 10),
@@ -161,23 +162,11 @@ impl std::str::FromStr for Sha256 {
 }
 
 impl TryFrom<String> for Sha256 {
-    type Error = BadName;
+    type Error = Error;
 
-    fn try_from(text: String) -> Result<Self, BadName> {
+    fn try_from(text: String) -> Result<Self, Error> {
         text.parse()
     }
-}
-
-/// An invalid name or identifier.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{name:?} is not {what}: {why}")]
-pub struct BadName {
-    /// The expected kind of name.
-    pub what: &'static str,
-    /// The invalid name, truncated.
-    pub name: String,
-    /// The reason.
-    pub why: &'static str,
 }
 
 /// Declares a string newtype that is validated whenever it is created or deserialized.
@@ -191,12 +180,12 @@ macro_rules! text {
             /// Validates the text.
             ///
             /// # Errors
-            /// [`BadName`] if the text is not valid.
-            pub fn new(text: impl Into<String>) -> Result<Self, BadName> {
+            /// If the text is not valid.
+            pub fn new(text: impl Into<String>) -> Result<Self, Error> {
                 let text = text.into();
                 match $check(&text) {
                     Ok(()) => Ok(Self(text)),
-                    Err(why) => Err(BadName { what: $what, name: shorten(&text), why }),
+                    Err(why) => Err(Error::invalid_text($what, &shorten(&text), why)),
                 }
             }
             /// The text.
@@ -205,8 +194,8 @@ macro_rules! text {
             }
         }
         impl TryFrom<String> for $name {
-            type Error = BadName;
-            fn try_from(text: String) -> Result<Self, BadName> {
+            type Error = Error;
+            fn try_from(text: String) -> Result<Self, Error> {
                 Self::new(text)
             }
         }

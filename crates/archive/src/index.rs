@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    Error, ErrorKind,
     ids::{LivedMillis, Revision, Sha256, SourcePath, TimelineId},
     limits::{FORMAT, INDEX_FORMAT},
     names::{self, Version},
@@ -111,30 +112,6 @@ impl Line {
 /// Approximate length of a line in bytes without its two names: hashes, sizes and one referenced range.
 const LINE_LEN_BESIDE_NAMES: usize = 320;
 
-/// Error when an index file can't be decoded.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum IndexError {
-    /// Written by a newer version.
-    #[error("the index was written by a newer version of eyrie (format {0}). Nothing was changed. Use that version")]
-    Newer(u32),
-    /// A line is not valid.
-    #[error("line {line} of an index file is damaged: {what}")]
-    Damaged {
-        /// Line number, starting at 1.
-        line: usize,
-        /// The reason.
-        what: String,
-    },
-    /// The lines are not sorted.
-    #[error("line {line} of an index file is out of order: {path}")]
-    Disorder {
-        /// Line number, starting at 1.
-        line: usize,
-        /// The object in that line.
-        path: SourcePath,
-    },
-}
-
 #[derive(Serialize, Deserialize)]
 struct Header {
     index: u32,
@@ -163,9 +140,11 @@ pub fn encode_piece(lines: &[Line]) -> Vec<u8> {
 /// Decodes the lines of an index file.
 ///
 /// # Errors
-/// [`IndexError`] if the file is corrupt or from a newer version.
-pub fn decode_piece(bytes: &[u8]) -> Result<Vec<Line>, IndexError> {
-    let damaged = |line: usize, what: String| IndexError::Damaged { line, what };
+/// If the file is corrupt or from a newer version.
+pub fn decode_piece(bytes: &[u8]) -> Result<Vec<Line>, Error> {
+    let damaged = |line: usize, what: String| {
+        Error::new(ErrorKind::Damaged, format!("line {line} of an index file is damaged: {what}"))
+    };
     let body = bytes.strip_suffix(b"\n").ok_or_else(|| damaged(1, "the end of the file is missing".into()))?;
     // A merged file has a line per object; growing the vector step by step would need twice the memory.
     let mut lines: Vec<Line> = Vec::with_capacity(body.iter().filter(|byte| **byte == b'\n').count());
@@ -174,13 +153,19 @@ pub fn decode_piece(bytes: &[u8]) -> Result<Vec<Line>, IndexError> {
         if at == 0 {
             let header: Header = serde_json::from_slice(text).map_err(|error| damaged(place, error.to_string()))?;
             if header.index > INDEX_FORMAT {
-                return Err(IndexError::Newer(header.index));
+                return Err(Error::new(
+                    ErrorKind::Newer,
+                    format!("the index was written by a newer version of eyrie (format {})", header.index),
+                ));
             }
             continue;
         }
         let line: Line = serde_json::from_slice(text).map_err(|error| damaged(place, error.to_string()))?;
         if lines.last().is_some_and(|before| before.source() > line.source()) {
-            return Err(IndexError::Disorder { line: place, path: line.source().clone() });
+            return Err(Error::new(
+                ErrorKind::Damaged,
+                format!("line {place} of an index file is out of order: {}", line.source()),
+            ));
         }
         lines.push(line);
     }

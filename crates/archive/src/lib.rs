@@ -12,6 +12,7 @@
 
 pub mod catalog;
 pub mod codec;
+mod error;
 pub mod ids;
 pub mod index;
 pub mod installations;
@@ -28,16 +29,14 @@ pub mod verify;
 pub mod view;
 
 pub use self::{
-    catalog::{Catalog, Damage, Draft, Fault, Reading, Refused, Start, Timeline, Unreadable},
-    ids::{
-        ArchiveId, BadName, LivedMillis, Revision, Seq, Sha256, SourcePath, StoredPath, TimelineId, UnixMillis,
-        WriterId,
-    },
-    index::{Entry, Index, IndexError, Line, ReferencedRange},
+    catalog::{Catalog, Damage, Draft, Fault, Reading, Start, Timeline},
+    error::{Error, ErrorKind},
+    ids::{ArchiveId, LivedMillis, Revision, Seq, Sha256, SourcePath, StoredPath, TimelineId, UnixMillis, WriterId},
+    index::{Entry, Index, Line, ReferencedRange},
     installations::{Archived, Installation, Installations},
     load::{Load, Step},
     record::{Link, Record, RecordBody},
-    resolve::{EndBound, PointInTime, RecoveryPoint, ResolveError, RestoreRequest, Scope},
-    retention::{ExpirePlan, Period, Policy, PolicyError, References},
+    resolve::{EndBound, PointInTime, RecoveryPoint, RestoreRequest, Scope},
+    retention::{ExpirePlan, Period, Policy, References},
     spans::{Cause, MissingData, RecoverableRanges, RevisionPoint, RevisionRange, Span, UnrecoverableRange},
 };

@@ -11,8 +11,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    catalog::{Catalog, Damage, Reading, Start, Unreadable},
-    codec::{self, DecodeError},
+    Error, ErrorKind,
+    catalog::{Catalog, Damage, Reading, Start},
+    codec,
     ids::{Seq, StoredPath},
     limits::{PROBE_AHEAD, WANT_MAX},
     names,
@@ -37,7 +38,7 @@ pub enum Step {
     /// Fetch these files, in any order or concurrently, and pass each result to [`Load::give`].
     Get(Vec<StoredPath>),
     /// The catalog is loaded, or can't be read.
-    Done(Box<Result<Reading, Unreadable>>),
+    Done(Box<Result<Reading, Error>>),
 }
 
 impl Load {
@@ -78,7 +79,7 @@ impl Load {
                 return Step::Get(names);
             }
             match (self.replay(start), start) {
-                (Err(Unreadable::NoBeginning { damage }), Some(seq)) => {
+                (Err(Error { kind: ErrorKind::NoBeginning, damage, .. }), Some(seq)) => {
                     spoilt.extend(damage.into_iter().filter(|damage| is_about(damage, seq)));
                     below = Seq(seq.0 - 1);
                 }
@@ -152,10 +153,10 @@ impl Load {
         self.missing((from.0..=head.0).map(Seq))
     }
 
-    fn replay(&self, start: Option<Seq>) -> Result<Reading, Unreadable> {
+    fn replay(&self, start: Option<Seq>) -> Result<Reading, Error> {
         let records = self.records.iter().filter_map(|(seq, content)| Some((*seq, content.as_deref()?)));
         let newer = records.clone().find_map(|(seq, content)| match codec::decode_record(content) {
-            Err(DecodeError::Newer { what }) => Some(Unreadable::Newer { seq, what }),
+            Err(error) if error.kind == ErrorKind::Newer => Some(error.context(format_args!("catalog record {seq}"))),
             _ => None,
         });
         if let Some(newer) = newer {
@@ -167,7 +168,7 @@ impl Load {
                 Some(file) => Start::Checkpoint { seq, file },
                 None => {
                     let what = "the checkpoint file is missing".into();
-                    return Err(Unreadable::NoBeginning { damage: vec![Damage::Checkpoint { seq, what }] });
+                    return Err(Error::no_beginning(vec![Damage::Checkpoint { seq, what }]));
                 }
             },
         };

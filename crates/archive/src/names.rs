@@ -10,7 +10,8 @@
 //! ```
 //! Each writer generates its own nonce, so a file that a killed writer left behind never collides with a new one.
 
-use crate::ids::{BadName, Revision, Seq, SourcePath, StoredPath, TimelineId};
+use crate::Error;
+use crate::ids::{Revision, Seq, SourcePath, StoredPath, TimelineId};
 
 /// Prefix of records.
 pub const CATALOG: &str = "catalog/";
@@ -83,7 +84,7 @@ pub fn checkpoint_seq(name: &str) -> Option<Seq> {
 ///
 /// # Errors
 /// The nonce is not 1 to 64 letters and digits.
-pub fn full(timeline: TimelineId, revision: Revision, nonce: &str, wrap: Encoding) -> Result<StoredPath, BadName> {
+pub fn full(timeline: TimelineId, revision: Revision, nonce: &str, wrap: Encoding) -> Result<StoredPath, Error> {
     StoredPath::new(format!("{FULL}{:04}/{:016}-{}.snap{}", timeline.0, revision.0, word(nonce)?, wrap.ending()))
 }
 
@@ -97,7 +98,7 @@ pub fn tail(
     last: Revision,
     nonce: &str,
     wrap: Encoding,
-) -> Result<StoredPath, BadName> {
+) -> Result<StoredPath, Error> {
     let (first, last, nonce) = (first.0, last.0, word(nonce)?);
     StoredPath::new(format!("{TAIL}{:04}/{first:016}-{last:016}-{nonce}.tail{}", timeline.0, wrap.ending()))
 }
@@ -106,7 +107,7 @@ pub fn tail(
 ///
 /// # Errors
 /// The nonce is not 1 to 64 letters and digits.
-pub fn index(after: Seq, nonce: &str, wrap: Encoding) -> Result<StoredPath, BadName> {
+pub fn index(after: Seq, nonce: &str, wrap: Encoding) -> Result<StoredPath, Error> {
     StoredPath::new(format!("{INDEX}{:012}-{}.jsonl{}", after.0, word(nonce)?, wrap.ending()))
 }
 
@@ -124,7 +125,7 @@ pub struct Version {
 ///
 /// # Errors
 /// The resulting name is too long.
-pub fn object(source: &SourcePath, wrap: Encoding) -> Result<StoredPath, BadName> {
+pub fn object(source: &SourcePath, wrap: Encoding) -> Result<StoredPath, Error> {
     object_again(source, None, wrap)
 }
 
@@ -132,7 +133,7 @@ pub fn object(source: &SourcePath, wrap: Encoding) -> Result<StoredPath, BadName
 ///
 /// # Errors
 /// The resulting name is too long.
-pub fn object_again(source: &SourcePath, version: Option<Version>, wrap: Encoding) -> Result<StoredPath, BadName> {
+pub fn object_again(source: &SourcePath, version: Option<Version>, wrap: Encoding) -> Result<StoredPath, Error> {
     let mut name = String::from(OBJECTS);
     let source = source.as_str();
     let dot = [".zst", ".age"].iter().any(|ending| source.ends_with(ending)).then(|| source.len() - 4);
@@ -198,13 +199,13 @@ fn made(name: String) -> StoredPath {
     StoredPath::new(name).expect("folder names and digits are valid path characters")
 }
 
-fn word(nonce: &str) -> Result<&str, BadName> {
+fn word(nonce: &str) -> Result<&str, Error> {
     if nonce.is_empty() || nonce.len() > 64 || !nonce.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
-        return Err(BadName {
-            what: "a nonce",
-            name: nonce.chars().take(80).collect(),
-            why: "it must be 1 to 64 letters and digits",
-        });
+        return Err(Error::invalid_text(
+            "a nonce",
+            &nonce.chars().take(80).collect::<String>(),
+            "it must be 1 to 64 letters and digits",
+        ));
     }
     Ok(nonce)
 }

@@ -4,6 +4,7 @@
 use serde::Serialize;
 
 use crate::{
+    Error, ErrorKind,
     catalog::{Catalog, Full, Timeline},
     ids::{Revision, TimelineId, UnixMillis},
     record::Segment,
@@ -93,65 +94,6 @@ pub struct DiscardedRevisions {
     pub to: RevisionPoint,
 }
 
-/// Why a point in time can't be restored, with the alternatives.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ResolveError {
-    /// The timeline has no full snapshot yet.
-    #[error("timeline {timeline} has no full snapshot yet and cannot be restored.{}", elsewhere(.other))]
-    NothingYet {
-        /// The timeline.
-        timeline: TimelineId,
-        /// An older timeline that can be restored, with its newest revision.
-        other: Option<(TimelineId, Revision)>,
-    },
-    /// The timeline does not exist.
-    #[error("timeline {asked} does not exist; the newest is {newest}. Run: eyrie backup list")]
-    NoTimeline {
-        /// The requested timeline.
-        asked: TimelineId,
-        /// The newest timeline.
-        newest: TimelineId,
-    },
-    /// Older than all archived revisions.
-    #[error("this point in time is older than the oldest restorable revision of timeline {timeline}, which is {}. Use: --at {}", say(.oldest), .oldest.revision)]
-    TooEarly {
-        /// The timeline.
-        timeline: TimelineId,
-        /// Its oldest recoverable revision.
-        oldest: RevisionPoint,
-    },
-    /// Newer than all archived revisions.
-    #[error("this point in time is newer than the archived data of timeline {timeline}{}; the newest restorable revision is {}. Use: --at latest", until(.known), say(.newest))]
-    TooLate {
-        /// The timeline.
-        timeline: TimelineId,
-        /// Time at which the archive was last up to date.
-        known: Option<UnixMillis>,
-        /// Its newest recoverable revision.
-        newest: RevisionPoint,
-    },
-    /// In an unrecoverable range.
-    #[error("this point in time cannot be restored: {cause}. Nearest: {}", nearest(.before, .after))]
-    Lost {
-        /// The cause.
-        cause: Cause,
-        /// The nearest earlier recoverable revision.
-        before: Option<RevisionPoint>,
-        /// The nearest later recoverable revision.
-        after: Option<RevisionPoint>,
-    },
-    /// Only the metadata can be restored.
-    #[error("this point in time cannot be restored completely: {lack}. Nearest that can: {}. Or use: --metadata-only", nearest(.before, .after))]
-    Lacks {
-        /// The missing data.
-        lack: MissingData,
-        /// The nearest earlier revision that can be restored completely.
-        before: Option<RevisionPoint>,
-        /// The nearest later revision that can be restored completely.
-        after: Option<RevisionPoint>,
-    },
-}
-
 fn say(point: &RevisionPoint) -> String {
     match point.at_ms {
         Some(at) => format!("revision {} ({at})", point.revision),
@@ -159,12 +101,34 @@ fn say(point: &RevisionPoint) -> String {
     }
 }
 
-fn until(known: &Option<UnixMillis>) -> String {
-    known.map_or(String::new(), |known| format!(", which was up to date until {known}"))
+fn too_early(timeline: TimelineId, oldest: &RevisionPoint) -> Error {
+    let what = format!(
+        "this point in time is older than the oldest restorable revision of timeline {timeline}, which is {}",
+        say(oldest)
+    );
+    Error::new(ErrorKind::NotRestorable, what).advise(format!("use --at {}", oldest.revision))
 }
 
-fn too_late(line: &Timeline, last: Revision) -> ResolveError {
-    ResolveError::TooLate { timeline: line.id, known: known_until(line, last), newest: point(line, last) }
+fn too_late(line: &Timeline, last: Revision) -> Error {
+    let until = known_until(line, last).map_or(String::new(), |known| format!(", which was up to date until {known}"));
+    let what = format!(
+        "this point in time is newer than the archived data of timeline {}{until}; the newest restorable revision is {}",
+        line.id,
+        say(&point(line, last))
+    );
+    Error::new(ErrorKind::NotRestorable, what).advise("use --at latest")
+}
+
+fn lost(cause: &Cause, before: Option<RevisionPoint>, after: Option<RevisionPoint>) -> Error {
+    let what = format!("this point in time cannot be restored: {cause}. Nearest: {}", nearest(&before, &after));
+    Error::new(ErrorKind::NotRestorable, what)
+}
+
+fn incomplete(lack: &MissingData, before: Option<RevisionPoint>, after: Option<RevisionPoint>) -> Error {
+    let nearest = nearest(&before, &after);
+    let what = format!("this point in time cannot be restored completely: {lack}. Nearest that can: {nearest}");
+    Error::new(ErrorKind::ObjectsMissing, what)
+        .advise("choose another point in time (eyrie backup list), or restore only the metadata: --metadata-only")
 }
 
 fn nearest(before: &Option<RevisionPoint>, after: &Option<RevisionPoint>) -> String {
@@ -176,28 +140,39 @@ fn nearest(before: &Option<RevisionPoint>, after: &Option<RevisionPoint>) -> Str
     }
 }
 
-fn elsewhere(other: &Option<(TimelineId, Revision)>) -> String {
-    other.map_or(String::new(), |(timeline, revision)| {
-        format!(" Timeline {timeline} can be restored up to revision {revision}. Use: --timeline {timeline}")
-    })
+/// `other` is an older timeline and its last revision.
+fn nothing_yet(timeline: TimelineId, other: Option<(TimelineId, Revision)>) -> Error {
+    let what = format!("timeline {timeline} has no full snapshot yet and cannot be restored");
+    let Some((other, revision)) = other else { return Error::new(ErrorKind::NotRestorable, what) };
+    Error::new(ErrorKind::NotRestorable, format!("{what}. Timeline {other} can be restored up to revision {revision}"))
+        .advise(format!("use --timeline {other}"))
 }
 
 impl Catalog {
+    /// The timeline that a user has asked for.
+    ///
+    /// # Errors
+    /// If it does not exist.
+    pub fn required_timeline(&self, asked: TimelineId) -> Result<&Timeline, Error> {
+        let unknown = || format!("timeline {asked} does not exist; the newest is {}", self.current().id);
+        self.timeline(asked).ok_or_else(|| Error::new(ErrorKind::NotRestorable, unknown()))
+    }
+
     /// Determines the files needed to restore a point in time.
     ///
     /// # Errors
-    /// [`ResolveError`], with the nearest alternatives.
-    pub fn resolve(&self, ask: RestoreRequest) -> Result<RecoveryPoint, ResolveError> {
+    /// [`Error`], with the nearest alternatives.
+    pub fn resolve(&self, ask: RestoreRequest) -> Result<RecoveryPoint, Error> {
         let line = self.line_of(ask)?;
         let runs = self.runs(line);
         let (Some(first), Some(last)) = (runs.first(), runs.last()) else {
             let older = self.timelines().rev().find_map(|line| Some((line.id, self.runs(line).last()?.to)));
-            return Err(ResolveError::NothingYet { timeline: line.id, other: older });
+            return Err(nothing_yet(line.id, older));
         };
         let stop = match ask.at {
             PointInTime::Latest => self.latest(line, &runs, ask.scope)?,
             PointInTime::Revision(revision) if revision < first.from => {
-                return Err(ResolveError::TooEarly { timeline: line.id, oldest: point(line, first.from) });
+                return Err(too_early(line.id, &point(line, first.from)));
             }
             PointInTime::Revision(revision)
                 if revision > last.to && line.newest_revision().is_none_or(|new| revision > new) =>
@@ -210,9 +185,9 @@ impl Catalog {
         self.target(line, &runs, stop, ask.scope)
     }
 
-    fn line_of(&self, ask: RestoreRequest) -> Result<&Timeline, ResolveError> {
+    fn line_of(&self, ask: RestoreRequest) -> Result<&Timeline, Error> {
         if let Some(asked) = ask.timeline {
-            return self.timeline(asked).ok_or(ResolveError::NoTimeline { asked, newest: self.current().id });
+            return self.required_timeline(asked);
         }
         let PointInTime::Time(at_ms) = ask.at else { return Ok(self.current()) };
         let then = self.timelines().rev().find(|line| line.began_at_ms <= at_ms);
@@ -220,7 +195,7 @@ impl Catalog {
     }
 
     /// The newest revision that can be restored with the given scope.
-    fn latest(&self, line: &Timeline, runs: &[Run], scope: Scope) -> Result<EndBound, ResolveError> {
+    fn latest(&self, line: &Timeline, runs: &[Run], scope: Scope) -> Result<EndBound, Error> {
         let newest = runs.last().map(|run| run.to).unwrap_or_default();
         if scope != Scope::Everything {
             return Ok(EndBound::Revision(newest));
@@ -229,7 +204,7 @@ impl Catalog {
             Some((_, to)) => Ok(EndBound::Revision(to.revision)),
             None => {
                 let lack = self.lack(line, newest).unwrap_or(MissingData::NotMirroredYet);
-                Err(ResolveError::Lacks { lack, before: None, after: None })
+                Err(incomplete(&lack, None, None))
             }
         }
     }
@@ -247,7 +222,7 @@ impl Catalog {
     }
 
     /// The newest revision that existed at `at_ms`.
-    fn stop_at(&self, line: &Timeline, runs: &[Run], at_ms: UnixMillis) -> Result<EndBound, ResolveError> {
+    fn stop_at(&self, line: &Timeline, runs: &[Run], at_ms: UnixMillis) -> Result<EndBound, Error> {
         let last = runs.last().map(|run| run.to).unwrap_or_default();
         if known_until(line, last).is_none_or(|known| at_ms > known) {
             return Err(too_late(line, last));
@@ -266,7 +241,7 @@ impl Catalog {
                 Some(full) => self.not_in_break(line, runs, full, at_ms),
                 None => {
                     let oldest = point(line, runs.first().map(|run| run.from).unwrap_or_default());
-                    Err(ResolveError::TooEarly { timeline: line.id, oldest })
+                    Err(too_early(line.id, &oldest))
                 }
             },
         }
@@ -279,7 +254,7 @@ impl Catalog {
         runs: &[Run],
         revision: Revision,
         at_ms: UnixMillis,
-    ) -> Result<EndBound, ResolveError> {
+    ) -> Result<EndBound, Error> {
         let ends = runs.iter().position(|run| run.to == revision);
         let after = ends.and_then(|at| runs.get(at + 1)).map(|run| point(line, run.from));
         let before = point(line, revision);
@@ -288,18 +263,12 @@ impl Catalog {
         if broken && before.at_ms.max(seen).is_none_or(|known| at_ms > known) {
             let to = after.map(|after| after.revision.before());
             let cause = self.cause_of(line, revision.next(), to);
-            return Err(ResolveError::Lost { cause, before: Some(before), after });
+            return Err(lost(&cause, Some(before), after));
         }
         Ok(EndBound::Revision(revision))
     }
 
-    fn target(
-        &self,
-        line: &Timeline,
-        runs: &[Run],
-        stop: EndBound,
-        scope: Scope,
-    ) -> Result<RecoveryPoint, ResolveError> {
+    fn target(&self, line: &Timeline, runs: &[Run], stop: EndBound, scope: Scope) -> Result<RecoveryPoint, Error> {
         let (oldest, newest) = match stop {
             EndBound::Revision(revision) => (revision, revision),
             EndBound::Time { first, last, .. } => (first, last),
@@ -309,18 +278,18 @@ impl Catalog {
             let after = runs.iter().find(|run| run.from > oldest).map(|run| point(line, run.from));
             let from = before.map_or(oldest, |before| before.revision.next());
             let cause = self.cause_of(line, from, after.map(|after| after.revision.before()));
-            return Err(ResolveError::Lost { cause, before, after });
+            return Err(lost(&cause, before, after));
         };
         let lacks = if scope == Scope::MetadataOnly { None } else { self.lack(line, oldest) };
         if let Some(lack) = lacks.clone().filter(|_| scope == Scope::Everything) {
             let whole = self.whole_spans(line);
             let before = whole.iter().rev().map(|(_, to)| *to).find(|to| to.revision < oldest);
             let after = whole.iter().map(|(from, _)| *from).find(|from| from.revision > oldest);
-            return Err(ResolveError::Lacks { lack, before, after });
+            return Err(incomplete(&lack, before, after));
         }
         let Some((full, tail)) = self.files(line, oldest, newest) else {
             // Unreachable for catalogs written by this program: requires a checkpoint with overlapping segments.
-            return Err(ResolveError::Lost { cause: Cause::RecordsLost, before: None, after: None });
+            return Err(lost(&Cause::RecordsLost, None, None));
         };
         let last = point(line, runs.last().map_or(run.to, |run| run.to));
         Ok(RecoveryPoint {

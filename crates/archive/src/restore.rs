@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::{
+    Error, ErrorKind,
     ids::{Revision, SourcePath},
     index::{Entry, Index},
     limits::NAMED_MAX,
@@ -95,50 +96,11 @@ pub struct RestorePlan {
     pub notes: Vec<String>,
 }
 
-/// Why a restore is rejected. Nothing has been changed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum RestoreBlocked {
-    /// Referenced objects are missing in the archive.
-    #[error(
-        "{count} objects that this revision references are not in the archive, for example {example}. Nothing was changed. Choose another point in time (eyrie backup list), or restore the available objects with --partial"
-    )]
-    Missing {
-        /// Number of missing objects.
-        count: u64,
-        /// One of them.
-        example: SourcePath,
-    },
-    /// The target bucket contains a different object with the same name.
-    #[error(
-        "the target bucket already has a different object {path}: {found} bytes there, {expected} bytes in the archive. Nothing was changed. Restore into an empty bucket or under another root path"
-    )]
-    Occupied {
-        /// The object.
-        path: SourcePath,
-        /// Its size at the target in bytes.
-        found: u64,
-        /// Its size in the archive in bytes.
-        expected: u64,
-    },
-    /// The size of the archived object differs from the metadata.
-    #[error(
-        "{path} has {found} bytes in the archive, but {expected} bytes according to the metadata. Nothing was changed. Run: eyrie backup verify --read-data"
-    )]
-    OtherLength {
-        /// The object.
-        path: SourcePath,
-        /// Its size in the archive in bytes.
-        found: u64,
-        /// Its size according to the metadata in bytes.
-        expected: u64,
-    },
-}
-
 /// Plans the restore of a recovery point.
 ///
 /// # Errors
-/// [`RestoreBlocked`] if objects are missing or do not match.
-pub fn restore_plan(target: &RecoveryPoint, want: &RestoreOptions<'_>) -> Result<RestorePlan, RestoreBlocked> {
+/// If objects are missing or do not match.
+pub fn restore_plan(target: &RecoveryPoint, want: &RestoreOptions<'_>) -> Result<RestorePlan, Error> {
     let mut plan = RestorePlan {
         steps: Vec::new(),
         read_bytes: 0,
@@ -172,7 +134,7 @@ impl RestorePlan {
         }
     }
 
-    fn objects(&mut self, objects: &Objects<'_>, scope: Scope) -> Result<(), RestoreBlocked> {
+    fn objects(&mut self, objects: &Objects<'_>, scope: Scope) -> Result<(), Error> {
         let mut missing: Vec<&SourcePath> = Vec::new();
         for (path, len) in objects.wanted {
             let Some(entry) = objects.index.get(path.as_str()) else {
@@ -180,12 +142,12 @@ impl RestorePlan {
                 continue;
             };
             if let Some(expected) = len.filter(|len| *len != entry.len) {
-                return Err(RestoreBlocked::OtherLength { path: path.clone(), found: entry.len, expected });
+                return Err(other_length(path, entry.len, expected));
             }
             match objects.present.get(path) {
                 Some(found) if *found == entry.len => self.present += 1,
                 Some(found) => {
-                    return Err(RestoreBlocked::Occupied { path: path.clone(), found: *found, expected: entry.len });
+                    return Err(occupied(path, *found, entry.len));
                 }
                 None => {
                     self.read_bytes = self.read_bytes.saturating_add(entry.stored.len);
@@ -197,7 +159,7 @@ impl RestorePlan {
         }
         let count = missing.len() as u64;
         if let Some(example) = missing.first().filter(|_| scope == Scope::Everything) {
-            return Err(RestoreBlocked::Missing { count, example: (*example).clone() });
+            return Err(missing_objects(count, example));
         }
         self.lost.extend(missing.iter().take(NAMED_MAX).map(|path| format!("object {path}: not in the archive")));
         if missing.len() > NAMED_MAX {
@@ -223,4 +185,20 @@ fn lost_by_time(target: &RecoveryPoint) -> Vec<String> {
         lost.push(lack.to_string());
     }
     lost
+}
+
+fn missing_objects(count: u64, example: &SourcePath) -> Error {
+    let what = format!("{count} objects that this revision references are not in the archive, for example {example}");
+    Error::new(ErrorKind::ObjectsMissing, what + ". Nothing was changed")
+        .advise("choose another point in time (eyrie backup list), or restore the available objects with --partial")
+}
+
+fn occupied(path: &SourcePath, found: u64, expected: u64) -> Error {
+    let sizes = format!("{found} bytes there, {expected} bytes in the archive");
+    Error::new(ErrorKind::Occupied, format!("the target bucket already has a different object {path}: {sizes}"))
+}
+
+fn other_length(path: &SourcePath, found: u64, expected: u64) -> Error {
+    let what = format!("{path} has {found} bytes in the archive, but {expected} bytes according to the metadata");
+    Error::new(ErrorKind::Damaged, what + ". Nothing was changed").advise("run `eyrie backup verify --read-data`")
 }

@@ -1,7 +1,7 @@
 //! The catalog survives a round trip; damage is reported, and the intact records around it are used.
 
 use eyrie_archive::{
-    Catalog, Damage, Link, Load, RecordBody, Revision, Seq, Start, Step, StoredPath, Unreadable, record,
+    Catalog, Damage, Error, ErrorKind, Link, Load, RecordBody, Revision, Seq, Start, Step, StoredPath, record,
 };
 
 use crate::common;
@@ -43,7 +43,9 @@ fn any_flipped_bit_of_any_record_is_named() {
                     Ok(reading) if unread => assert_eq!(reading.damage, []),
                     Ok(reading) if name.ends_with("000000000001.json") => assert_eq!(reading.damage, []),
                     Ok(reading) => assert!(!reading.damage.is_empty(), "byte {at} of {name}"),
-                    Err(error) => assert!(matches!(error, Unreadable::Newer { .. }), "byte {at} of {name}: {error}"),
+                    Err(error) => {
+                        assert!(matches!(error, Error { kind: ErrorKind::Newer, .. }), "byte {at} of {name}: {error}")
+                    }
                 }
                 archive.files.insert(name.clone(), content.clone());
             }
@@ -126,8 +128,8 @@ fn an_older_state_put_back_is_noticed_by_the_pinned_head() {
     assert_eq!(archive.load(Some(pin)).unwrap().damage, [Damage::Rewritten { seq: Seq(3) }]);
     assert_eq!(archive.load(None).unwrap().damage, []);
     archive.files.clear();
-    assert_eq!(archive.load(Some(pin)), Err(Unreadable::Vanished { pinned: Seq(3) }));
-    assert_eq!(archive.load(None), Err(Unreadable::Empty));
+    assert_eq!(archive.load(Some(pin)).unwrap_err().kind, ErrorKind::Vanished);
+    assert_eq!(archive.load(None).unwrap_err().kind, ErrorKind::NoArchive);
 }
 
 #[test]
@@ -235,7 +237,7 @@ fn a_newer_version_is_refused_with_words() {
         assert!(text.contains(old), "{text}");
         archive.put_reframed(2, &text.replace(old, new));
         let error = archive.load(None).unwrap_err();
-        assert!(matches!(error, Unreadable::Newer { seq: Seq(2), .. }));
+        assert!(matches!(error, Error { kind: ErrorKind::Newer, .. }));
         assert!(error.to_string().contains("newer version"), "{error}");
     }
     // Unknown fields are ignored.
@@ -285,6 +287,6 @@ fn nothing_far_away_or_odd_makes_a_reader_wait_or_fall() {
     assert_eq!(reading.catalog.current().newest_revision(), Some(Revision(10)));
     let far = Link { seq: Seq(u64::MAX), sha256: hash("far") };
     assert!(archive.load(Some(far)).is_ok());
-    assert_eq!(Catalog::replay(Start::First, [], None), Err(Unreadable::Empty));
+    assert_eq!(Catalog::replay(Start::First, [], None).unwrap_err().kind, ErrorKind::NoArchive);
     assert!(matches!(Load::new([], None).step(), Step::Get(_)));
 }

@@ -2,8 +2,8 @@
 //! --at`.
 
 use eyrie_archive::{
-    EndBound, PointInTime, RecordBody, ResolveError, RestoreRequest, Revision, RevisionRange, Scope, Seq, SourcePath,
-    TimelineId, UnixMillis, UnrecoverableRange,
+    EndBound, Error, ErrorKind, PointInTime, RecordBody, RestoreRequest, Revision, RevisionRange, Scope, Seq,
+    SourcePath, TimelineId, UnixMillis, UnrecoverableRange,
     record::{
         DamagedFile, Depth, Expired, HoleClosed, HoleFound, HoleHealed, Progress, TailCut, TailRange, TimelineBegan,
         Verified,
@@ -252,7 +252,7 @@ fn histories_never_mix() {
     assert_eq!((old.timeline, old.full.taken.revision, old.tail.len()), (TimelineId(1), Revision(10), 1));
     assert_eq!(of(PointInTime::Time(first_ends), None).timeline, TimelineId(1));
     let unknown = RestoreRequest { at: PointInTime::Latest, timeline: Some(TimelineId(7)), scope: Scope::MetadataOnly };
-    assert!(matches!(archive.catalog.resolve(unknown), Err(ResolveError::NoTimeline { .. })));
+    assert!(matches!(archive.catalog.resolve(unknown), Err(Error { kind: ErrorKind::NotRestorable, .. })));
 }
 
 #[test]

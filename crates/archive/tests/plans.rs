@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use eyrie_archive::{
-    Entry, Index, Line, LivedMillis, PointInTime, ReferencedRange, RestoreRequest, Revision, Scope, SourcePath,
-    StoredPath, TimelineId,
+    Entry, Error, ErrorKind, Index, Line, LivedMillis, PointInTime, ReferencedRange, RestoreRequest, Revision, Scope,
+    SourcePath, StoredPath, TimelineId,
     index::{decode_piece, encode_piece},
     names,
     record::Depth,
-    restore::{Objects, RestoreBlocked, RestoreOptions, Step, restore_plan},
+    restore::{Objects, RestoreOptions, Step, restore_plan},
     verify::{Look, verify_plan},
 };
 
@@ -81,13 +81,13 @@ fn a_restore_reads_the_full_the_tail_and_the_objects_that_are_not_there() {
         )
     };
     let more = BTreeMap::from([(path("files/z"), None)]);
-    assert!(matches!(plan_for(&more, &present, Scope::Everything), Err(RestoreBlocked::Missing { count: 1, .. })));
+    assert!(matches!(plan_for(&more, &present, Scope::Everything), Err(Error { kind: ErrorKind::ObjectsMissing, .. })));
     let partial = plan_for(&more, &present, Scope::WhatIsThere).unwrap();
     assert!(partial.lost.iter().any(|line| line.contains("files/z")), "{:?}", partial.lost);
     let taken = BTreeMap::from([(path("files/a"), 9)]);
-    assert!(matches!(plan_for(&wanted, &taken, Scope::Everything), Err(RestoreBlocked::Occupied { found: 9, .. })));
+    assert!(matches!(plan_for(&wanted, &taken, Scope::Everything), Err(Error { kind: ErrorKind::Occupied, .. })));
     let longer = BTreeMap::from([(path("files/a"), Some(7))]);
-    assert!(matches!(plan_for(&longer, &present, Scope::Everything), Err(RestoreBlocked::OtherLength { .. })));
+    assert!(matches!(plan_for(&longer, &present, Scope::Everything), Err(Error { kind: ErrorKind::Damaged, .. })));
 }
 
 #[test]

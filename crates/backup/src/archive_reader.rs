@@ -16,7 +16,7 @@ use eyrie_archive::record;
 use eyrie_archive::resolve::{EndBound, RecoveryPoint};
 use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Revision, Scope, StoredPath, TimelineId, UnixMillis};
 use eyrie_disk::atomic;
-use eyrie_disk::snapshot::{SnapshotFault, SnapshotFile};
+use eyrie_disk::snapshot::SnapshotFile;
 pub use eyrie_milvus::Description;
 use eyrie_milvus::{Catalog as MilvusCatalog, Layout};
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
@@ -218,7 +218,7 @@ pub(crate) async fn full_unchecked(
 }
 
 /// The database of a full snapshot can't be read.
-pub(crate) fn invalid_database(name: impl std::fmt::Display, fault: &SnapshotFault) -> Error {
+pub(crate) fn invalid_database(name: impl std::fmt::Display, fault: &eyrie_disk::Error) -> Error {
     Error::new(ErrorKind::Damaged, fault.to_string()).context(name)
 }
 

@@ -13,7 +13,7 @@ use std::time::Instant;
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::record::{Opened, WriterTookOver};
 use eyrie_archive::{
-    ArchiveId, Catalog, Link, Load, Reading, RecordBody, Sha256, Step, StoredPath, UnixMillis, Unreadable, WriterId,
+    ArchiveId, Catalog, Link, Load, Reading, RecordBody, Sha256, Step, StoredPath, UnixMillis, WriterId,
 };
 use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
@@ -99,29 +99,16 @@ pub async fn read_newer(bucket: &Bucket, known: &Reading) -> Result<Option<Readi
     }
 }
 
-fn unreadable(bucket: &Bucket, cause: &Unreadable) -> Error {
-    let (kind, next) = match cause {
-        Unreadable::Empty => (ErrorKind::NoArchive, None),
-        Unreadable::Vanished { .. } => {
-            let next = format!(
-                "check the address; if the archive was really deleted, remove {} from the folder `pins` in `state` (by \
-                 default ~/.local/state/eyrie) to start a new one",
-                PinFile::name(bucket)
-            );
-            (ErrorKind::ArchiveVanished, Some(next))
-        }
-        Unreadable::Newer { .. } => (ErrorKind::ArchiveNewer, None),
-        Unreadable::NoBeginning { .. } => {
-            let next = "restore the catalog files from a copy of the bucket, or start a new archive";
-            (ErrorKind::CatalogDamaged, Some(next.to_owned()))
-        }
-        Unreadable::Damaged(_) => (ErrorKind::CatalogDamaged, None),
-    };
-    let error = Error::new(kind, cause.to_string()).context(format!("the archive in {bucket} cannot be used"));
-    match next {
-        Some(next) => error.advise(next),
-        None => error,
+fn unreadable(bucket: &Bucket, cause: &eyrie_archive::Error) -> Error {
+    let error = Error::from(cause.clone()).context(format!("the archive in {bucket} cannot be used"));
+    if error.kind != ErrorKind::ArchiveVanished {
+        return error;
     }
+    error.advise(format!(
+        "check the address; if the archive was really deleted, remove {} from the folder `pins` in `state` (by default \
+         ~/.local/state/eyrie) to start a new one",
+        PinFile::name(bucket)
+    ))
 }
 
 /// The only writer of an archive.

@@ -4,10 +4,6 @@ use std::borrow::Cow;
 use std::fmt;
 use std::path::Path;
 
-use eyrie_archive::restore::RestoreBlocked;
-use eyrie_archive::{BadName, PolicyError, Refused, ResolveError};
-use eyrie_disk::datadir::DirError;
-use eyrie_disk::snapshot::InstallError;
 use eyrie_object_storage as storage;
 
 /// Result of this crate's operations.
@@ -184,25 +180,11 @@ impl Error {
         Self::new(ErrorKind::LocalFile, cause.to_string()).context(format!("cannot {doing} {}", path.display()))
     }
 
-    /// Creates an error from a message of another crate. These messages may end with what is safe, followed by the next
-    /// step.
-    pub(crate) fn of_message(kind: ErrorKind, message: &str) -> Self {
-        for safe in ["othing was changed", "othing was written", "othing was deleted"] {
-            let Some((before, after)) = message.split_once(safe) else { continue };
-            let next = match after.strip_prefix(". ") {
-                Some(next) => next.strip_prefix("Next: ").unwrap_or(next),
-                None if after.is_empty() => "",
-                None => continue,
-            };
-            let what = match kind.safe() {
-                "" => &message[..before.len() + safe.len()],
-                // the kind has this sentence, too
-                _ => before.trim_end_matches(['N', 'n']).trim_end_matches([' ', '.', ':']),
-            };
-            let error = Self::new(kind, what);
-            return if next.is_empty() { error } else { error.advise(uncapitalized(next)) };
-        }
-        Self::new(kind, message)
+    /// Keeps the advice of the error, and what is safe unless `kind` says that.
+    pub(crate) fn of_disk(kind: ErrorKind, error: &eyrie_disk::Error) -> Self {
+        let safe = if kind.safe().is_empty() { error.kind.safe() } else { "" };
+        let next = error.next_step().map(|next| next.to_owned().into());
+        Self { next, ..Self::new(kind, eyrie_text::error_line(&error.what, safe, None)) }
     }
 
     /// What failed and why, without advice.
@@ -217,11 +199,6 @@ impl Error {
     pub fn next_step(&self) -> &str {
         self.next.as_deref().unwrap_or_else(|| self.kind.next_step())
     }
-}
-
-fn uncapitalized(text: &str) -> String {
-    let mut letters = text.chars();
-    letters.next().map_or_else(String::new, |first| first.to_lowercase().chain(letters).collect())
 }
 
 impl fmt::Display for Error {
@@ -240,79 +217,34 @@ impl From<storage::Error> for Error {
     }
 }
 
-impl From<ResolveError> for Error {
-    fn from(error: ResolveError) -> Self {
-        let (kind, next) = match &error {
-            ResolveError::TooEarly { oldest, .. } => {
-                (ErrorKind::NotRestorable, Some(format!("use --at {}", oldest.revision)))
-            }
-            ResolveError::TooLate { .. } => (ErrorKind::NotRestorable, Some("use --at latest".into())),
-            ResolveError::NothingYet { other: Some((timeline, _)), .. } => {
-                (ErrorKind::NotRestorable, Some(format!("use --timeline {timeline}")))
-            }
-            ResolveError::NothingYet { other: None, .. }
-            | ResolveError::NoTimeline { .. }
-            | ResolveError::Lost { .. } => (ErrorKind::NotRestorable, None),
-            ResolveError::Lacks { .. } => {
-                let next = "choose another point in time (eyrie backup list), or restore only the metadata: \
-                            --metadata-only";
-                (ErrorKind::ObjectsMissing, Some(next.to_owned()))
+impl From<eyrie_archive::Error> for Error {
+    fn from(error: eyrie_archive::Error) -> Self {
+        use eyrie_archive::ErrorKind as Archive;
+        let kind = match error.kind {
+            Archive::NoArchive => ErrorKind::NoArchive,
+            Archive::Vanished => ErrorKind::ArchiveVanished,
+            Archive::Newer => ErrorKind::ArchiveNewer,
+            Archive::NoBeginning | Archive::CatalogDamaged => ErrorKind::CatalogDamaged,
+            Archive::Damaged => ErrorKind::Damaged,
+            Archive::TakenOver => ErrorKind::TakenOver,
+            Archive::RecordRejected => ErrorKind::RecordRejected,
+            Archive::NotRestorable => ErrorKind::NotRestorable,
+            Archive::ObjectsMissing => ErrorKind::ObjectsMissing,
+            Archive::Occupied => ErrorKind::Request,
+            Archive::InvalidPolicy => ErrorKind::Config,
+            // Users' texts are parsed before; this is a name that this crate has made.
+            Archive::InvalidText => {
+                return Self::new(ErrorKind::Internal, error.what).advise("use a newer version of eyrie");
             }
         };
-        let message = error.to_string();
-        // the message ends with the same advice
-        let advice = [". Use: ", ". Run: ", ". Or use: "];
-        let what = advice.iter().find_map(|advice| Some(message.split_once(advice)?.0)).unwrap_or(&message);
-        let error = Self::new(kind, what);
-        match next {
-            Some(next) => error.advise(next),
-            None => error,
-        }
+        let next = error.next_step().map(|next| next.to_owned().into());
+        Self { next, ..Self::new(kind, error.what) }
     }
 }
 
-impl From<RestoreBlocked> for Error {
-    fn from(error: RestoreBlocked) -> Self {
-        let kind = match error {
-            RestoreBlocked::Missing { .. } => ErrorKind::ObjectsMissing,
-            RestoreBlocked::Occupied { .. } => ErrorKind::Request,
-            RestoreBlocked::OtherLength { .. } => ErrorKind::Damaged,
-        };
-        Self::of_message(kind, &error.to_string())
-    }
-}
-
-impl From<Refused> for Error {
-    fn from(error: Refused) -> Self {
-        let kind = match error {
-            Refused::Fenced { .. } => ErrorKind::TakenOver,
-            Refused::Fault(_) | Refused::Encode(_) | Refused::Stale { .. } => ErrorKind::RecordRejected,
-        };
-        Self::of_message(kind, &error.to_string())
-    }
-}
-
-impl From<PolicyError> for Error {
-    fn from(error: PolicyError) -> Self {
-        Self::of_message(ErrorKind::Config, &error.to_string())
-    }
-}
-
-impl From<BadName> for Error {
-    fn from(error: BadName) -> Self {
-        Self::new(ErrorKind::Internal, error.to_string()).advise("use a newer version of eyrie")
-    }
-}
-
-impl From<DirError> for Error {
-    fn from(error: DirError) -> Self {
-        Self::of_message(ErrorKind::LocalFile, &error.to_string())
-    }
-}
-
-impl From<InstallError> for Error {
-    fn from(error: InstallError) -> Self {
-        Self::of_message(ErrorKind::LocalFile, &error.to_string())
+impl From<eyrie_disk::Error> for Error {
+    fn from(error: eyrie_disk::Error) -> Self {
+        Self::of_disk(ErrorKind::LocalFile, &error)
     }
 }
 
@@ -324,8 +256,6 @@ impl From<tokio::task::JoinError> for Error {
 
 #[cfg(test)]
 mod tests {
-    use eyrie_archive::spans::RevisionPoint;
-    use eyrie_archive::{Revision, SourcePath, TimelineId};
     use eyrie_disk::datadir::{Kind, refusal};
 
     use super::*;
@@ -344,17 +274,8 @@ mod tests {
     #[test]
     fn advice_of_other_crates_is_the_next_step() {
         let taken = Error::from(refusal(Path::new("/data"), &Kind::Empty));
-        assert_eq!(taken.to_string(), "/data is empty: nothing was changed.\n  Next: check --data-dir.");
-        let path = SourcePath::new("a").unwrap();
-        let blocked = Error::from(RestoreBlocked::Occupied { path, found: 1, expected: 2 });
-        let text = "the target bucket already has a different object a: 1 bytes there, 2 bytes in the archive. \
-                    Nothing was changed.\n  Next: restore into an empty bucket or under another root path.";
-        assert_eq!(blocked.to_string(), text);
-        assert_eq!(Error::from(PolicyError::Absurd("x")).what(), "the retention policy is not valid: x");
-        let newest = RevisionPoint { revision: Revision(7), at_ms: None };
-        let late = Error::from(ResolveError::TooLate { timeline: TimelineId(1), known: None, newest });
-        let text = "this point in time is newer than the archived data of timeline 1; the newest restorable revision \
-                    is revision 7. Nothing was changed.\n  Next: use --at latest.";
-        assert_eq!(late.to_string(), text);
+        assert_eq!(taken.to_string(), "/data is empty. Nothing was changed.\n  Next: check --data-dir.");
+        let newer = Error::from(eyrie_archive::index::decode_piece(b"{\"index\":99}\n").unwrap_err());
+        assert_eq!((newer.kind, newer.next_step()), (ErrorKind::ArchiveNewer, "use that newer version of eyrie"));
     }
 }

@@ -11,7 +11,7 @@ use std::io::Read;
 use bytes::Bytes;
 use eyrie_archive::names::Encoding;
 use eyrie_archive::record::{Plain, Stored};
-use eyrie_archive::{BadName, Sha256, StoredPath};
+use eyrie_archive::{Sha256, StoredPath};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::{Compress, Recipients, seal};
@@ -36,7 +36,7 @@ pub struct Packed {
 pub async fn stream(
     bucket: &Bucket,
     to: &Recipients,
-    name: impl FnOnce(Encoding) -> Result<StoredPath, BadName>,
+    name: impl FnOnce(Encoding) -> Result<StoredPath, eyrie_archive::Error>,
     plain: impl Stream<Item = Result<Bytes>> + Send + 'static,
 ) -> Result<Packed> {
     let sealed = seal(plain, to, Compress::IfItPays).await?;
@@ -59,7 +59,7 @@ pub async fn stream(
 pub async fn bytes(
     bucket: &Bucket,
     to: &Recipients,
-    name: impl FnOnce(Encoding) -> Result<StoredPath, BadName>,
+    name: impl FnOnce(Encoding) -> Result<StoredPath, eyrie_archive::Error>,
     plain: Bytes,
 ) -> Result<Packed> {
     let blocks: Vec<Result<Bytes>> = (0..plain.len())
@@ -76,7 +76,7 @@ pub async fn bytes(
 pub async fn file(
     bucket: &Bucket,
     to: &Recipients,
-    name: impl FnOnce(Encoding) -> Result<StoredPath, BadName>,
+    name: impl FnOnce(Encoding) -> Result<StoredPath, eyrie_archive::Error>,
     file: std::fs::File,
     sent: impl Fn(u64) + Send + 'static,
 ) -> Result<Packed> {

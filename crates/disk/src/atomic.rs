@@ -29,7 +29,7 @@ pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = temporary_of(path);
     let mut file = create(&temporary)?;
     file.write_all(bytes)?;
-    file.sync_all()?;
+    file.sync_all().map_err(sync_failed)?;
     drop(file);
     rename(&temporary, path)
 }
@@ -104,7 +104,13 @@ pub fn name(file: &File, path: &Path) -> io::Result<()> {
 /// # Errors
 /// The underlying I/O error.
 pub fn sync_dir(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
+    File::open(path)?.sync_all().map_err(sync_failed)
+}
+
+/// Names the call in the error of a sync, and keeps its kind. The system only says "Input/output error".
+pub(crate) fn sync_failed(cause: io::Error) -> io::Error {
+    let what = format!("sync failed: {cause}. Next: check the disk (dmesg, df) before you try again");
+    io::Error::new(cause.kind(), what)
 }
 
 /// The parent directory of `path`, or `.` for a bare file name.

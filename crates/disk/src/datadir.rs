@@ -15,7 +15,8 @@ use eyrie_state::{ClusterId, MemberId};
 
 use self::identity_file::{IdentityFile, read_identity, read_version};
 use crate::{
-    atomic,
+    Error, ErrorKind, atomic,
+    error::RESTORE,
     lock::{self, DirLock, LockFailure},
 };
 
@@ -75,57 +76,6 @@ pub struct Identity {
     pub name: String,
 }
 
-/// Why a directory cannot be used. The message says what was found, what is safe and what to do.
-#[derive(Debug, thiserror::Error)]
-pub enum DirError {
-    /// The directory isn't in the required state.
-    #[error("{0}")]
-    Refused(String),
-    /// Another process uses it.
-    #[error("data directory {dir} is in use by another process{}. Stop that process first, or choose another --data-dir",
-        .pid.map(|p| format!(" (pid {p})")).unwrap_or_default())]
-    InUse {
-        /// The directory.
-        dir: String,
-        /// The pid of that process, if known.
-        pid: Option<u32>,
-    },
-    /// The identity file is corrupt.
-    #[error(
-        "{file}: {what}. The other files were not changed. Restore this file from a copy of the directory, or restore a snapshot into a new directory: eyrie utl snapshot restore SNAPSHOT --data-dir NEW"
-    )]
-    Damaged {
-        /// The identity file.
-        file: String,
-        /// What is wrong.
-        what: String,
-    },
-    /// The underlying I/O error.
-    #[error("cannot {doing} {path}: {source}{}", advice(.source))]
-    Io {
-        /// The operation, as a verb.
-        doing: &'static str,
-        /// The path it was applied to.
-        path: String,
-        /// The cause.
-        source: io::Error,
-    },
-}
-
-/// Advice for I/O errors whose remedy isn't obvious.
-fn advice(source: &io::Error) -> &'static str {
-    match source.kind() {
-        io::ErrorKind::PermissionDenied => {
-            ". The user that runs this process must own the directory and everything in it: check with ls -ld, or choose another --data-dir"
-        }
-        io::ErrorKind::NotFound | io::ErrorKind::NotADirectory | io::ErrorKind::ReadOnlyFilesystem => {
-            ". Choose a --data-dir on a writable disk"
-        }
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ". Free space on this disk, then start again",
-        _ => "",
-    }
-}
-
 /// A data directory whose lock this process holds.
 #[derive(Debug)]
 pub struct DataDir {
@@ -143,8 +93,8 @@ impl DataDir {
     /// the identity file.
     ///
     /// # Errors
-    /// [`DirError::Io`], or [`DirError::Damaged`] for an identity that cannot be read.
-    pub fn inspect(path: &Path) -> Result<Kind, DirError> {
+    /// [`ErrorKind::Io`], or [`ErrorKind::IdentityDamaged`] for an identity that cannot be read.
+    pub fn inspect(path: &Path) -> Result<Kind, Error> {
         inspect(path, None)
     }
 
@@ -155,8 +105,8 @@ impl DataDir {
     /// [`DataDir::finish`]. After a crash before that, the directory can be created again.
     ///
     /// # Errors
-    /// [`DirError::Refused`] if the directory may contain data.
-    pub fn create(path: &Path, wal_dir: Option<&Path>, identity: Identity) -> Result<Self, DirError> {
+    /// [`ErrorKind::WrongDirectory`] if the directory may contain data.
+    pub fn create(path: &Path, wal_dir: Option<&Path>, identity: Identity) -> Result<Self, Error> {
         Self::begin(path, wal_dir, identity, false)
     }
 
@@ -165,7 +115,7 @@ impl DataDir {
     ///
     /// # Errors
     /// Same as [`DataDir::create`].
-    pub fn create_for_restore(path: &Path, wal_dir: Option<&Path>, identity: Identity) -> Result<Self, DirError> {
+    pub fn create_for_restore(path: &Path, wal_dir: Option<&Path>, identity: Identity) -> Result<Self, Error> {
         Self::begin(path, wal_dir, identity, true)
     }
 
@@ -173,11 +123,11 @@ impl DataDir {
     ///
     /// # Errors
     /// Same as [`DataDir::create`].
-    pub fn may_restore(path: &Path, wal_dir: Option<&Path>) -> Result<(), DirError> {
+    pub fn may_restore(path: &Path, wal_dir: Option<&Path>) -> Result<(), Error> {
         may_begin(path, wal_dir, true)
     }
 
-    fn begin(path: &Path, wal_dir: Option<&Path>, identity: Identity, restore: bool) -> Result<Self, DirError> {
+    fn begin(path: &Path, wal_dir: Option<&Path>, identity: Identity, restore: bool) -> Result<Self, Error> {
         let unfinished = |kind: &Kind| *kind == Kind::Unfinished || (restore && *kind == Kind::UnfinishedRestore);
         may_begin(path, wal_dir, restore)?;
         atomic::create_dir(path).map_err(at("create", path))?;
@@ -193,11 +143,13 @@ impl DataDir {
             clear_unfinished(path)?;
         }
         if let Some(found) = first_name(&wal_path)? {
-            return Err(DirError::Refused(format!(
-                "log directory {} is not empty (found {found}), but data directory {} contains no store. Nothing was changed. Choose an empty --wal-dir, or the --data-dir that belongs to this log",
+            let what = format!(
+                "log directory {} is not empty (found {found}), but data directory {} contains no store",
                 wal_path.display(),
                 path.display()
-            )));
+            );
+            return Err(Error::new(ErrorKind::WrongDirectory, what)
+                .advise("choose an empty --wal-dir, or the --data-dir that belongs to this log"));
         }
         let dir = Self { path: path.to_path_buf(), wal_path, identity, wal_dir, restore, _lock: lock };
         dir.write_identity(false)?;
@@ -210,8 +162,8 @@ impl DataDir {
     /// Call it after tables and log have been created and synced.
     ///
     /// # Errors
-    /// [`DirError::Io`].
-    pub fn finish(&self) -> Result<(), DirError> {
+    /// [`ErrorKind::Io`].
+    pub fn finish(&self) -> Result<(), Error> {
         atomic::sync_dir(&self.wal_path).map_err(at("sync", &self.wal_path))?;
         atomic::sync_dir(&self.path).map_err(at("sync", &self.path))?;
         self.write_identity(true)
@@ -220,8 +172,8 @@ impl DataDir {
     /// Opens a complete store and locks it. `wal_dir` is needed only if an external log was moved.
     ///
     /// # Errors
-    /// [`DirError::Refused`] for any other kind of directory.
-    pub fn open(path: &Path, wal_dir: Option<&Path>) -> Result<Self, DirError> {
+    /// [`ErrorKind::WrongDirectory`] for any other kind of directory.
+    pub fn open(path: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
         let kind = inspect(path, wal_dir)?;
         if !matches!(kind, Kind::Eyrie { .. }) {
             return Err(refusal(path, &kind));
@@ -260,7 +212,7 @@ impl DataDir {
 }
 
 /// Checks whether a new store may be created here.
-fn may_begin(path: &Path, wal_dir: Option<&Path>, restore: bool) -> Result<(), DirError> {
+fn may_begin(path: &Path, wal_dir: Option<&Path>, restore: bool) -> Result<(), Error> {
     match inspect(path, wal_dir)? {
         Kind::Absent | Kind::Empty | Kind::Unfinished => Ok(()),
         Kind::UnfinishedRestore if restore => Ok(()),
@@ -269,36 +221,39 @@ fn may_begin(path: &Path, wal_dir: Option<&Path>, restore: bool) -> Result<(), D
 }
 
 /// The error that explains what `kind` means for starting on `path`.
-pub fn refusal(path: &Path, kind: &Kind) -> DirError {
+pub fn refusal(path: &Path, kind: &Kind) -> Error {
     let dir = path.display();
-    DirError::Refused(match kind {
-        Kind::Absent => format!("{dir} does not exist: nothing was changed. Check --data-dir"),
-        Kind::Empty => format!("{dir} is empty: nothing was changed. Check --data-dir"),
-        Kind::Unfinished => format!(
-            "{dir} contains a store whose creation was interrupted; it has no acknowledged data. Start the server on it to create the store again, or delete the directory"
+    let wrong = |what: &str| Error::new(ErrorKind::WrongDirectory, format!("{dir} {what}"));
+    match kind {
+        Kind::Absent => wrong("does not exist"),
+        Kind::Empty => wrong("is empty"),
+        Kind::Unfinished => wrong("contains a store whose creation was interrupted; it has no acknowledged data")
+            .advise("start the server on it to create the store again, or delete the directory"),
+        Kind::UnfinishedRestore => wrong(
+            "contains an interrupted restore or migration, so the store is incomplete and was not started",
+        )
+        .advise(
+            "run the same `eyrie utl snapshot restore` or `eyrie utl migrate` command again, or delete the directory",
         ),
-        Kind::UnfinishedRestore => format!(
-            "{dir} contains an interrupted restore or migration, so the store is incomplete and was not started. Run the same `eyrie utl snapshot restore` or `eyrie utl migrate` command again, or delete the directory"
-        ),
-        Kind::Eyrie { .. } => format!(
-            "{dir} already holds a store: nothing was changed. Choose a new directory, or start the server on this one"
-        ),
-        Kind::Newer { version } => format!(
-            "{dir} was written by a newer release of Eyrie (layout {version}; this release supports up to {VERSION}). Nothing was changed. Start it with the newer release"
-        ),
-        Kind::Etcd => format!(
-            "{dir} is an etcd data directory. Nothing was changed. Stop that etcd, then copy its data into a new directory: eyrie utl migrate --from {dir} --data-dir NEW"
-        ),
-        Kind::HalfDeleted { what } => format!(
-            "{dir} contains an incomplete store: {what}. Nothing was changed. Restore the missing files, or restore a snapshot into a new directory: eyrie utl snapshot restore SNAPSHOT --data-dir NEW"
-        ),
-        Kind::Foreign { what } => {
-            format!("{dir} is not a data directory of eyrie: {what}. Nothing was changed. Choose another --data-dir")
+        Kind::Eyrie { .. } => {
+            wrong("already holds a store").advise("choose a new directory, or start the server on this one")
         }
-    })
+        Kind::Newer { version } => {
+            let layout = format!("layout {version}; this release supports up to {VERSION}");
+            Error::new(ErrorKind::NewerFormat, format!("{dir} was written by a newer release of Eyrie ({layout})"))
+        }
+        Kind::Etcd => wrong("is an etcd data directory").advise(format!(
+            "stop that etcd, then copy its data into a new directory: eyrie utl migrate --from {dir} --data-dir NEW"
+        )),
+        Kind::HalfDeleted { what } => wrong(&format!("contains an incomplete store: {what}"))
+            .advise(format!("restore the missing files, or {RESTORE}")),
+        Kind::Foreign { what } => {
+            wrong(&format!("is not a data directory of eyrie: {what}")).advise("choose another --data-dir")
+        }
+    }
 }
 
-fn inspect(path: &Path, wal_dir: Option<&Path>) -> Result<Kind, DirError> {
+fn inspect(path: &Path, wal_dir: Option<&Path>) -> Result<Kind, Error> {
     match fs::metadata(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Kind::Absent),
         Err(e) => return Err(at("read", path)(e)),
@@ -325,7 +280,7 @@ fn inspect(path: &Path, wal_dir: Option<&Path>) -> Result<Kind, DirError> {
 }
 
 /// Inspects a directory without an identity file.
-fn inspect_nameless(path: &Path) -> Result<Kind, DirError> {
+fn inspect_nameless(path: &Path) -> Result<Kind, Error> {
     if path.join("member/snap/db").exists() || path.join("member/wal").exists() {
         return Ok(Kind::Etcd);
     }
@@ -343,7 +298,7 @@ fn inspect_nameless(path: &Path) -> Result<Kind, DirError> {
 }
 
 /// The first name in a directory, ignoring names that don't count as data.
-fn first_name(path: &Path) -> Result<Option<String>, DirError> {
+fn first_name(path: &Path) -> Result<Option<String>, Error> {
     let mut names = Vec::new();
     let entries = match fs::read_dir(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -366,7 +321,7 @@ fn first_name(path: &Path) -> Result<Option<String>, DirError> {
     Ok(names.into_iter().next())
 }
 
-fn has_segment(wal: &Path) -> Result<bool, DirError> {
+fn has_segment(wal: &Path) -> Result<bool, Error> {
     match fs::read_dir(wal) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(e) => Err(at("read", wal)(e)),
@@ -382,7 +337,7 @@ fn has_segment(wal: &Path) -> Result<bool, DirError> {
     }
 }
 
-fn choose_wal_dir(path: &Path, requested: Option<&Path>, recorded: Option<&Path>) -> Result<PathBuf, DirError> {
+fn choose_wal_dir(path: &Path, requested: Option<&Path>, recorded: Option<&Path>) -> Result<PathBuf, Error> {
     let recorded = recorded.map_or_else(|| path.join(WAL), Path::to_path_buf);
     let Some(requested) = requested else { return Ok(recorded) };
     let requested = std::path::absolute(requested).map_err(at("resolve", requested))?;
@@ -390,16 +345,14 @@ fn choose_wal_dir(path: &Path, requested: Option<&Path>, recorded: Option<&Path>
     if same(&requested, &recorded) || (has_segment(&requested)? && !has_segment(&recorded)?) {
         return Ok(requested);
     }
-    Err(DirError::Refused(format!(
-        "the log of {} is in {}, but --wal-dir is {}. Nothing was changed. Use the previous --wal-dir, or stop the server, move the *.wal files and start again",
-        path.display(),
-        recorded.display(),
-        requested.display()
-    )))
+    let what =
+        format!("the log of {} is in {}, but --wal-dir is {}", path.display(), recorded.display(), requested.display());
+    Err(Error::new(ErrorKind::WrongDirectory, what)
+        .advise("use the previous --wal-dir, or stop the server, move the *.wal files and start again"))
 }
 
 /// Removes the remains of an unfinished creation: only files that creation itself makes, only at the recorded paths.
-fn clear_unfinished(path: &Path) -> Result<(), DirError> {
+fn clear_unfinished(path: &Path) -> Result<(), Error> {
     for name in [TABLES.to_string(), format!("{TABLES}.new")] {
         let file = path.join(name);
         atomic::remove(&file).map_err(at("remove", &file))?;
@@ -414,19 +367,36 @@ fn clear_unfinished(path: &Path) -> Result<(), DirError> {
     Ok(())
 }
 
-fn acquire(path: &Path) -> Result<DirLock, DirError> {
+fn acquire(path: &Path) -> Result<DirLock, Error> {
     let file = path.join(LOCK);
     lock::acquire(&file).map_err(|failure| match failure {
-        LockFailure::Held(pid) => DirError::InUse { dir: path.display().to_string(), pid },
+        LockFailure::Held(pid) => {
+            let pid = pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default();
+            Error::new(ErrorKind::InUse, format!("data directory {} is in use by another process{pid}", path.display()))
+        }
         LockFailure::Io(source) => at("lock", &file)(source),
     })
 }
 
-fn at(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DirError {
-    let path = path.display().to_string();
-    move |source| DirError::Io { doing, path, source }
+fn at(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
+    move |cause| {
+        let (kind, error) = (cause.kind(), Error::io(doing, path)(cause));
+        match kind {
+            io::ErrorKind::PermissionDenied => error.advise(
+                "the user that runs this process must own the directory and everything in it: check with ls -ld, or \
+                 choose another --data-dir",
+            ),
+            io::ErrorKind::NotFound | io::ErrorKind::NotADirectory | io::ErrorKind::ReadOnlyFilesystem => {
+                error.advise("choose a --data-dir on a writable disk")
+            }
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+                error.advise("free space on this disk, then start again")
+            }
+            _ => error,
+        }
+    }
 }
 
-fn damaged(file: &Path, what: impl Into<String>) -> DirError {
-    DirError::Damaged { file: file.display().to_string(), what: what.into() }
+fn damaged(file: &Path, what: impl std::fmt::Display) -> Error {
+    Error::new(ErrorKind::IdentityDamaged, format!("{}: {what}", file.display()))
 }

@@ -6,6 +6,7 @@
 pub mod atomic;
 pub mod bbolt;
 pub mod datadir;
+mod error;
 pub mod etcd;
 pub mod lock;
 mod priority;
@@ -15,4 +16,5 @@ pub mod tables;
 pub mod transfer;
 pub mod wal;
 
+pub use error::{Error, ErrorKind};
 pub use priority::lower_thread_priority;

@@ -9,6 +9,8 @@ use std::str::FromStr;
 use eyrie_state::Bucket;
 use eyrie_state::record::CLUSTER_VERSION;
 
+use crate::{Error, ErrorKind};
+
 /// The key of the row in bucket `meta`.
 pub const STORAGE_VERSION: &[u8] = b"storageVersion";
 
@@ -24,26 +26,6 @@ pub const WRITTEN: StorageVersion = SUPPORTED[0];
 pub struct StorageVersion {
     major: u32,
     minor: u32,
-}
-
-/// Why a database is rejected. The message says what to do.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum StorageVersionFault {
-    /// A release that is not in [`SUPPORTED`].
-    #[error("this database was written by etcd {found}; Eyrie reads {}. Nothing was changed. {}", supported(), advice(*.found))]
-    Unsupported {
-        /// The release.
-        found: StorageVersion,
-    },
-    /// The row isn't a version.
-    #[error(
-        "this database has the storage version \"{text}\", which is not a version of etcd such as 3.6.0. Nothing was changed. \
-         Next: save a new snapshot from the running etcd; one of 3.6 or later corrects this entry a few seconds after its start"
-    )]
-    Unreadable {
-        /// The row's content, shortened, with unprintable bytes escaped.
-        text: String,
-    },
 }
 
 impl StorageVersion {
@@ -97,14 +79,14 @@ impl FromStr for StorageVersion {
 /// Parses and checks the row `storageVersion`. `None` if there is no such row.
 ///
 /// # Errors
-/// [`StorageVersionFault`] if the release isn't supported or the row isn't a version.
-pub fn check(row: Option<&[u8]>) -> Result<Option<StorageVersion>, StorageVersionFault> {
+/// If the release isn't supported or the row isn't a version.
+pub fn check(row: Option<&[u8]>) -> Result<Option<StorageVersion>, Error> {
     let Some(row) = row else { return Ok(None) };
     let found = std::str::from_utf8(row).ok().and_then(|text| text.parse().ok());
     match found {
         Some(found) if SUPPORTED.contains(&found) => Ok(Some(found)),
-        Some(found) => Err(StorageVersionFault::Unsupported { found }),
-        None => Err(StorageVersionFault::Unreadable { text: shortened(row) }),
+        Some(found) => Err(unsupported(found)),
+        None => Err(unreadable(&shortened(row))),
     }
 }
 
@@ -138,6 +120,18 @@ pub fn supported() -> String {
     format!("{} to {}", SUPPORTED[0], newest())
 }
 
+fn unsupported(found: StorageVersion) -> Error {
+    let what = format!("this database was written by etcd {found}; Eyrie reads {}", supported());
+    Error::new(ErrorKind::StorageVersion, what).advise(advice(found))
+}
+
+fn unreadable(text: &str) -> Error {
+    let what =
+        format!("this database has the storage version \"{text}\", which is not a version of etcd such as 3.6.0");
+    Error::new(ErrorKind::StorageVersion, what).advise(
+        "save a new snapshot from the running etcd; one of 3.6 or later corrects this entry a few seconds after its start")
+}
+
 fn newest() -> StorageVersion {
     SUPPORTED[SUPPORTED.len() - 1]
 }
@@ -146,9 +140,9 @@ fn newest() -> StorageVersion {
 fn advice(found: StorageVersion) -> String {
     let newest = newest();
     if found < SUPPORTED[0] {
-        return format!("Next: start etcd {} on that data once, then save a new snapshot", SUPPORTED[0]);
+        return format!("start etcd {} on that data once, then save a new snapshot", SUPPORTED[0]);
     }
-    let upgrade = format!("Next: use a release of Eyrie that reads etcd {found}");
+    let upgrade = format!("use a release of Eyrie that reads etcd {found}");
     if found == StorageVersion::new(newest.major, newest.minor + 1) {
         return format!(
             "{upgrade}, or lower the version of that cluster (etcdctl downgrade enable {newest}), wait until `etcdctl endpoint \
@@ -169,7 +163,7 @@ fn shortened(row: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    fn checked(text: &str) -> Result<Option<StorageVersion>, StorageVersionFault> {
+    fn checked(text: &str) -> Result<Option<StorageVersion>, Error> {
         check(Some(text.as_bytes()))
     }
 
@@ -221,7 +215,7 @@ mod tests {
             "+3.6.0",
         ] {
             let fault = checked(text).unwrap_err();
-            assert!(matches!(&fault, StorageVersionFault::Unreadable { .. }), "{text:?}: {fault}");
+            assert!(fault.what.contains("not a version of etcd"), "{text:?}: {fault}");
         }
         let fault = check(Some(b"\xff\x00garbage")).unwrap_err().to_string();
         assert!(fault.contains(r#""\xff\x00garbage""#), "{fault}");

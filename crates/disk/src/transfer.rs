@@ -14,10 +14,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use eyrie_state::{Bucket, LogIndex, Position, Records, TableFault, Term};
+use eyrie_state::{Bucket, LogIndex, Position, Records, Term};
 
 use crate::atomic;
 use crate::tables::{ContentChecksum, Options, RedbTables, Snapshot, TablesBuilder};
+use crate::{Error, ErrorKind};
 
 /// Minimum size of a piece, in bytes, except for the last one. A larger record makes a larger piece.
 const PIECE_BYTES: usize = 256 * 1024;
@@ -26,30 +27,6 @@ const COMPLETE_PREFIX: &str = "tables.snapshot-";
 const KIND_RECORD: u8 = 1;
 const KIND_ROW: u8 = 2;
 const KIND_END: u8 = 3;
-
-/// Why a transfer failed. Existing data is unchanged.
-#[derive(Debug, thiserror::Error)]
-pub enum TransferFault {
-    /// An error of the local tables.
-    #[error(transparent)]
-    Tables(#[from] TableFault),
-    /// The receiver closed the transfer.
-    #[error("the receiver disconnected")]
-    Gone,
-    /// The received data is corrupt or incomplete.
-    #[error("the received snapshot is damaged: {0}")]
-    Unsound(&'static str),
-    /// The underlying I/O error.
-    #[error("cannot {doing} {path}: {source}")]
-    Io {
-        /// The operation, as a verb.
-        doing: &'static str,
-        /// The path it was applied to.
-        path: String,
-        /// The cause.
-        source: std::io::Error,
-    },
-}
 
 /// A snapshot of the tables being sent in pieces.
 pub struct Outgoing {
@@ -89,11 +66,11 @@ impl Outgoing {
     /// Passes the pieces from number `first` on to `take`, until it returns `false`.
     ///
     /// # Errors
-    /// [`TransferFault::Tables`] if the tables are corrupt, [`TransferFault::Gone`] if `take` returned `false`, and
-    /// [`TransferFault::Unsound`] if the pieces before `first` were never sent.
-    pub fn send(&mut self, first: u64, take: impl FnMut(Bytes) -> bool) -> Result<(), TransferFault> {
+    /// [`ErrorKind::Tables`] if the tables are corrupt, [`ErrorKind::Disconnected`] if `take` returned `false`, and
+    /// [`ErrorKind::TransferDamaged`] if the pieces before `first` were never sent.
+    pub fn send(&mut self, first: u64, take: impl FnMut(Bytes) -> bool) -> Result<(), Error> {
         let position = usize::try_from(first).ok().and_then(|first| self.resume_points.get(first).cloned());
-        let position = position.ok_or(TransferFault::Unsound("the requested part was not sent before"))?;
+        let position = position.ok_or_else(|| damaged("the requested part was not sent before"))?;
         self.resume_points.truncate(first as usize + 1);
         let after = position.after.clone();
         let mut pieces =
@@ -119,7 +96,7 @@ impl Outgoing {
             // A partial scan doesn't compare the record count with the one stored in the tables.
             self.view.check_history()?;
         }
-        if pieces.end() { Ok(()) } else { Err(TransferFault::Gone) }
+        if pieces.end() { Ok(()) } else { Err(Error::new(ErrorKind::Disconnected, "the receiver disconnected")) }
     }
 }
 
@@ -204,8 +181,8 @@ impl Incoming {
     /// Creates the incoming file in the data directory `dir`.
     ///
     /// # Errors
-    /// [`TransferFault::Tables`] if the file cannot be created.
-    pub fn begin(dir: &Path) -> Result<Self, TransferFault> {
+    /// [`ErrorKind::Tables`] if the file cannot be created.
+    pub fn begin(dir: &Path) -> Result<Self, Error> {
         let builder = TablesBuilder::create(&dir.join(INCOMING))?;
         let dir = dir.to_path_buf();
         Ok(Self { dir, builder, crc: 0, items: 0, pieces: 0, checksum: ContentChecksum::default(), ended: false })
@@ -224,12 +201,12 @@ impl Incoming {
     /// Adds the next piece.
     ///
     /// # Errors
-    /// [`TransferFault`] if it is invalid or cannot be written. The transfer cannot be continued after that.
-    pub fn take(&mut self, piece: &Bytes) -> Result<(), TransferFault> {
+    /// If it is invalid or cannot be written. The transfer cannot be continued after that.
+    pub fn take(&mut self, piece: &Bytes) -> Result<(), Error> {
         let mut rest = Reader(piece);
         while !rest.0.is_empty() {
             if self.ended {
-                return Err(TransferFault::Unsound("data after the end marker"));
+                return Err(damaged("data after the end marker"));
             }
             let before = rest.0.len();
             match rest.u8()? {
@@ -242,21 +219,21 @@ impl Incoming {
                 }
                 KIND_ROW => {
                     let number = usize::from(rest.u8()?);
-                    let bucket = *Bucket::ALL.get(number).ok_or(TransferFault::Unsound("unknown bucket"))?;
+                    let bucket = *Bucket::ALL.get(number).ok_or_else(|| damaged("unknown bucket"))?;
                     let (key_len, value_len) = (rest.u32()? as usize, rest.u32()? as usize);
                     self.builder.put(bucket, rest.bytes(key_len)?, rest.bytes(value_len)?)?;
                 }
                 KIND_END => {
                     if rest.u64()? != self.items {
-                        return Err(TransferFault::Unsound("items are missing"));
+                        return Err(damaged("items are missing"));
                     }
                     if rest.u32()? != self.crc {
-                        return Err(TransferFault::Unsound("its checksum does not match"));
+                        return Err(damaged("its checksum does not match"));
                     }
                     self.ended = true;
                     continue;
                 }
-                _ => return Err(TransferFault::Unsound("unknown kind of item")),
+                _ => return Err(damaged("unknown kind of item")),
             }
             let item = &piece[piece.len() - before..piece.len() - rest.0.len()];
             self.crc = crc32c::crc32c_append(self.crc, item);
@@ -269,19 +246,19 @@ impl Incoming {
     /// Completes the tables, makes them durable, reads them back and names the file after the applied log index.
     ///
     /// # Errors
-    /// [`TransferFault`] if the last piece is missing or the file doesn't read back correctly.
-    pub fn finish(self, applied: (LogIndex, Term)) -> Result<PathBuf, TransferFault> {
+    /// If the last piece is missing or the file doesn't read back correctly.
+    pub fn finish(self, applied: (LogIndex, Term)) -> Result<PathBuf, Error> {
         if !self.ended {
-            return Err(TransferFault::Unsound("the end marker is missing"));
+            return Err(damaged("the end marker is missing"));
         }
         self.builder.finish(applied)?;
         let path = self.dir.join(INCOMING);
         let found = RedbTables::open(&path, Options::default())?.view().check_history()?;
         if found.records != self.checksum.records {
-            return Err(TransferFault::Unsound("the file on disk differs from what was written"));
+            return Err(damaged("the file on disk differs from what was written"));
         }
         let complete = complete_path(&self.dir, applied.0);
-        atomic::rename(&path, &complete).map_err(io("rename", &path))?;
+        atomic::rename(&path, &complete).map_err(Error::io("rename", &path))?;
         Ok(complete)
     }
 }
@@ -289,28 +266,28 @@ impl Incoming {
 /// Replaces the tables in use with received ones. Their writer must have been retired.
 ///
 /// # Errors
-/// [`TransferFault::Io`].
-pub fn install(complete: &Path, tables: &Path) -> Result<(), TransferFault> {
-    atomic::rename(complete, tables).map_err(io("rename", complete))
+/// [`ErrorKind::Io`].
+pub fn install(complete: &Path, tables: &Path) -> Result<(), Error> {
+    atomic::rename(complete, tables).map_err(Error::io("rename", complete))
 }
 
 /// Completes an interrupted installation at startup. Received tables are installed if the log begins where they end;
 /// otherwise the log doesn't depend on them, and they are deleted. Returns whether tables were installed.
 ///
 /// # Errors
-/// [`TransferFault::Io`].
-pub fn finish_install(dir: &Path, tables: &Path, log_start: LogIndex) -> Result<bool, TransferFault> {
+/// [`ErrorKind::Io`].
+pub fn finish_install(dir: &Path, tables: &Path, log_start: LogIndex) -> Result<bool, Error> {
     let mut installed = false;
     let wanted = complete_path(dir, log_start);
     if log_start.0 > 0 && wanted.is_file() {
         install(&wanted, tables)?;
         installed = true;
     }
-    for entry in fs::read_dir(dir).map_err(io("read", dir))? {
-        let path = entry.map_err(io("read", dir))?.path();
+    for entry in fs::read_dir(dir).map_err(Error::io("read", dir))? {
+        let path = entry.map_err(Error::io("read", dir))?.path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         if name == INCOMING || name.starts_with(COMPLETE_PREFIX) {
-            atomic::remove(&path).map_err(io("remove", &path))?;
+            atomic::remove(&path).map_err(Error::io("remove", &path))?;
         }
     }
     Ok(installed)
@@ -319,41 +296,41 @@ pub fn finish_install(dir: &Path, tables: &Path, log_start: LogIndex) -> Result<
 /// Deletes received tables that aren't needed.
 ///
 /// # Errors
-/// [`TransferFault::Io`].
-pub fn discard(complete: &Path) -> Result<(), TransferFault> {
-    atomic::remove(complete).map_err(io("remove", complete))
+/// [`ErrorKind::Io`].
+pub fn discard(complete: &Path) -> Result<(), Error> {
+    atomic::remove(complete).map_err(Error::io("remove", complete))
 }
 
 fn complete_path(dir: &Path, index: LogIndex) -> PathBuf {
     dir.join(format!("{COMPLETE_PREFIX}{:016x}", index.0))
 }
 
-fn io<'a>(doing: &'static str, path: &'a Path) -> impl FnOnce(std::io::Error) -> TransferFault + 'a {
-    move |source| TransferFault::Io { doing, path: path.display().to_string(), source }
+fn damaged(what: &str) -> Error {
+    Error::new(ErrorKind::TransferDamaged, format!("the received snapshot is damaged: {what}"))
 }
 
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
-    fn bytes(&mut self, len: usize) -> Result<&'a [u8], TransferFault> {
-        let (taken, rest) = self.0.split_at_checked(len).ok_or(TransferFault::Unsound("an item is truncated"))?;
+    fn bytes(&mut self, len: usize) -> Result<&'a [u8], Error> {
+        let (taken, rest) = self.0.split_at_checked(len).ok_or_else(|| damaged("an item is truncated"))?;
         self.0 = rest;
         Ok(taken)
     }
 
-    fn number(&mut self, len: usize) -> Result<u64, TransferFault> {
+    fn number(&mut self, len: usize) -> Result<u64, Error> {
         Ok(self.bytes(len)?.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }
 
-    fn u8(&mut self) -> Result<u8, TransferFault> {
+    fn u8(&mut self) -> Result<u8, Error> {
         Ok(self.bytes(1)?[0])
     }
 
-    fn u32(&mut self) -> Result<u32, TransferFault> {
+    fn u32(&mut self) -> Result<u32, Error> {
         Ok(self.number(4)? as u32)
     }
 
-    fn u64(&mut self) -> Result<u64, TransferFault> {
+    fn u64(&mut self) -> Result<u64, Error> {
         self.number(8)
     }
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use eyrie_disk::bbolt::{BoltFault, BucketPlan, Database, Extent, Image, WriteFault};
+use eyrie_disk::Error;
+use eyrie_disk::bbolt::{BucketPlan, Database, Extent, Image};
 use proptest::prelude::*;
 
 type Bucket = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -30,14 +31,14 @@ fn write(buckets: &BTreeMap<String, Bucket>) -> Vec<u8> {
     let out = image
         .write(Vec::new(), |name, sink| {
             buckets[name].iter().try_for_each(|(key, value)| sink(key, value))?;
-            Ok::<_, WriteFault<String>>(())
+            Ok::<_, Error>(())
         })
         .unwrap();
     assert_eq!(out.len() as u64, image.len());
     out
 }
 
-fn read(bytes: &[u8]) -> Result<BTreeMap<String, Bucket>, BoltFault> {
+fn read(bytes: &[u8]) -> Result<BTreeMap<String, Bucket>, Error> {
     let database = Database::open(bytes, None)?;
     let mut buckets = BTreeMap::new();
     for name in database.buckets()? {
@@ -73,7 +74,7 @@ fn a_source_that_breaks_its_word_is_noticed() {
         Image::plan(vec![("keys".into(), BucketPlan::Streamed(extent))])
     };
     let feed = |keys: Vec<u32>| {
-        move |_: &str, sink: &mut eyrie_disk::bbolt::Sink<'_, String>| {
+        move |_: &str, sink: &mut eyrie_disk::bbolt::Sink<'_>| {
             keys.iter().try_for_each(|key| sink(&key.to_be_bytes(), b"x"))
         }
     };
@@ -114,7 +115,7 @@ fn either_meta_page_alone_is_enough_and_none_is_not() {
     }
     let mut bad = good;
     bad[..8192].fill(0);
-    assert!(matches!(read(&bad), Err(BoltFault::NotADatabase)));
+    assert_eq!(read(&bad).unwrap_err().to_string(), "invalid database");
 }
 
 proptest! {

@@ -3,7 +3,8 @@
 use std::{fs, path::Path};
 
 use eyrie_disk::{
-    datadir::{DataDir, DirError, Identity, Kind},
+    ErrorKind,
+    datadir::{DataDir, Identity, Kind},
     tables::RedbTables,
     wal::{Wal, WalMeta, WalOptions},
 };
@@ -43,7 +44,9 @@ fn a_store_is_made_once_and_opened_after() {
     let dir = DataDir::open(&path, None).unwrap();
     assert_eq!(dir.identity(), &identity());
     match DataDir::open(&path, None) {
-        Err(DirError::InUse { pid, .. }) => assert_eq!(pid, Some(std::process::id())),
+        Err(error) if error.kind == ErrorKind::InUse => {
+            assert!(error.what.ends_with(&format!("(pid {})", std::process::id())), "{error}")
+        }
         other => panic!("{other:?}"),
     }
     drop(dir);

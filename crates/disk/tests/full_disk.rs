@@ -12,8 +12,9 @@ use std::{
 };
 
 use eyrie_disk::{
+    Error, ErrorKind,
     tables::{Options, RedbTables},
-    wal::{SEGMENT_BYTES_MIN, Wal, WalError, WalMeta, WalOptions},
+    wal::{SEGMENT_BYTES_MIN, Wal, WalMeta, WalOptions},
 };
 use eyrie_raft::{Entry, EntryKind, LogStart};
 use eyrie_state::{Change, LogIndex, Position, Records, TableOp, Tables, Term};
@@ -79,10 +80,10 @@ fn the_log_refuses_whole_appends_and_goes_on_later() {
             Err(e) => break e,
         }
     };
-    assert!(matches!(refusal, WalError::NoSpace { .. }), "{refusal}");
+    assert!(matches!(refusal, Error { kind: ErrorKind::NoSpace, .. }), "{refusal}");
     assert!(index > 100, "what was reserved could be used: {index}");
     for _ in 0..3 {
-        assert!(matches!(wal.append(&[entry(index)], None), Err(WalError::NoSpace { .. })));
+        assert!(matches!(wal.append(&[entry(index)], None), Err(Error { kind: ErrorKind::NoSpace, .. })));
     }
     wal.sync().unwrap();
     fs::remove_file(ballast).unwrap();

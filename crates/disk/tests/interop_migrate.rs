@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use eyrie_disk::datadir::DataDir;
-use eyrie_disk::etcd::{EtcdDir, SourceFault};
+use eyrie_disk::etcd::EtcdDir;
 use eyrie_disk::tables::{Options, RedbTables};
+use eyrie_disk::{Error, ErrorKind};
 use eyrie_state::{Revision, State};
 
 use crate::interop::Etcd;
@@ -63,7 +64,7 @@ fn a_stopped_etcd_is_adopted_whole() {
     let members: serde_json::Value = serde_json::from_str(&etcd.ctl(&["member", "list", "-w", "json"])).unwrap();
     // A running etcd's directory is rejected.
     let running = EtcdDir::open(&source, None).unwrap_err();
-    assert!(matches!(running, SourceFault::Running(_)), "{running}");
+    assert!(matches!(running, Error { kind: ErrorKind::InUse, .. }), "{running}");
     etcd.kill();
 
     let before = files(&source);
@@ -142,7 +143,8 @@ fn a_damaged_log_is_named_and_a_missing_part_too() {
     bad[key] ^= 4;
     std::fs::write(&wal, &bad).unwrap();
     let fault = EtcdDir::open(&source, None).unwrap_err();
-    assert!(matches!(fault, SourceFault::Wal { offset, .. } if offset.abs_diff(key as u64) < 64), "{fault}");
+    let offset: usize = fault.what.split_once("at offset ").unwrap().1.split(':').next().unwrap().parse().unwrap();
+    assert!(offset.abs_diff(key) < 64, "{fault}");
     // A torn last record is skipped, as in etcd.
     std::fs::write(&wal, &good).unwrap();
     let whole = EtcdDir::open(&source, None).unwrap().tail_len();
@@ -157,7 +159,7 @@ fn a_damaged_log_is_named_and_a_missing_part_too() {
     assert!(EtcdDir::open(&source, None).unwrap_err().to_string().contains("no log segment"));
     std::fs::write(&wal, &good).unwrap();
     EtcdDir::open(&source, None).unwrap();
-    assert!(matches!(EtcdDir::open(dir.path(), None), Err(SourceFault::Missing(_))));
+    assert!(matches!(EtcdDir::open(dir.path(), None), Err(Error { kind: ErrorKind::WrongDirectory, .. })));
 }
 
 #[test]
@@ -169,6 +171,6 @@ fn a_cluster_of_several_is_sent_to_snapshots() {
     etcd.ctl(&["member", "add", "other", "--learner", "--peer-urls", "http://127.0.0.1:1"]);
     etcd.kill();
     let fault = EtcdDir::open(&source, None).unwrap_err();
-    assert!(matches!(fault, SourceFault::Several { members: 2, .. }), "{fault}");
+    assert!(fault.what.ends_with("a cluster of 2 members"), "{fault}");
     assert!(fault.to_string().contains("snapshot restore"));
 }

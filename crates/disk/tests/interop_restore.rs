@@ -4,11 +4,10 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use eyrie_disk::datadir::{DataDir, Identity, Kind};
-use eyrie_disk::snapshot::{
-    Export, InstallError, RestoreTarget, SnapshotFault, SnapshotFile, restore, restore_unproven,
-};
+use eyrie_disk::snapshot::{Export, RestoreTarget, SnapshotFile, restore, restore_unproven};
 use eyrie_disk::tables::{Options, RedbTables};
 use eyrie_disk::wal::{Wal, WalMeta, WalOptions};
+use eyrie_disk::{Error, ErrorKind};
 use eyrie_state::{ClusterId, LeaseId, Member, MemberId, Revision, State};
 
 use crate::interop::{Etcd, ok};
@@ -111,12 +110,12 @@ fn a_restore_that_proves_the_file_meanwhile_gives_the_same_or_leaves_no_trace() 
         bad.write_all_at(&[byte ^ 1 << (at % 8)], at).unwrap();
         flips += 1;
         match SnapshotFile::open_unproven(&path, false) {
-            Err(SnapshotFault::Hash { .. } | SnapshotFault::Structure(_)) => {}
+            Err(Error { kind: ErrorKind::SnapshotHash | ErrorKind::InvalidDatabase, .. }) => {}
             Err(other) => panic!("byte {at}: {other:?}"),
             Ok(file) => {
                 opened += 1;
                 let fault = restore_unproven(file, target(&data, 0)).unwrap_err();
-                assert!(matches!(fault, InstallError::Snapshot(SnapshotFault::Hash { .. })), "byte {at}: {fault}");
+                assert!(matches!(fault, Error { kind: ErrorKind::SnapshotHash, .. }), "byte {at}: {fault}");
             }
         }
         assert_eq!(names(), before, "byte {at} left something behind");
@@ -125,7 +124,10 @@ fn a_restore_that_proves_the_file_meanwhile_gives_the_same_or_leaves_no_trace() 
     assert!(opened > flips / 4, "{opened} of {flips} flips were found by the hash alone");
 
     let file = SnapshotFile::open_unproven(&saved, false).unwrap();
-    assert!(matches!(restore_unproven(file, target(&dir.path().join("upstream"), 0)), Err(InstallError::Dir(_))));
+    assert!(matches!(
+        restore_unproven(file, target(&dir.path().join("upstream"), 0)),
+        Err(Error { kind: ErrorKind::WrongDirectory, .. })
+    ));
     let file = SnapshotFile::open_unproven(&saved, false).unwrap();
     let restored = restore_unproven(file, target(&data, 0)).unwrap();
     let other = dir.path().join("other");
@@ -149,7 +151,7 @@ fn a_bumped_restore_lifts_the_revision_and_hides_what_was() {
     assert_eq!(state.key_count(), 17);
     let too_far = dir.path().join("too-far");
     let fault = restore(&file, target(&too_far, u64::MAX)).unwrap_err();
-    assert!(matches!(fault, InstallError::Bump { .. }), "{fault}");
+    assert!(matches!(fault, Error { kind: ErrorKind::InvalidInput, .. }), "{fault}");
     assert_eq!(DataDir::inspect(&too_far).unwrap(), Kind::UnfinishedRestore);
     let begun = DataDir::create(&too_far, None, target(&too_far, 0).identity).unwrap_err();
     assert!(begun.to_string().contains("interrupted restore"), "no empty store over a half restore: {begun}");
@@ -164,8 +166,11 @@ fn a_filled_directory_is_left_alone() {
     let data = dir.path().join("data");
     restore(&file, target(&data, 0)).unwrap();
     let before = std::fs::read(data.join("eyrie")).unwrap();
-    assert!(matches!(restore(&file, target(&data, 0)), Err(InstallError::Dir(_))));
-    assert!(matches!(restore(&file, target(&dir.path().join("upstream"), 0)), Err(InstallError::Dir(_))));
+    assert!(matches!(restore(&file, target(&data, 0)), Err(Error { kind: ErrorKind::WrongDirectory, .. })));
+    assert!(matches!(
+        restore(&file, target(&dir.path().join("upstream"), 0)),
+        Err(Error { kind: ErrorKind::WrongDirectory, .. })
+    ));
     assert_eq!(before, std::fs::read(data.join("eyrie")).unwrap());
 }
 
@@ -187,7 +192,7 @@ fn every_flipped_byte_is_refused() {
     for (at, byte) in (0u64..).zip(&good) {
         bad.write_all_at(&[byte ^ 1 << (at % 8)], at).unwrap();
         match SnapshotFile::open(&path, false) {
-            Err(SnapshotFault::Hash { .. } | SnapshotFault::Structure(_)) => {}
+            Err(Error { kind: ErrorKind::SnapshotHash | ErrorKind::InvalidDatabase, .. }) => {}
             other => panic!("byte {at}: {other:?}"),
         }
         // Without the hash, only the structure is checked: a flip inside a value isn't detected, but nothing panics.

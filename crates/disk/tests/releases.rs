@@ -9,9 +9,10 @@ use std::path::{Path, PathBuf};
 use etcd_files::{CLUSTER, Database, Log, MEMBER};
 use eyrie_disk::datadir::{DataDir, Identity};
 use eyrie_disk::etcd::EtcdDir;
-use eyrie_disk::snapshot::{Export, HashKv, RestoreTarget, SnapshotFault, SnapshotFile, restore, restore_unproven};
+use eyrie_disk::snapshot::{Export, HashKv, RestoreTarget, SnapshotFile, restore, restore_unproven};
 use eyrie_disk::storage_version::StorageVersion;
 use eyrie_disk::tables::{Options, RedbTables};
+use eyrie_disk::{Error, ErrorKind};
 use eyrie_state::{Bucket, ClusterId, Member, MemberId, Revision, State};
 
 /// The same store as written by each release.
@@ -152,8 +153,11 @@ fn a_damaged_file_is_called_damaged_even_where_the_storage_version_is_hit() {
     bytes[at + 16] = b'8';
     let path = dir.path().join("saved.db");
     std::fs::write(&path, bytes).unwrap();
-    assert!(matches!(SnapshotFile::open(&path, false), Err(SnapshotFault::Hash { .. })));
-    assert!(matches!(SnapshotFile::open_unproven(&path, false).err(), Some(SnapshotFault::Hash { .. })));
+    assert!(matches!(SnapshotFile::open(&path, false), Err(Error { kind: ErrorKind::SnapshotHash, .. })));
+    assert!(matches!(
+        SnapshotFile::open_unproven(&path, false).err(),
+        Some(Error { kind: ErrorKind::SnapshotHash, .. })
+    ));
 }
 
 /// The error of every function that opens this database.

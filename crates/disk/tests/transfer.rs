@@ -4,7 +4,8 @@ use std::path::Path;
 
 use bytes::Bytes;
 use eyrie_disk::tables::{Options, RedbTables};
-use eyrie_disk::transfer::{Incoming, Outgoing, TransferFault, discard, finish_install, install};
+use eyrie_disk::transfer::{Incoming, Outgoing, discard, finish_install, install};
+use eyrie_disk::{Error, ErrorKind};
 use eyrie_state::{Bucket, Change, LogIndex, Position, TableOp, Tables, Term};
 
 const APPLIED: (LogIndex, Term) = (LogIndex(70), Term(3));
@@ -116,7 +117,7 @@ fn a_transfer_goes_on_where_it_was_broken_off() {
     }
     assert_eq!(stretches, whole.len() as u64);
     let never = outgoing.send(whole.len() as u64 + 9, |_| true);
-    assert!(matches!(never, Err(TransferFault::Unsound(_))), "{never:?}");
+    assert!(matches!(never, Err(Error { kind: ErrorKind::TransferDamaged, .. })), "{never:?}");
     let whole = incoming.finish(APPLIED).unwrap();
     let to = dir.path().join("tables.redb");
     install(&whole, &to).unwrap();
@@ -130,7 +131,7 @@ fn what_was_damaged_cut_or_lost_on_the_way_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let source = tables(&dir.path().join("from.redb"), 900);
     let pieces = pieces(&source);
-    let receive = |pieces: &[Bytes]| -> Result<(), TransferFault> {
+    let receive = |pieces: &[Bytes]| -> Result<(), Error> {
         let mut incoming = Incoming::begin(dir.path())?;
         pieces.iter().try_for_each(|piece| incoming.take(piece))?;
         discard(&incoming.finish(APPLIED)?)

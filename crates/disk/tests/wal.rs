@@ -5,7 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use eyrie_disk::wal::{LogTableMismatch, Recovered, SEGMENT_BYTES_MIN, Wal, WalError, WalMeta, WalOptions};
+use eyrie_disk::wal::{Recovered, SEGMENT_BYTES_MIN, Wal, WalMeta, WalOptions};
+use eyrie_disk::{Error, ErrorKind};
 use eyrie_raft::{Entry, EntryKind, HardState, LogStart, Membership};
 use proptest::prelude::*;
 
@@ -34,7 +35,7 @@ fn create(dir: &Path) -> Wal {
     Wal::create(dir, META, &start(0, 0), SMALL).unwrap()
 }
 
-fn open(dir: &Path) -> Result<Recovered, WalError> {
+fn open(dir: &Path) -> Result<Recovered, Error> {
     Wal::open(dir, META, SMALL).map(|(_, r)| r)
 }
 
@@ -248,8 +249,11 @@ fn a_fault_before_something_synced_is_damage_and_nothing_is_changed() {
     bytes[400] ^= 0x10;
     fs::write(&file, &bytes).unwrap();
     match open(copy.path()) {
-        Err(WalError::Damaged { file: named, offset, what }) => {
-            assert_eq!(named, file.display().to_string());
+        Err(error) if error.kind == ErrorKind::LogDamaged => {
+            let what = &error.what;
+            assert!(what.contains(&file.display().to_string()), "{what}");
+            let offset: u64 =
+                error.what.split_once("at offset ").unwrap().1.split(':').next().unwrap().parse().unwrap();
             assert!(offset <= 400 && offset + 100 > 400, "{offset}");
             assert!(what.contains("proves that everything before"), "{what}");
         }
@@ -276,7 +280,7 @@ fn an_idle_member_settles_its_last_append() {
     let last = bytes.iter().rposition(|b| *b != 0).unwrap();
     bytes[last - 30] ^= 1;
     fs::write(&file, &bytes).unwrap();
-    assert!(matches!(open(copy.path()), Err(WalError::Damaged { .. })));
+    assert!(matches!(open(copy.path()), Err(Error { kind: ErrorKind::LogDamaged, .. })));
 }
 
 #[test]
@@ -321,10 +325,10 @@ fn a_file_of_any_other_length_is_damaged() {
     let used = bytes.iter().rposition(|b| *b != 0).unwrap() + 1;
     for len in (0..used + 10).chain([bytes.len() - 1]) {
         fs::write(&file, &bytes[..len]).unwrap();
-        assert!(matches!(open(dir.path()), Err(WalError::Damaged { .. })), "length {len}");
+        assert!(matches!(open(dir.path()), Err(Error { kind: ErrorKind::LogDamaged, .. })), "length {len}");
     }
     fs::write(&file, [&bytes[..], &[0]].concat()).unwrap();
-    assert!(matches!(open(dir.path()), Err(WalError::Damaged { .. })));
+    assert!(matches!(open(dir.path()), Err(Error { kind: ErrorKind::LogDamaged, .. })));
 }
 
 #[test]
@@ -349,8 +353,14 @@ fn replaced_missing_and_foreign_segments_are_named() {
     assert!(e.contains("does not continue"), "{e}");
     fs::write(&files[0], mine).unwrap();
 
-    assert!(matches!(Wal::open(dir.path(), WalMeta { cluster: 1, member: 1 }, SMALL), Err(WalError::Foreign { .. })));
-    assert!(matches!(Wal::create(dir.path(), META, &start(0, 0), SMALL), Err(WalError::Exists { .. })));
+    assert!(matches!(
+        Wal::open(dir.path(), WalMeta { cluster: 1, member: 1 }, SMALL),
+        Err(Error { kind: ErrorKind::ForeignLog, .. })
+    ));
+    assert!(matches!(
+        Wal::create(dir.path(), META, &start(0, 0), SMALL),
+        Err(Error { kind: ErrorKind::WrongDirectory, .. })
+    ));
 
     fs::remove_file(&files[1]).unwrap();
     let e = open(dir.path()).unwrap_err().to_string();
@@ -358,7 +368,7 @@ fn replaced_missing_and_foreign_segments_are_named() {
     for file in segments(dir.path()) {
         fs::remove_file(file).unwrap();
     }
-    assert!(matches!(open(dir.path()), Err(WalError::Missing { .. })));
+    assert!(matches!(open(dir.path()), Err(Error { kind: ErrorKind::LogMissing, .. })));
 }
 
 #[test]
@@ -369,7 +379,7 @@ fn a_newer_format_is_refused() {
     let mut bytes = fs::read(&file).unwrap();
     bytes[8] = 9;
     fs::write(&file, bytes).unwrap();
-    assert!(matches!(open(dir.path()), Err(WalError::Newer { version: 9, .. })));
+    assert!(matches!(open(dir.path()), Err(Error { kind: ErrorKind::NewerFormat, .. })));
 }
 
 #[test]
@@ -377,8 +387,10 @@ fn a_lost_end_is_seen_by_the_tables() {
     let r = Recovered { start: start(10, 1), hard_state: hard(1, 12), entries: entries(11..=12, 1), torn: None };
     assert_eq!(r.must_meet(10), Ok(()));
     assert_eq!(r.must_meet(12), Ok(()));
-    assert_eq!(r.must_meet(9), Err(LogTableMismatch::TablesBehind { applied: 9, start: 10 }));
-    assert_eq!(r.must_meet(13), Err(LogTableMismatch::LogBehind { applied: 13, last: 12 }));
+    for (applied, text) in [(9, "9, but the log begins after entry 10"), (13, "13, but the log ends at entry 12")] {
+        let error = r.must_meet(applied).unwrap_err();
+        assert!(error.kind == ErrorKind::LogMismatch && error.what.contains(text), "{error}");
+    }
 }
 
 /// Client data that imitates a record which proves an earlier sync.

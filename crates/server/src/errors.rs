@@ -2,8 +2,7 @@
 //!
 //! Clients recognise errors by their text, so the texts are exactly etcd's.
 
-use eyrie_disk::datadir::DirError;
-use eyrie_disk::wal::{LogTableMismatch, WalError};
+use eyrie_disk::ErrorKind;
 use eyrie_raft::RaftError;
 use eyrie_state::{FatalError, RequestError, TableFault};
 use tonic::{Code, Status};
@@ -152,15 +151,9 @@ impl From<ServeError> for Status {
 /// Why a member cannot start or continue. Each message says which data is safe and what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum Fatal {
-    /// The data directory cannot be used.
+    /// The data directory or the log.
     #[error("{0}")]
-    Dir(#[from] DirError),
-    /// The WAL.
-    #[error("{0}")]
-    Wal(#[source] WalError),
-    /// The WAL does not match the tables.
-    #[error("{0}")]
-    LogTableMismatch(#[source] LogTableMismatch),
+    Disk(#[from] eyrie_disk::Error),
     /// The tables.
     #[error("{0}")]
     Tables(#[source] TableFault),
@@ -181,16 +174,14 @@ impl Fatal {
     /// The data on this member's disk is corrupt, and can only be restored from other copies.
     pub(crate) fn is_damage(&self) -> bool {
         match self {
-            Self::Wal(error) => matches!(error, WalError::Damaged { .. } | WalError::Missing { .. }),
+            Self::Disk(error) => {
+                matches!(error.kind, ErrorKind::LogDamaged | ErrorKind::LogMissing | ErrorKind::LogMismatch)
+            }
             Self::Tables(fault) | Self::Halt(FatalError::Tables(fault)) => matches!(fault, TableFault::Damaged { .. }),
-            Self::LogTableMismatch(_) => true,
-            Self::Dir(_) | Self::Halt(_) | Self::Raft(_) | Self::Other(_) => false,
+            Self::Halt(_) | Self::Raft(_) | Self::Other(_) => false,
         }
     }
 
-    pub(crate) fn wal(error: WalError) -> Self {
-        Self::Wal(error)
-    }
     pub(crate) fn tables(error: TableFault) -> Self {
         Self::Tables(error)
     }

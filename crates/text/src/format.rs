@@ -26,6 +26,12 @@ pub fn error_message(what: &str, safe: &str, next: &str) -> String {
     }
 }
 
+/// Like [`error_message`], on one line and without a final period, for logs and as a part of other messages.
+pub fn error_line(what: &str, safe: &str, next: Option<&str>) -> String {
+    let next = next.map(|next| format!("Next: {next}")).unwrap_or_default();
+    [what, safe, &next].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(". ")
+}
+
 /// Escapes what could change a terminal or the order of text, or is invisible: control characters, direction marks and
 /// bytes that are not UTF-8.
 pub fn printable(name: impl AsRef<[u8]>) -> String {

@@ -18,7 +18,7 @@ mod value;
 pub mod yaml;
 
 pub use error::{Flaw, ReadError};
-pub use format::{byte_size, error_message, printable, shell_word};
+pub use format::{byte_size, error_line, error_message, printable, shell_word};
 pub use pem::{pem, read_pem};
 pub use read::{decode, read, read_within};
 pub use secret::{read_secret, secret_of_variable};

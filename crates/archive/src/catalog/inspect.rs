@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Catalog, Damage, Start, Unreadable};
+use super::{Catalog, Damage, Start};
 use crate::{
-    codec,
+    Error, ErrorKind, codec,
     ids::{Seq, Sha256, StoredPath},
     names,
     record::{Link, RecordBody},
@@ -43,7 +43,7 @@ impl Catalog {
                 damage.extend(reading.damage);
                 same
             }
-            Err(Unreadable::NoBeginning { damage: found }) => {
+            Err(Error { kind: ErrorKind::NoBeginning, damage: found, .. }) => {
                 damage.extend(found);
                 true
             }

@@ -20,11 +20,11 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     check::Fault,
-    replay::{Damage, Reading, Start, Unreadable},
+    replay::{Damage, Reading, Start},
     timeline::{Full, Gap, Hole, Seen, TailPiece, Timeline, VerifiedMark},
 };
 use crate::{
-    codec::{self, DecodeError},
+    Error, ErrorKind, codec,
     ids::{ArchiveId, LivedMillis, Seq, Sha256, StoredPath, TimelineId, UnixMillis, WriterId},
     index::ReferencedRange,
     limits::{CHECKPOINT_EVERY, FORMAT, SILENCE_MAX},
@@ -157,35 +157,6 @@ pub struct Draft {
     bytes: Vec<u8>,
 }
 
-/// Why a record can't be written.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
-    /// Another writer has taken over.
-    #[error(
-        "another writer, {now}, has taken over this archive from {me}. Nothing was written. Only one writer may be active: stop one of the two"
-    )]
-    Fenced {
-        /// The writer of the draft.
-        me: WriterId,
-        /// The active writer.
-        now: WriterId,
-    },
-    /// The record contradicts earlier ones.
-    #[error("the record was not written: {0}")]
-    Fault(#[from] Fault),
-    /// The record cannot be encoded.
-    #[error("the record was not written: {0}")]
-    Encode(#[from] DecodeError),
-    /// The draft was made for an earlier state of the catalog.
-    #[error("the draft is for record {draft}, but the next record is {next}. Create a new draft")]
-    Stale {
-        /// The draft's sequence number.
-        draft: Seq,
-        /// The next sequence number.
-        next: Seq,
-    },
-}
-
 impl Draft {
     /// The name of the file, which must be created only if the name is free.
     pub fn name(&self) -> StoredPath {
@@ -208,8 +179,8 @@ impl Catalog {
     /// Drafts the first record of a new archive. Create its file, then call [`Catalog::begin`].
     ///
     /// # Errors
-    /// [`Refused::Encode`] if the record is too large.
-    pub fn open(archive: ArchiveId, writer: WriterId, at_ms: UnixMillis, opened: Opened) -> Result<Draft, Refused> {
+    /// [`ErrorKind::RecordRejected`] if the record is too large.
+    pub fn open(archive: ArchiveId, writer: WriterId, at_ms: UnixMillis, opened: Opened) -> Result<Draft, Error> {
         let record = Record {
             v: FORMAT,
             seq: Seq::FIRST,
@@ -221,17 +192,17 @@ impl Catalog {
             at_ms,
             what: RecordBody::Opened(opened),
         };
-        let bytes = codec::encode_record(&record)?;
+        let bytes = codec::encode_record(&record).map_err(Error::rejected)?;
         Ok(Draft { record, bytes })
     }
 
     /// The catalog of a new archive, once the file of its first record exists.
     ///
     /// # Errors
-    /// [`Refused::Fault`] if the draft does not come from [`Catalog::open`].
-    pub fn begin(draft: Draft) -> Result<Self, Refused> {
+    /// [`ErrorKind::RecordRejected`] if the draft does not come from [`Catalog::open`].
+    pub fn begin(draft: Draft) -> Result<Self, Error> {
         let link = draft.link();
-        let mut catalog = Self::opened(&draft.record, link).ok_or(Refused::Fault(Fault::NotTheFirst))?;
+        let mut catalog = Self::opened(&draft.record, link).ok_or(Fault::NotTheFirst)?;
         catalog.head = link;
         Ok(catalog)
     }
@@ -239,11 +210,14 @@ impl Catalog {
     /// Drafts the next record.
     ///
     /// # Errors
-    /// [`Refused`] if the record is not allowed or too large.
-    pub fn draft(&self, writer: &WriterId, at_ms: UnixMillis, what: RecordBody) -> Result<Draft, Refused> {
+    /// If the record is not allowed or too large.
+    pub fn draft(&self, writer: &WriterId, at_ms: UnixMillis, what: RecordBody) -> Result<Draft, Error> {
         let takes_over = matches!(what, RecordBody::WriterTookOver(_));
         if !takes_over && *writer != self.writer {
-            return Err(Refused::Fenced { me: writer.clone(), now: self.writer.clone() });
+            return Err(Error::new(
+                ErrorKind::TakenOver,
+                format!("another writer, {}, has taken over this archive from {writer}", self.writer),
+            ));
         }
         let timeline = match what {
             RecordBody::TimelineBegan(_) => TimelineId(self.current.0.saturating_add(1)),
@@ -261,17 +235,24 @@ impl Catalog {
             what,
         };
         self.check(&record)?;
-        let bytes = codec::encode_record(&record)?;
+        let bytes = codec::encode_record(&record).map_err(Error::rejected)?;
         Ok(Draft { record, bytes })
     }
 
     /// Applies a draft to the catalog, once its file exists.
     ///
     /// # Errors
-    /// [`Refused::Stale`] if another record was committed since the draft was made.
-    pub fn commit(&mut self, draft: Draft) -> Result<(), Refused> {
+    /// [`ErrorKind::RecordRejected`] if another record was committed since the draft was made.
+    pub fn commit(&mut self, draft: Draft) -> Result<(), Error> {
         if draft.record.prev != Some(self.head.sha256) || draft.record.seq != self.head.seq.next() {
-            return Err(Refused::Stale { draft: draft.record.seq, next: self.head.seq.next() });
+            return Err(Error::new(
+                ErrorKind::RecordRejected,
+                format!(
+                    "the draft is for record {}, but the next record is {}",
+                    draft.record.seq,
+                    self.head.seq.next()
+                ),
+            ));
         }
         let link = draft.link();
         self.fold(&draft.record, link);

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Catalog, Fault};
 use crate::{
-    codec::{self, DecodeError},
+    Error, ErrorKind, codec,
     ids::{ArchiveId, Seq, Sha256},
     record::{Link, Record, RecordBody},
 };
@@ -90,39 +90,6 @@ pub enum Damage {
     },
 }
 
-/// Why a catalog can't be read.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Unreadable {
-    /// The archive does not exist.
-    #[error("there is no archive here")]
-    Empty,
-    /// The archive existed earlier.
-    #[error(
-        "there is no archive here, but its record {pinned} was seen earlier: the archive was deleted, or the address is wrong"
-    )]
-    Vanished {
-        /// The newest known record.
-        pinned: Seq,
-    },
-    /// Written by a newer version.
-    #[error("catalog record {seq} was written by a newer version of eyrie ({what})")]
-    Newer {
-        /// The first such record.
-        seq: Seq,
-        /// The unsupported format or record type.
-        what: String,
-    },
-    /// Neither the first record nor any checkpoint can be read.
-    #[error("the archive has neither a readable first record nor a readable checkpoint")]
-    NoBeginning {
-        /// The damage found.
-        damage: Vec<Damage>,
-    },
-    /// The catalog is damaged. The reading contains the usable part.
-    #[error("the catalog is damaged: {}", .0.damage.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
-    Damaged(Box<Reading>),
-}
-
 /// The usable part of a catalog, and its damage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reading {
@@ -137,9 +104,13 @@ impl Reading {
     /// [`Reading::catalog`] and write a checkpoint first: readers then begin after the damage.
     ///
     /// # Errors
-    /// [`Unreadable::Damaged`] with the reading.
-    pub fn whole(self) -> Result<Catalog, Unreadable> {
-        if self.damage.is_empty() { Ok(self.catalog) } else { Err(Unreadable::Damaged(Box::new(self))) }
+    /// [`ErrorKind::CatalogDamaged`] with the reading.
+    pub fn whole(self) -> Result<Catalog, Error> {
+        if self.damage.is_empty() {
+            return Ok(self.catalog);
+        }
+        let damage: Vec<String> = self.damage.iter().map(ToString::to_string).collect();
+        Err(Error::new(ErrorKind::CatalogDamaged, format!("the catalog is damaged: {}", damage.join("; "))))
     }
 }
 
@@ -163,12 +134,12 @@ impl Catalog {
     /// from the pin on must still be authentic: otherwise rewritten records could hide behind a checkpoint.
     ///
     /// # Errors
-    /// [`Unreadable`], but never [`Unreadable::Damaged`]: see [`Reading::whole`].
+    /// [`Error`], but never [`ErrorKind::CatalogDamaged`]: see [`Reading::whole`].
     pub fn replay<'a>(
         start: Start<'_>,
         records: impl IntoIterator<Item = (Seq, &'a [u8])>,
         pin: Option<Link>,
-    ) -> Result<Reading, Unreadable> {
+    ) -> Result<Reading, Error> {
         let first = match start {
             Start::First => Seq::FIRST,
             Start::Checkpoint { seq, .. } => seq,
@@ -176,7 +147,7 @@ impl Catalog {
         let from = pin.map_or(first, |pin| pin.seq.min(first));
         let files: BTreeMap<Seq, &[u8]> = records.into_iter().filter(|(seq, _)| *seq >= from).collect();
         let Some(head) = files.keys().next_back().copied() else {
-            return Err(pin.map_or(Unreadable::Empty, |pin| Unreadable::Vanished { pinned: pin.seq }));
+            return Err(no_archive(pin));
         };
         let mut damage = Vec::new();
         let mut good = decode_all(&files, &mut damage)?;
@@ -211,7 +182,7 @@ impl Damage {
 type Good = BTreeMap<Seq, (Record, Sha256)>;
 
 /// Decodes all records; keeps the valid ones that are stored under the right name.
-fn decode_all(files: &BTreeMap<Seq, &[u8]>, damage: &mut Vec<Damage>) -> Result<Good, Unreadable> {
+fn decode_all(files: &BTreeMap<Seq, &[u8]>, damage: &mut Vec<Damage>) -> Result<Good, Error> {
     let mut good = Good::new();
     for (&seq, bytes) in files {
         match codec::decode_record(bytes) {
@@ -219,11 +190,21 @@ fn decode_all(files: &BTreeMap<Seq, &[u8]>, damage: &mut Vec<Damage>) -> Result<
                 good.insert(seq, (record, Sha256::of(bytes)));
             }
             Ok(record) => damage.push(Damage::Misplaced { seq, found: record.seq }),
-            Err(DecodeError::Newer { what }) => return Err(Unreadable::Newer { seq, what }),
+            Err(error) if error.kind == ErrorKind::Newer => {
+                return Err(error.context(format_args!("catalog record {seq}")));
+            }
             Err(error) => damage.push(Damage::Changed { seq, what: error.to_string() }),
         }
     }
     Ok(good)
+}
+
+fn no_archive(pin: Option<Link>) -> Error {
+    let Some(Link { seq, .. }) = pin else { return Error::new(ErrorKind::NoArchive, "there is no archive here") };
+    let what = format!(
+        "there is no archive here, but its record {seq} was seen earlier: the archive was deleted, or the address is wrong"
+    );
+    Error::new(ErrorKind::Vanished, what)
 }
 
 /// Removes the records that do not match the hash in a trusted later record, and compares with the pin.
@@ -255,14 +236,8 @@ fn distrust(good: &mut Good, head: Seq, pin: Option<Link>, damage: &mut Vec<Dama
 }
 
 /// Applies the valid records from the start to the head.
-fn fold_all(
-    start: Start<'_>,
-    first: Seq,
-    head: Seq,
-    good: Good,
-    damage: &mut Vec<Damage>,
-) -> Result<Catalog, Unreadable> {
-    let no_beginning = |damage: &mut Vec<Damage>| Unreadable::NoBeginning { damage: std::mem::take(damage) };
+fn fold_all(start: Start<'_>, first: Seq, head: Seq, good: Good, damage: &mut Vec<Damage>) -> Result<Catalog, Error> {
+    let no_beginning = |damage: &mut Vec<Damage>| Error::no_beginning(std::mem::take(damage));
     let Some((record, hash)) = good.get(&first) else { return Err(no_beginning(damage)) };
     let link = Link { seq: first, sha256: *hash };
     let begun = match start {

@@ -22,7 +22,7 @@ mod policy;
 pub use self::{
     decision::{Decision, DeleteReason, KeepReason},
     objects::{ByUse, Kept, Listed, ObjectPlan, References, plan_objects},
-    orphans::{IndexIncomplete, orphans},
+    orphans::orphans,
     plan::{ExpirePlan, PlannedItem, RetainedItem, plan},
-    policy::{Period, Policy, PolicyError, Rule},
+    policy::{Period, Policy, Rule},
 };

@@ -3,23 +3,12 @@
 use std::collections::BTreeSet;
 
 use crate::{
+    Error, ErrorKind,
     catalog::Catalog,
     ids::{Seq, StoredPath},
     index::Index,
     names::{CHECKPOINT, FULL, INDEX, OBJECTS, TAIL, checkpoint_seq},
 };
-
-/// The index is incomplete, so orphaned files can't be determined.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "the index lists {read} objects, but the catalog counts {counted}: orphaned files cannot be determined. Nothing was deleted. Run: eyrie backup verify"
-)]
-pub struct IndexIncomplete {
-    /// Number of objects in the index that was read.
-    pub read: u64,
-    /// Number of objects according to the catalog.
-    pub counted: u64,
-}
 
 /// Returns the listed files that no record names and that are not being written. They can be deleted safely.
 ///
@@ -28,16 +17,21 @@ pub struct IndexIncomplete {
 /// only an expiry deletes records. A stale listing is harmless.
 ///
 /// # Errors
-/// [`IndexIncomplete`]: with an incomplete index, valid objects would look orphaned.
+/// [`Error`]: with an incomplete index, valid objects would look orphaned.
 pub fn orphans<'a>(
     catalog: &Catalog,
     index: &Index,
     listed: impl IntoIterator<Item = &'a StoredPath>,
     in_flight: &BTreeSet<StoredPath>,
-) -> Result<Vec<StoredPath>, IndexIncomplete> {
+) -> Result<Vec<StoredPath>, Error> {
     let (read, counted) = (index.len() as u64, catalog.totals().objects);
     if read != counted {
-        return Err(IndexIncomplete { read, counted });
+        return Err(Error::new(
+            ErrorKind::Damaged,
+            format!(
+                "the index lists {read} objects, but the catalog counts {counted}: orphaned files cannot be determined"
+            ),
+        ));
     }
     let objects: BTreeSet<&StoredPath> = index.entries().map(|entry| &entry.stored.path).collect();
     let checkpoints: BTreeSet<Seq> = catalog.checkpoints().iter().map(|(seq, _)| *seq).collect();

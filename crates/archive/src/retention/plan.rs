@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::{Decision, DeleteReason, KeepReason, Kept, Period, Policy, PolicyError};
+use super::{Decision, DeleteReason, KeepReason, Kept, Period, Policy};
 use crate::{
+    Error,
     catalog::{Catalog, Full, TailPiece, Timeline},
     ids::{LivedMillis, Revision, Seq, StoredPath, TimelineId, UnixMillis},
     record::{Expired, Link, TailRange},
@@ -97,8 +98,8 @@ pub enum RetainedItem {
 /// Decides about all full snapshots, change-log segments, files replaced by merges, and old records.
 ///
 /// # Errors
-/// [`PolicyError`] if the policy is not valid.
-pub fn plan(catalog: &Catalog, policy: &Policy, now: UnixMillis) -> Result<ExpirePlan, PolicyError> {
+/// If the policy is not valid.
+pub fn plan(catalog: &Catalog, policy: &Policy, now: UnixMillis) -> Result<ExpirePlan, Error> {
     policy.check()?;
     let judge = RetentionPlanner { catalog, policy, now, lived: catalog.lived_at(now) };
     let mut fulls = judge.fulls();

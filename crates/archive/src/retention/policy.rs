@@ -4,6 +4,8 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
+use crate::{Error, ErrorKind};
+
 const SECOND: u64 = 1000;
 const MINUTE: u64 = 60 * SECOND;
 const HOUR: u64 = 60 * MINUTE;
@@ -50,10 +52,16 @@ impl fmt::Display for Period {
 }
 
 impl FromStr for Period {
-    type Err = PolicyError;
+    type Err = Error;
 
-    fn from_str(text: &str) -> Result<Self, PolicyError> {
-        let bad = |why| PolicyError::Period { text: text.chars().take(40).collect(), why };
+    fn from_str(text: &str) -> Result<Self, Error> {
+        let bad = |why| {
+            Error::invalid_text(
+                "a valid period",
+                &text.chars().take(40).collect::<String>(),
+                &format!("{why}. Examples: 6h, 7d, 90d"),
+            )
+        };
         let Some((number, unit)) = text.char_indices().next_back().map(|(at, unit)| (&text[..at], unit)) else {
             return Err(bad("it is empty"));
         };
@@ -80,9 +88,9 @@ impl FromStr for Period {
 }
 
 impl TryFrom<String> for Period {
-    type Error = PolicyError;
+    type Error = Error;
 
-    fn try_from(text: String) -> Result<Self, PolicyError> {
+    fn try_from(text: String) -> Result<Self, Error> {
         text.parse()
     }
 }
@@ -140,55 +148,35 @@ impl Default for Policy {
     }
 }
 
-/// Why a policy is rejected.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum PolicyError {
-    /// Not a valid period.
-    #[error("{text:?} is not a valid period: {why}. Examples: 6h, 7d, 90d")]
-    Period {
-        /// The text.
-        text: String,
-        /// The reason.
-        why: &'static str,
-    },
-    /// The policy keeps no full snapshots.
-    #[error("the retention policy keeps no full snapshots. Nothing was deleted. Add a rule, or set keep-last")]
-    Empty,
-    /// A rule keeps no full snapshot.
-    #[error(
-        "the rule with every: {every} and keep: {keep} keeps no full snapshots. Nothing was deleted. `keep` must not be shorter than `every`"
-    )]
-    KeepsNone {
-        /// Its slot length.
-        every: Period,
-        /// Its retention.
-        keep: Period,
-    },
-    /// A value is out of range.
-    #[error("the retention policy is not valid: {0}. Nothing was deleted")]
-    Absurd(&'static str),
+fn invalid(why: &str) -> Error {
+    Error::new(ErrorKind::InvalidPolicy, format!("the retention policy is not valid: {why}"))
 }
 
 impl Policy {
     /// Validates the policy.
     ///
     /// # Errors
-    /// [`PolicyError`] with the first problem found.
-    pub fn check(&self) -> Result<(), PolicyError> {
+    /// [`Error`] with the first problem found.
+    pub fn check(&self) -> Result<(), Error> {
         if self.fulls.is_empty() && self.keep_last == 0 {
-            return Err(PolicyError::Empty);
+            return Err(Error::new(ErrorKind::InvalidPolicy, "the retention policy keeps no full snapshots")
+                .advise("add a rule, or set keep-last"));
         }
         if let Some(rule) = self.fulls.iter().find(|rule| rule.keep < rule.every) {
-            return Err(PolicyError::KeepsNone { every: rule.every, keep: rule.keep });
+            return Err(Error::new(
+                ErrorKind::InvalidPolicy,
+                format!("the rule with every: {} and keep: {} keeps no full snapshots", rule.every, rule.keep),
+            )
+            .advise("`keep` must not be shorter than `every`"));
         }
         if self.fulls.len() > RULES_MAX {
-            return Err(PolicyError::Absurd("more than 16 rules"));
+            return Err(invalid("more than 16 rules"));
         }
         if self.keep_last > KEEP_LAST_MAX {
-            return Err(PolicyError::Absurd("keep-last is more than 10000"));
+            return Err(invalid("keep-last is more than 10000"));
         }
         if self.tail.millis() < TAIL_MIN {
-            return Err(PolicyError::Absurd("tail is less than 1 minute"));
+            return Err(invalid("tail is less than 1 minute"));
         }
         Ok(())
     }

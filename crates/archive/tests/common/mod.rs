@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use eyrie_archive::{
-    ArchiveId, Catalog, Link, Load, Reading, RecordBody, Revision, Seq, Sha256, Start, Step, StoredPath, TimelineId,
-    UnixMillis, Unreadable, WriterId, names,
+    ArchiveId, Catalog, Error, Link, Load, Reading, RecordBody, Revision, Seq, Sha256, Start, Step, StoredPath,
+    TimelineId, UnixMillis, WriterId, names,
     record::{
         Depth, FullTaken, GapCause, GapFound, Opened, Plain, Segment, Source, Stored, TailCut, TailMerged, Verified,
         WriterTookOver,
@@ -207,12 +207,12 @@ impl Archive {
     }
 
     /// Loads the catalog like a reader of a bucket.
-    pub(crate) fn load(&self, pin: Option<Link>) -> Result<Reading, Unreadable> {
+    pub(crate) fn load(&self, pin: Option<Link>) -> Result<Reading, Error> {
         let names: Vec<String> = self.files.keys().cloned().collect();
         self.load_listed(&names, pin)
     }
 
-    pub(crate) fn load_listed(&self, listed: &[String], pin: Option<Link>) -> Result<Reading, Unreadable> {
+    pub(crate) fn load_listed(&self, listed: &[String], pin: Option<Link>) -> Result<Reading, Error> {
         let mut load = Load::new(listed.iter().map(String::as_str), pin);
         for _ in 0..1000 {
             match load.step() {

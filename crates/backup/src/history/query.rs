@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::str::FromStr;
 
 use bytes::Bytes;
-use eyrie_archive::{Catalog, PointInTime, ResolveError, Revision, TimelineId, UnixMillis};
+use eyrie_archive::{Catalog, PointInTime, Revision, TimelineId, UnixMillis};
 use eyrie_milvus::history::{Action, Subject};
 
 use super::Position;
@@ -88,7 +88,7 @@ impl Bounds {
     pub(super) fn of(query: &HistoryQuery, catalog: &Catalog) -> Result<Self> {
         let newest = catalog.current().id;
         let asked = query.timeline.unwrap_or(newest);
-        let timeline = catalog.timeline(asked).ok_or(ResolveError::NoTimeline { asked, newest })?;
+        let timeline = catalog.required_timeline(asked)?;
         let bound = |at| match at {
             PointInTime::Latest => Bound::Revision(asked, timeline.newest_revision().unwrap_or_default().next()),
             PointInTime::Revision(revision) => Bound::Revision(asked, revision),

@@ -217,7 +217,7 @@ fn of_upload(error: Error) -> CopyFault {
     }
 }
 
-fn invalid_name(error: eyrie_archive::BadName) -> CopyFault {
+fn invalid_name(error: eyrie_archive::Error) -> CopyFault {
     CopyFault::Permanent(error.into())
 }
 

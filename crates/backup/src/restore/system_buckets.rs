@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
-use eyrie_disk::snapshot::{SnapshotFault, SnapshotFile};
+use eyrie_disk::snapshot::SnapshotFile;
 use eyrie_disk::storage_version;
 use eyrie_state::record::{
     AUTH_ENABLED, LeaseRow, META_COMPACT_FINISHED, META_COMPACT_SCHEDULED, parse_alarm_key, revision_bytes,
@@ -39,7 +39,7 @@ pub(super) struct Adjustment {
 impl SystemBuckets {
     /// Reads the buckets, without fields that only later releases support: etcd 3.5 and later must be able to read the
     /// new file.
-    pub(super) fn of(file: &SnapshotFile) -> Result<Self, SnapshotFault> {
+    pub(super) fn of(file: &SnapshotFile) -> Result<Self, eyrie_disk::Error> {
         let mut all = BTreeMap::new();
         for bucket in Bucket::ALL {
             let mut rows = file.small(bucket)?;

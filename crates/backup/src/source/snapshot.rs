@@ -16,8 +16,8 @@ use bytes::Bytes;
 use eyrie_api::client::CallError;
 use eyrie_api::pb::SnapshotRequest;
 use eyrie_api::pb::maintenance_client::MaintenanceClient;
-use eyrie_disk::snapshot::{HASH_LEN, HashFault, HashKv, SnapshotFault, SnapshotFile};
-use eyrie_disk::storage_version::{self, StorageVersionFault};
+use eyrie_disk::snapshot::{HASH_LEN, HashKv, SnapshotFile};
+use eyrie_disk::storage_version;
 use eyrie_milvus::RootFinder;
 use eyrie_object_storage::time::TimeMs;
 use eyrie_state::record;
@@ -131,9 +131,9 @@ impl DownloadedSnapshot {
 ///
 /// # Errors
 /// A record is invalid.
-pub fn history(file: &SnapshotFile, mut visit: impl FnMut(RevisionChanges)) -> Result<(), SnapshotFault> {
+pub fn history(file: &SnapshotFile, mut visit: impl FnMut(RevisionChanges)) -> Result<(), eyrie_disk::Error> {
     let mut pending: Option<RevisionChanges> = None;
-    file.history::<SnapshotFault>(|at: Position, tombstone, bytes| {
+    file.history::<eyrie_disk::Error>(|at: Position, tombstone, bytes| {
         let revision = at.revision();
         // `--bump-revision` creates empty records
         let events = if bytes.is_empty() { Vec::new() } else { vec![event(bytes, tombstone)] };
@@ -249,9 +249,9 @@ impl Scratch {
     fn verify(self, member: Member, len: u64, sha256: [u8; 32]) -> Result<DownloadedSnapshot> {
         let damaged = |cause: String| damaged(&member.endpoint, cause);
         // verify the hash again on what was written to disk
-        let database = SnapshotFile::open_for_restore(&self.path, false).map_err(|fault| match fault {
-            SnapshotFault::Version(fault) => unsupported(&member.endpoint, &fault),
-            other => damaged(other.to_string()),
+        let database = SnapshotFile::open_for_restore(&self.path, false).map_err(|fault| match fault.kind {
+            eyrie_disk::ErrorKind::StorageVersion => unsupported(&member.endpoint, &fault),
+            _ => damaged(fault.to_string()),
         })?;
         let mut live: HashSet<[u8; 16]> = HashSet::new();
         let (mut revision, mut last, mut milvus) = (Revision(1), None, RootFinder::default());
@@ -269,7 +269,7 @@ impl Scratch {
             last = Some(revised);
         })
         .map_err(|fault| damaged(fault.to_string()))?;
-        let digest = database.hash_kv(0).map_err(|fault: HashFault| damaged(fault.to_string()))?;
+        let digest = database.hash_kv(0).map_err(|fault: eyrie_disk::Error| damaged(fault.to_string()))?;
         let file = self.file.try_clone().map_err(|cause| failed("reopen", self.path.display(), cause))?;
         let revision = Revision(revision.0.max(digest.revision));
         let key_count = live.len() as u64;
@@ -292,9 +292,8 @@ fn damaged(endpoint: &str, cause: String) -> Error {
 }
 
 /// A snapshot of an etcd release that can't be read.
-fn unsupported(endpoint: &str, fault: &StorageVersionFault) -> Error {
-    Error::of_message(ErrorKind::SourceUnusable, &fault.to_string())
-        .context(format!("cannot use the snapshot from {endpoint}"))
+fn unsupported(endpoint: &str, fault: &eyrie_disk::Error) -> Error {
+    Error::of_disk(ErrorKind::SourceUnusable, fault).context(format!("cannot use the snapshot from {endpoint}"))
 }
 
 /// A failed operation on the temporary file; `doing` is a verb.

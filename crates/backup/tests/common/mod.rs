@@ -19,7 +19,7 @@ use eyrie_backup::snapshot::{BackupJob, MilvusBucket};
 use eyrie_backup::source::Source;
 use eyrie_backup::tail::run::{Done, Until};
 use eyrie_backup::{ErrorKind, Result};
-use eyrie_disk::snapshot::{SnapshotFault, SnapshotFile};
+use eyrie_disk::snapshot::SnapshotFile;
 use eyrie_milvus::ObjectRoot;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::crypto::Recipients;
@@ -259,7 +259,7 @@ pub(crate) fn verbatim(dir: &Path) -> Request {
 pub(crate) fn live_pairs(file: &Path) -> BTreeMap<String, Vec<u8>> {
     let file = SnapshotFile::open_for_restore(file, false).unwrap();
     let mut pairs = BTreeMap::new();
-    file.history::<SnapshotFault>(|_, tombstone, bytes| {
+    file.history::<eyrie_disk::Error>(|_, tombstone, bytes| {
         assert!(!tombstone, "only what lives is kept");
         let record = eyrie_state::record::view(bytes).unwrap();
         pairs.insert(String::from_utf8_lossy(&bytes[record.key]).into_owned(), bytes[record.value].to_vec());

@@ -118,7 +118,7 @@ impl Sample {
     async fn store(
         &self,
         text: String,
-        name: impl FnOnce(names::Encoding) -> Result<eyrie_archive::StoredPath, eyrie_archive::BadName>,
+        name: impl FnOnce(names::Encoding) -> Result<eyrie_archive::StoredPath, eyrie_archive::Error>,
     ) -> upload::Packed {
         upload::bytes(&self.bucket, &self.seal_to, name, text.into()).await.unwrap()
     }

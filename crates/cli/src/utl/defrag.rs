@@ -6,7 +6,7 @@ use std::time::Instant;
 use eyrie_ctl::cli::Parsed;
 use eyrie_ctl::exit::{Done, Failure};
 use eyrie_ctl::size;
-use eyrie_disk::datadir::{DataDir, DirError};
+use eyrie_disk::datadir::DataDir;
 use eyrie_disk::tables::{Options, RedbTables, Sizes};
 use serde_json::json;
 
@@ -21,7 +21,7 @@ pub(super) fn run(parsed: &Parsed) -> Done {
 }
 
 fn defragment(parsed: &Parsed, dir: &str) -> Result<(), Box<dyn std::error::Error>> {
-    let is_locked = |error: &DirError| matches!(error, DirError::InUse { .. });
+    let is_locked = |error: &eyrie_disk::Error| error.kind == eyrie_disk::ErrorKind::InUse;
     let held = lock::wait(parsed, is_locked, || DataDir::open(Path::new(dir), None))?;
     let path = held.tables_path();
     let tables = RedbTables::open(&path, Options::default())?;

@@ -7,7 +7,7 @@ use eyrie_ctl::cli::Parsed;
 use eyrie_ctl::exit::{Done, Failure};
 use eyrie_ctl::{Format, NamedValue};
 use eyrie_disk::datadir::{DataDir, Kind};
-use eyrie_disk::etcd::{self, ConvertFault, Converted, EtcdDir, Imported, SourceFault};
+use eyrie_disk::etcd::{self, Converted, EtcdDir, Imported};
 use eyrie_disk::storage_version::{SUPPORTED, StorageVersion};
 use serde_json::json;
 
@@ -40,7 +40,7 @@ pub(super) fn run(parsed: &Parsed) -> Done {
     let (from, to) = (&parsed.text("from"), &parsed.text("data-dir"));
     let optional = |name: &str| Some(parsed.text(name)).filter(|text| !text.is_empty());
     let from_wal_dir = optional("from-wal-dir");
-    let is_locked = |fault: &SourceFault| matches!(fault, SourceFault::Running(_));
+    let is_locked = |fault: &eyrie_disk::Error| fault.kind == eyrie_disk::ErrorKind::InUse;
     let open = || EtcdDir::open(Path::new(from), from_wal_dir.as_deref().map(Path::new));
     let source = lock::wait(parsed, is_locked, open).map_err(Failure::error)?;
     zap::line(
@@ -112,7 +112,7 @@ fn convert(parsed: &Parsed) -> Done {
     }
     let wal_dir = Some(parsed.text("wal-dir")).filter(|text| !text.is_empty());
     let version = |version: StorageVersion| ("storage-version", json!(version.to_string()));
-    let is_locked = |fault: &ConvertFault| matches!(fault, ConvertFault::Source(SourceFault::Running(_)));
+    let is_locked = |fault: &eyrie_disk::Error| fault.kind == eyrie_disk::ErrorKind::InUse;
     let convert = || etcd::convert(dir, wal_dir.as_deref().map(Path::new), target, parsed.bool("force"));
     match lock::wait(parsed, is_locked, convert).map_err(Failure::error)? {
         Converted::Unchanged => zap::line("info", PLACE, "storage version up-to-date", &[version(target)]),

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use eyrie_ctl::cli::Parsed;
 use eyrie_ctl::exit::{Done, Failure};
 use eyrie_ctl::{Format, NamedValue, size};
-use eyrie_disk::snapshot::{SnapshotFault, SnapshotFile};
+use eyrie_disk::snapshot::SnapshotFile;
 use eyrie_disk::storage_version::StorageVersion;
 use eyrie_state::record;
 
@@ -30,7 +30,7 @@ pub(super) fn status(parsed: &Parsed) -> Done {
 }
 
 /// The number of keys at the last revision.
-fn live_keys(file: &SnapshotFile) -> Result<usize, SnapshotFault> {
+fn live_keys(file: &SnapshotFile) -> Result<usize, eyrie_disk::Error> {
     let mut keys = HashSet::new();
     file.history(|_, tombstone, bytes| {
         // `snapshot restore --bump-revision` of etcd writes records without a key.
@@ -42,7 +42,7 @@ fn live_keys(file: &SnapshotFile) -> Result<usize, SnapshotFault> {
                 keys.insert(key.to_vec());
             }
         }
-        Ok::<_, SnapshotFault>(())
+        Ok::<_, eyrie_disk::Error>(())
     })?;
     Ok(keys.len())
 }

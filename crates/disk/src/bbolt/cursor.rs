@@ -3,7 +3,8 @@
 use bytes::Bytes;
 
 use super::page::{BucketRoot, TreePage};
-use super::reader::{BoltFault, Database, PageSource, Pages};
+use super::reader::{Database, PageSource, Pages, bad_page};
+use crate::Error;
 
 /// Maximum number of levels below a root. Opening a file rejects deeper trees.
 const LEVELS_MAX: usize = 65;
@@ -20,7 +21,7 @@ pub struct Cursor<'a, S> {
 }
 
 impl<'a, S: PageSource> Cursor<'a, S> {
-    pub(crate) fn new(database: &'a Database<S>, root: BucketRoot) -> Result<Self, BoltFault> {
+    pub(crate) fn new(database: &'a Database<S>, root: BucketRoot) -> Result<Self, Error> {
         let mut pages = Pages::new(database);
         let page = match root {
             BucketRoot::Page(id) => pages.tree(id)?,
@@ -32,8 +33,8 @@ impl<'a, S: PageSource> Cursor<'a, S> {
     /// The next key and value. Nested buckets are skipped.
     ///
     /// # Errors
-    /// [`BoltFault`] if the file changed or cannot be read.
-    pub fn next_pair(&mut self) -> Result<Option<(Bytes, Bytes)>, BoltFault> {
+    /// If the file changed or cannot be read.
+    pub fn next_pair(&mut self) -> Result<Option<(Bytes, Bytes)>, Error> {
         while let Some((key, value, is_bucket)) = self.next_element()? {
             if !is_bucket {
                 return Ok(Some((key, value)));
@@ -46,7 +47,7 @@ impl<'a, S: PageSource> Cursor<'a, S> {
     ///
     /// # Errors
     /// Same as [`Cursor::next_pair`].
-    pub(crate) fn next_pair_ref(&mut self) -> Result<Option<Pair<'_>>, BoltFault> {
+    pub(crate) fn next_pair_ref(&mut self) -> Result<Option<Pair<'_>>, Error> {
         loop {
             match self.advance()? {
                 None => return Ok(None),
@@ -57,14 +58,14 @@ impl<'a, S: PageSource> Cursor<'a, S> {
         Ok(self.path.last().map(|(page, next)| page.pair_ref(next - 1)))
     }
 
-    pub(crate) fn next_element(&mut self) -> Result<Option<(Bytes, Bytes, bool)>, BoltFault> {
+    pub(crate) fn next_element(&mut self) -> Result<Option<(Bytes, Bytes, bool)>, Error> {
         Ok(self.advance()?.map(|(page, index)| {
             let (key, value) = page.pair(index);
             (key, value, page.is_bucket(index))
         }))
     }
 
-    pub(crate) fn find_bucket(&mut self, name: &[u8]) -> Result<Option<BucketRoot>, BoltFault> {
+    pub(crate) fn find_bucket(&mut self, name: &[u8]) -> Result<Option<BucketRoot>, Error> {
         while let Some((page, index)) = self.advance()? {
             if page.key(index) == name && page.is_bucket(index) {
                 return Ok(Some(page.bucket(index)));
@@ -74,7 +75,7 @@ impl<'a, S: PageSource> Cursor<'a, S> {
     }
 
     /// Advances to the next leaf element.
-    fn advance(&mut self) -> Result<Option<(&TreePage, usize)>, BoltFault> {
+    fn advance(&mut self) -> Result<Option<(&TreePage, usize)>, Error> {
         loop {
             let levels = self.path.len();
             let Some((page, next)) = self.path.last_mut() else { return Ok(None) };
@@ -89,7 +90,7 @@ impl<'a, S: PageSource> Cursor<'a, S> {
             }
             let child = page.child(index);
             if levels >= LEVELS_MAX {
-                return Err(BoltFault::Page { page: child, what: "tree too deep" });
+                return Err(bad_page(child, "tree too deep"));
             }
             let child = self.pages.tree(child)?;
             self.path.push((child, 0));

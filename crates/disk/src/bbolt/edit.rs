@@ -16,17 +16,18 @@ use super::format::{
     BUCKET_HEADER_LEN, ELEMENT_BUCKET, FLAG_LEAF, FLAG_META, Meta, NO_FREELIST, PAGE_HEADER_LEN, PageHeader,
 };
 use super::page::BucketRoot;
-use super::reader::{BoltFault, Database, meta_at};
+use super::reader::{Database, bad_page, meta_at};
 use super::writer::PageBuilder;
+use crate::Error;
 
 impl Database<File> {
     /// Replaces the pairs of the top-level bucket `name` with `rows`, which must be in ascending order and fit into one
     /// page with its overflow. The file must be open for writing and exclusively locked.
     ///
     /// # Errors
-    /// [`BoltFault`] if there is no such bucket, or if the file cannot be read or written; the bucket is then
+    /// If there is no such bucket, or if the file cannot be read or written; the bucket is then
     /// unchanged.
-    pub fn replace_bucket(self, name: &[u8], rows: &[(Bytes, Bytes)]) -> Result<(), BoltFault> {
+    pub fn replace_bucket(self, name: &[u8], rows: &[(Bytes, Bytes)]) -> Result<(), Error> {
         let mut new =
             NewPages { page_size: self.meta().page_size as usize, next: self.meta().high_water, bytes: Vec::new() };
         let mut root = PageBuilder::default();
@@ -42,15 +43,12 @@ impl Database<File> {
             }
         }
         if !found {
-            return Err(BoltFault::Page {
-                page: self.meta().root,
-                what: "the bucket that is to be changed does not exist",
-            });
+            return Err(bad_page(self.meta().root, "the bucket that is to be changed does not exist"));
         }
         let root = new.page(&mut root)?;
         let (file, page_size) = (self.source(), u64::from(self.meta().page_size));
         file.write_all_at(&new.bytes, self.meta().high_water * page_size)?;
-        file.sync_all()?;
+        file.sync_all().map_err(crate::atomic::sync_failed)?;
 
         // Keep the current meta page. bbolt writes a transaction to the meta page with the same parity as its id.
         let slot = u64::from(matches!(meta_at(file, self.size(), 0, 0)?, Ok(meta) if meta == *self.meta()));
@@ -58,7 +56,7 @@ impl Database<File> {
         let meta = Meta { root, freelist: NO_FREELIST, high_water: new.next, txid, ..*self.meta() };
         let header = PageHeader { id: slot, flags: FLAG_META, count: 0, overflow: 0 };
         file.write_all_at(&[header.encode().as_slice(), &meta.encode()].concat(), slot * page_size)?;
-        Ok(file.sync_all()?)
+        Ok(file.sync_all().map_err(crate::atomic::sync_failed)?)
     }
 }
 
@@ -117,7 +115,7 @@ mod tests {
         let plan = |rows: &[(Bytes, Bytes)]| BucketPlan::Small(rows.to_vec());
         let image =
             Image::plan(vec![("key".into(), plan(&large)), ("meta".into(), plan(&small)), ("z".into(), plan(&small))]);
-        image.write::<_, io::Error, _>(File::create(&path).unwrap(), |_, _| Ok(())).unwrap();
+        image.write(File::create(&path).unwrap(), |_, _| Ok(())).unwrap();
         let open = || Database::open(File::options().read(true).write(true).open(&path).unwrap(), None).unwrap();
         let mut previous = small.clone();
         for rows in [&small[..1], &large, &[], &small] {

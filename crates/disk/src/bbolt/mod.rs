@@ -11,5 +11,5 @@ mod reader;
 mod writer;
 
 pub use cursor::Cursor;
-pub use reader::{BoltFault, Database, PageSource};
-pub use writer::{BucketPlan, Extent, Image, Sink, WriteFault};
+pub use reader::{Database, PageSource};
+pub use writer::{BucketPlan, Extent, Image, Sink};

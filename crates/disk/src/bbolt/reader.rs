@@ -5,7 +5,7 @@
 //! root leaf: bucket name -> header (root page id, sequence) [+ inline page]
 //! ```
 //! Validation reads every reachable page once and rejects pages that are referenced twice, so cycles are impossible.
-//! Any input yields either a database or a [`BoltFault`], without a panic or an allocation larger than the file.
+//! Any input yields either a database or an [`Error`], without a panic or an allocation larger than the file.
 
 use std::fs::File;
 use std::io;
@@ -18,6 +18,7 @@ use super::format::{
     FIRST_DATA_PAGE, FLAG_FREELIST, FLAG_META, META_LEN, Meta, NO_FREELIST, PAGE_HEADER_LEN, PageHeader, u64_at,
 };
 use super::page::{BucketRoot, TreePage};
+use crate::{Error, ErrorKind};
 
 /// Maximum tree depth: 64 levels with 2 children each contain more pages than page ids exist.
 const DEPTH_MAX: usize = 64;
@@ -61,41 +62,6 @@ impl PageSource for &[u8] {
     }
 }
 
-/// Why a file is rejected.
-#[derive(Debug, thiserror::Error)]
-pub enum BoltFault {
-    /// Not a bbolt file, or both meta pages are corrupt.
-    #[error("invalid database")]
-    NotADatabase,
-    /// An unsupported version of the bbolt format.
-    #[error("version mismatch")]
-    Version,
-    /// Both meta pages have an invalid checksum.
-    #[error("checksum error")]
-    MetaChecksum,
-    /// The file is shorter than its meta page requires.
-    #[error("file size too small: {pages} pages of {page_size} bytes are expected, the file has {size} bytes")]
-    Truncated {
-        /// Expected number of pages.
-        pages: u64,
-        /// Size of a page in bytes.
-        page_size: u32,
-        /// Size of the file in bytes.
-        size: u64,
-    },
-    /// A page is invalid.
-    #[error("page {page}: {what}")]
-    Page {
-        /// The page's id.
-        page: u64,
-        /// What is wrong.
-        what: &'static str,
-    },
-    /// The underlying I/O error.
-    #[error(transparent)]
-    Io(#[from] io::Error),
-}
-
 /// A bbolt file with a valid structure.
 #[derive(Debug)]
 pub struct Database<S> {
@@ -107,13 +73,19 @@ impl<S: PageSource> Database<S> {
     /// Opens the first `size` bytes of `source` (all of it if `None`) and validates them.
     ///
     /// # Errors
-    /// [`BoltFault`] if the bytes aren't a valid database.
-    pub fn open(source: S, size: Option<u64>) -> Result<Self, BoltFault> {
+    /// If the bytes aren't a valid database.
+    pub fn open(source: S, size: Option<u64>) -> Result<Self, Error> {
         let size = size.unwrap_or(source.size()?).min(source.size()?);
         let meta = newest_meta(&source, size)?;
         let room = size / u64::from(meta.page_size);
         if meta.high_water > room {
-            return Err(BoltFault::Truncated { pages: meta.high_water, page_size: meta.page_size, size });
+            return Err(Error::new(
+                ErrorKind::InvalidDatabase,
+                format!(
+                    "file size too small: {} pages of {} bytes are expected, the file has {size} bytes",
+                    meta.high_water, meta.page_size
+                ),
+            ));
         }
         let database = Self { source, meta };
         Check { pages: Pages::new(&database), used: PageSet::new(meta.high_water) }.run()?;
@@ -136,8 +108,8 @@ impl<S: PageSource> Database<S> {
     /// Names of the top-level buckets, in order.
     ///
     /// # Errors
-    /// [`BoltFault`] if the file changed or cannot be read.
-    pub fn buckets(&self) -> Result<Vec<Bytes>, BoltFault> {
+    /// If the file changed or cannot be read.
+    pub fn buckets(&self) -> Result<Vec<Bytes>, Error> {
         let mut names = Vec::new();
         let mut cursor = Cursor::new(self, BucketRoot::Page(self.meta.root))?;
         while let Some((name, _, is_bucket)) = cursor.next_element()? {
@@ -151,8 +123,8 @@ impl<S: PageSource> Database<S> {
     /// Iterates over a top-level bucket; `None` if there is no such bucket.
     ///
     /// # Errors
-    /// [`BoltFault`] if the file changed or cannot be read.
-    pub fn bucket(&self, name: &[u8]) -> Result<Option<Cursor<'_, S>>, BoltFault> {
+    /// If the file changed or cannot be read.
+    pub fn bucket(&self, name: &[u8]) -> Result<Option<Cursor<'_, S>>, Error> {
         let mut root = Cursor::new(self, BucketRoot::Page(self.meta.root))?;
         match root.find_bucket(name)? {
             Some(bucket) => Ok(Some(Cursor::new(self, bucket)?)),
@@ -163,8 +135,8 @@ impl<S: PageSource> Database<S> {
     /// The value of a key in a top-level bucket. Linear in the size of the bucket.
     ///
     /// # Errors
-    /// [`BoltFault`] if the file changed or cannot be read.
-    pub fn get(&self, bucket: &[u8], key: &[u8]) -> Result<Option<Bytes>, BoltFault> {
+    /// If the file changed or cannot be read.
+    pub fn get(&self, bucket: &[u8], key: &[u8]) -> Result<Option<Bytes>, Error> {
         let Some(mut cursor) = self.bucket(bucket)? else { return Ok(None) };
         while let Some((k, v)) = cursor.next_pair()? {
             if k == key {
@@ -174,9 +146,9 @@ impl<S: PageSource> Database<S> {
         Ok(None)
     }
 
-    pub(crate) fn inline_page(&self, bytes: Bytes) -> Result<TreePage, BoltFault> {
-        let page = TreePage::parse(bytes).map_err(|what| BoltFault::Page { page: 0, what })?;
-        if page.is_leaf() { Ok(page) } else { Err(BoltFault::Page { page: 0, what: "inline page is not a leaf" }) }
+    pub(crate) fn inline_page(&self, bytes: Bytes) -> Result<TreePage, Error> {
+        let page = TreePage::parse(bytes).map_err(|what| bad_page(0, what))?;
+        if page.is_leaf() { Ok(page) } else { Err(bad_page(0, "inline page is not a leaf")) }
     }
 }
 
@@ -201,14 +173,14 @@ impl<'a, S: PageSource> Pages<'a, S> {
     }
 
     /// Reads a tree page with its overflow.
-    pub(crate) fn tree(&mut self, id: u64) -> Result<TreePage, BoltFault> {
+    pub(crate) fn tree(&mut self, id: u64) -> Result<TreePage, Error> {
         let (_, bytes) = self.raw(id)?;
-        TreePage::parse(bytes).map_err(|what| BoltFault::Page { page: id, what })
+        TreePage::parse(bytes).map_err(|what| bad_page(id, what))
     }
 
     /// Reads a page of any kind with its overflow.
-    pub(crate) fn raw(&mut self, id: u64) -> Result<(PageHeader, Bytes), BoltFault> {
-        let fault = |what| BoltFault::Page { page: id, what };
+    pub(crate) fn raw(&mut self, id: u64) -> Result<(PageHeader, Bytes), Error> {
+        let fault = |what| bad_page(id, what);
         let Meta { page_size, high_water, .. } = self.database.meta;
         let page_size = u64::from(page_size);
         if !(FIRST_DATA_PAGE..high_water).contains(&id) {
@@ -244,7 +216,7 @@ impl<'a, S: PageSource> Pages<'a, S> {
 }
 
 /// The valid meta page with the higher transaction id, as bbolt chooses it.
-fn newest_meta<S: PageSource>(source: &S, size: u64) -> Result<Meta, BoltFault> {
+fn newest_meta<S: PageSource>(source: &S, size: u64) -> Result<Meta, Error> {
     let first = meta_at(source, size, 0, 0)?;
     let second = match &first {
         Ok(meta) => meta_at(source, size, u64::from(meta.page_size), 1)?,
@@ -258,7 +230,7 @@ fn newest_meta<S: PageSource>(source: &S, size: u64) -> Result<Meta, BoltFault> 
 }
 
 /// Searches for the second meta page if the first one is invalid and the page size therefore unknown.
-fn second_meta<S: PageSource>(source: &S, size: u64) -> Result<Result<Meta, BoltFault>, BoltFault> {
+fn second_meta<S: PageSource>(source: &S, size: u64) -> Result<Result<Meta, Error>, Error> {
     for shift in PAGE_SIZES {
         if let Ok(meta) = meta_at(source, size, 1 << shift, 1)?
             && meta.page_size == 1 << shift
@@ -266,7 +238,7 @@ fn second_meta<S: PageSource>(source: &S, size: u64) -> Result<Result<Meta, Bolt
             return Ok(Ok(meta));
         }
     }
-    Ok(Err(BoltFault::NotADatabase))
+    Ok(Err(invalid("invalid database")))
 }
 
 /// Reads a meta page. The outer error is an I/O error, the inner one means that the page is invalid.
@@ -275,23 +247,23 @@ pub(super) fn meta_at<S: PageSource>(
     size: u64,
     offset: u64,
     id: u64,
-) -> Result<Result<Meta, BoltFault>, BoltFault> {
+) -> Result<Result<Meta, Error>, Error> {
     let mut bytes = [0; PAGE_HEADER_LEN + META_LEN];
     if offset + bytes.len() as u64 > size {
-        return Ok(Err(BoltFault::NotADatabase));
+        return Ok(Err(invalid("invalid database")));
     }
     source.read_at(offset, &mut bytes)?;
     let header = PageHeader::decode(&bytes);
     let meta = match Meta::decode(&bytes[PAGE_HEADER_LEN..]) {
         Ok(meta) => meta,
-        Err(super::format::MetaFault::Magic) => return Ok(Err(BoltFault::NotADatabase)),
-        Err(super::format::MetaFault::Version) => return Ok(Err(BoltFault::Version)),
-        Err(super::format::MetaFault::Checksum) => return Ok(Err(BoltFault::MetaChecksum)),
+        Err(super::format::MetaFault::Magic) => return Ok(Err(invalid("invalid database"))),
+        Err(super::format::MetaFault::Version) => return Ok(Err(invalid("version mismatch"))),
+        Err(super::format::MetaFault::Checksum) => return Ok(Err(invalid("checksum error"))),
     };
     let sound_size = meta.page_size.is_power_of_two() && PAGE_SIZES.contains(&meta.page_size.trailing_zeros());
     let sound_header = header.is_some_and(|h| h.id == id && h.flags & FLAG_META != 0);
     if !sound_size || !sound_header || meta.high_water > u64::MAX >> 24 {
-        return Ok(Err(BoltFault::NotADatabase));
+        return Ok(Err(invalid("invalid database")));
     }
     Ok(Ok(meta))
 }
@@ -329,19 +301,19 @@ struct Bounds<'a> {
 const UNBOUNDED: Bounds<'static> = Bounds { low: None, high: None };
 
 impl<S: PageSource> Check<'_, S> {
-    fn run(mut self) -> Result<(), BoltFault> {
+    fn run(mut self) -> Result<(), Error> {
         self.freelist()?;
         self.subtree(self.pages.database().meta.root, UNBOUNDED, 0)
     }
 
     /// Validates a stored freelist: its pages must exist, be listed once and be unused.
-    fn freelist(&mut self) -> Result<(), BoltFault> {
+    fn freelist(&mut self) -> Result<(), Error> {
         let meta = self.pages.database().meta;
         let id = meta.freelist;
         if id == NO_FREELIST {
             return Ok(());
         }
-        let fault = |what| BoltFault::Page { page: id, what };
+        let fault = |what| bad_page(id, what);
         let (header, bytes) = self.pages.raw(id)?;
         if header.flags != FLAG_FREELIST {
             return Err(fault("page is not a freelist"));
@@ -366,8 +338,8 @@ impl<S: PageSource> Check<'_, S> {
         Ok(())
     }
 
-    fn subtree(&mut self, id: u64, bounds: Bounds<'_>, depth: usize) -> Result<(), BoltFault> {
-        let fault = |what| BoltFault::Page { page: id, what };
+    fn subtree(&mut self, id: u64, bounds: Bounds<'_>, depth: usize) -> Result<(), Error> {
+        let fault = |what| bad_page(id, what);
         if depth > DEPTH_MAX {
             return Err(fault("tree too deep"));
         }
@@ -386,13 +358,13 @@ impl<S: PageSource> Check<'_, S> {
     }
 
     /// Validates the buckets nested in a leaf.
-    fn nested(&mut self, leaf: &TreePage, depth: usize) -> Result<(), BoltFault> {
+    fn nested(&mut self, leaf: &TreePage, depth: usize) -> Result<(), Error> {
         for index in (0..leaf.count()).filter(|i| leaf.is_bucket(*i)) {
             match leaf.bucket(index) {
                 BucketRoot::Page(root) => self.subtree(root, UNBOUNDED, depth + 1)?,
                 BucketRoot::Inline(bytes) => {
                     if depth > DEPTH_MAX {
-                        return Err(BoltFault::Page { page: 0, what: "buckets nested too deep" });
+                        return Err(bad_page(0, "buckets nested too deep"));
                     }
                     let page = self.pages.database().inline_page(bytes)?;
                     self.nested(&page, depth + 1)?;
@@ -402,10 +374,10 @@ impl<S: PageSource> Check<'_, S> {
         Ok(())
     }
 
-    fn claim(&mut self, id: u64, overflow: u32) -> Result<(), BoltFault> {
+    fn claim(&mut self, id: u64, overflow: u32) -> Result<(), Error> {
         for page in id..=id + u64::from(overflow) {
             if !self.used.insert(page) {
-                return Err(BoltFault::Page { page, what: "page is used twice" });
+                return Err(bad_page(page, "page is used twice"));
             }
         }
         Ok(())
@@ -423,4 +395,13 @@ fn within(page: &TreePage, bounds: Bounds<'_>) -> Result<(), &'static str> {
         return Err("last key is not below the next key of its parent");
     }
     Ok(())
+}
+
+pub(super) fn bad_page(page: u64, what: &str) -> Error {
+    Error::new(ErrorKind::InvalidDatabase, format!("page {page}: {what}"))
+}
+
+/// The messages are bbolt's.
+fn invalid(what: &str) -> Error {
+    Error::new(ErrorKind::InvalidDatabase, what)
 }

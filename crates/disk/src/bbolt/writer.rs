@@ -16,6 +16,7 @@ use super::format::{
     BUCKET_HEADER_LEN, ELEMENT_BUCKET, ELEMENT_LEN, FIRST_DATA_PAGE, FLAG_BRANCH, FLAG_LEAF, FLAG_META, Meta,
     NO_FREELIST, PAGE_HEADER_LEN, PageHeader,
 };
+use crate::{Error, ErrorKind};
 
 const PAGE_SIZE: u64 = 4096;
 /// A tree page is complete when its elements reach this many bytes.
@@ -50,25 +51,6 @@ pub enum BucketPlan {
     Streamed(Extent),
 }
 
-/// Why a file could not be written. The partial output is unusable.
-#[derive(Debug, thiserror::Error)]
-pub enum WriteFault<E> {
-    /// The underlying I/O error.
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    /// The pairs of a bucket are invalid or exceed its [`Extent`].
-    #[error("bucket {bucket}: {what}")]
-    Input {
-        /// The bucket's name.
-        bucket: String,
-        /// What is wrong.
-        what: &'static str,
-    },
-    /// The source of the pairs failed.
-    #[error("{0}")]
-    Source(E),
-}
-
 /// The layout of a file to be written.
 #[derive(Debug, Clone)]
 pub struct Image {
@@ -78,7 +60,7 @@ pub struct Image {
 }
 
 /// Receives the pairs of a streamed bucket: key, value.
-pub type Sink<'a, E> = dyn FnMut(&[u8], &[u8]) -> Result<(), WriteFault<E>> + 'a;
+pub type Sink<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), Error> + 'a;
 
 impl Image {
     /// Plans a file with these buckets.
@@ -116,11 +98,11 @@ impl Image {
     /// Writes the file. `feed` is called for every streamed bucket and must supply its pairs in ascending order.
     ///
     /// # Errors
-    /// [`WriteFault`] if `out` or `feed` fails, if keys aren't ascending, or if a bucket exceeds its [`Extent`].
-    pub fn write<W, E, F>(&self, out: W, mut feed: F) -> Result<W, WriteFault<E>>
+    /// If `out` or `feed` fails, if keys aren't ascending, or if a bucket exceeds its [`Extent`].
+    pub fn write<W, F>(&self, out: W, mut feed: F) -> Result<W, Error>
     where
         W: Write,
-        F: FnMut(&str, &mut Sink<'_, E>) -> Result<(), WriteFault<E>>,
+        F: FnMut(&str, &mut Sink<'_>) -> Result<(), Error>,
     {
         let mut pages = Pages { out, next: 0 };
         let root_page = self.high_water - self.root_pages;
@@ -143,7 +125,7 @@ impl Image {
                     let tree_root = tree.finish()?;
                     if pages.next > limit {
                         let what = "holds more than was announced";
-                        return Err(WriteFault::Input { bucket: name.clone(), what });
+                        return Err(Error::new(ErrorKind::InvalidInput, format!("bucket {name}: {what}")));
                     }
                     bucket_header(tree_root).to_vec()
                 }
@@ -349,8 +331,8 @@ impl<'a, W: Write> Tree<'a, W> {
         Self { name, pages, leaf: PageBuilder::default(), nodes: Vec::new(), last_key: Vec::new() }
     }
 
-    fn push<E>(&mut self, key: &[u8], value: &[u8]) -> Result<(), WriteFault<E>> {
-        let refuse = |what| Err(WriteFault::Input { bucket: self.name.to_owned(), what });
+    fn push(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        let refuse = |what| Err(Error::new(ErrorKind::InvalidInput, format!("bucket {}: {what}", self.name)));
         if key.is_empty() || key.len() > KEY_LEN_MAX {
             return refuse("key is empty or too long");
         }

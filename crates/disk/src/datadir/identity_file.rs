@@ -8,8 +8,9 @@ use std::{
 use eyrie_state::{ClusterId, MemberId};
 use serde::{Deserialize, Serialize};
 
-use super::{DataDir, DirError, IDENTITY, Identity, VERSION, at, damaged};
+use super::{DataDir, IDENTITY, Identity, VERSION, at, damaged};
 use crate::atomic;
+use crate::{Error, ErrorKind};
 
 const FIRST_WORD: &str = "eyrie-data-dir";
 /// An identity file has a few hundred bytes; a larger file isn't one.
@@ -36,7 +37,7 @@ struct Stored {
 
 impl DataDir {
     /// Writes the identity file. `created` says whether the store is complete.
-    pub(super) fn write_identity(&self, created: bool) -> Result<(), DirError> {
+    pub(super) fn write_identity(&self, created: bool) -> Result<(), Error> {
         let file = self.path.join(IDENTITY);
         let text = Stored {
             cluster_id: format!("{:016x}", self.identity.cluster.0),
@@ -47,7 +48,10 @@ impl DataDir {
             restore: self.restore && !created,
         };
         let json = serde_json::to_string(&text).map_err(|e| {
-            DirError::Refused(format!("cannot encode the identity file (is --wal-dir valid UTF-8?): {e}"))
+            Error::new(
+                ErrorKind::WrongDirectory,
+                format!("cannot encode the identity file (is --wal-dir valid UTF-8?): {e}"),
+            )
         })?;
         let page = format!("{FIRST_WORD} {VERSION} {:08x}\n{json}\n", crc32c::crc32c(json.as_bytes()));
         atomic::write(&file, page.as_bytes()).map_err(at("write", &file))
@@ -55,7 +59,7 @@ impl DataDir {
 }
 
 /// The layout version, if there is an identity file.
-pub(super) fn read_version(path: &Path) -> Result<Option<u32>, DirError> {
+pub(super) fn read_version(path: &Path) -> Result<Option<u32>, Error> {
     let Some(text) = read_text(path)? else { return Ok(None) };
     let file = path.join(IDENTITY);
     let mut words = text.lines().next().unwrap_or_default().split(' ');
@@ -69,7 +73,7 @@ pub(super) fn read_version(path: &Path) -> Result<Option<u32>, DirError> {
 }
 
 /// The content, if there is an identity file.
-pub(super) fn read_identity(path: &Path) -> Result<Option<IdentityFile>, DirError> {
+pub(super) fn read_identity(path: &Path) -> Result<Option<IdentityFile>, Error> {
     let Some(text) = read_text(path)? else { return Ok(None) };
     let file = path.join(IDENTITY);
     let mut lines = text.split('\n');
@@ -89,7 +93,7 @@ pub(super) fn read_identity(path: &Path) -> Result<Option<IdentityFile>, DirErro
     Ok(Some(IdentityFile { identity, wal_dir: stored.wal_dir, created: stored.created, restore: stored.restore }))
 }
 
-fn read_text(path: &Path) -> Result<Option<String>, DirError> {
+fn read_text(path: &Path) -> Result<Option<String>, Error> {
     let file = path.join(IDENTITY);
     match fs::metadata(&file) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),

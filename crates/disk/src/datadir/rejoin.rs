@@ -10,7 +10,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{DataDir, DirError, IDENTITY, Identity, TABLES, at, read_identity};
+use super::{DataDir, IDENTITY, Identity, TABLES, at, read_identity};
+use crate::Error;
 use crate::atomic;
 
 const REJOIN: &str = "rejoin";
@@ -27,7 +28,7 @@ impl DataDir {
     ///
     /// # Errors
     /// Same as [`DataDir::inspect`].
-    pub fn begun_for(path: &Path) -> Result<Option<Identity>, DirError> {
+    pub fn begun_for(path: &Path) -> Result<Option<Identity>, Error> {
         Ok(read_identity(path)?.filter(|page| !page.created).map(|page| page.identity))
     }
 
@@ -42,8 +43,8 @@ impl DataDir {
     /// store of `successor`. Deletes nothing.
     ///
     /// # Errors
-    /// [`DirError::Io`].
-    pub fn quarantine(mut self, successor: Identity, unix_seconds: u64) -> Result<PathBuf, DirError> {
+    /// [`crate::ErrorKind::Io`].
+    pub fn quarantine(mut self, successor: Identity, unix_seconds: u64) -> Result<PathBuf, Error> {
         let name = format!("{QUARANTINE_PREFIX}{unix_seconds}");
         let quarantined = self.path.join(&name);
         let marker = self.path.join(REJOIN);
@@ -72,8 +73,8 @@ impl DataDir {
     /// Removes the `rejoin` marker once the rebuilt member votes.
     ///
     /// # Errors
-    /// [`DirError::Io`].
-    pub fn rejoined(path: &Path) -> Result<(), DirError> {
+    /// [`crate::ErrorKind::Io`].
+    pub fn rejoined(path: &Path) -> Result<(), Error> {
         let marker = path.join(REJOIN);
         atomic::remove(&marker).map_err(at("remove", &marker))
     }
@@ -85,7 +86,7 @@ pub(super) fn is_quarantined(path: &Path) -> bool {
     time.is_some_and(|time| !time.is_empty() && time.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-fn move_into(file: &Path, folder: &Path) -> Result<(), DirError> {
+fn move_into(file: &Path, folder: &Path) -> Result<(), Error> {
     let to = folder.join(file.file_name().unwrap_or_default());
     match atomic::rename(file, &to) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),

@@ -14,10 +14,11 @@ use bytes::Bytes;
 use eyrie_state::{Bucket, LogIndex};
 use rustix::fs::{FlockOperation, flock};
 
-use super::source::{SourceFault, io, list_segments, lock_segments, read_log};
+use super::source::{bad_database, io, list_segments, lock_segments, missing, read_log, running};
 use super::translate;
-use crate::bbolt::{BoltFault, Database};
+use crate::bbolt::Database;
 use crate::storage_version::{STORAGE_VERSION, SUPPORTED, StorageVersion};
+use crate::{Error, ErrorKind};
 
 /// Result of a conversion.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,65 +34,29 @@ pub enum Converted {
     },
 }
 
-/// Why nothing was changed. Messages are etcd's where etcd has one.
-#[derive(Debug, thiserror::Error)]
-pub enum ConvertFault {
-    /// The directory cannot be used.
-    #[error(transparent)]
-    Source(#[from] SourceFault),
-    /// The release that wrote the directory is unknown.
-    #[error(
-        "cannot detect storage schema version: missing {0} information. Nothing was changed. An etcd that came from 3.4 writes it \
-         with its first raft snapshot: start it with --snapshot-count=1, put a key, stop it, and repeat this"
-    )]
-    Unknown(&'static str),
-    /// The major version would change.
-    #[error("cannot create migration plan: changing major storage version is not supported")]
-    Major,
-    /// A release on the path isn't supported.
-    #[error("cannot create migration plan: version \"{}\" is not supported", .0.stored())]
-    Unsupported(StorageVersion),
-    /// The WAL contains entries that the target release doesn't support.
-    #[error(
-        "cannot downgrade storage, WAL contains newer entries: they need etcd {needed}. Nothing was changed. Next: start that etcd, \
-         etcdctl downgrade enable {target}, stop it when `etcdctl endpoint status -w json` shows that version, and repeat this"
-    )]
-    Log {
-        /// The release that the entries require.
-        needed: StorageVersion,
-        /// The target release.
-        target: StorageVersion,
-    },
-}
-
 /// Converts the etcd data directory `dir` to `target`. With `force`, failed version and WAL checks are ignored.
 ///
 /// # Errors
-/// [`ConvertFault`]; the directory is then unchanged.
-pub fn convert(
-    dir: &Path,
-    wal_dir: Option<&Path>,
-    target: StorageVersion,
-    force: bool,
-) -> Result<Converted, ConvertFault> {
+/// The directory is then unchanged.
+pub fn convert(dir: &Path, wal_dir: Option<&Path>, target: StorageVersion, force: bool) -> Result<Converted, Error> {
     let path = dir.join("member/snap/db");
     let segments = list_segments(&wal_dir.map_or_else(|| dir.join("member/wal"), Path::to_path_buf))?;
     let file = File::options().read(true).write(true).open(&path).map_err(|cause| match cause.kind() {
-        std::io::ErrorKind::NotFound => SourceFault::Missing(path.display().to_string()),
+        std::io::ErrorKind::NotFound => missing(&path),
         _ => io(&path)(cause),
     })?;
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => {}
-        Err(rustix::io::Errno::AGAIN) => return Err(SourceFault::Running(path.display().to_string()).into()),
-        Err(cause) => return Err(io(&path)(cause.into()).into()),
+        Err(rustix::io::Errno::AGAIN) => return Err(running(&path)),
+        Err(cause) => return Err(io(&path)(cause.into())),
     }
     let locks = lock_segments(segments)?;
-    let fault = |cause: BoltFault| SourceFault::Database { place: path.display().to_string(), cause: cause.into() };
+    let fault = |cause: Error| bad_database(&path, cause);
     let database = Database::open(file, None).map_err(fault)?;
     let mut rows = meta_rows(&database).map_err(fault)?;
     let row = rows.iter().position(|(key, _)| key == STORAGE_VERSION);
 
-    let plan = || -> Result<Vec<StorageVersion>, ConvertFault> {
+    let plan = || -> Result<Vec<StorageVersion>, Error> {
         let current = detect(&rows)?;
         let steps = steps(current, target)?;
         if target < current {
@@ -101,7 +66,7 @@ pub fn convert(
                 log.snapshots.iter().filter(|mark| snapshots.contains(mark)).max().map_or(0, |(index, _)| *index);
             let needed = log.entries.iter().filter(|entry| entry.index > after).filter_map(translate::needs).max();
             if let Some(needed) = needed.filter(|needed| *needed > target) {
-                return Err(ConvertFault::Log { needed, target });
+                return Err(newer_entries(needed, target));
             }
         }
         Ok(steps)
@@ -109,8 +74,7 @@ pub fn convert(
     let done = match plan() {
         Ok(steps) if steps.is_empty() && row.is_some() == (target != SUPPORTED[0]) => return Ok(Converted::Unchanged),
         Ok(steps) => Converted::Steps(steps),
-        Err(cause @ (ConvertFault::Source(_) | ConvertFault::Unknown(_))) => return Err(cause),
-        Err(cause) if force => Converted::Forced { cause: cause.to_string() },
+        Err(cause) if force && cause.kind == ErrorKind::Conversion => Converted::Forced { cause: cause.to_string() },
         Err(cause) => return Err(cause),
     };
     if let Some(row) = row {
@@ -124,7 +88,23 @@ pub fn convert(
     Ok(done)
 }
 
-fn meta_rows(database: &Database<File>) -> Result<Vec<(Bytes, Bytes)>, BoltFault> {
+fn unknown_schema(row: &str) -> Error {
+    let what = format!("cannot detect storage schema version: missing {row} information");
+    Error::new(ErrorKind::StorageVersion, what).advise(
+        "an etcd that came from 3.4 writes it with its first raft snapshot: start it with --snapshot-count=1, put a key, \
+         stop it, and repeat this")
+}
+
+fn newer_entries(needed: StorageVersion, target: StorageVersion) -> Error {
+    let what =
+        format!("cannot downgrade storage, WAL contains newer entries: they need etcd {needed}. Nothing was changed");
+    Error::new(ErrorKind::Conversion, what).advise(format!(
+        "start that etcd, etcdctl downgrade enable {target}, stop it when `etcdctl endpoint status -w json` shows that \
+         version, and repeat this"
+    ))
+}
+
+fn meta_rows(database: &Database<File>) -> Result<Vec<(Bytes, Bytes)>, Error> {
     let mut rows = Vec::new();
     if let Some(mut cursor) = database.bucket(Bucket::Meta.name().as_bytes())? {
         while let Some(row) = cursor.next_pair()? {
@@ -136,28 +116,34 @@ fn meta_rows(database: &Database<File>) -> Result<Vec<(Bytes, Bytes)>, BoltFault
 
 /// The release that wrote the database. Like etcd, treats an invalid version as a missing one, which means 3.5. That
 /// release is confirmed by two rows that it writes with its first snapshot.
-fn detect(rows: &[(Bytes, Bytes)]) -> Result<StorageVersion, ConvertFault> {
+fn detect(rows: &[(Bytes, Bytes)]) -> Result<StorageVersion, Error> {
     let value = |name: &[u8]| rows.iter().find(|(key, _)| key == name).map(|(_, value)| value);
     let version = value(STORAGE_VERSION).and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
     if let Some(version) = version {
         return Ok(version);
     }
     if value(b"confState").is_none() {
-        return Err(ConvertFault::Unknown("confstate"));
+        return Err(unknown_schema("confstate"));
     }
     if value(b"term").is_none_or(|term| term.iter().all(|byte| *byte == 0)) {
-        return Err(ConvertFault::Unknown("term"));
+        return Err(unknown_schema("term"));
     }
     Ok(SUPPORTED[0])
 }
 
 /// The releases after `current` up to `target`, all of which must be supported.
-fn steps(current: StorageVersion, target: StorageVersion) -> Result<Vec<StorageVersion>, ConvertFault> {
+fn steps(current: StorageVersion, target: StorageVersion) -> Result<Vec<StorageVersion>, Error> {
     if current.major() != target.major() {
-        return Err(ConvertFault::Major);
+        return Err(Error::new(
+            ErrorKind::Conversion,
+            "cannot create migration plan: changing major storage version is not supported",
+        ));
     }
     if let Some(unknown) = [current, target].into_iter().find(|version| !SUPPORTED.contains(version)) {
-        return Err(ConvertFault::Unsupported(unknown));
+        return Err(Error::new(
+            ErrorKind::Conversion,
+            format!("cannot create migration plan: version \"{}\" is not supported", unknown.stored()),
+        ));
     }
     let between = |version: &StorageVersion| (current.min(target)..=current.max(target)).contains(version);
     let mut steps: Vec<StorageVersion> =
@@ -169,7 +155,7 @@ fn steps(current: StorageVersion, target: StorageVersion) -> Result<Vec<StorageV
 }
 
 /// Index and term of the Raft snapshots in the directory, newest first.
-fn snapshot_files(dir: &Path) -> Result<Vec<(u64, u64)>, SourceFault> {
+fn snapshot_files(dir: &Path) -> Result<Vec<(u64, u64)>, Error> {
     let dir = dir.join("member/snap");
     let mut found = Vec::new();
     for entry in fs::read_dir(&dir).map_err(io(&dir))? {

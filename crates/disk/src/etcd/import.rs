@@ -3,26 +3,13 @@
 use std::path::Path;
 
 use eyrie_raft::{HardState, LogStart, Membership};
-use eyrie_state::{ClusterId, FatalError, LogIndex, State, TableFault, Term};
+use eyrie_state::{ClusterId, FatalError, LogIndex, State, Term};
 
-use super::source::{EtcdDir, SourceFault};
+use super::source::EtcdDir;
 use crate::datadir::{DataDir, Identity};
-use crate::snapshot::{Edits, InstallError, finish, load_tables};
+use crate::snapshot::{Edits, finish, load_tables};
 use crate::tables::{Options, RedbTables};
-
-/// Why the import failed.
-#[derive(Debug, thiserror::Error)]
-pub enum ImportFault {
-    /// The source cannot be imported.
-    #[error(transparent)]
-    Source(#[from] SourceFault),
-    /// The data directory could not be written.
-    #[error(transparent)]
-    Install(#[from] InstallError),
-    /// An entry of the source's log could not be applied.
-    #[error("{0}. The source was not changed. The new data directory is incomplete: delete it")]
-    Apply(#[from] FatalError),
-}
+use crate::{Error, ErrorKind};
 
 /// Result of an import.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,14 +30,15 @@ impl EtcdDir {
     /// Imports into a new data directory; the source is unchanged. `name` overrides the member's name.
     ///
     /// # Errors
-    /// [`ImportFault`]; the data directory is then unchanged or marked unfinished.
-    pub fn import(&self, data_dir: &Path, wal_dir: Option<&Path>, name: Option<&str>) -> Result<Imported, ImportFault> {
+    /// The data directory is then unchanged or marked unfinished.
+    pub fn import(&self, data_dir: &Path, wal_dir: Option<&Path>, name: Option<&str>) -> Result<Imported, Error> {
         let name = name.unwrap_or(self.name()).to_owned();
         let identity = Identity { cluster: ClusterId(self.cluster), member: self.member, name };
-        let dir = DataDir::create_for_restore(data_dir, wal_dir, identity).map_err(InstallError::from)?;
+        let dir = DataDir::create_for_restore(data_dir, wal_dir, identity)?;
         let edits = Edits { members: Some(self.stored_members.clone()), ..Edits::default() };
         let loaded = load_tables(&dir, &self.database, &edits, self.applied)?;
-        let (state, applied) = self.replay(&dir)?;
+        let (state, applied) =
+            self.replay(&dir).map_err(|cause| Error::new(ErrorKind::Incomplete, cause.to_string()))?;
         let imported = Imported {
             revision: state.revision().0,
             keys: state.key_count(),
@@ -71,9 +59,8 @@ impl EtcdDir {
     }
 
     /// Applies the remaining log entries and waits until they are durable in the tables.
-    fn replay(&self, dir: &DataDir) -> Result<(State<RedbTables>, (LogIndex, Term)), ImportFault> {
-        let fault = |fault: TableFault| ImportFault::Install(InstallError::Tables(fault));
-        let tables = RedbTables::open(&dir.tables_path(), Options::default()).map_err(fault)?;
+    fn replay(&self, dir: &DataDir) -> Result<(State<RedbTables>, (LogIndex, Term)), FatalError> {
+        let tables = RedbTables::open(&dir.tables_path(), Options::default())?;
         let mut state = State::open(tables)?;
         for entry in &self.tail {
             match &entry.command {
@@ -81,7 +68,7 @@ impl EtcdDir {
                 None => state.apply_nothing(entry.index, entry.term)?,
             }
         }
-        state.tables().flush().map_err(fault)?;
+        state.tables().flush()?;
         let applied = state.applied();
         Ok((state, applied))
     }

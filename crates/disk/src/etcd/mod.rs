@@ -14,6 +14,6 @@ mod source;
 mod translate;
 mod wal;
 
-pub use convert::{ConvertFault, Converted, convert};
-pub use import::{ImportFault, Imported};
-pub use source::{EtcdDir, SourceFault};
+pub use convert::{Converted, convert};
+pub use import::Imported;
+pub use source::EtcdDir;

@@ -11,70 +11,30 @@ use rustix::fs::{FlockOperation, fcntl_lock, flock};
 use super::messages::{Entry, HardState};
 use super::translate::{self, Translated};
 use super::wal::{self, Log};
-use crate::snapshot::{SnapshotFault, SnapshotFile};
+use crate::snapshot::{SnapshotFile, not_etcds};
+use crate::{Error, ErrorKind};
 
-/// Why a directory cannot be imported. The source is unchanged.
-#[derive(Debug, thiserror::Error)]
-pub enum SourceFault {
-    /// There is no etcd data directory.
-    #[error("{0}: no such file, so this is not an etcd data directory. Use the directory that contains member/snap/db")]
-    Missing(String),
-    /// An etcd is running on the directory.
-    #[error("{0} is locked: an etcd is running on this data directory. Stop it first, then migrate")]
-    Running(String),
-    /// The database is corrupt, or was written by an unsupported release.
-    #[error("{place}: {cause}{}", hint(.cause))]
-    Database {
-        /// The path of the file.
-        place: String,
-        /// What is wrong.
-        cause: SnapshotFault,
-    },
-    /// A WAL segment is corrupt.
-    #[error("{file} is damaged at offset {offset}: {what}. {HINT}")]
-    Wal {
-        /// The segment.
-        file: String,
-        /// Offset in the segment, in bytes.
-        offset: u64,
-        /// What is wrong.
-        what: String,
-    },
-    /// The log and the database are inconsistent, or contain something that cannot be imported.
-    #[error("{0}. {HINT}")]
-    Unsupported(String),
-    /// The cluster has more than one member.
-    #[error(
-        "{dir} belongs to a cluster of {members} members. To migrate a cluster, save a snapshot from a running member \
-         (etcdctl snapshot save FILE), then restore it for each new member (eyrie utl snapshot restore FILE --name \
-         NAME --initial-cluster ... --data-dir NEW)"
-    )]
-    Several {
-        /// The directory.
-        dir: String,
-        /// Number of members in the database.
-        members: usize,
-    },
-    /// The underlying I/O error.
-    #[error("cannot read {path}: {cause}")]
-    Io {
-        /// The path.
-        path: String,
-        /// The cause.
-        cause: std::io::Error,
-    },
+/// Names the database. An unsupported release keeps its own advice: a snapshot would have the same release.
+pub(super) fn bad_database(path: &Path, cause: Error) -> Error {
+    let error = cause.context(path.display());
+    if error.kind == ErrorKind::StorageVersion { error } else { Error::new(ErrorKind::NotImportable, error.what) }
 }
 
-/// Advice that applies as long as the source can still start.
-const HINT: &str = "Nothing was changed. If that etcd still starts, start it, save a snapshot (etcdctl snapshot save \
-                    FILE) and restore that one (eyrie utl snapshot restore FILE --data-dir NEW)";
+pub(super) fn missing(path: &Path) -> Error {
+    let what = format!("{}: no such file, so this is not an etcd data directory", path.display());
+    Error::new(ErrorKind::WrongDirectory, what).advise("use the directory that contains member/snap/db")
+}
 
-/// An unsupported release has its own advice: a snapshot would have the same release.
-fn hint(cause: &SnapshotFault) -> String {
-    match cause {
-        SnapshotFault::Version(_) => String::new(),
-        _ => format!(". {HINT}"),
-    }
+pub(super) fn running(path: &Path) -> Error {
+    let what = format!("{} is locked: an etcd is running on this data directory", path.display());
+    Error::new(ErrorKind::InUse, what).advise("stop it first, then migrate")
+}
+
+fn several_members(dir: &Path, members: usize) -> Error {
+    Error::new(ErrorKind::NotImportable, format!("{} belongs to a cluster of {members} members", dir.display())).advise(
+        "save a snapshot from a running member (etcdctl snapshot save FILE), then restore it for each new member \
+         (eyrie utl snapshot restore FILE --name NAME --initial-cluster ... --data-dir NEW)",
+    )
 }
 
 /// A log entry that the database doesn't contain yet.
@@ -116,35 +76,35 @@ impl EtcdDir {
     /// Opens the directory read-only and validates everything that an import needs.
     ///
     /// # Errors
-    /// [`SourceFault`] says what prevents the import and what to do instead.
-    pub fn open(dir: &Path, wal_dir: Option<&Path>) -> Result<Self, SourceFault> {
+    /// [`Error`] says what prevents the import and what to do instead.
+    pub fn open(dir: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
         let db_path = dir.join("member/snap/db");
         let wal_path = wal_dir.map_or_else(|| dir.join("member/wal"), Path::to_path_buf);
         let segments = list_segments(&wal_path)?;
         let db_lock = lock(&db_path, Lock::Flock)?;
         let locks = lock_segments(segments)?;
 
-        let fault = |cause| SourceFault::Database { place: db_path.display().to_string(), cause };
+        let fault = |cause| bad_database(&db_path, cause);
         let database = SnapshotFile::open(&db_path, true).map_err(fault)?;
         database.check_content().map_err(fault)?;
         let applied = applied_of(&database).map_err(fault)?;
         let log = read_log(&locks, applied.0)?;
-        let metadata = log.metadata.ok_or_else(|| SourceFault::Unsupported("the log has no member ID".into()))?;
+        let metadata = log.metadata.ok_or_else(|| Error::new(ErrorKind::NotImportable, "the log has no member ID"))?;
         let tail = tail(&log, applied.0)?;
         if database.auth_enabled().map_err(fault)? && tail.iter().any(|entry| entry.command.is_some()) {
-            return Err(SourceFault::Unsupported(
+            return Err(Error::new(
+                ErrorKind::NotImportable,
                 "authentication is enabled, and the log has requests that are not in the database yet: only that etcd \
-                 can check their users' permissions"
-                    .into(),
+                 can check their users' permissions",
             ));
         }
         let members = members(&database, &tail).map_err(fault)?;
         if members.len() != 1 {
-            return Err(SourceFault::Several { dir: dir.display().to_string(), members: members.len() });
+            return Err(several_members(dir, members.len()));
         }
         let Some(me) = members.iter().find(|member| member.id.0 == metadata.node_id) else {
             let what = format!("the log belongs to member {:x}, which is not in the database", metadata.node_id);
-            return Err(SourceFault::Unsupported(what));
+            return Err(Error::new(ErrorKind::NotImportable, what));
         };
         let stored_members = stored_members(&database, &log).map_err(fault)?;
         Ok(Self {
@@ -190,8 +150,8 @@ impl EtcdDir {
     /// Whether authentication is enabled.
     ///
     /// # Errors
-    /// [`SnapshotFault`] if the file cannot be read.
-    pub fn auth_enabled(&self) -> Result<bool, SnapshotFault> {
+    /// If the file cannot be read.
+    pub fn auth_enabled(&self) -> Result<bool, Error> {
         self.database.auth_enabled()
     }
 }
@@ -203,10 +163,10 @@ impl Log {
 }
 
 /// Lists the segments in order. Their sequence numbers must be contiguous.
-pub(super) fn list_segments(dir: &Path) -> Result<Vec<(u64, PathBuf)>, SourceFault> {
+pub(super) fn list_segments(dir: &Path) -> Result<Vec<(u64, PathBuf)>, Error> {
     let entries = match fs::read_dir(dir) {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
-            return Err(SourceFault::Missing(dir.display().to_string()));
+            return Err(missing(dir));
         }
         other => other.map_err(io(dir))?,
     };
@@ -220,16 +180,16 @@ pub(super) fn list_segments(dir: &Path) -> Result<Vec<(u64, PathBuf)>, SourceFau
     found.sort();
     if let Some(pair) = found.windows(2).find(|pair| pair[1].0 != pair[0].0 + 1) {
         let what = format!("log segments between {} and {} are missing", pair[0].2.display(), pair[1].2.display());
-        return Err(SourceFault::Unsupported(what));
+        return Err(Error::new(ErrorKind::NotImportable, what));
     }
     if found.is_empty() {
-        return Err(SourceFault::Unsupported(format!("{} contains no log segment", dir.display())));
+        return Err(Error::new(ErrorKind::NotImportable, format!("{} contains no log segment", dir.display())));
     }
     Ok(found.into_iter().map(|(_, index, path)| (index, path)).collect())
 }
 
 /// Locks the segments against a running etcd.
-pub(super) fn lock_segments(segments: Vec<(u64, PathBuf)>) -> Result<Vec<Segment>, SourceFault> {
+pub(super) fn lock_segments(segments: Vec<(u64, PathBuf)>) -> Result<Vec<Segment>, Error> {
     let locks = |(index, path): (u64, PathBuf)| Ok(Segment { index, file: lock(&path, Lock::Record)?, path });
     segments.into_iter().map(locks).collect()
 }
@@ -243,9 +203,9 @@ enum Lock {
     Record,
 }
 
-fn lock(path: &Path, kind: Lock) -> Result<File, SourceFault> {
+fn lock(path: &Path, kind: Lock) -> Result<File, Error> {
     let file = File::open(path).map_err(|cause| match cause.kind() {
-        std::io::ErrorKind::NotFound => SourceFault::Missing(path.display().to_string()),
+        std::io::ErrorKind::NotFound => missing(path),
         _ => io(path)(cause),
     })?;
     let taken = match kind {
@@ -254,37 +214,37 @@ fn lock(path: &Path, kind: Lock) -> Result<File, SourceFault> {
     };
     match taken {
         Ok(()) => Ok(file),
-        Err(rustix::io::Errno::AGAIN | rustix::io::Errno::ACCESS) => {
-            Err(SourceFault::Running(path.display().to_string()))
-        }
+        Err(rustix::io::Errno::AGAIN | rustix::io::Errno::ACCESS) => Err(running(path)),
         Err(cause) => Err(io(path)(cause.into())),
     }
 }
 
 /// The last log entry that the database contains. Its term is recorded since 3.5.
-fn applied_of(database: &SnapshotFile) -> Result<(LogIndex, Option<Term>), SnapshotFault> {
-    let number = |key: &[u8]| -> Result<Option<u64>, SnapshotFault> {
+fn applied_of(database: &SnapshotFile) -> Result<(LogIndex, Option<Term>), Error> {
+    let number = |key: &[u8]| -> Result<Option<u64>, Error> {
         let Some(value) = database.database().get(Bucket::Meta.name().as_bytes(), key)? else { return Ok(None) };
-        let bytes: [u8; 8] = value.as_ref().try_into().map_err(|_| {
-            SnapshotFault::Foreign(format!("meta {} is not a number of 8 bytes", String::from_utf8_lossy(key)))
-        })?;
+        let bytes: [u8; 8] = value
+            .as_ref()
+            .try_into()
+            .map_err(|_| not_etcds(format!("meta {} is not a number of 8 bytes", String::from_utf8_lossy(key))))?;
         Ok(Some(u64::from_be_bytes(bytes)))
     };
     Ok((LogIndex(number(b"consistent_index")?.unwrap_or(0)), number(b"term")?.map(Term)))
 }
 
 /// Reads the segments that contain entries after `applied`.
-pub(super) fn read_log(segments: &[Segment], applied: LogIndex) -> Result<Log, SourceFault> {
+pub(super) fn read_log(segments: &[Segment], applied: LogIndex) -> Result<Log, Error> {
     let first = segments.iter().rposition(|segment| segment.index <= applied.0).unwrap_or(0);
     let mut reader = wal::Reader::default();
     for (n, Segment { path, file, .. }) in segments.iter().enumerate().skip(first) {
         let mut bytes = Vec::new();
         let mut file: &File = file;
         file.read_to_end(&mut bytes).map_err(io(path))?;
-        reader.segment(path, &bytes, n + 1 == segments.len()).map_err(|damage| SourceFault::Wal {
-            file: path.display().to_string(),
-            offset: damage.offset,
-            what: damage.what,
+        reader.segment(path, &bytes, n + 1 == segments.len()).map_err(|damage| {
+            Error::new(
+                ErrorKind::NotImportable,
+                format!("{} is damaged at offset {}: {}", path.display(), damage.offset, damage.what),
+            )
         })?;
     }
     Ok(reader.log)
@@ -294,17 +254,17 @@ pub(super) fn read_log(segments: &[Segment], applied: LogIndex) -> Result<Log, S
 ///
 /// Includes entries beyond the hard state's commit index: the source has a single voter, which would commit them at its
 /// next start, and may have acknowledged them before it recorded the commit index.
-fn tail(log: &Log, applied: LogIndex) -> Result<Vec<TailEntry>, SourceFault> {
+fn tail(log: &Log, applied: LogIndex) -> Result<Vec<TailEntry>, Error> {
     let entries: Vec<&Entry> = log.entries.iter().filter(|entry| entry.index > applied.0).collect();
     let last = entries.last().map_or(applied.0, |entry| entry.index);
     if last < log.hard_state.commit {
         let what = format!("the log ends at entry {last}, but entry {} was committed", log.hard_state.commit);
-        return Err(SourceFault::Unsupported(what));
+        return Err(Error::new(ErrorKind::NotImportable, what));
     }
     if let Some(first) = entries.first().filter(|entry| entry.index != applied.0 + 1) {
         let what =
             format!("the database contains the log up to entry {applied}, but the log begins at entry {}", first.index);
-        return Err(SourceFault::Unsupported(what));
+        return Err(Error::new(ErrorKind::NotImportable, what));
     }
     let translate = |entry: &Entry| match translate::entry(entry) {
         Ok(translated) => Ok(TailEntry {
@@ -315,17 +275,17 @@ fn tail(log: &Log, applied: LogIndex) -> Result<Vec<TailEntry>, SourceFault> {
                 Translated::Apply(command) => Some(command),
             },
         }),
-        Err(what) => Err(SourceFault::Unsupported(format!(
-            "log entry {} is {what}, and is not in the database yet",
-            entry.index
-        ))),
+        Err(what) => Err(Error::new(
+            ErrorKind::NotImportable,
+            format!("log entry {} is {what}, and is not in the database yet", entry.index),
+        )),
     };
     entries.into_iter().map(translate).collect()
 }
 
 /// The members in the database. 3.5.1 writes client URLs only to the v2 store, so they are taken from its requests in
 /// the log.
-fn stored_members(database: &SnapshotFile, log: &Log) -> Result<Vec<Member>, SnapshotFault> {
+fn stored_members(database: &SnapshotFile, log: &Log) -> Result<Vec<Member>, Error> {
     let mut members = members(database, &[])?;
     let mut published = BTreeMap::new();
     for entry in &log.entries {
@@ -340,10 +300,10 @@ fn stored_members(database: &SnapshotFile, log: &Log) -> Result<Vec<Member>, Sna
 }
 
 /// The members after applying `tail`.
-fn members(database: &SnapshotFile, tail: &[TailEntry]) -> Result<Vec<Member>, SnapshotFault> {
+fn members(database: &SnapshotFile, tail: &[TailEntry]) -> Result<Vec<Member>, Error> {
     let mut members = Vec::new();
     for (_, value) in database.small(Bucket::Members)? {
-        members.push(parse_member_json(&value).map_err(SnapshotFault::Foreign)?);
+        members.push(parse_member_json(&value).map_err(not_etcds)?);
     }
     for command in tail.iter().filter_map(|entry| entry.command.as_ref()) {
         match command {
@@ -360,7 +320,6 @@ fn members(database: &SnapshotFile, tail: &[TailEntry]) -> Result<Vec<Member>, S
     Ok(members)
 }
 
-pub(super) fn io(path: &Path) -> impl FnOnce(std::io::Error) -> SourceFault {
-    let path = path.display().to_string();
-    move |cause| SourceFault::Io { path, cause }
+pub(super) fn io(path: &Path) -> impl FnOnce(std::io::Error) -> Error {
+    Error::io("read", path)
 }

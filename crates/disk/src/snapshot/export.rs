@@ -10,7 +10,8 @@ use eyrie_state::{Bucket, TableFault};
 use sha2::{Digest, Sha256};
 
 use super::{HASH_LEN, Source};
-use crate::bbolt::{BucketPlan, Image, WriteFault};
+use crate::Error;
+use crate::bbolt::{BucketPlan, Image};
 use crate::storage_version::written_cluster_version;
 
 const KEY_BUCKET: &str = "key";
@@ -21,9 +22,6 @@ pub struct Export<S> {
     source: S,
     image: Image,
 }
-
-/// Why an export failed. The output is unusable, because its hash is missing.
-pub type ExportFault = WriteFault<TableFault>;
 
 impl<S: Source> Export<S> {
     /// Reads the small buckets and plans the file's layout.
@@ -65,8 +63,8 @@ impl<S: Source> Export<S> {
     /// Writes exactly [`Export::len`] bytes.
     ///
     /// # Errors
-    /// [`ExportFault`] if `out` fails or the tables are corrupt.
-    pub fn write_to<W: Write>(&self, out: W) -> Result<W, ExportFault> {
+    /// If `out` fails or the tables are corrupt.
+    pub fn write_to<W: Write>(&self, out: W) -> Result<W, Error> {
         let hashing = Hashing { out, hash: Sha256::new() };
         let buffered = BufWriter::with_capacity(WRITE_BUFFER_LEN, hashing);
         let buffered = self.image.write(buffered, |_, sink| {
@@ -78,7 +76,7 @@ impl<S: Source> Export<S> {
             });
             match fault {
                 Some(cause) => Err(cause),
-                None => read.map_err(WriteFault::Source),
+                None => read.map_err(Error::from),
             }
         })?;
         let Hashing { mut out, hash } = buffered.into_inner().map_err(io::IntoInnerError::into_error)?;

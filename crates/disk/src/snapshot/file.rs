@@ -15,55 +15,13 @@ use eyrie_state::{Bucket, Position, parse_member_json, parse_member_key};
 use sha2::{Digest, Sha256};
 
 use super::HASH_LEN;
-use crate::bbolt::{BoltFault, Database};
-use crate::storage_version::{self, STORAGE_VERSION, StorageVersion, StorageVersionFault};
+use crate::bbolt::Database;
+use crate::storage_version::{self, STORAGE_VERSION, StorageVersion};
+use crate::{Error, ErrorKind};
 
 const READ_LEN: usize = 256 * 1024;
 /// Minimum file size in bytes for hashing on a second thread.
 const SIDE_BY_SIDE_LEN_MIN: u64 = 4 << 20;
-
-/// Why a file is rejected. Messages are etcd's where etcd has one.
-#[derive(Debug, thiserror::Error)]
-pub enum SnapshotFault {
-    /// The file cannot be opened or read.
-    #[error("{}", go_io(.verb, .path, .cause))]
-    Io {
-        /// The attempted operation (`open`, `read`).
-        verb: &'static str,
-        /// The path of the file.
-        path: String,
-        /// The cause.
-        cause: io::Error,
-    },
-    /// There is no trailing hash: this is a database file or a truncated snapshot.
-    #[error("snapshot missing hash but --skip-hash-check=false")]
-    MissingHash,
-    /// The hash doesn't match the content.
-    #[error("expected sha256 {}, got {}", go_bytes(.expected), go_bytes(.got))]
-    Hash {
-        /// The stored hash.
-        expected: [u8; HASH_LEN],
-        /// The computed hash.
-        got: [u8; HASH_LEN],
-    },
-    /// The database is corrupt.
-    #[error(transparent)]
-    Structure(#[from] BoltFault),
-    /// The database is valid, but not etcd's.
-    #[error("snapshot file is a bbolt database, but not etcd's: {0}")]
-    Foreign(String),
-    /// The database was written by an unsupported release of etcd.
-    #[error(transparent)]
-    Version(#[from] StorageVersionFault),
-    /// A record of history is invalid.
-    #[error("bucket key, record {name}: {what}")]
-    Record {
-        /// Its key in hex.
-        name: String,
-        /// What is wrong.
-        what: &'static str,
-    },
-}
 
 /// The figures that `snapshot status` prints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,7 +48,7 @@ pub struct SnapshotFile {
 
 impl SnapshotFile {
     /// Every function that opens a file calls this, so that a database of an unsupported release is never read.
-    fn of(database: Database<File>) -> Result<Self, SnapshotFault> {
+    fn of(database: Database<File>) -> Result<Self, Error> {
         let version = storage_version::check(database.get(b"meta", STORAGE_VERSION)?.as_deref())?;
         Ok(Self { database, version, content_checked: false })
     }
@@ -98,21 +56,21 @@ impl SnapshotFile {
     /// Opens a file and verifies hash and structure.
     ///
     /// # Errors
-    /// [`SnapshotFault`] if a check fails.
-    pub fn open(path: &Path, skip_hash_check: bool) -> Result<Self, SnapshotFault> {
+    /// If a check fails.
+    pub fn open(path: &Path, skip_hash_check: bool) -> Result<Self, Error> {
         Self::open_checked(path, skip_hash_check, false)
     }
 
     /// Opens a file for a restore and verifies hash, structure and content.
     ///
     /// # Errors
-    /// [`SnapshotFault`] if a check fails; nothing was written.
-    pub fn open_for_restore(path: &Path, skip_hash_check: bool) -> Result<Self, SnapshotFault> {
+    /// If a check fails; nothing was written.
+    pub fn open_for_restore(path: &Path, skip_hash_check: bool) -> Result<Self, Error> {
         Self::open_checked(path, skip_hash_check, true)
     }
 
-    fn open_checked(path: &Path, skip_hash_check: bool, content: bool) -> Result<Self, SnapshotFault> {
-        let fault = |verb, cause| SnapshotFault::Io { verb, path: path.display().to_string(), cause };
+    fn open_checked(path: &Path, skip_hash_check: bool, content: bool) -> Result<Self, Error> {
+        let fault = |verb, cause| go_io(verb, path.display(), &cause);
         let file = File::open(path).map_err(|e| fault("open", e))?;
         let len = file.metadata().map_err(|e| fault("stat", e))?.len();
         let (body, hashed) = body_of(len, skip_hash_check)?;
@@ -120,8 +78,8 @@ impl SnapshotFile {
             true => check_hash(&file, body).map_err(|e| fault("read", e)).flatten(),
             false => Ok(()),
         };
-        let check_rest = || -> Result<Self, SnapshotFault> {
-            let database = Database::open(file.try_clone().map_err(BoltFault::Io)?, Some(body))?;
+        let check_rest = || -> Result<Self, Error> {
+            let database = Database::open(file.try_clone()?, Some(body))?;
             let mut opened = Self::of(database)?;
             if content {
                 opened.check_content()?;
@@ -146,10 +104,10 @@ impl SnapshotFile {
     /// Data derived from it must be discarded unless the remaining checks succeed.
     ///
     /// # Errors
-    /// [`SnapshotFault`] if a check fails; nothing was written.
-    pub fn open_unproven(path: &Path, skip_hash_check: bool) -> Result<UnverifiedSnapshot, SnapshotFault> {
+    /// If a check fails; nothing was written.
+    pub fn open_unproven(path: &Path, skip_hash_check: bool) -> Result<UnverifiedSnapshot, Error> {
         let name = path.display().to_string();
-        let fault = move |verb, cause| SnapshotFault::Io { verb, path: name.clone(), cause };
+        let fault = move |verb, cause| go_io(verb, &name, &cause);
         let file = File::open(path).map_err(|e| fault("open", e))?;
         let len = file.metadata().map_err(|e| fault("stat", e))?.len();
         let (body, hashed) = body_of(len, skip_hash_check)?;
@@ -159,7 +117,7 @@ impl SnapshotFile {
             false => Ok(()),
         };
         let hashing = std::thread::spawn(check_hash);
-        let opened = Database::open(file, Some(body)).map_err(SnapshotFault::from).and_then(|database| {
+        let opened = Database::open(file, Some(body)).and_then(|database| {
             let opened = Self::of(database)?;
             opened.check_buckets()?;
             Ok(opened)
@@ -173,9 +131,9 @@ impl SnapshotFile {
     /// Opens a file and verifies only its structure, as `snapshot status` does.
     ///
     /// # Errors
-    /// [`SnapshotFault`] if the file isn't a valid database.
-    pub fn open_for_status(path: &Path) -> Result<Self, SnapshotFault> {
-        let fault = |verb, cause| SnapshotFault::Io { verb, path: path.display().to_string(), cause };
+    /// If the file isn't a valid database.
+    pub fn open_for_status(path: &Path) -> Result<Self, Error> {
+        let fault = |verb, cause| go_io(verb, path.display(), &cause);
         if std::fs::metadata(path).map_err(|e| fault("stat", e))?.is_dir() {
             return Err(fault("open", io::ErrorKind::IsADirectory.into()));
         }
@@ -191,8 +149,8 @@ impl SnapshotFile {
     /// Computes the figures of `etcdutl snapshot status`.
     ///
     /// # Errors
-    /// [`SnapshotFault`] if the file changes or cannot be read.
-    pub fn status(&self) -> Result<Status, SnapshotFault> {
+    /// If the file changes or cannot be read.
+    pub fn status(&self) -> Result<Status, Error> {
         let (total_size, version) = (self.database.size(), self.version);
         let mut status = Status { hash: 0, revision: 0, total_key: 0, total_size, version };
         for name in self.database.buckets()? {
@@ -214,8 +172,8 @@ impl SnapshotFile {
     /// Checks that the buckets are etcd's and that every record of history can be decoded.
     ///
     /// # Errors
-    /// [`SnapshotFault`] names the first problem.
-    pub fn check_content(&self) -> Result<(), SnapshotFault> {
+    /// [`Error`] names the first problem.
+    pub fn check_content(&self) -> Result<(), Error> {
         self.check_buckets()?;
         self.history_in_order(|_, _, _| Ok(()))
     }
@@ -223,16 +181,16 @@ impl SnapshotFile {
     /// Checks the content except for the history.
     ///
     /// # Errors
-    /// [`SnapshotFault`] names the first problem.
-    pub fn check_buckets(&self) -> Result<(), SnapshotFault> {
+    /// [`Error`] names the first problem.
+    pub fn check_buckets(&self) -> Result<(), Error> {
         if self.database.bucket(b"key")?.is_none() {
-            return Err(SnapshotFault::Foreign("bucket \"key\" is missing".into()));
+            return Err(not_etcds("bucket \"key\" is missing"));
         }
         for name in self.database.buckets()? {
             let known = name.as_ref() == b"key" || Bucket::ALL.iter().any(|b| b.name().as_bytes() == name);
             if !known {
                 let name = String::from_utf8_lossy(&name).into_owned();
-                return Err(SnapshotFault::Foreign(format!("bucket {name:?} is unknown")));
+                return Err(not_etcds(format!("bucket {name:?} is unknown")));
             }
         }
         self.check_rows()
@@ -242,7 +200,7 @@ impl SnapshotFile {
     ///
     /// # Errors
     /// As for [`SnapshotFile::history`].
-    pub fn history_in_order<E: From<SnapshotFault>>(
+    pub fn history_in_order<E: From<Error>>(
         &self,
         mut visit: impl FnMut(Position, bool, &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
@@ -258,12 +216,12 @@ impl SnapshotFile {
     }
 
     /// Runs [`SnapshotFile::check_content`], unless it already ran when the file was opened.
-    pub(crate) fn ensure_content(&self) -> Result<(), SnapshotFault> {
+    pub(crate) fn ensure_content(&self) -> Result<(), Error> {
         if self.content_checked { Ok(()) } else { self.check_content() }
     }
 
     /// Checks the rows of small buckets that a member must decode to start.
-    fn check_rows(&self) -> Result<(), SnapshotFault> {
+    fn check_rows(&self) -> Result<(), Error> {
         let buckets = [
             Bucket::Lease,
             Bucket::Alarm,
@@ -276,7 +234,7 @@ impl SnapshotFile {
         for bucket in buckets {
             for (key, value) in self.small(bucket)? {
                 check_row(bucket, &key, &value).map_err(|what| {
-                    SnapshotFault::Foreign(format!("bucket {}, row {}: {what}", bucket.name(), key.escape_ascii()))
+                    not_etcds(format!("bucket {}, row {}: {what}", bucket.name(), key.escape_ascii()))
                 })?;
             }
         }
@@ -286,21 +244,21 @@ impl SnapshotFile {
     /// Whether authentication is enabled in the file.
     ///
     /// # Errors
-    /// [`SnapshotFault`] if the file changes or cannot be read.
-    pub fn auth_enabled(&self) -> Result<bool, SnapshotFault> {
+    /// If the file changes or cannot be read.
+    pub fn auth_enabled(&self) -> Result<bool, Error> {
         Ok(self.database.get(Bucket::Auth.name().as_bytes(), record::AUTH_ENABLED)?.is_some_and(|v| v.as_ref() == [1]))
     }
 
     /// Visits the records of bucket `key` in order.
     ///
     /// # Errors
-    /// The visitor's error, or [`SnapshotFault`] if a record is invalid.
-    pub fn history<E: From<SnapshotFault>>(
+    /// The visitor's error, or [`Error`] if a record is invalid.
+    pub fn history<E: From<Error>>(
         &self,
         mut visit: impl FnMut(Position, bool, &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let Some(mut cursor) = self.database.bucket(b"key").map_err(SnapshotFault::from)? else { return Ok(()) };
-        while let Some((name, record)) = cursor.next_pair_ref().map_err(SnapshotFault::from)? {
+        let Some(mut cursor) = self.database.bucket(b"key")? else { return Ok(()) };
+        while let Some((name, record)) = cursor.next_pair_ref()? {
             let (at, tombstone) =
                 parse_position_key(name).ok_or_else(|| record_fault(name, "name is not a revision"))?;
             if !is_bump(record) {
@@ -314,8 +272,8 @@ impl SnapshotFile {
     /// All pairs of a small bucket in order; none if the bucket doesn't exist.
     ///
     /// # Errors
-    /// [`SnapshotFault`] if the file changes or cannot be read.
-    pub fn small(&self, bucket: Bucket) -> Result<Vec<(Bytes, Bytes)>, SnapshotFault> {
+    /// If the file changes or cannot be read.
+    pub fn small(&self, bucket: Bucket) -> Result<Vec<(Bytes, Bytes)>, Error> {
         let mut pairs = Vec::new();
         if let Some(mut cursor) = self.database.bucket(bucket.name().as_bytes())? {
             while let Some(pair) = cursor.next_pair()? {
@@ -329,7 +287,7 @@ impl SnapshotFile {
 /// A file with a valid structure whose hash is still being verified. See [`SnapshotFile::open_unproven`].
 pub struct UnverifiedSnapshot {
     file: SnapshotFile,
-    hashing: JoinHandle<Result<(), SnapshotFault>>,
+    hashing: JoinHandle<Result<(), Error>>,
 }
 
 impl UnverifiedSnapshot {
@@ -340,7 +298,7 @@ impl UnverifiedSnapshot {
 
     /// Waits for the hash and completes the checks. `history_read` means that the complete history has already been
     /// read in order without an error.
-    pub(crate) fn proven(self, history_read: bool) -> Result<SnapshotFile, SnapshotFault> {
+    pub(crate) fn proven(self, history_read: bool) -> Result<SnapshotFile, Error> {
         let Self { mut file, hashing } = self;
         join_hashing(hashing)?;
         if !history_read {
@@ -351,15 +309,15 @@ impl UnverifiedSnapshot {
     }
 }
 
-fn join_hashing(hashing: JoinHandle<Result<(), SnapshotFault>>) -> Result<(), SnapshotFault> {
+fn join_hashing(hashing: JoinHandle<Result<(), Error>>) -> Result<(), Error> {
     hashing.join().expect("hashing does not panic")
 }
 
 /// Returns the length of the database in a file of length `len`, and whether a hash follows that must be verified.
-fn body_of(len: u64, skip_hash_check: bool) -> Result<(u64, bool), SnapshotFault> {
+fn body_of(len: u64, skip_hash_check: bool) -> Result<(u64, bool), Error> {
     let hashed = len % 512 == HASH_LEN as u64;
     if !hashed && !skip_hash_check {
-        return Err(SnapshotFault::MissingHash);
+        return Err(Error::new(ErrorKind::SnapshotHash, "snapshot missing hash but --skip-hash-check=false"));
     }
     Ok((if hashed { len - HASH_LEN as u64 } else { len }, hashed && !skip_hash_check))
 }
@@ -385,11 +343,16 @@ pub(crate) fn is_bump(record: &[u8]) -> bool {
     record.is_empty()
 }
 
-fn record_fault(name: &[u8], what: &'static str) -> SnapshotFault {
-    SnapshotFault::Record { name: name.iter().map(|b| format!("{b:02x}")).collect(), what }
+pub(crate) fn not_etcds(what: impl std::fmt::Display) -> Error {
+    Error::new(ErrorKind::InvalidDatabase, format!("snapshot file is a bbolt database, but not etcd's: {what}"))
 }
 
-fn check_hash(file: &File, body: u64) -> io::Result<Result<(), SnapshotFault>> {
+fn record_fault(name: &[u8], what: &'static str) -> Error {
+    let name: String = name.iter().map(|b| format!("{b:02x}")).collect();
+    Error::new(ErrorKind::InvalidDatabase, format!("bucket key, record {name}: {what}"))
+}
+
+fn check_hash(file: &File, body: u64) -> io::Result<Result<(), Error>> {
     let mut hash = Sha256::new();
     let mut buffer = vec![0; READ_LEN];
     let mut at = 0;
@@ -402,7 +365,10 @@ fn check_hash(file: &File, body: u64) -> io::Result<Result<(), SnapshotFault>> {
     let mut expected = [0; HASH_LEN];
     file.read_exact_at(&mut expected, body)?;
     let got: [u8; HASH_LEN] = hash.finalize().into();
-    Ok(if expected == got { Ok(()) } else { Err(SnapshotFault::Hash { expected, got }) })
+    let mismatch = || {
+        Error::new(ErrorKind::SnapshotHash, format!("expected sha256 {}, got {}", go_bytes(&expected), go_bytes(&got)))
+    };
+    Ok(if expected == got { Ok(()) } else { Err(mismatch()) })
 }
 
 /// Formats bytes as Go does: `[1 2 3]`.
@@ -411,10 +377,10 @@ fn go_bytes(bytes: &[u8]) -> String {
 }
 
 /// Formats an I/O error as Go does: `open /x: no such file or directory`.
-fn go_io(verb: &str, path: &str, cause: &io::Error) -> String {
+fn go_io(verb: &str, path: impl std::fmt::Display, cause: &io::Error) -> Error {
     let text = cause.to_string();
     let text = text.split(" (os error").next().unwrap_or_default();
     let mut chars = text.chars();
     let lower: String = chars.next().map(|c| c.to_ascii_lowercase()).into_iter().chain(chars).collect();
-    format!("{verb} {path}: {lower}")
+    Error::new(ErrorKind::Io, format!("{verb} {path}: {lower}"))
 }

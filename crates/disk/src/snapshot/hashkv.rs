@@ -6,7 +6,8 @@ use bytes::Bytes;
 use eyrie_state::record::{self, META_COMPACT_FINISHED, META_COMPACT_SCHEDULED, parse_position_key, position_key};
 use eyrie_state::{Bucket, Position};
 
-use super::{SnapshotFault, SnapshotFile};
+use super::{SnapshotFile, not_etcds};
+use crate::{Error, ErrorKind};
 
 /// The `HashKV` response of a member that serves this file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,37 +20,23 @@ pub struct HashKv {
     pub compact_revision: i64,
 }
 
-/// Why the hash cannot be computed.
-#[derive(Debug, thiserror::Error)]
-pub enum HashFault {
-    /// See [`SnapshotFault`].
-    #[error(transparent)]
-    Snapshot(#[from] SnapshotFault),
-    /// The revision was compacted.
-    #[error("mvcc: required revision has been compacted")]
-    Compacted,
-    /// The revision is greater than the last one in the file.
-    #[error("mvcc: required revision is a future revision")]
-    Future,
-}
-
 impl SnapshotFile {
     /// The hash at `revision`, or at the last revision if it is 0.
     ///
     /// A scheduled compaction counts as finished, because a member that serves the file would finish it.
     ///
     /// # Errors
-    /// [`HashFault`] if the revision is out of range or a record is invalid.
-    pub fn hash_kv(&self, revision: i64) -> Result<HashKv, HashFault> {
+    /// If the revision is out of range or a record is invalid.
+    pub fn hash_kv(&self, revision: i64) -> Result<HashKv, Error> {
         let compact_revision = self.compact_revision()?;
         let mut current = compact_revision.max(1);
         if revision > 0 && revision <= compact_revision {
-            return Err(HashFault::Compacted);
+            return Err(Error::new(ErrorKind::InvalidInput, "mvcc: required revision has been compacted"));
         }
         let upto = if revision == 0 { i64::MAX } else { revision };
         let kept = self.kept(upto, compact_revision)?;
         let mut hash = crc32c::crc32c(b"key");
-        self.history::<SnapshotFault>(|at, tombstone, record| {
+        self.history::<Error>(|at, tombstone, record| {
             current = current.max(at.main);
             let dropped = at.main <= compact_revision && kept.binary_search(&at).is_err();
             if at.main <= upto && !dropped {
@@ -60,7 +47,7 @@ impl SnapshotFile {
             Ok(())
         })?;
         if revision > current {
-            return Err(HashFault::Future);
+            return Err(Error::new(ErrorKind::InvalidInput, "mvcc: required revision is a future revision"));
         }
         Ok(HashKv { hash, revision: upto.min(current), compact_revision })
     }
@@ -69,11 +56,11 @@ impl SnapshotFile {
     /// whether it is the live record of its key.
     ///
     /// # Errors
-    /// [`HashFault`] if a record is invalid.
-    pub fn hash_kv_of(&self, mut is_live: impl FnMut(Position, &[u8]) -> bool) -> Result<HashKv, HashFault> {
+    /// If a record is invalid.
+    pub fn hash_kv_of(&self, mut is_live: impl FnMut(Position, &[u8]) -> bool) -> Result<HashKv, Error> {
         let compact_revision = self.compact_revision()?;
         let (mut revision, mut hash, mut any) = (compact_revision.max(1), crc32c::crc32c(b"key"), false);
-        self.history::<SnapshotFault>(|at, tombstone, record| {
+        self.history::<Error>(|at, tombstone, record| {
             revision = revision.max(at.main);
             let is_live = is_live(at, record);
             any |= is_live;
@@ -91,13 +78,13 @@ impl SnapshotFile {
     /// The last compacted revision, or -1 if there was no compaction.
     ///
     /// # Errors
-    /// [`SnapshotFault`] if the stored revision is invalid.
-    pub fn compact_revision(&self) -> Result<i64, SnapshotFault> {
+    /// If the stored revision is invalid.
+    pub fn compact_revision(&self) -> Result<i64, Error> {
         compact_revision(&self.small(Bucket::Meta)?)
     }
 
     /// Positions of the records at or before the compaction that are still visible at `upto`.
-    fn kept(&self, upto: i64, compact_revision: i64) -> Result<Vec<Position>, SnapshotFault> {
+    fn kept(&self, upto: i64, compact_revision: i64) -> Result<Vec<Position>, Error> {
         if compact_revision <= 0 {
             return Ok(Vec::new());
         }
@@ -116,9 +103,9 @@ impl SnapshotFile {
         &self,
         upto: i64,
         counts: impl Fn(Position) -> bool,
-    ) -> Result<HashMap<Bytes, Option<Position>>, SnapshotFault> {
+    ) -> Result<HashMap<Bytes, Option<Position>>, Error> {
         let mut last: HashMap<Bytes, Option<Position>> = HashMap::new();
-        self.history::<SnapshotFault>(|at, tombstone, record| {
+        self.history::<Error>(|at, tombstone, record| {
             // A bump record has no key.
             let key = &record[record::view(record).unwrap_or_default().key];
             let now = (!tombstone).then_some(at);
@@ -134,13 +121,12 @@ impl SnapshotFile {
 }
 
 /// The last compacted revision in the rows of bucket `meta`, or -1.
-pub(super) fn compact_revision(meta: &[(Bytes, Bytes)]) -> Result<i64, SnapshotFault> {
+pub(super) fn compact_revision(meta: &[(Bytes, Bytes)]) -> Result<i64, Error> {
     let mut revision = -1;
     for (key, value) in meta {
         if key == META_COMPACT_FINISHED || key == META_COMPACT_SCHEDULED {
-            let (at, _) = parse_position_key(value).ok_or_else(|| {
-                SnapshotFault::Foreign(format!("meta {} is not a revision", String::from_utf8_lossy(key)))
-            })?;
+            let (at, _) = parse_position_key(value)
+                .ok_or_else(|| not_etcds(format!("meta {} is not a revision", String::from_utf8_lossy(key))))?;
             revision = revision.max(at.main);
         }
     }

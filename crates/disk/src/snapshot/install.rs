@@ -12,87 +12,44 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use bytes::Bytes;
 use eyrie_raft::{HardState, LogStart};
 use eyrie_state::record::{META_COMPACT_FINISHED, META_COMPACT_SCHEDULED, revision_bytes};
-use eyrie_state::{Bucket, LogIndex, Member, Position, TableFault, Term, member_json, member_key};
+use eyrie_state::{Bucket, LogIndex, Member, Position, Term, member_json, member_key};
 
+use super::SnapshotFile;
 use super::file::is_bump;
 use super::hashkv::compact_revision;
-use super::{SnapshotFault, SnapshotFile};
-use crate::datadir::{DataDir, DirError};
+use crate::datadir::DataDir;
 use crate::storage_version;
 use crate::tables::{Batch, ContentChecksum, Options, RedbTables, TablesBuilder, TemporaryTables};
-use crate::wal::{Wal, WalError, WalMeta, WalOptions};
+use crate::wal::{Wal, WalMeta, WalOptions};
+use crate::{Error, ErrorKind};
 
 /// Batches waiting to be written, beside the ones being read and written.
 const BATCHES_AHEAD: usize = 48;
-
-/// Why no data directory was created. A partly written one is marked unfinished.
-#[derive(Debug, thiserror::Error)]
-pub enum InstallError {
-    /// See [`SnapshotFault`].
-    #[error(transparent)]
-    Snapshot(#[from] SnapshotFault),
-    /// See [`DirError`].
-    #[error(transparent)]
-    Dir(#[from] DirError),
-    /// See [`TableFault`].
-    #[error("{0}. The new data directory is incomplete: delete it, and try again on a disk with enough space")]
-    Tables(#[from] TableFault),
-    /// The tables could not be built in advance.
-    #[error("{0}. Nothing was written to the data directory. Try again on a disk with enough space")]
-    Staging(#[source] TableFault),
-    /// See [`WalError`].
-    #[error(transparent)]
-    Wal(#[from] WalError),
-    /// The data read back differs from the data written.
-    #[error(
-        "the new tables differ from the source: {written} records with digest {written_digest:016x} were written, {read} \
-         with {read_digest:016x} were read back. The source was not changed. The new data directory is incomplete: \
-         check the disk, then try again on another one"
-    )]
-    ReadBackMismatch {
-        /// Records written.
-        written: u64,
-        /// Records read.
-        read: u64,
-        /// Checksums of the written and the read records.
-        written_digest: u64,
-        #[allow(missing_docs)]
-        read_digest: u64,
-    },
-    /// The bumped revision would overflow.
-    #[error("--bump-revision {by} raises revision {from} above the maximum")]
-    Bump {
-        /// Revision in the file.
-        from: i64,
-        /// The requested increment.
-        by: u64,
-    },
-}
 
 /// What a data directory is created from: a snapshot file, or live keys that were never in one.
 pub trait Content: Sync {
     /// Visits all records of history. Their positions must be strictly increasing.
     ///
     /// # Errors
-    /// The visitor's error, or [`InstallError::Snapshot`] if the content is invalid.
-    fn visit_history(&self, visit: &mut Visitor<'_>) -> Result<(), InstallError>;
+    /// The visitor's error, or [`ErrorKind::InvalidDatabase`] if the content is invalid.
+    fn visit_history(&self, visit: &mut Visitor<'_>) -> Result<(), Error>;
 
     /// The rows of a small bucket, in order.
     ///
     /// # Errors
-    /// [`SnapshotFault`] if they can't be read.
-    fn rows(&self, bucket: Bucket) -> Result<Vec<(Bytes, Bytes)>, SnapshotFault>;
+    /// If they can't be read.
+    fn rows(&self, bucket: Bucket) -> Result<Vec<(Bytes, Bytes)>, Error>;
 }
 
 /// Takes the position of a record, whether it is a tombstone, and its bytes.
-pub type Visitor<'a> = dyn FnMut(Position, bool, &[u8]) -> Result<(), InstallError> + 'a;
+pub type Visitor<'a> = dyn FnMut(Position, bool, &[u8]) -> Result<(), Error> + 'a;
 
 impl Content for SnapshotFile {
-    fn visit_history(&self, visit: &mut Visitor<'_>) -> Result<(), InstallError> {
+    fn visit_history(&self, visit: &mut Visitor<'_>) -> Result<(), Error> {
         self.history_in_order(visit)
     }
 
-    fn rows(&self, bucket: Bucket) -> Result<Vec<(Bytes, Bytes)>, SnapshotFault> {
+    fn rows(&self, bucket: Bucket) -> Result<Vec<(Bytes, Bytes)>, Error> {
         self.small(bucket)
     }
 }
@@ -133,12 +90,20 @@ pub(crate) fn load_tables(
     content: &impl Content,
     edits: &Edits,
     applied: (LogIndex, Term),
-) -> Result<Installed, InstallError> {
+) -> Result<Installed, Error> {
     let path = dir.tables_path();
-    let mut builder = TablesBuilder::create(&path)?;
-    let read = fill(&mut builder, content, edits)?;
-    builder.finish(applied)?;
-    read_back(&path, read)
+    let load = || {
+        let mut builder = TablesBuilder::create(&path)?;
+        let read = fill(&mut builder, content, edits)?;
+        builder.finish(applied)?;
+        read_back(&path, read)
+    };
+    load().map_err(left_incomplete)
+}
+
+/// Adds to a failure of the new tables what it means for their directory.
+fn left_incomplete(error: Error) -> Error {
+    if error.kind == ErrorKind::Tables { Error::new(ErrorKind::Incomplete, error.what) } else { error }
 }
 
 /// Complete, unnamed tables. Dropping them deletes the file.
@@ -155,31 +120,32 @@ impl StagedTables {
         file: &SnapshotFile,
         edits: &Edits,
         applied: (LogIndex, Term),
-    ) -> Result<Option<Self>, InstallError> {
-        let staging = |fault| match fault {
-            InstallError::Tables(fault) => InstallError::Staging(fault),
-            other => other,
+    ) -> Result<Option<Self>, Error> {
+        let load = || {
+            let Some(mut builder) = TablesBuilder::create_unnamed(beside)? else { return Ok(None) };
+            let read = fill(&mut builder, file, edits)?;
+            Ok(Some(Self { tables: builder.finish_unnamed(applied)?, read }))
         };
-        let Some(mut builder) = TablesBuilder::create_unnamed(beside).map_err(InstallError::Staging)? else {
-            return Ok(None);
-        };
-        let read = fill(&mut builder, file, edits).map_err(staging)?;
-        let tables = builder.finish_unnamed(applied).map_err(InstallError::Staging)?;
-        Ok(Some(Self { tables, read }))
+        load().map_err(|error: Error| match error.kind {
+            ErrorKind::Tables => error
+                .context("nothing was written to the data directory")
+                .advise("try again on a disk with enough space"),
+            _ => error,
+        })
     }
 
     /// Links them as the tables of `dir` and reads them back; `None` if linking fails.
-    pub(crate) fn install(self, dir: &DataDir) -> Result<Option<Installed>, InstallError> {
+    pub(crate) fn install(self, dir: &DataDir) -> Result<Option<Installed>, Error> {
         let path = dir.tables_path();
         match self.tables.name(&path) {
-            Ok(()) => read_back(&path, self.read).map(Some),
+            Ok(()) => read_back(&path, self.read).map(Some).map_err(left_incomplete),
             Err(_) => Ok(None),
         }
     }
 }
 
 /// Adds the content to the tables, changed by `edits`.
-fn fill(builder: &mut TablesBuilder, content: &impl Content, edits: &Edits) -> Result<HistorySummary, InstallError> {
+fn fill(builder: &mut TablesBuilder, content: &impl Content, edits: &Edits) -> Result<HistorySummary, Error> {
     let read = load_history(builder, content)?;
     for bucket in Bucket::ALL {
         match (bucket, &edits.members) {
@@ -206,24 +172,27 @@ fn fill(builder: &mut TablesBuilder, content: &impl Content, edits: &Edits) -> R
 }
 
 /// Opens the written tables as a member does, and compares their history with what was read.
-fn read_back(path: &Path, read: HistorySummary) -> Result<Installed, InstallError> {
+fn read_back(path: &Path, read: HistorySummary) -> Result<Installed, Error> {
     let written = read.checksum;
     // Every page is read once: a larger cache would only push them out of the processor's.
     let options = Options { cache_bytes: 1 << 20, ..Options::default() };
     let found = RedbTables::open(path, options)?.view().check_history()?;
     if written != found {
-        return Err(InstallError::ReadBackMismatch {
-            written: written.records,
-            read: found.records,
-            written_digest: written.sum,
-            read_digest: found.sum,
-        });
+        return Err(Error::new(
+            ErrorKind::Incomplete,
+            format!(
+                "the new tables differ from the source: {} records with digest {:016x} were written, {} with \
+                 {:016x} were read back",
+                written.records, written.sum, found.records, found.sum
+            ),
+        )
+        .advise("check the disk, then try again on another one"));
     }
     Ok(Installed { records: written.records, revision: read.newest })
 }
 
 /// Copies the history. Another thread reads and encodes the records; this one writes them.
-fn load_history(builder: &mut TablesBuilder, content: &impl Content) -> Result<HistorySummary, InstallError> {
+fn load_history(builder: &mut TablesBuilder, content: &impl Content) -> Result<HistorySummary, Error> {
     std::thread::scope(|scope| {
         let (sender, full_batches) = sync_channel::<Batch>(BATCHES_AHEAD);
         let (empty_sender, empty_receiver) = sync_channel::<Batch>(BATCHES_AHEAD + 2);
@@ -249,7 +218,7 @@ fn read_history(
     content: &impl Content,
     sender: &SyncSender<Batch>,
     empty: &Receiver<Batch>,
-) -> Result<HistorySummary, InstallError> {
+) -> Result<HistorySummary, Error> {
     let (mut read, mut batch, mut taken) = (HistorySummary::default(), Batch::default(), true);
     content.visit_history(&mut |at, tombstone, record| {
         if is_bump(record) {
@@ -271,14 +240,14 @@ fn read_history(
 }
 
 /// Creates the log after `start` and marks the directory as finished.
-pub(crate) fn finish(dir: &DataDir, start: &LogStart, hard_state: &HardState) -> Result<(), InstallError> {
+pub(crate) fn finish(dir: &DataDir, start: &LogStart, hard_state: &HardState) -> Result<(), Error> {
     let identity = dir.identity();
     let meta = WalMeta { cluster: identity.cluster.0, member: identity.member.0 };
     let mut wal = Wal::create(dir.wal_path(), meta, start, WalOptions::default())?;
     wal.append(&[], Some(hard_state))?;
     wal.sync()?;
     drop(wal);
-    Ok(dir.finish()?)
+    dir.finish()
 }
 
 /// The revision at which the tables must be compacted, if the content doesn't already record it.
@@ -287,19 +256,24 @@ fn scheduled_compaction(
     edits: &Edits,
     newest: i64,
     bumped_to: i64,
-) -> Result<Option<i64>, InstallError> {
+) -> Result<Option<i64>, Error> {
     let compacted = compact_revision(&content.rows(Bucket::Meta)?)?;
     let latest = newest.max(bumped_to).max(compacted).max(1);
     if edits.bump_revision > 0 {
         let bump = i64::try_from(edits.bump_revision).ok().and_then(|by| latest.checked_add(by));
-        return bump.map(Some).ok_or(InstallError::Bump { from: latest, by: edits.bump_revision });
+        return bump.map(Some).ok_or_else(|| {
+            Error::new(
+                ErrorKind::InvalidInput,
+                format!("--bump-revision {} raises revision {latest} above the maximum", edits.bump_revision),
+            )
+        });
     }
     // etcd's bump sets this mark. If it is missing, the raised revision must not be lost.
     Ok((bumped_to > newest && bumped_to > compacted).then_some(bumped_to))
 }
 
 /// Writes bucket `meta` with only the compaction marks. The rest belongs to the old cluster's log.
-fn put_marks(builder: &mut TablesBuilder, content: &impl Content, scheduled: Option<i64>) -> Result<(), InstallError> {
+fn put_marks(builder: &mut TablesBuilder, content: &impl Content, scheduled: Option<i64>) -> Result<(), Error> {
     for (key, value) in content.rows(Bucket::Meta)? {
         let replaced = scheduled.is_some() && key == META_COMPACT_SCHEDULED;
         if (key == META_COMPACT_SCHEDULED || key == META_COMPACT_FINISHED) && !replaced {

@@ -13,11 +13,12 @@ mod install;
 mod restore;
 mod source;
 
-pub use export::{Export, ExportFault};
-pub use file::{SnapshotFault, SnapshotFile, Status, UnverifiedSnapshot};
+pub use export::Export;
+pub(crate) use file::not_etcds;
+pub use file::{SnapshotFile, Status, UnverifiedSnapshot};
 pub use hash::hash_all;
-pub use hashkv::{HashFault, HashKv};
-pub use install::{Content, InstallError, Visitor};
+pub use hashkv::HashKv;
+pub use install::{Content, Visitor};
 pub(crate) use install::{Edits, finish, load_tables};
 pub use restore::{RestoreTarget, Restored, restore, restore_content, restore_unproven};
 pub use source::Source;

@@ -11,7 +11,8 @@ use eyrie_state::record::AUTH_ENABLED;
 use eyrie_state::{Bucket, LogIndex, Member, Term};
 
 use super::install::{Content, Edits, Installed, StagedTables, finish, load_tables};
-use super::{InstallError, SnapshotFile, UnverifiedSnapshot};
+use super::{SnapshotFile, UnverifiedSnapshot};
+use crate::Error;
 use crate::datadir::{DataDir, Identity};
 
 /// The first term of a new cluster, as in etcd.
@@ -50,8 +51,8 @@ pub struct Restored {
 /// start.
 ///
 /// # Errors
-/// [`InstallError`]; the data directory is then unchanged or marked unfinished.
-pub fn restore(file: &SnapshotFile, target: RestoreTarget<'_>) -> Result<Restored, InstallError> {
+/// The data directory is then unchanged or marked unfinished.
+pub fn restore(file: &SnapshotFile, target: RestoreTarget<'_>) -> Result<Restored, Error> {
     file.ensure_content()?;
     restore_content(file, target)
 }
@@ -59,8 +60,8 @@ pub fn restore(file: &SnapshotFile, target: RestoreTarget<'_>) -> Result<Restore
 /// Same as [`restore`], for any content.
 ///
 /// # Errors
-/// [`InstallError`]; the data directory is then unchanged or marked unfinished.
-pub fn restore_content(content: &impl Content, target: RestoreTarget<'_>) -> Result<Restored, InstallError> {
+/// The data directory is then unchanged or marked unfinished.
+pub fn restore_content(content: &impl Content, target: RestoreTarget<'_>) -> Result<Restored, Error> {
     let plan = Plan::new(content, &target)?;
     let dir = DataDir::create_for_restore(target.data_dir, target.wal_dir, target.identity)?;
     let installed = load_tables(&dir, content, &plan.edits, plan.applied())?;
@@ -71,8 +72,8 @@ pub fn restore_content(content: &impl Content, target: RestoreTarget<'_>) -> Res
 /// file; the data directory is created after all checks have succeeded.
 ///
 /// # Errors
-/// [`InstallError`], as for [`restore`]. A problem with the file takes precedence over other errors.
-pub fn restore_unproven(file: UnverifiedSnapshot, target: RestoreTarget<'_>) -> Result<Restored, InstallError> {
+/// [`Error`], as for [`restore`]. A problem with the file takes precedence over other errors.
+pub fn restore_unproven(file: UnverifiedSnapshot, target: RestoreTarget<'_>) -> Result<Restored, Error> {
     DataDir::may_restore(target.data_dir, target.wal_dir)?;
     let plan = Plan::new(file.file(), &target)?;
     let staged = StagedTables::load(beside(target.data_dir), file.file(), &plan.edits, plan.applied());
@@ -98,7 +99,7 @@ struct Plan {
 }
 
 impl Plan {
-    fn new(content: &impl Content, target: &RestoreTarget<'_>) -> Result<Self, InstallError> {
+    fn new(content: &impl Content, target: &RestoreTarget<'_>) -> Result<Self, Error> {
         let mut voters: Vec<u64> = target.members.iter().map(|member| member.id.0).collect();
         voters.sort_unstable();
         let start = LogStart {
@@ -116,7 +117,7 @@ impl Plan {
         (LogIndex(self.start.index), Term(self.start.term))
     }
 
-    fn finish(self, dir: &DataDir, installed: Installed) -> Result<Restored, InstallError> {
+    fn finish(self, dir: &DataDir, installed: Installed) -> Result<Restored, Error> {
         let Self { start, auth_enabled, .. } = self;
         finish(dir, &start, &HardState { term: start.term, vote: 0, commit: start.index })?;
         Ok(Restored { records: installed.records, revision: installed.revision, auth_enabled })

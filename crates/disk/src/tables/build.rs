@@ -22,8 +22,8 @@ use crate::atomic;
 const CHUNK_BYTES: usize = 256 << 10;
 /// Every so many transactions one is durable, because redb keeps a list of all pages since the last such one in memory.
 const CHUNKS_PER_SYNC: u64 = 1024;
-/// Bytes per transaction for a copy made while the tables are in use.
-const THROTTLED_CHUNK_BYTES: usize = 2 << 20;
+/// Bytes per transaction for a copy made while the tables are in use. A sync of the log can wait for as many.
+const THROTTLED_CHUNK_BYTES: usize = 1 << 20;
 /// redb writes the pages in its cache in any order. Those of a small one can be joined again.
 const BUILD_CACHE_BYTES: usize = 1 << 20;
 
@@ -218,7 +218,7 @@ impl TablesBuilder {
         self.finish_tables(applied)?;
         self.store.close()?;
         let Some(file) = self.unnamed else { return Err(io_fault(&self.path, "this file has a name")) };
-        file.sync_all().map_err(|e| io_fault(&self.path, e))?;
+        file.sync_all().map_err(atomic::sync_failed).map_err(|e| io_fault(&self.path, e))?;
         Ok(TemporaryTables(file))
     }
 

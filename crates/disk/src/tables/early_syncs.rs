@@ -24,7 +24,11 @@ impl EarlySyncs {
         if self.unsynced >= SYNC_BYTES && self.running.as_ref().is_none_or(thread::JoinHandle::is_finished) {
             self.wait()?;
             let file = self.file.clone();
-            self.running = Some(thread::Builder::new().name("tables-sync".into()).spawn(move || file.sync_data())?);
+            self.running = Some(
+                thread::Builder::new()
+                    .name("tables-sync".into())
+                    .spawn(move || file.sync_data().map_err(crate::atomic::sync_failed))?,
+            );
             self.unsynced = 0;
         }
         Ok(())

@@ -132,7 +132,7 @@ impl StorageBackend for FileStorage {
     fn sync_data(&self) -> io::Result<()> {
         self.write_pending()?;
         self.pending.iter().try_for_each(|pending| pending.lock().syncs.wait())?;
-        self.file.sync_data()
+        self.file.sync_data().map_err(crate::atomic::sync_failed)
     }
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let Some(pending) = &self.pending else { return self.write_now(offset, data) };

@@ -170,11 +170,11 @@ fn fill(path: &Path, len: u64, command: Option<&PreallocCommand>) -> io::Result<
             return Err(io::ErrorKind::Interrupted.into());
         }
         if at.is_multiple_of(ZEROS_PER_SYNC) && !command.skip_pauses.load(Ordering::Relaxed) {
-            file.sync_data()?;
+            file.sync_data().map_err(atomic::sync_failed)?;
             thread::sleep(PAUSE);
         }
     }
-    file.sync_all()?;
+    file.sync_all().map_err(atomic::sync_failed)?;
     Ok(file)
 }
 

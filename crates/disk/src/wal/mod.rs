@@ -9,7 +9,6 @@
 //! keep.
 
 mod allocator;
-mod error;
 mod format;
 mod recover;
 mod segment_head;
@@ -23,17 +22,15 @@ use std::{
 
 use eyrie_raft::{Entry, HardState, LogStart};
 
+pub use self::recover::{Recovered, TornTail};
 use self::{
     allocator::{SegmentAllocator, is_no_space},
     format::{ALIGN, Encoder, HEADER_LEN, RECORD_HEADER_LEN},
     recover::SegmentFile,
     segment_head::{HARD_STATE_LEN, SegmentHead, log_start_len, name_segment},
 };
-pub use self::{
-    error::{LogTableMismatch, WalError},
-    recover::{Recovered, TornTail},
-};
 use crate::atomic;
+use crate::{Error, ErrorKind};
 
 /// Minimum segment size, even if space is short.
 pub const SEGMENT_BYTES_MIN: u64 = 1 << 20;
@@ -98,11 +95,12 @@ impl Wal {
     /// Creates a log that begins after `start`; durable when it returns. The directory must not contain a log.
     ///
     /// # Errors
-    /// [`WalError::Exists`], [`WalError::NoSpace`], [`WalError::Io`].
-    pub fn create(dir: &Path, meta: WalMeta, start: &LogStart, options: WalOptions) -> Result<Self, WalError> {
-        atomic::create_dir(dir).map_err(WalError::io("create", dir))?;
+    /// [`ErrorKind::WrongDirectory`], [`ErrorKind::NoSpace`], [`ErrorKind::Io`].
+    pub fn create(dir: &Path, meta: WalMeta, start: &LogStart, options: WalOptions) -> Result<Self, Error> {
+        atomic::create_dir(dir).map_err(Error::io("create", dir))?;
         if !recover::list(dir)?.is_empty() {
-            return Err(WalError::Exists { dir: dir.display().to_string() });
+            return Err(Error::new(ErrorKind::WrongDirectory, format!("{} already contains a log", dir.display()))
+                .advise("choose an empty directory"));
         }
         let want = segment_bytes(options);
         let head = SegmentHead {
@@ -142,25 +140,25 @@ impl Wal {
     /// Opens and replays a log. A torn write at its end is removed, durably when this returns.
     ///
     /// # Errors
-    /// [`WalError::Damaged`], [`WalError::Missing`], [`WalError::Newer`] and [`WalError::Foreign`], each before
-    /// anything was changed; [`WalError::Io`].
-    pub fn open(dir: &Path, meta: WalMeta, options: WalOptions) -> Result<(Self, Recovered), WalError> {
+    /// [`ErrorKind::LogDamaged`], [`ErrorKind::LogMissing`], [`ErrorKind::NewerFormat`] and [`ErrorKind::ForeignLog`], each before
+    /// anything was changed; [`ErrorKind::Io`].
+    pub fn open(dir: &Path, meta: WalMeta, options: WalOptions) -> Result<(Self, Recovered), Error> {
         let segments = recover::list(dir)?;
         let Some(last) = segments.last() else {
-            return Err(WalError::Missing { dir: dir.display().to_string() });
+            return Err(Error::new(ErrorKind::LogMissing, format!("the log in {} is missing", dir.display())));
         };
         let (recovered, end) = recover::replay(&segments, meta)?;
         let file =
-            fs::OpenOptions::new().read(true).write(true).open(&last.path).map_err(WalError::io("open", &last.path))?;
+            fs::OpenOptions::new().read(true).write(true).open(&last.path).map_err(Error::io("open", &last.path))?;
         let next = dir.join(allocator::NEXT);
-        atomic::remove(&next).map_err(WalError::io("remove", &next))?;
+        atomic::remove(&next).map_err(Error::io("remove", &next))?;
         if let Some(torn_end) = end.torn_end {
             let zeros = vec![0; (torn_end - end.offset) as usize];
             file.write_all_at(&zeros, end.offset)
-                .map_err(WalError::io("remove the incomplete write at the end of", &last.path))?;
+                .map_err(Error::io("remove the incomplete write at the end of", &last.path))?;
         }
         // What was read may still be only in the page cache; it must be durable before other members rely on it.
-        file.sync_all().map_err(WalError::io("sync", &last.path))?;
+        file.sync_all().map_err(atomic::sync_failed).map_err(Error::io("write to", &last.path))?;
         let mut wal = Self {
             dir: dir.to_path_buf(),
             meta,
@@ -187,11 +185,11 @@ impl Wal {
     /// Entries must be contiguous. The first may have an existing index: that entry and all later ones are replaced.
     ///
     /// # Errors
-    /// [`WalError::NoSpace`]: nothing was written, retry later. [`WalError::Io`] poisons the handle.
+    /// [`ErrorKind::NoSpace`]: nothing was written, retry later. [`ErrorKind::Io`] poisons the handle.
     ///
     /// # Panics
     /// If the entries leave a gap: such a bug in the caller must not reach the disk.
-    pub fn append(&mut self, entries: &[Entry], hard_state: Option<&HardState>) -> Result<(), WalError> {
+    pub fn append(&mut self, entries: &[Entry], hard_state: Option<&HardState>) -> Result<(), Error> {
         self.check_usable()?;
         self.assert_no_hole(entries);
         if entries.is_empty() && hard_state.is_none() {
@@ -221,8 +219,8 @@ impl Wal {
     /// proposing.
     ///
     /// # Errors
-    /// [`WalError::NoSpace`]: retry later. [`WalError::Io`].
-    pub fn reserve(&mut self, data_bytes: u64, entries: u64) -> Result<(), WalError> {
+    /// [`ErrorKind::NoSpace`]: retry later. [`ErrorKind::Io`].
+    pub fn reserve(&mut self, data_bytes: u64, entries: u64) -> Result<(), Error> {
         self.check_usable()?;
         self.make_room(Self::bytes_needed(data_bytes, entries))
     }
@@ -241,15 +239,15 @@ impl Wal {
     /// Makes everything appended so far durable.
     ///
     /// # Errors
-    /// [`WalError::Io`]: a failed sync is final, the handle stays poisoned.
-    pub fn sync(&mut self) -> Result<(), WalError> {
+    /// [`ErrorKind::Io`]: a failed sync is final, the handle stays poisoned.
+    pub fn sync(&mut self) -> Result<(), Error> {
         self.check_usable()?;
         if self.synced == self.offset {
             return Ok(());
         }
-        if let Err(source) = self.file.sync_data() {
+        if let Err(source) = self.file.sync_data().map_err(atomic::sync_failed) {
             self.poisoned = true;
-            return Err(WalError::Io { doing: "sync", file: self.current().path.display().to_string(), source });
+            return Err(Error::io("write to", &self.current().path)(source));
         }
         self.synced = self.offset;
         Ok(())
@@ -261,7 +259,7 @@ impl Wal {
     ///
     /// # Errors
     /// Same as [`Wal::append`].
-    pub fn write_sync_marker(&mut self) -> Result<(), WalError> {
+    pub fn write_sync_marker(&mut self) -> Result<(), Error> {
         self.check_usable()?;
         let len = (RECORD_HEADER_LEN + ALIGN) as u64;
         if self.proven >= self.synced || self.synced != self.offset || self.room_bytes() < len {
@@ -280,7 +278,7 @@ impl Wal {
     ///
     /// # Errors
     /// Same as [`Wal::append`] and [`Wal::sync`].
-    pub fn release_before(&mut self, start: &LogStart) -> Result<(), WalError> {
+    pub fn release_before(&mut self, start: &LogStart) -> Result<(), Error> {
         self.check_usable()?;
         if start.index <= self.start.index {
             return Ok(());
@@ -299,8 +297,8 @@ impl Wal {
     /// segment.
     ///
     /// # Errors
-    /// Same as [`Wal::append`]; after [`WalError::NoSpace`] the log is unchanged.
-    pub fn restart_after(&mut self, start: &LogStart, hard_state: HardState) -> Result<(), WalError> {
+    /// Same as [`Wal::append`]; after [`ErrorKind::NoSpace`] the log is unchanged.
+    pub fn restart_after(&mut self, start: &LogStart, hard_state: HardState) -> Result<(), Error> {
         self.check_usable()?;
         let before = (self.start.clone(), self.hard_state, self.next_index);
         (self.start, self.hard_state, self.next_index) = (start.clone(), hard_state, start.index + 1);
@@ -315,7 +313,7 @@ impl Wal {
     ///
     /// # Errors
     /// Same as [`Wal::append`].
-    pub fn rotate(&mut self) -> Result<(), WalError> {
+    pub fn rotate(&mut self) -> Result<(), Error> {
         self.check_usable()?;
         self.next_segment(0)
     }
@@ -335,22 +333,26 @@ impl Wal {
         &self.start
     }
 
-    fn drop_oldest(&mut self, count: usize) -> Result<(), WalError> {
+    fn drop_oldest(&mut self, count: usize) -> Result<(), Error> {
         if count == 0 {
             return Ok(());
         }
         for old in self.segments.drain(..count) {
-            fs::remove_file(&old.path).map_err(WalError::io("remove", &old.path))?;
+            fs::remove_file(&old.path).map_err(Error::io("remove", &old.path))?;
         }
-        atomic::sync_dir(&self.dir).map_err(WalError::io("sync", &self.dir))
+        atomic::sync_dir(&self.dir).map_err(Error::io("remove segments from", &self.dir))
     }
 
     fn current(&self) -> &SegmentFile {
         &self.segments[self.segments.len() - 1]
     }
 
-    fn check_usable(&self) -> Result<(), WalError> {
-        if self.poisoned { Err(WalError::Poisoned) } else { Ok(()) }
+    fn check_usable(&self) -> Result<(), Error> {
+        if self.poisoned {
+            Err(Error::new(ErrorKind::Poisoned, "an earlier write to the log failed, so it accepts no more writes"))
+        } else {
+            Ok(())
+        }
     }
 
     fn assert_no_hole(&self, entries: &[Entry]) {
@@ -368,7 +370,7 @@ impl Wal {
     }
 
     /// Appends the records that `fill` encodes to the last segment, which must have room for them.
-    fn write(&mut self, fill: impl FnOnce(&mut Encoder<'_>)) -> Result<(), WalError> {
+    fn write(&mut self, fill: impl FnOnce(&mut Encoder<'_>)) -> Result<(), Error> {
         self.buffer.clear();
         let mut encoder = Encoder::new(&mut self.buffer, self.salt, self.previous, self.synced as u32);
         fill(&mut encoder);
@@ -389,24 +391,24 @@ impl Wal {
 
     /// Handles a failed write into preallocated space. "No space" is possible here only on file systems that don't
     /// reserve; the written part is then zeroed again, which needs no space. Every other error is final.
-    fn undo_write(&mut self, source: io::Error, need: u64) -> WalError {
+    fn undo_write(&mut self, source: io::Error, need: u64) -> Error {
         let (offset, len) = (self.offset, self.current().len);
         let undo =
             || self.file.set_len(offset).and_then(|()| self.file.set_len(len)).and_then(|()| self.file.sync_all());
         if is_no_space(&source) && undo().is_ok() {
             self.synced = offset;
-            return WalError::NoSpace { dir: self.dir.display().to_string(), need };
+            return no_space(&self.dir, need);
         }
         self.poisoned = true;
-        WalError::Io { doing: "write to", file: self.current().path.display().to_string(), source }
+        Error::io("write to", &self.current().path)(source)
     }
 
-    fn make_room(&mut self, need: u64) -> Result<(), WalError> {
+    fn make_room(&mut self, need: u64) -> Result<(), Error> {
         if need <= self.room_bytes() { Ok(()) } else { self.next_segment(need) }
     }
 
     /// Ends the last segment and starts one with room for `need` bytes.
-    fn next_segment(&mut self, need: u64) -> Result<(), WalError> {
+    fn next_segment(&mut self, need: u64) -> Result<(), Error> {
         let sequence = self.current().sequence + 1;
         let head = SegmentHead {
             meta: self.meta,
@@ -418,7 +420,7 @@ impl Wal {
         };
         let total = need + head.len();
         if total > SEGMENT_BYTES_MAX {
-            return Err(WalError::NoSpace { dir: self.dir.display().to_string(), need: total });
+            return Err(no_space(&self.dir, total));
         }
         let allocated =
             self.allocator.take(total).map_err(|e| no_space_or(e, &self.dir, "create a segment in", total))?;
@@ -455,7 +457,10 @@ fn segment_bytes(options: WalOptions) -> u64 {
     options.segment_bytes.clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
 }
 
-fn no_space_or(source: io::Error, dir: &Path, doing: &'static str, need: u64) -> WalError {
-    let file = dir.display().to_string();
-    if is_no_space(&source) { WalError::NoSpace { dir: file, need } } else { WalError::Io { doing, file, source } }
+fn no_space_or(source: io::Error, dir: &Path, doing: &'static str, need: u64) -> Error {
+    if is_no_space(&source) { no_space(dir, need) } else { Error::io(doing, dir)(source) }
+}
+
+fn no_space(dir: &Path, need: u64) -> Error {
+    Error::new(ErrorKind::NoSpace, format!("no space left for the log in {}: {need} bytes are needed", dir.display()))
 }

@@ -11,9 +11,10 @@ use std::{
 use eyrie_raft::{Entry, HardState, LogStart};
 
 use super::{
-    LogTableMismatch, SEGMENT_BYTES_MAX, WalError, WalMeta,
+    SEGMENT_BYTES_MAX, WalMeta,
     format::{self, ALIGN, HEADER_LEN, HeaderFault, Record, SegmentHeader},
 };
+use crate::{Error, ErrorKind, error::RESTORE};
 
 /// Maximum number of bytes checksummed by [`find_proof`], so that crafted data cannot stall a start.
 const PROOF_BYTES_MAX: u64 = 4 << 30;
@@ -41,13 +42,27 @@ impl Recovered {
     /// log, and lack none that the log has released. Detects a deleted newest segment, and tables older than the log.
     ///
     /// # Errors
-    /// [`LogTableMismatch`] says what is missing and what to do.
-    pub fn must_meet(&self, applied: u64) -> Result<(), LogTableMismatch> {
+    /// [`Error`] says what is missing and what to do.
+    pub fn must_meet(&self, applied: u64) -> Result<(), Error> {
         if applied < self.start.index {
-            return Err(LogTableMismatch::TablesBehind { applied, start: self.start.index });
+            return Err(Error::new(
+                ErrorKind::LogMismatch,
+                format!(
+                    "the tables end at entry {applied}, but the log begins after entry {}: the tables are older \
+                     than the log",
+                    self.start.index
+                ),
+            )
+            .advise(format!("restore the tables.redb that belongs to this log, or {RESTORE}")));
         }
         if applied > self.last_index() {
-            return Err(LogTableMismatch::LogBehind { applied, last: self.last_index() });
+            return Err(Error::new(
+                ErrorKind::LogMismatch,
+                format!(
+                    "the tables end at entry {applied}, but the log ends at entry {}: its newest part is missing",
+                    self.last_index()
+                ),
+            ));
         }
         Ok(())
     }
@@ -88,17 +103,17 @@ pub(super) struct End {
 }
 
 /// Lists the segments of a directory in order.
-pub(super) fn list(dir: &Path) -> Result<Vec<SegmentFile>, WalError> {
+pub(super) fn list(dir: &Path) -> Result<Vec<SegmentFile>, Error> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(dir).map_err(WalError::io("read", dir))? {
-        let path = entry.map_err(WalError::io("read", dir))?.path();
+    for entry in fs::read_dir(dir).map_err(Error::io("read", dir))? {
+        let path = entry.map_err(Error::io("read", dir))?.path();
         if path.extension().is_none_or(|x| x != "wal") {
             continue;
         }
         let Some((sequence, first_index)) = path.file_stem().and_then(|s| s.to_str()).and_then(parse_name) else {
             return Err(damaged(&path, 0, "its name is not that of a log segment"));
         };
-        let len = fs::metadata(&path).map_err(WalError::io("read", &path))?.len();
+        let len = fs::metadata(&path).map_err(Error::io("read", &path))?.len();
         found.push(SegmentFile { path, sequence, first_index, len });
     }
     found.sort_by_key(|s| s.sequence);
@@ -115,7 +130,7 @@ pub(super) fn list(dir: &Path) -> Result<Vec<SegmentFile>, WalError> {
 }
 
 /// Replays all segments.
-pub(super) fn replay(segments: &[SegmentFile], meta: WalMeta) -> Result<(Recovered, End), WalError> {
+pub(super) fn replay(segments: &[SegmentFile], meta: WalMeta) -> Result<(Recovered, End), Error> {
     let mut log = Replay::default();
     let mut end = End { offset: 0, previous: 0, salt: 0, torn_end: None };
     for (i, segment) in segments.iter().enumerate() {
@@ -146,7 +161,7 @@ struct Replay {
 }
 
 impl Replay {
-    fn segment(&mut self, file: &SegmentFile, bytes: &[u8], header_crc: u32, last: bool) -> Result<End, WalError> {
+    fn segment(&mut self, file: &SegmentFile, bytes: &[u8], header_crc: u32, last: bool) -> Result<End, Error> {
         let head_end = SegmentHeader::decode(bytes).map_or(HEADER_LEN, |(h, _)| h.head_end as usize);
         let (mut offset, mut previous) = (HEADER_LEN, header_crc);
         let fault = loop {
@@ -251,7 +266,7 @@ impl Replay {
         state
     }
 
-    fn finish(self, last: &SegmentFile, offset: u64) -> Result<Recovered, WalError> {
+    fn finish(self, last: &SegmentFile, offset: u64) -> Result<Recovered, Error> {
         let expected = self.start.index + 1;
         if self.base > expected {
             let what = format!("entries {expected} to {} are missing: an older segment was deleted", self.base - 1);
@@ -289,7 +304,7 @@ fn find_proof(bytes: &[u8], broken: usize, salt: u32) -> Option<String> {
     None
 }
 
-fn read(segment: &SegmentFile) -> Result<Vec<u8>, WalError> {
+fn read(segment: &SegmentFile) -> Result<Vec<u8>, Error> {
     if segment.len > SEGMENT_BYTES_MAX {
         return Err(damaged(
             &segment.path,
@@ -300,25 +315,34 @@ fn read(segment: &SegmentFile) -> Result<Vec<u8>, WalError> {
     let mut bytes = Vec::with_capacity(segment.len as usize + 1);
     File::open(&segment.path)
         .and_then(|f| f.take(SEGMENT_BYTES_MAX).read_to_end(&mut bytes))
-        .map_err(WalError::io("read", &segment.path))?;
+        .map_err(Error::io("read", &segment.path))?;
     Ok(bytes)
 }
 
-fn check_header(file: &SegmentFile, bytes: &[u8], meta: WalMeta, previous: Option<u32>) -> Result<u32, WalError> {
+fn check_header(file: &SegmentFile, bytes: &[u8], meta: WalMeta, previous: Option<u32>) -> Result<u32, Error> {
     let (header, crc) = SegmentHeader::decode(bytes).map_err(|fault| match fault {
         HeaderFault::NotAWal => damaged(&file.path, 0, "the file is not a log segment"),
-        HeaderFault::Newer(version) => WalError::Newer { file: file.path.display().to_string(), version },
+        HeaderFault::Newer(version) => Error::new(
+            ErrorKind::NewerFormat,
+            format!("log segment {} was written by a newer release of Eyrie (format {version})", file.path.display()),
+        ),
         HeaderFault::Checksum => damaged(&file.path, 0, "the header's checksum does not match"),
     })?;
     if (header.sequence, header.first_index) != (file.sequence, file.first_index) {
         return Err(damaged(&file.path, 16, "the file was renamed: its header does not match its name"));
     }
     if (header.cluster, header.member) != (meta.cluster, meta.member) {
-        return Err(WalError::Foreign {
-            file: file.path.display().to_string(),
-            found: format!("cluster {:x} member {:x}", header.cluster, header.member),
-            expected: format!("cluster {:x} member {:x}", meta.cluster, meta.member),
-        });
+        return Err(Error::new(
+            ErrorKind::ForeignLog,
+            format!(
+                "log segment {} belongs to cluster {:x} member {:x}, but this is cluster {:x} member {:x}",
+                file.path.display(),
+                header.cluster,
+                header.member,
+                meta.cluster,
+                meta.member
+            ),
+        ));
     }
     if u64::from(header.file_len) != bytes.len() as u64 {
         let what = format!("the file has {} bytes, but was created with {}", bytes.len(), header.file_len);
@@ -338,6 +362,6 @@ fn parse_name(stem: &str) -> Option<(u64, u64)> {
     Some((u64::from_str_radix(a, 16).ok()?, u64::from_str_radix(b, 16).ok()?))
 }
 
-pub(super) fn damaged(path: &Path, offset: usize, what: impl Into<String>) -> WalError {
-    WalError::Damaged { file: path.display().to_string(), offset: offset as u64, what: what.into() }
+pub(super) fn damaged(path: &Path, offset: usize, what: impl std::fmt::Display) -> Error {
+    Error::new(ErrorKind::LogDamaged, format!("log segment {} is damaged at offset {offset}: {what}", path.display()))
 }

@@ -5,10 +5,11 @@ use std::{fs::File, os::unix::fs::FileExt, path::Path};
 use eyrie_raft::{HardState, LogStart};
 
 use super::{
-    WalError, WalMeta, allocator,
+    WalMeta, allocator,
     format::{self, ALIGN, Encoder, HEADER_LEN, RECORD_HEADER_LEN, SegmentHeader},
     recover::SegmentFile,
 };
+use crate::Error;
 use crate::atomic;
 
 /// Length of a hard state record.
@@ -65,15 +66,15 @@ pub(super) fn name_segment(
     dir: &Path,
     allocated: allocator::PreallocatedSegment,
     head: &SegmentHead,
-) -> Result<(File, SegmentFile, u32, u32), WalError> {
+) -> Result<(File, SegmentFile, u32, u32), Error> {
     let bytes = head.encode(allocated.len);
     let path = dir.join(format!("{:016x}-{:016x}.wal", head.sequence, head.next_index));
     allocated
         .file
         .write_all_at(&bytes, 0)
-        .and_then(|()| allocated.file.sync_data())
+        .and_then(|()| allocated.file.sync_data().map_err(atomic::sync_failed))
         .and_then(|()| atomic::rename(&allocated.path, &path))
-        .map_err(WalError::io("begin", &path))?;
+        .map_err(Error::io("begin", &path))?;
     let segment = SegmentFile { path, sequence: head.sequence, first_index: head.next_index, len: allocated.len };
     let (salt, last) = SegmentHead::crcs(&bytes);
     Ok((allocated.file, segment, salt, last))

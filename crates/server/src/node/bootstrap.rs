@@ -110,9 +110,9 @@ pub(super) fn create_data_dir(
     tables.flush().map_err(Fatal::tables)?;
     drop(tables);
     let founded = Identity { cluster: dir.identity().cluster, member: dir.identity().member };
-    let mut wal = Wal::create(dir.wal_path(), wal_meta(founded), start, WalOptions::default()).map_err(Fatal::wal)?;
+    let mut wal = Wal::create(dir.wal_path(), wal_meta(founded), start, WalOptions::default())?;
     let hard_state = HardState { term: start.term, vote: 0, commit: start.index };
-    wal.append(&[], Some(&hard_state)).and_then(|()| wal.sync()).map_err(Fatal::wal)?;
+    wal.append(&[], Some(&hard_state)).and_then(|()| wal.sync())?;
     drop(wal);
     dir.finish()?;
     Ok(dir)

@@ -94,5 +94,5 @@ fn forget_changes(recovered: &mut Recovered, wal: &mut Wal, applied: u64) -> Res
         entry.kind = EntryKind::Normal;
         entry.data = bytes::Bytes::new();
     }
-    wal.append(&recovered.entries[first..], Some(&recovered.hard_state)).and_then(|()| wal.sync()).map_err(Fatal::wal)
+    wal.append(&recovered.entries[first..], Some(&recovered.hard_state)).and_then(|()| wal.sync()).map_err(Fatal::Disk)
 }

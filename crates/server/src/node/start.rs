@@ -93,7 +93,7 @@ fn open_and_run(config: &Config, tls: Option<PeerTls>, begun: Instant) -> Result
     let members: Vec<Member> = state.members().cloned().collect();
     bootstrap::refuse_the_wrong_directory(&members, state.removed_members(), &dir, config)?;
     let (applied, applied_term) = state.applied();
-    recovered.must_meet(applied.0).map_err(Fatal::LogTableMismatch)?;
+    recovered.must_meet(applied.0)?;
     let seed = chance();
     let election_ticks = ticks(config.election_timeout, config.heartbeat_interval);
     let timing = RaftTiming { election_ticks, heartbeat_ticks: 1, seed };
@@ -155,7 +155,7 @@ fn open_dir(config: &Config, tls: Option<&PeerTls>) -> Result<DataDir, Fatal> {
 }
 
 fn open_wal(dir: &DataDir, identity: Identity) -> Result<(Wal, Recovered), Fatal> {
-    let (wal, recovered) = Wal::open(dir.wal_path(), wal_meta(identity), WalOptions::default()).map_err(Fatal::wal)?;
+    let (wal, recovered) = Wal::open(dir.wal_path(), wal_meta(identity), WalOptions::default())?;
     if let Some(torn) = &recovered.torn {
         let (file, offset, bytes, why) = (torn.file.display().to_string(), torn.offset, torn.bytes, torn.why);
         log_warn!(

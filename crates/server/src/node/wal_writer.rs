@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use eyrie_disk::wal::{Wal, WalError};
+use eyrie_disk::wal::Wal;
 use eyrie_raft::driver::LogStatus;
 use eyrie_raft::{Entry, HardState, LogStart};
 use parking_lot::{Condvar, Mutex};
@@ -58,7 +58,7 @@ struct Executor {
     fsync: bool,
     requested: VecDeque<WalCommand>,
     /// A write waits for room: when it is retried, and why.
-    blocked: Option<(Instant, WalError)>,
+    blocked: Option<(Instant, eyrie_disk::Error)>,
 }
 
 struct WalThread {
@@ -72,7 +72,7 @@ struct Queue {
     requested: Mutex<VecDeque<WalCommand>>,
     added: Condvar,
     /// What was not taken yet.
-    status: Mutex<Option<Result<LogStatus, WalError>>>,
+    status: Mutex<Option<Result<LogStatus, eyrie_disk::Error>>>,
     /// Finish everything and end. A write that waits for room fails then.
     stop: AtomicBool,
     /// The thread has ended without a panic.
@@ -106,7 +106,7 @@ impl WalWriter {
     /// The log cannot be written.
     pub(super) fn poll(&mut self) -> Result<Option<LogStatus>, Fatal> {
         match &mut self.backend {
-            WalBackend::Inline(executor) => executor.run().map_err(Fatal::wal),
+            WalBackend::Inline(executor) => executor.run().map_err(Fatal::Disk),
             WalBackend::Thread(thread) => thread.poll(),
             WalBackend::Failed => Err(Fatal::panicked("wal")),
         }
@@ -180,7 +180,7 @@ impl WalWriter {
     pub(super) fn close(&mut self) -> Result<(), Fatal> {
         self.stop_thread()?;
         let WalBackend::Inline(executor) = &mut self.backend else { return Err(Fatal::panicked("wal")) };
-        executor.finish().and_then(|_| executor.wal.sync()).map_err(Fatal::wal)
+        executor.finish().and_then(|_| executor.wal.sync()).map_err(Fatal::Disk)
     }
 }
 
@@ -217,10 +217,10 @@ impl Queue {
     }
 
     fn take_status(&self) -> Result<Option<LogStatus>, Fatal> {
-        self.status.lock().take().transpose().map_err(Fatal::wal)
+        self.status.lock().take().transpose().map_err(Fatal::Disk)
     }
 
-    fn report(&self, done: Result<Option<LogStatus>, WalError>) {
+    fn report(&self, done: Result<Option<LogStatus>, eyrie_disk::Error>) {
         let Some(newer) = done.transpose() else { return };
         let mut status = self.status.lock();
         *status = Some(match (status.take(), newer) {
@@ -270,7 +270,7 @@ impl Queue {
 impl Executor {
     /// Executes all requests, with one sync for all writes. A write that finds the disk full stays, with what follows it.
     /// Returns `None` if there was nothing to do.
-    fn run(&mut self) -> Result<Option<LogStatus>, WalError> {
+    fn run(&mut self) -> Result<Option<LogStatus>, eyrie_disk::Error> {
         let is_blocked = self.blocked.as_ref().is_some_and(|(until, _)| Instant::now() < *until);
         if self.requested.is_empty() || is_blocked {
             return Ok(None);
@@ -280,7 +280,7 @@ impl Executor {
         while let Some(command) = self.requested.pop_front() {
             match self.execute(&command) {
                 Ok(()) => {}
-                Err(error @ WalError::NoSpace { .. }) => {
+                Err(error) if error.kind == eyrie_disk::ErrorKind::NoSpace => {
                     self.shared.disk_full.raise(&error);
                     match command {
                         WalCommand::Reserve(_) => status.refused = true,
@@ -313,7 +313,7 @@ impl Executor {
         Ok(Some(status))
     }
 
-    fn execute(&mut self, command: &WalCommand) -> Result<(), WalError> {
+    fn execute(&mut self, command: &WalCommand) -> Result<(), eyrie_disk::Error> {
         match command {
             WalCommand::Write { entries, hard_state, .. } => self.wal.append(entries, hard_state.as_ref()),
             WalCommand::Restart { start, hard_state, .. } => self.wal.restart_after(start, *hard_state),
@@ -324,7 +324,7 @@ impl Executor {
     }
 
     /// As [`Executor::run`], for a member that stops: no write waits for room.
-    fn finish(&mut self) -> Result<Option<LogStatus>, WalError> {
+    fn finish(&mut self) -> Result<Option<LogStatus>, eyrie_disk::Error> {
         self.blocked = None;
         let status = self.run()?;
         self.blocked.take().map_or(Ok(status), |(_, error)| Err(error))

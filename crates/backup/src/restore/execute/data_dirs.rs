@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use eyrie_disk::datadir::{DataDir, Identity, Kind, refusal};
-use eyrie_disk::snapshot::{Content, InstallError, RestoreTarget, SnapshotFault, Visitor, restore_content};
+use eyrie_disk::snapshot::{Content, RestoreTarget, Visitor, restore_content};
 use eyrie_state::Bucket;
 
 use super::Restored;
@@ -33,18 +33,15 @@ pub(super) fn write(to: &ClusterTo, restored: &Restored) -> Result<()> {
 }
 
 impl Content for Restored {
-    fn visit_history(&self, visit: &mut Visitor<'_>) -> Result<(), InstallError> {
+    fn visit_history(&self, visit: &mut Visitor<'_>) -> Result<(), eyrie_disk::Error> {
         for live in self.keys.in_history() {
-            let live = live.map_err(|cause| {
-                let path = self.keys.scratch().display().to_string();
-                SnapshotFault::Io { verb: "read", path, cause }
-            })?;
+            let live = live.map_err(eyrie_disk::Error::io("read", self.keys.scratch()))?;
             visit(live.at, false, &live.bytes)?;
         }
         Ok(())
     }
 
-    fn rows(&self, bucket: Bucket) -> Result<Vec<(Bytes, Bytes)>, SnapshotFault> {
+    fn rows(&self, bucket: Bucket) -> Result<Vec<(Bytes, Bytes)>, eyrie_disk::Error> {
         Ok(self.buckets.get(bucket).to_vec())
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use eyrie_disk::atomic;
 use eyrie_disk::bbolt::Extent;
-use eyrie_disk::snapshot::{Export, SnapshotFault, SnapshotFile, Source};
+use eyrie_disk::snapshot::{Export, SnapshotFile, Source};
 use eyrie_state::record::POSITION_KEY_LEN;
 use eyrie_state::{Bucket, LogIndex, Position, TableFault, Term};
 
@@ -41,7 +41,7 @@ fn verify(Restored { keys, buckets }: &Restored, path: &Path) -> Result<()> {
     let file = SnapshotFile::open_for_restore(path, false).map_err(unreadable)?;
     let mut wanted = keys.in_history();
     let mut equal = true;
-    let visited = file.history::<SnapshotFault>(|at, tombstone, record| {
+    let visited = file.history::<eyrie_disk::Error>(|at, tombstone, record| {
         let is_wanted = |live: io::Result<Record>| live.is_ok_and(|live| live.at == at && live.bytes == record);
         equal &= !tombstone && wanted.next().is_some_and(is_wanted);
         Ok(())

@@ -20,7 +20,7 @@ use std::sync::mpsc::sync_channel;
 
 use bytes::Bytes;
 use eyrie_api::mvccpb::KeyValue;
-use eyrie_disk::snapshot::{HashFault, HashKv, SnapshotFault, SnapshotFile};
+use eyrie_disk::snapshot::{HashKv, SnapshotFile};
 use eyrie_milvus::{RootFinder, Roots};
 use eyrie_state::{LeaseId, Position, record};
 use prost::Message;
@@ -70,7 +70,7 @@ struct Summary {
 #[derive(Debug)]
 pub(crate) enum LoadFault {
     /// The file is damaged.
-    Snapshot(SnapshotFault),
+    Snapshot(eyrie_disk::Error),
     /// A temporary file failed.
     Temporary(io::Error),
 }
@@ -110,7 +110,7 @@ impl History {
     }
 
     /// The `HashKV` of the snapshot file, after [`History::count`].
-    pub(crate) fn hash_kv(&self, file: &SnapshotFile) -> Result<HashKv, HashFault> {
+    pub(crate) fn hash_kv(&self, file: &SnapshotFile) -> Result<HashKv, eyrie_disk::Error> {
         let mut number = 0;
         file.hash_kv_of(|at, record| {
             if record.is_empty() {
@@ -289,8 +289,8 @@ impl LiveKeys {
     }
 }
 
-impl From<SnapshotFault> for LoadFault {
-    fn from(fault: SnapshotFault) -> Self {
+impl From<eyrie_disk::Error> for LoadFault {
+    fn from(fault: eyrie_disk::Error) -> Self {
         Self::Snapshot(fault)
     }
 }

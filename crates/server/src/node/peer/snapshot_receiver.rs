@@ -244,7 +244,7 @@ enum Taken {
 fn take_in(dir: &Path, part: Option<Incoming>, stretch: &mut ReceivedChunk) -> Result<Taken, String> {
     let mark = stretch.message.snapshot().ok_or("the message has no snapshot")?;
     let (peer, pieces) = (format!("{:x}", stretch.name.from), stretch.first);
-    let fault = |fault: eyrie_disk::transfer::TransferFault| fault.to_string();
+    let fault = |fault: eyrie_disk::Error| fault.to_string();
     let mut incoming = match part {
         Some(part) => {
             log_info!(

@@ -12,7 +12,7 @@ use eyrie_api::peer::peer_client::PeerClient;
 use eyrie_api::peer::{SnapshotPiece, SnapshotPlaceRequest};
 use eyrie_disk::lower_thread_priority;
 use eyrie_disk::tables::Snapshot;
-use eyrie_disk::transfer::{Outgoing, TransferFault};
+use eyrie_disk::transfer::Outgoing;
 use eyrie_raft::{Input, Message, SnapshotMark};
 use eyrie_state::{Bucket, Member, Tables, parse_member_json};
 use tokio::sync::mpsc;
@@ -132,7 +132,7 @@ impl Sending {
         };
         let ended = match (answer, read) {
             (Ok(_), _) => Ok(()),
-            (Err(_), Err(fault @ (TransferFault::Tables(_) | TransferFault::Unsound(_)))) => {
+            (Err(_), Err(fault)) if fault.kind != eyrie_disk::ErrorKind::Disconnected => {
                 Err(Broken::ForGood(fault.to_string()))
             }
             (Err(status), _) if is_broken(&status) => Err(Broken::Line(connect::chain(&status))),
