@@ -76,5 +76,10 @@ fn with_shared_unary_path(code: &str) -> String {
         Some(before) => [before.rsplit_once("let codec =").unwrap().0, SHARED].concat(),
         None => part.to_owned(),
     };
+    assert_eq!(
+        code.matches(TONIC).count(),
+        code.matches("server::UnaryService<").count(),
+        "tonic's output has changed"
+    );
     code.replace("B: Body + ", "B: Body<Data = Bytes> + ").split_inclusive(TONIC).map(replaced).collect()
 }

@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use eyrie_milvus::logical::FormatError;
 use eyrie_object_storage as storage;
 
 /// Result of this crate's operations.
@@ -156,8 +155,8 @@ impl From<storage::Error> for Error {
     }
 }
 
-impl From<FormatError> for Error {
-    fn from(error: FormatError) -> Self {
+impl From<eyrie_milvus::Error> for Error {
+    fn from(error: eyrie_milvus::Error) -> Self {
         Self::new(ErrorKind::Damaged, error.to_string())
             .advise("if the file was modified, restore the original; otherwise take another backup")
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use thiserror::Error;
+use crate::{Error, ErrorKind};
 
 /// A release line: major and minor version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -11,11 +11,6 @@ pub struct Release {
     major: u32,
     minor: u32,
 }
-
-/// The text is not a Milvus version.
-#[derive(Clone, Debug, Error, PartialEq, Eq)]
-#[error("`{0}` is not a valid Milvus version: use the form 2.6 or 2.6.20")]
-pub struct BadRelease(String);
 
 impl Release {
     pub(crate) const V2_2: Release = Release::new(2, 2);
@@ -35,13 +30,16 @@ impl Release {
 
 /// Parses `2.6`, `2.6.20`, `v3.0.1` and `3.0.0-beta`.
 impl FromStr for Release {
-    type Err = BadRelease;
+    type Err = Error;
 
-    fn from_str(text: &str) -> Result<Release, BadRelease> {
+    fn from_str(text: &str) -> Result<Release, Error> {
         let mut numbers = text.strip_prefix('v').unwrap_or(text).split(['.', '-']).map(str::parse);
         match (numbers.next(), numbers.next()) {
             (Some(Ok(major)), Some(Ok(minor))) => Ok(Release { major, minor }),
-            _ => Err(BadRelease(text.escape_debug().to_string())),
+            _ => Err(Error::new(
+                ErrorKind::Release,
+                format!("`{}` is not a valid Milvus version: use the form 2.6 or 2.6.20", text.escape_debug()),
+            )),
         }
     }
 }

@@ -3,14 +3,8 @@
 //! Decoding and encoding a message would lose fields that newer Milvus releases add. An edit therefore follows a path
 //! of field numbers through the encoded bytes and replaces only the value at its end.
 
-use thiserror::Error;
-
 use crate::limits::WIRE_DEPTH_MAX;
-
-/// The bytes are not a valid protobuf message.
-#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
-#[error("not a valid protobuf message: {0}")]
-pub(crate) struct BadWire(&'static str);
+use crate::{Error, ErrorKind};
 
 /// One field of a message: number, value, and the encoded bytes with the tag.
 struct Field<'m> {
@@ -31,10 +25,10 @@ pub(crate) fn edit_bytes(
     message: &[u8],
     path: &[u32],
     edit: &mut dyn FnMut(&[u8]) -> Option<Vec<u8>>,
-) -> Result<Option<Vec<u8>>, BadWire> {
+) -> Result<Option<Vec<u8>>, Error> {
     let Some((number, below)) = path.split_first() else { return Ok(None) };
     if path.len() > WIRE_DEPTH_MAX {
-        return Err(BadWire("nested too deeply"));
+        return Err(Error::new(ErrorKind::Protobuf, "nested too deeply"));
     }
     let (mut out, mut changed) = (Vec::with_capacity(message.len()), false);
     for field in fields(message) {
@@ -56,7 +50,7 @@ pub(crate) fn edit_bytes(
 }
 
 /// Sets a varint field of the message, adding it if it is absent.
-pub(crate) fn set_number(message: &[u8], number: u32, value: u64) -> Result<Vec<u8>, BadWire> {
+pub(crate) fn set_number(message: &[u8], number: u32, value: u64) -> Result<Vec<u8>, Error> {
     let mut out = Vec::with_capacity(message.len() + 4);
     for field in fields(message) {
         let field = field?;
@@ -69,7 +63,7 @@ pub(crate) fn set_number(message: &[u8], number: u32, value: u64) -> Result<Vec<
     Ok(out)
 }
 
-fn fields(message: &[u8]) -> impl Iterator<Item = Result<Field<'_>, BadWire>> {
+fn fields(message: &[u8]) -> impl Iterator<Item = Result<Field<'_>, Error>> {
     let mut rest = message;
     std::iter::from_fn(move || {
         if rest.is_empty() {
@@ -83,10 +77,10 @@ fn fields(message: &[u8]) -> impl Iterator<Item = Result<Field<'_>, BadWire>> {
     })
 }
 
-fn field<'m>(rest: &mut &'m [u8]) -> Result<Field<'m>, BadWire> {
+fn field<'m>(rest: &mut &'m [u8]) -> Result<Field<'m>, Error> {
     let start = *rest;
     let tag = varint(rest)?;
-    let number = u32::try_from(tag >> 3).map_err(|_| BadWire("field number"))?;
+    let number = u32::try_from(tag >> 3).map_err(|_| Error::new(ErrorKind::Protobuf, "field number"))?;
     let content = match tag & 7 {
         0 => {
             varint(rest)?;
@@ -97,26 +91,26 @@ fn field<'m>(rest: &mut &'m [u8]) -> Result<Field<'m>, BadWire> {
             Content::Fixed
         }
         2 => {
-            let length = usize::try_from(varint(rest)?).map_err(|_| BadWire("length"))?;
+            let length = usize::try_from(varint(rest)?).map_err(|_| Error::new(ErrorKind::Protobuf, "length"))?;
             Content::Bytes(take(rest, length)?)
         }
         5 => {
             take(rest, 4)?;
             Content::Fixed
         }
-        _ => return Err(BadWire("wire type")),
+        _ => return Err(Error::new(ErrorKind::Protobuf, "wire type")),
     };
     let whole = &start[..start.len() - rest.len()];
     Ok(Field { number, content, whole })
 }
 
-fn take<'m>(rest: &mut &'m [u8], length: usize) -> Result<&'m [u8], BadWire> {
-    let (taken, after) = rest.split_at_checked(length).ok_or(BadWire("truncated"))?;
+fn take<'m>(rest: &mut &'m [u8], length: usize) -> Result<&'m [u8], Error> {
+    let (taken, after) = rest.split_at_checked(length).ok_or(Error::new(ErrorKind::Protobuf, "truncated"))?;
     *rest = after;
     Ok(taken)
 }
 
-fn varint(rest: &mut &[u8]) -> Result<u64, BadWire> {
+fn varint(rest: &mut &[u8]) -> Result<u64, Error> {
     let mut value = 0u64;
     for shift in (0..64).step_by(7) {
         let byte = take(rest, 1)?[0];
@@ -125,7 +119,7 @@ fn varint(rest: &mut &[u8]) -> Result<u64, BadWire> {
             return Ok(value);
         }
     }
-    Err(BadWire("number too long"))
+    Err(Error::new(ErrorKind::Protobuf, "number too long"))
 }
 
 fn put_varint(out: &mut Vec<u8>, mut value: u64) {

@@ -106,9 +106,9 @@ fn what_belongs_to_nothing_is_an_error() {
     let meta_files = MetaFiles::of(&oldest());
     let none = br#"{"infos":[]}"#;
     let why = assemble(&meta_files.backup, &meta_files.collection, none, &meta_files.segment).unwrap_err();
-    assert_eq!(why.file, "segment_meta.json");
+    assert_eq!(why.file, Some("segment_meta.json"));
     let why = assemble(&meta_files.backup, none, &meta_files.partition, none).unwrap_err();
-    assert_eq!(why.file, "partition_meta.json");
+    assert_eq!(why.file, Some("partition_meta.json"));
     assert!(read_full(&V0_4[..V0_4.len() - 2]).unwrap_err().to_string().starts_with("full_meta.json cannot be read"));
 }
 

@@ -215,7 +215,7 @@ impl Run<'_> {
                 segment.collection_id, segment.partition_id, segment.segment_id, log.log_id
             );
             let bytes = self.source.read_max(&key, LOG_LEN_MAX).await?;
-            let damaged = |bad: binlog::BadLog| {
+            let damaged = |bad: eyrie_milvus::Error| {
                 let next = "restore this object from another copy of the bucket; Milvus cannot read it either";
                 Error::new(ErrorKind::Damaged, format!("{key} in {}: {bad}", self.source)).advise(next)
             };

@@ -13,7 +13,7 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use eyrie_milvus::binlog::{self, BadLog, Parquet};
+use eyrie_milvus::binlog::{self, Parquet};
 use eyrie_milvus::ids::FieldId;
 use eyrie_milvus::logical::meta::SegmentBackup;
 use eyrie_milvus::logical::{Deletes, LiveRows, layout};
@@ -173,7 +173,7 @@ impl Run<'_> {
         Ok(rows)
     }
 
-    fn damaged(&self, log: &str, bad: &BadLog) -> Error {
+    fn damaged(&self, log: &str, bad: &eyrie_milvus::Error) -> Error {
         Error::new(ErrorKind::Damaged, format!("{log} in {}: {bad}", self.source)).advise(NEXT)
     }
 

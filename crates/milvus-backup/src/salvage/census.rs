@@ -349,7 +349,7 @@ async fn columns(bucket: &Bucket, segment: &FoundSegment, key: i64) -> Read<Colu
 /// Reads all values of one binlog.
 async fn values(bucket: &Bucket, key: &str) -> Read<Values> {
     let bytes = bucket.read_max(key, LOG_LEN_MAX).await?;
-    let damage = |bad: binlog::BadLog| Unread::Damage(format!("{key}: {bad}"));
+    let damage = |bad: eyrie_milvus::Error| Unread::Damage(format!("{key}: {bad}"));
     binlog::Log::read(&bytes).and_then(|log| log.values(&inflate)).map_err(damage)
 }
 

@@ -1,7 +1,8 @@
 //! Reads the properties of a log from its first and last bytes: IDs, number of rows and physical type. This avoids
 //! fetching the data in between, which can be many megabytes for vectors.
 
-use super::{BadLog, Cursor, Descriptor, HEADER_LEN, Log, Parquet, Physical, TIMES_LEN};
+use super::{Cursor, Descriptor, HEADER_LEN, Log, Parquet, Physical, TIMES_LEN};
+use crate::Error;
 
 /// Properties of a log that are known without reading its values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,17 +21,17 @@ impl Ends {
     ///
     /// # Errors
     /// The bytes are not a log, or the log is truncated.
-    pub fn read(head: &[u8], tail: &[u8], len: u64) -> Result<Option<Ends>, BadLog> {
+    pub fn read(head: &[u8], tail: &[u8], len: u64) -> Result<Option<Ends>, Error> {
         let mut at = Cursor { bytes: head, at: 0 };
         let descriptor = at.descriptor()?;
         let Some(event) = head.get(at.at..at.at + HEADER_LEN) else { return Ok(None) };
         let event_len = u64::from(u32::from_le_bytes([event[9], event[10], event[11], event[12]]));
-        let behind = (at.at as u64).checked_add(event_len).ok_or(BadLog("an event is too long"))?;
+        let behind = (at.at as u64).checked_add(event_len).ok_or(Error::binlog("an event is too long"))?;
         if behind > len {
-            return Err(BadLog("an event is longer than the remaining data"));
+            return Err(Error::binlog("an event is longer than the remaining data"));
         }
         let Some(payload) = event_len.checked_sub((HEADER_LEN + TIMES_LEN) as u64) else {
-            return Err(BadLog("an event is too short"));
+            return Err(Error::binlog("an event is too short"));
         };
         if behind < len {
             return Ok(None);
@@ -44,11 +45,11 @@ impl Ends {
     ///
     /// # Errors
     /// The log's payload is invalid or truncated.
-    pub fn of(log: &Log<'_>) -> Result<Ends, BadLog> {
+    pub fn of(log: &Log<'_>) -> Result<Ends, Error> {
         let mut ends = Ends { descriptor: log.descriptor, rows: 0, physical: None };
         for event in &log.events {
             let parquet = Parquet::read(event.payload)?;
-            ends.rows = ends.rows.checked_add(parquet.rows).ok_or(BadLog("the row count is too large"))?;
+            ends.rows = ends.rows.checked_add(parquet.rows).ok_or(Error::binlog("the row count is too large"))?;
             ends.physical = parquet.physical;
         }
         Ok(ends)

@@ -11,9 +11,10 @@ pub mod parquet;
 mod thrift;
 mod write;
 
+use crate::Error;
+
 pub use ends::Ends;
 pub use parquet::{Inflate, Parquet, Physical, Values};
-use thiserror::Error;
 pub use write::{log, only};
 
 /// The first four bytes.
@@ -28,11 +29,6 @@ const DESCRIPTOR_LEN: usize = 52;
 const POST_HEADERS_LEN: usize = 8;
 /// Length of an event's first and last timestamp.
 const TIMES_LEN: usize = 16;
-
-/// Why the bytes are not a valid log.
-#[derive(Clone, Debug, Error, PartialEq, Eq)]
-#[error("not a valid binlog: {0}")]
-pub struct BadLog(pub &'static str);
 
 /// The descriptor of a log: its IDs, timestamps and data type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,7 +87,7 @@ impl Descriptor {
     ///
     /// # Errors
     /// The bytes are not a log, or too few.
-    pub fn read(head: &[u8]) -> Result<Descriptor, BadLog> {
+    pub fn read(head: &[u8]) -> Result<Descriptor, Error> {
         Cursor { bytes: head, at: 0 }.descriptor()
     }
 }
@@ -101,7 +97,7 @@ impl<'b> Log<'b> {
     ///
     /// # Errors
     /// The bytes are not a log, or the log is truncated.
-    pub fn read(bytes: &'b [u8]) -> Result<Log<'b>, BadLog> {
+    pub fn read(bytes: &'b [u8]) -> Result<Log<'b>, Error> {
         let mut at = Cursor { bytes, at: 0 };
         let descriptor = at.descriptor()?;
         let mut events = Vec::new();
@@ -109,7 +105,7 @@ impl<'b> Log<'b> {
             events.push(at.event()?);
         }
         if events.is_empty() {
-            return Err(BadLog("there is no data after the descriptor"));
+            return Err(Error::binlog("there is no data after the descriptor"));
         }
         Ok(Log { descriptor, events })
     }
@@ -118,7 +114,7 @@ impl<'b> Log<'b> {
     ///
     /// # Errors
     /// An event contains no valid Parquet file, or one with an unsupported type or encoding.
-    pub fn values(&self, inflate: Inflate<'_>) -> Result<Values, BadLog> {
+    pub fn values(&self, inflate: Inflate<'_>) -> Result<Values, Error> {
         let mut all: Option<Values> = None;
         for event in &self.events {
             let values = Parquet::read(event.payload)?.values(inflate)?;
@@ -127,14 +123,14 @@ impl<'b> Log<'b> {
                 Some(all) => all.and(values)?,
             });
         }
-        all.ok_or(BadLog("there are no rows"))
+        all.ok_or(Error::binlog("there are no rows"))
     }
 
     /// Number of rows.
     ///
     /// # Errors
     /// An event contains no valid Parquet file.
-    pub fn rows(&self) -> Result<u64, BadLog> {
+    pub fn rows(&self) -> Result<u64, Error> {
         let rows = self.events.iter().map(|event| Parquet::read(event.payload).map(|parquet| parquet.rows));
         rows.sum()
     }
@@ -151,50 +147,53 @@ struct Cursor<'b> {
 }
 
 impl<'b> Cursor<'b> {
-    fn take(&mut self, len: usize) -> Result<&'b [u8], BadLog> {
-        let end =
-            self.at.checked_add(len).filter(|end| *end <= self.bytes.len()).ok_or(BadLog("the file is truncated"))?;
+    fn take(&mut self, len: usize) -> Result<&'b [u8], Error> {
+        let end = self
+            .at
+            .checked_add(len)
+            .filter(|end| *end <= self.bytes.len())
+            .ok_or(Error::binlog("the file is truncated"))?;
         let taken = &self.bytes[self.at..end];
         self.at = end;
         Ok(taken)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], BadLog> {
-        self.take(N)?.try_into().map_err(|_| BadLog("the file is truncated"))
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
+        self.take(N)?.try_into().map_err(|_| Error::binlog("the file is truncated"))
     }
 
-    fn u32(&mut self) -> Result<u32, BadLog> {
+    fn u32(&mut self) -> Result<u32, Error> {
         self.array().map(u32::from_le_bytes)
     }
 
-    fn u64(&mut self) -> Result<u64, BadLog> {
+    fn u64(&mut self) -> Result<u64, Error> {
         self.array().map(u64::from_le_bytes)
     }
 
-    fn i64(&mut self) -> Result<i64, BadLog> {
+    fn i64(&mut self) -> Result<i64, Error> {
         self.array().map(i64::from_le_bytes)
     }
 
     /// Reads an event header and checks that the event lies within the bytes.
-    fn header(&mut self) -> Result<Header, BadLog> {
+    fn header(&mut self) -> Result<Header, Error> {
         let start = self.at;
         self.u64()?;
         let kind = self.take(1)?[0] as i8;
-        let len = usize::try_from(self.u32()?).map_err(|_| BadLog("an event is too long"))?;
+        let len = usize::try_from(self.u32()?).map_err(|_| Error::binlog("an event is too long"))?;
         self.u32()?;
         if len < HEADER_LEN || start.checked_add(len).is_none_or(|end| end > self.bytes.len()) {
-            return Err(BadLog("an event is longer than the remaining data"));
+            return Err(Error::binlog("an event is longer than the remaining data"));
         }
         Ok(Header { kind, len })
     }
 
-    fn descriptor(&mut self) -> Result<Descriptor, BadLog> {
+    fn descriptor(&mut self) -> Result<Descriptor, Error> {
         if self.u32()? != MAGIC {
-            return Err(BadLog("the magic number at the start is wrong"));
+            return Err(Error::binlog("the magic number at the start is wrong"));
         }
         let head = self.header()?;
         if head.kind != 0 {
-            return Err(BadLog("the first event is not a descriptor"));
+            return Err(Error::binlog("the first event is not a descriptor"));
         }
         let descriptor = Descriptor {
             collection: self.i64()?,
@@ -206,15 +205,15 @@ impl<'b> Cursor<'b> {
             data_type: self.u32()? as i32,
         };
         if head.len < HEADER_LEN + DESCRIPTOR_LEN + POST_HEADERS_LEN {
-            return Err(BadLog("the descriptor is too short"));
+            return Err(Error::binlog("the descriptor is too short"));
         }
         self.at = MAGIC_LEN + head.len;
         Ok(descriptor)
     }
 
-    fn event(&mut self) -> Result<Event<'b>, BadLog> {
+    fn event(&mut self) -> Result<Event<'b>, Error> {
         let head = self.header()?;
-        let rest = head.len.checked_sub(HEADER_LEN + TIMES_LEN).ok_or(BadLog("an event is too short"))?;
+        let rest = head.len.checked_sub(HEADER_LEN + TIMES_LEN).ok_or(Error::binlog("an event is too short"))?;
         let (from, to) = (self.u64()?, self.u64()?);
         let payload = self.take(rest)?;
         let kind = match head.kind {

@@ -5,15 +5,16 @@
 
 use std::ops::Range;
 
+use super::thrift;
 use super::thrift::Thrift;
-use super::{BadLog, thrift};
+use crate::Error;
 use crate::limits::LOG_VALUES_MAX;
 
 /// The first and last four bytes.
 const MAGIC: &[u8] = b"PAR1";
-const CUT: BadLog = BadLog("the Parquet data is truncated");
-const NO_PARQUET: BadLog = BadLog("the data is not a Parquet file");
-const UNKNOWN: BadLog = BadLog("the column type is not supported");
+const CUT: Error = Error::binlog("the Parquet data is truncated");
+const NO_PARQUET: Error = Error::binlog("the data is not a Parquet file");
+const UNKNOWN: Error = Error::binlog("the column type is not supported");
 
 /// Decompresses a page. Arguments: Parquet's codec number, the compressed bytes, the uncompressed length in bytes.
 pub type Inflate<'f> = &'f dyn Fn(i64, &[u8], usize) -> Option<Vec<u8>>;
@@ -114,7 +115,7 @@ impl Values {
     }
 
     /// Appends `more`.
-    pub(super) fn and(self, more: Values) -> Result<Values, BadLog> {
+    pub(super) fn and(self, more: Values) -> Result<Values, Error> {
         match (self, more) {
             (Values::Numbers(mut all), Values::Numbers(more)) => {
                 all.extend(more);
@@ -128,7 +129,7 @@ impl Values {
                 all.extend(more);
                 Ok(Values::Fixed(width, all))
             }
-            _ => Err(BadLog("the column changes its type")),
+            _ => Err(Error::binlog("the column changes its type")),
         }
     }
 
@@ -167,7 +168,7 @@ impl<'b> Parquet<'b> {
     ///
     /// # Errors
     /// The bytes are not a Parquet file, or the file is truncated.
-    pub fn read(bytes: &'b [u8]) -> Result<Parquet<'b>, BadLog> {
+    pub fn read(bytes: &'b [u8]) -> Result<Parquet<'b>, Error> {
         if !bytes.starts_with(MAGIC) {
             return Err(NO_PARQUET);
         }
@@ -179,7 +180,7 @@ impl<'b> Parquet<'b> {
     ///
     /// # Errors
     /// The bytes are not the end of a Parquet file.
-    pub(super) fn of_tail(tail: &'b [u8], len: u64) -> Result<Option<Parquet<'b>>, BadLog> {
+    pub(super) fn of_tail(tail: &'b [u8], len: u64) -> Result<Option<Parquet<'b>>, Error> {
         let (rest, magic) = tail.split_last_chunk::<4>().ok_or(CUT)?;
         if magic != MAGIC {
             return Err(NO_PARQUET);
@@ -192,13 +193,13 @@ impl<'b> Parquet<'b> {
         let raw = &rest[at..];
         let (description, _) = thrift::read(raw)?;
         let rows = description.int(3).and_then(|rows| u64::try_from(rows).ok());
-        let rows = rows.ok_or(BadLog("the number of rows is missing"))?;
+        let rows = rows.ok_or(Error::binlog("the number of rows is missing"))?;
         // The rows of all row groups must add up to the total.
         let groups = description.list(4);
         let mut counts = groups.iter().map(|group| group.int(3).and_then(|rows| u64::try_from(rows).ok()));
         let sum = counts.try_fold(0u64, |sum, rows| sum.checked_add(rows?));
         if sum != Some(rows) {
-            return Err(BadLog("the row counts are inconsistent"));
+            return Err(Error::binlog("the row counts are inconsistent"));
         }
         let chunks = groups.iter().filter_map(|group| chunk(group.list(1).first()?, start)).collect();
         // The first element is the root. A column is required (0), optional (1) or repeated (2). Files with several
@@ -213,9 +214,9 @@ impl<'b> Parquet<'b> {
     ///
     /// # Errors
     /// The type, encoding or compression is not supported, there are nulls, or the data is corrupt.
-    pub fn values(&self, inflate: Inflate<'_>) -> Result<Values, BadLog> {
+    pub fn values(&self, inflate: Inflate<'_>) -> Result<Values, Error> {
         if self.rows > LOG_VALUES_MAX {
-            return Err(BadLog("there are more rows than a binlog can have"));
+            return Err(Error::binlog("there are more rows than a binlog can have"));
         }
         let physical = self.physical.ok_or(UNKNOWN)?;
         let mut all = physical.none();
@@ -223,17 +224,17 @@ impl<'b> Parquet<'b> {
             all = all.and(self.chunk(physical, chunk, inflate)?)?;
         }
         if all.len() as u64 != self.rows {
-            return Err(BadLog("the number of values differs from the number of rows"));
+            return Err(Error::binlog("the number of values differs from the number of rows"));
         }
         Ok(all)
     }
 
-    fn chunk(&self, physical: Physical, chunk: &Chunk, inflate: Inflate<'_>) -> Result<Values, BadLog> {
+    fn chunk(&self, physical: Physical, chunk: &Chunk, inflate: Inflate<'_>) -> Result<Values, Error> {
         let mut rest = self.bytes.get(chunk.pages.clone()).ok_or(CUT)?;
         let mut dictionary = None;
         let mut values = physical.none();
         if chunk.kind != physical.number() {
-            return Err(BadLog("the column type differs from the schema"));
+            return Err(Error::binlog("the column type differs from the schema"));
         }
         while (values.len() as u64) < chunk.values {
             let (head, used) = thrift::read(rest)?;
@@ -242,13 +243,13 @@ impl<'b> Parquet<'b> {
             let page = rest.get(used..).and_then(|rest| rest.get(..packed)).ok_or(CUT)?;
             rest = &rest[used + packed..];
             if plain > page.len().saturating_mul(10_000).max(1 << 20) {
-                return Err(BadLog("the size of a page is not possible"));
+                return Err(Error::binlog("the size of a page is not possible"));
             }
             let inflated = match chunk.codec {
                 0 => page.to_vec(),
                 codec => inflate(codec, page, plain)
                     .filter(|out| out.len() == plain)
-                    .ok_or(BadLog("a page cannot be decompressed"))?,
+                    .ok_or(Error::binlog("a page cannot be decompressed"))?,
             };
             let room = chunk.values - values.len() as u64;
             match head.int(1) {
@@ -264,14 +265,16 @@ impl<'b> Parquet<'b> {
                     let body = if self.optional { without_nulls(&inflated, count)? } else { &inflated[..] };
                     let page = match head.int(2) {
                         Some(0) => plain_values(physical, body, count)?,
-                        Some(2 | 8) => {
-                            looked_up(dictionary.as_ref().ok_or(BadLog("the dictionary is missing"))?, body, count)?
-                        }
-                        _ => return Err(BadLog("the encoding of the values is not supported")),
+                        Some(2 | 8) => looked_up(
+                            dictionary.as_ref().ok_or(Error::binlog("the dictionary is missing"))?,
+                            body,
+                            count,
+                        )?,
+                        _ => return Err(Error::binlog("the encoding of the values is not supported")),
                     };
                     values = values.and(page)?;
                 }
-                _ => return Err(BadLog("the page type is not supported")),
+                _ => return Err(Error::binlog("the page type is not supported")),
             }
         }
         Ok(values)
@@ -292,7 +295,7 @@ fn chunk(column: &Thrift<'_>, end: u64) -> Option<Chunk> {
     Some(Chunk { kind: meta.int(1)?, codec: meta.int(4)?, values, pages: start..stop })
 }
 
-fn plain_values(physical: Physical, bytes: &[u8], count: usize) -> Result<Values, BadLog> {
+fn plain_values(physical: Physical, bytes: &[u8], count: usize) -> Result<Values, Error> {
     match physical.none() {
         Values::Numbers(_) => {
             let chunks = bytes.as_chunks::<8>().0.iter().take(count);
@@ -322,21 +325,21 @@ fn plain_values(physical: Physical, bytes: &[u8], count: usize) -> Result<Values
 }
 
 /// Skips the definition levels and checks that there are no nulls.
-fn without_nulls(bytes: &[u8], count: usize) -> Result<&[u8], BadLog> {
+fn without_nulls(bytes: &[u8], count: usize) -> Result<&[u8], Error> {
     let (len, rest) = bytes.split_first_chunk::<4>().ok_or(CUT)?;
     let len = usize::try_from(u32::from_le_bytes(*len)).map_err(|_| CUT)?;
     let (meta_files, values) = rest.split_at_checked(len).ok_or(CUT)?;
     if runs(meta_files, 1, count)?.iter().any(|level| *level != 1) {
-        return Err(BadLog("there are nulls in a column without nulls"));
+        return Err(Error::binlog("there are nulls in a column without nulls"));
     }
     Ok(values)
 }
 
 /// Decodes dictionary-encoded values.
-fn looked_up(dictionary: &Values, bytes: &[u8], count: usize) -> Result<Values, BadLog> {
+fn looked_up(dictionary: &Values, bytes: &[u8], count: usize) -> Result<Values, Error> {
     let (width, rest) = bytes.split_first().ok_or(CUT)?;
     let places = runs(rest, u32::from(*width), count)?;
-    let lost = BadLog("a value is not in the dictionary");
+    let lost = Error::binlog("a value is not in the dictionary");
     let places = places.into_iter().map(|place| usize::try_from(place).unwrap_or(usize::MAX));
     Ok(match dictionary {
         Values::Numbers(all) => {
@@ -357,9 +360,9 @@ fn looked_up(dictionary: &Values, bytes: &[u8], count: usize) -> Result<Values, 
 }
 
 /// Decodes Parquet's hybrid of run-length encoding and bit packing, with `width` bits per value.
-fn runs(mut bytes: &[u8], width: u32, count: usize) -> Result<Vec<u64>, BadLog> {
+fn runs(mut bytes: &[u8], width: u32, count: usize) -> Result<Vec<u64>, Error> {
     if width > 32 {
-        return Err(BadLog("the bit width of a run is too large"));
+        return Err(Error::binlog("the bit width of a run is too large"));
     }
     let mut out = Vec::with_capacity(count.min(1 << 20));
     while out.len() < count {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::BadLog;
+use crate::Error;
 use crate::limits::{THRIFT_DEPTH_MAX, THRIFT_ITEMS_MAX};
 
 /// A value of any type. The caller knows the meaning of the field IDs.
@@ -47,14 +47,14 @@ impl<'b> Thrift<'b> {
 }
 
 /// Parses one struct and returns the number of bytes read.
-pub(super) fn read(bytes: &[u8]) -> Result<(Thrift<'_>, usize), BadLog> {
+pub(super) fn read(bytes: &[u8]) -> Result<(Thrift<'_>, usize), Error> {
     let mut reader = Reader { bytes, at: 0, items: 0 };
     let value = reader.structure(0)?;
     Ok((value, reader.at))
 }
 
 /// The fields of one struct: ID, type and encoded value.
-pub(super) fn fields(bytes: &[u8]) -> Result<Vec<(i16, u8, &[u8])>, BadLog> {
+pub(super) fn fields(bytes: &[u8]) -> Result<Vec<(i16, u8, &[u8])>, Error> {
     let mut reader = Reader { bytes, at: 0, items: 0 };
     let (mut fields, mut id) = (Vec::new(), 0i16);
     loop {
@@ -164,16 +164,16 @@ struct Reader<'b> {
     items: usize,
 }
 
-const CUT: BadLog = BadLog("the Thrift metadata is truncated");
+const CUT: Error = Error::binlog("the Thrift metadata is truncated");
 
 impl<'b> Reader<'b> {
-    fn byte(&mut self) -> Result<u8, BadLog> {
+    fn byte(&mut self) -> Result<u8, Error> {
         let byte = *self.bytes.get(self.at).ok_or(CUT)?;
         self.at += 1;
         Ok(byte)
     }
 
-    fn varint(&mut self) -> Result<u64, BadLog> {
+    fn varint(&mut self) -> Result<u64, Error> {
         let mut value = 0u64;
         for shift in (0..64).step_by(7) {
             let byte = self.byte()?;
@@ -182,15 +182,15 @@ impl<'b> Reader<'b> {
                 return Ok(value);
             }
         }
-        Err(BadLog("a number in the Thrift metadata is too long"))
+        Err(Error::binlog("a number in the Thrift metadata is too long"))
     }
 
-    fn zigzag(&mut self) -> Result<i64, BadLog> {
+    fn zigzag(&mut self) -> Result<i64, Error> {
         let value = self.varint()?;
         Ok((value >> 1) as i64 ^ -((value & 1) as i64))
     }
 
-    fn take(&mut self, len: u64) -> Result<&'b [u8], BadLog> {
+    fn take(&mut self, len: u64) -> Result<&'b [u8], Error> {
         let len = usize::try_from(len).map_err(|_| CUT)?;
         let end = self.at.checked_add(len).filter(|end| *end <= self.bytes.len()).ok_or(CUT)?;
         let taken = &self.bytes[self.at..end];
@@ -198,24 +198,29 @@ impl<'b> Reader<'b> {
         Ok(taken)
     }
 
-    fn count(&mut self) -> Result<(), BadLog> {
+    fn count(&mut self) -> Result<(), Error> {
         self.items += 1;
-        if self.items > THRIFT_ITEMS_MAX { Err(BadLog("the Thrift metadata has too many fields")) } else { Ok(()) }
-    }
-
-    /// Reads a field ID, given the header byte and the previous ID.
-    fn id(&mut self, byte: u8, last: i16) -> Result<i16, BadLog> {
-        match byte >> 4 {
-            0 => i16::try_from(self.zigzag()?).map_err(|_| BadLog("the Thrift metadata has an invalid field number")),
-            delta => {
-                last.checked_add(i16::from(delta)).ok_or(BadLog("the Thrift metadata has an invalid field number"))
-            }
+        if self.items > THRIFT_ITEMS_MAX {
+            Err(Error::binlog("the Thrift metadata has too many fields"))
+        } else {
+            Ok(())
         }
     }
 
-    fn structure(&mut self, depth: usize) -> Result<Thrift<'b>, BadLog> {
+    /// Reads a field ID, given the header byte and the previous ID.
+    fn id(&mut self, byte: u8, last: i16) -> Result<i16, Error> {
+        match byte >> 4 {
+            0 => i16::try_from(self.zigzag()?)
+                .map_err(|_| Error::binlog("the Thrift metadata has an invalid field number")),
+            delta => last
+                .checked_add(i16::from(delta))
+                .ok_or(Error::binlog("the Thrift metadata has an invalid field number")),
+        }
+    }
+
+    fn structure(&mut self, depth: usize) -> Result<Thrift<'b>, Error> {
         if depth > THRIFT_DEPTH_MAX {
-            return Err(BadLog("the Thrift metadata is nested too deeply"));
+            return Err(Error::binlog("the Thrift metadata is nested too deeply"));
         }
         let mut fields = BTreeMap::new();
         let mut id = 0i16;
@@ -235,7 +240,7 @@ impl<'b> Reader<'b> {
         }
     }
 
-    fn value(&mut self, kind: u8, depth: usize) -> Result<Thrift<'b>, BadLog> {
+    fn value(&mut self, kind: u8, depth: usize) -> Result<Thrift<'b>, Error> {
         self.count()?;
         match kind {
             // In a list, a Boolean is a separate byte.
@@ -264,7 +269,7 @@ impl<'b> Reader<'b> {
                 Ok(Thrift::List(items))
             }
             12 => self.structure(depth + 1),
-            _ => Err(BadLog("the Thrift metadata has a field of an unknown type")),
+            _ => Err(Error::binlog("the Thrift metadata has a field of an unknown type")),
         }
     }
 }

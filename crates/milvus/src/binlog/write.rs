@@ -5,7 +5,8 @@
 
 use super::parquet::{Inflate, Parquet, Physical, Values};
 use super::thrift::{self, Writer};
-use super::{BadLog, Descriptor, EventKind, HEADER_LEN, Log, MAGIC, MAGIC_LEN, POST_HEADERS_LEN, TIMES_LEN};
+use super::{Descriptor, EventKind, HEADER_LEN, Log, MAGIC, MAGIC_LEN, POST_HEADERS_LEN, TIMES_LEN};
+use crate::Error;
 
 /// Approximate size of a page in bytes.
 const PAGE_LEN: usize = 1 << 20;
@@ -19,9 +20,9 @@ const LIST: u8 = 9;
 ///
 /// # Errors
 /// The log cannot be read completely, or contains nulls.
-pub fn only(bytes: &[u8], keep: &dyn Fn(usize) -> bool, inflate: Inflate<'_>) -> Result<Option<Vec<u8>>, BadLog> {
+pub fn only(bytes: &[u8], keep: &dyn Fn(usize) -> bool, inflate: Inflate<'_>) -> Result<Option<Vec<u8>>, Error> {
     let log = Log::read(bytes)?;
-    let first = log.events.first().ok_or(BadLog("there are no rows"))?;
+    let first = log.events.first().ok_or(Error::binlog("there are no rows"))?;
     let shape = Shape::of(&Parquet::read(first.payload)?)?;
     let values = log.values(inflate)?.only(keep);
     if values.is_empty() {
@@ -40,7 +41,7 @@ pub fn only(bytes: &[u8], keep: &dyn Fn(usize) -> bool, inflate: Inflate<'_>) ->
 ///
 /// # Errors
 /// The values do not match the physical type, or are too many for one log.
-pub fn log(at: &Descriptor, kind: EventKind, physical: Physical, values: &Values) -> Result<Vec<u8>, BadLog> {
+pub fn log(at: &Descriptor, kind: EventKind, physical: Physical, values: &Values) -> Result<Vec<u8>, Error> {
     let mut out = MAGIC.to_le_bytes().to_vec();
     let len = HEADER_LEN + super::DESCRIPTOR_LEN + POST_HEADERS_LEN + 4;
     put_header(&mut out, &[0; 8], 0, len)?;
@@ -67,8 +68,8 @@ struct Shape {
 }
 
 impl Shape {
-    fn of(parquet: &Parquet<'_>) -> Result<Shape, BadLog> {
-        let physical = parquet.physical.ok_or(BadLog("the column type is not supported"))?;
+    fn of(parquet: &Parquet<'_>) -> Result<Shape, Error> {
+        let physical = parquet.physical.ok_or(Error::binlog("the column type is not supported"))?;
         let (description, _) = thrift::read(parquet.description)?;
         let name = description.list(2).get(1).and_then(|leaf| leaf.bytes(4)).unwrap_or_default().to_vec();
         let fields = thrift::fields(parquet.description)?.into_iter();
@@ -106,8 +107,8 @@ impl Shape {
     }
 }
 
-fn parquet(shape: &Shape, values: &Values) -> Result<Vec<u8>, BadLog> {
-    let too_long = BadLog("the data is too large for a binlog");
+fn parquet(shape: &Shape, values: &Values) -> Result<Vec<u8>, Error> {
+    let too_long = Error::binlog("the data is too large for a binlog");
     let mut out = MARK.to_vec();
     let mut start = 0;
     while start < values.len() {
@@ -168,8 +169,8 @@ fn parquet(shape: &Shape, values: &Values) -> Result<Vec<u8>, BadLog> {
 }
 
 /// Encodes one page that begins with value `start`, and returns the number of values in it.
-fn page(shape: &Shape, values: &Values, start: usize) -> Result<(Vec<u8>, usize), BadLog> {
-    let other = BadLog("the type of the values differs from the column type");
+fn page(shape: &Shape, values: &Values, start: usize) -> Result<(Vec<u8>, usize), Error> {
+    let other = Error::binlog("the type of the values differs from the column type");
     let mut body = Vec::new();
     let count = match (shape.physical, values) {
         (Physical::Bool, Values::Fixed(1, bytes)) => {
@@ -186,7 +187,7 @@ fn page(shape: &Shape, values: &Values, start: usize) -> Result<(Vec<u8>, usize)
         (Physical::Text, Values::Texts(texts)) => {
             let mut count = 0;
             for text in &texts[start..] {
-                let len = u32::try_from(text.len()).map_err(|_| BadLog("a string is too long"))?;
+                let len = u32::try_from(text.len()).map_err(|_| Error::binlog("a string is too long"))?;
                 body.extend(len.to_le_bytes());
                 body.extend(text);
                 count += 1;
@@ -227,8 +228,8 @@ fn page(shape: &Shape, values: &Values, start: usize) -> Result<(Vec<u8>, usize)
     Ok((body, count))
 }
 
-fn put_header(out: &mut Vec<u8>, time: &[u8], kind: i8, len: usize) -> Result<(), BadLog> {
-    let too_long = |_| BadLog("the data is too large for a binlog");
+fn put_header(out: &mut Vec<u8>, time: &[u8], kind: i8, len: usize) -> Result<(), Error> {
+    let too_long = |_| Error::binlog("the data is too large for a binlog");
     let next = i32::try_from(out.len() + len).map_err(too_long)?;
     out.extend(time);
     out.push(kind as u8);
@@ -237,14 +238,7 @@ fn put_header(out: &mut Vec<u8>, time: &[u8], kind: i8, len: usize) -> Result<()
     Ok(())
 }
 
-fn put_event(
-    out: &mut Vec<u8>,
-    time: &[u8],
-    kind: EventKind,
-    from: u64,
-    to: u64,
-    payload: &[u8],
-) -> Result<(), BadLog> {
+fn put_event(out: &mut Vec<u8>, time: &[u8], kind: EventKind, from: u64, to: u64, payload: &[u8]) -> Result<(), Error> {
     let kind = match kind {
         EventKind::Insert => 1,
         EventKind::Delete => 2,

@@ -1,14 +1,7 @@
 //! Default values of fields, which releases of milvus-backup store in three forms.
 
 use super::meta::FieldSchema;
-
-/// The stored default value of a field cannot be read.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the default value of field {field} cannot be read")]
-pub struct BadDefault {
-    /// The field.
-    pub field: String,
-}
+use crate::{Error, ErrorKind};
 
 /// Encoding of a default value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,8 +17,10 @@ impl FieldSchema {
     ///
     /// # Errors
     /// The default value was stored in a form that cannot be recovered.
-    pub fn default_value(&self) -> Result<Option<DefaultValue>, BadDefault> {
-        let bad = || BadDefault { field: self.name.clone() };
+    pub fn default_value(&self) -> Result<Option<DefaultValue>, Error> {
+        let bad = || {
+            Error::new(ErrorKind::BackupMetadata, format!("the default value of field {} cannot be read", self.name))
+        };
         if !self.default_value_base64.is_empty() {
             return Ok(Some(DefaultValue::Base64(self.default_value_base64.clone())));
         }

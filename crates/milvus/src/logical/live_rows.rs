@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::binlog::{BadLog, Inflate, Log, Values};
+use crate::Error;
+use crate::binlog::{Inflate, Log, Values};
 use crate::salvage::{PrimaryKey, Rows, delete};
 
 /// The latest delete of each primary key in a segment's delta logs.
@@ -26,12 +27,12 @@ impl Deletes {
     ///
     /// # Errors
     /// The log is invalid or has an unsupported format. Some deletes may have been added.
-    pub fn add_log(&mut self, bytes: &[u8], inflate: Inflate<'_>) -> Result<(), BadLog> {
+    pub fn add_log(&mut self, bytes: &[u8], inflate: Inflate<'_>) -> Result<(), Error> {
         let Values::Texts(lines) = Log::read(bytes)?.values(inflate)? else {
-            return Err(BadLog("the file is not a delta log"));
+            return Err(Error::binlog("the file is not a delta log"));
         };
         for line in &lines {
-            let (key, at) = delete(line).ok_or(BadLog("an entry of the delta log has an unknown format"))?;
+            let (key, at) = delete(line).ok_or(Error::binlog("an entry of the delta log has an unknown format"))?;
             self.add(key, at);
         }
         Ok(())
@@ -61,15 +62,15 @@ impl LiveRows {
     ///
     /// # Errors
     /// Keys and timestamps differ in number or have unexpected types. No rows were added.
-    pub fn add_log(&mut self, deletes: &Deletes, keys: Values, times: &Values) -> Result<(), BadLog> {
-        let Values::Numbers(times) = times else { return Err(BadLog("the timestamps are not numbers")) };
+    pub fn add_log(&mut self, deletes: &Deletes, keys: Values, times: &Values) -> Result<(), Error> {
+        let Values::Numbers(times) = times else { return Err(Error::binlog("the timestamps are not numbers")) };
         if keys.len() != times.len() {
-            return Err(BadLog("the numbers of primary keys and timestamps differ"));
+            return Err(Error::binlog("the numbers of primary keys and timestamps differ"));
         }
         let keys: Box<dyn Iterator<Item = PrimaryKey>> = match keys {
             Values::Numbers(numbers) => Box::new(numbers.into_iter().map(PrimaryKey::Number)),
             Values::Texts(texts) => Box::new(texts.into_iter().map(|text| PrimaryKey::Text(text.into()))),
-            Values::Fixed(..) => return Err(BadLog("the primary keys are neither numbers nor strings")),
+            Values::Fixed(..) => return Err(Error::binlog("the primary keys are neither numbers nor strings")),
         };
         for (place, (key, at)) in (self.all()..).zip(keys.zip(times)) {
             let deleted = deletes.newest.get(&key);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use super::default_value::{BadDefault, DefaultValue};
+pub use super::default_value::DefaultValue;
 
 /// `state_code` of a successful backup. Other values: 0 initial, 1 executing, 3 failed, 4 timed out.
 pub const STATE_SUCCESS: i32 = 2;

@@ -8,19 +8,9 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use thiserror::Error;
 
 use super::meta::{BackupInfo, CollectionBackup, PartitionBackup, SegmentBackup};
-
-/// A meta file is invalid.
-#[derive(Clone, Debug, Error, PartialEq, Eq)]
-#[error("{file} cannot be read: {why}")]
-pub struct FormatError {
-    /// The file.
-    pub file: &'static str,
-    /// The reason and position.
-    pub why: String,
-}
+use crate::Error;
 
 /// The file with the complete tree.
 pub const FULL: &str = "full_meta.json";
@@ -98,7 +88,7 @@ impl MetaFiles {
 ///
 /// # Errors
 /// The file is invalid.
-pub fn read_full(bytes: &[u8]) -> Result<BackupInfo, FormatError> {
+pub fn read_full(bytes: &[u8]) -> Result<BackupInfo, Error> {
     read(FULL, bytes)
 }
 
@@ -106,7 +96,7 @@ pub fn read_full(bytes: &[u8]) -> Result<BackupInfo, FormatError> {
 ///
 /// # Errors
 /// The file is invalid.
-pub fn read_backup(bytes: &[u8]) -> Result<BackupInfo, FormatError> {
+pub fn read_backup(bytes: &[u8]) -> Result<BackupInfo, Error> {
     read(BACKUP, bytes)
 }
 
@@ -114,7 +104,7 @@ pub fn read_backup(bytes: &[u8]) -> Result<BackupInfo, FormatError> {
 ///
 /// # Errors
 /// A file is invalid, or an item's parent does not exist. Ignoring such an item would silently lose rows.
-pub fn assemble(backup: &[u8], collection: &[u8], partition: &[u8], segment: &[u8]) -> Result<BackupInfo, FormatError> {
+pub fn assemble(backup: &[u8], collection: &[u8], partition: &[u8], segment: &[u8]) -> Result<BackupInfo, Error> {
     let mut info = read_backup(backup)?;
     let collections: Infos<CollectionBackup> = read(COLLECTION, collection)?;
     let partitions: Infos<PartitionBackup> = read(PARTITION, partition)?;
@@ -138,17 +128,17 @@ pub fn assemble(backup: &[u8], collection: &[u8], partition: &[u8], segment: &[u
         let why = format!(
             "the file has segments of collection {collection}, partition {partition}, which is missing in {PARTITION}"
         );
-        return Err(FormatError { file: SEGMENT, why });
+        return Err(Error::in_file(SEGMENT, why));
     }
     if let Some(collection) = by_collection.keys().next() {
         let why = format!("the file has partitions of collection {collection}, which is missing in {COLLECTION}");
-        return Err(FormatError { file: PARTITION, why });
+        return Err(Error::in_file(PARTITION, why));
     }
     Ok(info)
 }
 
-fn read<T: DeserializeOwned>(file: &'static str, bytes: &[u8]) -> Result<T, FormatError> {
-    let wrong = |error: serde_json::Error| FormatError { file, why: error.to_string() };
+fn read<T: DeserializeOwned>(file: &'static str, bytes: &[u8]) -> Result<T, Error> {
+    let wrong = |error: serde_json::Error| Error::in_file(file, error.to_string());
     let mut value: Value = serde_json::from_slice(bytes).map_err(wrong)?;
     // Go writes null for unset values.
     without_nulls(&mut value);

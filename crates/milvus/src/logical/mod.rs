@@ -25,7 +25,7 @@ pub use bundle::Bundle;
 pub use layout::{BackupName, Grouping};
 pub use live_rows::{Deletes, LiveRows};
 pub use manifest::Manifest;
-pub use meta_files::{FormatError, MetaFiles, assemble, read_full};
+pub use meta_files::{MetaFiles, assemble, read_full};
 pub use names::{CollectionName, Filter, Rename, Renames};
 pub use validate::{Breach, breaches};
 

@@ -28,13 +28,13 @@ pub fn breaches(meta_files: &MetaFiles) -> Vec<Breach> {
     let full = match read_full(&meta_files.full) {
         Ok(full) => full,
         Err(error) => {
-            found.add("full_meta.json", error.why);
+            found.add("full_meta.json", error.cause.into_owned());
             return found.0;
         }
     };
     found.backup(&full);
     match assemble(&meta_files.backup, &meta_files.collection, &meta_files.partition, &meta_files.segment) {
-        Err(error) => found.add(error.file, error.why),
+        Err(error) => found.add(error.file.unwrap_or_default(), error.cause.into_owned()),
         Ok(joined) => {
             let mut expected = full;
             expected.collection_backups.iter_mut().for_each(|collection| collection.l0_segments.clear());

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use super::{KeyChecksum, PrimaryKey, SegmentOrder};
 use crate::limits::HOLDERS_MAX;
+use crate::{Error, ErrorKind};
 
 /// One of several disjoint sets of primary keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,11 +28,6 @@ impl KeyPartition {
         self.of <= 1 || key.spread() % self.of == self.nth
     }
 }
-
-/// The rows are shared by too many different sets of segments.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the rows are spread over more than {HOLDERS_MAX} different sets of segments")]
-pub struct TooTangled;
 
 /// The rows and deletes of one key partition.
 #[derive(Clone, Debug)]
@@ -87,8 +83,8 @@ impl KeyScan {
     /// Adds the counts of this key partition to `tally`; `segments` is the total number of segments.
     ///
     /// # Errors
-    /// [`TooTangled`].
-    pub fn tally(&mut self, segments: usize, tally: &mut SegmentCounts) -> Result<(), TooTangled> {
+    /// [`Error`].
+    pub fn tally(&mut self, segments: usize, tally: &mut SegmentCounts) -> Result<(), Error> {
         tally.dead.resize(segments, 0);
         tally.doubles.resize(segments, 0);
         let mut holders = Vec::new();
@@ -110,7 +106,12 @@ impl KeyScan {
             let sets = tally.alike.len();
             match tally.alike.get_mut(&holders[..]) {
                 Some(rows) => *rows += 1,
-                None if sets >= HOLDERS_MAX => return Err(TooTangled),
+                None if sets >= HOLDERS_MAX => {
+                    return Err(Error::new(
+                        ErrorKind::Limit,
+                        format!("the rows are spread over more than {HOLDERS_MAX} different sets of segments"),
+                    ));
+                }
                 None => drop(tally.alike.insert(holders.as_slice().into(), 1)),
             }
         }

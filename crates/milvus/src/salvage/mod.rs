@@ -18,6 +18,6 @@ mod segment_order;
 
 pub use deletes::delete;
 pub use key::{KeyChecksum, PrimaryKey};
-pub use key_scan::{KeyPartition, KeyScan, SegmentCounts, TooTangled};
+pub use key_scan::{KeyPartition, KeyScan, SegmentCounts};
 pub use rows::Rows;
 pub use segment_order::{SegmentOrder, Share};

@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 
 pub use report::{ChangeReason, LostWindow, TransformReport};
 
+use crate::Error;
 use crate::catalog::Catalog;
 use crate::consistency::KeysToRemove;
 use crate::documents::moved_manifest;
@@ -31,7 +32,7 @@ use crate::proto;
 use crate::queue::QueueKind;
 use crate::roots::Roots;
 use crate::value::{BadValue, FILE_RESOURCE, SNAPSHOT_COMMITTED, SegmentState, TOMBSTONE, bad, message};
-use crate::wire::{BadWire, edit_bytes, set_number};
+use crate::wire::{edit_bytes, set_number};
 
 /// Options of the transform.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -229,7 +230,7 @@ impl Transform {
         if value == TOMBSTONE {
             return Ok(None);
         }
-        let wrong = |e: BadWire| bad(key, value, e.to_string());
+        let wrong = |e: crate::Error| bad(key, value, e.to_string());
         let mut new: Option<Vec<u8>> = None;
         if let Key::Segment(path) = key
             && self.ends.contains(path)
@@ -273,7 +274,7 @@ const PATH_OF_SNAPSHOT: [&[u32]; 1] = [&[7]];
 /// Field path of the JSON that contains the folder of a segment with storage version 3.
 const MANIFEST_OF_SEGMENT: [u32; 1] = [32];
 
-fn move_paths(key: &Key, value: &[u8], from: &ObjectRoot, to: &ObjectRoot) -> Result<Option<Vec<u8>>, BadWire> {
+fn move_paths(key: &Key, value: &[u8], from: &ObjectRoot, to: &ObjectRoot) -> Result<Option<Vec<u8>>, Error> {
     let paths: &[&[u32]] = match key {
         Key::Segment(_) => &PATHS_IN_SEGMENT,
         Key::Logs(..) => &PATHS_IN_LOGS,

@@ -5,11 +5,12 @@
 //! consumption starts with new messages.
 
 use super::ChangeReason;
+use crate::Error;
 use crate::catalog::Segment;
 use crate::key::{Key, LogKind};
 use crate::queue::QueueKind;
 use crate::value::{SegmentLevel, SegmentState};
-use crate::wire::{BadWire, edit_bytes};
+use crate::wire::edit_bytes;
 
 /// Field paths of message IDs.
 const ID_OF_POSITION: [u32; 1] = [2];
@@ -29,7 +30,7 @@ pub(super) fn why_dropped(key: &Key) -> Option<ChangeReason> {
 }
 
 /// Sets the positions in a value to the start of an empty queue. `None` if the value has no positions.
-pub(super) fn reset(key: &Key, value: &[u8], kind: QueueKind) -> Result<Option<Vec<u8>>, BadWire> {
+pub(super) fn reset(key: &Key, value: &[u8], kind: QueueKind) -> Result<Option<Vec<u8>>, Error> {
     let mut to_start = |id: &[u8]| (!id.is_empty() && id != kind.start()).then(|| kind.start().to_vec());
     match key {
         Key::ChannelCheckpoint(_) => edit_bytes(value, &ID_OF_POSITION, &mut to_start),

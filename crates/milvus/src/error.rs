@@ -1,0 +1,59 @@
+//! The error type of this crate. Findings about a deployment, such as unknown keys, are values that reports contain.
+
+use std::borrow::Cow;
+use std::fmt;
+
+/// What could not be processed. Callers know where it came from, and add the advice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ErrorKind {
+    /// A binlog is not valid.
+    Binlog,
+    /// A protobuf message is not valid.
+    Protobuf,
+    /// The metadata of a logical backup is not valid.
+    BackupMetadata,
+    /// A text is not a version of Milvus.
+    Release,
+    /// The input exceeds a limit.
+    Limit,
+}
+
+/// A failed operation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Error {
+    /// Kind of error.
+    pub kind: ErrorKind,
+    /// The file of a logical backup that is concerned.
+    pub file: Option<&'static str>,
+    /// What is wrong.
+    pub cause: Cow<'static, str>,
+}
+
+impl Error {
+    pub(crate) fn new(kind: ErrorKind, cause: impl Into<Cow<'static, str>>) -> Self {
+        Self { kind, file: None, cause: cause.into() }
+    }
+
+    pub(crate) fn in_file(file: &'static str, cause: String) -> Self {
+        Self { file: Some(file), ..Self::new(ErrorKind::BackupMetadata, cause) }
+    }
+
+    /// A binlog is not valid. Does not allocate.
+    pub const fn binlog(cause: &'static str) -> Self {
+        Self { kind: ErrorKind::Binlog, file: None, cause: Cow::Borrowed(cause) }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let cause = &self.cause;
+        match (self.file, self.kind) {
+            (Some(file), _) => write!(f, "{file} cannot be read: {cause}"),
+            (None, ErrorKind::Binlog) => write!(f, "not a valid binlog: {cause}"),
+            (None, ErrorKind::Protobuf) => write!(f, "not a valid protobuf message: {cause}"),
+            (None, _) => f.write_str(cause),
+        }
+    }
+}
+
+impl std::error::Error for Error {}
