@@ -110,7 +110,7 @@ impl Authority {
         self.run(&["ca", "-revoke", pair.cert()])
     }
 
-    /// The list of what was taken back, written anew to `file`.
+    /// The list of what was taken back, rewritten to `file`.
     pub fn revocation_list(&self, file: &Path) -> Result<()> {
         let made = self.dir.join("list.new");
         self.run(&["ca", "-gencrl", "-out", &made.to_string_lossy()])?;

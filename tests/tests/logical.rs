@@ -94,7 +94,7 @@ fn round_trip(storage: Storage) -> Result<()> {
     ensure!(storage == Storage::S3 || left.is_empty(), "delete left {left:?}");
     let written = walk(&world.dir.path().join("milvus/objects")).into_iter();
     let written: Vec<_> = written.filter(|path| path.to_string_lossy().contains("restore-temp-")).collect();
-    ensure!(written.is_empty(), "logs that were written anew are left: {written:?}");
+    ensure!(written.is_empty(), "logs that were rewritten are left: {written:?}");
     Ok(())
 }
 

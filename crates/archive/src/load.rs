@@ -66,7 +66,7 @@ impl Load {
         let Some(head) = self.head() else {
             return Step::Done(Box::new(Catalog::replay(Start::First, [], self.pin)));
         };
-        let mut spoilt = Vec::new();
+        let mut corrupt = Vec::new();
         let mut below = head;
         loop {
             let start = match self.start_at_or_below(below) {
@@ -80,11 +80,11 @@ impl Load {
             }
             match (self.replay(start), start) {
                 (Err(Error { kind: ErrorKind::NoBeginning, damage, .. }), Some(seq)) => {
-                    spoilt.extend(damage.into_iter().filter(|damage| is_about(damage, seq)));
+                    corrupt.extend(damage.into_iter().filter(|damage| is_about(damage, seq)));
                     below = Seq(seq.0 - 1);
                 }
                 (Ok(mut reading), _) => {
-                    reading.damage.extend(spoilt.into_iter().filter(|one| matches!(one, Damage::Checkpoint { .. })));
+                    reading.damage.extend(corrupt.into_iter().filter(|one| matches!(one, Damage::Checkpoint { .. })));
                     return Step::Done(Box::new(Ok(reading)));
                 }
                 (Err(error), _) => return Step::Done(Box::new(Err(error))),

@@ -15,7 +15,7 @@ use crate::{
 
 /// How thoroughly to verify.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Look {
+pub enum Coverage {
     /// Check that all files exist and have the recorded length.
     Structure,
     /// Also read all metadata files and a sample of the objects.
@@ -29,7 +29,7 @@ pub enum Look {
     Data,
 }
 
-impl Look {
+impl Coverage {
     /// The corresponding value in catalog records.
     pub fn depth(self) -> Depth {
         match self {
@@ -99,10 +99,10 @@ pub struct VerifyPlan {
 
 /// Plans the verification of the chains that begin with the full snapshots `fulls`; unknown ones are skipped. Includes
 /// the objects that a revision of a chain references according to the index.
-pub fn verify_plan(catalog: &Catalog, index: &Index, fulls: &[Seq], look: Look) -> VerifyPlan {
+pub fn verify_plan(catalog: &Catalog, index: &Index, fulls: &[Seq], coverage: Coverage) -> VerifyPlan {
     let mut checks: BTreeMap<StoredPath, Check> = BTreeMap::new();
-    let read = look != Look::Structure;
-    let sample = sample(index, look);
+    let read = coverage != Coverage::Structure;
+    let sample = sample(index, coverage);
     let mut chains = Vec::new();
     for (line, full) in fulls.iter().filter_map(|seq| catalog.full(*seq)) {
         let revision = full.taken.revision;
@@ -132,7 +132,7 @@ pub fn verify_plan(catalog: &Catalog, index: &Index, fulls: &[Seq], look: Look) 
     let checks: Vec<Check> = checks.into_values().collect();
     let read_bytes =
         checks.iter().filter(|check| check.read).map(|check| check.stored.len).fold(0, u64::saturating_add);
-    VerifyPlan { chains, checks, read_bytes, depth: look.depth() }
+    VerifyPlan { chains, checks, read_bytes, depth: coverage.depth() }
 }
 
 impl VerifyPlan {
@@ -243,8 +243,8 @@ fn needs(chain: &Chain, entry: &Entry) -> bool {
 }
 
 /// The objects that a sample reads; `None` for other modes.
-fn sample(index: &Index, look: Look) -> Option<BTreeSet<SourcePath>> {
-    let Look::Sample { objects, seed } = look else { return None };
+fn sample(index: &Index, coverage: Coverage) -> Option<BTreeSet<SourcePath>> {
+    let Coverage::Sample { objects, seed } = coverage else { return None };
     let mut all: Vec<(Sha256, &SourcePath)> =
         index.entries().map(|entry| (draw(seed, &entry.source), &entry.source)).collect();
     all.sort_unstable();

@@ -9,7 +9,7 @@ use eyrie_archive::{
     names,
     record::Depth,
     restore::{Objects, RestoreOptions, Step, restore_plan},
-    verify::{Look, verify_plan},
+    verify::{Coverage, verify_plan},
 };
 
 use crate::common;
@@ -100,14 +100,14 @@ fn a_verification_looks_at_each_file_once_and_tells_each_chain() {
     let index = index(&entries);
     let reads = |look| verify_plan(&archive.catalog, &index, &fulls, look).checks.iter().filter(|one| one.read).count();
     // Two full snapshots, two change-log segments, and the objects 1, 2 and 3; 0 and 4 belong to other revisions.
-    let plan = verify_plan(&archive.catalog, &index, &fulls, Look::Data);
+    let plan = verify_plan(&archive.catalog, &index, &fulls, Coverage::Data);
     assert_eq!((plan.checks.len(), plan.read_bytes), (7, 7000));
-    assert_eq!(reads(Look::Structure), 0);
-    assert_eq!(reads(Look::Sample { objects: 0, seed: 1 }), 4);
-    let some: Vec<usize> = (0..20).map(|seed| reads(Look::Sample { objects: 1, seed })).collect();
+    assert_eq!(reads(Coverage::Structure), 0);
+    assert_eq!(reads(Coverage::Sample { objects: 0, seed: 1 }), 4);
+    let some: Vec<usize> = (0..20).map(|seed| reads(Coverage::Sample { objects: 1, seed })).collect();
     assert!(some.iter().all(|count| (4..=5).contains(count)), "{some:?}");
     assert!(some.contains(&5), "a seed draws an object that is needed");
-    assert!(reads(Look::Sample { objects: 9, seed: 1 }) == 7);
+    assert!(reads(Coverage::Sample { objects: 9, seed: 1 }) == 7);
 
     let none = plan.verdicts(&BTreeMap::new(), 3);
     assert!(none.iter().all(|one| one.ok && one.depth == Depth::Data));

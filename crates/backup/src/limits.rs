@@ -78,39 +78,39 @@ pub const SOURCE_EVENTS_WAITING: usize = 16;
 /// Sleep between two reads of a busy watch: adds this much lag, but limits wake-ups to some hundred a second instead of
 /// one per change. Must stay short: etcd buffers some ten milliseconds of changes for a slow watcher and then reads
 /// them from disk, which is much more expensive for it.
-pub const BREATH: Duration = Duration::from_millis(2);
+pub const WATCH_READ_PAUSE: Duration = Duration::from_millis(2);
 /// Watch responses processed as one batch.
 pub const RESPONSES_AT_ONCE: usize = 4096;
 /// Queued requests on a watch stream: all creations and cancellations of a batched read, twice.
 pub const WATCH_ASKS_WAITING: usize = 4 * LANES_MAX as usize;
 /// Changes per second from which history is read in batches: well above Milvus's normal load, for which a live watch
 /// has less lag.
-pub const STRIDE_BUSY_RATE: u64 = 2000;
-/// Consecutive windows of half a second that must exceed [`STRIDE_BUSY_RATE`].
-pub const STRIDE_BUSY_WINDOWS: u32 = 3;
+pub const BATCHED_READ_BUSY_RATE: u64 = 2000;
+/// Consecutive windows of half a second that must exceed [`BATCHED_READ_BUSY_RATE`].
+pub const BATCHED_READ_BUSY_WINDOWS: u32 = 3;
 /// Interval of batched reads, which adds as much lag. Each one blocks writers while the store reads, some milliseconds;
 /// etcd itself reads history for slow watchers ten times a second.
-pub const STRIDE_EVERY: Duration = Duration::from_millis(300);
+pub const BATCHED_READ_EVERY: Duration = Duration::from_millis(300);
 /// Consecutive batched reads without a full historical watch after which the store counts as idle: below about 800
 /// changes a second.
-pub const STRIDES_EMPTY_MAX: u32 = 3;
+pub const BATCHED_READ_EMPTY_MAX: u32 = 3;
 /// Revisions per historical watch: what etcd puts into one response. More would arrive only 100 ms later.
 pub const LANE_REVISIONS: i64 = 1000;
 /// Historical watches per batched read: etcd checks each of them for every change. Sufficient for 200,000 changes a
 /// second.
 pub const LANES_MAX: i64 = 64;
 /// Approximate bytes of keys and values per batched read; several of them may wait for the archive.
-pub const STRIDE_LEN: u64 = 4 << 20;
+pub const BATCHED_READ_LEN: u64 = 4 << 20;
 /// A batched read that exceeds this size is abandoned in favor of a live watch.
-pub const STRIDE_LEN_MAX: usize = 64 << 20;
+pub const BATCHED_READ_LEN_MAX: usize = 64 << 20;
 /// How long a live watch is used before batched reads are tried again, after the store had compacted its history or
 /// responded unexpectedly.
-pub const STRIDE_REST: Duration = Duration::from_secs(120);
+pub const BATCHED_READ_REST: Duration = Duration::from_secs(120);
 /// Compaction by number of revisions runs every five minutes; this adds a minute for it to finish.
 pub const COMPACTION_CYCLE: Duration = Duration::from_secs(6 * 60);
 /// A store that can still read a revision this far back after a compaction cycle retains far more history than a
 /// batched read needs.
-pub const STRIDE_HISTORY_MIN: i64 = 100_000;
+pub const BATCHED_READ_HISTORY_MIN: i64 = 100_000;
 /// Time limit to connect a watch to one endpoint before the next one is tried.
 pub const WATCH_DIAL_LIMIT: Duration = Duration::from_secs(3);
 /// Time limit of a member's status response; slower members are left out.

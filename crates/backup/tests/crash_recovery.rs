@@ -95,19 +95,19 @@ async fn any_mishap_at_any_call_is_survived_or_told() {
     let wanted = read_index(&clean, &common::must_be_whole(&clean).await).await.unwrap().len();
     let calls = faults.calls();
     let step = if std::env::var_os("EYRIE_LONG").is_some() { 1 } else { 3 };
-    let cases = (1..=calls).step_by(step).flat_map(|call| Fault::ANSWERED.map(|mishap| (call, mishap)));
+    let cases = (1..=calls).step_by(step).flat_map(|call| Fault::ANSWERED.map(|fault| (call, fault)));
     let (etcd, milvus) = (&etcd, &milvus);
     futures::stream::iter(cases)
-        .for_each_concurrent(AT_ONCE, |(call, mishap)| async move {
+        .for_each_concurrent(AT_ONCE, |(call, fault)| async move {
             let (archive, faults) = FaultInjector::over(&Bucket::memory());
-            faults.at(call, mishap);
+            faults.at(call, fault);
             let first = take(&backup(etcd, Some(milvus), &archive).await).await;
             if let Err(error) = first {
                 let words = error.to_string();
-                assert!(words.contains("Next:"), "{mishap:?} at call {call}: what is to be done? {words}");
+                assert!(words.contains("Next:"), "{fault:?} at call {call}: what is to be done? {words}");
                 faults.clear();
                 let second = take(&backup(etcd, Some(milvus), &archive).await).await;
-                assert!(second.is_ok(), "after {mishap:?} at call {call}: {}", second.unwrap_err());
+                assert!(second.is_ok(), "after {fault:?} at call {call}: {}", second.unwrap_err());
             }
             // A run may make fewer calls than the clean one, so remove a fault that did not occur yet.
             faults.clear();

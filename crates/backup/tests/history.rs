@@ -2,7 +2,7 @@
 
 use crate::common;
 
-mod strides;
+mod batched_reads;
 
 use std::time::Duration;
 
@@ -170,7 +170,7 @@ async fn spoil_index(archive: &Bucket) {
     let pieces: Vec<String> = catalog.pieces().map(|(_, piece)| piece.stored.path.to_string()).collect();
     assert!(!pieces.is_empty());
     for piece in pieces {
-        archive.put(&piece, "spoilt").await.unwrap();
+        archive.put(&piece, "corrupt").await.unwrap();
     }
     assert!(read_index(archive, &catalog).await.is_err());
 }

@@ -165,15 +165,15 @@ async fn whatever_happens_to_any_call_the_result_is_right_or_an_error() {
     restore(&watched, objects(&clean)).await.unwrap();
     let expected = contents(&clean).await;
     let calls = (1..=writes.calls()).map(|call| (call, false)).chain((1..=reads.calls()).map(|call| (call, true)));
-    let cases: Vec<_> = calls.flat_map(|(call, of)| Fault::ANSWERED.map(|mishap| (call, of, mishap))).collect();
+    let cases: Vec<_> = calls.flat_map(|(call, of)| Fault::ANSWERED.map(|fault| (call, of, fault))).collect();
     let (mut right, mut wrong) = (0, 0);
     let (archive, expected, objects) = (&archive, &expected, &objects);
     let mut tried = futures::stream::iter(cases)
-        .map(|(call, of_archive, mishap)| async move {
+        .map(|(call, of_archive, fault)| async move {
             let (target, writes) = FaultInjector::over(&Bucket::memory());
             let (source, reads) = FaultInjector::over(archive);
-            if of_archive { &reads } else { &writes }.at(call, mishap);
-            let name = format!("{mishap:?} at call {call} of the {}", if of_archive { "archive" } else { "target" });
+            if of_archive { &reads } else { &writes }.at(call, fault);
+            let name = format!("{fault:?} at call {call} of the {}", if of_archive { "archive" } else { "target" });
             let outcome = restore(&source, objects(&target)).await;
             reads.clear();
             writes.clear();

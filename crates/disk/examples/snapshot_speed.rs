@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use eyrie_disk::datadir::Identity;
-use eyrie_disk::snapshot::{Export, RestoreTarget, SnapshotFile, restore_unproven};
+use eyrie_disk::snapshot::{Export, RestoreTarget, SnapshotFile, restore_unverified};
 use eyrie_disk::tables::{Options, RedbTables, TablesBuilder};
 use eyrie_state::{ClusterId, LogIndex, Member, MemberId, Position, Term};
 
@@ -22,7 +22,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 
 fn restored(file: &Path, data_dir: &Path) -> Result<(), Box<dyn std::error::Error>> {
     let begun = Instant::now();
-    let file = SnapshotFile::open_unproven(file, false)?;
+    let file = SnapshotFile::open_unverified(file, false)?;
     println!("opened after {:?}", begun.elapsed());
     let member = Member {
         id: MemberId(1),
@@ -32,7 +32,7 @@ fn restored(file: &Path, data_dir: &Path) -> Result<(), Box<dyn std::error::Erro
         learner: false,
     };
     let identity = Identity { cluster: ClusterId(1), member: member.id, name: "default".into() };
-    let restored = restore_unproven(
+    let restored = restore_unverified(
         file,
         RestoreTarget { data_dir, wal_dir: None, identity, members: vec![member], bump_revision: 0 },
     )?;

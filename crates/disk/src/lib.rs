@@ -10,6 +10,7 @@ mod error;
 pub mod etcd;
 pub mod lock;
 mod priority;
+mod reclaim;
 pub mod snapshot;
 pub mod storage_version;
 pub mod tables;

@@ -4,7 +4,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use eyrie_disk::datadir::{DataDir, Identity, Kind};
-use eyrie_disk::snapshot::{Export, RestoreTarget, SnapshotFile, restore, restore_unproven};
+use eyrie_disk::snapshot::{Export, RestoreTarget, SnapshotFile, restore, restore_unverified};
 use eyrie_disk::tables::{Options, RedbTables};
 use eyrie_disk::wal::{Wal, WalMeta, WalOptions};
 use eyrie_disk::{Error, ErrorKind};
@@ -109,12 +109,12 @@ fn a_restore_that_proves_the_file_meanwhile_gives_the_same_or_leaves_no_trace() 
     for (at, byte) in (0u64..).zip(&good).step_by(good.len() / 150) {
         bad.write_all_at(&[byte ^ 1 << (at % 8)], at).unwrap();
         flips += 1;
-        match SnapshotFile::open_unproven(&path, false) {
+        match SnapshotFile::open_unverified(&path, false) {
             Err(Error { kind: ErrorKind::SnapshotHash | ErrorKind::InvalidDatabase, .. }) => {}
             Err(other) => panic!("byte {at}: {other:?}"),
             Ok(file) => {
                 opened += 1;
-                let fault = restore_unproven(file, target(&data, 0)).unwrap_err();
+                let fault = restore_unverified(file, target(&data, 0)).unwrap_err();
                 assert!(matches!(fault, Error { kind: ErrorKind::SnapshotHash, .. }), "byte {at}: {fault}");
             }
         }
@@ -123,13 +123,13 @@ fn a_restore_that_proves_the_file_meanwhile_gives_the_same_or_leaves_no_trace() 
     }
     assert!(opened > flips / 4, "{opened} of {flips} flips were found by the hash alone");
 
-    let file = SnapshotFile::open_unproven(&saved, false).unwrap();
+    let file = SnapshotFile::open_unverified(&saved, false).unwrap();
     assert!(matches!(
-        restore_unproven(file, target(&dir.path().join("upstream"), 0)),
+        restore_unverified(file, target(&dir.path().join("upstream"), 0)),
         Err(Error { kind: ErrorKind::WrongDirectory, .. })
     ));
-    let file = SnapshotFile::open_unproven(&saved, false).unwrap();
-    let restored = restore_unproven(file, target(&data, 0)).unwrap();
+    let file = SnapshotFile::open_unverified(&saved, false).unwrap();
+    let restored = restore_unverified(file, target(&data, 0)).unwrap();
     let other = dir.path().join("other");
     assert_eq!(restored, restore(&SnapshotFile::open(&saved, false).unwrap(), target(&other, 0)).unwrap());
     let (state, other) = (open(&data), open(&other));

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use etcd_files::{CLUSTER, Database, Log, MEMBER};
 use eyrie_disk::datadir::{DataDir, Identity};
 use eyrie_disk::etcd::EtcdDir;
-use eyrie_disk::snapshot::{Export, HashKv, RestoreTarget, SnapshotFile, restore, restore_unproven};
+use eyrie_disk::snapshot::{Export, HashKv, RestoreTarget, SnapshotFile, restore, restore_unverified};
 use eyrie_disk::storage_version::StorageVersion;
 use eyrie_disk::tables::{Options, RedbTables};
 use eyrie_disk::{Error, ErrorKind};
@@ -65,7 +65,7 @@ fn snapshots_of_every_release_are_restored_with_the_same_digest() {
         for (name, unproven) in [("proven", false), ("unproven", true)] {
             let data = dir.path().join(name);
             if unproven {
-                restore_unproven(SnapshotFile::open_unproven(&path, false).unwrap(), target(&data)).unwrap();
+                restore_unverified(SnapshotFile::open_unverified(&path, false).unwrap(), target(&data)).unwrap();
             } else {
                 restore(&file, target(&data)).unwrap();
             }
@@ -155,7 +155,7 @@ fn a_damaged_file_is_called_damaged_even_where_the_storage_version_is_hit() {
     std::fs::write(&path, bytes).unwrap();
     assert!(matches!(SnapshotFile::open(&path, false), Err(Error { kind: ErrorKind::SnapshotHash, .. })));
     assert!(matches!(
-        SnapshotFile::open_unproven(&path, false).err(),
+        SnapshotFile::open_unverified(&path, false).err(),
         Some(Error { kind: ErrorKind::SnapshotHash, .. })
     ));
 }
@@ -170,7 +170,7 @@ fn refusals(database: &Database) -> Vec<String> {
         SnapshotFile::open(&path, false).unwrap_err().to_string(),
         SnapshotFile::open_for_restore(&path, false).unwrap_err().to_string(),
         SnapshotFile::open_for_status(&path).unwrap_err().to_string(),
-        SnapshotFile::open_unproven(&path, false).err().unwrap().to_string(),
+        SnapshotFile::open_unverified(&path, false).err().unwrap().to_string(),
         EtcdDir::open(&source, None).unwrap_err().to_string(),
     ]
 }

@@ -340,7 +340,7 @@ fn a_file_cut_anywhere_is_found() {
     }
     fs::remove_file(&path).unwrap();
     assert!(matches!(look(&path, lazy()), Err(TableFault::Damaged { .. })));
-    assert!(!path.exists(), "a missing file is not made anew");
+    assert!(!path.exists(), "a missing file is not made again");
     fs::write(&path, b"").unwrap();
     assert!(look(&path, lazy()).is_err());
 }

@@ -13,7 +13,7 @@ pub const MILVUS_PAUSE_FIRST: Duration = Duration::from_millis(100);
 /// Maximum delay between retries.
 pub const MILVUS_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How long rate-limited calls are retried: by default Milvus allows one flush of a collection in ten seconds.
-pub const MILVUS_RATE_PATIENCE: Duration = Duration::from_secs(600);
+pub const MILVUS_RATE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Maximum size of a Milvus response in bytes: the segments of a large collection take about 60 bytes each.
 pub const MILVUS_ANSWER_LEN_MAX: usize = 256 << 20;
 /// Timeout of a flush.
@@ -41,7 +41,7 @@ pub const ETCD_CALL_LIMIT: Duration = Duration::from_secs(10);
 /// Maximum size of such a response in bytes: the entry of a segment has a few hundred bytes.
 pub const ETCD_ANSWER_LEN_MAX: usize = 64 << 20;
 /// How long to wait for the replicate configuration of a new secondary.
-pub const SECONDARY_PATIENCE: Duration = Duration::from_secs(30);
+pub const SECONDARY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Segments per import into a secondary, as in milvus-backup.
 pub const SECONDARY_SEGMENTS_PER_IMPORT: usize = 256;
 /// Polling interval for the checkpoint of a channel that confirms nothing.

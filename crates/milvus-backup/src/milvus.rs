@@ -20,7 +20,7 @@ use tonic_prost::ProstCodec;
 use super::config::{MilvusSettings, Tls};
 use crate::limits::{
     MILVUS_ANSWER_LEN_MAX, MILVUS_CALL_LIMIT, MILVUS_DIAL_LIMIT, MILVUS_PAUSE_FIRST, MILVUS_PAUSE_MAX, MILVUS_POLL,
-    MILVUS_POLL_FIRST, MILVUS_RATE_PATIENCE, MILVUS_READ_ATTEMPTS,
+    MILVUS_POLL_FIRST, MILVUS_RATE_TIMEOUT, MILVUS_READ_ATTEMPTS,
 };
 use crate::{Error, ErrorKind, Result};
 
@@ -179,7 +179,7 @@ impl Milvus {
                     (self.broken(name, &status), limited, passing)
                 }
             };
-            let again = limited && began.elapsed() < MILVUS_RATE_PATIENCE
+            let again = limited && began.elapsed() < MILVUS_RATE_TIMEOUT
                 || passing && repeat == Repeat::Read && attempt < MILVUS_READ_ATTEMPTS;
             if !again {
                 return Err(failure);

@@ -72,7 +72,7 @@ async fn rows_that_were_deleted_and_written_again_come_back() {
     let alive: Vec<(PrimaryKey, u64)> = alive.into_iter().map(|(key, at)| (PrimaryKey::Number(key), at)).collect();
     assert_eq!(world.fake_milvus.came("birds_r"), alive);
     let left: Vec<_> = world.fake_milvus.bucket().list("restore-temp").try_collect().await.unwrap();
-    assert!(left.is_empty(), "logs that were written anew were left: {left:?}");
+    assert!(left.is_empty(), "logs that were rewritten were left: {left:?}");
 
     // A Milvus that restores deleted rows is detected, even if it does not import more rows than the binlogs contain.
     world.fake_milvus.ignores_deletes();

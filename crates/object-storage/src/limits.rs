@@ -48,7 +48,7 @@ pub const CLAIM_WORK_MAX: Duration = Duration::from_secs(20);
 /// Claims of this age are ignored. Three times [`CLAIM_WORK_MAX`], to allow for writes that are still in flight.
 pub const CLAIM_DEAD_AFTER: Duration = Duration::from_secs(60);
 /// How long a writer waits for other claims: longer than an abandoned claim needs to expire.
-pub const CLAIM_PATIENCE: Duration = Duration::from_secs(150);
+pub const CLAIM_TIMEOUT: Duration = Duration::from_secs(150);
 /// Pause between two checks of other claims.
 pub const CLAIM_POLL: Duration = Duration::from_millis(50);
 /// Claims can't exclude concurrent writers in a store whose listings show a new object later than this.

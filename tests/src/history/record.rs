@@ -250,7 +250,7 @@ fn pair(kv: &mvccpb::KeyValue) -> Result<Pair> {
     })
 }
 
-/// A connection to one member, made when first used, and made anew when it breaks.
+/// A connection to one member, made when first used, and made again when it breaks.
 fn channel(endpoint: &str) -> Result<Channel> {
     let endpoint = Endpoint::from_shared(format!("http://{endpoint}"))?;
     Ok(endpoint.connect_timeout(CALL_LIMIT).tcp_nodelay(true).connect_lazy())

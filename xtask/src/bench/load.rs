@@ -178,7 +178,8 @@ impl Run<'_, '_> {
             }
             // At an open pace, the calls that were held back must not count as late.
             let used = if matches!(self.plan.pace, Pace::Closed) { self.begin.elapsed() } else { self.turn_end };
-            self.plan.member.side.pass()?;
+            // One client leaves little work behind, and its p99 would only show the cost of resuming.
+            self.plan.member.side.pass(self.plan.connections > 1)?;
             self.begin += self.begin.elapsed().saturating_sub(used);
             self.turn_end = used + TURN;
         }

@@ -96,15 +96,16 @@ impl Side {
         std::thread::sleep(time.saturating_sub(begin.elapsed()));
     }
 
-    /// Gives the other side a turn. The members are suspended, so that their background work stays in their own turns.
+    /// Gives the other side a turn. If the members are suspended meanwhile, their background work stays in their own turns.
     ///
     /// # Errors
     /// If a member has exited.
-    pub(crate) fn pass(&self) -> Result<()> {
+    pub(crate) fn pass(&self, suspend: bool) -> Result<()> {
+        let suspended = if suspend { self.members().clone() } else { Vec::new() };
         std::thread::sleep(LAST_SYNC);
-        self.members().iter().try_for_each(|member| signal(*member, Signal::STOP))?;
+        suspended.iter().try_for_each(|member| signal(*member, Signal::STOP))?;
         self.turns.iter().for_each(Turns::pass);
-        self.members().iter().try_for_each(|member| signal(*member, Signal::CONT))
+        suspended.iter().try_for_each(|member| signal(*member, Signal::CONT))
     }
 
     /// CPU time that the running members have used.

@@ -74,7 +74,7 @@ pub enum Fault {
     },
     /// Invalid numbers, such as a range that ends before it begins.
     #[error("invalid values: {0}")]
-    Absurd(&'static str),
+    InvalidValues(&'static str),
     /// Two members of the source have different content.
     #[error(
         "members {one} and {other} of the source have different data at revision {revision}: do not trust the snapshot"
@@ -169,7 +169,7 @@ impl Catalog {
                 line.covered(merged.segment.first, merged.segment.last).map(drop)
             }
             RecordBody::GapFound(gap) => match gap.to {
-                Some(to) if to < gap.from => Err(Fault::Absurd("the gap ends before it begins")),
+                Some(to) if to < gap.from => Err(Fault::InvalidValues("the gap ends before it begins")),
                 _ => Ok(()),
             },
             RecordBody::Progress(progress) => {
@@ -188,7 +188,7 @@ impl Catalog {
             RecordBody::HoleFound(hole) => check_hole(hole),
             RecordBody::HoleClosed(closed) => match line.holes.get(&closed.hole) {
                 Some(hole) if closed.to < hole.found.from => {
-                    Err(Fault::Absurd("the range of missing objects ends before it begins"))
+                    Err(Fault::InvalidValues("the range of missing objects ends before it begins"))
                 }
                 Some(_) => Ok(()),
                 None => Err(Fault::Unknown(closed.hole)),
@@ -235,7 +235,7 @@ impl Catalog {
     fn check_full(&self, line: &Timeline, full: &FullTaken) -> Result<(), Fault> {
         self.check_new(&full.stored)?;
         if full.revision.0 < 1 || full.compact_revision > full.revision {
-            return Err(Fault::Absurd("the revision is less than 1 or less than the compaction revision"));
+            return Err(Fault::InvalidValues("the revision is less than 1 or less than the compaction revision"));
         }
         if let Some(newest) = line.newest_full().map(|newest| newest.taken.revision)
             && full.revision < newest
@@ -259,7 +259,7 @@ impl Catalog {
             return Err(Fault::TooMany(verified.damaged.len()));
         }
         if verified.ok && !verified.damaged.is_empty() {
-            return Err(Fault::Absurd("the verification passed, but damaged files are listed"));
+            return Err(Fault::InvalidValues("the verification passed, but damaged files are listed"));
         }
         self.full(verified.full).map(drop).ok_or(Fault::Unknown(verified.full))
     }
@@ -337,11 +337,11 @@ impl Timeline {
 
 fn check_segment(segment: &Segment) -> Result<(), Fault> {
     if segment.first.0 < 1 || segment.last < segment.first {
-        return Err(Fault::Absurd("a change-log segment ends before it begins"));
+        return Err(Fault::InvalidValues("a change-log segment ends before it begins"));
     }
     // Every revision has at least one event.
     if i128::from(segment.events) <= i128::from(segment.last.0) - i128::from(segment.first.0) {
-        return Err(Fault::Absurd("a change-log segment has fewer events than revisions"));
+        return Err(Fault::InvalidValues("a change-log segment has fewer events than revisions"));
     }
     Ok(())
 }
@@ -373,10 +373,10 @@ fn check_hole(hole: &HoleFound) -> Result<(), Fault> {
         return Err(Fault::TooMany(hole.objects.len()));
     }
     if hole.to.is_some_and(|to| to < hole.from) {
-        return Err(Fault::Absurd("the range of missing objects ends before it begins"));
+        return Err(Fault::InvalidValues("the range of missing objects ends before it begins"));
     }
     if hole.count < hole.objects.len() as u64 || hole.count == 0 {
-        return Err(Fault::Absurd("the range lists more missing objects than it counts, or counts none"));
+        return Err(Fault::InvalidValues("the range lists more missing objects than it counts, or counts none"));
     }
     Ok(())
 }

@@ -217,20 +217,20 @@ fn distrust(good: &mut Good, head: Seq, pin: Option<Link>, damage: &mut Vec<Dama
             damage.push(Damage::Rewritten { seq: pin.seq });
         }
     }
-    let mut vouched: BTreeMap<Seq, Sha256> = BTreeMap::new();
+    let mut trusted_hashes: BTreeMap<Seq, Sha256> = BTreeMap::new();
     let seqs: Vec<Seq> = good.keys().rev().copied().collect();
     for seq in seqs {
         let (record, hash) = &good[&seq];
-        if vouched.get(&seq).is_some_and(|expected| expected != hash) {
+        if trusted_hashes.get(&seq).is_some_and(|expected| expected != hash) {
             good.remove(&seq);
             damage.push(Damage::Replaced { seq });
             continue;
         }
         if let (Some(prev), Some(before)) = (record.prev, seq.0.checked_sub(1)) {
-            vouched.insert(Seq(before), prev);
+            trusted_hashes.insert(Seq(before), prev);
         }
         if let Some(link) = record.checkpoint {
-            vouched.entry(link.seq).or_insert(link.sha256);
+            trusted_hashes.entry(link.seq).or_insert(link.sha256);
         }
     }
 }

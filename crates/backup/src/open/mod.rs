@@ -131,7 +131,7 @@ impl PreparedOpen {
     /// Writes the directory, which [`Opened::resume`] then opens.
     ///
     /// # Errors
-    /// The directory can't be written. The next attempt begins anew.
+    /// The directory can't be written. The next attempt begins again.
     #[boxed(?Send)]
     pub async fn write(
         self,

@@ -8,7 +8,7 @@
 //! A live watch halves the throughput of a busy etcd, since it sends one response per change. With batched reads,
 //! writes notify no watcher, and a response has up to a thousand revisions. In return, the archive lags some tenths of
 //! a second more, and the history must still exist when it is read: only stores that retain enough of it qualify
-//! (`may_stride`). Unexpected responses end the batched reads; only the live watch decides whether the history can be
+//! (`may_batch`). Unexpected responses end the batched reads; only the live watch decides whether the history can be
 //! continued.
 
 use std::sync::atomic::Ordering;
@@ -26,8 +26,8 @@ use tonic::Streaming;
 use super::historical_watches::{Lanes, Taken};
 use super::watch::{Batch, End, Readable, WatchTask, everything_from};
 use crate::limits::{
-    ASK_LIMIT, LANE_REVISIONS, LANES_MAX, STRIDE_BUSY_RATE, STRIDE_BUSY_WINDOWS, STRIDE_EVERY, STRIDE_LEN,
-    STRIDE_LEN_MAX, STRIDE_REST, STRIDES_EMPTY_MAX,
+    ASK_LIMIT, BATCHED_READ_BUSY_RATE, BATCHED_READ_BUSY_WINDOWS, BATCHED_READ_EMPTY_MAX, BATCHED_READ_EVERY,
+    BATCHED_READ_LEN, BATCHED_READ_LEN_MAX, BATCHED_READ_REST, LANE_REVISIONS, LANES_MAX,
 };
 
 /// Settings of batched history reads.
@@ -48,11 +48,11 @@ pub struct BatchSettings {
 impl Default for BatchSettings {
     fn default() -> Self {
         Self {
-            busy_rate: STRIDE_BUSY_RATE,
-            busy_windows: STRIDE_BUSY_WINDOWS,
-            every: STRIDE_EVERY,
+            busy_rate: BATCHED_READ_BUSY_RATE,
+            busy_windows: BATCHED_READ_BUSY_WINDOWS,
+            every: BATCHED_READ_EVERY,
             lane_revisions: LANE_REVISIONS,
-            rest: STRIDE_REST,
+            rest: BATCHED_READ_REST,
         }
     }
 }
@@ -73,23 +73,23 @@ struct Stream {
 
 impl WatchTask {
     /// Whether to start batched reads now.
-    pub(super) async fn wants_strides(&mut self) -> Result<bool, End> {
+    pub(super) async fn wants_batches(&mut self) -> Result<bool, End> {
         let now = Instant::now();
-        let Some(strides) = &self.strides else { return Ok(false) };
-        if !self.traffic.is_busy(strides.busy_windows) || self.no_strides_until.is_some_and(|until| now < until) {
+        let Some(batching) = &self.batching else { return Ok(false) };
+        if !self.traffic.is_busy(batching.busy_windows) || self.no_batches_until.is_some_and(|until| now < until) {
             return Ok(false);
         }
-        let rest = strides.rest;
-        if self.lanes_max() > 0 && self.may_stride(now).await? {
+        let rest = batching.rest;
+        if self.lanes_max() > 0 && self.may_batch(now).await? {
             return Ok(true);
         }
-        self.no_strides_until = Some(now + rest);
+        self.no_batches_until = Some(now + rest);
         Ok(false)
     }
 
     /// Only if the store never compacted, or is known to retain more than one compaction cycle: otherwise it may
     /// compact revisions that a live watch would have received.
-    async fn may_stride(&self, now: Instant) -> Result<bool, End> {
+    async fn may_batch(&self, now: Instant) -> Result<bool, End> {
         if matches!(self.readable(Revision(1)).await?, Readable::Yes { .. }) {
             return Ok(true);
         }
@@ -98,17 +98,17 @@ impl WatchTask {
     }
 
     /// Reads in batches until the store is idle or responds unexpectedly.
-    pub(super) async fn stride(&mut self) -> Result<(), End> {
-        let left = self.stride_on().await;
+    pub(super) async fn run_batched(&mut self) -> Result<(), End> {
+        let left = self.read_batches().await;
         self.traffic.forget();
-        if let (false, Some(strides)) = (matches!(left, Ok(Left::Calm)), &self.strides) {
-            self.no_strides_until = Some(Instant::now() + strides.rest);
+        if let (false, Some(batching)) = (matches!(left, Ok(Left::Calm)), &self.batching) {
+            self.no_batches_until = Some(Instant::now() + batching.rest);
         }
         left.map(|_| ())
     }
 
-    async fn stride_on(&mut self) -> Result<Left, End> {
-        let Some(BatchSettings { every, lane_revisions, .. }) = self.strides.clone() else { return Ok(Left::Calm) };
+    async fn read_batches(&mut self) -> Result<Left, End> {
+        let Some(BatchSettings { every, lane_revisions, .. }) = self.batching.clone() else { return Ok(Left::Calm) };
         let (mut stream, mut next_id, mut empty) = (None, 1, 0);
         loop {
             let began = Instant::now();
@@ -116,7 +116,7 @@ impl WatchTask {
             let lanes_max = self.lanes_max();
             let Some(lanes) = Lanes::plan(self.handed, store, lane_revisions, lanes_max, next_id) else {
                 empty += 1;
-                if empty > STRIDES_EMPTY_MAX || lanes_max == 0 {
+                if empty > BATCHED_READ_EMPTY_MAX || lanes_max == 0 {
                     return Ok(Left::Calm);
                 }
                 tokio::time::sleep(every).await;
@@ -125,10 +125,10 @@ impl WatchTask {
             empty = 0;
             next_id = lanes.next_id();
             let is_all = lanes.watches().count() < usize::try_from(lanes_max).unwrap_or(usize::MAX);
-            if !self.one_stride(lanes, &mut stream).await? {
+            if !self.one_batch(lanes, &mut stream).await? {
                 return Ok(Left::Odd);
             }
-            self.strode.fetch_add(1, Ordering::Relaxed);
+            self.batch_count.fetch_add(1, Ordering::Relaxed);
             if is_all {
                 tokio::time::sleep_until(began + every).await;
             }
@@ -136,7 +136,7 @@ impl WatchTask {
     }
 
     /// Fills the historical watches and emits their revisions; returns `false` if that was not possible.
-    async fn one_stride(&mut self, mut lanes: Lanes, stream: &mut Option<Stream>) -> Result<bool, End> {
+    async fn one_batch(&mut self, mut lanes: Lanes, stream: &mut Option<Stream>) -> Result<bool, End> {
         let creates = lanes.watches().map(|(id, start)| create(id, start)).collect();
         let stream = match stream {
             Some(open) => {
@@ -164,7 +164,7 @@ impl WatchTask {
             }
             match lanes.take(id, response.events, response.fragment, TimeMs::now()) {
                 Ok(Taken::Full) if !stream.send(vec![cancel(id)]) => return Ok(false),
-                Ok(_) if lanes.weight() <= STRIDE_LEN_MAX => {}
+                Ok(_) if lanes.weight() <= BATCHED_READ_LEN_MAX => {}
                 Ok(_) | Err(_) => return Ok(false),
             }
         }
@@ -172,11 +172,11 @@ impl WatchTask {
         self.hand_out(&mut batch).await.map(|()| true)
     }
 
-    /// Number of parallel watches for a batch of about [`STRIDE_LEN`] bytes.
+    /// Number of parallel watches for a batch of about [`BATCHED_READ_LEN`] bytes.
     fn lanes_max(&self) -> i64 {
-        let lane = self.strides.as_ref().map_or(LANE_REVISIONS, |strides| strides.lane_revisions);
+        let lane = self.batching.as_ref().map_or(LANE_REVISIONS, |batching| batching.lane_revisions);
         let lane = self.traffic.weight_mean().max(1).saturating_mul(lane.unsigned_abs().max(1));
-        i64::try_from(STRIDE_LEN / lane).unwrap_or(LANES_MAX).min(LANES_MAX)
+        i64::try_from(BATCHED_READ_LEN / lane).unwrap_or(LANES_MAX).min(LANES_MAX)
     }
 }
 

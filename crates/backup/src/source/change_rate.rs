@@ -7,7 +7,7 @@ use std::time::Duration;
 use eyrie_state::Revision;
 use tokio::time::Instant;
 
-use crate::limits::{COMPACTION_CYCLE, STRIDE_HISTORY_MIN};
+use crate::limits::{BATCHED_READ_HISTORY_MIN, COMPACTION_CYCLE};
 
 /// Window in which changes are counted.
 const WINDOW: Duration = Duration::from_millis(500);
@@ -69,7 +69,7 @@ impl Traffic {
     /// and older than one cycle of automatic compaction.
     pub(super) fn long_past(&self, last: Revision, now: Instant) -> Option<Revision> {
         let (at, revision) = *self.marks.front()?;
-        (now - at >= COMPACTION_CYCLE && last.0 - revision.0 >= STRIDE_HISTORY_MIN).then_some(revision)
+        (now - at >= COMPACTION_CYCLE && last.0 - revision.0 >= BATCHED_READ_HISTORY_MIN).then_some(revision)
     }
 }
 
@@ -98,11 +98,11 @@ mod tests {
         let (mut traffic, start) = (Traffic::default(), Instant::now());
         let minute = |minutes: u64| start + Duration::from_secs(60 * minutes);
         for at in 0..60u64 {
-            let newest = Revision((at as i64) * STRIDE_HISTORY_MIN);
+            let newest = Revision((at as i64) * BATCHED_READ_HISTORY_MIN);
             traffic.count(1, 1, newest, 2000, minute(at));
             let proof = traffic.long_past(newest, minute(at));
             let cycle = COMPACTION_CYCLE.as_secs() / 60;
-            let expected = at.checked_sub(cycle).map(|then| Revision((then as i64) * STRIDE_HISTORY_MIN));
+            let expected = at.checked_sub(cycle).map(|then| Revision((then as i64) * BATCHED_READ_HISTORY_MIN));
             assert_eq!(proof, expected, "minute {at}");
             assert_eq!(traffic.long_past(expected.unwrap_or_default(), minute(at)), None);
         }

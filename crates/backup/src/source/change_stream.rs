@@ -103,22 +103,22 @@ pub(super) fn other_cluster(archived: u64, now: u64) -> Error {
 #[derive(Debug)]
 pub struct ChangeStream {
     events: mpsc::Receiver<Result<SourceEvent>>,
-    strode: Arc<AtomicU64>,
+    batch_count: Arc<AtomicU64>,
     /// Dropping it ends the thread.
     _alive: oneshot::Sender<()>,
 }
 
 impl Source {
     /// Watches the store from `anchor`. Applies backpressure: a slow receiver slows down reading from the server, and
-    /// loses nothing that is not compacted. With `strides`, reads a busy store in batches.
-    pub fn follow(&self, anchor: ResumePoint, strides: Option<BatchSettings>) -> ChangeStream {
+    /// loses nothing that is not compacted. With `batching`, reads a busy store in batches.
+    pub fn follow(&self, anchor: ResumePoint, batching: Option<BatchSettings>) -> ChangeStream {
         let (sender, events) = mpsc::channel(SOURCE_EVENTS_WAITING);
-        let strode = Arc::new(AtomicU64::new(0));
+        let batch_count = Arc::new(AtomicU64::new(0));
         let (alive, gone) = oneshot::channel();
-        let follower = WatchTask::new(self.apart(), &anchor, sender, strides, Arc::clone(&strode));
+        let follower = WatchTask::new(self.apart(), &anchor, sender, batching, Arc::clone(&batch_count));
         // if the thread can't be created, the receiver gets an error
         let _ = std::thread::Builder::new().name("follow".into()).spawn(move || follower.work(gone));
-        ChangeStream { events, strode, _alive: alive }
+        ChangeStream { events, batch_count, _alive: alive }
     }
 }
 
@@ -138,7 +138,7 @@ impl ChangeStream {
     }
 
     /// Number of batched reads so far.
-    pub fn strides(&self) -> u64 {
-        self.strode.load(Ordering::Relaxed)
+    pub fn batches(&self) -> u64 {
+        self.batch_count.load(Ordering::Relaxed)
     }
 }

@@ -41,8 +41,8 @@ use super::change_rate::Traffic;
 use super::change_stream::{self, ResumePoint, SourceEvent, digest};
 use crate::change::RevisionChanges;
 use crate::limits::{
-    ASK_LIMIT, BREATH, MESSAGE_LEN_MAX, PROGRESS_EVERY, RECONNECT_PAUSE_FIRST, RECONNECT_PAUSE_MAX, RESPONSES_AT_ONCE,
-    WATCH_ASKS_WAITING, WATCH_DIAL_LIMIT, WATCH_SILENCE_MAX,
+    ASK_LIMIT, MESSAGE_LEN_MAX, PROGRESS_EVERY, RECONNECT_PAUSE_FIRST, RECONNECT_PAUSE_MAX, RESPONSES_AT_ONCE,
+    WATCH_ASKS_WAITING, WATCH_DIAL_LIMIT, WATCH_READ_PAUSE, WATCH_SILENCE_MAX,
 };
 use crate::{Error, ErrorKind, Result};
 
@@ -98,10 +98,10 @@ pub(super) struct WatchTask {
     /// Index of the current endpoint; incremented after each failure.
     turn: usize,
     events: mpsc::Sender<Result<SourceEvent>>,
-    pub(super) strides: Option<BatchSettings>,
-    pub(super) strode: Arc<AtomicU64>,
+    pub(super) batching: Option<BatchSettings>,
+    pub(super) batch_count: Arc<AtomicU64>,
     pub(super) traffic: Traffic,
-    pub(super) no_strides_until: Option<Instant>,
+    pub(super) no_batches_until: Option<Instant>,
     /// Consecutive "permission denied" errors.
     refused: u32,
 }
@@ -154,13 +154,13 @@ pub(super) fn everything_from(start: Revision) -> WatchCreateRequest {
 }
 
 impl WatchTask {
-    /// A task that continues from `anchor` and sends its events. `strode` counts batched reads.
+    /// A task that continues from `anchor` and sends its events. `batch_count` counts batched reads.
     pub(super) fn new(
         source: Source,
         anchor: &ResumePoint,
         events: mpsc::Sender<Result<SourceEvent>>,
-        strides: Option<BatchSettings>,
-        strode: Arc<AtomicU64>,
+        batching: Option<BatchSettings>,
+        batch_count: Arc<AtomicU64>,
     ) -> Self {
         Self {
             source,
@@ -170,10 +170,10 @@ impl WatchTask {
             assembler: Assembler::new(anchor.revision),
             turn: 0,
             events,
-            strides,
-            strode,
+            batching,
+            batch_count,
             traffic: Traffic::default(),
-            no_strides_until: None,
+            no_batches_until: None,
             refused: 0,
         }
     }
@@ -226,7 +226,7 @@ impl WatchTask {
     async fn one_connection(&mut self) -> Result<(), End> {
         loop {
             self.listen().await?;
-            self.stride().await?;
+            self.run_batched().await?;
         }
     }
 
@@ -251,13 +251,13 @@ impl WatchTask {
             if let Some(end) = ended {
                 return Err(end);
             }
-            if open.anchored && self.wants_strides().await? {
+            if open.anchored && self.wants_batches().await? {
                 return Ok(());
             }
             quiet_since = Instant::now();
-            if all && rested_at.elapsed() < BREATH * 2 {
+            if all && rested_at.elapsed() < WATCH_READ_PAUSE * 2 {
                 // blocks the thread deliberately: responses wait in the socket without waking it
-                std::thread::sleep(BREATH);
+                std::thread::sleep(WATCH_READ_PAUSE);
             }
             rested_at = Instant::now();
         }
@@ -329,9 +329,9 @@ impl WatchTask {
             return Err(change_stream::compacted(last).into());
         }
         (self.handed, self.digest, self.refused) = (newest.revision, Some(digest(newest)), 0);
-        if let Some(strides) = &self.strides {
+        if let Some(batching) = &self.batching {
             let weight = revisions.iter().map(|revised| revised.weight() as u64).sum();
-            self.traffic.count(revisions.len() as u64, weight, self.handed, strides.busy_rate, Instant::now());
+            self.traffic.count(revisions.len() as u64, weight, self.handed, batching.busy_rate, Instant::now());
         }
         self.emit(SourceEvent::Revisions(revisions)).await
     }

@@ -127,11 +127,11 @@ struct Seen {
 
 fn planned(catalog: &Catalog, index: &Index, options: &Options) -> VerifyPlan {
     let depth = match options.thoroughness {
-        CheckDepth::Structure => eyrie_archive::verify::Look::Structure,
-        CheckDepth::Data => eyrie_archive::verify::Look::Data,
+        CheckDepth::Structure => eyrie_archive::verify::Coverage::Structure,
+        CheckDepth::Data => eyrie_archive::verify::Coverage::Data,
         CheckDepth::Sample { percent, seed } => {
             let objects = (index.len() as f64 * percent.clamp(0.0, 100.0) / 100.0).ceil() as usize;
-            eyrie_archive::verify::Look::Sample { objects, seed }
+            eyrie_archive::verify::Coverage::Sample { objects, seed }
         }
     };
     let all = || catalog.fulls().iter().map(|(_, full)| full.seq).collect();

@@ -137,15 +137,15 @@ async fn whatever_a_store_answers_nothing_else_is_deleted() {
     let calls = faults.calls();
     let (expected, _) = settled(&clean).await;
     for call in (1..=calls).step_by(5) {
-        for mishap in Fault::ANSWERED {
+        for fault in Fault::ANSWERED {
             let bucket = copy_of(&whole).await;
             let (faulty, faults) = FaultInjector::over(&bucket);
-            faults.at(call, mishap);
+            faults.at(call, fault);
             if let Err(why) = run(&faulty).await {
-                assert!(why.contains("Next:") || why.contains("cannot"), "{mishap:?} at call {call}: {why}");
+                assert!(why.contains("Next:") || why.contains("cannot"), "{fault:?} at call {call}: {why}");
             }
             run(&bucket).await.unwrap();
-            assert_eq!(settled(&bucket).await.0, expected, "{mishap:?} at call {call}");
+            assert_eq!(settled(&bucket).await.0, expected, "{fault:?} at call {call}");
         }
     }
 }

@@ -208,14 +208,14 @@ async fn an_answer_that_is_cut_off_is_no_damage() {
     let (counted, faults) = FaultInjector::over(&copy_of(&whole).await);
     mended(&counted, &Identities::default()).await.unwrap();
     for call in 1..=faults.calls() {
-        for mishap in [Fault::Truncated, Fault::Busy, Fault::Reset, Fault::Denied] {
+        for fault in [Fault::Truncated, Fault::Busy, Fault::Reset, Fault::Denied] {
             let bucket = copy_of(&whole).await;
             let (faulty, faults) = FaultInjector::over(&bucket);
-            faults.at(call, mishap);
+            faults.at(call, fault);
             let Ok(mut writer) = Writer::join(&faulty, &OpenOptions::default()).await else { continue };
             let _ = rebuild::read_or_rebuild(&mut writer, None, &Identities::default(), &Reporter::none()).await;
             let merged = writer.catalog().superseded().count();
-            assert_eq!(merged, 0, "{mishap:?} at call {call} was taken for damage");
+            assert_eq!(merged, 0, "{fault:?} at call {call} was taken for damage");
         }
     }
 }
@@ -229,7 +229,7 @@ async fn damaged_objects_are_copied_anew_and_those_that_are_nowhere_are_named() 
         milvus.put(name, format!("the object {name}")).await.unwrap();
     }
     for name in ["objects/files/a", "objects/files/e", "objects/files/f"] {
-        sample.bucket.put(name, "spoilt").await.unwrap();
+        sample.bucket.put(name, "corrupt").await.unwrap();
     }
     let damaged = look(&sample.bucket).await.damaged_objects();
     assert_eq!(damaged.len(), 3);

@@ -199,16 +199,16 @@ async fn a_store_that_does_not_answer_is_neither_well_nor_damaged() {
     let (bucket, faults) = FaultInjector::over(&sample.bucket);
     look(&bucket, CheckDepth::Data).await.unwrap();
     let calls = faults.calls();
-    for (number, mishap) in (1..=calls).flat_map(|number| {
+    for (number, fault) in (1..=calls).flat_map(|number| {
         [Fault::Expired, Fault::Denied, Fault::Busy, Fault::Truncated, Fault::StaleList].map(|one| (number, one))
     }) {
         faults.clear();
         faults.restart_count();
-        faults.at(number, mishap);
+        faults.at(number, fault);
         let Some(report) = look(&bucket, CheckDepth::Data).await else { continue };
-        assert!(!report.is_damaged(), "{mishap:?} at call {number}: {report:#?}");
-        let lasting = matches!(mishap, Fault::Expired | Fault::Denied);
-        assert!(lasting || report.is_well(), "{mishap:?} at call {number}: {report:#?}");
+        assert!(!report.is_damaged(), "{fault:?} at call {number}: {report:#?}");
+        let lasting = matches!(fault, Fault::Expired | Fault::Denied);
+        assert!(lasting || report.is_well(), "{fault:?} at call {number}: {report:#?}");
         assert!(report.verdicts.iter().all(|one| one.ok));
     }
     faults.clear();

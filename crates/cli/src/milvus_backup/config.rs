@@ -10,7 +10,7 @@ use clap::Subcommand;
 use eyrie_milvus_backup::config::Read;
 use serde_json::{Map, Value, json};
 
-use super::{DONE, said};
+use super::{DONE, report_failure};
 use crate::output::out;
 use crate::progress::{self, Output};
 
@@ -66,7 +66,7 @@ impl Config {
             }
             What::Migrate { strict: true, .. } if !read.warnings.is_empty() => {
                 let count = read.warnings.len();
-                said(output, &format!("{count} keys are unknown or invalid; nothing was written."), "config")
+                report_failure(output, &format!("{count} keys are unknown or invalid; nothing was written."), "config")
             }
             What::Migrate { file: None, .. } => {
                 out(&page(&read.given, false, output));
@@ -75,10 +75,10 @@ impl Config {
             What::Migrate { file: Some(path), force, .. } => {
                 if path.exists() && !force {
                     let why = format!("{} already exists; use --force to overwrite it.", path.display());
-                    return said(output, &why, "config");
+                    return report_failure(output, &why, "config");
                 }
                 if let Err(error) = write(path, &page(&read.given, false, Output::Text)) {
-                    return said(output, &format!("{}: {error}", path.display()), "config");
+                    return report_failure(output, &format!("{}: {error}", path.display()), "config");
                 }
                 match output {
                     Output::Json => progress::json(&json!({

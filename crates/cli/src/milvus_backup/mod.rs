@@ -145,7 +145,7 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
     };
     let read = match configuration(&arguments) {
         Ok(read) => read,
-        Err(error) => return said(arguments.output, &error.to_string(), error.kind.word()),
+        Err(error) => return report_failure(arguments.output, &error.to_string(), error.kind.word()),
     };
     for warning in &read.warnings {
         eprintln!("Warning: {warning}");
@@ -155,7 +155,7 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return said(arguments.output, &format!("cannot start: {error}"), "start"),
+        Err(error) => return report_failure(arguments.output, &format!("cannot start: {error}"), "start"),
     };
     let context = Context { settings: read.settings, output: arguments.output };
     let code = runtime.block_on(async {
@@ -174,11 +174,11 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
         }
     });
     runtime.shutdown_background();
-    code.unwrap_or_else(|error| said(context.output, &error.to_string(), error.kind.word()))
+    code.unwrap_or_else(|error| report_failure(context.output, &error.to_string(), error.kind.word()))
 }
 
 /// Prints why the command failed.
-fn said(output: Output, why: &str, kind: &str) -> i32 {
+fn report_failure(output: Output, why: &str, kind: &str) -> i32 {
     match output {
         Output::Json => crate::progress::json(&json!({ "event": "failed", "kind": kind, "error": why })),
         Output::Text => eprintln!("Error: {why}"),

@@ -216,7 +216,7 @@ fn planned_page(output: Output, plan: &Plan, wanted: &Wanted) {
     let way = |way: ImportMethod| match way {
         ImportMethod::InPlace => "where it lies".to_owned(),
         ImportMethod::Copied => "as a copy".to_owned(),
-        ImportMethod::Written(of) => format!("written anew, of {of} rows in its logs"),
+        ImportMethod::Written(of) => format!("rewritten, of {of} rows in its logs"),
     };
     if output == Output::Json {
         let steps: Vec<_> = plan

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use eyrie_ctl::cli::Parsed;
 use eyrie_ctl::exit::{Done, Failure};
 use eyrie_disk::datadir::{DataDir, Identity, Kind};
-use eyrie_disk::snapshot::{RestoreTarget, SnapshotFile, restore_unproven};
+use eyrie_disk::snapshot::{RestoreTarget, SnapshotFile, restore_unverified};
 use serde_json::json;
 
 use super::cluster::{Bootstrap, all_named};
@@ -84,7 +84,7 @@ fn one_member(
     ];
     zap::line("info", PLACE, "restoring snapshot", &fields);
 
-    let snapshot = SnapshotFile::open_unproven(file, parsed.bool("skip-hash-check")).map_err(Failure::error)?;
+    let snapshot = SnapshotFile::open_unverified(file, parsed.bool("skip-hash-check")).map_err(Failure::error)?;
     let (cluster, member) = (bootstrap.cluster, bootstrap.me);
     let added: Vec<_> = bootstrap.members.iter().map(|m| (m.id, m.peer_urls.clone())).collect();
     let target = RestoreTarget {
@@ -94,7 +94,7 @@ fn one_member(
         members: bootstrap.members,
         bump_revision,
     };
-    let restored = while_writing(file_len(file), || restore_unproven(snapshot, target)).map_err(Failure::error)?;
+    let restored = while_writing(file_len(file), || restore_unverified(snapshot, target)).map_err(Failure::error)?;
     // Logged only now, because the file is verified while the tables are built.
     zap::line("info", PLACE, "Trimming membership information from the backend...", &[]);
     for (id, peer_urls) in added {

@@ -105,7 +105,7 @@ impl SnapshotFile {
     ///
     /// # Errors
     /// If a check fails; nothing was written.
-    pub fn open_unproven(path: &Path, skip_hash_check: bool) -> Result<UnverifiedSnapshot, Error> {
+    pub fn open_unverified(path: &Path, skip_hash_check: bool) -> Result<UnverifiedSnapshot, Error> {
         let name = path.display().to_string();
         let fault = move |verb, cause| go_io(verb, &name, &cause);
         let file = File::open(path).map_err(|e| fault("open", e))?;
@@ -284,7 +284,7 @@ impl SnapshotFile {
     }
 }
 
-/// A file with a valid structure whose hash is still being verified. See [`SnapshotFile::open_unproven`].
+/// A file with a valid structure whose hash is still being verified. See [`SnapshotFile::open_unverified`].
 pub struct UnverifiedSnapshot {
     file: SnapshotFile,
     hashing: JoinHandle<Result<(), Error>>,

@@ -20,7 +20,7 @@ pub use hash::hash_all;
 pub use hashkv::HashKv;
 pub use install::{Content, Visitor};
 pub(crate) use install::{Edits, finish, load_tables};
-pub use restore::{RestoreTarget, Restored, restore, restore_content, restore_unproven};
+pub use restore::{RestoreTarget, Restored, restore, restore_content, restore_unverified};
 pub use source::Source;
 
 /// Length in bytes of the SHA-256 at the end of a snapshot file.

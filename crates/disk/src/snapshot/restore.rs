@@ -73,7 +73,7 @@ pub fn restore_content(content: &impl Content, target: RestoreTarget<'_>) -> Res
 ///
 /// # Errors
 /// [`Error`], as for [`restore`]. A problem with the file takes precedence over other errors.
-pub fn restore_unproven(file: UnverifiedSnapshot, target: RestoreTarget<'_>) -> Result<Restored, Error> {
+pub fn restore_unverified(file: UnverifiedSnapshot, target: RestoreTarget<'_>) -> Result<Restored, Error> {
     DataDir::may_restore(target.data_dir, target.wal_dir)?;
     let plan = Plan::new(file.file(), &target)?;
     let staged = StagedTables::load(beside(target.data_dir), file.file(), &plan.edits, plan.applied());

@@ -24,6 +24,8 @@ const CHUNK_BYTES: usize = 256 << 10;
 const CHUNKS_PER_SYNC: u64 = 1024;
 /// Bytes per transaction for a copy made while the tables are in use. A sync of the log can wait for as many.
 const THROTTLED_CHUNK_BYTES: usize = 1 << 20;
+/// Records dropped before other threads get the core: a request would otherwise wait for a whole time slice.
+const DROPS_PER_YIELD: usize = 512;
 /// redb writes the pages in its cache in any order. Those of a small one can be joined again.
 const BUILD_CACHE_BYTES: usize = 1 << 20;
 
@@ -360,7 +362,10 @@ pub(super) fn drop_from(
         while left.next_if(|d| **d < at).is_some() {}
         left.next_if(|d| **d == at).is_some()
     })?;
-    for dropped in swept {
+    for (count, dropped) in (1usize..).zip(swept) {
+        if count.is_multiple_of(DROPS_PER_YIELD) {
+            std::thread::yield_now();
+        }
         header.record_dropped(dropped?.1.value());
     }
     Ok(())

@@ -22,7 +22,7 @@ use super::{
     temporary_of,
     writer::{Shared, Writer},
 };
-use crate::atomic;
+use crate::{atomic, reclaim::HeldFile};
 
 /// If a round copied fewer records than this, the last step follows.
 const LAST_STEP_RECORDS: u64 = 1_000;
@@ -30,9 +30,8 @@ const LAST_STEP_RECORDS: u64 = 1_000;
 const ROUNDS_MAX: u32 = 12;
 const BATCH: usize = 512;
 const BATCH_BYTES: usize = 128 * 1024;
-/// Minimum pause after each chunk. The pause is as long as the chunk took, which leaves half of the disk time to
-/// others.
-const REST_MIN: Duration = Duration::from_millis(5);
+/// Minimum pause after each chunk. The pause is half as long as the chunk took to read, copy and sync.
+const REST_MIN: Duration = Duration::from_millis(2);
 
 /// Rewrites the tables without unused space.
 pub(super) fn defragment(shared: &Shared) -> Result<(), TableFault> {
@@ -106,7 +105,7 @@ fn copy_records(base: &ReadTransaction, copy: &mut TablesBuilder, throttled: boo
             copy.push_record(*at, *tombstone, record)?;
         }
         if throttled && copy.chunks() > before {
-            thread::sleep(since.elapsed().max(REST_MIN));
+            thread::sleep((since.elapsed() / 2).max(REST_MIN));
             since = Instant::now();
         }
     }
@@ -128,8 +127,9 @@ fn swap(
         return Err(damaged(&path, "the defragmented copy differs from the tables; the copy was deleted"));
     }
     let store = copy.into_store();
+    let old = HeldFile::open(&path);
     atomic::rename(temporary, &path).map_err(|e| io_fault(&path, e))?;
-    writer.replace_store(store.renamed(&path))
+    writer.replace_store(store.renamed(&path), old)
 }
 
 fn next_position(at: Position) -> Position {

@@ -7,6 +7,7 @@
 
 mod buffer;
 mod build;
+mod commit;
 mod defrag;
 mod early_syncs;
 mod file_storage;

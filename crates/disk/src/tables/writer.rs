@@ -6,9 +6,7 @@
 //! A commit contains only complete changes, and the log position of the last one.
 
 use std::{
-    collections::BTreeMap,
     mem,
-    ops::Bound,
     path::PathBuf,
     sync::{
         Arc,
@@ -23,14 +21,14 @@ use parking_lot::{Condvar, Mutex, RwLock};
 
 use super::{
     Options,
-    buffer::{Buffer, Mark, Steps},
-    build::drop_from,
-    format::{self, ABOUT, HEADER_KEY, HISTORY, KEY_LEN, SMALL, TableHeader},
+    buffer::{Buffer, Mark},
+    commit,
     panic_guard::{catch_storage_panic, damaged, io as io_fault},
     space::{DiskSpaceMonitor, RETRY},
     store::{ReadTransaction, Store},
     view::Snapshot,
 };
+use crate::reclaim::{self, HeldFile};
 
 /// How long a staged change waits for its commit by default, while at most `FEW_BYTES` are staged, and with more.
 const INTERVAL_WITH_FEW: Duration = Duration::from_secs(1);
@@ -284,8 +282,7 @@ pub(super) struct Writer {
     /// Positions dropped since this was last emptied; `Some` only during a defragmentation.
     pub(super) drop_log: Option<Vec<Position>>,
     /// Replaced files, closed once no snapshot reads them.
-    retired: Vec<Arc<Store>>,
-    scratch: Vec<u8>,
+    retired: Vec<(Arc<Store>, Option<HeldFile>)>,
 }
 
 enum Next {
@@ -296,7 +293,7 @@ enum Next {
 
 impl Writer {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, drop_log: None, retired: Vec::new(), scratch: Vec::new() }
+        Self { shared, drop_log: None, retired: Vec::new() }
     }
 
     /// Runs until stopped or until a fault.
@@ -312,7 +309,8 @@ impl Writer {
                     }
                 }
             }
-            self.retired.retain(|store| Arc::strong_count(store) > 1);
+            let unread = self.retired.extract_if(.., |(store, _)| Arc::strong_count(store) == 1);
+            reclaim::in_background(unread.filter_map(|(_, file)| file).collect());
         };
         let mut control = shared.control.lock();
         control.fault = fault;
@@ -370,7 +368,7 @@ impl Writer {
         }
         let (frozen, base, staged) = self.freeze();
         let begun = Instant::now();
-        let (header, drops) = catch_storage_panic(&shared.path, || self.write(&base, &frozen))??;
+        let (header, drops) = catch_storage_panic(&shared.path, || commit::write(&base, &frozen))??;
         shared.options.on_commit.report(begun.elapsed());
         shared.disk_space.record_success();
         let fresh = ReadTransaction::new(base.store())?;
@@ -411,9 +409,9 @@ impl Writer {
     }
 
     /// Replaces the file in use with a completed copy.
-    pub(super) fn replace_store(&mut self, store: Store) -> Result<(), TableFault> {
+    pub(super) fn replace_store(&mut self, store: Store, old_file: Option<HeldFile>) -> Result<(), TableFault> {
         let fresh = Arc::new(ReadTransaction::new(&Arc::new(store))?);
-        self.retired.push(self.shared.base().store().clone());
+        self.retired.push((self.shared.base().store().clone(), old_file));
         let old = mem::replace(&mut self.shared.mem.write().base, fresh);
         drop(old);
         Ok(())
@@ -421,85 +419,5 @@ impl Writer {
 
     pub(super) fn base(&self) -> Arc<ReadTransaction> {
         self.shared.base()
-    }
-
-    /// Commits all frozen buffers in one redb transaction, in order. The inner error is a record out of order.
-    #[allow(clippy::type_complexity)]
-    fn write(
-        &mut self,
-        base: &ReadTransaction,
-        frozen: &[Arc<Buffer>],
-    ) -> Result<Result<(TableHeader, Vec<Position>), TableFault>, redb::Error> {
-        let mut header = *base.header();
-        let mut all_drops = Vec::new();
-        let mut w = base.store().db()?.begin_write()?;
-        w.set_quick_repair(true);
-        {
-            let mut history = w.open_table(HISTORY)?;
-            let mut small = w.open_table(SMALL)?;
-            for buffer in frozen {
-                let steps = buffer.steps();
-                if !self.add_records(&mut history, &steps, &mut header)? {
-                    return Ok(Err(damaged(&self.shared.path, "a record is out of order")));
-                }
-                let own = |at: &Position| steps.records.binary_search_by_key(at, |r| r.at).is_ok();
-                let drops: Vec<Position> = steps.drops.keys().filter(|at| !own(at)).copied().collect();
-                drop_from(&mut history, &drops, &mut header)?;
-                all_drops.extend(drops);
-                self.put_small(&mut small, &steps, &mut header)?;
-                header.applied = steps.applied.unwrap_or(header.applied);
-            }
-            w.open_table(ABOUT)?.insert(HEADER_KEY, &header.encode()[..])?;
-        }
-        w.commit()?;
-        Ok(Ok((header, all_drops)))
-    }
-
-    fn add_records(
-        &mut self,
-        history: &mut redb::Table<'_, &'static [u8; KEY_LEN], &'static [u8]>,
-        steps: &Steps,
-        header: &mut TableHeader,
-    ) -> Result<bool, redb::Error> {
-        let mut cursor = history.upper_bound_mut(Bound::<&[u8; KEY_LEN]>::Unbounded)?;
-        for r in steps.records.iter().filter(|r| !steps.drops.contains_key(&r.at)) {
-            let key = format::key(r.at);
-            format::encode_record(&key, r.tombstone, &r.record, &mut self.scratch);
-            match cursor.insert_before(&key, &self.scratch[..]) {
-                Ok(()) => header.record_added(&self.scratch),
-                Err(redb::CursorError::Storage(e)) => return Err(e.into()),
-                Err(_) => return Ok(false),
-            }
-        }
-        cursor.close()?;
-        Ok(true)
-    }
-
-    fn put_small(
-        &mut self,
-        small: &mut redb::Table<'_, &'static [u8], &'static [u8]>,
-        steps: &Steps,
-        header: &mut TableHeader,
-    ) -> Result<(), redb::Error> {
-        let rows: &BTreeMap<_, _> = &steps.small;
-        for ((bucket, key), values) in rows {
-            let Some((_, value)) = values.last() else { continue };
-            let key = format::small_key(*bucket, key);
-            match value {
-                Some(value) => {
-                    format::encode_small(&key, value, &mut self.scratch);
-                    if let Some(old) = small.insert(&key[..], &self.scratch[..])? {
-                        header.small_dropped(&key, old.value());
-                    }
-                    header.small_added(&key, &self.scratch);
-                }
-                None => {
-                    if let Some(old) = small.remove(&key[..])? {
-                        header.small_dropped(&key, old.value());
-                    }
-                }
-            }
-        }
-        Ok(())
     }
 }

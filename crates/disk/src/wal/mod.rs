@@ -30,7 +30,10 @@ use self::{
     segment_head::{HARD_STATE_LEN, SegmentHead, log_start_len, name_segment},
 };
 use crate::atomic;
-use crate::{Error, ErrorKind};
+use crate::{
+    Error, ErrorKind,
+    reclaim::{self, HeldFile},
+};
 
 /// Minimum segment size, even if space is short.
 pub const SEGMENT_BYTES_MIN: u64 = 1 << 20;
@@ -337,10 +340,13 @@ impl Wal {
         if count == 0 {
             return Ok(());
         }
+        let held = self.segments[..count].iter().filter_map(|old| HeldFile::open(&old.path)).collect();
         for old in self.segments.drain(..count) {
             fs::remove_file(&old.path).map_err(Error::io("remove", &old.path))?;
         }
-        atomic::sync_dir(&self.dir).map_err(Error::io("remove segments from", &self.dir))
+        atomic::sync_dir(&self.dir).map_err(Error::io("remove segments from", &self.dir))?;
+        reclaim::in_background(held);
+        Ok(())
     }
 
     fn current(&self) -> &SegmentFile {

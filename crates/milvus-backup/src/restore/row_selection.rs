@@ -220,7 +220,7 @@ impl Run<'_> {
     }
 
     /// Writes the live rows of a segment as new binlogs, without delta logs.
-    pub(super) async fn written_anew(
+    pub(super) async fn rewritten(
         &self,
         item: &Item,
         segment: &SegmentBackup,
@@ -257,9 +257,9 @@ impl Run<'_> {
                 let _turn = self.reading.acquire().await;
                 let bytes = self.log(&log).await?;
                 let keep = |place: usize| living.rows.has(first + place as u64);
-                let anew = binlog::only(&bytes, &keep, &inflate).map_err(|bad| self.damaged(&log, &bad))?;
-                if let Some(anew) = anew {
-                    self.storage.put(&to, anew).await?;
+                let rewritten = binlog::only(&bytes, &keep, &inflate).map_err(|bad| self.damaged(&log, &bad))?;
+                if let Some(rewritten) = rewritten {
+                    self.storage.put(&to, rewritten).await?;
                 }
                 Ok::<_, Error>(())
             }
@@ -313,9 +313,9 @@ impl Run<'_> {
     pub(super) async fn unstage(&self, item: &Item) -> Result<()> {
         let temporary = self.temporary(item);
         let old = self.milvus.version() < REST_IMPORTS;
-        let anew = old && item.segments().any(|(_, segment)| !segment.deltalogs.is_empty());
+        let rewritten = old && item.segments().any(|(_, segment)| !segment.deltalogs.is_empty());
         let merged = self.merges_deletes() && item.l0_segments().next().is_some();
-        let any = (!self.in_place || anew || merged) && !temporary.is_empty();
+        let any = (!self.in_place || rewritten || merged) && !temporary.is_empty();
         if !any || self.settings.keep_temp_files {
             return Ok(());
         }

@@ -89,7 +89,7 @@ impl Run<'_> {
                 for (segment, share) in batch.segments.iter().zip(&shares) {
                     let paths = match share {
                         _ if share.rows() == (0..=0) => continue,
-                        RowSelection::Rewritten(living) => self.written_anew(item, segment, living).await?,
+                        RowSelection::Rewritten(living) => self.rewritten(item, segment, living).await?,
                         RowSelection::AllRows(_) | RowSelection::About(_) => self.as_it_is(item, segment).await?,
                     };
                     files.push(paths.into_iter().filter(|path| !path.is_empty()).collect());

@@ -39,7 +39,7 @@ use super::milvus::Milvus;
 use super::rbac;
 use super::restore::{Handover, Item, plan as restore_plan};
 use super::schema;
-use crate::limits::{IMPORTS_WAITING, SECONDARY_PATIENCE};
+use crate::limits::{IMPORTS_WAITING, SECONDARY_TIMEOUT};
 use crate::{Error, ErrorKind, Result};
 
 /// Options of the restore.
@@ -66,7 +66,7 @@ impl Options {
                 Error::new(ErrorKind::Request, what).advise("use the cluster ids from the replicate configuration")
             );
         }
-        Ok(Options { source: source.to_owned(), target: target.to_owned(), patience: SECONDARY_PATIENCE })
+        Ok(Options { source: source.to_owned(), target: target.to_owned(), patience: SECONDARY_TIMEOUT })
     }
 
     /// How long Milvus may take to apply confirmed messages.

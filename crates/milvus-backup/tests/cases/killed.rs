@@ -236,7 +236,7 @@ async fn what_is_whole_is_not_restored_again() {
     assert_eq!((world.fake_milvus.rows()["birds_r"], world.fake_milvus.rows()["eggs_r"]), (3, 3));
     assert_nothing_is_left(&world).await;
     let taken = world.restore("one", &suffix("_r")).await.unwrap_err();
-    assert_eq!(taken.kind, ErrorKind::Exists, "a restore that is done begins anew: {taken}");
+    assert_eq!(taken.kind, ErrorKind::Exists, "a restore that is done begins again: {taken}");
 }
 
 /// While a collection is being restored, a second restore is rejected and the backup can't be deleted.

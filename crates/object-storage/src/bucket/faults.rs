@@ -116,13 +116,13 @@ impl FaultInjector {
     }
 
     /// Injects a fault into the call with this number, counted from 1.
-    pub fn at(&self, number: usize, mishap: Fault) {
-        self.state().at.insert(number, mishap);
+    pub fn at(&self, number: usize, fault: Fault) {
+        self.state().at.insert(number, fault);
     }
 
     /// Injects a fault into every call of this kind.
-    pub fn on(&self, action: Action, mishap: Fault) {
-        self.state().on.push((action, mishap));
+    pub fn on(&self, action: Action, fault: Fault) {
+        self.state().on.push((action, fault));
     }
 
     /// Simulates a crash before the call with this number.
@@ -170,14 +170,14 @@ impl FaultInjector {
         let mut state = self.state();
         state.calls.push(Call { action, key: key.to_owned() });
         let number = state.calls.len();
-        let by_action = state.on.iter().find(|(on, _)| *on == action).map(|(_, mishap)| *mishap);
-        let mishap = if state.dead {
+        let by_action = state.on.iter().find(|(on, _)| *on == action).map(|(_, fault)| *fault);
+        let fault = if state.dead {
             Some(Fault::Kill)
         } else {
             state.at.get(&number).copied().or(by_action).or_else(|| chosen(state.chance, number as u64))
         };
-        state.dead |= matches!(mishap, Some(Fault::Kill | Fault::KillAfter));
-        mishap
+        state.dead |= matches!(fault, Some(Fault::Kill | Fault::KillAfter));
+        fault
     }
 
     fn wrote(&self, key: &Key) {
@@ -218,8 +218,8 @@ fn scramble(number: u64) -> u64 {
 }
 
 /// Applies a fault that prevents the call. Does nothing for all other faults.
-async fn before(mishap: Option<Fault>) -> Result<(), StoreError> {
-    match mishap {
+async fn before(fault: Option<Fault>) -> Result<(), StoreError> {
+    match fault {
         Some(Fault::Busy) => Err(StoreError::transient("SlowDown: reduce your request rate")),
         Some(Fault::Silence) => std::future::pending().await,
         Some(Fault::Expired) => Err(StoreError::permanent(ErrorKind::Expired, "ExpiredToken: the token has expired")),
@@ -238,8 +238,8 @@ async fn before(mishap: Option<Fault>) -> Result<(), StoreError> {
 }
 
 /// Applies a fault that occurs after the call took effect.
-fn after(mishap: Option<Fault>) -> Result<(), StoreError> {
-    match mishap {
+fn after(fault: Option<Fault>) -> Result<(), StoreError> {
+    match fault {
         Some(Fault::LostAnswer) => Err(StoreError::transient("the connection was reset before the answer came")),
         Some(Fault::KillAfter) => Err(killed()),
         _ => Ok(()),
@@ -259,13 +259,13 @@ struct FaultBody {
 impl ObjectStore for FaultBody {
     fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> Answer<'a, ObjectReader> {
         async move {
-            let mishap = self.faults.meet(Action::Read, key.as_str());
-            before(mishap).await?;
+            let fault = self.faults.meet(Action::Read, key.as_str());
+            before(fault).await?;
             let opened = self.inner.read(key, range).await?;
-            after(mishap)?;
+            after(fault)?;
             let half = range.within(opened.stat.len);
             let half = (half.end - half.start) / 2;
-            Ok(match mishap {
+            Ok(match fault {
                 Some(Fault::Reset) => ObjectReader { bytes: cut(opened.bytes, half, true), ..opened },
                 Some(Fault::Truncated) => ObjectReader { bytes: cut(opened.bytes, half, false), ..opened },
                 _ => opened,
@@ -276,45 +276,45 @@ impl ObjectStore for FaultBody {
 
     fn stat<'a>(&'a self, key: &'a Key) -> Answer<'a, Option<Stat>> {
         async move {
-            let mishap = self.faults.meet(Action::Stat, key.as_str());
-            before(mishap).await?;
+            let fault = self.faults.meet(Action::Stat, key.as_str());
+            before(fault).await?;
             let stat = self.inner.stat(key).await?;
-            after(mishap).map(|()| stat)
+            after(fault).map(|()| stat)
         }
         .boxed()
     }
 
     fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> Answer<'a, ()> {
         async move {
-            let mishap = self.faults.meet(Action::Write, key.as_str());
-            before(mishap).await?;
+            let fault = self.faults.meet(Action::Write, key.as_str());
+            before(fault).await?;
             self.inner.put(key, bytes).await?;
             self.faults.wrote(key);
-            after(mishap)
+            after(fault)
         }
         .boxed()
     }
 
     fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> Answer<'a, bool> {
         async move {
-            let mishap = self.faults.meet(Action::Create, key.as_str());
-            before(mishap).await?;
-            if mishap == Some(Fault::Refused) {
+            let fault = self.faults.meet(Action::Create, key.as_str());
+            before(fault).await?;
+            if fault == Some(Fault::Refused) {
                 return Ok(false);
             }
             let created = self.inner.create(key, bytes).await?;
             self.faults.wrote(key);
-            after(mishap).map(|()| created)
+            after(fault).map(|()| created)
         }
         .boxed()
     }
 
     fn write<'a>(&'a self, key: &'a Key, part: usize) -> Answer<'a, Box<dyn Parts>> {
         async move {
-            let mishap = self.faults.meet(Action::Write, key.as_str());
-            before(mishap).await?;
+            let fault = self.faults.meet(Action::Write, key.as_str());
+            before(fault).await?;
             let inner = self.inner.write(key, part).await?;
-            after(mishap)?;
+            after(fault)?;
             Ok(Box::new(FaultParts { inner, key: key.clone(), faults: self.faults.clone() }) as Box<dyn Parts>)
         }
         .boxed()
@@ -322,11 +322,11 @@ impl ObjectStore for FaultBody {
 
     fn list<'a>(&'a self, prefix: &'a str) -> Answer<'a, BoxStream<'static, Result<Listed, StoreError>>> {
         async move {
-            let mishap = self.faults.meet(Action::List, prefix);
-            before(mishap).await?;
+            let fault = self.faults.meet(Action::List, prefix);
+            before(fault).await?;
             let listed = self.inner.list(prefix).await?;
-            after(mishap)?;
-            Ok(match mishap {
+            after(fault)?;
+            Ok(match fault {
                 Some(Fault::StaleList) => self.stale(listed, prefix),
                 Some(Fault::Reset | Fault::Truncated) => {
                     let broken = futures::stream::iter([Err(StoreError::transient("the listing broke off"))]);
@@ -340,10 +340,10 @@ impl ObjectStore for FaultBody {
 
     fn folders<'a>(&'a self, prefix: &'a str) -> Answer<'a, Option<Vec<String>>> {
         async move {
-            let mishap = self.faults.meet(Action::List, prefix);
-            before(mishap).await?;
+            let fault = self.faults.meet(Action::List, prefix);
+            before(fault).await?;
             let folders = self.inner.folders(prefix).await?;
-            after(mishap)?;
+            after(fault)?;
             Ok(folders)
         }
         .boxed()
@@ -351,26 +351,26 @@ impl ObjectStore for FaultBody {
 
     fn delete<'a>(&'a self, key: &'a Key) -> Answer<'a, ()> {
         async move {
-            let mishap = self.faults.meet(Action::Delete, key.as_str());
-            before(mishap).await?;
-            if mishap == Some(Fault::Ignored) {
+            let fault = self.faults.meet(Action::Delete, key.as_str());
+            before(fault).await?;
+            if fault == Some(Fault::Ignored) {
                 return Ok(());
             }
             let stat = self.inner.stat(key).await?;
             self.inner.delete(key).await?;
             self.faults.deleted(key, stat);
-            after(mishap)
+            after(fault)
         }
         .boxed()
     }
 
     fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> Answer<'a, bool> {
         async move {
-            let mishap = self.faults.meet(Action::Copy, key.as_str());
-            before(mishap).await?;
+            let fault = self.faults.meet(Action::Copy, key.as_str());
+            before(fault).await?;
             let copied = self.inner.copy(from, key).await?;
             self.faults.wrote(key);
-            after(mishap).map(|()| copied)
+            after(fault).map(|()| copied)
         }
         .boxed()
     }
@@ -445,21 +445,21 @@ struct FaultParts {
 impl Parts for FaultParts {
     fn push(&mut self, part: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
         async move {
-            let mishap = self.faults.meet(Action::Write, self.key.as_str());
-            before(mishap).await?;
+            let fault = self.faults.meet(Action::Write, self.key.as_str());
+            before(fault).await?;
             self.inner.push(part).await?;
-            after(mishap)
+            after(fault)
         }
         .boxed()
     }
 
     fn finish(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
         async move {
-            let mishap = self.faults.meet(Action::Write, self.key.as_str());
-            before(mishap).await?;
+            let fault = self.faults.meet(Action::Write, self.key.as_str());
+            before(fault).await?;
             self.inner.finish().await?;
             self.faults.wrote(&self.key);
-            after(mishap)
+            after(fault)
         }
         .boxed()
     }
@@ -467,8 +467,8 @@ impl Parts for FaultParts {
     fn abort(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
         async move {
             // A killed process can't abort its upload.
-            let mishap = self.faults.meet(Action::Write, self.key.as_str());
-            before(mishap).await?;
+            let fault = self.faults.meet(Action::Write, self.key.as_str());
+            before(fault).await?;
             self.inner.abort().await
         }
         .boxed()

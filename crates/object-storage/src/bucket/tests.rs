@@ -100,21 +100,21 @@ async fn a_lost_answer_after_success_is_success() {
 
 #[tokio::test]
 async fn a_read_goes_on_where_it_broke_off_and_is_never_short() {
-    for mishap in [Fault::Busy, Fault::Reset, Fault::Truncated, Fault::LostAnswer] {
+    for fault in [Fault::Busy, Fault::Reset, Fault::Truncated, Fault::LostAnswer] {
         let bucket = hasty(5);
         let body: Bytes = (0..5_000_000_u32).map(|n| (n % 251) as u8).collect::<Vec<_>>().into();
         bucket.put("x", body.clone()).await.unwrap();
         let (bucket, faults) = FaultInjector::over(&bucket);
-        (1..=3).for_each(|number| faults.at(number, mishap));
-        assert!(bucket.read("x").await.unwrap() == body, "{mishap:?}");
-        assert_eq!(faults.calls(), 4, "{mishap:?}");
-        faults.on(Action::Read, mishap);
+        (1..=3).for_each(|number| faults.at(number, fault));
+        assert!(bucket.read("x").await.unwrap() == body, "{fault:?}");
+        assert_eq!(faults.calls(), 4, "{fault:?}");
+        faults.on(Action::Read, fault);
         let reading = async { bucket.read_stream("x", ..).await?.bytes.try_collect::<Vec<_>>().await };
         let ended = tokio::time::timeout(Duration::from_secs(60), reading).await.unwrap();
         // Each attempt delivers half of the remaining bytes, so these reads complete. All others must fail.
-        match mishap {
+        match fault {
             Fault::Reset | Fault::Truncated => {}
-            _ => assert_eq!(ended.unwrap_err().kind, ErrorKind::Unavailable, "{mishap:?}"),
+            _ => assert_eq!(ended.unwrap_err().kind, ErrorKind::Unavailable, "{fault:?}"),
         }
     }
 }
@@ -129,21 +129,21 @@ async fn silence_is_a_failure_within_its_time() {
 
 #[tokio::test]
 async fn what_does_not_pass_is_not_tried_again_and_says_what_to_do() {
-    for (mishap, kind, word) in [
+    for (fault, kind, word) in [
         (Fault::Expired, ErrorKind::Expired, "renew"),
         (Fault::Denied, ErrorKind::Denied, "permission"),
         (Fault::Locked, ErrorKind::Locked, "lock"),
         (Fault::Full, ErrorKind::Full, "free up space"),
     ] {
         let (bucket, faults) = FaultInjector::over(&hasty(5));
-        faults.on(Action::Write, mishap);
-        faults.on(Action::Delete, mishap);
+        faults.on(Action::Write, fault);
+        faults.on(Action::Delete, fault);
         for error in [bucket.put("a/b", "x").await.unwrap_err(), bucket.delete("a/b").await.unwrap_err()] {
             assert_eq!(error.kind, kind);
             let text = error.to_string();
             assert!(text.contains("memory:a/b") && text.contains("Next: ") && text.contains(word), "{text}");
         }
-        assert_eq!(faults.calls(), 2, "{mishap:?}");
+        assert_eq!(faults.calls(), 2, "{fault:?}");
     }
 }
 
@@ -156,15 +156,15 @@ async fn a_killed_process_stays_dead_and_leaves_whole_objects() {
     let calls = faults.calls();
     assert!(calls >= 4, "{calls}");
     for number in 1..=calls {
-        for mishap in [Fault::Kill, Fault::KillAfter] {
+        for fault in [Fault::Kill, Fault::KillAfter] {
             let inner = hasty(3);
             let (bucket, faults) = FaultInjector::over(&inner);
-            faults.at(number, mishap);
+            faults.at(number, fault);
             bucket.write_stream("x", stream(), None).await.unwrap_err();
             assert!(faults.is_dead() && bucket.stat("x").await.is_err());
             let found = inner.stat("x").await.unwrap();
-            let last_call_done = number == calls && mishap == Fault::KillAfter;
-            assert_eq!(found.is_some(), last_call_done, "{mishap:?} at {number}");
+            let last_call_done = number == calls && fault == Fault::KillAfter;
+            assert_eq!(found.is_some(), last_call_done, "{fault:?} at {number}");
             faults.clear();
             bucket.write_stream("x", stream(), None).await.unwrap();
             assert_eq!(inner.stat("x").await.unwrap().unwrap().len, body.len() as u64);

@@ -120,11 +120,11 @@ async fn killed_at_every_call_the_next_run_does_the_rest() {
     let calls = faults.calls();
     assert!(calls > 12, "{calls}");
     for number in 1..=calls {
-        for mishap in [Fault::Kill, Fault::KillAfter] {
+        for fault in [Fault::Kill, Fault::KillAfter] {
             let inner = hasty();
             inner.put("extra", "x").await.unwrap();
             let (target, faults) = FaultInjector::over(&inner);
-            faults.at(number, mishap);
+            faults.at(number, fault);
             let ended = mirror(&source, &target, &options, &Reporter::none()).await;
             assert!(ended.is_err() || !ended.unwrap().1.is_complete(), "{number}");
             // Every visible object must be complete.
@@ -135,7 +135,7 @@ async fn killed_at_every_call_the_next_run_does_the_rest() {
             faults.clear();
             let (_, report) = run(&source, &target, &options).await;
             assert!(report.is_complete());
-            assert_eq!(full, contents(&inner).await, "{mishap:?} at {number}");
+            assert_eq!(full, contents(&inner).await, "{fault:?} at {number}");
         }
     }
 }
@@ -165,10 +165,10 @@ async fn trouble_on_both_sides_ends_equal() {
 
 #[tokio::test]
 async fn what_fails_for_all_stops_early_and_says_so() {
-    for (mishap, word) in [(Fault::Expired, "renew"), (Fault::Full, "free up space"), (Fault::Denied, "permission")] {
+    for (fault, word) in [(Fault::Expired, "renew"), (Fault::Full, "free up space"), (Fault::Denied, "permission")] {
         let source = filled(50).await;
         let (target, faults) = FaultInjector::over(&hasty());
-        faults.on(Action::Write, mishap);
+        faults.on(Action::Write, fault);
         let (_, report) = run(&source, &target, &Options::default()).await;
         assert!(report.failed >= 1 && report.failed <= 4, "{}", report.failed);
         assert!(report.failures[0].error.contains(word) && report.stopped.is_some(), "{report:?}");

@@ -38,7 +38,7 @@ pub(crate) async fn run_background<T: Send + 'static>(
 
 /// Bytes between two checks of the log: some tenths of a millisecond of work, which limits the delay of other tasks
 /// (also on the client that receives the bytes).
-const BYTES_PER_BREATH: usize = 128 * 1024;
+const BYTES_PER_PAUSE: usize = 64 * 1024;
 /// The log counts as busy for this time after an entry.
 const BUSY_AFTER: Duration = Duration::from_millis(50);
 /// Maximum pause, even if the client was slow.
@@ -62,7 +62,7 @@ impl StreamThrottle {
     /// Records `bytes` as processed. While entries are being applied, sleeps for as long as they took.
     pub(crate) fn record(&mut self, bytes: usize) {
         self.bytes += bytes;
-        if self.bytes < BYTES_PER_BREATH {
+        if self.bytes < BYTES_PER_PAUSE {
             return;
         }
         let (now, applied) = (Instant::now(), self.shared.progress.applied());

@@ -117,7 +117,7 @@ impl RaftLoop {
     /// For how long nothing is due, unless something arrives.
     pub(super) fn patience(&self) -> Duration {
         let now = self.shared.clock.now();
-        let patience = self.until_tick(now).min(self.wal.retry_after()).min(self.read_patience(now));
+        let patience = self.until_tick(now).min(self.wal.retry_after()).min(self.read_timeout(now));
         if self.successor.is_some() { patience.min(STOP_INTERVAL) } else { patience }
     }
 
@@ -359,7 +359,7 @@ impl RaftLoop {
     }
 
     /// How long the thread may sleep with regard to readers. The inbox wakes it when enough of them wait.
-    fn read_patience(&self, now: Duration) -> Duration {
+    fn read_timeout(&self, now: Duration) -> Duration {
         let inbox = &self.shared.inbox;
         let next = self.driver.next_read_request(now);
         let enough = inbox.await_readers(next.readers());

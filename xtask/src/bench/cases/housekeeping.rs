@@ -100,6 +100,8 @@ fn works(
     ctl: &dyn Fn(&[&str]) -> Result<String>,
 ) -> Result<Vec<Work>> {
     let snapshot = snapshot?;
+    // etcdctl inherits this. On another host it would not take the cores from the puts.
+    rustix::process::nice(19)?;
     std::thread::sleep(CALM);
     let begin = Instant::now();
     std::thread::sleep(idle);

@@ -29,7 +29,7 @@ use super::key::Key;
 use super::object_store::Listed;
 use super::{Bucket, Created};
 use crate::ids;
-use crate::limits::{CLAIM_DEAD_AFTER, CLAIM_PATIENCE, CLAIM_POLL, CLAIM_WORK_MAX, LISTING_LAG_MAX};
+use crate::limits::{CLAIM_DEAD_AFTER, CLAIM_POLL, CLAIM_TIMEOUT, CLAIM_WORK_MAX, LISTING_LAG_MAX};
 use crate::time::TimeMs;
 use crate::{ErrorKind, Result};
 
@@ -41,12 +41,12 @@ impl Bucket {
     ///
     /// # Errors
     /// [`ErrorKind::Unconditional`] if the store's listings are too stale, [`ErrorKind::Unavailable`] if other writers claim the
-    /// name for longer than [`CLAIM_PATIENCE`], and any error of the store. If the write itself fails, the claim
+    /// name for longer than [`CLAIM_TIMEOUT`], and any error of the store. If the write itself fails, the claim
     /// remains until it expires: the write may still take effect, and other writers must wait.
     pub(super) async fn create_claimed(&self, key: &str, bytes: Bytes) -> Result<Created> {
         let mut claims = Claims::of(self, key)?;
         let mut claimant = Claimant::new();
-        let until = Instant::now() + CLAIM_PATIENCE;
+        let until = Instant::now() + CLAIM_TIMEOUT;
         loop {
             let step = claimant.step();
             if let Step::Done(created) = step {

@@ -55,9 +55,9 @@ struct Sending {
 /// Why a connection ended before everything was sent.
 enum Broken {
     /// The connection broke: a new one may continue.
-    Line(String),
+    Connection(String),
     /// The transfer failed or was rejected: do not retry.
-    ForGood(String),
+    Permanent(String),
 }
 
 async fn send_all(shared: &Arc<MemberState>, link: &Arc<Link>, message: Message) -> Result<u64, String> {
@@ -72,8 +72,8 @@ async fn send_all(shared: &Arc<MemberState>, link: &Arc<Link>, message: Message)
         let (back, ended) = sending.stretch(outgoing, first).await;
         let why = match ended {
             Ok(()) => return Ok(mark.index),
-            Err(Broken::ForGood(why)) => return Err(why),
-            Err(Broken::Line(why)) => why,
+            Err(Broken::Permanent(why)) => return Err(why),
+            Err(Broken::Connection(why)) => why,
         };
         outgoing = back.ok_or_else(|| why.clone())?;
         let Some(next) = sending.place(&why, first).await? else { return Ok(mark.index) };
@@ -99,16 +99,16 @@ impl Sending {
         let channel = match self.dial().await {
             Ok(channel) => channel,
             // If the first connection fails, Raft tries again with a newer snapshot.
-            Err(why) if first == 0 => return (None, Err(Broken::ForGood(why))),
-            Err(why) => return (Some(outgoing), Err(Broken::Line(why))),
+            Err(why) if first == 0 => return (None, Err(Broken::Permanent(why))),
+            Err(why) => return (Some(outgoing), Err(Broken::Connection(why))),
         };
         let (give, take) = mpsc::channel(SNAPSHOT_PIECES_WAITING_MAX);
         let hello = Some(self.shared.peers.hello(self.link.member));
         let head = SnapshotPiece { hello, raft: self.raft.clone(), number: self.number, first, piece: Bytes::new() };
         if give.try_send(head).is_err() {
-            return (None, Err(Broken::ForGood("cannot send the first message".into())));
+            return (None, Err(Broken::Permanent("cannot send the first message".into())));
         }
-        let mut breath = StreamThrottle::new(self.shared.clone());
+        let mut throttle = StreamThrottle::new(self.shared.clone());
         let reading = move || {
             // Client writes and heartbeats have priority.
             lower_thread_priority();
@@ -116,27 +116,27 @@ impl Sending {
             let sent = outgoing.send(first, |bytes| {
                 let len = bytes.len();
                 let sent = give.blocking_send(SnapshotPiece { piece: bytes, ..Default::default() }).is_ok();
-                breath.record(len);
+                throttle.record(len);
                 sent
             });
             (outgoing, sent)
         };
         let reader = match std::thread::Builder::new().name("snapshot-send".into()).spawn(reading) {
             Ok(reader) => reader,
-            Err(error) => return (None, Err(Broken::ForGood(format!("cannot start a thread: {error}")))),
+            Err(error) => return (None, Err(Broken::Permanent(format!("cannot start a thread: {error}")))),
         };
         let answer = PeerClient::new(channel).snapshot(ReceiverStream::new(take)).await;
         let read = tokio::task::spawn_blocking(move || reader.join()).await;
         let Ok(Ok((outgoing, read))) = read else {
-            return (None, Err(Broken::ForGood("internal error: the thread that reads the tables panicked".into())));
+            return (None, Err(Broken::Permanent("internal error: the thread that reads the tables panicked".into())));
         };
         let ended = match (answer, read) {
             (Ok(_), _) => Ok(()),
             (Err(_), Err(fault)) if fault.kind != eyrie_disk::ErrorKind::Disconnected => {
-                Err(Broken::ForGood(fault.to_string()))
+                Err(Broken::Permanent(fault.to_string()))
             }
-            (Err(status), _) if is_broken(&status) => Err(Broken::Line(connect::chain(&status))),
-            (Err(status), _) => Err(Broken::ForGood(status.message().to_owned())),
+            (Err(status), _) if is_broken(&status) => Err(Broken::Connection(connect::chain(&status))),
+            (Err(status), _) => Err(Broken::Permanent(status.message().to_owned())),
         };
         (Some(outgoing), ended)
     }

@@ -255,7 +255,7 @@ fn listen(mut follow: ChangeStream, to: tokio::sync::watch::Receiver<i64>) -> Li
         loop {
             let goal = *to.borrow();
             if goal > 0 && heard.last().is_some_and(|revised| revised.revision.0 >= goal) {
-                return (heard, follow.strides(), None);
+                return (heard, follow.batches(), None);
             }
             match tokio::time::timeout(Duration::from_millis(500), follow.next()).await {
                 Ok(Ok(SourceEvent::Revisions(revisions))) => {
@@ -263,7 +263,7 @@ fn listen(mut follow: ChangeStream, to: tokio::sync::watch::Receiver<i64>) -> Li
                     told.store(heard.last().map_or(0, |revised| revised.revision.0), Ordering::Relaxed);
                 }
                 Ok(Ok(_)) | Err(_) => {}
-                Ok(Err(why)) => return (heard, follow.strides(), Some(why)),
+                Ok(Err(why)) => return (heard, follow.batches(), Some(why)),
             }
         }
     });
@@ -291,7 +291,7 @@ async fn marked(etcd: &mut Etcd, ledger: &Ledger) -> ResumePoint {
     now
 }
 
-fn strides(every_ms: u64, lane_revisions: i64) -> BatchSettings {
+fn batches(every_ms: u64, lane_revisions: i64) -> BatchSettings {
     let (every, rest) = (Duration::from_millis(every_ms), Duration::from_millis(300));
     BatchSettings { busy_rate: 250, busy_windows: 1, every, lane_revisions, rest }
 }
@@ -331,14 +331,14 @@ async fn whoever_reads_how_hears_the_same() {
     let broken = relay(&etcd.endpoint).await;
     let ways = [
         ("listening", &etcd.endpoint, None, 0),
-        ("short lanes", &etcd.endpoint, Some(strides(50, 40)), 10),
-        ("whole lanes", &etcd.endpoint, Some(strides(700, 1000)), 2),
-        ("a line that breaks", &broken, Some(strides(50, 40)), 3),
+        ("short lanes", &etcd.endpoint, Some(batches(50, 40)), 10),
+        ("whole lanes", &etcd.endpoint, Some(batches(700, 1000)), 2),
+        ("a line that breaks", &broken, Some(batches(50, 40)), 3),
     ];
     let (tell, goal) = tokio::sync::watch::channel(0);
     let mut listeners = Vec::new();
-    for (who, endpoint, strides, at_least) in ways {
-        let follow = source(endpoint).await.follow(anchor.clone(), strides);
+    for (who, endpoint, batches, at_least) in ways {
+        let follow = source(endpoint).await.follow(anchor.clone(), batches);
         listeners.push((who, at_least, listen(follow, goal.clone())));
     }
     let crowd = Crowd::start(&etcd, 1).await;
@@ -358,12 +358,12 @@ async fn whoever_reads_how_hears_the_same() {
     tell.send(last).unwrap();
     println!("{} calls, {last} revisions", ledger.len());
     for (who, at_least, listener) in listeners {
-        let (heard, strides, end) = listener.told(who).await;
-        println!("{who}: {} revisions, {strides} strides", heard.len());
+        let (heard, batches, end) = listener.told(who).await;
+        println!("{who}: {} revisions, {batches} batches", heard.len());
         assert!(end.is_none(), "{who}: {end:?}");
         ledger.check(&heard, anchor.revision.0, who);
         assert_eq!(heard.last().unwrap().revision.0, last, "{who}");
-        assert!(strides >= at_least, "{who}: {strides} strides of at least {at_least}");
+        assert!(batches >= at_least, "{who}: {batches} batches of at least {at_least}");
     }
 }
 
@@ -377,7 +377,7 @@ async fn members_that_die_while_they_are_read_cost_no_revision() {
         let (tell, goal) = tokio::sync::watch::channel(0);
         let all = source(&endpoints.join(",")).await;
         // also a slow machine writes enough for batched reads
-        let busy = BatchSettings { busy_rate: 20, ..strides(60, 10) };
+        let busy = BatchSettings { busy_rate: 20, ..batches(60, 10) };
         let listener = listen(all.follow(anchor.clone(), Some(busy)), goal.clone());
         let stop = Arc::new(AtomicBool::new(false));
         let mut writers = Vec::new();
@@ -412,14 +412,14 @@ async fn members_that_die_while_they_are_read_cost_no_revision() {
         }
         let last = now(&mut cluster[0]).await.revision.0;
         tell.send(last).unwrap();
-        let (heard, strode, end) = listener.told("a listener").await;
-        println!("{members} members: {} revisions, {strode} strides", heard.len());
-        assert!(end.is_none() && strode >= 4, "{strode} strides, {end:?}");
+        let (heard, count, end) = listener.told("a listener").await;
+        println!("{members} members: {} revisions, {count} batches", heard.len());
+        assert!(end.is_none() && count >= 4, "{count} batches, {end:?}");
         // a live watch is the reference for the store's history
         let listener = listen(all.follow(anchor.clone(), None), goal.clone());
         let (told, ..) = listener.told("a listener").await;
         // A write that timed out may have been applied after `last`, so either stream may have received more.
-        for (heard, who) in [(&heard, "in strides"), (&told, "by listening")] {
+        for (heard, who) in [(&heard, "in batches"), (&told, "by listening")] {
             let revisions = heard.iter().map(|revised| revised.revision.0);
             let hole = (anchor.revision.0 + 1..).zip(revisions).find(|(due, came)| due != came);
             assert_eq!(hole, None, "{who}, {members} members: the revision that was due, and the one that came");
@@ -440,7 +440,7 @@ async fn what_is_compacted_is_never_handed_out_in_part() {
         let mut etcd = Etcd::start().await;
         let anchor = now(&mut etcd).await;
         let (tell, goal) = tokio::sync::watch::channel(0);
-        let follow = source(&etcd.endpoint).await.follow(anchor.clone(), Some(strides(100, 40)));
+        let follow = source(&etcd.endpoint).await.follow(anchor.clone(), Some(batches(100, 40)));
         let listener = listen(follow, goal.clone());
         let crowd = Crowd::start(&etcd, round).await;
         tokio::time::sleep(Duration::from_millis(1500)).await;
@@ -457,10 +457,10 @@ async fn what_is_compacted_is_never_handed_out_in_part() {
         let ledger = crowd.stop().await;
         let to = marked(&mut etcd, &ledger).await;
         tell.send(to.revision.0).unwrap();
-        let (heard, strode, end) = listener.told("a listener").await;
-        println!("round {round}: {} of {} revisions, {strode} strides, {end:?}", heard.len(), to.revision.0);
+        let (heard, count, end) = listener.told("a listener").await;
+        println!("round {round}: {} of {} revisions, {count} batches, {end:?}", heard.len(), to.revision.0);
         ledger.check(&heard, anchor.revision.0, "beside compaction");
-        assert!(strode > 0, "round {round}: nothing was read in strides");
+        assert!(count > 0, "round {round}: nothing was read in batches");
         match end {
             None => assert_eq!(heard.last().unwrap().revision, to.revision),
             Some(error) if error.kind == ErrorKind::HistoryCompacted => {
@@ -473,15 +473,15 @@ async fn what_is_compacted_is_never_handed_out_in_part() {
         // a stream that starts after the compaction must not use batched reads, since this store does not retain its
         // history
         let (tell, goal) = tokio::sync::watch::channel(0);
-        let follow = source(&etcd.endpoint).await.follow(to.clone(), Some(strides(100, 40)));
+        let follow = source(&etcd.endpoint).await.follow(to.clone(), Some(batches(100, 40)));
         let listener = listen(follow, goal.clone());
         let crowd = Crowd::start(&etcd, round + 100).await;
         tokio::time::sleep(Duration::from_millis(1000)).await;
         let ledger = crowd.stop().await;
         let last = marked(&mut etcd, &ledger).await.revision.0;
         tell.send(last).unwrap();
-        let (heard, strode, end) = listener.told("a listener").await;
-        assert!(strode == 0 && end.is_none(), "{strode} strides, {end:?}");
+        let (heard, count, end) = listener.told("a listener").await;
+        assert!(count == 0 && end.is_none(), "{count} batches, {end:?}");
         ledger.check(&heard, to.revision.0, "behind compaction");
     }
     println!("{breaks} of {rounds} readers were overtaken");
