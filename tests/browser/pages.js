@@ -12,13 +12,20 @@ let page, inspect;
 
 const sees = (text) =>
   page.locator("#status, #page, dialog").getByText(text).filter({ visible: true }).first().waitFor();
+/** Waits until the page shows its address. Before that, a key could go to an element of the previous page. */
+const settled = () =>
+  page.waitForFunction(() => window.handledHash === location.hash && !document.querySelector("[aria-busy]"));
+/** Waits until the chart is drawn, which happens in the next frame. */
+const drawn = () => settled().then(() => page.evaluate(() => new Promise(requestAnimationFrame)));
 // Links and buttons are used with the keyboard.
-const follow = (name) => page.getByRole("link", { name, exact: true }).first().press("Enter");
-const press = (name, within = page) => within.getByRole("button", { name, exact: true }).first().press("Enter");
+const activate = (role, name, within) =>
+  settled().then(() => within.getByRole(role, { name, exact: true }).first().press("Enter"));
+const follow = (name) => activate("link", name, page);
+const press = (name, within = page) => activate("button", name, within);
 const parameter = (name) => new URLSearchParams(page.url().split("?")[1]).get(name);
 
 async function enter(label, text) {
-  await page.locator("[aria-busy]").first().waitFor({ state: "detached" });
+  await settled();
   await page.getByLabel(label, { exact: true }).fill(text);
   await page.keyboard.press("Enter");
 }
@@ -28,6 +35,14 @@ async function exportsText(table) {
   const csv = fs.readFileSync(await download.path(), "utf8");
   assert.ok(csv.includes(`\r\n"'${hostile.replaceAll('"', '""')}"`), csv);
 }
+
+/** Measured in one step, since each redraw replaces the element. */
+const gapShown = (chart) =>
+  chart.evaluate((element) => {
+    element.scrollIntoView();
+    const { x, y, width, height } = element.querySelector(".gap").getBoundingClientRect();
+    return { width, center: [x + width / 2, y + height / 2] };
+  });
 
 async function overview() {
   await page.goto(url);
@@ -57,15 +72,18 @@ async function timeline() {
   const [before, chart] = [parameter("at"), page.getByRole("application")];
   await chart.press("ArrowLeft");
   await page.waitForURL(() => Number(parameter("at")) < Number(before));
+  await settled();
   await chart.press("-");
   await page.waitForURL(() => parameter("from") !== null);
-  await chart.locator(".gap").click({ force: true });
+  await drawn();
+  await page.mouse.click(...(await gapShown(chart)).center);
   await sees(/cannot be restored.*Nearest: revision/);
   await press("Year");
   await page.waitForURL(() => parameter("to") - parameter("from") > 3e10);
   await page.reload();
   await sees(": 1 gap, ");
-  assert.ok((await chart.locator(".gap").boundingBox()).width >= 2, "a short gap stays visible");
+  await drawn();
+  assert.ok((await gapShown(chart)).width >= 2, "a short gap stays visible");
   console.log(JSON.stringify({ commands, quoted }));
   return before;
 }
@@ -95,12 +113,8 @@ async function keys(before) {
   await page.goto(`${url}/#keys?at=${before}&find=meta/root-coord/database/collection-info`);
   await follow(/collection-info\/1\/\d{18}/);
   await sees('"name": "birds"');
-  for (const change of await page
-    .locator("summary")
-    .first()
-    .waitFor()
-    .then(() => page.locator("summary").all()))
-    await change.press("Enter");
+  await settled();
+  for (const change of await page.locator("summary").all()) await change.press("Enter");
   await sees(/\+\s+"state": 2/);
   await inspect("keys");
 }
@@ -141,6 +155,11 @@ async function silence() {
 
 session(url, async (...tools) => {
   [page, inspect] = tools;
+  await page.addInitScript(() => {
+    const note = (url) => (window.handledHash = new URL(url).hash);
+    note(location.href);
+    addEventListener("hashchange", (event) => note(event.newURL));
+  });
   await overview();
   const before = await timeline();
   for (const step of [milvus, keys, cluster, jobs, silence]) await step(before);
