@@ -9,7 +9,7 @@ data:
   eyrie.yaml: |
     source:
       endpoints: [http://etcd-0.etcd:2379, http://etcd-1.etcd:2379, http://etcd-2.etcd:2379]
-      spool: /var/cache/eyrie
+      temp-dir: /var/cache/eyrie
     milvus:
       bucket:
         url: s3://milvus-bucket

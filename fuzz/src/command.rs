@@ -24,7 +24,7 @@ pub(super) const TARGET: Target = Target {
 
 fn corpus() -> Vec<Vec<u8>> {
     let user = Author::User { name: "u".into(), revision: AuthRevision(300) };
-    let authors = [Author::Nobody, Author::Store, user].into_iter().cycle();
+    let authors = [Author::Anonymous, Author::Store, user].into_iter().cycle();
     let proposals = commands().into_iter().zip(authors).map(|(command, author)| AuthoredCommand { author, command });
     proposals.map(|proposal| proposal.encode()).collect()
 }

@@ -22,9 +22,9 @@ fn run(input: &[u8]) -> bool {
     for object in references.iter() {
         assert!(!object.path.split('/').any(|part| part == ".."), "a way out of the bucket: {}", object.path);
     }
-    let accepted = references.troubles().next().is_none();
+    let accepted = references.unparsed_keys().next().is_none();
     references.delete(KEY);
-    assert!(references.is_empty() && references.troubles().next().is_none(), "what was named is forgotten");
+    assert!(references.is_empty() && references.unparsed_keys().next().is_none(), "what was named is forgotten");
     accepted
 }
 

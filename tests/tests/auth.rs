@@ -22,7 +22,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 const CELLS_MIN: usize = 1_000;
 
 #[test]
-fn nobody_gets_further_than_permitted() -> Verdict {
+fn no_request_bypasses_authorization() -> Verdict {
     let dir = tempfile::tempdir()?;
     let mut world = World::new(&Program::under_test()?, dir.path(), &[])?;
     let cells = walk(&mut world, &rows::all(), false)?;

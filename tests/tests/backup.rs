@@ -160,7 +160,7 @@ fn milvus(source: &Program) -> Result<()> {
 
 /// What docs/design/encryption.md says: the standard tools open what is stored, and nobody else's envelope is taken for ours.
 #[test]
-fn the_age_tool_opens_what_is_stored_and_its_own_envelopes_are_not_believed() -> Verdict {
+fn the_age_tool_decrypts_stored_files_and_forged_ones_are_rejected() -> Verdict {
     Ok(envelopes(&Program::upstream()?)?)
 }
 

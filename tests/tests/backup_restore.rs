@@ -18,12 +18,12 @@ use serde_json::Value;
 const PATIENCE: Duration = Duration::from_secs(90);
 
 #[test]
-fn any_revision_of_upstream_comes_back() -> Verdict {
+fn any_revision_of_upstream_is_restored() -> Verdict {
     Ok(revisions(&Program::upstream()?)?)
 }
 
 #[test]
-fn any_revision_of_eyrie_comes_back() -> Verdict {
+fn any_revision_of_eyrie_is_restored() -> Verdict {
     Ok(revisions(&Program::under_test()?)?)
 }
 
@@ -97,7 +97,7 @@ fn upstream_boots(dir: &Path, file: &Path, at: i64, keys: &Value) -> Result<()> 
 }
 
 #[test]
-fn three_members_come_back_as_a_cluster() -> Verdict {
+fn three_members_are_restored_as_a_cluster() -> Verdict {
     Ok(three()?)
 }
 
@@ -153,7 +153,7 @@ fn three() -> Result<()> {
 }
 
 #[test]
-fn killed_at_any_time_the_same_command_goes_on() -> Verdict {
+fn killed_at_any_time_the_same_command_continues() -> Verdict {
     Ok(killed()?)
 }
 
@@ -309,7 +309,7 @@ fn newest_full(archive: &Path) -> Result<PathBuf> {
 }
 
 #[test]
-fn a_store_with_users_comes_back_with_them() -> Verdict {
+fn a_store_with_users_is_restored_with_them() -> Verdict {
     Ok(users()?)
 }
 

@@ -24,7 +24,7 @@ const BREAKS_AFTER: u64 = 20 << 20;
 const WHOLE_LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
-fn a_snapshot_goes_on_where_its_connection_broke() -> Verdict {
+fn a_snapshot_continues_where_its_connection_broke() -> Verdict {
     Ok(goes_on()?)
 }
 

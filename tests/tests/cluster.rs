@@ -24,12 +24,12 @@ fn what_one_member_takes_all_serve() -> Verdict {
 }
 
 #[test]
-fn a_leader_killed_under_load_loses_nothing_and_writes_go_on() -> Verdict {
+fn a_leader_killed_under_load_loses_nothing_and_writes_continue() -> Verdict {
     Ok(kill_leaders()?)
 }
 
 #[test]
-fn who_was_away_catches_up_by_the_log_and_by_a_snapshot() -> Verdict {
+fn a_restarted_member_catches_up_by_the_log_and_by_a_snapshot() -> Verdict {
     Ok(catch_up()?)
 }
 

@@ -28,12 +28,12 @@ const AGENT_PORT: u16 = 9180;
 const CLOCK_STEP_MS: u64 = 3000;
 
 #[test]
-fn milvus_on_upstream_comes_back_after_all_is_lost() -> Verdict {
+fn milvus_on_upstream_is_restored_after_all_is_lost() -> Verdict {
     Ok(disaster(&Program::upstream()?, false)?)
 }
 
 #[test]
-fn milvus_on_eyrie_comes_back_after_all_is_lost() -> Verdict {
+fn milvus_on_eyrie_is_restored_after_all_is_lost() -> Verdict {
     Ok(disaster(&Program::under_test()?, true)?)
 }
 

@@ -21,22 +21,22 @@ const QUOTA_BYTES: &str = "16777216";
 const VALUE_BYTES: usize = 100_000;
 
 #[test]
-fn a_full_store_of_eyrie_is_told_and_cured() -> Verdict {
+fn a_full_store_of_eyrie_is_reported_and_cured() -> Verdict {
     Ok(full_and_cured(&Program::under_test()?)?)
 }
 
 #[test]
-fn a_full_store_of_upstream_is_told_and_cured() -> Verdict {
+fn a_full_store_of_upstream_is_reported_and_cured() -> Verdict {
     Ok(full_and_cured(&Program::upstream()?)?)
 }
 
 #[test]
-fn members_of_eyrie_that_are_away_are_told() -> Verdict {
+fn members_of_eyrie_that_are_away_are_reported() -> Verdict {
     Ok(members_away(&Program::under_test()?)?)
 }
 
 #[test]
-fn members_of_upstream_that_are_away_are_told() -> Verdict {
+fn members_of_upstream_that_are_away_are_reported() -> Verdict {
     Ok(members_away(&Program::upstream()?)?)
 }
 

@@ -3,7 +3,7 @@
 //!
 //! | etcd issue | what went wrong | here |
 //! |---|---|---|
-//! | 13766, and the inconsistency of 3.5.0 to 3.5.2 | after a crash under load members held different data | `cluster.rs`: `a_leader_killed_under_load_loses_nothing_and_writes_go_on`; `durability.rs` |
+//! | 13766, and the inconsistency of 3.5.0 to 3.5.2 | after a crash under load members held different data | `cluster.rs`: `a_leader_killed_under_load_loses_nothing_and_writes_continue`; `durability.rs` |
 //! | 14370 | a single member acknowledged before its log was synced | `durability.rs`, `crash_points.rs` |
 //! | 14571 | with users switched on, a member that was restarted refused what the others took | `members_agree_on_users_after_a_restart` |
 //! | 14685 | a crash in a defragmentation | `killed_in_a_defragmentation_nothing_is_lost` |
@@ -13,11 +13,11 @@
 //! | 17529 | a stream that was not read lost events | `a_stream_that_is_not_read_loses_nothing` |
 //! | 17780 | the revision went back after a crash in a compaction | `killed_in_a_compaction_the_revision_stays` |
 //! | 18055, 20271 | two snapshots in short order; a snapshot taken over during a defragmentation | `two_snapshots_and_a_defragmentation_at_once` |
-//! | 18089, 19179 | the delete at the compacted revision was not told | `the_delete_at_the_compacted_revision_is_told` |
+//! | 18089, 19179 | the delete at the compacted revision was not told | `the_delete_at_the_compacted_revision_is_reported` |
 //! | 18667 | a transaction that reads compacted history changed some members | `a_transaction_that_reads_compacted_history_changes_nobody` |
 //! | 20221 | a watch on a future revision told old events | `a_watch_on_the_future_tells_nothing_old` |
 //! | 20418 | a leader that had been paused answered from the past | `a_leader_that_was_paused_answers_nothing_old` |
-//! | members of the past in 3.6 | a removed member came back by restart, restore or a forced new cluster | `a_removed_member_never_comes_back` |
+//! | members of the past in 3.6 | a removed member came back by restart, restore or a forced new cluster | `a_removed_member_never_rejoins` |
 //! | torn first write of the tables (LazyFS, 3.4.25) | the member did not start | `crash_points.rs` |
 
 use std::collections::BTreeSet;
@@ -62,7 +62,7 @@ fn a_stream_that_is_not_read_loses_nothing() -> Verdict {
 }
 
 #[test]
-fn the_delete_at_the_compacted_revision_is_told() -> Verdict {
+fn the_delete_at_the_compacted_revision_is_reported() -> Verdict {
     Ok(alone(|store| runtime(compacted_delete(store)))?)
 }
 
@@ -102,7 +102,7 @@ fn two_snapshots_and_a_defragmentation_at_once() -> Verdict {
 }
 
 #[test]
-fn a_removed_member_never_comes_back() -> Verdict {
+fn a_removed_member_never_rejoins() -> Verdict {
     Ok(together(removed)?)
 }
 

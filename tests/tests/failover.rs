@@ -114,7 +114,7 @@ impl Writers {
 }
 
 #[test]
-fn writes_go_on_soon_after_a_leader_is_killed() -> Verdict {
+fn writes_continue_soon_after_a_leader_is_killed() -> Verdict {
     Ok(kill_leaders()?)
 }
 

@@ -20,12 +20,12 @@ const PATIENCE: Duration = Duration::from_secs(240);
 const ALL: [&str; 5] = ["default.birds", "default.keyed", "default.again", "aviary.nests", "default.empty"];
 
 #[test]
-fn collections_come_back_as_they_were_from_a_folder() -> Verdict {
+fn collections_are_restored_as_they_were_from_a_folder() -> Verdict {
     Ok(round_trip(Storage::Folder)?)
 }
 
 #[test]
-fn collections_come_back_as_they_were_from_s3() -> Verdict {
+fn collections_are_restored_as_they_were_from_s3() -> Verdict {
     Ok(round_trip(Storage::S3)?)
 }
 

@@ -28,7 +28,7 @@ const RESTARTS: usize = 10;
 const CLIENT_LIMIT: Duration = Duration::from_secs(120);
 
 #[test]
-fn works_survives_a_crash_of_the_store_and_comes_back_from_its_snapshot() -> Verdict {
+fn works_survives_a_crash_of_the_store_and_is_restored_from_its_snapshot() -> Verdict {
     Ok(life_on(&Program::under_test()?)?)
 }
 

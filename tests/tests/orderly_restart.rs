@@ -334,7 +334,7 @@ fn curl(endpoint: &str, path: &str, body: &str) -> Command {
 }
 
 #[test]
-fn systemd_hears_that_a_member_is_ready_when_there_is_a_quorum() -> Verdict {
+fn systemd_receives_that_a_member_is_ready_when_there_is_a_quorum() -> Verdict {
     Ok(systemd_hears()?)
 }
 

@@ -50,7 +50,7 @@ struct Known {
 }
 
 #[test]
-fn files_of_earlier_releases_open_and_go_on() -> Verdict {
+fn files_of_earlier_releases_open_and_continue() -> Verdict {
     Ok(releases(FILES)?.iter().try_for_each(|file| open(file).with_context(|| file.display().to_string()))?)
 }
 

@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(180);
 const S3_PORT: u16 = 19900;
 
 #[test]
-fn every_row_comes_back_once_when_only_the_bucket_is_left() -> Verdict {
+fn every_row_is_restored_once_when_only_the_bucket_is_left() -> Verdict {
     Ok(from_a_folder()?)
 }
 
@@ -51,7 +51,7 @@ fn from_a_folder() -> Result<()> {
 
 /// The same on S3, as the manual has it: the bucket is copied, and a Milvus with a bucket of its own takes the rows.
 #[test]
-fn every_row_comes_back_once_from_a_copy_of_an_s3_bucket() -> Verdict {
+fn every_row_is_restored_once_from_a_copy_of_an_s3_bucket() -> Verdict {
     Ok(from_a_copy()?)
 }
 

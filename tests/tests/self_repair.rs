@@ -36,7 +36,7 @@ fn a_member_that_holds_something_else_is_found_named_and_rebuilt() -> Verdict {
 }
 
 #[test]
-fn nobody_is_rebuilt_where_that_could_take_back_promises() -> Verdict {
+fn no_member_is_replaced_if_acknowledged_writes_could_be_lost() -> Verdict {
     Ok(not_rebuilt()?)
 }
 

@@ -17,12 +17,12 @@ const SLOW: Duration = Duration::from_millis(1_500);
 const PACE: [&str; 4] = ["--heartbeat-interval", "100", "--election-timeout", "1000"];
 
 #[test]
-fn a_leader_with_a_slow_disk_goes_on_leading() -> Verdict {
+fn a_leader_with_a_slow_disk_stays_the_leader() -> Verdict {
     Ok(slow(SLOW, true)?)
 }
 
 #[test]
-fn a_leader_whose_disk_hangs_gives_way() -> Verdict {
+fn a_leader_with_a_stalled_disk_transfers_leadership() -> Verdict {
     Ok(slow(Duration::from_secs(6), false)?)
 }
 

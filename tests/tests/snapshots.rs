@@ -26,7 +26,7 @@ fn upstreams_snapshot_serves_eyrie_equal() -> Verdict {
 }
 
 #[test]
-fn a_bumped_restore_is_ahead_and_old_watchers_are_told() -> Verdict {
+fn a_bumped_restore_is_ahead_and_old_watchers_are_reported() -> Verdict {
     Ok(bumped()?)
 }
 

@@ -50,7 +50,7 @@ fn what_cannot_be_used_is_named_before_anything_is_made() -> Verdict {
 }
 
 #[test]
-fn the_silent_cost_little_and_keep_nobody_out() -> Verdict {
+fn idle_connections_cost_little_and_block_no_client() -> Verdict {
     Ok(silent()?)
 }
 

@@ -24,7 +24,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 const LINES_MIN: usize = 50;
 
 #[test]
-fn the_offline_tool_sounds_like_upstreams() -> Verdict {
+fn the_offline_tool_prints_the_same_as_etcdutl() -> Verdict {
     Ok(same()?)
 }
 

@@ -58,5 +58,5 @@ package!(
 
 pub use etcdserverpb as pb;
 
-/// All definitions as an encoded `google.protobuf.FileDescriptorSet`, for reflection at run time.
+/// The definitions of etcd and of gRPC health checks as an encoded `google.protobuf.FileDescriptorSet`, for reflection at run time.
 pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");

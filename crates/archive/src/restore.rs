@@ -1,7 +1,7 @@
 //! Plans the steps of a restore before anything is changed.
 //!
 //! ```text
-//! recovery point + options + existing objects ─▶ RestorePlan ─▶ the caller executes the steps in order
+//! recovery point + options + existing objects ─▶ RestorePlan
 //! ```
 
 use std::collections::BTreeMap;
@@ -77,7 +77,7 @@ pub enum Step {
     Verify,
 }
 
-/// A restore plan, to be printed or executed.
+/// A restore plan. The backup executes its [`Step::CopyObject`]; the other steps describe what it does with the metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RestorePlan {
     /// The steps in order. Objects are copied before the data directories are written.

@@ -229,7 +229,7 @@ fn a_checkpoint_says_the_same_as_all_records() {
 }
 
 #[test]
-fn a_newer_version_is_refused_with_words() {
+fn a_newer_version_is_refused_with_a_message() {
     let mut archive = Archive::open();
     archive.full(10);
     let text = String::from_utf8(archive.files["catalog/000000000002.json"].clone()).unwrap();

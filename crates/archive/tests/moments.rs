@@ -118,7 +118,7 @@ fn a_time_finds_its_revision() {
 }
 
 #[test]
-fn a_quiet_time_is_known_as_far_as_the_source_was_heard() {
+fn a_quiet_time_is_known_as_far_as_the_source_was_received() {
     let mut archive = Archive::open();
     archive.full(10);
     archive.cut(11, 20);
@@ -288,7 +288,7 @@ fn an_empty_archive_has_nothing() {
 }
 
 #[test]
-fn times_are_told_as_people_write_them() {
+fn times_are_reported_as_people_write_them() {
     for (millis, text) in [
         (0, "1970-01-01T00:00:00Z"),
         (1_795_346_415_123, "2026-11-22T11:20:15.123Z"),

@@ -63,8 +63,8 @@ fn the_default_is_the_table_of_the_runbooks() {
     }
     let plan = plan(&archive.catalog, &Policy::default(), archive.now).unwrap();
     let mut by_rule: BTreeMap<String, u64> = BTreeMap::new();
-    for item in plan.items.iter().filter(|item| matches!(item.thing, RetainedItem::Full { .. })) {
-        if let Decision::Kept(why) = item.fate {
+    for item in plan.items.iter().filter(|item| matches!(item.subject, RetainedItem::Full { .. })) {
+        if let Decision::Kept(why) = item.decision {
             let key = match why {
                 KeepReason::Rule { every, .. } => every.to_string(),
                 other => other.to_string(),
@@ -94,7 +94,7 @@ fn a_clock_ten_years_ahead_ages_nothing_by_more_than_two_days() {
     let sane = plan(&archive.catalog, &Policy::default(), archive.now).unwrap();
     let mad = plan(&archive.catalog, &Policy::default(), UnixMillis(archive.now.0 + 10 * YEAR)).unwrap();
     let past = plan(&archive.catalog, &Policy::default(), UnixMillis(0)).unwrap();
-    let gone = |plan: &eyrie_archive::ExpirePlan| plan.items.iter().filter(|item| item.fate.goes()).count();
+    let gone = |plan: &eyrie_archive::ExpirePlan| plan.items.iter().filter(|item| item.decision.goes()).count();
     assert!(gone(&mad) <= gone(&sane) + 2, "{} and {}", gone(&mad), gone(&sane));
     assert_eq!(gone(&past), gone(&sane));
 }
@@ -156,13 +156,13 @@ fn a_source_that_is_suddenly_empty_does_not_push_out_what_it_had() {
         archive.full_of(10 + day, 3);
         archive.verify_last();
     }
-    let fate = |policy: &Policy| {
+    let decision = |policy: &Policy| {
         let plan = plan(&archive.catalog, policy, archive.now).unwrap();
-        let of = |thing: &RetainedItem| matches!(thing, RetainedItem::Full { seq, .. } if *seq == rich);
-        plan.items.into_iter().find(|item| of(&item.thing)).unwrap().fate
+        let of = |subject: &RetainedItem| matches!(subject, RetainedItem::Full { seq, .. } if *seq == rich);
+        plan.items.into_iter().find(|item| of(&item.subject)).unwrap().decision
     };
-    assert_eq!(fate(&Policy::default()), Decision::Kept(KeepReason::BeforeLoss));
-    assert!(fate(&Policy { keep_before_loss: false, ..Policy::default() }).goes());
+    assert_eq!(decision(&Policy::default()), Decision::Kept(KeepReason::BeforeLoss));
+    assert!(decision(&Policy { keep_before_loss: false, ..Policy::default() }).goes());
 }
 
 #[test]

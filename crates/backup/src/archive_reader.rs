@@ -62,7 +62,7 @@ impl ArchiveReader {
     /// # Errors
     /// Its settings are invalid.
     pub fn open(config: &Config, identities: Identities) -> Result<Self> {
-        let scratch = config.source.spool.clone().unwrap_or_else(std::env::temp_dir);
+        let scratch = config.temp_dir();
         Ok(Self { bucket: Bucket::open(&config.archive)?, identities, scratch })
     }
 

@@ -121,7 +121,7 @@ pub struct Writer {
     fenced: bool,
     pin: Option<PinFile>,
     pinned_at: Option<Instant>,
-    pin_trouble: Option<String>,
+    pin_error: Option<String>,
     wrote_at: Instant,
 }
 
@@ -180,9 +180,9 @@ impl Writer {
 
     fn new(bucket: &Bucket, catalog: Catalog, me: WriterId, options: &OpenOptions) -> Self {
         let pin = options.pin.clone();
-        let pin_trouble = pin.as_ref().and_then(|pin| pin.read().err()).map(|error| error.to_string());
+        let pin_error = pin.as_ref().and_then(|pin| pin.read().err()).map(|error| error.to_string());
         let (bucket, wrote_at) = (bucket.clone(), Instant::now());
-        Self { bucket, catalog, me, fenced: false, pin, pinned_at: None, pin_trouble, wrote_at }
+        Self { bucket, catalog, me, fenced: false, pin, pinned_at: None, pin_error, wrote_at }
     }
 
     fn take_over_record(&self, why: &str, sealed_to: Vec<String>) -> RecordBody {
@@ -250,14 +250,14 @@ impl Writer {
         if let Some(pin) = &self.pin {
             self.pinned_at = Some(Instant::now());
             if let Err(error) = pin.keep(&self.catalog, accepted) {
-                self.pin_trouble = Some(error.to_string());
+                self.pin_error = Some(error.to_string());
             }
         }
     }
 
     /// Returns the error of the pin file, once.
     pub fn take_pin_trouble(&mut self) -> Option<String> {
-        self.pin_trouble.take()
+        self.pin_error.take()
     }
 
     /// Writes a checkpoint of the catalog state, from which readers start.

@@ -78,8 +78,8 @@ pub struct SourceSection {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<SecretSource>,
     /// Directory for the temporary file of a full snapshot; default: the system's temporary directory.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub spool: Option<PathBuf>,
+    #[serde(default, alias = "spool", skip_serializing_if = "Option::is_none")]
+    pub temp_dir: Option<PathBuf>,
 }
 
 /// The source of the objects.
@@ -135,13 +135,14 @@ pub struct TailSection {
     /// Hours between two full snapshots while the tail runs; 0: only when the change log can't be continued.
     pub full_every_hours: u64,
     /// Read a busy source in batches from its history instead of watching it live.
-    pub strides: bool,
+    #[serde(alias = "strides")]
+    pub batch_reads: bool,
 }
 
 impl Default for TailSection {
     fn default() -> Self {
         let age = u64::try_from(SEGMENT_AGE.as_millis()).unwrap_or(1000);
-        Self { segment_bytes: SEGMENT_LEN, segment_age_ms: age, full_every_hours: 6, strides: true }
+        Self { segment_bytes: SEGMENT_LEN, segment_age_ms: age, full_every_hours: 6, batch_reads: true }
     }
 }
 
@@ -202,7 +203,7 @@ impl Config {
             ("source.ca-file", &source.ca_file),
             ("source.cert-file", &source.cert_file),
             ("source.key-file", &source.key_file),
-            ("source.spool", &source.spool),
+            ("source.temp-dir", &source.temp_dir),
             ("agent.drill-scratch", &self.agent.drill_scratch),
             ("state", &self.state),
         ] {
@@ -226,6 +227,11 @@ impl Config {
             console: ConsoleSection::default(),
             state: None,
         }
+    }
+
+    /// The directory for temporary files.
+    pub fn temp_dir(&self) -> PathBuf {
+        self.source.temp_dir.clone().unwrap_or_else(std::env::temp_dir)
     }
 
     /// The pin file of an archive.
@@ -255,7 +261,7 @@ impl Config {
             insecure_skip_verify: section.insecure_skip_verify,
             user,
             dial_timeout: None,
-            spool: section.spool.clone().unwrap_or_default(),
+            temp_dir: section.temp_dir.clone().unwrap_or_default(),
         })
     }
 }
@@ -331,6 +337,17 @@ mod tests {
     }
 
     #[test]
+    fn older_names_mean_the_same_as_new_ones() {
+        let parse = |dir: &str, batches: &str| {
+            let source = format!("source: {{endpoints: [a], {dir}: /var/tmp}}");
+            Config::parse(&format!("{source}\narchive: 'memory:'\ntail: {{{batches}: false}}")).unwrap()
+        };
+        let config = parse("temp-dir", "batch-reads");
+        assert_eq!((config.temp_dir(), config.tail.batch_reads), ("/var/tmp".into(), false));
+        assert_eq!(parse("spool", "strides"), config);
+    }
+
+    #[test]
     fn a_bucket_may_be_its_address_alone() {
         let short = "source: {endpoints: [a]}\narchive: s3://backups/milvus\nmilvus: {bucket: s3://milvus-bucket}";
         let long = "source: {endpoints: [a]}\narchive: {url: s3://backups/milvus}\nmilvus: {bucket: {url: s3://milvus-bucket}}";
@@ -351,7 +368,7 @@ mod tests {
         let numbers = "source: {endpoints: [a]}\narchive: {url: 'memory:', parallel: \"3\", region: 0012}\ntail: {strides: 'false'}";
         let config = Config::parse(numbers).unwrap();
         assert_eq!(
-            (config.archive.parallel, config.archive.region.as_deref(), config.tail.strides),
+            (config.archive.parallel, config.archive.region.as_deref(), config.tail.batch_reads),
             (3, Some("0012"), false)
         );
     }

@@ -8,7 +8,7 @@ pub const DOCUMENT_BYTES_MAX: u64 = 64 << 20;
 /// Keys and values are hashed in blocks of this size: enough for BLAKE3 to use SIMD fully.
 pub const HASHED_AT_ONCE_BYTES: usize = 64 << 10;
 /// Damaged files that a verification lists individually; all are counted.
-pub const FINDINGS_TOLD: usize = 1000;
+pub const FINDINGS_LISTED_MAX: usize = 1000;
 /// Pending notifications; further ones are dropped.
 pub const NOTICES_WAITING: usize = 64;
 /// Attempts to deliver a notification.
@@ -70,7 +70,7 @@ pub const SILENCE_AT_FIRST_MAX: Duration = Duration::from_secs(20);
 /// copied meanwhile.
 pub const SILENCE_LATER_MAX: Duration = Duration::from_secs(300);
 /// Interval of messages about an unresponsive source.
-pub const SILENCE_TOLD_EVERY: Duration = Duration::from_secs(60);
+pub const SILENCE_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// A watch that delivers neither events nor progress notifications for this long counts as disconnected.
 pub const WATCH_SILENCE_MAX: Duration = Duration::from_secs(20);
 /// Queued batches of watch responses. Each has at most one HTTP/2 window, about 2 MiB, or one larger message.
@@ -82,7 +82,7 @@ pub const WATCH_READ_PAUSE: Duration = Duration::from_millis(2);
 /// Watch responses processed as one batch.
 pub const RESPONSES_AT_ONCE: usize = 4096;
 /// Queued requests on a watch stream: all creations and cancellations of a batched read, twice.
-pub const WATCH_ASKS_WAITING: usize = 4 * LANES_MAX as usize;
+pub const WATCH_ASKS_WAITING: usize = 4 * HISTORICAL_WATCHES_MAX as usize;
 /// Changes per second from which history is read in batches: well above Milvus's normal load, for which a live watch
 /// has less lag.
 pub const BATCHED_READ_BUSY_RATE: u64 = 2000;
@@ -95,10 +95,10 @@ pub const BATCHED_READ_EVERY: Duration = Duration::from_millis(300);
 /// changes a second.
 pub const BATCHED_READ_EMPTY_MAX: u32 = 3;
 /// Revisions per historical watch: what etcd puts into one response. More would arrive only 100 ms later.
-pub const LANE_REVISIONS: i64 = 1000;
+pub const REVISIONS_PER_WATCH: i64 = 1000;
 /// Historical watches per batched read: etcd checks each of them for every change. Sufficient for 200,000 changes a
 /// second.
-pub const LANES_MAX: i64 = 64;
+pub const HISTORICAL_WATCHES_MAX: i64 = 64;
 /// Approximate bytes of keys and values per batched read; several of them may wait for the archive.
 pub const BATCHED_READ_LEN: u64 = 4 << 20;
 /// A batched read that exceeds this size is abandoned in favor of a live watch.

@@ -71,7 +71,7 @@ impl BackupJob {
 
     /// Watches the source, with batched history reads if they are enabled and it is busy.
     pub(crate) fn follow(&self, anchor: ResumePoint) -> ChangeStream {
-        self.source.follow(anchor, self.config.tail.strides.then(BatchSettings::default))
+        self.source.follow(anchor, self.config.tail.batch_reads.then(BatchSettings::default))
     }
 
     /// The catalog's description of the source.

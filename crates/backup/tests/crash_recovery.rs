@@ -84,7 +84,7 @@ async fn passing_faults_change_nothing() {
 /// Whatever fault the archive's bucket returns for any call, the run succeeds or reports an error, and the next one
 /// completes it.
 #[tokio::test]
-async fn any_mishap_at_any_call_is_survived_or_told() {
+async fn any_fault_at_any_call_is_survived_or_reported() {
     let mut etcd = Etcd::start().await;
     let segment = Segment::recorded();
     let milvus = Bucket::memory();

@@ -59,7 +59,7 @@ async fn every_revision_is_what_it_was() {
 }
 
 #[tokio::test]
-async fn short_pieces_become_one_and_the_chain_goes_on() {
+async fn short_pieces_become_one_and_the_chain_continues() {
     let mut etcd = Etcd::start().await;
     let archive = Bucket::memory();
     let mut run = backup(&etcd, None, &archive).await;

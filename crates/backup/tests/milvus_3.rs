@@ -6,7 +6,7 @@ use std::path::Path;
 
 use eyrie_archive::{PointInTime, RestoreRequest, Revision, Scope, TimelineId};
 use eyrie_backup::catalog;
-use eyrie_backup::restore::{Changes, MetadataTo, ObjectMode, ObjectRoot, ObjectsTo, Request, prepare};
+use eyrie_backup::restore::{Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, prepare};
 use eyrie_backup::snapshot::{BackupJob, MilvusBucket};
 use eyrie_milvus::proto::{Binlog, FieldBinlog, SegmentInfo, SnapshotInfo};
 use eyrie_object_storage::bucket::faults::FaultInjector;
@@ -69,10 +69,10 @@ async fn restored(
 ) -> BTreeMap<String, Vec<u8>> {
     let bucket = Bucket::memory();
     let at = Some(ObjectRoot::bucket(root));
-    let objects = ObjectMode::Restore(ObjectsTo { bucket: bucket.clone(), at, from: None, into_existing: false });
+    let objects = ObjectMode::Restore(ObjectsTarget { bucket: bucket.clone(), at, from: None, into_existing: false });
     let request = Request {
         timeline: timeline.map(TimelineId),
-        metadata: Some(MetadataTo::Snapshot(dir.join(format!("{root}.db")))),
+        metadata: Some(MetadataTarget::Snapshot(dir.join(format!("{root}.db")))),
         objects,
         changes: Some(Changes::default()),
         ..verbatim(dir)
@@ -88,7 +88,7 @@ async fn restored(
 }
 
 #[tokio::test]
-async fn a_segment_comes_back_with_what_its_manifest_lists_below_another_root() {
+async fn a_segment_is_restored_with_what_its_manifest_lists_below_another_root() {
     let mut etcd = Etcd::start().await;
     let (milvus, archive, dir) = (Bucket::memory(), Bucket::memory(), tempfile::tempdir().unwrap());
     write(&milvus, 1, &["a"]).await;
@@ -120,7 +120,7 @@ async fn a_manifest_is_asked_for_once() {
     commit(&mut etcd, 1).await;
     let key = tempfile::tempdir().unwrap();
     let sealed = Recipients::parse([keygen(&key.path().join("key"), "today").unwrap().to_string().as_str()]).unwrap();
-    for seal_to in [Recipients::nobody(), sealed] {
+    for seal_to in [Recipients::none(), sealed] {
         let archive = Bucket::memory();
         faults.restart_count();
         take(&BackupJob { seal_to, ..of_bucket(&etcd, &milvus, &archive).await }).await.unwrap();
@@ -177,7 +177,7 @@ async fn a_key_of_an_unknown_kind_starts_a_gap_and_its_end_ends_it() {
     // without objects, keys are restored unmodified, even unknown ones
     let request = Request {
         at: PointInTime::Revision(Revision(unknown)),
-        metadata: Some(MetadataTo::Snapshot(dir.path().join("verbatim.db"))),
+        metadata: Some(MetadataTarget::Snapshot(dir.path().join("verbatim.db"))),
         ..verbatim(dir.path())
     };
     let done = prepare(&archive, &Identities::default(), request, &Reporter::none())
@@ -209,7 +209,7 @@ async fn an_older_milvus_gets_only_what_it_can_read() {
         let release = Some(release.parse().unwrap());
         let request = Request {
             at,
-            metadata: Some(MetadataTo::Snapshot(file.clone())),
+            metadata: Some(MetadataTarget::Snapshot(file.clone())),
             changes: Some(Changes { release, keep_queue, ..Changes::default() }),
             ..verbatim(dir.path())
         };
@@ -273,7 +273,7 @@ async fn a_snapshot_of_milvus_moves_with_all_paths_in_its_files() {
     write_snapshot(&mut etcd, &milvus).await;
     take(&of_bucket(&etcd, &milvus, &archive).await).await.unwrap();
     let (bucket, at) = (Bucket::memory(), Some(ObjectRoot::bucket("other/root")));
-    let to = ObjectsTo { bucket: bucket.clone(), at, from: None, into_existing: false };
+    let to = ObjectsTarget { bucket: bucket.clone(), at, from: None, into_existing: false };
     let expected = snapshot_files("other/root", Lists::Plain);
     // the second restore finds the objects of the first, the third only checks them
     for (file, objects, copied) in [
@@ -283,7 +283,7 @@ async fn a_snapshot_of_milvus_moves_with_all_paths_in_its_files() {
     ] {
         let file = dir.path().join(file);
         let request = Request {
-            metadata: Some(MetadataTo::Snapshot(file.clone())),
+            metadata: Some(MetadataTarget::Snapshot(file.clone())),
             objects,
             changes: Some(Changes::default()),
             ..verbatim(dir.path())

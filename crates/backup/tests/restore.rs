@@ -8,7 +8,7 @@ use std::path::Path;
 use eyrie_archive::{PointInTime, Revision, UnixMillis};
 use eyrie_backup::archive_reader;
 use eyrie_backup::catalog::OpenOptions;
-use eyrie_backup::restore::{Changes, Digester, MetadataTo, ObjectMode, ObjectsTo, Request, prepare};
+use eyrie_backup::restore::{Changes, Digester, MetadataTarget, ObjectMode, ObjectsTarget, Request, prepare};
 use eyrie_backup::tail::run::Until;
 use eyrie_backup::{Error, ErrorKind};
 use eyrie_object_storage as storage;
@@ -29,7 +29,7 @@ use crate::restore_requests::{
 const AT_ONCE: usize = 4;
 
 #[tokio::test]
-async fn every_revision_comes_back_with_all_that_etcd_knows_of_its_keys() {
+async fn every_revision_is_restored_with_all_that_etcd_knows_of_its_keys() {
     let mut etcd = Etcd::start().await;
     let archive = Bucket::memory();
     etcd.put("kept", "from before").await;
@@ -70,7 +70,7 @@ async fn every_revision_comes_back_with_all_that_etcd_knows_of_its_keys() {
 }
 
 #[tokio::test]
-async fn a_time_is_the_newest_revision_that_was_heard_by_then() {
+async fn a_time_is_the_newest_revision_that_was_received_by_then() {
     let mut etcd = Etcd::start().await;
     let archive = Bucket::memory();
     let backup = backup(&etcd, None, &archive).await;
@@ -114,7 +114,7 @@ async fn a_time_is_the_newest_revision_that_was_heard_by_then() {
 
 #[tokio::test]
 async fn killed_at_any_call_the_same_request_does_the_rest() {
-    let (_etcd, archive, segment) = milvus_archive(Recipients::nobody()).await;
+    let (_etcd, archive, segment) = milvus_archive(Recipients::none()).await;
     let dir = tempfile::tempdir().unwrap();
     let (clean, faults) = FaultInjector::over(&Bucket::memory());
     let (watched, reads) = FaultInjector::over(&archive);
@@ -157,7 +157,7 @@ async fn killed_at_any_call_the_same_request_does_the_rest() {
 
 #[tokio::test]
 async fn whatever_happens_to_any_call_the_result_is_right_or_an_error() {
-    let (_etcd, archive, _) = milvus_archive(Recipients::nobody()).await;
+    let (_etcd, archive, _) = milvus_archive(Recipients::none()).await;
     let dir = tempfile::tempdir().unwrap();
     let (clean, writes) = FaultInjector::over(&Bucket::memory());
     let (watched, reads) = FaultInjector::over(&archive);
@@ -194,8 +194,8 @@ async fn whatever_happens_to_any_call_the_result_is_right_or_an_error() {
 }
 
 #[tokio::test]
-async fn a_death_between_the_last_directory_and_the_answer_is_no_obstacle() {
-    let (_etcd, archive, _) = milvus_archive(Recipients::nobody()).await;
+async fn a_restore_killed_before_its_report_can_be_repeated() {
+    let (_etcd, archive, _) = milvus_archive(Recipients::none()).await;
     let dir = tempfile::tempdir().unwrap();
     let three = |name: &str| cluster(dir.path(), name, &["a", "b", "c"]);
     let request = || Request { metadata: Some(three("cluster")), ..metadata_only(dir.path(), "unused") };
@@ -278,8 +278,8 @@ async fn a_changed_byte_anywhere_is_refused_or_harmless() {
     let key = dir.path().join("key");
     let recipient = keygen(&key, "today").unwrap().to_string();
     let keys = Identities::parse(&std::fs::read_to_string(&key).unwrap()).unwrap();
-    for recipients in [Recipients::nobody(), Recipients::parse([recipient.as_str()]).unwrap()] {
-        let sealed = !recipients.is_nobody();
+    for recipients in [Recipients::none(), Recipients::parse([recipient.as_str()]).unwrap()] {
+        let sealed = !recipients.is_empty();
         let (_etcd, archive, _) = milvus_archive(recipients).await;
         let target = Bucket::memory();
         let request = |name: &str, target: &Bucket| whole(dir.path(), &format!("{sealed}-{name}"), target);
@@ -323,7 +323,7 @@ async fn a_changed_byte_anywhere_is_refused_or_harmless() {
 
 #[tokio::test]
 async fn a_forged_archive_can_not_name_a_place_outside() {
-    let (_etcd, archive, _) = milvus_archive(Recipients::nobody()).await;
+    let (_etcd, archive, _) = milvus_archive(Recipients::none()).await;
     let dir = tempfile::tempdir().unwrap();
     let target = dir.path().join("bucket/of/milvus");
     // all hashes in the manipulated archive match: only the name is wrong
@@ -336,7 +336,7 @@ async fn a_forged_archive_can_not_name_a_place_outside() {
 
 #[tokio::test]
 async fn what_is_in_the_way_stays_and_what_is_damaged_is_replaced_when_asked_for() {
-    let (_etcd, archive, _) = milvus_archive(Recipients::nobody()).await;
+    let (_etcd, archive, _) = milvus_archive(Recipients::none()).await;
     let dir = tempfile::tempdir().unwrap();
     let target = Bucket::memory();
     restore(&archive, whole(dir.path(), "first", &target)).await.unwrap();
@@ -359,8 +359,11 @@ async fn what_is_in_the_way_stays_and_what_is_damaged_is_replaced_when_asked_for
     assert_eq!(contents(&target).await, before, "a refused restore has changed the bucket");
     assert!(!dir.path().join("second").exists());
     let ObjectMode::Restore(to) = request.objects.clone() else { panic!("objects") };
-    let into =
-        Request { objects: ObjectMode::Restore(ObjectsTo { into_existing: true, ..to }), metadata: None, ..request };
+    let into = Request {
+        objects: ObjectMode::Restore(ObjectsTarget { into_existing: true, ..to }),
+        metadata: None,
+        ..request
+    };
     let done = restore(&archive, into).await.unwrap();
     assert_eq!((done.objects_copied, done.objects_verified), (3, whole_target.len() as u64));
     let mut after = contents(&target).await;
@@ -370,7 +373,7 @@ async fn what_is_in_the_way_stays_and_what_is_damaged_is_replaced_when_asked_for
 
 #[tokio::test]
 async fn metadata_alone_is_refused_over_a_bucket_that_lacks_what_it_needs() {
-    let (_etcd, archive, _) = milvus_archive(Recipients::nobody()).await;
+    let (_etcd, archive, _) = milvus_archive(Recipients::none()).await;
     let dir = tempfile::tempdir().unwrap();
     let bucket = Bucket::memory();
     restore(&archive, Request { metadata: None, ..whole(dir.path(), "unused", &bucket) }).await.unwrap();
@@ -389,7 +392,7 @@ async fn metadata_alone_is_refused_over_a_bucket_that_lacks_what_it_needs() {
 
 #[tokio::test]
 async fn milvus_moves_to_another_root_and_nothing_else_does() {
-    let (mut etcd, archive, segment) = milvus_archive(Recipients::nobody()).await;
+    let (mut etcd, archive, segment) = milvus_archive(Recipients::none()).await;
     etcd.put("somebody/else", "x").await;
     let milvus = Bucket::memory();
     segment.store(&milvus).await;
@@ -397,7 +400,7 @@ async fn milvus_moves_to_another_root_and_nothing_else_does() {
     let dir = tempfile::tempdir().unwrap();
     let file = |name: &str| dir.path().join(name);
     let to = |name: &str, changes: Option<Changes>| Request {
-        metadata: Some(MetadataTo::Snapshot(file(name))),
+        metadata: Some(MetadataTarget::Snapshot(file(name))),
         changes,
         ..metadata_only(dir.path(), "unused")
     };

@@ -27,7 +27,7 @@ pub(crate) enum Moment {
 ///
 /// Afterwards the process ends by the same signal, as its parent expects. The first process of a container exits with 0
 /// instead.
-pub(crate) fn until_signal(config: &Config, tell: impl Fn(Moment)) -> i32 {
+pub(crate) fn until_signal(config: &Config, on_phase: impl Fn(Moment)) -> i32 {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return failed(&format!("cannot start the signal thread: {error}")),
@@ -49,7 +49,7 @@ pub(crate) fn until_signal(config: &Config, tell: impl Fn(Moment)) -> i32 {
             // Only once, even if the member is rebuilt in between.
             if starting.take().is_some() {
                 notify::ready();
-                tell(Moment::Ready);
+                on_phase(Moment::Ready);
             }
         };
         let ended = runtime.block_on(async {
@@ -77,7 +77,7 @@ pub(crate) fn until_signal(config: &Config, tell: impl Fn(Moment)) -> i32 {
             let _ = server.stop();
             1
         }
-        Ok(number) => stop(server, number, tell, &runtime, &mut term, &mut int),
+        Ok(number) => stop(server, number, on_phase, &runtime, &mut term, &mut int),
     }
 }
 
@@ -90,13 +90,13 @@ pub(crate) fn for_this_process(config: &Config) -> Config {
 fn stop(
     server: Server,
     number: i32,
-    tell: impl Fn(Moment),
+    on_phase: impl Fn(Moment),
     runtime: &Runtime,
     term: &mut Signal,
     int: &mut Signal,
 ) -> i32 {
     log::info!("received signal; shutting down", "signal" = name(number));
-    tell(Moment::Stopping);
+    on_phase(Moment::Stopping);
     let stopped = std::thread::spawn(move || server.stop().is_ok());
     let second = runtime.block_on(async {
         loop {
@@ -111,7 +111,7 @@ fn stop(
     } else if !stopped.join().unwrap_or(false) {
         return 1;
     } else {
-        tell(Moment::Stopped);
+        on_phase(Moment::Stopped);
     }
     end_by(number)
 }

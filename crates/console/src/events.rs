@@ -129,13 +129,13 @@ fn shared<S: serde::Serializer>(name: &Option<Arc<CollectionName>>, to: S) -> Re
 #[cfg(test)]
 mod tests {
     use eyrie_archive::{Revision, TimelineId, UnixMillis};
-    use eyrie_backup::history::Happened;
+    use eyrie_backup::history::EntryContent;
 
     use super::*;
 
     fn entry(at_ms: i64, kind: &'static str, action: &'static str) -> HistoryEntry {
         let at = Position { timeline: TimelineId(1), revision: Revision(at_ms), at_ms: UnixMillis(at_ms) };
-        let what = Happened::Interruption { kind, action, detail: String::new() };
+        let what = EntryContent::Interruption { kind, action, detail: String::new() };
         HistoryEntry { at, before_revision: None, exact: true, text: String::new(), what }
     }
 

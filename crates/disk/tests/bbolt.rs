@@ -122,7 +122,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn any_buckets_come_back(buckets in prop::collection::btree_map(
+    fn any_buckets_round_trip(buckets in prop::collection::btree_map(
         "[a-z]{1,8}",
         prop::collection::btree_map(
             prop::collection::vec(any::<u8>(), 1..40), prop::collection::vec(any::<u8>(), 0..600), 0..40),

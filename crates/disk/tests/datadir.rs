@@ -73,7 +73,7 @@ fn an_unfinished_store_is_begun_afresh() {
 }
 
 #[test]
-fn a_store_that_lost_a_part_is_never_begun_anew() {
+fn a_store_that_lost_a_file_is_never_created_again() {
     for lost in ["tables.redb", "wal", "eyrie"] {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join("d");

@@ -61,7 +61,7 @@ fn entry(index: u64) -> Entry {
 }
 
 #[test]
-fn the_log_refuses_whole_appends_and_goes_on_later() {
+fn the_log_refuses_whole_appends_and_continues_later() {
     let disk = Tiny::new(12);
     let meta = WalMeta { cluster: 1, member: 1 };
     let options = WalOptions { segment_bytes: SEGMENT_BYTES_MIN * 2 };
@@ -117,7 +117,7 @@ fn wait_until(what: &str, mut is: impl FnMut() -> bool) {
 }
 
 #[test]
-fn the_tables_stop_before_the_end_and_go_on_later() {
+fn the_tables_stop_before_the_end_and_continue_later() {
     let disk = Tiny::new(40);
     let (path, mut tables, options) = tables_on(&disk, 8 << 20);
     let mut index = 0;

@@ -100,7 +100,7 @@ fn the_common_suite_holds_whenever_commits_happen() {
 }
 
 #[test]
-fn what_was_flushed_comes_back_with_its_position() {
+fn what_was_flushed_is_restored_with_its_position() {
     let dir = tempfile::tempdir().unwrap();
     let mut tables = fresh(dir.path(), lazy());
     for i in 1..=50 {
@@ -200,7 +200,7 @@ fn a_built_file_is_the_same_as_a_grown_one() {
 }
 
 #[test]
-fn every_commit_is_told_with_its_time() {
+fn every_commit_is_reported_with_its_time() {
     let dir = tempfile::tempdir().unwrap();
     let heard = Arc::new(std::sync::Mutex::new(Vec::new()));
     let ear = heard.clone();
@@ -215,7 +215,7 @@ fn every_commit_is_told_with_its_time() {
 }
 
 #[test]
-fn defragmentation_gives_room_back_while_writes_go_on() {
+fn defragmentation_gives_room_back_while_writes_continue() {
     let dir = tempfile::tempdir().unwrap();
     let mut tables = fresh(dir.path(), Options { flush_interval: Some(Duration::from_millis(5)), ..quick() });
     for chunk in 0..100i64 {

@@ -83,7 +83,7 @@ fn tables_arrive_equal_and_take_their_place() {
 
 /// The transfer is interrupted after every piece, and some pieces are lost. Resuming sends the same pieces, none twice.
 #[test]
-fn a_transfer_goes_on_where_it_was_broken_off() {
+fn a_transfer_continues_where_it_was_broken_off() {
     let dir = tempfile::tempdir().unwrap();
     let mut source = tables(&dir.path().join("from.redb"), 4000);
     // Enough rows for several pieces, so that the transfer is also interrupted among them.
@@ -150,7 +150,7 @@ fn what_was_damaged_cut_or_lost_on_the_way_is_refused() {
 }
 
 #[test]
-fn a_crash_before_or_after_the_log_began_anew_leaves_one_whole_store() {
+fn a_crash_around_a_log_reset_leaves_one_complete_store() {
     for log_start in [9, 70] {
         let dir = tempfile::tempdir().unwrap();
         let to = dir.path().join("tables.redb");

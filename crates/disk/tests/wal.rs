@@ -74,7 +74,7 @@ fn segments_double_up_to_their_configured_size() {
 }
 
 #[test]
-fn what_was_synced_comes_back_and_can_be_continued() {
+fn synced_entries_are_recovered_and_can_be_continued() {
     let dir = tempfile::tempdir().unwrap();
     let mut wal = create(dir.path());
     wal.append(&entries(1..=20, 1), Some(&hard(1, 0))).unwrap();
@@ -129,7 +129,7 @@ fn old_segments_are_released_and_the_rest_stands_alone() {
 }
 
 #[test]
-fn a_start_beyond_the_log_begins_it_anew() {
+fn a_start_beyond_the_log_resets_it() {
     let dir = tempfile::tempdir().unwrap();
     let mut wal = create(dir.path());
     wal.append(&entries(1..=5, 1), Some(&hard(1, 5))).unwrap();
@@ -145,7 +145,7 @@ fn a_start_beyond_the_log_begins_it_anew() {
 
 /// The tables were replaced by a snapshot: all entries of the old log are discarded, whatever their position.
 #[test]
-fn a_log_that_is_begun_anew_forgets_all_that_was() {
+fn a_reset_log_has_none_of_its_entries() {
     for (old, begin) in [(0, 40), (20, 40), (60, 40), (60, 55)] {
         let dir = tempfile::tempdir().unwrap();
         let mut wal = create(dir.path());

@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_self_signed_milvus_is_trusted_by_its_certificate_and_else_the_cause_is_told() {
+    async fn a_self_signed_milvus_is_trusted_by_its_certificate_and_else_the_cause_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let (address, certificate) = self_signed(dir.path()).await;
         let certificate = certificate.to_str().unwrap().to_owned();

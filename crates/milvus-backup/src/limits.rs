@@ -69,7 +69,7 @@ pub const SALVAGE_READS: usize = 32;
 /// Segments whose keys and timestamps are read concurrently: each may have millions of rows.
 pub const SALVAGE_SEGMENTS_READ: usize = 4;
 /// Memory limit for the rows and deletes of one key partition, in bytes. Larger data is scanned in several passes.
-pub const CENSUS_LEN_MAX: u64 = 1 << 30;
+pub const KEY_SCAN_LEN_MAX: u64 = 1 << 30;
 /// Segments that are rewritten and imported concurrently: each holds one binlog in memory twice.
 pub const SALVAGE_IMPORTS: usize = 4;
 /// Binlogs, and segments with deletes, that a restore reads concurrently: a rewritten binlog is in memory twice.

@@ -249,7 +249,7 @@ mod tests {
 
     /// Exactly one of several concurrent processes acquires the lock, with and without a stale one.
     #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-    async fn of_many_one_goes_on() {
+    async fn of_many_one_continues() {
         let dead = LockRecord { writer: "nowhere:1:a".into(), began_ms: 1, beat_ms: 1 };
         for left in [None, Some(dead.bytes()), Some(b"no word at all".to_vec())] {
             for _ in 0..50 {
@@ -281,7 +281,7 @@ mod tests {
     /// Interrupted at any call while it acquires the lock: the next process succeeds, and releases it without
     /// leftovers.
     #[tokio::test]
-    async fn whoever_ends_while_claiming_is_followed() {
+    async fn the_claim_of_a_dead_writer_is_taken_over() {
         for number in 1.. {
             let (bucket, faults) = FaultInjector::over(&Bucket::memory());
             drop(take(&bucket).await.ok().unwrap());

@@ -134,7 +134,12 @@ impl Milvus {
         &self.place
     }
 
-    async fn call<Q: Unary<Response: Answer>>(&self, name: &str, repeat: Repeat, request: Q) -> Result<Q::Response> {
+    async fn call<Q: Unary<Response: WithStatus>>(
+        &self,
+        name: &str,
+        repeat: Repeat,
+        request: Q,
+    ) -> Result<Q::Response> {
         let mut answer = Q::Response::default();
         let mut receive = |bytes| {
             answer = unary::decode(bytes)?;
@@ -265,18 +270,18 @@ impl Milvus {
 }
 
 /// A response with a Milvus status.
-trait Answer {
+trait WithStatus {
     fn status(&self) -> pb::Status;
 }
 
-impl Answer for pb::Status {
+impl WithStatus for pb::Status {
     fn status(&self) -> pb::Status {
         self.clone()
     }
 }
 
 /// Has no status: errors are reported by gRPC.
-impl Answer for pb::GetReplicateInfoResponse {
+impl WithStatus for pb::GetReplicateInfoResponse {
     fn status(&self) -> pb::Status {
         pb::Status::default()
     }
@@ -296,7 +301,7 @@ macro_rules! calls {
 
 macro_rules! answers {
     ($($answer:ident)*) => {$(
-        impl Answer for pb::$answer {
+        impl WithStatus for pb::$answer {
             fn status(&self) -> pb::Status {
                 self.status.clone().unwrap_or_default()
             }

@@ -1,6 +1,6 @@
 //! Scheduled logical backups with timestamps in their names, and retention.
 //!
-//! The backups to delete are determined first, from names and times only: see `doomed`.
+//! The backups to delete are determined first, from names and times only: see `expired`.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -166,7 +166,7 @@ async fn delete_old(
     reporter: &Reporter,
 ) -> Result<()> {
     let known = backups(store, section).await?;
-    for name in doomed(&known, section.keep_last, section.keep, TimeMs::now()) {
+    for name in expired(&known, section.keep_last, section.keep, TimeMs::now()) {
         let keys = store.plan_delete(&name).await?;
         store.delete(&keys, reporter).await?;
         deleted.push(name);
@@ -210,7 +210,7 @@ async fn backups(store: &Store, section: &LogicalSection) -> Result<Vec<Known>> 
 /// The backups to delete, newest first: created by the schedule, complete, older than `keep`, not among the newest
 /// `keep_last` without missing collections, and not referenced by a backup that stays. Incomplete backups are left to
 /// the user.
-fn doomed(known: &[Known], keep_last: usize, keep: Period, now: TimeMs) -> Vec<BackupName> {
+fn expired(known: &[Known], keep_last: usize, keep: Period, now: TimeMs) -> Vec<BackupName> {
     let mut own: Vec<&Known> = known.iter().filter(|one| one.own && one.counts).collect();
     own.sort_by_key(|one| std::cmp::Reverse(one.made_ms));
     let mut last: BTreeSet<&BackupName> =
@@ -253,13 +253,13 @@ mod tests {
     }
 
     fn days(known: &[Known], keep_last: usize, keep: u64, now: u64) -> Vec<u64> {
-        let doomed = doomed(known, keep_last, Period::days(keep), TimeMs(now * DAY));
+        let expired = expired(known, keep_last, Period::days(keep), TimeMs(now * DAY));
         let day = |name: &BackupName| known.iter().find(|one| one.name == *name).unwrap().made_ms / DAY;
-        doomed.iter().map(day).collect()
+        expired.iter().map(day).collect()
     }
 
     #[test]
-    fn the_newest_the_young_the_needed_and_the_strange_stay() {
+    fn newest_recent_referenced_and_foreign_backups_are_kept() {
         let all: Vec<Known> = (1..=10).map(|day| one(day, |_| {})).collect();
         assert_eq!(days(&all, 3, 2, 11), [7, 6, 5, 4, 3, 2, 1]);
         assert_eq!(days(&all, 1, 5, 11), [6, 5, 4, 3, 2, 1], "made five days ago to the moment is not younger");

@@ -14,16 +14,16 @@ use super::checksums::{HASH, hex};
 use crate::{Error, ErrorKind, Result};
 
 /// Encoding of each object; no compression, since binlogs are already compressed.
-const WRAP: Encoding = Encoding { zstd: false, age: true };
+const ENCODING: Encoding = Encoding { zstd: false, age: true };
 
 /// The key of the encrypted object.
 pub(super) fn named(key: &str) -> String {
-    format!("{key}{}", WRAP.ending())
+    format!("{key}{}", ENCODING.ending())
 }
 
 /// The key without the suffix; `None` if the object is not encrypted.
 pub(super) fn plain_name(key: &str) -> Option<&str> {
-    key.strip_suffix(WRAP.ending())
+    key.strip_suffix(ENCODING.ending())
 }
 
 /// An encrypted object that was written.
@@ -98,7 +98,7 @@ pub(super) async fn copy_out(
 ) -> Result<()> {
     again(async || {
         let reading = source.read_stream(from, ByteRange::ALL).await?;
-        let plain = open(reading.bytes.map_err(Error::from), WRAP, keys, len).await?;
+        let plain = open(reading.bytes.map_err(Error::from), ENCODING, keys, len).await?;
         to.write_stream::<_, Error>(key, plain, Some(len)).await?;
         Ok(())
     })
@@ -112,7 +112,7 @@ pub(super) async fn copy_out(
 /// The key is wrong, the encrypted file is corrupt, or the storage failed.
 pub(super) async fn read(source: &Bucket, key: &str, limit: u64, keys: &Identities) -> Result<Bytes> {
     let reading = source.read_stream(key, ByteRange::ALL).await?;
-    let plain = open(reading.bytes.map_err(Error::from), WRAP, keys, limit).await;
+    let plain = open(reading.bytes.map_err(Error::from), ENCODING, keys, limit).await;
     let plain = plain.map_err(|failure| failure.context(format!("{key} in {source}")))?;
     let all = plain.try_fold(BytesMut::new(), |mut all, piece| async move {
         all.extend_from_slice(&piece);
@@ -128,7 +128,7 @@ pub(super) async fn read(source: &Bucket, key: &str, limit: u64, keys: &Identiti
 /// As [`read`].
 pub(super) async fn len(source: &Bucket, key: &str, limit: u64, keys: &Identities) -> Result<u64> {
     let reading = source.read_stream(key, ByteRange::ALL).await?;
-    let plain = open(reading.bytes.map_err(Error::from), WRAP, keys, limit).await;
+    let plain = open(reading.bytes.map_err(Error::from), ENCODING, keys, limit).await;
     let plain = plain.map_err(|failure| failure.context(format!("{key} in {source}")))?;
     let len = plain.try_fold(0, |len, piece| async move { Ok(len + piece.len() as u64) });
     len.await.map_err(|failure| failure.context(format!("{key} in {source}")))

@@ -14,7 +14,7 @@ use crate::environment::{RestClient, ask, served, serving, suffix, world, world_
 use crate::fake_milvus::{Row, Segment, log_of};
 
 #[tokio::test]
-async fn what_is_backed_up_comes_back_counted() {
+async fn what_is_backed_up_is_restored_counted() {
     let world = world().await;
     world.fake_milvus.add("birds", &[(10, 0), (7, 2)]).await;
     world.fake_milvus.add("eggs", &[]).await;
@@ -42,7 +42,7 @@ async fn what_is_backed_up_comes_back_counted() {
 /// Milvus's import skips every row whose key was ever deleted: rows that were written again are restored from rewritten
 /// binlogs.
 #[tokio::test]
-async fn rows_that_were_deleted_and_written_again_come_back() {
+async fn rows_that_were_deleted_and_written_again_are_restored() {
     let again: Vec<Row> = (0..3).map(|key| (key, 30)).collect();
     let shapes = [
         // Deleted and rewritten within one segment; no row of its first binlog is live.
@@ -427,7 +427,7 @@ async fn assert_mistakes_are_told(api: &RestClient) {
 }
 
 #[tokio::test]
-async fn whoever_lacks_the_token_gets_nothing() {
+async fn requests_without_the_token_are_rejected() {
     let world = world_in("token").await;
     let (at, http) = (served(&world, Some("canary-1")).await, reqwest::Client::new());
     let page: serde_json::Value = serde_json::from_str(server::OPENAPI).unwrap();

@@ -9,7 +9,7 @@ use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus::salvage::schema::Schema;
 use eyrie_milvus_backup::config::{Given, Settings, read};
 use eyrie_milvus_backup::salvage::{
-    Found, FoundSegment, ImportMethod, Pick, Source, Verdict, Wanted, look, plan, read_schema, rescue,
+    Found, FoundSegment, ImportMethod, Pick, Source, Verdict, Wanted, look, plan, read_schema, restore_collection,
 };
 use eyrie_milvus_backup::store::Store;
 use eyrie_milvus_backup::{Clients, Error, ErrorKind, Milvus};
@@ -165,7 +165,7 @@ impl World {
     async fn restore(&self, wanted: &Wanted) -> Result<u64, Error> {
         let reporter = Reporter::none();
         let plan = plan(&self.source, &self.settings, wanted, &reporter).await?;
-        Ok(rescue(&self.clients, &self.settings, &self.source, wanted, plan, &reporter).await?.rows)
+        Ok(restore_collection(&self.clients, &self.settings, &self.source, wanted, plan, &reporter).await?.rows)
     }
 
     /// The rows of the new collection, by partition.
@@ -272,7 +272,7 @@ async fn each_segment_gets_its_verdict() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_living_row_comes_back_once() {
+async fn every_living_row_is_restored_once() {
     for (elsewhere, texts, memory) in [(false, false, None), (true, true, None), (true, false, Some(1000))] {
         let mut world = world(elsewhere).await;
         world.maker.texts = texts;

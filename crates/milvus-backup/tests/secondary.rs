@@ -59,7 +59,7 @@ async fn world_of((bucket, url): (&Bucket, &str), (backups, backups_url): (&Buck
         storage: bucket.below("files").unwrap(),
         store: Store::over(backups.clone(), settings.backup.clone()),
     };
-    let options = Options { patience: Duration::from_millis(300), ..Options::new(SOURCE, TARGET).unwrap() };
+    let options = Options { max_wait: Duration::from_millis(300), ..Options::new(SOURCE, TARGET).unwrap() };
     World { standby, settings, clients, options, backups }
 }
 
@@ -262,7 +262,7 @@ async fn a_target_that_is_no_new_secondary_is_refused() {
 #[tokio::test]
 async fn a_configuration_that_comes_late_is_waited_for() {
     let mut world = world().await;
-    world.options.patience = Duration::from_secs(20);
+    world.options.max_wait = Duration::from_secs(20);
     world.write(&backup()).await;
     world.standby.state().configured = false;
     let standby = world.standby.clone();

@@ -47,7 +47,7 @@ pub struct Catalog {
     /// advance.
     pub clock_ms: Option<u64>,
     /// Keys and values that could not be parsed.
-    pub troubles: Vec<UnparsedKey>,
+    pub unparsed_keys: Vec<UnparsedKey>,
 }
 
 /// A collection.
@@ -178,7 +178,7 @@ impl Catalog {
             let key = match Key::parse(roots, raw) {
                 Ok(key) => key,
                 Err(unknown) if inside => {
-                    catalog.troubles.push(unknown.into());
+                    catalog.unparsed_keys.push(unknown.into());
                     continue;
                 }
                 Err(_) => continue,
@@ -187,7 +187,7 @@ impl Catalog {
                 Ok(Value::ImportJob(job)) => jobs.push(job),
                 Ok(Value::ImportTask(task)) => tasks.push(task),
                 Ok(value) => catalog.take(key, value),
-                Err(bad) => catalog.troubles.push(bad.into()),
+                Err(bad) => catalog.unparsed_keys.push(bad.into()),
             }
         }
         catalog.take_imports(jobs, tasks);

@@ -148,7 +148,7 @@ impl ConsistencyCheck {
             found.look_up(object, catalog, present, &mut named);
         }
         found.look_for_orphans(references.objects_at(), present, &named);
-        found.look_for_doubts(catalog);
+        found.find_inconsistencies(catalog);
         found
     }
 
@@ -217,14 +217,14 @@ impl ConsistencyCheck {
         }
     }
 
-    fn look_for_doubts(&mut self, catalog: &Catalog) {
+    fn find_inconsistencies(&mut self, catalog: &Catalog) {
         for (id, collection) in &catalog.collections {
             if collection.state != CollectionState::Created {
                 self.doubts.push(Inconsistency::Unfinished(catalog.name_of(*id), collection.state));
             }
         }
         for (path, segment) in &catalog.segments {
-            if let Some(doubt) = doubt_about(*path, segment) {
+            if let Some(doubt) = inconsistency_of(*path, segment) {
                 self.doubts.push(doubt);
             }
         }
@@ -242,7 +242,7 @@ struct Named {
     folders: Vec<String>,
 }
 
-fn doubt_about(path: SegmentPath, segment: &Segment) -> Option<Inconsistency> {
+fn inconsistency_of(path: SegmentPath, segment: &Segment) -> Option<Inconsistency> {
     let has_files = segment.storage_version < 3 && segment.level != SegmentLevel::L0;
     if segment.state != SegmentState::Flushed || !has_files || segment.rows == 0 {
         return None;

@@ -84,7 +84,7 @@ fn what_is_not_known_counts_as_unreadable() {
 
 /// Key classes unknown to the older release, except for those that a restore removes.
 #[test]
-fn keys_of_a_newer_class_are_in_the_way_if_they_come_back() {
+fn keys_of_a_newer_class_are_in_the_way_if_they_are_restored() {
     let channel = "a/meta/streamingcoord-meta/pchannel/by-dev-rootcoord-dml_0 x";
     assert!(matches!(feature("2.6.20", "2.5", channel), Some(Feature::Class("physical channel", _))));
     assert_eq!(feature("3.0.1", "2.6", channel), None);
@@ -93,7 +93,7 @@ fn keys_of_a_newer_class_are_in_the_way_if_they_come_back() {
 }
 
 #[test]
-fn the_first_key_and_their_number_are_told() {
+fn the_first_key_and_their_number_are_reported() {
     let keys = format!("{SEGMENT} 21:3\n{} 21:3", SEGMENT.replace("200", "201"));
     let why = read("3.0.1", "2.6.20", &keys).unwrap_err().to_string();
     let expected = "Milvus 2.6 cannot read 2 of the keys. The first is `a/meta/datacoord-meta/s/100/101/200`: a segment of storage \

@@ -114,7 +114,7 @@ fn see(fixture: &Fixture) -> String {
         let size = object.size.map_or("?".into(), |size| size.to_string());
         writeln!(out, "  {:?} {} {size}", object.need, object.path).unwrap();
     }
-    for trouble in references.troubles() {
+    for trouble in references.unparsed_keys() {
         writeln!(out, "  trouble: {trouble}").unwrap();
     }
     see_coherence(&mut out, &ConsistencyCheck::check(&references, &catalog, &fixture.objects));

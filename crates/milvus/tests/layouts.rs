@@ -18,7 +18,7 @@ const SESSION: &str = r#"{"ServerID":1,"ServerName":"rootcoord","Version":"2.4.1
 const USER: (&str, &str) = ("a/meta/root-coord/credential/users/root", "{}");
 
 #[test]
-fn two_milvus_in_one_etcd_are_told_apart() {
+fn two_milvus_in_one_etcd_are_distinguished() {
     let both = detect(&[
         USER,
         ("a/b/meta/root-coord/credential/users/root", "{}"),

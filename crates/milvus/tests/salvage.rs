@@ -121,7 +121,7 @@ mod rows {
         /// Random inserts, upserts, deletes, merges, splits and compactions that keep their inputs: each live row is
         /// recovered exactly once.
         #[test]
-        fn any_history_comes_back_once(
+        fn any_history_is_restored_once(
             steps in proptest::collection::vec((0u8..6, 0i64..12, 0usize..6), 1..40),
             order in proptest::collection::vec(proptest::prelude::any::<u32>(), 64),
             of in 1u64..5,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use eyrie_api::{mvccpb, pb};
 use eyrie_state::{
     Alarm, AlarmKind, Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, KeyValue, LeaseId, Member, Op,
-    OpAnswer, Put, Range, RangeAnswer, RequestError, Revision, SortOrder, SortTarget, Txn, TxnAnswer,
+    OpOutput, Put, Range, RangeOutput, RequestError, Revision, SortOrder, SortTarget, Txn, TxnOutput,
 };
 use tonic::Code;
 
@@ -195,7 +195,7 @@ pub(crate) fn key_value(kv: KeyValue) -> mvccpb::KeyValue {
 }
 
 /// Converts the result of a range.
-pub(crate) fn range_response(header: pb::ResponseHeader, answer: RangeAnswer) -> pb::RangeResponse {
+pub(crate) fn range_response(header: pb::ResponseHeader, answer: RangeOutput) -> pb::RangeResponse {
     pb::RangeResponse {
         header: Some(header),
         kvs: answer.kvs.into_iter().map(key_value).collect(),
@@ -206,7 +206,7 @@ pub(crate) fn range_response(header: pb::ResponseHeader, answer: RangeAnswer) ->
 
 /// Converts the result of a transaction. Headers of its operations have only the revision, those of a nested
 /// transaction nothing.
-pub(crate) fn txn_response(header: pb::ResponseHeader, answer: TxnAnswer) -> pb::TxnResponse {
+pub(crate) fn txn_response(header: pb::ResponseHeader, answer: TxnOutput) -> pb::TxnResponse {
     pb::TxnResponse {
         header: Some(header),
         succeeded: answer.succeeded,
@@ -214,20 +214,20 @@ pub(crate) fn txn_response(header: pb::ResponseHeader, answer: TxnAnswer) -> pb:
     }
 }
 
-fn op_response(answer: OpAnswer) -> pb::ResponseOp {
+fn op_response(answer: OpOutput) -> pb::ResponseOp {
     use pb::response_op::Response;
     let at = |revision: Revision| pb::ResponseHeader { revision: revision.0, ..Default::default() };
     let response = match answer {
-        OpAnswer::Range { revision, answer } => Response::ResponseRange(range_response(at(revision), answer)),
-        OpAnswer::Put { revision, prev } => {
+        OpOutput::Range { revision, answer } => Response::ResponseRange(range_response(at(revision), answer)),
+        OpOutput::Put { revision, prev } => {
             Response::ResponsePut(pb::PutResponse { header: Some(at(revision)), prev_kv: prev.map(key_value) })
         }
-        OpAnswer::DeleteRange { revision, deleted, prev } => Response::ResponseDeleteRange(pb::DeleteRangeResponse {
+        OpOutput::DeleteRange { revision, deleted, prev } => Response::ResponseDeleteRange(pb::DeleteRangeResponse {
             header: Some(at(revision)),
             deleted,
             prev_kvs: prev.into_iter().map(key_value).collect(),
         }),
-        OpAnswer::Txn(answer) => Response::ResponseTxn(txn_response(pb::ResponseHeader::default(), answer)),
+        OpOutput::Txn(answer) => Response::ResponseTxn(txn_response(pb::ResponseHeader::default(), answer)),
     };
     pb::ResponseOp { response: Some(response) }
 }

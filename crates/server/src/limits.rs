@@ -140,7 +140,7 @@ pub(crate) const SNAPSHOT_RESUME_PAUSE: Duration = Duration::from_millis(200);
 /// How long an incomplete snapshot is kept without a connection: longer than a sender tries to resume.
 pub(crate) const SNAPSHOT_PART_KEPT: Duration = Duration::from_secs(60);
 /// Time limit for closing an interrupted connection, after which the received length is known.
-pub(crate) const SNAPSHOT_LET_GO_MAX: Duration = Duration::from_secs(2);
+pub(crate) const SNAPSHOT_DISCONNECT_MAX: Duration = Duration::from_secs(2);
 /// Pause of the acceptor after an error such as too many open files.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Reads that may wait for a read index; each is an open request, which costs far more memory than its entry here.

@@ -97,7 +97,7 @@ impl Store {
     pub(crate) fn author(&self, state: &DurableState) -> Result<Author, ServeError> {
         match &self.caller {
             Caller::System => Ok(Author::Store),
-            Caller::Client(_) if !state.auth().enabled() => Ok(Author::Nobody),
+            Caller::Client(_) if !state.auth().enabled() => Ok(Author::Anonymous),
             Caller::Client(credentials) => self.shared.authenticator.author(credentials, state.auth()),
         }
     }
@@ -107,7 +107,7 @@ impl Store {
     fn author_now(&self) -> Result<Author, ServeError> {
         match &self.caller {
             Caller::System => Ok(Author::Store),
-            Caller::Client(_) if !self.shared.authenticator.is_on() => Ok(Author::Nobody),
+            Caller::Client(_) if !self.shared.authenticator.is_on() => Ok(Author::Anonymous),
             Caller::Client(_) => self.read(|state| self.author(state)),
         }
     }

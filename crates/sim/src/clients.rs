@@ -6,7 +6,7 @@ use anyhow::Result;
 use bytes::Bytes;
 use eyrie_state::{
     Command, CommandResponse, Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, KeyValue, Op as Operation,
-    OpAnswer, Put, Range, Revision, Txn,
+    OpOutput, Put, Range, Revision, Txn,
 };
 use eyrie_tests::history::names::{PREFIX, PREFIX_END, key_of, name, text, value_of};
 use eyrie_tests::history::{Answer, Call, Key, Op, Outcome, Pair, Value};
@@ -159,7 +159,7 @@ fn answer(revision: Revision, response: &CommandResponse) -> Result<Answer> {
         CommandResponse::Txn(txn) => {
             answer.wrote = txn.succeeded;
             for one in &txn.answers {
-                if let OpAnswer::Range { answer: found, .. } = one {
+                if let OpOutput::Range { answer: found, .. } = one {
                     answer.pairs = found.kvs.iter().map(pair).collect::<Result<_>>()?;
                 }
             }

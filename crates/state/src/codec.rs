@@ -71,7 +71,7 @@ impl AuthoredCommand {
                 let name = r.text()?.into();
                 (Author::User { name, revision: AuthRevision(r.number()?) }, r.byte()?)
             }
-            kind => (Author::Nobody, kind),
+            kind => (Author::Anonymous, kind),
         };
         let command = Command::read(kind, &mut r)?;
         r.end()?;
@@ -82,7 +82,7 @@ impl AuthoredCommand {
 impl Command {
     /// Encodes the command without an author.
     pub fn encode(&self) -> Vec<u8> {
-        self.encode_by(&Author::Nobody)
+        self.encode_by(&Author::Anonymous)
     }
 
     /// Encodes the command with this author.
@@ -93,7 +93,7 @@ impl Command {
         });
         w.byte(VERSION);
         match author {
-            Author::Nobody => {}
+            Author::Anonymous => {}
             Author::Store => w.byte(BY_THE_STORE),
             Author::User { name, revision } => {
                 w.kind(BY_A_USER).bytes(name.as_bytes());
@@ -110,7 +110,7 @@ impl Command {
     /// As for [`AuthoredCommand::decode`]; also if the input has an author.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         match AuthoredCommand::decode(bytes)? {
-            AuthoredCommand { author: Author::Nobody, command } => Ok(command),
+            AuthoredCommand { author: Author::Anonymous, command } => Ok(command),
             _ => Err(DecodeError { at: 1, what: "unexpected author" }),
         }
     }

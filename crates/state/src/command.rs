@@ -317,6 +317,6 @@ impl AuthoredCommand {
 
 impl From<Command> for AuthoredCommand {
     fn from(command: Command) -> Self {
-        Self { author: Author::Nobody, command }
+        Self { author: Author::Anonymous, command }
     }
 }

@@ -27,7 +27,7 @@ pub struct HashPlan<R> {
 
 /// A hash and the revisions that it covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct HashAnswer {
+pub struct HashOutput {
     /// The CRC32C checksum.
     pub hash: u32,
     /// The compacted revision; -1 if the store was never compacted.
@@ -67,7 +67,7 @@ impl<R: Records> HashPlan<R> {
     ///
     /// # Errors
     /// [`TableFault`] if a record is corrupt.
-    pub fn run(mut self) -> Result<HashAnswer, TableFault> {
+    pub fn run(mut self) -> Result<HashOutput, TableFault> {
         self.kept.sort_unstable();
         let mut kept = self.kept.iter().peekable();
         let compacted = self.compacted.map_or(-1, |revision| revision.0);
@@ -83,7 +83,7 @@ impl<R: Records> HashPlan<R> {
         })?;
         match kept.next() {
             Some(at) => Err(crate::open::damaged_record(*at, "the record is in the index, but missing in the tables")),
-            None => Ok(HashAnswer {
+            None => Ok(HashOutput {
                 hash,
                 compact_revision: compacted,
                 hash_revision: self.revision,

@@ -41,12 +41,12 @@ pub use command::{
 pub use command_kind::CommandKind;
 pub use compaction::Progress;
 pub use fatal::{FatalError, ReadError};
-pub use hash::{HashAnswer, HashPlan};
+pub use hash::{HashOutput, HashPlan};
 pub use ids::{AuthRevision, ClusterId, LeaseId, LogIndex, MemberId, Position, Revision, Term};
 pub use lease::Lease;
 pub use range::RangePlan;
 pub use range_part::{PartPlan, RangePart};
-pub use response::{Alarm, Applied, CommandResponse, Event, KeyValue, OpAnswer, RangeAnswer, RequestError, TxnAnswer};
+pub use response::{Alarm, Applied, CommandResponse, Event, KeyValue, OpOutput, RangeOutput, RequestError, TxnOutput};
 pub use state::State;
 pub use tables::{Bucket, Change, MemTables, Records, TableFault, TableOp, Tables, VisitRecord};
 pub use txn::TxnPlan;

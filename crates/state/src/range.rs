@@ -9,7 +9,7 @@ use crate::ids::{Position, Revision};
 use crate::index::KeyIndex;
 use crate::open::damaged_record;
 use crate::record;
-use crate::response::{KeyValue, RangeAnswer, RequestError};
+use crate::response::{KeyValue, RangeOutput, RequestError};
 use crate::state::State;
 use crate::tables::{Records, TableFault, Tables};
 
@@ -90,11 +90,11 @@ impl<R: Records> RangePlan<R> {
     ///
     /// # Errors
     /// [`TableFault`] if a record is corrupt or missing.
-    pub fn run(self) -> Result<RangeAnswer, TableFault> {
+    pub fn run(self) -> Result<RangeOutput, TableFault> {
         let Self { records, chosen, shape, .. } = self;
         match records {
             Some(records) => answer(chosen, shape, |at, keys_only| fetch(&records, at, keys_only)),
-            None => Ok(RangeAnswer { kvs: Vec::new(), more: false, count: chosen.count }),
+            None => Ok(RangeOutput { kvs: Vec::new(), more: false, count: chosen.count }),
         }
     }
 }
@@ -146,7 +146,7 @@ pub(crate) fn answer(
     chosen: Chosen,
     shape: Shape,
     fetch: impl Fn(Position, bool) -> Result<KeyValue, TableFault>,
-) -> Result<RangeAnswer, TableFault> {
+) -> Result<RangeOutput, TableFault> {
     // Sorting by value needs the values even if they are not returned.
     let keys_only = shape.keys_only && shape.target != SortTarget::Value;
     let mut kvs = match chosen.at {
@@ -165,7 +165,7 @@ pub(crate) fn answer(
     if shape.keys_only && !keys_only {
         kvs.iter_mut().for_each(|kv| kv.value.clear());
     }
-    Ok(RangeAnswer { kvs, more, count: chosen.count })
+    Ok(RangeOutput { kvs, more, count: chosen.count })
 }
 
 impl Shape {

@@ -36,7 +36,7 @@ pub struct Event {
 
 /// The response to a [`crate::command::Range`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct RangeAnswer {
+pub struct RangeOutput {
     /// The pairs.
     pub kvs: Vec<KeyValue>,
     /// More pairs exist than the limit allows.
@@ -48,20 +48,20 @@ pub struct RangeAnswer {
 /// The response to one operation of a transaction. `revision` is that of its nested header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)]
-pub enum OpAnswer {
-    Range { revision: Revision, answer: RangeAnswer },
+pub enum OpOutput {
+    Range { revision: Revision, answer: RangeOutput },
     Put { revision: Revision, prev: Option<KeyValue> },
     DeleteRange { revision: Revision, deleted: i64, prev: Vec<KeyValue> },
-    Txn(TxnAnswer),
+    Txn(TxnOutput),
 }
 
 /// The response to a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct TxnAnswer {
+pub struct TxnOutput {
     /// Whether all conditions held.
     pub succeeded: bool,
     /// One response per operation of the branch that ran.
-    pub answers: Vec<OpAnswer>,
+    pub answers: Vec<OpOutput>,
 }
 
 /// An active alarm.
@@ -84,7 +84,7 @@ pub enum CommandResponse {
         deleted: i64,
         prev: Vec<KeyValue>,
     },
-    Txn(TxnAnswer),
+    Txn(TxnOutput),
     Compact,
     LeaseGrant {
         id: LeaseId,

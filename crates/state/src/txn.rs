@@ -14,7 +14,7 @@ use crate::fatal::ReadError;
 use crate::ids::Revision;
 use crate::index::Live;
 use crate::range::{self, RangePlan};
-use crate::response::{OpAnswer, RequestError, TxnAnswer};
+use crate::response::{OpOutput, RequestError, TxnOutput};
 use crate::state::State;
 use crate::tables::{Records, TableFault, Tables};
 use crate::write::Write;
@@ -94,7 +94,7 @@ impl<T: Tables> State<T> {
     ///
     /// # Panics
     /// As for [`State::plan_txn`].
-    pub fn read_txn(&self, txn: &Txn) -> Result<TxnAnswer, ReadError> {
+    pub fn read_txn(&self, txn: &Txn) -> Result<TxnOutput, ReadError> {
         Ok(self.plan_txn(txn)?.run()?)
     }
 }
@@ -109,10 +109,10 @@ impl<R: Records> TxnPlan<R> {
     ///
     /// # Errors
     /// [`TableFault`] if a record is corrupt or missing.
-    pub fn run(self) -> Result<TxnAnswer, TableFault> {
+    pub fn run(self) -> Result<TxnOutput, TableFault> {
         let revision = self.revision;
-        let answers = self.ranges.into_iter().map(|plan| Ok(OpAnswer::Range { revision, answer: plan.run()? }));
-        Ok(TxnAnswer { succeeded: self.succeeded, answers: answers.collect::<Result<_, TableFault>>()? })
+        let answers = self.ranges.into_iter().map(|plan| Ok(OpOutput::Range { revision, answer: plan.run()? }));
+        Ok(TxnOutput { succeeded: self.succeeded, answers: answers.collect::<Result<_, TableFault>>()? })
     }
 }
 
@@ -120,7 +120,7 @@ impl<R: Records> TxnPlan<R> {
 pub(crate) fn execute<T: Tables>(
     write: &mut Write<'_, T>,
     txn: &Txn,
-) -> Result<Result<TxnAnswer, RequestError>, TableFault> {
+) -> Result<Result<TxnOutput, RequestError>, TableFault> {
     let mut path = Vec::new();
     decide(write.state, txn, &OnceCell::new(), &mut path)?;
     if let Err(rejection) = check(write.state, txn, &path) {
@@ -255,7 +255,7 @@ fn run<T: Tables>(
     write: &mut Write<'_, T>,
     txn: &Txn,
     path: &mut slice::Iter<'_, bool>,
-) -> Result<TxnAnswer, TableFault> {
+) -> Result<TxnOutput, TableFault> {
     let succeeded = step(path);
     let ops = txn.branch(succeeded);
     let mut answers = Vec::with_capacity(ops.len());
@@ -263,20 +263,20 @@ fn run<T: Tables>(
         answers.push(match op {
             Op::Range(range) => {
                 let answer = write.range(range)?;
-                OpAnswer::Range { revision: write.revision(), answer }
+                OpOutput::Range { revision: write.revision(), answer }
             }
             Op::Put(put) => {
                 let prev = write.put(put)?;
-                OpAnswer::Put { revision: write.revision(), prev }
+                OpOutput::Put { revision: write.revision(), prev }
             }
             Op::DeleteRange(delete) => {
                 let (deleted, prev) = write.delete_range(delete)?;
-                OpAnswer::DeleteRange { revision: write.revision(), deleted, prev }
+                OpOutput::DeleteRange { revision: write.revision(), deleted, prev }
             }
-            Op::Txn(nested) => OpAnswer::Txn(run(write, nested, path)?),
+            Op::Txn(nested) => OpOutput::Txn(run(write, nested, path)?),
         });
     }
-    Ok(TxnAnswer { succeeded, answers })
+    Ok(TxnOutput { succeeded, answers })
 }
 
 fn step(path: &mut slice::Iter<'_, bool>) -> bool {

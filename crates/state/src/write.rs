@@ -9,7 +9,7 @@ use crate::ids::{LeaseId, Position, Revision};
 use crate::index::Mark;
 use crate::range::{self, Shape, answer, choose};
 use crate::record::{self, Marks};
-use crate::response::{Event, KeyValue, RangeAnswer};
+use crate::response::{Event, KeyValue, RangeOutput};
 use crate::state::State;
 use crate::tables::{TableFault, TableOp, Tables};
 
@@ -101,7 +101,7 @@ impl<'s, T: Tables> Write<'s, T> {
     }
 
     /// Reads a range, including the writes of this command. The caller has checked the revision.
-    pub(crate) fn range(&self, range: &Range) -> Result<RangeAnswer, TableFault> {
+    pub(crate) fn range(&self, range: &Range) -> Result<RangeOutput, TableFault> {
         let revision = range.revision.filter(|revision| revision.0 > 0).unwrap_or(self.next);
         let chosen = choose(&self.state.index, range, revision);
         answer(chosen, Shape::of(range), |at, keys_only| self.read(at, keys_only))

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_read_as_it_was_meant_or_refused_without_being_told() {
+    fn a_secret_is_read_as_it_was_meant_or_refused_without_being_reported() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("password");
         let read = |bytes: &[u8]| {
@@ -78,8 +78,8 @@ mod tests {
             (b"<html>canary", "web page"),
             (b"\n", "empty"),
         ] {
-            let told = read(bytes).unwrap_err();
-            assert!(told.contains(why) && !told.contains("canary"), "{told}");
+            let message = read(bytes).unwrap_err();
+            assert!(message.contains(why) && !message.contains("canary"), "{message}");
         }
         assert!(read(&[b'x'; 70_000]).unwrap_err().contains("64 KiB"));
     }
@@ -88,7 +88,7 @@ mod tests {
     fn quotes_around_a_variable_are_not_part_of_a_secret() {
         assert_eq!(secret_of_variable("canary\r\n").as_deref(), Ok("canary"));
         assert_eq!(secret_of_variable("it's").as_deref(), Ok("it's"));
-        let told = secret_of_variable("\"canary\"").unwrap_err().to_string();
-        assert!(told.contains("quotes") && !told.contains("canary"), "{told}");
+        let message = secret_of_variable("\"canary\"").unwrap_err().to_string();
+        assert!(message.contains("quotes") && !message.contains("canary"), "{message}");
     }
 }

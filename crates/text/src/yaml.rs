@@ -41,12 +41,12 @@ pub fn node(text: &str) -> Result<Node, String> {
 
 /// The parser's error, or a more precise cause if one is found.
 fn explained(text: &str, error: &serde_yaml_ng::Error) -> String {
-    let told = with_plain_type(&error.to_string());
-    if told.contains("more than one document") {
+    let message = with_plain_type(&error.to_string());
+    if message.contains("more than one document") {
         return "there is more than one document in the file; keep only one of the parts separated by `---`".into();
     }
-    if told.contains("unknown field `<<`") {
-        return format!("{told}. Merge keys (<<) are not supported here: write out the settings");
+    if message.contains("unknown field `<<`") {
+        return format!("{message}. Merge keys (<<) are not supported here: write out the settings");
     }
     if let Some(flaw) = flaws::quoted(text) {
         return flaw.to_string();
@@ -55,7 +55,11 @@ fn explained(text: &str, error: &serde_yaml_ng::Error) -> String {
         // The file has no settings, probably because the path is wrong. The parser's error would contain the text,
         // which may be a secret.
         let no_settings = matches!(node::read(text), Ok(Node::Scalar { kind, .. }) if kind != Kind::Null);
-        return if no_settings { "the file has no settings: no line has the form `key: value`".into() } else { told };
+        return if no_settings {
+            "the file has no settings: no line has the form `key: value`".into()
+        } else {
+            message
+        };
     }
     if let Some(flaw) = flaws::of_yaml(text) {
         return flaw.to_string();
@@ -64,15 +68,15 @@ fn explained(text: &str, error: &serde_yaml_ng::Error) -> String {
     let value = line.and_then(|line| line.split_once(": ")).map(|(_, value)| value.trim_start());
     match value {
         Some(value) if value.starts_with(['@', '`', '%', '*', '&']) => {
-            format!("{told}: a value that begins with one of @ ` % * & must be in quotes")
+            format!("{message}: a value that begins with one of @ ` % * & must be in quotes")
         }
-        _ => told,
+        _ => message,
     }
 }
 
 /// Replaces Rust type names in an error by terms that users know.
-fn with_plain_type(told: &str) -> String {
-    let Some((before, expected)) = told.rsplit_once(", expected ") else { return told.to_owned() };
+fn with_plain_type(message: &str) -> String {
+    let Some((before, expected)) = message.rsplit_once(", expected ") else { return message.to_owned() };
     let (name, place) = expected.split_at(expected.find(" at line ").unwrap_or(expected.len()));
     let plain = match name {
         "u8" | "u16" | "u32" | "u64" | "usize" | "i8" | "i16" | "i32" | "i64" | "isize" => "a whole number",
@@ -129,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_number_is_told_with_its_line() {
+    fn what_is_no_number_is_reported_with_its_line() {
         let why = |text: &str| parse::<Settings>(text).unwrap_err();
         assert!(why("name: a\ncount: many").contains("line 2"), "{}", why("name: a\ncount: many"));
         assert!(why("name: a\ncount: 70000").contains("line 2"));

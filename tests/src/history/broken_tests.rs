@@ -103,7 +103,12 @@ fn listen(log: &Log, key: Option<u16>, dice: &mut Rng) -> Stream {
     for revision in 2..=log.newest() {
         for event in log.events(revision).iter().filter(|event| key.is_none_or(|key| key == event.key)) {
             let before = log.at(event.key, revision - 1);
-            waiting.push(Heard { revision, event: *event, before, is_create: event.now.is_some() && before.is_none() });
+            waiting.push(ReceivedEvent {
+                revision,
+                event: *event,
+                before,
+                is_create: event.now.is_some() && before.is_none(),
+            });
         }
         let events = std::mem::take(&mut waiting);
         match dice.below(5) {
@@ -133,7 +138,7 @@ fn answer(op: &mut Op) -> &mut Answer {
 }
 
 /// Takes from every stream what `keep` does not want.
-fn filter_all(history: &mut History, keep: impl Fn(&Heard) -> bool) {
+fn filter_all(history: &mut History, keep: impl Fn(&ReceivedEvent) -> bool) {
     for response in history.streams.iter_mut().flat_map(|stream| &mut stream.responses) {
         response.events.retain(&keep);
     }
@@ -310,7 +315,7 @@ fn events_in_the_wrong_order_are_noticed() {
 }
 
 #[test]
-fn a_revision_told_in_two_parts_is_noticed() {
+fn a_revision_reported_in_two_parts_is_noticed() {
     refused(13, "not atomic", |history| {
         let responses = &mut history.streams[0].responses;
         let parted = |r: &Response| {
@@ -356,7 +361,7 @@ fn a_resumed_watch_that_begins_too_early_or_skips_is_noticed() {
 }
 
 #[test]
-fn watchers_that_hear_different_things_are_noticed() {
+fn watchers_that_receive_different_things_are_noticed() {
     refused(17, "for one watcher", |history| {
         let mut heard = history.streams[1].responses.iter_mut().flat_map(|r| &mut r.events);
         heard.find_map(|heard| heard.event.now.as_mut()).unwrap().value += 1;

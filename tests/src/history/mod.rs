@@ -31,7 +31,7 @@ use anyhow::{Context, Result};
 pub use last::End;
 pub use log::{Event, Log, Pair};
 pub use op::{Answer, Call, Effect, Key, Moment, Op, Outcome, Value};
-pub use watch::{Heard, Response, Stream};
+pub use watch::{ReceivedEvent, Response, Stream};
 
 /// All that one run left behind.
 #[derive(Debug, Clone, Default)]

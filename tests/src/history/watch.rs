@@ -7,7 +7,7 @@ use super::op::{Key, Moment};
 
 /// One event, as one answer of a watch had it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Heard {
+pub struct ReceivedEvent {
     /// The revision that made it.
     pub revision: i64,
     /// What it changed.
@@ -26,7 +26,7 @@ pub struct Response {
     /// The revision in its header.
     pub revision: i64,
     /// What it tells; nothing, in a notification of progress.
-    pub events: Vec<Heard>,
+    pub events: Vec<ReceivedEvent>,
 }
 
 /// One watch, from its creation to its end.
@@ -66,7 +66,7 @@ impl Stream {
         self.heard().map(|heard| heard.revision + 1).fold(self.from, i64::max)
     }
 
-    fn heard(&self) -> impl Iterator<Item = &Heard> {
+    fn heard(&self) -> impl Iterator<Item = &ReceivedEvent> {
         self.responses.iter().flat_map(|response| &response.events)
     }
 

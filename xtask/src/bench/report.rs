@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missed_target_is_said() {
+    fn a_missed_target_is_reported() {
         let mut results = Results { other: "upstream", figures: HashMap::new() };
         for (side, values) in [("upstream", [10.0, 12.0, 11.0]), ("eyrie", [22.0, 20.0, 90.0])] {
             results.figures.insert(("put.rate", side), values.to_vec());

@@ -26,15 +26,15 @@ const KEEPALIVE_MIN: Duration = Duration::from_secs(10);
 /// The deadline passed. The error has the last connection error.
 #[boxed]
 pub(super) async fn any(config: &Config, deadline: Deadline) -> Result<Channel, CallError> {
-    let mut trouble = None;
+    let mut last_error = None;
     let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_MAX);
     loop {
-        let round = first(config, &mut trouble);
+        let round = first(config, &mut last_error);
         let channel = match deadline {
             None => round.await,
             Some(at) => match tokio::time::timeout_at(at, round).await {
                 Ok(channel) => channel,
-                Err(_) => return Err(CallError::Deadline(trouble)),
+                Err(_) => return Err(CallError::Deadline(last_error)),
             },
         };
         if let Some(channel) = channel {
@@ -44,7 +44,7 @@ pub(super) async fn any(config: &Config, deadline: Deadline) -> Result<Channel, 
         match deadline {
             Some(at) if at <= until => {
                 tokio::time::sleep_until(at).await;
-                return Err(CallError::Deadline(trouble));
+                return Err(CallError::Deadline(last_error));
             }
             _ => tokio::time::sleep_until(until).await,
         }
@@ -52,7 +52,7 @@ pub(super) async fn any(config: &Config, deadline: Deadline) -> Result<Channel, 
 }
 
 /// Tries all endpoints once.
-async fn first(config: &Config, trouble: &mut Option<String>) -> Option<Channel> {
+async fn first(config: &Config, last_error: &mut Option<String>) -> Option<Channel> {
     let mut dials = JoinSet::new();
     for address in &config.endpoints {
         let (address, config) = (address.clone(), config.clone());
@@ -61,7 +61,7 @@ async fn first(config: &Config, trouble: &mut Option<String>) -> Option<Channel>
     while let Some(dialled) = dials.join_next().await {
         match dialled {
             Ok(Ok(channel)) => return Some(channel),
-            Ok(Err(text)) => *trouble = Some(format!("connection error: desc = \"transport: {text}\"")),
+            Ok(Err(text)) => *last_error = Some(format!("connection error: desc = \"transport: {text}\"")),
             Err(_) => {}
         }
     }

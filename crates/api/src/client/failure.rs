@@ -49,9 +49,9 @@ impl CallError {
     /// The error in log format: `rpc error: code = … desc = …`.
     pub fn wire_text(&self) -> String {
         match self {
-            CallError::Deadline(Some(trouble)) => {
+            CallError::Deadline(Some(last_error)) => {
                 format!(
-                    "rpc error: code = DeadlineExceeded desc = latest balancer error: last connection error: {trouble}"
+                    "rpc error: code = DeadlineExceeded desc = latest balancer error: last connection error: {last_error}"
                 )
             }
             CallError::Deadline(None) => "rpc error: code = DeadlineExceeded desc = context deadline exceeded".into(),

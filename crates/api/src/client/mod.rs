@@ -218,19 +218,19 @@ impl Client {
             return Err(Status::resource_exhausted(text).into());
         }
         let mut attempt = 0;
-        let mut trouble = None;
+        let mut last_error = None;
         let mut renewed = self.config.user.is_none();
         loop {
             let error = match self.attempt(deadline, call.clone()).await {
                 Ok(reply) => return Ok(reply),
                 // A read can be retried after a broken connection.
                 Err(CallError::Broken(why)) if repeat == Repeat::Read => {
-                    trouble = Some(why);
+                    last_error = Some(why);
                     self.forget().await;
                     tokio::time::sleep(BROKEN_PAUSE).await;
                     continue;
                 }
-                Err(CallError::Deadline(why)) => CallError::Deadline(why.or(trouble.take())),
+                Err(CallError::Deadline(why)) => CallError::Deadline(why.or(last_error.take())),
                 Err(error) => error,
             };
             self.failed(attempt, &error);

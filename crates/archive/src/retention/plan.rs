@@ -44,13 +44,15 @@ pub struct ExpirePlan {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct PlannedItem {
     /// The item.
-    pub thing: RetainedItem,
+    #[serde(rename = "thing")]
+    pub subject: RetainedItem,
     /// Its stored size in bytes.
     pub bytes: u64,
     /// Its age in milliseconds, based on the age of the archive.
     pub age_ms: u64,
     /// The decision.
-    pub fate: Decision,
+    #[serde(rename = "fate")]
+    pub decision: Decision,
 }
 
 /// An item that can be kept or deleted.
@@ -101,19 +103,19 @@ pub enum RetainedItem {
 /// If the policy is not valid.
 pub fn plan(catalog: &Catalog, policy: &Policy, now: UnixMillis) -> Result<ExpirePlan, Error> {
     policy.check()?;
-    let judge = RetentionPlanner { catalog, policy, now, lived: catalog.lived_at(now) };
-    let mut fulls = judge.fulls();
-    let tail = judge.tail(&mut fulls);
+    let planner = RetentionPlanner { catalog, policy, now, lived: catalog.lived_at(now) };
+    let mut fulls = planner.fulls();
+    let tail = planner.tail(&mut fulls);
     let mut items: Vec<(Seq, PlannedItem)> = Vec::new();
     for (line, full) in catalog.fulls() {
-        let fate = fulls.get(&full.seq).copied().map_or(Decision::Removed(DeleteReason::NoRule), Decision::Kept);
-        items.push((full.seq, judge.item_of_full(line, full, fate)));
+        let decision = fulls.get(&full.seq).copied().map_or(Decision::Removed(DeleteReason::NoRule), Decision::Kept);
+        items.push((full.seq, planner.item_of_full(line, full, decision)));
     }
     for (seq, item) in tail {
         items.push((seq, item));
     }
-    items.extend(judge.superseded());
-    items.extend(judge.records());
+    items.extend(planner.superseded());
+    items.extend(planner.records());
     items.sort_by_key(|(seq, _)| *seq);
     let mut plan = ExpirePlan {
         items: items.into_iter().map(|(_, item)| item).collect(),
@@ -121,7 +123,7 @@ pub fn plan(catalog: &Catalog, policy: &Policy, now: UnixMillis) -> Result<Expir
         needed: Vec::new(),
         policy: policy.to_string(),
         head: catalog.head(),
-        lived: judge.lived,
+        lived: planner.lived,
         now,
         min_age: policy.min_age,
     };
@@ -133,19 +135,19 @@ pub fn plan(catalog: &Catalog, policy: &Policy, now: UnixMillis) -> Result<Expir
 impl ExpirePlan {
     /// Whether nothing is deleted.
     pub fn is_empty(&self) -> bool {
-        !self.items.iter().any(|item| item.fate.goes())
+        !self.items.iter().any(|item| item.decision.goes())
     }
 
     /// Total stored size of the items to delete in bytes.
     pub fn bytes(&self) -> u64 {
-        self.items.iter().filter(|item| item.fate.goes()).map(|item| item.bytes).fold(0, u64::saturating_add)
+        self.items.iter().filter(|item| item.decision.goes()).map(|item| item.bytes).fold(0, u64::saturating_add)
     }
 
     /// The record to write before any deletion. [`super::plan_objects`] selects the objects.
     pub fn record(&self) -> Expired {
         let mut expired = Expired { policy: self.policy.clone(), ..Expired::default() };
-        for item in self.items.iter().filter(|item| item.fate.goes()) {
-            match &item.thing {
+        for item in self.items.iter().filter(|item| item.decision.goes()) {
+            match &item.subject {
                 RetainedItem::Full { seq, .. } => expired.fulls.push(*seq),
                 RetainedItem::Tail { timeline, first, last, .. } => {
                     expired.tails.push(TailRange { timeline: *timeline, first: *first, last: *last });
@@ -249,8 +251,8 @@ impl RetentionPlanner<'_> {
             let mut kept = self.wanted(line);
             let unusable = self.bases(line, &mut kept, fulls);
             for piece in line.tail.values() {
-                let fate = self.fate_of_piece(piece, &kept, &unusable);
-                items.push((piece.seq, self.item_of_piece(line, piece, fate)));
+                let decision = self.decide_piece(piece, &kept, &unusable);
+                items.push((piece.seq, self.item_of_piece(line, piece, decision)));
             }
         }
         items
@@ -325,7 +327,7 @@ impl RetentionPlanner<'_> {
         unusable
     }
 
-    fn fate_of_piece(
+    fn decide_piece(
         &self,
         piece: &TailPiece,
         kept: &BTreeMap<Revision, KeepReason>,
@@ -352,10 +354,10 @@ impl RetentionPlanner<'_> {
             let tail = tail.map(|piece| (piece.seq, &piece.segment.stored.path));
             tail.filter(|(seq, _)| *seq == by).any(|(_, path)| self.catalog.is_damaged(path))
         };
-        let judged = self.catalog.superseded().map(|(by, old)| {
+        let planned = self.catalog.superseded().map(|(by, old)| {
             let age_ms = old.lived.age(self.lived);
             let locked = old.files.iter().filter_map(|file| file.locked_until_ms).max();
-            let fate = if age_ms < self.policy.superseded.millis() {
+            let decision = if age_ms < self.policy.superseded.millis() {
                 Decision::Kept(KeepReason::Young)
             } else if damaged(by) {
                 Decision::Kept(KeepReason::StandInDamaged)
@@ -367,9 +369,17 @@ impl RetentionPlanner<'_> {
                 Decision::Removed(DeleteReason::Superseded)
             };
             let bytes = old.files.iter().map(|file| file.len).fold(0, u64::saturating_add);
-            (by, PlannedItem { thing: RetainedItem::Superseded { by, files: old.files.len() }, bytes, age_ms, fate })
+            (
+                by,
+                PlannedItem {
+                    subject: RetainedItem::Superseded { by, files: old.files.len() },
+                    bytes,
+                    age_ms,
+                    decision,
+                },
+            )
         });
-        judged.collect()
+        planned.collect()
     }
 
     /// Deletes records before the newest checkpoint that exceeds the minimum age. The newest two checkpoints are always
@@ -386,29 +396,29 @@ impl RetentionPlanner<'_> {
         Some((
             before,
             PlannedItem {
-                thing: RetainedItem::Records { before },
+                subject: RetainedItem::Records { before },
                 bytes: 0,
                 age_ms,
-                fate: Decision::Removed(DeleteReason::Folded),
+                decision: Decision::Removed(DeleteReason::Folded),
             },
         ))
     }
 
-    fn item_of_full(&self, line: &Timeline, full: &Full, fate: Decision) -> PlannedItem {
-        let thing = RetainedItem::Full {
+    fn item_of_full(&self, line: &Timeline, full: &Full, decision: Decision) -> PlannedItem {
+        let subject = RetainedItem::Full {
             timeline: line.id,
             seq: full.seq,
             revision: full.taken.revision,
             taken_at_ms: full.taken.taken_at_ms,
             path: full.taken.stored.path.clone(),
         };
-        PlannedItem { thing, bytes: full.taken.stored.len, age_ms: full.lived.age(self.lived), fate }
+        PlannedItem { subject, bytes: full.taken.stored.len, age_ms: full.lived.age(self.lived), decision }
     }
 
-    fn item_of_piece(&self, line: &Timeline, piece: &TailPiece, fate: Decision) -> PlannedItem {
+    fn item_of_piece(&self, line: &Timeline, piece: &TailPiece, decision: Decision) -> PlannedItem {
         let segment = &piece.segment;
         let path = segment.stored.path.clone();
-        let thing = RetainedItem::Tail { timeline: line.id, first: segment.first, last: segment.last, path };
-        PlannedItem { thing, bytes: segment.stored.len, age_ms: piece.lived.age(self.lived), fate }
+        let subject = RetainedItem::Tail { timeline: line.id, first: segment.first, last: segment.last, path };
+        PlannedItem { subject, bytes: segment.stored.len, age_ms: piece.lived.age(self.lived), decision }
     }
 }

@@ -374,8 +374,8 @@ fn kept_is_what_stays(after: &Catalog, kept: &[Kept]) {
 }
 
 fn young_things_stay(items: &[eyrie_archive::retention::PlannedItem], policy: &Policy) {
-    for item in items.iter().filter(|item| item.fate.goes()) {
-        let merged = matches!(item.thing, RetainedItem::Superseded { .. });
+    for item in items.iter().filter(|item| item.decision.goes()) {
+        let merged = matches!(item.subject, RetainedItem::Superseded { .. });
         assert!(merged || item.age_ms >= policy.min_age.millis(), "{item:?}");
     }
 }

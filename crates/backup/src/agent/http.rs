@@ -41,7 +41,7 @@ async fn metrics(State(pages): State<Pages>) -> Response {
 /// Succeeds if the source is being watched and the restorable state does not lag too far behind it.
 async fn health(State(pages): State<Pages>) -> (StatusCode, String) {
     let healthy_lag_ms = u64::try_from(pages.healthy_lag.as_millis()).unwrap_or(u64::MAX);
-    match pages.status.now().illness(healthy_lag_ms, TimeMs::now()) {
+    match pages.status.now().unhealthy_reason(healthy_lag_ms, TimeMs::now()) {
         Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
         None => (StatusCode::OK, "ok\n".into()),
     }

@@ -160,9 +160,9 @@ async fn full(tail: &TailHandle, status: &Status) -> Result<JobReport, String> {
     }
 }
 
-async fn verify(backup: &BackupJob, tail: &TailHandle, thoroughness: CheckDepth) -> Result<JobReport, String> {
+async fn verify(backup: &BackupJob, tail: &TailHandle, check_depth: CheckDepth) -> Result<JobReport, String> {
     let pin = backup.config.pin(&backup.archive).read().ok().flatten();
-    let options = Options { thoroughness, pin, ..Options::default() };
+    let options = Options { check_depth, pin, ..Options::default() };
     let report =
         verify::verify(&backup.archive, &options, &backup.reporter).await.map_err(|error| error.to_string())?;
     let verdicts = report.verdicts.iter().cloned().map(RecordBody::Verified).collect();
@@ -198,7 +198,7 @@ async fn drill(backup: &BackupJob, tail: &TailHandle, reporter: Reporter) -> Res
     let identities = Identities::load(section.drill_identity.as_ref()).map_err(|error| error.to_string())?;
     let program =
         std::env::current_exe().map_err(|error| format!("cannot find the path of the eyrie program: {error}"))?;
-    let scratch = section.drill_scratch.clone().or_else(|| backup.config.source.spool.clone());
+    let scratch = section.drill_scratch.clone().or_else(|| backup.config.source.temp_dir.clone());
     let request = DrillRequest {
         command: section.drill_command.clone(),
         pin: backup.config.pin(&backup.archive).read().ok().flatten(),

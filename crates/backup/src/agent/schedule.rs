@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_schedule_that_is_none_is_refused_with_words() {
+    fn a_schedule_that_is_none_is_refused_with_a_message() {
         for bad in ["", "61 * * * *", "hourly please", "* * *"] {
             let why = When::parse(bad).unwrap_err();
             assert!(why.contains("is not a schedule"), "{why}");

@@ -285,7 +285,7 @@ impl State {
     }
 
     /// Why the agent is unhealthy; `None` if everything that the source had `healthy_lag_ms` ago can be restored.
-    pub fn illness(&self, healthy_lag_ms: u64, now: TimeMs) -> Option<String> {
+    pub fn unhealthy_reason(&self, healthy_lag_ms: u64, now: TimeMs) -> Option<String> {
         if !self.running {
             let why = self.trouble.as_deref().unwrap_or("it is starting");
             return Some(format!("continuous backup is not running: {why}"));
@@ -372,10 +372,10 @@ mod tests {
         let (revision, recoverable_to) = (Revision(10), Revision(7));
         report(&status, Event::Behind { revision, recoverable: recoverable_to, since: Some(TimeMs(100_000)) }, 900_000);
         report(&status, Event::UpToDate { revision: Revision(10), at: TimeMs(900_100) }, 900_100);
-        let why = status.now().illness(120_000, TimeMs(900_100)).expect("it is not well");
+        let why = status.now().unhealthy_reason(120_000, TimeMs(900_100)).expect("it is not well");
         assert!(why.contains("800.1 s behind"), "{why}");
         report(&status, recoverable(10), 900_200);
-        assert_eq!(status.now().illness(120_000, TimeMs(900_200)), None);
+        assert_eq!(status.now().unhealthy_reason(120_000, TimeMs(900_200)), None);
     }
 
     #[test]
@@ -384,8 +384,8 @@ mod tests {
         report(&status, Event::Begun { revision: Revision(10) }, 1_000);
         report(&status, Event::UpToDate { revision: Revision(10), at: TimeMs(1_000) }, 1_000);
         report(&status, Event::Silent { why: "connection refused".into() }, 2_000);
-        assert_eq!(status.now().illness(5_000, TimeMs(3_000)), None, "a moment is no illness");
-        let why = status.now().illness(5_000, TimeMs(700_000)).unwrap();
+        assert_eq!(status.now().unhealthy_reason(5_000, TimeMs(3_000)), None, "a moment is no illness");
+        let why = status.now().unhealthy_reason(5_000, TimeMs(700_000)).unwrap();
         assert!(why.contains("699.0 s behind") && why.contains("connection refused"), "{why}");
         report(&status, received(11), 700_000);
         assert_eq!(status.now().trouble, None);

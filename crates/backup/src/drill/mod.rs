@@ -32,8 +32,8 @@ use crate::catalog::{self, OpenOptions, Writer};
 use crate::limits::{BUMP_REVISION, DRILL_CACHE_LEN, DRILL_COMMAND_LIMIT, DRILL_OBJECTS_READ};
 use crate::open::{self, MEMBER_NAME, OpenRequest, OpenedDirectory};
 use crate::restore::{
-    self, Changes, ClusterTo, Digest, InstanceSelection, MetadataTo, ObjectMode, ObjectsTo, PreparedRestore, Request,
-    RestoreReport,
+    self, Changes, ClusterTarget, Digest, InstanceSelection, MetadataTarget, ObjectMode, ObjectsTarget,
+    PreparedRestore, Request, RestoreReport,
 };
 use crate::scratch::Scratch;
 use crate::{Error, Result, download};
@@ -52,7 +52,7 @@ pub struct DrillRequest {
     /// Read every byte of every object; otherwise check that each exists, and read a sample.
     pub read_data: bool,
     /// Where to restore objects for a command that needs them; `None` checks them in the archive.
-    pub objects_to: Option<ObjectsTo>,
+    pub objects_to: Option<ObjectsTarget>,
     /// The user's check, passed to `sh -c`. `docs/backup.md` lists its environment variables.
     pub command: Option<String>,
     /// Starts a Milvus on the point in time, without a copy of its objects. Excludes `objects_to`.
@@ -257,7 +257,7 @@ impl Drill<'_> {
     fn restore_request(&self, data_dir: PathBuf) -> Request {
         let (request, catalog) = (self.request, self.catalog);
         let timeline = request.timeline.and_then(|id| catalog.timeline(id)).unwrap_or_else(|| catalog.current());
-        let nowhere = || ObjectsTo { bucket: Bucket::memory(), at: None, from: None, into_existing: false };
+        let nowhere = || ObjectsTarget { bucket: Bucket::memory(), at: None, from: None, into_existing: false };
         let objects = match timeline.source.objects {
             true => ObjectMode::Restore(request.objects_to.clone().unwrap_or_else(nowhere)),
             false => ObjectMode::Skip,
@@ -265,7 +265,7 @@ impl Drill<'_> {
         Request {
             at: request.at,
             timeline: request.timeline,
-            metadata: Some(MetadataTo::Members(ClusterTo::single(MEMBER_NAME, data_dir))),
+            metadata: Some(MetadataTarget::Members(ClusterTarget::single(MEMBER_NAME, data_dir))),
             objects,
             changes: Some(Changes::default()),
             bump_revision: BUMP_REVISION,

@@ -15,7 +15,7 @@ use super::CommandReport;
 use crate::limits::{DRILL_OUTPUT_LEN_MAX, DRILL_START_LIMIT, DRILL_STOP_LIMIT, RESTORED_QUOTA};
 use crate::open::MEMBER_NAME;
 use crate::ports::free_ports;
-use crate::restore::ClusterTo;
+use crate::restore::ClusterTarget;
 use crate::scratch::Scratch;
 use crate::source::{Source, SourceConfig};
 
@@ -56,8 +56,8 @@ impl Store {
             .args(["--name", MEMBER_NAME, "--quota-backend-bytes", &RESTORED_QUOTA.to_string(), "--data-dir"])
             .arg(data)
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", ClusterTo::PEER_URL])
-            .args(["--initial-cluster", &format!("{MEMBER_NAME}={}", ClusterTo::PEER_URL)])
+            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", ClusterTarget::PEER_URL])
+            .args(["--initial-cluster", &format!("{MEMBER_NAME}={}", ClusterTarget::PEER_URL)])
             .stdin(Stdio::null())
             .stdout(file.try_clone()?)
             .stderr(file)

@@ -192,7 +192,7 @@ pub(crate) async fn store_removals(writer: &Writer, prepared: &Prepared) -> Resu
         let (after, nonce) = (writer.catalog().head().seq, ids::random_hex(4));
         let name = |wrap| names::index(after, &nonce, wrap);
         let list = prepared.object_plan.list();
-        let packed = upload::bytes(writer.bucket(), &Recipients::nobody(), name, list.into()).await?;
+        let packed = upload::bytes(writer.bucket(), &Recipients::none(), name, list.into()).await?;
         let (bytes, stored_bytes) = prepared.object_plan.bytes();
         let objects = prepared.object_plan.removed.len() as u64;
         expired.objects = Some(ObjectsRemoved { list: packed.stored, objects, bytes, stored_bytes });

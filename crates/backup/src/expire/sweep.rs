@@ -112,7 +112,7 @@ async fn removals(
         }
         match stored {
             Some(stored) => files.push(stored),
-            None => files.extend(every_wrap().filter_map(|wrap| names::object(&source, wrap).ok()).map(unknown)),
+            None => files.extend(every_encoding().filter_map(|wrap| names::object(&source, wrap).ok()).map(unknown)),
         }
         if index.get(source.as_str()).is_none() {
             sources.push(source.into());
@@ -121,7 +121,7 @@ async fn removals(
     Ok((sources, files))
 }
 
-fn every_wrap() -> impl Iterator<Item = Encoding> {
+fn every_encoding() -> impl Iterator<Item = Encoding> {
     [(false, false), (true, false), (false, true), (true, true)].into_iter().map(|(zstd, age)| Encoding { zstd, age })
 }
 

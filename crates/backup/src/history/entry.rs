@@ -33,13 +33,13 @@ pub struct HistoryEntry {
     pub text: String,
     /// The details.
     #[serde(flatten)]
-    pub what: Happened,
+    pub what: EntryContent,
 }
 
 /// The details of an entry. In JSON, each has a `kind` and an `action`.
 #[derive(Debug, Clone, Serialize)]
 #[serde(untagged)]
-pub enum Happened {
+pub enum EntryContent {
     /// A change in Milvus.
     Milvus(MilvusEvent),
     /// A change of a key.
@@ -71,28 +71,28 @@ impl Position {
 }
 
 impl HistoryEntry {
-    pub(super) fn new(at: Position, before_revision: Option<Revision>, exact: bool, what: Happened) -> Self {
+    pub(super) fn new(at: Position, before_revision: Option<Revision>, exact: bool, what: EntryContent) -> Self {
         let when = match (exact, before_revision) {
             (true, _) => "",
             (false, Some(_)) => "within that gap: ",
             (false, None) => "earlier: ",
         };
         let text = match &what {
-            Happened::Milvus(event) => format!("{when}{event}"),
-            Happened::Key(change) => match change.readable() {
+            EntryContent::Milvus(event) => format!("{when}{event}"),
+            EntryContent::Key(change) => match change.readable() {
                 Some(Readable { format: Format::Hex, text }) => {
                     format!("{when}put {} = 0x{text}", printable(&change.key))
                 }
                 Some(Readable { text, .. }) => format!("{when}put {} = {text}", printable(&change.key)),
                 None => format!("{when}deleted {}", printable(&change.key)),
             },
-            Happened::Interruption { kind, detail, .. } => format!("{kind}: {detail}"),
+            EntryContent::Interruption { kind, detail, .. } => format!("{kind}: {detail}"),
         };
         Self { at, before_revision, exact, text: printable(text), what }
     }
 }
 
-impl Happened {
+impl EntryContent {
     pub(super) fn gap(before: Position, after: Position, cause: &Cause) -> Self {
         let (first, last, since) = (before.revision.next(), after.revision, before.at_ms);
         let detail = format!("the changes of revisions {first} to {last}, since {since}, are not known: {cause}");

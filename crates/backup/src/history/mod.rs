@@ -22,7 +22,7 @@ use eyrie_milvus::ids::CollectionId;
 use futures::{StreamExt, TryStreamExt};
 
 pub use self::diff::{Difference, Differences, KeyDifferences, ObjectDifferences};
-pub use self::entry::{Happened, HistoryEntry, KeyChange, Position};
+pub use self::entry::{EntryContent, HistoryEntry, KeyChange, Position};
 use self::query::Bounds;
 pub use self::query::{HistoryQuery, KeySelection, KindFilter};
 pub use self::without_milvus::WithoutMilvus;
@@ -149,14 +149,14 @@ impl History {
     fn apply(&mut self, now: Position, changes: &RevisionChanges, sink: &mut dyn Sink) {
         self.position = Some(now);
         let pairs = changes.events.iter().map(|event| (event.key(), event.value()));
-        let found: Vec<Happened> = match &self.query.keys {
+        let found: Vec<EntryContent> = match &self.query.keys {
             Some(keys) => {
                 let pairs = pairs.filter(|(key, _)| keys.has(key)).inspect(|(_, value)| self.value = value.cloned());
-                pairs.map(|(key, value)| Happened::Key(KeyChange::new(key, value))).collect()
+                pairs.map(|(key, value)| EntryContent::Key(KeyChange::new(key, value))).collect()
             }
             None => {
                 let pairs: Vec<_> = pairs.map(|(key, value)| (&**key, value.map(|value| &**value))).collect();
-                self.milvus.apply(now.revision.0, now.at_ms.0, &pairs).into_iter().map(Happened::Milvus).collect()
+                self.milvus.apply(now.revision.0, now.at_ms.0, &pairs).into_iter().map(EntryContent::Milvus).collect()
             }
         };
         for what in found {
@@ -194,12 +194,12 @@ impl History {
         match before {
             Some(before) => {
                 let cause = catalog.cause_of(timeline, before.revision.next(), Some(now.revision));
-                found.insert(0, Happened::gap(before, now, &cause));
+                found.insert(0, EntryContent::gap(before, now, &cause));
             }
             None if self.bounds.is_after(now) => return Ok(()),
             None => {
                 found.retain(|what| what.in_milvus().is_none());
-                found.splice(..0, last.map(|_| Happened::restore(timeline)));
+                found.splice(..0, last.map(|_| EntryContent::restore(timeline)));
             }
         }
         for what in found {
@@ -211,7 +211,7 @@ impl History {
     }
 
     /// Replaces the state by that of a full snapshot, and returns the differences.
-    async fn load(&mut self, full: &Full) -> Result<Vec<Happened>> {
+    async fn load(&mut self, full: &Full) -> Result<Vec<EntryContent>> {
         if let Some(KeySelection::Key(key)) = &self.query.keys {
             let mut value = None;
             self.archive.snapshot(&full.taken).await?.visit(|event| {
@@ -219,7 +219,7 @@ impl History {
                     value = event.value().cloned();
                 }
             })?;
-            let change = (value != self.value).then(|| Happened::Key(KeyChange::new(key, value.as_ref())));
+            let change = (value != self.value).then(|| EntryContent::Key(KeyChange::new(key, value.as_ref())));
             self.value = value;
             return Ok(change.into_iter().collect());
         }
@@ -230,7 +230,7 @@ impl History {
         }
         let differences = self.milvus.differences(&milvus);
         (self.has_milvus, self.milvus) = (self.has_milvus(), milvus);
-        Ok(differences.into_iter().map(Happened::Milvus).collect())
+        Ok(differences.into_iter().map(EntryContent::Milvus).collect())
     }
 
     /// Whether entries depend on earlier revisions, so that reading must begin with a full snapshot.
@@ -238,7 +238,7 @@ impl History {
         !matches!(self.query.keys, Some(KeySelection::Prefix(_)))
     }
 
-    fn is_selected(&mut self, what: &Happened) -> bool {
+    fn is_selected(&mut self, what: &EntryContent) -> bool {
         what.in_milvus().is_none_or(|event| self.is_of_selection(event))
             && (self.query.kinds.is_empty() || self.query.kinds.iter().any(|kind| kind.has(what.names())))
     }

@@ -113,7 +113,7 @@ async fn store(
 ) -> Result<Copied, CopyFault> {
     let source = SourcePath::new(path).map_err(invalid_name)?;
     let len = bytes.len() as u64;
-    if !seal_to.is_nobody() {
+    if !seal_to.is_empty() {
         let name = |wrap| names::object_again(&source, version, wrap);
         let packed = upload::bytes(to, seal_to, name, bytes).await.map_err(of_upload)?;
         return Ok(Copied { len, sha256: packed.plain.sha256, crc32c: None, stored: packed.stored, source });
@@ -158,7 +158,7 @@ async fn one(
     version: Option<Version>,
 ) -> Result<Copied, CopyFault> {
     let source = SourcePath::new(path).map_err(invalid_name)?;
-    if seal_to.is_nobody() {
+    if seal_to.is_empty() {
         let target = names::object_again(&source, version, Encoding::default());
         let target = target.map_err(invalid_name)?;
         let copied = to.copy_from(from, path, target.as_str(), CopyCheck::Hash).await;

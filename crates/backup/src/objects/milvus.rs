@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn an_archive_goes_on_while_the_settings_mean_the_same_milvus() {
+    fn an_archive_continues_while_the_settings_mean_the_same_milvus() {
         let texts = |roots: &[&str]| roots.iter().map(|root| (*root).to_owned()).collect::<Vec<_>>();
         let source = |roots: &[&str]| Source { cluster: "a".into(), milvus_roots: texts(roots), objects: true };
         let cases: [(Option<&str>, &[&str], &[&str], bool); 9] = [

@@ -34,7 +34,7 @@ struct Sample {
 
 /// What the bucket contains instead.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Instead {
+struct OtherLocation {
     /// The root below which the sample was found.
     own: Option<String>,
     /// The object roots in the bucket.
@@ -45,7 +45,7 @@ struct Instead {
 struct Lost<'r> {
     references: &'r References,
     sample: Sample,
-    instead: Instead,
+    instead: OtherLocation,
     /// Whether the archive has some of them, so that they were there earlier.
     archived: bool,
 }
@@ -109,7 +109,7 @@ async fn find_lost<'r>(
             continue;
         }
         let archived = sample.asked.iter().any(|(_, path)| was_there(path));
-        let instead = Instead::find(&milvus.bucket, &sample).await;
+        let instead = OtherLocation::find(&milvus.bucket, &sample).await;
         // if some exist, and the others are nowhere else, objects are lost and the settings are correct
         if sample.found == 0 || instead.own.is_some() {
             all.push(Lost { references, sample, instead, archived });
@@ -148,7 +148,7 @@ pub(super) async fn explain(bucket: &Bucket, references: &[References]) -> Optio
     for references in references {
         let sample = Sample::take(bucket, references, references.objects_at()).await?;
         if !sample.asked.is_empty() && sample.found == 0 {
-            let instead = Instead::find(bucket, &sample).await;
+            let instead = OtherLocation::find(bucket, &sample).await;
             let setting = setting(references.objects_at());
             return Some(format!(
                 "{}: {}. Is {setting} right?",
@@ -171,7 +171,7 @@ pub(crate) async fn not_there<'r>(
         if sample.is_there() {
             continue;
         }
-        let instead = Instead::find(bucket, &sample).await;
+        let instead = OtherLocation::find(bucket, &sample).await;
         if sample.found > 0 && instead.own.is_none() {
             continue;
         }
@@ -222,7 +222,7 @@ impl Sample {
     }
 }
 
-impl Instead {
+impl OtherLocation {
     /// Searches for Milvus's directories, and for the sample below them.
     async fn find(bucket: &Bucket, sample: &Sample) -> Self {
         let there = ObjectRoots::find(bucket, PLACE_CHECK_LIMIT).await;
@@ -256,7 +256,7 @@ impl Sample {
     /// The first of these roots below which the sample exists.
     async fn root_among(&self, bucket: &Bucket, roots: &[String]) -> Option<String> {
         for root in roots {
-            if self.lies_below(bucket, root).await {
+            if self.is_below(bucket, root).await {
                 return Some(root.clone());
             }
         }
@@ -264,7 +264,7 @@ impl Sample {
     }
 
     /// Whether the sample exists below another root.
-    async fn lies_below(&self, bucket: &Bucket, root: &str) -> bool {
+    async fn is_below(&self, bucket: &Bucket, root: &str) -> bool {
         let root = ObjectRoot::bucket(root);
         let placed = self.asked.iter().filter(|(name, _)| !name.is_as_written());
         let paths: Vec<String> = placed.map(|(name, _)| name.path(&root)).collect();

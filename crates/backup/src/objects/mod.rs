@@ -377,7 +377,7 @@ impl Mirror {
         let after = writer.catalog().head().seq;
         let nonce = ids::random_hex(4);
         let name = |wrap| names::index(after, &nonce, wrap);
-        let packed = upload::bytes(&self.to, &Recipients::nobody(), name, encode_piece(&lines).into()).await?;
+        let packed = upload::bytes(&self.to, &Recipients::none(), name, encode_piece(&lines).into()).await?;
         for (path, until, files) in spans {
             self.tracker.recorded(&path, until, files);
         }

@@ -147,7 +147,7 @@ impl Reading {
             index.entries().fold((0, 0), |(bytes, stored), entry| (bytes + entry.len, stored + entry.stored.len));
         let lines = index.merged();
         drop(index);
-        let piece = upload::bytes(bucket, &Recipients::nobody(), name, lines.into()).await?.stored;
+        let piece = upload::bytes(bucket, &Recipients::none(), name, lines.into()).await?.stored;
         let merged = IndexMerged { piece, up_to, objects, bytes, stored_bytes };
         Ok(Rebuilt { merged, lost_lists, description, hole })
     }

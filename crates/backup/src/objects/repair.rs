@@ -76,7 +76,7 @@ async fn record(writer: &mut Writer, to: &Bucket, done: Vec<Copied>) -> Result<u
     let lines: Vec<Line> = done.iter().map(|one| Line::Mirrored(one.entry(lived_ms, Vec::new()))).collect();
     let (after, nonce) = (writer.catalog().head().seq, ids::random_hex(4));
     let name = |wrap| names::index(after, &nonce, wrap);
-    let piece = upload::bytes(to, &Recipients::nobody(), name, encode_piece(&lines).into()).await?.stored;
+    let piece = upload::bytes(to, &Recipients::none(), name, encode_piece(&lines).into()).await?.stored;
     let copied = done.len() as u64;
     let repaired = done.into_iter().map(|one| one.stored.path).collect();
     let record = ObjectsMirrored { piece, objects: 0, bytes: 0, stored_bytes: 0, mirrored_to: None, repaired };

@@ -36,8 +36,8 @@ pub use self::promotion::Promotion;
 use crate::archive_reader::ArchiveReader;
 use crate::limits::BUMP_REVISION;
 use crate::restore::{
-    self, Changes, ClusterTo, InstanceSelection, MetadataTo, ObjectMode, ObjectsTo, PreparedRestore, Request,
-    RestoreReport,
+    self, Changes, ClusterTarget, InstanceSelection, MetadataTarget, ObjectMode, ObjectsTarget, PreparedRestore,
+    Request, RestoreReport,
 };
 use crate::{Error, ErrorKind, Result, catalog};
 
@@ -99,7 +99,7 @@ impl OpenRequest {
         let (rewritten, from) = (Bucket::memory(), self.objects_from);
         let at = from.clone().filter(|root| !root.is_folder());
         let objects = match catalog.timeline(timeline).is_some_and(|timeline| timeline.source.objects) {
-            true => ObjectMode::Restore(ObjectsTo { bucket: rewritten.clone(), at, from, into_existing: false }),
+            true => ObjectMode::Restore(ObjectsTarget { bucket: rewritten.clone(), at, from, into_existing: false }),
             false => ObjectMode::Skip,
         };
         let embedded_queue = !self.same_queue_type;
@@ -107,7 +107,7 @@ impl OpenRequest {
         let request = Request {
             at: self.at,
             timeline: Some(timeline),
-            metadata: Some(MetadataTo::Members(ClusterTo::single(MEMBER_NAME, into.store()))),
+            metadata: Some(MetadataTarget::Members(ClusterTarget::single(MEMBER_NAME, into.store()))),
             objects,
             changes: Some(changes.clone()),
             bump_revision: BUMP_REVISION,

@@ -25,6 +25,6 @@ pub(crate) use self::execute::copy_object;
 pub use self::live_keys::{Digest, Digester};
 pub use self::plan::{LeftOut, ObjectsPlan, Plan, PreparedRestore, prepare};
 pub use self::report::RestoreReport;
-pub use self::request::{Changes, InstanceSelection, ObjectMode, ObjectsTo, Request};
+pub use self::request::{Changes, InstanceSelection, ObjectMode, ObjectsTarget, Request};
 pub(crate) use self::targets::beside;
-pub use self::targets::{ClusterTo, MemberTo, MetadataTo};
+pub use self::targets::{ClusterTarget, MemberTarget, MetadataTarget};

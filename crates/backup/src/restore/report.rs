@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::live_keys::Digest;
 use super::request::Request;
-use super::targets::{ClusterTo, MemberTo, MetadataTo, RestoreMarkerGuard};
+use super::targets::{ClusterTarget, MemberTarget, MetadataTarget, RestoreMarkerGuard};
 
 /// The result of a verified restore.
 ///
@@ -93,10 +93,10 @@ pub(super) fn next_steps(request: &Request, queue_steps: &[String], has_milvus: 
     let Some(metadata) = &request.metadata else { return vec!["start Milvus again".into()] };
     let mut next = Vec::new();
     match metadata {
-        MetadataTo::Snapshot(file) => {
+        MetadataTarget::Snapshot(file) => {
             next.push(format!("etcdutl snapshot restore {} --data-dir NEW   (or: eyrie utl …)", file.display()));
         }
-        MetadataTo::Members(to) => {
+        MetadataTarget::Members(to) => {
             next.extend(to.write.iter().map(|one| serve_command(to, one)));
             next.push(
                 "add the previous --listen-client-urls and --advertise-client-urls: without them each member serves \
@@ -117,9 +117,9 @@ pub(super) fn next_steps(request: &Request, queue_steps: &[String], has_milvus: 
     next
 }
 
-fn serve_command(to: &ClusterTo, one: &MemberTo) -> String {
+fn serve_command(to: &ClusterTarget, one: &MemberTarget) -> String {
     let url = |member: &eyrie_state::Member| member.peer_urls.join(",");
-    let peers = to.founders.iter().find(|member| member.id == one.member).map(url).unwrap_or_default();
+    let peers = to.initial_members.iter().find(|member| member.id == one.member).map(url).unwrap_or_default();
     let wal = one.wal_dir.as_ref().map_or(String::new(), |dir| format!(" --wal-dir {}", dir.display()));
     format!(
         "eyrie serve --name {} --data-dir {}{wal} --listen-peer-urls {peers} --initial-advertise-peer-urls {peers}",

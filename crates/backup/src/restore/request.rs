@@ -6,7 +6,7 @@ use eyrie_archive::{Link, PointInTime, TimelineId};
 use eyrie_milvus::{Generation, Layout, ObjectRoot, QueueKind, Release};
 use eyrie_object_storage::bucket::Bucket;
 
-use super::targets::MetadataTo;
+use super::targets::MetadataTarget;
 
 /// A restore request.
 #[derive(Debug, Clone)]
@@ -16,7 +16,7 @@ pub struct Request {
     /// Its timeline; `None`: the latest, or for a time the one that was current then.
     pub timeline: Option<TimelineId>,
     /// Target of the metadata; `None`: restore objects only.
-    pub metadata: Option<MetadataTo>,
+    pub metadata: Option<MetadataTarget>,
     /// How objects are handled.
     pub objects: ObjectMode,
     /// Changes to Milvus's keys; `None` restores them unmodified.
@@ -37,9 +37,9 @@ pub struct Request {
 #[derive(Debug, Clone)]
 pub enum ObjectMode {
     /// Copies them to a bucket.
-    Restore(ObjectsTo),
+    Restore(ObjectsTarget),
     /// Copies nothing, and checks that all objects that the metadata needs exist.
-    Check(ObjectsTo),
+    Check(ObjectsTarget),
     /// Ignores objects.
     Skip,
     /// Not specified: an error if the archive has objects, so that they are not forgotten.
@@ -48,7 +48,7 @@ pub enum ObjectMode {
 
 impl ObjectMode {
     /// The bucket, if objects are restored or checked.
-    pub(super) fn to(&self) -> Option<&ObjectsTo> {
+    pub(super) fn to(&self) -> Option<&ObjectsTarget> {
         match self {
             Self::Restore(to) | Self::Check(to) => Some(to),
             Self::Skip | Self::Unspecified => None,
@@ -58,7 +58,7 @@ impl ObjectMode {
 
 /// Target of the objects.
 #[derive(Debug, Clone)]
-pub struct ObjectsTo {
+pub struct ObjectsTarget {
     /// Milvus's bucket.
     pub bucket: Bucket,
     /// The root path in it; `None`: as at the source, or `files` if the source was a local directory.

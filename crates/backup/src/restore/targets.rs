@@ -20,29 +20,29 @@ use crate::{Error, ErrorKind, Result};
 
 /// Target of the metadata.
 #[derive(Debug, Clone)]
-pub enum MetadataTo {
+pub enum MetadataTarget {
     /// Data directories for members of a new cluster.
-    Members(ClusterTo),
+    Members(ClusterTarget),
     /// A snapshot file in etcd's format.
     Snapshot(PathBuf),
 }
 
 /// A new cluster.
 #[derive(Debug, Clone)]
-pub struct ClusterTo {
+pub struct ClusterTarget {
     /// Its id.
     pub cluster: ClusterId,
     /// All its members.
-    pub founders: Vec<Member>,
+    pub initial_members: Vec<Member>,
     /// The members whose directories are written on this machine.
-    pub write: Vec<MemberTo>,
+    pub write: Vec<MemberTarget>,
     /// The parent directory, if there are several.
     pub folder: Option<PathBuf>,
 }
 
 /// A member's directory.
 #[derive(Debug, Clone)]
-pub struct MemberTo {
+pub struct MemberTarget {
     /// Its name.
     pub name: String,
     /// Its id.
@@ -86,7 +86,7 @@ impl RestoreMarkerGuard {
 /// Markers have a few hundred bytes.
 const MARKER_LEN_MAX: u64 = 64 << 10;
 
-impl MetadataTo {
+impl MetadataTarget {
     /// Names of the files to write, for the plan.
     pub(super) fn names(&self) -> Vec<String> {
         match self {
@@ -97,7 +97,7 @@ impl MetadataTo {
         }
     }
 
-    /// Fails if the target is in use. Files of an interrupted restore are accepted here; [`MetadataTo::write_marker`]
+    /// Fails if the target is in use. Files of an interrupted restore are accepted here; [`MetadataTarget::write_marker`]
     /// checks whether they belong to the same request.
     pub(super) fn check_unused(&self) -> Result<()> {
         let has_marker = read_marker(&self.marker())?.is_some();
@@ -143,13 +143,13 @@ impl MetadataTo {
     fn marker(&self) -> PathBuf {
         match self {
             Self::Snapshot(file) => beside(file, "json"),
-            Self::Members(ClusterTo { folder: Some(folder), .. }) => folder.join(".eyrie-restore.json"),
+            Self::Members(ClusterTarget { folder: Some(folder), .. }) => folder.join(".eyrie-restore.json"),
             Self::Members(to) => to.write.first().map_or_else(PathBuf::new, |one| beside(&one.data_dir, "json")),
         }
     }
 }
 
-impl ClusterTo {
+impl ClusterTarget {
     /// The default peer URL of etcd and of its restore.
     pub const PEER_URL: &str = "http://localhost:2380";
 
@@ -159,8 +159,8 @@ impl ClusterTo {
         let (cluster, member, name) = (ClusterId(id()), MemberId(id()), name.to_owned());
         let peer_urls = vec![Self::PEER_URL.to_owned()];
         let founder = Member { id: member, name: name.clone(), peer_urls, client_urls: Vec::new(), learner: false };
-        let write = vec![MemberTo { name, member, data_dir, wal_dir: None }];
-        Self { cluster, founders: vec![founder], write, folder: None }
+        let write = vec![MemberTarget { name, member, data_dir, wal_dir: None }];
+        Self { cluster, initial_members: vec![founder], write, folder: None }
     }
 
     fn check_unused(&self, has_marker: bool) -> Result<()> {
@@ -197,7 +197,7 @@ impl ClusterTo {
     }
 
     /// Whether the finished store in a directory is this member of this cluster.
-    pub(super) fn has_written(&self, one: &MemberTo) -> bool {
+    pub(super) fn has_written(&self, one: &MemberTarget) -> bool {
         DataDir::open(&one.data_dir, one.wal_dir.as_deref()).is_ok_and(|dir| {
             let identity = dir.identity();
             (identity.cluster, identity.member) == (self.cluster, one.member)

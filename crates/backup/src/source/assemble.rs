@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn old_revisions_are_passed_over_and_the_last_one_is_heard_again() {
+    fn old_revisions_are_passed_over_and_the_last_one_is_received_again() {
         let mut assembler = Assembler::new(Revision(4));
         let completed = assembler.push(vec![put(3, "a"), put(4, "a"), put(5, "a")], false, TimeMs(1)).unwrap();
         assert_eq!(completed.again.map(|revised| revised.revision), Some(Revision(4)));

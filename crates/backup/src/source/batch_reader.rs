@@ -23,11 +23,11 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tonic::Streaming;
 
-use super::historical_watches::{Lanes, Taken};
+use super::historical_watches::{HistoricalWatches, Taken};
 use super::watch::{Batch, End, Readable, WatchTask, everything_from};
 use crate::limits::{
     ASK_LIMIT, BATCHED_READ_BUSY_RATE, BATCHED_READ_BUSY_WINDOWS, BATCHED_READ_EMPTY_MAX, BATCHED_READ_EVERY,
-    BATCHED_READ_LEN, BATCHED_READ_LEN_MAX, BATCHED_READ_REST, LANE_REVISIONS, LANES_MAX,
+    BATCHED_READ_LEN, BATCHED_READ_LEN_MAX, BATCHED_READ_REST, HISTORICAL_WATCHES_MAX, REVISIONS_PER_WATCH,
 };
 
 /// Settings of batched history reads.
@@ -40,7 +40,7 @@ pub struct BatchSettings {
     /// Interval between two batches.
     pub every: Duration,
     /// Revisions per historical watch.
-    pub lane_revisions: i64,
+    pub revisions_per_watch: i64,
     /// How long a live watch is used after batched reads were not possible.
     pub rest: Duration,
 }
@@ -51,7 +51,7 @@ impl Default for BatchSettings {
             busy_rate: BATCHED_READ_BUSY_RATE,
             busy_windows: BATCHED_READ_BUSY_WINDOWS,
             every: BATCHED_READ_EVERY,
-            lane_revisions: LANE_REVISIONS,
+            revisions_per_watch: REVISIONS_PER_WATCH,
             rest: BATCHED_READ_REST,
         }
     }
@@ -80,7 +80,7 @@ impl WatchTask {
             return Ok(false);
         }
         let rest = batching.rest;
-        if self.lanes_max() > 0 && self.may_batch(now).await? {
+        if self.watches_max() > 0 && self.may_batch(now).await? {
             return Ok(true);
         }
         self.no_batches_until = Some(now + rest);
@@ -108,24 +108,28 @@ impl WatchTask {
     }
 
     async fn read_batches(&mut self) -> Result<Left, End> {
-        let Some(BatchSettings { every, lane_revisions, .. }) = self.batching.clone() else { return Ok(Left::Calm) };
+        let Some(BatchSettings { every, revisions_per_watch, .. }) = self.batching.clone() else {
+            return Ok(Left::Calm);
+        };
         let (mut stream, mut next_id, mut empty) = (None, 1, 0);
         loop {
             let began = Instant::now();
             let Readable::Yes { store } = self.readable(self.handed).await? else { return Ok(Left::Odd) };
-            let lanes_max = self.lanes_max();
-            let Some(lanes) = Lanes::plan(self.handed, store, lane_revisions, lanes_max, next_id) else {
+            let watches_max = self.watches_max();
+            let Some(history_watches) =
+                HistoricalWatches::plan(self.handed, store, revisions_per_watch, watches_max, next_id)
+            else {
                 empty += 1;
-                if empty > BATCHED_READ_EMPTY_MAX || lanes_max == 0 {
+                if empty > BATCHED_READ_EMPTY_MAX || watches_max == 0 {
                     return Ok(Left::Calm);
                 }
                 tokio::time::sleep(every).await;
                 continue;
             };
             empty = 0;
-            next_id = lanes.next_id();
-            let is_all = lanes.watches().count() < usize::try_from(lanes_max).unwrap_or(usize::MAX);
-            if !self.one_batch(lanes, &mut stream).await? {
+            next_id = history_watches.next_id();
+            let is_all = history_watches.watches().count() < usize::try_from(watches_max).unwrap_or(usize::MAX);
+            if !self.one_batch(history_watches, &mut stream).await? {
                 return Ok(Left::Odd);
             }
             self.batch_count.fetch_add(1, Ordering::Relaxed);
@@ -136,8 +140,12 @@ impl WatchTask {
     }
 
     /// Fills the historical watches and emits their revisions; returns `false` if that was not possible.
-    async fn one_batch(&mut self, mut lanes: Lanes, stream: &mut Option<Stream>) -> Result<bool, End> {
-        let creates = lanes.watches().map(|(id, start)| create(id, start)).collect();
+    async fn one_batch(
+        &mut self,
+        mut history_watches: HistoricalWatches,
+        stream: &mut Option<Stream>,
+    ) -> Result<bool, End> {
+        let creates = history_watches.watches().map(|(id, start)| create(id, start)).collect();
         let stream = match stream {
             Some(open) => {
                 if !open.send(creates) {
@@ -150,7 +158,7 @@ impl WatchTask {
                 none.insert(Stream { responses, ask })
             }
         };
-        while !lanes.are_full() {
+        while !history_watches.are_full() {
             let response = timeout(ASK_LIMIT, stream.responses.message()).await;
             let response =
                 response.map_err(|_| CallError::Broken("the server did not send its history in time".into()))?;
@@ -159,24 +167,24 @@ impl WatchTask {
             };
             let id = response.watch_id;
             // a watch that the server cancelled, or failed to create
-            if response.canceled && (lanes.is_open(id) || response.created) {
+            if response.canceled && (history_watches.is_open(id) || response.created) {
                 return Ok(false);
             }
-            match lanes.take(id, response.events, response.fragment, TimeMs::now()) {
+            match history_watches.take(id, response.events, response.fragment, TimeMs::now()) {
                 Ok(Taken::Full) if !stream.send(vec![cancel(id)]) => return Ok(false),
-                Ok(_) if lanes.weight() <= BATCHED_READ_LEN_MAX => {}
+                Ok(_) if history_watches.weight() <= BATCHED_READ_LEN_MAX => {}
                 Ok(_) | Err(_) => return Ok(false),
             }
         }
-        let mut batch = Batch { revisions: lanes.join(), from_history: true };
+        let mut batch = Batch { revisions: history_watches.join(), from_history: true };
         self.hand_out(&mut batch).await.map(|()| true)
     }
 
     /// Number of parallel watches for a batch of about [`BATCHED_READ_LEN`] bytes.
-    fn lanes_max(&self) -> i64 {
-        let lane = self.batching.as_ref().map_or(LANE_REVISIONS, |batching| batching.lane_revisions);
-        let lane = self.traffic.weight_mean().max(1).saturating_mul(lane.unsigned_abs().max(1));
-        i64::try_from(BATCHED_READ_LEN / lane).unwrap_or(LANES_MAX).min(LANES_MAX)
+    fn watches_max(&self) -> i64 {
+        let per_watch = self.batching.as_ref().map_or(REVISIONS_PER_WATCH, |batching| batching.revisions_per_watch);
+        let per_watch = self.traffic.weight_mean().max(1).saturating_mul(per_watch.unsigned_abs().max(1));
+        i64::try_from(BATCHED_READ_LEN / per_watch).unwrap_or(HISTORICAL_WATCHES_MAX).min(HISTORICAL_WATCHES_MAX)
     }
 }
 

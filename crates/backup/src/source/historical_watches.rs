@@ -17,15 +17,15 @@ use crate::change::RevisionChanges;
 
 /// Ranges being read.
 #[derive(Debug)]
-pub(super) struct Lanes {
-    lanes: Vec<RevisionStretch>,
+pub(super) struct HistoricalWatches {
+    ranges: Vec<WatchedRange>,
     /// Watch id of the first range; the others follow.
     first_id: i64,
     weight: usize,
 }
 
 #[derive(Debug)]
-struct RevisionStretch {
+struct WatchedRange {
     assembler: Assembler,
     /// Its last revision.
     end: Revision,
@@ -43,34 +43,34 @@ pub(super) enum Taken {
     Full,
 }
 
-impl Lanes {
-    /// Plans as many ranges of `length` revisions after `last` as end before `store`, at most `lanes_max`; `None` if
+impl HistoricalWatches {
+    /// Plans as many ranges of `length` revisions after `last` as end before `store`, at most `watches_max`; `None` if
     /// there is not even one. Watch ids start at `first_id`.
-    pub(super) fn plan(last: Revision, store: Revision, length: i64, lanes_max: i64, first_id: i64) -> Option<Self> {
+    pub(super) fn plan(last: Revision, store: Revision, length: i64, watches_max: i64, first_id: i64) -> Option<Self> {
         let room = store.0.saturating_sub(last.0).saturating_sub(1) / length.max(1);
-        let lane = |at: i64| {
+        let range = |at: i64| {
             let before = last.0 + at * length;
             let (before, end) = (Revision(before), Revision(before + length));
-            RevisionStretch { assembler: Assembler::new(before), end, revisions: Vec::new() }
+            WatchedRange { assembler: Assembler::new(before), end, revisions: Vec::new() }
         };
-        let lanes: Vec<RevisionStretch> = (0..room.min(lanes_max)).map(lane).collect();
-        (!lanes.is_empty()).then_some(Self { lanes, first_id, weight: 0 })
+        let ranges: Vec<WatchedRange> = (0..room.min(watches_max)).map(range).collect();
+        (!ranges.is_empty()).then_some(Self { ranges, first_id, weight: 0 })
     }
 
     /// The watches to create, each with its start revision. Call it before [`Self::take`].
     pub(super) fn watches(&self) -> impl Iterator<Item = (i64, Revision)> {
-        let start = |lane: &RevisionStretch| Revision(lane.assembler.last().0 + 1);
-        (self.first_id..).zip(self.lanes.iter().map(start))
+        let start = |range: &WatchedRange| Revision(range.assembler.last().0 + 1);
+        (self.first_id..).zip(self.ranges.iter().map(start))
     }
 
     /// The next unused watch id.
     pub(super) fn next_id(&self) -> i64 {
-        self.first_id + self.lanes.len() as i64
+        self.first_id + self.ranges.len() as i64
     }
 
     /// Whether the range of this watch is incomplete.
     pub(super) fn is_open(&self, id: i64) -> bool {
-        self.at(id).is_some_and(|at| !self.lanes[at].is_full())
+        self.at(id).is_some_and(|at| !self.ranges[at].is_full())
     }
 
     /// Processes a response of the watch `id`.
@@ -84,20 +84,20 @@ impl Lanes {
         fragment: bool,
         at: TimeMs,
     ) -> Result<Taken, Missing> {
-        let open = self.at(id).filter(|place| !self.lanes[*place].is_full());
-        let Some(lane) = open.map(|place| &mut self.lanes[place]) else { return Ok(Taken::Nothing) };
-        let completed = lane.assembler.push(events, fragment, at)?;
+        let open = self.at(id).filter(|place| !self.ranges[*place].is_full());
+        let Some(range) = open.map(|place| &mut self.ranges[place]) else { return Ok(Taken::Nothing) };
+        let completed = range.assembler.push(events, fragment, at)?;
         // a response may extend into the next range, which is read by its own watch
-        for revised in completed.revisions.into_iter().take_while(|revised| revised.revision <= lane.end) {
+        for revised in completed.revisions.into_iter().take_while(|revised| revised.revision <= range.end) {
             self.weight += revised.weight();
-            lane.revisions.push(revised);
+            range.revisions.push(revised);
         }
-        Ok(if lane.is_full() { Taken::Full } else { Taken::More })
+        Ok(if range.is_full() { Taken::Full } else { Taken::More })
     }
 
     /// Whether all ranges are complete.
     pub(super) fn are_full(&self) -> bool {
-        self.lanes.iter().all(RevisionStretch::is_full)
+        self.ranges.iter().all(WatchedRange::is_full)
     }
 
     /// Bytes of keys and values received so far.
@@ -112,24 +112,24 @@ impl Lanes {
     pub(super) fn join(self) -> Vec<RevisionChanges> {
         assert!(self.are_full(), "all ranges must be complete before they are joined");
         let mut joined: Vec<RevisionChanges> =
-            Vec::with_capacity(self.lanes.iter().map(|lane| lane.revisions.len()).sum());
-        for lane in self.lanes {
-            let (before, first) = (joined.last(), lane.revisions.first());
+            Vec::with_capacity(self.ranges.iter().map(|range| range.revisions.len()).sum());
+        for range in self.ranges {
+            let (before, first) = (joined.last(), range.revisions.first());
             if let (Some(before), Some(first)) = (before, first) {
                 assert_eq!(before.revision.0 + 1, first.revision.0, "the ranges must be contiguous");
             }
-            joined.extend(lane.revisions);
+            joined.extend(range.revisions);
         }
         joined
     }
 
     fn at(&self, id: i64) -> Option<usize> {
         let at = usize::try_from(id.checked_sub(self.first_id)?).ok()?;
-        (at < self.lanes.len()).then_some(at)
+        (at < self.ranges.len()).then_some(at)
     }
 }
 
-impl RevisionStretch {
+impl WatchedRange {
     fn is_full(&self) -> bool {
         self.assembler.last() >= self.end
     }
@@ -157,21 +157,22 @@ mod tests {
 
     #[test]
     fn only_lanes_that_end_before_the_store_does_are_opened() {
-        let lanes = |store| Lanes::plan(Revision(10), Revision(store), 100, 3, 1).map(|lanes| lanes.lanes.len());
-        assert_eq!([9, 110, 111, 210, 211, 1000].map(lanes), [None, None, Some(1), Some(1), Some(2), Some(3)]);
+        let ranges =
+            |store| HistoricalWatches::plan(Revision(10), Revision(store), 100, 3, 1).map(|ranges| ranges.ranges.len());
+        assert_eq!([9, 110, 111, 210, 211, 1000].map(ranges), [None, None, Some(1), Some(1), Some(2), Some(3)]);
     }
 
     #[test]
     fn a_lane_that_leaves_out_a_revision_is_refused() {
-        let mut lanes = Lanes::plan(Revision(10), Revision(31), 10, 9, 7).unwrap();
-        assert_eq!(lanes.watches().collect::<Vec<_>>(), [(7, Revision(11)), (8, Revision(21))]);
-        assert_eq!(lanes.take(8, vec![event(21, 0), event(22, 0)], false, TimeMs(1)), Ok(Taken::More));
+        let mut ranges = HistoricalWatches::plan(Revision(10), Revision(31), 10, 9, 7).unwrap();
+        assert_eq!(ranges.watches().collect::<Vec<_>>(), [(7, Revision(11)), (8, Revision(21))]);
+        assert_eq!(ranges.take(8, vec![event(21, 0), event(22, 0)], false, TimeMs(1)), Ok(Taken::More));
         let missing = Missing { expected: Revision(23), got: Revision(24) };
-        assert_eq!(lanes.take(8, vec![event(24, 0)], false, TimeMs(1)), Err(missing));
+        assert_eq!(ranges.take(8, vec![event(24, 0)], false, TimeMs(1)), Err(missing));
         let missing = Missing { expected: Revision(11), got: Revision(12) };
-        assert_eq!(lanes.take(7, vec![event(12, 0)], false, TimeMs(1)), Err(missing));
-        assert_eq!(lanes.take(9, vec![event(31, 0)], false, TimeMs(1)), Ok(Taken::Nothing));
-        assert!(!lanes.are_full());
+        assert_eq!(ranges.take(7, vec![event(12, 0)], false, TimeMs(1)), Err(missing));
+        assert_eq!(ranges.take(9, vec![event(31, 0)], false, TimeMs(1)), Ok(Taken::Nothing));
+        assert!(!ranges.are_full());
     }
 
     proptest! {
@@ -186,10 +187,10 @@ mod tests {
         ) {
             let (last, width) = (500, |revision: i64| 1 + revision % 3);
             let store = last + length * count + 1;
-            let mut lanes = Lanes::plan(Revision(last), Revision(store), length, 100, 40).unwrap();
+            let mut ranges = HistoricalWatches::plan(Revision(last), Revision(store), length, 100, 40).unwrap();
             // per watch, the remaining responses, in fragments of `cut` events
             let mut watches: Vec<(i64, Vec<(Vec<mvccpb::Event>, bool)>)> = Vec::new();
-            for (id, start) in lanes.watches() {
+            for (id, start) in ranges.watches() {
                 let mut responses = Vec::new();
                 for start in (start.0..=store).step_by(batch as usize) {
                     let events = response(start, store, batch, width);
@@ -204,16 +205,16 @@ mod tests {
                 let Some(at) = (!watches.is_empty()).then(|| index.index(watches.len())) else { break };
                 let (id, responses) = &mut watches[at];
                 let Some((events, fragment)) = responses.pop() else { watches.swap_remove(at); continue };
-                lanes.take(*id, events, fragment, TimeMs(1)).unwrap();
+                ranges.take(*id, events, fragment, TimeMs(1)).unwrap();
             }
             // deliver the remaining responses
             for (id, responses) in &mut watches {
                 while let Some((events, fragment)) = responses.pop() {
-                    lanes.take(*id, events, fragment, TimeMs(1)).unwrap();
+                    ranges.take(*id, events, fragment, TimeMs(1)).unwrap();
                 }
             }
             let received: Vec<(i64, usize)> =
-                lanes.join().iter().map(|revised| (revised.revision.0, revised.events.len())).collect();
+                ranges.join().iter().map(|revised| (revised.revision.0, revised.events.len())).collect();
             let expected: Vec<(i64, usize)> =
                 (last + 1..=last + length * count).map(|revision| (revision, width(revision) as usize)).collect();
             prop_assert_eq!(received, expected);

@@ -89,7 +89,7 @@ impl Source {
             );
             return Err(failure::unusable_settings(cause).advise("use the endpoints of only one cluster"));
         }
-        let foremost = members.iter().map(|member| member.applied).max().unwrap_or_default();
+        let newest_applied = members.iter().map(|member| member.applied).max().unwrap_or_default();
         let mut unfit = silent;
         let mut fit = Vec::new();
         for member in members {
@@ -97,7 +97,7 @@ impl Source {
                 Some("is a learner")
             } else if !member.has_leader {
                 Some("has no leader")
-            } else if member.applied.saturating_add(LAG_MAX) < foremost {
+            } else if member.applied.saturating_add(LAG_MAX) < newest_applied {
                 Some("is far behind the others")
             } else {
                 None

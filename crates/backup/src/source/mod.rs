@@ -55,7 +55,7 @@ pub struct SourceConfig {
     /// Time limit of one connection attempt.
     pub dial_timeout: Option<Duration>,
     /// Directory for the temporary file of a full snapshot; empty: the system's temporary directory.
-    pub spool: PathBuf,
+    pub temp_dir: PathBuf,
 }
 
 /// A client of the source. Cheap to clone.
@@ -63,7 +63,7 @@ pub struct SourceConfig {
 pub struct Source {
     client: Arc<Client>,
     endpoints: String,
-    spool: PathBuf,
+    temp_dir: PathBuf,
 }
 
 impl std::fmt::Debug for Source {
@@ -111,8 +111,9 @@ impl Source {
         let endpoints = config.endpoints.join(",");
         let client =
             Client::new(client).await.map_err(|error| failure::of_call("log in to etcd", &endpoints, &error))?;
-        let spool = if config.spool.as_os_str().is_empty() { std::env::temp_dir() } else { config.spool.clone() };
-        Ok(Self { client: Arc::new(client), endpoints, spool })
+        let temp_dir =
+            if config.temp_dir.as_os_str().is_empty() { std::env::temp_dir() } else { config.temp_dir.clone() };
+        Ok(Self { client: Arc::new(client), endpoints, temp_dir })
     }
 
     /// The same source with its own connections, for use on another runtime: a connection is bound to the runtime that

@@ -69,7 +69,7 @@ impl Source {
     /// # Errors
     /// The stream failed or is damaged, or the temporary file failed. No files are left behind.
     pub async fn snapshot(&self, member: &Member, progress: &mut impl FnMut(u64, u64)) -> Result<DownloadedSnapshot> {
-        let mut scratch = Scratch::create(&self.spool)?;
+        let mut scratch = Scratch::create(&self.temp_dir)?;
         let client = self.at(member);
         let failed = |error: &CallError| self.failed("read a snapshot", error);
         let channel = client.channel(soon()).await.map_err(|error| failed(&error))?;
@@ -300,7 +300,7 @@ fn unsupported(endpoint: &str, fault: &eyrie_disk::Error) -> Error {
 fn failed(doing: &str, file: impl Display, cause: impl Display) -> Error {
     Error::new(ErrorKind::LocalFile, format!("{cause}. The archive was not changed"))
         .context(format!("cannot {doing} the temporary file {file}"))
-        .advise("free disk space there, or set another directory in `source.spool`")
+        .advise("free disk space there, or set another directory in `source.temp-dir`")
 }
 
 /// Removes temporary files of killed processes: these are no longer locked.

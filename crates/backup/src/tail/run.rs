@@ -229,7 +229,7 @@ impl Run<'_> {
             }
             if self.reconciled_at.elapsed() > RECONCILE_EVERY {
                 self.reconciled_at = Instant::now();
-                mirror.tracker().look_again();
+                mirror.tracker().recheck();
             }
         }
         if self.backup.config.tail.full_every().is_some_and(|every| self.full_at.elapsed() > every) {

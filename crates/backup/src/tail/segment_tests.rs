@@ -41,7 +41,7 @@ fn rehash(bytes: &mut [u8]) {
 
 proptest! {
     #[test]
-    fn a_segment_comes_back_as_it_was(segment in segment()) {
+    fn a_segment_round_trips(segment in segment()) {
         let bytes = segment.encode();
         prop_assert_eq!(Segment::decode(&Bytes::from(bytes)), Ok(segment));
     }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::limits::{SILENCE_AT_FIRST_MAX, SILENCE_LATER_MAX, SILENCE_TOLD_EVERY};
+use crate::limits::{SILENCE_AT_FIRST_MAX, SILENCE_LATER_MAX, SILENCE_LOG_INTERVAL};
 
 /// How long the source has not responded, and what was reported.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ impl UnresponsiveSource {
     pub(super) fn failed(&mut self, cause: String, now: Instant) -> bool {
         self.since.get_or_insert(now);
         let known =
-            cause == self.cause && self.reported_at.is_some_and(|reported_at| now < reported_at + SILENCE_TOLD_EVERY);
+            cause == self.cause && self.reported_at.is_some_and(|reported_at| now < reported_at + SILENCE_LOG_INTERVAL);
         self.cause = cause;
         if !known {
             self.reported_at = Some(now);
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_told_now_and_then_and_given_up_in_the_end() {
+    fn a_silent_source_is_logged_periodically_and_then_times_out() {
         let (mut source, begin) = (UnresponsiveSource::default(), Instant::now());
         let at = |seconds| begin + Duration::from_secs(seconds);
         assert!(!source.ended() && source.too_long(at(1_000_000)).is_none());
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn who_never_answered_is_given_up_sooner() {
+    fn a_source_that_never_responded_times_out_sooner() {
         let (mut source, begin) = (UnresponsiveSource::default(), Instant::now());
         assert!(source.failed("refused".into(), begin));
         assert_eq!(source.too_long(begin + SILENCE_AT_FIRST_MAX), Some("refused"));

@@ -44,7 +44,7 @@ pub enum CheckDepth {
 #[derive(Debug, Clone)]
 pub struct Options {
     /// How thoroughly to check.
-    pub thoroughness: CheckDepth,
+    pub check_depth: CheckDepth,
     /// The full snapshots of the chains to verify; empty: all chains.
     pub fulls: Vec<Seq>,
     /// The newest catalog record seen earlier.
@@ -53,7 +53,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        Self { thoroughness: CheckDepth::Structure, fulls: Vec::new(), pin: None }
+        Self { check_depth: CheckDepth::Structure, fulls: Vec::new(), pin: None }
     }
 }
 
@@ -101,8 +101,8 @@ pub async fn verify(bucket: &Bucket, options: &Options, reporter: &Reporter) -> 
             report.miscounted(index.len() as u64, counted);
         }
     }
-    report.tell_damage(&reading.catalog, damage);
-    report.tell_files(&reading.catalog, &plan, &seen.wrong);
+    report.add_damage(&reading.catalog, damage);
+    report.add_files(&reading.catalog, &plan, &seen.wrong);
     report.unseen = seen.unseen.iter().map(|(path, why)| format!("{path}: {why}")).collect();
     report.took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
     let unseen = |chain: &eyrie_archive::verify::Chain| chain.files.iter().any(|path| seen.unseen.contains_key(path));
@@ -126,7 +126,7 @@ struct Seen {
 }
 
 fn planned(catalog: &Catalog, index: &Index, options: &Options) -> VerifyPlan {
-    let depth = match options.thoroughness {
+    let depth = match options.check_depth {
         CheckDepth::Structure => eyrie_archive::verify::Coverage::Structure,
         CheckDepth::Data => eyrie_archive::verify::Coverage::Data,
         CheckDepth::Sample { percent, seed } => {

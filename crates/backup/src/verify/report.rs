@@ -8,7 +8,7 @@ use eyrie_archive::verify::{Check, Loss, Part, VerifyPlan, loss};
 use eyrie_archive::{ArchiveId, Catalog, Damage, Seq, StoredPath};
 use serde::Serialize;
 
-use crate::limits::FINDINGS_TOLD;
+use crate::limits::FINDINGS_LISTED_MAX;
 
 /// The report. Fields may be added; existing ones keep their meaning.
 #[derive(Debug, Clone, Serialize)]
@@ -113,7 +113,7 @@ impl Report {
         self.notes.push(format!("the object index has {read} objects, but the catalog counts {counted}"));
     }
 
-    pub(super) fn tell_damage(&mut self, catalog: &Catalog, damage: Vec<Damage>) {
+    pub(super) fn add_damage(&mut self, catalog: &Catalog, damage: Vec<Damage>) {
         let begins = catalog.checkpoint().map_or(Seq::FIRST, |link| link.seq);
         self.catalog = damage
             .into_iter()
@@ -137,14 +137,14 @@ impl Report {
             .collect();
     }
 
-    pub(super) fn tell_files(&mut self, catalog: &Catalog, plan: &VerifyPlan, wrong: &BTreeMap<StoredPath, String>) {
+    pub(super) fn add_files(&mut self, catalog: &Catalog, plan: &VerifyPlan, wrong: &BTreeMap<StoredPath, String>) {
         self.damaged_files = wrong.len() as u64;
         let found = |check: &&Check| wrong.contains_key(&check.stored.path);
         let mut found: Vec<&Check> = plan.checks.iter().filter(found).collect();
         found.sort_by_key(|check| matches!(check.is, Part::Object(_)));
         self.damaged = found
             .into_iter()
-            .take(FINDINGS_TOLD)
+            .take(FINDINGS_LISTED_MAX)
             .map(|check| Finding {
                 path: check.stored.path.clone(),
                 is: check.is.clone(),

@@ -227,7 +227,7 @@ pub(crate) async fn backup(etcd: &Etcd, milvus: Option<&Bucket>, archive: &Bucke
         source: Source::connect(&config.source().unwrap()).await.unwrap(),
         archive: archive.clone(),
         milvus,
-        seal_to: Recipients::nobody(),
+        seal_to: Recipients::none(),
         config,
         reporter: Reporter::none(),
     }

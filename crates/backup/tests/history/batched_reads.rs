@@ -291,9 +291,9 @@ async fn marked(etcd: &mut Etcd, ledger: &Ledger) -> ResumePoint {
     now
 }
 
-fn batches(every_ms: u64, lane_revisions: i64) -> BatchSettings {
+fn batches(every_ms: u64, revisions_per_watch: i64) -> BatchSettings {
     let (every, rest) = (Duration::from_millis(every_ms), Duration::from_millis(300));
-    BatchSettings { busy_rate: 250, busy_windows: 1, every, lane_revisions, rest }
+    BatchSettings { busy_rate: 250, busy_windows: 1, every, revisions_per_watch, rest }
 }
 
 /// Proxies connections to `endpoint`, and resets all of them periodically.
@@ -325,7 +325,7 @@ async fn relay(endpoint: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_reads_how_hears_the_same() {
+async fn whoever_reads_how_receives_the_same() {
     let mut etcd = Etcd::start().await;
     let anchor = now(&mut etcd).await;
     let broken = relay(&etcd.endpoint).await;

@@ -59,7 +59,7 @@ fn data(contents: &BTreeMap<String, Bytes>) -> BTreeSet<String> {
 
 /// Checks that the archive is complete and has no leftover files; returns its content.
 async fn settled(bucket: &Bucket) -> (BTreeSet<String>, Catalog) {
-    let options = Options { thoroughness: CheckDepth::Data, ..Options::default() };
+    let options = Options { check_depth: CheckDepth::Data, ..Options::default() };
     let report = verify(bucket, &options, &Reporter::none()).await.unwrap();
     assert!(report.is_well(), "{report:#?}");
     let catalog = catalog::read(bucket, None).await.unwrap().whole().unwrap();
@@ -73,7 +73,7 @@ async fn settled(bucket: &Bucket) -> (BTreeSet<String>, Catalog) {
 }
 
 #[tokio::test]
-async fn what_a_dry_run_tells_is_what_goes() {
+async fn a_dry_run_lists_exactly_what_is_deleted() {
     let sample = archive().await;
     let before = contents(&sample.bucket).await;
     let planned = prepare(&sample.bucket, &sample.catalog, &policy()).await.unwrap();
@@ -84,9 +84,9 @@ async fn what_a_dry_run_tells_is_what_goes() {
     assert_eq!(outcome.prepared.plan.items.len(), planned.plan.items.len());
     let (after, catalog) = settled(&sample.bucket).await;
     let gone = data(&before).difference(&after).count() as u64;
-    let items = planned.plan.items.iter().filter(|item| item.fate.goes());
+    let items = planned.plan.items.iter().filter(|item| item.decision.goes());
     let files = items
-        .filter(|item| !matches!(item.thing, eyrie_archive::retention::RetainedItem::Records { .. }))
+        .filter(|item| !matches!(item.subject, eyrie_archive::retention::RetainedItem::Records { .. }))
         .count() as u64;
     assert_eq!(gone, files + planned.objects.count + 2);
     // retained revisions still have their objects
@@ -119,7 +119,7 @@ async fn killed_at_any_call_the_next_run_does_the_rest() {
                 "dead at call {call}, and nobody noticed"
             );
             // everything that is still referenced is intact, whatever was deleted
-            let options = Options { thoroughness: CheckDepth::Data, ..Options::default() };
+            let options = Options { check_depth: CheckDepth::Data, ..Options::default() };
             let report = verify(&bucket, &options, &Reporter::none()).await.unwrap();
             assert!(report.is_well(), "{death:?} at call {call}: {report:#?}");
             run(&bucket).await.unwrap();
@@ -151,7 +151,7 @@ async fn whatever_a_store_answers_nothing_else_is_deleted() {
 }
 
 #[tokio::test]
-async fn locked_files_are_told_and_tried_again() {
+async fn locked_files_are_reported_and_tried_again() {
     let sample = archive().await;
     let (bucket, faults) = FaultInjector::over(&sample.bucket);
     faults.on(Action::Delete, Fault::Locked);
@@ -189,7 +189,7 @@ async fn index_line(bucket: &Bucket, catalog: &Catalog) -> RecordBody {
     let source = SourcePath::new("files/day-00").unwrap();
     let text = "the object files/day-00";
     let name = |wrap| names::object(&source.clone(), wrap);
-    let nobody = eyrie_object_storage::crypto::Recipients::nobody();
+    let nobody = eyrie_object_storage::crypto::Recipients::none();
     let packed = eyrie_backup::upload::bytes(bucket, &nobody, name, text.into()).await.unwrap();
     let line = catalog.current();
     let uses = vec![ReferencedRange { timeline: line.id, from: line.newest_revision().unwrap(), to: None }];

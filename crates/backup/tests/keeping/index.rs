@@ -27,7 +27,7 @@ async fn archive(sample: &mut Sample) {
 }
 
 async fn look(bucket: &Bucket) -> Report {
-    let options = Options { thoroughness: CheckDepth::Data, ..Options::default() };
+    let options = Options { check_depth: CheckDepth::Data, ..Options::default() };
     verify(bucket, &options, &Reporter::none()).await.unwrap()
 }
 
@@ -221,7 +221,7 @@ async fn an_answer_that_is_cut_off_is_no_damage() {
 }
 
 #[tokio::test]
-async fn damaged_objects_are_copied_anew_and_those_that_are_nowhere_are_named() {
+async fn damaged_objects_are_copied_again_and_those_that_are_nowhere_are_named() {
     let mut sample = Sample::open(50).await;
     archive(&mut sample).await;
     let milvus = super::sample::hasty();
@@ -234,7 +234,7 @@ async fn damaged_objects_are_copied_anew_and_those_that_are_nowhere_are_named() 
     let damaged = look(&sample.bucket).await.damaged_objects();
     assert_eq!(damaged.len(), 3);
     let mut writer = Writer::join(&sample.bucket, &OpenOptions::default()).await.unwrap();
-    let repaired = repair::objects(&mut writer, &milvus, 2, &Recipients::nobody(), &damaged).await.unwrap();
+    let repaired = repair::objects(&mut writer, &milvus, 2, &Recipients::none(), &damaged).await.unwrap();
     assert_eq!((repaired.copied, &repaired.gone[..], &repaired.failed[..]), (2, &["files/f".to_owned()][..], &[][..]));
     let left = look(&sample.bucket).await;
     assert_eq!(left.damaged_objects(), ["files/f"]);

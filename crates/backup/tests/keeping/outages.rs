@@ -187,7 +187,7 @@ async fn history_that_was_compacted_while_the_source_was_away_is_a_gap_with_a_fu
 
 /// An unmounted disk leaves an empty directory that accepts writes.
 #[tokio::test]
-async fn an_archive_whose_disk_was_away_goes_on_where_it_was() {
+async fn an_archive_whose_disk_was_away_continues_where_it_was() {
     let (mut etcd, dir) = (Etcd::start().await, tempfile::tempdir().unwrap());
     let tail = Tail::start(dir.path(), source(&etcd.endpoint)).await;
     let first = etcd.put("a", "before").await;

@@ -140,7 +140,7 @@ impl World {
                     1 => self.full(&mut running).await,
                     3 => self.milvus.upgrade(),
                     2 => self.milvus.compacted = self.milvus.revision - self.chance.below(20) as i64,
-                    _ => running.mirror.tracker().look_again(),
+                    _ => running.mirror.tracker().recheck(),
                 },
                 _ => self.check().await,
             }
@@ -246,7 +246,7 @@ impl World {
             let objects: Vec<String> = hole.found.objects.iter().map(|path| path.as_str().to_owned()).collect();
             ledger.known_hole(*seq, &objects);
         }
-        let mirror = Mirror::new(ledger, self.milvus.bucket.clone(), self.lying.clone(), Recipients::nobody(), 4);
+        let mirror = Mirror::new(ledger, self.milvus.bucket.clone(), self.lying.clone(), Recipients::none(), 4);
         Some(Running { writer, mirror, followed: base.0, heard: Vec::new(), previous })
     }
 
@@ -294,7 +294,7 @@ impl World {
             let (after, nonce) = (writer.catalog().head().seq, format!("e{}", writer.catalog().head().seq));
             let name = |wrap| names::index(after, &nonce, wrap);
             let list =
-                upload::bytes(&self.lying, &Recipients::nobody(), name, objects.list().into()).await.unwrap().stored;
+                upload::bytes(&self.lying, &Recipients::none(), name, objects.list().into()).await.unwrap().stored;
             let ((bytes, stored_bytes), count) = (objects.bytes(), objects.removed.len() as u64);
             expired.objects = Some(ObjectsRemoved { list, objects: count, bytes, stored_bytes });
             self.seen.expired += count;
@@ -338,7 +338,7 @@ impl World {
         let line = running.writer.catalog().current().id;
         let nonce = format!("n{}", running.writer.catalog().head().seq);
         let name = |wrap| names::tail(line, first, last, &nonce, wrap);
-        let packed = upload::bytes(&self.lying, &Recipients::nobody(), name, bytes.into()).await.unwrap();
+        let packed = upload::bytes(&self.lying, &Recipients::none(), name, bytes.into()).await.unwrap();
         running.previous = packed.plain.sha256.0;
         let segment = eyrie_archive::record::Segment {
             first,
@@ -409,6 +409,6 @@ impl World {
 
 async fn take_full(writer: &mut Writer, bucket: &Bucket, revision: Revision) {
     let (line, nonce) = (writer.catalog().current().id, format!("n{}", writer.catalog().head().seq));
-    let taken = stored_full(bucket, &Recipients::nobody(), line, revision, &nonce, now()).await;
+    let taken = stored_full(bucket, &Recipients::none(), line, revision, &nonce, now()).await;
     writer.append(RecordBody::FullTaken(taken)).await.unwrap();
 }

@@ -95,7 +95,7 @@ impl Sample {
         let opened = Opened { source, sealed_to: Vec::new() };
         let draft = Catalog::open(ArchiveId::new("sample").unwrap(), writer.clone(), now, opened).unwrap();
         bucket.create(draft.name().as_str(), draft.bytes().to_vec()).await.unwrap();
-        Self { bucket, catalog: Catalog::begin(draft).unwrap(), now, seal_to: Recipients::nobody(), writer }
+        Self { bucket, catalog: Catalog::begin(draft).unwrap(), now, seal_to: Recipients::none(), writer }
     }
 
     pub(crate) fn head(&self) -> Link {
@@ -126,7 +126,7 @@ impl Sample {
     async fn store_piece(&self, lines: Vec<u8>) -> Stored {
         let (after, nonce) = (self.head().seq, self.nonce());
         let name = |wrap| names::index(after, &nonce, wrap);
-        upload::bytes(&self.bucket, &Recipients::nobody(), name, lines.into()).await.unwrap().stored
+        upload::bytes(&self.bucket, &Recipients::none(), name, lines.into()).await.unwrap().stored
     }
 
     pub(crate) async fn full(&mut self, revision: i64) -> Seq {

@@ -31,12 +31,12 @@ async fn archive() -> Sample {
     sample
 }
 
-async fn look(bucket: &Bucket, thoroughness: CheckDepth) -> Option<Report> {
-    look_pinned(bucket, thoroughness, None).await
+async fn look(bucket: &Bucket, check_depth: CheckDepth) -> Option<Report> {
+    look_pinned(bucket, check_depth, None).await
 }
 
-async fn look_pinned(bucket: &Bucket, thoroughness: CheckDepth, pin: Option<Link>) -> Option<Report> {
-    verify(bucket, &Options { thoroughness, pin, ..Options::default() }, &Reporter::none()).await.ok()
+async fn look_pinned(bucket: &Bucket, check_depth: CheckDepth, pin: Option<Link>) -> Option<Report> {
+    verify(bucket, &Options { check_depth, pin, ..Options::default() }, &Reporter::none()).await.ok()
 }
 
 /// Whether the report mentions this file. An archive that can't be read at all counts as detected.
@@ -55,8 +55,8 @@ fn names(report: Option<&Report>, file: &str) -> bool {
 #[tokio::test]
 async fn a_whole_archive_is_well_and_recorded_as_that() {
     let sample = archive().await;
-    for thoroughness in [CheckDepth::Structure, CheckDepth::Sample { percent: 40.0, seed: 1 }, CheckDepth::Data] {
-        let report = look(&sample.bucket, thoroughness).await.unwrap();
+    for check_depth in [CheckDepth::Structure, CheckDepth::Sample { percent: 40.0, seed: 1 }, CheckDepth::Data] {
+        let report = look(&sample.bucket, check_depth).await.unwrap();
         assert!(report.is_well() && report.verdicts.iter().all(|one| one.ok), "{report:#?}");
         assert_eq!((report.chains, report.objects), (2, 3));
         let mut writer = Writer::join(&sample.bucket, &OpenOptions::default()).await.unwrap();
@@ -127,7 +127,7 @@ async fn what_is_removed_cut_grown_or_exchanged_is_named() {
 }
 
 #[tokio::test]
-async fn two_files_in_each_others_place_are_told_as_that() {
+async fn two_files_in_each_others_place_are_reported_as_that() {
     let mut sample = Sample::open(50).await;
     sample.full(10).await;
     sample.objects(&[("files/a", 10, None), ("files/b", 10, None)]).await;
@@ -154,7 +154,7 @@ async fn an_older_state_of_the_bucket_is_noticed_by_the_pin() {
 }
 
 #[tokio::test]
-async fn what_damage_means_is_said_and_listed() {
+async fn what_damage_means_is_reported_and_listed() {
     let sample = archive().await;
     let line = sample.catalog.current();
     let first_tail = line.tail[&Revision(11)].segment.stored.path.clone();

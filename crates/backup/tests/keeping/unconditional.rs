@@ -53,7 +53,7 @@ async fn the_first_of_two_writers_stops_there_and_says_who_took_over() {
 
 /// Several writers compete for the same record: each record has one writer, and the others have stopped.
 #[tokio::test]
-async fn of_many_that_take_over_at_once_one_goes_on() {
+async fn of_many_that_take_over_at_once_one_continues() {
     let etcd = Etcd::start().await;
     let archive = plain();
     take(&backup(&etcd, None, &archive).await).await.unwrap();

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use eyrie_archive::{Archived, Catalog};
 use eyrie_backup::restore::{
-    Changes, InstanceSelection, MetadataTo, ObjectMode, ObjectRoot, ObjectsTo, Plan, Request, prepare,
+    Changes, InstanceSelection, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Plan, Request, prepare,
 };
 use eyrie_backup::snapshot::{BackupJob, MilvusBucket};
 use eyrie_backup::{ErrorKind, catalog};
@@ -52,7 +52,7 @@ fn known(catalog: &Catalog) -> Vec<(String, Archived)> {
 
 fn to_snapshot(dir: &Path, name: &str, objects: ObjectMode, which: Option<InstanceSelection>) -> Request {
     Request {
-        metadata: Some(MetadataTo::Snapshot(dir.join(name))),
+        metadata: Some(MetadataTarget::Snapshot(dir.join(name))),
         objects,
         changes: which.map(|which| Changes { which, ..Changes::default() }),
         ..metadata_only(dir, "unused")
@@ -60,12 +60,12 @@ fn to_snapshot(dir: &Path, name: &str, objects: ObjectMode, which: Option<Instan
 }
 
 fn into_new_bucket() -> ObjectMode {
-    ObjectMode::Restore(ObjectsTo { bucket: Bucket::memory(), at: None, from: None, into_existing: false })
+    ObjectMode::Restore(ObjectsTarget { bucket: Bucket::memory(), at: None, from: None, into_existing: false })
 }
 
 /// Restores; returns the first path components of the restored keys, and the plan.
 async fn restored(archive: &Bucket, dir: &Path, request: Request) -> (BTreeSet<String>, Plan) {
-    let Some(MetadataTo::Snapshot(file)) = request.metadata.clone() else { panic!("a snapshot") };
+    let Some(MetadataTarget::Snapshot(file)) = request.metadata.clone() else { panic!("a snapshot") };
     assert!(file.starts_with(dir));
     let prepared = prepare(archive, &Identities::default(), request, &Reporter::none()).await.unwrap();
     let plan = prepared.plan().clone();
@@ -160,7 +160,7 @@ async fn objects_of_another_milvus_in_the_bucket_are_neither_archived_nor_in_the
         target.put(key, bucket.read(key).await.unwrap()).await.unwrap();
     }
     let top = Some(ObjectRoot::bucket(""));
-    let to = ObjectsTo { bucket: target.clone(), at: top.clone(), from: top, into_existing: false };
+    let to = ObjectsTarget { bucket: target.clone(), at: top.clone(), from: top, into_existing: false };
     let (_, plan) = restored(
         &archive,
         dir.path(),
@@ -200,7 +200,7 @@ async fn settings_that_find_no_object_are_named_and_nothing_is_archived() {
 }
 
 #[tokio::test]
-async fn two_milvus_with_one_root_path_are_told_apart_in_the_advice() {
+async fn two_milvus_with_one_root_path_are_distinguished_in_the_advice() {
     let mut etcd = Etcd::start().await;
     let (bucket, archive) = (Bucket::memory(), Bucket::memory());
     install(&mut etcd, "/milvus", &bucket, "production/").await;
@@ -240,7 +240,7 @@ async fn a_new_milvus_is_not_misplaced_and_wrong_settings_show_with_its_first_ob
 }
 
 #[tokio::test]
-async fn an_archive_does_not_go_on_with_another_place_or_another_milvus_unnoticed() {
+async fn an_archive_does_not_continue_with_another_place_or_another_milvus_unnoticed() {
     let mut etcd = Etcd::start().await;
     let (bucket, archive) = (Bucket::memory(), Bucket::memory());
     install(&mut etcd, "a", &bucket, "files/").await;
@@ -266,14 +266,14 @@ async fn a_restore_finds_the_objects_whatever_root_path_the_settings_name() {
     let done = take(&backup(&etcd, &bucket, &archive, None, "production").await).await.unwrap();
     let wrong = Some(ObjectRoot::bucket("files"));
     let target = Bucket::memory();
-    let to = ObjectsTo { bucket: target.clone(), at: None, from: wrong.clone(), into_existing: false };
+    let to = ObjectsTarget { bucket: target.clone(), at: None, from: wrong.clone(), into_existing: false };
     let request = to_snapshot(dir.path(), "whole", ObjectMode::Restore(to), Some(InstanceSelection::Archived));
     restored(&archive, dir.path(), request).await;
     let copied = contents(&target).await;
     assert_eq!(copied.len() as u64, done.objects);
     assert!(copied.keys().all(|key| key.starts_with("production/")), "{copied:?}");
     // a check of the bucket reports the wrong setting instead of missing objects
-    let to = ObjectsTo { bucket, at: wrong.clone(), from: wrong, into_existing: false };
+    let to = ObjectsTarget { bucket, at: wrong.clone(), from: wrong, into_existing: false };
     let request = to_snapshot(dir.path(), "checked", ObjectMode::Check(to), Some(InstanceSelection::Archived));
     let said = prepare(&archive, &Identities::default(), request, &Reporter::none()).await.unwrap_err().to_string();
     assert!(said.contains("they lie below `production`") && said.contains("milvus.root-path"), "{said}");

@@ -6,7 +6,8 @@ use std::path::Path;
 use eyrie_archive::restore::Step;
 use eyrie_archive::{RecordBody, Sha256, codec};
 use eyrie_backup::restore::{
-    Changes, ClusterTo, MemberTo, MetadataTo, ObjectMode, ObjectRoot, ObjectsTo, Plan, Request, RestoreReport, prepare,
+    Changes, ClusterTarget, MemberTarget, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Plan, Request,
+    RestoreReport, prepare,
 };
 use eyrie_backup::snapshot::BackupJob;
 use eyrie_object_storage::bucket::Bucket;
@@ -34,24 +35,29 @@ pub(crate) async fn milvus_archive(seal_to: Recipients) -> (Etcd, Bucket, Segmen
     (etcd, archive, segment)
 }
 
-pub(crate) fn cluster(dir: &Path, folder: &str, names: &[&str]) -> MetadataTo {
-    let founder = |(name, id): (&&str, u64)| Member {
+pub(crate) fn cluster(dir: &Path, folder: &str, names: &[&str]) -> MetadataTarget {
+    let initial_member = |(name, id): (&&str, u64)| Member {
         id: MemberId(id),
         name: (*name).to_owned(),
         peer_urls: vec![format!("http://localhost:{}", 2000 + id)],
         client_urls: Vec::new(),
         learner: false,
     };
-    let founders: Vec<Member> = names.iter().zip(1..).map(founder).collect();
+    let initial_members: Vec<Member> = names.iter().zip(1..).map(initial_member).collect();
     let several = (names.len() > 1).then(|| dir.join(folder));
     let place = |name: &str| several.as_ref().map_or_else(|| dir.join(folder), |folder| folder.join(name));
-    let write = founders.iter().map(|founder| MemberTo {
-        name: founder.name.clone(),
-        member: founder.id,
-        data_dir: place(&founder.name),
+    let write = initial_members.iter().map(|initial_member| MemberTarget {
+        name: initial_member.name.clone(),
+        member: initial_member.id,
+        data_dir: place(&initial_member.name),
         wal_dir: None,
     });
-    MetadataTo::Members(ClusterTo { cluster: ClusterId(77), write: write.collect(), founders, folder: several })
+    MetadataTarget::Members(ClusterTarget {
+        cluster: ClusterId(77),
+        write: write.collect(),
+        initial_members,
+        folder: several,
+    })
 }
 
 pub(crate) fn metadata_only(dir: &Path, name: &str) -> Request {
@@ -60,7 +66,7 @@ pub(crate) fn metadata_only(dir: &Path, name: &str) -> Request {
 
 pub(crate) fn whole(dir: &Path, name: &str, bucket: &Bucket) -> Request {
     let home = Some(ObjectRoot::folder(HOME));
-    let to = ObjectsTo { bucket: bucket.clone(), at: home.clone(), from: home, into_existing: false };
+    let to = ObjectsTarget { bucket: bucket.clone(), at: home.clone(), from: home, into_existing: false };
     let changes = Some(Changes::default());
     Request { objects: ObjectMode::Restore(to), changes, bump_revision: 1000, ..metadata_only(dir, name) }
 }
@@ -97,7 +103,7 @@ pub(crate) fn files_of(plan: &Plan) -> Vec<String> {
 /// The marker of an unfinished restore, created by one that can't complete.
 pub(crate) async fn note_of(archive: &Bucket, request: Request) -> Vec<u8> {
     let dir = tempfile::tempdir().unwrap();
-    let MetadataTo::Members(mut to) = request.metadata.clone().unwrap() else { panic!("members") };
+    let MetadataTarget::Members(mut to) = request.metadata.clone().unwrap() else { panic!("members") };
     to.folder = Some(dir.path().join("x"));
     to.write.iter_mut().for_each(|one| one.data_dir = dir.path().join("x").join(&one.name));
     // the WAL directory of the last member exists already
@@ -108,7 +114,7 @@ pub(crate) async fn note_of(archive: &Bucket, request: Request) -> Vec<u8> {
     let prepared = prepare(
         archive,
         &Identities::default(),
-        Request { metadata: Some(MetadataTo::Members(to)), ..request },
+        Request { metadata: Some(MetadataTarget::Members(to)), ..request },
         &Reporter::none(),
     )
     .await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use eyrie_backup::Result;
 use eyrie_backup::config::Config;
 use eyrie_backup::drill::{self, DrillReport, DrillRequest, MilvusCommand};
-use eyrie_backup::restore::{ObjectRoot, ObjectsTo};
+use eyrie_backup::restore::{ObjectRoot, ObjectsTarget};
 use eyrie_backup::snapshot::MilvusBucket;
 use eyrie_object_storage::bucket::{Bucket, BucketUrl, SecretSource};
 use eyrie_object_storage::crypto::Identities;
@@ -105,7 +105,7 @@ impl Drill {
         let identities = self.moment.identities()?;
         let program = std::env::current_exe()
             .map_err(|error| invalid(format!("cannot determine the path of this program: {error}")))?;
-        let scratch = self.scratch.clone().or(config.source.spool.clone()).unwrap_or_else(std::env::temp_dir);
+        let scratch = self.scratch.clone().unwrap_or_else(|| config.temp_dir());
         let password = || SecretSource::Env("MILVUS_PASSWORD".into()).resolve();
         let login = self.milvus_user.clone().map(|user| password().map(|password| (user, password))).transpose()?;
         let request = DrillRequest {
@@ -122,7 +122,7 @@ impl Drill {
         Ok((bucket, identities, request))
     }
 
-    fn objects_to(&self, config: &Config) -> Result<Option<ObjectsTo>> {
+    fn objects_to(&self, config: &Config) -> Result<Option<ObjectsTarget>> {
         let Some(address) = &self.objects_to else { return Ok(None) };
         let bucket = other_bucket(address, self.objects_to_config.as_deref())?;
         let source = config.milvus.as_ref().map(MilvusBucket::open).transpose()?;
@@ -131,7 +131,7 @@ impl Drill {
             _ => None,
         };
         let bucket = Bucket::open(&bucket)?;
-        Ok(Some(ObjectsTo { bucket, at, from: source.map(|source| source.objects_at), into_existing: false }))
+        Ok(Some(ObjectsTarget { bucket, at, from: source.map(|source| source.objects_at), into_existing: false }))
     }
 
     fn print_result(&self, report: &DrillReport, not_recorded: Option<String>) {

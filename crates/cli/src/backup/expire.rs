@@ -75,7 +75,7 @@ impl Expire {
                 out(&format!("{value}\n"));
             }
             Output::Text => {
-                out(&format!("{}Nothing was changed. This is a preview.\n", self.words(prepared)));
+                out(&format!("{}Nothing was changed. This is a preview.\n", self.text(prepared)));
             }
         }
         DONE
@@ -89,7 +89,7 @@ impl Expire {
                 out(&format!("{value}\n"));
             }
             Output::Text => {
-                let mut page = self.words(&outcome.prepared);
+                let mut page = self.text(&outcome.prepared);
                 page += &format!("{} files deleted.\n", outcome.deleted);
                 for left in &outcome.left {
                     page += &format!("  not deleted, will retry in the next run: {}: {}\n", left.stored.path, left.why);
@@ -103,13 +103,13 @@ impl Expire {
         if outcome.unfinished.is_some() { FAILED } else { DONE }
     }
 
-    fn words(&self, prepared: &Prepared) -> String {
+    fn text(&self, prepared: &Prepared) -> String {
         let plan = &prepared.plan;
         let mut page = format!("Policy: {}\n", plan.policy);
-        for item in plan.items.iter().filter(|item| self.all || item.fate.goes()) {
+        for item in plan.items.iter().filter(|item| self.all || item.decision.goes()) {
             page += &format!("  {}\n", line(item));
         }
-        let goes = plan.items.iter().filter(|item| item.fate.goes()).count();
+        let goes = plan.items.iter().filter(|item| item.decision.goes()).count();
         page += &format!("delete {goes} of {} items, {}", plan.items.len(), byte_size(plan.bytes()));
         let objects = &prepared.objects;
         page +=
@@ -129,7 +129,7 @@ impl Expire {
 }
 
 fn line(item: &PlannedItem) -> String {
-    let thing = match &item.thing {
+    let subject = match &item.subject {
         RetainedItem::Full { revision, taken_at_ms, timeline, .. } => {
             format!("full snapshot at revision {revision} of timeline {timeline}, taken {taken_at_ms}")
         }
@@ -139,8 +139,8 @@ fn line(item: &PlannedItem) -> String {
         RetainedItem::Superseded { by, files } => format!("{files} files replaced by record {by}"),
         RetainedItem::Records { before } => format!("records before {before}"),
     };
-    match &item.fate {
-        Decision::Kept(why) => format!("keep    {thing}: {why}"),
-        Decision::Removed(why) => format!("delete  {thing} ({}): {why}", byte_size(item.bytes)),
+    match &item.decision {
+        Decision::Kept(why) => format!("keep    {subject}: {why}"),
+        Decision::Removed(why) => format!("delete  {subject} ({}): {why}", byte_size(item.bytes)),
     }
 }

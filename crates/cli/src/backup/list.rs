@@ -18,7 +18,7 @@ use eyrie_text::byte_size;
 use serde_json::json;
 
 use super::settings::Settings;
-use super::show::archived_words;
+use super::show::archived_text;
 use super::{DONE, FAILED, Output, failed, refused};
 use crate::milvus_backup::list;
 use crate::output::out;
@@ -92,7 +92,7 @@ async fn logical(section: &LogicalSection) -> eyrie_milvus_backup::Result<(Strin
 /// The Milvus installations of each timeline. Catalogs of the first release do not have all of them; the rest is read
 /// from the newest snapshot, if it is small and not encrypted.
 async fn installed(bucket: &Bucket, catalog: &Catalog, config: &Config) -> BTreeMap<TimelineId, Installations> {
-    let spool = config.source.spool.clone().unwrap_or_else(std::env::temp_dir);
+    let temp_dir = config.temp_dir();
     let mut all = BTreeMap::new();
     for line in catalog.timelines() {
         let mut known = line.installations();
@@ -102,7 +102,7 @@ async fn installed(bucket: &Bucket, catalog: &Catalog, config: &Config) -> BTree
             let small =
                 |target: &RecoveryPoint| target.full.taken.stored.len <= READ_LEN_MAX && catalog.sealed_to().is_empty();
             let keys = match target.ok().filter(small) {
-                Some(target) => archive_reader::keys_at(bucket, &target, &Identities::default(), &spool).await.ok(),
+                Some(target) => archive_reader::keys_at(bucket, &target, &Identities::default(), &temp_dir).await.ok(),
                 None => None,
             };
             if let Some(keys) = keys {
@@ -159,7 +159,7 @@ fn text(bucket: &Bucket, reading: &Reading, installed: &BTreeMap<TimelineId, Ins
         page += &format!("\nTimeline {}{}\n", spans.timeline, origin(catalog, &spans));
         if let (Some(line), Some(installed)) = (catalog.timeline(spans.timeline), installed.get(&spans.timeline)) {
             for one in &installed.known {
-                page += &format!("  Milvus `{}`: {}\n", one.root, archived_words(line, one));
+                page += &format!("  Milvus `{}`: {}\n", one.root, archived_text(line, one));
             }
             if !installed.complete && !line.fulls.is_empty() {
                 page += "  to see whether the keys contain another Milvus, run: eyrie backup show\n";

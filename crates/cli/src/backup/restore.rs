@@ -7,8 +7,8 @@ use eyrie_backup::catalog;
 use eyrie_backup::config::Config;
 use eyrie_backup::limits::BUMP_REVISION;
 use eyrie_backup::restore::{
-    Changes, ClusterTo, InstanceSelection, MemberTo, MetadataTo, ObjectMode, ObjectRoot, ObjectsTo, Release, Request,
-    prepare,
+    Changes, ClusterTarget, InstanceSelection, MemberTarget, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget,
+    Release, Request, prepare,
 };
 use eyrie_backup::snapshot::MilvusBucket;
 use eyrie_backup::{Error, Result};
@@ -189,8 +189,8 @@ impl Restore {
         let flags = &self.metadata;
         let metadata = match (self.objects.objects_only, &flags.data_dir, &flags.to[..]) {
             (true, ..) => None,
-            (false, Some(dir), _) => Some(MetadataTo::Members(flags.cluster(dir, token)?)),
-            (false, None, [form, file]) if form == "etcd-snapshot" => Some(MetadataTo::Snapshot(file.into())),
+            (false, Some(dir), _) => Some(MetadataTarget::Members(flags.cluster(dir, token)?)),
+            (false, None, [form, file]) if form == "etcd-snapshot" => Some(MetadataTarget::Snapshot(file.into())),
             (false, None, [form, _]) => {
                 return Err(invalid(format!("unknown format --to {form}")).advise("use --to etcd-snapshot FILE"));
             }
@@ -199,7 +199,7 @@ impl Restore {
                     .advise("add --data-dir NEW, --to etcd-snapshot FILE or --objects-only"));
             }
         };
-        let plain = matches!(metadata, Some(MetadataTo::Snapshot(_)));
+        let plain = matches!(metadata, Some(MetadataTarget::Snapshot(_)));
         let which = match self.settings.milvus_root() {
             Some(root) => InstanceSelection::One(root.to_owned()),
             None if flags.all_milvus => InstanceSelection::All,
@@ -222,7 +222,7 @@ impl Restore {
             changes,
             bump_revision: flags.bump_revision.unwrap_or(if plain { 0 } else { BUMP_REVISION }),
             partial: self.objects.partial,
-            scratch: self.scratch.clone().or(config.source.spool.clone()).unwrap_or_else(std::env::temp_dir),
+            scratch: self.scratch.clone().unwrap_or_else(|| config.temp_dir()),
             pin: None,
             disable_auth: false,
         })
@@ -247,9 +247,9 @@ async fn new_token(archive: &Bucket) -> Result<String> {
 
 impl MetadataFlags {
     /// The members whose data directories are written.
-    fn cluster(&self, dir: &Path, token: &str) -> Result<ClusterTo> {
+    fn cluster(&self, dir: &Path, token: &str) -> Result<ClusterTarget> {
         let only = self.name.as_deref().unwrap_or("default");
-        let list = self.initial_cluster.clone().unwrap_or_else(|| format!("{only}={}", ClusterTo::PEER_URL));
+        let list = self.initial_cluster.clone().unwrap_or_else(|| format!("{only}={}", ClusterTarget::PEER_URL));
         let listed = parse_cluster(&list).map_err(invalid)?;
         let all = self.name.is_none() && listed.len() > 1;
         if all && self.wal_dir.is_some() {
@@ -260,7 +260,7 @@ impl MetadataFlags {
             (None, _) => listed.keys().cloned().collect(),
         };
         let mut write = Vec::new();
-        let mut founded = None;
+        let mut cluster_ids = None;
         for name in names {
             if all && (name.contains('/') || name.starts_with('.') || name.is_empty()) {
                 let cause = format!("{name:?} cannot be used as the name of the member's directory");
@@ -271,12 +271,12 @@ impl MetadataFlags {
             let bootstrap = Bootstrap::new(&name, &list, &urls, token).map_err(invalid)?;
             let data_dir = if all { dir.join(&name) } else { dir.to_owned() };
             let wal_dir = self.wal_dir.clone();
-            write.push(MemberTo { name, member: bootstrap.me, data_dir, wal_dir });
-            founded = Some(bootstrap);
+            write.push(MemberTarget { name, member: bootstrap.me, data_dir, wal_dir });
+            cluster_ids = Some(bootstrap);
         }
-        let founded = founded.ok_or_else(|| invalid("--initial-cluster has no members"))?;
+        let cluster_ids = cluster_ids.ok_or_else(|| invalid("--initial-cluster has no members"))?;
         let folder = all.then(|| dir.to_owned());
-        Ok(ClusterTo { cluster: founded.cluster, founders: founded.members, write, folder })
+        Ok(ClusterTarget { cluster: cluster_ids.cluster, initial_members: cluster_ids.members, write, folder })
     }
 }
 
@@ -305,13 +305,13 @@ impl ObjectFlags {
         Ok(if self.metadata_only { ObjectMode::Check(to) } else { ObjectMode::Restore(to) })
     }
 
-    fn target(&self, config: &Config) -> Result<(ObjectsTo, BucketUrl)> {
+    fn target(&self, config: &Config) -> Result<(ObjectsTarget, BucketUrl)> {
         let source = config.milvus.as_ref().map(MilvusBucket::open).transpose()?;
         let from = source.as_ref().map(|source| source.objects_at.clone());
         let into_existing = self.into_existing;
         let Some(address) = &self.to_bucket else {
             let (Some(source), Some(section)) = (source, &config.milvus) else { return Err(no_target_bucket()) };
-            let to = ObjectsTo { bucket: source.bucket, at: Some(source.objects_at), from, into_existing };
+            let to = ObjectsTarget { bucket: source.bucket, at: Some(source.objects_at), from, into_existing };
             return Ok((to, section.bucket.url.clone()));
         };
         let bucket = target_bucket(address, self.to_bucket_config.as_deref(), config)?;
@@ -322,6 +322,6 @@ impl ObjectFlags {
         };
         let url = bucket.url.clone();
         let bucket = Bucket::open(&bucket)?;
-        Ok((ObjectsTo { bucket, at, from, into_existing }, url))
+        Ok((ObjectsTarget { bucket, at, from, into_existing }, url))
     }
 }

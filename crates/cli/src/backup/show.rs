@@ -45,8 +45,8 @@ impl Show {
             Ok(point) => point,
             Err(error) => return failed(&Error::from(error)),
         };
-        let spool = config.source.spool.clone().unwrap_or_else(std::env::temp_dir);
-        let space = match archive_reader::keys_at(&bucket, &point, &identities, &spool).await {
+        let temp_dir = config.temp_dir();
+        let space = match archive_reader::keys_at(&bucket, &point, &identities, &temp_dir).await {
             Ok(space) => space,
             Err(error) => return failed(&error),
         };
@@ -82,7 +82,7 @@ impl Show {
                         Ok(milvus) => words(milvus),
                         Err(why) => format!("\nUnsupported Milvus metadata: {why}\n"),
                     };
-                    page += &format!("  in this archive: {}\n", archived_words(line, &one.installation));
+                    page += &format!("  in this archive: {}\n", archived_text(line, &one.installation));
                 }
                 if installed.other_keys > 0 && !described.is_empty() {
                     page += &format!("\n{} keys of other programs\n", installed.other_keys);
@@ -126,7 +126,7 @@ impl Installed {
 }
 
 /// Describes what the archive has of an installation, and what that means for a restore.
-pub(super) fn archived_words(line: &Timeline, one: &Installation) -> String {
+pub(super) fn archived_text(line: &Timeline, one: &Installation) -> String {
     match one.archived {
         Archived::KeysOnly if line.source.objects => {
             format!("{}, but not its objects; a restore with objects omits this Milvus", one.archived)

@@ -62,7 +62,7 @@ impl Verify {
             Err(why) => return refused(&why),
         };
         let seed = || self.seed.unwrap_or_else(|| eyrie_object_storage::time::TimeMs::now().0);
-        let thoroughness = match (self.read_data, self.sample) {
+        let check_depth = match (self.read_data, self.sample) {
             (true, _) => CheckDepth::Data,
             (false, Some(percent)) => CheckDepth::Sample { percent, seed: seed() },
             (false, None) => CheckDepth::Structure,
@@ -72,7 +72,7 @@ impl Verify {
             eprintln!("warning: {error}");
             None
         });
-        let options = Options { thoroughness, pin: pinned, ..Options::default() };
+        let options = Options { check_depth, pin: pinned, ..Options::default() };
         let progress = Progress::status(self.output);
         let reporter = progress::backup::reporter(&progress);
         let verified = match self.repair {

@@ -121,7 +121,7 @@ mod tests {
     const DATABASE: (&str, &[u8]) = ("a/meta/root-coord/database/db-info/1", b"\x12\x01x");
 
     #[test]
-    fn version_storage_and_unknown_keys_are_told() {
+    fn version_storage_and_unknown_keys_are_reported() {
         let version = ("a/meta/session/version", &b"3.0.1"[..]);
         let metadata = describe(&pairs(&[SEGMENT, DATABASE, version])).unwrap();
         assert_eq!((metadata.version.as_str(), metadata.root.as_str(), metadata.refusal), ("3.0.1", "a", None));

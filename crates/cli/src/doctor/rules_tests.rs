@@ -146,7 +146,7 @@ fn each_fault_has_its_finding() {
 }
 
 #[test]
-fn a_quota_is_told_before_it_is_reached() {
+fn a_quota_is_reported_before_it_is_reached() {
     let filled = |share: f64| {
         let found = after(|seen| {
             let bytes = (4_294_967_296.0 * share) as i64;

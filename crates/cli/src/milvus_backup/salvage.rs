@@ -195,7 +195,8 @@ impl Restore {
         }
         let clients = Clients::open(&context.settings).await?;
         let progress = Progress::new("salvage", context.output);
-        let done = salvage::rescue(&clients, &context.settings, source, &wanted, plan, &progress.reporter()).await;
+        let done =
+            salvage::restore_collection(&clients, &context.settings, source, &wanted, plan, &progress.reporter()).await;
         progress.finish();
         let done = done?;
         match context.output {

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_restore_and_one_to_a_secondary_are_told_apart() {
+    fn a_plain_restore_and_one_to_a_secondary_are_distinguished() {
         let plain = parse("-n one -s _r").unwrap();
         assert!(plain.target.is_none() && plain.plain.is_some());
         let ids = "--source_cluster_id a --target_cluster_id b";

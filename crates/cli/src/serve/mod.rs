@@ -40,7 +40,7 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
         Err(error) => return end(program, Stop::Verify(error)),
     };
     for note in &given.notes {
-        tell(note);
+        log_note(note);
     }
     let from_file = given.notes.iter().any(|note| matches!(note, Note::FileOnly(_)));
     let used =
@@ -88,7 +88,7 @@ fn end(program: &str, stop: Stop) -> i32 {
     }
 }
 
-fn tell(note: &Note) {
+fn log_note(note: &Note) {
     match note {
         Note::NoEffect(flag, why) => {
             log::info!("flag is accepted and has no effect", "flag" = format!("--{flag}"), "reason" = why);

@@ -392,16 +392,16 @@ fn data_never_goes_where_nobody_meant_it_to_go() {
         ("$HOME/etcd", "not replaced"),
         ("/data/$(POD_NAME)", "not replaced"),
     ] {
-        let Err(Stop::Verify(told)) = read("", &[("ETCD_DATA_DIR", value)], "") else { panic!("{value}") };
-        assert!(told.contains("ETCD_DATA_DIR") && told.contains(why), "{told}");
-        let Err(Stop::Usage(told)) = read(&format!("--data-dir={value}x"), &[], "") else {
+        let Err(Stop::Verify(message)) = read("", &[("ETCD_DATA_DIR", value)], "") else { panic!("{value}") };
+        assert!(message.contains("ETCD_DATA_DIR") && message.contains(why), "{message}");
+        let Err(Stop::Usage(message)) = read(&format!("--data-dir={value}x"), &[], "") else {
             assert!(value.contains("data") && !value.contains('$'), "{value}");
             continue;
         };
-        assert!(told.contains("-data-dir"), "{told}");
+        assert!(message.contains("-data-dir"), "{message}");
     }
-    let Err(Stop::Verify(told)) = read("", &[("ETCD_NAME", "\"infra0\"")], "") else { panic!("a name in quotes") };
-    assert!(told.contains("ETCD_NAME") && told.contains("quotes"), "{told}");
+    let Err(Stop::Verify(message)) = read("", &[("ETCD_NAME", "\"infra0\"")], "") else { panic!("a name in quotes") };
+    assert!(message.contains("ETCD_NAME") && message.contains("quotes"), "{message}");
     assert!(file("data-dir: $HOME/etcd").unwrap_err().contains("key data-dir"));
     assert!(file("peer-transport-security: {cert-file: ~/x.pem}").unwrap_err().contains("not expanded"));
     assert!(read("--log-outputs=stderr,~/etcd.log", &[], "").is_err());

@@ -34,10 +34,10 @@ impl Bootstrap {
         }
         let pairs: Vec<(String, String)> =
             by_name.iter().flat_map(|(name, urls)| urls.iter().map(move |url| (name.clone(), url.clone()))).collect();
-        let mut members = bootstrap_ids::founders(&pairs, token);
+        let mut members = bootstrap_ids::initial_members(&pairs, token);
         members.sort_by_key(|member| member.id);
         let cluster = bootstrap_ids::cluster_id(members.iter().map(|member| member.id));
-        Ok(Self { cluster, me: bootstrap_ids::founding_member_id(mine, token), members })
+        Ok(Self { cluster, me: bootstrap_ids::initial_member_id(mine, token), members })
     }
 }
 

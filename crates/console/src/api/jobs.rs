@@ -9,10 +9,10 @@ use eyrie_backup::config::Config;
 use eyrie_object_storage::time::TimeMs;
 use serde_json::json;
 
-use super::{Answer, Call, Json, Problem};
+use super::{Call, Json, Problem, RouteResult};
 use crate::limits::{LATE_MS, PAUSE_MINUTES};
 
-pub(super) async fn jobs(call: Call) -> Answer {
+pub(super) async fn jobs(call: Call) -> RouteResult {
     let (agent, now, section) = (agent(&call)?, TimeMs::now(), &call.shared.config.agent);
     let (status, control) = (agent.status.now(), agent.jobs.now());
     let jobs = Job::ALL.map(|job| {
@@ -39,7 +39,7 @@ pub(super) async fn jobs(call: Call) -> Answer {
     })))
 }
 
-pub(super) async fn act(Path((name, action)): Path<(String, String)>, call: Call) -> Answer {
+pub(super) async fn act(Path((name, action)): Path<(String, String)>, call: Call) -> RouteResult {
     let (control, unknown) = (&agent(&call)?.jobs, |what| Problem::not_found(what, "see /api/v1/openapi.json"));
     let job = Job::ALL.into_iter().find(|job| job.name() == name).ok_or_else(|| unknown("there is no such job"))?;
     match action.as_str() {

@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use eyrie_backup::history::{Happened, History, HistoryEntry, HistoryQuery, KeySelection};
+use eyrie_backup::history::{EntryContent, History, HistoryEntry, HistoryQuery, KeySelection};
 use eyrie_backup::point_in_time::parse_at;
 use eyrie_milvus::readable::{Format, Readable, hex};
 use eyrie_text::printable;
 use serde_json::{Value, json};
 
-use super::{Answer, Call, Json, Problem};
+use super::{Call, Json, Problem, RouteResult};
 use crate::limits::{KEYS_MAX, PAGE_LEN, VALUE_LEN_MAX};
 
 /// Lists what follows a prefix up to the next slash; with `find`, the keys that contain it.
-pub(super) async fn keys(call: Call) -> Answer {
+pub(super) async fn keys(call: Call) -> RouteResult {
     let (prefix, find) = (bytes(&call, "prefix")?, call.text("find"));
     let (mut sizes, mut is_partial) = (BTreeMap::<Box<[u8]>, usize>::new(), false);
     let moment = call.moment().await?;
@@ -45,7 +45,7 @@ pub(super) async fn keys(call: Call) -> Answer {
     })))
 }
 
-pub(super) async fn key(call: Call) -> Answer {
+pub(super) async fn key(call: Call) -> RouteResult {
     let (wanted, mut found) = (bytes(&call, "key")?, None);
     if wanted.is_empty() {
         return Err(Problem::invalid("`key` or `key_hex` is required"));
@@ -62,7 +62,7 @@ pub(super) async fn key(call: Call) -> Answer {
 }
 
 /// The newest changes of a key, or of the keys with a prefix.
-pub(super) async fn changes(call: Call) -> Answer {
+pub(super) async fn changes(call: Call) -> RouteResult {
     let keys = match bytes(&call, "key")? {
         key if key.is_empty() => KeySelection::Prefix(bytes(&call, "prefix")?.into()),
         key => KeySelection::Key(key.into()),
@@ -72,7 +72,7 @@ pub(super) async fn changes(call: Call) -> Answer {
     let known = call.shared.archive.known().await;
     let (catalog, mut newest, mut count) = (known.required_catalog()?, VecDeque::new(), 0);
     let mut sink = |entry: HistoryEntry| {
-        if !matches!(&entry.what, Happened::Key(change) if !contains(&change.key, call.text("find"))) {
+        if !matches!(&entry.what, EntryContent::Key(change) if !contains(&change.key, call.text("find"))) {
             count += 1;
             newest.push_front(entry);
             newest.truncate(PAGE_LEN);
@@ -81,7 +81,7 @@ pub(super) async fn changes(call: Call) -> Answer {
     History::new(call.shared.archive.reader(), query, catalog)?.advance(catalog, &mut sink).await?;
     let changes = newest.into_iter().map(|entry| {
         let (key, value, note) = match &entry.what {
-            Happened::Key(change) => {
+            EntryContent::Key(change) => {
                 (Some(name(&change.key)), change.value.as_ref().map(|new| value(&change.key, new)), None)
             }
             _ => (None, None, Some(entry.text)),

@@ -6,10 +6,10 @@ use eyrie_milvus::history::CollectionSummary;
 use eyrie_text::printable;
 use serde_json::{Value, json};
 
-use super::{Answer, Call, Json, Problem};
+use super::{Call, Json, Problem, RouteResult};
 use crate::limits::{DETAILS_MAX, PAGE_LEN};
 
-pub(super) async fn collections(call: Call) -> Answer {
+pub(super) async fn collections(call: Call) -> RouteResult {
     let (read, milvus) = call.moment().await?.milvus().await?;
     let (mut all, find) = (milvus.collections(), call.text("find").to_lowercase());
     let totals = totals(&all);
@@ -26,7 +26,7 @@ pub(super) async fn collections(call: Call) -> Answer {
     })))
 }
 
-pub(super) async fn collection(call: Call) -> Answer {
+pub(super) async fn collection(call: Call) -> RouteResult {
     let (read, milvus) = call.moment().await?.milvus().await?;
     let found = milvus.collections().into_iter().find(|one| one.id == call.text("collection"));
     let one = found

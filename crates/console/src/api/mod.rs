@@ -32,7 +32,7 @@ use crate::server::Shared;
 const OPENAPI: &str = include_str!("../../openapi.yaml");
 
 /// The result of a route.
-type Answer = Result<Json, Problem>;
+type RouteResult = Result<Json, Problem>;
 
 /// A response. Its texts are escaped by [`printable`], except for their line ends.
 struct Json(Value);
@@ -88,7 +88,7 @@ async fn admit(State(shared): State<Arc<Shared>>, request: Request, next: Next) 
 }
 
 /// Runs a route that reads keys on a thread of its own, few at a time. It ends when its client has gone.
-async fn reading<F: Future<Output = Answer> + 'static>(call: Call, route: fn(Call) -> F) -> Answer {
+async fn reading<F: Future<Output = RouteResult> + 'static>(call: Call, route: fn(Call) -> F) -> RouteResult {
     let permit = call.shared.reads.clone().acquire_owned().await;
     let (mut sender, receiver) = tokio::sync::oneshot::channel();
     tokio::task::spawn_blocking(move || {

@@ -7,7 +7,7 @@ use eyrie_object_storage::time::TimeMs;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{Answer, Call, Json, Problem};
+use super::{Call, Json, Problem, RouteResult};
 use crate::events::Filter;
 use crate::limits::{BINS_MAX, DETAILS_MAX, PAGE_LEN};
 use crate::moment::Moment;
@@ -21,7 +21,7 @@ struct Mark {
     count: u64,
 }
 
-pub(super) async fn timeline(call: Call) -> Answer {
+pub(super) async fn timeline(call: Call) -> RouteResult {
     let (known, filter) = (call.shared.archive.known().await, filter(&call)?);
     let to_ms = call.get("to_ms")?.unwrap_or(TimeMs::now().0 as i64);
     let from_ms = call.get("from_ms")?.or(known.ranges.first().map(|range| range.from_ms)).unwrap_or(0);
@@ -43,7 +43,7 @@ pub(super) async fn timeline(call: Call) -> Answer {
     })))
 }
 
-pub(super) async fn events(call: Call) -> Answer {
+pub(super) async fn events(call: Call) -> RouteResult {
     call.shared.archive.known().await;
     let (events, filter) = (call.shared.archive.events.read(), filter(&call)?);
     let within = events.between(call.get("from_ms")?.unwrap_or(i64::MIN), call.get("to_ms")?.unwrap_or(i64::MAX));
@@ -58,7 +58,7 @@ pub(super) async fn events(call: Call) -> Answer {
 }
 
 /// The commands need only the catalog, so they are there even if the content can't be read.
-pub(super) async fn point(call: Call) -> Answer {
+pub(super) async fn point(call: Call) -> RouteResult {
     let (known, reader) = (call.shared.archive.known().await, call.shared.archive.reader());
     let (catalog, at, timeline) =
         (known.required_catalog()?, call.at()?.unwrap_or(PointInTime::Latest), call.timeline()?);

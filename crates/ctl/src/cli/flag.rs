@@ -332,18 +332,18 @@ mod tests {
 
     #[test]
     fn mistakes_are_worded_as_pflag_words_them() {
-        let told = |line: &str| read(line).unwrap_err();
-        assert_eq!(told("--bogus"), "unknown flag: --bogus");
-        assert_eq!(told("-x"), "unknown shorthand flag: 'x' in -x");
-        assert_eq!(told("--limit"), "flag needs an argument: --limit");
-        assert_eq!(told("-w"), "flag needs an argument: 'w' in -w");
-        assert_eq!(told("--=x"), "bad flag syntax: --=x");
+        let error = |line: &str| read(line).unwrap_err();
+        assert_eq!(error("--bogus"), "unknown flag: --bogus");
+        assert_eq!(error("-x"), "unknown shorthand flag: 'x' in -x");
+        assert_eq!(error("--limit"), "flag needs an argument: --limit");
+        assert_eq!(error("-w"), "flag needs an argument: 'w' in -w");
+        assert_eq!(error("--=x"), "bad flag syntax: --=x");
         assert_eq!(
-            told("--limit abc"),
+            error("--limit abc"),
             "invalid argument \"abc\" for \"--limit\" flag: strconv.ParseInt: parsing \"abc\": invalid syntax"
         );
         assert_eq!(
-            told("--prefix=maybe"),
+            error("--prefix=maybe"),
             "invalid argument \"maybe\" for \"--prefix\" flag: strconv.ParseBool: parsing \"maybe\": invalid syntax"
         );
     }

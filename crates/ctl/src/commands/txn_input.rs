@@ -158,7 +158,7 @@ pub(crate) fn operation(line: &str) -> Result<RequestOp, Failure> {
 mod tests {
     use super::*;
 
-    fn told(line: &str) -> String {
+    fn error(line: &str) -> String {
         comparison(line).unwrap_err().text.unwrap()
     }
 
@@ -194,11 +194,11 @@ mod tests {
 
     #[test]
     fn mistakes_are_worded_as_etcdctl_words_them() {
-        assert_eq!(told("foo(\"a\") = \"0\""), "malformed comparison: foo(\"a\") = \"0\" (unknown target foo)");
-        assert_eq!(told("mod(a) = \"0\""), "malformed comparison: mod(a) = \"0\"; got mod(\"\")  \"\"");
-        assert_eq!(told("mod(\"a\") =\"0\""), "malformed comparison: mod(\"a\") =\"0\"; got mod(\"a\") =\"0\" \"\"");
-        assert_eq!(told("mod\"a\" = \"0\""), "malformed comparison: mod\"a\" = \"0\"");
-        assert_eq!(told("mod(\"a\") = \"x\""), "invalid txn compare request: mod(\"a\") = \"x\"");
+        assert_eq!(error("foo(\"a\") = \"0\""), "malformed comparison: foo(\"a\") = \"0\" (unknown target foo)");
+        assert_eq!(error("mod(a) = \"0\""), "malformed comparison: mod(a) = \"0\"; got mod(\"\")  \"\"");
+        assert_eq!(error("mod(\"a\") =\"0\""), "malformed comparison: mod(\"a\") =\"0\"; got mod(\"a\") =\"0\" \"\"");
+        assert_eq!(error("mod\"a\" = \"0\""), "malformed comparison: mod\"a\" = \"0\"");
+        assert_eq!(error("mod(\"a\") = \"x\""), "invalid txn compare request: mod(\"a\") = \"x\"");
     }
 
     #[test]

@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn durations_are_written_as_go_does() {
-        let told: Vec<String> = [
+        let printed: Vec<String> = [
             0,
             7,
             1_500,
@@ -108,7 +108,7 @@ mod tests {
         .map(|nanos| text(Duration::from_nanos(nanos)))
         .to_vec();
         assert_eq!(
-            told,
+            printed,
             ["0s", "7ns", "1.5µs", "872.324µs", "2.344209ms", "5.00057742s", "1s", "1m1.5s", "1h0m0s", "1h2m3s"]
         );
     }

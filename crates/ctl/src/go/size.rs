@@ -39,20 +39,20 @@ mod tests {
 
     #[test]
     fn sizes_are_decimal_and_short() {
-        let told: Vec<String> =
+        let printed: Vec<String> =
             [0, 9, 10, 999, 1000, 9_999, 20_480, 25_000, 82_854_982, 6_000_000, 1_500_000_000].map(bytes).to_vec();
         assert_eq!(
-            told,
+            printed,
             ["0 B", "9 B", "10 B", "999 B", "1.0 kB", "10 kB", "20 kB", "25 kB", "83 MB", "6.0 MB", "1.5 GB"]
         );
     }
 
     #[test]
     fn ages_round_down() {
-        let told: Vec<String> =
+        let printed: Vec<String> =
             [0, 1, 2, 59, 60, 119, 120, 3600, 7300].map(|secs| ago(Duration::from_secs(secs))).to_vec();
         assert_eq!(
-            told,
+            printed,
             [
                 "now",
                 "1 second ago",

@@ -298,7 +298,7 @@ impl UnverifiedSnapshot {
 
     /// Waits for the hash and completes the checks. `history_read` means that the complete history has already been
     /// read in order without an error.
-    pub(crate) fn proven(self, history_read: bool) -> Result<SnapshotFile, Error> {
+    pub(crate) fn verified(self, history_read: bool) -> Result<SnapshotFile, Error> {
         let Self { mut file, hashing } = self;
         join_hashing(hashing)?;
         if !history_read {

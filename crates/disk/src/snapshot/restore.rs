@@ -76,8 +76,8 @@ pub fn restore_content(content: &impl Content, target: RestoreTarget<'_>) -> Res
 pub fn restore_unverified(file: UnverifiedSnapshot, target: RestoreTarget<'_>) -> Result<Restored, Error> {
     DataDir::may_restore(target.data_dir, target.wal_dir)?;
     let plan = Plan::new(file.file(), &target)?;
-    let staged = StagedTables::load(beside(target.data_dir), file.file(), &plan.edits, plan.applied());
-    let file = file.proven(matches!(staged, Ok(Some(_))))?;
+    let staged = StagedTables::load(nearest_existing_dir(target.data_dir), file.file(), &plan.edits, plan.applied());
+    let file = file.verified(matches!(staged, Ok(Some(_))))?;
     let staged = staged?;
     let dir = DataDir::create_for_restore(target.data_dir, target.wal_dir, target.identity)?;
     let installed = match staged {
@@ -125,7 +125,7 @@ impl Plan {
 }
 
 /// The closest existing directory at or above `data_dir`, which is on the same file system.
-fn beside(data_dir: &Path) -> &Path {
+fn nearest_existing_dir(data_dir: &Path) -> &Path {
     let mut dir = data_dir;
     while !dir.is_dir() {
         match dir.parent() {

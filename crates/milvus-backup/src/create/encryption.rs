@@ -13,7 +13,7 @@ use crate::{Error, ErrorKind, Result};
 const ENCRYPTED: &str = "cipher.enabled";
 
 #[derive(Deserialize)]
-struct Answer {
+struct KeyResponse {
     #[serde(default)]
     ezk: String,
 }
@@ -38,7 +38,7 @@ impl Run<'_> {
         let answer = client.get(address).send().await.map_err(|error| unknown(cause(error)))?;
         let status = answer.status();
         let text = answer.text().await.map_err(|error| unknown(cause(error)))?;
-        match serde_json::from_str::<Answer>(&text) {
+        match serde_json::from_str::<KeyResponse>(&text) {
             Ok(answer) if status.is_success() && !answer.ezk.is_empty() => Ok(answer.ezk),
             _ => Err(unknown(format!("unexpected response: {status}"))),
         }

@@ -33,7 +33,7 @@ impl Format {
         if self == Format::Binlog || options.strategy == Strategy::MetaOnly {
             return Ok(false);
         }
-        let why = match obstacle(milvus, settings, options) {
+        let why = match why_unavailable(milvus, settings, options) {
             Some(why) => Some(why),
             // The version string is not reliable: test the call itself.
             None => match milvus.get_export_snapshot_state(pb::GetExportSnapshotStateRequest { job_id: 0 }).await {
@@ -55,7 +55,7 @@ impl Format {
 }
 
 /// The reason why snapshot export is not possible, as far as it is known without a request.
-fn obstacle(milvus: &Milvus, settings: &Settings, options: &Options) -> Option<String> {
+fn why_unavailable(milvus: &Milvus, settings: &Settings, options: &Options) -> Option<String> {
     if milvus.version() < EXPORTS {
         Some(format!("Milvus {} is older than {EXPORTS}", milvus.version_text()))
     } else if !is_reachable(&settings.storage, &settings.backup) {
@@ -65,7 +65,7 @@ fn obstacle(milvus: &Milvus, settings: &Settings, options: &Options) -> Option<S
         )
     } else if options.incremental {
         Some("incremental backups require binlogs".to_owned())
-    } else if !options.recipients.is_nobody() {
+    } else if !options.recipients.is_empty() {
         Some("Milvus cannot encrypt its exports".to_owned())
     } else {
         None

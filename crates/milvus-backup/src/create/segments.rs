@@ -275,7 +275,7 @@ impl Run<'_> {
         }
         let mut done = Copied::default();
         let keys = &self.options.recipients;
-        let object = if !keys.is_nobody() {
+        let object = if !keys.is_empty() {
             // An encrypted file of an earlier run can't be verified without the private key: write it again.
             let to = sealing::named(&job.to);
             let object = sealing::copy_in(&self.source, &job.from, &self.target, &to, keys).await?.object();

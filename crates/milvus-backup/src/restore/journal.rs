@@ -61,7 +61,7 @@ pub(crate) struct Head {
 
 /// Journal entry of an import of one or more segments.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Handed {
+pub(super) struct SubmittedImport {
     /// Milvus's task id; `None` if it is unknown whether the import was started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) task: Option<String>,
@@ -77,7 +77,7 @@ pub(super) struct Handed {
 pub(super) struct Journal {
     bucket: Bucket,
     head: Mutex<Option<Head>>,
-    segments: Mutex<BTreeMap<i64, Handed>>,
+    segments: Mutex<BTreeMap<i64, SubmittedImport>>,
     /// The backup storage is read-only: no journal is written.
     silent: AtomicBool,
 }
@@ -104,7 +104,7 @@ impl Journal {
             let found = futures::stream::iter(ids).map(|id| {
                 let bucket = &bucket;
                 async move {
-                    let handed: Handed = read(bucket, &key(id)).await?.unwrap_or_default();
+                    let handed: SubmittedImport = read(bucket, &key(id)).await?.unwrap_or_default();
                     Ok::<_, storage::Error>((id, handed))
                 }
             });
@@ -160,13 +160,13 @@ impl Journal {
     }
 
     /// The entry of a segment's import.
-    pub(super) fn segment(&self, id: i64) -> Option<Handed> {
+    pub(super) fn segment(&self, id: i64) -> Option<SubmittedImport> {
         let segments = lock(&self.segments);
         segments.get(&id).or_else(|| segments.values().find(|handed| handed.with.contains(&id))).cloned()
     }
 
     /// All imports, by first segment id.
-    pub(super) fn segments(&self) -> BTreeMap<i64, Handed> {
+    pub(super) fn segments(&self) -> BTreeMap<i64, SubmittedImport> {
         lock(&self.segments).clone()
     }
 
@@ -187,7 +187,7 @@ impl Journal {
     /// Records the state of an import, under its first segment id.
     pub(super) async fn hand(&self, segments: &[i64], task: Option<&str>, rows: Option<u64>) -> Result<()> {
         let Some((first, with)) = segments.split_first() else { return Ok(()) };
-        let handed = Handed { task: task.map(str::to_owned), rows, with: with.to_vec() };
+        let handed = SubmittedImport { task: task.map(str::to_owned), rows, with: with.to_vec() };
         self.write(&key(*first), &handed).await?;
         lock(&self.segments).insert(*first, handed);
         Ok(())

@@ -12,7 +12,7 @@ use futures::{StreamExt, TryStreamExt};
 
 use super::Run;
 use super::import::{Import, REST_IMPORTS, named};
-use super::journal::{Handed, Journal};
+use super::journal::{Journal, SubmittedImport};
 use super::plan::Item;
 use super::row_selection::RowSelection;
 use crate::limits::{IMPORTS_WAITING, RESTORE_LOGS_READ};
@@ -27,7 +27,7 @@ struct Batch<'i> {
     partition: &'i str,
     segments: Vec<&'i SegmentBackup>,
     /// Journal entry of an earlier run, if any.
-    earlier: Option<Handed>,
+    earlier: Option<SubmittedImport>,
 }
 
 impl Run<'_> {
@@ -80,8 +80,8 @@ impl Run<'_> {
         let shares: Vec<RowSelection> = shares.buffered(RESTORE_LOGS_READ).try_collect().await?;
         let expected = sum(shares.iter().map(RowSelection::rows));
         let rows = match &batch.earlier {
-            Some(Handed { task: Some(task), .. }) => self.wait_for(item, journal, task, &ids).await?,
-            Some(Handed { task: None, .. }) => return Err(nobody_knows(item, &ids)),
+            Some(SubmittedImport { task: Some(task), .. }) => self.wait_for(item, journal, task, &ids).await?,
+            Some(SubmittedImport { task: None, .. }) => return Err(nobody_knows(item, &ids)),
             // All rows are deleted: there is nothing to import.
             None if expected == (0..=0) => 0,
             None => {

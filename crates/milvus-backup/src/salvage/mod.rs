@@ -9,9 +9,9 @@
 //! `eyrie_milvus::salvage` documents which results are certain and which are heuristic. The source bucket is never
 //! written to; rewritten binlogs go to `salvage-temp-…` in the storage of the target Milvus.
 
-mod census;
 mod file;
 mod file_footers;
+mod key_scan;
 mod restore_rows;
 mod source;
 
@@ -24,9 +24,9 @@ use eyrie_milvus::salvage::{KeyChecksum, PrimaryKey, Rows, SegmentOrder};
 use eyrie_object_storage::progress::Reporter;
 
 pub use self::file::read_schema;
-pub use self::restore_rows::{ImportMethod, Plan, RecoveryReport, Step, Wanted, plan, rescue};
+pub use self::restore_rows::{ImportMethod, Plan, RecoveryReport, Step, Wanted, plan, restore_collection};
 pub use self::source::Source;
-use crate::limits::CENSUS_LEN_MAX;
+use crate::limits::KEY_SCAN_LEN_MAX;
 use crate::{Error, ErrorKind, Result};
 
 /// Partition id of deletes that apply to all partitions.
@@ -41,7 +41,7 @@ pub struct Pick {
     pub segments: Option<BTreeSet<i64>>,
     /// Field id of the primary key, if the user specified it.
     pub key: Option<i64>,
-    /// Memory limit per pass in bytes; default [`CENSUS_LEN_MAX`].
+    /// Memory limit per pass in bytes; default [`KEY_SCAN_LEN_MAX`].
     pub memory: Option<u64>,
 }
 
@@ -188,7 +188,7 @@ pub async fn look(source: &Source, pick: &Pick, reporter: &Reporter) -> Result<V
     let indexed = source.indexed().await?;
     let mut all = Vec::new();
     for collection in collections {
-        if let Some(mut found) = look_at(source, collection, pick, reporter).await? {
+        if let Some(mut found) = inspect_collection(source, collection, pick, reporter).await? {
             for segment in &mut found.segments {
                 segment.indexed = indexed.contains(&(segment.path.partition.0, segment.path.segment.0));
             }
@@ -198,7 +198,12 @@ pub async fn look(source: &Source, pick: &Pick, reporter: &Reporter) -> Result<V
     Ok(all)
 }
 
-async fn look_at(source: &Source, collection: i64, pick: &Pick, reporter: &Reporter) -> Result<Option<Found>> {
+async fn inspect_collection(
+    source: &Source,
+    collection: i64,
+    pick: &Pick,
+    reporter: &Reporter,
+) -> Result<Option<Found>> {
     reporter.step(format!("collection {collection}: listing binlogs"));
     let (logs, foreign) = source.logs(collection).await?;
     if logs.is_empty() {
@@ -214,9 +219,9 @@ async fn look_at(source: &Source, collection: i64, pick: &Pick, reporter: &Repor
     let key = pick.key.or_else(|| seen.likely_key());
     if let Some(key) = key {
         reporter.step(format!("collection {collection}: reading keys, timestamps and deletes"));
-        census::first_look(source, key, &mut seen, &segments).await?;
+        key_scan::detect_generated_keys(source, key, &mut seen, &segments).await?;
     }
-    let memory = pick.memory.unwrap_or(CENSUS_LEN_MAX).max(1);
+    let memory = pick.memory.unwrap_or(KEY_SCAN_LEN_MAX).max(1);
     let mut found = Found { seen, segments, bad_deletes: Vec::new(), foreign, memory, counted: Vec::new() };
     if let Some(chosen) = &pick.segments {
         for segment in &mut found.segments {
@@ -226,7 +231,7 @@ async fn look_at(source: &Source, collection: i64, pick: &Pick, reporter: &Repor
             }
         }
     }
-    census::count(source, key, &mut found, reporter).await?;
+    key_scan::count(source, key, &mut found, reporter).await?;
     Ok(Some(found))
 }
 
@@ -240,7 +245,7 @@ impl FoundSegment {
 impl Found {
     /// Selected rows of segments from which only a part is taken, and the checksum of all selected keys.
     async fn taken(&mut self, source: &Source, key: i64) -> Result<(BTreeMap<SegmentPath, Rows>, KeyChecksum)> {
-        census::taken(source, key, self).await
+        key_scan::taken(source, key, self).await
     }
 }
 

@@ -22,7 +22,7 @@ use futures::{StreamExt, TryStreamExt};
 use tokio::time::Instant;
 
 use super::source::{Source, insert_folder, insert_key, path_of};
-use super::{ALL_PARTITIONS, Found, FoundSegment, Pick, census, look, nothing};
+use super::{ALL_PARTITIONS, Found, FoundSegment, Pick, key_scan, look, nothing};
 use crate::clients::Clients;
 use crate::compression::inflate;
 use crate::config::Settings;
@@ -104,7 +104,7 @@ impl Plan {
     }
 }
 
-/// Plans [`rescue`]: reads the bucket without accessing Milvus.
+/// Plans [`restore_collection`]: reads the bucket without accessing Milvus.
 ///
 ///
 /// # Errors
@@ -185,7 +185,7 @@ fn damage(found: &Found, wanted: &Wanted) -> Result<Vec<String>> {
 /// The name is taken (nothing was changed), Milvus rejected a request, or the imported rows differ from the selected
 /// ones.
 #[boxed(?Send)]
-pub async fn rescue(
+pub async fn restore_collection(
     clients: &Clients,
     settings: &Settings,
     source: &Source,
@@ -209,7 +209,7 @@ pub async fn rescue(
     let all = async {
         filling.create().await?;
         reporter.found(plan.steps.len() as u64, 0);
-        let bring = ImportContext {
+        let import_context = ImportContext {
             clients,
             settings,
             source,
@@ -219,8 +219,9 @@ pub async fn rescue(
             task,
             reporter,
         };
-        let bring = &bring;
-        let steps = futures::stream::iter(plan.steps.clone()).map(|step| async move { bring.step(&step).await });
+        let import_context = &import_context;
+        let steps =
+            futures::stream::iter(plan.steps.clone()).map(|step| async move { import_context.step(&step).await });
         steps.buffer_unordered(SALVAGE_IMPORTS).try_collect::<()>().await?;
         compare(clients, &filling, key, sum, reporter).await
     };
@@ -401,7 +402,7 @@ async fn stored(clients: &Clients, filling: &Filling<'_>, key: i64) -> Result<Op
     let mut sum = KeyChecksum::default();
     for segment in segments.iter().filter(|one| one.state == FLUSHED && one.partition_id != ALL_PARTITIONS) {
         let path = path_of(collection, segment.partition_id, segment.segment_id);
-        match census::keys_in(&clients.storage, &path, key).await? {
+        match key_scan::keys_in(&clients.storage, &path, key).await? {
             Some(keys) => sum.and(keys),
             None => return Ok(None),
         }

@@ -50,7 +50,7 @@ pub struct Options {
     /// Id of the cluster to fill.
     pub target: String,
     /// How long to wait for the target's replicate configuration.
-    pub patience: Duration,
+    pub max_wait: Duration,
 }
 
 impl Options {
@@ -66,12 +66,12 @@ impl Options {
                 Error::new(ErrorKind::Request, what).advise("use the cluster ids from the replicate configuration")
             );
         }
-        Ok(Options { source: source.to_owned(), target: target.to_owned(), patience: SECONDARY_TIMEOUT })
+        Ok(Options { source: source.to_owned(), target: target.to_owned(), max_wait: SECONDARY_TIMEOUT })
     }
 
     /// How long Milvus may take to apply confirmed messages.
     fn applied(&self) -> Duration {
-        self.patience * 4
+        self.max_wait * 4
     }
 }
 

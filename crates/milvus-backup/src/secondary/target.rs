@@ -51,7 +51,7 @@ async fn configured(milvus: &Milvus, options: &Options) -> Result<BTreeMap<Strin
             (_, None) => format!("the cluster {}", options.target),
             (None, _) => format!("the cluster {}", options.source),
         };
-        if began.elapsed() >= options.patience {
+        if began.elapsed() >= options.max_wait {
             let what = format!(
                 "Milvus at {} has no replicate configuration with {missing}; nothing was changed",
                 milvus.place()
@@ -75,7 +75,7 @@ async fn unused(milvus: &Milvus, channel: &str, options: &Options) -> Result<()>
         };
         match milvus.get_replicate_info(request).await?.checkpoint {
             Some(checkpoint) => break checkpoint,
-            None if began.elapsed() < options.patience => tokio::time::sleep(backoff.next_pause()).await,
+            None if began.elapsed() < options.max_wait => tokio::time::sleep(backoff.next_pause()).await,
             None => {
                 let what = format!("channel {channel} of the target has no replicate checkpoint; nothing was changed");
                 return Err(

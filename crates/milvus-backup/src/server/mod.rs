@@ -49,7 +49,7 @@ struct App {
 }
 
 type Shared = State<Arc<App>>;
-type Asked = Query<BTreeMap<String, String>>;
+type Parameters = Query<BTreeMap<String, String>>;
 
 /// Serves until `stop` is ready; with TLS if there is a certificate. Several servers may share the backup storage: each
 /// runs its own tasks, and tasks of a server that is no longer active are reported as failed.
@@ -212,7 +212,7 @@ async fn list(State(app): Shared, headers: HeaderMap) -> Response {
     answer(&headers, "", listed)
 }
 
-async fn get_backup(State(app): Shared, headers: HeaderMap, Query(asked): Asked) -> Response {
+async fn get_backup(State(app): Shared, headers: HeaderMap, Query(asked): Parameters) -> Response {
     answer(&headers, "", find(&app, &asked).await)
 }
 
@@ -242,7 +242,7 @@ async fn find(app: &App, asked: &BTreeMap<String, String>) -> Result<Value> {
     Ok(wire::summary(&app.store.read(&name).await?.info))
 }
 
-async fn delete_backup(State(app): Shared, headers: HeaderMap, Query(asked): Asked) -> Response {
+async fn delete_backup(State(app): Shared, headers: HeaderMap, Query(asked): Parameters) -> Response {
     let deleted = async {
         let name: BackupName = wire::name(asked.get("backup_name").map_or("", String::as_str))?;
         let keys = app.store.plan_delete(&name).await?;
@@ -252,7 +252,7 @@ async fn delete_backup(State(app): Shared, headers: HeaderMap, Query(asked): Ask
     answer(&headers, "", deleted.await)
 }
 
-async fn get_restore(State(app): Shared, headers: HeaderMap, Query(asked): Asked) -> Response {
+async fn get_restore(State(app): Shared, headers: HeaderMap, Query(asked): Parameters) -> Response {
     let id = asked.get("id").map_or("", String::as_str);
     let none = || {
         Error::new(ErrorKind::NotFound, format!("there is no task {id}")).advise("GET /api/v1/tasks lists all tasks")
@@ -264,7 +264,7 @@ async fn list_tasks(State(app): Shared, headers: HeaderMap) -> Response {
     answer(&headers, "", app.tasks.all().await)
 }
 
-async fn cancel(State(app): Shared, headers: HeaderMap, Query(asked): Asked) -> Response {
+async fn cancel(State(app): Shared, headers: HeaderMap, Query(asked): Parameters) -> Response {
     answer(&headers, "", app.tasks.cancel(asked.get("id").map_or("", String::as_str)).await)
 }
 

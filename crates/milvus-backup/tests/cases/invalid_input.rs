@@ -48,7 +48,7 @@ async fn restored(world: &World, name: &str, options: restore::Options) -> Optio
 }
 
 #[tokio::test]
-async fn mistakes_are_told_and_change_nothing() {
+async fn mistakes_are_reported_and_change_nothing() {
     // Longer than 70 lines: a list of test cases.
     let world = world().await;
     world.fake_milvus.add("birds", &[(4, 1)]).await;
@@ -147,7 +147,7 @@ async fn mistakes_are_told_and_change_nothing() {
 
 /// Each metadata file is missing, truncated, empty or has other content.
 #[tokio::test]
-async fn damaged_meta_is_told_before_anything_is_made() {
+async fn damaged_meta_is_reported_before_anything_is_made() {
     let world = world().await;
     world.fake_milvus.add("birds", &[(4, 1)]).await;
     world.create("one").await.unwrap();

@@ -118,7 +118,7 @@ async fn damage_of_envelopes_is_named_with_and_without_the_key() {
 
 /// Rewritten rows of deleted keys are restored from encrypted binlogs, in this backup and in its base.
 #[tokio::test]
-async fn rows_that_were_written_again_come_out_of_envelopes() {
+async fn rewritten_rows_are_restored_from_an_encrypted_backup() {
     let mut world = world().await;
     let (logs, deletes) = (vec![vec![(1, 10), (2, 10)], vec![(1, 30)]], vec![(1, 20)]);
     world.fake_milvus.add_segments("birds", &[Segment { logs, deletes }]).await;

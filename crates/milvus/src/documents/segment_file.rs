@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none_is_said() {
+    fn what_is_none_is_reported() {
         let bytes = written(4, 2);
         assert!(SegmentFile::read(&bytes[..bytes.len() - 1], 4).is_err());
         assert!(SegmentFile::read(&[&bytes[..], b"x"].concat(), 4).unwrap_err().contains("1 extra bytes"));

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_description_is_said() {
+    fn what_is_no_description_is_reported() {
         assert!(Bundle::read(KEY, b"<html>").is_err());
         assert!(Bundle::read("bundle/x.json", b"{}").unwrap_err().contains("is not a path of export metadata"));
         assert_eq!(Bundle::read(KEY, b"{}").unwrap().segments().unwrap(), Vec::<String>::new());

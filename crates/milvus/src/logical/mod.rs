@@ -27,7 +27,7 @@ pub use live_rows::{Deletes, LiveRows};
 pub use manifest::Manifest;
 pub use meta_files::{MetaFiles, assemble, read_full};
 pub use names::{CollectionName, Filter, Rename, Renames};
-pub use validate::{Breach, breaches};
+pub use validate::{Violation, breaches};
 
 /// Whether a collection or partition with this `load_state` is meant to be loaded. After a start of Milvus, loaded ones
 /// are `Loading` for a while.

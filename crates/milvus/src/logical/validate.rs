@@ -9,22 +9,22 @@ use crate::limits::BREACHES_NAMED_MAX;
 
 /// A violation of the format.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Breach {
+pub struct Violation {
     /// The position in the files.
     pub place: String,
     /// The violation.
     pub what: String,
 }
 
-impl fmt::Display for Breach {
+impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.place, self.what)
     }
 }
 
 /// Checks the five meta files of a complete backup for violations of the format and mutual consistency.
-pub fn breaches(meta_files: &MetaFiles) -> Vec<Breach> {
-    let mut found = Found::default();
+pub fn breaches(meta_files: &MetaFiles) -> Vec<Violation> {
+    let mut found = Violations::default();
     let full = match read_full(&meta_files.full) {
         Ok(full) => full,
         Err(error) => {
@@ -47,12 +47,12 @@ pub fn breaches(meta_files: &MetaFiles) -> Vec<Breach> {
 }
 
 #[derive(Default)]
-struct Found(Vec<Breach>);
+struct Violations(Vec<Violation>);
 
-impl Found {
+impl Violations {
     fn add(&mut self, place: impl fmt::Display, what: impl Into<String>) {
         if self.0.len() < BREACHES_NAMED_MAX {
-            self.0.push(Breach { place: place.to_string(), what: what.into() });
+            self.0.push(Violation { place: place.to_string(), what: what.into() });
         }
     }
 

@@ -15,7 +15,7 @@ pub(super) struct Documents {
     /// External folders listed by each document that was read.
     read: BTreeMap<ObjectName, BTreeSet<String>>,
     /// Documents that could not be parsed. Expected to be few, since they are queried at every revision.
-    troubles: BTreeMap<ObjectName, UnparsedKey>,
+    unparsed_keys: BTreeMap<ObjectName, UnparsedKey>,
 }
 
 impl Documents {
@@ -26,11 +26,11 @@ impl Documents {
     pub(super) fn went(&mut self, name: &ObjectName) {
         self.unread.remove(name);
         self.read.remove(name);
-        self.troubles.remove(name);
+        self.unparsed_keys.remove(name);
     }
 
-    pub(super) fn troubles(&self) -> impl Iterator<Item = &UnparsedKey> {
-        self.troubles.values()
+    pub(super) fn unparsed_keys(&self) -> impl Iterator<Item = &UnparsedKey> {
+        self.unparsed_keys.values()
     }
 }
 
@@ -51,7 +51,7 @@ impl References {
     }
 
     /// Adds the contents of a document. If it cannot be parsed, its previous references stay and the error is reported
-    /// by [`References::troubles`].
+    /// by [`References::unparsed_keys`].
     pub fn read_document(&mut self, name: &ObjectName, bytes: &[u8]) -> Change {
         if !self.objects.contains_key(name) {
             return Change::default();
@@ -70,7 +70,7 @@ impl References {
                 (foreign, change)
             }
             Err(trouble) => {
-                self.documents.troubles.insert(name.clone(), trouble);
+                self.documents.unparsed_keys.insert(name.clone(), trouble);
                 Default::default()
             }
         };
@@ -80,8 +80,9 @@ impl References {
 
     /// Records the contents of a snapshot and returns the objects that it makes required, even in dropped segments.
     fn hold(&mut self, name: &ObjectName, holds: Holds) -> Vec<ObjectRef> {
-        let named =
-            |namer: &Referrer| self.named.get(namer).is_some_and(|named| named.iter().any(|(one, _)| one == name));
+        let named = |referrer: &Referrer| {
+            self.named.get(referrer).is_some_and(|named| named.iter().any(|(one, _)| one == name))
+        };
         let mut ids = self.snapshots.keys().copied();
         let Some(id) = ids.find(|(collection, id)| named(&Referrer::Key(Key::Snapshot(*collection, *id)))) else {
             return Vec::new();

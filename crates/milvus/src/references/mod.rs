@@ -56,7 +56,7 @@ pub struct References {
     json_formats: BTreeMap<i64, usize>,
     /// The newest JSON index format of each segment.
     json_format_of: BTreeMap<SegmentPath, i64>,
-    troubles: BTreeMap<Vec<u8>, UnparsedKey>,
+    unparsed_keys: BTreeMap<Vec<u8>, UnparsedKey>,
     /// Unsupported releases, by the key that contains the version.
     unknown_releases: BTreeMap<Key, String>,
 }
@@ -179,7 +179,7 @@ impl References {
             snapshots: BTreeMap::new(),
             json_formats: BTreeMap::new(),
             json_format_of: BTreeMap::new(),
-            troubles: BTreeMap::new(),
+            unparsed_keys: BTreeMap::new(),
             unknown_releases: BTreeMap::new(),
         }
     }
@@ -199,10 +199,10 @@ impl References {
 
     /// Applies a new value of a key.
     ///
-    /// A value that cannot be parsed references nothing and is reported by [`References::troubles`] until the key
+    /// A value that cannot be parsed references nothing and is reported by [`References::unparsed_keys`] until the key
     /// changes.
     pub fn put(&mut self, raw: &[u8], value: &[u8]) -> Change {
-        let Some(key) = self.understand(raw) else { return Change::default() };
+        let Some(key) = self.parse_key(raw) else { return Change::default() };
         match version_in(&key, value).filter(|version| !is_known(version)) {
             Some(version) => drop(self.unknown_releases.insert(key.clone(), version)),
             None => drop(self.unknown_releases.remove(&key)),
@@ -212,12 +212,12 @@ impl References {
         let read = self.read(&key, value);
         let named = match read {
             Ok(named) => {
-                self.troubles.remove(raw);
+                self.unparsed_keys.remove(raw);
                 named
             }
             Err(bad) => {
                 self.forget(&key);
-                self.troubles.insert(raw.to_vec(), bad.into());
+                self.unparsed_keys.insert(raw.to_vec(), bad.into());
                 Vec::new()
             }
         };
@@ -239,7 +239,7 @@ impl References {
 
     /// Applies the deletion of a key.
     pub fn delete(&mut self, raw: &[u8]) -> Change {
-        self.troubles.remove(raw);
+        self.unparsed_keys.remove(raw);
         let Ok(key) = Key::parse(&self.roots, raw) else { return Change::default() };
         let json = self.newest_json();
         self.unknown_releases.remove(&key);
@@ -289,8 +289,8 @@ impl References {
 
     /// Keys, values and documents that cannot be parsed. The references are complete if there are none and no document
     /// is unread.
-    pub fn troubles(&self) -> impl Iterator<Item = &UnparsedKey> {
-        self.troubles.values().chain(self.documents.troubles())
+    pub fn unparsed_keys(&self) -> impl Iterator<Item = &UnparsedKey> {
+        self.unparsed_keys.values().chain(self.documents.unparsed_keys())
     }
 
     /// An unsupported release whose keys can be parsed, but may have another meaning.
@@ -309,12 +309,12 @@ impl References {
     }
 
     /// Parses a key. `None` if it belongs to another program, or if it is invalid and was recorded as such.
-    fn understand(&mut self, raw: &[u8]) -> Option<Key> {
+    fn parse_key(&mut self, raw: &[u8]) -> Option<Key> {
         match Key::parse(&self.roots, raw) {
             Ok(key) => Some(key),
             Err(unknown) => {
                 if std::str::from_utf8(raw).is_ok_and(|key| self.roots.split(key).is_some()) {
-                    self.troubles.insert(raw.to_vec(), unknown.into());
+                    self.unparsed_keys.insert(raw.to_vec(), unknown.into());
                 }
                 None
             }
@@ -326,11 +326,11 @@ impl References {
     }
 
     /// Replaces the references of a key or document.
-    fn exchange(&mut self, namer: Referrer, mut now: Vec<(ObjectName, Option<u64>)>) -> Change {
+    fn exchange(&mut self, referrer: Referrer, mut now: Vec<(ObjectName, Option<u64>)>) -> Change {
         now.sort();
         now.dedup_by(|a, b| a.0 == b.0);
-        let before = self.named.remove(&namer).unwrap_or_default();
-        let segment = namer.segment();
+        let before = self.named.remove(&referrer).unwrap_or_default();
+        let segment = referrer.segment();
         let mut gone = Vec::new();
         for (name, size) in &before {
             if self.take_away(name, &Reference { size: *size, segment }) {
@@ -349,7 +349,7 @@ impl References {
             gone.iter().filter(|name| new.binary_search(name).is_err()).cloned().collect();
         new.retain(|name| gone.binary_search(name).is_err());
         if !now.is_empty() {
-            self.named.insert(namer, now);
+            self.named.insert(referrer, now);
         }
         let mut added = Vec::with_capacity(new.len());
         added.extend(new.iter().filter_map(|name| self.get(name)));

@@ -19,9 +19,10 @@ impl References {
             return;
         }
         let indexes = self.objects.iter().filter(|(name, _)| matches!(name, ObjectName::JsonStats(..)));
-        let told = |name: &ObjectName| change.added.iter().chain(&change.needed).any(|object| object.name == *name);
+        let is_reported =
+            |name: &ObjectName| change.added.iter().chain(&change.needed).any(|object| object.name == *name);
         let needed =
-            indexes.filter(|(name, namings)| self.need_of(name, namings) == LossImpact::Required && !told(name));
+            indexes.filter(|(name, namings)| self.need_of(name, namings) == LossImpact::Required && !is_reported(name));
         let needed: Vec<ObjectRef> = needed.map(|(name, namings)| self.describe(name, namings)).collect();
         change.needed.extend(needed);
     }
@@ -65,7 +66,8 @@ impl References {
                 let ranges = logs.into_iter().chain([builds, key.clone()..=key.clone()]);
                 let ranges =
                     ranges.map(|range| Referrer::Key(range.start().clone())..=Referrer::Key(range.end().clone()));
-                return self.named_by(ranges.flat_map(|range| self.named.range(range).map(|(namer, _)| namer.clone())));
+                return self
+                    .named_by(ranges.flat_map(|range| self.named.range(range).map(|(referrer, _)| referrer.clone())));
             }
             Key::FieldIndex(collection, index) => {
                 let first = SegmentPath { collection: *collection, ..SegmentPath::MIN };
@@ -83,7 +85,7 @@ impl References {
     /// The objects referenced by these sources, including those listed by referenced documents.
     fn named_by(&self, namers: impl Iterator<Item = Referrer>) -> Vec<ObjectName> {
         let mut names: Vec<ObjectName> =
-            namers.filter_map(|namer| self.named.get(&namer)).flatten().map(|(name, _)| name.clone()).collect();
+            namers.filter_map(|referrer| self.named.get(&referrer)).flatten().map(|(name, _)| name.clone()).collect();
         let mut at = 0;
         while at < names.len() {
             if names[at].is_document() {

@@ -142,7 +142,7 @@ impl Transform {
     /// # Errors
     /// [`BadValue`] if a value that must be edited does not match its key's class.
     pub fn apply(&mut self, raw: &[u8], value: &[u8]) -> Result<Outcome, BadValue> {
-        let Ok(key) = Key::parse(&self.roots, raw) else { return Ok(self.pass_on(raw, value)) };
+        let Ok(key) = Key::parse(&self.roots, raw) else { return Ok(self.apply_unknown_key(raw, value)) };
         if let Some(why) = self.why_dropped(&key, value)? {
             self.report.count(why);
             return Ok(Outcome::Drop(why));
@@ -254,7 +254,7 @@ impl Transform {
     }
 
     /// Handles a key that cannot be parsed: of another program, or of this deployment with an unknown class.
-    fn pass_on(&mut self, raw: &[u8], value: &[u8]) -> Outcome {
+    fn apply_unknown_key(&mut self, raw: &[u8], value: &[u8]) -> Outcome {
         let Some(moved) = &self.moved else { return Outcome::Keep };
         let text = std::str::from_utf8(raw).ok();
         let Some((part, rest)) = text.and_then(|key| self.roots.split(key)) else { return Outcome::Keep };

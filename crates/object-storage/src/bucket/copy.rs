@@ -132,7 +132,7 @@ impl Bucket {
 
     /// Copies server-side. Returns `None` if the store can't do this.
     async fn copy_within_store(&self, source: &Bucket, from: &str, to: &str) -> Result<Option<(u64, Stat)>> {
-        if self.shared.body.store() == super::object_store::StoreId::Alone {
+        if self.shared.body.store() == super::object_store::StoreId::Unique {
             return Ok(None);
         }
         let (from_key, to_key) = (source.key(from, Action::Copy)?, self.key(to, Action::Copy)?);
@@ -147,8 +147,8 @@ impl Bucket {
         let body = &self.shared.body;
         let copy = || body.copy(CopySource { body: &*source.shared.body, key: &from_key, stat: &stat }, &to_key);
         // Server-side copies of large objects take long, so the timeout is longer than for other calls.
-        let patience = self.shared.timeout * 10 + Duration::from_secs(stat.len / SLOWEST_SERVER_COPY_BYTES_PER_SEC);
-        if !self.attempts_within(patience, Action::Copy, to, copy).await? {
+        let time_limit = self.shared.timeout * 10 + Duration::from_secs(stat.len / SLOWEST_SERVER_COPY_BYTES_PER_SEC);
+        if !self.attempts_within(time_limit, Action::Copy, to, copy).await? {
             return Ok(None);
         }
         // The rate limit also applies to server-side copies, by delaying the next call.

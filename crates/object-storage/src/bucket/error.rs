@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_store_without_conditions_is_told_from_a_wrong_request() {
+    fn a_store_without_conditions_is_distinguished_from_a_wrong_request() {
         for (status, code, message) in [
             (404, "NoSuchKey", "The specified key does not exist."),
             (501, "NotImplemented", "A header you provided implies functionality that is not implemented"),

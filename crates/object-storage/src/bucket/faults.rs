@@ -16,11 +16,9 @@ use super::Bucket;
 use super::error::{Action, StoreError};
 use super::key::Key;
 use super::object_store::{
-    ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreId,
+    ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreFuture, StoreId,
 };
 use crate::ErrorKind;
-
-type Answer<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 
 /// How many of the newest writes are missing in a stale listing.
 const STALE_WRITES: usize = 3;
@@ -257,7 +255,7 @@ struct FaultBody {
 }
 
 impl ObjectStore for FaultBody {
-    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> Answer<'a, ObjectReader> {
+    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> StoreFuture<'a, ObjectReader> {
         async move {
             let fault = self.faults.meet(Action::Read, key.as_str());
             before(fault).await?;
@@ -274,7 +272,7 @@ impl ObjectStore for FaultBody {
         .boxed()
     }
 
-    fn stat<'a>(&'a self, key: &'a Key) -> Answer<'a, Option<Stat>> {
+    fn stat<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stat>> {
         async move {
             let fault = self.faults.meet(Action::Stat, key.as_str());
             before(fault).await?;
@@ -284,7 +282,7 @@ impl ObjectStore for FaultBody {
         .boxed()
     }
 
-    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> Answer<'a, ()> {
+    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, ()> {
         async move {
             let fault = self.faults.meet(Action::Write, key.as_str());
             before(fault).await?;
@@ -295,7 +293,7 @@ impl ObjectStore for FaultBody {
         .boxed()
     }
 
-    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> Answer<'a, bool> {
+    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, bool> {
         async move {
             let fault = self.faults.meet(Action::Create, key.as_str());
             before(fault).await?;
@@ -309,7 +307,7 @@ impl ObjectStore for FaultBody {
         .boxed()
     }
 
-    fn write<'a>(&'a self, key: &'a Key, part: usize) -> Answer<'a, Box<dyn Parts>> {
+    fn write<'a>(&'a self, key: &'a Key, part: usize) -> StoreFuture<'a, Box<dyn Parts>> {
         async move {
             let fault = self.faults.meet(Action::Write, key.as_str());
             before(fault).await?;
@@ -320,7 +318,7 @@ impl ObjectStore for FaultBody {
         .boxed()
     }
 
-    fn list<'a>(&'a self, prefix: &'a str) -> Answer<'a, BoxStream<'static, Result<Listed, StoreError>>> {
+    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, BoxStream<'static, Result<Listed, StoreError>>> {
         async move {
             let fault = self.faults.meet(Action::List, prefix);
             before(fault).await?;
@@ -338,7 +336,7 @@ impl ObjectStore for FaultBody {
         .boxed()
     }
 
-    fn folders<'a>(&'a self, prefix: &'a str) -> Answer<'a, Option<Vec<String>>> {
+    fn folders<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Option<Vec<String>>> {
         async move {
             let fault = self.faults.meet(Action::List, prefix);
             before(fault).await?;
@@ -349,7 +347,7 @@ impl ObjectStore for FaultBody {
         .boxed()
     }
 
-    fn delete<'a>(&'a self, key: &'a Key) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, ()> {
         async move {
             let fault = self.faults.meet(Action::Delete, key.as_str());
             before(fault).await?;
@@ -364,7 +362,7 @@ impl ObjectStore for FaultBody {
         .boxed()
     }
 
-    fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> Answer<'a, bool> {
+    fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> StoreFuture<'a, bool> {
         async move {
             let fault = self.faults.meet(Action::Copy, key.as_str());
             before(fault).await?;
@@ -377,7 +375,7 @@ impl ObjectStore for FaultBody {
 
     fn conditional(&self) -> Conditional {
         let unconditional = (Action::Create, Fault::Unconditional);
-        if self.faults.state().on.contains(&unconditional) { Conditional::Try } else { self.inner.conditional() }
+        if self.faults.state().on.contains(&unconditional) { Conditional::NeedsProbe } else { self.inner.conditional() }
     }
 
     fn part_len(&self) -> usize {

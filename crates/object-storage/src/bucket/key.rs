@@ -1,7 +1,7 @@
 //! Object names: those that stores accept, and the stricter set that this program creates.
 //!
 //! Object stores accept nearly any text, and `/c`, `c` and `c/` are three objects. [`Key`] preserves names byte for
-//! byte. Names that this program creates must pass [`oddity`], so that the objects can be moved to any other store.
+//! byte. Names that this program creates must pass [`why_unsupported`], so that the objects can be moved to any other store.
 
 use std::fmt;
 
@@ -38,7 +38,7 @@ impl Key {
     /// # Errors
     /// The reason why the name is not portable.
     pub fn portable(name: &str) -> Result<Self, &'static str> {
-        match oddity(name) {
+        match why_unsupported(name) {
             Some(why) => Err(why),
             None => Ok(Self(name.to_owned())),
         }
@@ -63,7 +63,7 @@ impl fmt::Display for Key {
 }
 
 /// Returns why a name is not portable, if so.
-pub(crate) fn oddity(name: &str) -> Option<&'static str> {
+pub(crate) fn why_unsupported(name: &str) -> Option<&'static str> {
     if name.is_empty() {
         return Some("the name is empty");
     }
@@ -134,7 +134,7 @@ mod tests {
     #[test]
     fn a_folder_holds_names_that_are_not_portable() {
         for name in [" a", "a\nb", "a ", ".eyrie-x/y"] {
-            assert_eq!((no_path(name), oddity(name).is_some()), (None, true), "{name:?}");
+            assert_eq!((no_path(name), why_unsupported(name).is_some()), (None, true), "{name:?}");
         }
         for name in ["/a", "a/", "a//b", "a/..", "a\0", ".eyrie-tmp-1"] {
             assert!(no_path(name).is_some(), "{name:?}");

@@ -11,11 +11,11 @@ use futures::{FutureExt, StreamExt};
 
 use super::error::StoreError;
 use super::key::Key;
-use super::object_store::{ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat};
+use super::object_store::{
+    ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreFuture,
+};
 use crate::ErrorKind;
-use crate::limits::FILE_READ_BYTES;
-
-type Answer<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
+use crate::limits::BUFFER_BYTES;
 
 /// All objects of a store by name. Accepts any name that an object store supports.
 #[derive(Default, Clone)]
@@ -45,27 +45,26 @@ impl Memory {
 }
 
 impl ObjectStore for Memory {
-    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> Answer<'a, ObjectReader> {
+    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> StoreFuture<'a, ObjectReader> {
         let found = self.kept().objects.get(key.as_str()).cloned();
         async move {
             let (stat, bytes) =
                 found.ok_or_else(|| StoreError::permanent(ErrorKind::NotFound, "the object does not exist"))?;
             let span = range.within(stat.len);
             let mut rest = bytes.slice(span.start as usize..span.end as usize);
-            let pieces = std::iter::from_fn(move || {
-                (!rest.is_empty()).then(|| Ok(rest.split_to(rest.len().min(FILE_READ_BYTES))))
-            });
+            let pieces =
+                std::iter::from_fn(move || (!rest.is_empty()).then(|| Ok(rest.split_to(rest.len().min(BUFFER_BYTES)))));
             Ok(ObjectReader { stat, bytes: futures::stream::iter(pieces).boxed() })
         }
         .boxed()
     }
 
-    fn stat<'a>(&'a self, key: &'a Key) -> Answer<'a, Option<Stat>> {
+    fn stat<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stat>> {
         let stat = self.kept().objects.get(key.as_str()).map(|(stat, _)| stat.clone());
         async move { Ok(stat) }.boxed()
     }
 
-    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> Answer<'a, ()> {
+    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, ()> {
         async move {
             self.kept().put(key, bytes);
             Ok(())
@@ -73,7 +72,7 @@ impl ObjectStore for Memory {
         .boxed()
     }
 
-    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> Answer<'a, bool> {
+    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, bool> {
         async move {
             let mut kept = self.kept();
             if kept.objects.contains_key(key.as_str()) {
@@ -85,13 +84,13 @@ impl ObjectStore for Memory {
         .boxed()
     }
 
-    fn write<'a>(&'a self, key: &'a Key, _part: usize) -> Answer<'a, Box<dyn Parts>> {
+    fn write<'a>(&'a self, key: &'a Key, _part: usize) -> StoreFuture<'a, Box<dyn Parts>> {
         let parts: Box<dyn Parts> =
             Box::new(MemoryParts { memory: self.clone(), key: key.clone(), gathered: Vec::new() });
         async move { Ok(parts) }.boxed()
     }
 
-    fn list<'a>(&'a self, prefix: &'a str) -> Answer<'a, BoxStream<'static, Result<Listed, StoreError>>> {
+    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, BoxStream<'static, Result<Listed, StoreError>>> {
         let kept = self.kept();
         let below = kept.objects.range(prefix.to_owned()..).take_while(|(key, _)| key.starts_with(prefix));
         let listed: Vec<_> =
@@ -99,7 +98,7 @@ impl ObjectStore for Memory {
         async move { Ok(futures::stream::iter(listed).boxed()) }.boxed()
     }
 
-    fn delete<'a>(&'a self, key: &'a Key) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, ()> {
         async move {
             self.kept().objects.remove(key.as_str());
             Ok(())
@@ -107,12 +106,12 @@ impl ObjectStore for Memory {
         .boxed()
     }
 
-    fn copy<'a>(&'a self, _from: CopySource<'a>, _key: &'a Key) -> Answer<'a, bool> {
+    fn copy<'a>(&'a self, _from: CopySource<'a>, _key: &'a Key) -> StoreFuture<'a, bool> {
         async move { Ok(false) }.boxed()
     }
 
     fn conditional(&self) -> Conditional {
-        Conditional::Sure
+        Conditional::Guaranteed
     }
 }
 

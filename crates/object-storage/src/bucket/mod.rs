@@ -171,7 +171,7 @@ impl Bucket {
         if prefix.is_empty() {
             return Ok(self.clone());
         }
-        if let Some(why) = key::oddity(prefix) {
+        if let Some(why) = key::why_unsupported(prefix) {
             return Err(self.error(StoreError::permanent(ErrorKind::Config, why), Action::Open, prefix));
         }
         Ok(Self { prefix: format!("{}{prefix}/", self.prefix), ..self.clone() })
@@ -230,7 +230,7 @@ impl Bucket {
     }
 
     /// Timeout of one attempt that sends `bytes` bytes, long enough for slow connections.
-    fn patience(&self, bytes: usize) -> Duration {
+    fn time_limit(&self, bytes: usize) -> Duration {
         self.shared.timeout + Duration::from_secs(bytes as u64 / limits::SLOWEST_BYTES_PER_SEC)
     }
 
@@ -274,7 +274,7 @@ impl Bucket {
         self.list_all(prefix)
             .try_filter_map(async |listed| match listed {
                 Listed::Object(entry) => Ok((!entry.is_folder_marker()).then_some(entry)),
-                Listed::Odd { .. } => Ok(None),
+                Listed::Unsupported { .. } => Ok(None),
             })
             .boxed()
     }
@@ -288,7 +288,7 @@ impl Bucket {
     pub async fn folders(&self) -> Result<Vec<String>> {
         let asked = || self.shared.body.folders(&self.prefix);
         let folders: std::collections::BTreeSet<String> = match self.attempts(Action::List, "", asked).await? {
-            Some(folders) => folders.into_iter().filter(|name| key::oddity(name).is_none()).collect(),
+            Some(folders) => folders.into_iter().filter(|name| key::why_unsupported(name).is_none()).collect(),
             None => {
                 let mut folders = std::collections::BTreeSet::new();
                 let mut listed = self.list("");
@@ -327,7 +327,7 @@ impl Bucket {
     fn relative(&self, listed: Listed, wanted: &str) -> Option<Listed> {
         let (name, stat, why) = match listed {
             Listed::Object(Entry { key, stat }) => (key, Some(stat), String::new()),
-            Listed::Odd { name, why } => (name, None, why),
+            Listed::Unsupported { name, why } => (name, None, why),
         };
         if !name.starts_with(wanted) || key::is_own(&name) {
             return None;
@@ -335,13 +335,13 @@ impl Bucket {
         if name.len() == self.prefix.len() {
             // An empty marker of the prefix itself is ignored; an object with data under that name has no name here.
             let why = "the object has the name of the folder itself, so it has no name inside the folder".to_owned();
-            return stat.filter(|stat| stat.len > 0).map(|_| Listed::Odd { name, why });
+            return stat.filter(|stat| stat.len > 0).map(|_| Listed::Unsupported { name, why });
         }
         let below = name[self.prefix.len()..].to_owned();
         Some(match (stat, Key::raw(name)) {
             (Some(stat), Ok(_)) => Listed::Object(Entry { key: below, stat }),
-            (Some(_), Err(odd)) => Listed::Odd { name: below, why: odd.into() },
-            (None, _) => Listed::Odd { name: below, why },
+            (Some(_), Err(odd)) => Listed::Unsupported { name: below, why: odd.into() },
+            (None, _) => Listed::Unsupported { name: below, why },
         })
     }
 
@@ -403,7 +403,7 @@ impl Bucket {
     /// The endpoint of the bucket's server. Empty for folders and memory.
     pub fn server(&self) -> String {
         match self.shared.body.store() {
-            StoreId::Alone => String::new(),
+            StoreId::Unique => String::new(),
             StoreId::S3 { endpoint, .. } | StoreId::Other { endpoint, .. } => endpoint,
         }
     }

@@ -32,7 +32,7 @@ pub enum Listed {
     /// An object.
     Object(Entry),
     /// Something that is not an object and is ignored: a link, a device or an unsupported name.
-    Odd {
+    Unsupported {
         /// Its name, with unprintable parts replaced.
         name: String,
         /// Why it is not an object.
@@ -107,13 +107,16 @@ pub(crate) async fn empty(body: &impl ObjectStore, key: &Key) -> Result<ObjectRe
     Ok(ObjectReader { stat, bytes: futures::stream::empty().boxed() })
 }
 
+/// The result of one attempt.
+pub(crate) type StoreFuture<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
+
 /// Whether a store enforces create-if-absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Conditional {
     /// By design.
-    Sure,
+    Guaranteed,
     /// Must be tested.
-    Try,
+    NeedsProbe,
 }
 
 /// An object in another store, as the source of a server-side copy.
@@ -127,7 +130,7 @@ pub(crate) struct CopySource<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum StoreId {
     /// Equal to no other store.
-    Alone,
+    Unique,
     /// A bucket at an S3 endpoint, with the access key in use.
     S3 { endpoint: String, bucket: String, access_key: String },
     /// A bucket or container of another provider.
@@ -176,7 +179,7 @@ pub(crate) trait ObjectStore: Send + Sync + 'static {
     fn conditional(&self) -> Conditional;
     /// Identifies the store.
     fn store(&self) -> StoreId {
-        StoreId::Alone
+        StoreId::Unique
     }
 }
 

@@ -21,15 +21,14 @@ use super::error::StoreError;
 use super::http::{chain, client};
 use super::key::Key;
 use super::object_store::{
-    ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreId, empty,
+    ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreFuture, StoreId,
+    empty,
 };
-use super::remote_names::{Cloud, TrueNames, passed, passed_prefix, true_name};
+use super::remote_names::{Cloud, ExactNames, passed, passed_prefix, true_name};
 use super::s3::no_address;
 use super::{BucketUrl, RetryConfig};
 use crate::ErrorKind;
 use crate::limits::PARTS_AT_ONCE;
-
-type Answer<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 
 /// A GCS bucket or an Azure container.
 pub(crate) struct Remote {
@@ -52,7 +51,7 @@ impl Remote {
             BucketUrl::Azure { bucket, .. } => azure(config, bucket)?,
             _ => return Err("internal error: wrong client for this address".into()),
         };
-        let transport = HttpTransporter::new(TrueNames { sender, cloud: built.cloud });
+        let transport = HttpTransporter::new(ExactNames { sender, cloud: built.cloud });
         let once = built.operator.with_context(OperationContext::new().with_http_transport(transport));
         Ok(Self { again: once.clone().layer(retries(&config.retry)), once, store: built.store })
     }
@@ -153,7 +152,7 @@ fn path(key: &Key) -> Result<std::borrow::Cow<'_, str>, StoreError> {
 }
 
 impl ObjectStore for Remote {
-    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> Answer<'a, ObjectReader> {
+    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> StoreFuture<'a, ObjectReader> {
         async move {
             let reader = self.once.reader(&path(key)?).await.map_err(|error| fault(&error))?;
             let asked = match range.end {
@@ -176,7 +175,7 @@ impl ObjectStore for Remote {
         .boxed()
     }
 
-    fn stat<'a>(&'a self, key: &'a Key) -> Answer<'a, Option<Stat>> {
+    fn stat<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stat>> {
         async move {
             match self.once.stat(&path(key)?).await {
                 Ok(metadata) => Ok(Some(stat_of(&metadata))),
@@ -187,11 +186,11 @@ impl ObjectStore for Remote {
         .boxed()
     }
 
-    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> Answer<'a, ()> {
+    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, ()> {
         async move { self.once.write(&path(key)?, bytes).await.map(|_| ()).map_err(|error| fault(&error)) }.boxed()
     }
 
-    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> Answer<'a, bool> {
+    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, bool> {
         async move {
             let options = WriteOptions { if_not_exists: true, ..WriteOptions::default() };
             match self.once.write_options(&path(key)?, bytes, options).await {
@@ -210,7 +209,7 @@ impl ObjectStore for Remote {
         .boxed()
     }
 
-    fn write<'a>(&'a self, key: &'a Key, _part: usize) -> Answer<'a, Box<dyn Parts>> {
+    fn write<'a>(&'a self, key: &'a Key, _part: usize) -> StoreFuture<'a, Box<dyn Parts>> {
         async move {
             // Without a chunk size, each push is one part.
             let options = WriteOptions { concurrent: PARTS_AT_ONCE, ..WriteOptions::default() };
@@ -220,7 +219,7 @@ impl ObjectStore for Remote {
         .boxed()
     }
 
-    fn list<'a>(&'a self, prefix: &'a str) -> Answer<'a, BoxStream<'static, Result<Listed, StoreError>>> {
+    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, BoxStream<'static, Result<Listed, StoreError>>> {
         async move {
             let options = ListOptions { recursive: true, ..ListOptions::default() };
             let lister =
@@ -239,7 +238,7 @@ impl ObjectStore for Remote {
         .boxed()
     }
 
-    fn folders<'a>(&'a self, prefix: &'a str) -> Answer<'a, Option<Vec<String>>> {
+    fn folders<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Option<Vec<String>>> {
         async move {
             let mut lister = self
                 .again
@@ -257,11 +256,11 @@ impl ObjectStore for Remote {
         .boxed()
     }
 
-    fn delete<'a>(&'a self, key: &'a Key) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, ()> {
         async move { self.once.delete(&path(key)?).await.map_err(|error| fault(&error)) }.boxed()
     }
 
-    fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> Answer<'a, bool> {
+    fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> StoreFuture<'a, bool> {
         async move {
             if from.body.store() != self.store {
                 return Ok(false);
@@ -282,7 +281,7 @@ impl ObjectStore for Remote {
     }
 
     fn conditional(&self) -> Conditional {
-        Conditional::Try
+        Conditional::NeedsProbe
     }
 
     fn store(&self) -> StoreId {

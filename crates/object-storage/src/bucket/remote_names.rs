@@ -82,12 +82,12 @@ pub(super) enum Cloud {
 }
 
 /// A transport that sends the library's requests with the original names.
-pub(super) struct TrueNames<T> {
+pub(super) struct ExactNames<T> {
     pub(super) sender: T,
     pub(super) cloud: Cloud,
 }
 
-impl<T: HttpTransport> HttpTransport for TrueNames<T> {
+impl<T: HttpTransport> HttpTransport for ExactNames<T> {
     async fn fetch(&self, request: Request<Buffer>) -> opendal::Result<Response<HttpBody>> {
         let (mut parts, body) = request.into_parts();
         let is_listing = self.cloud.prepare(&mut parts)?;
@@ -106,7 +106,7 @@ impl<T: HttpTransport> HttpTransport for TrueNames<T> {
     }
 }
 
-impl<T: HttpTransport> TrueNames<T> {
+impl<T: HttpTransport> ExactNames<T> {
     /// Waits until Azure has completed the copy that `sent` started. The caller sets the timeout.
     async fn wait_for_copy(&self, sent: &Parts) -> opendal::Result<()> {
         loop {

@@ -36,7 +36,10 @@ async fn markers_of_folders_are_no_objects_but_content_under_such_a_name_is() {
     assert_eq!(keys, ["notes/", "notes/a"]);
     // The object has no name below `notes`, so the listing must report it.
     let below: Vec<_> = bucket.below("notes").unwrap().list_all("").try_collect().await.unwrap();
-    assert!(matches!(&below[..], [Listed::Odd { name, .. }, Listed::Object(_)] if name == "notes/"), "{below:?}");
+    assert!(
+        matches!(&below[..], [Listed::Unsupported { name, .. }, Listed::Object(_)] if name == "notes/"),
+        "{below:?}"
+    );
     assert_eq!(bucket.below("marker").unwrap().list_all("").count().await, 0);
 }
 
@@ -99,7 +102,7 @@ async fn a_lost_answer_after_success_is_success() {
 }
 
 #[tokio::test]
-async fn a_read_goes_on_where_it_broke_off_and_is_never_short() {
+async fn a_read_continues_where_it_broke_off_and_is_never_short() {
     for fault in [Fault::Busy, Fault::Reset, Fault::Truncated, Fault::LostAnswer] {
         let bucket = hasty(5);
         let body: Bytes = (0..5_000_000_u32).map(|n| (n % 251) as u8).collect::<Vec<_>>().into();

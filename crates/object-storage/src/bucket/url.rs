@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::key::oddity;
+use super::key::why_unsupported;
 use crate::{Error, ErrorKind, Result};
 
 /// A bucket address: `file:///dir`, `s3://bucket/prefix`, `gs://bucket/prefix`, `az://container/prefix` or
@@ -99,7 +99,7 @@ impl BucketUrl {
         if bucket.is_empty() || bucket.contains(['?', '#', ' ', '\\', ':']) {
             return Err(wrong("the bucket name is missing or not valid"));
         }
-        if let Some(why) = (!prefix.is_empty()).then(|| oddity(&prefix)).flatten() {
+        if let Some(why) = (!prefix.is_empty()).then(|| why_unsupported(&prefix)).flatten() {
             return Err(wrong(&why.replace("the name", "the prefix")));
         }
         match scheme {
@@ -153,7 +153,7 @@ impl BucketUrl {
             | (Self::Gcs { bucket: a, prefix: p }, Self::Gcs { bucket: b, prefix: q })
             | (Self::Azure { bucket: a, prefix: p }, Self::Azure { bucket: b, prefix: q })
             | (Self::Memory { bucket: a, prefix: p }, Self::Memory { bucket: b, prefix: q }) => a == b && nested(p, q),
-            _ => false,
+            (Self::File(_) | Self::S3 { .. } | Self::Gcs { .. } | Self::Azure { .. } | Self::Memory { .. }, _) => false,
         }
     }
 }

@@ -55,7 +55,7 @@ impl Bucket {
         let full = self.key(key, Action::Write)?;
         self.pay(bytes.len()).await;
         let put = || self.shared.body.put(&full, bytes.clone());
-        self.attempts_within(self.patience(bytes.len()), Action::Write, key, put).await
+        self.attempts_within(self.time_limit(bytes.len()), Action::Write, key, put).await
     }
 
     /// Writes an object unless the name exists. Of concurrent writers, exactly one gets [`Created::New`].
@@ -85,7 +85,7 @@ impl Bucket {
         let mut budget = Budget::new(self.shared.retry);
         loop {
             let create = || self.shared.body.create(&full, bytes.clone());
-            if self.attempts_within(self.patience(bytes.len()), Action::Create, key, create).await? {
+            if self.attempts_within(self.time_limit(bytes.len()), Action::Create, key, create).await? {
                 return Ok(Created::New);
             }
             match self.holds(key, &bytes).await {
@@ -107,7 +107,7 @@ impl Bucket {
     /// Any error of the store.
     #[boxed]
     pub async fn is_conditional(&self) -> Result<bool> {
-        if self.shared.body.conditional() == Conditional::Sure {
+        if self.shared.body.conditional() == Conditional::Guaranteed {
             return Ok(true);
         }
         self.shared.conditional.get_or_try_init(|| self.probe(PROBE)).await.copied()
@@ -120,7 +120,7 @@ impl Bucket {
     /// Any error of the store.
     #[boxed]
     pub async fn try_conditions(&self) -> Result<()> {
-        if self.shared.body.conditional() == Conditional::Sure {
+        if self.shared.body.conditional() == Conditional::Guaranteed {
             return Ok(());
         }
         let probe = async {
@@ -289,7 +289,7 @@ impl<'a> StreamWriter<'a> {
     /// Uploads a part and hashes it concurrently. The first part starts the upload.
     async fn send_part(&mut self, part: Bytes) -> Result<()> {
         let hashing = hashed(self.hash.clone(), part.clone());
-        let patience = self.patience();
+        let time_limit = self.time_limit();
         self.bucket.pay(part.len()).await;
         let sent = async {
             if self.parts.is_none() {
@@ -297,7 +297,7 @@ impl<'a> StreamWriter<'a> {
                 self.parts = Some(self.bucket.shared.attempts().run(|| body.write(key, self.part_len)).await?);
             }
             match &mut self.parts {
-                Some(parts) => within(patience, parts.push(part)).await,
+                Some(parts) => within(time_limit, parts.push(part)).await,
                 None => Ok(()),
             }
         };
@@ -328,9 +328,9 @@ impl<'a> StreamWriter<'a> {
             let part = self.gathered.split().freeze();
             self.send_part(part).await?;
         }
-        let patience = self.patience();
+        let time_limit = self.time_limit();
         if let Some(parts) = &mut self.parts
-            && let Err(fault) = within(patience, parts.finish()).await
+            && let Err(fault) = within(time_limit, parts.finish()).await
         {
             return Err(self.fail(fault).await);
         }
@@ -338,8 +338,8 @@ impl<'a> StreamWriter<'a> {
     }
 
     /// A call may wait for all parts in flight, each with its own retries.
-    fn patience(&self) -> Duration {
-        self.bucket.patience(self.part_len * (PARTS_AT_ONCE + 1)) * 2
+    fn time_limit(&self) -> Duration {
+        self.bucket.time_limit(self.part_len * (PARTS_AT_ONCE + 1)) * 2
     }
 
     fn wrong_length(&self, than: &str) -> StoreError {

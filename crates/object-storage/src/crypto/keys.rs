@@ -76,12 +76,12 @@ impl Recipients {
     }
 
     /// No recipients: data is not encrypted.
-    pub fn nobody() -> Self {
+    pub fn none() -> Self {
         Self::default()
     }
 
     /// Whether there are no recipients, so that data is not encrypted.
-    pub fn is_nobody(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 

@@ -55,18 +55,18 @@ fn noise(len: usize) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn every_length_comes_back_in_every_wrap() {
+async fn every_length_round_trips_in_every_encoding() {
     let key = key();
     for len in [0, 1, 65_535, 65_536, 65_537, 3_000_000] {
         for (to, compress) in [
             (&key.public, Compress::IfItPays),
             (&key.public, Compress::Never),
-            (&Recipients::nobody(), Compress::IfItPays),
-            (&Recipients::nobody(), Compress::Never),
+            (&Recipients::none(), Compress::IfItPays),
+            (&Recipients::none(), Compress::Never),
         ] {
             for plain in [vec![b'x'; len], noise(len)] {
                 let (wrap, stored) = sealed(&plain, to, compress).await;
-                assert_eq!(wrap.age, !to.is_nobody());
+                assert_eq!(wrap.age, !to.is_empty());
                 if len >= 65_535 {
                     assert_eq!(wrap.zstd, compress == Compress::IfItPays && plain[0] == plain[1], "{len}");
                 }
@@ -107,7 +107,7 @@ async fn every_flipped_byte_and_every_cut_is_noticed() {
         assert!(opened(&longer, wrap, &key.private, 10_000).await.is_err());
     }
     // Without encryption, zstd's checksum detects the damage.
-    let (wrap, stored) = sealed(&vec![b'x'; 2_000], &Recipients::nobody(), Compress::IfItPays).await;
+    let (wrap, stored) = sealed(&vec![b'x'; 2_000], &Recipients::none(), Compress::IfItPays).await;
     for at in 1..stored.len() {
         assert!(opened(&stored[..at], wrap, &key.private, 10_000).await.is_err(), "cut at {at}");
     }
@@ -146,7 +146,7 @@ async fn bombs_are_bounded() {
 }
 
 #[tokio::test]
-async fn the_sources_own_failure_is_told() {
+async fn the_sources_own_failure_is_reported() {
     let key = key();
     let lost = Error::new(ErrorKind::Unavailable, "the bucket is gone");
     let broken = pieces(&noise(200_000), 50_000).chain(futures::stream::iter([Err(lost.clone())]));

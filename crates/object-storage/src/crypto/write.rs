@@ -59,7 +59,7 @@ where
             None => break,
         }
     }
-    let encoding = Encoding { zstd: compress == Compress::IfItPays && pays(&sample), age: !to.is_nobody() };
+    let encoding = Encoding { zstd: compress == Compress::IfItPays && pays(&sample), age: !to.is_empty() };
     let spill = Spill::default();
     let layers = Layers::new(encoding, to, spill.clone())?;
     let digest = Arc::new(Mutex::new(None));

@@ -135,7 +135,7 @@ struct Run<'a> {
     stop: AtomicBool,
 }
 
-enum Done {
+enum StepResult {
     Copied { len: u64 },
     Vanished,
     Failed(Failure),
@@ -225,14 +225,14 @@ impl Run<'_> {
             let Some(next) = next else { break };
             self.report_moved(&mut reported);
             match next {
-                Done::Copied { len } => {
+                StepResult::Copied { len } => {
                     report.copied += 1;
                     report.copied_bytes += len;
                     self.reporter.done(1, 0);
                 }
-                Done::Vanished => report.vanished += 1,
-                Done::Skipped => {}
-                Done::Failed(failure) => self.note(report, failure),
+                StepResult::Vanished => report.vanished += 1,
+                StepResult::Skipped => {}
+                StepResult::Failed(failure) => self.note(report, failure),
             }
         }
         report.moved_bytes = self.moved.load(Ordering::Relaxed) - before;
@@ -252,9 +252,9 @@ impl Run<'_> {
         }
     }
 
-    async fn copy_one(&self, step: &CopyStep) -> Done {
+    async fn copy_one(&self, step: &CopyStep) -> StepResult {
         if self.stop.load(Ordering::Relaxed) {
-            return Done::Skipped;
+            return StepResult::Skipped;
         }
         let source = &self.source;
         match self.target.copy_from(source, &step.key, &step.key, CopyCheck::Length).await {
@@ -262,7 +262,7 @@ impl Run<'_> {
                 if copied.server_side {
                     self.reporter.done(0, copied.len);
                 }
-                Done::Copied { len: copied.len }
+                StepResult::Copied { len: copied.len }
             }
             Err(error) if error.is_not_found() && error.is_of(source) => self.gone(&step.key, error).await,
             Err(error) => {
@@ -273,28 +273,28 @@ impl Run<'_> {
                 {
                     self.stop.store(true, Ordering::Relaxed);
                 }
-                Done::Failed(failure(&step.key, &error))
+                StepResult::Failed(failure(&step.key, &error))
             }
         }
     }
 
     /// Handles an object that was not found in the source. If it is still listed, it is unreadable, not deleted.
-    async fn gone(&self, key: &str, mut error: Error) -> Done {
+    async fn gone(&self, key: &str, mut error: Error) -> StepResult {
         // In a folder, an object that is not found does not exist.
         if self.source.is_tree() {
-            return Done::Vanished;
+            return StepResult::Vanished;
         }
         // The name sorts before all longer names that start with it.
         let listed = self.source.list_all(key).take(LISTED_FOR_ONE);
         let found =
             listed.try_any(|item| std::future::ready(matches!(item, Listed::Object(entry) if entry.key == key)));
         match found.await {
-            Ok(false) => Done::Vanished,
+            Ok(false) => StepResult::Vanished,
             Ok(true) => {
                 error.cause.push_str("; but the store lists this object");
-                Done::Failed(failure(key, &error))
+                StepResult::Failed(failure(key, &error))
             }
-            Err(error) => Done::Failed(failure(key, &error)),
+            Err(error) => StepResult::Failed(failure(key, &error)),
         }
     }
 
@@ -359,7 +359,7 @@ async fn list(
     while let Some(item) = listed.next().await {
         match item? {
             Listed::Object(entry) => entries.push(entry),
-            Listed::Odd { name, why } => gaps.push(Gap { side, name, why }),
+            Listed::Unsupported { name, why } => gaps.push(Gap { side, name, why }),
         }
         if count.fetch_add(1, Ordering::Relaxed).is_multiple_of(LISTED_BETWEEN_REPORTS) {
             report();

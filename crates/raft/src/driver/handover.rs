@@ -6,7 +6,7 @@ use super::{Driver, Host, ProposalError};
 
 /// How long this member still answers after another one leads: other members may learn of it a little later, and the outcomes of
 /// what they sent here would be unknown.
-const FAREWELL: Duration = Duration::from_millis(100);
+const HANDOVER_GRACE: Duration = Duration::from_millis(100);
 
 /// What a stopping member waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl<H: Host> Driver<H> {
         let status = self.node.status();
         let another_leads = !status.is_leader && status.leader != 0;
         self.handover = self.handover.map(|handover| match handover {
-            Handover::Transfer(_) if another_leads => Handover::Farewell(now + FAREWELL),
+            Handover::Transfer(_) if another_leads => Handover::Farewell(now + HANDOVER_GRACE),
             Handover::Transfer(until) | Handover::Farewell(until) if now >= until => Handover::Done,
             other => other,
         });

@@ -140,8 +140,8 @@ impl<H: Host> Driver<H> {
         self.node.tick();
         self.waiting.extend(self.waiting_changes.drain(..));
         self.forward.retry();
-        let patience = self.settings.election_timeout;
-        let replaced = |since: Option<Duration>| since.is_some_and(|since| now.saturating_sub(since) > patience);
+        let max_wait = self.settings.election_timeout;
+        let replaced = |since: Option<Duration>| since.is_some_and(|since| now.saturating_sub(since) > max_wait);
         self.fail_forwarded(|_, replaced_since| replaced(replaced_since), ProposalError::LeaderReplaced);
         self.fail_overdue();
     }

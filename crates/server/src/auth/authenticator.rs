@@ -91,7 +91,7 @@ impl Authenticator {
     pub(crate) fn author(&self, credentials: &Credentials, auth: &Auth) -> Result<Author, ServeError> {
         let of = |name: &Arc<str>| Author::User { name: name.clone(), revision: auth.revision() };
         match credentials {
-            Credentials::None => Ok(Author::Nobody),
+            Credentials::None => Ok(Author::Anonymous),
             Credentials::Invalid => Err(invalid_token()),
             Credentials::Certificate(name) => Ok(of(name)),
             Credentials::Simple(fingerprint) => {

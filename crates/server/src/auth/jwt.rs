@@ -74,7 +74,7 @@ impl Jwt {
         let expires = SystemTime::now() + self.ttl;
         let exp = expires.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
         let claims = Claims { username: username.to_owned(), revision, exp };
-        jsonwebtoken::encode(&self.header, &claims, key).map_err(|error| format!("auth: can't sign a token: {error}"))
+        jsonwebtoken::encode(&self.header, &claims, key).map_err(|error| format!("auth: cannot sign a token: {error}"))
     }
 
     /// The claims, if the signature is valid and the token has not expired.

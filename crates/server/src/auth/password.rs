@@ -52,7 +52,7 @@ impl Passwords {
     }
 
     async fn work<R: Send + 'static>(&self, work: impl FnOnce() -> R + Send + 'static) -> Result<R, ServeError> {
-        let _place = Place::take(&self.waiting).ok_or(ServeError::TooManyRequests)?;
+        let _place = QueueSlot::take(&self.waiting).ok_or(ServeError::TooManyRequests)?;
         let turn = self.at_once.clone().acquire_owned().await.map_err(|_| ServeError::Stopped)?;
         let working = tokio::task::spawn_blocking(move || {
             let _turn = turn;
@@ -63,16 +63,16 @@ impl Passwords {
 }
 
 /// A slot in the queue, released when dropped.
-struct Place<'a>(&'a AtomicUsize);
+struct QueueSlot<'a>(&'a AtomicUsize);
 
-impl<'a> Place<'a> {
+impl<'a> QueueSlot<'a> {
     fn take(waiting: &'a AtomicUsize) -> Option<Self> {
         let place = Self(waiting);
         (waiting.fetch_add(1, Ordering::Relaxed) < PASSWORDS_WAITING_MAX).then_some(place)
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for QueueSlot<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }

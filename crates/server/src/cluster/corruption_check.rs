@@ -133,7 +133,7 @@ impl Store {
         );
         for member in different {
             let alarm = Command::AlarmActivate { member: *member, kind: AlarmKind::Corrupt };
-            if let Err(error) = self.as_system().propose_now(alarm).await {
+            if let Err(error) = self.as_system().propose_without_quota(alarm).await {
                 let error = error.to_string();
                 log_warn!("cannot raise the alarm CORRUPT; will retry at the next corruption check", "error" = &error);
             }

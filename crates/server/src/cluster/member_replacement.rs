@@ -123,10 +123,10 @@ impl Store {
             "error" = why
         );
         let system = self.as_system();
-        system.propose_now(Command::AlarmActivate { member: id, kind: AlarmKind::Corrupt }).await?;
+        system.propose_without_quota(Command::AlarmActivate { member: id, kind: AlarmKind::Corrupt }).await?;
         let change = MembershipChange { member: id.0, vote: VoteChange::Removed };
         system.propose_change(Command::MemberRemove { id }, change).await?;
-        system.propose_now(Command::AlarmDeactivate { member: id, kind: AlarmKind::Corrupt }).await?;
+        system.propose_without_quota(Command::AlarmDeactivate { member: id, kind: AlarmKind::Corrupt }).await?;
         Ok(())
     }
 

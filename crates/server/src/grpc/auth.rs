@@ -21,7 +21,7 @@ type Header = Option<pb::ResponseHeader>;
 
 impl AuthService {
     async fn change(&self, change: AuthChange) -> Result<Header, ServeError> {
-        let (revision, _) = self.store.propose_now(Command::Auth(change)).await?;
+        let (revision, _) = self.store.propose_without_quota(Command::Auth(change)).await?;
         Ok(Some(self.store.header(revision)))
     }
 

@@ -28,14 +28,14 @@ pub(crate) async fn authenticate(
     extensions: &Extensions,
 ) -> Result<Option<Store>, ServeError> {
     let required_role = required_role(path, store.release());
-    if required_role == RequiredRole::Nothing || !store.read(|state| state.auth().enabled()) {
+    if required_role == RequiredRole::Anonymous || !store.read(|state| state.auth().enabled()) {
         return Ok(None);
     }
     let credentials = store.shared().authenticator.credentials(store, headers, extensions).await;
     let caller = store.as_user(credentials);
     match required_role {
-        RequiredRole::Nothing | RequiredRole::EachMessage => {}
-        RequiredRole::Known => {
+        RequiredRole::Anonymous | RequiredRole::EachMessage => {}
+        RequiredRole::Authenticated => {
             caller.read(|state| state.auth().context(&caller.author(state)?).map(drop).map_err(ServeError::from))?
         }
         RequiredRole::Root => {
@@ -135,7 +135,7 @@ impl Authenticator {
             fingerprint: simple::fingerprint(&letters),
             issued_millis: simple::millis_now(),
         };
-        match store.as_system().propose_now(Command::Auth(change)).await? {
+        match store.as_system().propose_without_quota(Command::Auth(change)).await? {
             (_, CommandResponse::Token { index, .. }) => Ok(format!("{letters}.{index}")),
             _ => Err(ServeError::other(Code::Internal, "etcdserver: a login returned an unexpected response type")),
         }

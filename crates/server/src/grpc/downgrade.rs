@@ -24,7 +24,7 @@ pub(super) async fn downgrade(store: &Store, request: pb::DowngradeRequest) -> R
                     "etcdserver: a store of Eyrie is not downgraded in place: restore a snapshot with the older etcd",
                 ));
             }
-            store.as_system().propose_now(Command::downgrade(&target.stored())).await?;
+            store.as_system().propose_without_quota(Command::downgrade(&target.stored())).await?;
             version
         }
         Ok(DowngradeAction::Cancel) => cancel(store).await?,
@@ -65,7 +65,7 @@ async fn cancel(store: &Store) -> Result<StorageVersion, ServeError> {
     store.linearize().await?;
     let (current, is_running) = current(store)?;
     if is_running {
-        store.as_system().propose_now(Command::ClusterVersion(current.stored())).await?;
+        store.as_system().propose_without_quota(Command::ClusterVersion(current.stored())).await?;
     }
     Ok(current)
 }

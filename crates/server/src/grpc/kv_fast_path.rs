@@ -2,7 +2,7 @@
 //!
 //! These calls are unary with small messages, so the generic gRPC layers cost more than the call itself. The fast path
 //! reads the message directly from the request body, and responds with one data frame and trailers. Requests with
-//! unusual features (compression, another content type) take the generic path.
+//! unusual features (compression, another content type, the header `hasleader`) take the generic path.
 
 use std::convert::Infallible;
 use std::pin::Pin;

@@ -142,7 +142,7 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
                     metrics.disk.backend_snapshot.observe(begun.elapsed().as_secs_f64());
                 }
             })
-            .map_err(|error| Status::resource_exhausted(format!("etcdserver: can't start a snapshot: {error}")))?;
+            .map_err(|error| Status::resource_exhausted(format!("etcdserver: cannot start a snapshot: {error}")))?;
         Ok(Response::new(Box::pin(ReceiverStream::new(messages))))
     }
 
@@ -197,7 +197,7 @@ impl MaintenanceService {
     }
 
     async fn change(&self, command: Command) -> Result<(Revision, Vec<Alarm>), ServeError> {
-        let (revision, answer) = self.store.propose_now(command).await?;
+        let (revision, answer) = self.store.propose_without_quota(command).await?;
         Ok((revision, if let CommandResponse::Alarm(alarms) = answer { alarms } else { Vec::new() }))
     }
 }

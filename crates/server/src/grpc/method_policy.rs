@@ -6,43 +6,43 @@ use crate::config::EtcdRelease;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RequiredRole {
     /// No authentication: login, or no confidential information.
-    Nothing,
+    Anonymous,
     /// Checked for each message of the stream or each step; a rejection is part of the response.
     EachMessage,
     /// An authenticated user. Permissions for keys and leases are checked later.
-    Known,
+    Authenticated,
     /// A user with the role `root`.
     Root,
 }
 
-use RequiredRole::{EachMessage, Known, Nothing, Root};
+use RequiredRole::{Anonymous, Authenticated, EachMessage, Root};
 
 /// The table.
 #[rustfmt::skip]
 pub(super) const TABLE: &[(&str, RequiredRole)] = &[
     // Permissions for keys are checked by the read itself, and when a command is applied.
-    ("/etcdserverpb.KV/Range", Known),
+    ("/etcdserverpb.KV/Range", Authenticated),
     // After the request is validated, as in etcd.
     ("/etcdserverpb.KV/RangeStream", EachMessage),
-    ("/etcdserverpb.KV/Put", Known),
-    ("/etcdserverpb.KV/DeleteRange", Known),
-    ("/etcdserverpb.KV/Txn", Known),
+    ("/etcdserverpb.KV/Put", Authenticated),
+    ("/etcdserverpb.KV/DeleteRange", Authenticated),
+    ("/etcdserverpb.KV/Txn", Authenticated),
     ("/etcdserverpb.KV/Compact", Root),
     ("/etcdserverpb.Watch/Watch", EachMessage),
     // Permissions for a lease depend on the keys attached to it.
-    ("/etcdserverpb.Lease/LeaseGrant", Known),
-    ("/etcdserverpb.Lease/LeaseRevoke", Known),
+    ("/etcdserverpb.Lease/LeaseGrant", Authenticated),
+    ("/etcdserverpb.Lease/LeaseRevoke", Authenticated),
     ("/etcdserverpb.Lease/LeaseKeepAlive", EachMessage),
-    ("/etcdserverpb.Lease/LeaseTimeToLive", Known),
-    ("/etcdserverpb.Lease/LeaseLeases", Known),
+    ("/etcdserverpb.Lease/LeaseTimeToLive", Authenticated),
+    ("/etcdserverpb.Lease/LeaseLeases", Authenticated),
     ("/etcdserverpb.Cluster/MemberAdd", Root),
     ("/etcdserverpb.Cluster/MemberRemove", Root),
     ("/etcdserverpb.Cluster/MemberUpdate", Root),
-    ("/etcdserverpb.Cluster/MemberList", Known),
+    ("/etcdserverpb.Cluster/MemberList", Authenticated),
     ("/etcdserverpb.Cluster/MemberPromote", Root),
     // Raising and clearing alarms requires root, which is checked in apply; listing them does not.
-    ("/etcdserverpb.Maintenance/Alarm", Known),
-    ("/etcdserverpb.Maintenance/Status", Known),
+    ("/etcdserverpb.Maintenance/Alarm", Authenticated),
+    ("/etcdserverpb.Maintenance/Status", Authenticated),
     ("/etcdserverpb.Maintenance/Defragment", Root),
     ("/etcdserverpb.Maintenance/Hash", Root),
     ("/etcdserverpb.Maintenance/HashKV", Root),
@@ -52,17 +52,17 @@ pub(super) const TABLE: &[(&str, RequiredRole)] = &[
     ("/etcdserverpb.Auth/AuthEnable", Root),
     ("/etcdserverpb.Auth/AuthDisable", Root),
     ("/etcdserverpb.Auth/AuthStatus", Root),
-    ("/etcdserverpb.Auth/Authenticate", Nothing),
+    ("/etcdserverpb.Auth/Authenticate", Anonymous),
     ("/etcdserverpb.Auth/UserAdd", Root),
     // Users can see themselves and their own roles; checked by the service.
-    ("/etcdserverpb.Auth/UserGet", Known),
+    ("/etcdserverpb.Auth/UserGet", Authenticated),
     ("/etcdserverpb.Auth/UserList", Root),
     ("/etcdserverpb.Auth/UserDelete", Root),
     ("/etcdserverpb.Auth/UserChangePassword", Root),
     ("/etcdserverpb.Auth/UserGrantRole", Root),
     ("/etcdserverpb.Auth/UserRevokeRole", Root),
     ("/etcdserverpb.Auth/RoleAdd", Root),
-    ("/etcdserverpb.Auth/RoleGet", Known),
+    ("/etcdserverpb.Auth/RoleGet", Authenticated),
     ("/etcdserverpb.Auth/RoleList", Root),
     ("/etcdserverpb.Auth/RoleDelete", Root),
     ("/etcdserverpb.Auth/RoleGrantPermission", Root),
@@ -75,15 +75,15 @@ pub(super) const TABLE: &[(&str, RequiredRole)] = &[
     ("/v3electionpb.Election/Leader", EachMessage),
     ("/v3electionpb.Election/Observe", EachMessage),
     ("/v3electionpb.Election/Resign", EachMessage),
-    ("/grpc.health.v1.Health/Check", Nothing),
-    ("/grpc.health.v1.Health/Watch", Nothing),
+    ("/grpc.health.v1.Health/Check", Anonymous),
+    ("/grpc.health.v1.Health/Watch", Anonymous),
 ];
 
 /// The requirement for this path in the reported release. A method that is unknown there requires root.
 pub(super) fn required_role(path: &str, release: EtcdRelease) -> RequiredRole {
     match path {
         "/etcdserverpb.KV/RangeStream" if release < EtcdRelease::V3_7 => return Root,
-        "/etcdserverpb.Auth/AuthStatus" if release >= EtcdRelease::V3_7 => return Nothing,
+        "/etcdserverpb.Auth/AuthStatus" if release >= EtcdRelease::V3_7 => return Anonymous,
         _ => {}
     }
     TABLE.iter().find(|(known, _)| *known == path).map_or(Root, |(_, required_role)| *required_role)
@@ -124,7 +124,7 @@ mod tests {
         for (release, stream, status) in [
             (EtcdRelease::V3_5, Root, Root),
             (EtcdRelease::V3_6, Root, Root),
-            (EtcdRelease::V3_7, EachMessage, Nothing),
+            (EtcdRelease::V3_7, EachMessage, Anonymous),
         ] {
             assert_eq!(required_role("/etcdserverpb.KV/RangeStream", release), stream);
             assert_eq!(required_role("/etcdserverpb.Auth/AuthStatus", release), status);

@@ -108,7 +108,7 @@ impl PollReadable for tokio::net::UnixStream {
 }
 
 /// A connection on which the client has sent its first byte.
-struct Handshaken {
+struct AcceptedStream {
     /// Boxed, so that HTTP is compiled once for all kinds of sockets.
     stream: Box<dyn eyrie_api::connection::Connection>,
     identity: Option<ClientIdentity>,
@@ -137,13 +137,13 @@ async fn serve<S: PollReadable>(socket: S, from: &str, context: ConnectionContex
 
 /// Waits for the first byte, and does the TLS handshake if the endpoint requires it. `None`: the client sent nothing,
 /// and the connection is closed.
-async fn handshake<S: PollReadable>(socket: S, endpoint: &EndpointShared) -> std::io::Result<Option<Handshaken>> {
+async fn handshake<S: PollReadable>(socket: S, endpoint: &EndpointShared) -> std::io::Result<Option<AcceptedStream>> {
     // Before the first byte, no memory is allocated for the handshake.
     match tokio::time::timeout(FIRST_BYTE_TIMEOUT, socket.wait_readable()).await {
         Ok(readable) => readable?,
         Err(_) => return Ok(None),
     }
-    let Some(tls) = &endpoint.tls else { return Ok(Some(Handshaken { stream: Box::new(socket), identity: None })) };
+    let Some(tls) = &endpoint.tls else { return Ok(Some(AcceptedStream { stream: Box::new(socket), identity: None })) };
     let timed_out =
         || std::io::Error::new(std::io::ErrorKind::TimedOut, format!("no handshake within {HANDSHAKE_TIMEOUT:?}"));
     let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(socket)).await;
@@ -154,11 +154,11 @@ async fn handshake<S: PollReadable>(socket: S, endpoint: &EndpointShared) -> std
         // Clients that only inspect the certificate disconnect here, which is not an error.
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::UnexpectedEof => Ok(None),
         Ok(Err(error)) => Err(error),
-        Ok(Ok(_)) => Ok(Some(Handshaken { stream, identity })),
+        Ok(Ok(_)) => Ok(Some(AcceptedStream { stream, identity })),
     }
 }
 
-async fn serve_http(Handshaken { stream, identity }: Handshaken, context: &ConnectionContext) {
+async fn serve_http(AcceptedStream { stream, identity }: AcceptedStream, context: &ConnectionContext) {
     let io = TokioIo::new(AuthorityRewriter::new(stream));
     let http2 = context.limits.http2;
     let mut builder = auto::Builder::new(TokioExecutor::new());

@@ -43,7 +43,7 @@ const GRPC_STATUS: &str = "grpc-status";
 #[derive(Clone)]
 pub(crate) struct Services {
     store: Store,
-    lease_ids: Arc<LeaseService>,
+    lease_service: Arc<LeaseService>,
     watch_settings: WatchSettings,
     message_bytes_max: usize,
     kv: KvServer<KvService>,
@@ -71,7 +71,7 @@ impl Services {
 
     /// The same services for another caller.
     fn with_caller(&self, store: Store) -> Self {
-        let lease = Arc::new(self.lease_ids.with(store.clone()));
+        let lease = Arc::new(self.lease_service.with(store.clone()));
         Self::assemble(store, lease, self.watch_settings, self.message_bytes_max)
     }
 
@@ -85,7 +85,7 @@ impl Services {
         let watch = WatchService::new(store.hub().clone(), store.clone(), watch_settings);
         let queue = WaitQueue::new(kv.clone(), Arc::clone(&lease), watch.clone());
         Self {
-            lease_ids: lease.clone(),
+            lease_service: lease.clone(),
             watch_settings,
             message_bytes_max,
             kv: KvServer::new(kv).max_decoding_message_size(message_bytes_max),
@@ -280,7 +280,7 @@ fn has_invalid_client_version(headers: &HeaderMap) -> bool {
     headers.get("client-api-version").is_some_and(|version| std::str::from_utf8(version.as_bytes()).is_err())
 }
 
-/// Whether a learner serves this method, because it needs no other member.
+/// Whether a learner serves this method. It rejects all that are not listed here.
 fn served_by_learners(service: &str, method: &str) -> bool {
     match service {
         // Whether a range is serializable is only known after decoding the request.

@@ -35,7 +35,7 @@ pub(crate) async fn publish(store: &Store, config: &Config) {
             store.linearize().await?;
         } else {
             let (name, client_urls) = (config.name.clone(), urls.clone());
-            store.propose_now(Command::MemberPublish { id, name, client_urls }).await?;
+            store.propose_without_quota(Command::MemberPublish { id, name, client_urls }).await?;
         }
         // If that fails, for example on a full disk, a known version stays until the next check.
         let _ = store.update_cluster_version().await;
@@ -170,7 +170,7 @@ async fn compact(store: &Store, target: i64) -> bool {
     if !store.raft_status().is_leader || target <= compacted {
         return true;
     }
-    match store.propose_now(Command::Compact { revision: Revision(target) }).await {
+    match store.propose_without_quota(Command::Compact { revision: Revision(target) }).await {
         Ok(_) => {
             log_info!("completed auto compaction", "revision" = &target);
             true

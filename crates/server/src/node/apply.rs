@@ -36,7 +36,7 @@ enum Work {
 }
 
 /// The result of an entry.
-struct Done {
+struct EntryResult {
     index: u64,
     term: u64,
     /// `None` for an entry without a command.
@@ -92,7 +92,7 @@ impl Applier {
                         Some((applied, kind))
                     }
                 };
-                done.push(Done { index, term, applied });
+                done.push(EntryResult { index, term, applied });
             }
         }
         let took = begun.elapsed();
@@ -115,15 +115,15 @@ impl Applier {
 
     /// Notifies watchers and leases first, proposers last: a client that has its response sees all effects of the
     /// write.
-    fn notify(&self, done: Vec<Done>) {
+    fn notify(&self, done: Vec<EntryResult>) {
         let Some((last, term)) = done.last().map(|last| (last.index, last.term)) else { return };
         let mut outcomes: Vec<(u64, u64, Outcome)> = Vec::with_capacity(done.len());
-        for Done { index, term, applied } in done {
+        for EntryResult { index, term, applied } in done {
             let Some((applied, kind)) = applied else { continue };
             let Applied { revision, outcome, events } = applied;
             count(kind, &self.shared.metrics.mvcc);
             if outcome.is_ok() {
-                self.follow_members(kind);
+                self.update_peers(kind);
             }
             self.shared.lessor.on_applied(&outcome, kind);
             if let Ok(answer) = &outcome {
@@ -140,19 +140,19 @@ impl Applier {
     }
 
     /// Updates the links to peers after a membership change. Stops this member if it was removed.
-    fn follow_members(&self, kind: CommandKind) {
+    fn update_peers(&self, kind: CommandKind) {
         let CommandKind::Membership { removed } = kind else { return };
-        self.shared.follow_members();
+        self.shared.update_peers();
         if removed == Some(self.shared.identity.member) {
             log_warn!("the member has been permanently removed from the cluster");
             let shared = self.shared.clone();
             // Continue for a while, since others may still have to learn of the removal from this member.
             let later = move || {
                 std::thread::sleep(REMOVED_GRACE);
-                shared.ending.end(crate::node::peer::removed_words());
+                shared.ending.end(crate::node::peer::removal_message());
             };
             if std::thread::Builder::new().name("removed".into()).spawn(later).is_err() {
-                self.shared.ending.end(crate::node::peer::removed_words());
+                self.shared.ending.end(crate::node::peer::removal_message());
             }
         }
     }

@@ -12,7 +12,7 @@ use crate::limits::{APPLY_BATCHES_WAITING_MAX, QUIET_BATCH_MAX};
 use crate::node::ToApply;
 use crate::node::apply::{Applier, Decoded};
 
-/// The end of the raft loop, which is the only sender.
+/// The sending half, owned by the raft loop.
 pub(super) struct ApplyQueue {
     sender: SyncSender<ToApply>,
     /// Items that the apply thread has not finished yet.
@@ -20,7 +20,7 @@ pub(super) struct ApplyQueue {
     applier: Applier,
 }
 
-/// The end of the apply thread.
+/// The receiving half, owned by the apply thread.
 pub(super) struct CommittedItems {
     receiver: Receiver<ToApply>,
     unfinished: Arc<AtomicUsize>,
@@ -68,8 +68,8 @@ impl ApplyQueue {
 
 impl CommittedItems {
     /// The next item. [`CommittedItems::finished`] must follow.
-    pub(super) fn next(&self, patience: Duration) -> Result<ToApply, RecvTimeoutError> {
-        self.receiver.recv_timeout(patience)
+    pub(super) fn next(&self, max_wait: Duration) -> Result<ToApply, RecvTimeoutError> {
+        self.receiver.recv_timeout(max_wait)
     }
 
     /// The last item was processed.

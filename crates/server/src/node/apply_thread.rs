@@ -34,8 +34,8 @@ impl ApplyThread {
         let mut compacting_since = Instant::now();
         let mut next_release = Instant::now();
         loop {
-            let patience = next_step.map_or(RELEASE_MEMORY_INTERVAL, |at| at.saturating_duration_since(Instant::now()));
-            match self.committed.next(patience) {
+            let max_wait = next_step.map_or(RELEASE_MEMORY_INTERVAL, |at| at.saturating_duration_since(Instant::now()));
+            match self.committed.next(max_wait) {
                 Ok(ToApply::Install { snapshot: ArrivedSnapshot { path, done }, mark }) => {
                     install::install(
                         &self.applier.shared,

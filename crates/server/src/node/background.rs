@@ -11,7 +11,7 @@ use crate::limits::BACKGROUND_JOBS_MAX;
 use crate::node::MemberState;
 
 /// Limits the number of jobs.
-static TURNS: Semaphore = Semaphore::const_new(BACKGROUND_JOBS_MAX);
+static JOB_PERMITS: Semaphore = Semaphore::const_new(BACKGROUND_JOBS_MAX);
 
 /// Runs a job on a thread with low priority. It continues when the future is dropped.
 ///
@@ -22,18 +22,18 @@ pub(crate) async fn run_background<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {
     let ended = || Status::internal("etcdserver: internal error: background job panicked");
-    let turn = TURNS.acquire().await.map_err(|_| ended())?;
-    let (tell, told) = oneshot::channel();
+    let turn = JOB_PERMITS.acquire().await.map_err(|_| ended())?;
+    let (sender, result) = oneshot::channel();
     let body = move || {
         lower_thread_priority();
-        let _ = tell.send(work());
+        let _ = sender.send(work());
         drop(turn);
     };
     std::thread::Builder::new()
         .name(name.into())
         .spawn(body)
-        .map_err(|error| Status::resource_exhausted(format!("etcdserver: can't start a thread: {error}")))?;
-    told.await.map_err(|_| ended())
+        .map_err(|error| Status::resource_exhausted(format!("etcdserver: cannot start a thread: {error}")))?;
+    result.await.map_err(|_| ended())
 }
 
 /// Bytes between two checks of the log: some tenths of a millisecond of work, which limits the delay of other tasks
@@ -42,7 +42,7 @@ const BYTES_PER_PAUSE: usize = 64 * 1024;
 /// The log counts as busy for this time after an entry.
 const BUSY_AFTER: Duration = Duration::from_millis(50);
 /// Maximum pause, even if the client was slow.
-const REST_MAX: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_millis(5);
 
 /// Throttles jobs that stream bytes: full speed while the log is idle, half speed while it is busy.
 pub(crate) struct StreamThrottle {
@@ -70,7 +70,7 @@ impl StreamThrottle {
             (self.applied, self.moved) = (applied, Some(now));
         }
         if self.moved.is_some_and(|moved| now - moved < BUSY_AFTER) {
-            std::thread::sleep((now - self.begun).min(REST_MAX));
+            std::thread::sleep((now - self.begun).min(PAUSE_MAX));
         }
         (self.begun, self.bytes) = (Instant::now(), 0);
     }

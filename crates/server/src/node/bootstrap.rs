@@ -11,8 +11,8 @@ use eyrie_state::{Bucket, Change, LogIndex, Member, MemberId, TableOp, Tables, T
 
 use crate::config::Config;
 use crate::errors::Fatal;
-use crate::node::bootstrap_ids::{cluster_id, founders};
-use crate::node::peer::{self, ask_members, founded_already, joined_as, membership};
+use crate::node::bootstrap_ids::{cluster_id, initial_members};
+use crate::node::peer::{self, ask_members, is_bootstrapped, joined_as, membership};
 use crate::node::self_repair;
 use crate::node::start::{table_options, wal_meta};
 use crate::tls::PeerTls;
@@ -33,7 +33,7 @@ pub(super) fn begin(config: &Config, tls: Option<&PeerTls>) -> Result<DataDir, F
         self_repair::resume(config, tls, identity)?;
         return Ok(DataDir::open(&config.data_dir, config.wal_dir.as_deref())?);
     }
-    let wanted = founders(&config.initial_cluster, &config.initial_cluster_token);
+    let wanted = initial_members(&config.initial_cluster, &config.initial_cluster_token);
     if config.initial_cluster_existing { join(config, tls, &wanted) } else { found(config, tls, &wanted) }
 }
 
@@ -45,7 +45,7 @@ fn found(config: &Config, tls: Option<&PeerTls>, members: &[Member]) -> Result<D
     let cluster = cluster_id(members.iter().map(|member| member.id));
     if members.len() > 1 {
         let (answers, _) = ask_members(tls, &urls_of_others(members, own.id));
-        if founded_already(&answers, cluster.0, own.id) {
+        if is_bootstrapped(&answers, cluster.0, own.id) {
             let (name, id, urls) = (&own.name, own.id.0, own.peer_urls.join(","));
             return Err(Fatal::Other(format!(
                 "member {id:x} has already been bootstrapped: {name} has run in this cluster, but its data is not in \
@@ -109,8 +109,8 @@ pub(super) fn create_data_dir(
     tables.stage(Change { applied, ops: rows }).map_err(Fatal::tables)?;
     tables.flush().map_err(Fatal::tables)?;
     drop(tables);
-    let founded = Identity { cluster: dir.identity().cluster, member: dir.identity().member };
-    let mut wal = Wal::create(dir.wal_path(), wal_meta(founded), start, WalOptions::default())?;
+    let bootstrapped = Identity { cluster: dir.identity().cluster, member: dir.identity().member };
+    let mut wal = Wal::create(dir.wal_path(), wal_meta(bootstrapped), start, WalOptions::default())?;
     let hard_state = HardState { term: start.term, vote: 0, commit: start.index };
     wal.append(&[], Some(&hard_state)).and_then(|()| wal.sync())?;
     drop(wal);
@@ -131,7 +131,7 @@ pub(super) fn refuse_the_wrong_directory(
     let own = dir.identity().member;
     if removed.collect::<BTreeSet<_>>().contains(&own) {
         log_warn!("the member has been permanently removed from the cluster");
-        return Err(Fatal::Other(peer::removed_words()));
+        return Err(Fatal::Other(peer::removal_message()));
     }
     let named = config.initial_cluster.iter().filter(|(name, _)| *name == config.name).map(|(_, url)| url);
     let urls: BTreeSet<&String> = named.collect();

@@ -4,7 +4,7 @@ use eyrie_state::{ClusterId, Member, MemberId};
 use sha1::{Digest, Sha1};
 
 /// The id of an initial member: from its peer URLs and the cluster's token.
-pub fn founding_member_id(peer_urls: &[String], token: &str) -> MemberId {
+pub fn initial_member_id(peer_urls: &[String], token: &str) -> MemberId {
     let mut urls = peer_urls.to_vec();
     urls.sort_unstable();
     MemberId(first_eight(Sha1::new().chain_update(urls.concat()).chain_update(token)))
@@ -18,15 +18,15 @@ pub(crate) fn added_member_id(peer_urls: &[String], unix_seconds: u64) -> Member
 }
 
 /// The id of a cluster: from the ids of its initial members.
-pub fn cluster_id(founders: impl IntoIterator<Item = MemberId>) -> ClusterId {
-    let mut ids: Vec<u64> = founders.into_iter().map(|id| id.0).collect();
+pub fn cluster_id(initial_members: impl IntoIterator<Item = MemberId>) -> ClusterId {
+    let mut ids: Vec<u64> = initial_members.into_iter().map(|id| id.0).collect();
     ids.sort_unstable();
     let hash = ids.iter().fold(Sha1::new(), |hash, id| hash.chain_update(id.to_be_bytes()));
     ClusterId(first_eight(hash))
 }
 
 /// The initial members in `--initial-cluster`: pairs of name and peer URL; a name may occur several times.
-pub fn founders(initial_cluster: &[(String, String)], token: &str) -> Vec<Member> {
+pub fn initial_members(initial_cluster: &[(String, String)], token: &str) -> Vec<Member> {
     let mut names: Vec<&str> = initial_cluster.iter().map(|(name, _)| name.as_str()).collect();
     names.sort_unstable();
     names.dedup();
@@ -34,7 +34,7 @@ pub fn founders(initial_cluster: &[(String, String)], token: &str) -> Vec<Member
         let mut peer_urls: Vec<String> =
             initial_cluster.iter().filter(|(other, _)| other == name).map(|(_, url)| url.clone()).collect();
         peer_urls.sort_unstable();
-        let id = founding_member_id(&peer_urls, token);
+        let id = initial_member_id(&peer_urls, token);
         Member { id, name: name.to_owned(), peer_urls, client_urls: vec![], learner: false }
     };
     names.into_iter().map(member).collect()
@@ -51,8 +51,8 @@ mod tests {
 
     #[test]
     fn ids_are_those_of_upstream() {
-        let founders = founders(&[("default".into(), "http://localhost:2380".into())], "etcd-cluster");
-        assert_eq!(founders[0].id, MemberId(0x8e9e_05c5_2164_694d));
-        assert_eq!(cluster_id(founders.iter().map(|member| member.id)), ClusterId(0xcdf8_1819_4e3a_8c32));
+        let initial_members = initial_members(&[("default".into(), "http://localhost:2380".into())], "etcd-cluster");
+        assert_eq!(initial_members[0].id, MemberId(0x8e9e_05c5_2164_694d));
+        assert_eq!(cluster_id(initial_members.iter().map(|member| member.id)), ClusterId(0xcdf8_1819_4e3a_8c32));
     }
 }

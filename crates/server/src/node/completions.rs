@@ -26,10 +26,10 @@ pub(crate) fn number_io_thread(number: usize) {
 }
 
 /// A response with its receiver.
-type Answer<T> = (oneshot::Sender<T>, T);
+type Completion<T> = (oneshot::Sender<T>, T);
 
 /// One queue per client I/O thread.
-pub(crate) struct CompletionQueues<T>(Vec<BatchQueue<Answer<T>>>);
+pub(crate) struct CompletionQueues<T>(Vec<BatchQueue<Completion<T>>>);
 
 /// The receiver of a response, and its client I/O thread.
 pub(crate) struct Waiter<T> {
@@ -65,7 +65,7 @@ impl<T> CompletionQueues<T> {
     /// Delivers many responses. Receivers on the calling thread, and outside the client I/O threads, get theirs directly.
     pub(crate) fn answer(&self, due: impl IntoIterator<Item = (Waiter<T>, T)>) {
         let here = io_thread();
-        let mut by_thread: Vec<Vec<Answer<T>>> = self.0.iter().map(|_| Vec::new()).collect();
+        let mut by_thread: Vec<Vec<Completion<T>>> = self.0.iter().map(|_| Vec::new()).collect();
         for (waiter, answer) in due {
             match waiter.thread.filter(|thread| Some(*thread) != here).and_then(|thread| by_thread.get_mut(thread)) {
                 Some(answers) => answers.push((waiter.sender, answer)),

@@ -29,7 +29,7 @@ pub(super) fn go_on_alone(
 ) -> Result<(), Fatal> {
     let others: Vec<Member> = members(tables)?.into_iter().filter(|member| member.id != identity.member).collect();
     let (applied, _) = tables.applied();
-    if others.is_empty() && !recovered.entries.iter().any(|entry| brings_others(entry, applied.0)) {
+    if others.is_empty() && !recovered.entries.iter().any(|entry| adds_members(entry, applied.0)) {
         log_info!("--force-new-cluster has no effect: this is already a single-member cluster. Remove the flag");
         return Ok(());
     }
@@ -83,13 +83,13 @@ fn refuse_while_others_answer(identity: Identity, tls: Option<&PeerTls>, others:
     )))
 }
 
-fn brings_others(entry: &eyrie_raft::Entry, applied: u64) -> bool {
+fn adds_members(entry: &eyrie_raft::Entry, applied: u64) -> bool {
     entry.kind == EntryKind::Membership && entry.index > applied
 }
 
 /// Replaces membership changes that are not applied yet by empty entries.
 fn forget_changes(recovered: &mut Recovered, wal: &mut Wal, applied: u64) -> Result<(), Fatal> {
-    let Some(first) = recovered.entries.iter().position(|entry| brings_others(entry, applied)) else { return Ok(()) };
+    let Some(first) = recovered.entries.iter().position(|entry| adds_members(entry, applied)) else { return Ok(()) };
     for entry in recovered.entries[first..].iter_mut().filter(|entry| entry.kind == EntryKind::Membership) {
         entry.kind = EntryKind::Normal;
         entry.data = bytes::Bytes::new();

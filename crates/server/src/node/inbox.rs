@@ -1,6 +1,6 @@
 //! Where requests wait for the raft loop: many threads put in, one takes all at once.
 //!
-//! While little arrives, the I/O thread that brought it is asked to run the loop itself, after everything else that it has
+//! Under low load, the I/O thread that received a request is asked to run the loop itself, after everything else that it has
 //! received. Else the raft thread is woken.
 
 use std::path::PathBuf;
@@ -67,7 +67,7 @@ struct Waiting {
     /// Small rounds that must follow before the member counts as idle.
     busy_rounds: usize,
     /// The I/O thread that was asked to take the items.
-    left_to: Option<usize>,
+    assigned_thread: Option<usize>,
 }
 
 /// The threads that may run the raft loop.
@@ -84,7 +84,7 @@ pub(crate) enum Runners {
 /// Who has to be woken after an item was added.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Wake {
-    Nobody,
+    None,
     RaftThread,
     IoThread(usize),
 }
@@ -93,17 +93,17 @@ impl Waiting {
     /// Who has to be woken after items were added where `before` items waited already. `io_thread`: the thread that added
     /// them, if it may run the loop.
     fn wake(&mut self, before: usize, io_thread: Option<usize>) -> Wake {
-        match (self.left_to, io_thread) {
+        match (self.assigned_thread, io_thread) {
             (None, Some(thread)) if before == 0 => {
-                self.left_to = Some(thread);
+                self.assigned_thread = Some(thread);
                 Wake::IoThread(thread)
             }
             (None, _) if before == 0 => Wake::RaftThread,
-            (None, _) => Wake::Nobody,
+            (None, _) => Wake::None,
             // That thread takes this item too, unless it is busy or there is enough for the raft thread.
-            (left_to, _) if left_to == io_thread && self.items.len() <= QUIET_BATCH_MAX => Wake::Nobody,
+            (assigned_thread, _) if assigned_thread == io_thread && self.items.len() <= QUIET_BATCH_MAX => Wake::None,
             (Some(_), _) => {
-                self.left_to = None;
+                self.assigned_thread = None;
                 Wake::RaftThread
             }
         }
@@ -129,7 +129,7 @@ impl Inbox {
     }
 
     /// Makes the calling thread the raft thread.
-    pub(crate) fn read_here(&self) {
+    pub(crate) fn register_raft_thread(&self) {
         let _ = self.raft_thread.set(std::thread::current());
     }
 
@@ -239,7 +239,7 @@ impl Inbox {
 
     fn wake_one(&self, wake: Wake) {
         match wake {
-            Wake::Nobody => {}
+            Wake::None => {}
             Wake::RaftThread => self.wake(),
             Wake::IoThread(thread) => match self.io_threads.get(thread) {
                 Some(thread) => thread.notify_one(),
@@ -249,17 +249,17 @@ impl Inbox {
     }
 
     /// Returns when I/O thread `thread` is asked to run the raft loop.
-    pub(crate) async fn left_to(&self, thread: usize) {
+    pub(crate) async fn assigned_thread(&self, thread: usize) {
         match self.io_threads.get(thread) {
             Some(thread) => thread.notified().await,
             None => std::future::pending().await,
         }
     }
 
-    /// Sleeps until the raft thread is woken, at most for `patience`. To be called by that thread.
-    pub(crate) fn sleep(&self, patience: Duration) {
-        if !patience.is_zero() {
-            std::thread::park_timeout(patience);
+    /// Sleeps until the raft thread is woken, at most for `max_wait`. To be called by that thread.
+    pub(crate) fn sleep(&self, max_wait: Duration) {
+        if !max_wait.is_zero() {
+            std::thread::park_timeout(max_wait);
         }
     }
 
@@ -268,7 +268,7 @@ impl Inbox {
         let mut waiting = self.waiting.lock();
         waiting.from_peers = 0;
         waiting.in_driver = in_driver;
-        waiting.left_to = None;
+        waiting.assigned_thread = None;
         waiting.busy_rounds = match runners {
             _ if waiting.items.len() <= QUIET_BATCH_MAX => waiting.busy_rounds.saturating_sub(1),
             Runners::Clients => QUIET_ROUNDS_MIN,
@@ -320,9 +320,9 @@ mod tests {
             waiting.wake(before, io_thread)
         };
         assert_eq!(add(Some(1)), Wake::IoThread(1));
-        assert_eq!(add(Some(1)), Wake::Nobody, "that thread takes both");
+        assert_eq!(add(Some(1)), Wake::None, "that thread takes both");
         assert_eq!(add(Some(0)), Wake::RaftThread, "thread 1 may be busy");
-        assert_eq!(add(Some(1)), Wake::Nobody, "the raft thread takes all");
+        assert_eq!(add(Some(1)), Wake::None, "the raft thread takes all");
     }
 
     #[test]

@@ -54,7 +54,7 @@ pub(super) fn install(
     shared.replacing_tables.store(false, Ordering::Release);
     drop(old);
     shared.authenticator.follow(shared.state.read().auth());
-    shared.follow_members();
+    shared.update_peers();
     shared.progress.applied_up_to(applied.0, term.0);
     shared.pending.skip_to(applied.0);
     shared.watch_hub.skip_to(revision);

@@ -122,7 +122,7 @@ impl MemberState {
     }
 
     /// Updates the links to peers from the applied membership.
-    pub(crate) fn follow_members(&self) {
+    pub(crate) fn update_peers(&self) {
         let (members, removed): (Vec<Member>, Vec<u64>) = {
             let state = self.state.read();
             (state.members().cloned().collect(), state.removed_members().map(|id| id.0).collect())

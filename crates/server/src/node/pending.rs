@@ -1,4 +1,4 @@
-//! Proposals that are in the log and not applied yet. The raft thread adds them, the apply thread answers them.
+//! Proposals that are in the log and not applied yet. The raft loop adds them, the applier completes them.
 
 use std::time::Duration;
 

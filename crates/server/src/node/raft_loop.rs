@@ -85,7 +85,7 @@ impl RaftLoop {
     /// Consensus is impossible.
     pub(super) fn start(&mut self) -> Result<(), Fatal> {
         self.driver.start().map_err(Fatal::raft)?;
-        self.follow_membership()?;
+        self.sync_membership()?;
         self.process()
     }
 
@@ -115,10 +115,10 @@ impl RaftLoop {
     }
 
     /// For how long nothing is due, unless something arrives.
-    pub(super) fn patience(&self) -> Duration {
+    pub(super) fn max_wait(&self) -> Duration {
         let now = self.shared.clock.now();
-        let patience = self.until_tick(now).min(self.wal.retry_after()).min(self.read_timeout(now));
-        if self.successor.is_some() { patience.min(STOP_INTERVAL) } else { patience }
+        let max_wait = self.until_tick(now).min(self.wal.retry_after()).min(self.read_timeout(now));
+        if self.successor.is_some() { max_wait.min(STOP_INTERVAL) } else { max_wait }
     }
 
     fn until_tick(&self, now: Duration) -> Duration {
@@ -127,7 +127,7 @@ impl RaftLoop {
 
     /// Whether the raft thread, which sleeps until the next tick, has to be woken earlier.
     pub(super) fn needs_raft_thread(&self) -> bool {
-        self.patience() < self.until_tick(self.shared.clock.now())
+        self.max_wait() < self.until_tick(self.shared.clock.now())
     }
 
     /// Who may run iterations now. The only voter writes the log in them, and the thread serves nobody else meanwhile. So
@@ -181,7 +181,7 @@ impl RaftLoop {
         if now >= self.next.release {
             self.release_log();
             // The log may have been busy when the membership changed.
-            self.follow_membership()?;
+            self.sync_membership()?;
             self.next.release = now + RELEASE_INTERVAL;
         }
         if !is_idle {
@@ -234,7 +234,7 @@ impl RaftLoop {
             }
             Action::InstallSnapshot(mark, snapshot) => {
                 self.shared.progress.committed_up_to(mark.index);
-                self.follow_membership()?;
+                self.sync_membership()?;
                 self.apply.send(ToApply::Install { snapshot, mark })?;
             }
             Action::DiscardSnapshot(snapshot) => {
@@ -286,10 +286,10 @@ impl RaftLoop {
         let changes = std::mem::take(&mut *self.shared.changes.lock());
         let has_changes = !changes.is_empty();
         self.driver.applied(applied, changes).map_err(Fatal::raft)?;
-        if has_changes { self.follow_membership() } else { Ok(()) }
+        if has_changes { self.sync_membership() } else { Ok(()) }
     }
 
-    fn follow_membership(&mut self) -> Result<(), Fatal> {
+    fn sync_membership(&mut self) -> Result<(), Fatal> {
         let (own, membership) = (self.shared.identity.member.0, self.driver.node().membership());
         self.shared.progress.update_votes(own, &membership);
         match (membership.voters == [own], self.wal.has_thread()) {

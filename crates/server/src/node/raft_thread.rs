@@ -1,4 +1,4 @@
-//! Decides which thread runs the raft loop: the raft thread, or the I/O thread that brought something, while little arrives.
+//! Decides which thread runs the raft loop: the raft thread, or under low load the I/O thread that received a request.
 //!
 //! ```text
 //! busy   client thread ─▶ inbox ─▶ raft thread ─▶ apply thread ─▶ client thread
@@ -45,11 +45,11 @@ impl RaftRunner {
     /// # Errors
     /// The log cannot be written, or consensus is impossible: the member must stop.
     pub(super) fn run(&self, shared: &MemberState, mut raft_loop: RaftLoop) -> Result<(), Fatal> {
-        shared.inbox.read_here();
+        shared.inbox.register_raft_thread();
         raft_loop.start().inspect_err(|_| raft_loop.fail_all())?;
         *self.raft_loop.lock() = Some(Box::new(raft_loop));
-        while let Some(patience) = self.iterate()? {
-            shared.inbox.sleep(patience);
+        while let Some(max_wait) = self.iterate()? {
+            shared.inbox.sleep(max_wait);
         }
         Ok(())
     }
@@ -65,9 +65,9 @@ impl RaftRunner {
         if stopped {
             return Ok(None);
         }
-        let patience = raft_loop.patience();
+        let max_wait = raft_loop.max_wait();
         *slot = Some(raft_loop);
-        Ok(Some(patience))
+        Ok(Some(max_wait))
     }
 
     /// Runs an iteration on I/O thread `thread`. Returns whether nothing is left for the raft thread.
@@ -122,7 +122,7 @@ impl IoIteration {
 pub(crate) async fn run_iterations(shared: Arc<MemberState>, thread: usize) {
     number_io_thread(thread);
     loop {
-        shared.inbox.left_to(thread).await;
+        shared.inbox.assigned_thread(thread).await;
         if !shared.raft.iterate_on(&shared, thread) {
             shared.inbox.wake();
         }

@@ -44,13 +44,13 @@ pub(super) fn rejoin(config: &Config, tls: Option<&PeerTls>, why: &str) -> Resul
     let replaced = replaced_by(config, tls, &old, why)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     let successor = Identity { member: MemberId(replaced.member), ..old.clone() };
-    let aside = dir.quarantine(successor.clone(), now).map_err(|error| error.to_string())?;
+    let quarantined = dir.quarantine(successor.clone(), now).map_err(|error| error.to_string())?;
     let (was, is) = (format!("{:x}", old.member.0), format!("{:x}", successor.member.0));
-    let aside = aside.display().to_string();
+    let quarantined = quarantined.display().to_string();
     log_warn!(
         "quarantined the damaged data; this member is being rebuilt from the others with a new ID. Check the disk; \
          remove the quarantined directory when you no longer need it",
-        "damaged-data" = &aside,
+        "damaged-data" = &quarantined,
         "member-id-was" = &was,
         "member-id" = &is,
         "error" = why

@@ -94,7 +94,7 @@ fn open_and_run(config: &Config, tls: Option<PeerTls>, begun: Instant) -> Result
     bootstrap::refuse_the_wrong_directory(&members, state.removed_members(), &dir, config)?;
     let (applied, applied_term) = state.applied();
     recovered.must_meet(applied.0)?;
-    let seed = chance();
+    let seed = random_seed();
     let election_ticks = ticks(config.election_timeout, config.heartbeat_interval);
     let timing = RaftTiming { election_ticks, heartbeat_ticks: 1, seed };
     let hard_state = recovered.hard_state;
@@ -140,7 +140,7 @@ fn open_and_run(config: &Config, tls: Option<PeerTls>, begun: Instant) -> Result
     });
     shared.progress.begin(applied.0, applied_term.0);
     shared.progress.update_votes(identity.member.0, &membership);
-    shared.follow_members();
+    shared.update_peers();
     let threads = spawn(config, &shared, node, wal, options)?;
     Ok(Started { shared, threads, dir })
 }
@@ -201,7 +201,7 @@ fn log_opened(state: &DurableState, to_apply: u64, begun: Instant) {
 }
 
 /// A random number that identifies this start.
-fn chance() -> u64 {
+fn random_seed() -> u64 {
     use std::hash::{BuildHasher, Hasher};
     let mut hasher = std::hash::RandomState::new().build_hasher();
     hasher.write_u32(std::process::id());

@@ -48,12 +48,12 @@ impl Store {
     ///
     /// # Errors
     /// As for [`Store::propose`].
-    pub fn propose_now(&self, command: Command) -> impl Future<Output = Applied> + Send + use<'_> {
+    pub fn propose_without_quota(&self, command: Command) -> impl Future<Output = Applied> + Send + use<'_> {
         let queued = self.queue_if_disk_has_room(&command);
         async move { self.completion(queued?).await }
     }
 
-    /// As [`Store::propose_now`], but only if this member is the leader: never forwards the command, which would be
+    /// As [`Store::propose_without_quota`], but only if this member is the leader: never forwards the command, which would be
     /// wrong on another leader.
     ///
     /// # Errors
@@ -62,7 +62,7 @@ impl Store {
         self.completion(self.queue(&command, None, true)?).await
     }
 
-    /// As [`Store::propose_now`], for a command that changes the membership, also in Raft.
+    /// As [`Store::propose_without_quota`], for a command that changes the membership, also in Raft.
     pub(crate) async fn propose_change(&self, command: Command, change: MembershipChange) -> Applied {
         self.completion(self.queue(&command, Some(change), false)?).await
     }
@@ -135,7 +135,7 @@ impl Store {
     async fn raise_no_space(&self) -> Result<(), ServeError> {
         let (member, kind) = (self.shared.identity.member, eyrie_state::AlarmKind::NoSpace);
         if !self.read(|state| state.is_raised(kind)) {
-            self.as_system().propose_now(Command::AlarmActivate { member, kind }).await?;
+            self.as_system().propose_without_quota(Command::AlarmActivate { member, kind }).await?;
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use eyrie_state::{Range, RangeAnswer, Revision, Txn, TxnAnswer};
+use eyrie_state::{Range, RangeOutput, Revision, Txn, TxnOutput};
 
 use crate::errors::ServeError;
 use crate::lifecycle::Phase;
@@ -27,7 +27,7 @@ impl Store {
     ///
     /// # Errors
     /// The request is invalid or not permitted, or the tables are corrupt.
-    pub fn range(&self, range: &Range) -> Result<(Revision, RangeAnswer), ServeError> {
+    pub fn range(&self, range: &Range) -> Result<(Revision, RangeOutput), ServeError> {
         self.shared.metrics.mvcc.ranges.inc();
         let begun = Instant::now();
         let result = self.read_range(range);
@@ -35,7 +35,7 @@ impl Store {
         result
     }
 
-    fn read_range(&self, range: &Range) -> Result<(Revision, RangeAnswer), ServeError> {
+    fn read_range(&self, range: &Range) -> Result<(Revision, RangeOutput), ServeError> {
         let plan = self.read(|state| {
             self.permit_read(state, &range.keys)?;
             Ok::<_, ServeError>(state.plan_range(range)?)
@@ -49,7 +49,7 @@ impl Store {
     ///
     /// # Errors
     /// The request is invalid or not permitted, or the tables are corrupt.
-    pub fn read_txn(&self, txn: &Txn) -> Result<(Revision, TxnAnswer), ServeError> {
+    pub fn read_txn(&self, txn: &Txn) -> Result<(Revision, TxnOutput), ServeError> {
         self.shared.metrics.mvcc.txns.inc();
         let plan = self.read(|state| {
             if state.auth().enabled() {

@@ -2,7 +2,7 @@
 
 use eyrie_raft::MembershipChange;
 use eyrie_raft::driver::{ForwardResult, ForwardedProposal};
-use eyrie_state::{Applied, MemTables, Range, RangeAnswer};
+use eyrie_state::{Applied, MemTables, Range, RangeOutput};
 
 use crate::network::Time;
 
@@ -20,7 +20,7 @@ pub(crate) enum Request {
 #[derive(Debug, Clone)]
 pub(crate) enum Reply {
     Applied(Applied),
-    Read(i64, RangeAnswer),
+    Read(i64, RangeOutput),
     /// Certainly nothing happened.
     Refused(String),
     /// The outcome is unknown.

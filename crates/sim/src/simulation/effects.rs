@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use anyhow::{Context as _, Result};
 use eyrie_tests::history::names::key_of;
-use eyrie_tests::history::{Event as WatchEvent, Heard, Response, Stream};
+use eyrie_tests::history::{Event as WatchEvent, ReceivedEvent, Response, Stream};
 
 use crate::clients::pair;
 use crate::member::{Effect, Packet};
@@ -80,9 +80,9 @@ impl Simulation {
 }
 
 /// Converts an event for the history checks.
-fn received(revision: i64, event: &eyrie_state::Event) -> Result<Heard> {
+fn received(revision: i64, event: &eyrie_state::Event) -> Result<ReceivedEvent> {
     let key = key_of(&event.kv.key)?;
     let now = if event.delete { None } else { Some(pair(&event.kv)?) };
     let is_create = !event.delete && event.kv.create_revision == event.kv.mod_revision;
-    Ok(Heard { revision, event: WatchEvent { key, now }, before: None, is_create })
+    Ok(ReceivedEvent { revision, event: WatchEvent { key, now }, before: None, is_create })
 }

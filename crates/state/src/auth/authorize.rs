@@ -32,7 +32,7 @@ impl Auth {
         }
         match author {
             Author::Store => Ok(AuthContext::All),
-            Author::Nobody => Err(RequestError::UserEmpty),
+            Author::Anonymous => Err(RequestError::UserEmpty),
             Author::User { revision, .. } if *revision != self.revision => Err(RequestError::AuthOldRevision),
             Author::User { name, .. } => {
                 self.permissions.get(&name[..]).map(AuthContext::Some).ok_or(RequestError::PermissionDenied)

@@ -35,7 +35,7 @@ pub const ROOT: &str = "root";
 pub enum Author {
     /// Not authenticated. Has no permissions while authentication is enabled.
     #[default]
-    Nobody,
+    Anonymous,
     /// The server itself.
     Store,
     /// A user authenticated by token, certificate or password.

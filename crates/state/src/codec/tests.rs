@@ -101,7 +101,7 @@ fn the_encoding_of_authors_and_users_is_stable() {
     ];
     for (change, want) in changes {
         for (author, mark) in
-            [(Author::Nobody, &b""[..]), (Author::Store, b"\x10"), (user.clone(), b"\x11\x02bo\xac\x02")]
+            [(Author::Anonymous, &b""[..]), (Author::Store, b"\x10"), (user.clone(), b"\x11\x02bo\xac\x02")]
         {
             let proposal = AuthoredCommand { author, command: Command::Auth(change.clone()) };
             let bytes = [b"\x01", mark, b"\x12", &want].concat();
@@ -256,7 +256,7 @@ fn member() -> impl Strategy<Value = Member> {
 fn author() -> impl Strategy<Value = Author> {
     let user = ("[a-zä]{0,5}", any::<u64>());
     prop_oneof![
-        Just(Author::Nobody),
+        Just(Author::Anonymous),
         Just(Author::Store),
         user.prop_map(|(name, revision)| Author::User { name: name.into(), revision: AuthRevision(revision) }),
     ]

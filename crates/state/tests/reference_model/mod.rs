@@ -74,7 +74,7 @@ impl Model {
         answer
     }
 
-    pub(crate) fn get(&self, range: &Range) -> Result<RangeAnswer, RequestError> {
+    pub(crate) fn get(&self, range: &Range) -> Result<RangeOutput, RequestError> {
         let revision = range.revision.map_or(0, |revision| revision.0);
         match revision {
             ..=0 => Ok(read(self.history.last().unwrap(), range)),
@@ -127,7 +127,7 @@ impl Attempt<'_> {
         (doomed.len() as i64, if delete.prev_kv { doomed } else { vec![] })
     }
 
-    fn txn(&mut self, txn: &Txn) -> Result<TxnAnswer, RequestError> {
+    fn txn(&mut self, txn: &Txn) -> Result<TxnOutput, RequestError> {
         let chosen = self.chosen(txn);
         for op in &chosen {
             if let Op::Put(put) = op {
@@ -155,7 +155,7 @@ impl Attempt<'_> {
         (holds, if holds { &txn.success } else { &txn.failure })
     }
 
-    fn run(&mut self, txn: &Txn) -> TxnAnswer {
+    fn run(&mut self, txn: &Txn) -> TxnOutput {
         let (succeeded, ops) = self.branch(txn);
         let mut answers = Vec::new();
         for op in ops {
@@ -165,20 +165,20 @@ impl Attempt<'_> {
                         Some(revision) if revision.0 > 0 => self.model.get(range).unwrap(),
                         _ => read(&self.pairs, range),
                     };
-                    OpAnswer::Range { revision: self.revision(), answer }
+                    OpOutput::Range { revision: self.revision(), answer }
                 }
                 Op::Put(put) => {
                     let prev = self.put(put);
-                    OpAnswer::Put { revision: self.revision(), prev }
+                    OpOutput::Put { revision: self.revision(), prev }
                 }
                 Op::DeleteRange(delete) => {
                     let (deleted, prev) = self.delete(delete);
-                    OpAnswer::DeleteRange { revision: self.revision(), deleted, prev }
+                    OpOutput::DeleteRange { revision: self.revision(), deleted, prev }
                 }
-                Op::Txn(txn) => OpAnswer::Txn(self.run(txn)),
+                Op::Txn(txn) => OpOutput::Txn(self.run(txn)),
             });
         }
-        TxnAnswer { succeeded, answers }
+        TxnOutput { succeeded, answers }
     }
 }
 
@@ -215,7 +215,7 @@ fn holds(pairs: &Pairs, compare: &Compare) -> bool {
 }
 
 /// Handles only key order and limits; sorting and filters are covered by scripts.
-fn read(pairs: &Pairs, range: &Range) -> RangeAnswer {
+fn read(pairs: &Pairs, range: &Range) -> RangeOutput {
     let mut kvs: Vec<_> = pairs.values().filter(|kv| inside(&range.keys, &kv.key)).cloned().collect();
     let count = kvs.len() as i64;
     if range.order == SortOrder::Descend {
@@ -228,5 +228,5 @@ fn read(pairs: &Pairs, range: &Range) -> RangeAnswer {
     if more {
         kvs.truncate(range.limit);
     }
-    RangeAnswer { kvs, more, count }
+    RangeOutput { kvs, more, count }
 }

@@ -38,7 +38,7 @@ impl Script {
             }
             Said::Hash(revision) => match self.state().hash_kv(revision) {
                 Ok(plan) => {
-                    let HashAnswer { hash, compact_revision, hash_revision, revision } = plan.run().unwrap();
+                    let HashOutput { hash, compact_revision, hash_revision, revision } = plan.run().unwrap();
                     format!("hash={hash} compacted={compact_revision} of={hash_revision} rev={revision}\n")
                 }
                 Err(refusal) => format!("refused: {refusal}\n"),
@@ -94,7 +94,7 @@ impl Script {
     fn author(&mut self, who: Who) -> Author {
         let now = self.state().auth().revision();
         match who {
-            Who::Nobody => Author::Nobody,
+            Who::Nobody => Author::Anonymous,
             Who::Itself => Author::Store,
             Who::User(name, at) => Author::User { name: name.into(), revision: at.map_or(now, AuthRevision) },
         }
@@ -212,24 +212,24 @@ fn show_answer(answer: &CommandResponse) -> String {
     }
 }
 
-fn show_txn(txn: &TxnAnswer, line: &str) -> String {
+fn show_txn(txn: &TxnOutput, line: &str) -> String {
     let mut out = format!(" succeeded={}", txn.succeeded);
     let inner = format!("{line}  ");
     for answer in &txn.answers {
         out += line;
         out += &match answer {
-            OpAnswer::Range { revision, answer } => format!("got rev={revision}{}", show_range(answer, &inner)),
-            OpAnswer::Put { revision, prev } => format!("put rev={revision}{}", show_prev(prev.as_slice())),
-            OpAnswer::DeleteRange { revision, deleted, prev } => {
+            OpOutput::Range { revision, answer } => format!("got rev={revision}{}", show_range(answer, &inner)),
+            OpOutput::Put { revision, prev } => format!("put rev={revision}{}", show_prev(prev.as_slice())),
+            OpOutput::DeleteRange { revision, deleted, prev } => {
                 format!("del rev={revision} deleted={deleted}{}", show_prev(prev))
             }
-            OpAnswer::Txn(txn) => format!("txn{}", show_txn(txn, &inner)),
+            OpOutput::Txn(txn) => format!("txn{}", show_txn(txn, &inner)),
         };
     }
     out
 }
 
-fn show_range(answer: &RangeAnswer, line: &str) -> String {
+fn show_range(answer: &RangeOutput, line: &str) -> String {
     let kvs: String = answer.kvs.iter().map(|kv| format!("{line}{}", show_kv(kv))).collect();
     format!(" count={} more={}{kvs}", answer.count, answer.more)
 }

@@ -26,7 +26,7 @@ macro_rules! as_it_is {
 macro_rules! with_inside {
     ($($method:ident($($name:ident: $kind:ty),*),)*) => {$(
         fn $method<V: Visitor<'de>>(self, $($name: $kind,)* visitor: V) -> Result<V::Value, D::Error> {
-            self.0.$method($($name,)* Inside(visitor))
+            self.0.$method($($name,)* NestedVisitor(visitor))
         }
     )*};
 }
@@ -35,7 +35,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Lenient<D> {
     type Error = D::Error;
 
     by_source! {
-        deserialize_bool: Truth,
+        deserialize_bool: BoolVisitor,
         deserialize_i8: Integer, deserialize_i16: Integer, deserialize_i32: Integer, deserialize_i64: Integer,
         deserialize_u8: Integer, deserialize_u16: Integer, deserialize_u32: Integer, deserialize_u64: Integer,
         deserialize_f32: Decimal, deserialize_f64: Decimal,
@@ -89,7 +89,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Lenient<A> {
 }
 
 /// Wraps a visitor, so that nested values are read in the same way.
-struct Inside<V>(V);
+struct NestedVisitor<V>(V);
 
 macro_rules! passed_on {
     ($($method:ident: $kind:ty,)*) => {$(
@@ -99,7 +99,7 @@ macro_rules! passed_on {
     )*};
 }
 
-impl<'de, V: Visitor<'de>> Visitor<'de> for Inside<V> {
+impl<'de, V: Visitor<'de>> Visitor<'de> for NestedVisitor<V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -140,7 +140,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Inside<V> {
     }
 }
 
-struct Truth<V>(V);
+struct BoolVisitor<V>(V);
 struct Integer<V>(V);
 struct Decimal<V>(V);
 
@@ -160,7 +160,7 @@ macro_rules! of_text {
     };
 }
 
-of_text!(Truth, self, text => match value::truth(text).filter(|_| text.trim().parse::<u8>().is_err()) {
+of_text!(BoolVisitor, self, text => match value::truth(text).filter(|_| text.trim().parse::<u8>().is_err()) {
     Some(truth) => self.0.visit_bool(truth),
     None => Err(wrong(text, &self.0)),
 });

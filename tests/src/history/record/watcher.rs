@@ -12,7 +12,7 @@ use super::{CALL_LIMIT, REST, Shared, channel, pair};
 use crate::history::log::Event;
 use crate::history::names::{PREFIX, PREFIX_END, key_of, name};
 use crate::history::op::Key;
-use crate::history::watch::{Heard, Response, Stream};
+use crate::history::watch::{ReceivedEvent, Response, Stream};
 
 /// The roaming watcher leaves its member after this, to resume at the next.
 const ROAMING: Duration = Duration::from_millis(400);
@@ -125,11 +125,11 @@ impl Watcher {
     }
 }
 
-fn heard(event: mvccpb::Event) -> Result<Heard> {
+fn heard(event: mvccpb::Event) -> Result<ReceivedEvent> {
     let kv = event.kv.context("an event without its pair")?;
     let put = event.r#type == EventType::Put as i32;
     let now = if put { Some(pair(&kv)?) } else { None };
     let before = event.prev_kv.as_ref().map(pair).transpose()?;
     let is_create = put && kv.create_revision == kv.mod_revision;
-    Ok(Heard { revision: kv.mod_revision, event: Event { key: key_of(&kv.key)?, now }, before, is_create })
+    Ok(ReceivedEvent { revision: kv.mod_revision, event: Event { key: key_of(&kv.key)?, now }, before, is_create })
 }

@@ -88,4 +88,4 @@ pub enum Verdict {
 }
 
 /// Number of "not found" results after which an object counts as missing.
-pub const MISSES_BELIEVED: u32 = 3;
+pub const MISSES_UNTIL_LOST: u32 = 3;

@@ -16,10 +16,10 @@ impl ObjectTracker {
             return self.read_outdated(path, &open, bytes);
         }
         let objects_at = references.objects_at().clone();
-        let had_trouble = references.troubles().count();
+        let had_trouble = references.unparsed_keys().count();
         let change = references.read_document(&open.name, bytes);
-        if references.troubles().count() > had_trouble {
-            self.troubled_since = Some(open.since);
+        if references.unparsed_keys().count() > had_trouble {
+            self.unparsed_since = Some(open.since);
         }
         // An index that is rebuilt under the same name has another content only with another manifest, or on another
         // timeline.

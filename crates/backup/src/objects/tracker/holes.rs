@@ -9,10 +9,10 @@ use super::{NewHole, ObjectTracker, OpenHole, State};
 
 impl ObjectTracker {
     /// Registers a range of an earlier run that is still open. Its objects are not checked again before
-    /// [`ObjectTracker::look_again`].
+    /// [`ObjectTracker::recheck`].
     pub fn known_hole(&mut self, hole: Seq, objects: &[String]) {
         if objects.is_empty() {
-            self.troubled = Some(self.now);
+            self.unparsed_at = Some(self.now);
             self.watch_trouble(hole);
             return;
         }
@@ -38,17 +38,17 @@ impl ObjectTracker {
     /// Returns a range if the metadata contains something unsupported: from this revision on, missing objects can't be
     /// determined.
     pub fn new_trouble(&mut self) -> Option<NewHole> {
-        let first = self.milvus.iter().find_map(|references| references.troubles().next())?;
+        let first = self.milvus.iter().find_map(|references| references.unparsed_keys().next())?;
         let cause = format!("the metadata is not understood, so objects may be missing: {first}");
-        let since = self.troubled_since.take();
+        let since = self.unparsed_since.take();
         // a document that was read late: the problem also affects revisions before the recorded range
-        let to = match self.troubled {
+        let to = match self.unparsed_at {
             Some(known) if since.is_some_and(|since| since < known) => Some(known.before()),
             Some(_) => return None,
             None => None,
         };
         let from = since.unwrap_or(self.now);
-        self.troubled = Some(from);
+        self.unparsed_at = Some(from);
         Some(NewHole { from, to, cause, objects: Vec::new() })
     }
 
@@ -63,24 +63,24 @@ impl ObjectTracker {
             return Vec::new();
         }
         let unread = self.milvus.iter().any(References::has_unread);
-        let troubled = self.milvus.iter().any(|references| references.troubles().next().is_some());
+        let unparsed_at = self.milvus.iter().any(|references| references.unparsed_keys().next().is_some());
         let needed =
             |(milvus, name): &(usize, ObjectName)| self.milvus[*milvus].need(name) == Some(LossImpact::Required);
         let closes = |hole: &OpenHole| match hole.trouble {
-            true => !troubled && !unread,
+            true => !unparsed_at && !unread,
             false => !hole.objects.iter().any(needed) && (!unread || hole.unnamed.is_empty()),
         };
         let closed: Vec<Seq> = self.holes.iter().filter(|(_, hole)| closes(hole)).map(|(seq, _)| *seq).collect();
         for seq in &closed {
             if self.holes.remove(seq).is_some_and(|hole| hole.trouble) {
-                self.troubled = None;
+                self.unparsed_at = None;
             }
         }
         closed.into_iter().map(|seq| (seq, Revision(self.now.0 - 1))).collect()
     }
 
     /// Requests missing objects again that are still referenced: part of a reconciliation.
-    pub fn look_again(&mut self) {
+    pub fn recheck(&mut self) {
         for (path, open) in &mut self.open {
             let named = self.milvus[open.milvus].need(&open.name).is_some();
             if open.state == State::Given && named {

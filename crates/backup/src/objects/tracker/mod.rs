@@ -23,7 +23,7 @@ use eyrie_archive::names::Version;
 use eyrie_archive::{Revision, Seq, TimelineId};
 use eyrie_milvus::{LossImpact, ObjectName, References};
 
-pub use self::decisions::{Before, IndexUpdate, MISSES_BELIEVED, NewHole, Verdict, Wanted, What};
+pub use self::decisions::{Before, IndexUpdate, MISSES_UNTIL_LOST, NewHole, Verdict, Wanted, What};
 pub use self::known::{Content, Known};
 use crate::change::{Event, RevisionChanges};
 
@@ -51,20 +51,20 @@ pub struct ObjectTracker {
     contents: HashMap<String, Content>,
     /// Waiting objects by their first revision: the oldest first, since they delay the most revisions. Urgent ones
     /// precede all others.
-    queue: BTreeSet<Turn>,
+    queue: BTreeSet<CopyPriority>,
     /// Number of objects per first revision that are neither recorded nor missing.
     holding: BTreeMap<Revision, usize>,
     holes: BTreeMap<Seq, OpenHole>,
-    troubled: Option<Revision>,
+    unparsed_at: Option<Revision>,
     /// The first revision with the unsupported metadata found last, if that is not the latest.
-    troubled_since: Option<Revision>,
+    unparsed_since: Option<Revision>,
     /// Whether objects that the index marks as in use without a reference still have to be released. This waits until
     /// all initial documents are read.
     unsure: bool,
 }
 
 /// Whether it can wait, its first revision, its path.
-type Turn = (bool, Revision, String);
+type CopyPriority = (bool, Revision, String);
 
 /// A referenced object that is not recorded yet.
 #[derive(Debug, Clone)]
@@ -124,8 +124,8 @@ impl ObjectTracker {
             queue: BTreeSet::new(),
             holding: BTreeMap::new(),
             holes: BTreeMap::new(),
-            troubled: None,
-            troubled_since: None,
+            unparsed_at: None,
+            unparsed_since: None,
             unsure: false,
         }
     }
@@ -401,7 +401,7 @@ impl ObjectTracker {
         open.misses += 1;
         let need = self.milvus[open.milvus].need(&open.name);
         let is_extra = need == Some(LossImpact::Rebuilt) && !open.was_needed;
-        if open.misses < MISSES_BELIEVED && !is_extra {
+        if open.misses < MISSES_UNTIL_LOST && !is_extra {
             return Verdict::Again;
         }
         let (from, now, until, was_needed) = (open.since, self.now, open.until, open.was_needed);
@@ -481,7 +481,7 @@ impl ObjectTracker {
 }
 
 impl PendingObject {
-    fn turn(&self, path: &str) -> Turn {
+    fn turn(&self, path: &str) -> CopyPriority {
         (!self.name.is_urgent(), self.since, path.to_owned())
     }
 }

@@ -6,11 +6,11 @@ use eyrie_disk::snapshot::{Content, RestoreTarget, Visitor, restore_content};
 use eyrie_state::Bucket;
 
 use super::Restored;
-use crate::restore::targets::ClusterTo;
+use crate::restore::targets::ClusterTarget;
 use crate::{Error, ErrorKind, Result};
 
 /// Writes every directory that does not exist yet, reads it back, and compares it with what was written.
-pub(super) fn write(to: &ClusterTo, restored: &Restored) -> Result<()> {
+pub(super) fn write(to: &ClusterTarget, restored: &Restored) -> Result<()> {
     for one in &to.write {
         let kind = DataDir::inspect(&one.data_dir)?;
         if matches!(kind, Kind::Eyrie { .. }) {
@@ -21,7 +21,7 @@ pub(super) fn write(to: &ClusterTo, restored: &Restored) -> Result<()> {
         }
         let identity = Identity { cluster: to.cluster, member: one.member, name: one.name.clone() };
         let (data_dir, wal_dir) = (one.data_dir.as_path(), one.wal_dir.as_deref());
-        let members = to.founders.clone();
+        let members = to.initial_members.clone();
         let target = RestoreTarget { data_dir, wal_dir, identity, members, bump_revision: 0 };
         let (written, expected) = (restore_content(restored, target)?.records, restored.keys.digest().keys);
         if written != expected {

@@ -18,7 +18,7 @@ use super::plan::{Plan, PreparedRestore};
 use super::report::{RestoreReport, next_steps};
 use super::request::ObjectMode;
 use super::system_buckets::SystemBuckets;
-use super::targets::{MetadataTo, RestoreMarker, RestoreMarkerGuard};
+use super::targets::{MetadataTarget, RestoreMarker, RestoreMarkerGuard};
 use crate::{Error, Result};
 
 impl PreparedRestore {
@@ -84,7 +84,7 @@ impl PreparedRestore {
     }
 }
 
-fn marker_of(plan: &Plan, to: &MetadataTo) -> RestoreMarker {
+fn marker_of(plan: &Plan, to: &MetadataTarget) -> RestoreMarker {
     RestoreMarker {
         archive: plan.archive.clone(),
         timeline: plan.timeline.0,
@@ -92,8 +92,8 @@ fn marker_of(plan: &Plan, to: &MetadataTo) -> RestoreMarker {
         final_revision: plan.final_revision.0,
         digest: plan.restored_digest.blake3.clone(),
         cluster: match to {
-            MetadataTo::Members(to) => format!("{:016x}", to.cluster.0),
-            MetadataTo::Snapshot(_) => String::new(),
+            MetadataTarget::Members(to) => format!("{:016x}", to.cluster.0),
+            MetadataTarget::Snapshot(_) => String::new(),
         },
     }
 }
@@ -104,11 +104,11 @@ struct Restored {
     buckets: SystemBuckets,
 }
 
-fn write_metadata(to: &MetadataTo, marker: &RestoreMarker, restored: &Restored) -> Result<RestoreMarkerGuard> {
+fn write_metadata(to: &MetadataTarget, marker: &RestoreMarker, restored: &Restored) -> Result<RestoreMarkerGuard> {
     let marker = to.write_marker(marker)?;
     match to {
-        MetadataTo::Snapshot(file) => snapshot_file::write(restored, file)?,
-        MetadataTo::Members(cluster) => data_dirs::write(cluster, restored)?,
+        MetadataTarget::Snapshot(file) => snapshot_file::write(restored, file)?,
+        MetadataTarget::Members(cluster) => data_dirs::write(cluster, restored)?,
     }
     Ok(marker)
 }

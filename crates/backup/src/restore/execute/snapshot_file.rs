@@ -20,10 +20,10 @@ use crate::{Error, ErrorKind, Result};
 pub(super) fn write(restored: &Restored, target: &Path) -> Result<()> {
     // a fixed name, so that files of interrupted runs are overwritten
     let part = beside(target, "part");
-    let file = atomic::create(&part).map_err(|cause| Error::local("make", &part, cause))?;
+    let file = atomic::create(&part).map_err(|cause| Error::local("create", &part, cause))?;
     let written = export(restored, &file, &part).and_then(|()| verify(restored, &part));
     let named =
-        written.and_then(|()| atomic::rename(&part, target).map_err(|cause| Error::local("name", &part, cause)));
+        written.and_then(|()| atomic::rename(&part, target).map_err(|cause| Error::local("rename", &part, cause)));
     if named.is_err() {
         let _ = std::fs::remove_file(&part);
     }

@@ -2,13 +2,18 @@
 
 use eyrie_milvus::downgrade;
 
-use super::milvus::Found;
+use super::milvus::MilvusInstance;
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::request::Changes;
 use crate::{Error, ErrorKind, Result};
 
 /// Verifies that the target release can read all `wanted` instances, and adds notes on what is affected if it is older.
-pub(super) fn check(keys: &LiveKeys, found: &[Found], wanted: usize, changes: &Changes) -> Result<Vec<String>> {
+pub(super) fn check(
+    keys: &LiveKeys,
+    found: &[MilvusInstance],
+    wanted: usize,
+    changes: &Changes,
+) -> Result<Vec<String>> {
     let Some(to) = changes.release else { return Ok(Vec::new()) };
     if found.len() < wanted {
         let cause = format!(

@@ -28,7 +28,7 @@ pub struct LeftOut {
 
 /// The Milvus instances in the keys.
 #[derive(Debug, Default)]
-pub(super) struct Division {
+pub(super) struct InstanceSplit {
     /// Instances to restore.
     pub(super) wanted: Vec<Layout>,
     /// Instances to leave out.
@@ -40,7 +40,7 @@ pub(super) fn is_without_objects(timeline: &Timeline, root: &str) -> bool {
     timeline.source.objects && timeline.archived(root) == Archived::KeysOnly
 }
 
-impl Division {
+impl InstanceSplit {
     /// Finds and divides all instances.
     pub(super) fn of(keys: &LiveKeys, timeline: &Timeline, which: &InstanceSelection) -> Result<Self> {
         let all = Layout::detect(keys.pairs());

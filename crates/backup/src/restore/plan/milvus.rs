@@ -21,7 +21,7 @@ use crate::{Error, ErrorKind, Result};
 
 /// A Milvus instance in the keys.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct MilvusInstance {
     pub(super) layout: Layout,
     pub(super) catalog: Catalog,
     /// Its object references; `None` if the archive does not keep its objects.
@@ -40,7 +40,7 @@ pub(super) fn read(
     wanted: Vec<Layout>,
     objects_at: Option<&ObjectRoot>,
     notes: &mut Vec<String>,
-) -> Result<Vec<Found>> {
+) -> Result<Vec<MilvusInstance>> {
     let mut all = Vec::new();
     for layout in wanted {
         let has_objects = !is_without_objects(timeline, &layout.roots.root);
@@ -62,7 +62,7 @@ pub(super) fn read(
         let catalog = Catalog::read(&layout.roots, keys.pairs());
         let at = objects_at.filter(|_| has_objects);
         let references = at.map(|at| References::of(layout.roots.clone(), at.clone(), keys.pairs()));
-        all.push(Found { layout, catalog, references, snapshots: MilvusSnapshots::default(), has_objects });
+        all.push(MilvusInstance { layout, catalog, references, snapshots: MilvusSnapshots::default(), has_objects });
     }
     Ok(all)
 }
@@ -74,7 +74,7 @@ pub(super) fn root_of(index: &Index) -> ObjectRoot {
 }
 
 /// The actual object root at the source, if it differs from the given one and the archive has objects below it.
-pub(super) fn other_root(found: &[Found], index: &Index) -> Option<ObjectRoot> {
+pub(super) fn other_root(found: &[MilvusInstance], index: &Index) -> Option<ObjectRoot> {
     let references = found.iter().filter_map(|found| found.references.as_ref());
     let names: Vec<ObjectName> =
         references.clone().flat_map(|one| one.sample(SAMPLED_OBJECTS).1).map(|one| one.name).collect();
@@ -87,10 +87,10 @@ pub(super) fn other_root(found: &[Found], index: &Index) -> Option<ObjectRoot> {
 
 /// The objects to restore, each with its length if the metadata has it. Includes needed objects that are missing, so
 /// that the plan lists them.
-pub(super) fn wanted(found: &[Found], index: &Index) -> Result<BTreeMap<SourcePath, Option<u64>>> {
+pub(super) fn wanted(found: &[MilvusInstance], index: &Index) -> Result<BTreeMap<SourcePath, Option<u64>>> {
     let mut wanted = BTreeMap::new();
     for references in found.iter().filter_map(|found| found.references.as_ref()) {
-        if let Some(trouble) = references.troubles().next() {
+        if let Some(trouble) = references.unparsed_keys().next() {
             let cause = format!(
                 "part of the metadata at this point in time has an unknown format, so the required objects are \
                  unknown: {trouble}"
@@ -113,8 +113,8 @@ pub(super) fn wanted(found: &[Found], index: &Index) -> Result<BTreeMap<SourcePa
 }
 
 /// Checks each instance against the existing objects; `None` for one whose objects are not in the archive.
-pub(super) fn consistency(found: &[Found], present: &BTreeMap<String, u64>) -> Vec<Option<ConsistencyCheck>> {
-    let check = |found: &Found| {
+pub(super) fn consistency(found: &[MilvusInstance], present: &BTreeMap<String, u64>) -> Vec<Option<ConsistencyCheck>> {
+    let check = |found: &MilvusInstance| {
         found.references.as_ref().map(|references| ConsistencyCheck::check(references, &found.catalog, present))
     };
     found.iter().map(check).collect()
@@ -139,7 +139,7 @@ pub(super) fn missing(checks: &[Option<ConsistencyCheck>]) -> Option<String> {
 pub(super) fn edits(
     keys: &LiveKeys,
     removals: Vec<Edit>,
-    found: &[Found],
+    found: &[MilvusInstance],
     keys_to_remove: Vec<KeysToRemove>,
     changes: &Changes,
     objects: Option<(ObjectRoot, ObjectRoot)>,
@@ -185,7 +185,7 @@ pub(super) fn edits(
 }
 
 /// The instance to which `--to-root-path` applies: the only one, or the only one with objects.
-fn to_move(found: &[Found]) -> Result<usize> {
+fn to_move(found: &[MilvusInstance]) -> Result<usize> {
     let with_objects: Vec<usize> = (0..found.len()).filter(|at| found[*at].has_objects).collect();
     match (found.len(), &with_objects[..]) {
         (1, _) => Ok(0),
@@ -205,7 +205,7 @@ fn to_move(found: &[Found]) -> Result<usize> {
 }
 
 /// Steps for the message queue before the restored Milvus starts.
-pub(super) fn queue_steps(found: &[Found]) -> Vec<String> {
+pub(super) fn queue_steps(found: &[MilvusInstance]) -> Vec<String> {
     let kinds: BTreeSet<QueueKind> = found.iter().filter_map(|found| found.catalog.queue()).collect();
     let step = |kind| match kind {
         QueueKind::RocksMq => {

@@ -12,10 +12,10 @@ use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
 
 use crate::limits::ENCRYPTED_SAMPLE;
-use crate::restore::request::ObjectsTo;
+use crate::restore::request::ObjectsTarget;
 use crate::{Error, ErrorKind, Result};
 
-/// [`ObjectsTo`] with all defaults resolved.
+/// [`ObjectsTarget`] with all defaults resolved.
 #[derive(Debug)]
 pub(super) struct ObjectTarget<'a> {
     pub(super) bucket: &'a Bucket,
@@ -30,7 +30,7 @@ pub(super) struct ObjectTarget<'a> {
 
 impl<'a> ObjectTarget<'a> {
     /// `guessed` returns the likely object root of the source.
-    pub(super) fn new(to: &'a ObjectsTo, guessed: impl FnOnce() -> ObjectRoot) -> Self {
+    pub(super) fn new(to: &'a ObjectsTarget, guessed: impl FnOnce() -> ObjectRoot) -> Self {
         let from = to.from.clone().unwrap_or_else(guessed);
         let was_folder = from.is_folder() || from.prefix().is_empty();
         let at = match &to.at {
@@ -170,7 +170,7 @@ pub(super) async fn check_identities(archive: &Bucket, identities: &Identities, 
 mod tests {
     use super::*;
 
-    fn target(to: &ObjectsTo) -> ObjectTarget<'_> {
+    fn target(to: &ObjectsTarget) -> ObjectTarget<'_> {
         ObjectTarget::new(to, || ObjectRoot::bucket(""))
     }
 
@@ -187,7 +187,7 @@ mod tests {
         ];
         for (from, at, source, name) in cases {
             let (from, at) = (Some(from.clone()), at.cloned());
-            let to = ObjectsTo { bucket: Bucket::memory(), at, from, into_existing: false };
+            let to = ObjectsTarget { bucket: Bucket::memory(), at, from, into_existing: false };
             let target = target(&to);
             assert_eq!(target.name(&SourcePath::new(source).unwrap()), name);
             assert_eq!(target.source(name).unwrap().as_str(), source);
@@ -198,7 +198,7 @@ mod tests {
     #[test]
     fn from_folder_to_folder_nothing_moves() {
         let at = Some(ObjectRoot::folder("/new"));
-        let to = ObjectsTo { bucket: Bucket::memory(), at, from: None, into_existing: false };
+        let to = ObjectsTarget { bucket: Bucket::memory(), at, from: None, into_existing: false };
         let target = target(&to);
         assert_eq!(target.from, target.at);
         assert_eq!(target.name(&SourcePath::new("insert_log/1").unwrap()), "insert_log/1");

@@ -13,9 +13,9 @@ use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 
 use super::documents::{self, DocumentSource};
-use super::instances::{Division, LeftOut};
+use super::instances::{InstanceSplit, LeftOut};
 use super::metadata::Metadata;
-use super::milvus::{self, Found};
+use super::milvus::{self, MilvusInstance};
 use super::milvus_snapshots::{MilvusSnapshots, MovedFiles};
 use super::objects::{self, ObjectTarget, Present};
 use super::{ObjectsPlan, Plan, PreparedRestore, downgrade};
@@ -24,7 +24,7 @@ use crate::objects::{misplaced, rebuild};
 use crate::restore::live_keys::{Edit, LiveKeys};
 use crate::restore::request::{InstanceSelection, ObjectMode, Request};
 use crate::restore::system_buckets::Adjustment;
-use crate::restore::targets::MetadataTo;
+use crate::restore::targets::MetadataTarget;
 use crate::{Error, ErrorKind, Result, catalog};
 
 /// State for planning.
@@ -53,7 +53,7 @@ struct ChosenObjects {
 
 /// What is restored of Milvus and its objects.
 struct Selection {
-    found: Vec<Found>,
+    found: Vec<MilvusInstance>,
     left_out: Vec<LeftOut>,
     /// Removes the keys of instances that are left out.
     removals: Vec<Edit>,
@@ -100,7 +100,7 @@ impl<'p> Planner<'p> {
             source_digest,
             restored_digest: keys.digest().clone(),
             final_revision: Revision(final_revision),
-            metadata: request.metadata.as_ref().map(MetadataTo::names).unwrap_or_default(),
+            metadata: request.metadata.as_ref().map(MetadataTarget::names).unwrap_or_default(),
             objects: objects.plan,
             milvus,
             left_out: if request.metadata.is_some() { left_out } else { Vec::new() },
@@ -137,7 +137,7 @@ impl<'p> Planner<'p> {
         }
         let mut index = self.index(revision).await?;
         let mut target = request.objects.to().map(|to| ObjectTarget::new(to, || milvus::root_of(&index)));
-        let division = Division::of(keys, timeline, &self.which())?;
+        let division = InstanceSplit::of(keys, timeline, &self.which())?;
         let (left_out, removals) = (division.report(timeline), division.removals(keys));
         if request.metadata.is_some() {
             self.notes.extend(division.notes(timeline));
@@ -172,7 +172,7 @@ impl<'p> Planner<'p> {
         &self,
         keys: LiveKeys,
         removals: Vec<Edit>,
-        found: &[Found],
+        found: &[MilvusInstance],
         keys_to_remove: Vec<KeysToRemove>,
         roots: Option<(ObjectRoot, ObjectRoot)>,
     ) -> Result<(LiveKeys, Vec<TransformReport>)> {
@@ -221,7 +221,7 @@ impl<'p> Planner<'p> {
         wanted: Vec<Layout>,
         target: Option<&mut ObjectTarget<'_>>,
         index: &Index,
-    ) -> Result<Vec<Found>> {
+    ) -> Result<Vec<MilvusInstance>> {
         let timeline = self.timeline();
         let Some(target) = target else { return milvus::read(keys, timeline, wanted, None, &mut self.notes) };
         let mut found = milvus::read(keys, timeline, wanted.clone(), Some(&target.from), &mut self.notes)?;
@@ -258,12 +258,12 @@ impl<'p> Planner<'p> {
 
     async fn choose_objects(
         &mut self,
-        found: &[Found],
+        found: &[MilvusInstance],
         index: &Index,
         target: Option<ObjectTarget<'_>>,
         reporter: &Reporter,
     ) -> Result<ChosenObjects> {
-        let names: Vec<String> = self.request.metadata.as_ref().map(MetadataTo::names).unwrap_or_default();
+        let names: Vec<String> = self.request.metadata.as_ref().map(MetadataTarget::names).unwrap_or_default();
         let mut chosen = ChosenObjects {
             steps: self.steps(&names, None)?,
             plan: None,
@@ -292,7 +292,7 @@ impl<'p> Planner<'p> {
     }
 
     /// Checks that the target has all required objects, and returns the keys to remove for each instance.
-    async fn check_objects(&self, found: &[Found], target: &ObjectTarget<'_>) -> Result<Vec<KeysToRemove>> {
+    async fn check_objects(&self, found: &[MilvusInstance], target: &ObjectTarget<'_>) -> Result<Vec<KeysToRemove>> {
         let existing = objects::list_existing(target).await?.into_values();
         let existing = existing.map(|(name, len)| (name.as_str().to_owned(), len)).collect();
         let checks = milvus::consistency(found, &existing);
@@ -316,7 +316,7 @@ impl<'p> Planner<'p> {
     async fn choose_copies(
         &self,
         chosen: &mut ChosenObjects,
-        found: &[Found],
+        found: &[MilvusInstance],
         index: &Index,
         target: &ObjectTarget<'_>,
         names: &[String],

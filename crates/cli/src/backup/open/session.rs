@@ -6,7 +6,7 @@ use eyrie_api::listener::Listener;
 use eyrie_backup::config::Config;
 use eyrie_backup::limits::RESTORED_QUOTA;
 use eyrie_backup::open::{Addresses, MEMBER_NAME, Opened, Promotion};
-use eyrie_backup::restore::ClusterTo;
+use eyrie_backup::restore::ClusterTarget;
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_server::Server;
@@ -102,7 +102,7 @@ fn warn_about_address(etcd: SocketAddr, config: &Config, reporter: &Reporter) {
 
 fn start_store(opened: &Opened, address: SocketAddr) -> Result<Server> {
     local_store::log_to(&opened.path().join("store.log")).map_err(store_failed)?;
-    let config = local_store::config(MEMBER_NAME, opened.store(), address, ClusterTo::PEER_URL.into());
+    let config = local_store::config(MEMBER_NAME, opened.store(), address, ClusterTarget::PEER_URL.into());
     let config = eyrie_server::Config { quota_backend_bytes: RESTORED_QUOTA, ..crate::run::for_this_process(&config) };
     tokio::task::block_in_place(|| Server::start(&config)).map_err(store_failed)
 }

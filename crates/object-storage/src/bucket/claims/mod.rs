@@ -75,7 +75,7 @@ struct Claims<'a> {
     bucket: &'a Bucket,
     /// The folder of the claims to this name.
     folder: String,
-    own: Option<Own>,
+    own: Option<OwnClaim>,
     /// A lower bound of the store's time, and the local time at which it applied.
     clock: Option<(SystemTime, Instant)>,
     /// When each claim of other writers was first seen.
@@ -83,7 +83,7 @@ struct Claims<'a> {
 }
 
 /// This writer's claim.
-struct Own {
+struct OwnClaim {
     name: String,
     /// Time before it was written.
     since: Instant,
@@ -139,7 +139,7 @@ impl<'a> Claims<'a> {
         let key = self.key(&name);
         let put = || self.bucket.shared.body.put(&key, text.clone());
         self.bucket.attempts(Action::Create, key.as_str(), put).await?;
-        self.own = Some(Own { name, since, written: Instant::now() });
+        self.own = Some(OwnClaim { name, since, written: Instant::now() });
         Ok(())
     }
 
@@ -171,10 +171,10 @@ impl<'a> Claims<'a> {
                 listed = self.list().await?;
             }
         }
-        Ok(self.judge(&listed))
+        Ok(self.classify(&listed))
     }
 
-    fn judge(&mut self, listed: &[(String, Option<SystemTime>)]) -> Others {
+    fn classify(&mut self, listed: &[(String, Option<SystemTime>)]) -> Others {
         let now = Instant::now();
         let own = self.own.as_ref();
         if let Some(own) = own
@@ -205,7 +205,7 @@ impl<'a> Claims<'a> {
         };
         let claims = listed.into_iter().filter_map(|listed| match listed {
             Listed::Object(entry) => Some((entry.key.strip_prefix(&self.folder)?.to_owned(), entry.stat.modified)),
-            Listed::Odd { .. } => None,
+            Listed::Unsupported { .. } => None,
         });
         Ok(claims.filter(|(name, _)| !name.is_empty()).collect())
     }

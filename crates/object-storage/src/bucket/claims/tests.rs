@@ -17,11 +17,11 @@ use crate::bucket::object_store::{ByteRange, Conditional, CopySource, Listed, Ob
 use crate::bucket::{Action, Bucket, Created, conformance};
 use crate::limits::CLAIM_DEAD_AFTER;
 
-type Answer<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
+type StoreFuture<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 
 /// How a store treats conditional writes, and how stale its listings are.
 #[derive(Clone, Copy, Default)]
-struct Ways {
+struct Quirks {
     /// Whether the store ignores the condition. Otherwise it rejects the write, as MinIO of 2023 does.
     ignores: bool,
     /// Delay until a new object is listed.
@@ -31,30 +31,30 @@ struct Ways {
 /// An in-memory store without conditional writes.
 struct Plain {
     memory: Memory,
-    ways: Ways,
+    ways: Quirks,
 }
 
 impl ObjectStore for Plain {
-    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> Answer<'a, ObjectReader> {
+    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> StoreFuture<'a, ObjectReader> {
         self.memory.read(key, range)
     }
-    fn stat<'a>(&'a self, key: &'a Key) -> Answer<'a, Option<Stat>> {
+    fn stat<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stat>> {
         self.memory.stat(key)
     }
-    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> Answer<'a, ()> {
+    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, ()> {
         self.memory.put(key, bytes)
     }
-    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> Answer<'a, bool> {
+    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, bool> {
         if self.ways.ignores {
             return async move { self.memory.put(key, bytes).await.map(|()| true) }.boxed();
         }
         async { Err(StoreError::permanent(ErrorKind::Unconditional, "NoSuchKey: The specified key does not exist.")) }
             .boxed()
     }
-    fn write<'a>(&'a self, key: &'a Key, part: usize) -> Answer<'a, Box<dyn Parts>> {
+    fn write<'a>(&'a self, key: &'a Key, part: usize) -> StoreFuture<'a, Box<dyn Parts>> {
         self.memory.write(key, part)
     }
-    fn list<'a>(&'a self, prefix: &'a str) -> Answer<'a, BoxStream<'static, Result<Listed, StoreError>>> {
+    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, BoxStream<'static, Result<Listed, StoreError>>> {
         let lag = self.ways.lag;
         async move {
             let listed = self.memory.list(prefix).await?;
@@ -69,18 +69,18 @@ impl ObjectStore for Plain {
         }
         .boxed()
     }
-    fn delete<'a>(&'a self, key: &'a Key) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, ()> {
         self.memory.delete(key)
     }
-    fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> Answer<'a, bool> {
+    fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> StoreFuture<'a, bool> {
         self.memory.copy(from, key)
     }
     fn conditional(&self) -> Conditional {
-        Conditional::Try
+        Conditional::NeedsProbe
     }
 }
 
-fn plain(ways: Ways) -> (Bucket, Memory) {
+fn plain(ways: Quirks) -> (Bucket, Memory) {
     let memory = Memory::default();
     let body = Plain { memory: memory.clone(), ways };
     (Bucket::memory().with_body(Arc::new(body)), memory)
@@ -91,7 +91,7 @@ async fn names(memory: &Memory) -> Vec<String> {
     let listed: Vec<Listed> = memory.list("").await.unwrap().try_collect().await.unwrap();
     let names = listed.into_iter().filter_map(|listed| match listed {
         Listed::Object(entry) => Some(entry.key),
-        Listed::Odd { .. } => None,
+        Listed::Unsupported { .. } => None,
     });
     names.filter(|name| name != ".eyrie-conditional-writes").collect()
 }
@@ -99,7 +99,7 @@ async fn names(memory: &Memory) -> Vec<String> {
 #[tokio::test]
 async fn a_store_without_conditions_does_all_that_a_bucket_must() {
     for ignores in [false, true] {
-        let (bucket, memory) = plain(Ways { ignores, ..Ways::default() });
+        let (bucket, memory) = plain(Quirks { ignores, ..Quirks::default() });
         conformance::run(&bucket).await;
         let left: Vec<String> = names(&memory).await.into_iter().filter(|name| name.contains("claims")).collect();
         assert_eq!(left, [""; 0], "no claim is left behind");
@@ -108,7 +108,7 @@ async fn a_store_without_conditions_does_all_that_a_bucket_must() {
 
 #[tokio::test]
 async fn of_many_writers_one_writes_where_listings_come_late() {
-    let (bucket, _) = plain(Ways { lag: Duration::from_millis(200), ignores: false });
+    let (bucket, _) = plain(Quirks { lag: Duration::from_millis(200), ignores: false });
     let racers = (0..5).map(|n| {
         let bucket = bucket.clone();
         async move { bucket.create("catalog/7", format!("writer {n}")).await.unwrap() }
@@ -122,7 +122,7 @@ async fn of_many_writers_one_writes_where_listings_come_late() {
 
 #[tokio::test(start_paused = true)]
 async fn nothing_is_written_where_listings_do_not_show_what_was_written() {
-    let (bucket, memory) = plain(Ways { lag: Duration::from_secs(3600), ignores: true });
+    let (bucket, memory) = plain(Quirks { lag: Duration::from_secs(3600), ignores: true });
     let error = bucket.create("catalog/7", "x").await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::Unconditional);
     assert!(error.to_string().contains("MinIO since RELEASE.2024-05-07"), "{error}");
@@ -134,7 +134,7 @@ async fn nothing_is_written_where_listings_do_not_show_what_was_written() {
 async fn a_writer_that_ends_anywhere_is_followed() {
     for death in Fault::DEATHS {
         for number in 1.. {
-            let (bucket, _) = plain(Ways::default());
+            let (bucket, _) = plain(Quirks::default());
             // Tests for conditional writes first, so that those calls are not counted.
             assert_eq!(bucket.create("catalog/6", "first").await.unwrap(), Created::New);
             let (mortal, faults) = FaultInjector::over(&bucket);
@@ -161,7 +161,7 @@ async fn a_writer_that_ends_anywhere_is_followed() {
 #[tokio::test(start_paused = true)]
 async fn a_store_that_fails_now_and_then_never_has_two_winners() {
     for seed in 0..200 {
-        let (bucket, _) = plain(Ways::default());
+        let (bucket, _) = plain(Quirks::default());
         let (bucket, faults) = FaultInjector::over(&bucket);
         faults.by_chance(seed, 150);
         let writers = ["one", "two", "three"].map(|text| {

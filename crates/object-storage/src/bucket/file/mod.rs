@@ -154,7 +154,7 @@ impl ObjectStore for Folder {
     }
 
     fn conditional(&self) -> Conditional {
-        Conditional::Sure
+        Conditional::Guaranteed
     }
 
     fn cannot_hold(&self, key: &Key) -> Option<&'static str> {

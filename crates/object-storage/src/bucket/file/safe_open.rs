@@ -29,7 +29,7 @@ pub(super) struct ParentDir {
 
 /// A temporary file that is being written. It is removed on drop.
 pub(super) struct Temporary {
-    spot: ParentDir,
+    parent_dir: ParentDir,
     pub(super) file: File,
     name: String,
     /// Whether the file still has its temporary name.
@@ -109,7 +109,7 @@ impl ParentDir {
         let name = format!("{TEMPORARY_PREFIX}{}-{chance:016x}", std::process::id());
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let file = fs::openat(&self.folder, name.as_str(), flags, FILE_MODE).map_err(write_fault)?;
-        Ok(Temporary { spot: self, file: File::from(file), name, is_there: true })
+        Ok(Temporary { parent_dir: self, file: File::from(file), name, is_there: true })
     }
 
     /// Removes the object and its parent folders that become empty.
@@ -140,7 +140,7 @@ impl Temporary {
     /// Renames the file to the object's name, replacing an existing object, and makes this durable.
     pub(super) fn replace(mut self) -> Result<(), StoreError> {
         sync(&self.file)?;
-        let ParentDir { folder, name } = &self.spot;
+        let ParentDir { folder, name } = &self.parent_dir;
         // Most names are free. An existing one must match exactly, even on a case-insensitive file system.
         if fs::renameat_with(folder, self.name.as_str(), folder, name.as_str(), RenameFlags::NOREPLACE).is_err() {
             spelling::must_be_exact(folder, name)?;
@@ -153,7 +153,7 @@ impl Temporary {
     /// Renames the file to the object's name durably. Returns `false` if the name exists.
     pub(super) fn take_free_name(mut self) -> Result<bool, StoreError> {
         sync(&self.file)?;
-        let ParentDir { folder, name } = &self.spot;
+        let ParentDir { folder, name } = &self.parent_dir;
         let named = match fs::renameat_with(folder, self.name.as_str(), folder, name.as_str(), RenameFlags::NOREPLACE) {
             Ok(()) => {
                 self.is_there = false;
@@ -177,7 +177,7 @@ impl Drop for Temporary {
     fn drop(&mut self) {
         if self.is_there {
             // If this fails, listings omit the file, and one removes it a day later.
-            let _ = fs::unlinkat(&self.spot.folder, self.name.as_str(), AtFlags::empty());
+            let _ = fs::unlinkat(&self.parent_dir.folder, self.name.as_str(), AtFlags::empty());
         }
     }
 }
@@ -256,8 +256,8 @@ fn remove_empty_folders(root: &Path, key: &Key) {
     let mut path = key.as_str();
     while let Some((folder, _)) = path.rsplit_once('/') {
         let Ok(folder_key) = Key::raw(folder) else { return };
-        let Ok(spot) = ParentDir::find(root, &folder_key) else { return };
-        if fs::unlinkat(&spot.folder, spot.name.as_str(), AtFlags::REMOVEDIR).is_err() {
+        let Ok(parent_dir) = ParentDir::find(root, &folder_key) else { return };
+        if fs::unlinkat(&parent_dir.folder, parent_dir.name.as_str(), AtFlags::REMOVEDIR).is_err() {
             return;
         }
         path = folder;

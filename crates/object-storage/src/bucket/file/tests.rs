@@ -45,8 +45,9 @@ async fn links_lead_nowhere() {
     assert_eq!(walk(&outside), ["secret"]);
 
     let listed: Vec<_> = bucket.list_all("").try_collect().await.unwrap();
-    let odd =
-        listed.iter().filter_map(|item| if let Listed::Odd { name, .. } = item { Some(name.as_str()) } else { None });
+    let odd = listed
+        .iter()
+        .filter_map(|item| if let Listed::Unsupported { name, .. } = item { Some(name.as_str()) } else { None });
     assert_eq!(odd.collect::<Vec<_>>(), ["door"]);
 }
 

@@ -68,7 +68,7 @@ enum Stop {
 /// Sends the entries of a folder whose names start with `first`, and everything below them.
 fn walk(folder: &OwnedFd, path: &str, first: &str, depth: usize, send: &mpsc::Sender<Item>) -> Result<(), Stop> {
     let send_item = |item: Listed| send.blocking_send(Ok(item)).map_err(|_| Stop::Unread);
-    let odd = |name: String, why: &str| send_item(Listed::Odd { name, why: why.to_owned() });
+    let odd = |name: String, why: &str| send_item(Listed::Unsupported { name, why: why.to_owned() });
     for name in names(folder).map_err(Stop::Failed)? {
         if !name.starts_with(first.as_bytes()) {
             continue;

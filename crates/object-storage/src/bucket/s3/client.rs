@@ -10,8 +10,8 @@ use reqwest::redirect::Policy;
 use reqwest::{Method, Response};
 
 use super::identity::Identity;
-use super::place::{Place, no_address};
-use super::response::Refusal;
+use super::place::{BucketAddress, no_address};
+use super::response::ErrorResponse;
 use crate::ErrorKind;
 use crate::bucket::BucketConfig;
 use crate::bucket::error::StoreError;
@@ -22,7 +22,7 @@ use crate::limits::RESPONSE_BYTES_MAX;
 #[derive(Debug)]
 pub(super) enum Failure {
     /// The store returned an error.
-    Refused(Refusal),
+    Refused(ErrorResponse),
     /// The request was not sent, or no complete response arrived.
     Broken(StoreError),
 }
@@ -65,7 +65,7 @@ pub(super) struct Client(Arc<Shared>);
 
 struct Shared {
     http: reqwest::Client,
-    place: Place,
+    place: BucketAddress,
     /// The configured region, until the store names another one.
     region: RwLock<String>,
     identity: Identity,
@@ -79,7 +79,7 @@ impl Client {
     pub(super) fn new(config: &BucketConfig, bucket: &str) -> Result<Self, String> {
         // A request signed for one server is invalid on another.
         let http = client(config, Policy::none())?;
-        let (place, region) = Place::of(config, bucket, |name| std::env::var(name).ok());
+        let (place, region) = BucketAddress::of(config, bucket, |name| std::env::var(name).ok());
         let identity = Identity::of(config, &http)?;
         let region = RwLock::new(region.unwrap_or_else(|| "us-east-1".into()));
         Ok(Self(Arc::new(Shared { http, place, region, identity })))
@@ -144,7 +144,7 @@ impl Client {
         let response = self.send(call).await?;
         let (status, headers) = (response.status(), response.headers().clone());
         let text = self.body(response).await?;
-        let refusal = Refusal::read(status.as_u16(), &headers, &text);
+        let refusal = ErrorResponse::read(status.as_u16(), &headers, &text);
         if refusal.code.is_empty() { Ok(text) } else { Err(Failure::Refused(refusal)) }
     }
 
@@ -170,10 +170,10 @@ impl Client {
     }
 
     /// Reads an error response. Responses to HEAD have no body, so only the status is known.
-    async fn refusal(&self, response: Response) -> Result<Refusal, StoreError> {
+    async fn refusal(&self, response: Response) -> Result<ErrorResponse, StoreError> {
         let (status, headers) = (response.status(), response.headers().clone());
         let body = self.body(response).await?;
-        let mut refusal = Refusal::read(status.as_u16(), &headers, &body);
+        let mut refusal = ErrorResponse::read(status.as_u16(), &headers, &body);
         if status.is_redirection() && refusal.region.is_none() {
             let to = headers.get("location").and_then(|to| to.to_str().ok()).unwrap_or("another address");
             refusal.message = format!("the server redirects to {to}; set `endpoint` to that server");

@@ -10,7 +10,7 @@ const BY_HOST: [&str; 2] = [".aliyuncs.com", ".myqcloud.com"];
 
 /// The location of a bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct BucketAddress {
     /// Scheme and host without a trailing slash. `None` for the AWS endpoint of the region.
     endpoint: Option<String>,
     bucket: String,
@@ -18,7 +18,7 @@ pub(super) struct Place {
     path_style: bool,
 }
 
-impl Place {
+impl BucketAddress {
     /// Returns the location and, if known, the region: from the settings, the environment or the host name. `env` reads
     /// a variable.
     pub(super) fn of(
@@ -92,10 +92,10 @@ mod tests {
     use super::*;
     use crate::bucket::BucketUrl;
 
-    fn place(bucket: &str, endpoint: Option<&str>, variables: &[(&str, &str)]) -> (Place, Option<String>) {
+    fn place(bucket: &str, endpoint: Option<&str>, variables: &[(&str, &str)]) -> (BucketAddress, Option<String>) {
         let url = BucketUrl::parse(&format!("s3://{bucket}")).unwrap();
         let config = BucketConfig { endpoint: endpoint.map(str::to_owned), ..BucketConfig::new(url) };
-        Place::of(&config, bucket, |name| {
+        BucketAddress::of(&config, bucket, |name| {
             variables.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned())
         })
     }

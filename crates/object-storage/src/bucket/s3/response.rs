@@ -13,7 +13,7 @@ use crate::bucket::xml;
 
 /// An error response.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct ErrorResponse {
     pub(super) status: u16,
     /// Empty if there is none, as in responses to HEAD.
     pub(super) code: String,
@@ -23,7 +23,7 @@ pub(super) struct Refusal {
     pub(super) retry_after: Option<Duration>,
 }
 
-impl Refusal {
+impl ErrorResponse {
     /// Parses headers and body. Without a readable body, only the status is used.
     pub(super) fn read(status: u16, headers: &HeaderMap, body: &str) -> Self {
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
@@ -243,9 +243,9 @@ fn time(read: reqsign_core::Result<Timestamp>) -> Option<SystemTime> {
 mod tests {
     use super::*;
 
-    fn refusal(status: u16, code: &str, message: &str) -> Refusal {
+    fn refusal(status: u16, code: &str, message: &str) -> ErrorResponse {
         let body = format!("<?xml version=\"1.0\"?><Error><Code>{code}</Code><Message>{message}</Message></Error>");
-        Refusal::read(status, &HeaderMap::new(), &body)
+        ErrorResponse::read(status, &HeaderMap::new(), &body)
     }
 
     #[test]
@@ -279,7 +279,7 @@ mod tests {
     fn a_busy_store_is_waited_for_as_long_as_it_says() {
         let mut headers = HeaderMap::new();
         headers.insert("retry-after", "7".parse().unwrap());
-        let busy = Refusal::read(503, &headers, "<html>busy</html>").fault();
+        let busy = ErrorResponse::read(503, &headers, "<html>busy</html>").fault();
         assert!(busy.passing && busy.cause.contains("<html>busy"), "{busy:?}");
         assert_eq!(busy.retry_after, Some(Duration::from_secs(7)));
         assert_eq!(refusal(500, "InternalError", "").fault().retry_after, None);

@@ -27,7 +27,7 @@ pub(in crate::bucket) enum Conditions {
 
 /// Behavior of the server.
 #[derive(Default)]
-pub(in crate::bucket) struct Ways {
+pub(in crate::bucket) struct Quirks {
     pub(in crate::bucket) conditions: Conditions,
     /// Rejects writes without a checksum, like a bucket with Object Lock.
     pub(in crate::bucket) wants_checksum: bool,
@@ -49,7 +49,7 @@ pub(in crate::bucket) struct Ways {
 
 #[derive(Default)]
 struct Store {
-    ways: Ways,
+    ways: Quirks,
     /// Objects by path, including the bucket.
     objects: BTreeMap<String, (Bytes, String)>,
     uploads: BTreeMap<String, BTreeMap<usize, Bytes>>,
@@ -64,7 +64,7 @@ pub(in crate::bucket) struct StandIn {
 }
 
 impl StandIn {
-    pub(in crate::bucket) async fn start(ways: Ways) -> Self {
+    pub(in crate::bucket) async fn start(ways: Quirks) -> Self {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
         let server = Self { store: Arc::new(Mutex::new(Store { ways, ..Store::default() })), endpoint };
@@ -73,7 +73,7 @@ impl StandIn {
         server
     }
 
-    pub(in crate::bucket) fn change(&self, change: impl FnOnce(&mut Ways)) {
+    pub(in crate::bucket) fn change(&self, change: impl FnOnce(&mut Quirks)) {
         change(&mut self.store().ways);
     }
 

@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use futures::stream::{BoxStream, try_unfold};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use md5::{Digest, Md5};
@@ -22,12 +21,10 @@ use crate::bucket::error::{StoreError, lacks_conditions};
 use crate::bucket::http::{PATH, broken};
 use crate::bucket::key::Key;
 use crate::bucket::object_store::{
-    ByteRange, Conditional, CopySource, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreId, empty,
+    ByteRange, Conditional, CopySource, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreFuture, StoreId, empty,
 };
 use crate::bucket::retry::Attempts;
 use crate::limits::{HASHED_APART_BYTES, SERVER_COPY_BYTES_MAX, SERVER_COPY_PART_BYTES};
-
-type Answer<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 
 /// A bucket at an S3 endpoint.
 pub(crate) struct S3 {
@@ -112,7 +109,7 @@ pub(super) async fn content_md5(bytes: &Bytes) -> Result<String, StoreError> {
 }
 
 impl ObjectStore for S3 {
-    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> Answer<'a, ObjectReader> {
+    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> StoreFuture<'a, ObjectReader> {
         async move {
             if range.end.is_some_and(|end| end <= range.start) {
                 return empty(self, key).await;
@@ -136,7 +133,7 @@ impl ObjectStore for S3 {
         .boxed()
     }
 
-    fn stat<'a>(&'a self, key: &'a Key) -> Answer<'a, Option<Stat>> {
+    fn stat<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stat>> {
         async move {
             match self.client.send(&Call::new(Method::HEAD, key.as_str())).await {
                 Ok(response) => stat(response.headers()).map(Some),
@@ -156,11 +153,11 @@ impl ObjectStore for S3 {
         .boxed()
     }
 
-    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> Answer<'a, ()> {
+    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, ()> {
         async move { Ok(self.put_with(key, bytes, None).await?) }.boxed()
     }
 
-    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> Answer<'a, bool> {
+    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, bool> {
         async move {
             match self.put_with(key, bytes, Some(("if-none-match", "*".into()))).await {
                 Ok(()) => Ok(true),
@@ -174,7 +171,7 @@ impl ObjectStore for S3 {
         .boxed()
     }
 
-    fn write<'a>(&'a self, key: &'a Key, _part: usize) -> Answer<'a, Box<dyn Parts>> {
+    fn write<'a>(&'a self, key: &'a Key, _part: usize) -> StoreFuture<'a, Box<dyn Parts>> {
         async move {
             let upload = Upload::begin(&self.client, key, self.attempts).await?;
             Ok(Box::new(upload) as Box<dyn Parts>)
@@ -182,7 +179,7 @@ impl ObjectStore for S3 {
         .boxed()
     }
 
-    fn list<'a>(&'a self, prefix: &'a str) -> Answer<'a, BoxStream<'static, Result<Listed, StoreError>>> {
+    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, BoxStream<'static, Result<Listed, StoreError>>> {
         async move {
             let mut first = page(&self.client, prefix, false, None).await?;
             let (client, prefix, attempts) = (self.client.clone(), prefix.to_owned(), self.attempts);
@@ -212,7 +209,7 @@ impl ObjectStore for S3 {
         .boxed()
     }
 
-    fn folders<'a>(&'a self, prefix: &'a str) -> Answer<'a, Option<Vec<String>>> {
+    fn folders<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Option<Vec<String>>> {
         async move {
             let (mut folders, mut next) = (Vec::new(), None::<String>);
             loop {
@@ -228,7 +225,7 @@ impl ObjectStore for S3 {
         .boxed()
     }
 
-    fn delete<'a>(&'a self, key: &'a Key) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, ()> {
         async move {
             match self.client.text(&Call::new(Method::DELETE, key.as_str())).await {
                 Ok(_) => Ok(()),
@@ -239,7 +236,7 @@ impl ObjectStore for S3 {
         .boxed()
     }
 
-    fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> Answer<'a, bool> {
+    fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> StoreFuture<'a, bool> {
         async move {
             let StoreId::S3 { endpoint, bucket, access_key } = from.body.store() else { return Ok(false) };
             match &self.store {
@@ -273,7 +270,7 @@ impl ObjectStore for S3 {
     }
 
     fn conditional(&self) -> Conditional {
-        Conditional::Try
+        Conditional::NeedsProbe
     }
 
     fn store(&self) -> StoreId {

@@ -12,7 +12,7 @@ use reqsign_core::StaticEnv;
 
 use super::S3;
 use super::identity::Machine;
-use super::stand_in::{Conditions, StandIn, Ways};
+use super::stand_in::{Conditions, Quirks, StandIn};
 use crate::bucket::http::local_client;
 use crate::bucket::object_store::{CopySource, ObjectStore};
 use crate::bucket::{
@@ -35,7 +35,7 @@ fn config(server: &StandIn, url: &str) -> BucketConfig {
     }
 }
 
-async fn start(ways: Ways) -> (StandIn, Bucket) {
+async fn start(ways: Quirks) -> (StandIn, Bucket) {
     let server = StandIn::start(ways).await;
     let bucket = Bucket::open(&config(&server, "s3://birds")).unwrap();
     (server, bucket)
@@ -50,7 +50,7 @@ async fn write_large(bucket: &Bucket, key: &str) -> Result<Bytes, Error> {
 
 #[tokio::test]
 async fn names_go_byte_for_byte() {
-    let (server, bucket) = start(Ways { page: Some(3), ..Ways::default() }).await;
+    let (server, bucket) = start(Quirks { page: Some(3), ..Quirks::default() }).await;
     conformance::names_are_kept_byte_for_byte(&bucket).await;
     conformance::listings_have_all_below_a_prefix(&bucket).await;
     // URLs with these names would refer to other objects.
@@ -69,7 +69,7 @@ async fn names_go_byte_for_byte() {
 #[tokio::test]
 async fn of_two_writers_one_wins_where_a_store_knows_no_conditions() {
     for conditions in [Conditions::Ignored, Conditions::NoSuchKey, Conditions::NotImplemented] {
-        let (server, bucket) = start(Ways { conditions, ..Ways::default() }).await;
+        let (server, bucket) = start(Quirks { conditions, ..Quirks::default() }).await;
         let (one, two) = tokio::join!(bucket.create("catalog/1", "one"), bucket.create("catalog/1", "two"));
         let won = [one.unwrap(), two.unwrap()].iter().filter(|created| **created == Created::New).count();
         assert_eq!(won, 1);
@@ -81,7 +81,7 @@ async fn of_two_writers_one_wins_where_a_store_knows_no_conditions() {
 
 #[tokio::test]
 async fn rotated_credentials_are_read_again_when_the_old_ones_are_rejected() {
-    let server = StandIn::start(Ways { token: Some("first".into()), ..Ways::default() }).await;
+    let server = StandIn::start(Quirks { token: Some("first".into()), ..Quirks::default() }).await;
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("token");
     std::fs::write(&path, "first\n").unwrap();
@@ -101,7 +101,7 @@ async fn rotated_credentials_are_read_again_when_the_old_ones_are_rejected() {
 
 #[tokio::test]
 async fn a_bucket_with_object_lock_gets_a_checksum_with_each_part() {
-    let (_server, bucket) = start(Ways { wants_checksum: true, ..Ways::default() }).await;
+    let (_server, bucket) = start(Quirks { wants_checksum: true, ..Quirks::default() }).await;
     let body = write_large(&bucket, "large").await.unwrap();
     assert!(bucket.read("large").await.unwrap() == body);
     bucket.put("small", "x").await.unwrap();
@@ -109,7 +109,7 @@ async fn a_bucket_with_object_lock_gets_a_checksum_with_each_part() {
 
 #[tokio::test]
 async fn a_throttling_store_is_waited_for_beyond_the_count_of_attempts() {
-    let (server, bucket) = start(Ways { busy: 30, ..Ways::default() }).await;
+    let (server, bucket) = start(Quirks { busy: 30, ..Quirks::default() }).await;
     bucket.put("a", "1").await.unwrap();
     server.change(|ways| ways.busy = 30);
     write_large(&bucket, "large").await.unwrap();
@@ -122,7 +122,7 @@ async fn a_throttling_store_is_waited_for_beyond_the_count_of_attempts() {
 
 #[tokio::test]
 async fn an_upload_whose_completion_was_not_confirmed_is_complete() {
-    let (server, bucket) = start(Ways { lost_completions: 1, ..Ways::default() }).await;
+    let (server, bucket) = start(Quirks { lost_completions: 1, ..Quirks::default() }).await;
     let before = server.requests();
     let body = write_large(&bucket, "large").await.unwrap();
     assert!(bucket.read("large").await.unwrap() == body);
@@ -137,7 +137,7 @@ async fn an_upload_whose_completion_was_not_confirmed_is_complete() {
 
 #[tokio::test]
 async fn what_the_store_may_not_copy_is_streamed() {
-    let (_server, bucket) = start(Ways { denies_copies: true, ..Ways::default() }).await;
+    let (_server, bucket) = start(Quirks { denies_copies: true, ..Quirks::default() }).await;
     bucket.put("a", "content").await.unwrap();
     let copied = bucket.copy_from(&bucket, "a", "b", CopyCheck::Length).await.unwrap();
     assert!(!copied.server_side && bucket.read("b").await.unwrap() == "content");
@@ -145,7 +145,7 @@ async fn what_the_store_may_not_copy_is_streamed() {
 
 #[tokio::test]
 async fn a_source_that_was_replaced_is_not_copied_as_if_it_were_the_same() {
-    let (server, bucket) = start(Ways::default()).await;
+    let (server, bucket) = start(Quirks::default()).await;
     let (from, to) = (Key::raw("large").unwrap(), Key::raw("copy").unwrap());
     for copy_whole_max in [u64::MAX, 1] {
         bucket.put("large", "as it was").await.unwrap();
@@ -160,7 +160,7 @@ async fn a_source_that_was_replaced_is_not_copied_as_if_it_were_the_same() {
 
 #[tokio::test]
 async fn the_store_names_the_region_where_the_settings_do_not() {
-    let (server, bucket) = start(Ways { region: Some("eu-west-3".into()), ..Ways::default() }).await;
+    let (server, bucket) = start(Quirks { region: Some("eu-west-3".into()), ..Quirks::default() }).await;
     bucket.put("a", "1").await.unwrap();
     let before = server.requests();
     assert_eq!(bucket.read("a").await.unwrap(), "1");

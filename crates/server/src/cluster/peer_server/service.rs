@@ -69,7 +69,7 @@ impl wire::peer_server::Peer for PeerService {
         let message = Message::decode(&first.raft).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let name = Name { from: hello.from, instance: hello.instance, number: first.number };
         let mut arrival = self.arrivals.begin(&self.shared, name, first.first, message)?;
-        arrival.hear(stream).await;
+        arrival.receive(stream).await;
         match arrival.outcome.await {
             Ok(Ok(())) => Ok(Response::new(wire::SnapshotTaken {})),
             Ok(Err(why)) => Err(Status::failed_precondition(why)),

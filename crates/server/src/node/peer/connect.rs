@@ -23,7 +23,7 @@ use crate::{log_error, log_info, log_warn};
 /// Connects, and reconnects, until the link is closed.
 pub(super) async fn keep_connected(shared: Arc<MemberState>, link: Arc<Link>) {
     let mut backoff = Backoff::new(PEER_DIAL_PAUSE_MIN, PEER_DIAL_PAUSE_MAX);
-    let mut said = String::new();
+    let mut last_logged = String::new();
     while !link.is_closed() {
         let begun = Instant::now();
         let why = run_stream(&shared, &link).await;
@@ -37,10 +37,10 @@ pub(super) async fn keep_connected(shared: Arc<MemberState>, link: Arc<Link>) {
         let (peer, error) = (format!("{:x}", link.member), why.to_string());
         if is_removal(&why) {
             log_error!("the member has been permanently removed from the cluster", "told-by" = &peer);
-            shared.ending.end(removed_words());
+            shared.ending.end(removal_message());
             return;
         }
-        if said != error {
+        if last_logged != error {
             let urls = link.urls().join(",");
             log_warn!(
                 "cannot connect to a peer; will retry",
@@ -48,10 +48,10 @@ pub(super) async fn keep_connected(shared: Arc<MemberState>, link: Arc<Link>) {
                 "peer-urls" = &urls,
                 "error" = &error
             );
-            said = error;
+            last_logged = error;
         }
         if was_up && begun.elapsed() > PEER_DIAL_PAUSE_MAX {
-            said.clear();
+            last_logged.clear();
             backoff.reset();
         }
         tokio::time::sleep(backoff.next_pause()).await;
@@ -59,7 +59,7 @@ pub(super) async fn keep_connected(shared: Arc<MemberState>, link: Arc<Link>) {
 }
 
 /// The shutdown reason of a removed member.
-pub(crate) fn removed_words() -> String {
+pub(crate) fn removal_message() -> String {
     format!(
         "{REMOVED}. Its data was not changed, but cannot be used again. To add this machine again, run `etcdctl \
          member add` and start it with an empty --data-dir and --initial-cluster-state=existing"
@@ -89,19 +89,19 @@ async fn run_stream(shared: &Arc<MemberState>, link: &Arc<Link>) -> Status {
     let mut pulses = answer.into_inner();
     let begun = Instant::now();
     let mut ping = tokio::time::interval(PEER_PING_INTERVAL);
-    let mut heard = Instant::now();
+    let mut last_response = Instant::now();
     loop {
         tokio::select! {
             pulse = pulses.message() => match pulse {
                 Ok(Some(pulse)) => {
-                    heard = Instant::now();
+                    last_response = Instant::now();
                     note(link, begun, &pulse);
                 }
                 Ok(None) => return Status::unavailable("the peer closed the connection"),
                 Err(status) => return status,
             },
             _ = ping.tick() => {
-                if heard.elapsed() > PEER_SILENCE_MAX {
+                if last_response.elapsed() > PEER_SILENCE_MAX {
                     return Status::deadline_exceeded("the peer stopped responding");
                 }
                 let nanos = u64::try_from(begun.elapsed().as_nanos()).unwrap_or(u64::MAX);

@@ -98,7 +98,7 @@ async fn all_of<F: Future>(all: impl Iterator<Item = F>) -> Vec<F::Output> {
 
 /// Whether the initial member with this id has already served: then its data is lost, and bootstrapping it again could
 /// lose acknowledged writes.
-pub(crate) fn founded_already(answers: &[MembersResponse], cluster: u64, own: MemberId) -> bool {
+pub(crate) fn is_bootstrapped(answers: &[MembersResponse], cluster: u64, own: MemberId) -> bool {
     let known = |answer: &MembersResponse| {
         answer.members.iter().any(|member| member.id == own.0 && !member.client_urls.is_empty())
     };
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_joiner_is_who_its_urls_say_and_nobody_who_served_before() {
+    fn a_joining_member_is_identified_by_its_urls_and_reuses_no_id() {
         let members = vec![known(1, "http://a:1", true), known(2, "http://b:1", false)];
         let answer = MembersResponse { cluster: 5, members, ..Default::default() };
         let list = [wanted("a", "http://a:1"), wanted("b", "http://b:1")];
@@ -179,7 +179,7 @@ mod tests {
         assert!(joined_as(&answer, &list[..1], "a").unwrap_err().contains("member count is unequal"));
         let other = [wanted("a", "http://a:1"), wanted("c", "http://c:1")];
         assert!(joined_as(&answer, &other, "c").unwrap_err().contains("unmatched member"));
-        assert!(founded_already(std::slice::from_ref(&answer), 5, MemberId(1)));
-        assert!(!founded_already(&[answer], 5, MemberId(2)));
+        assert!(is_bootstrapped(std::slice::from_ref(&answer), 5, MemberId(1)));
+        assert!(!is_bootstrapped(&[answer], 5, MemberId(2)));
     }
 }

@@ -217,15 +217,15 @@ mod tests {
         let mut stream = link.stream(Hello::default());
         assert!(stream.next().await.unwrap().hello.is_some());
         link.established();
-        let said = (1..).take_while(|n| link.push((1 << 20) - PART_OVERHEAD, What::Ping(*n))).count();
-        assert_eq!(said, PEER_QUEUE_BYTES_MAX >> 20, "then it is full");
-        let mut heard = vec![];
-        while heard.len() < said {
+        let sent = (1..).take_while(|n| link.push((1 << 20) - PART_OVERHEAD, What::Ping(*n))).count();
+        assert_eq!(sent, PEER_QUEUE_BYTES_MAX >> 20, "then it is full");
+        let mut received = vec![];
+        while received.len() < sent {
             for part in stream.next().await.unwrap().parts {
-                heard.push(part.what.unwrap());
+                received.push(part.what.unwrap());
             }
         }
-        assert_eq!(heard, (1..=said as u64).map(What::Ping).collect::<Vec<_>>());
+        assert_eq!(received, (1..=sent as u64).map(What::Ping).collect::<Vec<_>>());
         assert!(link.push(1, What::Ping(9)), "there is room again");
         let mut newer = link.stream(Hello::default());
         assert!(stream.next().await.is_none(), "an older stream ends, and what it did not carry is lost");

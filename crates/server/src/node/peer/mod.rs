@@ -27,9 +27,9 @@ use eyrie_state::Member;
 use parking_lot::{Mutex, RwLock};
 use tonic::transport::Channel;
 
-pub(crate) use self::connect::removed_words;
+pub(crate) use self::connect::removal_message;
 pub(crate) use self::forwarding::{push_forwarded, push_result};
-pub(crate) use self::join::{ask_members, ask_to_replace, founded_already, joined_as};
+pub(crate) use self::join::{ask_members, ask_to_replace, is_bootstrapped, joined_as};
 pub(crate) use self::link::Link;
 pub(crate) use self::member::{from_wire, membership, to_wire};
 use crate::config::EtcdRelease;

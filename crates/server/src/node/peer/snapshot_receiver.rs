@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tonic::{Status, Streaming};
 
-use crate::limits::{SNAPSHOT_LET_GO_MAX, SNAPSHOT_PART_KEPT, SNAPSHOT_PIECES_WAITING_MAX, SNAPSHOT_RESUME_PAUSE};
+use crate::limits::{SNAPSHOT_DISCONNECT_MAX, SNAPSHOT_PART_KEPT, SNAPSHOT_PIECES_WAITING_MAX, SNAPSHOT_RESUME_PAUSE};
 use crate::log_info;
 use crate::node::{ArrivedSnapshot, MemberState};
 
@@ -44,28 +44,28 @@ pub(crate) enum ReceivedOffset {
 /// See the module.
 #[derive(Default)]
 pub(crate) struct SnapshotReceiver {
-    now: Mutex<Now>,
+    state: Mutex<ReceiverState>,
     /// Closes the current connection, which may be dead, because its offset was requested.
-    let_go: Notify,
+    disconnect: Notify,
 }
 
 #[derive(Default)]
-struct Now {
+struct ReceiverState {
     /// The snapshot that is being received.
     busy: Option<Name>,
     /// The interrupted snapshot, and the number of chunks kept of it.
     part: Option<(Name, u64)>,
     /// The last complete snapshot.
-    whole: Option<Name>,
+    complete: Option<Name>,
     /// The queue and handle of the thread, if it runs.
     thread: Option<(SyncSender<ReceivedChunk>, JoinHandle<()>)>,
 }
 
-impl Now {
+impl ReceiverState {
     /// Resets the state if the thread has panicked.
-    fn look(&mut self) {
+    fn reset_after_panic(&mut self) {
         if self.thread.as_ref().is_some_and(|(_, thread)| thread.is_finished()) {
-            *self = Self { whole: self.whole, ..Self::default() };
+            *self = Self { complete: self.complete, ..Self::default() };
         }
     }
 }
@@ -82,9 +82,9 @@ struct ReceivedChunk {
 }
 
 /// The connection's side of a [`ReceivedChunk`].
-pub(crate) struct Arrival {
-    arrivals: Arc<SnapshotReceiver>,
-    give: Option<mpsc::Sender<Bytes>>,
+pub(crate) struct SnapshotConnection {
+    receiver: Arc<SnapshotReceiver>,
+    piece_sender: Option<mpsc::Sender<Bytes>>,
     pub(crate) outcome: oneshot::Receiver<Result<(), String>>,
 }
 
@@ -99,34 +99,34 @@ impl SnapshotReceiver {
         name: Name,
         first: u64,
         message: Message,
-    ) -> Result<Arrival, Status> {
-        let mut now = self.now.lock();
-        now.look();
-        if now.busy.is_some() {
+    ) -> Result<SnapshotConnection, Status> {
+        let mut state = self.state.lock();
+        state.reset_after_panic();
+        if state.busy.is_some() {
             return Err(Status::resource_exhausted("another snapshot is being received"));
         }
-        if first > 0 && now.part != Some((name, first)) {
+        if first > 0 && state.part != Some((name, first)) {
             return Err(Status::out_of_range("the previously received part of the snapshot is gone"));
         }
-        let (give, pieces) = mpsc::channel(SNAPSHOT_PIECES_WAITING_MAX);
-        let (tell, outcome) = oneshot::channel();
-        let stretch = ReceivedChunk { shared: shared.clone(), name, first, message, pieces, outcome: tell };
-        if now.thread.is_none() {
-            let (orders, taken) = sync_channel(1);
-            let arrivals = Arc::downgrade(self);
-            let body = move || take_in_all(&arrivals, &taken);
+        let (piece_sender, pieces) = mpsc::channel(SNAPSHOT_PIECES_WAITING_MAX);
+        let (outcome_sender, outcome) = oneshot::channel();
+        let chunk = ReceivedChunk { shared: shared.clone(), name, first, message, pieces, outcome: outcome_sender };
+        if state.thread.is_none() {
+            let (queue, taken) = sync_channel(1);
+            let receiver = Arc::downgrade(self);
+            let body = move || receive_all(&receiver, &taken);
             let started = std::thread::Builder::new().name("snapshot-take".into()).spawn(body);
             let thread =
                 started.map_err(|error| Status::resource_exhausted(format!("cannot start a thread: {error}")))?;
-            now.thread = Some((orders, thread));
+            state.thread = Some((queue, thread));
         }
         // The queue has room for one, which is taken before `busy` is cleared.
-        let ordered = now.thread.as_ref().is_some_and(|(orders, _)| orders.try_send(stretch).is_ok());
-        if !ordered {
+        let is_queued = state.thread.as_ref().is_some_and(|(queue, _)| queue.try_send(chunk).is_ok());
+        if !is_queued {
             return Err(Status::unavailable("the thread that receives snapshots has stopped"));
         }
-        (now.busy, now.part) = (Some(name), None);
-        Ok(Arrival { arrivals: self.clone(), give: Some(give), outcome })
+        (state.busy, state.part) = (Some(name), None);
+        Ok(SnapshotConnection { receiver: self.clone(), piece_sender: Some(piece_sender), outcome })
     }
 
     /// How much of a snapshot has been received. Closes its previous connection first.
@@ -134,15 +134,15 @@ impl SnapshotReceiver {
     /// # Errors
     /// The previous connection has not ended in time, or another snapshot is being received.
     pub(crate) async fn place(&self, name: Name) -> Result<ReceivedOffset, Status> {
-        let end = Instant::now() + SNAPSHOT_LET_GO_MAX;
+        let end = Instant::now() + SNAPSHOT_DISCONNECT_MAX;
         loop {
             {
-                let mut now = self.now.lock();
-                now.look();
-                match now.busy {
-                    None if now.whole == Some(name) => return Ok(ReceivedOffset::Whole),
+                let mut state = self.state.lock();
+                state.reset_after_panic();
+                match state.busy {
+                    None if state.complete == Some(name) => return Ok(ReceivedOffset::Whole),
                     None => {
-                        let part = now.part.filter(|(kept, _)| *kept == name);
+                        let part = state.part.filter(|(kept, _)| *kept == name);
                         return Ok(ReceivedOffset::Pieces(part.map_or(0, |(_, pieces)| pieces)));
                     }
                     Some(busy) if busy != name => {
@@ -151,7 +151,7 @@ impl SnapshotReceiver {
                     Some(_) if Instant::now() > end => {
                         return Err(Status::unavailable("the received part of the snapshot is still being written"));
                     }
-                    Some(_) => self.let_go.notify_waiters(),
+                    Some(_) => self.disconnect.notify_waiters(),
                 }
             }
             tokio::time::sleep(SNAPSHOT_RESUME_PAUSE / 10).await;
@@ -159,80 +159,80 @@ impl SnapshotReceiver {
     }
 
     /// Records the end of a connection's part: complete, failed, or interrupted with `part` chunks kept.
-    fn ended(&self, name: Name, whole: bool, part: Option<u64>) {
-        let mut now = self.now.lock();
-        now.busy = None;
-        now.part = part.map(|pieces| (name, pieces));
-        if whole {
-            now.whole = Some(name);
+    fn ended(&self, name: Name, complete: bool, part: Option<u64>) {
+        let mut state = self.state.lock();
+        state.busy = None;
+        state.part = part.map(|pieces| (name, pieces));
+        if complete {
+            state.complete = Some(name);
         }
     }
 
     /// Whether the thread may end, because nothing was queued meanwhile.
     fn may_end(&self) -> bool {
-        let mut now = self.now.lock();
-        if now.busy.is_some() {
+        let mut state = self.state.lock();
+        if state.busy.is_some() {
             return false;
         }
-        (now.thread, now.part) = (None, None);
+        (state.thread, state.part) = (None, None);
         true
     }
 }
 
-impl Arrival {
+impl SnapshotConnection {
     /// Passes on the chunks of a connection until it ends, breaks, or must be closed.
-    pub(crate) async fn hear(&mut self, mut stream: Streaming<SnapshotPiece>) {
-        let Some(give) = self.give.take() else { return };
-        let arrivals = self.arrivals.clone();
+    pub(crate) async fn receive(&mut self, mut stream: Streaming<SnapshotPiece>) {
+        let Some(piece_sender) = self.piece_sender.take() else { return };
+        let receiver = self.receiver.clone();
         loop {
-            let let_go = arrivals.let_go.notified();
+            let disconnect = receiver.disconnect.notified();
             let piece = tokio::select! {
                 piece = stream.message() => piece,
-                () = let_go => return,
+                () = disconnect => return,
             };
             let Ok(Some(piece)) = piece else { return };
-            if give.send(piece.piece).await.is_err() {
+            if piece_sender.send(piece.piece).await.is_err() {
                 return;
             }
         }
     }
 }
 
-fn take_in_all(arrivals: &Weak<SnapshotReceiver>, stretches: &Receiver<ReceivedChunk>) {
+fn receive_all(receiver: &Weak<SnapshotReceiver>, chunks: &Receiver<ReceivedChunk>) {
     let mut part: Option<Incoming> = None;
     loop {
-        let stretch = stretches.recv_timeout(SNAPSHOT_PART_KEPT);
-        let Some(arrivals) = arrivals.upgrade() else { return };
-        let Ok(mut stretch) = stretch else {
-            if arrivals.may_end() {
+        let chunk = chunks.recv_timeout(SNAPSHOT_PART_KEPT);
+        let Some(receiver) = receiver.upgrade() else { return };
+        let Ok(mut chunk) = chunk else {
+            if receiver.may_end() {
                 return;
             }
             continue;
         };
-        let (shared, name) = (stretch.shared.clone(), stretch.name);
+        let (shared, name) = (chunk.shared.clone(), chunk.name);
         shared.metrics.server.snapshot_apply_in_progress.inc();
         // Drop an older part first: the new one uses the same file name.
-        let begun = part.take().filter(|part| stretch.first > 0 && part.pieces() == stretch.first);
-        let taken = take_in(&shared.data_dir, begun, &mut stretch);
+        let begun = part.take().filter(|part| chunk.first > 0 && part.pieces() == chunk.first);
+        let taken = receive_chunk(&shared.data_dir, begun, &mut chunk);
         shared.metrics.server.snapshot_apply_in_progress.dec();
         let outcome = match taken {
             Ok(Taken::Part(incoming)) => {
-                arrivals.ended(name, false, Some(incoming.pieces()));
+                receiver.ended(name, false, Some(incoming.pieces()));
                 part = Some(incoming);
                 Err("the connection was lost; the received part is kept for a while so that the transfer can resume"
                     .into())
             }
-            Ok(Taken::Whole(whole)) => {
-                let judged = judge(&shared, stretch.message, whole);
-                arrivals.ended(name, judged.is_ok(), None);
-                judged
+            Ok(Taken::Whole(complete)) => {
+                let installed = offer_to_raft(&shared, chunk.message, complete);
+                receiver.ended(name, installed.is_ok(), None);
+                installed
             }
             Err(why) => {
-                arrivals.ended(name, false, None);
+                receiver.ended(name, false, None);
                 Err(why)
             }
         };
-        let _ = stretch.outcome.send(outcome);
+        let _ = chunk.outcome.send(outcome);
     }
 }
 
@@ -241,9 +241,9 @@ enum Taken {
     Part(Incoming),
 }
 
-fn take_in(dir: &Path, part: Option<Incoming>, stretch: &mut ReceivedChunk) -> Result<Taken, String> {
-    let mark = stretch.message.snapshot().ok_or("the message has no snapshot")?;
-    let (peer, pieces) = (format!("{:x}", stretch.name.from), stretch.first);
+fn receive_chunk(dir: &Path, part: Option<Incoming>, chunk: &mut ReceivedChunk) -> Result<Taken, String> {
+    let mark = chunk.message.snapshot().ok_or("the message has no snapshot")?;
+    let (peer, pieces) = (format!("{:x}", chunk.name.from), chunk.first);
     let fault = |fault: eyrie_disk::Error| fault.to_string();
     let mut incoming = match part {
         Some(part) => {
@@ -261,7 +261,7 @@ fn take_in(dir: &Path, part: Option<Incoming>, stretch: &mut ReceivedChunk) -> R
             Incoming::begin(dir).map_err(fault)?
         }
     };
-    while let Some(piece) = stretch.pieces.blocking_recv() {
+    while let Some(piece) = chunk.pieces.blocking_recv() {
         incoming.take(&piece).map_err(fault)?;
     }
     if incoming.is_ended() {
@@ -272,9 +272,9 @@ fn take_in(dir: &Path, part: Option<Incoming>, stretch: &mut ReceivedChunk) -> R
 }
 
 /// Passes a complete snapshot to Raft, and waits until it is installed or rejected.
-fn judge(shared: &MemberState, message: Message, whole: PathBuf) -> Result<(), String> {
+fn offer_to_raft(shared: &MemberState, message: Message, complete: PathBuf) -> Result<(), String> {
     let (done, outcome) = oneshot::channel();
-    shared.inbox.put_from_peer(vec![Input::Snapshot(Box::new(message), ArrivedSnapshot { path: whole, done })]);
+    shared.inbox.put_from_peer(vec![Input::Snapshot(Box::new(message), ArrivedSnapshot { path: complete, done })]);
     match outcome.blocking_recv() {
         Ok(true) => Ok(()),
         Ok(false) => Err("the snapshot is no longer needed".into()),

@@ -69,7 +69,7 @@ async fn send_all(shared: &Arc<MemberState>, link: &Arc<Link>, message: Message)
     let mut outgoing = Outgoing::new(view);
     let (mut first, mut moved) = (0, Instant::now());
     loop {
-        let (back, ended) = sending.stretch(outgoing, first).await;
+        let (back, ended) = sending.send_from(outgoing, first).await;
         let why = match ended {
             Ok(()) => return Ok(mark.index),
             Err(Broken::Permanent(why)) => return Err(why),
@@ -95,7 +95,7 @@ async fn send_all(shared: &Arc<MemberState>, link: &Arc<Link>, message: Message)
 
 impl Sending {
     /// Sends the chunks from number `first` on over one connection. Returns the snapshot if it can be sent again.
-    async fn stretch(&self, mut outgoing: Outgoing, first: u64) -> (Option<Outgoing>, Result<(), Broken>) {
+    async fn send_from(&self, mut outgoing: Outgoing, first: u64) -> (Option<Outgoing>, Result<(), Broken>) {
         let channel = match self.dial().await {
             Ok(channel) => channel,
             // If the first connection fails, Raft tries again with a newer snapshot.

@@ -141,7 +141,7 @@ impl Server {
             members_replaced: counter(
                 registry,
                 "eyrie_members_replaced_total",
-                "Damaged members whose place this leader gave to a newcomer.",
+                "Members with corrupt data that this leader has replaced.",
             ),
             digests_compared: counter(
                 registry,

@@ -66,7 +66,12 @@ impl Columns {
 }
 
 /// Reads one segment to detect whether Milvus generated the keys.
-pub(super) async fn first_look(source: &Source, key: i64, seen: &mut Seen, segments: &[FoundSegment]) -> Result<()> {
+pub(super) async fn detect_generated_keys(
+    source: &Source,
+    key: i64,
+    seen: &mut Seen,
+    segments: &[FoundSegment],
+) -> Result<()> {
     let sound = |segment: &&FoundSegment| segment.is_counted() && segment.logs.inserts.contains_key(&key);
     let Some(segment) = segments.iter().find(sound) else { return Ok(()) };
     let first = async |field: i64| -> Read<Option<Values>> {
@@ -113,12 +118,12 @@ async fn count_partition(source: &Source, key: i64, partition: i64, found: &mut 
         let slices = slices(found, partition, key);
         let mut tally = SegmentCounts::default();
         for nth in 0..slices {
-            let mut census = KeyScan::new(KeyPartition { nth, of: slices });
-            deletes(source, partition, found, &mut census, nth == 0).await?;
-            if fill(source, key, &segments, found, &mut census, nth == 0).await? {
+            let mut key_scan = KeyScan::new(KeyPartition { nth, of: slices });
+            deletes(source, partition, found, &mut key_scan, nth == 0).await?;
+            if fill(source, key, &segments, found, &mut key_scan, nth == 0).await? {
                 continue 'again;
             }
-            census.tally(segments.len(), &mut tally).map_err(|tangled| {
+            key_scan.tally(segments.len(), &mut tally).map_err(|tangled| {
                 let what = format!("partition {partition} of collection {}: {tangled}", found.seen.collection);
                 Error::new(ErrorKind::Damaged, what).advise("select segments manually with --segments")
             })?;
@@ -142,14 +147,14 @@ pub(super) async fn taken(
             bits.push((share.own > 0 && share.own < rows).then(Rows::default));
         }
         for nth in 0..slices {
-            let mut census = KeyScan::new(KeyPartition { nth, of: slices });
-            deletes(source, partition, found, &mut census, false).await?;
-            if fill(source, key, &segments, found, &mut census, false).await? {
+            let mut key_scan = KeyScan::new(KeyPartition { nth, of: slices });
+            deletes(source, partition, found, &mut key_scan, false).await?;
+            if fill(source, key, &segments, found, &mut key_scan, false).await? {
                 let what = format!("a segment of partition {partition} changed while it was read");
                 return Err(Error::new(ErrorKind::Damaged, what)
                     .advise("make sure that no client writes to the bucket, then run again"));
             }
-            sum.and(census.kept(&choice, |segment, place| {
+            sum.and(key_scan.kept(&choice, |segment, place| {
                 if let Some(rows) = &mut bits[segment as usize] {
                     rows.add(u64::from(place));
                 }
@@ -188,7 +193,13 @@ fn slices(found: &Found, partition: i64, key: i64) -> u64 {
 }
 
 /// Reads the deletes that apply to a partition. Unreadable delta logs are reported only once.
-async fn deletes(source: &Source, partition: i64, found: &mut Found, census: &mut KeyScan, first: bool) -> Result<()> {
+async fn deletes(
+    source: &Source,
+    partition: i64,
+    found: &mut Found,
+    key_scan: &mut KeyScan,
+    first: bool,
+) -> Result<()> {
     let logs: Vec<(SegmentPath, i64)> = deletes_of(found, partition)
         .flat_map(|segment| segment.logs.deltas.keys().map(|log| (segment.path, *log)))
         .collect();
@@ -210,7 +221,7 @@ async fn deletes(source: &Source, partition: i64, found: &mut Found, census: &mu
             Ok(Values::Texts(lines)) => {
                 for line in &lines {
                     match delete(line) {
-                        Some((key, at)) => census.delete(&key, at),
+                        Some((key, at)) => key_scan.delete(&key, at),
                         None => bad("it contains a delete in an unknown format".into()),
                     }
                 }
@@ -235,7 +246,7 @@ async fn fill(
     key: i64,
     paths: &[SegmentPath],
     found: &mut Found,
-    census: &mut KeyScan,
+    key_scan: &mut KeyScan,
     first: bool,
 ) -> Result<bool> {
     let (mut damaged, mut spans) = (Vec::new(), Vec::new());
@@ -249,7 +260,7 @@ async fn fill(
                 Ok(columns) => {
                     let mut span = Span::default();
                     columns.each(|place, key, at| {
-                        census.row(n, place, &key, at);
+                        key_scan.row(n, place, &key, at);
                         if first {
                             span.add(key, at);
                         }
