@@ -223,7 +223,8 @@ async fn a_restore_killed_before_its_report_can_be_repeated() {
     std::fs::remove_dir_all(seen.join("c")).unwrap();
     let note = note_of(&archive, Request { bump_revision: 7, ..refused.clone() }).await;
     std::fs::write(seen.join(".eyrie-restore.json"), note).unwrap();
-    let why = restore(&archive, refused).await.unwrap_err().to_string();
+    // by the plan, before any object is copied
+    let why = prepare(&archive, &Identities::default(), refused, &Reporter::none()).await.unwrap_err().to_string();
     assert!(why.contains("another restore was started here"), "{why}");
     assert!(!seen.join("c").exists());
 }

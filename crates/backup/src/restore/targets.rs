@@ -16,6 +16,7 @@ use eyrie_object_storage::ids;
 use eyrie_state::{ClusterId, Member, MemberId};
 use serde::{Deserialize, Serialize};
 
+use super::plan::Plan;
 use crate::{Error, ErrorKind, Result};
 
 /// Target of the metadata.
@@ -55,20 +56,20 @@ pub struct MemberTarget {
 
 /// Describes an unfinished restore: equal markers mean the same request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct RestoreMarker {
+struct RestoreMarker {
     /// The archive.
-    pub(super) archive: String,
+    archive: String,
     /// The timeline.
-    pub(super) timeline: u32,
+    timeline: u32,
     /// The revision.
-    pub(super) revision: i64,
+    revision: i64,
     /// The latest revision of the restored store.
     #[serde(rename = "serves")]
-    pub(super) final_revision: i64,
+    final_revision: i64,
     /// Digest of the restored keys.
-    pub(super) digest: String,
+    digest: String,
     /// The new cluster.
-    pub(super) cluster: String,
+    cluster: String,
 }
 
 /// The path of a restore marker.
@@ -97,10 +98,10 @@ impl MetadataTarget {
         }
     }
 
-    /// Fails if the target is in use. Files of an interrupted restore are accepted here; [`MetadataTarget::write_marker`]
+    /// Fails if the target is in use. Files of an interrupted restore are accepted here; [`MetadataTarget::has_marker`]
     /// checks whether they belong to the same request.
     pub(super) fn check_unused(&self) -> Result<()> {
-        let has_marker = read_marker(&self.marker())?.is_some();
+        let has_marker = read_marker(&self.marker_path())?.is_some();
         match self {
             Self::Snapshot(file) if file.exists() && !has_marker => {
                 let cause = format!("{} already exists", file.display());
@@ -111,36 +112,52 @@ impl MetadataTarget {
         }
     }
 
-    /// Writes the marker; an existing one must be for the same request.
-    pub(super) fn write_marker(&self, marker: &RestoreMarker) -> Result<RestoreMarkerGuard> {
-        let path = self.marker();
-        match read_marker(&path)? {
-            Some(found) if found != *marker => {
-                let cause = format!(
-                    "{} shows that another restore was started here (revision {}, cluster {})",
-                    path.display(),
-                    found.revision,
-                    found.cluster
-                );
-                let next = format!(
-                    "to complete that restore, run its command again with --at {}; to give it up, delete the files that \
-                     it created and this marker file",
-                    found.revision
-                );
-                Err(Error::new(ErrorKind::Request, cause).advise(next))
-            }
-            Some(_) => Ok(RestoreMarkerGuard(path)),
-            None => {
-                let folder = atomic::parent_of(&path);
-                atomic::create_dir(folder).map_err(|cause| Error::local("make", folder, cause))?;
-                let text = serde_json::to_vec(marker).expect("a restore marker can always be serialized");
-                atomic::write(&path, &text).map_err(|cause| Error::local("write", &path, cause))?;
-                Ok(RestoreMarkerGuard(path))
-            }
+    /// Whether the restore with this plan was started here before. Fails if another one was.
+    pub(super) fn has_marker(&self, plan: &Plan) -> Result<bool> {
+        let path = self.marker_path();
+        let Some(found) = read_marker(&path)? else { return Ok(false) };
+        if found == self.marker(plan) {
+            return Ok(true);
+        }
+        let RestoreMarker { revision, cluster, .. } = found;
+        let cause = format!(
+            "{} shows that another restore was started here (revision {revision}, cluster {cluster})",
+            path.display()
+        );
+        let next = format!(
+            "to complete that restore, run its command again with --at {revision}; to give it up, delete the files that \
+             it created and this marker file"
+        );
+        Err(Error::new(ErrorKind::Request, cause).advise(next))
+    }
+
+    /// Writes the marker; an existing one must be for the same plan.
+    pub(super) fn write_marker(&self, plan: &Plan) -> Result<RestoreMarkerGuard> {
+        let path = self.marker_path();
+        if !self.has_marker(plan)? {
+            let folder = atomic::parent_of(&path);
+            atomic::create_dir(folder).map_err(|cause| Error::local("create", folder, cause))?;
+            let text = serde_json::to_vec(&self.marker(plan)).expect("a restore marker can always be serialized");
+            atomic::write(&path, &text).map_err(|cause| Error::local("write", &path, cause))?;
+        }
+        Ok(RestoreMarkerGuard(path))
+    }
+
+    fn marker(&self, plan: &Plan) -> RestoreMarker {
+        RestoreMarker {
+            archive: plan.archive.clone(),
+            timeline: plan.timeline.0,
+            revision: plan.revision.0,
+            final_revision: plan.final_revision.0,
+            digest: plan.restored_digest.blake3.clone(),
+            cluster: match self {
+                Self::Members(to) => format!("{:016x}", to.cluster.0),
+                Self::Snapshot(_) => String::new(),
+            },
         }
     }
 
-    fn marker(&self) -> PathBuf {
+    fn marker_path(&self) -> PathBuf {
         match self {
             Self::Snapshot(file) => beside(file, "json"),
             Self::Members(ClusterTarget { folder: Some(folder), .. }) => folder.join(".eyrie-restore.json"),
@@ -158,9 +175,10 @@ impl ClusterTarget {
         let id = || u64::from_str_radix(&ids::random_hex(8), 16).unwrap_or(1).max(1);
         let (cluster, member, name) = (ClusterId(id()), MemberId(id()), name.to_owned());
         let peer_urls = vec![Self::PEER_URL.to_owned()];
-        let founder = Member { id: member, name: name.clone(), peer_urls, client_urls: Vec::new(), learner: false };
+        let initial_member =
+            Member { id: member, name: name.clone(), peer_urls, client_urls: Vec::new(), learner: false };
         let write = vec![MemberTarget { name, member, data_dir, wal_dir: None }];
-        Self { cluster, initial_members: vec![founder], write, folder: None }
+        Self { cluster, initial_members: vec![initial_member], write, folder: None }
     }
 
     fn check_unused(&self, has_marker: bool) -> Result<()> {

@@ -14,11 +14,11 @@ use futures::{StreamExt, TryStreamExt};
 
 pub(crate) use self::objects::copy as copy_object;
 use super::live_keys::LiveKeys;
-use super::plan::{Plan, PreparedRestore};
+use super::plan::PreparedRestore;
 use super::report::{RestoreReport, next_steps};
 use super::request::ObjectMode;
 use super::system_buckets::SystemBuckets;
-use super::targets::{MetadataTarget, RestoreMarker, RestoreMarkerGuard};
+use super::targets::MetadataTarget;
 use crate::{Error, Result};
 
 impl PreparedRestore {
@@ -35,9 +35,9 @@ impl PreparedRestore {
         let mut marker = None;
         if let Some(to) = request.metadata {
             reporter.step("writing the metadata");
-            let expected = marker_of(&plan, &to);
-            let write = move || write_metadata(&to, &expected, &Restored { keys, buckets });
-            marker = Some(tokio::task::spawn_blocking(write).await??);
+            let guard = to.write_marker(&plan)?;
+            tokio::task::spawn_blocking(move || write_metadata(&to, &Restored { keys, buckets })).await??;
+            marker = Some(guard);
         }
         Ok(RestoreReport {
             revision: plan.revision,
@@ -84,31 +84,15 @@ impl PreparedRestore {
     }
 }
 
-fn marker_of(plan: &Plan, to: &MetadataTarget) -> RestoreMarker {
-    RestoreMarker {
-        archive: plan.archive.clone(),
-        timeline: plan.timeline.0,
-        revision: plan.revision.0,
-        final_revision: plan.final_revision.0,
-        digest: plan.restored_digest.blake3.clone(),
-        cluster: match to {
-            MetadataTarget::Members(to) => format!("{:016x}", to.cluster.0),
-            MetadataTarget::Snapshot(_) => String::new(),
-        },
-    }
-}
-
 /// The metadata to write.
 struct Restored {
     keys: LiveKeys,
     buckets: SystemBuckets,
 }
 
-fn write_metadata(to: &MetadataTarget, marker: &RestoreMarker, restored: &Restored) -> Result<RestoreMarkerGuard> {
-    let marker = to.write_marker(marker)?;
+fn write_metadata(to: &MetadataTarget, restored: &Restored) -> Result<()> {
     match to {
-        MetadataTarget::Snapshot(file) => snapshot_file::write(restored, file)?,
-        MetadataTarget::Members(cluster) => data_dirs::write(cluster, restored)?,
+        MetadataTarget::Snapshot(file) => snapshot_file::write(restored, file),
+        MetadataTarget::Members(cluster) => data_dirs::write(cluster, restored),
     }
-    Ok(marker)
 }

@@ -87,7 +87,11 @@ pub async fn prepare(
     let damage = reading.damage.iter().map(|damage| format!("the archive's catalog is damaged: {damage}"));
     let notes = damage.collect();
     let planner = Planner { archive, identities, request: &request, catalog: &reading.catalog, point: &point, notes };
-    planner.plan(metadata, reporter, began).await
+    let prepared = planner.plan(metadata, reporter, began).await?;
+    if let Some(to) = &request.metadata {
+        to.has_marker(&prepared.plan)?;
+    }
+    Ok(prepared)
 }
 
 /// Resolves the requested point in time.
