@@ -3,6 +3,7 @@
 //! Knows nothing of Milvus, and of etcd only what its client shares: TLS settings and retry pauses.
 
 pub mod bucket;
+mod buffer_pool;
 pub mod crypto;
 mod error;
 pub mod ids;

@@ -24,10 +24,10 @@ pub const SERVER_COPY_PART_BYTES: u64 = 1 << 30;
 /// From this size on, bytes are hashed on a blocking thread: about 50 µs of work, several times the cost of the
 /// handover.
 pub const HASHED_APART_BYTES: usize = 128 << 10;
-/// Bytes per file read.
-pub const FILE_READ_BYTES: usize = 1 << 20;
-/// File read buffers that are kept for reuse: as many as copies usually run concurrently.
-pub const POOLED_READS: usize = 32;
+/// Bytes per file read, and per block of decrypted data.
+pub const BUFFER_BYTES: usize = 1 << 20;
+/// Buffers of that size that are kept for reuse: as many as copies usually run concurrently.
+pub const POOLED_BUFFERS: usize = 32;
 /// Maximum folder depth of a listing, so that mount loops end.
 pub const FOLDER_DEPTH_MAX: usize = 128;
 /// Older temporary files belong to a crashed process. The next listing of their folder removes them.
@@ -75,7 +75,7 @@ pub const RESPONSE_BYTES_MAX: usize = 8 << 20;
 pub const PARALLEL: usize = 16;
 /// Most concurrent calls, to limit sockets and memory. Each may hold two parts.
 pub const PARALLEL_MAX: usize = 256;
-/// Plain or stored bytes per encryption or decryption step.
+/// Stored bytes per encryption step.
 pub const SEAL_BLOCK_BYTES: usize = 1 << 20;
 /// Blocks that are buffered between the threads that decrypt one file.
 pub const SEAL_BLOCKS_AHEAD: usize = 2;

@@ -24,7 +24,7 @@ use crate::shell;
 const USAGE: &str = "\
 cargo xtask bench open [options]
   --sizes GIB,..  sizes of the objects, ascending (1,20); the disk needs room for twice the last
-  --rounds N      rounds for each size, of which the first has a restore (5); three times as many of reads
+  --rounds N      rounds for each size, of which the first has a restore (5); four times as many of reads
   --s3 BUCKET     keep the archive in this empty bucket instead of a folder; its server and keys are
                   AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
   --encrypt       encrypt the archive
@@ -117,12 +117,13 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     }
     // the same amount in every round, and more than the cache has room for if there is that much
     names.truncate(4 * OBJECTS as usize);
-    let read = (0..3 * bench.rounds).map(|_| bench.read(&names)).collect::<Result<Vec<_>>>()?;
+    let read = (0..4 * bench.rounds).map(|round| bench.read(&names, round % 2 == 1)).collect::<Result<Vec<_>>>()?;
     let [direct, served, memory] = medians(&read);
-    println!(
-        "sequential reads, MB/s: bucket {direct:.0}, endpoint {served:.0} = {:.2}; {memory:.0} MB resident at most",
-        served / direct
-    );
+    let mut ratios: Vec<_> = read.iter().map(|[direct, served, _]| served / direct).collect();
+    ratios.sort_by(f64::total_cmp);
+    let (ratio, lowest, highest) = (median(&ratios), ratios[0], ratios[ratios.len() - 1]);
+    println!("sequential reads, MB/s: bucket {direct:.0}, endpoint {served:.0}; {memory:.0} MB resident at most");
+    println!("  ratio within a round: {ratio:.2} ({lowest:.2}–{highest:.2})");
     etcd.stop()?;
     Ok(fs::remove_dir_all(dir)?)
 }
@@ -227,8 +228,9 @@ impl Bench {
         ask(&dir, addresses[0], &[("DATACOORD_ENABLECOMPACTION", "false")], began)
     }
 
-    /// The rates of the archive's bucket and of a new endpoint, and the endpoint's memory.
-    fn read(&self, names: &[String]) -> Result<[f64; 3]> {
+    /// The rates of the archive's bucket and of a new endpoint, and the endpoint's memory. The order matters: the
+    /// second reader may find the files in the cache of a virtual machine's host.
+    fn read(&self, names: &[String], endpoint_first: bool) -> Result<[f64; 3]> {
         self.round()?;
         let variable = |name| std::env::var(name).context(name);
         let (bucket, keys) = match &self.s3 {
@@ -238,16 +240,19 @@ impl Bench {
             }
             None => (format!("file://{}/archive", self.dir.display()), ":".into()),
         };
-        self.drop_page_cache(names)?;
-        let direct = Self::rate(
-            &format!("{bucket}/objects"),
-            &keys,
-            &names.iter().map(|name| self.stored(name)).collect::<Vec<_>>(),
-        )?;
+        let stored: Vec<_> = names.iter().map(|name| self.stored(name)).collect();
         let (open, event) = self.open()?;
-        let keys = format!("eyrie:{}", text(&event, "secret_key"));
-        self.drop_page_cache(names)?;
-        let served = Self::rate(&format!("{}/a-bucket/files", text(&event, "s3")), &keys, names)?;
+        let direct =
+            || self.drop_page_cache(names).and_then(|()| Self::rate(&format!("{bucket}/objects"), &keys, &stored));
+        let (endpoint, keys) =
+            (format!("{}/a-bucket/files", text(&event, "s3")), format!("eyrie:{}", text(&event, "secret_key")));
+        let served = || self.drop_page_cache(names).and_then(|()| Self::rate(&endpoint, &keys, names));
+        let (direct, served) = if endpoint_first {
+            let served = served()?;
+            (direct()?, served)
+        } else {
+            (direct()?, served()?)
+        };
         Ok([direct, served, super::usage::memory(open.0.id(), "VmHWM")? as f64 / 1e6])
     }
 

@@ -135,6 +135,7 @@ pub(super) const RULES: &[Rule] = &[
         may_use: &[
             "async-recursion",
             "age",
+            "age-core",
             "crc-fast",
             "base64",
             "blake3",
@@ -155,6 +156,7 @@ pub(super) const RULES: &[Rule] = &[
             "reqsign-core",
             "reqsign-file-read-tokio",
             "reqwest",
+            "ring",
             "rust-embed",
             "rustix",
             "rustls",

@@ -11,6 +11,7 @@
 
 mod keys;
 mod open;
+mod payload;
 mod write;
 
 pub use eyrie_archive::names::Encoding;

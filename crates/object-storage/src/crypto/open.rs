@@ -1,19 +1,20 @@
 //! Decryption and decompression of untrusted files: all lengths are limited.
 
-use std::io::{self, BufReader, Read};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::io::{self, BufRead, Read};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use age::{DecryptError, Decryptor};
-use bytes::{Buf, Bytes, BytesMut};
+use age::DecryptError;
+use bytes::{Buf, Bytes};
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use zstd::stream::raw::DParameter;
 
+use super::payload::Payload;
 use super::{Encoding, Identities};
-use crate::limits::{SEAL_BLOCK_BYTES, SEAL_BLOCKS_AHEAD, SEAL_HEADER_BYTES_MAX, ZSTD_WINDOW_LOG_MAX};
+use crate::buffer_pool;
+use crate::limits::{BUFFER_BYTES, SEAL_BLOCKS_AHEAD, ZSTD_WINDOW_LOG_MAX};
 use crate::{Error, ErrorKind, Result};
 
 /// Decrypts and decompresses a stream to at most `limit` bytes.
@@ -69,18 +70,12 @@ fn decode<E: From<Error> + Send + 'static>(
     blocks: &mpsc::Sender<Result<Bytes, E>>,
 ) {
     let source_error = Arc::new(Mutex::new(None));
-    let header_left = Arc::new(AtomicU64::new(SEAL_HEADER_BYTES_MAX));
-    let stored = StoredReader {
-        blocks: stored,
-        current: Bytes::new(),
-        error: source_error.clone(),
-        header_left: header_left.clone(),
-    };
+    let stored = StoredReader { blocks: stored, current: Bytes::new(), error: source_error.clone() };
     // An error of the stored stream explains more than the decoding error that results from it.
     let cause = |error: Error| {
         source_error.lock().unwrap_or_else(PoisonError::into_inner).take().unwrap_or_else(|| E::from(error))
     };
-    let plain = match decoder(stored, encoding, keys, &header_left) {
+    let plain = match decoder(stored, encoding, keys) {
         Ok(plain) => plain,
         Err(error) => {
             let _ = opened.send(Err(cause(error)));
@@ -96,20 +91,11 @@ fn decode<E: From<Error> + Send + 'static>(
 }
 
 /// Returns a reader of the plain bytes. Checks the key.
-fn decoder<E: Send + 'static>(
-    stored: StoredReader<E>,
-    encoding: Encoding,
-    keys: &Identities,
-    header_left: &AtomicU64,
-) -> Result<Box<dyn Read>> {
+fn decoder<E: Send + 'static>(stored: StoredReader<E>, encoding: Encoding, keys: &Identities) -> Result<Box<dyn Read>> {
     let outer: Box<dyn Read> = match encoding.age {
-        true => {
-            let opened = Decryptor::new_buffered(BufReader::new(stored)).and_then(|sealed| sealed.decrypt(keys.each()));
-            Box::new(opened.map_err(|error| of_age(&error, keys.len()))?)
-        }
+        true => Box::new(Payload::open(stored, keys).map_err(|error| of_age(&error, keys.len()))?),
         false => Box::new(stored),
     };
-    header_left.store(u64::MAX, Ordering::Relaxed);
     if !encoding.zstd {
         return Ok(outer);
     }
@@ -122,27 +108,13 @@ fn decoder<E: Send + 'static>(
 fn send_blocks<E>(mut plain: impl Read, limit: u64, blocks: &mpsc::Sender<Result<Bytes, E>>) -> Result<()> {
     let mut total = 0;
     loop {
-        let mut block = BytesMut::zeroed(SEAL_BLOCK_BYTES);
-        let mut filled = 0;
-        let mut ended = false;
-        while filled < block.len() && !ended {
-            match plain.read(&mut block[filled..]) {
-                Ok(0) => ended = true,
-                Ok(n) => filled += n,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(damaged(error)),
-            }
-        }
-        block.truncate(filled);
-        total += filled as u64;
+        let block = buffer_pool::read(BUFFER_BYTES, |into, _| plain.read(into)).map_err(damaged)?;
+        total += block.len() as u64;
         if total > limit {
             let what = format!("decrypted data is larger than the {limit} bytes recorded in the catalog");
             return Err(Error::new(ErrorKind::Undecodable, what));
         }
-        if filled > 0 && blocks.blocking_send(Ok(block.freeze())).is_err() {
-            return Ok(());
-        }
-        if ended {
+        if block.is_empty() || blocks.blocking_send(Ok(block)).is_err() {
             return Ok(());
         }
     }
@@ -173,15 +145,13 @@ struct StoredReader<E> {
     current: Bytes,
     /// The error that ended the stream.
     error: Arc<Mutex<Option<E>>>,
-    /// Remaining bytes until the header must end, so that an endless header can't exhaust memory.
-    header_left: Arc<AtomicU64>,
 }
 
-impl<E> Read for StoredReader<E> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+impl<E> BufRead for StoredReader<E> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
         while self.current.is_empty() {
             match self.blocks.blocking_recv() {
-                None => return Ok(0),
+                None => break,
                 Some(Ok(block)) => self.current = block,
                 Some(Err(error)) => {
                     *self.error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
@@ -189,15 +159,18 @@ impl<E> Read for StoredReader<E> {
                 }
             }
         }
-        let left = self.header_left.load(Ordering::Relaxed);
-        let len = into.len().min(self.current.len()).min(usize::try_from(left).unwrap_or(usize::MAX));
-        if len == 0 {
-            return Err(io::Error::other("the header is too long"));
-        }
-        if left != u64::MAX {
-            self.header_left.store(left - len as u64, Ordering::Relaxed);
-        }
-        self.current.copy_to_slice(&mut into[..len]);
+        Ok(&self.current)
+    }
+
+    fn consume(&mut self, len: usize) {
+        self.current.advance(len);
+    }
+}
+
+impl<E> Read for StoredReader<E> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let len = self.fill_buf()?.read(into)?;
+        self.consume(len);
         Ok(len)
     }
 }

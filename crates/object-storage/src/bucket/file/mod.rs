@@ -7,13 +7,13 @@
 //! A folder supports fewer names than an object store ([`no_path`]): not both `a` and `a/b`, and on some file systems
 //! not both `c` and `C`. Unsupported names are an error and never refer to another object.
 
-mod pool;
 mod safe_open;
 mod spelling;
 mod walk;
 
 use std::fs::File;
 use std::io::Write;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,28 +22,26 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, Stream, StreamExt};
 use rustix::fs::FileType;
 
-use self::pool::Pool;
 use self::safe_open::{ParentDir, errno_fault};
 use super::error::StoreError;
 use super::key::{Key, no_path};
-use super::object_store::{ByteRange, Conditional, CopySource, Listed, ObjectReader, ObjectStore, Parts, Stat};
-use crate::ErrorKind;
-use crate::limits::FILE_READ_BYTES;
-
-type Answer<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
+use super::object_store::{
+    ByteRange, Conditional, CopySource, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreFuture,
+};
+use crate::limits::BUFFER_BYTES;
+use crate::{ErrorKind, buffer_pool};
 
 /// A folder. It is created by the first write.
 pub(crate) struct Folder {
     root: Arc<PathBuf>,
-    pool: Pool,
 }
 
 impl Folder {
     pub(crate) fn new(root: &Path) -> Self {
-        Self { root: Arc::new(root.to_owned()), pool: Pool::default() }
+        Self { root: Arc::new(root.to_owned()) }
     }
 
     /// Runs `work` on a thread that may block.
@@ -51,7 +49,7 @@ impl Folder {
         &'a self,
         key: &Key,
         work: impl FnOnce(&Path, &Key) -> Result<T, StoreError> + Send + 'static,
-    ) -> Answer<'a, T> {
+    ) -> StoreFuture<'a, T> {
         if let Some(why) = no_path(key.as_str()) {
             return std::future::ready(Err(StoreError::permanent(
                 ErrorKind::Config,
@@ -60,56 +58,45 @@ impl Folder {
             .boxed();
         }
         let (root, key) = (self.root.clone(), key.clone());
-        blocking(move || work(&root, &key)).boxed()
+        // Nothing happens before the first poll, as in the other stores.
+        async move { blocking(move || work(&root, &key)).await }.boxed()
     }
 }
 
-async fn blocking<T: Send + 'static>(
+/// Starts `work` at once, on a thread that may block.
+fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
-) -> Result<T, StoreError> {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(answer) => answer,
-        Err(error) => Err(StoreError::permanent(
-            ErrorKind::Unavailable,
-            format!("internal error: a file I/O task failed: {error}"),
-        )),
-    }
+) -> impl Future<Output = Result<T, StoreError>> {
+    tokio::task::spawn_blocking(work).map(|joined| {
+        joined.unwrap_or_else(|error| {
+            let cause = format!("internal error: a file I/O task failed: {error}");
+            Err(StoreError::permanent(ErrorKind::Unavailable, cause))
+        })
+    })
 }
 
 impl ObjectStore for Folder {
-    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> Answer<'a, ObjectReader> {
-        let pool = self.pool.clone();
+    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> StoreFuture<'a, ObjectReader> {
         self.blocking(key, move |root, key| {
             let (file, stat) = ParentDir::find(root, key)?.open()?;
             let span = range.within(stat.len);
             // Opening also reads the first chunk, which is all there is for most objects.
-            let first = read_piece(&pool, &file, span.clone())?;
-            let next = span.start + first.len() as u64..span.end;
-            let rest = futures::stream::try_unfold((pool, file, next), |(pool, file, span)| async move {
-                if span.is_empty() {
-                    return Ok(None);
-                }
-                blocking(move || {
-                    let piece = read_piece(&pool, &file, span.clone())?;
-                    let next = span.start + piece.len() as u64..span.end;
-                    Ok((!piece.is_empty()).then_some((piece, (pool, file, next))))
-                })
-                .await
-            });
+            let first = read_piece(&file, span.clone())?;
+            let rest = read_pieces(file, span.start + first.len() as u64..span.end);
             let first = futures::stream::iter((!first.is_empty()).then_some(Ok(first)));
             Ok(ObjectReader { stat, bytes: first.chain(rest).boxed() })
         })
     }
 
-    fn stat<'a>(&'a self, key: &'a Key) -> Answer<'a, Option<Stat>> {
-        self.blocking(key, |root, key| match ParentDir::find(root, key).and_then(|spot| spot.stat()) {
+    fn stat<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stat>> {
+        self.blocking(key, |root, key| match ParentDir::find(root, key).and_then(|parent_dir| parent_dir.stat()) {
             Ok(stat) => Ok(Some(stat)),
             Err(fault) if fault.kind == ErrorKind::NotFound => Ok(None),
             Err(fault) => Err(fault),
         })
     }
 
-    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> Answer<'a, ()> {
+    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, ()> {
         self.blocking(key, move |root, key| {
             let mut temporary = ParentDir::make(root, key)?.temporary()?;
             temporary.write(&bytes)?;
@@ -117,39 +104,39 @@ impl ObjectStore for Folder {
         })
     }
 
-    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> Answer<'a, bool> {
+    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, bool> {
         self.blocking(key, move |root, key| {
-            let spot = ParentDir::make(root, key)?;
-            if spot.is_taken()? {
+            let parent_dir = ParentDir::make(root, key)?;
+            if parent_dir.is_taken()? {
                 return Ok(false);
             }
-            let mut temporary = spot.temporary()?;
+            let mut temporary = parent_dir.temporary()?;
             temporary.write(&bytes)?;
             temporary.take_free_name()
         })
     }
 
-    fn write<'a>(&'a self, key: &'a Key, _part: usize) -> Answer<'a, Box<dyn Parts>> {
+    fn write<'a>(&'a self, key: &'a Key, _part: usize) -> StoreFuture<'a, Box<dyn Parts>> {
         self.blocking(key, |root, key| {
             let temporary = ParentDir::make(root, key)?.temporary()?;
             Ok(Box::new(FileParts { temporary: Some(temporary) }) as Box<dyn Parts>)
         })
     }
 
-    fn list<'a>(&'a self, prefix: &'a str) -> Answer<'a, BoxStream<'static, Result<Listed, StoreError>>> {
+    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, BoxStream<'static, Result<Listed, StoreError>>> {
         let (root, prefix) = (self.root.clone(), prefix.to_owned());
         async move { walk::list(root, prefix).await }.boxed()
     }
 
-    fn delete<'a>(&'a self, key: &'a Key) -> Answer<'a, ()> {
+    fn delete<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, ()> {
         self.blocking(key, |root, key| match ParentDir::find(root, key) {
-            Ok(spot) => spot.remove(root, key),
+            Ok(parent_dir) => parent_dir.remove(root, key),
             Err(fault) if fault.kind == ErrorKind::NotFound => Ok(()),
             Err(fault) => Err(fault),
         })
     }
 
-    fn copy<'a>(&'a self, _from: CopySource<'a>, _key: &'a Key) -> Answer<'a, bool> {
+    fn copy<'a>(&'a self, _from: CopySource<'a>, _key: &'a Key) -> StoreFuture<'a, bool> {
         async move { Ok(false) }.boxed()
     }
 
@@ -166,27 +153,28 @@ impl ObjectStore for Folder {
     }
 
     fn part_len(&self) -> usize {
-        FILE_READ_BYTES
+        BUFFER_BYTES
     }
 }
 
-/// Reads the next chunk, at most [`FILE_READ_BYTES`]. Empty at the end of the file.
-fn read_piece(pool: &Pool, file: &File, span: std::ops::Range<u64>) -> Result<Bytes, StoreError> {
-    let len = (span.end - span.start).min(FILE_READ_BYTES as u64) as usize;
-    if len == 0 {
-        return Ok(Bytes::new());
-    }
-    let mut room = pool.room();
-    while room.len() < len {
-        let at = span.start + room.len() as u64;
-        match file.read_at(room.rest(len), at) {
-            Ok(0) => break,
-            Ok(n) => room.fill(n),
-            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(io_fault(&error)),
-        }
-    }
-    Ok(room.freeze())
+/// The chunks of a span, or fewer at the end of the file. Each is read while the caller works on the one before.
+fn read_pieces(file: File, span: Range<u64>) -> impl Stream<Item = Result<Bytes, StoreError>> {
+    let begin = |file: File, span: Range<u64>| {
+        let has_more = !span.is_empty();
+        has_more.then(|| blocking(move || Ok((read_piece(&file, span.clone())?, file, span))))
+    };
+    futures::stream::try_unfold(begin(file, span), move |reading| async move {
+        let Some(reading) = reading else { return Ok(None) };
+        let (piece, file, span) = reading.await?;
+        let rest = span.start + piece.len() as u64..span.end;
+        Ok((!piece.is_empty()).then(|| (piece, begin(file, rest))))
+    })
+}
+
+/// Reads the next chunk, at most [`BUFFER_BYTES`]. Empty at the end of the file.
+fn read_piece(file: &File, span: Range<u64>) -> Result<Bytes, StoreError> {
+    let len = (span.end - span.start).min(BUFFER_BYTES as u64) as usize;
+    buffer_pool::read(len, |into, done| file.read_at(into, span.start + done as u64)).map_err(|error| io_fault(&error))
 }
 
 /// Converts file metadata. Returns `None` for anything but a regular file.
