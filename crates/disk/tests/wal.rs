@@ -60,7 +60,7 @@ fn crashed(wal: &Wal, dir: &Path) -> tempfile::TempDir {
 }
 
 #[test]
-fn segments_double_up_to_their_configured_size() {
+fn segments_after_the_first_have_their_configured_size() {
     let dir = tempfile::tempdir().unwrap();
     let mut wal = Wal::create(dir.path(), META, &start(0, 0), WalOptions { segment_bytes: 12 << 20 }).unwrap();
     for index in 1..=25 {
@@ -69,7 +69,7 @@ fn segments_double_up_to_their_configured_size() {
     wal.sync().unwrap();
     drop(wal);
     let sizes: Vec<_> = segments(dir.path()).iter().map(|path| fs::metadata(path).unwrap().len() >> 20).collect();
-    assert_eq!(sizes, [4, 8, 12, 12]);
+    assert_eq!(sizes, [4, 12, 12]);
     assert_eq!(open(dir.path()).unwrap().entries.len(), 25);
 }
 

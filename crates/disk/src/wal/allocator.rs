@@ -1,7 +1,8 @@
 //! Preallocation of WAL segments by a background thread.
 //!
 //! Segments are filled with zeros, not only reserved: a later sync then writes no metadata (0.18 instead of 0.30 ms).
-//! The thread pauses often, but keeps its priority: on a busy machine, appends would have to wait for it.
+//! The thread pauses often, but keeps its priority. If an append needs the segment sooner, the rest stays only reserved,
+//! and reads as zeros, too.
 
 use std::{
     fs::{self, File},
@@ -56,8 +57,8 @@ pub(super) struct SegmentAllocator {
 pub(super) struct PreallocCommand {
     /// The log is being closed: stop.
     cancel: AtomicBool,
-    /// An append waits for the segment: skip the pauses.
-    skip_pauses: AtomicBool,
+    /// An append waits for the segment: finish as soon as possible.
+    is_needed: AtomicBool,
 }
 
 impl SegmentAllocator {
@@ -70,15 +71,14 @@ impl SegmentAllocator {
         self.want
     }
 
-    /// Starts preallocating the next segment, unless one is ready or in progress. It has at most twice the size of the
-    /// `current` one, so that it is ready before that is full.
-    pub(super) fn start(&mut self, current: u64) {
+    /// Starts preallocating the next segment, unless one is ready or in progress.
+    pub(super) fn start(&mut self) {
         if self.pending.is_some() || self.ready.is_some() {
             return;
         }
         let (sender, pending) = mpsc::sync_channel(1);
-        self.command.skip_pauses.store(false, Ordering::Relaxed);
-        let (path, want, command) = (self.dir.join(NEXT), self.want.min(2 * current), self.command.clone());
+        self.command.is_needed.store(false, Ordering::Relaxed);
+        let (path, want, command) = (self.dir.join(NEXT), self.want, self.command.clone());
         let spawned = thread::Builder::new().name("wal-prepare".into()).spawn(move || {
             let _ = sender.send(make(&path, want, SEGMENT_BYTES_MIN, Some(&command)));
         });
@@ -99,7 +99,7 @@ impl SegmentAllocator {
 
     /// Returns the preallocated segment if it holds `need` bytes, otherwise creates one now. Waits for one in progress.
     pub(super) fn take(&mut self, need: u64) -> io::Result<PreallocatedSegment> {
-        self.command.skip_pauses.store(true, Ordering::Relaxed);
+        self.command.is_needed.store(true, Ordering::Relaxed);
         let pending = self.pending.take();
         let ready = self.ready.take().or_else(|| pending.and_then(|pending| pending.recv().ok()));
         self.join();
@@ -122,7 +122,6 @@ impl SegmentAllocator {
 impl Drop for SegmentAllocator {
     fn drop(&mut self) {
         self.command.cancel.store(true, Ordering::Relaxed);
-        self.command.skip_pauses.store(true, Ordering::Relaxed);
         self.join();
         let _ = fs::remove_file(self.dir.join(NEXT));
     }
@@ -154,12 +153,12 @@ pub(super) fn make(
 
 fn fill(path: &Path, len: u64, command: Option<&PreallocCommand>) -> io::Result<File> {
     let file = atomic::create(path)?;
-    match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, len) {
-        Ok(()) => {}
+    let is_reserved = match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, len) {
+        Ok(()) => true,
         // Writing the zeros below reserves the space as well, only gradually.
-        Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {}
+        Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => false,
         Err(e) => return Err(e.into()),
-    }
+    };
     let mut at = 0;
     while at < len {
         let n = (ZEROS.len() as u64).min(len - at);
@@ -169,7 +168,11 @@ fn fill(path: &Path, len: u64, command: Option<&PreallocCommand>) -> io::Result<
         if command.cancel.load(Ordering::Relaxed) {
             return Err(io::ErrorKind::Interrupted.into());
         }
-        if at.is_multiple_of(ZEROS_PER_SYNC) && !command.skip_pauses.load(Ordering::Relaxed) {
+        let is_needed = command.is_needed.load(Ordering::Relaxed);
+        if is_needed && is_reserved {
+            break;
+        }
+        if at.is_multiple_of(ZEROS_PER_SYNC) && !is_needed {
             file.sync_data().map_err(atomic::sync_failed)?;
             thread::sleep(PAUSE);
         }
@@ -181,4 +184,22 @@ fn fill(path: &Path, len: u64, command: Option<&PreallocCommand>) -> io::Result<
 /// Whether the error means a full disk, an exceeded quota or a file size limit.
 pub(super) fn is_no_space(e: &io::Error) -> bool {
     matches!(e.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    use super::*;
+
+    #[test]
+    fn a_segment_that_is_needed_at_once_has_all_its_space_and_reads_as_zeros() {
+        let (dir, len) = (tempfile::tempdir().unwrap(), 8 << 20);
+        let path = dir.path().join(NEXT);
+        fs::write(&path, vec![1; len as usize]).unwrap();
+        let command = PreallocCommand { is_needed: true.into(), ..PreallocCommand::default() };
+        let segment = make(&path, len, len, Some(&command)).unwrap();
+        assert!(segment.len == len && segment.file.metadata().unwrap().blocks() * 512 >= len);
+        assert!(fs::read(&path).unwrap() == vec![0; len as usize]);
+    }
 }

@@ -136,7 +136,7 @@ impl Wal {
             poisoned: false,
             buffer: Vec::new(),
         };
-        wal.allocator.start(first);
+        wal.allocator.start();
         Ok(wal)
     }
 
@@ -445,7 +445,7 @@ impl Wal {
 
     fn prepare_ahead(&mut self) {
         if self.offset > self.current().len / PREPARE_AT || self.current().len < self.allocator.want() {
-            self.allocator.start(self.current().len);
+            self.allocator.start();
         }
     }
 }
