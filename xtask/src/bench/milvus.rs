@@ -1,13 +1,14 @@
 //! A real Milvus for benchmarks.
 
 use std::fs;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
+use super::ports::free_address;
 use crate::shell;
 
 /// Time for Milvus to start.
@@ -47,7 +48,7 @@ impl Milvus {
         }
         let (configs, objects, log) = (dir.join("configs"), dir.join("objects"), dir.join("milvus.log"));
         fs::create_dir_all(&configs)?;
-        let ports: Vec<u16> = free_ports(9)?;
+        let ports = (0..9).map(|_| Ok(free_address()?.port())).collect::<Result<Vec<_>>>()?;
         fs::write(configs.join("milvus.yaml"), config(dir, &etcd.to_string(), &objects, &ports))?;
         fs::copy(glog_config(&peer)?, configs.join("glog.conf"))?;
         let file = fs::File::create(&log)?;
@@ -105,13 +106,6 @@ fn glog_config(peer: &Path) -> Result<PathBuf> {
         }
     }
     bail!("no glog.conf in {}", peer.display())
-}
-
-/// Returns distinct ports that are currently free.
-pub(super) fn free_ports(count: usize) -> Result<Vec<u16>> {
-    let held: Vec<TcpListener> =
-        (0..count).map(|_| TcpListener::bind(("127.0.0.1", 0))).collect::<std::io::Result<_>>()?;
-    held.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
 }
 
 /// The settings that differ from the server's defaults.

@@ -12,6 +12,7 @@ mod logical;
 mod milvus;
 mod mirror;
 mod open;
+mod ports;
 mod report;
 mod rounds;
 mod rpo;

@@ -13,7 +13,8 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
-use super::milvus::{Milvus, free_ports};
+use super::milvus::Milvus;
+use super::ports::free_address;
 use super::report::median;
 use super::sides::Side;
 use super::take::message;
@@ -114,6 +115,8 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
             "  open {served:.2}, {listed:.2}, {searched:.2}   restore {:.2}, {:.2}, {:.2}",
             restored[0], restored[1], restored[2]
         );
+        let lists: Vec<_> = opened.iter().map(|[_, listed, _]| format!("{listed:.2}")).collect();
+        println!("  until the list, in each round of open: {}", lists.join(" "));
     }
     // the same amount in every round, and more than the cache has room for if there is that much
     names.truncate(4 * OBJECTS as usize);
@@ -216,8 +219,7 @@ impl Bench {
     fn restore_and_ask(&self) -> Result<[f64; 3]> {
         let (dir, began) = (self.round()?, now()?);
         run(self.backup(&["restore", "--data-dir", "round/store"]).arg("--to-bucket").arg(dir.join("objects")))?;
-        let addresses: Vec<_> =
-            free_ports(2)?.into_iter().map(|port| SocketAddr::from(([127, 0, 0, 1], port))).collect();
+        let addresses = [free_address()?, free_address()?];
         let mut serve = Command::new(&self.eyrie);
         serve
             .args(["serve", "--data-dir"])

@@ -1,6 +1,6 @@
 //! The two stores to compare: starts, stops, queries and measures them. Both get the same arguments.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
 
+use super::ports::free_address;
 use super::turns::Turns;
 use super::{load, usage, wire};
 use crate::peers::Peers;
@@ -77,6 +78,11 @@ impl Side {
     /// This side, sharing the machine with another.
     pub(crate) fn in_turns(&self, turns: Turns) -> Self {
         Self { turns: Some(turns), ..self.clone() }
+    }
+
+    /// This side, keeping the machine for as long as it is used.
+    pub(crate) fn without_turns(&self) -> Self {
+        Self { turns: None, ..self.clone() }
     }
 
     /// Whether this side shares the machine with another.
@@ -412,9 +418,4 @@ fn succeed(what: &str, output: &std::process::Output) -> Result<()> {
         );
     }
     Ok(())
-}
-
-fn free_address() -> Result<SocketAddr> {
-    let listener = TcpListener::bind("127.0.0.1:0").context("find a free port")?;
-    Ok(listener.local_addr()?)
 }

@@ -20,6 +20,9 @@ const CALM: Duration = Duration::from_secs(2);
 
 impl Bench<'_> {
     pub(super) fn housekeeping(&self, side: &Side, results: &mut Results) -> Result<()> {
+        // Its phases can't be interrupted, and a waiting member would delete its old log during those of the other side.
+        side.meet();
+        let side = &side.without_turns();
         let dir = self.fresh("housekeeping")?;
         let member = side.start(&dir)?;
         // Every key is written eleven times, and compaction removes ten versions.
@@ -69,8 +72,6 @@ impl Bench<'_> {
         }
         member.check("k/", keys, loaded.done + outcome.done, outcome.failed)?;
         member.stop()?;
-        // Deleting files would disturb the other side.
-        side.meet();
         let _ = std::fs::remove_file(&snapshot);
         self.remove(side, &dir)
     }
