@@ -45,6 +45,8 @@ pub(crate) const REVISION_PINNED_MAX: Duration = Duration::from_secs(120);
 pub(crate) const COMPACTION_DELAY_CHECK: Duration = Duration::from_millis(100);
 /// Size of one message in a snapshot stream: four times etcd's, which saves its client a quarter of the work.
 pub(crate) const SNAPSHOT_CHUNK_BYTES: usize = 128 * 1024;
+/// The same while entries are applied: etcd's size. The thread that sends the waiting messages also serves puts.
+pub(crate) const SNAPSHOT_CHUNK_BYTES_BUSY: usize = 32 * 1024;
 /// The default quota: 2 GiB (etcd's figure).
 pub(crate) const QUOTA_BYTES_DEFAULT: i64 = 2 * 1024 * 1024 * 1024;
 /// Maximum TTL of a lease in seconds (etcd's figure).

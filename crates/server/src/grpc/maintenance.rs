@@ -17,7 +17,7 @@ use tonic::{Code, Request, Response, Status};
 use crate::config::EtcdRelease;
 use crate::errors::ServeError;
 use crate::grpc::downgrade;
-use crate::limits::SNAPSHOT_CHUNK_BYTES;
+use crate::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNK_BYTES_BUSY};
 use crate::node::background::{StreamThrottle, run_background};
 use crate::store::Store;
 use crate::{convert, log_info};
@@ -236,12 +236,13 @@ const HASH_LEN: u64 = 32;
 
 impl Chunks<'_> {
     fn send(&mut self, blob: Bytes) -> std::io::Result<()> {
-        self.remaining -= blob.len() as u64;
+        let len = blob.len();
+        self.remaining -= len as u64;
         // etcd counts the database only: 0 bytes remain when the hash follows.
         let remaining_bytes = self.remaining.saturating_sub(HASH_LEN);
         let message = pb::SnapshotResponse { header: None, remaining_bytes, blob, version: self.version.clone() };
         self.to_client.blocking_send(Ok(message)).map_err(|_| std::io::Error::other("the client disconnected"))?;
-        self.throttle.record(SNAPSHOT_CHUNK_BYTES);
+        self.throttle.record(len);
         Ok(())
     }
 
@@ -249,7 +250,8 @@ impl Chunks<'_> {
     fn next_len(&self) -> usize {
         let database = self.remaining.saturating_sub(HASH_LEN);
         let most = if database > 0 { database } else { self.remaining };
-        usize::try_from(most).unwrap_or(usize::MAX).min(SNAPSHOT_CHUNK_BYTES)
+        let limit = if self.throttle.is_busy() { SNAPSHOT_CHUNK_BYTES_BUSY } else { SNAPSHOT_CHUNK_BYTES };
+        usize::try_from(most).unwrap_or(usize::MAX).min(limit)
     }
 
     fn finish(mut self) -> std::io::Result<()> {

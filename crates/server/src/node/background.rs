@@ -49,6 +49,7 @@ pub(crate) struct StreamThrottle {
     shared: Arc<MemberState>,
     applied: u64,
     moved: Option<Instant>,
+    is_busy: bool,
     begun: Instant,
     bytes: usize,
 }
@@ -56,7 +57,12 @@ pub(crate) struct StreamThrottle {
 impl StreamThrottle {
     pub(crate) fn new(shared: Arc<MemberState>) -> Self {
         let applied = shared.progress.applied();
-        Self { shared, applied, moved: None, begun: Instant::now(), bytes: 0 }
+        Self { shared, applied, moved: None, is_busy: false, begun: Instant::now(), bytes: 0 }
+    }
+
+    /// Whether entries were being applied at the last check.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.is_busy
     }
 
     /// Records `bytes` as processed. While entries are being applied, sleeps for as long as they took.
@@ -69,7 +75,8 @@ impl StreamThrottle {
         if applied != self.applied {
             (self.applied, self.moved) = (applied, Some(now));
         }
-        if self.moved.is_some_and(|moved| now - moved < BUSY_AFTER) {
+        self.is_busy = self.moved.is_some_and(|moved| now - moved < BUSY_AFTER);
+        if self.is_busy {
             std::thread::sleep((now - self.begun).min(PAUSE_MAX));
         }
         (self.begun, self.bytes) = (Instant::now(), 0);
