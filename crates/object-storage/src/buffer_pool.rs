@@ -10,6 +10,9 @@ use bytes::Bytes;
 
 use crate::limits::{BUFFER_BYTES, POOLED_BUFFERS};
 
+/// Reads that bypass the page cache need memory that is aligned to the blocks of the disk.
+const ALIGNMENT: usize = 4096;
+
 /// Free buffers, at most [`POOLED_BUFFERS`].
 static FREE: Mutex<Vec<Box<[u8]>>> = Mutex::new(Vec::new());
 
@@ -17,9 +20,10 @@ static FREE: Mutex<Vec<Box<[u8]>>> = Mutex::new(Vec::new());
 /// it has returned so far.
 pub(crate) fn read(len: usize, mut read: impl FnMut(&mut [u8], usize) -> io::Result<usize>) -> io::Result<Bytes> {
     let reused = free().pop();
-    let mut buffer = PooledBuffer { bytes: reused.unwrap_or_else(|| vec![0; BUFFER_BYTES].into()), filled: 0 };
+    let bytes = reused.unwrap_or_else(|| vec![0; BUFFER_BYTES + ALIGNMENT].into());
+    let mut buffer = PooledBuffer { start: bytes.as_ptr().addr().wrapping_neg() % ALIGNMENT, bytes, filled: 0 };
     while buffer.filled < len {
-        match read(&mut buffer.bytes[buffer.filled..len], buffer.filled) {
+        match read(&mut buffer.bytes[buffer.start..][buffer.filled..len], buffer.filled) {
             Ok(0) => break,
             Ok(more) => buffer.filled += more,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -38,12 +42,14 @@ fn free() -> MutexGuard<'static, Vec<Box<[u8]>>> {
 /// Returns to the pool on drop.
 struct PooledBuffer {
     bytes: Box<[u8]>,
+    /// The first aligned byte.
+    start: usize,
     filled: usize,
 }
 
 impl AsRef<[u8]> for PooledBuffer {
     fn as_ref(&self) -> &[u8] {
-        &self.bytes[..self.filled]
+        &self.bytes[self.start..][..self.filled]
     }
 }
 

@@ -69,6 +69,9 @@ pub struct BucketConfig {
     /// Maximum calls per second, not counting parts of large objects and listing pages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requests_per_sec: Option<u64>,
+    /// Large files of a folder are read without the page cache. For callers with a cache of their own; not a setting.
+    #[serde(skip)]
+    pub bypass_page_cache: bool,
 }
 
 impl Serialize for BucketConfig {
@@ -133,6 +136,7 @@ impl BucketConfig {
             parallel: parallel(),
             bytes_per_sec: None,
             requests_per_sec: None,
+            bypass_page_cache: false,
         }
     }
 
@@ -146,7 +150,7 @@ impl BucketConfig {
             |cause: String| StoreError::permanent(ErrorKind::Config, cause).at(&self.url.to_string(), Action::Open, "");
         self.check().map_err(wrong)?;
         let bucket = match &self.url {
-            BucketUrl::File(path) => Bucket::over(Arc::new(Folder::new(path)), root, self),
+            BucketUrl::File(path) => Bucket::over(Arc::new(Folder::new(path, self.bypass_page_cache)), root, self),
             BucketUrl::Memory { bucket, .. } => Bucket::over(memory_named(bucket), root, self),
             BucketUrl::S3 { bucket, .. } => Bucket::over(Arc::new(S3::new(self, bucket).map_err(wrong)?), root, self),
             BucketUrl::Gcs { .. } | BucketUrl::Azure { .. } => {

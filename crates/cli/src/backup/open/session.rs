@@ -8,6 +8,7 @@ use eyrie_backup::limits::RESTORED_QUOTA;
 use eyrie_backup::open::{Addresses, MEMBER_NAME, Opened, Promotion};
 use eyrie_backup::restore::ClusterTarget;
 use eyrie_backup::{Error, ErrorKind, Result};
+use eyrie_object_storage::bucket::{Bucket, BucketConfig};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_server::Server;
 
@@ -19,6 +20,7 @@ use crate::{local_store, notify};
 pub(super) async fn run(flags: &Open) -> Result<()> {
     let mut stop = std::pin::pin!(stop_signal()?);
     let (config, mut archive) = flags.settings.reader(flags.moment.identities()?)?;
+    archive.bucket = Bucket::open(&BucketConfig { bypass_page_cache: true, ..config.archive.clone() })?;
     archive.scratch = flags.scratch.clone().unwrap_or(archive.scratch);
     let secret_key = flags.secret_key()?;
     let (reserved, etcd, listener) = listen(flags).await?;

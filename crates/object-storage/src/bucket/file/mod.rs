@@ -7,6 +7,7 @@
 //! A folder supports fewer names than an object store ([`no_path`]): not both `a` and `a/b`, and on some file systems
 //! not both `c` and `C`. Unsupported names are an error and never refer to another object.
 
+mod direct;
 mod safe_open;
 mod spelling;
 mod walk;
@@ -14,7 +15,6 @@ mod walk;
 use std::fs::File;
 use std::io::Write;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -37,11 +37,12 @@ use crate::{ErrorKind, buffer_pool};
 /// A folder. It is created by the first write.
 pub(crate) struct Folder {
     root: Arc<PathBuf>,
+    bypass_cache: bool,
 }
 
 impl Folder {
-    pub(crate) fn new(root: &Path) -> Self {
-        Self { root: Arc::new(root.to_owned()) }
+    pub(crate) fn new(root: &Path, bypass_cache: bool) -> Self {
+        Self { root: Arc::new(root.to_owned()), bypass_cache }
     }
 
     /// Runs `work` on a thread that may block.
@@ -77,9 +78,13 @@ fn blocking<T: Send + 'static>(
 
 impl ObjectStore for Folder {
     fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> StoreFuture<'a, ObjectReader> {
+        let bypass_cache = self.bypass_cache;
         self.blocking(key, move |root, key| {
             let (file, stat) = ParentDir::find(root, key)?.open()?;
             let span = range.within(stat.len);
+            if bypass_cache && stat.len > BUFFER_BYTES as u64 {
+                direct::bypass_cache(&file, stat.len);
+            }
             // Opening also reads the first chunk, which is all there is for most objects.
             let first = read_piece(&file, span.clone())?;
             let rest = read_pieces(file, span.start + first.len() as u64..span.end);
@@ -174,7 +179,8 @@ fn read_pieces(file: File, span: Range<u64>) -> impl Stream<Item = Result<Bytes,
 /// Reads the next chunk, at most [`BUFFER_BYTES`]. Empty at the end of the file.
 fn read_piece(file: &File, span: Range<u64>) -> Result<Bytes, StoreError> {
     let len = (span.end - span.start).min(BUFFER_BYTES as u64) as usize;
-    buffer_pool::read(len, |into, done| file.read_at(into, span.start + done as u64)).map_err(|error| io_fault(&error))
+    buffer_pool::read(len, |into, done| direct::read_at(file, into, span.start + done as u64))
+        .map_err(|error| io_fault(&error))
 }
 
 /// Converts file metadata. Returns `None` for anything but a regular file.

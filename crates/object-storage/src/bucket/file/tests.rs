@@ -5,12 +5,29 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use futures::TryStreamExt;
 
 use crate::ErrorKind;
-use crate::bucket::{Bucket, Listed};
+use crate::bucket::{Bucket, BucketConfig, BucketUrl, Listed};
 
 fn folder() -> (tempfile::TempDir, Bucket) {
     let dir = tempfile::tempdir().unwrap();
     let bucket = Bucket::at(dir.path().join("root").to_str().unwrap()).unwrap();
     (dir, bucket)
+}
+
+#[tokio::test]
+async fn reads_that_bypass_the_page_cache_return_any_range() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = BucketConfig { bypass_page_cache: true, ..BucketConfig::new(BucketUrl::File(dir.path().into())) };
+    let (bucket, len) = (Bucket::open(&config).unwrap(), (3 << 20) + 777);
+    let content: Vec<u8> = (0..len).map(|at| (at % 251) as u8).collect();
+    std::fs::write(dir.path().join("large"), &content).unwrap();
+    let file = std::fs::File::open(dir.path().join("large")).unwrap();
+    file.sync_all().unwrap();
+    for range in [0..len, 0..2 << 20, 1 << 20..len, 5..(2 << 20) + 9, len - 1..len] {
+        rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+        let reading = bucket.read_stream("large", range.start as u64..range.end as u64).await.unwrap();
+        let read: Vec<_> = reading.bytes.try_collect().await.unwrap();
+        assert!(read.concat() == content[range.clone()], "{range:?}");
+    }
 }
 
 #[tokio::test]
