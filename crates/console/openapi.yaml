@@ -1,3 +1,4 @@
+# The file is long because it is one API with its schemas.
 openapi: 3.1.0
 info:
   title: Eyrie console

@@ -30,7 +30,7 @@ fn corpus() -> Vec<Vec<u8>> {
 }
 
 fn commands() -> Vec<Command> {
-    // Long, because it is a list with a command of each kind.
+    // Long because it is a list with a command of each kind.
     let put = Put {
         key: "key".into(),
         value: vec![0xab; 300].into(),

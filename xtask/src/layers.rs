@@ -1,9 +1,11 @@
 //! Layer rules of the server: its folders follow a request from top to bottom, and none may import from a higher one.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, Result, bail};
+
+use crate::sources;
 
 /// Folders and files of `crates/server/src` from top to bottom. Those of one layer may import each other.
 const LAYERS: &[&[&str]] = &[
@@ -39,8 +41,8 @@ const SOURCE: &str = "crates/server/src";
 /// Lists each import from a higher layer.
 pub(crate) fn check() -> Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(SOURCE);
-    let mut files = Vec::new();
-    collect(&root, &mut files)?;
+    let mut files = sources::find(&root, &["rs"])?;
+    files.retain(|file| !is_test(file));
     let mut violations = Vec::new();
     for file in &files {
         let text = fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
@@ -55,18 +57,6 @@ pub(crate) fn check() -> Result<()> {
         );
     }
     println!("layers: {} files of the server, no import goes up", files.len());
-    Ok(())
-}
-
-fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
-    for entry in fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))? {
-        let path = entry?.path();
-        if path.is_dir() {
-            collect(&path, files)?;
-        } else if path.extension().is_some_and(|extension| extension == "rs") && !is_test(&path) {
-            files.push(path);
-        }
-    }
     Ok(())
 }
 

@@ -5,14 +5,16 @@ mod dependencies;
 mod dist;
 mod fuzz;
 mod layers;
+mod lengths;
 mod peers;
 mod shell;
+mod sources;
 mod verify;
 
 use std::process::ExitCode;
 
 const USAGE: &str = "\
-cargo xtask verify [--no-tests]   all checks: format, clippy, dependency rules, docs, tests; changes nothing
+cargo xtask verify [--no-tests]   all checks: format, clippy, dependency rules, lengths, docs, tests; changes nothing
 cargo xtask dependencies          only the dependency rules, between crates and within the server
 cargo xtask peers                 fetch the foreign programs that tests and benchmark stand beside
 cargo xtask bench [--help]        Eyrie beside upstream etcd, ratios printed

@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Result, bail, ensure};
 
-use crate::{dependencies, layers, shell};
+use crate::{dependencies, layers, lengths, shell};
 
 /// `cargo xtask verify [--no-tests]`.
 ///
@@ -21,6 +21,7 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     shell::run("cargo", &["fmt", "--all", "--check"], &[])?;
     dependencies::check()?;
     layers::check()?;
+    lengths::check()?;
     check_test_modules()?;
     shell::run(
         "cargo",

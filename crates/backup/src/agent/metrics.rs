@@ -31,7 +31,7 @@ pub(super) struct Metrics {
 
 impl Metrics {
     pub(super) fn new() -> Self {
-        // longer than 70 lines: a table with one entry per metric
+        // Long because it is a table with one entry per metric.
         let registry = Registry::new();
         let keep = |metric: Box<dyn prometheus::core::Collector>| {
             registry.register(metric).expect("every metric is registered once");

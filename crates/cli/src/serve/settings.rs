@@ -41,7 +41,7 @@ pub(crate) fn log_config(given: &FlagValues) -> LogConfig {
 /// # Errors
 /// The message after `failed to verify flags`.
 pub(crate) fn config(given: &FlagValues) -> Result<Config, String> {
-    // Long, because most of it is a table of settings and their flags.
+    // Long because most of it is a table of settings and their flags.
     refuse(given)?;
     let defaults = Config::default();
     let name = given.get("name").unwrap_or("default").to_string();

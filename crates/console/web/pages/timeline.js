@@ -45,6 +45,7 @@ const HELP =
 
 /** @param {Api["Overview"]} overview @returns {Page} */
 export function open(overview) {
+  // Long because its inner functions share the state of the page.
   const [gaps, list, details] = [region(), region(), region()];
   const view = new View(chart.recent(overview), (key) => pressed(key));
   const form = filters([

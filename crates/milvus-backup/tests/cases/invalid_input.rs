@@ -49,7 +49,7 @@ async fn restored(world: &World, name: &str, options: restore::Options) -> Optio
 
 #[tokio::test]
 async fn mistakes_are_reported_and_change_nothing() {
-    // Longer than 70 lines: a list of test cases.
+    // Long because it is a list of test cases.
     let world = world().await;
     world.fake_milvus.add("birds", &[(4, 1)]).await;
     world.create("one").await.unwrap();

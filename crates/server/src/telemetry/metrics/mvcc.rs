@@ -60,7 +60,7 @@ pub struct Mvcc {
 
 impl Mvcc {
     pub(super) fn new(registry: &Registry) -> Self {
-        // Long, because it is a table of names and help texts.
+        // Long because it is a table of names and help texts.
         let physical = "Total size of the underlying database physically allocated in bytes.";
         let ranges = "Total number of ranges seen by this member.";
         Self {

@@ -89,7 +89,7 @@ impl ApplyOp {
 
 impl Server {
     pub(super) fn new(registry: &Registry) -> Self {
-        // Long, because it is a table of names and help texts.
+        // Long because it is a table of names and help texts.
         let apply_options = HistogramOpts::new(
             "etcd_server_apply_duration_seconds",
             "The latency distributions of v2 apply called by backend.",
