@@ -38,7 +38,7 @@ pub(crate) async fn run_background<T: Send + 'static>(
 
 /// Bytes between two checks of the log: some tenths of a millisecond of work, which limits the delay of other tasks
 /// (also on the client that receives the bytes).
-const BYTES_PER_PAUSE: usize = 64 * 1024;
+const BYTES_PER_PAUSE: usize = 128 * 1024;
 /// The log counts as busy for this time after an entry.
 const BUSY_AFTER: Duration = Duration::from_millis(50);
 /// Maximum pause, even if the client was slow.
