@@ -1,19 +1,19 @@
 //! Compares docs/configuration.md with the table of flags.
 
 use crate::serve::feature_gates::GATES;
-use crate::serve::flags::{self, FlagSupport, SECTIONS};
+use crate::serve::flags::{self, Flag, FlagSupport, SECTIONS};
 
 #[test]
 fn the_page_is_the_table() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
     let page = page();
-    if std::env::var_os("EYRIE_WRITE_DOCS").is_some() {
+    if std::env::var_os("EYRIE_BLESS").is_some() {
         std::fs::write(path, &page).unwrap();
     }
     let found = std::fs::read_to_string(path).unwrap_or_default();
     assert!(
         found == page,
-        "docs/configuration.md is old: EYRIE_WRITE_DOCS=1 cargo test -p eyrie the_page_is_the_table"
+        "docs/configuration.md is outdated: EYRIE_BLESS=1 cargo test -p eyrie the_page_is_the_table"
     );
 }
 
@@ -35,31 +35,44 @@ fn page() -> String {
          variable are errors: the data would go to another directory. For a folder that really has such a name, write \
          `./~name`.\n\
          - An unknown flag ends with exit code 2 and the nearest name; a wrong combination with exit code 1 and \
-         `failed to verify flags` in the log.\n\
-         - **no effect**: accepted, and logged once if the value differs from the default.\n\
-         - **refused**: the feature is not supported, so the member does not start; an empty value \
-         or the default is accepted.\n",
+         `failed to verify flags` in the log.\n",
     );
     for section in SECTIONS {
-        text.push_str(&format!("\n## {}\n\n| Flag | Default | Here |\n|---|---|---|\n", section.title));
+        text.push_str(&format!("\n## {}\n\n| Flag | Default | Meaning |\n|---|---|---|\n", section.title));
         for flag in section.flags {
-            let meaning = match &flag.meaning {
-                FlagSupport::Here(what) => what.to_string(),
-                FlagSupport::NoEffect(why) => format!("no effect: {why}"),
-                FlagSupport::Refused { why, .. } => format!("**refused**: {why}"),
-                // They are listed with the new name, or with the feature gate.
-                FlagSupport::Older(_) | FlagSupport::Gate(_) => continue,
-            };
-            let older = older(|other| matches!(other, FlagSupport::Older(new) if *new == flag.name));
-            let older = older.map(|older| format!(", `{older}`")).unwrap_or_default();
-            let default = if flag.default.is_empty() { "''" } else { flag.default };
-            text.push_str(&format!("| `{}`{older} | `{default}` | {meaning} |\n", flag.name));
+            if let FlagSupport::Here(what) = flag.meaning {
+                let default = if flag.default.is_empty() { String::new() } else { format!("`{}`", flag.default) };
+                text.push_str(&format!("| {} | {default} | {what} |\n", names(flag)));
+            }
         }
     }
     text.push_str(
+        "\n## Refused\n\nThe member does not start with these, unless the value is empty or the default.\n\n",
+    );
+    text.push_str(&by_reason(|meaning| if let FlagSupport::Refused { why, .. } = meaning { Some(why) } else { None }));
+    text.push_str("\n## Without effect\n\nAccepted, and logged once if the value is not etcd's default.\n\n");
+    text.push_str(&by_reason(|meaning| if let FlagSupport::NoEffect(why) = meaning { Some(why) } else { None }));
+    text + &gates()
+}
+
+/// A table of the flags that have a reason, with one row for each reason.
+fn by_reason(reason: impl Fn(&'static FlagSupport) -> Option<&'static str>) -> String {
+    let mut rows: Vec<(&str, Vec<String>)> = Vec::new();
+    for (flag, why) in flags::all().filter_map(|flag| Some((flag, reason(&flag.meaning)?))) {
+        match rows.iter_mut().find(|(other, _)| *other == why) {
+            Some((_, flags)) => flags.push(names(flag)),
+            None => rows.push((why, vec![names(flag)])),
+        }
+    }
+    let rows: Vec<String> = rows.iter().map(|(why, flags)| format!("| {} | {why} |\n", flags.join(", "))).collect();
+    format!("| Flags | Reason |\n|---|---|\n{}", rows.concat())
+}
+
+fn gates() -> String {
+    let mut text = String::from(
         "\n## Feature gates\n\n\
          `--feature-gates=Name=true,Other=false`. `AllAlpha` and `AllBeta` set all gates of a stage that are not set by name.\n\n\
-         | Gate | Flag in 3.5 | Stage | Default | Here |\n|---|---|---|---|---|\n",
+         | Gate | Flag in 3.5 | Stage | Default | Meaning |\n|---|---|---|---|---|\n",
     );
     for gate in &GATES {
         let meaning = match &gate.meaning {
@@ -73,6 +86,12 @@ fn page() -> String {
         text.push_str(&format!("| `{}` | {flag} | {stage} | `{}` | {meaning} |\n", gate.name, gate.default()));
     }
     text
+}
+
+/// The name of a flag, and its name in older releases.
+fn names(flag: &Flag) -> String {
+    let older = older(|other| matches!(other, FlagSupport::Older(new) if *new == flag.name));
+    format!("`{}`{}", flag.name, older.map(|older| format!(", `{older}`")).unwrap_or_default())
 }
 
 /// The name of the flag with this meaning.
