@@ -27,7 +27,7 @@ pub struct Target {
     pub corpus: fn() -> Vec<Vec<u8>>,
     /// Makes checksums right again after a mutation.
     pub fix_checksums: Option<fn(&mut [u8])>,
-    /// Decodes an input and checks the result. Panics when the decoder breaks a promise.
+    /// Decodes an input and checks the result. Panics when the decoder violates its contract.
     pub run: fn(&[u8]) -> bool,
 }
 

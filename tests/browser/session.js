@@ -46,7 +46,7 @@ module.exports = async function session(url, steps) {
     if (body && !ajv.validate("api" + schema.$ref, body)) faults.push(`${path}: ${JSON.stringify(ajv.errors)}`);
   });
 
-  /** Checks the page in each look. EYRIE_SCREENSHOTS names a folder for pictures. */
+  /** Checks the page in each look. EYRIE_SCREENSHOTS names a folder for screenshots. */
   async function inspect(name) {
     await page.evaluate(axe.source);
     for (const [look, [width, colorScheme]] of Object.entries(LOOKS)) {

@@ -7,8 +7,8 @@
 //! 8  u64  how much longer each sync takes, in microseconds
 //! 16 u64  syncs fail with EIO, and what they should have kept is lost
 //! 24 u64  writes stay in this process until they are synced: a kill loses them, as a power cut does
-//! 32 u64  syncs so far (told by this side)
-//! 40 u64  writes that were held back so far (told by this side)
+//! 32 u64  syncs so far (written by this side)
+//! 40 u64  writes that were held back so far (written by this side)
 //! ```
 //! While writes are held back, some of their sectors of 512 bytes reach the file early and in any order, as a kernel may write
 //! them: so a kill also tears. Reads see what is held back. It stands below `pwrite64`, `pread64`, `fsync`, `fdatasync`,

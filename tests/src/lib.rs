@@ -1,7 +1,7 @@
 //! Black-box tests: real processes, foreign clients, real faults.
 //!
-//! Nothing here may look inside Eyrie. A test starts the binary, speaks to it over the wire or by its command line, hurts it,
-//! and compares what it says with what upstream etcd says or with what it promised before.
+//! Nothing here may look inside Eyrie. A test starts the binary, speaks to it over the wire or by its command line, injects faults,
+//! and compares what it says with what upstream etcd says or with what it acknowledged before.
 //!
 //! ```text
 //! binaries   which programs stand in which role: Eyrie (EYRIE_BIN or the built one) and upstream etcd
@@ -12,14 +12,14 @@
 //! container  an image, unpacked, and containers of it
 //! conversation   one script, three casts, compared word by word
 //! auth       the permission matrix: every call, by everybody, in both languages
-//! load       writers and watchers that remember every promise, and the check that all were kept
+//! load       writers and watchers that record every acknowledgement, and the check that none was lost
 //! net        a network of namespaces that can lose, delay, repeat and cut
 //! machine    a disk and a clock that can fail, under one process
 //! small_disk a file system that can be full
 //! surface    the commands and flags that the help names
-//! history    what clients and watchers were told, and whether one store could have said it
+//! history    recorded responses and events, and the check that they are strictly serializable
 //! etcd_files files as upstream etcd of any release leaves them
-//! faults     clusters that are hurt in one way each while their history is written down
+//! faults     clusters with one kind of injected fault each, and their recorded history
 //! crashpoint     a process killed at the Nth system call that changes files
 //! milvus     a real Milvus on a store
 //! recorded_milvus    the keys and objects of a stopped one

@@ -80,7 +80,7 @@ impl Place {
         let place = self.clone();
         let enter = move || place.enter().expect("this process has entered that place before");
         let mut builder = tokio::runtime::Builder::new_multi_thread();
-        // Fails here, where it can be told, and not on the runtime's threads.
+        // Fails here, where it can be reported, and not on the runtime's threads.
         let trial = self.clone();
         std::thread::spawn(move || trial.enter()).join().map_err(|_| anyhow::anyhow!("enter a place"))??;
         Ok(builder.worker_threads(2).enable_all().on_thread_start(enter).build()?)

@@ -77,14 +77,14 @@ impl Setup {
         self
     }
 
-    /// A second door for clients, over TLS, and its URL.
-    pub fn secure_door(self, server: &Pair, ca: &Path, more: &[&str]) -> Result<(Setup, String)> {
+    /// A second client listener, over TLS, and its URL.
+    pub fn tls_listener(self, server: &Pair, ca: &Path, more: &[&str]) -> Result<(Setup, String)> {
         let secure = format!("https://127.0.0.1:{}", ports::free()?);
         let urls = format!("http://127.0.0.1:{},{secure}", self.client_port);
         let ca = ca.to_str().context("a path in UTF-8")?;
-        let doors = ["--listen-client-urls", &urls, "--advertise-client-urls", &secure, "--bcrypt-cost=4"];
+        let listeners = ["--listen-client-urls", &urls, "--advertise-client-urls", &secure, "--bcrypt-cost=4"];
         let certificates = ["--cert-file", server.cert(), "--key-file", server.key(), "--trusted-ca-file", ca];
-        Ok((self.flags(&doors).flags(&certificates).flags(more), secure))
+        Ok((self.flags(&listeners).flags(&certificates).flags(more), secure))
     }
 
     /// `host:port` for clients.

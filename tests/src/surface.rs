@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 /// Each command that the help names, groups of commands and the program itself included, with its flags.
 pub type Surface = BTreeMap<String, BTreeSet<String>>;
 
-/// Asks for the help of every command. `program` starts the program anew each time.
+/// Asks for the help of every command. `program` starts a new process each time.
 pub fn of(program: &dyn Fn() -> Command) -> Result<Surface> {
     let mut found = Surface::new();
     below(program, &[], &mut found)?;

@@ -60,7 +60,7 @@ fn kept() -> Result<()> {
     ensure!(agent.get("/healthz")?.0 == 200 && agent.get("/readyz")?.0 == 200);
 
     second_is_refused(&config, &schedule, &store)?;
-    damage_is_told(&mut agent, &config, &notices)?;
+    damage_is_reported(&mut agent, &config, &notices)?;
 
     // the source is away for a while
     let mut store = store;
@@ -90,8 +90,8 @@ fn second_is_refused(config: &Settings, schedule: &str, store: &Store) -> Result
     Ok(())
 }
 
-/// A file of the archive is damaged: it is told, and counted.
-fn damage_is_told(agent: &mut Agent, config: &Settings, notices: &Path) -> Result<()> {
+/// A file of the archive is damaged: it is reported, and counted.
+fn damage_is_reported(agent: &mut Agent, config: &Settings, notices: &Path) -> Result<()> {
     let full = newest(&config.archive.join("full/0001"))?;
     fs::write(&full, "someone was here")?;
     agent.until("the damage is seen", |page| value(page, "eyrie_backup_damaged_files") >= Some(1.0))?;

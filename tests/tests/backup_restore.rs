@@ -344,7 +344,7 @@ fn users() -> Result<()> {
             ),
         )?;
         archive.run("take", &["--config", text(&config)])?;
-        // a second run goes on where the first one ended, and logs in anew
+        // a second run goes on where the first one ended, and logs in again
         store.etcdctl_ok(&["put", "mine/b", "3", "--user", "bird:of prey"])?;
         archive.run("take", &["--config", text(&config)])?;
         drop(store);

@@ -89,7 +89,7 @@ fn goes_on() -> Result<()> {
     );
     ensure!(broke >= 3, "the line broke only {broke} times");
     ensure!(went_on >= 3, "it went on {went_on} times only: {}", cluster.members[1].log_tail(20));
-    // Each break loses what was under way. Begun anew each time, it would never have ended: no connection carries all.
+    // Each break loses what was under way. Restarted each time, it would never have ended: no connection carries all.
     ensure!(carried < MIB * 2, "{carried} MiB were carried");
     ensure!(took.len() > 20, "the leader served only {} writes meanwhile", took.len());
     Ok(())

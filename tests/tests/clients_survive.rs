@@ -1,7 +1,7 @@
 //! Published clients with three endpoints, while members are killed or stopped and come back one after the other, leaders among them:
 //! nothing that was acknowledged is lost, a watch hears all, once and in order, and a lease that is kept lives.
 //!
-//! Each client notes what it was told; what it noted is held against the whole history of the store.
+//! Each client notes the responses; what it noted is held against the whole history of the store.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -51,7 +51,7 @@ fn upstreams_etcdctl_with_tls_and_users() -> Verdict {
 }
 
 /// Ends members and starts them again, the leader every second time; each time the client must come to write again.
-fn hurt(cluster: &mut Cluster, notes: &Lines, leader: impl Fn(&mut Cluster) -> Result<usize>) -> Result<()> {
+fn inject_faults(cluster: &mut Cluster, notes: &Lines, leader: impl Fn(&mut Cluster) -> Result<usize>) -> Result<()> {
     let kills = KILLS[usize::from(std::env::var_os("EYRIE_LONG").is_some())];
     ensure!(wait_until(WITHOUT_WRITES_MAX, || count(notes, "put ") > 3), "it never began to write: {}", tail(notes));
     for kill in 0..kills {
@@ -77,16 +77,16 @@ fn survives(mut client: Command) -> Result<()> {
     let mut three = Cluster::start(&Program::under_test()?, dir.path(), 3, &QUICK)?;
     client.args(three.members.iter().map(|member| member.endpoint()));
     let mut running = Client::start(client)?;
-    let hurt = hurt(&mut three, &running.lines, Cluster::leader);
+    let inject_faults = inject_faults(&mut three, &running.lines, Cluster::leader);
     let ended = running.end(END_LIMIT);
-    hurt?;
+    inject_faults?;
     ended?;
     three.agree(&[0, 1, 2])?;
-    judge(&three, &running.lines)
+    check_history(&three, &running.lines)
 }
 
-/// Holds what a client was told against all that ever happened.
-fn judge(cluster: &Cluster, notes: &Lines) -> Result<()> {
+/// Checks the responses of a client against all that ever happened.
+fn check_history(cluster: &Cluster, notes: &Lines) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let notes = notes.lock().expect("no panic while it is held");
     let lease = notes.iter().find_map(|line| line.strip_prefix("lease ")?.parse::<i64>().ok()).context("a lease")?;
@@ -100,7 +100,7 @@ fn judge(cluster: &Cluster, notes: &Lines) -> Result<()> {
     let by_key: BTreeMap<&str, (i64, &str)> =
         truth.iter().map(|(revision, key, value)| (key.as_str(), (*revision, value.as_str()))).collect();
     ensure!(truth.iter().all(|(_, _, value)| value != "deleted"), "the lease ended: {truth:?}");
-    let (mut puts, mut gets, mut failed, mut heard) = (0, 0, 0, Vec::new());
+    let (mut puts, mut gets, mut failed, mut received) = (0, 0, 0, Vec::new());
     for line in notes.iter() {
         match line.split(' ').collect::<Vec<_>>()[..] {
             ["put", key, value, revision] => {
@@ -113,17 +113,23 @@ fn judge(cluster: &Cluster, notes: &Lines) -> Result<()> {
                 gets += 1;
                 ensure!(by_key.get(key).is_some_and(|is| is.1 == value), "{line}, but it is {:?}", by_key.get(key));
             }
-            ["event", revision, key, value] => heard.push((revision.parse()?, key.to_owned(), value.to_owned())),
+            ["event", revision, key, value] => received.push((revision.parse()?, key.to_owned(), value.to_owned())),
             ["failed", ..] => failed += 1,
             ["lease", _] => {}
             _ => bail!("what does it mean? {line}"),
         }
     }
-    let first_wrong = truth.iter().zip(&heard).find(|(is, heard)| is != heard);
-    ensure!(first_wrong.is_none(), "the watch heard other than was: {first_wrong:?}");
-    ensure!(heard.len() == truth.len(), "the watch heard {} of {}: {:?}", heard.len(), truth.len(), heard.last());
+    let first_wrong = truth.iter().zip(&received).find(|(is, received)| is != received);
+    ensure!(first_wrong.is_none(), "the watch received other than was: {first_wrong:?}");
+    ensure!(
+        received.len() == truth.len(),
+        "the watch received {} of {}: {:?}",
+        received.len(),
+        truth.len(),
+        received.last()
+    );
     ensure!(puts > 10 && gets * 2 > puts, "hardly anything was done: {puts} writes, {gets} reads");
-    println!("{puts} writes, {gets} reads, {} events, {failed} calls failed", heard.len());
+    println!("{puts} writes, {gets} reads, {} events, {failed} calls failed", received.len());
     Ok(())
 }
 
@@ -140,11 +146,11 @@ fn etcdctl_survives() -> Result<()> {
     let ours = Authority::new(&dir.path().join("ours"))?;
     let ca = ours.certificate();
     let server = ours.issue("server", Says::named("server"))?;
-    let (mut setups, mut doors) = (Vec::new(), Vec::new());
+    let (mut setups, mut urls) = (Vec::new(), Vec::new());
     for setup in Cluster::setups(&Program::under_test()?, dir.path(), 3, &QUICK)? {
-        let (setup, door) = setup.secure_door(&server, &ca, &["--client-cert-auth"])?;
+        let (setup, url) = setup.tls_listener(&server, &ca, &["--client-cert-auth"])?;
         setups.push(setup);
-        doors.push(door);
+        urls.push(url);
     }
     let mut three = Cluster::of(&Program::under_test()?, &setups)?;
     for line in [
@@ -159,7 +165,7 @@ fn etcdctl_survives() -> Result<()> {
         three.etcdctl_ok(0, &line.split(' ').collect::<Vec<_>>())?;
     }
     let client = ours.issue("client", Says::named("nobody"))?;
-    let app = ctl(&doors, &client, &ca, "app:apppw")?;
+    let app = ctl(&urls, &client, &ca, "app:apppw")?;
     let notes = Lines::default();
     let over = Arc::new(AtomicBool::new(false));
     let lease = app.json("lease grant 5")?["ID"].as_i64().context("a lease")?;
@@ -171,30 +177,29 @@ fn etcdctl_survives() -> Result<()> {
         let (app, notes, over) = (app.clone(), notes.clone(), over.clone());
         std::thread::spawn(move || write(&app, &notes, &over))
     };
-    let root = ctl(&doors, &client, &ca, "root:rootpw")?;
-    let hurt = hurt(&mut three, &notes, |_| leads(&root));
+    let root = ctl(&urls, &client, &ca, "root:rootpw")?;
+    let inject_faults = inject_faults(&mut three, &notes, |_| leads(&root));
     over.store(true, Ordering::Relaxed);
     writing.join().map_err(|_| anyhow::anyhow!("the writer panicked"))?;
-    hurt?;
+    inject_faults?;
     let end = format!("{PREFIX}end");
     let heard_all = wait_until(END_LIMIT, || {
         events(&watching.lines).is_ok_and(|events| events.last().is_some_and(|event| event.key == end))
     });
     ensure!(heard_all, "the watch does not hear of the last write: {}", tail(&watching.lines));
     ensure!(keeping.count("") > 2, "the lease was hardly kept: {}", tail(&keeping.lines));
-    // In the clear nobody may look; as root one may open the door.
+    // Reading without a user is denied, so root disables authentication.
     root.call("auth disable")?;
     three.agree(&[0, 1, 2])?;
     for Seen { revision, key, value } in events(&watching.lines)? {
         note(&notes, format!("event {revision} {key} {}", value.as_deref().unwrap_or("deleted")));
     }
-    judge(&three, &notes)
+    check_history(&three, &notes)
 }
 
-fn ctl(doors: &[String], client: &Pair, ca: &std::path::Path, user: &str) -> Result<Etcdctl> {
-    let (doors, ca) = (doors.join(","), ca.to_string_lossy().into_owned());
-    let flags =
-        ["--endpoints", &doors, "--cacert", &ca, "--cert", client.cert(), "--key", client.key(), "--user", user];
+fn ctl(urls: &[String], client: &Pair, ca: &std::path::Path, user: &str) -> Result<Etcdctl> {
+    let (urls, ca) = (urls.join(","), ca.to_string_lossy().into_owned());
+    let flags = ["--endpoints", &urls, "--cacert", &ca, "--cert", client.cert(), "--key", client.key(), "--user", user];
     let more = ["--dial-timeout=2s", "--command-timeout=3s", "-w", "json"];
     Etcdctl::new(&Place::Host, &[&flags[..], &more].concat())
 }

@@ -84,7 +84,7 @@ fn through_each_member() -> Result<()> {
     Ok(())
 }
 
-/// Writers at every member and one watcher, all begun anew when their member goes away.
+/// Writers at every member and one watcher, all restarted when their member goes away.
 struct Load {
     stop: Arc<AtomicBool>,
     ledger: Ledger,
@@ -117,7 +117,7 @@ impl Load {
                 }));
             }
         }
-        let (until, heard) = (stop.clone(), ledger.clone());
+        let (until, received) = (stop.clone(), ledger.clone());
         tasks.push(runtime.spawn(async move {
             for turn in 0.. {
                 if until.load(Ordering::Relaxed) {
@@ -129,7 +129,7 @@ impl Load {
                         tokio::time::sleep(Duration::from_millis(5)).await;
                     }
                 };
-                tokio::select! { result = load::watch_on(wire, heard.clone()) => result?, () = ended => {} }
+                tokio::select! { result = load::watch_on(wire, received.clone()) => result?, () = ended => {} }
             }
             Ok(())
         }));
@@ -138,7 +138,7 @@ impl Load {
 
     /// How many writes were acknowledged so far, by the newest revision.
     fn told(&self) -> i64 {
-        self.ledger.lock().newest_told()
+        self.ledger.lock().newest_acknowledged()
     }
 
     /// Waits until writes go on; how long that took.
@@ -148,7 +148,7 @@ impl Load {
         Ok(begun.elapsed())
     }
 
-    /// Ends the load and checks through each member that every promise was kept.
+    /// Ends the load and checks through each member that no acknowledged write was lost.
     fn check(self, cluster: &Cluster) -> Result<usize> {
         self.stop.store(true, Ordering::Relaxed);
         let Load { ledger, tasks, runtime, .. } = self;
@@ -164,7 +164,7 @@ impl Load {
         }
         let wire = runtime.block_on(async { Wire::new(&cluster.members[0].endpoint()) })?;
         runtime.block_on(load::check_history(&wire, &ledger, 1))?;
-        let events = ledger.lock().heard().len();
+        let events = ledger.lock().received().len();
         Ok(events)
     }
 }

@@ -1,4 +1,4 @@
-//! Clusters under faults: whatever is done to them, what clients were told and watchers heard is what one store, doing one thing
+//! Clusters under faults: whatever is done to them, what clients and watchers received is what one store, doing one thing
 //! after the other, could have said; nothing acknowledged is lost, and the members end with the same.
 //!
 //! One test for each row of the table in `src/faults/kinds.rs`. `EYRIE_LONG=1` makes 20 runs of each; a failure prints the seed.

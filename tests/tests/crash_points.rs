@@ -107,7 +107,7 @@ fn run(dir: &Path, kind: &str, nth: u64) -> anyhow::Result<()> {
     recovered(dir, &setup, &ledger, &runtime)
 }
 
-/// The scripted workload; it ends early when the server dies, which is what most runs are for. An error is a broken promise.
+/// The scripted workload; it ends early when the server dies, which is what most runs are for. An error is a violated guarantee.
 async fn workload(wire: &Wire, ledger: &Ledger, store: &mut Store) -> anyhow::Result<()> {
     if store.wait_ready().is_err() {
         return Ok(());
@@ -116,10 +116,10 @@ async fn workload(wire: &Wire, ledger: &Ledger, store: &mut Store) -> anyhow::Re
         return Ok(());
     }
     if let Err(broken) = load::check(wire, ledger).await {
-        // The crash may come while we check; a broken promise is one only while the member lives.
+        // The crash may come while we check; a violated guarantee is one only while the member lives.
         return if wire.revision().await.is_err() { Ok(()) } else { Err(broken) };
     }
-    let half = ledger.lock().newest_heard() / 2;
+    let half = ledger.lock().newest_received() / 2;
     if wire.compact(half).await.is_err() {
         return Ok(());
     }
@@ -130,7 +130,7 @@ async fn workload(wire: &Wire, ledger: &Ledger, store: &mut Store) -> anyhow::Re
     Ok(())
 }
 
-/// Starts without faults: everything that was promised is there, and the member takes new writes.
+/// Starts without faults: all acknowledged writes are there, and the member takes new writes.
 fn recovered(dir: &Path, faulty: &Setup, ledger: &Ledger, runtime: &tokio::runtime::Runtime) -> anyhow::Result<()> {
     let setup = Setup { wrapper: Vec::new(), ..faulty.clone() };
     let mut store = setup.start()?;
@@ -140,7 +140,7 @@ fn recovered(dir: &Path, faulty: &Setup, ledger: &Ledger, runtime: &tokio::runti
         let done = load::scripted(&wire, ledger, 4, 5).await?;
         ensure!(done == 5, "the member does not take writes after its recovery");
         load::check(&wire, ledger).await?;
-        let from = ledger.lock().newest_heard() / 2 + 1;
+        let from = ledger.lock().newest_received() / 2 + 1;
         load::check_history(&wire, ledger, from).await
     });
     checked.with_context(|| format!("{}; log:\n{}", report(dir), store.log_tail(15)))?;

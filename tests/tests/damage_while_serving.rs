@@ -1,4 +1,4 @@
-//! Damage that comes while a member serves: noticed by the check, never served, and somebody is told.
+//! Damage that comes while a member serves: noticed by the check, never served, and reported.
 
 use std::fs::{File, OpenOptions};
 use std::io::Read;

@@ -24,7 +24,7 @@ const MOMENTS: [usize; 2] = [1, 10];
 /// Ports within the namespace, where nobody else is.
 const S3_PORT: u16 = 9000;
 const AGENT_PORT: u16 = 9180;
-/// How late the end of a window of lost rows may be told: Milvus says so often where its clock is.
+/// How late the end of a window of lost rows may be reported: Milvus says so often where its clock is.
 const CLOCK_STEP_MS: u64 = 3000;
 
 #[test]
@@ -223,7 +223,7 @@ impl Life {
             }
         }
         let plan = self.answer(&[&args[..], &["--dry-run"]].concat())?;
-        self.windows_are_told(&plan["plan"], moment)?;
+        self.windows_are_reported(&plan["plan"], moment)?;
         let began = Instant::now();
         let done = &self.answer(&args)?["done"];
         ensure!(done["objects_whole"].as_u64() > Some(5), "{done:#}");
@@ -267,9 +267,9 @@ impl Life {
         Ok(serde_json::from_str(said.lines().last().context("an answer")?)?)
     }
 
-    /// Rows that were in the queue alone are told with their window: it holds the time at which they were written, and ends
+    /// Rows that were in the queue alone are reported with their window: it holds the time at which they were written, and ends
     /// with the moment.
-    fn windows_are_told(&self, plan: &Value, moment: &Moment) -> Result<()> {
+    fn windows_are_reported(&self, plan: &Value, moment: &Moment) -> Result<()> {
         let changes = plan["changes"].as_array().context("changes")?;
         let windows: Vec<&Value> = changes
             .iter()

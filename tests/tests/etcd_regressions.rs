@@ -9,13 +9,13 @@
 //! | 14685 | a crash in a defragmentation | `killed_in_a_defragmentation_nothing_is_lost` |
 //! | 15220 | a progress notification ahead of events | `progress_is_never_ahead_of_events` |
 //! | 15271 | a watch that came back went back in time on a member behind | `a_watch_on_a_member_behind_does_not_go_back` |
-//! | 17247 | an event was told twice | `durability.rs`: the watcher that resumes |
+//! | 17247 | an event was delivered twice | `durability.rs`: the watcher that resumes |
 //! | 17529 | a stream that was not read lost events | `a_stream_that_is_not_read_loses_nothing` |
 //! | 17780 | the revision went back after a crash in a compaction | `killed_in_a_compaction_the_revision_stays` |
 //! | 18055, 20271 | two snapshots in short order; a snapshot taken over during a defragmentation | `two_snapshots_and_a_defragmentation_at_once` |
-//! | 18089, 19179 | the delete at the compacted revision was not told | `the_delete_at_the_compacted_revision_is_reported` |
+//! | 18089, 19179 | the delete at the compacted revision was not delivered | `the_delete_at_the_compacted_revision_is_reported` |
 //! | 18667 | a transaction that reads compacted history changed some members | `a_transaction_that_reads_compacted_history_changes_nobody` |
-//! | 20221 | a watch on a future revision told old events | `a_watch_on_the_future_tells_nothing_old` |
+//! | 20221 | a watch on a future revision delivered old events | `a_watch_on_the_future_tells_nothing_old` |
 //! | 20418 | a leader that had been paused answered from the past | `a_leader_that_was_paused_answers_nothing_old` |
 //! | members of the past in 3.6 | a removed member came back by restart, restore or a forced new cluster | `a_removed_member_never_rejoins` |
 //! | torn first write of the tables (LazyFS, 3.4.25) | the member did not start | `crash_points.rs` |
@@ -148,7 +148,7 @@ async fn progress(store: &Store) -> Result<()> {
                 newest = answer.events.last().and_then(|event| event.kv.as_ref()).context("a key")?.mod_revision;
             } else if !answer.created {
                 over = answer.header.context("a header")?.revision;
-                ensure!(over >= newest, "{over} is over, but an event of {newest} was told");
+                ensure!(over >= newest, "{over} is over, but an event of {newest} was delivered");
                 told += 1;
                 break;
             }
@@ -174,7 +174,7 @@ async fn future(store: &mut Store) -> Result<()> {
         stream.ask_progress().await?;
         while let Some(answer) = stream.answer_within(QUIET).await? {
             let old = answer.watch_id == 1 && !answer.events.is_empty();
-            ensure!(!old, "life {life}: the watch on the future told {answer:?}");
+            ensure!(!old, "life {life}: the watch on the future delivered {answer:?}");
         }
         store.restart()?;
         wait_for(&wire).await?;
@@ -184,15 +184,15 @@ async fn future(store: &mut Store) -> Result<()> {
     while written.last().is_none_or(|last| *last < start + 2) {
         written.push(wire.put(b"k/new", b"new", 0).await?);
     }
-    let mut heard = Vec::new();
-    while heard.last().is_none_or(|last| *last < start + 2) {
-        heard.extend(revisions(&stream.answer().await?.events));
+    let mut received = Vec::new();
+    while received.last().is_none_or(|last| *last < start + 2) {
+        received.extend(revisions(&stream.answer().await?.events));
     }
-    ensure!(heard == [start, start + 1, start + 2], "asked from {start} on, told {heard:?}");
+    ensure!(received == [start, start + 1, start + 2], "asked from {start} on, told {received:?}");
     Ok(())
 }
 
-/// Many watches on a stream that nobody reads while much is written; then all of them have told everything, in order.
+/// Many watches on a stream that nobody reads while much is written; then all of them have delivered everything, in order.
 async fn starved(store: &Store) -> Result<()> {
     const WATCHES: usize = 20;
     const WRITES: usize = 1_500;
@@ -205,14 +205,14 @@ async fn starved(store: &Store) -> Result<()> {
     for n in 0..WRITES {
         written.push(wire.put(format!("k/{}", n % 10).as_bytes(), &[7; 1_000], 0).await?);
     }
-    let mut heard = vec![Vec::new(); WATCHES];
-    while heard.iter().any(|one| one.len() < WRITES) {
+    let mut received = vec![Vec::new(); WATCHES];
+    while received.iter().any(|one| one.len() < WRITES) {
         let answer = stream.answer().await?;
         let place = usize::try_from(answer.watch_id)?;
-        heard.get_mut(place).context("a watch that nobody began")?.extend(revisions(&answer.events));
+        received.get_mut(place).context("a watch that nobody began")?.extend(revisions(&answer.events));
     }
-    for (place, one) in heard.iter().enumerate() {
-        ensure!(*one == written, "watch {place} was told {} events, not the {WRITES} in their order", one.len());
+    for (place, one) in received.iter().enumerate() {
+        ensure!(*one == written, "watch {place} received {} events, not the {WRITES} in their order", one.len());
     }
     Ok(())
 }

@@ -145,8 +145,8 @@ fn kill_leaders() -> Result<()> {
         at(100)
     );
     // Of few kills one may draw the longest timeout of all.
-    let judged = if gaps.len() < 20 { at(75) } else { at(99) };
-    ensure!(judged <= ELECTION * 2, "writes went on after {judged:?}: {gaps:?}");
+    let percentile = if gaps.len() < 20 { at(75) } else { at(99) };
+    ensure!(percentile <= ELECTION * 2, "writes went on after {percentile:?}: {gaps:?}");
     ensure!(at(100) <= ELECTION * 5, "one took {:?}: {gaps:?}", at(100));
     Ok(())
 }

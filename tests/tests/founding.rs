@@ -76,7 +76,7 @@ fn same_ids() -> Result<()> {
     Ok(())
 }
 
-/// A second address for each, told in another order than it is kept in.
+/// A second address for each, given in another order than it is kept in.
 fn second_addresses(setups: &mut [Setup]) -> Result<()> {
     for setup in setups.iter_mut() {
         let second = format!("http://127.0.0.1:{}", eyrie_tests::ports::free()?);

@@ -63,7 +63,7 @@ fn fill_and_free(disk: &SmallDisk, dir: &Path) -> Result<()> {
             match wire.put(&key, &vec![b'x'; 100_000], 0).await {
                 Ok(revision) => {
                     let put = load::Effect(vec![(key, Some(vec![b'x'; 100_000]))]);
-                    ledger.lock().promise(revision, put)?;
+                    ledger.lock().acknowledged(revision, put)?;
                 }
                 Err(status) => {
                     ledger.lock().attempt(load::Effect(vec![(key, Some(vec![b'x'; 100_000]))]));
@@ -86,7 +86,7 @@ fn fill_and_free(disk: &SmallDisk, dir: &Path) -> Result<()> {
         for _ in 0..60 {
             match wire.put(b"room", b"again", 0).await {
                 Ok(revision) => {
-                    ledger.lock().promise(revision, room.clone())?;
+                    ledger.lock().acknowledged(revision, room.clone())?;
                     back = true;
                     break;
                 }
@@ -102,7 +102,7 @@ fn fill_and_free(disk: &SmallDisk, dir: &Path) -> Result<()> {
     let store = setup.start()?;
     let checked = runtime.block_on(async {
         let wire = Wire::new(&setup.endpoint())?;
-        let newest = ledger.lock().newest_told();
+        let newest = ledger.lock().newest_acknowledged();
         let history = wire.history(2, newest).await?;
         let mut book = ledger.lock();
         book.hear(history)?;

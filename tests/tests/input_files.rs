@@ -25,7 +25,7 @@ fn the_backups_configuration() -> Verdict {
         work.path("").display()
     );
     let run = |file: &Path| work.eyrie(&["backup", "list", "--config", text(file)]);
-    Ok(work.judge("eyrie.yaml", &clean, "gone-0012", &settings(&clean), run)?)
+    Ok(work.check_variants("eyrie.yaml", &clean, "gone-0012", &settings(&clean), run)?)
 }
 
 #[test]
@@ -33,7 +33,7 @@ fn the_configuration_of_milvus_backup() -> Verdict {
     let work = Work::new()?;
     let clean = "# old\nmilvus:\n  address: 127.0.0.1\n  port: \"19531\"\nminio:\n  accessKeyID: 00123\n  bucketName: 2024.10\n";
     let run = |file: &Path| work.eyrie(&["milvus-backup", "config", "show", "--config", text(file)]);
-    Ok(work.judge("backup.yaml", clean, "00123", &settings(clean), run)?)
+    Ok(work.check_variants("backup.yaml", clean, "00123", &settings(clean), run)?)
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn the_configuration_of_a_member() -> Verdict {
         let last = told.lines().last().unwrap_or_default();
         Ok((success, last.split_once("\"msg\"").map_or(last, |(_, told)| told).to_owned()))
     };
-    Ok(work.judge("etcd.yaml", &clean, "0012-taken", &settings(&clean), run)?)
+    Ok(work.check_variants("etcd.yaml", &clean, "0012-taken", &settings(&clean), run)?)
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn a_schema_for_salvage() -> Verdict {
     };
     // Data may have any character within its texts, so nothing is said of the spaces there.
     let variants: Vec<_> = settings(clean).into_iter().filter(|(name, ..)| !name.starts_with("no-break")).collect();
-    Ok(work.judge("schema.yaml", clean, "collection 5", &variants, run)?)
+    Ok(work.check_variants("schema.yaml", clean, "collection 5", &variants, run)?)
 }
 
 #[test]
@@ -85,7 +85,13 @@ fn a_list_of_recipients() -> Verdict {
     };
     let (same, refused) = encodings(clean);
     let more = [("a code fence", format!("```\n{clean}```\n").into_bytes(), "not a valid public key")];
-    Ok(work.judge("recipients.txt", clean, "recipients.txt", &variants(same, refused.into_iter().chain(more)), run)?)
+    Ok(work.check_variants(
+        "recipients.txt",
+        clean,
+        "recipients.txt",
+        &variants(same, refused.into_iter().chain(more)),
+        run,
+    )?)
 }
 
 #[test]
@@ -113,7 +119,7 @@ fn an_access_key_in_a_file() -> Result<()> {
         ("a code fence", format!("```\n{clean}\n```").into_bytes(), "code fence"),
     ];
     let variants = variants(same, refused.into_iter().chain(more));
-    work.judge("access-key", clean, clean, &variants, run)?;
+    work.check_variants("access-key", clean, clean, &variants, run)?;
     for (name, bytes, wanted) in &variants {
         if wanted.is_some() {
             std::fs::write(work.path("access-key"), bytes)?;
@@ -152,7 +158,7 @@ fn certificates_and_keys() -> Result<()> {
         std::fs::write(dir.join("ca.pem"), save(&bundle))?;
         let crl = saved(&revoked, "crl.pem")?;
         let setup = Setup::new(&Program::under_test()?, &dir)?;
-        let (setup, secure) = setup.secure_door(&pair, &dir.join("ca.pem"), &["--client-crl-file", text(&crl)])?;
+        let (setup, secure) = setup.tls_listener(&pair, &dir.join("ca.pem"), &["--client-crl-file", text(&crl)])?;
         let member = setup.start().with_context(|| format!("a member whose files have {name}"))?;
         let (cert, key) = (saved(&client.cert, "client.pem")?, saved(&client.key, "client.key")?);
         let identity = ["--cert", text(&cert), "--key", text(&key), "--endpoints", &secure, "endpoint", "health"];
@@ -234,7 +240,7 @@ fn lists_of_endpoints() -> Result<()> {
     Ok(())
 }
 
-/// A way in which a file was saved: its name, the bytes, and the cause that must be told, or none where it must be read.
+/// A way in which a file was saved: its name, the bytes, and the cause that must be reported, or none where it must be read.
 type Variant = (&'static str, Vec<u8>, Option<&'static str>);
 
 fn variants(
@@ -320,7 +326,7 @@ impl Work {
     }
 
     /// Runs the program on each variant. One that is to be read must give what the clean file gives, which shows `value`.
-    fn judge(
+    fn check_variants(
         &self,
         file: &str,
         clean: &str,

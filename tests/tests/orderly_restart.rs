@@ -346,12 +346,15 @@ fn systemd_hears() -> Result<()> {
     setups[0].wrapper = vec!["env".into(), format!("NOTIFY_SOCKET={}", socket.display()).into()];
     let first = setups[0].spawn()?;
     // Long enough that it asks for more time, and it serves what needs no quorum meanwhile.
-    let (begun, mut heard) = (Instant::now(), Vec::new());
+    let (begun, mut received) = (Instant::now(), Vec::new());
     while begun.elapsed() < Duration::from_secs(7) {
-        heard.extend(hear(&systemd, Duration::from_millis(500)));
+        received.extend(hear(&systemd, Duration::from_millis(500)));
     }
-    ensure!(heard.iter().any(|said| said.starts_with("EXTEND_TIMEOUT_USEC=")), "it asks for no more time: {heard:?}");
-    ensure!(!heard.iter().any(|said| said.contains("READY")), "ready without a quorum: {heard:?}");
+    ensure!(
+        received.iter().any(|said| said.starts_with("EXTEND_TIMEOUT_USEC=")),
+        "it asks for no more time: {received:?}"
+    );
+    ensure!(!received.iter().any(|said| said.contains("READY")), "ready without a quorum: {received:?}");
     first.etcdctl_ok(&["get", "x", "--consistency=s"])?;
     let _second = setups[1].spawn()?;
     expect(&systemd, "READY=1")?;

@@ -236,7 +236,7 @@ fn change() -> Result<()> {
     ensure!(knock(&url, &second.certificate(), Some(&old))?.is_none(), "the first authority is still believed");
     ensure!(knock(&url, &second.certificate(), Some(&new))?.is_some(), "the second authority is not believed");
     three.etcdctl_ok(1, &["put", "a", "second"])?;
-    // Members find each other anew with what is there now; nobody else was restarted.
+    // Members find each other again with what is there now; nobody else was restarted.
     three.members[0].restart()?;
     three.etcdctl_ok(0, &["put", "a", "third"])?;
     three.agree(&[0, 1, 2])?;
@@ -301,7 +301,7 @@ fn matrix() -> Result<()> {
     Ok(())
 }
 
-/// Upstream's etcdctl at an encrypted door.
+/// Upstream's etcdctl at a TLS listener.
 fn etcdctl(url: &str, ca: &Path, pair: &Pair, args: &[&str]) -> Result<Output> {
     let mut ctl = Command::new(&Program::upstream()?.ctl[0]);
     ctl.args(["--endpoints", url, "--dial-timeout=3s", "--command-timeout=8s", "--cacert", text(ca)]);
@@ -328,7 +328,7 @@ fn etcdctl_everywhere() -> Result<()> {
     let mut secure = Vec::new();
     let mut setups = Vec::new();
     for setup in secured(dir.path(), &ours, &[])? {
-        let (setup, url) = setup.secure_door(&server, &ca, &["--client-cert-auth"])?;
+        let (setup, url) = setup.tls_listener(&server, &ca, &["--client-cert-auth"])?;
         setups.push(setup);
         secure.push(url);
     }
@@ -352,7 +352,7 @@ fn etcdctl_everywhere() -> Result<()> {
             (&unknown, "--user root:rootpw put z 1", "OK"),
             (&unknown, "--user root:rootpw get z --print-value-only", "1"),
             (&unknown, "--user root:wrong get z", "authentication failed, invalid user ID or password"),
-            // A name that no user has may nothing, whatever authority vouches for it.
+            // A name that no user has may nothing, whatever authority signed it.
             (&unknown, "get z", "permission denied"),
             (&user, "put r1 1", "OK"),
             (&user, "get z", "permission denied"),
@@ -368,7 +368,7 @@ fn etcdctl_everywhere() -> Result<()> {
         let (locked, said) = run(at, &user, "lock r/lock echo held")?;
         ensure!(locked && said.contains("held"), "member {at}: a lock by certificate: {said}");
     }
-    // Also by the members' doors in the clear nobody is anybody without a password.
+    // Listeners without TLS require a password, too.
     for at in 0..3 {
         let refused = three.etcdctl(at, &["get", "r1"])?;
         ensure!(String::from_utf8_lossy(&refused.stderr).contains("user name is empty"), "{refused:?}");
@@ -385,7 +385,7 @@ fn certificate_is_no_login() -> Result<()> {
         let place = dir.path().join(format!("{required}"));
         std::fs::create_dir_all(&place)?;
         let flag = format!("--client-cert-auth={required}");
-        let (setup, secure) = Setup::new(&Program::under_test()?, &place)?.secure_door(&server, &ca, &[&flag])?;
+        let (setup, secure) = Setup::new(&Program::under_test()?, &place)?.tls_listener(&server, &ca, &[&flag])?;
         let store = setup.start()?;
         for line in USERS {
             store.etcdctl_ok(&line.split(' ').collect::<Vec<_>>())?;

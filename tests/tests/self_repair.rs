@@ -92,18 +92,18 @@ fn damaged_log() -> Result<()> {
     for number in 0..20 {
         three.etcdctl_ok(0, &["put", &format!("key/{number}"), &format!("value of key number {number}")])?;
     }
-    let hurt = (three.leader()? + 1) % 3;
-    let stays = (hurt + 1) % 3;
-    let id = three.id(hurt)?;
+    let damaged = (three.leader()? + 1) % 3;
+    let stays = (damaged + 1) % 3;
+    let id = three.id(damaged)?;
     std::thread::sleep(WELL_AFTER);
-    three.members[hurt].kill9()?;
-    flip_in_log(&three.members[hurt].setup.data, b"value of key number 3")?;
-    three.members[hurt] = three.members[hurt].setup.spawn()?;
+    three.members[damaged].kill9()?;
+    flip_in_log(&three.members[damaged].setup.data, b"value of key number 3")?;
+    three.members[damaged] = three.members[damaged].setup.spawn()?;
     whole_again(&three, stays, id)?;
-    three.etcdctl_ok(hurt, &["put", "by", "the rebuilt"])?;
+    three.etcdctl_ok(damaged, &["put", "by", "the rebuilt"])?;
     three.agree(&[0, 1, 2])?;
-    ensure!(three.id(hurt)? != id, "it goes on under the id that had promised");
-    let log = three.members[hurt].log_tail(usize::MAX);
+    ensure!(three.id(damaged)? != id, "it goes on under the id that had promised");
+    let log = three.members[damaged].log_tail(usize::MAX);
     ensure!(
         log.contains("data is corrupt; this member will not join the cluster")
             && log.contains(".wal is damaged at offset"),
@@ -111,14 +111,14 @@ fn damaged_log() -> Result<()> {
     );
     let told: String = three.members.iter().map(|member| member.log_tail(usize::MAX)).collect();
     ensure!(told.contains("alarm CORRUPT is raised"), "nobody was alarmed");
-    ensure!(set_aside(&three.members[hurt].setup.data)?.len() == 1, "the damaged data is gone");
+    ensure!(set_aside(&three.members[damaged].setup.data)?.len() == 1, "the damaged data is gone");
     // It is a voter like any other: with another one away it is one of two.
-    let other = 3 - hurt - stays;
+    let other = 3 - damaged - stays;
     three.members[other].kill9()?;
     three.leader()?;
     three.etcdctl_ok(stays, &["put", "two of", "three"])?;
     three.members[other].restart()?;
-    three.members[hurt].restart()?;
+    three.members[damaged].restart()?;
     three.agree(&[0, 1, 2])?;
     Ok(())
 }
@@ -140,21 +140,22 @@ fn damaged_tables() -> Result<()> {
         anyhow::Ok(())
     })?;
     std::thread::sleep(WELL_AFTER);
-    let hurt = three.leader()?;
-    let stays = (hurt + 1) % 3;
-    let id = three.id(hurt)?;
-    let tables = three.members[hurt].setup.data.join("tables.redb");
+    let damaged = three.leader()?;
+    let stays = (damaged + 1) % 3;
+    let id = three.id(damaged)?;
+    let tables = three.members[damaged].setup.data.join("tables.redb");
     let wanted = &value(VALUES / 2)[..512];
     let flipped = wait_until(REBUILT_LIMIT, || flip(&tables, wanted).unwrap_or(false));
     ensure!(flipped, "the value did not come into {}", tables.display());
-    let said =
-        wait_until(REBUILT_LIMIT, || three.members[hurt].log_tail(usize::MAX).contains("quarantined the damaged data"));
-    ensure!(said, "{}", three.members[hurt].log_tail(20));
+    let said = wait_until(REBUILT_LIMIT, || {
+        three.members[damaged].log_tail(usize::MAX).contains("quarantined the damaged data")
+    });
+    ensure!(said, "{}", three.members[damaged].log_tail(20));
     whole_again(&three, stays, id)?;
     three.etcdctl_ok(stays, &["put", "after", "all"])?;
     three.agree(&[0, 1, 2])?;
-    ensure!(three.members[hurt].is_running(), "the process ended");
-    let count = three.etcdctl_ok(hurt, &["get", "key/", "--prefix", "--count-only", "-w", "fields"])?;
+    ensure!(three.members[damaged].is_running(), "the process ended");
+    let count = three.etcdctl_ok(damaged, &["get", "key/", "--prefix", "--count-only", "-w", "fields"])?;
     ensure!(count.contains(&format!("\"Count\" : {VALUES}")), "{count}");
     Ok(())
 }
@@ -222,12 +223,12 @@ fn not_rebuilt() -> Result<()> {
     for number in 0..20 {
         three.etcdctl_ok(0, &["put", &format!("key/{number}"), &format!("value of key number {number}")])?;
     }
-    let (hurt, away) = (1, 2);
+    let (damaged, away) = (1, 2);
     three.members[away].kill9()?;
-    three.members[hurt].kill9()?;
-    flip_in_log(&three.members[hurt].setup.data, b"value of key number 3")?;
-    let (status, log) = three.members[hurt].setup.run_to_end(Duration::from_secs(60))?;
+    three.members[damaged].kill9()?;
+    flip_in_log(&three.members[damaged].setup.data, b"value of key number 3")?;
+    let (status, log) = three.members[damaged].setup.run_to_end(Duration::from_secs(60))?;
     ensure!(!status.success() && log.contains("This member was not rebuilt from the others"), "{log}");
-    ensure!(set_aside(&three.members[hurt].setup.data)?.is_empty());
+    ensure!(set_aside(&three.members[damaged].setup.data)?.is_empty());
     Ok(())
 }

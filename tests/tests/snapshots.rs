@@ -302,7 +302,7 @@ fn calls_of_a_restore(dir: &Path, saved: &Path) -> Result<u64> {
     report.split_whitespace().find_map(|word| word.parse().ok()).with_context(|| format!("no number in {report:?}"))
 }
 
-/// `etcdutl` under the program that hurts it, which watches the folder `data` in `dir`.
+/// `etcdutl` under the program that injects faults, which watches the folder `data` in `dir`.
 fn faulty(program: &Program, kind: &str, nth: u64, dir: &Path, args: &[&str]) -> Result<Output> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_fault-at"));
     command.args([kind, &nth.to_string()]).arg(dir.join("data")).arg(dir.join("report")).arg("--");

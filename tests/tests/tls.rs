@@ -251,11 +251,11 @@ fn changes() -> Result<()> {
     ensure!(!admits(&first, &old)? && admits(&second, &old)?, "the new pair is shown");
 
     place(&second.certificate(), &ca)?;
-    ensure!(admits(&second, &new)? && !admits(&second, &old)?, "the new authority vouches, the old no longer");
+    ensure!(admits(&second, &new)? && !admits(&second, &old)?, "the new authority is trusted, the old no longer");
     std::fs::write(&ca, "no certificate")?;
     ensure!(admits(&second, &new)?, "what cannot be read changes nothing");
     let log = member.store.log_tail(usize::MAX);
-    ensure!(log.contains("does not match the public key"), "the half change was told: {log}");
+    ensure!(log.contains("does not match the public key"), "the half change was logged: {log}");
     Ok(())
 }
 

@@ -36,22 +36,22 @@ fn same() -> Result<()> {
     std::os::unix::fs::symlink(&ours.utl[0], &named)?;
     let by_name = if ours.is_upstream() { ours.utl.clone() } else { vec![named.into_os_string()] };
     let lines = lines()?;
-    let heard = |name: &str, utl: &[OsString]| hold(&lines, utl, &place(dir.path(), name, &files)?);
-    let right = heard("upstream", &upstream.utl)?;
-    let other = heard("ours", &by_name)?;
+    let received = |name: &str, utl: &[OsString]| hold(&lines, utl, &place(dir.path(), name, &files)?);
+    let right = received("upstream", &upstream.utl)?;
+    let other = received("ours", &by_name)?;
     let (mut found, mut seen) = (Vec::new(), BTreeMap::new());
     for ((line, right), other) in lines.iter().zip(&right).zip(&other) {
         let nth = seen.entry(line).and_modify(|n| *n += 1).or_insert(1);
         found.extend(Difference::between(format!("utl commands.txt #{nth} {line}"), right, other));
     }
     let kept = if ours.is_upstream() { Vec::new() } else { compare::kept(&differences(), "commands.txt")? };
-    let report = compare::judge(&found, &kept);
+    let report = compare::report_changes(&found, &kept);
     ensure!(report.is_empty(), "{report}");
     println!("{} command lines, {} kept differences", lines.len(), kept.len());
     assert!(lines.len() >= LINES_MIN, "only {} command lines", lines.len());
 
     // By its own name it says the same.
-    let own = heard("own-name", &ours.utl)?;
+    let own = received("own-name", &ours.utl)?;
     for ((line, by_name), own) in lines.iter().zip(&other).zip(&own) {
         ensure!(by_name == own, "as `eyrie utl`, {line} says:\n{own}\nand as etcdutl:\n{by_name}");
     }
@@ -242,7 +242,7 @@ fn hold(lines: &[String], utl: &[OsString], place: &Path) -> Result<Vec<String>>
 /// A line of zap's console encoder: only its level and its message are promises.
 static LOG: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"(?m)^\d{4}-\d\d-\d\dT\S+\t(\w+)\t(?:\S+\t)?([^\t\n]+).*$").expect("a valid rule"));
-/// What Go says when it dies is told only by its first line.
+/// What Go says when it dies is compared only by its first line.
 static PANIC: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"(?ms)^(panic: [^\n]*)\n.*\z").expect("a valid rule"));
 /// The same, where the system stopped it.
 static FAULT: LazyLock<Regex> =

@@ -1,7 +1,7 @@
 //! Plans the steps of a restore before anything is changed.
 //!
 //! ```text
-//! recovery point + options + existing objects ─▶ RestorePlan
+//! recovery point + options + existing objects ─▶ RestoreSteps
 //! ```
 
 use std::collections::BTreeMap;
@@ -79,7 +79,7 @@ pub enum Step {
 
 /// A restore plan. The backup executes its [`Step::CopyObject`]; the other steps describe what it does with the metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct RestorePlan {
+pub struct RestoreSteps {
     /// The steps in order. Objects are copied before the data directories are written.
     pub steps: Vec<Step>,
     /// Bytes to read from the archive.
@@ -100,8 +100,8 @@ pub struct RestorePlan {
 ///
 /// # Errors
 /// If objects are missing or do not match.
-pub fn restore_plan(target: &RecoveryPoint, want: &RestoreOptions<'_>) -> Result<RestorePlan, Error> {
-    let mut plan = RestorePlan {
+pub fn restore_plan(target: &RecoveryPoint, want: &RestoreOptions<'_>) -> Result<RestoreSteps, Error> {
+    let mut plan = RestoreSteps {
         steps: Vec::new(),
         read_bytes: 0,
         objects: 0,
@@ -119,7 +119,7 @@ pub fn restore_plan(target: &RecoveryPoint, want: &RestoreOptions<'_>) -> Result
     Ok(plan)
 }
 
-impl RestorePlan {
+impl RestoreSteps {
     fn metadata(&mut self, target: &RecoveryPoint) {
         let full = &target.full.taken;
         let (stored, plain) = (full.stored.clone(), full.plain);

@@ -38,7 +38,7 @@ pub struct OpenOptions {
 }
 
 impl OpenOptions {
-    /// The newest record seen earlier. An unreadable pin file counts as absent; [`Writer::take_pin_trouble`] returns
+    /// The newest record seen earlier. An unreadable pin file counts as absent; [`Writer::take_pin_error`] returns
     /// the error.
     pub fn pinned(&self) -> Option<Link> {
         self.pin.as_ref().and_then(|pin| pin.read().ok().flatten())
@@ -245,7 +245,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Updates the pin file with the newest record. [`Writer::take_pin_trouble`] returns an error, if any.
+    /// Updates the pin file with the newest record. [`Writer::take_pin_error`] returns an error, if any.
     pub fn keep_pin(&mut self, accepted: bool) {
         if let Some(pin) = &self.pin {
             self.pinned_at = Some(Instant::now());
@@ -256,7 +256,7 @@ impl Writer {
     }
 
     /// Returns the error of the pin file, once.
-    pub fn take_pin_trouble(&mut self) -> Option<String> {
+    pub fn take_pin_error(&mut self) -> Option<String> {
         self.pin_error.take()
     }
 

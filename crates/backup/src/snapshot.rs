@@ -17,7 +17,7 @@ use crate::catalog::sha;
 use crate::config::Config;
 use crate::limits::SNAPSHOT_ATTEMPTS_MAX;
 pub use crate::objects::milvus::MilvusBucket;
-use crate::objects::milvus::{self, Found};
+use crate::objects::milvus::{self, MilvusInstances};
 use crate::progress::{Event, Reporter};
 use crate::source::{self, BatchSettings, ChangeStream, DownloadedSnapshot, MemberComparison, ResumePoint, Source};
 use crate::{Error, ErrorKind, Result, upload};
@@ -51,7 +51,7 @@ pub struct FullSnapshot {
     /// Digest of its last revision's changes, if it has any.
     pub end: Option<[u8; 32]>,
     /// The Milvus instances, with object references of those that are backed up.
-    pub milvus: Found,
+    pub milvus: MilvusInstances,
 }
 
 impl BackupJob {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, RateLimiter};
-use eyrie_object_storage::mirror::{self, Event, Gap, Options, Plan, Report, Round, Side};
+use eyrie_object_storage::mirror::{self, Event, Gap, MirrorPlan, Options, Report, Round, Side};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_text::byte_size;
 use serde_json::json;
@@ -258,7 +258,7 @@ impl Screen {
     }
 
     /// Reports skipped entries and planned deletions.
-    fn planned(&self, plan: &Plan) {
+    fn planned(&self, plan: &MirrorPlan) {
         self.name_gaps(plan);
         if self.options.dry_run || plan.removals.is_empty() {
             return;
@@ -268,7 +268,7 @@ impl Screen {
     }
 
     /// Reports skipped entries that were not reported before.
-    fn name_gaps(&self, plan: &Plan) {
+    fn name_gaps(&self, plan: &MirrorPlan) {
         let lines =
             plan.gaps.iter().map(|gap| format!("skipped in {}: {} ({})", gap.side, printable(&gap.name), gap.why));
         let mut named = self.named.lock().unwrap_or_else(PoisonError::into_inner);
@@ -300,7 +300,7 @@ impl Screen {
     }
 
     /// Prints the result and returns the exit code.
-    fn end(&self, plan: &Plan, report: &Report) -> i32 {
+    fn end(&self, plan: &MirrorPlan, report: &Report) -> i32 {
         match (self.output, self.options.dry_run) {
             (Output::Json, true) => json(&json!({ "event": "plan", "plan": plan })),
             (Output::Json, false) => json(&json!({ "event": "done", "report": report })),
@@ -322,7 +322,7 @@ fn printable_lines(message: &str) -> String {
     message.split('\n').map(printable).collect::<Vec<_>>().join("\n")
 }
 
-fn removals(plan: &Plan) -> String {
+fn removals(plan: &MirrorPlan) -> String {
     let mut text =
         format!("objects to be removed from DST: {}, {}", plan.removals.len(), byte_size(plan.removal_bytes()));
     for removal in plan.removals.iter().take(STEPS_SHOWN) {
@@ -335,7 +335,7 @@ fn removals(plan: &Plan) -> String {
     text
 }
 
-fn dry(plan: &Plan) -> String {
+fn dry(plan: &MirrorPlan) -> String {
     let mut text = String::new();
     for step in plan.copies.iter().take(STEPS_SHOWN) {
         text.push_str(&format!("copy {} ({}): {}\n", printable(&step.key), byte_size(step.len), step.why));

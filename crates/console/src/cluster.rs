@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::limits::{DIAGNOSIS_AGE_MAX, RESPONSE_LIMIT, SAMPLE_EVERY, SAMPLES_MAX};
 
-/// Looks at the cluster. With `true`, it also looks for problems, which takes longer.
+/// Reads the state of the cluster. With `true`, it also checks for problems, which takes longer.
 pub type Inspector = Box<dyn Fn(bool) -> BoxFuture<'static, ClusterView> + Send + Sync>;
 
 /// A histogram of Prometheus: upper bounds in seconds, ascending, with the number of events up to each.

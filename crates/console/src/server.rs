@@ -33,7 +33,7 @@ pub struct Setup {
     pub program: String,
     /// The agent in this process, if there is one.
     pub agent: Option<AgentHandle>,
-    /// Looks at the source's cluster.
+    /// Reads the state of the source's cluster.
     pub inspector: Inspector,
 }
 

@@ -22,7 +22,7 @@ pub(crate) const INTERRUPTED: i32 = 5;
 pub(crate) const BAD_ARGS: i32 = 128;
 
 /// The result of a command.
-pub type Done = Result<(), Failure>;
+pub type CommandResult = Result<(), Failure>;
 
 /// The failure of a command.
 #[derive(Debug)]
@@ -64,7 +64,7 @@ impl From<CallError> for Failure {
 }
 
 /// Prints the failure of a command, if any, and returns the process's exit code.
-pub fn report(done: Done) -> i32 {
+pub fn report(done: CommandResult) -> i32 {
     let Err(failure) = done else { return 0 };
     if let Some(text) = failure.text {
         error_line(format!("Error: {text}"));

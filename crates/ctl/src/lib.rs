@@ -24,7 +24,7 @@ use std::ffi::OsString;
 
 use cli::Invocation;
 use context::Context;
-use exit::{Done, Failure};
+use exit::{CommandResult, Failure};
 pub use go::size;
 pub use print::{Format, NamedValue};
 use screen::error_line;
@@ -65,7 +65,7 @@ pub fn run(program: &str, args: Vec<OsString>, local: Local) -> i32 {
     }
 }
 
-fn execute(program: &str, invocation: Invocation<Run>, local: Local) -> Done {
+fn execute(program: &str, invocation: Invocation<Run>, local: Local) -> CommandResult {
     let Invocation { run, parsed, path } = invocation;
     let context = Context { program: program.to_owned(), parsed, local, path };
     let runtime = tokio::runtime::Builder::new_current_thread()

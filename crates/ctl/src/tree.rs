@@ -8,11 +8,11 @@ use crate::commands::{
     watch,
 };
 use crate::context::Context;
-use crate::exit::Done;
+use crate::exit::CommandResult;
 use crate::globals::GLOBALS;
 
 /// The function that executes a command.
-pub(crate) type Run = fn(Context) -> Pin<Box<dyn Future<Output = Done>>>;
+pub(crate) type Run = fn(Context) -> Pin<Box<dyn Future<Output = CommandResult>>>;
 
 /// A command or a group of commands.
 pub(crate) type Command = cli::Command<Run>;

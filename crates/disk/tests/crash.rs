@@ -89,7 +89,7 @@ fn write_for_ever(dir: &Path) {
 }
 
 #[test]
-fn promises_survive_kill_9() {
+fn synced_entries_survive_kill_9() {
     if let Ok(dir) = env::var(CHILD) {
         write_for_ever(Path::new(&dir));
         return;
@@ -97,7 +97,7 @@ fn promises_survive_kill_9() {
     let dir = tempfile::tempdir().unwrap();
     RedbTables::create(&dir.path().join("tables.redb")).unwrap();
     drop(Wal::create(&dir.path().join("wal"), META, &LogStart::default(), WAL).unwrap());
-    let mut promised = 0;
+    let mut synced = 0;
     for round in 0..25u64 {
         let mut child = Command::new(env::current_exe().unwrap())
             .args(["--exact", "crash::promises_survive_kill_9", "--nocapture"])
@@ -116,9 +116,9 @@ fn promises_survive_kill_9() {
         thread::sleep(Duration::from_millis(60 + round * 17 % 150));
         child.kill().unwrap();
         child.wait().unwrap();
-        promised = reader.join().unwrap().unwrap_or(promised);
+        synced = reader.join().unwrap().unwrap_or(synced);
         let (_wal, _tables, last) = recover(dir.path());
-        assert!(last >= promised, "round {round}: {promised} was promised, {last} is there");
+        assert!(last >= synced, "round {round}: {synced} was promised, {last} is there");
     }
-    assert!(promised > 1000, "{promised}");
+    assert!(synced > 1000, "{synced}");
 }

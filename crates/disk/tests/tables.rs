@@ -62,13 +62,13 @@ fn reopen(tables: RedbTables, dir: &Path) -> RedbTables {
 
 /// The complete content of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Picture {
+struct Contents {
     applied: (LogIndex, Term),
     history: Vec<(Position, bool, Bytes)>,
     small: BTreeMap<(Bucket, Vec<u8>), Vec<u8>>,
 }
 
-fn picture(view: &Snapshot) -> Result<Picture, TableFault> {
+fn contents(view: &Snapshot) -> Result<Contents, TableFault> {
     let mut history = Vec::new();
     view.full_scan(&mut |at, tombstone, record| {
         history.push((at, tombstone, record.clone()));
@@ -83,7 +83,7 @@ fn picture(view: &Snapshot) -> Result<Picture, TableFault> {
     for (at, tombstone, record) in &history {
         assert_eq!(view.record(*at)?.as_ref(), (!tombstone).then_some(record));
     }
-    Ok(Picture { applied: view.applied(), history, small })
+    Ok(Contents { applied: view.applied(), history, small })
 }
 
 #[test]
@@ -109,10 +109,10 @@ fn what_was_flushed_is_restored_with_its_position() {
     assert_eq!(tables.durable_applied().0, LogIndex(0));
     tables.flush().unwrap();
     assert_eq!(tables.durable_applied(), (LogIndex(50), Term(1)));
-    let before = picture(&tables.view()).unwrap();
+    let before = contents(&tables.view()).unwrap();
     tables.stage(change(51, vec![put(99)])).unwrap();
     let tables = reopen(tables, dir.path());
-    assert_eq!(picture(&tables.view()).unwrap(), before, "what was not flushed is not there in part");
+    assert_eq!(contents(&tables.view()).unwrap(), before, "what was not flushed is not there in part");
 }
 
 #[test]
@@ -128,14 +128,14 @@ fn a_view_stays_as_it_was_through_commits_drops_and_defragmentation() {
         tables.stage(change(i as u64, ops)).unwrap();
         if i % 17 == 0 {
             let view = tables.view();
-            kept.push((picture(&view).unwrap(), view));
+            kept.push((contents(&view).unwrap(), view));
         }
         if i % 40 == 0 {
             tables.defragment().unwrap();
         }
     }
     for (before, view) in &kept {
-        assert_eq!(&picture(view).unwrap(), before);
+        assert_eq!(&contents(view).unwrap(), before);
     }
 }
 
@@ -196,7 +196,7 @@ fn a_built_file_is_the_same_as_a_grown_one() {
     assert!(builder.push_record(at(3, 0), false, b"").is_err());
     builder.finish((LogIndex(7), Term(1))).unwrap();
     let built = RedbTables::open(&path, quick()).unwrap();
-    assert_eq!(picture(&built.view()).unwrap(), picture(&tables.view()).unwrap());
+    assert_eq!(contents(&built.view()).unwrap(), contents(&tables.view()).unwrap());
 }
 
 #[test]
@@ -250,11 +250,11 @@ fn defragmentation_gives_room_back_while_writes_continue() {
     thread.join().unwrap();
     let after = tables.sizes().unwrap();
     assert!(after.file_bytes * 2 < before.file_bytes, "{before:?} {after:?}");
-    let shown = picture(&tables.view()).unwrap();
+    let shown = contents(&tables.view()).unwrap();
     assert_eq!(shown.history.len(), 1000, "two revisions of 500, less the first dropped one, and the last");
     assert_eq!(shown.small[&(Bucket::Meta, b"i".to_vec())], (i - 1).to_string().into_bytes());
     tables.flush().unwrap();
-    assert_eq!(picture(&reopen(tables, dir.path()).view()).unwrap(), shown);
+    assert_eq!(contents(&reopen(tables, dir.path()).view()).unwrap(), shown);
     assert!(!dir.path().join("tables.redb.new").exists());
 }
 
@@ -267,7 +267,7 @@ fn an_unfinished_copy_is_removed_at_start() {
     assert!(!dir.path().join("tables.redb.new").exists());
 }
 
-fn small_file(dir: &Path) -> (PathBuf, Picture) {
+fn small_file(dir: &Path) -> (PathBuf, Contents) {
     let path = dir.join("tables.redb");
     let mut tables = fresh(dir, lazy());
     for i in 1..=60i64 {
@@ -276,15 +276,15 @@ fn small_file(dir: &Path) -> (PathBuf, Picture) {
             tables.flush().unwrap();
         }
     }
-    let shown = picture(&tables.view()).unwrap();
+    let shown = contents(&tables.view()).unwrap();
     drop(tables);
     (path, shown)
 }
 
 /// The content of a file, or why it cannot be opened.
-fn look(path: &Path, options: Options) -> Result<Picture, TableFault> {
+fn look(path: &Path, options: Options) -> Result<Contents, TableFault> {
     let tables = RedbTables::open(path, options)?;
-    picture(&tables.view())
+    contents(&tables.view())
 }
 
 fn flips(options: &Options, spots: usize) {
@@ -421,7 +421,7 @@ proptest! {
                 tables.stage(change(index, ops)).unwrap();
             }
         }
-        let shown = picture(&tables.view()).unwrap();
+        let shown = contents(&tables.view()).unwrap();
         prop_assert_eq!(shown.applied.0, LogIndex(index));
         prop_assert_eq!(shown.small, small);
         let history: Vec<_> = history.into_iter().map(|(at, (t, r))| (at, t, r)).collect();

@@ -77,7 +77,7 @@ fn tables_arrive_equal_and_take_their_place() {
     assert_eq!(
         content(&old).len(),
         content(&tables(&dir.path().join("other.redb"), 30)).len(),
-        "old pictures stay readable"
+        "old snapshots stay readable"
     );
 }
 
@@ -122,8 +122,8 @@ fn a_transfer_continues_where_it_was_broken_off() {
     let to = dir.path().join("tables.redb");
     install(&whole, &to).unwrap();
     let arrived = content(&RedbTables::open(&to, Options::default()).unwrap());
-    let picture: Vec<_> = content(&source).into_iter().filter(|(key, _)| !key.starts_with(b"row 01")).collect();
-    assert_eq!(arrived, picture);
+    let contents: Vec<_> = content(&source).into_iter().filter(|(key, _)| !key.starts_with(b"row 01")).collect();
+    assert_eq!(arrived, contents);
 }
 
 #[test]

@@ -18,7 +18,7 @@ const WORDS: &str = "This object shows that a backup can be written here.";
 
 /// Result of [`check`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Seen {
+pub struct CheckReport {
     /// Address and version of Milvus.
     pub milvus: String,
     /// Milvus's object storage.
@@ -41,7 +41,7 @@ pub struct Seen {
 /// # Errors
 /// The first check that fails.
 #[boxed]
-pub async fn check(settings: &Settings) -> Result<Seen> {
+pub async fn check(settings: &Settings) -> Result<CheckReport> {
     let milvus = Milvus::connect(&settings.milvus).await?;
     let storage = settings.storage.open()?;
     let backup = settings.backup.open()?;
@@ -63,7 +63,7 @@ pub async fn check(settings: &Settings) -> Result<Seen> {
     let left = folders.into_iter().filter(|folder| folder.starts_with(TEMPORARY)).collect();
     let alone = copied(&backup).await.map_err(|failure| failure.context("the backup storage"))?;
     let server_side = alone && settings.backup.config.endpoint == settings.storage.config.endpoint;
-    Ok(Seen {
+    Ok(CheckReport {
         milvus: format!("{} ({})", milvus.place(), milvus.version_text()),
         storage: storage.to_string(),
         storage_is_empty,

@@ -36,7 +36,7 @@ pub struct Options {
 
 /// The planned move.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Plan {
+pub struct MovePlan {
     /// Name of the intermediate backup.
     pub name: BackupName,
     /// State of the intermediate backup, if an earlier run of the same move created it.
@@ -100,7 +100,7 @@ fn between(from: &Settings, to: &Settings) -> Settings {
 /// # Errors
 /// The errors of [`run`] that can be detected in advance.
 #[boxed]
-pub async fn plan(from: &Settings, to: &Settings, options: &Options) -> Result<Plan> {
+pub async fn plan(from: &Settings, to: &Settings, options: &Options) -> Result<MovePlan> {
     let (source, target) = (Clients::open(&between(from, to)).await?, Clients::open(to).await?);
     let name = options.name.clone().unwrap_or_else(|| name_of(&source.milvus, &target.milvus, options));
     let planned = create::plan(&source.milvus, &options.create).await?;
@@ -113,7 +113,7 @@ pub async fn plan(from: &Settings, to: &Settings, options: &Options) -> Result<P
     }
     let collections =
         planned.collections.into_iter().map(|(name, rows)| (name.clone(), targets(&name), rows)).collect();
-    Ok(Plan { name, state, collections })
+    Ok(MovePlan { name, state, collections })
 }
 
 /// Moves collections; resumes an interrupted move with the same options.
@@ -131,7 +131,7 @@ pub async fn run(from: &Settings, to: &Settings, options: &Options, reporter: &R
         return Ok(moved);
     }
     // Detect taken names before copying any data.
-    let Plan { name, state, collections } = plan(from, to, options).await?;
+    let MovePlan { name, state, collections } = plan(from, to, options).await?;
     let mut before = Vec::new();
     for (collection, ..) in &collections {
         before.push(count_loaded(&source.milvus, collection).await?);

@@ -153,11 +153,11 @@ fn secret(source: &SecretSource) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Given, read};
+    use crate::config::{ConfigSources, read};
 
     fn settings(set: &[&str]) -> (StorageSettings, StorageSettings) {
         let set = set.iter().map(|set| (*set).to_owned()).collect();
-        let settings = read(&Given { set, ..Given::default() }).unwrap().settings;
+        let settings = read(&ConfigSources { set, ..ConfigSources::default() }).unwrap().settings;
         (settings.storage, settings.backup)
     }
 

@@ -13,7 +13,7 @@ use eyrie_object_storage::time::TimeMs;
 use serde::{Deserialize, Serialize};
 
 use super::clients::Clients;
-use super::config::{self, Given, Settings, read};
+use super::config::{self, ConfigSources, Settings, read};
 use super::create::{self, Format, Strategy};
 use super::store::{State, Store};
 use crate::{Error, ErrorKind, Result};
@@ -86,7 +86,7 @@ impl LogicalSection {
         let wrong = |why: String| Error::new(ErrorKind::Request, why).advise("correct `logical.config`");
         let env = std::env::vars_os().filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)));
         let read = config::file(&self.config)
-            .and_then(|file| read(&Given { file: Some(file), env: env.collect(), set: Vec::new() }))
+            .and_then(|file| read(&ConfigSources { file: Some(file), env: env.collect(), set: Vec::new() }))
             .map_err(|error| wrong(error.what))?;
         Ok((read.settings, read.warnings))
     }

@@ -383,7 +383,7 @@ async fn the_rest_interface_does_what_the_command_line_does() {
         (world.fake_milvus.description("ducks"), world.fake_milvus.rows().contains_key("owls")),
         ("swim".into(), false)
     );
-    assert_mistakes_are_told(&api).await;
+    assert_mistakes_are_reported(&api).await;
 
     // Another server with the same bucket knows the tasks.
     let again = RestClient::new(served(&world, None).await);
@@ -394,7 +394,7 @@ async fn the_rest_interface_does_what_the_command_line_does() {
 }
 
 /// Asserts that each error has a status, a code and advice. The backup `one` exists and is restored.
-async fn assert_mistakes_are_told(api: &RestClient) {
+async fn assert_mistakes_are_reported(api: &RestClient) {
     let elsewhere = r#"{"backup_name":"one","collection_suffix":"_r","path":"elsewhere"}"#;
     let mistakes = [
         (api.post("/create", r#"{"backup_name":"one"}"#).await, 409, 3),

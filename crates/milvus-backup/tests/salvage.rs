@@ -7,9 +7,10 @@ use eyrie_milvus::binlog::{self, Descriptor, EventKind, Physical, Values};
 use eyrie_milvus::ids::SegmentId;
 use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus::salvage::schema::Schema;
-use eyrie_milvus_backup::config::{Given, Settings, read};
+use eyrie_milvus_backup::config::{ConfigSources, Settings, read};
 use eyrie_milvus_backup::salvage::{
-    Found, FoundSegment, ImportMethod, Pick, Source, Verdict, Wanted, look, plan, read_schema, restore_collection,
+    FoundCollection, FoundSegment, ImportMethod, Pick, Source, Verdict, Wanted, look, plan, read_schema,
+    restore_collection,
 };
 use eyrie_milvus_backup::store::Store;
 use eyrie_milvus_backup::{Clients, Error, ErrorKind, Milvus};
@@ -114,8 +115,10 @@ async fn world(elsewhere: bool) -> World {
     let bucket = Bucket::open(&BucketConfig::new(living.clone())).unwrap();
     let (fake_milvus, port) = FakeMilvus::start(&bucket.below("files").unwrap()).await;
     fake_milvus.stores_imports();
-    let given =
-        Given { set: vec!["milvus.address=127.0.0.1".into(), format!("milvus.port={port}")], ..Given::default() };
+    let given = ConfigSources {
+        set: vec!["milvus.address=127.0.0.1".into(), format!("milvus.port={port}")],
+        ..ConfigSources::default()
+    };
     let mut settings = read(&given).unwrap().settings;
     for side in [&mut settings.storage, &mut settings.backup] {
         side.config = BucketConfig::new(living.clone());
@@ -133,11 +136,11 @@ async fn world(elsewhere: bool) -> World {
 }
 
 impl World {
-    async fn found(&self) -> Found {
+    async fn found(&self) -> FoundCollection {
         self.found_by(&Pick::default()).await
     }
 
-    async fn found_by(&self, pick: &Pick) -> Found {
+    async fn found_by(&self, pick: &Pick) -> FoundCollection {
         look(&self.source, pick, &Reporter::none()).await.unwrap().remove(0)
     }
 
@@ -213,7 +216,7 @@ fn rows_of(rows: &[Row], texts: bool) -> Vec<Whole> {
     all
 }
 
-fn segment(found: &Found, id: i64) -> &FoundSegment {
+fn segment(found: &FoundCollection, id: i64) -> &FoundSegment {
     found.segments.iter().find(|segment| segment.path.segment == SegmentId(id)).unwrap()
 }
 

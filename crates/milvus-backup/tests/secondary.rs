@@ -8,7 +8,7 @@ use eyrie_api::milvus as pb;
 use eyrie_api::milvus_log as log;
 use eyrie_milvus::logical::meta::{BackupInfo, CollectionBackup, FORMAT_SNAPSHOT, SegmentBackup};
 use eyrie_milvus::logical::{BackupName, CollectionName, Manifest, MetaFiles};
-use eyrie_milvus_backup::config::{Given, Settings, read};
+use eyrie_milvus_backup::config::{ConfigSources, Settings, read};
 use eyrie_milvus_backup::create::{self, Strategy};
 use eyrie_milvus_backup::secondary::{self, Filled, Options};
 use eyrie_milvus_backup::store::Store;
@@ -48,7 +48,7 @@ async fn world_of((bucket, url): (&Bucket, &str), (backups, backups_url): (&Buck
         format!("milvus.rest.endpoint=http://127.0.0.1:{rest}"),
         "backup.pauseGC=false".to_owned(),
     ];
-    let mut settings = read(&Given { set: set.into(), ..Given::default() }).unwrap().settings;
+    let mut settings = read(&ConfigSources { set: set.into(), ..ConfigSources::default() }).unwrap().settings;
     for (side, url) in [(&mut settings.storage, url), (&mut settings.backup, backups_url)] {
         side.config = BucketConfig::new(BucketUrl::parse(url).unwrap());
     }

@@ -209,11 +209,11 @@ mod schemas {
     use std::collections::{BTreeMap, BTreeSet};
 
     use eyrie_milvus::binlog::Physical;
-    use eyrie_milvus::salvage::schema::{Schema, Seen, SeenField, of_backup};
+    use eyrie_milvus::salvage::schema::{ObservedField, ObservedSchema, Schema, of_backup};
 
-    fn seen() -> Seen {
-        let field = |data_type, physical| SeenField { data_type, physical: Some(physical) };
-        Seen {
+    fn seen() -> ObservedSchema {
+        let field = |data_type, physical| ObservedField { data_type, physical: Some(physical) };
+        ObservedSchema {
             collection: 7,
             fields: BTreeMap::from([
                 (100, field(21, Physical::Text)),

@@ -14,7 +14,7 @@ pub struct PendingProposals<W> {
 struct Pending<W> {
     index: u64,
     term: u64,
-    /// `None`: it was told already that it waited too long.
+    /// `None`: its timeout was reported already.
     waiter: Option<W>,
     since: Duration,
 }

@@ -8,7 +8,7 @@ pub(crate) const PROPOSALS_WAITING_MAX: usize = 5_000;
 pub(crate) const PROPOSALS_PER_BATCH_MAX: usize = 2_048;
 /// Bytes passed to Raft in one round, for the same reason.
 pub(crate) const PROPOSAL_BYTES_PER_BATCH_MAX: usize = 8 << 20;
-/// Items in one round up to which the member counts as idle: then the I/O thread that brought them runs the raft loop.
+/// Items in one round up to which the member counts as idle: then the I/O thread that received them runs the raft loop.
 pub(crate) const QUIET_BATCH_MAX: usize = 4;
 /// Such rounds in a row after a larger one, before a client thread syncs the log again. A busy member has single ones, too.
 pub(crate) const QUIET_ROUNDS_MIN: usize = 8;

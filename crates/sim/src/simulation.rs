@@ -327,7 +327,7 @@ impl Simulation {
     fn handle_response(&mut self, request: RequestId, reply: Reply) -> Result<()> {
         let Some(number) = self.clients.iter().position(|client| client.is_waiting_for(request)) else { return Ok(()) };
         let Some(op) = self.clients[number].handle_response(request, reply, self.now)? else { return Ok(()) };
-        let _ = writeln!(self.trace, "{} {}", self.now, op.told());
+        let _ = writeln!(self.trace, "{} {}", self.now, op.describe());
         let failed = op.answer().is_none();
         self.ops.push(op);
         if failed {

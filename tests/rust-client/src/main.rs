@@ -79,17 +79,17 @@ async fn watch(client: &mut Client) -> Done {
     let mut stream = client.watch("rs/watch", Some(options)).await?;
     client.put("rs/watch", "1", None).await?;
     client.delete("rs/watch", None).await?;
-    let mut heard = Vec::new();
+    let mut received = Vec::new();
     let mut id = 0;
-    while heard.len() < 3 {
+    while received.len() < 3 {
         let answer = tokio::time::timeout(Duration::from_secs(10), stream.message()).await??.ok_or("the watch ended")?;
         id = answer.watch_id();
         for event in answer.events() {
-            heard.push((event.event_type(), event.prev_kv().map(|kv| kv.value().to_vec())));
+            received.push((event.event_type(), event.prev_kv().map(|kv| kv.value().to_vec())));
         }
     }
     assert_eq!(
-        heard,
+        received,
         [(EventType::Put, None), (EventType::Put, Some(b"0".to_vec())), (EventType::Delete, Some(b"1".to_vec()))]
     );
     stream.cancel(id).await?;

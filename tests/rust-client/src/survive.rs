@@ -1,7 +1,7 @@
-//! Writes, reads, watches and keeps a lease through several endpoints while members come and go, and notes what it was told.
+//! Writes, reads, watches and keeps a lease through several endpoints while members come and go, and notes the responses.
 //!
 //! One line on stdout for each thing: `put KEY VALUE REVISION`, `got KEY VALUE`, `event REVISION KEY VALUE`, `lease ID`,
-//! `failed WHAT`. It ends some time after stdin has, when its watch has heard of the last write.
+//! `failed WHAT`. It ends some time after stdin has, when its watch has received the last write.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -75,7 +75,7 @@ async fn write(mut client: Client, over: &AtomicBool) {
     again(client, async |client| Ok(client.put("s/end", "end", None).await?)).await;
 }
 
-/// Goes on after the last revision it has heard of, whenever its stream ends.
+/// Goes on after the last revision it has received, whenever its stream ends.
 async fn watch(mut client: Client) {
     let mut next = 1;
     loop {

@@ -1,4 +1,4 @@
-//! Runs a program and hurts it at its Nth system call that changes files.
+//! Runs a program and injects a fault at its Nth system call that changes files.
 //!
 //! ```text
 //! fault-at KIND NTH FOLDER REPORT -- PROGRAM ARGS…
@@ -110,7 +110,7 @@ struct Tracer {
     report: PathBuf,
     program: Pid,
     count: u64,
-    /// Threads that are inside of a call that we hurt.
+    /// Threads that are inside of a call with an injected fault.
     pending: HashMap<Pid, AtExit>,
 }
 

@@ -17,7 +17,7 @@ use anyhow::{Context, Result, bail};
 
 use super::run::Answer;
 
-/// One difference: where it was heard and the lines of the diff.
+/// One difference: where it occurred and the lines of the diff.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
     head: String,
@@ -58,7 +58,7 @@ pub(super) fn differences(file: &str, right: &[Answer], store: &[Answer], ours: 
 }
 
 /// What is wrong, as a text for people; empty when all is well.
-pub fn judge(found: &[Difference], kept: &[Difference]) -> String {
+pub fn report_changes(found: &[Difference], kept: &[Difference]) -> String {
     let mut report = String::new();
     for d in found.iter().filter(|d| !kept.contains(d)) {
         report.push_str(&format!("== {}\n{}\n", d.head, d.lines.join("\n")));

@@ -46,24 +46,24 @@ pub fn same(name: &str) -> Result<()> {
         Cast { name: "ours", client: ours.clone(), server: ours.clone() },
     ];
     let script = script::read(&conversations().join(name))?;
-    let heard = std::thread::scope(|threads| {
+    let received = std::thread::scope(|threads| {
         let threads: Vec<_> = casts.iter().map(|cast| threads.spawn(|| run::hold(&script, cast))).collect();
         threads.into_iter().map(|t| t.join().expect("a cast panicked")).collect::<Result<Vec<_>>>()
     })?;
     if std::env::var_os("EYRIE_SHOW").is_some() {
-        for answer in &heard[0] {
+        for answer in &received[0] {
             println!("$ {}\n{}", answer.line, answer.text);
         }
     }
     // Upstream in both roles has no differences to keep.
     let kept =
         if ours.is_upstream() { Vec::new() } else { compare::kept(&conversations().join("differences.txt"), name)? };
-    let found = compare::differences(name, &heard[0], &heard[1], &heard[2]);
-    let report = compare::judge(&found, &kept);
+    let found = compare::differences(name, &received[0], &received[1], &received[2]);
+    let report = compare::report_changes(&found, &kept);
     if !report.is_empty() {
         bail!("conversation {name}:\n{report}");
     }
-    println!("{name}: {} commands, {} kept differences", heard[0].len(), kept.len());
+    println!("{name}: {} commands, {} kept differences", received[0].len(), kept.len());
     Ok(())
 }
 

@@ -113,12 +113,12 @@ impl<'a> Talk<'a> {
         let watchers = self.watchers();
         let mut command = self.command(call);
         command.stdin(Stdio::null());
-        command.stdout(File::create(self.heard(name, "out"))?).stderr(File::create(self.heard(name, "err"))?);
+        command.stdout(File::create(self.received(name, "out"))?).stderr(File::create(self.received(name, "err"))?);
         let mut child = command.spawn()?;
         if line.contains("watch") {
             // A watch that is not there yet would miss what comes next.
             // One that was refused has said so, or has ended.
-            let spoke = || !read(&self.heard(name, "out")).is_empty();
+            let spoke = || !read(&self.received(name, "out")).is_empty();
             let begun =
                 |child: &mut Child| self.watchers() > watchers || spoke() || !matches!(child.try_wait(), Ok(None));
             if !wait_until(Duration::from_secs(5), || begun(&mut child)) {
@@ -134,7 +134,7 @@ impl<'a> Talk<'a> {
 
     fn finish(&mut self, name: &str, lines: usize) -> Result<(String, String)> {
         let Background { line, mut child } = self.background.remove(name).context("no such background command")?;
-        let (out, err) = (self.heard(name, "out"), self.heard(name, "err"));
+        let (out, err) = (self.received(name, "out"), self.received(name, "err"));
         let count = || read(&out).lines().count() + read(&err).lines().filter(|l| !is_log_line(l)).count();
         wait_until(HEAR_LIMIT, || count() >= lines || matches!(child.try_wait(), Ok(Some(_))));
         std::thread::sleep(QUIET);
@@ -259,7 +259,7 @@ impl<'a> Talk<'a> {
         self.store.setup.place.get(&format!("http://{}/metrics", self.store.endpoint())).context("GET /metrics")
     }
 
-    fn heard(&self, name: &str, stream: &str) -> std::path::PathBuf {
+    fn received(&self, name: &str, stream: &str) -> std::path::PathBuf {
         self.dir.path().join(format!("{name}.{stream}"))
     }
 }

@@ -54,7 +54,7 @@ pub(super) fn pause_in_turn(w: &mut World) -> Result<()> {
     Ok(())
 }
 
-/// One member hears and is heard by no other; its clients still reach it.
+/// One member exchanges no messages with the others; its clients still reach it.
 pub(super) fn cut_off(w: &mut World, at: usize, how_long: u64) -> Result<()> {
     w.net.between(&[at], &w.others(at), Rule::CUT);
     w.hold(how_long);
@@ -121,7 +121,7 @@ pub(super) fn cut_swizzled(w: &mut World) -> Result<()> {
     Ok(())
 }
 
-/// Whoever leads is cut off, as soon as it leads.
+/// Each leader is cut off, as soon as it leads.
 pub(super) fn cut_again_and_again(w: &mut World) -> Result<()> {
     for _ in 0..2 {
         let leader = w.leader()?;

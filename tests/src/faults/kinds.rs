@@ -11,14 +11,14 @@ use super::injection::{
 };
 use crate::net::Rule;
 
-/// One way to hurt a cluster.
+/// A kind of fault.
 pub struct Kind {
     /// Its name.
     pub name: &'static str,
     /// Members of the cluster.
     pub members: usize,
     /// What it does; when it returns, what it cut is cut no more and what it stopped runs, or soon will.
-    pub hurt: fn(&mut World) -> Result<()>,
+    pub inject: fn(&mut World) -> Result<()>,
     /// It needs a machine that can fail: only Eyrie can be run on one.
     pub needs_machine: bool,
     /// Kills lose what was not synced.
@@ -29,7 +29,7 @@ pub struct Kind {
 
 /// Members of most clusters.
 const THREE: Kind =
-    Kind { name: "", members: 3, hurt: |_| Ok(()), needs_machine: false, holds_back: false, small_disks: false };
+    Kind { name: "", members: 3, inject: |_| Ok(()), needs_machine: false, holds_back: false, small_disks: false };
 const FIVE: Kind = Kind { members: 5, ..THREE };
 /// Three on machines that can fail.
 const FAILING: Kind = Kind { needs_machine: true, ..THREE };
@@ -39,11 +39,11 @@ const POWER: Kind = Kind { needs_machine: true, holds_back: true, ..THREE };
 /// Every kind.
 pub const KINDS: &[Kind] = &[
     // Nothing at all: whatever fails here is the test's own fault, or the store's at its best.
-    Kind { name: "nothing", hurt: nothing, ..THREE },
+    Kind { name: "nothing", inject: nothing, ..THREE },
     // Processes.
     Kind {
         name: "kill_follower",
-        hurt: |w| {
+        inject: |w| {
             let at = w.follower()?;
             kill_and_start(w, &[at])
         },
@@ -51,7 +51,7 @@ pub const KINDS: &[Kind] = &[
     },
     Kind {
         name: "kill_leader",
-        hurt: |w| {
+        inject: |w| {
             let at = w.leader()?;
             kill_and_start(w, &[at])
         },
@@ -59,20 +59,20 @@ pub const KINDS: &[Kind] = &[
     },
     Kind {
         name: "kill_quorum",
-        hurt: |w| {
+        inject: |w| {
             let at = w.leader()?;
             let next = (at + 1) % 3;
             kill_and_start(w, &[at, next])
         },
         ..THREE
     },
-    Kind { name: "kill_all", hurt: |w| kill_and_start(w, &[0, 1, 2]), ..THREE },
-    Kind { name: "kill_two_of_five", hurt: kill_two_of_five, ..FIVE },
-    Kind { name: "kill_one_after_the_other", hurt: kill_in_turn, ..THREE },
-    Kind { name: "stop_leader", hurt: stop_leader, ..THREE },
+    Kind { name: "kill_all", inject: |w| kill_and_start(w, &[0, 1, 2]), ..THREE },
+    Kind { name: "kill_two_of_five", inject: kill_two_of_five, ..FIVE },
+    Kind { name: "kill_one_after_the_other", inject: kill_in_turn, ..THREE },
+    Kind { name: "stop_leader", inject: stop_leader, ..THREE },
     Kind {
         name: "pause_leader",
-        hurt: |w| {
+        inject: |w| {
             let at = w.leader()?;
             w.pause(&[at], 1300)
         },
@@ -80,18 +80,18 @@ pub const KINDS: &[Kind] = &[
     },
     Kind {
         name: "pause_follower",
-        hurt: |w| {
+        inject: |w| {
             let at = w.follower()?;
             w.pause(&[at], 1300)
         },
         ..THREE
     },
-    Kind { name: "pause_all", hurt: |w| w.pause(&[0, 1, 2], 800), ..THREE },
-    Kind { name: "pause_in_turn", hurt: pause_in_turn, ..THREE },
+    Kind { name: "pause_all", inject: |w| w.pause(&[0, 1, 2], 800), ..THREE },
+    Kind { name: "pause_in_turn", inject: pause_in_turn, ..THREE },
     // The network between members.
     Kind {
         name: "cut_leader",
-        hurt: |w| {
+        inject: |w| {
             let at = w.leader()?;
             cut_off(w, at, 1300)
         },
@@ -99,32 +99,32 @@ pub const KINDS: &[Kind] = &[
     },
     Kind {
         name: "cut_follower",
-        hurt: |w| {
+        inject: |w| {
             let at = w.follower()?;
             cut_off(w, at, 1300)
         },
         ..THREE
     },
-    Kind { name: "cut_what_the_leader_says", hurt: |w| cut_one_way(w, true), ..THREE },
-    Kind { name: "cut_what_the_leader_hears", hurt: |w| cut_one_way(w, false), ..THREE },
-    Kind { name: "cut_in_halves", hurt: cut_in_halves, ..FIVE },
-    Kind { name: "cut_to_a_ring", hurt: cut_to_a_ring, ..FIVE },
-    Kind { name: "cut_to_a_bridge", hurt: cut_to_a_bridge, ..FIVE },
-    Kind { name: "cut_swizzled", hurt: cut_swizzled, ..THREE },
-    Kind { name: "cut_again_and_again", hurt: cut_again_and_again, ..THREE },
-    Kind { name: "lose_packets", hurt: |w| weather(w, Rule { lost_percent: 20, ..Rule::default() }, 1300), ..THREE },
+    Kind { name: "cut_what_the_leader_says", inject: |w| cut_one_way(w, true), ..THREE },
+    Kind { name: "cut_what_the_leader_hears", inject: |w| cut_one_way(w, false), ..THREE },
+    Kind { name: "cut_in_halves", inject: cut_in_halves, ..FIVE },
+    Kind { name: "cut_to_a_ring", inject: cut_to_a_ring, ..FIVE },
+    Kind { name: "cut_to_a_bridge", inject: cut_to_a_bridge, ..FIVE },
+    Kind { name: "cut_swizzled", inject: cut_swizzled, ..THREE },
+    Kind { name: "cut_again_and_again", inject: cut_again_and_again, ..THREE },
+    Kind { name: "lose_packets", inject: |w| weather(w, Rule { lost_percent: 20, ..Rule::default() }, 1300), ..THREE },
     Kind {
         name: "delay_packets",
-        hurt: |w| weather(w, Rule { delay: (millis(25), millis(75)), ..Rule::default() }, 1300),
+        inject: |w| weather(w, Rule { delay: (millis(25), millis(75)), ..Rule::default() }, 1300),
         ..THREE
     },
-    Kind { name: "repeat_and_reorder_packets", hurt: repeat_and_reorder, ..THREE },
+    Kind { name: "repeat_and_reorder_packets", inject: repeat_and_reorder, ..THREE },
     // The network to the clients.
-    Kind { name: "lose_answers", hurt: lose_answers, ..THREE },
+    Kind { name: "lose_answers", inject: lose_answers, ..THREE },
     // Disks.
     Kind {
         name: "slow_disk_of_leader",
-        hurt: |w| {
+        inject: |w| {
             let at = w.leader()?;
             slow_disk(w, &[at])
         },
@@ -132,16 +132,16 @@ pub const KINDS: &[Kind] = &[
     },
     Kind {
         name: "slow_disk_of_follower",
-        hurt: |w| {
+        inject: |w| {
             let at = w.follower()?;
             slow_disk(w, &[at])
         },
         ..FAILING
     },
-    Kind { name: "slow_disk_of_all", hurt: |w| slow_disk(w, &[0, 1, 2]), ..FAILING },
+    Kind { name: "slow_disk_of_all", inject: |w| slow_disk(w, &[0, 1, 2]), ..FAILING },
     Kind {
         name: "sync_error_of_leader",
-        hurt: |w| {
+        inject: |w| {
             let at = w.leader()?;
             sync_error(w, at)
         },
@@ -149,7 +149,7 @@ pub const KINDS: &[Kind] = &[
     },
     Kind {
         name: "sync_error_of_follower",
-        hurt: |w| {
+        inject: |w| {
             let at = w.follower()?;
             sync_error(w, at)
         },
@@ -157,7 +157,7 @@ pub const KINDS: &[Kind] = &[
     },
     Kind {
         name: "full_disk_of_leader",
-        hurt: |w| {
+        inject: |w| {
             let at = w.leader()?;
             full_disk(w, at)
         },
@@ -166,7 +166,7 @@ pub const KINDS: &[Kind] = &[
     },
     Kind {
         name: "full_disk_of_follower",
-        hurt: |w| {
+        inject: |w| {
             let at = w.follower()?;
             full_disk(w, at)
         },
@@ -175,16 +175,16 @@ pub const KINDS: &[Kind] = &[
     },
     Kind {
         name: "power_cut_of_one",
-        hurt: |w| {
+        inject: |w| {
             let at = w.leader()?;
             power_cut(w, &[at])
         },
         ..POWER
     },
-    Kind { name: "power_cut_of_all", hurt: |w| power_cut(w, &[0, 1, 2]), ..POWER },
+    Kind { name: "power_cut_of_all", inject: |w| power_cut(w, &[0, 1, 2]), ..POWER },
     Kind {
         name: "power_cut_of_all_twice",
-        hurt: |w| {
+        inject: |w| {
             power_cut(w, &[0, 1, 2])?;
             power_cut(w, &[2, 1, 0])
         },
@@ -193,30 +193,30 @@ pub const KINDS: &[Kind] = &[
     // Time.
     Kind {
         name: "clock_of_leader_jumps",
-        hurt: |w| {
+        inject: |w| {
             let at = w.leader()?;
             clock_jumps(w, &[(at, 3_600)])
         },
         ..FAILING
     },
-    Kind { name: "clocks_apart", hurt: |w| clock_jumps(w, &[(0, 34_560_000), (1, -31_536_000), (2, 7)]), ..FAILING },
+    Kind { name: "clocks_apart", inject: |w| clock_jumps(w, &[(0, 34_560_000), (1, -31_536_000), (2, 7)]), ..FAILING },
     // Work on the cluster.
-    Kind { name: "move_leader", hurt: move_leader, ..THREE },
-    Kind { name: "replace_member", hurt: replace_member, ..THREE },
-    Kind { name: "join_while_one_is_down", hurt: join_while_one_is_down, ..THREE },
-    Kind { name: "snapshot_to_follower", hurt: |w| snapshot_to_follower(w, false), ..THREE },
-    Kind { name: "kill_follower_in_snapshot", hurt: |w| snapshot_to_follower(w, true), ..THREE },
+    Kind { name: "move_leader", inject: move_leader, ..THREE },
+    Kind { name: "replace_member", inject: replace_member, ..THREE },
+    Kind { name: "join_while_one_is_down", inject: join_while_one_is_down, ..THREE },
+    Kind { name: "snapshot_to_follower", inject: |w| snapshot_to_follower(w, false), ..THREE },
+    Kind { name: "kill_follower_in_snapshot", inject: |w| snapshot_to_follower(w, true), ..THREE },
     Kind {
         name: "two_snapshots_to_follower",
-        hurt: |w| {
+        inject: |w| {
             snapshot_to_follower(w, false)?;
             snapshot_to_follower(w, false)
         },
         ..THREE
     },
-    Kind { name: "defragment_and_take_snapshot", hurt: defragment_and_take_snapshot, ..THREE },
-    Kind { name: "compact_defragment_snapshot", hurt: compact_defragment_snapshot, ..THREE },
-    Kind { name: "kill_in_compaction", hurt: kill_in_compaction, ..THREE },
+    Kind { name: "defragment_and_take_snapshot", inject: defragment_and_take_snapshot, ..THREE },
+    Kind { name: "compact_defragment_snapshot", inject: compact_defragment_snapshot, ..THREE },
+    Kind { name: "kill_in_compaction", inject: kill_in_compaction, ..THREE },
 ];
 
 impl Kind {

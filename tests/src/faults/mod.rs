@@ -1,10 +1,10 @@
-//! Clusters that are hurt in one way each, while clients write down all they are told and watchers all they hear.
+//! Clusters with one kind of injected fault each, while clients record their responses and watchers their events.
 //!
 //! ```text
-//! found a cluster ─▶ load ─▶ hurt it (one row of the table) ─▶ heal ─▶ load ─▶ all members take part ─▶ check the history
+//! start a cluster ─▶ load ─▶ inject a fault (one row of the table) ─▶ heal ─▶ load ─▶ all members take part ─▶ check the history
 //! ```
-//! A run fails on any broken promise and on a member that does not come back; it does not count when fewer calls were answered
-//! than [`CALLS_PER_SECOND_MIN`]: a cluster that stands still breaks no promise, and proves nothing.
+//! A run fails on any violated guarantee and on a member that does not come back; it does not count when fewer calls were answered
+//! than [`CALLS_PER_SECOND_MIN`]: an idle cluster cannot fail the checks.
 
 mod injection;
 mod kinds;
@@ -41,20 +41,20 @@ pub struct Ran {
 /// One run of one kind of fault; `tries` before it were too idle to prove anything.
 ///
 /// # Errors
-/// The first broken promise, with the members' last words and where everything was kept.
+/// The first violated guarantee, with the members' last log lines and the folder with all files.
 pub fn run(kind: &Kind, program: &Program, seed: u64, tries: u32) -> Result<Ran> {
     let memory = Path::new(MEMORY);
     let home = if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() };
     let dir = tempfile::Builder::new().prefix(&format!("eyrie-fault-{}-", kind.name)).tempdir_in(home)?;
     let mut world = World::start(kind, program, dir.path(), seed).context("start the cluster")?;
-    let hurt = hurt(kind, &mut world, BEFORE_AND_AFTER * 2u32.pow(tries));
+    let inject = inject(kind, &mut world, BEFORE_AND_AFTER * 2u32.pow(tries));
     let logs = world.logs();
-    let outcome = hurt.and_then(|()| judge(world));
-    let (history, judged) = match outcome {
-        Ok((history, judged)) => (Some(history), judged),
+    let outcome = inject.and_then(|()| check_history(world));
+    let (history, checked_run) = match outcome {
+        Ok((history, checked_run)) => (Some(history), checked_run),
         Err(error) => (None, Err(error)),
     };
-    judged.with_context(|| {
+    checked_run.with_context(|| {
         let kept = dir.keep();
         if let Some(history) = history {
             let _ = std::fs::write(kept.join("history"), format!("{history:#?}"));
@@ -63,20 +63,20 @@ pub fn run(kind: &Kind, program: &Program, seed: u64, tries: u32) -> Result<Ran>
     })
 }
 
-fn hurt(kind: &Kind, world: &mut World, calm: Duration) -> Result<()> {
+fn inject(kind: &Kind, world: &mut World, calm: Duration) -> Result<()> {
     std::thread::sleep(calm);
-    (kind.hurt)(world).context("while it was hurt")?;
+    (kind.inject)(world).context("during the fault")?;
     world.settle().context("after it was healed")?;
     std::thread::sleep(calm);
     Ok(())
 }
 
-fn judge(world: World) -> Result<(History, Result<Ran>)> {
+fn check_history(world: World) -> Result<(History, Result<Ran>)> {
     let endpoints = world.members.iter().map(|member| member.store.endpoint()).collect();
     let World { recorder, members, net, .. } = world;
     let (history, rate) = recorder.finish(endpoints)?;
     // The cluster is needed no more, and checking takes a core.
     drop((members, net));
-    let judged = history.check().map(|checked| Ran { checked, rate });
-    Ok((history, judged))
+    let checked_run = history.check().map(|checked| Ran { checked, rate });
+    Ok((history, checked_run))
 }

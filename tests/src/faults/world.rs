@@ -1,4 +1,4 @@
-//! A cluster in namespaces of its own, clients that write everything down, and the hands that hurt it.
+//! A cluster in namespaces of its own, clients that record their calls, and the means to inject faults.
 
 use std::future::Future;
 use std::path::{Path, PathBuf};
@@ -45,7 +45,7 @@ pub struct Member {
 
 /// See the module.
 pub struct World {
-    /// The network: members first, then a place for a newcomer, then the clients.
+    /// The network: members first, then a place for a new member, then the clients.
     pub net: Net,
     /// The members, by their places.
     pub members: Vec<Member>,
@@ -251,7 +251,7 @@ impl World {
         })
     }
 
-    /// Fills the log with entries that change nothing, until a member that heard none of them needs a snapshot.
+    /// Fills the log with entries that change nothing, until a member that received none of them needs a snapshot.
     pub fn outrun_the_log(&self, at: usize) -> Result<()> {
         let channel = self.channel(at)?;
         self.ask(SETTLE_LIMIT, async move {

@@ -123,11 +123,11 @@ fn listen(log: &Log, key: Option<u16>, dice: &mut Rng) -> Stream {
 }
 
 /// Finds an operation that fits and makes it wrong.
-fn hurt(history: &mut History, fits: impl Fn(&Op) -> bool, hurt: impl Fn(&mut Op)) {
+fn falsify(history: &mut History, fits: impl Fn(&Op) -> bool, falsify: impl Fn(&mut Op)) {
     let middle = history.ops.len() / 2;
     let op =
         history.ops[middle..].iter_mut().find(|op| op.answer().is_some() && fits(op)).expect("an operation that fits");
-    hurt(op);
+    falsify(op);
 }
 
 fn answer(op: &mut Op) -> &mut Answer {
@@ -147,9 +147,9 @@ fn filter_all(history: &mut History, keep: impl Fn(&ReceivedEvent) -> bool) {
 #[track_caller]
 fn refused(seed: u64, why: &str, spoil: impl FnOnce(&mut History)) {
     let mut history = right(seed);
-    history.check().unwrap_or_else(|error| panic!("before it is spoilt: {error:#}"));
+    history.check().unwrap_or_else(|error| panic!("before it is falsified: {error:#}"));
     spoil(&mut history);
-    let said = format!("{:#}", history.check().expect_err("a broken promise must be noticed"));
+    let said = format!("{:#}", history.check().expect_err("a violated guarantee must be noticed"));
     assert!(said.contains(why), "noticed as: {said}");
 }
 
@@ -167,7 +167,7 @@ fn a_stale_read_is_noticed_by_both_checks() {
     // With the old revision in its header: time tells.
     refused(1, "stale", |history| {
         let log = Log::of(&history.streams).unwrap();
-        hurt(history, is_read, |op| {
+        falsify(history, is_read, |op| {
             let Call::Read(key) = op.call else { unreachable!() };
             let old = answer(op).revision - 40;
             *answer(op) = Answer { revision: old, wrote: false, pairs: log.at(key, old).into_iter().collect() };
@@ -176,7 +176,7 @@ fn a_stale_read_is_noticed_by_both_checks() {
     // With a revision that is a lie: the value tells, to the check that trusts no revision.
     let mut history = right(1);
     let log = Log::of(&history.streams).unwrap();
-    hurt(&mut history, is_read, |op| {
+    falsify(&mut history, is_read, |op| {
         let Call::Read(key) = op.call else { unreachable!() };
         let old = answer(op).revision - 60;
         answer(op).pairs = log.at(key, old).into_iter().collect();
@@ -191,7 +191,7 @@ fn a_lost_write_is_noticed() {
         // The newest one: nothing is missing between revisions.
         let newest = history.ops.iter().filter_map(Op::answer).map(|answer| answer.revision).max().unwrap();
         assert_eq!(newest, history.ends[0].revision, "this seed ends with an answered write");
-        filter_all(history, |heard| heard.revision < newest);
+        filter_all(history, |received| received.revision < newest);
         history
             .streams
             .iter_mut()
@@ -203,7 +203,7 @@ fn a_lost_write_is_noticed() {
 #[test]
 fn a_write_that_was_refused_is_noticed_when_it_is_there() {
     refused(3, "nobody asked for", |history| {
-        hurt(
+        falsify(
             history,
             |op| matches!(op.call, Call::Write(_)) && op.answer().is_some_and(|a| a.wrote),
             |op| {
@@ -226,7 +226,7 @@ fn two_writes_with_one_revision_are_noticed() {
 fn a_swap_over_something_newer_is_noticed() {
     refused(5, "a swap went through", |history| {
         let swapped = |op: &Op| matches!(op.call, Call::Swap { .. }) && op.answer().is_some_and(|a| a.wrote);
-        hurt(history, swapped, |op| {
+        falsify(history, swapped, |op| {
             if let Call::Swap { modified, .. } = &mut op.call {
                 *modified += 1;
             }
@@ -238,7 +238,7 @@ fn a_swap_over_something_newer_is_noticed() {
 fn a_refused_swap_that_should_have_gone_through_is_noticed() {
     refused(6, "though its compare holds", |history| {
         let log = Log::of(&history.streams).unwrap();
-        hurt(
+        falsify(
             history,
             |op| matches!(op.call, Call::Swap { .. }) && op.answer().is_some_and(|a| !a.wrote),
             |op| {
@@ -276,7 +276,7 @@ fn an_answer_before_its_write_was_asked_for_is_noticed() {
 #[test]
 fn what_nobody_wrote_is_noticed() {
     refused(9, "is not what revision", |history| {
-        hurt(
+        falsify(
             history,
             |op| op.answer().is_some_and(|a| !a.pairs.is_empty()),
             |op| answer(op).pairs[0].value = 999_999_999,
@@ -290,7 +290,7 @@ fn a_missing_event_is_noticed() {
         let keyed = history.streams.iter_mut().find(|stream| stream.key.is_some()).unwrap();
         keyed.responses.iter_mut().find(|r| !r.events.is_empty()).unwrap().events.remove(0);
     });
-    refused(10, "no watcher of all keys heard", |history| filter_all(history, |heard| heard.revision != 50));
+    refused(10, "no watcher of all keys received", |history| filter_all(history, |received| received.revision != 50));
 }
 
 #[test]
@@ -331,12 +331,12 @@ fn a_revision_reported_in_two_parts_is_noticed() {
 #[test]
 fn a_wrong_previous_pair_and_a_wrong_creation_are_noticed() {
     refused(14, "the pair before is told as", |history| {
-        let mut heard = history.streams[0].responses.iter_mut().flat_map(|r| &mut r.events);
-        heard.find(|heard| heard.before.is_some()).unwrap().before = None;
+        let mut received = history.streams[0].responses.iter_mut().flat_map(|r| &mut r.events);
+        received.find(|received| received.before.is_some()).unwrap().before = None;
     });
     refused(14, "is-create is wrong", |history| {
-        let mut heard = history.streams[0].responses.iter_mut().flat_map(|r| &mut r.events);
-        let put = heard.find(|heard| heard.event.now.is_some()).unwrap();
+        let mut received = history.streams[0].responses.iter_mut().flat_map(|r| &mut r.events);
+        let put = received.find(|received| received.event.now.is_some()).unwrap();
         put.is_create = !put.is_create;
     });
 }
@@ -363,8 +363,8 @@ fn a_resumed_watch_that_begins_too_early_or_skips_is_noticed() {
 #[test]
 fn watchers_that_receive_different_things_are_noticed() {
     refused(17, "for one watcher", |history| {
-        let mut heard = history.streams[1].responses.iter_mut().flat_map(|r| &mut r.events);
-        heard.find_map(|heard| heard.event.now.as_mut()).unwrap().value += 1;
+        let mut received = history.streams[1].responses.iter_mut().flat_map(|r| &mut r.events);
+        received.find_map(|received| received.event.now.as_mut()).unwrap().value += 1;
     });
 }
 

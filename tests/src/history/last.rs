@@ -24,7 +24,7 @@ pub struct End {
 pub(super) fn check(ends: &[End], log: &Log) -> Result<()> {
     for end in ends {
         let (newest, member) = (log.newest(), &end.member);
-        ensure!(end.revision == newest, "{member} is at revision {}, the watchers heard {newest}", end.revision);
+        ensure!(end.revision == newest, "{member} is at revision {}, the watchers received {newest}", end.revision);
         let wanted = log.all_at(newest);
         ensure!(end.pairs == wanted, "{member} holds {:?}, the history leaves {wanted:?}", end.pairs);
         let first = &ends[0];

@@ -85,8 +85,8 @@ pub(super) fn check(ops: &[Op], placed: &Placed, seen: &[Moment]) -> Result<()> 
             continue;
         }
         if let Err(stuck) = explain(&timed) {
-            match stuck.map(|at| ops[timed[at].op].told()) {
-                Some(told) => bail!("key {key}: no order of the operations explains {told}"),
+            match stuck.map(|at| ops[timed[at].op].describe()) {
+                Some(describe) => bail!("key {key}: no order of the operations explains {describe}"),
                 None => bail!("key {key}: undecided after {STEPS_MAX} steps"),
             }
         }

@@ -44,31 +44,31 @@ pub struct Log {
 const EMPTY: i64 = 1;
 
 impl Log {
-    /// Puts together what watchers of all keys heard.
+    /// Puts together what watchers of all keys received.
     ///
     /// # Errors
-    /// Two of them heard different things of one revision, or nobody heard of one.
+    /// Two of them received different things of one revision, or nobody received one.
     pub fn of(streams: &[Stream]) -> Result<Log> {
-        let mut told: BTreeMap<i64, Vec<Event>> = BTreeMap::new();
+        let mut describe: BTreeMap<i64, Vec<Event>> = BTreeMap::new();
         for stream in streams.iter().filter(|stream| stream.key.is_none()) {
             for (revision, events) in stream.by_revision() {
-                match told.get(&revision) {
+                match describe.get(&revision) {
                     Some(before) if *before != events => bail!(
                         "revision {revision} changed {before:?} for one watcher, and {events:?} for {}",
                         stream.name
                     ),
                     Some(_) => {}
                     None => {
-                        told.insert(revision, events);
+                        describe.insert(revision, events);
                     }
                 }
             }
         }
-        let newest = told.last_key_value().map_or(EMPTY, |(revision, _)| *revision);
+        let newest = describe.last_key_value().map_or(EMPTY, |(revision, _)| *revision);
         let mut log = Log::default();
         for revision in EMPTY + 1..=newest {
-            let Some(events) = told.remove(&revision) else {
-                bail!("no watcher of all keys heard of revision {revision}, though {newest} is there");
+            let Some(events) = describe.remove(&revision) else {
+                bail!("no watcher of all keys received revision {revision}, though {newest} is there");
             };
             log.push(events)?;
         }

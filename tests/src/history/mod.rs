@@ -1,4 +1,4 @@
-//! What clients asked, what they were told, what watchers heard; and whether one store, doing one thing after the other, could
+//! Requests, responses and watch events; and whether one store, doing one thing after the other, could
 //! have said all of it.
 //!
 //! ```text
@@ -53,8 +53,8 @@ pub struct Checked {
     pub answered: usize,
     /// Requests whose fate is not known, and how many of them took place.
     pub unknown: (usize, usize),
-    /// Events that watchers heard.
-    pub heard: usize,
+    /// Events that watchers received.
+    pub received: usize,
 }
 
 impl History {
@@ -80,7 +80,7 @@ impl History {
     /// Checks everything.
     ///
     /// # Errors
-    /// The first thing that no store that keeps its promises could have said.
+    /// The first thing that no store that keeps its guarantees could have said.
     pub fn check(&self) -> Result<Checked> {
         watch::check_each(&self.streams).context("watch")?;
         let log = Log::of(&self.streams).context("the watchers' histories")?;
@@ -95,7 +95,12 @@ impl History {
             revisions: log.len(),
             answered: fate(|outcome| matches!(outcome, Outcome::Done(_))),
             unknown: (unknown, placed.unknown_that_happened()),
-            heard: self.streams.iter().flat_map(|stream| &stream.responses).map(|response| response.events.len()).sum(),
+            received: self
+                .streams
+                .iter()
+                .flat_map(|stream| &stream.responses)
+                .map(|response| response.events.len())
+                .sum(),
         })
     }
 }

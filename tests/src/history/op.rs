@@ -99,7 +99,7 @@ impl Op {
     }
 
     /// A line for people.
-    pub fn told(&self) -> String {
+    pub fn describe(&self) -> String {
         let (from, to) = (self.asked as f64 / 1e6, self.answered as f64 / 1e6);
         let how = if self.serializable { " (serializable)" } else { "" };
         format!("client {} at {from:.3}..{to:.3} ms: {:?}{how} -> {:?}", self.client, self.call, self.outcome)

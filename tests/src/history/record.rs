@@ -1,4 +1,4 @@
-//! Clients and watchers that write down all they ask and hear.
+//! Clients and watchers that record all requests, responses and events.
 //!
 //! Half of the clients stay with one member, whatever becomes of it; the others go to the next one when a call fails. No call is
 //! ever repeated: each asks once and notes what became of it. A pace for all together keeps the machine from being the limit.
@@ -130,7 +130,7 @@ impl Recorder {
         &self.runtime
     }
 
-    /// The newest revision that any client was told.
+    /// The newest revision that any client received.
     pub fn newest(&self) -> i64 {
         self.shared.newest.load(Ordering::Relaxed) as i64
     }
@@ -145,7 +145,7 @@ impl Recorder {
         self.shared.compacting.store(true, Ordering::Relaxed);
     }
 
-    /// Ends the load, waits until the watchers at all members have heard everything, and asks each of `members` what it holds.
+    /// Ends the load, waits until the watchers at all members have received everything, and asks each of `members` what it holds.
     /// Returns the history and the answered calls per second.
     ///
     /// # Errors
@@ -162,7 +162,7 @@ impl Recorder {
         let rate = self.shared.answered.load(Ordering::Relaxed) as f64 / load.as_secs_f64();
         let ends = self.ends(members).context("what the members hold at the end");
         let newest = ends.as_ref().ok().and_then(|ends| ends.first()).map_or(1, |end| end.revision);
-        let heard = self.drained(newest);
+        let received = self.drained(newest);
         self.shared.over.store(true, Ordering::Relaxed);
         for task in self.tasks {
             self.runtime.block_on(async { tokio::time::timeout(CALL_LIMIT * 2, task).await })??;
@@ -170,14 +170,14 @@ impl Recorder {
         if let Some(broken) = self.shared.broken.lock().expect("no panic while it is held").take() {
             anyhow::bail!("{broken}");
         }
-        heard?;
+        received?;
         let ops = std::mem::take(&mut *self.shared.ops.lock().expect("no panic in a client"));
         let streams = std::mem::take(&mut *self.shared.streams.lock().expect("no panic in a watcher"));
         self.runtime.shutdown_timeout(Duration::from_secs(2));
         Ok((History { ops, streams: streams.into_values().collect(), ends: ends? }, rate))
     }
 
-    /// Waits until all watchers of all keys have heard of `newest`.
+    /// Waits until all watchers of all keys have received `newest`.
     fn drained(&self, newest: i64) -> Result<()> {
         let end = Instant::now() + DRAIN_LIMIT;
         loop {
@@ -190,7 +190,7 @@ impl Recorder {
                     *far = (*far).max(stream.resumes_at() - 1);
                 }
                 let late = farthest.into_iter().filter(|(_, far)| *far < newest);
-                late.map(|(name, far)| format!("{name} has heard up to {far}")).collect()
+                late.map(|(name, far)| format!("{name} has received up to {far}")).collect()
             };
             if late.is_empty() {
                 return Ok(());

@@ -54,7 +54,7 @@ pub(super) fn check(ops: &[Op], log: &Log) -> Result<Placed> {
         check_content(op, log)?;
         if answer.wrote {
             if let Some(other) = makers.insert(answer.revision, at) {
-                bail!("revision {} was given to two: {} and {}", answer.revision, ops[other].told(), op.told());
+                bail!("revision {} was given to two: {} and {}", answer.revision, ops[other].describe(), op.describe());
             }
             made[at] = Some(answer.revision);
         }
@@ -73,7 +73,7 @@ fn check_content(op: &Op, log: &Log) -> Result<()> {
         revision <= log.newest(),
         "an acknowledged write is lost: revision {revision} is beyond the newest, {}: {}",
         log.newest(),
-        op.told()
+        op.describe()
     );
     if answer.wrote {
         let mut wanted = op.effect();
@@ -82,34 +82,38 @@ fn check_content(op: &Op, log: &Log) -> Result<()> {
         ensure!(
             happened == wanted,
             "an acknowledged write is lost: revision {revision} is {happened:?}, not {}",
-            op.told()
+            op.describe()
         );
         if let Call::Swap { key, modified, .. } = op.call {
             let before = log.at(key, revision - 1).map_or(0, |pair| pair.modified);
-            ensure!(before == modified, "a swap went through over revision {before}: {}", op.told());
+            ensure!(before == modified, "a swap went through over revision {before}: {}", op.describe());
         }
         return Ok(());
     }
     let wanted: Vec<Pair> = match &op.call {
         Call::Write(changes) => {
             let there = changes.iter().find(|(key, value)| value.is_some() || log.at(*key, revision).is_some());
-            ensure!(there.is_none(), "a write says that it changed nothing, but {there:?} was there: {}", op.told());
+            ensure!(
+                there.is_none(),
+                "a write says that it changed nothing, but {there:?} was there: {}",
+                op.describe()
+            );
             return Ok(());
         }
         Call::Swap { key, modified, .. } => {
             let there = log.at(*key, revision).map_or(0, |pair| pair.modified);
-            ensure!(there != *modified, "a swap was refused though its compare holds: {}", op.told());
+            ensure!(there != *modified, "a swap was refused though its compare holds: {}", op.describe());
             log.at(*key, revision).into_iter().collect()
         }
         Call::Read(key) => log.at(*key, revision).into_iter().collect(),
         Call::ReadAll => log.all_at(revision),
         Call::ReadAllAt(at) => log.all_at(*at),
     };
-    ensure!(answer.pairs == wanted, "a read is not what revision {revision} holds, {wanted:?}: {}", op.told());
+    ensure!(answer.pairs == wanted, "a read is not what revision {revision} holds, {wanted:?}: {}", op.describe());
     Ok(())
 }
 
-/// Finds for each revision that nobody was told of a request without an answer. A value names its request; a delete is given
+/// Finds for each revision that no response names a request without an answer. A value names its request; a delete is given
 /// to the request that began first, which leaves most to the others.
 fn place_the_unknown(ops: &[Op], log: &Log, makers: &mut BTreeMap<i64, usize>, made: &mut [Option<i64>]) -> Result<()> {
     let mut unknown: BTreeMap<Vec<_>, BTreeSet<(Moment, usize)>> = BTreeMap::new();
@@ -133,7 +137,9 @@ fn place_the_unknown(ops: &[Op], log: &Log, makers: &mut BTreeMap<i64, usize>, m
                 would == effect
             });
             match refused {
-                Some(op) => bail!("revision {revision} did {effect:?}, which nobody asked for, or only {}", op.told()),
+                Some(op) => {
+                    bail!("revision {revision} did {effect:?}, which nobody asked for, or only {}", op.describe())
+                }
                 None => bail!("nobody asked for what revision {revision} did: {effect:?}"),
             }
         };
@@ -161,13 +167,13 @@ fn follows_real_time(ops: &[Op], made: &[Option<i64>], makers: &BTreeMap<i64, us
                 newest = (seen, Some(earlier));
             }
         }
-        let before = || newest.1.map_or(String::new(), |earlier| ops[earlier].told());
+        let before = || newest.1.map_or(String::new(), |earlier| ops[earlier].describe());
         if let Some(revision) = made[at] {
             ensure!(
                 revision > newest.0,
                 "revision {revision} is not after {}, which was known before it was asked for: {}, after {}",
                 newest.0,
-                op.told(),
+                op.describe(),
                 before()
             );
         }
@@ -177,7 +183,7 @@ fn follows_real_time(ops: &[Op], made: &[Option<i64>], makers: &BTreeMap<i64, us
                 answer.revision >= newest.0,
                 "a stale answer, older than revision {}: {}, after {}",
                 newest.0,
-                op.told(),
+                op.describe(),
                 before()
             );
         }
@@ -185,8 +191,8 @@ fn follows_real_time(ops: &[Op], made: &[Option<i64>], makers: &BTreeMap<i64, us
             ensure!(
                 ops[*maker].asked < op.answered,
                 "an answer from the future: {}, but {} came later",
-                op.told(),
-                ops[*maker].told()
+                op.describe(),
+                ops[*maker].describe()
             );
         }
     }

@@ -1,4 +1,4 @@
-//! Whether watchers heard what the API promises: ordered, unique, atomic, complete, resumable, with the right previous pairs.
+//! Whether watchers received what the API promises: ordered, unique, atomic, complete, resumable, with the right previous pairs.
 
 use anyhow::{Context, Result, bail, ensure};
 
@@ -49,24 +49,24 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// What it heard, by revision.
+    /// What it received, by revision.
     pub fn by_revision(&self) -> Vec<(i64, Vec<Event>)> {
-        let mut told: Vec<(i64, Vec<Event>)> = Vec::new();
-        for heard in self.heard() {
-            match told.last_mut() {
-                Some((revision, events)) if *revision == heard.revision => events.push(heard.event),
-                _ => told.push((heard.revision, vec![heard.event])),
+        let mut describe: Vec<(i64, Vec<Event>)> = Vec::new();
+        for received in self.received() {
+            match describe.last_mut() {
+                Some((revision, events)) if *revision == received.revision => events.push(received.event),
+                _ => describe.push((received.revision, vec![received.event])),
             }
         }
-        told
+        describe
     }
 
     /// The first revision that the next stream of the same watcher must ask for, when this one has ended.
     pub fn resumes_at(&self) -> i64 {
-        self.heard().map(|heard| heard.revision + 1).fold(self.from, i64::max)
+        self.received().map(|received| received.revision + 1).fold(self.from, i64::max)
     }
 
-    fn heard(&self) -> impl Iterator<Item = &ReceivedEvent> {
+    fn received(&self) -> impl Iterator<Item = &ReceivedEvent> {
         self.responses.iter().flat_map(|response| &response.events)
     }
 
@@ -81,10 +81,10 @@ impl Stream {
         let mut promised = self.from - 1;
         for response in &self.responses {
             let mut keys_of_revision: Vec<Key> = Vec::new();
-            for (at, heard) in response.events.iter().enumerate() {
-                let revision = heard.revision;
+            for (at, received) in response.events.iter().enumerate() {
+                let revision = received.revision;
                 ensure!(revision >= self.from, "revision {revision} comes, but {} was asked for", self.from);
-                ensure!(self.wants(&heard.event), "key {} comes, but was not asked for", heard.event.key);
+                ensure!(self.wants(&received.event), "key {} comes, but was not asked for", received.event.key);
                 if at > 0 && revision < newest {
                     bail!("not ordered: revision {revision} comes after {newest}");
                 }
@@ -93,15 +93,15 @@ impl Stream {
                     keys_of_revision.clear();
                 }
                 ensure!(
-                    !keys_of_revision.contains(&heard.event.key),
+                    !keys_of_revision.contains(&received.event.key),
                     "not unique: key {} comes twice in revision {revision}",
-                    heard.event.key
+                    received.event.key
                 );
-                ensure!(revision > promised, "revision {revision} comes after progress to {promised} was told");
-                keys_of_revision.push(heard.event.key);
+                ensure!(revision > promised, "revision {revision} comes after progress to {promised} was reported");
+                keys_of_revision.push(received.event.key);
                 newest = revision;
             }
-            // A notification of progress may lag behind what was told, and says less then.
+            // A notification of progress may lag behind what was delivered, and says less then.
             ensure!(
                 response.events.is_empty() || response.revision >= newest,
                 "an answer's header says {}, but it tells of revision {newest}",
@@ -116,35 +116,35 @@ impl Stream {
 
     /// What needs the history.
     fn check_against(&self, log: &Log) -> Result<()> {
-        let last_event = self.heard().last().map_or(self.from - 1, |heard| heard.revision);
+        let last_event = self.received().last().map_or(self.from - 1, |received| received.revision);
         let progress = self.responses.iter().filter(|response| response.events.is_empty());
         let complete_to = progress.map(|response| response.revision).fold(last_event, i64::max);
-        let mut told = self.by_revision().into_iter().peekable();
+        let mut describe = self.by_revision().into_iter().peekable();
         for revision in self.from.max(2)..=complete_to.min(log.newest()) {
             let wanted: Vec<Event> = log.events(revision).iter().copied().filter(|event| self.wants(event)).collect();
             if wanted.is_empty() {
                 continue;
             }
-            let heard = told.next_if(|(at, _)| *at == revision);
-            let Some((_, heard)) = heard else {
+            let received = describe.next_if(|(at, _)| *at == revision);
+            let Some((_, received)) = received else {
                 bail!("not complete: revision {revision} is missing, which changed {wanted:?}");
             };
-            ensure!(heard == wanted, "revision {revision} told {heard:?}, but it changed {wanted:?}");
+            ensure!(received == wanted, "revision {revision} told {received:?}, but it changed {wanted:?}");
         }
-        if let Some((revision, events)) = told.next() {
-            bail!("revision {revision} told {events:?}, which the history does not have");
+        if let Some((revision, events)) = describe.next() {
+            bail!("revision {revision} delivered {events:?}, which the history does not have");
         }
-        for heard in self.heard() {
-            let before = log.at(heard.event.key, heard.revision - 1);
-            let (key, revision) = (heard.event.key, heard.revision);
-            if heard.event.now.is_some() {
-                ensure!(heard.is_create == before.is_none(), "key {key}, revision {revision}: is-create is wrong");
+        for received in self.received() {
+            let before = log.at(received.event.key, received.revision - 1);
+            let (key, revision) = (received.event.key, received.revision);
+            if received.event.now.is_some() {
+                ensure!(received.is_create == before.is_none(), "key {key}, revision {revision}: is-create is wrong");
             }
             if self.wants_before {
                 ensure!(
-                    heard.before == before || (self.compacting && heard.before.is_none()),
+                    received.before == before || (self.compacting && received.before.is_none()),
                     "key {key}, revision {revision}: the pair before is told as {:?}, but was {before:?}",
-                    heard.before
+                    received.before
                 );
             }
         }
@@ -155,7 +155,7 @@ impl Stream {
 /// Checks what each stream shows by itself.
 ///
 /// # Errors
-/// The first broken promise.
+/// The first violated guarantee.
 pub(super) fn check_each(streams: &[Stream]) -> Result<()> {
     streams.iter().try_for_each(|stream| stream.check_alone().with_context(|| stream.name.clone()))
 }
@@ -163,7 +163,7 @@ pub(super) fn check_each(streams: &[Stream]) -> Result<()> {
 /// Checks each stream against the history.
 ///
 /// # Errors
-/// The first broken promise.
+/// The first violated guarantee.
 pub(super) fn check_against(streams: &[Stream], log: &Log) -> Result<()> {
     streams.iter().try_for_each(|stream| stream.check_against(log).with_context(|| stream.name.clone()))
 }

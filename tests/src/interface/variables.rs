@@ -98,7 +98,7 @@ fn local_state(session: &mut Session) -> Result<()> {
     Ok(())
 }
 
-/// What systemd is told.
+/// Notifications to systemd.
 fn service_manager(session: &mut Session) -> Result<()> {
     let path = session.dir().join("notify");
     let socket = UnixDatagram::bind(&path)?;

@@ -1,4 +1,4 @@
-//! What was promised, what was tried, what was heard. Pure: no clock, no network.
+//! Acknowledged writes, attempted writes and received events. Pure: no clock, no network.
 
 use std::collections::BTreeMap;
 
@@ -34,17 +34,17 @@ pub enum LeaseEnd {
 /// The memory of a test.
 #[derive(Default)]
 pub struct ExpectedState {
-    promises: BTreeMap<i64, Effect>,
+    acknowledgements: BTreeMap<i64, Effect>,
     attempts: Vec<Effect>,
     leases: BTreeMap<i64, (LeaseEnd, Vec<Vec<u8>>)>,
-    heard: Vec<Event>,
+    received: Vec<Event>,
     settled: usize,
 }
 
 impl ExpectedState {
     /// An acknowledged write.
-    pub fn promise(&mut self, revision: i64, effect: Effect) -> Result<()> {
-        let before = self.promises.insert(revision, effect);
+    pub fn acknowledged(&mut self, revision: i64, effect: Effect) -> Result<()> {
+        let before = self.acknowledgements.insert(revision, effect);
         ensure!(before.is_none(), "revision {revision} was given to two writes: the other one was {before:?}");
         Ok(())
     }
@@ -74,60 +74,60 @@ impl ExpectedState {
     }
 
     /// The newest revision that was acknowledged.
-    pub fn newest_told(&self) -> i64 {
-        self.promises.last_key_value().map_or(1, |(r, _)| *r)
+    pub fn newest_acknowledged(&self) -> i64 {
+        self.acknowledgements.last_key_value().map_or(1, |(r, _)| *r)
     }
 
-    /// The newest revision that the watcher heard.
-    pub fn newest_heard(&self) -> i64 {
-        self.heard.last().map_or(1, |e| e.revision)
+    /// The newest revision that the watcher received.
+    pub fn newest_received(&self) -> i64 {
+        self.received.last().map_or(1, |e| e.revision)
     }
 
     /// The next events of the watcher, in order.
     pub fn hear(&mut self, events: Vec<Event>) -> Result<()> {
         for event in events {
-            let newest = self.newest_heard();
-            ensure!(event.revision >= newest, "the watcher heard revision {} after {newest}", event.revision);
-            self.heard.push(event);
+            let newest = self.newest_received();
+            ensure!(event.revision >= newest, "the watcher received revision {} after {newest}", event.revision);
+            self.received.push(event);
         }
         Ok(())
     }
 
-    /// Everything heard.
-    pub fn heard(&self) -> &[Event] {
-        &self.heard
+    /// All received events.
+    pub fn received(&self) -> &[Event] {
+        &self.received
     }
 
-    /// Checks what was heard since the last time, up to revision `now`, against promises and attempts.
+    /// Checks what was received since the last time, up to revision `now`, against acknowledged and attempted writes.
     pub fn settle(&mut self, now: i64) -> Result<()> {
         let mut by_revision: BTreeMap<i64, Vec<Change>> = BTreeMap::new();
         let first = self.settled;
-        for event in &self.heard[first..] {
+        for event in &self.received[first..] {
             by_revision.entry(event.revision).or_default().push(event.change.clone());
         }
-        let from = if first == 0 { 1 } else { self.heard[first - 1].revision };
-        for (revision, promise) in self.promises.range(from + 1..=now.max(from + 1)) {
-            let heard = by_revision
+        let from = if first == 0 { 1 } else { self.received[first - 1].revision };
+        for (revision, acknowledged) in self.acknowledgements.range(from + 1..=now.max(from + 1)) {
+            let received = by_revision
                 .get(revision)
-                .with_context(|| format!("an acknowledged write is lost: revision {revision}, {promise:?}"))?;
+                .with_context(|| format!("an acknowledged write is lost: revision {revision}, {acknowledged:?}"))?;
             ensure!(
-                same_set(heard, &promise.0),
-                "revision {revision} was acknowledged as {promise:?}, but a watcher heard {heard:?}"
+                same_set(received, &acknowledged.0),
+                "revision {revision} was acknowledged as {acknowledged:?}, but a watcher received {received:?}"
             );
         }
-        for (revision, heard) in by_revision.iter().filter(|(r, _)| !self.promises.contains_key(r)) {
-            let tried = self.attempts.iter().position(|a| same_set(heard, &a.0));
-            let tried = tried.with_context(|| format!("nobody wrote revision {revision}: {heard:?}"))?;
+        for (revision, received) in by_revision.iter().filter(|(r, _)| !self.acknowledgements.contains_key(r)) {
+            let tried = self.attempts.iter().position(|a| same_set(received, &a.0));
+            let tried = tried.with_context(|| format!("nobody wrote revision {revision}: {received:?}"))?;
             self.attempts.swap_remove(tried);
         }
-        self.settled = self.heard.len();
+        self.settled = self.received.len();
         Ok(())
     }
 
     /// The keys that the history leaves.
     pub fn keys(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         let mut keys = BTreeMap::new();
-        for Event { change: (key, value), .. } in &self.heard {
+        for Event { change: (key, value), .. } in &self.received {
             match value {
                 Some(value) => keys.insert(key.clone(), value.clone()),
                 None => keys.remove(key),
@@ -163,8 +163,8 @@ mod tests {
     #[test]
     fn a_lost_write_is_noticed() {
         let mut book = ExpectedState::default();
-        book.promise(2, Effect(vec![put("a", "1")])).unwrap();
-        book.promise(3, Effect(vec![put("b", "1")])).unwrap();
+        book.acknowledged(2, Effect(vec![put("a", "1")])).unwrap();
+        book.acknowledged(3, Effect(vec![put("b", "1")])).unwrap();
         book.hear(vec![event(3, put("b", "1"))]).unwrap();
         assert!(book.settle(3).unwrap_err().to_string().contains("lost"));
     }
@@ -194,7 +194,7 @@ mod tests {
     #[test]
     fn another_value_than_the_acknowledged_one_is_noticed() {
         let mut book = ExpectedState::default();
-        book.promise(2, Effect(vec![put("a", "1")])).unwrap();
+        book.acknowledged(2, Effect(vec![put("a", "1")])).unwrap();
         book.hear(vec![event(2, put("a", "2"))]).unwrap();
         assert!(book.settle(2).is_err());
     }

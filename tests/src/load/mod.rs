@@ -1,11 +1,11 @@
-//! Load that remembers every promise of the server, and the check that all were kept.
+//! Load that records every acknowledged write, and the check that none was lost.
 //!
 //! ```text
-//! writers ──promise (acknowledged)──▶ book ◀──events── watcher, resumed after every crash
+//! writers ─────acknowledged writes──▶ book ◀──events── watcher, resumed after every crash
 //!         ──attempt (no answer)─────▶  │
 //!                                      ▼
-//!            check: each revision is one promise or one attempt; each promise has its revision;
-//!                   the watcher heard the same history as one who asks for all of it at the end
+//!            check: each revision is one acknowledged or attempted write; each acknowledged one has its revision;
+//!                   the watcher received the same history as one who asks for all of it at the end
 //! ```
 
 mod book;
@@ -21,17 +21,17 @@ pub use dice::Rng;
 pub use wire::Wire;
 pub use writers::{Ledger, keep_writing, scripted, watch_on};
 
-/// After a crash: lets the watcher catch up and checks everything that was ever promised.
+/// After a crash: lets the watcher catch up and checks all acknowledged writes.
 ///
 /// # Errors
-/// The first broken promise, in words.
+/// The first violated guarantee, in words.
 pub async fn check(wire: &Wire, ledger: &Ledger) -> Result<()> {
     let now = wire.revision().await?;
-    let told = ledger.lock().newest_told();
+    let told = ledger.lock().newest_acknowledged();
     ensure!(now >= told, "the revision went back: {now}, but {told} was acknowledged");
-    let heard = ledger.lock().newest_heard();
-    ensure!(now >= heard, "the revision went back: {now}, but a watcher heard {heard}");
-    let news = wire.history(heard + 1, now).await.context("resume the watch")?;
+    let received = ledger.lock().newest_received();
+    ensure!(now >= received, "the revision went back: {now}, but a watcher received {received}");
+    let news = wire.history(received + 1, now).await.context("resume the watch")?;
     let leases = {
         let mut book = ledger.lock();
         book.hear(news)?;
@@ -48,7 +48,7 @@ pub async fn check(wire: &Wire, ledger: &Ledger) -> Result<()> {
     Ok(())
 }
 
-/// At the end: the history from revision `from` on, asked for at once, is what the resumed watcher heard piece by piece, and gives
+/// At the end: the history from revision `from` on, asked for at once, is what the resumed watcher received piece by piece, and gives
 /// the keys that are there.
 ///
 /// # Errors
@@ -56,13 +56,18 @@ pub async fn check(wire: &Wire, ledger: &Ledger) -> Result<()> {
 pub async fn check_history(wire: &Wire, ledger: &Ledger, from: i64) -> Result<()> {
     let now = wire.revision().await?;
     let whole = wire.history(from, now).await?;
-    let (heard, keys) = {
+    let (received, keys) = {
         let book = ledger.lock();
-        (book.heard().iter().filter(|e| e.revision >= from).cloned().collect::<Vec<_>>(), book.keys())
+        (book.received().iter().filter(|e| e.revision >= from).cloned().collect::<Vec<_>>(), book.keys())
     };
-    ensure!(whole.len() == heard.len(), "the watcher heard {} events, the history has {}", heard.len(), whole.len());
-    for (once, again) in heard.iter().zip(&whole) {
-        ensure!(once == again, "the watcher heard {once:?}, the history has {again:?}");
+    ensure!(
+        whole.len() == received.len(),
+        "the watcher received {} events, the history has {}",
+        received.len(),
+        whole.len()
+    );
+    for (once, again) in received.iter().zip(&whole) {
+        ensure!(once == again, "the watcher received {once:?}, the history has {again:?}");
     }
     let there = wire.all().await?;
     ensure!(there == keys, "the keys are not what the history makes of them");

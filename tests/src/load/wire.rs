@@ -116,8 +116,8 @@ impl Wire {
         let mut watch = self.watch(from).await?;
         while events.last().is_none_or(|e: &Event| e.revision < to) {
             let next = tokio::time::timeout(CALL_LIMIT, watch.next()).await;
-            let heard = events.last().map_or(from - 1, |e| e.revision);
-            let next = next.with_context(|| format!("the watch stays silent after revision {heard} of {to}"))?;
+            let received = events.last().map_or(from - 1, |e| e.revision);
+            let next = next.with_context(|| format!("the watch stays silent after revision {received} of {to}"))?;
             events.extend(next?);
         }
         ensure!(events.last().is_some_and(|e| e.revision == to), "the watch went beyond revision {to}");

@@ -25,7 +25,7 @@ impl Ledger {
     /// Notes what became of a write: an answer, or none.
     fn note(&self, answer: Result<i64, Status>, effect: Effect) -> Result<bool> {
         match answer {
-            Ok(revision) => self.lock().promise(revision, effect)?,
+            Ok(revision) => self.lock().acknowledged(revision, effect)?,
             Err(_) => {
                 self.lock().attempt(effect);
                 return Ok(false);
@@ -62,9 +62,9 @@ pub async fn scripted(wire: &Wire, ledger: &Ledger, seed: u64, steps: u64) -> Re
     Ok(steps)
 }
 
-/// Hears all changes from the newest heard on, until the server goes away.
+/// Watches all changes after the newest received one, until the server goes away.
 pub async fn watch_on(wire: Wire, ledger: Ledger) -> Result<()> {
-    let from = ledger.lock().newest_heard() + 1;
+    let from = ledger.lock().newest_received() + 1;
     let mut watch = None;
     for _ in 0..400 {
         watch = wire.watch(from).await.ok();

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 
-use super::load::{self, Outcome, Pace, Plan, Watchers};
+use super::load::{self, LoadPlan, Outcome, Pace, Watchers};
 use super::report::Results;
 use super::sides::{Member, Side};
 use super::wire;
@@ -291,7 +291,7 @@ impl Bench<'_> {
         let mut watchers = Watchers::open(member.address, self.scale.watch_connections, 100, &create)?;
         let value = noise(WATCH_VALUE_BYTES);
         let outcome = load::run(
-            &mut Plan {
+            &mut LoadPlan {
                 member: &member,
                 path: wire::PUT,
                 connections: CONNECTIONS,
@@ -353,7 +353,7 @@ fn puts_of(
 ) -> Result<Outcome> {
     let value = noise(VALUE_BYTES);
     load::run(
-        &mut Plan {
+        &mut LoadPlan {
             member,
             path: wire::PUT,
             connections: CONNECTIONS,
@@ -378,7 +378,7 @@ pub(crate) fn gets(
 ) -> Result<Outcome> {
     let key = key(1);
     load::run(
-        &mut Plan {
+        &mut LoadPlan {
             member,
             path: wire::RANGE,
             connections,

@@ -42,7 +42,7 @@ pub(crate) enum Pace {
 }
 
 /// A workload.
-pub(crate) struct Plan<'a> {
+pub(crate) struct LoadPlan<'a> {
     /// The server.
     pub(crate) member: &'a Member,
     /// gRPC method.
@@ -115,7 +115,7 @@ impl Outcome {
 ///
 /// # Errors
 /// If a connection fails or there is no progress for [`STALL_MAX`]. Failed calls are counted and are not errors.
-pub(crate) fn run(plan: &mut Plan<'_>, watchers: Option<&mut Watchers>) -> Result<Outcome> {
+pub(crate) fn run(plan: &mut LoadPlan<'_>, watchers: Option<&mut Watchers>) -> Result<Outcome> {
     let side = &plan.member.side;
     let in_turns = side.takes_turns() && plan.stop.is_none();
     if in_turns {
@@ -154,7 +154,7 @@ pub(crate) fn run(plan: &mut Plan<'_>, watchers: Option<&mut Watchers>) -> Resul
 
 /// A running workload.
 struct Run<'a, 'p> {
-    plan: &'a mut Plan<'p>,
+    plan: &'a mut LoadPlan<'p>,
     /// Index of the first watcher connection.
     first_watcher: usize,
     events_per_call: u64,

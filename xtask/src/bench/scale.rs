@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 
 use super::cases::{FULL, at, key, noise};
-use super::load::{self, Pace, Plan};
+use super::load::{self, LoadPlan, Pace};
 use super::report::median;
 use super::sides::{Member, Side};
 use super::usage::{self, Usage};
@@ -126,7 +126,7 @@ fn at_rest(member: &Member, took: Duration) -> Result<Usage> {
 /// Writes keys of 47 bytes in random order.
 fn fill(member: &Member, keys: u64) -> Result<Duration> {
     let values = noise(super::cases::VALUE_BYTES);
-    let mut plan = Plan {
+    let mut plan = LoadPlan {
         member,
         path: wire::TXN,
         connections: 8,

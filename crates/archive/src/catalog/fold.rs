@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    Catalog, Full, Gap, Hole, OldRecords, Past, PendingDeletion, Piece, Seen, Superseded, TailPiece, Timeline,
+    Catalog, Full, Gap, Hole, Observation, OldRecords, Past, PendingDeletion, Piece, Superseded, TailPiece, Timeline,
     VerifiedMark,
 };
 use crate::{
@@ -380,7 +380,7 @@ impl Timeline {
 
     fn seen_at(&mut self, revision: Revision, at_ms: UnixMillis) {
         if self.seen.is_none_or(|seen| (seen.revision, seen.at_ms) < (revision, at_ms)) {
-            self.seen = Some(Seen { revision, at_ms });
+            self.seen = Some(Observation { revision, at_ms });
         }
     }
 

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     check::Fault,
     replay::{Damage, Reading, Start},
-    timeline::{Full, Gap, Hole, Seen, TailPiece, Timeline, VerifiedMark},
+    timeline::{Full, Gap, Hole, Observation, TailPiece, Timeline, VerifiedMark},
 };
 use crate::{
     Error, ErrorKind, codec,

@@ -35,7 +35,7 @@ pub struct Timeline {
     /// All objects that archived revisions up to this one reference are mirrored, except known missing ones.
     pub mirrored_to: Option<Revision>,
     /// When the archive was last known to be up to date with the source.
-    pub seen: Option<Seen>,
+    pub seen: Option<Observation>,
     /// Retention has deleted the change log up to this revision.
     pub expired_to: Option<Revision>,
 }
@@ -96,7 +96,7 @@ pub struct Hole {
 
 /// A time at which the archive was up to date with the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seen {
+pub struct Observation {
     /// The source's newest revision at that time.
     pub revision: Revision,
     /// The time, by the writer's clock.

@@ -19,7 +19,7 @@ use super::status::{Status, drill_result};
 use crate::catalog;
 use crate::config::Config;
 use crate::drill::{self, DrillRequest};
-use crate::expire::Outcome;
+use crate::expire::ExpiryResult;
 use crate::objects;
 use crate::snapshot::BackupJob;
 use crate::tail::commands::TailHandle;
@@ -86,7 +86,7 @@ impl Job {
 pub(super) enum JobReport {
     Nothing,
     Verified(Box<Report>),
-    Expired(Box<Outcome>),
+    Expired(Box<ExpiryResult>),
     Drilled(Box<Drilled>),
     Logical(Box<ScheduledRun>),
 }
@@ -198,11 +198,11 @@ async fn drill(backup: &BackupJob, tail: &TailHandle, reporter: Reporter) -> Res
     let identities = Identities::load(section.drill_identity.as_ref()).map_err(|error| error.to_string())?;
     let program =
         std::env::current_exe().map_err(|error| format!("cannot find the path of the eyrie program: {error}"))?;
-    let scratch = section.drill_scratch.clone().or_else(|| backup.config.source.temp_dir.clone());
+    let scratch = section.drill_scratch.clone().unwrap_or_else(|| backup.config.temp_dir());
     let request = DrillRequest {
         command: section.drill_command.clone(),
         pin: backup.config.pin(&backup.archive).read().ok().flatten(),
-        ..DrillRequest::new(program, scratch.unwrap_or_else(std::env::temp_dir))
+        ..DrillRequest::new(program, scratch)
     };
     // open the bucket again: connections are bound to the runtime that created them
     let config = backup.config.archive.clone();

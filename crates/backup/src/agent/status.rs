@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::job_history::{JobResult, JobState};
 use super::jobs::Job;
 use super::metrics::Metrics;
-use crate::expire::Outcome;
+use crate::expire::ExpiryResult;
 use crate::history::WithoutMilvus;
 use crate::limits::REVISIONS_REMEMBERED;
 use crate::progress::Event;
@@ -207,7 +207,7 @@ impl Status {
         self.metrics.verified_bytes.inc_by(report.bytes);
     }
 
-    pub(super) fn expired(&self, outcome: &Outcome) {
+    pub(super) fn expired(&self, outcome: &ExpiryResult) {
         self.metrics.expired_files.inc_by(outcome.deleted);
         self.locked(outcome.left.len() as u64);
     }

@@ -68,7 +68,7 @@ impl Prepared {
 
 /// Result of a retention run.
 #[derive(Debug, Clone, Serialize)]
-pub struct Outcome {
+pub struct ExpiryResult {
     /// The plan.
     pub prepared: Prepared,
     /// Files that were deleted.
@@ -152,7 +152,7 @@ async fn orphans(bucket: &Bucket, catalog: &Catalog, index: &Index) -> Result<Ve
 /// # Errors
 /// What was recorded as expired stays expired; the next run deletes the rest of its files.
 #[boxed]
-pub async fn expire(writer: &mut Writer, policy: &Policy, reporter: &Reporter) -> Result<Outcome> {
+pub async fn expire(writer: &mut Writer, policy: &Policy, reporter: &Reporter) -> Result<ExpiryResult> {
     let mut done = Deleted::default();
     finish(writer, reporter, &mut done).await?;
     let bucket = writer.bucket().clone();
@@ -165,7 +165,7 @@ pub async fn expire(writer: &mut Writer, policy: &Policy, reporter: &Reporter) -
         let left = prepared.orphan_names.iter().map(|path| sweep::unknown(path.clone())).collect();
         done.add(sweep_files(writer, left, reporter).await?);
     }
-    Ok(Outcome { prepared, deleted: done.files, left: done.left, unfinished: done.unfinished })
+    Ok(ExpiryResult { prepared, deleted: done.files, left: done.left, unfinished: done.unfinished })
 }
 
 /// Deletes the remaining files of earlier expiries.

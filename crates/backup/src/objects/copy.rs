@@ -48,7 +48,7 @@ pub(super) enum CopyFault {
 
 /// Result of a copy job.
 #[derive(Debug, Default)]
-pub(super) struct Outcome {
+pub(super) struct CopyResult {
     /// The copied objects; empty if the archive has them already.
     pub(super) copied: Vec<Copied>,
     /// The content, if the object is a document.
@@ -61,10 +61,10 @@ pub(super) async fn wanted(
     wanted: &Wanted,
     to: &Bucket,
     seal_to: &Recipients,
-) -> Result<Outcome, CopyFault> {
+) -> Result<CopyResult, CopyFault> {
     let Wanted { path, what, before } = wanted;
     let document = match what {
-        What::Folder => return Ok(Outcome { copied: folder(from, path, to, seal_to).await?, document: None }),
+        What::Folder => return Ok(CopyResult { copied: folder(from, path, to, seal_to).await?, document: None }),
         What::Object => None,
         What::Document => Some(read(from, path).await?),
     };
@@ -74,14 +74,14 @@ pub(super) async fn wanted(
         (Some(_), _) => Some(hash_of(from, path).await?),
     };
     if before.as_ref().is_some_and(|before| hash == Some(before.sha256)) {
-        return Ok(Outcome { copied: Vec::new(), document });
+        return Ok(CopyResult { copied: Vec::new(), document });
     }
     let version = before.as_ref().map(|before| before.next);
     let copied = match &document {
         Some(bytes) if !bytes.is_empty() => store(path, bytes.clone(), to, seal_to, version).await?,
         _ => one(from, path, to, seal_to, version).await?,
     };
-    Ok(Outcome { copied: vec![copied], document })
+    Ok(CopyResult { copied: vec![copied], document })
 }
 
 async fn hash_of(from: &Bucket, path: &str) -> Result<Sha256, CopyFault> {

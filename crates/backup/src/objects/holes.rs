@@ -57,7 +57,7 @@ impl Mirror {
             let seq = hole_seq(writer.catalog());
             match (hole.to, hole.objects.is_empty()) {
                 (None, false) => self.tracker.watch_hole(seq, &hole.objects),
-                (None, true) => self.tracker.watch_trouble(seq),
+                (None, true) => self.tracker.watch_parse_error(seq),
                 _ => {}
             }
         }

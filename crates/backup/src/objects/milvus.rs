@@ -30,7 +30,7 @@ pub struct MilvusBucket {
 
 /// The Milvus instances in an etcd.
 #[derive(Debug, Clone, Default)]
-pub struct Found {
+pub struct MilvusInstances {
     /// The roots of all instances, sorted.
     pub roots: Vec<String>,
     /// Object references of the instances that are backed up. Without any instance, one at the default root.
@@ -89,9 +89,9 @@ impl MilvusBucket {
 ///
 /// # Errors
 /// [`ErrorKind::UnsupportedLayout`]: an included instance stores its metadata elsewhere.
-pub(crate) fn find(snapshot: &DownloadedSnapshot, bucket: Option<&MilvusBucket>) -> Result<Found> {
+pub(crate) fn find(snapshot: &DownloadedSnapshot, bucket: Option<&MilvusBucket>) -> Result<MilvusInstances> {
     if snapshot.milvus.count() == 0 && bucket.is_none() {
-        return Ok(Found { roots: Vec::new(), kept: Vec::new() });
+        return Ok(MilvusInstances { roots: Vec::new(), kept: Vec::new() });
     }
     let mut keys: BTreeMap<Bytes, Bytes> = BTreeMap::new();
     snapshot.history(|revised| {
@@ -109,7 +109,7 @@ pub(crate) fn find(snapshot: &DownloadedSnapshot, bucket: Option<&MilvusBucket>)
     let layouts = Layout::detect(keys.iter().map(|(key, value)| (key.as_ref(), value.as_ref())));
     drop(keys);
     let roots: Vec<String> = layouts.iter().map(|layout| layout.roots.root.clone()).collect();
-    let Some(bucket) = bucket else { return Ok(Found { roots, kept: Vec::new() }) };
+    let Some(bucket) = bucket else { return Ok(MilvusInstances { roots, kept: Vec::new() }) };
     let mut kept = Vec::new();
     for layout in layouts.into_iter().filter(|layout| bucket.means(&roots, &layout.roots.root)) {
         // Any other unsupported layout starts a range with missing objects; what is supported is archived.
@@ -131,7 +131,7 @@ pub(crate) fn find(snapshot: &DownloadedSnapshot, bucket: Option<&MilvusBucket>)
             }
         }
     })?;
-    Ok(Found { roots, kept })
+    Ok(MilvusInstances { roots, kept })
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use eyrie_object_storage::bucket::Bucket;
 use futures::{StreamExt, TryStreamExt};
 use tokio::time::timeout;
 
-use super::milvus::{Found, MilvusBucket};
+use super::milvus::{MilvusBucket, MilvusInstances};
 use super::tracker::ObjectTracker;
 use crate::limits::{PLACE_CHECK_LIMIT, SAMPLED_OBJECTS, SAMPLED_SHARE_MIN};
 use crate::progress::Reporter;
@@ -54,7 +54,7 @@ struct Lost<'r> {
 ///
 /// # Errors
 /// [`ErrorKind::Config`]. An unresponsive bucket is not an error here; copying from it reports the reason.
-pub(crate) async fn check(milvus: &MilvusBucket, found: &Found) -> Result<()> {
+pub(crate) async fn check(milvus: &MilvusBucket, found: &MilvusInstances) -> Result<()> {
     check_root(milvus, &found.roots)?;
     match find_lost(milvus, &found.kept, |_| false).await.first() {
         Some(lost) => Err(lost.error(milvus, &found.kept)),

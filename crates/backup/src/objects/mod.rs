@@ -28,7 +28,7 @@ use eyrie_object_storage::ids;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use self::copy::{Copied, CopyFault, Outcome};
+use self::copy::{Copied, CopyFault, CopyResult};
 use self::milvus::MilvusBucket;
 use self::tracker::{Content, IndexUpdate, NewHole, ObjectTracker, Verdict};
 use crate::catalog::{Writer, now};
@@ -57,7 +57,7 @@ pub struct Mirror {
     from: Bucket,
     to: Bucket,
     seal_to: Recipients,
-    jobs: JoinSet<(String, Result<Outcome, CopyFault>)>,
+    jobs: JoinSet<(String, Result<CopyResult, CopyFault>)>,
     parallel: usize,
     /// Copied and not recorded yet; several for a directory.
     done: Vec<(String, Vec<Copied>)>,
@@ -97,7 +97,7 @@ impl std::fmt::Debug for Mirror {
 impl Mirror {
     /// A mirror from one bucket to the archive's; `tracker` has the state of the history.
     pub fn new(mut tracker: ObjectTracker, from: Bucket, to: Bucket, seal_to: Recipients, parallel: usize) -> Self {
-        let holes = tracker.new_trouble().into_iter().collect();
+        let holes = tracker.new_parse_error().into_iter().collect();
         Self {
             tracker,
             from,
@@ -178,7 +178,7 @@ impl Mirror {
         for revised in revisions {
             self.tracker.follow(revised);
         }
-        self.holes.extend(self.tracker.new_trouble());
+        self.holes.extend(self.tracker.new_parse_error());
     }
 
     /// Continues with another tracker, after a gap or on another timeline. Running copy jobs complete normally.
@@ -193,7 +193,7 @@ impl Mirror {
         if keep {
             self.tracker.adopt(tracker);
         }
-        self.holes.extend(self.tracker.new_trouble());
+        self.holes.extend(self.tracker.new_parse_error());
     }
 
     /// Starts copy jobs up to the limit.
@@ -253,7 +253,7 @@ impl Mirror {
             let content = self.tracker.content(&path).cloned();
             self.jobs.spawn(async move {
                 let copied = copy::repair(&from, &path, &to, &seal_to, content.as_ref()).await;
-                (path, copied.map(|copied| Outcome { copied: vec![copied], document: None }))
+                (path, copied.map(|copied| CopyResult { copied: vec![copied], document: None }))
             });
         }
     }
@@ -270,7 +270,7 @@ impl Mirror {
         };
         if self.repairing.remove(&path) {
             match outcome {
-                Ok(Outcome { copied, .. }) => {
+                Ok(CopyResult { copied, .. }) => {
                     self.repaired.extend(copied);
                     self.done_since.get_or_insert_with(Instant::now);
                 }
@@ -283,12 +283,12 @@ impl Mirror {
             return Ok(());
         }
         match outcome {
-            Ok(Outcome { copied, document }) => {
+            Ok(CopyResult { copied, document }) => {
                 self.failures_in_row = 0;
                 let is_document = document.is_some();
                 if let Some(bytes) = document {
                     self.holes.extend(self.tracker.read_document(&path, &bytes, !copied.is_empty()));
-                    self.holes.extend(self.tracker.new_trouble());
+                    self.holes.extend(self.tracker.new_parse_error());
                 }
                 if copied.is_empty() && !is_document {
                     self.tracker.unchanged(&path);

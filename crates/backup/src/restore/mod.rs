@@ -23,7 +23,7 @@ pub use eyrie_milvus::{ObjectRoot, Release};
 
 pub(crate) use self::execute::copy_object;
 pub use self::live_keys::{Digest, Digester};
-pub use self::plan::{LeftOut, ObjectsPlan, Plan, PreparedRestore, prepare};
+pub use self::plan::{LeftOut, ObjectsPlan, PreparedRestore, RestorePlan, prepare};
 pub use self::report::RestoreReport;
 pub use self::request::{Changes, InstanceSelection, ObjectMode, ObjectsTarget, Request};
 pub(crate) use self::targets::beside;

@@ -61,7 +61,7 @@ impl Drop for RestoreReport {
 
 impl fmt::Display for RestoreReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "Restored: revision {} ({}), as it was: {}.", self.revision, self.at_ms, self.source_digest)?;
+        writeln!(f, "Restored: revision {} ({}), which had {}.", self.revision, self.at_ms, self.source_digest)?;
         if !self.metadata.is_empty() {
             let (digest, revision) = (&self.restored_digest, self.final_revision);
             writeln!(f, "The written data was read back and verified: {digest}, revision {revision}.")?;

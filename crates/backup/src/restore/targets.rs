@@ -16,7 +16,7 @@ use eyrie_object_storage::ids;
 use eyrie_state::{ClusterId, Member, MemberId};
 use serde::{Deserialize, Serialize};
 
-use super::plan::Plan;
+use super::plan::RestorePlan;
 use crate::{Error, ErrorKind, Result};
 
 /// Target of the metadata.
@@ -113,7 +113,7 @@ impl MetadataTarget {
     }
 
     /// Whether the restore with this plan was started here before. Fails if another one was.
-    pub(super) fn has_marker(&self, plan: &Plan) -> Result<bool> {
+    pub(super) fn has_marker(&self, plan: &RestorePlan) -> Result<bool> {
         let path = self.marker_path();
         let Some(found) = read_marker(&path)? else { return Ok(false) };
         if found == self.marker(plan) {
@@ -132,7 +132,7 @@ impl MetadataTarget {
     }
 
     /// Writes the marker; an existing one must be for the same plan.
-    pub(super) fn write_marker(&self, plan: &Plan) -> Result<RestoreMarkerGuard> {
+    pub(super) fn write_marker(&self, plan: &RestorePlan) -> Result<RestoreMarkerGuard> {
         let path = self.marker_path();
         if !self.has_marker(plan)? {
             let folder = atomic::parent_of(&path);
@@ -143,7 +143,7 @@ impl MetadataTarget {
         Ok(RestoreMarkerGuard(path))
     }
 
-    fn marker(&self, plan: &Plan) -> RestoreMarker {
+    fn marker(&self, plan: &RestorePlan) -> RestoreMarker {
         RestoreMarker {
             archive: plan.archive.clone(),
             timeline: plan.timeline.0,

@@ -58,11 +58,11 @@ impl Default for BatchSettings {
 }
 
 /// Why batched reads ended.
-enum Left {
+enum BatchEnd {
     /// The store is idle, or its values are too large for batches to be efficient.
-    Calm,
+    Idle,
     /// An unexpected response.
-    Odd,
+    Unexpected,
 }
 
 /// The stream shared by all historical watches.
@@ -101,27 +101,27 @@ impl WatchTask {
     pub(super) async fn run_batched(&mut self) -> Result<(), End> {
         let left = self.read_batches().await;
         self.traffic.forget();
-        if let (false, Some(batching)) = (matches!(left, Ok(Left::Calm)), &self.batching) {
+        if let (false, Some(batching)) = (matches!(left, Ok(BatchEnd::Idle)), &self.batching) {
             self.no_batches_until = Some(Instant::now() + batching.rest);
         }
         left.map(|_| ())
     }
 
-    async fn read_batches(&mut self) -> Result<Left, End> {
+    async fn read_batches(&mut self) -> Result<BatchEnd, End> {
         let Some(BatchSettings { every, revisions_per_watch, .. }) = self.batching.clone() else {
-            return Ok(Left::Calm);
+            return Ok(BatchEnd::Idle);
         };
         let (mut stream, mut next_id, mut empty) = (None, 1, 0);
         loop {
             let began = Instant::now();
-            let Readable::Yes { store } = self.readable(self.handed).await? else { return Ok(Left::Odd) };
+            let Readable::Yes { store } = self.readable(self.handed).await? else { return Ok(BatchEnd::Unexpected) };
             let watches_max = self.watches_max();
             let Some(history_watches) =
                 HistoricalWatches::plan(self.handed, store, revisions_per_watch, watches_max, next_id)
             else {
                 empty += 1;
                 if empty > BATCHED_READ_EMPTY_MAX || watches_max == 0 {
-                    return Ok(Left::Calm);
+                    return Ok(BatchEnd::Idle);
                 }
                 tokio::time::sleep(every).await;
                 continue;
@@ -130,7 +130,7 @@ impl WatchTask {
             next_id = history_watches.next_id();
             let is_all = history_watches.watches().count() < usize::try_from(watches_max).unwrap_or(usize::MAX);
             if !self.one_batch(history_watches, &mut stream).await? {
-                return Ok(Left::Odd);
+                return Ok(BatchEnd::Unexpected);
             }
             self.batch_count.fetch_add(1, Ordering::Relaxed);
             if is_all {

@@ -17,8 +17,8 @@ pub(super) fn of_call(doing: &str, endpoints: &str, error: &CallError) -> Error 
     let cause = error.text();
     let denied = |cause: String| Error::new(ErrorKind::SourceDenied, cause).context(format!("etcd refused to {doing}"));
     match error {
-        CallError::Deadline(trouble) => {
-            unreachable(doing, endpoints, trouble.clone().unwrap_or_else(|| "no response in time".into()))
+        CallError::Deadline(problem) => {
+            unreachable(doing, endpoints, problem.clone().unwrap_or_else(|| "no response in time".into()))
         }
         CallError::Broken(_) => unreachable(doing, endpoints, cause),
         CallError::Local(_) => unusable_settings(cause),

@@ -11,7 +11,7 @@ use eyrie_state::ClusterId;
 
 use super::batcher::SegmentBatcher;
 use super::merging::Merges;
-use super::run::{Done, Run, Until};
+use super::run::{Run, RunSummary, Until};
 use super::source_timeout::UnresponsiveSource;
 use crate::catalog::{self, OpenOptions, Writer};
 use crate::change::Event;
@@ -95,7 +95,7 @@ impl<'a> Run<'a> {
             is_source_known: false,
             digests: BTreeMap::new(),
             goal: None,
-            done: Done::default(),
+            done: RunSummary::default(),
         }
     }
 

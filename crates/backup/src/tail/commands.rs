@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 
 use super::run::Run;
 use crate::catalog::now;
-use crate::expire::{self, Deleted, Outcome, Prepared, Sweep};
+use crate::expire::{self, Deleted, ExpiryResult, Prepared, Sweep};
 use crate::limits::{COMMANDS_WAITING, SWEEP_BATCH};
 use crate::objects::unusable_index;
 use crate::progress::{Event, Reporter};
@@ -21,7 +21,7 @@ use crate::{Error, ErrorKind, Result, download};
 #[derive(Debug)]
 enum TailCommand {
     Record(Vec<RecordBody>, oneshot::Sender<Result<()>>),
-    Expire(Box<Expiry>, oneshot::Sender<Result<Outcome>>),
+    Expire(Box<Expiry>, oneshot::Sender<Result<ExpiryResult>>),
     Repair(Vec<String>),
     RebuildIndex,
     Full,
@@ -77,7 +77,7 @@ impl TailHandle {
     /// # Errors
     /// Why it failed or is incomplete.
     #[boxed]
-    pub async fn expire(&self, policy: Policy, index: Index, as_of: Seq) -> Result<Outcome> {
+    pub async fn expire(&self, policy: Policy, index: Index, as_of: Seq) -> Result<ExpiryResult> {
         let (response, outcome) = oneshot::channel();
         let expiry = Box::new(Expiry { policy, index, as_of });
         self.0.send(TailCommand::Expire(expiry, response)).await.map_err(stopped)?;
@@ -126,7 +126,7 @@ pub(super) struct Received(TailCommand);
 pub(super) struct Sweeping {
     task: JoinHandle<Vec<(Seq, bool, Deleted)>>,
     prepared: Option<Prepared>,
-    response: Option<oneshot::Sender<Result<Outcome>>>,
+    response: Option<oneshot::Sender<Result<ExpiryResult>>>,
 }
 
 impl Drop for Sweeping {
@@ -183,7 +183,7 @@ impl Run<'_> {
 
     /// Starts an expiry; its deletions run in the background. An error before anything is recorded is only returned to
     /// the requester, any later one also ends the run.
-    async fn expire(&mut self, expiry: Expiry, response: oneshot::Sender<Result<Outcome>>) -> Result<()> {
+    async fn expire(&mut self, expiry: Expiry, response: oneshot::Sender<Result<ExpiryResult>>) -> Result<()> {
         if self.sweeping.is_some() {
             let _ = response.send(Err(already_running()));
             return Ok(());
@@ -270,7 +270,7 @@ impl Run<'_> {
             all.add(done);
         }
         if let (Some(prepared), Some(response)) = (sweeping.prepared.take(), sweeping.response.take()) {
-            let outcome = Outcome { prepared, deleted: all.files, left: all.left, unfinished: all.unfinished };
+            let outcome = ExpiryResult { prepared, deleted: all.files, left: all.left, unfinished: all.unfinished };
             let _ = response.send(Ok(outcome));
         }
         Ok(())
@@ -279,8 +279,8 @@ impl Run<'_> {
     /// Deletes the remaining files of earlier expiries before anything is copied: an object of the same name may have
     /// to be stored again.
     pub(super) async fn finish_sweeps(&mut self) -> Result<()> {
-        if let Some(trouble) = self.writer.take_pin_trouble() {
-            self.backup.reporter.warn(trouble);
+        if let Some(problem) = self.writer.take_pin_error() {
+            self.backup.reporter.warn(problem);
         }
         let with_objects = |rest: &eyrie_archive::catalog::PendingDeletion| rest.objects.is_some();
         if !self.writer.catalog().unswept().any(|(_, rest)| with_objects(rest)) {

@@ -10,7 +10,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use super::retry_policy::RetryPolicy;
-use super::run::{Done, Until};
+use super::run::{RunSummary, Until};
 use crate::Result;
 use crate::catalog::OpenOptions;
 use crate::progress::{Event, Reporter};
@@ -22,16 +22,20 @@ use crate::snapshot::BackupJob;
 /// # Errors
 /// No run has watched the source yet, a retry would not help (see `retry_policy`), or the last changes could not be
 /// stored when stopping. What was recorded is complete.
-pub async fn follow(backup: BackupJob, options: OpenOptions, stop: impl Future<Output = ()> + Send) -> Result<Done> {
+pub async fn follow(
+    backup: BackupJob,
+    options: OpenOptions,
+    stop: impl Future<Output = ()> + Send,
+) -> Result<RunSummary> {
     follow_until(backup, options, &mut stop.boxed()).await
 }
 
 #[boxed]
-async fn follow_until(backup: BackupJob, mut options: OpenOptions, stop: &mut BoxFuture<'_, ()>) -> Result<Done> {
+async fn follow_until(backup: BackupJob, mut options: OpenOptions, stop: &mut BoxFuture<'_, ()>) -> Result<RunSummary> {
     let stop = stop.shared();
     let (config, reporter) = (backup.config.clone(), backup.reporter.clone());
     let mut retry = RetryPolicy::default();
-    let (mut total, current) = (Done::default(), Arc::new(Mutex::new(Done::default())));
+    let (mut total, current) = (RunSummary::default(), Arc::new(Mutex::new(RunSummary::default())));
     let counting = counted(&retry.observe(&reporter), &current, backup.milvus.is_some());
     let mut opened = Some(BackupJob { reporter: counting.clone(), ..backup });
     loop {
@@ -60,7 +64,7 @@ async fn follow_until(backup: BackupJob, mut options: OpenOptions, stop: &mut Bo
 }
 
 /// Counts the results of a run from its events, since a failed run returns none.
-fn counted(reporter: &Reporter, done: &Arc<Mutex<Done>>, objects: bool) -> Reporter {
+fn counted(reporter: &Reporter, done: &Arc<Mutex<RunSummary>>, objects: bool) -> Reporter {
     let (reporter, done) = (reporter.clone(), done.clone());
     Reporter::new(move |event| {
         let mut done = done.lock().unwrap_or_else(PoisonError::into_inner);
@@ -85,7 +89,7 @@ fn counted(reporter: &Reporter, done: &Arc<Mutex<Done>>, objects: bool) -> Repor
     })
 }
 
-impl Done {
+impl RunSummary {
     /// The combined result of this run and a later one.
     fn and(mut self, later: Self) -> Self {
         self.fulls.extend(later.fulls);

@@ -46,7 +46,7 @@ pub enum Until {
 
 /// Result of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Default, serde::Serialize)]
-pub struct Done {
+pub struct RunSummary {
     /// Revisions of the full snapshots taken.
     pub fulls: Vec<i64>,
     /// Change-log segments.
@@ -77,7 +77,7 @@ impl BackupJob {
         until: Until,
         options: &OpenOptions,
         stop: impl Future<Output = ()> + Send,
-    ) -> Result<Done> {
+    ) -> Result<RunSummary> {
         self.run_with(until, options, None, stop).await
     }
 
@@ -91,7 +91,7 @@ impl BackupJob {
         options: &OpenOptions,
         commands: Option<&mut CommandReceiver>,
         stop: impl Future<Output = ()> + Send,
-    ) -> Result<Done> {
+    ) -> Result<RunSummary> {
         self.run_until(until, options, commands, &mut stop.boxed()).await
     }
 
@@ -102,10 +102,10 @@ impl BackupJob {
         options: &OpenOptions,
         mut commands: Option<&mut CommandReceiver>,
         stop: &mut BoxFuture<'_, ()>,
-    ) -> Result<Done> {
+    ) -> Result<RunSummary> {
         let mut run = tokio::select! {
             run = Run::begin(self, until, options) => run?,
-            () = &mut *stop => return Ok(Done::default()),
+            () = &mut *stop => return Ok(RunSummary::default()),
         };
         if let Some(newest) = run.writer.catalog().current().newest_revision() {
             self.reporter.report(Event::Begun { revision: eyrie_state::Revision(newest.0) });
@@ -162,7 +162,7 @@ pub(super) struct Run<'a> {
     pub(super) digests: BTreeMap<Revision, [u8; 32]>,
     /// For `take`: the run ends when this revision is archived and recoverable.
     pub(super) goal: Option<Revision>,
-    pub(super) done: Done,
+    pub(super) done: RunSummary,
 }
 
 impl Run<'_> {
@@ -388,7 +388,7 @@ impl Run<'_> {
         }
     }
 
-    async fn finish(mut self) -> Result<Done> {
+    async fn finish(mut self) -> Result<RunSummary> {
         self.flush().await?;
         if let Some(mirror) = self.mirror.as_mut().filter(|_| self.is_source_known) {
             mirror.settle(&mut self.writer).await?;

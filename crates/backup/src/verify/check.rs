@@ -12,7 +12,7 @@ use eyrie_object_storage::limits::READ_BYTES_MAX;
 use futures::{StreamExt, TryStreamExt};
 use sha2::Digest;
 
-use super::Seen;
+use super::Findings;
 use crate::progress::{Event, Reporter};
 use crate::{Error, ErrorKind, download};
 
@@ -25,7 +25,12 @@ enum CheckResult {
 }
 
 /// Reads every record and checkpoint, and returns the damage.
-pub(super) async fn catalogue(bucket: &Bucket, catalog: &Catalog, pin: Option<Link>, seen: &mut Seen) -> Vec<Damage> {
+pub(super) async fn catalogue(
+    bucket: &Bucket,
+    catalog: &Catalog,
+    pin: Option<Link>,
+    seen: &mut Findings,
+) -> Vec<Damage> {
     let reads = catalog.own_files().map(|name| async move {
         let max = if names::record_seq(name.as_str()).is_some() { RECORD_BYTES_MAX as u64 } else { READ_BYTES_MAX };
         (bucket.read_max(name.as_str(), max).await, name)
@@ -50,7 +55,7 @@ pub(super) async fn catalogue(bucket: &Bucket, catalog: &Catalog, pin: Option<Li
 }
 
 /// Reads the index from its readable files.
-pub(super) async fn index(bucket: &Bucket, catalog: &Catalog, seen: &mut Seen) -> Index {
+pub(super) async fn index(bucket: &Bucket, catalog: &Catalog, seen: &mut Findings) -> Index {
     let mut index = Index::new();
     seen.index_is_whole = true;
     for (_, piece) in catalog.pieces() {
@@ -69,7 +74,7 @@ pub(super) async fn index(bucket: &Bucket, catalog: &Catalog, seen: &mut Seen) -
 }
 
 /// Checks all files of a plan in parallel.
-pub(super) async fn files(bucket: &Bucket, plan: &VerifyPlan, seen: &mut Seen, reporter: &Reporter) {
+pub(super) async fn files(bucket: &Bucket, plan: &VerifyPlan, seen: &mut Findings, reporter: &Reporter) {
     let (of_files, of_bytes) = (plan.checks.len() as u64, plan.read_bytes);
     let (mut files, mut bytes) = (0, 0);
     let whose = owners(plan);
@@ -83,7 +88,7 @@ pub(super) async fn files(bucket: &Bucket, plan: &VerifyPlan, seen: &mut Seen, r
     }
 }
 
-impl Seen {
+impl Findings {
     fn take(&mut self, path: StoredPath, saw: CheckResult) {
         match saw {
             CheckResult::Well => {}

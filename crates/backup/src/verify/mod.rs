@@ -65,7 +65,7 @@ impl Default for Options {
 pub async fn verify(bucket: &Bucket, options: &Options, reporter: &Reporter) -> Result<Report> {
     let began = Instant::now();
     let reading = catalog::read(bucket, options.pin).await?;
-    let mut seen = Seen::default();
+    let mut seen = Findings::default();
     let mut damage = reading.damage;
     for one in check::catalogue(bucket, &reading.catalog, options.pin, &mut seen).await {
         if !damage.contains(&one) {
@@ -93,7 +93,7 @@ pub async fn verify(bucket: &Bucket, options: &Options, reporter: &Reporter) -> 
         let index = if again.head() == reading.catalog.head() {
             index
         } else {
-            check::index(bucket, &again, &mut Seen::default()).await
+            check::index(bucket, &again, &mut Findings::default()).await
         };
         damage.retain(|one| !is_expired(one, &again));
         seen.wrong.retain(|path, _| still_counts(path, &again, &index));
@@ -116,7 +116,7 @@ pub async fn verify(bucket: &Bucket, options: &Options, reporter: &Reporter) -> 
 
 /// Findings so far.
 #[derive(Debug, Default)]
-struct Seen {
+struct Findings {
     /// Files that do not match their records.
     wrong: BTreeMap<StoredPath, String>,
     /// Files that could not be checked, with the reason.

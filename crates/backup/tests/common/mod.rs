@@ -17,7 +17,7 @@ use eyrie_backup::progress::Reporter;
 use eyrie_backup::restore::{ObjectMode, Request};
 use eyrie_backup::snapshot::{BackupJob, MilvusBucket};
 use eyrie_backup::source::Source;
-use eyrie_backup::tail::run::{Done, Until};
+use eyrie_backup::tail::run::{RunSummary, Until};
 use eyrie_backup::{ErrorKind, Result};
 use eyrie_disk::snapshot::SnapshotFile;
 use eyrie_milvus::ObjectRoot;
@@ -233,7 +233,7 @@ pub(crate) async fn backup(etcd: &Etcd, milvus: Option<&Bucket>, archive: &Bucke
     }
 }
 
-pub(crate) async fn take(backup: &BackupJob) -> Result<Done> {
+pub(crate) async fn take(backup: &BackupJob) -> Result<RunSummary> {
     let options = OpenOptions::default();
     let run = backup.run(Until::CaughtUp, &options, std::future::pending());
     tokio::time::timeout(Duration::from_secs(60), run).await.expect("a take ends")

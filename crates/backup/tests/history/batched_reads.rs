@@ -228,11 +228,11 @@ impl Crowd {
 }
 
 /// What a watch received: revisions, the number of batched reads, and the error if it ended early.
-type Told = (Vec<RevisionChanges>, u64, Option<Error>);
+type ReadResult = (Vec<RevisionChanges>, u64, Option<Error>);
 
 /// A client of the change stream.
 struct Listener {
-    task: JoinHandle<Told>,
+    task: JoinHandle<ReadResult>,
     heard_to: Arc<AtomicI64>,
 }
 
@@ -241,7 +241,7 @@ impl Listener {
         self.heard_to.load(Ordering::Relaxed)
     }
 
-    async fn told(self, who: &str) -> Told {
+    async fn told(self, who: &str) -> ReadResult {
         tokio::time::timeout(Duration::from_secs(60), self.task).await.expect(who).unwrap()
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use eyrie_archive::retention::{Period, Rule};
 use eyrie_archive::{Catalog, Policy, RecordBody, Seq, names};
 use eyrie_backup::catalog::{self, OpenOptions, Writer};
-use eyrie_backup::expire::{Outcome, expire, prepare};
+use eyrie_backup::expire::{ExpiryResult, expire, prepare};
 use eyrie_backup::progress::Reporter;
 use eyrie_backup::verify::{CheckDepth, Options, verify};
 use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
@@ -46,7 +46,7 @@ fn policy() -> Policy {
     }
 }
 
-async fn run(bucket: &Bucket) -> Result<Outcome, String> {
+async fn run(bucket: &Bucket) -> Result<ExpiryResult, String> {
     let mut writer = Writer::join(bucket, &OpenOptions::default()).await.map_err(|error| error.to_string())?;
     expire(&mut writer, &policy(), &Reporter::none()).await.map_err(|error| error.to_string())
 }
@@ -113,7 +113,7 @@ async fn killed_at_any_call_the_next_run_does_the_rest() {
             let (deadly, faults) = FaultInjector::over(&bucket);
             faults.at(call, death);
             let died = run(&deadly).await;
-            let unfinished = |outcome: &Outcome| outcome.unfinished.is_some();
+            let unfinished = |outcome: &ExpiryResult| outcome.unfinished.is_some();
             assert!(
                 !faults.is_dead() || died.as_ref().map_or(true, unfinished),
                 "dead at call {call}, and nobody noticed"

@@ -15,7 +15,7 @@ use eyrie_backup::config::{Config, SourceSection, TailSection};
 use eyrie_backup::progress::{Event, Reporter};
 use eyrie_backup::snapshot::BackupJob;
 use eyrie_backup::tail::resume;
-use eyrie_backup::tail::run::Done;
+use eyrie_backup::tail::run::RunSummary;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, SecretSource};
 use eyrie_object_storage::progress;
 use tokio::net::{TcpListener, TcpStream};
@@ -65,7 +65,7 @@ impl Line {
 /// A running tail with an archive in a directory.
 struct Tail {
     stop: oneshot::Sender<()>,
-    ended: JoinHandle<eyrie_backup::Result<Done>>,
+    ended: JoinHandle<eyrie_backup::Result<RunSummary>>,
     heard: Arc<Mutex<Vec<String>>>,
     folder: PathBuf,
     archive: Bucket,
@@ -115,7 +115,7 @@ impl Tail {
         self.until(&format!("revision {revision}"), reached).await;
     }
 
-    async fn until_told(&self, words: &str) {
+    async fn until_reported(&self, words: &str) {
         let told = async || self.heard.lock().unwrap().iter().any(|heard| heard.contains(words));
         self.until(words, told).await;
     }
@@ -143,7 +143,7 @@ async fn lose_the_source(etcd: &mut Etcd, line: &Line, tail: &Tail) -> i64 {
     let first = etcd.put("a", "before").await;
     tail.until_archived(first).await;
     line.cut(true);
-    tail.until_told("the source does not respond; retrying").await;
+    tail.until_reported("the source does not respond; retrying").await;
     first
 }
 
@@ -198,7 +198,7 @@ async fn an_archive_whose_disk_was_away_continues_where_it_was() {
     for n in 0..10 {
         etcd.put("a", n.to_string()).await;
     }
-    tail.until_told("continuous backup failed; restarting in 4 s").await;
+    tail.until_reported("continuous backup failed; restarting in 4 s").await;
     assert!(!tail.folder.join("catalog").exists(), "a record was written into the empty folder");
     std::fs::remove_dir_all(&tail.folder).unwrap();
     std::fs::rename(&away, &tail.folder).unwrap();

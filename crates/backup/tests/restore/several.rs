@@ -6,7 +6,7 @@ use std::path::Path;
 
 use eyrie_archive::{Archived, Catalog};
 use eyrie_backup::restore::{
-    Changes, InstanceSelection, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Plan, Request, prepare,
+    Changes, InstanceSelection, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, RestorePlan, prepare,
 };
 use eyrie_backup::snapshot::{BackupJob, MilvusBucket};
 use eyrie_backup::{ErrorKind, catalog};
@@ -64,7 +64,7 @@ fn into_new_bucket() -> ObjectMode {
 }
 
 /// Restores; returns the first path components of the restored keys, and the plan.
-async fn restored(archive: &Bucket, dir: &Path, request: Request) -> (BTreeSet<String>, Plan) {
+async fn restored(archive: &Bucket, dir: &Path, request: Request) -> (BTreeSet<String>, RestorePlan) {
     let Some(MetadataTarget::Snapshot(file)) = request.metadata.clone() else { panic!("a snapshot") };
     assert!(file.starts_with(dir));
     let prepared = prepare(archive, &Identities::default(), request, &Reporter::none()).await.unwrap();
@@ -104,7 +104,8 @@ async fn of_two_milvus_the_one_without_objects_is_left_out_unless_it_is_asked_fo
         plan.not_restored
     );
 
-    let told = |plan: &Plan| plan.notes.iter().any(|note| note.contains("`test`") && note.contains("only the keys"));
+    let told =
+        |plan: &RestorePlan| plan.notes.iter().any(|note| note.contains("`test`") && note.contains("only the keys"));
     let all = to_snapshot(dir, "all", into_new_bucket(), Some(InstanceSelection::All));
     let verbatim = to_snapshot(dir, "verbatim", into_new_bucket(), None);
     // all buckets are unchanged: the keys of all instances are needed

@@ -6,7 +6,7 @@ use std::path::Path;
 use eyrie_archive::restore::Step;
 use eyrie_archive::{RecordBody, Sha256, codec};
 use eyrie_backup::restore::{
-    Changes, ClusterTarget, MemberTarget, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Plan, Request,
+    Changes, ClusterTarget, MemberTarget, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, RestorePlan,
     RestoreReport, prepare,
 };
 use eyrie_backup::snapshot::BackupJob;
@@ -91,7 +91,7 @@ pub(crate) fn live_keys(file: &Path) -> std::collections::BTreeSet<String> {
 }
 
 /// The files that a restore reads besides the catalog and the index.
-pub(crate) fn files_of(plan: &Plan) -> Vec<String> {
+pub(crate) fn files_of(plan: &RestorePlan) -> Vec<String> {
     let file = |step: &Step| match step {
         Step::FetchFull { stored, .. } | Step::ApplyTail { stored, .. } => Some(stored.path.to_string()),
         Step::CopyObject { object } => Some(object.stored.path.to_string()),

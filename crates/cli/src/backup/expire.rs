@@ -2,7 +2,7 @@
 
 use eyrie_archive::retention::{Decision, PlannedItem, RetainedItem};
 use eyrie_backup::catalog::{self, OpenOptions, Writer};
-use eyrie_backup::expire::{self, Outcome, Prepared};
+use eyrie_backup::expire::{self, ExpiryResult, Prepared};
 use eyrie_backup::{Error, ErrorKind};
 use eyrie_text::byte_size;
 use serde_json::json;
@@ -81,7 +81,7 @@ impl Expire {
         DONE
     }
 
-    fn done(&self, outcome: &Outcome) -> i32 {
+    fn done(&self, outcome: &ExpiryResult) -> i32 {
         match self.output {
             Output::Json => {
                 let mut value = json!({"event": "expired"});

@@ -6,7 +6,7 @@ use eyrie_backup::ErrorKind;
 use eyrie_backup::catalog::OpenOptions;
 use eyrie_backup::snapshot::BackupJob;
 use eyrie_backup::tail::resume;
-use eyrie_backup::tail::run::{Done, Until};
+use eyrie_backup::tail::run::{RunSummary, Until};
 use eyrie_text::byte_size;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -85,7 +85,7 @@ impl Writing {
         }
     }
 
-    fn print_result(&self, done: &Done, until: Until, kept: bool) -> i32 {
+    fn print_result(&self, done: &RunSummary, until: Until, kept: bool) -> i32 {
         let is_recoverable = !kept || done.mirrored_to == Some(done.revision);
         match self.output {
             Output::Json => {

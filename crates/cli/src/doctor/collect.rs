@@ -153,13 +153,13 @@ async fn status(config: Config) -> Result<MemberStatus, String> {
 fn plain(error: &CallError) -> String {
     match error {
         CallError::Deadline(None) => format!("no response within {} seconds", LIMIT.as_secs()),
-        CallError::Deadline(Some(trouble)) | CallError::Broken(trouble) => unwrapped(trouble).to_owned(),
+        CallError::Deadline(Some(problem)) | CallError::Broken(problem) => unwrapped(problem).to_owned(),
         CallError::Status(_) | CallError::Local(_) => error.message().to_owned(),
     }
 }
 
-fn unwrapped(trouble: &str) -> &str {
-    let inner = trouble.split_once("transport: ").map_or(trouble, |(_, inner)| inner.trim_end_matches('"'));
+fn unwrapped(problem: &str) -> &str {
+    let inner = problem.split_once("transport: ").map_or(problem, |(_, inner)| inner.trim_end_matches('"'));
     inner.trim_start_matches("Error while dialing ").trim_start_matches("dial tcp ").trim_end_matches('.')
 }
 

@@ -164,8 +164,10 @@ mod tests {
         .into();
         for output in [Output::Text, Output::Json] {
             let file = Some(("backup.yaml".into(), page(&given, false, output)));
-            let read =
-                eyrie_milvus_backup::config::read(&eyrie_milvus_backup::config::Given { file, ..Default::default() });
+            let read = eyrie_milvus_backup::config::read(&eyrie_milvus_backup::config::ConfigSources {
+                file,
+                ..Default::default()
+            });
             assert_eq!(read.unwrap().given, given);
             let shown = page(&given, true, output);
             assert!(!shown.contains("007") && shown.contains("***") && shown.contains("19530"), "{shown}");

@@ -15,7 +15,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::{Parser, Subcommand};
-use eyrie_milvus_backup::config::{Given, Read, Settings, file, read};
+use eyrie_milvus_backup::config::{ConfigSources, Read, Settings, file, read};
 use eyrie_milvus_backup::store::Store;
 use eyrie_milvus_backup::{Error, check, verify};
 use serde_json::json;
@@ -203,7 +203,7 @@ fn configuration(arguments: &Arguments) -> Result<Read, Error> {
         ("eyrie.requestsPerSecond", limit(arguments.requests_per_second)),
     ];
     set.extend(own.into_iter().filter_map(|(key, value)| Some(format!("{key}={}", value?))));
-    read(&Given { file, env, set })
+    read(&ConfigSources { file, env, set })
 }
 
 impl Context {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use eyrie_milvus::logical::Renames;
-use eyrie_milvus_backup::config::{self, Given, Read, Settings, read};
-use eyrie_milvus_backup::copy::{self, Compared, Moved, Options, Plan};
+use eyrie_milvus_backup::config::{self, ConfigSources, Read, Settings, read};
+use eyrie_milvus_backup::copy::{self, Compared, MovePlan, Moved, Options};
 use eyrie_milvus_backup::create::{self, Strategy};
 use eyrie_milvus_backup::store::State;
 use eyrie_milvus_backup::{Error, ErrorKind, restore};
@@ -129,11 +129,11 @@ impl Move {
             .filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)))
             .filter_map(|(k, v)| Some((k.strip_prefix(OF_TARGET)?.to_owned(), v)))
             .collect();
-        read(&Given { file, env, set: self.to_set.clone() })
+        read(&ConfigSources { file, env, set: self.to_set.clone() })
     }
 }
 
-fn planned(output: Output, plan: &Plan) {
+fn planned(output: Output, plan: &MovePlan) {
     let state = plan.state.as_ref().map(State::word);
     match output {
         Output::Json => {

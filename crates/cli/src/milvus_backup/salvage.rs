@@ -9,7 +9,9 @@ use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus::salvage::PrimaryKey;
 use eyrie_milvus::salvage::schema::{Schema, type_name};
 use eyrie_milvus::time::utc;
-use eyrie_milvus_backup::salvage::{self, Found, FoundSegment, ImportMethod, Pick, Plan, Source, Verdict, Wanted};
+use eyrie_milvus_backup::salvage::{
+    self, FoundCollection, FoundSegment, ImportMethod, Pick, SalvagePlan, Source, Verdict, Wanted,
+};
 use eyrie_milvus_backup::{Clients, Error, ErrorKind};
 use eyrie_text::byte_size;
 use serde_json::{Value, json};
@@ -108,7 +110,7 @@ impl Salvage {
     }
 }
 
-async fn look(context: &Context, source: &Source, pick: Pick) -> Result<Vec<Found>, Error> {
+async fn look(context: &Context, source: &Source, pick: Pick) -> Result<Vec<FoundCollection>, Error> {
     let progress = Progress::new("salvage", context.output);
     let found = salvage::look(source, &pick, &progress.reporter()).await;
     progress.finish();
@@ -213,7 +215,7 @@ impl Restore {
     }
 }
 
-fn planned_page(output: Output, plan: &Plan, wanted: &Wanted) {
+fn planned_page(output: Output, plan: &SalvagePlan, wanted: &Wanted) {
     let way = |way: ImportMethod| match way {
         ImportMethod::InPlace => "where it lies".to_owned(),
         ImportMethod::Copied => "as a copy".to_owned(),
@@ -268,7 +270,7 @@ fn moment(at: u64) -> String {
     utc(HybridTs(at).unix_ms())
 }
 
-fn machine(found: &Found) -> Value {
+fn machine(found: &FoundCollection) -> Value {
     let by = |verdict: &Verdict| match verdict {
         Verdict::Partly(by) | Verdict::LeftBehind(by) => by.iter().map(|id| id.0).collect(),
         _ => Vec::new(),
@@ -304,7 +306,7 @@ fn machine(found: &Found) -> Value {
     })
 }
 
-fn page(found: &Found) -> String {
+fn page(found: &FoundCollection) -> String {
     let seen = &found.seen;
     let from = found.segments.iter().filter(|one| one.own > 0).count();
     let mut page = format!(

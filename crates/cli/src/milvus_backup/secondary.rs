@@ -1,6 +1,6 @@
 //! `restore secondary`, and its relation to a plain `restore`.
 
-use eyrie_milvus_backup::secondary::{self, Filled, Options, Plan};
+use eyrie_milvus_backup::secondary::{self, Filled, Options, StandbyPlan};
 use eyrie_milvus_backup::{Clients, Error};
 use eyrie_text::byte_size;
 use serde_json::json;
@@ -75,7 +75,7 @@ impl Secondary {
     }
 }
 
-fn planned(output: Output, plan: &Plan) {
+fn planned(output: Output, plan: &StandbyPlan) {
     match output {
         Output::Json => {
             let collections = plan.collections.iter().map(|one| {

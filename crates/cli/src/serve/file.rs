@@ -1,6 +1,6 @@
 //! The configuration file: YAML or JSON with flag names as keys, and some settings in nested maps.
 
-use eyrie_text::yaml::{self, Kind as Found, Node};
+use eyrie_text::yaml::{self, Kind as ScalarKind, Node};
 
 use super::flag_values::{FlagValues, Note, from_file};
 use super::flags::{self, Kind};
@@ -76,7 +76,7 @@ const MAPS: [(&str, &[KeyOfFlag]); 4] = [
 pub(super) fn read(path: &str, text: &str) -> Result<FlagValues, String> {
     let map = match yaml::node(text).map_err(|error| format!("{path}: {error}"))? {
         Node::Map(map) => map,
-        Node::Scalar { kind: Found::Null, .. } => return Ok(FlagValues::default()),
+        Node::Scalar { kind: ScalarKind::Null, .. } => return Ok(FlagValues::default()),
         _ => return Err(format!("{path}: the file must be a map of flag names to values")),
     };
     let mut given = FlagValues::default();
@@ -105,7 +105,7 @@ fn nested(
 ) -> Result<(), String> {
     let map = match value {
         Node::Map(map) => map,
-        Node::Scalar { kind: Found::Null, .. } => return Ok(()),
+        Node::Scalar { kind: ScalarKind::Null, .. } => return Ok(()),
         _ => {
             let key = format!("{name}.{above}");
             return Err(format!("{path}: {} must be a map", key.trim_end_matches('.')));
@@ -148,18 +148,18 @@ fn scalar(value: &Node, kind: Kind) -> Result<Option<String>, String> {
     };
     let number = || eyrie_text::integer(text).map(|number| number.to_string());
     Ok(match (kind, found) {
-        (_, Found::Null) => None,
+        (_, ScalarKind::Null) => None,
         (Kind::Text, _) => Some(text.clone()),
         _ if text.is_empty() => None,
         // As in Go, a duration without a unit is in nanoseconds.
-        (Kind::Duration, Found::Number) => {
+        (Kind::Duration, ScalarKind::Number) => {
             number().map(|nanos| if nanos == "0" { nanos } else { format!("{nanos}ns") })
         }
         (Kind::Int | Kind::Uint, _) => number(),
         (Kind::Bool, _) => eyrie_text::truth(text).map(|truth| truth.to_string()),
         _ => None,
     }
-    .or_else(|| (found != Found::Null && !text.is_empty()).then(|| text.clone())))
+    .or_else(|| (found != ScalarKind::Null && !text.is_empty()).then(|| text.clone())))
 }
 
 /// Notes an unknown key.

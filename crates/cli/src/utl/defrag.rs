@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use eyrie_ctl::cli::Parsed;
-use eyrie_ctl::exit::{Done, Failure};
+use eyrie_ctl::exit::{CommandResult, Failure};
 use eyrie_ctl::size;
 use eyrie_disk::datadir::DataDir;
 use eyrie_disk::tables::{Options, RedbTables, Sizes};
@@ -15,7 +15,7 @@ use super::{lock, zap};
 
 const PLACE: &str = "utl/defrag.rs";
 
-pub(super) fn run(parsed: &Parsed) -> Done {
+pub(super) fn run(parsed: &Parsed) -> CommandResult {
     let dir = parsed.text("data-dir");
     defragment(parsed, &dir).map_err(|cause| Failure::error(format!("Failed to defragment etcd data[{dir}] ({cause})")))
 }

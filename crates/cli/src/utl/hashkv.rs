@@ -1,11 +1,11 @@
 //! `hashkv`: the hash that a member with this data returns, to compare with `etcdctl endpoint hashkv`.
 
 use eyrie_ctl::cli::Parsed;
-use eyrie_ctl::exit::{Done, Failure};
+use eyrie_ctl::exit::{CommandResult, Failure};
 use eyrie_ctl::{Format, NamedValue};
 use eyrie_disk::snapshot::SnapshotFile;
 
-pub(super) fn run(parsed: &Parsed) -> Done {
+pub(super) fn run(parsed: &Parsed) -> CommandResult {
     if parsed.args.len() != 1 {
         return Err(Failure::error(format!("accepts 1 arg(s), received {}", parsed.args.len())));
     }

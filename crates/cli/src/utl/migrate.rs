@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use eyrie_ctl::cli::Parsed;
-use eyrie_ctl::exit::{Done, Failure};
+use eyrie_ctl::exit::{CommandResult, Failure};
 use eyrie_ctl::{Format, NamedValue};
 use eyrie_disk::datadir::{DataDir, Kind};
 use eyrie_disk::etcd::{self, Converted, EtcdDir, Imported};
@@ -17,7 +17,7 @@ use crate::output::out;
 
 const PLACE: &str = "utl/migrate.rs";
 
-pub(super) fn run(parsed: &Parsed) -> Done {
+pub(super) fn run(parsed: &Parsed) -> CommandResult {
     if !parsed.args.is_empty() {
         return Err(Failure::args(format!("migrate takes no arguments, got {:?}", parsed.arg(0))));
     }
@@ -73,7 +73,7 @@ pub(super) fn run(parsed: &Parsed) -> Done {
 }
 
 /// Reports what was adopted.
-fn print_adopted(adopted: &Imported, from: &str, to: &str, format: Format) -> Done {
+fn print_adopted(adopted: &Imported, from: &str, to: &str, format: Format) -> CommandResult {
     if format != Format::Simple {
         return format.print(&[
             NamedValue::number("REVISION", "Revision", "revision", adopted.revision),
@@ -85,14 +85,14 @@ fn print_adopted(adopted: &Imported, from: &str, to: &str, format: Format) -> Do
     }
     out(&format!(
         "adopted {from} as {to}: revision {}, {} keys, {} leases; {} records of history, {} log entries applied after \
-         them. {from} is as it was\n",
+         them. {from} is unchanged\n",
         adopted.revision, adopted.keys, adopted.leases, adopted.records, adopted.entries
     ));
     Ok(())
 }
 
 /// `etcdutl migrate`, with its messages and exit codes.
-fn convert(parsed: &Parsed) -> Done {
+fn convert(parsed: &Parsed) -> CommandResult {
     if let Some(flag) = ["from", "from-wal-dir", "name"].into_iter().find(|flag| parsed.changed(flag)) {
         return Err(Failure::args(format!(
             "--{flag} cannot be combined with --target-version: Eyrie imports data of every supported release without conversion. \

@@ -19,7 +19,7 @@ mod zap;
 use std::ffi::OsString;
 
 use eyrie_ctl::cli::Parsed;
-use eyrie_ctl::exit::{self, Done, Failure};
+use eyrie_ctl::exit::{self, CommandResult, Failure};
 use tree::ETCDUTL;
 
 /// Runs the program and returns the exit code. `args[0]` is the program name, which is not used: messages always name
@@ -31,22 +31,22 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
     }
 }
 
-fn version(_: &Parsed) -> Done {
+fn version(_: &Parsed) -> CommandResult {
     ETCDUTL.print_version()
 }
 
-fn completion(parsed: &Parsed) -> Done {
+fn completion(parsed: &Parsed) -> CommandResult {
     ETCDUTL.print_completion(parsed)
 }
 
-fn backup(_: &Parsed) -> Done {
+fn backup(_: &Parsed) -> CommandResult {
     Err(Failure::error(
         "backup copies the old v2 store, which this program does not have. Save a snapshot from the running server \
          instead: etcdctl snapshot save FILE",
     ))
 }
 
-fn save(_: &Parsed) -> Done {
+fn save(_: &Parsed) -> CommandResult {
     Err(Failure::args("In order to download snapshot use: `etcdctl snapshot save ...`"))
 }
 

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use eyrie_ctl::cli::Parsed;
-use eyrie_ctl::exit::{Done, Failure};
+use eyrie_ctl::exit::{CommandResult, Failure};
 use eyrie_disk::datadir::{DataDir, Identity, Kind};
 use eyrie_disk::snapshot::{RestoreTarget, SnapshotFile, restore_unverified};
 use serde_json::json;
@@ -19,7 +19,7 @@ const PLACE: &str = "utl/restore.rs";
 pub(super) const AUTH_WARNING: &str = "authentication is enabled in this data: its users and roles are kept, and the \
                                        server will require authentication";
 
-pub(super) fn run(parsed: &Parsed) -> Done {
+pub(super) fn run(parsed: &Parsed) -> CommandResult {
     if parsed.args.len() != 1 {
         return Err(Failure::args("snapshot restore requires exactly one argument"));
     }
@@ -39,7 +39,7 @@ pub(super) fn run(parsed: &Parsed) -> Done {
 }
 
 /// Creates a directory in `--data-dir` for each member of `--initial-cluster`.
-fn all_members(parsed: &Parsed, file: &Path, bump_revision: u64) -> Done {
+fn all_members(parsed: &Parsed, file: &Path, bump_revision: u64) -> CommandResult {
     for flag in ["name", "initial-advertise-peer-urls", "wal-dir"] {
         if parsed.changed(flag) {
             return Err(Failure::error(format!(
@@ -72,7 +72,7 @@ fn one_member(
     advertised: &str,
     data_dir: &str,
     wal_dir: &str,
-) -> Done {
+) -> CommandResult {
     let bootstrap =
         Bootstrap::new(name, &parsed.text("initial-cluster"), advertised, &parsed.text("initial-cluster-token"))
             .map_err(Failure::error)?;

@@ -3,13 +3,13 @@
 use std::collections::HashSet;
 
 use eyrie_ctl::cli::Parsed;
-use eyrie_ctl::exit::{Done, Failure};
+use eyrie_ctl::exit::{CommandResult, Failure};
 use eyrie_ctl::{Format, NamedValue, size};
 use eyrie_disk::snapshot::SnapshotFile;
 use eyrie_disk::storage_version::StorageVersion;
 use eyrie_state::record;
 
-pub(super) fn status(parsed: &Parsed) -> Done {
+pub(super) fn status(parsed: &Parsed) -> CommandResult {
     if parsed.args.len() != 1 {
         return Err(Failure::args("snapshot status requires exactly one argument"));
     }

@@ -1,12 +1,12 @@
 //! The commands of `etcdutl`: names, flags, help texts and functions.
 
 use eyrie_ctl::cli::{self, Flag, Layout, Parsed, Program};
-use eyrie_ctl::exit::Done;
+use eyrie_ctl::exit::CommandResult;
 
 use super::{backup, completion, defrag, hashkv, migrate, restore, save, snapshot, version};
 
 /// The function that runs a command.
-type Run = fn(&Parsed) -> Done;
+type Run = fn(&Parsed) -> CommandResult;
 type Command = cli::Command<Run>;
 
 /// The program.

@@ -1,4 +1,4 @@
-//! The timeline: its picture, its events, and one point of it.
+//! The timeline: its chart, its events, and one point of it.
 
 use eyrie_archive::{EndBound, MissingData, PointInTime};
 use eyrie_backup::history::Difference;

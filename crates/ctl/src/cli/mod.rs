@@ -17,7 +17,7 @@ pub use flag::{Flag, Kind, Parsed};
 pub(crate) use flag::{HELP, parse};
 pub use help::Layout;
 
-use crate::exit::{self, Done, Failure};
+use crate::exit::{self, CommandResult, Failure};
 use crate::screen::{error_line, line, out};
 
 /// The release of etcd's tools with which the programs are compatible.
@@ -78,13 +78,13 @@ impl<R: Copy> Program<R> {
     }
 
     /// Prints the versions of the program and of the API. Never fails.
-    pub fn print_version(&self) -> Done {
+    pub fn print_version(&self) -> CommandResult {
         line(format!("{} version: {VERSION}\nAPI version: {API_VERSION}", self.root.name));
         Ok(())
     }
 
     /// Prints the flags that every command accepts. Never fails.
-    pub fn print_options(&self) -> Done {
+    pub fn print_options(&self) -> CommandResult {
         out(format!("The following options can be passed to any command:\n\n{}", help::persistent_flags(self.root)));
         Ok(())
     }
@@ -93,7 +93,7 @@ impl<R: Copy> Program<R> {
     ///
     /// # Errors
     /// The shell is missing or not supported.
-    pub fn print_completion(&self, parsed: &Parsed) -> Done {
+    pub fn print_completion(&self, parsed: &Parsed) -> CommandResult {
         let script = completion::script(self.root, &parsed.arg(0));
         out(script.ok_or_else(|| Failure::args("completion needs one argument: bash, zsh, fish or powershell"))?);
         Ok(())

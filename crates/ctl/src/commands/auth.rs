@@ -6,14 +6,14 @@ use eyrie_api::etcdserverpb::{
 };
 
 use crate::context::{Context, Link};
-use crate::exit::{Done, Failure};
+use crate::exit::{CommandResult, Failure};
 use crate::screen::line;
 
 const NO_ROOT_ROLE: &str = "etcdserver: root user does not have root role";
 const ROLE_EXISTS: &str = "etcdserver: role name already exists";
 
 /// `auth enable`: if the user `root` lacks the role `root`, grants it, and creates the role if necessary.
-pub(crate) async fn enable(mut context: Context) -> Done {
+pub(crate) async fn enable(mut context: Context) -> CommandResult {
     if !context.parsed.args.is_empty() {
         return Err(Failure::args("auth enable command does not accept any arguments"));
     }
@@ -34,7 +34,7 @@ async fn ask_enable(client: &Client, deadline: Deadline) -> Result<(), CallError
     client.call(deadline, Repeat::Write, AuthEnableRequest {}).await.map(drop)
 }
 
-async fn give_root_role(link: &Link, deadline: Deadline) -> Done {
+async fn give_root_role(link: &Link, deadline: Deadline) -> CommandResult {
     let request = AuthRoleAddRequest { name: "root".into() };
     let added = link.client.call(deadline, Repeat::Write, request).await;
     match added {
@@ -48,7 +48,7 @@ async fn give_root_role(link: &Link, deadline: Deadline) -> Done {
 }
 
 /// `auth disable`
-pub(crate) async fn disable(mut context: Context) -> Done {
+pub(crate) async fn disable(mut context: Context) -> CommandResult {
     if !context.parsed.args.is_empty() {
         return Err(Failure::args("auth disable command does not accept any arguments"));
     }
@@ -59,7 +59,7 @@ pub(crate) async fn disable(mut context: Context) -> Done {
 }
 
 /// `auth status`
-pub(crate) async fn status(mut context: Context) -> Done {
+pub(crate) async fn status(mut context: Context) -> CommandResult {
     if !context.parsed.args.is_empty() {
         return Err(Failure::args("auth status command does not accept any arguments"));
     }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::maintenance::ask_defrag;
 use super::range::prefix_range;
 use crate::context::{Context, Link};
-use crate::exit::{self, Done, Failure};
+use crate::exit::{self, CommandResult, Failure};
 use crate::go::quote::quote;
 use crate::screen::line;
 use crate::zaplog::Logger;
@@ -33,13 +33,13 @@ struct Load {
 }
 
 /// The result of one write.
-struct Outcome {
+struct WriteResult {
     took: Duration,
     error: Option<String>,
 }
 
 /// `check perf`
-pub(crate) async fn perf(mut context: Context) -> Done {
+pub(crate) async fn perf(mut context: Context) -> CommandResult {
     let load = load(&context, [(150, 50), (1000, 200), (8000, 500), (15_000, 1000)])?;
     let prefix = context.parsed.bytes("prefix");
     let link = context.connect().await?;
@@ -73,11 +73,11 @@ pub(crate) async fn perf(mut context: Context) -> Done {
     let took = first.elapsed();
     let _ = tokio::join!(feed, bar);
     clean_up(&context, &link, &prefix).await?;
-    judge(&outcomes, took, load.limit)
+    print_verdict(&outcomes, took, load.limit)
 }
 
 /// Prints which checks passed or failed.
-fn judge(outcomes: &[Outcome], took: Duration, limit: u64) -> Done {
+fn print_verdict(outcomes: &[WriteResult], took: Duration, limit: u64) -> CommandResult {
     let mut good = errors(outcomes);
     let times: Vec<f64> = outcomes.iter().filter(|one| one.error.is_none()).map(|one| one.took.as_secs_f64()).collect();
     let rate = times.len() as f64 / took.as_secs_f64();
@@ -105,7 +105,7 @@ fn judge(outcomes: &[Outcome], took: Duration, limit: u64) -> Done {
 }
 
 /// Prints the errors of the load; returns whether there were none.
-fn errors(outcomes: &[Outcome]) -> bool {
+fn errors(outcomes: &[WriteResult]) -> bool {
     let mut kinds: BTreeMap<&str, usize> = BTreeMap::new();
     for error in outcomes.iter().filter_map(|one| one.error.as_deref()) {
         *kinds.entry(error).or_default() += 1;
@@ -121,7 +121,7 @@ fn errors(outcomes: &[Outcome]) -> bool {
 }
 
 /// `check datascale`
-pub(crate) async fn datascale(mut context: Context) -> Done {
+pub(crate) async fn datascale(mut context: Context) -> CommandResult {
     let load = load(&context, [(10_000, 50), (100_000, 200), (1_000_000, 500), (3_000_000, 1000)])?;
     let prefix = context.parsed.bytes("prefix");
     let link = context.connect().await?;
@@ -175,7 +175,7 @@ fn load(context: &Context, sizes: [(u64, usize); 4]) -> Result<Load, Failure> {
 }
 
 /// Fails if keys with the prefix exist, so that user data is never changed.
-async fn refuse_keys(link: &Link, prefix: &[u8]) -> Done {
+async fn refuse_keys(link: &Link, prefix: &[u8]) -> CommandResult {
     let (key, range_end) = prefix_range(prefix);
     let request = RangeRequest { key, range_end, limit: 1, ..RangeRequest::default() };
     let reply = link.client.call(link.deadline(), Repeat::Read, request).await?;
@@ -198,7 +198,7 @@ async fn clients(context: &mut Context, link: &Link, count: usize) -> Result<Vec
 }
 
 /// Writes until the queue is closed; the clients share the queue.
-async fn write(clients: Vec<Arc<Client>>, puts: mpsc::Receiver<PutRequest>) -> Vec<Outcome> {
+async fn write(clients: Vec<Arc<Client>>, puts: mpsc::Receiver<PutRequest>) -> Vec<WriteResult> {
     let puts = Arc::new(Mutex::new(puts));
     let mut writers = tokio::task::JoinSet::new();
     for client in clients {
@@ -209,7 +209,7 @@ async fn write(clients: Vec<Arc<Client>>, puts: mpsc::Receiver<PutRequest>) -> V
                 let Some(put) = puts.lock().await.recv().await else { return outcomes };
                 let began = Instant::now();
                 let reply = client.call(None, Repeat::Write, put).await;
-                outcomes.push(Outcome { took: began.elapsed(), error: reply.err().map(|error| error.text()) });
+                outcomes.push(WriteResult { took: began.elapsed(), error: reply.err().map(|error| error.text()) });
             }
         });
     }
@@ -227,7 +227,7 @@ fn random_put(prefix: &[u8], key_len: usize, value_len: usize) -> PutRequest {
 }
 
 /// Deletes the load; compacts and defragments if requested.
-async fn clean_up(context: &Context, link: &Link, prefix: &[u8]) -> Done {
+async fn clean_up(context: &Context, link: &Link, prefix: &[u8]) -> CommandResult {
     let deadline = || Some(Instant::now() + CLEANUP);
     let (key, range_end) = prefix_range(prefix);
     let request = DeleteRangeRequest { key, range_end, prev_kv: false };

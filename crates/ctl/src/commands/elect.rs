@@ -8,14 +8,14 @@ use eyrie_api::mvccpb::event::EventType;
 use super::concurrency::{Follow, as_range, leave, oldest, read, take_place, wait_turn};
 use super::range::prefix_end;
 use crate::context::{Context, Link};
-use crate::exit::{Done, Failure};
+use crate::exit::{CommandResult, Failure};
 use crate::signal::interrupted;
 
 /// TTL of a candidate's session lease.
 const TTL_SECS: i64 = 60;
 
 /// `elect NAME [PROPOSAL]`
-pub(crate) async fn run(mut context: Context) -> Done {
+pub(crate) async fn run(mut context: Context) -> CommandResult {
     let listen = context.parsed.bool("listen");
     match (context.parsed.args.len(), listen) {
         (1, false) => return Err(Failure::args("no proposal argument but -l not set")),
@@ -37,7 +37,7 @@ pub(crate) async fn run(mut context: Context) -> Done {
     }
 }
 
-async fn campaign(link: &Link, mut session: Session, name: &[u8], proposal: &[u8]) -> Done {
+async fn campaign(link: &Link, mut session: Session, name: &[u8], proposal: &[u8]) -> CommandResult {
     let stop = interrupted();
     tokio::pin!(stop);
     let place = take_place(&link.client, name, proposal, session.lease).await?;
@@ -68,7 +68,7 @@ async fn proclaim(link: &Link, key: &Bytes, proposal: &[u8], lease: i64) -> Resu
 }
 
 /// Prints every leader and its proposals.
-async fn observe(link: &Link, name: &[u8]) -> Done {
+async fn observe(link: &Link, name: &[u8]) -> CommandResult {
     let prefix = Bytes::from([name, b"/"].concat());
     loop {
         let found = oldest(&link.client, &prefix).await?;

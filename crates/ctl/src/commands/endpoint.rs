@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::member::members;
 use crate::context::{Context, Link};
-use crate::exit::{self, Done, Failure};
+use crate::exit::{self, CommandResult, Failure};
 use crate::print::Health;
 use crate::screen::error_line;
 use crate::zaplog::Logger;
@@ -36,7 +36,7 @@ pub(crate) async fn chosen(context: &Context, link: &Link) -> Result<Vec<Address
 }
 
 /// `endpoint status`
-pub(crate) async fn status(mut context: Context) -> Done {
+pub(crate) async fn status(mut context: Context) -> CommandResult {
     let link = context.connect().await?;
     let mut statuses = Vec::new();
     let mut failed = false;
@@ -63,7 +63,7 @@ pub(crate) async fn ask_status(client: &Client, deadline: Deadline) -> Result<St
 }
 
 /// `endpoint hashkv`
-pub(crate) async fn hash_kv(mut context: Context) -> Done {
+pub(crate) async fn hash_kv(mut context: Context) -> CommandResult {
     let link = context.connect().await?;
     let request = HashKvRequest { revision: context.parsed.int("rev") };
     let mut hashes = Vec::new();
@@ -84,7 +84,7 @@ pub(crate) async fn hash_kv(mut context: Context) -> Done {
 }
 
 /// `endpoint health`
-pub(crate) async fn health(mut context: Context) -> Done {
+pub(crate) async fn health(mut context: Context) -> CommandResult {
     let config = context.config(Logger::Production)?;
     let printer = context.printer()?;
     let endpoints = if context.parsed.bool("cluster") {

@@ -6,12 +6,12 @@ use eyrie_api::etcdserverpb::{CompactionRequest, RangeRequest, RangeResponse};
 
 use super::range;
 use crate::context::Context;
-use crate::exit::{Done, Failure};
+use crate::exit::{CommandResult, Failure};
 use crate::go::number;
 use crate::screen::line;
 
 /// `get KEY [END]`
-pub(crate) async fn get(mut context: Context) -> Done {
+pub(crate) async fn get(mut context: Context) -> CommandResult {
     let request = range::get(&context.parsed)?;
     let mut link = context.connect().await?;
     let reply = if context.parsed.bool("stream") {
@@ -53,7 +53,7 @@ async fn stream(client: &Client, deadline: Deadline, request: RangeRequest) -> R
 }
 
 /// `put KEY [VALUE]`
-pub(crate) async fn put(mut context: Context) -> Done {
+pub(crate) async fn put(mut context: Context) -> CommandResult {
     let request = range::put(&context.parsed, std::io::stdin().lock())?;
     let link = context.connect().await?;
     let reply = link.client.call(link.deadline(), Repeat::Write, request).await?;
@@ -61,7 +61,7 @@ pub(crate) async fn put(mut context: Context) -> Done {
 }
 
 /// `del KEY [END]`
-pub(crate) async fn del(mut context: Context) -> Done {
+pub(crate) async fn del(mut context: Context) -> CommandResult {
     let request = range::del(&context.parsed)?;
     let link = context.connect().await?;
     let reply = link.client.call(link.deadline(), Repeat::Write, request).await?;
@@ -69,7 +69,7 @@ pub(crate) async fn del(mut context: Context) -> Done {
 }
 
 /// `compaction REVISION`
-pub(crate) async fn compaction(mut context: Context) -> Done {
+pub(crate) async fn compaction(mut context: Context) -> CommandResult {
     if context.parsed.args.len() != 1 {
         return Err(Failure::args("compaction command needs 1 argument"));
     }

@@ -13,12 +13,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
 use crate::context::{Context, Link};
-use crate::exit::{self, Done, Failure};
+use crate::exit::{self, CommandResult, Failure};
 use crate::go::number;
 use crate::screen::line;
 
 /// `lease grant TTL`
-pub(crate) async fn grant(mut context: Context) -> Done {
+pub(crate) async fn grant(mut context: Context) -> CommandResult {
     if context.parsed.args.len() != 1 {
         return Err(Failure::args("lease grant command needs TTL argument"));
     }
@@ -32,7 +32,7 @@ pub(crate) async fn grant(mut context: Context) -> Done {
 }
 
 /// `lease revoke ID`
-pub(crate) async fn revoke(mut context: Context) -> Done {
+pub(crate) async fn revoke(mut context: Context) -> CommandResult {
     if context.parsed.args.len() != 1 {
         return Err(Failure::args("lease revoke command needs 1 argument"));
     }
@@ -45,7 +45,7 @@ pub(crate) async fn revoke(mut context: Context) -> Done {
 }
 
 /// `lease timetolive ID`
-pub(crate) async fn time_to_live(mut context: Context) -> Done {
+pub(crate) async fn time_to_live(mut context: Context) -> CommandResult {
     if context.parsed.args.len() != 1 {
         return Err(Failure::args("lease timetolive command needs lease ID as argument"));
     }
@@ -61,7 +61,7 @@ pub(crate) async fn time_to_live(mut context: Context) -> Done {
 }
 
 /// `lease list`
-pub(crate) async fn list(mut context: Context) -> Done {
+pub(crate) async fn list(mut context: Context) -> CommandResult {
     let link = context.connect().await?;
     let reply = link
         .client
@@ -72,7 +72,7 @@ pub(crate) async fn list(mut context: Context) -> Done {
 }
 
 /// `lease keep-alive ID`
-pub(crate) async fn keep_alive(mut context: Context) -> Done {
+pub(crate) async fn keep_alive(mut context: Context) -> CommandResult {
     if context.parsed.args.len() != 1 {
         return Err(Failure::args("lease keep-alive command needs lease ID as argument"));
     }
@@ -109,7 +109,7 @@ async fn renew_once(client: &Client, id: i64) -> Result<Option<LeaseKeepAliveRes
 }
 
 /// Renews a lease after each third of its TTL until it has expired; prints each renewal.
-async fn keep_on(link: &Link, id: i64) -> Done {
+async fn keep_on(link: &Link, id: i64) -> CommandResult {
     loop {
         let channel = link.client.channel(None).await?;
         match open(&link.client, channel, id).await {

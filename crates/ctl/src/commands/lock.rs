@@ -9,11 +9,11 @@ use eyrie_api::client::Session;
 use super::concurrency::{Place, leave, read, take_place, wait_turn};
 use super::watch::exit_text;
 use crate::context::{Context, Link};
-use crate::exit::{self, Done, Failure};
+use crate::exit::{self, CommandResult, Failure};
 use crate::signal::interrupted;
 
 /// `lock NAME [COMMAND …]`
-pub(crate) async fn run(mut context: Context) -> Done {
+pub(crate) async fn run(mut context: Context) -> CommandResult {
     if context.parsed.args.is_empty() {
         return Err(Failure::args("lock takes a lock name argument and an optional command to execute"));
     }
@@ -45,7 +45,7 @@ pub(crate) async fn run(mut context: Context) -> Done {
 }
 
 /// Runs the command, then releases the lock; returns the command's exit status.
-async fn execute(link: &Link, place: &Place, revision: i64, words: Vec<Vec<u8>>) -> Done {
+async fn execute(link: &Link, place: &Place, revision: i64, words: Vec<Vec<u8>>) -> CommandResult {
     let words: Vec<OsString> = words.into_iter().map(OsString::from_vec).collect();
     let shown = words[0].to_string_lossy().into_owned();
     let mut command = Command::new(&words[0]);

@@ -7,12 +7,12 @@ use eyrie_api::etcdserverpb::{AlarmRequest, AlarmType, DefragmentRequest, Downgr
 
 use super::endpoint::{alarms, ask_status, chosen};
 use crate::context::Context;
-use crate::exit::{self, Done, Failure};
+use crate::exit::{self, CommandResult, Failure};
 use crate::go::number;
 use crate::screen::{error_line, line};
 
 /// `alarm list`
-pub(crate) async fn alarm_list(mut context: Context) -> Done {
+pub(crate) async fn alarm_list(mut context: Context) -> CommandResult {
     if !context.parsed.args.is_empty() {
         return Err(Failure::args("alarm list command accepts no arguments"));
     }
@@ -22,7 +22,7 @@ pub(crate) async fn alarm_list(mut context: Context) -> Done {
 }
 
 /// `alarm disarm`: disarms every active alarm.
-pub(crate) async fn alarm_disarm(mut context: Context) -> Done {
+pub(crate) async fn alarm_disarm(mut context: Context) -> CommandResult {
     if !context.parsed.args.is_empty() {
         return Err(Failure::args("alarm disarm command accepts no arguments"));
     }
@@ -43,7 +43,7 @@ pub(crate) async fn alarm_disarm(mut context: Context) -> Done {
 }
 
 /// `defrag`
-pub(crate) async fn defrag(mut context: Context) -> Done {
+pub(crate) async fn defrag(mut context: Context) -> CommandResult {
     let data_dir = context.parsed.text("data-dir");
     if !data_dir.is_empty() {
         let utl = context.program.strip_suffix(" ctl").map_or("etcdutl".into(), |program| format!("{program} utl"));
@@ -76,7 +76,7 @@ pub(crate) async fn ask_defrag(client: &Client, deadline: Deadline) -> Result<()
 }
 
 /// `move-leader ID`
-pub(crate) async fn move_leader(mut context: Context) -> Done {
+pub(crate) async fn move_leader(mut context: Context) -> CommandResult {
     if context.parsed.args.len() != 1 {
         return Err(Failure::args("move-leader command needs 1 argument"));
     }
@@ -97,19 +97,19 @@ pub(crate) async fn move_leader(mut context: Context) -> Done {
 }
 
 /// `downgrade validate VERSION`
-pub(crate) async fn downgrade_validate(context: Context) -> Done {
+pub(crate) async fn downgrade_validate(context: Context) -> CommandResult {
     let version = target_version(&context)?;
     downgrade(context, DowngradeAction::Validate, version, "Downgrade validate success").await
 }
 
 /// `downgrade enable VERSION`
-pub(crate) async fn downgrade_enable(context: Context) -> Done {
+pub(crate) async fn downgrade_enable(context: Context) -> CommandResult {
     let version = target_version(&context)?;
     downgrade(context, DowngradeAction::Enable, version, "Downgrade enable success").await
 }
 
 /// `downgrade cancel`
-pub(crate) async fn downgrade_cancel(context: Context) -> Done {
+pub(crate) async fn downgrade_cancel(context: Context) -> CommandResult {
     downgrade(context, DowngradeAction::Cancel, String::new(), "Downgrade cancel success").await
 }
 
@@ -122,7 +122,7 @@ fn target_version(context: &Context) -> Result<String, Failure> {
     }
 }
 
-async fn downgrade(mut context: Context, action: DowngradeAction, version: String, done: &str) -> Done {
+async fn downgrade(mut context: Context, action: DowngradeAction, version: String, done: &str) -> CommandResult {
     let link = context.connect().await?;
     let request = DowngradeRequest { action: action as i32, version };
     let reply = link.client.call(link.deadline(), Repeat::Write, request).await?;

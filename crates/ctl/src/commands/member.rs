@@ -8,12 +8,12 @@ use eyrie_api::etcdserverpb::{
 
 use super::range;
 use crate::context::{Context, Link};
-use crate::exit::{Done, Failure};
+use crate::exit::{CommandResult, Failure};
 use crate::go::number;
 use crate::screen::line;
 
 /// `member list`
-pub(crate) async fn list(mut context: Context) -> Done {
+pub(crate) async fn list(mut context: Context) -> CommandResult {
     let linearizable = range::is_linearizable(&context.parsed)?;
     let link = context.connect().await?;
     let reply = ask_members(&link.client, link.deadline(), linearizable).await?;
@@ -33,7 +33,7 @@ async fn ask_members(client: &Client, deadline: Deadline, linearizable: bool) ->
 }
 
 /// `member add NAME --peer-urls=…`
-pub(crate) async fn add(mut context: Context) -> Done {
+pub(crate) async fn add(mut context: Context) -> CommandResult {
     if context.parsed.args.is_empty() {
         return Err(Failure::args("member name not provided"));
     }
@@ -81,7 +81,7 @@ fn advise(name: &str, members: Vec<Member>, added: &MemberAddResponse) {
 }
 
 /// `member remove ID`
-pub(crate) async fn remove(mut context: Context) -> Done {
+pub(crate) async fn remove(mut context: Context) -> CommandResult {
     let id = member_id(&context)?;
     let link = context.connect().await?;
     let reply = link.client.call(link.deadline(), Repeat::Write, MemberRemoveRequest { id }).await?;
@@ -89,7 +89,7 @@ pub(crate) async fn remove(mut context: Context) -> Done {
 }
 
 /// `member update ID --peer-urls=…`
-pub(crate) async fn update(mut context: Context) -> Done {
+pub(crate) async fn update(mut context: Context) -> CommandResult {
     let id = member_id(&context)?;
     let peer_ur_ls = peer_urls(&context)?;
     let link = context.connect().await?;
@@ -100,7 +100,7 @@ pub(crate) async fn update(mut context: Context) -> Done {
 }
 
 /// `member promote ID`
-pub(crate) async fn promote(mut context: Context) -> Done {
+pub(crate) async fn promote(mut context: Context) -> CommandResult {
     let id = member_id(&context)?;
     let link = context.connect().await?;
     let reply = link.client.call(link.deadline(), Repeat::Write, MemberPromoteRequest { id }).await?;

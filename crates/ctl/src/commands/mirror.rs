@@ -17,7 +17,7 @@ use eyrie_api::mvccpb::event::EventType;
 use super::concurrency::{Follow, txn};
 use super::range::prefix_range;
 use crate::context::{Context, Link, user};
-use crate::exit::{self, Done, Failure};
+use crate::exit::{self, CommandResult, Failure};
 use crate::screen::line;
 use crate::zaplog::Logger;
 
@@ -25,7 +25,7 @@ use crate::zaplog::Logger;
 const REPORT: Duration = Duration::from_secs(30);
 
 /// `make-mirror DESTINATION`
-pub(crate) async fn run(mut context: Context) -> Done {
+pub(crate) async fn run(mut context: Context) -> CommandResult {
     if context.parsed.args.len() != 1 {
         return Err(Failure::args("make-mirror takes one destination argument"));
     }
@@ -107,7 +107,7 @@ async fn copy(link: &Link, to: &Client, names: &Names, total: &AtomicI64) -> Res
 }
 
 /// Replicates later changes; each revision of the source becomes one transaction at the destination.
-async fn follow(link: &Link, to: &Client, names: &Names, total: &AtomicI64, start_revision: i64) -> Done {
+async fn follow(link: &Link, to: &Client, names: &Names, total: &AtomicI64, start_revision: i64) -> CommandResult {
     let (key, range_end) = prefix_range(&names.prefix);
     let create = WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
     let mut watch = Follow::begin(&link.client, create).await?;

@@ -12,10 +12,10 @@ use eyrie_api::etcdserverpb::{
 use super::range::prefix_end;
 use crate::cli::Parsed;
 use crate::context::Context;
-use crate::exit::{Done, Failure};
+use crate::exit::{CommandResult, Failure};
 
 /// `role add NAME`
-pub(crate) async fn add(mut context: Context) -> Done {
+pub(crate) async fn add(mut context: Context) -> CommandResult {
     let name = one_name(&context, "role add command requires role name as its argument")?;
     let link = context.connect().await?;
     let request = AuthRoleAddRequest { name: name.clone() };
@@ -24,7 +24,7 @@ pub(crate) async fn add(mut context: Context) -> Done {
 }
 
 /// `role delete NAME`
-pub(crate) async fn delete(mut context: Context) -> Done {
+pub(crate) async fn delete(mut context: Context) -> CommandResult {
     let name = one_name(&context, "role delete command requires role name as its argument")?;
     let link = context.connect().await?;
     let request = AuthRoleDeleteRequest { role: name.clone() };
@@ -33,7 +33,7 @@ pub(crate) async fn delete(mut context: Context) -> Done {
 }
 
 /// `role get NAME`
-pub(crate) async fn get(mut context: Context) -> Done {
+pub(crate) async fn get(mut context: Context) -> CommandResult {
     let name = one_name(&context, "role get command requires role name as its argument")?;
     let link = context.connect().await?;
     let reply = ask_role(&link.client, &name).await?;
@@ -50,7 +50,7 @@ pub(crate) async fn ask_role(client: &Client, name: &str) -> Result<AuthRoleGetR
 }
 
 /// `role list`
-pub(crate) async fn list(mut context: Context) -> Done {
+pub(crate) async fn list(mut context: Context) -> CommandResult {
     if !context.parsed.args.is_empty() {
         return Err(Failure::args("role list command requires no arguments"));
     }
@@ -60,7 +60,7 @@ pub(crate) async fn list(mut context: Context) -> Done {
 }
 
 /// `role grant-permission ROLE read|write|readwrite KEY [END]`
-pub(crate) async fn grant_permission(mut context: Context) -> Done {
+pub(crate) async fn grant_permission(mut context: Context) -> CommandResult {
     if context.parsed.args.len() < 3 {
         return Err(Failure::args(
             "role grant command requires role name, permission type, and key [endkey] as its argument",
@@ -82,7 +82,7 @@ pub(crate) async fn grant_permission(mut context: Context) -> Done {
 }
 
 /// `role revoke-permission ROLE KEY [END]`
-pub(crate) async fn revoke_permission(mut context: Context) -> Done {
+pub(crate) async fn revoke_permission(mut context: Context) -> CommandResult {
     if context.parsed.args.len() < 2 {
         return Err(Failure::args(
             "role revoke-permission command requires role name and key [endkey] as its argument",

@@ -14,7 +14,7 @@ use eyrie_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use sha2::{Digest, Sha256};
 
 use crate::context::Context;
-use crate::exit::{self, Done, Failure};
+use crate::exit::{self, CommandResult, Failure};
 use crate::go::{os_error, size};
 use crate::screen::{error_line, line};
 use crate::zaplog::{self, Logger};
@@ -25,7 +25,7 @@ const HASH_LEN: usize = 32;
 const PAGE_PART: u64 = 512;
 
 /// `snapshot save FILE`: writes the file atomically, readable by its owner only.
-pub(crate) async fn save(mut context: Context) -> Done {
+pub(crate) async fn save(mut context: Context) -> CommandResult {
     if context.parsed.args.len() != 1 {
         return Err(Failure::args("snapshot save expects one argument"));
     }
@@ -150,7 +150,7 @@ fn rename_into_place(part: &Path, path: &Path) -> Result<(), String> {
 }
 
 /// `snapshot status FILE`: delegated to `etcdutl`.
-pub(crate) async fn status(context: Context) -> Done {
+pub(crate) async fn status(context: Context) -> CommandResult {
     error_line("Deprecated: Use `etcdutl snapshot status` instead.\n");
     if context.parsed.args.len() != 1 {
         return Err(Failure::args("snapshot status requires exactly one argument"));
@@ -162,7 +162,7 @@ pub(crate) async fn status(context: Context) -> Done {
 }
 
 /// `snapshot restore FILE`: delegated to `etcdutl`.
-pub(crate) async fn restore(context: Context) -> Done {
+pub(crate) async fn restore(context: Context) -> CommandResult {
     error_line("Deprecated: Use `etcdutl snapshot restore` instead.\n");
     if context.parsed.args.len() != 1 {
         return Err(Failure::args("snapshot restore requires exactly one argument"));
@@ -178,7 +178,7 @@ pub(crate) async fn restore(context: Context) -> Done {
     hand_over(&context, words)
 }
 
-fn hand_over(context: &Context, mut words: Vec<OsString>) -> Done {
+fn hand_over(context: &Context, mut words: Vec<OsString>) -> CommandResult {
     words.push("--".into());
     words.push(context.parsed.arg_path(0).into());
     match (context.local)(words) {

@@ -7,11 +7,11 @@ use eyrie_api::etcdserverpb::TxnRequest;
 
 use super::txn_input::{comparison, operation};
 use crate::context::Context;
-use crate::exit::{self, Done, Failure};
+use crate::exit::{self, CommandResult, Failure};
 use crate::screen::line;
 
 /// `txn`
-pub(crate) async fn run(mut context: Context) -> Done {
+pub(crate) async fn run(mut context: Context) -> CommandResult {
     if !context.parsed.args.is_empty() {
         return Err(Failure::args("txn command does not accept argument"));
     }

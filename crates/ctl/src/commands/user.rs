@@ -9,11 +9,11 @@ use eyrie_api::etcdserverpb::{
 
 use super::{password, role};
 use crate::context::Context;
-use crate::exit::{Done, Failure};
+use crate::exit::{CommandResult, Failure};
 use crate::screen::{line, out};
 
 /// `user add NAME[:PASSWORD]`
-pub(crate) async fn add(mut context: Context) -> Done {
+pub(crate) async fn add(mut context: Context) -> CommandResult {
     if context.parsed.args.len() != 1 {
         return Err(Failure::args("user add command requires user name as its argument"));
     }
@@ -47,7 +47,7 @@ fn name_and_password(context: &Context) -> Result<(String, String), Failure> {
 }
 
 /// `user delete NAME`
-pub(crate) async fn delete(mut context: Context) -> Done {
+pub(crate) async fn delete(mut context: Context) -> CommandResult {
     let name = one_name(&context, "user delete command requires user name as its argument")?;
     let link = context.connect().await?;
     let request = AuthUserDeleteRequest { name: name.clone() };
@@ -56,7 +56,7 @@ pub(crate) async fn delete(mut context: Context) -> Done {
 }
 
 /// `user get NAME`
-pub(crate) async fn get(mut context: Context) -> Done {
+pub(crate) async fn get(mut context: Context) -> CommandResult {
     let name = one_name(&context, "user get command requires user name as its argument")?;
     let link = context.connect().await?;
     let request = AuthUserGetRequest { name: name.clone() };
@@ -73,7 +73,7 @@ pub(crate) async fn get(mut context: Context) -> Done {
 }
 
 /// `user list`
-pub(crate) async fn list(mut context: Context) -> Done {
+pub(crate) async fn list(mut context: Context) -> CommandResult {
     if !context.parsed.args.is_empty() {
         return Err(Failure::args("user list command requires no arguments"));
     }
@@ -83,7 +83,7 @@ pub(crate) async fn list(mut context: Context) -> Done {
 }
 
 /// `user passwd NAME`
-pub(crate) async fn passwd(mut context: Context) -> Done {
+pub(crate) async fn passwd(mut context: Context) -> CommandResult {
     let name = one_name(&context, "user passwd command requires user name as its argument")?;
     let password = match context.parsed.bool("interactive") {
         true => password::ask_twice(&name)?,
@@ -96,7 +96,7 @@ pub(crate) async fn passwd(mut context: Context) -> Done {
 }
 
 /// `user grant-role NAME ROLE`
-pub(crate) async fn grant_role(mut context: Context) -> Done {
+pub(crate) async fn grant_role(mut context: Context) -> CommandResult {
     if context.parsed.args.len() != 2 {
         return Err(Failure::args("user grant command requires user name and role name as its argument"));
     }
@@ -108,7 +108,7 @@ pub(crate) async fn grant_role(mut context: Context) -> Done {
 }
 
 /// `user revoke-role NAME ROLE`
-pub(crate) async fn revoke_role(mut context: Context) -> Done {
+pub(crate) async fn revoke_role(mut context: Context) -> CommandResult {
     if context.parsed.args.len() != 2 {
         return Err(Failure::args("user revoke-role requires user name and role name as its argument"));
     }

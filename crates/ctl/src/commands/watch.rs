@@ -23,7 +23,7 @@ use super::txn_input;
 use super::watch_args::{Environment, split};
 use crate::cli::{self, Flag, HELP, Parsed};
 use crate::context::{Context, Link};
-use crate::exit::{self, Done, Failure};
+use crate::exit::{self, CommandResult, Failure};
 use crate::go::quote::quote;
 use crate::screen::{error_line, line};
 use crate::tree;
@@ -40,7 +40,7 @@ struct Watch {
 }
 
 /// `watch`
-pub(crate) async fn run(mut context: Context) -> Done {
+pub(crate) async fn run(mut context: Context) -> CommandResult {
     let environment = Environment::read()?;
     if context.parsed.bool("interactive") {
         return interactive(context, environment).await;
@@ -59,7 +59,7 @@ enum Ask {
     Progress,
 }
 
-async fn interactive(mut context: Context, environment: Environment) -> Done {
+async fn interactive(mut context: Context, environment: Environment) -> CommandResult {
     let link = context.connect().await?;
     let (sender, requests) = mpsc::channel(REQUESTS_MAX);
     let mut lines = stdin_lines();
@@ -139,7 +139,7 @@ fn create_request(keys: &[Vec<u8>], parsed: &Parsed) -> Result<WatchCreateReques
 }
 
 /// Runs watches until all initial ones are canceled; new ones can be requested in the meantime.
-async fn serve(link: &Link, mut requests: mpsc::Receiver<Ask>, mut watches: Vec<Watch>) -> Done {
+async fn serve(link: &Link, mut requests: mpsc::Receiver<Ask>, mut watches: Vec<Watch>) -> CommandResult {
     let ends_when_idle = !watches.is_empty();
     loop {
         // A server responds to a stream only after its first request.
@@ -241,7 +241,7 @@ impl Live {
     }
 
     /// Prints a response and updates the progress of its watch.
-    async fn handle(&mut self, link: &Link, response: WatchResponse) -> Done {
+    async fn handle(&mut self, link: &Link, response: WatchResponse) -> CommandResult {
         if response.created {
             let watch = self.waiting.pop_front();
             if !response.canceled {
@@ -287,7 +287,7 @@ fn cancel_text(response: &WatchResponse) -> String {
 }
 
 /// Runs the command once per event, sequentially.
-async fn execute_all(exec: &[Vec<u8>], response: &WatchResponse) -> Done {
+async fn execute_all(exec: &[Vec<u8>], response: &WatchResponse) -> CommandResult {
     let revision = response.header.as_ref().map(|header| header.revision).unwrap_or_default();
     for event in &response.events {
         let kv = event.kv.clone().unwrap_or_default();
@@ -301,14 +301,14 @@ async fn execute_all(exec: &[Vec<u8>], response: &WatchResponse) -> Done {
             .env("ETCD_WATCH_VALUE", quote(&kv.value))
             .stdin(std::process::Stdio::null());
         let ended = tokio::task::spawn_blocking(move || command.status()).await;
-        let trouble = match ended {
+        let problem = match ended {
             Ok(Ok(status)) if status.success() => continue,
             Ok(Ok(status)) => exit_text(status),
             Ok(Err(error)) => error.to_string(),
             Err(error) => error.to_string(),
         };
         let shown: Vec<String> = exec.iter().map(|word| quote(word)).collect();
-        error_line(format!("command [{}] error ({trouble})", shown.join(" ")));
+        error_line(format!("command [{}] error ({problem})", shown.join(" ")));
         return Err(Failure::silent(exit::ERROR));
     }
     Ok(())

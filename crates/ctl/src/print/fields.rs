@@ -11,7 +11,7 @@ use eyrie_api::etcdserverpb::{
 use eyrie_api::mvccpb::KeyValue;
 
 use super::{Health, Printer};
-use crate::exit::Done;
+use crate::exit::CommandResult;
 use crate::go::duration;
 use crate::go::quote::quote;
 use crate::screen::line;
@@ -24,7 +24,7 @@ pub(super) fn field(name: &str, value: impl std::fmt::Display) {
     line(format!("\"{name}\" : {value}"));
 }
 
-fn header(header: &Option<ResponseHeader>) -> Done {
+fn header(header: &Option<ResponseHeader>) -> CommandResult {
     let header = header.unwrap_or_default();
     field("ClusterID", header.cluster_id);
     field("MemberID", header.member_id);
@@ -47,14 +47,14 @@ impl Printer for Fields {
         "fields"
     }
 
-    fn del(&self, reply: &DeleteRangeResponse) -> Done {
+    fn del(&self, reply: &DeleteRangeResponse) -> CommandResult {
         header(&reply.header)?;
         field("Deleted", reply.deleted);
         reply.prev_kvs.iter().for_each(|one| kv("Prev", one));
         Ok(())
     }
 
-    fn get(&self, reply: &RangeResponse) -> Done {
+    fn get(&self, reply: &RangeResponse) -> CommandResult {
         header(&reply.header)?;
         reply.kvs.iter().for_each(|one| kv("", one));
         field("More", reply.more);
@@ -62,13 +62,13 @@ impl Printer for Fields {
         Ok(())
     }
 
-    fn put(&self, reply: &PutResponse) -> Done {
+    fn put(&self, reply: &PutResponse) -> CommandResult {
         header(&reply.header)?;
         reply.prev_kv.iter().for_each(|one| kv("Prev", one));
         Ok(())
     }
 
-    fn txn(&self, reply: &TxnResponse) -> Done {
+    fn txn(&self, reply: &TxnResponse) -> CommandResult {
         header(&reply.header)?;
         field("Succeeded", reply.succeeded);
         for response in &reply.responses {
@@ -84,7 +84,7 @@ impl Printer for Fields {
         Ok(())
     }
 
-    fn watch(&self, reply: &WatchResponse) -> Done {
+    fn watch(&self, reply: &WatchResponse) -> CommandResult {
         header(&reply.header)?;
         for event in &reply.events {
             field("Type", event.r#type().as_str_name());
@@ -94,25 +94,25 @@ impl Printer for Fields {
         Ok(())
     }
 
-    fn grant(&self, reply: &LeaseGrantResponse) -> Done {
+    fn grant(&self, reply: &LeaseGrantResponse) -> CommandResult {
         header(&reply.header)?;
         field("ID", reply.id);
         field("TTL", reply.ttl);
         Ok(())
     }
 
-    fn revoke(&self, _: i64, reply: &LeaseRevokeResponse) -> Done {
+    fn revoke(&self, _: i64, reply: &LeaseRevokeResponse) -> CommandResult {
         header(&reply.header)
     }
 
-    fn keep_alive(&self, reply: &LeaseKeepAliveResponse) -> Done {
+    fn keep_alive(&self, reply: &LeaseKeepAliveResponse) -> CommandResult {
         header(&reply.header)?;
         field("ID", reply.id);
         field("TTL", reply.ttl);
         Ok(())
     }
 
-    fn time_to_live(&self, reply: &LeaseTimeToLiveResponse, _: bool) -> Done {
+    fn time_to_live(&self, reply: &LeaseTimeToLiveResponse, _: bool) -> CommandResult {
         header(&reply.header)?;
         field("ID", reply.id);
         field("TTL", reply.ttl);
@@ -121,13 +121,13 @@ impl Printer for Fields {
         Ok(())
     }
 
-    fn leases(&self, reply: &LeaseLeasesResponse) -> Done {
+    fn leases(&self, reply: &LeaseLeasesResponse) -> CommandResult {
         header(&reply.header)?;
         reply.leases.iter().for_each(|lease| field("ID", lease.id));
         Ok(())
     }
 
-    fn member_list(&self, reply: &MemberListResponse) -> Done {
+    fn member_list(&self, reply: &MemberListResponse) -> CommandResult {
         header(&reply.header)?;
         for member in &reply.members {
             field("ID", member.id);
@@ -140,7 +140,7 @@ impl Printer for Fields {
         Ok(())
     }
 
-    fn health(&self, healths: &[Health]) -> Done {
+    fn health(&self, healths: &[Health]) -> CommandResult {
         for health in healths {
             field("Endpoint", quote(health.endpoint.as_bytes()));
             field("Health", health.healthy);
@@ -151,7 +151,7 @@ impl Printer for Fields {
         Ok(())
     }
 
-    fn status(&self, statuses: &[(String, StatusResponse)]) -> Done {
+    fn status(&self, statuses: &[(String, StatusResponse)]) -> CommandResult {
         for (endpoint, status) in statuses {
             header(&status.header)?;
             let downgrade = status.downgrade_info.clone().unwrap_or_default();
@@ -174,7 +174,7 @@ impl Printer for Fields {
         Ok(())
     }
 
-    fn hash_kv(&self, hashes: &[(String, HashKvResponse)]) -> Done {
+    fn hash_kv(&self, hashes: &[(String, HashKvResponse)]) -> CommandResult {
         for (endpoint, reply) in hashes {
             header(&reply.header)?;
             field("Endpoint", quote(endpoint.as_bytes()));
@@ -185,7 +185,7 @@ impl Printer for Fields {
         Ok(())
     }
 
-    fn alarm(&self, reply: &AlarmResponse) -> Done {
+    fn alarm(&self, reply: &AlarmResponse) -> CommandResult {
         header(&reply.header)?;
         for alarm in &reply.alarms {
             field("MemberID", alarm.member_id);
@@ -195,11 +195,11 @@ impl Printer for Fields {
         Ok(())
     }
 
-    fn role_add(&self, _: &str, reply: &AuthRoleAddResponse) -> Done {
+    fn role_add(&self, _: &str, reply: &AuthRoleAddResponse) -> CommandResult {
         header(&reply.header)
     }
 
-    fn role_get(&self, _: &str, reply: &AuthRoleGetResponse) -> Done {
+    fn role_get(&self, _: &str, reply: &AuthRoleGetResponse) -> CommandResult {
         header(&reply.header)?;
         for permission in &reply.perm {
             // etcdctl prints two spaces here; scripts may depend on it.
@@ -210,42 +210,42 @@ impl Printer for Fields {
         Ok(())
     }
 
-    fn role_delete(&self, _: &str, reply: &AuthRoleDeleteResponse) -> Done {
+    fn role_delete(&self, _: &str, reply: &AuthRoleDeleteResponse) -> CommandResult {
         header(&reply.header)
     }
 
-    fn role_list(&self, reply: &AuthRoleListResponse) -> Done {
+    fn role_list(&self, reply: &AuthRoleListResponse) -> CommandResult {
         header(&reply.header)?;
         let roles: String = reply.roles.iter().map(|role| format!(" {}", quote(role.as_bytes()))).collect();
         line(format!("\"Roles\" :{roles}"));
         Ok(())
     }
 
-    fn role_grant(&self, _: &str, reply: &AuthRoleGrantPermissionResponse) -> Done {
+    fn role_grant(&self, _: &str, reply: &AuthRoleGrantPermissionResponse) -> CommandResult {
         header(&reply.header)
     }
 
-    fn role_revoke(&self, _: &str, _: &[u8], _: &[u8], reply: &AuthRoleRevokePermissionResponse) -> Done {
+    fn role_revoke(&self, _: &str, _: &[u8], _: &[u8], reply: &AuthRoleRevokePermissionResponse) -> CommandResult {
         header(&reply.header)
     }
 
-    fn user_add(&self, _: &str, reply: &AuthUserAddResponse) -> Done {
+    fn user_add(&self, _: &str, reply: &AuthUserAddResponse) -> CommandResult {
         header(&reply.header)
     }
 
-    fn user_password(&self, reply: &AuthUserChangePasswordResponse) -> Done {
+    fn user_password(&self, reply: &AuthUserChangePasswordResponse) -> CommandResult {
         header(&reply.header)
     }
 
-    fn user_grant(&self, _: &str, _: &str, reply: &AuthUserGrantRoleResponse) -> Done {
+    fn user_grant(&self, _: &str, _: &str, reply: &AuthUserGrantRoleResponse) -> CommandResult {
         header(&reply.header)
     }
 
-    fn user_revoke(&self, _: &str, _: &str, reply: &AuthUserRevokeRoleResponse) -> Done {
+    fn user_revoke(&self, _: &str, _: &str, reply: &AuthUserRevokeRoleResponse) -> CommandResult {
         header(&reply.header)
     }
 
-    fn user_delete(&self, _: &str, reply: &AuthUserDeleteResponse) -> Done {
+    fn user_delete(&self, _: &str, reply: &AuthUserDeleteResponse) -> CommandResult {
         header(&reply.header)
     }
 }

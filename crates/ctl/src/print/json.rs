@@ -15,7 +15,7 @@ use eyrie_api::mvccpb::{Event, KeyValue};
 use prost::Message;
 
 use super::{Health, Printer, Reply};
-use crate::exit::Done;
+use crate::exit::CommandResult;
 use crate::go::duration;
 use crate::go::json::{Object, base64, list};
 use crate::screen::line;
@@ -31,17 +31,17 @@ impl Printer for Json {
         "json"
     }
 
-    fn reply(&self, reply: &dyn Reply) -> Done {
+    fn reply(&self, reply: &dyn Reply) -> CommandResult {
         line(reply.json());
         Ok(())
     }
 
-    fn member_list(&self, reply: &MemberListResponse) -> Done {
+    fn member_list(&self, reply: &MemberListResponse) -> CommandResult {
         line(if self.hex { hex_members(reply) } else { reply.json() });
         Ok(())
     }
 
-    fn health(&self, healths: &[Health]) -> Done {
+    fn health(&self, healths: &[Health]) -> CommandResult {
         line(list(healths, |health| {
             Object::new()
                 .text("endpoint", &health.endpoint)
@@ -53,14 +53,14 @@ impl Printer for Json {
         Ok(())
     }
 
-    fn status(&self, statuses: &[(String, StatusResponse)]) -> Done {
+    fn status(&self, statuses: &[(String, StatusResponse)]) -> CommandResult {
         line(list(statuses, |(endpoint, reply)| {
             Object::new().text("Endpoint", endpoint).raw("Status", reply.json()).end()
         }));
         Ok(())
     }
 
-    fn hash_kv(&self, hashes: &[(String, HashKvResponse)]) -> Done {
+    fn hash_kv(&self, hashes: &[(String, HashKvResponse)]) -> CommandResult {
         line(list(hashes, |(endpoint, reply)| {
             Object::new().text("Endpoint", endpoint).raw("HashKV", reply.json()).end()
         }));

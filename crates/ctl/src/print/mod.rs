@@ -26,7 +26,7 @@ use eyrie_api::etcdserverpb::{
 pub use named_value::NamedValue;
 
 use crate::cli::Parsed;
-use crate::exit::{self, Done, Failure};
+use crate::exit::{self, CommandResult, Failure};
 
 /// An output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,121 +87,127 @@ pub(crate) trait Printer {
     fn format(&self) -> &'static str;
 
     /// Prints any response. Formats without a general representation return an error.
-    fn reply(&self, _: &dyn Reply) -> Done {
+    fn reply(&self, _: &dyn Reply) -> CommandResult {
         self.unsupported()
     }
 
     /// The error for responses that the format does not support.
-    fn unsupported(&self) -> Done {
+    fn unsupported(&self) -> CommandResult {
         unsupported(self.format())
     }
 
     /// Prints only values from now on.
     fn set_value_only(&mut self) {}
 
-    fn del(&self, reply: &DeleteRangeResponse) -> Done {
+    fn del(&self, reply: &DeleteRangeResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn get(&self, reply: &RangeResponse) -> Done {
+    fn get(&self, reply: &RangeResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn put(&self, reply: &PutResponse) -> Done {
+    fn put(&self, reply: &PutResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn txn(&self, reply: &TxnResponse) -> Done {
+    fn txn(&self, reply: &TxnResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn watch(&self, reply: &WatchResponse) -> Done {
+    fn watch(&self, reply: &WatchResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn grant(&self, reply: &LeaseGrantResponse) -> Done {
+    fn grant(&self, reply: &LeaseGrantResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn revoke(&self, _lease: i64, reply: &LeaseRevokeResponse) -> Done {
+    fn revoke(&self, _lease: i64, reply: &LeaseRevokeResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn keep_alive(&self, reply: &LeaseKeepAliveResponse) -> Done {
+    fn keep_alive(&self, reply: &LeaseKeepAliveResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn time_to_live(&self, reply: &LeaseTimeToLiveResponse, _keys: bool) -> Done {
+    fn time_to_live(&self, reply: &LeaseTimeToLiveResponse, _keys: bool) -> CommandResult {
         self.reply(reply)
     }
-    fn leases(&self, reply: &LeaseLeasesResponse) -> Done {
+    fn leases(&self, reply: &LeaseLeasesResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn member_add(&self, reply: &MemberAddResponse) -> Done {
+    fn member_add(&self, reply: &MemberAddResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn member_remove(&self, _id: u64, reply: &MemberRemoveResponse) -> Done {
+    fn member_remove(&self, _id: u64, reply: &MemberRemoveResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn member_update(&self, _id: u64, reply: &MemberUpdateResponse) -> Done {
+    fn member_update(&self, _id: u64, reply: &MemberUpdateResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn member_promote(&self, _id: u64, reply: &MemberPromoteResponse) -> Done {
+    fn member_promote(&self, _id: u64, reply: &MemberPromoteResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn member_list(&self, reply: &MemberListResponse) -> Done {
+    fn member_list(&self, reply: &MemberListResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn health(&self, _: &[Health]) -> Done {
+    fn health(&self, _: &[Health]) -> CommandResult {
         self.unsupported()
     }
-    fn status(&self, _: &[(String, StatusResponse)]) -> Done {
+    fn status(&self, _: &[(String, StatusResponse)]) -> CommandResult {
         self.unsupported()
     }
-    fn hash_kv(&self, _: &[(String, HashKvResponse)]) -> Done {
+    fn hash_kv(&self, _: &[(String, HashKvResponse)]) -> CommandResult {
         self.unsupported()
     }
-    fn move_leader(&self, _leader: u64, _target: u64, reply: &MoveLeaderResponse) -> Done {
+    fn move_leader(&self, _leader: u64, _target: u64, reply: &MoveLeaderResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn downgrade(&self, _done: &str, reply: &DowngradeResponse) -> Done {
+    fn downgrade(&self, _done: &str, reply: &DowngradeResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn alarm(&self, reply: &AlarmResponse) -> Done {
+    fn alarm(&self, reply: &AlarmResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn auth_status(&self, reply: &AuthStatusResponse) -> Done {
+    fn auth_status(&self, reply: &AuthStatusResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn role_add(&self, _role: &str, reply: &AuthRoleAddResponse) -> Done {
+    fn role_add(&self, _role: &str, reply: &AuthRoleAddResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn role_get(&self, _role: &str, reply: &AuthRoleGetResponse) -> Done {
+    fn role_get(&self, _role: &str, reply: &AuthRoleGetResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn role_delete(&self, _role: &str, reply: &AuthRoleDeleteResponse) -> Done {
+    fn role_delete(&self, _role: &str, reply: &AuthRoleDeleteResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn role_list(&self, reply: &AuthRoleListResponse) -> Done {
+    fn role_list(&self, reply: &AuthRoleListResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn role_grant(&self, _role: &str, reply: &AuthRoleGrantPermissionResponse) -> Done {
+    fn role_grant(&self, _role: &str, reply: &AuthRoleGrantPermissionResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn role_revoke(&self, _role: &str, _key: &[u8], _end: &[u8], reply: &AuthRoleRevokePermissionResponse) -> Done {
+    fn role_revoke(
+        &self,
+        _role: &str,
+        _key: &[u8],
+        _end: &[u8],
+        reply: &AuthRoleRevokePermissionResponse,
+    ) -> CommandResult {
         self.reply(reply)
     }
-    fn user_add(&self, _user: &str, reply: &AuthUserAddResponse) -> Done {
+    fn user_add(&self, _user: &str, reply: &AuthUserAddResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn user_get(&self, _user: &str, reply: &AuthUserGetResponse) -> Done {
+    fn user_get(&self, _user: &str, reply: &AuthUserGetResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn user_list(&self, reply: &AuthUserListResponse) -> Done {
+    fn user_list(&self, reply: &AuthUserListResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn user_password(&self, reply: &AuthUserChangePasswordResponse) -> Done {
+    fn user_password(&self, reply: &AuthUserChangePasswordResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn user_grant(&self, _user: &str, _role: &str, reply: &AuthUserGrantRoleResponse) -> Done {
+    fn user_grant(&self, _user: &str, _role: &str, reply: &AuthUserGrantRoleResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn user_revoke(&self, _user: &str, _role: &str, reply: &AuthUserRevokeRoleResponse) -> Done {
+    fn user_revoke(&self, _user: &str, _role: &str, reply: &AuthUserRevokeRoleResponse) -> CommandResult {
         self.reply(reply)
     }
-    fn user_delete(&self, _user: &str, reply: &AuthUserDeleteResponse) -> Done {
+    fn user_delete(&self, _user: &str, reply: &AuthUserDeleteResponse) -> CommandResult {
         self.reply(reply)
     }
 }
@@ -217,6 +223,6 @@ pub(crate) fn printer(format: Format, hex: bool) -> Box<dyn Printer> {
     }
 }
 
-fn unsupported(format: &str) -> Done {
+fn unsupported(format: &str) -> CommandResult {
     Err(Failure::new(exit::BAD_FEATURE, format!("{format} not supported as output format")))
 }

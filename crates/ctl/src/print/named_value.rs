@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use super::{Format, fields, table, unsupported};
-use crate::exit::Done;
+use crate::exit::CommandResult;
 use crate::go::json::{self, Object};
 use crate::screen::line;
 
@@ -41,7 +41,7 @@ impl Format {
     ///
     /// # Errors
     /// The format is `protobuf`, which does not support this.
-    pub fn print(self, values: &[NamedValue]) -> Done {
+    pub fn print(self, values: &[NamedValue]) -> CommandResult {
         let shown: Vec<String> = values.iter().map(|value| value.shown.clone()).collect();
         match self {
             Format::Simple => line(shown.join(", ")),

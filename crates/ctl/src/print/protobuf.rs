@@ -1,7 +1,7 @@
 //! The `protobuf` output format: the encoded response without a line break.
 
 use super::{Printer, Reply};
-use crate::exit::Done;
+use crate::exit::CommandResult;
 use crate::screen;
 
 /// Printer of the `protobuf` format.
@@ -12,7 +12,7 @@ impl Printer for Protobuf {
         "protobuf"
     }
 
-    fn reply(&self, reply: &dyn Reply) -> Done {
+    fn reply(&self, reply: &dyn Reply) -> CommandResult {
         screen::out(reply.bytes());
         Ok(())
     }

@@ -18,7 +18,7 @@ use eyrie_api::mvccpb::KeyValue;
 
 use super::{Health, Printer, rows};
 use crate::commands::range::prefix_end;
-use crate::exit::Done;
+use crate::exit::CommandResult;
 use crate::go::duration;
 use crate::screen::{error_line, line, out};
 
@@ -73,12 +73,12 @@ fn cluster(header: &Option<ResponseHeader>) -> u64 {
     header.as_ref().map(|header| header.cluster_id).unwrap_or_default()
 }
 
-fn say(text: String) -> Done {
+fn say(text: String) -> CommandResult {
     line(text);
     Ok(())
 }
 
-fn show_rows(rows: Vec<Vec<String>>) -> Done {
+fn show_rows(rows: Vec<Vec<String>>) -> CommandResult {
     rows.iter().for_each(|row| line(row.join(", ")));
     Ok(())
 }
@@ -92,22 +92,22 @@ impl Printer for Simple {
         self.value_only = true;
     }
 
-    fn del(&self, reply: &DeleteRangeResponse) -> Done {
+    fn del(&self, reply: &DeleteRangeResponse) -> CommandResult {
         self.show_del(reply);
         Ok(())
     }
 
-    fn get(&self, reply: &RangeResponse) -> Done {
+    fn get(&self, reply: &RangeResponse) -> CommandResult {
         self.show_range(reply);
         Ok(())
     }
 
-    fn put(&self, reply: &PutResponse) -> Done {
+    fn put(&self, reply: &PutResponse) -> CommandResult {
         self.show_put(reply);
         Ok(())
     }
 
-    fn txn(&self, reply: &TxnResponse) -> Done {
+    fn txn(&self, reply: &TxnResponse) -> CommandResult {
         line(if reply.succeeded { "SUCCESS" } else { "FAILURE" });
         for response in &reply.responses {
             line("");
@@ -121,7 +121,7 @@ impl Printer for Simple {
         Ok(())
     }
 
-    fn watch(&self, reply: &WatchResponse) -> Done {
+    fn watch(&self, reply: &WatchResponse) -> CommandResult {
         for event in &reply.events {
             line(event.r#type().as_str_name());
             if let Some(kv) = &event.prev_kv {
@@ -134,19 +134,19 @@ impl Printer for Simple {
         Ok(())
     }
 
-    fn grant(&self, reply: &LeaseGrantResponse) -> Done {
+    fn grant(&self, reply: &LeaseGrantResponse) -> CommandResult {
         say(format!("lease {:016x} granted with TTL({}s)", reply.id, reply.ttl))
     }
 
-    fn revoke(&self, lease: i64, _: &LeaseRevokeResponse) -> Done {
+    fn revoke(&self, lease: i64, _: &LeaseRevokeResponse) -> CommandResult {
         say(format!("lease {lease:016x} revoked"))
     }
 
-    fn keep_alive(&self, reply: &LeaseKeepAliveResponse) -> Done {
+    fn keep_alive(&self, reply: &LeaseKeepAliveResponse) -> CommandResult {
         say(format!("lease {:016x} keepalived with TTL({})", reply.id, reply.ttl))
     }
 
-    fn time_to_live(&self, reply: &LeaseTimeToLiveResponse, keys: bool) -> Done {
+    fn time_to_live(&self, reply: &LeaseTimeToLiveResponse, keys: bool) -> CommandResult {
         if reply.granted_ttl == 0 && reply.ttl == -1 {
             return say(format!("lease {:016x} already expired", reply.id));
         }
@@ -162,34 +162,34 @@ impl Printer for Simple {
         Ok(())
     }
 
-    fn leases(&self, reply: &LeaseLeasesResponse) -> Done {
+    fn leases(&self, reply: &LeaseLeasesResponse) -> CommandResult {
         line(format!("found {} leases", reply.leases.len()));
         reply.leases.iter().for_each(|lease| line(format!("{:016x}", lease.id)));
         Ok(())
     }
 
-    fn member_add(&self, reply: &MemberAddResponse) -> Done {
+    fn member_add(&self, reply: &MemberAddResponse) -> CommandResult {
         let id = reply.member.as_ref().map(|member| member.id).unwrap_or_default();
         say(format!("Member {id:16x} added to cluster {:16x}", cluster(&reply.header)))
     }
 
-    fn member_remove(&self, id: u64, reply: &MemberRemoveResponse) -> Done {
+    fn member_remove(&self, id: u64, reply: &MemberRemoveResponse) -> CommandResult {
         say(format!("Member {id:16x} removed from cluster {:16x}", cluster(&reply.header)))
     }
 
-    fn member_update(&self, id: u64, reply: &MemberUpdateResponse) -> Done {
+    fn member_update(&self, id: u64, reply: &MemberUpdateResponse) -> CommandResult {
         say(format!("Member {id:16x} updated in cluster {:16x}", cluster(&reply.header)))
     }
 
-    fn member_promote(&self, id: u64, reply: &MemberPromoteResponse) -> Done {
+    fn member_promote(&self, id: u64, reply: &MemberPromoteResponse) -> CommandResult {
         say(format!("Member {id:16x} promoted in cluster {:16x}", cluster(&reply.header)))
     }
 
-    fn member_list(&self, reply: &MemberListResponse) -> Done {
+    fn member_list(&self, reply: &MemberListResponse) -> CommandResult {
         show_rows(rows::members(reply))
     }
 
-    fn health(&self, healths: &[Health]) -> Done {
+    fn health(&self, healths: &[Health]) -> CommandResult {
         for health in healths {
             if health.error.is_empty() {
                 let took = duration::text(health.took);
@@ -201,23 +201,23 @@ impl Printer for Simple {
         Ok(())
     }
 
-    fn status(&self, statuses: &[(String, StatusResponse)]) -> Done {
+    fn status(&self, statuses: &[(String, StatusResponse)]) -> CommandResult {
         show_rows(rows::statuses(statuses))
     }
 
-    fn hash_kv(&self, hashes: &[(String, HashKvResponse)]) -> Done {
+    fn hash_kv(&self, hashes: &[(String, HashKvResponse)]) -> CommandResult {
         show_rows(rows::hashes(hashes))
     }
 
-    fn move_leader(&self, leader: u64, target: u64, _: &MoveLeaderResponse) -> Done {
+    fn move_leader(&self, leader: u64, target: u64, _: &MoveLeaderResponse) -> CommandResult {
         say(format!("Leadership transferred from {leader:x} to {target:x}"))
     }
 
-    fn downgrade(&self, done: &str, reply: &DowngradeResponse) -> Done {
+    fn downgrade(&self, done: &str, reply: &DowngradeResponse) -> CommandResult {
         say(format!("{done}, cluster version {}", reply.version))
     }
 
-    fn alarm(&self, reply: &AlarmResponse) -> Done {
+    fn alarm(&self, reply: &AlarmResponse) -> CommandResult {
         for alarm in &reply.alarms {
             let mut text = String::new();
             if alarm.member_id != 0 {
@@ -231,15 +231,15 @@ impl Printer for Simple {
         Ok(())
     }
 
-    fn auth_status(&self, reply: &AuthStatusResponse) -> Done {
+    fn auth_status(&self, reply: &AuthStatusResponse) -> CommandResult {
         say(format!("Authentication Status: {}\nAuthRevision: {}", reply.enabled, reply.auth_revision))
     }
 
-    fn role_add(&self, role: &str, _: &AuthRoleAddResponse) -> Done {
+    fn role_add(&self, role: &str, _: &AuthRoleAddResponse) -> CommandResult {
         say(format!("Role {role} created"))
     }
 
-    fn role_get(&self, role: &str, reply: &AuthRoleGetResponse) -> Done {
+    fn role_get(&self, role: &str, reply: &AuthRoleGetResponse) -> CommandResult {
         line(format!("Role {role}"));
         for (head, kind) in [("KV Read:", Type::Read), ("KV Write:", Type::Write)] {
             line(head);
@@ -252,20 +252,20 @@ impl Printer for Simple {
         Ok(())
     }
 
-    fn role_delete(&self, role: &str, _: &AuthRoleDeleteResponse) -> Done {
+    fn role_delete(&self, role: &str, _: &AuthRoleDeleteResponse) -> CommandResult {
         say(format!("Role {role} deleted"))
     }
 
-    fn role_list(&self, reply: &AuthRoleListResponse) -> Done {
+    fn role_list(&self, reply: &AuthRoleListResponse) -> CommandResult {
         reply.roles.iter().for_each(line);
         Ok(())
     }
 
-    fn role_grant(&self, role: &str, _: &AuthRoleGrantPermissionResponse) -> Done {
+    fn role_grant(&self, role: &str, _: &AuthRoleGrantPermissionResponse) -> CommandResult {
         say(format!("Role {role} updated"))
     }
 
-    fn role_revoke(&self, role: &str, key: &[u8], end: &[u8], _: &AuthRoleRevokePermissionResponse) -> Done {
+    fn role_revoke(&self, role: &str, key: &[u8], end: &[u8], _: &AuthRoleRevokePermissionResponse) -> CommandResult {
         let (key, end) = (String::from_utf8_lossy(key), String::from_utf8_lossy(end));
         say(match end.as_ref() {
             "" => format!("Permission of key {key} is revoked from role {role}"),
@@ -274,33 +274,33 @@ impl Printer for Simple {
         })
     }
 
-    fn user_add(&self, user: &str, _: &AuthUserAddResponse) -> Done {
+    fn user_add(&self, user: &str, _: &AuthUserAddResponse) -> CommandResult {
         say(format!("User {user} created"))
     }
 
-    fn user_get(&self, user: &str, reply: &AuthUserGetResponse) -> Done {
+    fn user_get(&self, user: &str, reply: &AuthUserGetResponse) -> CommandResult {
         let roles: String = reply.roles.iter().map(|role| format!(" {role}")).collect();
         say(format!("User: {user}\nRoles:{roles}"))
     }
 
-    fn user_list(&self, reply: &AuthUserListResponse) -> Done {
+    fn user_list(&self, reply: &AuthUserListResponse) -> CommandResult {
         reply.users.iter().for_each(line);
         Ok(())
     }
 
-    fn user_password(&self, _: &AuthUserChangePasswordResponse) -> Done {
+    fn user_password(&self, _: &AuthUserChangePasswordResponse) -> CommandResult {
         say("Password updated".into())
     }
 
-    fn user_grant(&self, user: &str, role: &str, _: &AuthUserGrantRoleResponse) -> Done {
+    fn user_grant(&self, user: &str, role: &str, _: &AuthUserGrantRoleResponse) -> CommandResult {
         say(format!("Role {role} is granted to user {user}"))
     }
 
-    fn user_revoke(&self, user: &str, role: &str, _: &AuthUserRevokeRoleResponse) -> Done {
+    fn user_revoke(&self, user: &str, role: &str, _: &AuthUserRevokeRoleResponse) -> CommandResult {
         say(format!("Role {role} is revoked from user {user}"))
     }
 
-    fn user_delete(&self, user: &str, _: &AuthUserDeleteResponse) -> Done {
+    fn user_delete(&self, user: &str, _: &AuthUserDeleteResponse) -> CommandResult {
         say(format!("User {user} deleted"))
     }
 }

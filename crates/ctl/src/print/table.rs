@@ -3,7 +3,7 @@
 use eyrie_api::etcdserverpb::{HashKvResponse, MemberListResponse, StatusResponse};
 
 use super::{Health, Printer, rows};
-use crate::exit::Done;
+use crate::exit::CommandResult;
 use crate::screen;
 
 /// Printer of the `table` format.
@@ -14,25 +14,25 @@ impl Printer for Table {
         "table"
     }
 
-    fn member_list(&self, reply: &MemberListResponse) -> Done {
+    fn member_list(&self, reply: &MemberListResponse) -> CommandResult {
         show(&rows::MEMBER_HEAD, &rows::members(reply))
     }
 
-    fn health(&self, healths: &[Health]) -> Done {
+    fn health(&self, healths: &[Health]) -> CommandResult {
         show(&rows::HEALTH_HEAD, &rows::healths(healths))
     }
 
-    fn status(&self, statuses: &[(String, StatusResponse)]) -> Done {
+    fn status(&self, statuses: &[(String, StatusResponse)]) -> CommandResult {
         show(&rows::STATUS_HEAD, &rows::statuses(statuses))
     }
 
-    fn hash_kv(&self, hashes: &[(String, HashKvResponse)]) -> Done {
+    fn hash_kv(&self, hashes: &[(String, HashKvResponse)]) -> CommandResult {
         show(&rows::HASH_HEAD, &rows::hashes(hashes))
     }
 }
 
 /// Prints a table. On a terminal that is too narrow for it, each row becomes a list.
-pub(super) fn show(head: &[&str], rows: &[Vec<String>]) -> Done {
+pub(super) fn show(head: &[&str], rows: &[Vec<String>]) -> CommandResult {
     screen::out(fitted(head, rows, screen::width()));
     Ok(())
 }

@@ -62,7 +62,7 @@ pub fn restore(file: &SnapshotFile, target: RestoreTarget<'_>) -> Result<Restore
 /// # Errors
 /// The data directory is then unchanged or marked unfinished.
 pub fn restore_content(content: &impl Content, target: RestoreTarget<'_>) -> Result<Restored, Error> {
-    let plan = Plan::new(content, &target)?;
+    let plan = RestoreSetup::new(content, &target)?;
     let dir = DataDir::create_for_restore(target.data_dir, target.wal_dir, target.identity)?;
     let installed = load_tables(&dir, content, &plan.edits, plan.applied())?;
     plan.finish(&dir, installed)
@@ -75,7 +75,7 @@ pub fn restore_content(content: &impl Content, target: RestoreTarget<'_>) -> Res
 /// [`Error`], as for [`restore`]. A problem with the file takes precedence over other errors.
 pub fn restore_unverified(file: UnverifiedSnapshot, target: RestoreTarget<'_>) -> Result<Restored, Error> {
     DataDir::may_restore(target.data_dir, target.wal_dir)?;
-    let plan = Plan::new(file.file(), &target)?;
+    let plan = RestoreSetup::new(file.file(), &target)?;
     let staged = StagedTables::load(nearest_existing_dir(target.data_dir), file.file(), &plan.edits, plan.applied());
     let file = file.verified(matches!(staged, Ok(Some(_))))?;
     let staged = staged?;
@@ -92,13 +92,13 @@ pub fn restore_unverified(file: UnverifiedSnapshot, target: RestoreTarget<'_>) -
 }
 
 /// What is known before the first record is read.
-struct Plan {
+struct RestoreSetup {
     edits: Edits,
     start: LogStart,
     auth_enabled: bool,
 }
 
-impl Plan {
+impl RestoreSetup {
     fn new(content: &impl Content, target: &RestoreTarget<'_>) -> Result<Self, Error> {
         let mut voters: Vec<u64> = target.members.iter().map(|member| member.id.0).collect();
         voters.sort_unstable();

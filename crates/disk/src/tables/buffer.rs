@@ -31,7 +31,7 @@ pub(super) struct Mark {
 }
 
 /// Result of looking up a position.
-pub(super) enum Found {
+pub(super) enum Lookup {
     Record(Staged),
     Dropped,
     Unknown,
@@ -80,21 +80,21 @@ impl Buffer {
         self.0.read().mark
     }
 
-    pub(super) fn find(&self, at: Position, mark: Mark) -> Found {
+    pub(super) fn find(&self, at: Position, mark: Mark) -> Lookup {
         if mark == Mark::default() {
-            return Found::Unknown;
+            return Lookup::Unknown;
         }
         let steps = self.0.read();
         if !steps.drops.is_empty() && steps.drops.get(&at).is_some_and(|n| *n < mark.drops) {
-            return Found::Dropped;
+            return Lookup::Dropped;
         }
         let seen = &steps.records[..mark.records];
         if seen.first().is_none_or(|first| at < first.at) {
-            return Found::Unknown;
+            return Lookup::Unknown;
         }
         match seen.binary_search_by_key(&at, |r| r.at) {
-            Ok(i) => Found::Record(seen[i].clone()),
-            Err(_) => Found::Unknown,
+            Ok(i) => Lookup::Record(seen[i].clone()),
+            Err(_) => Lookup::Unknown,
         }
     }
 

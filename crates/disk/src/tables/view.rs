@@ -19,7 +19,7 @@ use eyrie_state::{Bucket, LogIndex, Position, Records, TableFault, Term, VisitRe
 
 use super::{
     ContentChecksum,
-    buffer::{Buffer, Found, Mark},
+    buffer::{Buffer, Lookup, Mark},
     panic_guard::io as io_fault,
     store::{HistoryReader, POSITION_MAX, ReadRecord, ReadTransaction},
 };
@@ -165,9 +165,9 @@ impl Records for Snapshot {
             [(&self.active, Some(self.mark))].into_iter().chain(self.frozen.iter().rev().map(|b| (b, None)));
         for (buffer, mark) in newest_first {
             match buffer.find(at, mark.unwrap_or_else(|| buffer.mark())) {
-                Found::Record(found) => return Ok((!found.tombstone).then_some(found.record)),
-                Found::Dropped => return Ok(None),
-                Found::Unknown => {}
+                Lookup::Record(found) => return Ok((!found.tombstone).then_some(found.record)),
+                Lookup::Dropped => return Ok(None),
+                Lookup::Unknown => {}
             }
         }
         Ok(self.base.record(at)?.and_then(|(tombstone, record)| (!tombstone).then_some(record)))

@@ -18,7 +18,7 @@ mod typed_values;
 #[cfg(test)]
 mod tests;
 
-pub use read::{Given, Read, file, read};
+pub use read::{ConfigSources, Read, file, read};
 pub use settings::{Concurrency, EtcdSettings, MilvusSettings, Settings, Tls};
 pub use storage::{Provider, StorageSettings};
 

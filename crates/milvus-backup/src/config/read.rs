@@ -12,7 +12,7 @@ use crate::Result;
 
 /// Configuration input.
 #[derive(Debug, Clone, Default)]
-pub struct Given {
+pub struct ConfigSources {
     /// Name (for messages) and content of the configuration file.
     pub file: Option<(String, String)>,
     /// Environment variables.
@@ -37,7 +37,7 @@ pub struct Read {
 /// Values by v2 key, each with its source.
 pub(super) type Values = BTreeMap<&'static str, (String, String)>;
 
-/// Reads a configuration file; returns its name and content for [`Given::file`].
+/// Reads a configuration file; returns its name and content for [`ConfigSources::file`].
 ///
 ///
 /// # Errors
@@ -62,7 +62,7 @@ pub fn file(path: &Path) -> Result<(String, String)> {
 ///
 /// # Errors
 /// The file is not valid YAML, or a value is invalid.
-pub fn read(given: &Given) -> Result<Read> {
+pub fn read(given: &ConfigSources) -> Result<Read> {
     let mut gather = Gather { values: Values::new(), warnings: Vec::new(), first: true };
     if let Some((name, text)) = &given.file {
         gather.file(name, text)?;

@@ -2,7 +2,7 @@
 
 use eyrie_object_storage::bucket::{BucketUrl, SecretSource};
 
-use super::{Given, Provider, Read, Tls, read};
+use super::{ConfigSources, Provider, Read, Tls, read};
 use crate::Result;
 
 /// A widely copied example from a guide; no release of milvus-backup accepts some of its keys.
@@ -48,7 +48,7 @@ transfer: { concurrency: 64 }
 ";
 
 fn given(text: &str, env: &[(&str, &str)], set: &[&str]) -> Result<Read> {
-    read(&Given {
+    read(&ConfigSources {
         file: (!text.is_empty()).then(|| ("backup.yaml".into(), text.into())),
         env: env.iter().map(|(k, v)| ((*k).into(), (*v).into())).collect(),
         set: set.iter().map(|s| (*s).into()).collect(),

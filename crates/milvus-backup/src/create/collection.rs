@@ -14,7 +14,7 @@ use crate::schema;
 use crate::{Error, ErrorKind, Result};
 
 /// A collection that was backed up.
-pub(super) struct Done {
+pub(super) struct CopiedCollection {
     pub(super) backup: CollectionBackup,
     /// Its objects, by key relative to the backup folder.
     pub(super) objects: BTreeMap<String, Object>,
@@ -35,12 +35,12 @@ const LEVEL_ZERO: i32 = 1;
 
 impl Run<'_> {
     /// Backs up one collection.
-    pub(super) async fn collection(&self, name: &CollectionName) -> Result<Done> {
+    pub(super) async fn collection(&self, name: &CollectionName) -> Result<CopiedCollection> {
         self.reporter.step(format!("{name}: reading metadata"));
         let mut backup = self.describe(name).await?;
         if self.options.strategy == Strategy::MetaOnly {
             backup.partition_backups.iter_mut().for_each(|partition| partition.collection_id = backup.collection_id);
-            return Ok(Done { backup, objects: BTreeMap::new(), copied: (0, 0), kept: 0, held: 0 });
+            return Ok(CopiedCollection { backup, objects: BTreeMap::new(), copied: (0, 0), kept: 0, held: 0 });
         }
         if self.options.strategy != Strategy::SkipFlush {
             self.reporter.step(format!("{name}: flushing"));
@@ -64,7 +64,7 @@ impl Run<'_> {
                 Err(failure) => return Err(failure),
                 Ok(copied) => {
                     let Copied { objects, copied, kept, held } = copied;
-                    return Ok(Done { backup, objects, copied, kept, held });
+                    return Ok(CopiedCollection { backup, objects, copied, kept, held });
                 }
             }
         }

@@ -13,7 +13,7 @@ use eyrie_milvus::logical::{CollectionName, bundle};
 use tokio::time::Instant;
 
 use super::Run;
-use super::collection::Done;
+use super::collection::CopiedCollection;
 use crate::exported::Exported;
 use crate::external::External;
 use crate::limits::{EXPORT_SILENCE_MAX, MILVUS_POLL, SNAPSHOT_DROP_ATTEMPTS, SNAPSHOT_DROP_PAUSE};
@@ -31,7 +31,7 @@ struct Snapshot {
 
 impl Run<'_> {
     /// Exports a collection with Milvus.
-    pub(super) async fn export(&self, name: &CollectionName, mut backup: CollectionBackup) -> Result<Done> {
+    pub(super) async fn export(&self, name: &CollectionName, mut backup: CollectionBackup) -> Result<CopiedCollection> {
         let snapshot = Snapshot { name: format!("mbk_{}", self.name), collection: name.clone() };
         self.reporter.step(format!("{name}: creating a snapshot"));
         self.take(&snapshot).await?;
@@ -39,7 +39,7 @@ impl Run<'_> {
         self.drop_snapshot(&snapshot).await;
         let objects = done?;
         let copied = (objects.len() as u64, objects.values().map(|object| object.len).sum());
-        Ok(Done { backup, objects, copied, kept: 0, held: 0 })
+        Ok(CopiedCollection { backup, objects, copied, kept: 0, held: 0 })
     }
 
     async fn take(&self, snapshot: &Snapshot) -> Result<()> {

@@ -89,7 +89,7 @@ pub struct Options {
 
 /// The planned backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Plan {
+pub struct BackupPlan {
     /// Name of the backup.
     pub name: BackupName,
     /// Collections, with Milvus's row counts.
@@ -157,7 +157,7 @@ struct Known {
 /// # Errors
 /// Milvus is unreachable, or a requested name does not exist.
 #[boxed]
-pub async fn plan(milvus: &Milvus, options: &Options) -> Result<Plan> {
+pub async fn plan(milvus: &Milvus, options: &Options) -> Result<BackupPlan> {
     let (_, wanted, _) = wanted(milvus, &options.filter).await?;
     let mut collections = Vec::new();
     for name in wanted {
@@ -167,7 +167,7 @@ pub async fn plan(milvus: &Milvus, options: &Options) -> Result<Plan> {
         let rows = stats.iter().find(|pair| pair.key == "row_count").and_then(|pair| pair.value.parse().ok());
         collections.push((name, rows));
     }
-    Ok(Plan { name: options.name.clone().unwrap_or_else(name_of_now), collections })
+    Ok(BackupPlan { name: options.name.clone().unwrap_or_else(name_of_now), collections })
 }
 
 /// Takes a backup.
@@ -272,7 +272,10 @@ impl Run<'_> {
     }
 
     /// Backs up all collections concurrently; returns the successful and the failed ones.
-    async fn collections(&self, wanted: &[CollectionName]) -> (Vec<collection::Done>, Vec<(CollectionName, Error)>) {
+    async fn collections(
+        &self,
+        wanted: &[CollectionName],
+    ) -> (Vec<collection::CopiedCollection>, Vec<(CollectionName, Error)>) {
         let all = futures::stream::iter(wanted.to_vec()).map(|name| async move {
             let result = self.collection(&name).await;
             (name, result)

@@ -18,11 +18,11 @@ use crate::config::Settings;
 use crate::store::Backup;
 
 /// Segments of a backup, ready to be imported.
-pub(crate) struct Handover<'r> {
+pub(crate) struct ImportSource<'r> {
     run: Run<'r>,
 }
 
-impl<'r> Handover<'r> {
+impl<'r> ImportSource<'r> {
     /// Checks that all binlogs exist.
     ///
     ///
@@ -35,7 +35,7 @@ impl<'r> Handover<'r> {
         backup: &'r Backup,
         items: &[Item],
         reporter: &'r Reporter,
-    ) -> Result<Handover<'r>> {
+    ) -> Result<ImportSource<'r>> {
         static OPTIONS: std::sync::LazyLock<Options> = std::sync::LazyLock::new(Options::default);
         let Clients { milvus, storage, store } = clients;
         let manifest = backup.manifest.as_ref();
@@ -50,7 +50,7 @@ impl<'r> Handover<'r> {
         }
         let origin = Origin::Backup(name, manifest);
         let run = Run { journals, ..Run::new(clients, settings, &OPTIONS, origin, store.folder(name)?, reporter) };
-        Ok(Handover { run })
+        Ok(ImportSource { run })
     }
 
     /// The folders of a segment as Milvus addresses them: insert logs and delta logs, or only delta logs. Copies them
@@ -77,7 +77,7 @@ impl<'r> Handover<'r> {
         Ok(self.run.share(item, segment).await?.rows())
     }
 
-    /// Whether Milvus imports L0 deletes. If not, [`Handover::folders`] merges them into the delta logs of each segment
+    /// Whether Milvus imports L0 deletes. If not, [`ImportSource::folders`] merges them into the delta logs of each segment
     /// that they may apply to.
     pub(crate) fn takes_deletes_alone(&self) -> bool {
         !self.run.merges_deletes()

@@ -81,7 +81,7 @@ impl Run<'_> {
         let expected = sum(shares.iter().map(RowSelection::rows));
         let rows = match &batch.earlier {
             Some(SubmittedImport { task: Some(task), .. }) => self.wait_for(item, journal, task, &ids).await?,
-            Some(SubmittedImport { task: None, .. }) => return Err(nobody_knows(item, &ids)),
+            Some(SubmittedImport { task: None, .. }) => return Err(unknown_import_error(item, &ids)),
             // All rows are deleted: there is nothing to import.
             None if expected == (0..=0) => 0,
             None => {
@@ -161,7 +161,7 @@ pub(crate) fn sum(ranges: impl Iterator<Item = RangeInclusive<u64>>) -> RangeInc
 }
 
 /// An earlier run was interrupted while it started this import, so its outcome is unknown.
-fn nobody_knows(item: &Item, segments: &[i64]) -> Error {
+fn unknown_import_error(item: &Item, segments: &[i64]) -> Error {
     let what = format!(
         "an earlier restore of {} was interrupted while it started the import of {}; it is unknown whether the rows \
          were imported",

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use eyrie_milvus::binlog::{self, Ends};
 use eyrie_milvus::ids::SegmentPath;
-use eyrie_milvus::salvage::schema::{FIELD_FIRST, ROW_ID_FIELD, Seen, SeenField, TIME_FIELD, type_name};
+use eyrie_milvus::salvage::schema::{FIELD_FIRST, ObservedField, ObservedSchema, ROW_ID_FIELD, TIME_FIELD, type_name};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
@@ -65,7 +65,7 @@ async fn whole(source: &Source, mut segment: FoundSegment) -> Result<FoundSegmen
         match read {
             Ok(ends) => {
                 rows.entry(field).or_default().push(ends.rows);
-                let seen = SeenField { data_type: ends.descriptor.data_type, physical: ends.physical };
+                let seen = ObservedField { data_type: ends.descriptor.data_type, physical: ends.physical };
                 let known = segment.logs.fields.entry(field).or_insert(seen);
                 if *known != seen {
                     damage.push(format!("field {field} has different types in different binlogs"));
@@ -142,9 +142,9 @@ async fn range(bucket: &Bucket, key: &str, range: std::ops::Range<u64>) -> stora
 }
 
 /// Derives the field types from the majority of the segments and marks segments that differ as damaged.
-pub(super) fn agree(collection: i64, segments: &mut [FoundSegment]) -> Seen {
+pub(super) fn agree(collection: i64, segments: &mut [FoundSegment]) -> ObservedSchema {
     let sound = |segment: &FoundSegment| !matches!(segment.verdict, Verdict::Damaged(_));
-    let mut votes: BTreeMap<i64, Vec<(SeenField, u64)>> = BTreeMap::new();
+    let mut votes: BTreeMap<i64, Vec<(ObservedField, u64)>> = BTreeMap::new();
     // Without an intact segment, use damaged ones.
     let any = segments.iter().any(|segment| sound(segment) && !segment.logs.fields.is_empty());
     for segment in segments.iter().filter(|segment| sound(segment) || !any) {
@@ -156,7 +156,7 @@ pub(super) fn agree(collection: i64, segments: &mut [FoundSegment]) -> Seen {
             }
         }
     }
-    let fields: BTreeMap<i64, SeenField> = votes
+    let fields: BTreeMap<i64, ObservedField> = votes
         .into_iter()
         .filter_map(|(field, of)| Some((field, of.into_iter().max_by_key(|(_, rows)| *rows)?.0)))
         .collect();
@@ -184,5 +184,5 @@ pub(super) fn agree(collection: i64, segments: &mut [FoundSegment]) -> Seen {
     }
     let partitions = segments.iter().filter(|segment| !segment.logs.inserts.is_empty());
     let partitions = partitions.map(|segment| segment.path.partition.0).filter(|id| *id != ALL_PARTITIONS).collect();
-    Seen { collection, fields, partitions, ..Seen::default() }
+    ObservedSchema { collection, fields, partitions, ..ObservedSchema::default() }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use eyrie_milvus::binlog::{self, Values};
 use eyrie_milvus::ids::SegmentPath;
-use eyrie_milvus::salvage::schema::{ROW_ID_FIELD, Seen, TIME_FIELD};
+use eyrie_milvus::salvage::schema::{ObservedSchema, ROW_ID_FIELD, TIME_FIELD};
 use eyrie_milvus::salvage::{
     KeyChecksum, KeyPartition, KeyScan, PrimaryKey, Rows, SegmentCounts, SegmentOrder, delete,
 };
@@ -15,7 +15,7 @@ use eyrie_object_storage::progress::Reporter;
 use futures::StreamExt;
 
 use super::source::{Source, delta_key, insert_key};
-use super::{ALL_PARTITIONS, Counted, Found, FoundSegment, Verdict};
+use super::{ALL_PARTITIONS, Counted, FoundCollection, FoundSegment, Verdict};
 use crate::compression::inflate;
 use crate::limits::{LOG_LEN_MAX, SALVAGE_SEGMENTS_READ};
 use crate::{Error, ErrorKind, Result};
@@ -69,7 +69,7 @@ impl Columns {
 pub(super) async fn detect_generated_keys(
     source: &Source,
     key: i64,
-    seen: &mut Seen,
+    seen: &mut ObservedSchema,
     segments: &[FoundSegment],
 ) -> Result<()> {
     let sound = |segment: &&FoundSegment| segment.is_counted() && segment.logs.inserts.contains_key(&key);
@@ -89,7 +89,12 @@ pub(super) async fn detect_generated_keys(
 }
 
 /// Scans all partitions and sets the verdict of each segment.
-pub(super) async fn count(source: &Source, key: Option<i64>, found: &mut Found, reporter: &Reporter) -> Result<()> {
+pub(super) async fn count(
+    source: &Source,
+    key: Option<i64>,
+    found: &mut FoundCollection,
+    reporter: &Reporter,
+) -> Result<()> {
     let Some(key) = key else {
         let why = "no field can be the primary key, so its rows cannot be determined";
         let rows = found.segments.iter_mut().filter(|segment| segment.is_counted());
@@ -99,7 +104,7 @@ pub(super) async fn count(source: &Source, key: Option<i64>, found: &mut Found, 
     for partition in found.seen.partitions.clone() {
         if let Some(counted) = count_partition(source, key, partition, found).await? {
             reporter.step(format!("partition {partition}: {} live rows", counted.choice.rows()));
-            judge(found, &counted);
+            assign_verdicts(found, &counted);
             found.counted.push(counted);
         }
     }
@@ -107,7 +112,12 @@ pub(super) async fn count(source: &Source, key: Option<i64>, found: &mut Found, 
 }
 
 /// Scans one partition; `None` if it has no readable rows.
-async fn count_partition(source: &Source, key: i64, partition: i64, found: &mut Found) -> Result<Option<Counted>> {
+async fn count_partition(
+    source: &Source,
+    key: i64,
+    partition: i64,
+    found: &mut FoundCollection,
+) -> Result<Option<Counted>> {
     // Corrupt keys are detected during the scan, which is then repeated without that segment.
     'again: loop {
         let (segments, rows): (Vec<SegmentPath>, Vec<u64>) =
@@ -137,7 +147,7 @@ async fn count_partition(source: &Source, key: i64, partition: i64, found: &mut 
 pub(super) async fn taken(
     source: &Source,
     key: i64,
-    found: &mut Found,
+    found: &mut FoundCollection,
 ) -> Result<(BTreeMap<SegmentPath, Rows>, KeyChecksum)> {
     let (mut some, mut sum) = (BTreeMap::new(), KeyChecksum::default());
     for Counted { partition, segments, slices, choice } in found.counted.clone() {
@@ -166,12 +176,12 @@ pub(super) async fn taken(
 }
 
 /// The intact segments of a partition with rows.
-fn rows_of(found: &Found, partition: i64) -> impl Iterator<Item = &FoundSegment> {
+fn rows_of(found: &FoundCollection, partition: i64) -> impl Iterator<Item = &FoundSegment> {
     found.segments.iter().filter(move |segment| segment.path.partition.0 == partition && segment.is_counted())
 }
 
 /// The segments whose deletes apply to a partition: its own, and those for all partitions.
-fn deletes_of(found: &Found, partition: i64) -> impl Iterator<Item = &FoundSegment> {
+fn deletes_of(found: &FoundCollection, partition: i64) -> impl Iterator<Item = &FoundSegment> {
     found
         .segments
         .iter()
@@ -179,7 +189,7 @@ fn deletes_of(found: &Found, partition: i64) -> impl Iterator<Item = &FoundSegme
 }
 
 /// The number of passes for a partition that keeps each within the memory limit.
-fn slices(found: &Found, partition: i64, key: i64) -> u64 {
+fn slices(found: &FoundCollection, partition: i64, key: i64) -> u64 {
     let texts = found.seen.fields.get(&key).is_some_and(|field| field.data_type != 5);
     let rows: u64 = rows_of(found, partition)
         .map(|segment| {
@@ -196,7 +206,7 @@ fn slices(found: &Found, partition: i64, key: i64) -> u64 {
 async fn deletes(
     source: &Source,
     partition: i64,
-    found: &mut Found,
+    found: &mut FoundCollection,
     key_scan: &mut KeyScan,
     first: bool,
 ) -> Result<()> {
@@ -245,7 +255,7 @@ async fn fill(
     source: &Source,
     key: i64,
     paths: &[SegmentPath],
-    found: &mut Found,
+    found: &mut FoundCollection,
     key_scan: &mut KeyScan,
     first: bool,
 ) -> Result<bool> {
@@ -311,7 +321,7 @@ impl Span {
 }
 
 /// Sets the verdicts from the result of the scan.
-fn judge(found: &mut Found, counted: &Counted) {
+fn assign_verdicts(found: &mut FoundCollection, counted: &Counted) {
     let ids = |elsewhere: &std::collections::BTreeSet<u32>| {
         elsewhere.iter().map(|n| counted.segments[*n as usize].segment).collect::<Vec<_>>()
     };

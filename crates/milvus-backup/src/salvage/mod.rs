@@ -19,12 +19,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use async_recursion::async_recursion as boxed;
 use eyrie_milvus::ids::{SegmentId, SegmentPath};
-use eyrie_milvus::salvage::schema::{Seen, SeenField};
+use eyrie_milvus::salvage::schema::{ObservedField, ObservedSchema};
 use eyrie_milvus::salvage::{KeyChecksum, PrimaryKey, Rows, SegmentOrder};
 use eyrie_object_storage::progress::Reporter;
 
 pub use self::file::read_schema;
-pub use self::restore_rows::{ImportMethod, Plan, RecoveryReport, Step, Wanted, plan, restore_collection};
+pub use self::restore_rows::{ImportMethod, RecoveryReport, SalvagePlan, Step, Wanted, plan, restore_collection};
 pub use self::source::Source;
 use crate::limits::KEY_SCAN_LEN_MAX;
 use crate::{Error, ErrorKind, Result};
@@ -47,9 +47,9 @@ pub struct Pick {
 
 /// What a bucket contains of one collection.
 #[derive(Debug, Clone)]
-pub struct Found {
+pub struct FoundCollection {
     /// Schema information from its binlogs.
-    pub seen: Seen,
+    pub seen: ObservedSchema,
     /// Segments, ordered by path.
     pub segments: Vec<FoundSegment>,
     /// Unreadable delta logs: rows that they deleted may reappear.
@@ -134,7 +134,7 @@ pub(super) struct Logs {
     inserts: BTreeMap<i64, BTreeMap<i64, u64>>,
     deltas: BTreeMap<i64, u64>,
     /// Field types.
-    fields: BTreeMap<i64, SeenField>,
+    fields: BTreeMap<i64, ObservedField>,
     /// Row counts: the nth binlog of every field has the same rows.
     batches: Vec<u64>,
 }
@@ -148,7 +148,7 @@ struct Counted {
     choice: SegmentOrder,
 }
 
-impl Found {
+impl FoundCollection {
     /// Number of live rows without duplicates.
     pub fn rows(&self) -> u64 {
         self.segments.iter().map(|segment| segment.own).sum()
@@ -178,9 +178,9 @@ impl Found {
 ///
 /// # Errors
 /// The storage failed, or rows are distributed in a way that compaction can't produce. Unreadable data is reported in
-/// [`Found`].
+/// [`FoundCollection`].
 #[boxed(?Send)]
-pub async fn look(source: &Source, pick: &Pick, reporter: &Reporter) -> Result<Vec<Found>> {
+pub async fn look(source: &Source, pick: &Pick, reporter: &Reporter) -> Result<Vec<FoundCollection>> {
     let collections = match pick.collection {
         Some(collection) => vec![collection],
         None => source.collections().await?,
@@ -203,7 +203,7 @@ async fn inspect_collection(
     collection: i64,
     pick: &Pick,
     reporter: &Reporter,
-) -> Result<Option<Found>> {
+) -> Result<Option<FoundCollection>> {
     reporter.step(format!("collection {collection}: listing binlogs"));
     let (logs, foreign) = source.logs(collection).await?;
     if logs.is_empty() {
@@ -222,7 +222,7 @@ async fn inspect_collection(
         key_scan::detect_generated_keys(source, key, &mut seen, &segments).await?;
     }
     let memory = pick.memory.unwrap_or(KEY_SCAN_LEN_MAX).max(1);
-    let mut found = Found { seen, segments, bad_deletes: Vec::new(), foreign, memory, counted: Vec::new() };
+    let mut found = FoundCollection { seen, segments, bad_deletes: Vec::new(), foreign, memory, counted: Vec::new() };
     if let Some(chosen) = &pick.segments {
         for segment in &mut found.segments {
             let deletes_only = segment.verdict == Verdict::Deletes;
@@ -242,7 +242,7 @@ impl FoundSegment {
     }
 }
 
-impl Found {
+impl FoundCollection {
     /// Selected rows of segments from which only a part is taken, and the checksum of all selected keys.
     async fn taken(&mut self, source: &Source, key: i64) -> Result<(BTreeMap<SegmentPath, Rows>, KeyChecksum)> {
         key_scan::taken(source, key, self).await

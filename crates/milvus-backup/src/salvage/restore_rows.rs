@@ -22,7 +22,7 @@ use futures::{StreamExt, TryStreamExt};
 use tokio::time::Instant;
 
 use super::source::{Source, insert_folder, insert_key, path_of};
-use super::{ALL_PARTITIONS, Found, FoundSegment, Pick, key_scan, look, nothing};
+use super::{ALL_PARTITIONS, FoundCollection, FoundSegment, Pick, key_scan, look, nothing};
 use crate::clients::Clients;
 use crate::compression::inflate;
 use crate::config::Settings;
@@ -55,9 +55,9 @@ pub struct Wanted {
 
 /// The planned recovery.
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub struct SalvagePlan {
     /// Result of the scan.
-    pub found: Found,
+    pub found: FoundCollection,
     /// The imports.
     pub steps: Vec<Step>,
     /// Skipped segments and deletes.
@@ -97,7 +97,7 @@ pub struct RecoveryReport {
     pub imports: u64,
 }
 
-impl Plan {
+impl SalvagePlan {
     /// Number of rows in the new collection.
     pub fn rows(&self) -> u64 {
         self.steps.iter().map(|step| step.rows).sum()
@@ -110,7 +110,7 @@ impl Plan {
 /// # Errors
 /// The collection does not exist, the schema does not match its binlogs, or there is damage that was not accepted.
 #[boxed(?Send)]
-pub async fn plan(source: &Source, settings: &Settings, wanted: &Wanted, reporter: &Reporter) -> Result<Plan> {
+pub async fn plan(source: &Source, settings: &Settings, wanted: &Wanted, reporter: &Reporter) -> Result<SalvagePlan> {
     let pick = Pick {
         collection: Some(wanted.collection),
         segments: wanted.segments.clone(),
@@ -143,11 +143,11 @@ pub async fn plan(source: &Source, settings: &Settings, wanted: &Wanted, reporte
         },
     });
     let steps = steps.collect();
-    Ok(Plan { found, steps, left_out })
+    Ok(SalvagePlan { found, steps, left_out })
 }
 
 /// Checks that all requested segments exist.
-fn known(found: &Found, wanted: &Wanted) -> Result<()> {
+fn known(found: &FoundCollection, wanted: &Wanted) -> Result<()> {
     let there: BTreeSet<i64> = found.segments.iter().map(|segment| segment.path.segment.0).collect();
     let missing: Vec<String> =
         wanted.segments.iter().flatten().filter(|id| !there.contains(id)).map(ToString::to_string).collect();
@@ -159,7 +159,7 @@ fn known(found: &Found, wanted: &Wanted) -> Result<()> {
 }
 
 /// Describes the damage that was accepted; an error if it was not.
-fn damage(found: &Found, wanted: &Wanted) -> Result<Vec<String>> {
+fn damage(found: &FoundCollection, wanted: &Wanted) -> Result<Vec<String>> {
     let segments =
         found.damaged().map(|(segment, why)| format!("segment {}: {}", segment.path.segment, why.join("; ")));
     let deletes = found.bad_deletes.iter().map(|why| format!("unreadable deletes: {why}"));
@@ -190,7 +190,7 @@ pub async fn restore_collection(
     settings: &Settings,
     source: &Source,
     wanted: &Wanted,
-    mut plan: Plan,
+    mut plan: SalvagePlan,
     reporter: &Reporter,
 ) -> Result<RecoveryReport> {
     let (options, item) = (Options::default(), item(wanted, &plan));
@@ -236,7 +236,7 @@ fn incomplete(error: Error, name: &CollectionName) -> Error {
 }
 
 /// The new collection as a restore item.
-fn item(wanted: &Wanted, plan: &Plan) -> Item {
+fn item(wanted: &Wanted, plan: &SalvagePlan) -> Item {
     let schema = &wanted.schema;
     let names: Vec<String> = match schema.num_partitions {
         Some(count) => (0..count).map(|n| format!("{BY_KEY}{n}")).collect(),
@@ -275,7 +275,7 @@ struct ImportContext<'r> {
     source: &'r Source,
     filling: &'r Filling<'r>,
     some: &'r BTreeMap<SegmentPath, Rows>,
-    found: &'r Found,
+    found: &'r FoundCollection,
     task: String,
     reporter: &'r Reporter,
 }

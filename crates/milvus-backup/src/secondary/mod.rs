@@ -37,7 +37,7 @@ use super::clients::Clients;
 use super::config::Settings;
 use super::milvus::Milvus;
 use super::rbac;
-use super::restore::{Handover, Item, plan as restore_plan};
+use super::restore::{ImportSource, Item, plan as restore_plan};
 use super::schema;
 use crate::limits::{IMPORTS_WAITING, SECONDARY_TIMEOUT};
 use crate::{Error, ErrorKind, Result};
@@ -77,7 +77,7 @@ impl Options {
 
 /// The planned restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Plan {
+pub struct StandbyPlan {
     /// Databases to create.
     pub databases: Vec<String>,
     /// Collections to create and fill.
@@ -120,12 +120,12 @@ pub struct Filled {
 /// # Errors
 /// The errors of [`restore`] that can be detected in advance.
 #[boxed]
-pub async fn plan(clients: &Clients, name: &BackupName, options: &Options) -> Result<Plan> {
+pub async fn plan(clients: &Clients, name: &BackupName, options: &Options) -> Result<StandbyPlan> {
     let backup = clients.store.read(name).await?;
     let flushed = backup::check(&backup)?;
     target::check(&clients.milvus, &backup.info, options).await?;
     let databases = missing_databases(&clients.milvus, &backup.info).await?;
-    Ok(Plan {
+    Ok(StandbyPlan {
         databases: databases.into_iter().map(|database| database.db_name.clone()).collect(),
         collections: items(&backup.info, &flushed)?.iter().map(planned).collect(),
         users: backup.info.rbac_meta.as_ref().map(|rbac| rbac.users.len()),
@@ -165,7 +165,7 @@ async fn restore_until(
     warnings(&backup.info).into_iter().for_each(|warning| reporter.warn(warning));
     let items = items(&backup.info, &flushed)?;
     reporter.step("checking that all binlogs of the backup exist");
-    let segments = Handover::new(clients, settings, name, &backup, &items, reporter).await?;
+    let segments = ImportSource::new(clients, settings, name, &backup, &items, reporter).await?;
     for item in &items {
         reporter
             .found(item.collection.segments().count() as u64, u64::try_from(item.collection.size).unwrap_or_default());
@@ -211,7 +211,7 @@ struct Run<'r> {
     milvus: &'r Milvus,
     stream: ReplicateStream,
     /// Binlogs that Milvus can read.
-    segments: Handover<'r>,
+    segments: ImportSource<'r>,
     info: &'r BackupInfo,
     flushed: &'r Flushed,
     options: &'r Options,

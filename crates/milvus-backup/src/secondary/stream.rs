@@ -171,7 +171,7 @@ struct Queue {
     /// Time of the last confirmation, or of the first message queued after everything was confirmed.
     progress: Instant,
     /// Why the last connection broke.
-    trouble: Option<Error>,
+    last_error: Option<Error>,
     /// A permanent error, after which there are no further connections.
     refused: Option<Error>,
 }
@@ -183,7 +183,7 @@ impl Queue {
             sent: 0,
             connection: 0,
             progress: Instant::now(),
-            trouble: None,
+            last_error: None,
             refused: None,
         }
     }
@@ -197,7 +197,7 @@ impl Queue {
         while self.first().is_some_and(|first| first <= tick) {
             self.pending.pop_front();
             self.sent = self.sent.saturating_sub(1);
-            (self.progress, self.trouble) = (Instant::now(), None);
+            (self.progress, self.last_error) = (Instant::now(), None);
         }
     }
 }
@@ -265,7 +265,7 @@ impl Channel {
         if queue.pending.is_empty() || queue.progress.elapsed() < REPLICATE_SILENCE_MAX {
             return Ok(());
         }
-        let why = queue.trouble.as_ref().map(|why| format!("; the last error was: {}", why.line()));
+        let why = queue.last_error.as_ref().map(|why| format!("; the last error was: {}", why.line()));
         let what = format!(
             "Milvus has not confirmed any of {} messages on channel {} for {} s{}",
             queue.pending.len(),
@@ -296,7 +296,7 @@ async fn replicate(channel: Arc<Channel>, milvus: Milvus, reporter: Reporter) {
         let why = broken.line();
         let refused = matches!(broken.kind, ErrorKind::Denied | ErrorKind::Unsupported);
         let progress = channel.change(|queue| {
-            let place = if refused { &mut queue.refused } else { &mut queue.trouble };
+            let place = if refused { &mut queue.refused } else { &mut queue.last_error };
             *place = Some(broken);
             queue.progress != before
         });

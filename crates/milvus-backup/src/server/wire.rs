@@ -73,7 +73,7 @@ pub(super) struct Restore {
     path: String,
     db_collections_after_rename: Value,
     #[serde(rename = "restorePlan")]
-    restore_plan: Option<Plan>,
+    restore_plan: Option<RestoreSelection>,
     #[serde(rename = "truncateBinlogByTs")]
     truncate_binlog_by_ts: bool,
     #[serde(rename = "maxShardNum")]
@@ -99,7 +99,7 @@ struct SkipParams {
 /// Mapping of source to target names.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Plan {
+struct RestoreSelection {
     mapping: Vec<OfDatabase>,
     filter: BTreeMap<String, Collections>,
 }
@@ -240,7 +240,7 @@ impl Restore {
     }
 }
 
-impl Plan {
+impl RestoreSelection {
     /// Renaming rules, and changes to individual collections.
     fn rules(&self) -> Result<(Vec<Rename>, BTreeMap<CollectionName, Single>)> {
         let (mut rules, mut single) = (Vec::new(), BTreeMap::new());

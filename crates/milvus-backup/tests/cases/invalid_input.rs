@@ -12,10 +12,10 @@ use futures::TryStreamExt;
 use crate::environment::{World, suffix, world};
 
 /// An actual failure with the expected kind and the strings that its text must contain.
-struct Told<'t>(&'static str, Option<Error>, ErrorKind, &'t [&'t str]);
+struct Mistake<'t>(&'static str, Option<Error>, ErrorKind, &'t [&'t str]);
 
-fn check(told: Vec<Told<'_>>) {
-    for Told(mistake, failure, kind, words) in told {
+fn check(told: Vec<Mistake<'_>>) {
+    for Mistake(mistake, failure, kind, words) in told {
         let failure = failure.unwrap_or_else(|| panic!("{mistake}: nobody said anything"));
         assert_eq!(failure.kind, kind, "{mistake}: {failure}");
         let said = failure.to_string();
@@ -81,59 +81,64 @@ async fn mistakes_are_reported_and_change_nothing() {
     let nothing_to_fill = restore::Options { skip_create_collection: true, ..suffix("_new") };
 
     check(vec![
-        Told("no login", stranger, ErrorKind::Denied, &["denied access", "milvus.user and milvus.password"]),
-        Told("a wrong password", wrong, ErrorKind::Denied, &["milvus.user and milvus.password"]),
-        Told(
+        Mistake("no login", stranger, ErrorKind::Denied, &["denied access", "milvus.user and milvus.password"]),
+        Mistake("a wrong password", wrong, ErrorKind::Denied, &["milvus.user and milvus.password"]),
+        Mistake(
             "Milvus away",
             connected(&world, |milvus| milvus.port = away).await,
             ErrorKind::Unavailable,
             &["cannot connect to Milvus", "milvus.address"],
         ),
-        Told("an old Milvus", old, ErrorKind::Unsupported, &["2.1.4", "2.2 or newer", "upgrade"]),
-        Told(
+        Mistake("an old Milvus", old, ErrorKind::Unsupported, &["2.1.4", "2.2 or newer", "upgrade"]),
+        Mistake(
             "a collection that is not there",
             created(&world, "none").await,
             ErrorKind::NotFound,
             &["default.none", "--filter"],
         ),
-        Told(
+        Mistake(
             "a database that is not there",
             created(&world, "birds,no.*").await,
             ErrorKind::NotFound,
             &["no database no", "it has default"],
         ),
-        Told(
+        Mistake(
             "a database that the backup lacks",
             restored(&world, "one", filter("birds_new,no.*")).await,
             ErrorKind::NotFound,
             &["has no database no"],
         ),
-        Told(
+        Mistake(
             "one that the backup lacks",
             restored(&world, "one", filter("none")).await,
             ErrorKind::NotFound,
             &["default.none"],
         ),
-        Told("no such backup", restored(&world, "none", suffix("_new")).await, ErrorKind::NotFound, &["none", "list"]),
-        Told(
+        Mistake(
+            "no such backup",
+            restored(&world, "none", suffix("_new")).await,
+            ErrorKind::NotFound,
+            &["none", "list"],
+        ),
+        Mistake(
             "a name that is taken",
             restored(&world, "one", suffix("_there")).await,
             ErrorKind::Exists,
             &["default.birds_there", "nothing was changed", "--drop_exist_collection"],
         ),
-        Told(
+        Mistake(
             "another schema",
             restored(&world, "one", fill).await,
             ErrorKind::Refused,
             &["a different schema", "the field vector", "-s"],
         ),
-        Told(
+        Mistake(
             "nothing to fill",
             restored(&world, "one", nothing_to_fill).await,
             ErrorKind::NotFound,
             &["default.birds_new", "create them"],
         ),
-        Told(
+        Mistake(
             "a backup of that name",
             world.create("one").await.err(),
             ErrorKind::Exists,
@@ -162,7 +167,7 @@ async fn damaged_meta_is_reported_before_anything_is_made() {
     flipped[place] ^= 1;
     bucket.put(&name.meta(FULL), flipped).await.unwrap();
     let why = restored(&world, "one", suffix("_new")).await;
-    check(vec![Told(
+    check(vec![Mistake(
         "a flipped bit",
         why,
         ErrorKind::Damaged,
@@ -184,7 +189,7 @@ async fn damaged_meta_is_reported_before_anything_is_made() {
             // Readers use full_meta.json: damage to other files does not prevent a restore.
             if key != name.meta(BACKUP) {
                 let why = restored(&world, "one", suffix("_new")).await;
-                check(vec![Told("damaged meta", why, ErrorKind::Damaged, &[&short, "Next:"])]);
+                check(vec![Mistake("damaged meta", why, ErrorKind::Damaged, &[&short, "Next:"])]);
                 assert_eq!(world.fake_milvus.rows(), before);
             }
             let found = eyrie_milvus_backup::verify::verify(&world.clients.store, &name, true, &Reporter::none()).await;
@@ -194,7 +199,7 @@ async fn damaged_meta_is_reported_before_anything_is_made() {
         let why = restored(&world, "one", suffix("_new")).await;
         if key == name.meta(BACKUP) {
             assert_eq!(world.states().await, [("one".into(), State::Incomplete)]);
-            check(vec![Told("no marker", why, ErrorKind::Damaged, &["is incomplete", "create -n one to resume"])]);
+            check(vec![Mistake("no marker", why, ErrorKind::Damaged, &["is incomplete", "create -n one to resume"])]);
         } else if key == name.meta(FULL) {
             // The per-level files contain the same metadata.
             assert!(why.is_none(), "{why:?}");

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use eyrie_milvus::logical::{BackupName, Renames};
-use eyrie_milvus_backup::config::{Given, Settings, read};
+use eyrie_milvus_backup::config::{ConfigSources, Settings, read};
 use eyrie_milvus_backup::copy::{self, Options};
 use eyrie_milvus_backup::{ErrorKind, Result, restore};
 use eyrie_object_storage::bucket::{Bucket, RateLimiter};
@@ -17,7 +17,7 @@ async fn side(name: &str) -> (FakeMilvus, Settings) {
     let bucket = Bucket::at(&url).unwrap();
     let (fake_milvus, port) = FakeMilvus::start(&bucket.below("files").unwrap()).await;
     let set = vec!["milvus.address=127.0.0.1".into(), format!("milvus.port={port}"), "backup.pauseGC=false".into()];
-    let mut settings = read(&Given { set, ..Given::default() }).unwrap().settings;
+    let mut settings = read(&ConfigSources { set, ..ConfigSources::default() }).unwrap().settings;
     for side in [&mut settings.storage, &mut settings.backup] {
         side.config = eyrie_object_storage::bucket::BucketConfig::new(
             eyrie_object_storage::bucket::BucketUrl::parse(&url).unwrap(),

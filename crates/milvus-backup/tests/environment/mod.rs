@@ -2,7 +2,7 @@
 
 use eyrie_milvus::logical::meta_files::{BACKUP, COLLECTION, FULL, PARTITION, SEGMENT};
 use eyrie_milvus::logical::{BackupName, MetaFiles, Renames, breaches};
-use eyrie_milvus_backup::config::{Given, Settings, read};
+use eyrie_milvus_backup::config::{ConfigSources, Settings, read};
 use eyrie_milvus_backup::create::{self, Options};
 use eyrie_milvus_backup::restore;
 use eyrie_milvus_backup::store::{State, Store};
@@ -40,9 +40,9 @@ async fn world_over(bucket: Bucket, url: &str) -> World {
 /// Milvus's storage (`files`) and the backups (`files/backup`), in the same bucket or in two.
 pub(crate) async fn world_of((bucket, url): (&Bucket, &str), (backups, backups_url): (&Bucket, &str)) -> World {
     let (fake_milvus, port) = FakeMilvus::start(&bucket.below("files").unwrap()).await;
-    let given = Given {
+    let given = ConfigSources {
         set: vec!["milvus.address=127.0.0.1".into(), format!("milvus.port={port}"), "backup.pauseGC=false".into()],
-        ..Given::default()
+        ..ConfigSources::default()
     };
     let mut settings = read(&given).unwrap().settings;
     for (side, url) in [(&mut settings.storage, url), (&mut settings.backup, backups_url)] {

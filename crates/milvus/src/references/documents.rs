@@ -69,8 +69,8 @@ impl References {
                 change.needed = old.filter(|object| object.need == LossImpact::Required).collect();
                 (foreign, change)
             }
-            Err(trouble) => {
-                self.documents.unparsed_keys.insert(name.clone(), trouble);
+            Err(problem) => {
+                self.documents.unparsed_keys.insert(name.clone(), problem);
                 Default::default()
             }
         };

@@ -61,14 +61,14 @@ fn type_number(name: &str) -> Option<i32> {
 
 /// Properties of a field, as found in the logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SeenField {
+pub struct ObservedField {
     /// Milvus's number of the data type.
     pub data_type: i32,
     /// Physical type of the values.
     pub physical: Option<Physical>,
 }
 
-impl SeenField {
+impl ObservedField {
     /// The dimension, if this is a vector.
     pub fn dim(&self) -> Option<u64> {
         let Some(Physical::Fixed(width)) = self.physical else { return None };
@@ -85,11 +85,11 @@ impl SeenField {
 
 /// Properties of a collection, as found in the logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Seen {
+pub struct ObservedSchema {
     /// The collection ID in the bucket.
     pub collection: i64,
     /// The fields by ID, without system fields.
-    pub fields: BTreeMap<i64, SeenField>,
+    pub fields: BTreeMap<i64, ObservedField>,
     /// The field with statistics, which is the primary key.
     pub key: Option<i64>,
     /// Whether the primary keys equal the generated row IDs, if this was checked.
@@ -100,10 +100,10 @@ pub struct Seen {
     pub key_len_max: Option<usize>,
 }
 
-impl Seen {
+impl ObservedSchema {
     /// The most likely primary key: the field with statistics, else the only field with a suitable type.
     pub fn likely_key(&self) -> Option<i64> {
-        let could = |field: &SeenField| matches!(field.data_type, INT64 | VARCHAR);
+        let could = |field: &ObservedField| matches!(field.data_type, INT64 | VARCHAR);
         self.key.or_else(|| self.fields.iter().find(|(_, field)| could(field)).map(|(id, _)| *id))
     }
 }
@@ -191,7 +191,7 @@ fn is_false(truth: &bool) -> bool {
 
 impl Schema {
     /// Guesses the schema from the logs.
-    pub fn guess(seen: &Seen) -> Schema {
+    pub fn guess(seen: &ObservedSchema) -> Schema {
         let key = seen.likely_key();
         let last = seen.fields.keys().next_back().copied();
         let fields = seen.fields.iter().map(|(id, field)| {
@@ -221,7 +221,7 @@ impl Schema {
     }
 
     /// Formats the guessed schema as YAML, with comments on how certain each line is.
-    pub fn page(seen: &Seen) -> String {
+    pub fn page(seen: &ObservedSchema) -> String {
         let guess = Schema::guess(seen);
         let mut page = format!(
             "# Schema of collection {}, read from its binlogs. Lines marked GUESS are not in the bucket: correct them,\n\
@@ -284,7 +284,7 @@ impl Schema {
     }
 }
 
-fn field_lines(page: &mut String, seen: &Seen, field: &Field) {
+fn field_lines(page: &mut String, seen: &ObservedSchema, field: &Field) {
     let _ = writeln!(page, "  - id: {}", field.id);
     let _ = match field.dynamic {
         true => writeln!(

@@ -16,7 +16,7 @@ mod watch;
 
 use std::sync::Arc;
 
-pub use self::plan::{CopyStep, Gap, Plan, Removal, Side, SkipReason, differs, plan};
+pub use self::plan::{CopyStep, Gap, MirrorPlan, Removal, Side, SkipReason, differs, plan};
 pub use self::run::{Failure, Options, Report, mirror};
 pub use self::watch::{Round, watch};
 use crate::progress;
@@ -27,7 +27,7 @@ pub enum Event {
     /// Steps, the work that was found, and the work that is done.
     Progress(progress::Event),
     /// The plan is complete and its execution starts.
-    Planned(Arc<Plan>),
+    Planned(Arc<MirrorPlan>),
     /// An object could not be copied or removed.
     Failed(Failure),
 }

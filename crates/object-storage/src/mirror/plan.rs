@@ -90,7 +90,7 @@ pub struct Gap {
 
 /// The steps of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Plan {
+pub struct MirrorPlan {
     /// Objects to copy, sorted by name.
     pub copies: Vec<CopyStep>,
     /// Objects to delete after all copies have succeeded, sorted by name.
@@ -107,7 +107,7 @@ pub struct Plan {
     pub folder_markers: u64,
 }
 
-impl Plan {
+impl MirrorPlan {
     /// Total size of all copies in bytes.
     pub fn copy_bytes(&self) -> u64 {
         self.copies.iter().map(|step| step.len).sum()
@@ -147,7 +147,7 @@ pub fn differs(source: &Stat, target: Option<&Stat>) -> Option<SkipReason> {
 /// # Errors
 /// [`ErrorKind::EmptySource`] if `remove` is set and the source is empty, probably because of an unmounted disk or a
 /// wrong name, unless `even_if_empty` is set.
-pub fn plan(source: Vec<Entry>, target: Vec<Entry>, remove: bool, even_if_empty: bool) -> Result<Plan> {
+pub fn plan(source: Vec<Entry>, target: Vec<Entry>, remove: bool, even_if_empty: bool) -> Result<MirrorPlan> {
     // An empty bucket may still contain folder markers.
     if remove && source.iter().all(Entry::is_folder_marker) && !target.is_empty() && !even_if_empty {
         let cause = format!(
@@ -159,7 +159,7 @@ pub fn plan(source: Vec<Entry>, target: Vec<Entry>, remove: bool, even_if_empty:
     let mut target: BTreeMap<String, Stat> = target.into_iter().map(|entry| (entry.key, entry.stat)).collect();
     // Listings may repeat a name: the last entry is used.
     let source: BTreeMap<String, Stat> = source.into_iter().map(|entry| (entry.key, entry.stat)).collect();
-    let mut plan = Plan::default();
+    let mut plan = MirrorPlan::default();
     for (key, stat) in source {
         match differs(&stat, target.remove(&key).as_ref()) {
             Some(why) => plan.copies.push(CopyStep { key, len: stat.len, why }),

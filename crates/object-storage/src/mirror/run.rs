@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::Event;
 use super::names::{self, Rules};
-use super::plan::{CopyStep, Gap, Plan, Side, SkipReason, plan};
+use super::plan::{CopyStep, Gap, MirrorPlan, Side, SkipReason, plan};
 use crate::bucket::{Action, Bucket, CopyCheck, Entry, Listed, RateLimiter};
 use crate::limits::{FAILURES_KEPT, LISTED_BETWEEN_REPORTS, LISTED_FOR_ONE, MIRROR_PROGRESS_EVERY as PROGRESS_EVERY};
 use crate::progress::Reporter;
@@ -91,7 +91,7 @@ pub async fn mirror(
     target: &Bucket,
     options: &Options,
     reporter: &Reporter<Event>,
-) -> Result<(Plan, Report)> {
+) -> Result<(MirrorPlan, Report)> {
     let moved = Arc::<AtomicU64>::default();
     let run = Run {
         source: match &options.pace {
@@ -143,7 +143,7 @@ enum StepResult {
 }
 
 impl Run<'_> {
-    async fn plan(&self, options: &Options) -> Result<Plan> {
+    async fn plan(&self, options: &Options) -> Result<MirrorPlan> {
         let (from, to) = (AtomicU64::new(0), AtomicU64::new(0));
         let report = || {
             let (source, target) = (from.load(Ordering::Relaxed), to.load(Ordering::Relaxed));
@@ -170,7 +170,7 @@ impl Run<'_> {
     }
 
     /// Compares the contents of apparently equal objects and plans copies of those that differ.
-    async fn compare_contents(&self, plan: &mut Plan) -> Result<()> {
+    async fn compare_contents(&self, plan: &mut MirrorPlan) -> Result<()> {
         // The source is listed again, because the plan does not contain the names of equal objects, which are usually
         // the majority.
         let left_out = plan.gaps.iter().filter(|gap| gap.side == Side::Source).map(|gap| &gap.name);
@@ -207,7 +207,7 @@ impl Run<'_> {
         Ok(Some(CopyStep { key: entry.key, len, why }))
     }
 
-    async fn copy(&self, plan: &Plan, report: &mut Report) {
+    async fn copy(&self, plan: &MirrorPlan, report: &mut Report) {
         // Excludes the bytes read for comparisons.
         let before = self.moved.load(Ordering::Relaxed);
         let mut reported = before;
@@ -298,7 +298,7 @@ impl Run<'_> {
         }
     }
 
-    async fn remove(&self, plan: &Plan, report: &mut Report) {
+    async fn remove(&self, plan: &MirrorPlan, report: &mut Report) {
         if plan.removals.is_empty() {
             return;
         }

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use futures::TryStreamExt;
 use proptest::prelude::*;
 
-use super::{Event, Options, Plan, Report, Round, SkipReason, differs, mirror, plan, watch};
+use super::{Event, MirrorPlan, Options, Report, Round, SkipReason, differs, mirror, plan, watch};
 use crate::ErrorKind;
 use crate::bucket::faults::{Fault, FaultInjector};
 use crate::bucket::{Action, Bucket, BucketConfig, BucketUrl, Entry, RetryConfig, Stat};
@@ -37,7 +37,7 @@ async fn contents(bucket: &Bucket) -> BTreeMap<String, Vec<u8>> {
     all
 }
 
-async fn run(source: &Bucket, target: &Bucket, options: &Options) -> (Plan, Report) {
+async fn run(source: &Bucket, target: &Bucket, options: &Options) -> (MirrorPlan, Report) {
     mirror(source, target, options, &Reporter::none()).await.unwrap()
 }
 

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::Event;
-use super::plan::Plan;
+use super::plan::MirrorPlan;
 use super::run::{Options, Report, mirror};
 use crate::bucket::Bucket;
 use crate::limits::{WATCH_PAUSE_MAX, WATCH_REST_FACTOR};
@@ -20,7 +20,7 @@ use crate::{Error, ErrorKind, Result};
 /// The result of a round.
 pub enum Round {
     /// The round ran. Single objects may have failed.
-    Done(Box<(Plan, Report)>),
+    Done(Box<(MirrorPlan, Report)>),
     /// A side could not be listed. The next round starts after the pause.
     Failed {
         /// The cause.

@@ -1,7 +1,7 @@
 //! Proposals that a follower forwards to the leader.
 //!
 //! A proposal is sent to one leader once. It is sent again only if no log can have it: when the leader said so, or when it never
-//! left this member. In all other cases its outcome is unknown, and its proposer is told so. A leader that transfers its
+//! left this member. In all other cases its outcome is unknown, and its proposer gets that error. A leader that transfers its
 //! leadership still answers, so a new leader alone is no reason to give up.
 
 use std::collections::BTreeMap;

@@ -14,7 +14,7 @@ pub(super) enum Handover {
     /// Another leader, until this time: then the others elect one without this member's help.
     Transfer(Duration),
     /// Late requests, until this time.
-    Farewell(Duration),
+    Draining(Duration),
     /// Nothing.
     Done,
 }
@@ -48,8 +48,8 @@ impl<H: Host> Driver<H> {
         let status = self.node.status();
         let another_leads = !status.is_leader && status.leader != 0;
         self.handover = self.handover.map(|handover| match handover {
-            Handover::Transfer(_) if another_leads => Handover::Farewell(now + HANDOVER_GRACE),
-            Handover::Transfer(until) | Handover::Farewell(until) if now >= until => Handover::Done,
+            Handover::Transfer(_) if another_leads => Handover::Draining(now + HANDOVER_GRACE),
+            Handover::Transfer(until) | Handover::Draining(until) if now >= until => Handover::Done,
             other => other,
         });
         self.handover == Some(Handover::Done)

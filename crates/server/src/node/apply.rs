@@ -24,11 +24,11 @@ pub(super) struct Applier {
 pub(super) struct Decoded {
     index: u64,
     term: u64,
-    work: Work,
+    work: DecodedEntry,
 }
 
 /// The content of an entry, decoded before the state is locked.
-enum Work {
+enum DecodedEntry {
     Nothing,
     Command(AuthoredCommand),
     /// A membership change for Raft, which is only done if the state accepts the command.
@@ -75,17 +75,17 @@ impl Applier {
             let mut state = self.shared.state.write();
             for Decoded { index, term, work } in work {
                 let applied = match work {
-                    Work::Nothing => {
+                    DecodedEntry::Nothing => {
                         state.apply_nothing(LogIndex(index), Term(term)).map_err(Fatal::halt)?;
                         None
                     }
-                    Work::Command(proposal) => {
+                    DecodedEntry::Command(proposal) => {
                         let kind = CommandKind::of(&proposal.command);
                         let applied = state.apply(LogIndex(index), Term(term), proposal).map_err(Fatal::halt)?;
                         compacted |= matches!(applied.outcome, Ok(CommandResponse::Compact));
                         Some((applied, kind))
                     }
-                    Work::Membership(change, command) => {
+                    DecodedEntry::Membership(change, command) => {
                         let kind = CommandKind::of(&command.command);
                         let applied = state.apply(LogIndex(index), Term(term), command).map_err(Fatal::halt)?;
                         changes.push((index, applied.outcome.is_ok().then_some(change)));
@@ -168,24 +168,24 @@ impl Decoded {
     /// Whether applying it takes a short, bounded time.
     pub(super) fn is_quick(&self) -> bool {
         match &self.work {
-            Work::Nothing => true,
-            Work::Command(proposal) => proposal.command.is_quick(),
-            Work::Membership(..) => false,
+            DecodedEntry::Nothing => true,
+            DecodedEntry::Command(proposal) => proposal.command.is_quick(),
+            DecodedEntry::Membership(..) => false,
         }
     }
 }
 
-fn read(entry: Entry) -> Result<Work, Fatal> {
+fn read(entry: Entry) -> Result<DecodedEntry, Fatal> {
     let index = entry.index;
     let command = |data| AuthoredCommand::decode(data).map_err(|error| Fatal::entry(index, &error));
     if entry.data.is_empty() {
-        return Ok(Work::Nothing);
+        return Ok(DecodedEntry::Nothing);
     }
     if entry.kind == EntryKind::Normal {
-        return command(entry.data).map(Work::Command);
+        return command(entry.data).map(DecodedEntry::Command);
     }
     let (change, data) = MembershipChange::decode(&entry.data).map_err(|error| Fatal::entry(index, &error))?;
-    Ok(Work::Membership(change, command(data)?))
+    Ok(DecodedEntry::Membership(change, command(data)?))
 }
 
 fn count(kind: CommandKind, counts: &Mvcc) {

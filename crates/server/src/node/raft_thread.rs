@@ -118,7 +118,7 @@ impl IoIteration {
     }
 }
 
-/// Runs iterations on the calling I/O thread, with number `thread`, whenever it has brought something. Never returns.
+/// Runs iterations on the calling I/O thread, with number `thread`, whenever it has queued an input. Never returns.
 pub(crate) async fn run_iterations(shared: Arc<MemberState>, thread: usize) {
     number_io_thread(thread);
     loop {

@@ -5,7 +5,7 @@
 //! corruption ─▶ the leader removes this member and adds a learner ─▶ quarantine the data ─▶ join ─▶ become a voter
 //! ```
 //! A corrupt log may have lost votes or acknowledged entries, so the member must not continue under its id. The new
-//! member has made no promises, and the remaining quorum has all acknowledged writes. If this is impossible (one or two
+//! member has sent no votes or acknowledgements, and the remaining quorum has all acknowledged writes. If this is impossible (one or two
 //! voters, too few healthy members), the error is reported, and nothing is changed.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};

@@ -72,7 +72,7 @@ impl Script {
             _ => Ok(()),
         };
         if let Err(refusal) = shape {
-            return format!("refused at the door: {refusal}\n");
+            return format!("invalid request: {refusal}\n");
         }
         let proposal = AuthoredCommand { author: self.author(who), command };
         let proposal = AuthoredCommand::decode(proposal.encode().into()).unwrap();
@@ -102,7 +102,7 @@ impl Script {
 
     fn get(&mut self, who: Who, range: &Range) -> String {
         if let Err(refusal) = validate::range(range) {
-            return format!("refused at the door: {refusal}\n");
+            return format!("invalid request: {refusal}\n");
         }
         let author = self.author(who);
         if let Err(refusal) = self.state().permit_read(&author, &range.keys) {

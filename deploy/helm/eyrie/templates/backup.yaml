@@ -52,7 +52,7 @@ spec:
   serviceName: {{ $name }}
   # Only one agent writes to an archive.
   replicas: 1
-  # An agent that cannot become ready must not hold up the change that mends it.
+  # An agent that cannot become ready must not hold up the change that fixes it.
   podManagementPolicy: Parallel
   selector:
     matchLabels:

@@ -43,7 +43,7 @@ impl Watcher {
                 responses: vec![],
             };
             self.shared.streams.lock().expect("no panic in a watcher").insert(id, stream);
-            // A stream that breaks is part of the test; a broken promise is found in what was written down.
+            // A stream that breaks is part of the test; a violated guarantee is found in the record.
             let _ = self.hear(id).await;
             self.ended(id);
             if self.roams {
@@ -56,7 +56,7 @@ impl Watcher {
     /// Its stream has ended: where the next one begins.
     fn ended(&mut self, id: usize) {
         let mut streams = self.shared.streams.lock().expect("no panic in a watcher");
-        let stream = streams.get_mut(&id).expect("put there before it was heard");
+        let stream = streams.get_mut(&id).expect("put there before it was received");
         stream.compacting |= self.shared.compacting.load(Ordering::Relaxed);
         self.from = stream.compacted.unwrap_or(0).max(stream.resumes_at());
         if stream.responses.is_empty() {
@@ -117,15 +117,15 @@ impl Watcher {
             return Ok(());
         }
         let revision = answer.header.context("a header")?.revision;
-        let events = answer.events.into_iter().map(heard).collect::<Result<Vec<_>>>();
-        // What can't be read is a broken promise, and must not pass for a broken stream.
+        let events = answer.events.into_iter().map(received).collect::<Result<Vec<_>>>();
+        // What can't be read is a violated guarantee, and must not pass for a broken stream.
         let events = events.inspect_err(|error| self.shared.broken(format!("{}: {error:#}", stream.name)))?;
         stream.responses.push(Response { at, revision, events });
         Ok(())
     }
 }
 
-fn heard(event: mvccpb::Event) -> Result<ReceivedEvent> {
+fn received(event: mvccpb::Event) -> Result<ReceivedEvent> {
     let kv = event.kv.context("an event without its pair")?;
     let put = event.r#type == EventType::Put as i32;
     let now = if put { Some(pair(&kv)?) } else { None };

@@ -8,7 +8,7 @@ use anyhow::{Result, anyhow};
 
 use super::{Bench, CONNECTIONS, IN_FLIGHT_OPEN, VALUE_BYTES, at, key, millis, noise, puts, refused, text};
 use crate::bench::histogram::Histogram;
-use crate::bench::load::{self, Pace, Plan, Sample};
+use crate::bench::load::{self, LoadPlan, Pace, Sample};
 use crate::bench::report::Results;
 use crate::bench::sides::Side;
 use crate::bench::wire;
@@ -42,7 +42,7 @@ impl Bench<'_> {
             });
             let value = noise(VALUE_BYTES);
             let outcome = load::run(
-                &mut Plan {
+                &mut LoadPlan {
                     member: &member,
                     path: wire::PUT,
                     connections: CONNECTIONS,

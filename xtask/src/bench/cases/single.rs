@@ -6,7 +6,7 @@ use anyhow::Result;
 
 use super::{Bench, IN_FLIGHT_OPEN, VALUE_BYTES, at, gets, key, millis, noise, refused};
 use crate::bench::floor;
-use crate::bench::load::{self, Outcome, Pace, Plan};
+use crate::bench::load::{self, LoadPlan, Outcome, Pace};
 use crate::bench::report::Results;
 use crate::bench::sides::{Member, Side};
 use crate::bench::wire;
@@ -88,7 +88,7 @@ pub(crate) fn one_connection(
 ) -> Result<Outcome> {
     let value = noise(VALUE_BYTES);
     load::run(
-        &mut Plan {
+        &mut LoadPlan {
             member,
             path: wire::PUT,
             connections: 1,

@@ -58,8 +58,8 @@ impl ObjectTracker {
         let objects_at = references.objects_at().clone();
         let objects = match references.list(&open.name, bytes) {
             Ok(objects) => objects,
-            Err(trouble) => {
-                let cause = format!("objects may be missing: {trouble}");
+            Err(problem) => {
+                let cause = format!("objects may be missing: {problem}");
                 return Some(NewHole { from, to: Some(to), cause, objects: vec![path.to_owned()] });
             }
         };

@@ -13,7 +13,7 @@ impl ObjectTracker {
     pub fn known_hole(&mut self, hole: Seq, objects: &[String]) {
         if objects.is_empty() {
             self.unparsed_at = Some(self.now);
-            self.watch_trouble(hole);
+            self.watch_parse_error(hole);
             return;
         }
         self.watch_hole(hole, objects);
@@ -32,12 +32,12 @@ impl ObjectTracker {
         let name = |path: &String| self.open.get(path).map(|open| (open.milvus, open.name.clone()));
         let unnamed = objects.iter().filter(|path| name(path).is_none()).cloned().collect();
         let objects = objects.iter().filter_map(name).collect();
-        self.holes.insert(hole, OpenHole { objects, unnamed, trouble: false });
+        self.holes.insert(hole, OpenHole { objects, unnamed, is_parse_error: false });
     }
 
     /// Returns a range if the metadata contains something unsupported: from this revision on, missing objects can't be
     /// determined.
-    pub fn new_trouble(&mut self) -> Option<NewHole> {
+    pub fn new_parse_error(&mut self) -> Option<NewHole> {
         let first = self.milvus.iter().find_map(|references| references.unparsed_keys().next())?;
         let cause = format!("the metadata is not understood, so objects may be missing: {first}");
         let since = self.unparsed_since.take();
@@ -52,9 +52,9 @@ impl ObjectTracker {
         Some(NewHole { from, to, cause, objects: Vec::new() })
     }
 
-    /// Tracks the end of the range of [`ObjectTracker::new_trouble`] after it was recorded.
-    pub fn watch_trouble(&mut self, hole: Seq) {
-        self.holes.insert(hole, OpenHole { objects: Vec::new(), unnamed: BTreeSet::new(), trouble: true });
+    /// Tracks the end of the range of [`ObjectTracker::new_parse_error`] after it was recorded.
+    pub fn watch_parse_error(&mut self, hole: Seq) {
+        self.holes.insert(hole, OpenHole { objects: Vec::new(), unnamed: BTreeSet::new(), is_parse_error: true });
     }
 
     /// Ranges that end with the revision before the latest one, since nothing needs their objects any more.
@@ -66,13 +66,13 @@ impl ObjectTracker {
         let unparsed_at = self.milvus.iter().any(|references| references.unparsed_keys().next().is_some());
         let needed =
             |(milvus, name): &(usize, ObjectName)| self.milvus[*milvus].need(name) == Some(LossImpact::Required);
-        let closes = |hole: &OpenHole| match hole.trouble {
+        let closes = |hole: &OpenHole| match hole.is_parse_error {
             true => !unparsed_at && !unread,
             false => !hole.objects.iter().any(needed) && (!unread || hole.unnamed.is_empty()),
         };
         let closed: Vec<Seq> = self.holes.iter().filter(|(_, hole)| closes(hole)).map(|(seq, _)| *seq).collect();
         for seq in &closed {
-            if self.holes.remove(seq).is_some_and(|hole| hole.trouble) {
+            if self.holes.remove(seq).is_some_and(|hole| hole.is_parse_error) {
                 self.unparsed_at = None;
             }
         }
@@ -99,7 +99,7 @@ impl ObjectTracker {
         let healed: Vec<Seq> = self
             .holes
             .iter()
-            .filter(|(_, hole)| !hole.trouble && !hole.objects.is_empty() && hole.unnamed.is_empty())
+            .filter(|(_, hole)| !hole.is_parse_error && !hole.objects.is_empty() && hole.unnamed.is_empty())
             .filter(|(_, hole)| hole.objects.iter().all(there))
             .map(|(seq, _)| *seq)
             .collect();

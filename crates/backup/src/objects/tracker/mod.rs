@@ -103,7 +103,7 @@ struct OpenHole {
     objects: Vec<(usize, ObjectName)>,
     /// Its objects that nothing references yet; an unread document may.
     unnamed: BTreeSet<String>,
-    trouble: bool,
+    is_parse_error: bool,
 }
 
 impl ObjectTracker {

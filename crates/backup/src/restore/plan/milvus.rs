@@ -90,10 +90,10 @@ pub(super) fn other_root(found: &[MilvusInstance], index: &Index) -> Option<Obje
 pub(super) fn wanted(found: &[MilvusInstance], index: &Index) -> Result<BTreeMap<SourcePath, Option<u64>>> {
     let mut wanted = BTreeMap::new();
     for references in found.iter().filter_map(|found| found.references.as_ref()) {
-        if let Some(trouble) = references.unparsed_keys().next() {
+        if let Some(problem) = references.unparsed_keys().next() {
             let cause = format!(
                 "part of the metadata at this point in time has an unknown format, so the required objects are \
-                 unknown: {trouble}"
+                 unknown: {problem}"
             );
             return Err(Error::new(ErrorKind::Request, cause)
                 .advise("use a newer version, or restore only the metadata: --metadata-only"));

@@ -4,7 +4,7 @@
 //! point_in_time ─▶ metadata ─▶ planner: instances ─▶ milvus, documents ─▶ objects ─▶ Plan
 //! recovery point   live keys   choose keys            choose objects      compare with the target
 //! ```
-//! The result is a [`Plan`] for the user, and a [`PreparedRestore`] for the next step, `execute`.
+//! The result is a [`RestorePlan`] for the user, and a [`PreparedRestore`] for the next step, `execute`.
 
 mod documents;
 mod downgrade;
@@ -18,7 +18,7 @@ mod prepare;
 
 use std::fmt;
 
-use eyrie_archive::restore::RestorePlan;
+use eyrie_archive::restore::RestoreSteps;
 use eyrie_archive::{Revision, TimelineId, UnixMillis};
 use eyrie_milvus::{Description, TransformReport};
 use eyrie_text::byte_size;
@@ -32,7 +32,7 @@ use super::report::write_list;
 
 /// A printable restore plan.
 #[derive(Debug, Clone, Serialize)]
-pub struct Plan {
+pub struct RestorePlan {
     /// The id of the archive.
     pub archive: String,
     /// Its address.
@@ -78,7 +78,7 @@ pub struct Plan {
     /// is too little data.
     pub objects_secs: Option<u64>,
     /// All steps.
-    pub steps: RestorePlan,
+    pub steps: RestoreSteps,
 }
 
 /// How objects are handled.
@@ -98,7 +98,7 @@ pub struct ObjectsPlan {
     pub present: u64,
 }
 
-impl fmt::Display for Plan {
+impl fmt::Display for RestorePlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Restore of revision {} ({}), timeline {}", self.revision, self.at_ms, self.timeline)?;
         writeln!(f, "  from archive {} in {}", self.archive, self.from)?;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use eyrie_archive::restore::{Objects as PlanObjects, RestoreOptions, RestorePlan, Step, restore_plan};
+use eyrie_archive::restore::{Objects as PlanObjects, RestoreOptions, RestoreSteps, Step, restore_plan};
 use eyrie_archive::{Catalog, Entry, Index, RecoveryPoint, Revision, Scope, SourcePath, Timeline, UnixMillis};
 use eyrie_milvus::consistency::KeysToRemove;
 use eyrie_milvus::{Description, Layout, ObjectRoot, TransformReport};
@@ -18,7 +18,7 @@ use super::metadata::Metadata;
 use super::milvus::{self, MilvusInstance};
 use super::milvus_snapshots::{MilvusSnapshots, MovedFiles};
 use super::objects::{self, ObjectTarget, Present};
-use super::{ObjectsPlan, Plan, PreparedRestore, downgrade};
+use super::{ObjectsPlan, PreparedRestore, RestorePlan, downgrade};
 use crate::limits::RATE_BYTES_MIN;
 use crate::objects::{misplaced, rebuild};
 use crate::restore::live_keys::{Edit, LiveKeys};
@@ -41,7 +41,7 @@ pub(super) struct Planner<'a> {
 
 /// How objects are handled.
 struct ChosenObjects {
-    steps: RestorePlan,
+    steps: RestoreSteps,
     plan: Option<ObjectsPlan>,
     copies: Vec<(Entry, String)>,
     wanted: Vec<Entry>,
@@ -89,7 +89,7 @@ impl<'p> Planner<'p> {
         let mut notes = objects.steps.notes.clone();
         notes.extend(self.notes);
         let bytes_to_copy = objects.plan.as_ref().map_or(0, |plan| plan.copy_bytes);
-        let plan = Plan {
+        let plan = RestorePlan {
             archive: self.catalog.archive().to_string(),
             from: archive.to_string(),
             timeline: point.timeline,
@@ -362,7 +362,7 @@ impl<'p> Planner<'p> {
         Ok(())
     }
 
-    fn steps(&self, names: &[String], objects: Option<PlanObjects<'_>>) -> Result<RestorePlan> {
+    fn steps(&self, names: &[String], objects: Option<PlanObjects<'_>>) -> Result<RestoreSteps> {
         let scope = match (&objects, self.request.partial) {
             (Some(_), false) => Scope::Everything,
             (Some(_), true) => Scope::WhatIsThere,

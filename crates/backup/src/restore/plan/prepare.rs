@@ -9,7 +9,7 @@ use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 
 use super::planner::Planner;
-use super::{MovedFiles, Plan, instances, metadata};
+use super::{MovedFiles, RestorePlan, instances, metadata};
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::request::{InstanceSelection, ObjectMode, Request};
 use crate::restore::system_buckets::SystemBuckets;
@@ -21,7 +21,7 @@ pub struct PreparedRestore {
     pub(in crate::restore) archive: Bucket,
     pub(in crate::restore) identities: Identities,
     pub(in crate::restore) request: Request,
-    pub(in crate::restore) plan: Plan,
+    pub(in crate::restore) plan: RestorePlan,
     pub(in crate::restore) keys: LiveKeys,
     pub(in crate::restore) buckets: SystemBuckets,
     /// The objects to copy, with their names in the target bucket.
@@ -36,7 +36,7 @@ pub struct PreparedRestore {
 
 impl PreparedRestore {
     /// The plan.
-    pub fn plan(&self) -> &Plan {
+    pub fn plan(&self) -> &RestorePlan {
         &self.plan
     }
 

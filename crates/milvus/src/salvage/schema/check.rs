@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{
-    ARRAY, DYNAMIC_NAME, FIELD_FIRST, Field, INT64, JSON, Partition, SPARSE, Schema, Seen, SeenField, VARCHAR,
-    type_name, type_number,
+    ARRAY, DYNAMIC_NAME, FIELD_FIRST, Field, INT64, JSON, ObservedField, ObservedSchema, Partition, SPARSE, Schema,
+    VARCHAR, type_name, type_number,
 };
 use crate::limits::TEXT_LEN_MAX;
 
@@ -13,7 +13,7 @@ const NAME_LEN_MAX: usize = 255;
 
 impl Schema {
     /// Checks the schema itself and against the logs, and returns all problems.
-    pub fn problems(&self, seen: &Seen) -> Vec<String> {
+    pub fn problems(&self, seen: &ObservedSchema) -> Vec<String> {
         let mut wrong = Vec::new();
         if self.collection.is_some_and(|id| id != seen.collection) {
             wrong.push(format!("the schema is for another collection: {}", self.collection.unwrap_or_default()));
@@ -27,7 +27,7 @@ impl Schema {
         wrong
     }
 
-    fn fields_problems(&self, seen: &Seen, wrong: &mut Vec<String>) {
+    fn fields_problems(&self, seen: &ObservedSchema, wrong: &mut Vec<String>) {
         let mut names = BTreeSet::new();
         for (place, field) in self.fields.iter().enumerate() {
             let Field { id, name, .. } = field;
@@ -67,7 +67,7 @@ impl Schema {
         }
     }
 
-    fn keys_problems(&self, seen: &Seen, wrong: &mut Vec<String>) {
+    fn keys_problems(&self, seen: &ObservedSchema, wrong: &mut Vec<String>) {
         let keys: Vec<&Field> = self.fields.iter().filter(|field| field.primary_key).collect();
         match keys[..] {
             [key] => {
@@ -102,7 +102,7 @@ impl Schema {
         }
     }
 
-    fn partitions_problems(&self, seen: &Seen, wrong: &mut Vec<String>) {
+    fn partitions_problems(&self, seen: &ObservedSchema, wrong: &mut Vec<String>) {
         let mut names = BTreeSet::new();
         for Partition { id, name } in &self.partitions {
             if !is_name(name) {
@@ -146,7 +146,7 @@ impl Schema {
 
 impl Field {
     /// Checks the parameters of a field whose type is correct.
-    fn problems(&self, number: i32, logs: &SeenField, wrong: &mut Vec<String>) {
+    fn problems(&self, number: i32, logs: &ObservedField, wrong: &mut Vec<String>) {
         let name = &self.name;
         let vector = number >= 100 && number != SPARSE;
         match (self.dim, logs.dim()) {
