@@ -130,9 +130,9 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     }
     let results = rounds::run(&bench, [&other, &eyrie], options.rounds, options.interleaved)?;
     let text = conclusion(&options, &other, &eyrie, &results)?;
-    println!("\n{text}");
+    println!("\n{text}{}", results.table(true));
     if options.markdown {
-        write_page(&text)?;
+        write_page(&(text + &results.table(false)))?;
     }
     Ok(())
 }
@@ -224,7 +224,6 @@ fn conclusion(options: &Options, other: &Side, eyrie: &Side, results: &Results) 
         )?;
     }
     writeln!(text, "{} of {targets} targets met, {missed} missed.\n", targets - missed)?;
-    text.push_str(&results.table());
     Ok(text)
 }
 

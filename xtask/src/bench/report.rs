@@ -116,6 +116,12 @@ const FIGURES: &[Figure] = &[
 const NOISE: f64 = 0.03;
 
 impl Figure {
+    /// Whether the row only helps to assess a run, so that the manual leaves it out.
+    fn is_detail(&self) -> bool {
+        let ends = [".client", ".offered", ".rate", ".max", ".p50"];
+        matches!(self.target, Shown) && ends.iter().any(|end| self.id.ends_with(end))
+    }
+
     /// The target beside another build of Eyrie: not worse. The load generator is the same for both.
     fn beside_build(&self) -> Target {
         match self.target {
@@ -166,9 +172,10 @@ impl Results {
     }
 
     /// Formats the table as Markdown.
-    pub(crate) fn table(&self) -> String {
+    pub(crate) fn table(&self, with_details: bool) -> String {
         let mut rows = vec![["", self.other, "eyrie", "ratio", "target", ""].map(str::to_string)];
-        rows.extend(FIGURES.iter().filter_map(|figure| self.row(figure)));
+        let figures = FIGURES.iter().filter(|figure| with_details || !figure.is_detail());
+        rows.extend(figures.filter_map(|figure| self.row(figure)));
         let widths: Vec<usize> =
             (0..6).map(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0)).collect();
         let mut table = String::new();
@@ -294,7 +301,12 @@ mod tests {
         }
         results.figures.insert(("start.time", "upstream"), vec![2.0]);
         results.figures.insert(("start.time", "eyrie"), vec![0.2]);
-        let table = results.table();
+        for side in ["upstream", "eyrie"] {
+            results.figures.insert(("put.client", side), vec![1.0]);
+        }
+        assert!(results.table(true).contains("load generator"));
+        let table = results.table(false);
+        assert!(!table.contains("load generator"), "{table}");
         let line = |what: &str| table.lines().find(|line| line.contains(what)).unwrap_or_default().to_string();
         assert!(
             line("throughput").contains("MISSED") && line("throughput").contains("| 2.20 × (1.67–8.18) "),
