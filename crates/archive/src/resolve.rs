@@ -29,7 +29,8 @@ pub enum Scope {
     /// Metadata and all objects that it references.
     Everything,
     /// Metadata and the available objects.
-    WhatIsThere,
+    #[serde(rename = "what_is_there")]
+    Partial,
     /// Metadata only.
     MetadataOnly,
 }

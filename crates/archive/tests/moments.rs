@@ -192,7 +192,7 @@ fn a_hole_is_named_closed_and_healed() {
     assert_eq!(told(&archive), ["10-12: whole".into(), format!("13-16: {missing}"), "17-20: whole".into()]);
     let said = ask(&archive, PointInTime::Revision(Revision(14)), Scope::Everything);
     assert!(said.contains("revision 12 before it, revision 17 after it"), "{said}");
-    assert_eq!(ask(&archive, PointInTime::Revision(Revision(14)), Scope::WhatIsThere), "14: full 10 tail [11-20]");
+    assert_eq!(ask(&archive, PointInTime::Revision(Revision(14)), Scope::Partial), "14: full 10 tail [11-20]");
     archive.write(RecordBody::HoleHealed(HoleHealed { hole, how: "found in a replica".into() }));
     assert_eq!(told(&archive), ["10-20: whole"]);
 }

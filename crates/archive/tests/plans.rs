@@ -82,7 +82,7 @@ fn a_restore_reads_the_full_the_tail_and_the_objects_that_are_not_there() {
     };
     let more = BTreeMap::from([(path("files/z"), None)]);
     assert!(matches!(plan_for(&more, &present, Scope::Everything), Err(Error { kind: ErrorKind::ObjectsMissing, .. })));
-    let partial = plan_for(&more, &present, Scope::WhatIsThere).unwrap();
+    let partial = plan_for(&more, &present, Scope::Partial).unwrap();
     assert!(partial.lost.iter().any(|line| line.contains("files/z")), "{:?}", partial.lost);
     let taken = BTreeMap::from([(path("files/a"), 9)]);
     assert!(matches!(plan_for(&wanted, &taken, Scope::Everything), Err(Error { kind: ErrorKind::Occupied, .. })));

@@ -107,7 +107,7 @@ pub fn check<'a>(
 
 /// The features that a key and its value require, the most informative one first.
 fn features(key: &Key, value: &[u8]) -> Vec<Feature> {
-    if !matters(key) {
+    if !needs_downgrade_check(key) {
         return Vec::new();
     }
     let mut features = match Value::decode(key, value) {
@@ -149,7 +149,7 @@ fn of_function(key: &Key, value: &[u8]) -> Vec<Feature> {
 }
 
 /// Whether the key is restored and holds a current value; no release needs historical values.
-fn matters(key: &Key) -> bool {
+fn needs_downgrade_check(key: &Key) -> bool {
     !matches!(
         key,
         Key::History(..)

@@ -53,7 +53,7 @@ impl<T: Tables> State<T> {
     ///
     /// # Errors
     /// As for [`State::apply`].
-    pub fn apply_nothing(&mut self, index: LogIndex, term: Term) -> Result<(), FatalError> {
+    pub fn apply_noop(&mut self, index: LogIndex, term: Term) -> Result<(), FatalError> {
         self.expect(index)?;
         self.stage(index, term, Vec::new())
     }

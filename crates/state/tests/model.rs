@@ -248,10 +248,10 @@ fn tables_in_memory_keep_the_promises_of_tables() {
 #[test]
 fn a_wrong_log_entry_stops_the_member() {
     let mut state = State::open(MemTables::default()).unwrap();
-    state.apply_nothing(LogIndex(1), Term(1)).unwrap();
-    assert!(matches!(state.apply_nothing(LogIndex(1), Term(1)), Err(FatalError::OutOfOrder { .. })));
-    assert!(matches!(state.apply_nothing(LogIndex(3), Term(1)), Err(FatalError::OutOfOrder { .. })));
-    state.apply_nothing(LogIndex(2), Term(2)).unwrap();
+    state.apply_noop(LogIndex(1), Term(1)).unwrap();
+    assert!(matches!(state.apply_noop(LogIndex(1), Term(1)), Err(FatalError::OutOfOrder { .. })));
+    assert!(matches!(state.apply_noop(LogIndex(3), Term(1)), Err(FatalError::OutOfOrder { .. })));
+    state.apply_noop(LogIndex(2), Term(2)).unwrap();
     assert_eq!(state.applied(), (LogIndex(2), Term(2)));
 }
 

@@ -199,15 +199,15 @@ impl Restore {
                     .advise("add --data-dir NEW, --to etcd-snapshot FILE or --objects-only"));
             }
         };
-        let plain = matches!(metadata, Some(MetadataTarget::Snapshot(_)));
+        let to_snapshot = matches!(metadata, Some(MetadataTarget::Snapshot(_)));
         let which = match self.settings.milvus_root() {
             Some(root) => InstanceSelection::One(root.to_owned()),
             None if flags.all_milvus => InstanceSelection::All,
             None => InstanceSelection::Archived,
         };
         let one = matches!(which, InstanceSelection::One(_));
-        let asked = flags.for_milvus.is_some() || flags.to_root_path.is_some() || flags.keep_queue || one;
-        let changes = (!flags.verbatim && (!plain || asked)).then(|| Changes {
+        let wants_changes = flags.for_milvus.is_some() || flags.to_root_path.is_some() || flags.keep_queue || one;
+        let changes = (!flags.verbatim && (!to_snapshot || wants_changes)).then(|| Changes {
             to_root: flags.to_root_path.clone(),
             keep_queue: flags.keep_queue,
             which,
@@ -217,10 +217,10 @@ impl Restore {
         Ok(Request {
             at: self.moment.at,
             timeline: self.moment.timeline(),
-            objects: self.objects.choose(config, plain)?,
+            objects: self.objects.choose(config, to_snapshot)?,
             metadata,
             changes,
-            bump_revision: flags.bump_revision.unwrap_or(if plain { 0 } else { BUMP_REVISION }),
+            bump_revision: flags.bump_revision.unwrap_or(if to_snapshot { 0 } else { BUMP_REVISION }),
             partial: self.objects.partial,
             scratch: self.scratch.clone().unwrap_or_else(|| config.temp_dir()),
             pin: None,
@@ -287,8 +287,8 @@ fn no_target_bucket() -> Error {
 impl ObjectFlags {
     fn choose(&self, config: &Config, snapshot: bool) -> Result<ObjectMode> {
         // A plain snapshot is usually restored for inspection, so its objects are restored only on request.
-        let meant = !snapshot || self.metadata_only || self.into_existing;
-        let has_target = self.to_bucket.is_some() || (config.milvus.is_some() && meant);
+        let uses_configured_bucket = !snapshot || self.metadata_only || self.into_existing;
+        let has_target = self.to_bucket.is_some() || (config.milvus.is_some() && uses_configured_bucket);
         if !has_target {
             let skip = self.metadata_only || snapshot;
             return match (skip, self.objects_only) {

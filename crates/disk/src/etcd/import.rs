@@ -65,7 +65,7 @@ impl EtcdDir {
         for entry in &self.tail {
             match &entry.command {
                 Some(command) => drop(state.apply(entry.index, entry.term, command.clone())?),
-                None => state.apply_nothing(entry.index, entry.term)?,
+                None => state.apply_noop(entry.index, entry.term)?,
             }
         }
         state.tables().flush()?;

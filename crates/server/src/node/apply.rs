@@ -76,7 +76,7 @@ impl Applier {
             for Decoded { index, term, work } in work {
                 let applied = match work {
                     DecodedEntry::Nothing => {
-                        state.apply_nothing(LogIndex(index), Term(term)).map_err(Fatal::halt)?;
+                        state.apply_noop(LogIndex(index), Term(term)).map_err(Fatal::halt)?;
                         None
                     }
                     DecodedEntry::Command(proposal) => {

@@ -197,6 +197,19 @@ fn quota_cost(command: &Command) -> u64 {
         Command::Put(of) => put(of),
         Command::Txn(of) => txn(of),
         Command::LeaseGrant { .. } => LEASE_OVERHEAD,
-        _ => 0,
+        // A cost of 0 skips the checks of quota and free disk space.
+        Command::DeleteRange(_)
+        | Command::Compact { .. }
+        | Command::LeaseRevoke { .. }
+        | Command::LeaseCheckpoint { .. }
+        | Command::AlarmActivate { .. }
+        | Command::AlarmDeactivate { .. }
+        | Command::MemberPublish { .. }
+        | Command::MemberUpdate { .. }
+        | Command::MemberAdd(_)
+        | Command::MemberRemove { .. }
+        | Command::MemberPromote { .. }
+        | Command::ClusterVersion(_)
+        | Command::Auth(_) => 0,
     }
 }

@@ -52,7 +52,7 @@ impl Running {
         let (index, term) = (entry.index, entry.term);
         let outcome = match entry.kind {
             _ if entry.data.is_empty() => {
-                self.state.apply_nothing(LogIndex(index), Term(term))?;
+                self.state.apply_noop(LogIndex(index), Term(term))?;
                 None
             }
             EntryKind::Normal => {
@@ -91,7 +91,7 @@ impl Running {
         if context.flaw == Some(Flaw::LosesWrites) && index.is_multiple_of(FLAWED_EVERY) {
             // The response that it would have had.
             let applied = State::open(self.state.tables().clone())?.apply(LogIndex(index), Term(term), proposal)?;
-            self.state.apply_nothing(LogIndex(index), Term(term))?;
+            self.state.apply_noop(LogIndex(index), Term(term))?;
             return Ok(Applied { events: vec![], ..applied });
         }
         Ok(self.state.apply(LogIndex(index), Term(term), proposal)?)

@@ -5,7 +5,7 @@ mod parse;
 use std::fmt::Write as _;
 
 use eyrie_state::*;
-use parse::{Said, Who};
+use parse::{ScriptLine, Who};
 
 /// A state that is controlled by a script.
 pub(crate) struct Script {
@@ -22,28 +22,28 @@ impl Script {
     /// Runs one line and returns the response: zero or more lines, each with a line end.
     pub(crate) fn say(&mut self, line: &str) -> String {
         match parse::said(line) {
-            Said::Command(who, command) => self.command(who, command),
-            Said::Get(who, range) => self.get(who, &range),
-            Said::Read(who, txn) => self.read(who, &txn),
-            Said::Lease(who, id, what) => {
+            ScriptLine::Command(who, command) => self.command(who, command),
+            ScriptLine::Get(who, range) => self.get(who, &range),
+            ScriptLine::Read(who, txn) => self.read(who, &txn),
+            ScriptLine::Lease(who, id, what) => {
                 let author = self.author(who);
                 let permitted = self.state().permit_lease(&author, id, what);
                 permitted.map_or_else(|refusal| format!("refused: {refusal}\n"), |()| "yes\n".into())
             }
-            Said::Users => self.users(),
-            Said::Step(keys_max) => {
+            ScriptLine::Users => self.users(),
+            ScriptLine::Step(keys_max) => {
                 let progress = self.state().compaction_step(keys_max).unwrap();
                 let finished = progress.finished.map_or(String::new(), |revision| format!(" finished={revision}"));
                 format!("dropped={}{finished} more={}\n", progress.dropped, progress.more)
             }
-            Said::Hash(revision) => match self.state().hash_kv(revision) {
+            ScriptLine::Hash(revision) => match self.state().hash_kv(revision) {
                 Ok(plan) => {
                     let HashOutput { hash, compact_revision, hash_revision, revision } = plan.run().unwrap();
                     format!("hash={hash} compacted={compact_revision} of={hash_revision} rev={revision}\n")
                 }
                 Err(refusal) => format!("refused: {refusal}\n"),
             },
-            Said::Reopen => {
+            ScriptLine::Reopen => {
                 let before = self.state.take().unwrap();
                 let told = (before.revision(), before.compacted(), before.key_count(), before.applied());
                 let after = State::open(before.into_tables()).unwrap();
@@ -51,11 +51,11 @@ impl Script {
                 self.state = Some(after);
                 self.show()
             }
-            Said::Show => self.show(),
-            Said::Leases => self.leases(),
-            Said::Members => self.members(),
-            Said::Alarms => self.state().alarms().map(|alarm| format!("{}\n", show_alarm(alarm))).collect(),
-            Said::Records => self.records(),
+            ScriptLine::Show => self.show(),
+            ScriptLine::Leases => self.leases(),
+            ScriptLine::Members => self.members(),
+            ScriptLine::Alarms => self.state().alarms().map(|alarm| format!("{}\n", show_alarm(alarm))).collect(),
+            ScriptLine::Records => self.records(),
         }
     }
 

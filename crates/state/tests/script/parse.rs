@@ -5,7 +5,7 @@ use eyrie_state::auth::LeaseAccess;
 use eyrie_state::*;
 
 /// A parsed line.
-pub(crate) enum Said {
+pub(crate) enum ScriptLine {
     Command(Who, Command),
     Get(Who, Range),
     Read(Who, Txn),
@@ -29,25 +29,25 @@ pub(crate) enum Who {
 }
 
 /// Parses one line. Words are separated by spaces; `""` is the empty word, `\0` the zero byte.
-pub(crate) fn said(line: &str) -> Said {
+pub(crate) fn said(line: &str) -> ScriptLine {
     let mut words = Words { line, words: line.split_whitespace().collect(), at: 0 };
     let who = words.who();
     let said = match words.next() {
-        "get" => Said::Get(who, words.range()),
-        "read" => Said::Read(who, words.txn()),
-        "look-at-lease" => Said::Lease(who, LeaseId(words.number()), LeaseAccess::ReadTtl),
-        "show-keys-of-lease" => Said::Lease(who, LeaseId(words.number()), LeaseAccess::ListKeys),
-        "rule-lease" => Said::Lease(who, LeaseId(words.number()), LeaseAccess::Change),
-        "users" => Said::Users,
-        "step" => Said::Step(words.number()),
-        "hash" => Said::Hash(words.more().then(|| Revision(words.number()))),
-        "reopen" => Said::Reopen,
-        "show" => Said::Show,
-        "leases" => Said::Leases,
-        "members" => Said::Members,
-        "alarms" => Said::Alarms,
-        "records" => Said::Records,
-        verb => Said::Command(who, words.command(verb)),
+        "get" => ScriptLine::Get(who, words.range()),
+        "read" => ScriptLine::Read(who, words.txn()),
+        "look-at-lease" => ScriptLine::Lease(who, LeaseId(words.number()), LeaseAccess::ReadTtl),
+        "show-keys-of-lease" => ScriptLine::Lease(who, LeaseId(words.number()), LeaseAccess::ListKeys),
+        "rule-lease" => ScriptLine::Lease(who, LeaseId(words.number()), LeaseAccess::Change),
+        "users" => ScriptLine::Users,
+        "step" => ScriptLine::Step(words.number()),
+        "hash" => ScriptLine::Hash(words.more().then(|| Revision(words.number()))),
+        "reopen" => ScriptLine::Reopen,
+        "show" => ScriptLine::Show,
+        "leases" => ScriptLine::Leases,
+        "members" => ScriptLine::Members,
+        "alarms" => ScriptLine::Alarms,
+        "records" => ScriptLine::Records,
+        verb => ScriptLine::Command(who, words.command(verb)),
     };
     assert!(!words.more(), "too many words: {line}");
     said

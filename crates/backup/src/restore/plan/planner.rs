@@ -365,7 +365,7 @@ impl<'p> Planner<'p> {
     fn steps(&self, names: &[String], objects: Option<PlanObjects<'_>>) -> Result<RestoreSteps> {
         let scope = match (&objects, self.request.partial) {
             (Some(_), false) => Scope::Everything,
-            (Some(_), true) => Scope::WhatIsThere,
+            (Some(_), true) => Scope::Partial,
             (None, _) => Scope::MetadataOnly,
         };
         Ok(restore_plan(self.point, &RestoreOptions { scope, members: names, objects })?)

@@ -103,7 +103,7 @@ async fn recovery_point(
 ) -> Result<RecoveryPoint> {
     let scope = match (&request.objects, request.partial) {
         (ObjectMode::Restore(_), false) => Scope::Everything,
-        (ObjectMode::Restore(_), true) => Scope::WhatIsThere,
+        (ObjectMode::Restore(_), true) => Scope::Partial,
         _ => Scope::MetadataOnly,
     };
     let wanted = RestoreRequest { at: request.at, timeline: request.timeline, scope };
@@ -114,7 +114,7 @@ async fn recovery_point(
     match request.changes.as_ref().map(|changes| &changes.which) {
         // the missing objects may belong to another instance; the planner checks those of this one
         Some(InstanceSelection::One(_)) => {
-            let wanted = RestoreRequest { scope: Scope::WhatIsThere, ..wanted };
+            let wanted = RestoreRequest { scope: Scope::Partial, ..wanted };
             let point = point_in_time::resolve(archive, catalog, identities, wanted).await?;
             Ok(RecoveryPoint { lacks: None, ..point })
         }
