@@ -77,7 +77,7 @@ fn write_for_ever(dir: &Path) {
         wal.append(&batch, Some(&HardState { term: 1, vote: 1, commit: last })).unwrap();
         wal.sync().unwrap();
         last += count;
-        writeln!(out, "promised {last}").unwrap();
+        writeln!(out, "synced {last}").unwrap();
         for entry in &batch {
             tables.stage(change(entry.index)).unwrap();
         }
@@ -100,7 +100,7 @@ fn synced_entries_survive_kill_9() {
     let mut synced = 0;
     for round in 0..25u64 {
         let mut child = Command::new(env::current_exe().unwrap())
-            .args(["--exact", "crash::promises_survive_kill_9", "--nocapture"])
+            .args(["--exact", "crash::synced_entries_survive_kill_9", "--nocapture"])
             .env(CHILD, dir.path())
             .stdout(Stdio::piped())
             .spawn()
@@ -110,7 +110,7 @@ fn synced_entries_survive_kill_9() {
             BufReader::new(stdout)
                 .lines()
                 .map_while(Result::ok)
-                .filter_map(|line| line.rsplit_once("promised ").and_then(|(_, n)| n.parse::<u64>().ok()))
+                .filter_map(|line| line.rsplit_once("synced ").and_then(|(_, n)| n.parse::<u64>().ok()))
                 .last()
         });
         thread::sleep(Duration::from_millis(60 + round * 17 % 150));
@@ -118,7 +118,7 @@ fn synced_entries_survive_kill_9() {
         child.wait().unwrap();
         synced = reader.join().unwrap().unwrap_or(synced);
         let (_wal, _tables, last) = recover(dir.path());
-        assert!(last >= synced, "round {round}: {synced} was promised, {last} is there");
+        assert!(last >= synced, "round {round}: {synced} was synced, {last} is there");
     }
     assert!(synced > 1000, "{synced}");
 }
