@@ -1,4 +1,4 @@
-//! Layer rules of the server: its folders follow a request from top to bottom, and none may import from a higher one.
+//! Layer rules inside the server and the backup: no folder may import from a higher one.
 
 use std::fs;
 use std::path::Path;
@@ -7,8 +7,33 @@ use anyhow::{Context, Result, bail};
 
 use crate::sources;
 
-/// Folders and files of `crates/server/src` from top to bottom. Those of one layer may import each other.
-const LAYERS: &[&[&str]] = &[
+/// The layers of one crate.
+struct Layers {
+    /// Its source folder.
+    source: &'static str,
+    /// Folders and files from top to bottom. Those of one layer may import each other.
+    order: &'static [&'static [&'static str]],
+    /// Items that the crate root exports, with their folders.
+    exports: &'static [(&'static str, &'static str)],
+}
+
+const SERVER: Layers = Layers { source: "crates/server/src", order: SERVER_ORDER, exports: SERVER_EXPORTS };
+const BACKUP: Layers = Layers { source: "crates/backup/src", order: BACKUP_ORDER, exports: &[] };
+
+const BACKUP_ORDER: &[&[&str]] = &[
+    &["lib"],
+    &["agent"],
+    &["drill", "open"],
+    &["restore", "history"],
+    &["capture"],
+    &["maintenance"],
+    &["objects"],
+    &["repository"],
+    &["source"],
+    &["config"],
+    &["progress", "change", "without_milvus", "error", "limits", "ports", "scratch"],
+];
+const SERVER_ORDER: &[&[&str]] = &[
     &["lib", "server"],
     &["listener"],
     &["http", "grpc"],
@@ -21,8 +46,7 @@ const LAYERS: &[&[&str]] = &[
     &["telemetry"],
     &["convert", "socket", "errors", "config", "limits", "lifecycle", "types"],
 ];
-/// Items that the crate root exports, with their folders.
-const EXPORTS: &[(&str, &str)] = &[
+const SERVER_EXPORTS: &[(&str, &str)] = &[
     ("log", "telemetry"),
     ("metrics", "telemetry"),
     ("version", "telemetry"),
@@ -33,30 +57,34 @@ const EXPORTS: &[(&str, &str)] = &[
     ("Fatal", "errors"),
     ("ServeError", "errors"),
 ];
-const SOURCE: &str = "crates/server/src";
 
-/// Checks all imports of the server.
+/// Checks all imports of the server and the backup.
 ///
 /// # Errors
 /// Lists each import from a higher layer.
 pub(crate) fn check() -> Result<()> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(SOURCE);
+    [SERVER, BACKUP].iter().try_for_each(check_crate)
+}
+
+fn check_crate(layers: &Layers) -> Result<()> {
+    let source = layers.source;
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(source);
     let mut files = sources::find(&root, &["rs"])?;
     files.retain(|file| !is_test(file));
     let mut violations = Vec::new();
     for file in &files {
         let text = fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
         let name = file.strip_prefix(&root).unwrap_or(file).display().to_string();
-        violations.extend(violations_of(&name, &text)?);
+        violations.extend(violations_of(layers, &name, &text)?);
     }
     if !violations.is_empty() {
         bail!(
-            "{} imports in {SOURCE} go against the layers:\n  {}\nMove the code down, or pass what it needs as an argument.",
+            "{} imports in {source} go against the layers:\n  {}\nMove the code down, or pass what it needs as an argument.",
             violations.len(),
             violations.join("\n  ")
         );
     }
-    println!("layers: {} files of the server, no import goes up", files.len());
+    println!("layers: {} files in {source}, no import goes up", files.len());
     Ok(())
 }
 
@@ -66,9 +94,9 @@ fn is_test(path: &Path) -> bool {
 }
 
 /// Returns the imports from higher layers. `name` is relative to the source folder.
-fn violations_of(name: &str, text: &str) -> Result<Vec<String>> {
+fn violations_of(layers: &Layers, name: &str, text: &str) -> Result<Vec<String>> {
     let own = name.split('/').next().unwrap_or(name).trim_end_matches(".rs");
-    let own = layer(own).with_context(|| format!("{name} is in no layer: add it to xtask/src/layers.rs"))?;
+    let own = layer(layers, own).with_context(|| format!("{name} is in no layer: add it to xtask/src/layers.rs"))?;
     let mut violations = Vec::new();
     for (number, line) in text.lines().enumerate().filter(|(_, line)| !line.trim_start().starts_with("//")) {
         for path in line.split("crate::").skip(1) {
@@ -78,7 +106,7 @@ fn violations_of(name: &str, text: &str) -> Result<Vec<String>> {
             };
             for used in names {
                 let end = used.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(used.len());
-                if layer(&used[..end]).is_some_and(|used| used < own) {
+                if layer(layers, &used[..end]).is_some_and(|used| used < own) {
                     violations.push(format!("{name}:{}: {}", number + 1, line.trim()));
                 }
             }
@@ -88,9 +116,9 @@ fn violations_of(name: &str, text: &str) -> Result<Vec<String>> {
 }
 
 /// The layer of a folder or of an item exported by the crate root. Smaller numbers are higher.
-fn layer(name: &str) -> Option<usize> {
-    let folder = EXPORTS.iter().find(|(export, _)| *export == name).map_or(name, |(_, folder)| folder);
-    LAYERS.iter().position(|layer| layer.contains(&folder))
+fn layer(layers: &Layers, name: &str) -> Option<usize> {
+    let folder = layers.exports.iter().find(|(export, _)| *export == name).map_or(name, |(_, folder)| folder);
+    layers.order.iter().position(|layer| layer.contains(&folder))
 }
 
 #[cfg(test)]
@@ -99,16 +127,16 @@ mod tests {
 
     #[test]
     fn imports_may_only_go_down() {
-        let violations = |name, text| violations_of(name, text).unwrap().len();
+        let violations = |name, text| violations_of(&SERVER, name, text).unwrap().len();
         assert_eq!(violations("grpc/kv.rs", "use crate::store::Store;\nuse crate::{log_info, Config};"), 0);
         assert_eq!(violations("node/mod.rs", "use crate::store::Store;"), 1);
         assert_eq!(violations("node/mod.rs", "use crate::{log_info, Store};"), 1);
         assert_eq!(violations("errors.rs", "fn f() -> crate::tls::X {}\n// crate::store\n"), 1);
-        assert!(violations_of("new/mod.rs", "").is_err());
+        assert!(violations_of(&SERVER, "new/mod.rs", "").is_err());
     }
 
     #[test]
-    fn the_server_keeps_its_layers() {
+    fn server_and_backup_keep_their_layers() {
         check().unwrap();
     }
 }

@@ -1,30 +1,38 @@
 //! Physical backup of etcd and Milvus objects: snapshots, change log, object copies, verification, retention, restore.
 //!
 //! Reads etcd through its public API only, and deletes nothing without a plan from `archive`.
+//!
+//! Each folder uses only those below it:
+//!
+//! ```text
+//! agent
+//! drill  open
+//! restore  history
+//! capture
+//! maintenance
+//! objects
+//! repository
+//! source
+//! config
+//! ```
 
 pub mod agent;
-pub mod archive_reader;
-pub mod catalog;
+pub mod capture;
 pub mod change;
 pub mod config;
-pub mod download;
 pub mod drill;
 mod error;
-pub mod expire;
 pub mod history;
 pub mod limits;
+pub mod maintenance;
 pub mod objects;
 pub mod open;
-pub mod pin;
-pub mod point_in_time;
 mod ports;
 pub mod progress;
+pub mod repository;
 pub mod restore;
 mod scratch;
-pub mod snapshot;
 pub mod source;
-pub mod tail;
-pub mod upload;
-pub mod verify;
+mod without_milvus;
 
 pub use error::{Error, ErrorKind, Result};

@@ -4,7 +4,7 @@ use eyrie_object_storage::progress;
 use eyrie_object_storage::time::TimeMs;
 use eyrie_state::Revision;
 
-use crate::history::WithoutMilvus;
+use crate::without_milvus::WithoutMilvus;
 
 /// Reports the events of a backup. Called often from the run's own task, so the callback must not block.
 pub type Reporter = progress::Reporter<Event>;
@@ -62,7 +62,7 @@ pub enum Event {
         at: TimeMs,
     },
     /// The object mirror made progress.
-    Objects(crate::objects::Count),
+    Objects(Count),
     /// A verification made progress.
     Verifying {
         /// Files so far.
@@ -118,6 +118,19 @@ pub enum Event {
         /// The revision.
         revision: Revision,
     },
+}
+
+/// Progress of the mirror.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Count {
+    /// Objects copied in this run.
+    pub objects: u64,
+    /// Their bytes at the source.
+    pub bytes: u64,
+    /// Objects waiting or being copied.
+    pub open: u64,
+    /// Revision ranges with missing objects found in this run.
+    pub holes: u64,
 }
 
 impl Event {

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_archive::{PointInTime, RestoreRequest, Scope};
-use eyrie_backup::archive_reader;
 use eyrie_backup::objects::read_index;
+use eyrie_backup::repository::archive_reader;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
 use eyrie_object_storage::crypto::Identities;

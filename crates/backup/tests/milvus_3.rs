@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use eyrie_archive::{PointInTime, RestoreRequest, Revision, Scope, TimelineId};
-use eyrie_backup::catalog;
+use eyrie_backup::capture::snapshot::{BackupJob, MilvusBucket};
+use eyrie_backup::repository::catalog;
 use eyrie_backup::restore::{Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, prepare};
-use eyrie_backup::snapshot::{BackupJob, MilvusBucket};
 use eyrie_milvus::proto::{Binlog, FieldBinlog, SegmentInfo, SnapshotInfo};
 use eyrie_object_storage::bucket::faults::FaultInjector;
 use eyrie_object_storage::bucket::{Action, Bucket};

@@ -6,10 +6,10 @@ mod several;
 use std::path::Path;
 
 use eyrie_archive::{PointInTime, Revision, UnixMillis};
-use eyrie_backup::archive_reader;
-use eyrie_backup::catalog::OpenOptions;
+use eyrie_backup::capture::tail::run::Until;
+use eyrie_backup::repository::archive_reader;
+use eyrie_backup::repository::catalog::OpenOptions;
 use eyrie_backup::restore::{Changes, Digester, MetadataTarget, ObjectMode, ObjectsTarget, Request, prepare};
-use eyrie_backup::tail::run::Until;
 use eyrie_backup::{Error, ErrorKind};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};

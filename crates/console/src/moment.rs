@@ -1,8 +1,8 @@
 //! Reads the keys of the present from the source, and those of the past from the archive. Keeps nothing in memory.
 
 use eyrie_archive::{PointInTime, RecoveryPoint, TimelineId};
-use eyrie_backup::archive_reader::ArchiveReader;
 use eyrie_backup::change::Event;
+use eyrie_backup::repository::archive_reader::ArchiveReader;
 use eyrie_backup::source::Source;
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_milvus::history::{Deployments, KeyChange};

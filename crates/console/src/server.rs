@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use eyrie_api::listener::Listener;
-use eyrie_backup::agent::{AgentHandle, ConsoleSection};
-use eyrie_backup::archive_reader::ArchiveReader;
+use eyrie_backup::agent::AgentHandle;
 use eyrie_backup::config::Config;
+use eyrie_backup::config::ConsoleSection;
+use eyrie_backup::repository::archive_reader::ArchiveReader;
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage::bucket::SecretSource;
 use eyrie_object_storage::crypto::Identities;

@@ -7,8 +7,8 @@ use eyrie_api::backoff::Backoff;
 use eyrie_object_storage::time::TimeMs;
 use serde::{Deserialize, Serialize};
 
-use super::config::AgentSection;
 use super::jobs::Job;
+use crate::config::AgentSection;
 use crate::limits::{JOB_RETRY_FIRST, JOB_RETRY_MAX};
 
 /// Result of a job's last run.
@@ -194,7 +194,7 @@ mod tests {
             JobControl::default().next(self.schedule(section, now), now)
         }
     }
-    use crate::agent::When;
+    use crate::config::When;
 
     const HOUR: u64 = 3_600_000;
     const BEGIN: TimeMs = TimeMs(1_795_305_600_000);

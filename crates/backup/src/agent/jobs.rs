@@ -12,18 +12,18 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::time::TimeMs;
 
 use super::AgentHandle;
-use super::config::AgentSection;
 use super::job_history::JobResult;
-use super::schedule::When;
 use super::status::{Status, drill_result};
-use crate::catalog;
+use crate::capture::snapshot::BackupJob;
+use crate::capture::tail::commands::TailHandle;
+use crate::config::AgentSection;
 use crate::config::Config;
+use crate::config::When;
 use crate::drill::{self, DrillRequest};
-use crate::expire::ExpiryResult;
+use crate::maintenance::expire::ExpiryResult;
+use crate::maintenance::verify::{self, CheckDepth, Options, Report};
 use crate::objects;
-use crate::snapshot::BackupJob;
-use crate::tail::commands::TailHandle;
-use crate::verify::{self, CheckDepth, Options, Report};
+use crate::repository::catalog;
 
 /// A scheduled job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -244,7 +244,7 @@ async fn on_own_thread<T: Send + 'static, E: ToString>(
 
 /// Path of the job history file.
 pub(super) fn history_path(config: &Config, archive: &Bucket) -> PathBuf {
-    let state = crate::pin::state_folder(config.state.as_deref());
+    let state = crate::repository::pin::state_folder(config.state.as_deref());
     let hash = eyrie_archive::Sha256::of(archive.to_string().as_bytes()).to_string();
     state.join("agent").join(format!("{}.json", &hash[..16]))
 }

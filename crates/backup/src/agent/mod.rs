@@ -7,14 +7,12 @@
 //! A failed tail is restarted after a pause, without a limit on attempts; secrets are read again each time.
 //! `tail/retry_policy.rs` decides which failures end the agent.
 
-mod config;
 mod control;
 mod http;
 mod job_history;
 mod jobs;
 mod metrics;
 mod notify;
-mod schedule;
 mod status;
 
 use std::future::Future;
@@ -29,7 +27,6 @@ use eyrie_object_storage::time::TimeMs;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-pub use self::config::{AgentSection, ConsoleSection, Target};
 pub use self::control::{JobControl, Jobs, LogLine, RunningJob};
 use self::http::Pages;
 use self::job_history::JobHistory;
@@ -38,16 +35,15 @@ pub use self::jobs::Job;
 use self::jobs::JobReport;
 use self::notify::Notifications;
 pub use self::notify::{Notice, Severity};
-pub use self::schedule::{When, Zone};
 pub use self::status::{LastDrill, State, Status};
-use crate::catalog::{self, OpenOptions};
+use crate::capture::snapshot::BackupJob;
+use crate::capture::tail::commands::{self, TailHandle};
+use crate::capture::tail::retry_policy::RetryPolicy;
+use crate::capture::tail::run::Until;
 use crate::config::Config;
 use crate::limits::{SCHEDULE_TICK, STANDBY_EVERY};
 use crate::progress::{Event, Reporter};
-use crate::snapshot::BackupJob;
-use crate::tail::commands::{self, TailHandle};
-use crate::tail::retry_policy::RetryPolicy;
-use crate::tail::run::Until;
+use crate::repository::catalog::{self, OpenOptions};
 use crate::{Error, ErrorKind, Result};
 
 /// Options of [`Agent::start`].

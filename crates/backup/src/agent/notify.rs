@@ -11,8 +11,8 @@ use eyrie_object_storage::bucket::cause;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
-use super::config::Target;
 use super::status::Status;
+use crate::config::Target;
 use crate::limits::{NOTICE_ATTEMPTS, NOTICE_LIMIT, NOTICES_WAITING};
 
 /// A notification.

@@ -13,11 +13,11 @@ use serde::Serialize;
 use super::job_history::{JobResult, JobState};
 use super::jobs::Job;
 use super::metrics::Metrics;
-use crate::expire::ExpiryResult;
 use crate::history::WithoutMilvus;
 use crate::limits::REVISIONS_REMEMBERED;
+use crate::maintenance::expire::ExpiryResult;
+use crate::maintenance::verify::Report;
 use crate::progress::Event;
-use crate::verify::Report;
 
 /// The agent's status.
 #[derive(Debug)]

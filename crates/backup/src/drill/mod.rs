@@ -27,16 +27,17 @@ use futures::StreamExt;
 pub use self::milvus::{MilvusCommand, MilvusReport};
 pub use self::report::{CommandReport, DrillReport};
 use self::store::{Group, Store};
-use crate::archive_reader::ArchiveReader;
-use crate::catalog::{self, OpenOptions, Writer};
 use crate::limits::{BUMP_REVISION, DRILL_CACHE_LEN, DRILL_COMMAND_LIMIT, DRILL_OBJECTS_READ};
 use crate::open::{self, MEMBER_NAME, OpenRequest, OpenedDirectory};
+use crate::repository::archive_reader::ArchiveReader;
+use crate::repository::catalog::{self, OpenOptions, Writer};
+use crate::repository::download;
 use crate::restore::{
     self, Changes, ClusterTarget, Digest, InstanceSelection, MetadataTarget, ObjectMode, ObjectsTarget,
     PreparedRestore, Request, RestoreReport,
 };
 use crate::scratch::Scratch;
-use crate::{Error, Result, download};
+use crate::{Error, Result};
 
 /// Options of a drill.
 #[derive(Debug, Clone)]

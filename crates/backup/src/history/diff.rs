@@ -8,8 +8,8 @@ use eyrie_milvus::{Layout, LossImpact, ObjectRoot, References, find_root};
 use eyrie_text::{byte_size, printable};
 use serde::Serialize;
 
-use crate::archive_reader::KeySpace;
 use crate::limits::DIFFERENT_KEYS_SHOWN;
+use crate::repository::archive_reader::KeySpace;
 
 /// The net changes from one key space to another.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]

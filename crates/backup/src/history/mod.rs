@@ -8,7 +8,6 @@
 mod diff;
 mod entry;
 mod query;
-mod without_milvus;
 
 use std::collections::BTreeSet;
 
@@ -25,11 +24,11 @@ pub use self::diff::{Difference, Differences, KeyDifferences, ObjectDifferences}
 pub use self::entry::{EntryContent, HistoryEntry, KeyChange, Position};
 use self::query::Bounds;
 pub use self::query::{HistoryQuery, KeySelection, KindFilter};
-pub use self::without_milvus::WithoutMilvus;
 use crate::Result;
-use crate::archive_reader::{self, ArchiveReader};
 use crate::change::RevisionChanges;
 use crate::limits::HISTORY_FETCHES;
+use crate::repository::archive_reader::{self, ArchiveReader};
+pub use crate::without_milvus::WithoutMilvus;
 
 /// Receives the entries, oldest first.
 pub trait Sink: FnMut(HistoryEntry) + Send {}

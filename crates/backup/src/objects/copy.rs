@@ -14,7 +14,7 @@ use futures::TryStreamExt;
 
 use super::tracker::{Content, Wanted, What};
 use crate::limits::{CHECKSUMMED_LEN_MIN, DOCUMENT_BYTES_MAX};
-use crate::upload;
+use crate::repository::upload;
 use crate::{Error, ErrorKind};
 
 /// An object that was copied to the archive's bucket.

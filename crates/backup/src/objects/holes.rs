@@ -6,7 +6,7 @@ use eyrie_archive::{Catalog, RecordBody, Seq, SourcePath};
 
 use super::tracker::NewHole;
 use super::{Mirror, misplaced};
-use crate::catalog::Writer;
+use crate::repository::catalog::Writer;
 use crate::{Error, ErrorKind, Result};
 
 impl Mirror {

@@ -31,25 +31,12 @@ use tokio::time::Instant;
 use self::copy::{Copied, CopyFault, CopyResult};
 use self::milvus::MilvusBucket;
 use self::tracker::{Content, IndexUpdate, NewHole, ObjectTracker, Verdict};
-use crate::catalog::{Writer, now};
 use crate::change::RevisionChanges;
 use crate::limits::{COPY_RETRY_PAUSE, PIECE_AGE, PIECE_OBJECTS_MAX};
-use crate::progress::Reporter;
-use crate::upload;
+use crate::progress::{Count, Reporter};
+use crate::repository::catalog::{Writer, now};
+use crate::repository::upload;
 use crate::{Error, ErrorKind, Result};
-
-/// Progress of the mirror.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Count {
-    /// Objects copied in this run.
-    pub objects: u64,
-    /// Their bytes at the source.
-    pub bytes: u64,
-    /// Objects waiting or being copied.
-    pub open: u64,
-    /// Revision ranges with missing objects found in this run.
-    pub holes: u64,
-}
 
 /// Copies the objects that the tracker requests, and records them in the archive.
 pub struct Mirror {
@@ -450,8 +437,9 @@ impl Mirror {
 pub async fn read_index(bucket: &Bucket, catalog: &Catalog) -> Result<Index> {
     let mut index = Index::new();
     for (_, piece) in catalog.pieces() {
-        let bytes =
-            crate::download::bytes(bucket, &piece.stored).await.map_err(|error| unusable_index(error.what()))?;
+        let bytes = crate::repository::download::bytes(bucket, &piece.stored)
+            .await
+            .map_err(|error| unusable_index(error.what()))?;
         let lines = eyrie_archive::index::decode_piece(&bytes).map_err(|error| unusable_index(error.to_string()))?;
         index.take(lines);
     }

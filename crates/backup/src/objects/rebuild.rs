@@ -28,10 +28,11 @@ use futures::{StreamExt, TryStreamExt};
 use sha2::Digest;
 
 use super::unusable_index;
-use crate::catalog::{Writer, now};
 use crate::limits::{INDEX_READS, OBJECT_LEN_MAX};
 use crate::progress::{Event, Reporter};
-use crate::{Error, ErrorKind, Result, download, upload};
+use crate::repository::catalog::{Writer, now};
+use crate::repository::{download, upload};
+use crate::{Error, ErrorKind, Result};
 
 /// An object index, and what had to be reconstructed.
 #[derive(Debug)]

@@ -17,8 +17,9 @@ use futures::StreamExt;
 use super::copy::{self, Copied, CopyFault};
 use super::read_index;
 use super::tracker::Content;
-use crate::catalog::{Writer, now};
-use crate::{Result, upload};
+use crate::Result;
+use crate::repository::catalog::{Writer, now};
+use crate::repository::upload;
 
 /// Result of a repair.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

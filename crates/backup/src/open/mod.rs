@@ -33,13 +33,14 @@ pub use self::directory::{OpenedDirectory, OpenedMilvus, OpenedState};
 pub use self::milvus_settings::{Addresses, MilvusSettings};
 use self::origin::ArchivedObjects;
 pub use self::promotion::Promotion;
-use crate::archive_reader::ArchiveReader;
 use crate::limits::BUMP_REVISION;
+use crate::repository::archive_reader::ArchiveReader;
+use crate::repository::catalog;
 use crate::restore::{
     self, Changes, ClusterTarget, InstanceSelection, MetadataTarget, ObjectMode, ObjectsTarget, PreparedRestore,
     Request, RestoreReport,
 };
-use crate::{Error, ErrorKind, Result, catalog};
+use crate::{Error, ErrorKind, Result};
 
 /// The name of the store's only member.
 pub const MEMBER_NAME: &str = "default";

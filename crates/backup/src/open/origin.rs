@@ -11,9 +11,10 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 
-use crate::archive_reader::ArchiveReader;
-use crate::download::Check;
-use crate::{Error, ErrorKind, Result, download, restore};
+use crate::repository::archive_reader::ArchiveReader;
+use crate::repository::download;
+use crate::repository::download::Check;
+use crate::{Error, ErrorKind, Result, restore};
 
 /// The archived objects.
 pub(super) struct ArchivedObjects {

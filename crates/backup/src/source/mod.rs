@@ -34,6 +34,7 @@ pub use members::Member;
 pub use snapshot::{DownloadedSnapshot, TrailerCheck, history};
 use tokio::time::Instant;
 
+use crate::config::invalid;
 use crate::limits::{ASK_LIMIT, MESSAGE_LEN_MAX};
 use crate::{Error, ErrorKind, Result};
 
@@ -69,6 +70,34 @@ pub struct Source {
 impl std::fmt::Debug for Source {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Source").field("endpoints", &self.endpoints).finish_non_exhaustive()
+    }
+}
+
+impl crate::config::Config {
+    /// The source's client configuration, with the password read.
+    ///
+    /// # Errors
+    /// The secret can't be read.
+    pub fn source(&self) -> Result<SourceConfig> {
+        let section = &self.source;
+        let text = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
+        let user = match (&section.user, &section.password) {
+            (Some(name), Some(secret)) => Some(User {
+                name: name.clone(),
+                password: secret.resolve().map_err(|error| invalid(error.cause))?.reveal().to_owned(),
+            }),
+            _ => None,
+        };
+        Ok(SourceConfig {
+            endpoints: section.endpoints.clone(),
+            ca_file: text(&section.ca_file),
+            cert_file: text(&section.cert_file),
+            key_file: text(&section.key_file),
+            insecure_skip_verify: section.insecure_skip_verify,
+            user,
+            dial_timeout: None,
+            temp_dir: section.temp_dir.clone().unwrap_or_default(),
+        })
     }
 }
 

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use eyrie_archive::retention::{Period, Rule};
 use eyrie_archive::{Catalog, Policy, RecordBody, Seq, names};
-use eyrie_backup::catalog::{self, OpenOptions, Writer};
-use eyrie_backup::expire::{ExpiryResult, expire, prepare};
+use eyrie_backup::maintenance::expire::{ExpiryResult, expire, prepare};
+use eyrie_backup::maintenance::verify::{CheckDepth, Options, verify};
 use eyrie_backup::progress::Reporter;
-use eyrie_backup::verify::{CheckDepth, Options, verify};
+use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
 use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
 use eyrie_object_storage::bucket::{Action, Bucket};
 
@@ -190,7 +190,7 @@ async fn index_line(bucket: &Bucket, catalog: &Catalog) -> RecordBody {
     let text = "the object files/day-00";
     let name = |wrap| names::object(&source.clone(), wrap);
     let nobody = eyrie_object_storage::crypto::Recipients::none();
-    let packed = eyrie_backup::upload::bytes(bucket, &nobody, name, text.into()).await.unwrap();
+    let packed = eyrie_backup::repository::upload::bytes(bucket, &nobody, name, text.into()).await.unwrap();
     let line = catalog.current();
     let uses = vec![ReferencedRange { timeline: line.id, from: line.newest_revision().unwrap(), to: None }];
     let (len, sha256) = (text.len() as u64, Sha256::of(text.as_bytes()));
@@ -198,7 +198,7 @@ async fn index_line(bucket: &Bucket, catalog: &Catalog) -> RecordBody {
         Entry { source, len, sha256, crc32c: None, stored: packed.stored, lived_ms: catalog.lived_at(now()), uses };
     let piece = encode_piece(&[Line::Mirrored(entry)]);
     let name = |wrap| names::index(Seq(999), "late", wrap);
-    let piece = eyrie_backup::upload::bytes(bucket, &nobody, name, piece.into()).await.unwrap().stored;
+    let piece = eyrie_backup::repository::upload::bytes(bucket, &nobody, name, piece.into()).await.unwrap().stored;
     RecordBody::ObjectsMirrored(ObjectsMirrored {
         piece,
         objects: 1,

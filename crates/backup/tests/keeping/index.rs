@@ -4,10 +4,10 @@
 use bytes::Bytes;
 use eyrie_archive::retention::{ByUse, Period, Policy, plan, plan_objects};
 use eyrie_archive::{Catalog, Entry, Index, PointInTime, RestoreRequest, Revision, Scope, UnixMillis};
-use eyrie_backup::catalog::{self, OpenOptions, Writer};
+use eyrie_backup::maintenance::verify::{CheckDepth, Options, Report, record, verify};
 use eyrie_backup::objects::{read_index, rebuild, repair};
 use eyrie_backup::progress::Reporter;
-use eyrie_backup::verify::{CheckDepth, Options, Report, record, verify};
+use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};

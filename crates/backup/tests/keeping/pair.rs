@@ -13,14 +13,14 @@ use eyrie_archive::record::{
 };
 use eyrie_archive::retention::{ByUse, Period, Policy, Rule, plan, plan_objects};
 use eyrie_archive::{RecordBody, Revision, RevisionRange, SourcePath, UnixMillis, names};
-use eyrie_backup::catalog::{self, OpenOptions, Writer};
 use eyrie_backup::change::RevisionChanges;
-use eyrie_backup::expire::{Deleted, finish};
+use eyrie_backup::maintenance::expire::{Deleted, finish};
 use eyrie_backup::objects::tracker::{Known, ObjectTracker};
 use eyrie_backup::objects::{Mirror, read_index};
 use eyrie_backup::progress::Reporter;
-use eyrie_backup::tail::segment::Segment;
-use eyrie_backup::upload;
+use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
+use eyrie_backup::repository::segment::Segment;
+use eyrie_backup::repository::upload;
 use eyrie_milvus::{ObjectRoot, References, Roots};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::bucket::faults::FaultInjector;

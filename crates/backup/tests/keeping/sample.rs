@@ -12,7 +12,7 @@ use eyrie_archive::{
     ArchiveId, Catalog, Entry, Line, Link, RecordBody, ReferencedRange, Revision, Seq, SourcePath, TimelineId,
     UnixMillis, WriterId, names,
 };
-use eyrie_backup::upload;
+use eyrie_backup::repository::upload;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, RetryConfig};
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::time::TimeMs;

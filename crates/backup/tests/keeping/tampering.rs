@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use eyrie_archive::record::Depth;
 use eyrie_archive::{Link, MissingData, Revision, RevisionRange};
-use eyrie_backup::catalog::{self, OpenOptions, Writer};
+use eyrie_backup::maintenance::verify::{CheckDepth, Options, Report, record, verify};
 use eyrie_backup::progress::Reporter;
-use eyrie_backup::verify::{CheckDepth, Options, Report, record, verify};
+use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
 use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
 use eyrie_object_storage::bucket::{Action, Bucket};
 

@@ -3,9 +3,9 @@
 
 use eyrie_archive::Policy;
 use eyrie_backup::ErrorKind;
-use eyrie_backup::catalog::{self, OpenOptions, Writer};
-use eyrie_backup::tail::commands;
-use eyrie_backup::tail::run::Until;
+use eyrie_backup::capture::tail::commands;
+use eyrie_backup::capture::tail::run::Until;
+use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
 use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
 use eyrie_object_storage::bucket::{Action, Bucket};
 

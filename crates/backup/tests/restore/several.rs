@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use eyrie_archive::{Archived, Catalog};
+use eyrie_backup::ErrorKind;
+use eyrie_backup::capture::snapshot::{BackupJob, MilvusBucket};
+use eyrie_backup::repository::catalog;
 use eyrie_backup::restore::{
     Changes, InstanceSelection, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, RestorePlan, prepare,
 };
-use eyrie_backup::snapshot::{BackupJob, MilvusBucket};
-use eyrie_backup::{ErrorKind, catalog};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use futures::TryStreamExt;
@@ -218,8 +219,8 @@ async fn a_new_milvus_is_not_misplaced_and_wrong_settings_show_with_its_first_ob
     take(&wrong).await.unwrap();
     let (stop, stopped) = oneshot::channel::<()>();
     let tail = tokio::spawn(async move {
-        let options = eyrie_backup::catalog::OpenOptions::default();
-        wrong.run(eyrie_backup::tail::run::Until::Stopped, &options, async { drop(stopped.await) }).await
+        let options = eyrie_backup::repository::catalog::OpenOptions::default();
+        wrong.run(eyrie_backup::capture::tail::run::Until::Stopped, &options, async { drop(stopped.await) }).await
     });
     install(&mut etcd, "by-dev", &bucket, "file/").await;
     let mut cause = String::new();

@@ -5,11 +5,11 @@ use std::path::Path;
 
 use eyrie_archive::restore::Step;
 use eyrie_archive::{RecordBody, Sha256, codec};
+use eyrie_backup::capture::snapshot::BackupJob;
 use eyrie_backup::restore::{
     Changes, ClusterTarget, MemberTarget, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, RestorePlan,
     RestoreReport, prepare,
 };
-use eyrie_backup::snapshot::BackupJob;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::{Identities, Recipients};
 use eyrie_state::{ClusterId, Member, MemberId};

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 
 use clap::Parser;
 use eyrie_backup::ErrorKind;
-use eyrie_backup::agent::{Agent, ConsoleSection, StartOptions};
+use eyrie_backup::agent::{Agent, StartOptions};
 use eyrie_backup::config::Config;
+use eyrie_backup::config::ConsoleSection;
 
 use crate::backup::Output;
 use crate::backup::take::stop;

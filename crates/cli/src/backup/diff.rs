@@ -1,11 +1,12 @@
 //! `diff`: what differs between two points in time, or between one and the source.
 
 use eyrie_archive::{PointInTime, TimelineId};
-use eyrie_backup::archive_reader::KeySpace;
+use eyrie_backup::Result;
 use eyrie_backup::history::Differences;
-use eyrie_backup::point_in_time::{local_time, parse_at};
+use eyrie_backup::repository::archive_reader::KeySpace;
+use eyrie_backup::repository::catalog;
+use eyrie_backup::repository::point_in_time::{local_time, parse_at};
 use eyrie_backup::source::Source;
-use eyrie_backup::{Result, catalog};
 use serde_json::json;
 
 use super::restore::pinned;

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use eyrie_backup::Result;
+use eyrie_backup::capture::snapshot::MilvusBucket;
 use eyrie_backup::config::Config;
 use eyrie_backup::drill::{self, DrillReport, DrillRequest, MilvusCommand};
 use eyrie_backup::restore::{ObjectRoot, ObjectsTarget};
-use eyrie_backup::snapshot::MilvusBucket;
 use eyrie_object_storage::bucket::{Bucket, BucketUrl, SecretSource};
 use eyrie_object_storage::crypto::Identities;
 use serde_json::json;

@@ -1,8 +1,8 @@
 //! `expire`: deletes data according to the retention policy and shows the reasons.
 
 use eyrie_archive::retention::{Decision, PlannedItem, RetainedItem};
-use eyrie_backup::catalog::{self, OpenOptions, Writer};
-use eyrie_backup::expire::{self, ExpiryResult, Prepared};
+use eyrie_backup::maintenance::expire::{self, ExpiryResult, Prepared};
+use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
 use eyrie_backup::{Error, ErrorKind};
 use eyrie_text::byte_size;
 use serde_json::json;

@@ -7,8 +7,9 @@ use std::path::PathBuf;
 use eyrie_archive::{PointInTime, TimelineId};
 use eyrie_backup::history::{self, HistoryEntry, HistoryQuery, KeySelection, KindFilter};
 use eyrie_backup::limits::FOLLOW_EVERY;
-use eyrie_backup::point_in_time::{local_time, parse_at};
-use eyrie_backup::{Error, ErrorKind, Result, catalog};
+use eyrie_backup::repository::catalog;
+use eyrie_backup::repository::point_in_time::{local_time, parse_at};
+use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage as storage;
 use serde_json::json;
 

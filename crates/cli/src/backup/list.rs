@@ -7,7 +7,7 @@ use eyrie_archive::{
     RevisionPoint, RevisionRange, Scope, TimelineId,
 };
 use eyrie_backup::config::Config;
-use eyrie_backup::{archive_reader, catalog};
+use eyrie_backup::repository::{archive_reader, catalog};
 use eyrie_milvus::RootFinder;
 use eyrie_milvus_backup::scheduled::LogicalSection;
 use eyrie_milvus_backup::store::{Listed, Store};

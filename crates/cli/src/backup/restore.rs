@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use eyrie_archive::Link;
-use eyrie_backup::catalog;
+use eyrie_backup::capture::snapshot::MilvusBucket;
 use eyrie_backup::config::Config;
 use eyrie_backup::limits::BUMP_REVISION;
+use eyrie_backup::repository::catalog;
 use eyrie_backup::restore::{
     Changes, ClusterTarget, InstanceSelection, MemberTarget, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget,
     Release, Request, prepare,
 };
-use eyrie_backup::snapshot::MilvusBucket;
 use eyrie_backup::{Error, Result};
 use eyrie_object_storage::bucket::{Bucket, BucketUrl};
 use eyrie_object_storage::crypto::Identities;

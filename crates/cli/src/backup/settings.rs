@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use eyrie_archive::{PointInTime, TimelineId};
-use eyrie_backup::archive_reader::ArchiveReader;
 use eyrie_backup::config::{Config, MilvusSection, check_endpoints};
-use eyrie_backup::point_in_time::parse_at;
+use eyrie_backup::repository::archive_reader::ArchiveReader;
+use eyrie_backup::repository::point_in_time::parse_at;
 use eyrie_backup::{Error, Result};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, SecretSource};
 use eyrie_object_storage::crypto::Identities;

@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 
 use eyrie_archive::{Archived, Installation, PointInTime, RestoreRequest, Revision, Scope, Timeline};
-use eyrie_backup::archive_reader::{Description, KeySpace};
-use eyrie_backup::{Error, archive_reader, catalog};
+use eyrie_backup::Error;
+use eyrie_backup::repository::archive_reader::{Description, KeySpace};
+use eyrie_backup::repository::{archive_reader, catalog};
 use eyrie_milvus::Layout;
 use eyrie_object_storage::time::TimeMs;
 use eyrie_text::byte_size;

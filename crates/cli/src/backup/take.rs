@@ -3,10 +3,10 @@
 use std::future::Future;
 
 use eyrie_backup::ErrorKind;
-use eyrie_backup::catalog::OpenOptions;
-use eyrie_backup::snapshot::BackupJob;
-use eyrie_backup::tail::resume;
-use eyrie_backup::tail::run::{RunSummary, Until};
+use eyrie_backup::capture::snapshot::BackupJob;
+use eyrie_backup::capture::tail::resume;
+use eyrie_backup::capture::tail::run::{RunSummary, Until};
+use eyrie_backup::repository::catalog::OpenOptions;
 use eyrie_text::byte_size;
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use eyrie_backup::catalog::{OpenOptions, Writer};
+use eyrie_backup::capture::snapshot::MilvusBucket;
 use eyrie_backup::config::Config;
+use eyrie_backup::maintenance::verify::{self, CheckDepth, Options, Report};
 use eyrie_backup::objects::rebuild;
 use eyrie_backup::objects::repair::{self, Repaired};
 use eyrie_backup::progress::Reporter;
-use eyrie_backup::snapshot::MilvusBucket;
-use eyrie_backup::verify::{self, CheckDepth, Options, Report};
+use eyrie_backup::repository::catalog::{OpenOptions, Writer};
 use eyrie_backup::{Error, ErrorKind};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;

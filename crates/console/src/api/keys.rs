@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use eyrie_backup::history::{EntryContent, History, HistoryEntry, HistoryQuery, KeySelection};
-use eyrie_backup::point_in_time::parse_at;
+use eyrie_backup::repository::point_in_time::parse_at;
 use eyrie_milvus::readable::{Format, Readable, hex};
 use eyrie_text::printable;
 use serde_json::{Value, json};

@@ -19,7 +19,7 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get, post};
 use eyrie_archive::{PointInTime, TimelineId};
-use eyrie_backup::point_in_time::parse_at;
+use eyrie_backup::repository::point_in_time::parse_at;
 use eyrie_backup::{Error, ErrorKind};
 use eyrie_object_storage as storage;
 use eyrie_text::printable;

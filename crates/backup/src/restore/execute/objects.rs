@@ -8,8 +8,9 @@ use eyrie_object_storage::bucket::{Bucket, CopyCheck};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::limits::COPY_ATTEMPTS;
 
+use crate::repository::download;
 use crate::restore::plan::MovedFile;
-use crate::{Error, ErrorKind, Result, download};
+use crate::{Error, ErrorKind, Result};
 
 /// Copies one object to its new name.
 pub(crate) async fn copy(

@@ -29,9 +29,9 @@ pub use self::digest::{Digest, Digester};
 pub(crate) use self::edit::{Edit, collisions};
 use self::runs::Runs;
 pub(crate) use self::runs::{InHistory, Record};
-use crate::archive_reader::temporary_fault;
 use crate::change::{Event, RevisionChanges};
 use crate::limits::HASHED_BATCHES;
+use crate::repository::archive_reader::temporary_fault;
 use crate::{Error, ErrorKind, Result};
 
 /// All records of a store up to one revision, from which its live keys are determined.

@@ -22,8 +22,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use eyrie_state::key_sort::{self, FETCHED_AT_ONCE, Sortable};
 use eyrie_state::{Position, record};
 
-use crate::archive_reader;
 use crate::limits::{MERGE_READ_LEN, MERGE_READS_LEN, SORTED_RUN_LEN};
+use crate::repository::archive_reader;
 
 /// Length of the numbers before a record: see [`Cursor::next`].
 const HEAD_LEN: usize = 29;

@@ -13,7 +13,8 @@ use futures::{StreamExt, TryStreamExt};
 
 use super::objects::ObjectTarget;
 use crate::limits::DOCUMENT_BYTES_MAX;
-use crate::{Error, Result, download};
+use crate::repository::download;
+use crate::{Error, Result};
 
 /// Where documents are read.
 pub(super) enum DocumentSource<'a> {

@@ -14,7 +14,7 @@ use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::limits::MIRROR_PROGRESS_EVERY;
 use eyrie_object_storage::progress::Reporter;
 
-use crate::archive_reader::{self, invalid_database, temporary_fault};
+use crate::repository::archive_reader::{self, invalid_database, temporary_fault};
 use crate::restore::live_keys::{History, LiveKeys, LoadFault};
 use crate::restore::system_buckets::SystemBuckets;
 use crate::{Error, ErrorKind, Result};

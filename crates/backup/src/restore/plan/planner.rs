@@ -21,11 +21,12 @@ use super::objects::{self, ObjectTarget, Present};
 use super::{ObjectsPlan, PreparedRestore, RestorePlan, downgrade};
 use crate::limits::RATE_BYTES_MIN;
 use crate::objects::{misplaced, rebuild};
+use crate::repository::catalog;
 use crate::restore::live_keys::{Edit, LiveKeys};
 use crate::restore::request::{InstanceSelection, ObjectMode, Request};
 use crate::restore::system_buckets::Adjustment;
 use crate::restore::targets::MetadataTarget;
-use crate::{Error, ErrorKind, Result, catalog};
+use crate::{Error, ErrorKind, Result};
 
 /// State for planning.
 pub(super) struct Planner<'a> {

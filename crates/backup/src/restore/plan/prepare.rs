@@ -10,10 +10,11 @@ use eyrie_object_storage::progress::Reporter;
 
 use super::planner::Planner;
 use super::{MovedFiles, RestorePlan, instances, metadata};
+use crate::repository::{catalog, point_in_time};
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::request::{InstanceSelection, ObjectMode, Request};
 use crate::restore::system_buckets::SystemBuckets;
-use crate::{ErrorKind, Result, catalog, point_in_time};
+use crate::{ErrorKind, Result};
 
 /// A validated restore. Nothing is written yet.
 #[derive(Debug)]

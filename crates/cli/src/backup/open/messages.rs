@@ -3,7 +3,7 @@
 use std::os::unix::ffi::OsStrExt;
 
 use eyrie_backup::open::{Access, Addresses, Opened};
-use eyrie_backup::point_in_time::local_time;
+use eyrie_backup::repository::point_in_time::local_time;
 use eyrie_text::{byte_size, printable, shell_word};
 use serde_json::{Value, json};
 

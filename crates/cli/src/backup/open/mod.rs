@@ -7,11 +7,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use eyrie_archive::{EndBound, PointInTime};
-use eyrie_backup::archive_reader::ArchiveReader;
+use eyrie_backup::Result;
 use eyrie_backup::config::Config;
 use eyrie_backup::open::{Access, OpenRequest, Opened, OpenedDirectory, OpenedState, Promotion};
+use eyrie_backup::repository::archive_reader::ArchiveReader;
+use eyrie_backup::repository::catalog;
 use eyrie_backup::restore::InstanceSelection;
-use eyrie_backup::{Result, catalog};
 use eyrie_object_storage::bucket::{Bucket, BucketUrl, SecretSource};
 
 use super::restore::pinned;

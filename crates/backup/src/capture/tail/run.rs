@@ -27,11 +27,11 @@ use super::commands::{self, CommandReceiver, Sweeping};
 use super::merging::{self, Merges};
 use super::pieces::{Storing, millis};
 use super::source_timeout::UnresponsiveSource;
-use crate::catalog::{self, OpenOptions, Writer};
+use crate::capture::snapshot::{BackupJob, FullSnapshot};
 use crate::limits::{COPY_FAILURES_MAX, PROGRESS_RECORD_EVERY, RECONCILE_EVERY, TAIL_WAITING_MAX, TICK};
 use crate::objects::Mirror;
 use crate::progress::Event;
-use crate::snapshot::{BackupJob, FullSnapshot};
+use crate::repository::catalog::{self, OpenOptions, Writer};
 use crate::source::{self, ChangeStream, SourceEvent};
 use crate::{Error, ErrorKind, Result};
 

@@ -10,5 +10,4 @@ mod recoverable;
 pub mod resume;
 pub mod retry_policy;
 pub mod run;
-pub mod segment;
 mod source_timeout;

@@ -21,7 +21,7 @@ use eyrie_object_storage::time::TimeMs;
 use futures::{StreamExt, TryStreamExt};
 
 use crate::limits::{CATALOG_READS, CLOCKS_APART_SECS, PIN_EVERY, STILL_HERE_EVERY, WRITER_QUIET};
-use crate::pin::PinFile;
+use crate::repository::pin::PinFile;
 use crate::{Error, ErrorKind, Result};
 
 /// Options for becoming the writer.

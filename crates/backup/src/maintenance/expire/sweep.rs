@@ -10,7 +10,8 @@ use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use futures::StreamExt;
 
-use crate::{Error, ErrorKind, Result, download};
+use crate::repository::download;
+use crate::{Error, ErrorKind, Result};
 
 /// Files to delete for an expiry.
 #[derive(Debug, Clone)]

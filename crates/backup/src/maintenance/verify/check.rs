@@ -14,7 +14,8 @@ use sha2::Digest;
 
 use super::Findings;
 use crate::progress::{Event, Reporter};
-use crate::{Error, ErrorKind, download};
+use crate::repository::download;
+use crate::{Error, ErrorKind};
 
 /// The result of a check.
 enum CheckResult {

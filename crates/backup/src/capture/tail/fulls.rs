@@ -7,9 +7,9 @@ use eyrie_archive::record::{FullTaken, Source, TimelineBegan};
 
 use super::run::Run;
 use crate::Result;
+use crate::capture::snapshot::FullSnapshot;
 use crate::limits::FULL_RETRY_AFTER;
 use crate::progress::Event;
-use crate::snapshot::FullSnapshot;
 
 impl Run<'_> {
     pub(super) async fn record_full(&mut self, full: &FullSnapshot, taken: FullTaken) -> Result<()> {

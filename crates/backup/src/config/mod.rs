@@ -2,20 +2,21 @@
 //!
 //! Parsed once and validated at start. A test reads the complete example in `docs/backup.md`.
 
+mod agent;
+mod schedule;
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use eyrie_api::client::User;
 use eyrie_archive::Policy;
 use eyrie_milvus_backup::scheduled::LogicalSection;
-use eyrie_object_storage::bucket::{Bucket, BucketConfig, SecretSource};
+use eyrie_object_storage::bucket::{BucketConfig, SecretSource};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::agent::{AgentSection, ConsoleSection};
+pub use self::agent::{AgentSection, ConsoleSection, Target};
+pub use self::schedule::{When, Zone};
 use crate::limits::{SEGMENT_AGE, SEGMENT_LEN};
-use crate::pin::{PinFile, state_folder};
-use crate::source::SourceConfig;
 use crate::{Error, ErrorKind, Result};
 
 /// The complete configuration.
@@ -233,37 +234,6 @@ impl Config {
     pub fn temp_dir(&self) -> PathBuf {
         self.source.temp_dir.clone().unwrap_or_else(std::env::temp_dir)
     }
-
-    /// The pin file of an archive.
-    pub fn pin(&self, archive: &Bucket) -> PinFile {
-        PinFile::of(&state_folder(self.state.as_deref()), archive)
-    }
-
-    /// The source's client configuration, with the password read.
-    ///
-    /// # Errors
-    /// The secret can't be read.
-    pub fn source(&self) -> Result<SourceConfig> {
-        let section = &self.source;
-        let text = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
-        let user = match (&section.user, &section.password) {
-            (Some(name), Some(secret)) => Some(User {
-                name: name.clone(),
-                password: secret.resolve().map_err(|error| invalid(error.cause))?.reveal().to_owned(),
-            }),
-            _ => None,
-        };
-        Ok(SourceConfig {
-            endpoints: section.endpoints.clone(),
-            ca_file: text(&section.ca_file),
-            cert_file: text(&section.cert_file),
-            key_file: text(&section.key_file),
-            insecure_skip_verify: section.insecure_skip_verify,
-            user,
-            dial_timeout: None,
-            temp_dir: section.temp_dir.clone().unwrap_or_default(),
-        })
-    }
 }
 
 /// An error of the configuration.
@@ -326,7 +296,7 @@ mod tests {
 
     #[test]
     fn the_example_in_the_documentation_is_read() {
-        let page = include_str!("../../../docs/backup.md");
+        let page = include_str!("../../../../docs/backup.md");
         let example = page.split("```yaml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
         let config = Config::parse(example).unwrap();
         assert_eq!(config.source.endpoints.len(), 3);

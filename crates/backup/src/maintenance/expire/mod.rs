@@ -23,9 +23,10 @@ use futures::TryStreamExt;
 use serde::Serialize;
 
 pub use self::sweep::{Deleted, Sweep, delete};
-use crate::catalog::{Writer, now};
 use crate::progress::Reporter;
-use crate::{Result, objects, upload};
+use crate::repository::catalog::{Writer, now};
+use crate::repository::upload;
+use crate::{Result, objects};
 
 /// What would be deleted, and why; print it for a dry run.
 #[derive(Debug, Clone, Serialize)]

@@ -12,6 +12,7 @@ use eyrie_archive::{ArchiveId, Catalog, Link, Sha256};
 use eyrie_object_storage::bucket::Bucket;
 use serde::{Deserialize, Serialize};
 
+use crate::config::Config;
 use crate::limits::PIN_ADDRESS_CHARS;
 use crate::{Error, ErrorKind, Result};
 
@@ -43,6 +44,13 @@ pub fn state_folder(configured: Option<&Path>) -> PathBuf {
         Some(base.join("eyrie"))
     };
     systemd.or_else(own).unwrap_or_else(|| PathBuf::from("/var/lib/eyrie"))
+}
+
+impl Config {
+    /// The pin file of an archive.
+    pub fn pin(&self, archive: &Bucket) -> PinFile {
+        PinFile::of(&state_folder(self.state.as_deref()), archive)
+    }
 }
 
 impl PinFile {

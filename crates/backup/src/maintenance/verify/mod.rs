@@ -21,8 +21,8 @@ use eyrie_object_storage::bucket::Bucket;
 
 pub use self::report::{CatalogFinding, Finding, Report};
 use crate::Result;
-use crate::catalog::{self, Writer};
 use crate::progress::Reporter;
+use crate::repository::catalog::{self, Writer};
 
 /// How thoroughly to check.
 #[derive(Debug, Clone, Copy, PartialEq)]

@@ -27,11 +27,11 @@ use sha2::{Digest, Sha256};
 
 use crate::change::{Event, RevisionChanges};
 use crate::config::Config;
-use crate::download;
 use crate::limits::TAIL_FETCHES;
-use crate::point_in_time;
+use crate::repository::download;
+use crate::repository::point_in_time;
+use crate::repository::segment::Segment;
 use crate::source::{self, Source};
-use crate::tail::segment::Segment;
 use crate::{Error, ErrorKind, Result};
 
 /// An archive with everything that is needed to read it.
@@ -148,7 +148,7 @@ impl KeySpace {
     pub async fn of_source(source: &Source) -> Result<Self> {
         let mut pairs = BTreeMap::new();
         let revision = source.pairs_now(b"", |kv| drop(pairs.insert(kv.key, kv.value))).await?;
-        Ok(Self { revision: Revision(revision.0), at_ms: crate::catalog::now(), pairs })
+        Ok(Self { revision: Revision(revision.0), at_ms: crate::repository::catalog::now(), pairs })
     }
 
     /// Keys and values, in key order.

@@ -13,11 +13,11 @@ use super::batcher::SegmentBatcher;
 use super::merging::Merges;
 use super::run::{Run, RunSummary, Until};
 use super::source_timeout::UnresponsiveSource;
-use crate::catalog::{self, OpenOptions, Writer};
+use crate::capture::snapshot::{BackupJob, FullSnapshot, MilvusBucket};
 use crate::change::Event;
 use crate::objects::tracker::{Known, ObjectTracker};
 use crate::objects::{Mirror, misplaced, rebuild};
-use crate::snapshot::{BackupJob, FullSnapshot, MilvusBucket};
+use crate::repository::catalog::{self, OpenOptions, Writer};
 use crate::source::{ChangeStream, ResumePoint};
 use crate::{ErrorKind, Result};
 

@@ -29,7 +29,7 @@ impl WithoutMilvus {
         Self { first: earlier.unwrap_or(self).first, ..self }
     }
 
-    pub(super) fn contains(self, timeline: TimelineId, segment: &Segment) -> bool {
+    pub(crate) fn contains(self, timeline: TimelineId, segment: &Segment) -> bool {
         self.timeline == timeline && self.first <= segment.first && segment.last <= self.last
     }
 }

@@ -12,9 +12,9 @@ use futures::future::BoxFuture;
 use super::retry_policy::RetryPolicy;
 use super::run::{RunSummary, Until};
 use crate::Result;
-use crate::catalog::OpenOptions;
+use crate::capture::snapshot::BackupJob;
 use crate::progress::{Event, Reporter};
-use crate::snapshot::BackupJob;
+use crate::repository::catalog::OpenOptions;
 
 /// Archives the source's changes until `stop` completes, restarting after failures. The first run uses the given
 /// connections and must succeed.

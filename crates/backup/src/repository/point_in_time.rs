@@ -6,8 +6,9 @@ use eyrie_archive::{Catalog, Period, PointInTime, RecoveryPoint, RestoreRequest,
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 
-use crate::tail::segment::Segment;
-use crate::{Result, archive_reader};
+use crate::Result;
+use crate::repository::archive_reader;
+use crate::repository::segment::Segment;
 
 /// Parses `latest`, a revision, or a time: `2026-11-22T12:04:05Z`, with another offset, or as printed by `backup list`
 /// and `history`; `10:42:06`, the last such local time; or `15m ago`.

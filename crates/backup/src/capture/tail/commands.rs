@@ -10,12 +10,13 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use super::run::Run;
-use crate::catalog::now;
-use crate::expire::{self, Deleted, ExpiryResult, Prepared, Sweep};
 use crate::limits::{COMMANDS_WAITING, SWEEP_BATCH};
+use crate::maintenance::expire::{self, Deleted, ExpiryResult, Prepared, Sweep};
 use crate::objects::unusable_index;
 use crate::progress::{Event, Reporter};
-use crate::{Error, ErrorKind, Result, download};
+use crate::repository::catalog::now;
+use crate::repository::download;
+use crate::{Error, ErrorKind, Result};
 
 /// A command, with the channel for its result.
 #[derive(Debug)]

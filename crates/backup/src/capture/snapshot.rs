@@ -13,14 +13,15 @@ use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::ids;
 use eyrie_object_storage::time::TimeMs;
 
-use crate::catalog::sha;
 use crate::config::Config;
 use crate::limits::SNAPSHOT_ATTEMPTS_MAX;
 pub use crate::objects::milvus::MilvusBucket;
 use crate::objects::milvus::{self, MilvusInstances};
 use crate::progress::{Event, Reporter};
+use crate::repository::catalog::sha;
+use crate::repository::upload;
 use crate::source::{self, BatchSettings, ChangeStream, DownloadedSnapshot, MemberComparison, ResumePoint, Source};
-use crate::{Error, ErrorKind, Result, upload};
+use crate::{Error, ErrorKind, Result};
 
 /// The resources of a backup.
 #[derive(Debug, Clone)]

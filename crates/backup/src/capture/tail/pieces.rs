@@ -8,12 +8,12 @@ use eyrie_object_storage::time::TimeMs;
 use tokio::task::JoinHandle;
 
 use super::run::Run;
-use super::segment::Segment;
-use crate::catalog::sha;
 use crate::change::RevisionChanges;
-use crate::history::WithoutMilvus;
 use crate::progress::Event;
-use crate::upload::{self, Packed};
+use crate::repository::catalog::sha;
+use crate::repository::segment::Segment;
+use crate::repository::upload::{self, Packed};
+use crate::without_milvus::WithoutMilvus;
 use crate::{Result, source};
 
 /// A segment being uploaded.

@@ -19,11 +19,12 @@ use tokio::task::JoinHandle;
 
 use super::begin::available_identities;
 use super::run::Run;
-use super::segment::Segment;
 use crate::change::RevisionChanges;
 use crate::limits::{MERGE_RETRY_AFTER, TAIL_LONG_LEN, TAIL_MERGE_LEN};
 use crate::objects::rebuild::{self, Rebuilt};
-use crate::{Error, ErrorKind, Result, upload};
+use crate::repository::segment::Segment;
+use crate::repository::upload;
+use crate::{Error, ErrorKind, Result};
 
 /// Recorded segments of the current interval, with their revisions.
 #[derive(Default)]

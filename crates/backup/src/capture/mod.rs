@@ -1,0 +1,4 @@
+//! Writes the backup: full snapshots, and the change log between them.
+
+pub mod snapshot;
+pub mod tail;

@@ -1,0 +1,4 @@
+//! Maintains an archive: verification and retention.
+
+pub mod expire;
+pub mod verify;

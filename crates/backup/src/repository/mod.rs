@@ -1,0 +1,9 @@
+//! Reads and writes the files of an archive in its bucket.
+
+pub mod archive_reader;
+pub mod catalog;
+pub mod download;
+pub mod pin;
+pub mod point_in_time;
+pub mod segment;
+pub mod upload;
