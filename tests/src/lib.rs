@@ -23,6 +23,8 @@
 //! crashpoint     a process killed at the Nth system call that changes files
 //! milvus     a real Milvus on a store
 //! recorded_milvus    the keys and objects of a stopped one
+//! small_milvus   a few keys and objects like those of Milvus, with a backup configuration
+//! lifecycle  random histories of a backup, checked against a model
 //! files      the content of a folder, and the commands of a page
 //! open_calls calls of every kind that wait, and how each ends
 //! watching   one watch stream, of which every answer is seen
@@ -41,6 +43,7 @@ pub mod etcd_files;
 pub mod faults;
 pub mod files;
 pub mod history;
+pub mod lifecycle;
 pub mod load;
 pub mod machine;
 pub mod milvus;
@@ -52,6 +55,7 @@ pub mod place;
 pub mod ports;
 pub mod recorded_milvus;
 pub mod small_disk;
+pub mod small_milvus;
 pub mod store;
 pub mod surface;
 pub mod verdict;

@@ -1,7 +1,7 @@
 //! Backup catalog: the contents of an archive, what can be restored from it, and what retention deletes.
 //!
 //! ```text
-//! records ─▶ catalog ─▶ spans, resolve ─▶ restore plan
+//! records ─▶ catalog ─▶ spans, verdict, resolve ─▶ restore plan
 //!               │            verify plan
 //!               └─▶ retention ─▶ expiry: write the record, then delete the files
 //! ```
@@ -12,12 +12,14 @@
 
 pub mod catalog;
 pub mod codec;
+pub mod encryption;
 mod error;
 pub mod ids;
 pub mod index;
 pub mod installations;
 pub mod limits;
 pub mod load;
+pub mod loss;
 pub mod merge;
 pub mod names;
 pub mod record;
@@ -25,18 +27,22 @@ pub mod resolve;
 pub mod restore;
 pub mod retention;
 pub mod spans;
+pub mod verdict;
 pub mod verify;
 pub mod view;
 
 pub use self::{
     catalog::{Catalog, Damage, Draft, Fault, Reading, Start, Timeline},
+    encryption::KeysNeeded,
     error::{Error, ErrorKind},
     ids::{ArchiveId, LivedMillis, Revision, Seq, Sha256, SourcePath, StoredPath, TimelineId, UnixMillis, WriterId},
     index::{Entry, Index, Line, ReferencedRange},
     installations::{Archived, Installation, Installations},
     load::{Load, Step},
+    loss::{LostData, SourceLoss},
     record::{Link, Record, RecordBody},
     resolve::{EndBound, PointInTime, RecoveryPoint, RestoreRequest, Scope},
     retention::{ExpirePlan, Period, Policy, References},
     spans::{Cause, MissingData, RecoverableRanges, RevisionPoint, RevisionRange, Span, UnrecoverableRange},
+    verdict::{Completeness, Protection, Verdict},
 };

@@ -47,3 +47,22 @@ pub const MERGE_BYTES_MAX: u64 = 64 << 20;
 
 /// Number of index files above which they should be merged: a writer must fetch all of them before it mirrors objects.
 pub const INDEX_PIECES_MAX: usize = 64;
+
+/// Collections that a record names; enough to recognize a Milvus, and small enough for a record every second.
+pub const COLLECTIONS_NAMED_MAX: usize = 16;
+
+/// Summaries of the newest change-log segments that the catalog state keeps.
+pub const SUMMARIES_MAX: usize = 8;
+
+/// Milliseconds without a sign of the source after which the times of its changes count as unknown. A running backup
+/// records one every four seconds.
+pub const OUTAGE_MS: u64 = 6000;
+
+/// The same after another writer has taken over: about the precision of a change's time.
+pub const OUTAGE_AFTER_RESTART_MS: u64 = 1000;
+
+/// A decrease of the number of keys by this factor counts as data loss.
+pub const LOSS_KEYS_FACTOR: u64 = 10;
+
+/// Minimum number of keys before the decrease; smaller sources are ignored.
+pub const LOSS_KEYS_MIN: u64 = 100;

@@ -5,12 +5,14 @@
 //! fields, but never changes or reuses one.
 
 mod maintenance;
+mod milvus;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::maintenance::{
     Checkpoint, DamagedFile, DeletionDone, Depth, Drilled, Expired, ObjectsRemoved, TailRange, UndeletedFile, Verified,
 };
+pub use self::milvus::{Collection, CollectionPeak, MilvusSummary, Unflushed};
 use crate::ids::{ArchiveId, Revision, Seq, Sha256, SourcePath, StoredPath, TimelineId, UnixMillis, WriterId};
 
 /// One record of the catalog.
@@ -208,6 +210,12 @@ pub struct FullTaken {
     /// the source still has the same history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<Sha256>,
+    /// Its collections; absent if not determined.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub milvus: Option<MilvusSummary>,
+    /// The state of its users and roles; absent if not determined.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auth: Option<AuthState>,
     /// Hashes of the compared members; they are equal.
     pub members: Vec<MemberDigest>,
     /// The snapshot in etcd's format.
@@ -221,6 +229,15 @@ impl FullTaken {
     pub fn is_without_milvus(&self) -> bool {
         self.milvus_roots.as_ref().is_some_and(Vec::is_empty)
     }
+}
+
+/// The state of the source's authentication. Changes of it are not in the change log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuthState {
+    /// Whether clients must log in.
+    pub enabled: bool,
+    /// The source's count of changes to users and roles.
+    pub revision: u64,
 }
 
 /// A member's HashKV response.
@@ -274,6 +291,12 @@ pub struct TailCut {
     /// See [`Progress::up_to_date_ms`]; absent if nothing is known beyond the segment's last revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub up_to_date_ms: Option<UnixMillis>,
+    /// The collections at the segment's last revision; absent if not determined.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub milvus: Option<MilvusSummary>,
+    /// Revisions after which the number of collections decreased, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub peaks: Vec<CollectionPeak>,
 }
 
 /// See [`RecordBody::TailMerged`].
@@ -373,8 +396,32 @@ pub struct HoleFound {
     pub cause: String,
     /// The missing objects, at most [`crate::limits::NAMED_MAX`].
     pub objects: Vec<SourcePath>,
-    /// Number of missing objects.
+    /// Number of missing objects. At least 1, also if `objects` is empty because it is not known what is missing.
     pub count: u64,
+    /// What the metadata says about each of `objects`; may be empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub details: Vec<MissingObject>,
+}
+
+impl HoleFound {
+    /// Whether the range contains the revision.
+    pub fn contains(&self, revision: Revision) -> bool {
+        self.from <= revision && self.to.is_none_or(|to| revision <= to)
+    }
+}
+
+/// What the metadata says about a missing object.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct MissingObject {
+    /// Its collection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub collection: Option<Collection>,
+    /// Its size in bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub len: Option<u64>,
+    /// Whether it is a single object that lists no others, so that a copy of it is all that its revisions lack.
+    #[serde(default)]
+    pub is_single: bool,
 }
 
 /// See [`RecordBody::HoleClosed`].

@@ -288,10 +288,12 @@ impl Catalog {
             let after = whole.iter().map(|(from, _)| *from).find(|from| from.revision > oldest);
             return Err(incomplete(&lack, before, after));
         }
-        let Some((full, tail)) = self.files(line, oldest, newest) else {
+        let Some((full, tail)) = self.chain_to(line, oldest, newest) else {
             // Unreachable for catalogs written by this program: requires a checkpoint with overlapping segments.
             return Err(lost(&Cause::RecordsLost, None, None));
         };
+        let full = full.clone();
+        let tail: Vec<Segment> = tail.into_iter().map(|piece| piece.segment.clone()).collect();
         let last = point(line, runs.last().map_or(run.to, |run| run.to));
         Ok(RecoveryPoint {
             timeline: line.id,
@@ -303,23 +305,6 @@ impl Catalog {
             gives_up: (last.revision > newest).then(|| DiscardedRevisions { from: newest.next(), to: last }),
             known_until_ms: line.seen.map(|seen| seen.at_ms),
         })
-    }
-
-    /// The newest undamaged full snapshot at or before `oldest` whose undamaged change log extends to `newest`, and
-    /// that change log.
-    fn files(&self, line: &Timeline, oldest: Revision, newest: Revision) -> Option<(Full, Vec<Segment>)> {
-        let mut fulls: Vec<&Full> = line.fulls.values().filter(|full| self.is_good(full)).collect();
-        fulls.sort_by_key(|full| (full.taken.revision, full.seq));
-        for full in fulls.into_iter().rev().filter(|full| full.taken.revision <= oldest) {
-            let tail = self.good_chain(line, full).take_while(|piece| piece.segment.first <= newest);
-            let tail: Vec<Segment> = tail.map(|piece| piece.segment.clone()).collect();
-            let reach = tail.last().map_or(full.taken.revision, |piece| piece.last.max(full.taken.revision));
-            if reach >= newest {
-                let tail = if full.taken.revision == newest { Vec::new() } else { tail };
-                return Some((full.clone(), tail));
-            }
-        }
-        None
     }
 
     fn notes(&self, line: &Timeline, full: &Full, tail: &[Segment], stop: EndBound) -> Vec<String> {

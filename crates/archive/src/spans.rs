@@ -8,13 +8,16 @@
 //! ```
 //! Computed from the current state of the catalog, so damage, expiry and lost records are taken into account.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 
 use crate::{
     catalog::{Catalog, Full, TailPiece, Timeline},
-    ids::{Revision, Seq, StoredPath, TimelineId, UnixMillis},
+    ids::{Revision, Seq, SourcePath, StoredPath, TimelineId, UnixMillis},
     index::ReferencedRange,
-    record::GapCause,
+    limits::NAMED_MAX,
+    record::{Collection, GapCause, HoleFound},
 };
 
 /// A revision and its time, if the catalog knows it. Times within a change-log segment are stored in the segment only.
@@ -45,14 +48,20 @@ pub enum MissingData {
     NotKept,
     /// Objects are still being mirrored.
     NotMirroredYet,
-    /// Objects were deleted before they could be copied.
+    /// Objects could not be copied, or it is not known which are needed.
     Hole {
-        /// The record that reported them.
+        /// The first record that reported them.
         hole: Seq,
         /// Cause, as text.
         cause: String,
-        /// Number of missing objects.
+        /// Number of missing objects; a lower bound if `is_uncertain`.
         count: u64,
+        /// The first of them, at most [`NAMED_MAX`].
+        objects: Vec<SourcePath>,
+        /// Their collections, as far as known.
+        collections: Vec<Collection>,
+        /// Whether objects may be missing that are not counted.
+        is_uncertain: bool,
     },
     /// Mirrored objects are damaged or missing.
     DamagedObjects {
@@ -77,7 +86,21 @@ impl std::fmt::Display for MissingData {
         match self {
             Self::NotKept => f.write_str("this archive keeps no objects, only metadata"),
             Self::NotMirroredYet => f.write_str("the objects are still being copied"),
-            Self::Hole { cause, count, .. } => write!(f, "{count} of the objects are missing: {cause}"),
+            Self::Hole { cause, count, objects, collections, .. } => {
+                let Some(first) = objects.first() else {
+                    return write!(f, "an unknown number of objects may be missing: {cause}");
+                };
+                let names: Vec<String> = collections.iter().map(ToString::to_string).collect();
+                let owners = match names.len() {
+                    0 => String::new(),
+                    1 => format!(" of the collection {}", names[0]),
+                    _ => format!(" of the collections {}", names.join(", ")),
+                };
+                match count {
+                    1 => write!(f, "1 object{owners} is missing ({first}): {cause}"),
+                    _ => write!(f, "{count} objects{owners} are missing ({first} and {} more): {cause}", count - 1),
+                }
+            }
             Self::DamagedObjects { path: Some(path), what, count: 1 } => write!(f, "{path} is damaged: {what}"),
             Self::DamagedObjects { path: Some(path), what, count } => {
                 write!(f, "{count} of the objects are damaged, including {path}: {what}")
@@ -204,6 +227,26 @@ impl Catalog {
         line.chain(full).take_while(|piece| !self.is_damaged(&piece.segment.stored.path))
     }
 
+    /// The newest undamaged full snapshot at or before `oldest` whose undamaged change log extends to `newest`, and
+    /// that change log.
+    pub(crate) fn chain_to<'a>(
+        &'a self,
+        line: &'a Timeline,
+        oldest: Revision,
+        newest: Revision,
+    ) -> Option<(&'a Full, Vec<&'a TailPiece>)> {
+        let mut fulls: Vec<&Full> = line.fulls.values().filter(|full| self.is_good(full)).collect();
+        fulls.sort_by_key(|full| (full.taken.revision, full.seq));
+
+        fulls.into_iter().rev().filter(|full| full.taken.revision <= oldest).find_map(|full| {
+            if full.taken.revision == newest {
+                return Some((full, Vec::new()));
+            }
+            let tail: Vec<_> = self.good_chain(line, full).take_while(|piece| piece.segment.first <= newest).collect();
+            tail.last().is_some_and(|piece| piece.segment.last >= newest).then_some((full, tail))
+        })
+    }
+
     /// Whether a full snapshot is not known to be damaged.
     pub(crate) fn is_good(&self, full: &Full) -> bool {
         !self.is_damaged(&full.taken.stored.path)
@@ -219,15 +262,9 @@ impl Catalog {
         if !line.source.objects {
             return Some(MissingData::NotKept);
         }
-        if line.mirrored_to.is_none_or(|to| revision > to) {
-            return Some(MissingData::NotMirroredYet);
-        }
-        let hole = line.holes.iter().find_map(|(seq, hole)| {
-            let found = &hole.found;
-            let inside = found.from <= revision && found.to.is_none_or(|to| revision <= to);
-            inside.then(|| MissingData::Hole { hole: *seq, cause: found.cause.clone(), count: found.count })
-        });
-        hole.or_else(|| self.damaged_at(line, revision))
+        // what is known to be missing counts more than what is still being copied
+        let known = missing_at(line, revision).or_else(|| self.damaged_at(line, revision));
+        known.or_else(|| line.mirrored_to.is_none_or(|to| revision > to).then_some(MissingData::NotMirroredYet))
     }
 
     /// Damaged parts of the object mirror that affect a revision.
@@ -254,7 +291,7 @@ impl Catalog {
         Some(MissingData::DamagedIndex { path: piece.clone(), what })
     }
 
-    fn stretches(&self, line: &Timeline) -> Vec<RevisionRange> {
+    pub(crate) fn stretches(&self, line: &Timeline) -> Vec<RevisionRange> {
         let mut stretches = Vec::new();
         let mut next: Option<Revision> = None;
         for run in self.runs(line) {
@@ -328,6 +365,29 @@ impl Catalog {
         }
         spans
     }
+}
+
+/// All missing objects of a revision.
+fn missing_at(line: &Timeline, revision: Revision) -> Option<MissingData> {
+    let holes = line.holes.iter().map(|(seq, hole)| (*seq, &hole.found));
+    let holes: Vec<(Seq, &HoleFound)> = holes.filter(|(_, found)| found.contains(revision)).collect();
+    let named = || holes.iter().filter(|(_, found)| !found.objects.is_empty());
+    let (hole, first) = named().next().or(holes.first())?;
+
+    // two records name the same object while one replaces the other
+    let objects: BTreeSet<&SourcePath> = named().flat_map(|(_, found)| &found.objects).collect();
+    let unnamed: u64 = named().map(|(_, found)| found.count.saturating_sub(found.objects.len() as u64)).sum();
+    let details = named().flat_map(|(_, found)| &found.details);
+    let collections: BTreeSet<&Collection> = details.filter_map(|object| object.collection.as_ref()).collect();
+
+    Some(MissingData::Hole {
+        hole: *hole,
+        cause: first.cause.clone(),
+        count: (objects.len() as u64 + unnamed).max(1),
+        objects: objects.into_iter().take(NAMED_MAX).cloned().collect(),
+        collections: collections.into_iter().cloned().collect(),
+        is_uncertain: holes.iter().any(|(_, found)| found.objects.is_empty()),
+    })
 }
 
 /// The latest time to which the archive can restore, if `last` is the newest recoverable revision.

@@ -110,6 +110,8 @@ fn full() -> impl Strategy<Value = RecordBody> {
                 members,
                 plain,
                 stored,
+                milvus: None,
+                auth: None,
             })
         })
 }
@@ -133,7 +135,7 @@ fn tails() -> impl Strategy<Value = RecordBody> {
     prop_oneof![
         full(),
         (segment(), option::of(revision()), up_to_date()).prop_map(|(segment, mirrored_to, up_to_date_ms)| {
-            RecordBody::TailCut(TailCut { segment, mirrored_to, up_to_date_ms })
+            RecordBody::TailCut(TailCut { segment, mirrored_to, up_to_date_ms, milvus: None, peaks: Vec::new() })
         }),
         segment().prop_map(|segment| RecordBody::TailMerged(TailMerged { segment })),
         (revision(), option::of(revision()), cause, words())
@@ -167,7 +169,14 @@ fn objects() -> impl Strategy<Value = RecordBody> {
             RecordBody::IndexMerged(IndexMerged { piece, up_to: Seq(up_to), objects, bytes, stored_bytes })
         }),
         (revision(), option::of(revision()), words(), vec(source_path(), 0..3), any::<u64>()).prop_map(
-            |(from, to, cause, objects, count)| RecordBody::HoleFound(HoleFound { from, to, cause, objects, count })
+            |(from, to, cause, objects, count)| RecordBody::HoleFound(HoleFound {
+                from,
+                to,
+                cause,
+                objects,
+                count,
+                details: Vec::new()
+            })
         ),
         (any::<u64>(), revision()).prop_map(|(hole, to)| RecordBody::HoleClosed(HoleClosed { hole: Seq(hole), to })),
         (any::<u64>(), words()).prop_map(|(hole, how)| RecordBody::HoleHealed(HoleHealed { hole: Seq(hole), how })),
@@ -323,7 +332,8 @@ fn with_number(framed: &str, place: prop::sample::Index, number: i64, how: i32) 
 #[test]
 fn a_record_too_large_is_refused() {
     let objects = vec![SourcePath::new("x".repeat(1024)).unwrap(); 1100];
-    let found = HoleFound { from: Revision(1), to: None, cause: String::new(), objects, count: 1100 };
+    let found =
+        HoleFound { from: Revision(1), to: None, cause: String::new(), objects, count: 1100, details: Vec::new() };
     let mut record = kit_record();
     record.what = RecordBody::HoleFound(found);
     assert!(encode_record(&record).unwrap_err().to_string().contains("more than"));
@@ -350,6 +360,12 @@ fn kit_record() -> Record {
         timeline: TimelineId(1),
         writer: WriterId::new("host-17-3f").unwrap(),
         at_ms: UnixMillis(1_795_346_415_123),
-        what: RecordBody::TailCut(TailCut { segment, mirrored_to: Some(Revision(4790)), up_to_date_ms: None }),
+        what: RecordBody::TailCut(TailCut {
+            segment,
+            mirrored_to: Some(Revision(4790)),
+            up_to_date_ms: None,
+            milvus: None,
+            peaks: Vec::new(),
+        }),
     }
 }

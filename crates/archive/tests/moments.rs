@@ -139,7 +139,13 @@ fn a_quiet_time_is_known_as_far_as_the_source_was_received() {
     // A change-log segment can contain the same information.
     let later = cut_at + 61_000;
     let segment = common::segment(TimelineId(1), 21, 30, (UnixMillis(later - 900), UnixMillis(later - 800)), "b");
-    archive.write(RecordBody::TailCut(TailCut { segment, mirrored_to: None, up_to_date_ms: Some(UnixMillis(later)) }));
+    archive.write(RecordBody::TailCut(TailCut {
+        segment,
+        mirrored_to: None,
+        up_to_date_ms: Some(UnixMillis(later)),
+        milvus: None,
+        peaks: Vec::new(),
+    }));
     assert_eq!(at(&archive, later), "30: full 10 tail [11-20 21-30]");
     assert!(at(&archive, later + 1).contains("newer than the archived data"));
 }
@@ -183,10 +189,16 @@ fn a_hole_is_named_closed_and_healed() {
     archive.cut(11, 20);
     progress(&mut archive, 20, 20);
     let objects = vec![SourcePath::new("files/insert_log/1").unwrap()];
-    let found =
-        HoleFound { from: Revision(13), to: None, cause: "gone before it was copied".into(), objects, count: 1 };
+    let found = HoleFound {
+        from: Revision(13),
+        to: None,
+        cause: "gone before it was copied".into(),
+        objects,
+        count: 1,
+        details: Vec::new(),
+    };
     let hole = archive.write(RecordBody::HoleFound(found));
-    let missing = "1 of the objects are missing: gone before it was copied";
+    let missing = "1 object is missing (files/insert_log/1): gone before it was copied";
     assert_eq!(told(&archive), ["10-12: whole".into(), format!("13-20: {missing}")]);
     archive.write(RecordBody::HoleClosed(HoleClosed { hole, to: Revision(16) }));
     assert_eq!(told(&archive), ["10-12: whole".into(), format!("13-16: {missing}"), "17-20: whole".into()]);
@@ -387,6 +399,7 @@ fn random_step(archive: &mut Archive, chance: &mut Chance, newest: &mut i64) {
                 cause: "gone".into(),
                 objects: Vec::new(),
                 count: 1,
+                details: Vec::new(),
             }));
         }
         _ => {

@@ -113,6 +113,8 @@ pub enum Event {
         /// The revision.
         revision: Revision,
     },
+    /// The verdict on the present, from the catalog. Reported at the start of a run and after each new record.
+    Protection(Box<eyrie_archive::Protection>),
     /// Everything up to this revision is recoverable, objects included.
     Recoverable {
         /// The revision.

@@ -18,6 +18,7 @@
 
 pub mod binlog;
 pub mod catalog;
+pub mod census;
 pub mod consistency;
 pub mod description;
 mod documents;

@@ -7,6 +7,7 @@ use super::{
     VerifiedMark,
 };
 use crate::{
+    encryption::KeyPeriod,
     ids::{LivedMillis, Revision, Seq, StoredPath, TimelineId, UnixMillis},
     index::ReferencedRange,
     limits::{NAMED_MAX, REMEMBERED_MAX},
@@ -37,6 +38,7 @@ impl Catalog {
             writer: record.writer.clone(),
             fence: 1,
             sealed_to: opened.sealed_to.clone(),
+            earlier_keys: Vec::new(),
             current: first.id,
             timelines: BTreeMap::from([(first.id, first)]),
             pieces: BTreeMap::new(),
@@ -67,9 +69,11 @@ impl Catalog {
                 self.timelines.insert(line.id, line);
             }
             RecordBody::WriterTookOver(took) => {
+                let is_other = self.writer != record.writer;
+                self.line().is_resumed |= is_other;
                 self.writer = record.writer.clone();
                 self.fence = took.fence;
-                self.sealed_to = took.sealed_to.clone();
+                self.change_recipients(seq, &took.sealed_to);
             }
             RecordBody::FullTaken(full) => {
                 self.names.insert(full.stored.path.clone());
@@ -78,9 +82,10 @@ impl Catalog {
             RecordBody::TailCut(cut) => {
                 self.names.insert(cut.segment.stored.path.clone());
                 let line = self.line();
+                line.annotate(cut);
                 line.cut(TailPiece { seq, segment: cut.segment.clone(), lived });
                 if let Some(up_to_date_ms) = cut.up_to_date_ms {
-                    line.seen_at(cut.segment.last, up_to_date_ms);
+                    line.confirm(cut.segment.last, up_to_date_ms, at_ms);
                 }
                 line.mirrored(cut.mirrored_to);
             }
@@ -92,7 +97,7 @@ impl Catalog {
             }
             RecordBody::Progress(progress) => {
                 let line = self.line();
-                line.seen_at(progress.revision, progress.up_to_date_ms.unwrap_or(at_ms));
+                line.confirm(progress.revision, progress.up_to_date_ms.unwrap_or(at_ms), at_ms);
                 line.mirrored(progress.mirrored_to);
             }
             RecordBody::ObjectsMirrored(mirrored) => self.add_mirrored(seq, mirrored),
@@ -155,6 +160,14 @@ impl Catalog {
 
     fn line(&mut self) -> &mut Timeline {
         self.timelines.get_mut(&self.current).expect("the current timeline always exists")
+    }
+
+    fn change_recipients(&mut self, seq: Seq, recipients: &[String]) {
+        let before = std::mem::replace(&mut self.sealed_to, recipients.to_vec());
+        if before != recipients {
+            let super::Totals { objects, bytes, .. } = self.totals();
+            self.earlier_keys.push(KeyPeriod { until: seq, lived: self.lived, sealed_to: before, objects, bytes });
+        }
     }
 
     fn merge_tail(&mut self, seq: Seq, segment: &Segment) {
@@ -358,6 +371,10 @@ impl Timeline {
             mirrored_to: None,
             seen: None,
             expired_to: None,
+            summaries: Vec::new(),
+            peaks: Vec::new(),
+            outages: Vec::new(),
+            is_resumed: false,
         }
     }
 
@@ -376,6 +393,14 @@ impl Timeline {
         self.tail_head = Some(piece.segment.last);
         self.seen_at(piece.segment.last, piece.segment.last_at_ms);
         self.tail.insert(piece.segment.first, piece);
+    }
+
+    /// The source had nothing newer than `revision` at `at_ms`, according to a record of the time `recorded_at_ms`.
+    fn confirm(&mut self, revision: Revision, at_ms: UnixMillis, recorded_at_ms: UnixMillis) {
+        // the clock was set back since the last observation
+        self.seen.take_if(|seen| seen.revision == revision && seen.at_ms > recorded_at_ms);
+        self.seen_at(revision, at_ms);
+        self.end_outage();
     }
 
     fn seen_at(&mut self, revision: Revision, at_ms: UnixMillis) {
@@ -404,6 +429,7 @@ impl Timeline {
         let Some(oldest) = full else { return };
         self.gaps.retain(|gap| gap.found.to.is_none_or(|to| to >= oldest));
         self.holes.retain(|_, hole| hole.found.to.is_none_or(|to| to >= oldest));
+        self.forget_annotations(oldest);
     }
 }
 

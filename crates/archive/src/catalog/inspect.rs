@@ -39,7 +39,7 @@ impl Catalog {
         let read = Self::replay(begin, records.iter().map(|(seq, bytes)| (*seq, *bytes)), pin);
         let whole = match read {
             Ok(reading) => {
-                let same = reading.catalog == *self;
+                let same = reading.catalog.without_annotations() == self.without_annotations();
                 damage.extend(reading.damage);
                 same
             }

@@ -8,6 +8,7 @@
 //! over or the response to an earlier attempt was lost: the writer compares the bytes and stops unless they are its
 //! own. The catalog does not know the contents of the files that it names.
 
+mod annotations;
 mod check;
 mod fold;
 mod inspect;
@@ -19,12 +20,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 pub use self::{
+    annotations::{DatedSummary, Outage},
     check::Fault,
     replay::{Damage, Reading, Start},
     timeline::{Full, Gap, Hole, Observation, TailPiece, Timeline, VerifiedMark},
 };
 use crate::{
     Error, ErrorKind, codec,
+    encryption::KeyPeriod,
     ids::{ArchiveId, LivedMillis, Seq, Sha256, StoredPath, TimelineId, UnixMillis, WriterId},
     index::ReferencedRange,
     limits::{CHECKPOINT_EVERY, FORMAT, SILENCE_MAX},
@@ -48,6 +51,9 @@ pub struct Catalog {
     pub(crate) writer: WriterId,
     pub(crate) fence: u64,
     pub(crate) sealed_to: Vec<String>,
+    /// The recipients before each change of them, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) earlier_keys: Vec<KeyPeriod>,
     pub(crate) current: TimelineId,
     pub(crate) timelines: BTreeMap<TimelineId, Timeline>,
     /// Index files and removal lists, in the order in which they apply.

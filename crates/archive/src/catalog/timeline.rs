@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::{DatedSummary, Outage};
 use crate::{
     ids::{LivedMillis, Revision, Seq, TimelineId, UnixMillis},
-    record::{Branch, Depth, FullTaken, GapFound, HoleFound, Segment, Source},
+    record::{Branch, CollectionPeak, Depth, FullTaken, GapFound, HoleFound, Segment, Source},
 };
 
 /// A timeline: full snapshots and change log of one source between two restores.
@@ -38,6 +39,18 @@ pub struct Timeline {
     pub seen: Option<Observation>,
     /// Retention has deleted the change log up to this revision.
     pub expired_to: Option<Revision>,
+    /// The collections at the end of the newest segments, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub summaries: Vec<DatedSummary>,
+    /// Revisions after which the number of collections decreased; each has more than all later ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub peaks: Vec<CollectionPeak>,
+    /// Periods in which the backup did not follow the source, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outages: Vec<Outage>,
+    /// Whether another writer has taken over since `seen`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_resumed: bool,
 }
 
 /// A full snapshot.

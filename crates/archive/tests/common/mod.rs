@@ -52,6 +52,8 @@ pub(crate) fn full_named(timeline: TimelineId, revision: i64, now: UnixMillis, n
         members: Vec::new(),
         plain: plain(),
         stored: stored(path),
+        milvus: None,
+        auth: None,
     })
 }
 
@@ -82,6 +84,8 @@ pub(crate) fn cut_record(first: i64, last: i64) -> RecordBody {
         segment: segment(TimelineId(1), first, last, at, "a"),
         mirrored_to: None,
         up_to_date_ms: None,
+        milvus: None,
+        peaks: Vec::new(),
     })
 }
 
@@ -139,6 +143,8 @@ impl Archive {
             segment,
             mirrored_to: mirrored_to.map(Revision),
             up_to_date_ms: None,
+            milvus: None,
+            peaks: Vec::new(),
         }))
     }
 

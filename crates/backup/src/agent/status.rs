@@ -136,6 +136,7 @@ impl Status {
                 metrics.failures.with_label_values(&[what]).inc();
             }
             Event::Progress(_)
+            | Event::Protection(_)
             | Event::FullReading { .. }
             | Event::FullStoring { .. }
             | Event::Verifying { .. }

@@ -150,6 +150,8 @@ impl BackupJob {
             members: members.collect(),
             plain: packed.plain,
             stored: packed.stored,
+            milvus: None,
+            auth: None,
         })
     }
 }

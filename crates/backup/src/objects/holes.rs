@@ -39,6 +39,7 @@ impl Mirror {
                 cause: hole.cause.clone(),
                 objects: named.collect(),
                 count: (hole.objects.len() as u64).max(1),
+                details: Vec::new(),
             };
             let revisions = match hole.to {
                 Some(to) if to == hole.from => format!("revision {to}"),

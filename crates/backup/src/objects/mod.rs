@@ -18,9 +18,7 @@ use std::collections::{BTreeSet, HashSet, VecDeque};
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::index::encode_piece;
 use eyrie_archive::record::{HoleHealed, ObjectsMirrored};
-use eyrie_archive::{
-    Catalog, Index, Line, RecordBody, ReferencedRange, Revision, SourcePath, limits::NAMED_MAX, names,
-};
+use eyrie_archive::{Catalog, Line, RecordBody, ReferencedRange, Revision, SourcePath, limits::NAMED_MAX, names};
 use eyrie_milvus::Release;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
@@ -35,6 +33,8 @@ use crate::change::RevisionChanges;
 use crate::limits::{COPY_RETRY_PAUSE, PIECE_AGE, PIECE_OBJECTS_MAX};
 use crate::progress::{Count, Reporter};
 use crate::repository::catalog::{Writer, now};
+pub use crate::repository::index::read_index;
+pub(crate) use crate::repository::index::unusable_index;
 use crate::repository::upload;
 use crate::{Error, ErrorKind, Result};
 
@@ -427,28 +427,6 @@ impl Mirror {
     pub fn take_failure(&mut self) -> Option<Error> {
         self.last_failure.take()
     }
-}
-
-/// Reads the archive's object index: each object, and whether the current timeline references it.
-///
-/// # Errors
-/// [`ErrorKind::IndexDamaged`]: an index file is missing or damaged.
-#[boxed]
-pub async fn read_index(bucket: &Bucket, catalog: &Catalog) -> Result<Index> {
-    let mut index = Index::new();
-    for (_, piece) in catalog.pieces() {
-        let bytes = crate::repository::download::bytes(bucket, &piece.stored)
-            .await
-            .map_err(|error| unusable_index(error.what()))?;
-        let lines = eyrie_archive::index::decode_piece(&bytes).map_err(|error| unusable_index(error.to_string()))?;
-        index.take(lines);
-    }
-    Ok(index)
-}
-
-/// The archive's object index can't be used.
-pub(crate) fn unusable_index(cause: impl Into<String>) -> Error {
-    Error::new(ErrorKind::IndexDamaged, cause).context("cannot use the archive's object index")
 }
 
 /// Number and bytes of the objects that are new to the index.

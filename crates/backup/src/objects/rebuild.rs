@@ -169,7 +169,7 @@ impl Reading {
                      archive any more: which revisions need them is not known";
         let objects: Vec<SourcePath> =
             missing.take(NAMED_MAX.min(usize::try_from(count).unwrap_or(NAMED_MAX))).collect();
-        Some(HoleFound { from, to: Some(to), cause: cause.into(), objects, count })
+        Some(HoleFound { from, to: Some(to), cause: cause.into(), objects, count, details: Vec::new() })
     }
 
     /// Describes what was reconstructed; `None` if nothing was damaged.

@@ -204,7 +204,14 @@ impl World {
         let head = line.tail_head.filter(|head| head.0 >= self.milvus.compacted);
         let unwatched = |from: Revision, to: Revision| {
             let cause = "nobody watched".into();
-            RecordBody::HoleFound(HoleFound { from: from.next(), to: Some(to), cause, objects: Vec::new(), count: 1 })
+            RecordBody::HoleFound(HoleFound {
+                from: from.next(),
+                to: Some(to),
+                cause,
+                objects: Vec::new(),
+                count: 1,
+                details: Vec::new(),
+            })
         };
         let mirrored = line.mirrored_to.or(oldest);
         let (base, previous) = match (head, mirrored) {
@@ -258,7 +265,14 @@ impl World {
             && from < last
         {
             let cause = "nobody watched".into();
-            let hole = HoleFound { from: from.next(), to: Some(last), cause, objects: Vec::new(), count: 1 };
+            let hole = HoleFound {
+                from: from.next(),
+                to: Some(last),
+                cause,
+                objects: Vec::new(),
+                count: 1,
+                details: Vec::new(),
+            };
             writer.append(RecordBody::HoleFound(hole)).await.unwrap();
         }
         let source = writer.catalog().current().source.clone();
@@ -354,7 +368,13 @@ impl World {
         let mirrored_to = running.mirror.mirrored_to(running.writer.catalog(), Some(last));
         running
             .writer
-            .append(RecordBody::TailCut(TailCut { segment, mirrored_to, up_to_date_ms: None }))
+            .append(RecordBody::TailCut(TailCut {
+                segment,
+                mirrored_to,
+                up_to_date_ms: None,
+                milvus: None,
+                peaks: Vec::new(),
+            }))
             .await
             .unwrap();
     }

@@ -73,6 +73,8 @@ pub(crate) async fn stored_full(
         members: Vec::new(),
         plain: packed.plain,
         stored: packed.stored,
+        milvus: None,
+        auth: None,
     }
 }
 
@@ -151,8 +153,14 @@ impl Sample {
             plain: packed.plain,
             stored: packed.stored,
         };
-        self.write(RecordBody::TailCut(TailCut { segment, mirrored_to: Some(Revision(last)), up_to_date_ms: None }))
-            .await
+        self.write(RecordBody::TailCut(TailCut {
+            segment,
+            mirrored_to: Some(Revision(last)),
+            up_to_date_ms: None,
+            milvus: None,
+            peaks: Vec::new(),
+        }))
+        .await
     }
 
     /// Records objects by name, with the revisions that need them.

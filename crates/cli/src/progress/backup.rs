@@ -80,6 +80,7 @@ impl State {
                 (self.objects, self.bytes, self.open) = (count.objects, count.bytes, count.open);
                 self.show_status(progress);
             }
+            Event::Protection(_) => {}
             Event::Recoverable { revision } => {
                 self.recoverable = revision.0;
                 self.show_status(progress);
@@ -140,6 +141,7 @@ fn machine(event: &Event) -> Option<Value> {
         Event::Failed { what, message } => json!({"event": "failed", "what": what, "words": message}),
         Event::Recoverable { revision } => json!({"event": "recoverable", "revision": revision.0}),
         Event::Progress(_)
+        | Event::Protection(_)
         | Event::Received { .. }
         | Event::Begun { .. }
         | Event::Behind { .. }

@@ -11,6 +11,7 @@ use eyrie_state::ClusterId;
 
 use super::batcher::SegmentBatcher;
 use super::merging::Merges;
+use super::requests::Requests;
 use super::run::{Run, RunSummary, Until};
 use super::source_timeout::UnresponsiveSource;
 use crate::capture::snapshot::{BackupJob, FullSnapshot, MilvusBucket};
@@ -77,6 +78,7 @@ impl<'a> Run<'a> {
             mirror: None,
             sweeping: None,
             merges: Merges::default(),
+            requests: Requests::default(),
             batcher: SegmentBatcher::new(tail.segment_bytes, tail.segment_age()),
             storing: None,
             follow,
@@ -88,6 +90,7 @@ impl<'a> Run<'a> {
             full_at: now,
             reconciled_at: now,
             reported_recoverable: Revision(0),
+            reported_head: None,
             full: None,
             full_stored: None,
             full_wanted: false,
@@ -297,6 +300,7 @@ fn uncertain(mirrored_to: Revision, head: Revision) -> HoleFound {
             .into(),
         objects: Vec::new(),
         count: 1,
+        details: Vec::new(),
     }
 }
 

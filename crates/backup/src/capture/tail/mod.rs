@@ -7,6 +7,7 @@ mod fulls;
 mod merging;
 mod pieces;
 mod recoverable;
+mod requests;
 pub mod resume;
 pub mod retry_policy;
 pub mod run;

@@ -76,7 +76,15 @@ impl Run<'_> {
         let recorded = segment.clone();
         let mirrored_to = self.mirror.as_ref().and_then(|mirror| mirror.mirrored_to(self.writer.catalog(), Some(last)));
         let up_to_date_ms = self.up_to_date.filter(|(revision, _)| *revision == last).map(|(_, at)| millis(at));
-        self.writer.append(RecordBody::TailCut(TailCut { segment, mirrored_to, up_to_date_ms })).await?;
+        self.writer
+            .append(RecordBody::TailCut(TailCut {
+                segment,
+                mirrored_to,
+                up_to_date_ms,
+                milvus: None,
+                peaks: Vec::new(),
+            }))
+            .await?;
         let without_milvus = WithoutMilvus::of(self.writer.catalog().current().id, &revisions);
         self.remember(recorded, revisions, previous);
         self.previous = plain.sha256.0;

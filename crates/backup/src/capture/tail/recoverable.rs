@@ -21,6 +21,15 @@ impl Run<'_> {
         }
     }
 
+    /// Reports the verdict if there are new records.
+    pub(super) fn report_protection(&mut self) {
+        let head = Some(self.writer.catalog().head().seq);
+        if std::mem::replace(&mut self.reported_head, head) != head {
+            self.backup.reporter.report(Event::Protection(Box::new(self.writer.catalog().protection())));
+            self.report_recoverable();
+        }
+    }
+
     /// Reports changes of the recoverable revision after each record.
     pub(super) fn report_recoverable(&mut self) {
         let to = recoverable_to(self.writer.catalog());

@@ -15,7 +15,7 @@ use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::record::{FullTaken, GapCause, GapFound, Progress};
-use eyrie_archive::{RecordBody, Revision};
+use eyrie_archive::{RecordBody, Revision, Seq};
 use eyrie_object_storage::time::TimeMs;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -26,6 +26,7 @@ use super::begin::anchor_of;
 use super::commands::{self, CommandReceiver, Sweeping};
 use super::merging::{self, Merges};
 use super::pieces::{Storing, millis};
+use super::requests::Requests;
 use super::source_timeout::UnresponsiveSource;
 use crate::capture::snapshot::{BackupJob, FullSnapshot};
 use crate::limits::{COPY_FAILURES_MAX, PROGRESS_RECORD_EVERY, RECONCILE_EVERY, TAIL_WAITING_MAX, TICK};
@@ -135,6 +136,7 @@ pub(super) struct Run<'a> {
     /// The running deletions of an expiry.
     pub(super) sweeping: Option<Sweeping>,
     pub(super) merges: Merges,
+    pub(super) requests: Requests,
     pub(super) batcher: SegmentBatcher,
     pub(super) storing: Option<Storing>,
     pub(super) follow: ChangeStream,
@@ -149,6 +151,8 @@ pub(super) struct Run<'a> {
     pub(super) full_at: Instant,
     pub(super) reconciled_at: Instant,
     pub(super) reported_recoverable: Revision,
+    /// The newest record when the verdict was last reported.
+    pub(super) reported_head: Option<Seq>,
     pub(super) full: Option<JoinHandle<Result<(FullSnapshot, FullTaken)>>>,
     /// An uploaded full snapshot. It is recorded when the change log has reached its revision and matches it.
     pub(super) full_stored: Option<(FullSnapshot, FullTaken)>,
@@ -210,6 +214,7 @@ impl Run<'_> {
             self.store_piece();
         }
         self.merge_if_due();
+        self.serve_requests().await?;
         self.is_source_known |= self.anchored;
         if let Some(mirror) = self.mirror.as_mut().filter(|_| self.is_source_known) {
             mirror.pump();
@@ -240,7 +245,9 @@ impl Run<'_> {
             self.start_full();
         }
         self.record_stored_full().await?;
-        self.record_progress().await
+        self.record_progress().await?;
+        self.report_protection();
+        Ok(())
     }
 
     /// Ends a `take` whose source does not respond. What was received is stored.

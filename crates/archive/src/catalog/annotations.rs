@@ -1,0 +1,127 @@
+//! Parts of the catalog state that describe the source: its collections, and the outages of the backup. No restore
+//! depends on them, and checkpoints of earlier releases lack them.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Catalog, Timeline};
+use crate::{
+    ids::{Revision, UnixMillis},
+    limits::{OUTAGE_AFTER_RESTART_MS, OUTAGE_MS, SUMMARIES_MAX},
+    record::{MilvusSummary, TailCut},
+};
+
+/// The collections at a revision.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatedSummary {
+    /// The revision.
+    pub revision: Revision,
+    /// When it was received, by the writer's clock.
+    pub at_ms: UnixMillis,
+    /// The collections.
+    pub summary: MilvusSummary,
+}
+
+/// A period in which the backup did not follow the source. Its changes are archived, but their times are not known.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outage {
+    /// The last time at which the archive was up to date.
+    pub from_ms: UnixMillis,
+    /// When the backup received changes again.
+    pub to_ms: UnixMillis,
+    /// The last revision before the outage.
+    pub after: Revision,
+    /// No later revision than this one belongs to the outage.
+    pub until: Revision,
+    /// Whether the backup has not caught up yet, so that `until` may still grow.
+    pub is_open: bool,
+}
+
+impl Timeline {
+    /// The outage that contains a time: the state of that time is one of the revisions `after` to `until`.
+    pub fn outage_at(&self, at_ms: UnixMillis) -> Option<Outage> {
+        self.outages.iter().find(|outage| outage.from_ms < at_ms && at_ms < outage.to_ms).copied()
+    }
+
+    /// The newest known summary at or before a revision.
+    pub fn summary_at(&self, revision: Revision) -> Option<DatedSummary> {
+        let of_snapshots = self.fulls.values().filter_map(|full| {
+            let summary = full.taken.milvus.clone()?;
+            Some(DatedSummary { revision: full.taken.revision, at_ms: full.taken.taken_at_ms, summary })
+        });
+        let all = of_snapshots.chain(self.summaries.iter().cloned());
+        all.filter(|known| known.revision <= revision).max_by_key(|known| known.revision)
+    }
+
+    /// The summaries of all full snapshots, then those of the newest segments.
+    pub(crate) fn all_summaries(&self) -> impl Iterator<Item = &MilvusSummary> {
+        let of_snapshots = self.fulls.values().filter_map(|full| full.taken.milvus.as_ref());
+        of_snapshots.chain(self.summaries.iter().map(|known| &known.summary))
+    }
+
+    /// Notes what a segment says about the source. Call it before the segment is applied.
+    pub(super) fn annotate(&mut self, cut: &TailCut) {
+        self.note_outage(cut);
+        cut.peaks.iter().for_each(|peak| peak.add_to(&mut self.peaks));
+        if let Some(summary) = cut.milvus.clone() {
+            self.add_summary(DatedSummary { revision: cut.segment.last, at_ms: cut.segment.last_at_ms, summary });
+        }
+    }
+
+    /// The source had nothing newer: the backup has caught up.
+    pub(super) fn end_outage(&mut self) {
+        self.is_resumed = false;
+        if let Some(outage) = self.outages.last_mut() {
+            outage.is_open = false;
+        }
+    }
+
+    /// Removes what concerns only revisions before `oldest`.
+    pub(super) fn forget_annotations(&mut self, oldest: Revision) {
+        let expired = self.expired_to.unwrap_or_default().max(oldest);
+        self.outages.retain(|outage| outage.until > expired);
+        self.peaks.retain(|peak| peak.revision >= oldest);
+    }
+
+    fn note_outage(&mut self, cut: &TailCut) {
+        let Some(seen) = self.seen else { return };
+        let segment = &cut.segment;
+        let limit_ms = if std::mem::take(&mut self.is_resumed) { OUTAGE_AFTER_RESTART_MS } else { OUTAGE_MS };
+
+        if segment.first_at_ms.since(seen.at_ms) > limit_ms {
+            let (after, until) = (segment.first.before(), segment.last);
+            self.outages.push(Outage { from_ms: seen.at_ms, to_ms: segment.first_at_ms, after, until, is_open: true });
+        } else if let Some(outage) = self.outages.last_mut().filter(|outage| outage.is_open) {
+            outage.until = segment.last;
+        }
+    }
+
+    /// Keeps the newest summaries, and the last one of a revision that has all its objects.
+    fn add_summary(&mut self, summary: DatedSummary) {
+        self.summaries.push(summary);
+        if self.summaries.len() <= SUMMARIES_MAX {
+            return;
+        }
+        let second = self.summaries[1].revision;
+        let is_copied = !self.source.objects || self.mirrored_to >= Some(second);
+        let is_complete = is_copied && !self.holes.values().any(|hole| hole.found.contains(second));
+        self.summaries.remove(usize::from(!is_complete));
+    }
+}
+
+impl Catalog {
+    /// The state without what an earlier release leaves out of its checkpoints, to compare two states.
+    pub(super) fn without_annotations(&self) -> Self {
+        let mut state = self.clone();
+        state.earlier_keys.clear();
+        for line in state.timelines.values_mut() {
+            line.summaries.clear();
+            line.peaks.clear();
+            line.outages.clear();
+            line.is_resumed = false;
+            line.seen = None;
+            line.fulls.values_mut().for_each(|full| (full.taken.milvus, full.taken.auth) = (None, None));
+            line.holes.values_mut().for_each(|hole| hole.found.details.clear());
+        }
+        state
+    }
+}

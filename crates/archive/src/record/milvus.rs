@@ -1,0 +1,66 @@
+//! What records say about Milvus, so that a reader without the private key can tell what is at risk.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::Revision;
+
+/// A collection of Milvus.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Collection {
+    /// Its ID in Milvus.
+    pub id: i64,
+    /// Its name. Records are never encrypted, so those of an encrypted archive do not have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+}
+
+impl fmt::Display for Collection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.name {
+            Some(name) => f.write_str(&eyrie_text::printable(name)),
+            None => write!(f, "ID {}", self.id),
+        }
+    }
+}
+
+/// The collections of all Milvus instances at one revision.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct MilvusSummary {
+    /// Number of collections.
+    pub collections: u64,
+    /// Their lowest IDs, sorted; at most [`COLLECTIONS_NAMED_MAX`](crate::limits::COLLECTIONS_NAMED_MAX). They show
+    /// whether two timelines have the same collections.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ids: Vec<i64>,
+    /// Collections that may have writes only in the message queue, the longest period first; limited like `ids`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unflushed: Vec<Unflushed>,
+}
+
+/// A collection whose newest inserts and deletes are not in Milvus's bucket yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unflushed {
+    /// The collection.
+    pub collection: Collection,
+    /// How far its oldest channel checkpoint is behind Milvus's clock, in milliseconds.
+    pub behind_ms: u64,
+}
+
+/// The last revision before the number of collections decreased.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CollectionPeak {
+    /// The revision.
+    pub revision: Revision,
+    /// Its number of collections.
+    pub collections: u64,
+}
+
+impl CollectionPeak {
+    /// Appends this peak, and removes the earlier ones that have no more collections.
+    pub fn add_to(self, peaks: &mut Vec<Self>) {
+        peaks.retain(|earlier| earlier.collections > self.collections);
+        peaks.push(self);
+    }
+}

@@ -1,0 +1,1 @@
+//! The collections of every Milvus instance in a key space, updated with each change.

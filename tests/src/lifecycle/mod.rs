@@ -1,0 +1,1 @@
+//! Random histories of a backup, checked against a model.

@@ -1,0 +1,182 @@
+//! A store with the keys of a small Milvus 2.6, its objects in a folder, and a backup configuration for both.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use prost::encoding::{bytes, uint64};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::backup::Backup;
+use crate::binaries::Program;
+use crate::place::Place;
+use crate::store::{Setup, Store, bounded};
+
+/// State of a segment that still receives rows.
+pub const GROWING: u64 = 2;
+/// State of a finished segment.
+pub const FLUSHED: u64 = 4;
+/// State of a segment whose objects Milvus may delete.
+pub const DROPPED: u64 = 6;
+
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The installation. Its folder has `bucket/`, `archive/` and `eyrie.yaml`.
+pub struct SmallMilvus {
+    /// Its store.
+    pub store: Store,
+    /// The program.
+    pub eyrie: Backup,
+    dir: TempDir,
+}
+
+/// Exit code and output of a command.
+#[derive(Debug)]
+pub struct Outcome {
+    /// The exit code; -1 after a signal.
+    pub code: i32,
+    /// Standard output.
+    pub stdout: String,
+    /// Standard output, then standard error.
+    pub text: String,
+}
+
+/// A protobuf message, built field by field.
+#[derive(Default)]
+pub struct Message(pub Vec<u8>);
+
+impl Message {
+    /// Adds a number.
+    #[must_use]
+    pub fn number(mut self, field: u32, value: u64) -> Self {
+        uint64::encode(field, &value, &mut self.0);
+        self
+    }
+
+    /// Adds a text or a nested message.
+    #[must_use]
+    pub fn bytes(mut self, field: u32, value: impl Into<Vec<u8>>) -> Self {
+        bytes::encode(field, &value.into(), &mut self.0);
+        self
+    }
+}
+
+impl SmallMilvus {
+    /// Starts an empty store, and writes the configuration.
+    pub fn start() -> Result<Self> {
+        let dir = tempfile::tempdir()?;
+        let store = Setup::new(&Program::under_test()?, dir.path())?.start()?;
+        let milvus = Self { store, eyrie: Backup::new(dir.path(), &Place::Host), dir };
+        std::fs::create_dir(milvus.path("bucket"))?;
+        milvus.configure("")?;
+        Ok(milvus)
+    }
+
+    /// A path in the installation's folder.
+    pub fn path(&self, name: impl AsRef<Path>) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// Writes `eyrie.yaml` with these further lines.
+    pub fn configure(&self, more: &str) -> Result<()> {
+        let (root, endpoint) = (self.dir.path().display(), self.store.endpoint());
+        let text = format!(
+            "source: {{ endpoints: [{endpoint}] }}\nmilvus: {{ bucket: {root}/bucket }}\narchive: {root}/archive\n{more}\n"
+        );
+        Ok(std::fs::write(self.path("eyrie.yaml"), text)?)
+    }
+
+    /// Runs `eyrie backup` with the configuration, in the installation's folder. Words are separated by spaces.
+    pub fn backup(&self, line: &str) -> Result<Outcome> {
+        let words: Vec<&str> = line.split_whitespace().chain(["--config", "eyrie.yaml"]).collect();
+        let mut command = self.eyrie.command(&words)?;
+        command.current_dir(self.dir.path()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let output = bounded(&mut command, COMMAND_TIMEOUT)?;
+
+        let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+        let text = format!("{stdout}{}", String::from_utf8_lossy(&output.stderr));
+        Ok(Outcome { code: output.status.code().unwrap_or(-1), stdout, text })
+    }
+
+    /// The same for a command that must succeed; returns its output.
+    pub fn backup_ok(&self, line: &str) -> Result<String> {
+        let outcome = self.backup(line)?;
+        ensure!(outcome.code == 0, "`{line}` ended with {}:\n{}", outcome.code, outcome.text);
+        Ok(outcome.text)
+    }
+
+    /// Writes the two objects of a segment of the collection `birds`, then its keys.
+    pub fn flush(&self, segment: u64) -> Result<()> {
+        for log in [1000, 1001] {
+            self.write_object(&log_name(segment, log), format!("rows of {segment}, log {log}\n").repeat(20))?;
+        }
+        self.put_segment(segment, FLUSHED)
+    }
+
+    /// Writes only the keys of such a segment.
+    pub fn put_segment(&self, segment: u64, state: u64) -> Result<()> {
+        let info = Message::default().number(1, segment).number(2, 1).number(3, 2);
+        let info = info.bytes(4, "by-dev-rootcoord-dml_0_1v0").number(5, 10).number(6, state);
+        let log = |id| Message::default().number(1, 10).number(6, id).0;
+        let logs = Message::default().number(1, 100).bytes(2, log(1000)).bytes(2, log(1001));
+        self.put(&[
+            ("session/version".into(), b"2.6.22".to_vec()),
+            collection(1, "birds"),
+            (format!("datacoord-meta/s/1/2/{segment}"), info.0),
+            (format!("datacoord-meta/binlog/1/2/{segment}/100"), logs.0),
+        ])
+    }
+
+    /// Writes a file of the bucket.
+    pub fn write_object(&self, name: &str, content: impl AsRef<[u8]>) -> Result<()> {
+        let file = self.path("bucket").join(name);
+        std::fs::create_dir_all(file.parent().context("the folder of an object")?)?;
+        Ok(std::fs::write(file, content)?)
+    }
+
+    /// Writes keys below `by-dev/meta/` in one revision.
+    pub fn put(&self, pairs: &[(String, Vec<u8>)]) -> Result<()> {
+        let put = |(key, value): &(String, Vec<u8>)| {
+            let key = STANDARD.encode(format!("by-dev/meta/{key}"));
+            json!({ "requestPut": { "key": key, "value": STANDARD.encode(value) } })
+        };
+        let body = json!({ "success": pairs.iter().map(put).collect::<Value>() });
+
+        let url = format!("http://{}/v3/kv/txn", self.store.endpoint());
+        let mut curl = self.store.setup.place.command("curl");
+        curl.args(["-sf", "-m", "20", "--data-binary", "@-", &url]).stdin(Stdio::piped()).stdout(Stdio::null());
+        let mut curl = curl.spawn()?;
+        curl.stdin.take().context("stdin of curl")?.write_all(body.to_string().as_bytes())?;
+        ensure!(curl.wait()?.success(), "the store rejected {body}");
+        Ok(())
+    }
+
+    /// Writes one more revision, and compacts all earlier ones.
+    pub fn compact(&self) -> Result<()> {
+        self.store.etcdctl_ok(&["put", "other", "1"])?;
+        self.store.etcdctl_ok(&["compact", &self.store.revision()?.to_string()]).map(drop)
+    }
+
+    /// Stops the store, and starts it on another data directory of the installation's folder.
+    pub fn start_store_on(&mut self, data_dir: &str) -> Result<()> {
+        self.store.kill9()?;
+        self.store.setup.data = self.path(data_dir);
+        self.store.restart()
+    }
+}
+
+/// Key and value of a collection, for [`SmallMilvus::put`].
+pub fn collection(id: u64, name: &str) -> (String, Vec<u8>) {
+    let info = Message::default().number(1, id).bytes(2, Message::default().bytes(1, name).0).number(15, 1);
+    (format!("root-coord/database/collection-info/1/{id}"), info.0)
+}
+
+/// The name of an object that [`SmallMilvus::flush`] writes; `log` is 1000 or 1001.
+pub fn log_name(segment: u64, log: u64) -> String {
+    format!("insert_log/1/2/{segment}/100/{log}")
+}

@@ -1,0 +1,1 @@
+//! Alarms of the agent and the console follow states.

@@ -1,0 +1,1 @@
+//! The backup continues when its source changes, and reports what it archived.

@@ -1,0 +1,1 @@
+//! A real Milvus on MinIO goes through several disasters.

@@ -1,0 +1,1 @@
+//! Outputs hide secrets and escape control characters.

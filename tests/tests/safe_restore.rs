@@ -1,0 +1,1 @@
+//! The obvious restore command does the safe thing.
