@@ -1,4 +1,5 @@
 //! Maintains an archive: verification and retention.
 
 pub mod expire;
+pub mod requests;
 pub mod verify;

@@ -7,22 +7,30 @@
 //! A record is created only if its name is free. So of two writers, one fails at its next record. All files that a
 //! record references are durable before the record is created.
 
-use std::path::Path;
+mod activity;
+
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::record::{Opened, WriterTookOver};
 use eyrie_archive::{
-    ArchiveId, Catalog, Link, Load, Reading, RecordBody, Sha256, Step, StoredPath, UnixMillis, WriterId,
+    ArchiveId, Catalog, Damage, Link, Load, Reading, RecordBody, Sha256, Step, StoredPath, UnixMillis, WriterId,
 };
 use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
 use eyrie_object_storage::time::TimeMs;
 use futures::{StreamExt, TryStreamExt};
 
-use crate::limits::{CATALOG_READS, CLOCKS_APART_SECS, PIN_EVERY, STILL_HERE_EVERY, WRITER_QUIET};
+pub use self::activity::Fence;
+use self::activity::{check_inactive, guest_id};
+pub(crate) use self::activity::{is_dead, is_guest};
+use crate::limits::{CATALOG_READS, PIN_EVERY, STILL_HERE_EVERY, WRITER_QUIET};
 use crate::repository::pin::PinFile;
 use crate::{Error, ErrorKind, Result};
+
+/// Attempts to write a record while a guest writes its own. A guest stops at its first conflict, so one success is
+/// enough.
+const ATTEMPTS_AGAINST_GUEST: u32 = 200;
 
 /// Options for becoming the writer.
 #[derive(Debug, Clone, Default)]
@@ -101,6 +109,12 @@ pub async fn read_newer(bucket: &Bucket, known: &Reading) -> Result<Option<Readi
 
 fn unreadable(bucket: &Bucket, cause: &eyrie_archive::Error) -> Error {
     let error = Error::from(cause.clone()).context(format!("the archive in {bucket} cannot be used"));
+    if error.kind == ErrorKind::CatalogDamaged {
+        return error.advise(
+            "run `eyrie backup verify` to see the damage; to continue despite it, run `eyrie backup take \
+             --accept-damage`; intact data stays usable",
+        );
+    }
     if error.kind != ErrorKind::ArchiveVanished {
         return error;
     }
@@ -117,8 +131,8 @@ pub struct Writer {
     bucket: Bucket,
     catalog: Catalog,
     me: WriterId,
-    /// Set when another writer's record was found; no further writes are made.
-    fenced: bool,
+    /// Why no further writes are made: another writer's record was found.
+    fenced: Option<Error>,
     pin: Option<PinFile>,
     pinned_at: Option<Instant>,
     pin_error: Option<String>,
@@ -134,7 +148,7 @@ impl Writer {
     #[boxed]
     pub async fn open(bucket: &Bucket, opened: &Opened, options: &OpenOptions) -> Result<Self> {
         match read(bucket, options.pinned()).await {
-            Ok(reading) => Self::take_over(bucket, reading, Some(&opened.sealed_to), options).await,
+            Ok(reading) => Self::take_over(bucket, reading, ids::writer_id(), Some(&opened.sealed_to), options).await,
             Err(error) if error.kind == ErrorKind::NoArchive && !options.must_exist => {
                 Self::create(bucket, opened, options).await
             }
@@ -149,17 +163,29 @@ impl Writer {
     #[boxed]
     pub async fn join(bucket: &Bucket, options: &OpenOptions) -> Result<Self> {
         let reading = read(bucket, options.pinned()).await?;
-        Self::take_over(bucket, reading, None, options).await
+        Self::take_over(bucket, reading, ids::writer_id(), None, options).await
+    }
+
+    /// Becomes the writer as a guest, whom any backup replaces without waiting.
+    ///
+    /// # Errors
+    /// As [`Writer::open`].
+    #[boxed]
+    pub(crate) async fn visit(bucket: &Bucket, reading: Reading, options: &OpenOptions) -> Result<Self> {
+        Self::take_over(bucket, reading, guest_id(), None, options).await
     }
 
     async fn take_over(
         bucket: &Bucket,
         reading: Reading,
+        me: WriterId,
         sealed_to: Option<&Vec<String>>,
         options: &OpenOptions,
     ) -> Result<Self> {
         let damaged = !reading.damage.is_empty();
-        let catalog = if damaged && options.accept_damage {
+        // the records before an unusable checkpoint have the same state
+        let is_harmless = reading.damage.iter().all(|damage| matches!(damage, Damage::Checkpoint { .. }));
+        let catalog = if is_harmless || options.accept_damage {
             reading.catalog
         } else {
             reading.whole().map_err(|cause| unreadable(bucket, &cause))?
@@ -168,7 +194,7 @@ impl Writer {
             check_inactive(&catalog)?;
         }
         let sealed_to = sealed_to.unwrap_or(&catalog.sealed_to().to_vec()).clone();
-        let mut writer = Self::new(bucket, catalog, ids::writer_id(), options);
+        let mut writer = Self::new(bucket, catalog, me, options);
         let why = if options.take_over { "asked to take over" } else { "a new run" };
         writer.append(writer.take_over_record(why, sealed_to)).await?;
         if damaged {
@@ -182,7 +208,7 @@ impl Writer {
         let pin = options.pin.clone();
         let pin_error = pin.as_ref().and_then(|pin| pin.read().err()).map(|error| error.to_string());
         let (bucket, wrote_at) = (bucket.clone(), Instant::now());
-        Self { bucket, catalog, me, fenced: false, pin, pinned_at: None, pin_error, wrote_at }
+        Self { bucket, catalog, me, fenced: None, pin, pinned_at: None, pin_error, wrote_at }
     }
 
     fn take_over_record(&self, why: &str, sealed_to: Vec<String>) -> RecordBody {
@@ -237,21 +263,24 @@ impl Writer {
             let record = self.take_over_record("still at work", self.catalog.sealed_to().to_vec());
             return self.append(record).await;
         }
-        let next = eyrie_archive::names::record(self.catalog.head().seq.next());
-        if self.fenced || self.bucket.stat(next.as_str()).await?.is_some() {
-            self.fenced = true;
-            return Err(taken_over(&self.bucket, &self.me, &next).await);
+        match &self.fenced {
+            Some(error) => Err(error.clone()),
+            None => self.fence().check().await,
         }
-        Ok(())
+    }
+
+    /// A check for a takeover that another task can run.
+    pub fn fence(&self) -> Fence {
+        Fence { bucket: self.bucket.clone(), writer: self.me.clone(), head: self.catalog.head().seq }
     }
 
     /// Updates the pin file with the newest record. [`Writer::take_pin_error`] returns an error, if any.
     pub fn keep_pin(&mut self, accepted: bool) {
-        if let Some(pin) = &self.pin {
-            self.pinned_at = Some(Instant::now());
-            if let Err(error) = pin.keep(&self.catalog, accepted) {
-                self.pin_error = Some(error.to_string());
-            }
+        self.pinned_at = Some(Instant::now());
+        if let Some(pin) = &self.pin
+            && let Err(error) = pin.keep(&self.catalog, accepted)
+        {
+            self.pin_error = Some(error.to_string());
         }
     }
 
@@ -274,23 +303,85 @@ impl Writer {
         self.write(record).await
     }
 
-    async fn write(&mut self, what: RecordBody) -> Result<()> {
-        if self.fenced {
-            let next = eyrie_archive::names::record(self.catalog.head().seq.next());
-            return Err(taken_over(&self.bucket, &self.me, &next).await);
+    /// Writes a record. If a guest has written meanwhile, a backup takes the archive back first.
+    async fn write(&mut self, mut what: RecordBody) -> Result<()> {
+        if let Some(error) = &self.fenced {
+            return Err(error.clone());
         }
-        self.bucket.must_still_have(eyrie_archive::names::record(self.catalog.head().seq).as_str()).await?;
+        for _ in 0..ATTEMPTS_AGAINST_GUEST {
+            let is_takeover = matches!(what, RecordBody::WriterTookOver(_));
+            if !is_takeover && self.catalog.writer() != &self.me {
+                let record = self.take_over_record("continues after a guest", self.catalog.sealed_to().to_vec());
+                if !self.try_write(record).await? {
+                    self.follow_guest().await?;
+                } else if matches!(what, RecordBody::Checkpoint(_)) {
+                    // its file has an earlier state; the checkpoint is still due
+                    return Ok(());
+                }
+                continue;
+            }
+
+            if self.try_write(what.clone()).await? {
+                return Ok(());
+            }
+            self.follow_guest().await?;
+            if let RecordBody::WriterTookOver(took) = what {
+                what = self.take_over_record(&took.why, took.sealed_to);
+            }
+        }
+        Err(self.stop_writing(Error::new(ErrorKind::Internal, "other commands keep writing to the archive")))
+    }
+
+    /// Returns `false` if another writer has used the record's number.
+    async fn try_write(&mut self, what: RecordBody) -> Result<bool> {
+        let head = eyrie_archive::names::record(self.catalog.head().seq);
+        self.bucket.must_still_have(head.as_str()).await?;
+        // after a long pause, the next number may be free because a successor's retention has deleted its record
+        if self.wrote_at.elapsed() >= WRITER_QUIET && self.bucket.stat(head.as_str()).await?.is_none() {
+            let cause = format!("{head}, the last record of this writer, no longer exists");
+            return Err(self.stop_writing(Error::new(ErrorKind::Internal, cause)));
+        }
+
         let draft = self.catalog.draft(&self.me, now(), what)?;
-        match self.bucket.create(draft.name().as_str(), draft.bytes().to_vec()).await? {
-            Created::New | Created::Same => {
-                self.wrote_at = Instant::now();
-                Ok(self.catalog.commit(draft)?)
-            }
-            Created::Conflict => {
-                self.fenced = true;
-                Err(taken_over(&self.bucket, &self.me, &draft.name()).await)
+        if self.bucket.create(draft.name().as_str(), draft.bytes().to_vec()).await? == Created::Conflict {
+            return Ok(false);
+        }
+        self.wrote_at = Instant::now();
+        self.catalog.commit(draft)?;
+        Ok(true)
+    }
+
+    /// Applies the records that a guest has written since this writer's last one.
+    ///
+    /// # Errors
+    /// [`ErrorKind::TakenOver`] if the other writer is no guest, or this one is. [`ErrorKind::Internal`] if the guest
+    /// changed which files exist, so that a run must start again.
+    async fn follow_guest(&mut self) -> Result<()> {
+        // a writer without a record has not acted on the catalog yet
+        let has_begun = self.pinned_at.is_some();
+        loop {
+            let name = eyrie_archive::names::record(self.catalog.head().seq.next());
+            let bytes = match self.bucket.read(name.as_str()).await {
+                Err(error) if error.is_not_found() => return Ok(()),
+                read => read?,
+            };
+            let record = eyrie_archive::codec::decode_record(&bytes).ok();
+            let record = record.filter(|record| is_guest(&record.writer) && !is_guest(&self.me));
+            let Some(record) = record.filter(|_| self.catalog.follow(bytes.to_vec())) else {
+                let error = taken_over(&self.bucket, &self.me, &name).await;
+                return Err(self.stop_writing(error));
+            };
+
+            use RecordBody::{Checkpoint, Drilled, Verified, WriterTookOver};
+            if has_begun && !matches!(record.what, WriterTookOver(_) | Verified(_) | Drilled(_) | Checkpoint(_)) {
+                let cause = format!("{} expired or repaired files while this backup was silent", record.writer);
+                return Err(self.stop_writing(Error::new(ErrorKind::Internal, cause)));
             }
         }
+    }
+
+    fn stop_writing(&mut self, error: Error) -> Error {
+        self.fenced.insert(error).clone()
     }
 
     /// The current catalog.
@@ -326,45 +417,6 @@ async fn taken_over(bucket: &Bucket, me: &WriterId, name: &StoredPath) -> Error 
     Error::new(ErrorKind::TakenOver, cause)
 }
 
-/// Fails if another writer is active. This is only a courtesy: the conditional write is what guarantees a single
-/// writer.
-fn check_inactive(catalog: &Catalog) -> Result<()> {
-    let now = now();
-    let quiet = now.since(catalog.head_at_ms());
-    let by = catalog.writer();
-    if u128::from(quiet) >= WRITER_QUIET.as_millis() || is_dead(by) {
-        return Ok(());
-    }
-    let quiet_secs = now.0.saturating_sub(catalog.head_at_ms().0) / 1000;
-    Err(writer_active(by, quiet_secs))
-}
-
-/// `quiet_secs`: age of the writer's last record by this machine's clock; negative if its clock is ahead.
-fn writer_active(by: &WriterId, quiet_secs: i64) -> Error {
-    let (age, next) = if quiet_secs < -CLOCKS_APART_SECS {
-        (
-            format!("{} s ahead of this machine's clock", quiet_secs.unsigned_abs()),
-            "correct the clocks of both machines; or, if you know that this writer is dead, add --take-over".to_owned(),
-        )
-    } else {
-        let (quiet_secs, limit) = (quiet_secs.max(0).unsigned_abs(), WRITER_QUIET.as_secs());
-        let next = format!(
-            "if this writer has ended, wait {} s more (on another machine it counts as active until then); if it is \
-             running, stop it; or, if you know that it is dead, add --take-over",
-            limit.saturating_sub(quiet_secs)
-        );
-        (format!("{quiet_secs} s old"), next)
-    };
-    let cause = format!("the archive is being written by {by}, whose last record is {age}");
-    Error::new(ErrorKind::WriterActive, cause).advise(next)
-}
-
-/// Whether the writer was a process of this machine that has exited, or is this process.
-fn is_dead(writer: &WriterId) -> bool {
-    let Some((host, pid)) = ids::host_and_pid(writer) else { return false };
-    host == ids::host() && (pid == std::process::id() || !Path::new(&format!("/proc/{pid}")).exists())
-}
-
 pub(crate) fn now() -> UnixMillis {
     UnixMillis(i64::try_from(TimeMs::now().0).unwrap_or(i64::MAX))
 }
@@ -372,31 +424,4 @@ pub(crate) fn now() -> UnixMillis {
 /// Converts a hash to the archive's type.
 pub(crate) fn sha(bytes: [u8; 32]) -> Sha256 {
     Sha256(bytes)
-}
-
-#[cfg(test)]
-mod tests {
-    use eyrie_archive::record::Source;
-
-    use super::*;
-
-    #[test]
-    fn a_writer_elsewhere_is_left_alone_for_a_minute_by_whatever_clock() {
-        let check = |ago_secs: i64| {
-            let source = Source { cluster: "00000000000000aa".into(), milvus_roots: Vec::new(), objects: false };
-            let at = UnixMillis(now().0 - ago_secs * 1000);
-            let (id, writer) = (ArchiveId::new("a").unwrap(), WriterId::new("elsewhere:1:a").unwrap());
-            let draft = Catalog::open(id, writer, at, Opened { source, sealed_to: Vec::new() }).unwrap();
-            check_inactive(&Catalog::begin(draft).unwrap()).map_err(|error| error.to_string())
-        };
-        assert_eq!(check(61), Ok(()));
-        let why = check(20).unwrap_err();
-        assert!(
-            why.contains("elsewhere:1:a") && why.contains("wait 40 s more") && why.contains("--take-over"),
-            "{why}"
-        );
-        // a clock that was set back must not cause an hour of waiting
-        let why = check(-3600).unwrap_err();
-        assert!(why.contains(" s ahead of") && why.contains("--take-over") && !why.contains("wait"), "{why}");
-    }
 }

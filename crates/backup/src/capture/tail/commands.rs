@@ -1,6 +1,8 @@
 //! Commands to a running tail. While a tail runs, only it writes to the archive. So verification, drills and retention send it what
 //! to record. Retention runs in the tail, which knows the objects in use.
 
+use std::collections::VecDeque;
+
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::index::decode_piece;
 use eyrie_archive::record::{Expired, Stored};
@@ -12,6 +14,7 @@ use tokio::task::JoinHandle;
 use super::run::Run;
 use crate::limits::{COMMANDS_WAITING, SWEEP_BATCH};
 use crate::maintenance::expire::{self, Deleted, ExpiryResult, Prepared, Sweep};
+use crate::maintenance::requests;
 use crate::objects::unusable_index;
 use crate::progress::{Event, Reporter};
 use crate::repository::catalog::now;
@@ -38,6 +41,10 @@ struct Expiry {
     as_of: Seq,
 }
 
+/// Expiries that wait for the deletions of an earlier one.
+#[derive(Default)]
+pub(super) struct QueuedExpiries(VecDeque<(Box<Expiry>, oneshot::Sender<Result<ExpiryResult>>)>);
+
 /// Sends commands to a tail. Clones send to the same tail.
 #[derive(Debug, Clone)]
 pub struct TailHandle(mpsc::Sender<TailCommand>);
@@ -55,10 +62,6 @@ pub fn channel() -> (TailHandle, CommandReceiver) {
 /// The run ended before it responded.
 fn stopped<E>(_: E) -> Error {
     Error::new(ErrorKind::Internal, "continuous backup stopped before it responded")
-}
-
-fn already_running() -> Error {
-    Error::new(ErrorKind::Request, "an expiry is already running").advise("wait until it has ended")
 }
 
 impl TailHandle {
@@ -110,6 +113,11 @@ impl TailHandle {
 }
 
 impl CommandReceiver {
+    /// The next command, if one is waiting.
+    pub(super) fn try_next(&mut self) -> Option<Received> {
+        self.0.try_recv().ok().map(Received)
+    }
+
     /// The next command; pends forever if all senders are dropped.
     pub(super) async fn next(commands: Option<&mut Self>) -> Received {
         let Some(commands) = commands else { return std::future::pending().await };
@@ -141,11 +149,15 @@ impl Run<'_> {
     pub(super) async fn handle_command(&mut self, Received(command): Received) -> Result<()> {
         match command {
             TailCommand::Record(records, response) => {
-                let outcome = self.record_all(records).await;
+                let outcome = requests::append_results(&mut self.writer, records).await;
                 let _ = response.send(outcome.clone());
-                outcome
+                // nothing was written, so the backup can continue
+                outcome.or_else(|error| if error.kind == ErrorKind::RecordRejected { Ok(()) } else { Err(error) })
             }
-            TailCommand::Expire(expiry, response) => self.expire(*expiry, response).await,
+            TailCommand::Expire(expiry, response) => {
+                self.requests.expiries.0.push_back((expiry, response));
+                self.start_next_expiry().await
+            }
             TailCommand::Repair(files) => {
                 if let Some(mirror) = &mut self.mirror {
                     mirror.repair(files);
@@ -168,16 +180,12 @@ impl Run<'_> {
         }
     }
 
-    async fn record_all(&mut self, records: Vec<RecordBody>) -> Result<()> {
-        for record in records {
-            let full = match &record {
-                RecordBody::Verified(verified) => Some(verified.full),
-                RecordBody::Drilled(drilled) => Some(drilled.full),
-                _ => None,
-            };
-            if full.is_none_or(|full| self.writer.catalog().full(full).is_some()) {
-                self.writer.append(record).await?;
-            }
+    /// Starts a queued expiry, unless another one is still deleting.
+    pub(super) async fn start_next_expiry(&mut self) -> Result<()> {
+        if self.sweeping.is_none()
+            && let Some((expiry, response)) = self.requests.expiries.0.pop_front()
+        {
+            self.expire(*expiry, response).await?;
         }
         Ok(())
     }
@@ -185,10 +193,6 @@ impl Run<'_> {
     /// Starts an expiry; its deletions run in the background. An error before anything is recorded is only returned to
     /// the requester, any later one also ends the run.
     async fn expire(&mut self, expiry: Expiry, response: oneshot::Sender<Result<ExpiryResult>>) -> Result<()> {
-        if self.sweeping.is_some() {
-            let _ = response.send(Err(already_running()));
-            return Ok(());
-        }
         if let Some(mirror) = self.mirror.as_mut().filter(|_| self.is_source_known) {
             mirror.settle(&mut self.writer).await?;
         }
