@@ -3,6 +3,7 @@
 //! A store is created in four steps (docs/format/datadir.md). Nothing is acknowledged before the last one, so an
 //! unfinished directory may be created again; a finished one with missing parts never is.
 
+mod etcd_guard;
 mod identity_file;
 mod rejoin;
 
@@ -13,6 +14,7 @@ use std::{
 
 use eyrie_state::{ClusterId, MemberId};
 
+pub(crate) use self::etcd_guard::is_guard;
 use self::identity_file::{IdentityFile, read_identity, read_version};
 use crate::{
     Error, ErrorKind, atomic,
@@ -153,6 +155,7 @@ impl DataDir {
         }
         let dir = Self { path: path.to_path_buf(), wal_path, identity, wal_dir, restore, _lock: lock };
         dir.write_identity(false)?;
+        etcd_guard::create(path)?;
         atomic::create_dir(&dir.wal_path).map_err(at("create", &dir.wal_path))?;
         Ok(dir)
     }
@@ -187,6 +190,9 @@ impl DataDir {
             return Err(refusal(path, &kind));
         }
         let wal_path = choose_wal_dir(path, wal_dir, recorded.as_deref())?;
+
+        // Earlier releases created no guard. A full disk must not keep the store closed; the server reports a failure.
+        let _ = etcd_guard::create(path);
         Ok(Self { path: path.to_path_buf(), wal_path, identity, wal_dir: recorded, restore: false, _lock: lock })
     }
 
@@ -306,7 +312,7 @@ fn first_name(path: &Path) -> Result<Option<String>, Error> {
     };
     for entry in entries {
         let entry = entry.map_err(at("read", path))?;
-        if rejoin::is_quarantined(&entry.path()) {
+        if rejoin::is_quarantined(&entry.path()) || is_guard(&entry.path()) {
             continue;
         }
         let name = entry.file_name().to_string_lossy().into_owned();

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use eyrie_state::{Bucket, LogIndex};
 use rustix::fs::{FlockOperation, flock};
 
-use super::source::{bad_database, io, list_segments, lock_segments, missing, read_log, running};
+use super::source::{bad_database, io, list_segments, lock_segments, missing, read_log, refuse_own_directory, running};
 use super::translate;
 use crate::bbolt::Database;
 use crate::storage_version::{STORAGE_VERSION, SUPPORTED, StorageVersion};
@@ -39,6 +39,7 @@ pub enum Converted {
 /// # Errors
 /// The directory is then unchanged.
 pub fn convert(dir: &Path, wal_dir: Option<&Path>, target: StorageVersion, force: bool) -> Result<Converted, Error> {
+    refuse_own_directory(dir)?;
     let path = dir.join("member/snap/db");
     let segments = list_segments(&wal_dir.map_or_else(|| dir.join("member/wal"), Path::to_path_buf))?;
     let file = File::options().read(true).write(true).open(&path).map_err(|cause| match cause.kind() {

@@ -11,6 +11,7 @@ use rustix::fs::{FlockOperation, fcntl_lock, flock};
 use super::messages::{Entry, HardState};
 use super::translate::{self, Translated};
 use super::wal::{self, Log};
+use crate::datadir::is_guard;
 use crate::snapshot::{SnapshotFile, not_etcds};
 use crate::{Error, ErrorKind};
 
@@ -23,6 +24,20 @@ pub(super) fn bad_database(path: &Path, cause: Error) -> Error {
 pub(super) fn missing(path: &Path) -> Error {
     let what = format!("{}: no such file, so this is not an etcd data directory", path.display());
     Error::new(ErrorKind::WrongDirectory, what).advise("use the directory that contains member/snap/db")
+}
+
+/// Refuses a data directory of Eyrie, in which etcd's paths don't exist.
+pub(super) fn refuse_own_directory(dir: &Path) -> Result<(), Error> {
+    if !is_guard(&dir.join("member")) {
+        return Ok(());
+    }
+
+    let what = format!("{} belongs to Eyrie, so this is not an etcd data directory", dir.display());
+    Err(Error::new(ErrorKind::WrongDirectory, what).advise(format!(
+        "start it as it is: eyrie serve --data-dir {}. To move its data to etcd, then run `eyrie ctl snapshot save \
+         FILE`, and restore FILE with etcd's own etcdutl",
+        eyrie_text::shell_word(dir.as_os_str().as_encoded_bytes())
+    )))
 }
 
 pub(super) fn running(path: &Path) -> Error {
@@ -78,6 +93,7 @@ impl EtcdDir {
     /// # Errors
     /// [`Error`] says what prevents the import and what to do instead.
     pub fn open(dir: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
+        refuse_own_directory(dir)?;
         let db_path = dir.join("member/snap/db");
         let wal_path = wal_dir.map_or_else(|| dir.join("member/wal"), Path::to_path_buf);
         let segments = list_segments(&wal_path)?;

@@ -149,8 +149,26 @@ fn open_and_run(config: &Config, tls: Option<PeerTls>, begun: Instant) -> Result
 fn open_dir(config: &Config, tls: Option<&PeerTls>) -> Result<DataDir, Fatal> {
     match DataDir::inspect(&config.data_dir)? {
         Kind::Absent | Kind::Empty | Kind::Unfinished => bootstrap::begin(config, tls),
-        Kind::Eyrie { .. } => Ok(DataDir::open(&config.data_dir, config.wal_dir.as_deref())?),
+        Kind::Eyrie { .. } => {
+            Ok(DataDir::open(&config.data_dir, config.wal_dir.as_deref()).inspect(guard_against_etcd)?)
+        }
         other => Err(datadir::refusal(&config.data_dir, &other).into()),
+    }
+}
+
+/// A failure is only logged: the member works without the guard.
+fn guard_against_etcd(dir: &DataDir) {
+    match dir.guard_against_etcd() {
+        Ok(None) => {}
+        Ok(Some(moved)) => log_warn!(
+            "an etcd was started on this data directory and created a store of its own, which was moved aside; what \
+             clients wrote to that etcd is only there, and a Milvus that used it may have deleted objects",
+            "etcd-data" = &moved.display().to_string()
+        ),
+        Err(error) => log_warn!(
+            "cannot keep etcd from starting on this data directory; it would start without Eyrie's data",
+            "error" = &error.to_string()
+        ),
     }
 }
 
