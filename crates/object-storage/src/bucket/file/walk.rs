@@ -8,6 +8,7 @@ use std::time::SystemTime;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use rustix::fs::{self, AtFlags, Dir, FileType};
+use rustix::io::Errno;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -65,6 +66,12 @@ enum Stop {
     Failed(StoreError),
 }
 
+impl Stop {
+    fn at(entry: &str, fault: StoreError) -> Self {
+        Self::Failed(StoreError { cause: format!("{entry}: {}", fault.cause), ..fault })
+    }
+}
+
 /// Sends the entries of a folder whose names start with `first`, and everything below them.
 fn walk(folder: &OwnedFd, path: &str, first: &str, depth: usize, send: &mpsc::Sender<Item>) -> Result<(), Stop> {
     let send_item = |item: Listed| send.blocking_send(Ok(item)).map_err(|_| Stop::Unread);
@@ -80,20 +87,21 @@ fn walk(folder: &OwnedFd, path: &str, first: &str, depth: usize, send: &mpsc::Se
                 continue;
             }
         };
-        let Ok(found) = fs::statat(folder, name.as_str(), AtFlags::SYMLINK_NOFOLLOW) else {
-            // Deleted since the folder was read.
-            continue;
-        };
         let key = format!("{path}{name}");
+        let found = match fs::statat(folder, name.as_str(), AtFlags::SYMLINK_NOFOLLOW) {
+            Ok(found) => found,
+            // Deleted since the folder was read.
+            Err(Errno::NOENT) => continue,
+            // An unreadable file must not appear to be deleted.
+            Err(errno) => return Err(Stop::at(&format!("file {key}"), errno_fault(errno))),
+        };
         match FileType::from_raw_mode(found.st_mode) {
             FileType::Directory if depth >= FOLDER_DEPTH_MAX => odd(key, "folders are nested too deep")?,
             FileType::Directory => match open_folder(folder, &name) {
                 Ok(below) => walk(&below, &format!("{key}/"), "", depth + 1, send)?,
                 Err(fault) if fault.kind == ErrorKind::NotFound => {}
                 // An unreadable folder must not appear to be empty.
-                Err(fault) => {
-                    return Err(Stop::Failed(StoreError { cause: format!("folder {key}: {}", fault.cause), ..fault }));
-                }
+                Err(fault) => return Err(Stop::at(&format!("folder {key}"), fault)),
             },
             FileType::RegularFile if name.starts_with(TEMPORARY_PREFIX) => remove_if_stale(folder, &name, &found),
             FileType::Symlink => odd(key, "a symbolic link; links are not followed")?,
