@@ -19,7 +19,13 @@ pub(crate) fn parse<T: CommandFactory + FromArgMatches>(args: impl IntoIterator<
         T::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
     });
     read.map_err(|error| {
-        let _ = error.print();
+        // Errors quote arguments. Those that are safe keep their colors.
+        let message = error.render().to_string();
+        if error.use_stderr() && eyrie_text::safe_text(&message) != message {
+            eprintln!("{}", message.trim_end());
+        } else {
+            let _ = error.print();
+        }
         error.exit_code()
     })
 }

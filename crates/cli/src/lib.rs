@@ -2,6 +2,10 @@
 //!
 //! It only has the command-line interface; the other crates do the work.
 
+// First, so that its `eprintln!` applies to all other modules.
+#[macro_use]
+mod output;
+
 mod agent;
 mod arguments;
 mod backup;
@@ -14,7 +18,6 @@ mod milvus_backup;
 mod mirror;
 mod notify;
 mod open_files;
-mod output;
 mod progress;
 mod proxy;
 mod run;

@@ -1,12 +1,26 @@
-//! Standard output. A closed pipe (`eyrie utl ... | head`) does not cause a panic.
+//! Standard output and standard error. Secrets are hidden and control characters escaped here, for all commands except
+//! `ctl`. A closed pipe (`eyrie utl ... | head`) does not cause a panic.
 
 use std::io::Write;
+
+use eyrie_text::{safe_json, safe_text};
 
 /// Exit code for a closed pipe (128 + SIGPIPE).
 const CLOSED_PIPE: i32 = 141;
 
+/// Takes the place of the standard macro in this crate, so that no message can bypass [`error_line`].
+macro_rules! eprintln {
+    () => { $crate::output::error_line("") };
+    ($($format:tt)*) => { $crate::output::error_line(&format!($($format)*)) };
+}
+
 /// Prints the result of a command that ends with it. If the pipe is closed, the process exits without a message.
 pub(crate) fn out(text: &str) {
+    file_content(&sanitize(text));
+}
+
+/// As [`out`], but unchanged: for a file that the user asked for, and that a program will read.
+pub(crate) fn file_content(text: &str) {
     let mut stdout = std::io::stdout().lock();
     if stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()).is_err() {
         std::process::exit(CLOSED_PIPE);
@@ -15,5 +29,15 @@ pub(crate) fn out(text: &str) {
 
 /// Prints one line of a running server, which continues even if the pipe is closed.
 pub(crate) fn line(line: &str) {
-    let _ = writeln!(std::io::stdout().lock(), "{line}");
+    let _ = writeln!(std::io::stdout().lock(), "{}", sanitize(line));
+}
+
+/// As [`line`], to standard error.
+pub(crate) fn error_line(line: &str) {
+    let _ = writeln!(std::io::stderr().lock(), "{}", sanitize(line));
+}
+
+fn sanitize(text: &str) -> String {
+    let is_json = text.starts_with(['{', '[']) && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
+    if is_json { safe_json(text) } else { safe_text(text) }
 }

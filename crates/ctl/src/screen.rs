@@ -37,9 +37,8 @@ pub(crate) fn line(bytes: impl AsRef<[u8]>) {
     out(whole);
 }
 
-/// Writes one line to standard error; write errors are ignored.
+/// Writes one line to standard error, without secrets and control characters; write errors are ignored.
 pub(crate) fn error_line(text: impl AsRef<[u8]>) {
-    let mut whole = text.as_ref().to_vec();
-    whole.push(b'\n');
-    let _ = std::io::stderr().lock().write_all(&whole);
+    let line = eyrie_text::safe_text(&String::from_utf8_lossy(text.as_ref())) + "\n";
+    let _ = std::io::stderr().lock().write_all(line.as_bytes());
 }

@@ -1,5 +1,7 @@
 //! Text for users: sizes, names, and the uniform form of error messages.
 
+use crate::safe_text;
+
 /// Formats a number of bytes with a binary unit and two decimals: `9 B`, `1.00 MiB`. Negative numbers count as 0.
 pub fn byte_size(bytes: impl TryInto<u64>) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
@@ -17,19 +19,19 @@ pub fn byte_size(bytes: impl TryInto<u64>) -> String {
 }
 
 /// Formats an error: `what` failed, what is `safe` (may be empty), and on a line of its own the `next` step for the
-/// user, an imperative sentence. None of the texts needs a final full stop.
+/// user, an imperative sentence. None of the texts needs a final full stop. The result is [`safe_text`].
 pub fn error_message(what: &str, safe: &str, next: &str) -> String {
     let [what, safe, next] = [what, safe, next].map(|text| text.trim_end().trim_end_matches('.'));
-    match safe {
+    safe_text(&match safe {
         "" => format!("{what}.\n  Next: {next}."),
         _ => format!("{what}. {safe}.\n  Next: {next}."),
-    }
+    })
 }
 
 /// Like [`error_message`], on one line and without a final period, for logs and as a part of other messages.
 pub fn error_line(what: &str, safe: &str, next: Option<&str>) -> String {
     let next = next.map(|next| format!("Next: {next}")).unwrap_or_default();
-    [what, safe, &next].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(". ")
+    safe_text(&[what, safe, &next].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(". "))
 }
 
 /// Escapes what could change a terminal or the order of text, or is invisible: control characters, direction marks and
@@ -38,12 +40,15 @@ pub fn printable(name: impl AsRef<[u8]>) -> String {
     let mut text = String::new();
     for chunk in name.as_ref().utf8_chunks() {
         for letter in chunk.valid().chars() {
-            let is_mark = matches!(letter as u32, 0x61c | 0x200b..=0x200f | 0x2028..=0x202e | 0x2060..=0x2069 | 0xfeff);
-            if is_mark || letter.is_control() { text.extend(letter.escape_default()) } else { text.push(letter) }
+            if is_unprintable(letter) { text.extend(letter.escape_default()) } else { text.push(letter) }
         }
         text += &chunk.invalid().escape_ascii().to_string();
     }
     text
+}
+
+pub(crate) fn is_unprintable(letter: char) -> bool {
+    letter.is_control() || matches!(letter as u32, 0x61c | 0x200b..=0x200f | 0x2028..=0x202e | 0x2060..=0x2069 | 0xfeff)
 }
 
 /// Quotes a word for bash and zsh, if that is needed. The result is [`printable`].

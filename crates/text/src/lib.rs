@@ -3,6 +3,7 @@
 //! ```text
 //! bytes ─▶ decode: byte-order mark, UTF-16, line ends ─▶ flaws: errors of copied text ─▶ text
 //! text  ─▶ yaml: settings keep their source text    pem: certificates and keys    value: variables, paths, endpoints
+//! message ─▶ redact: secrets ─▶ output: control characters ─▶ terminal, log, notice, JSON
 //! ```
 //! Unambiguous deviations are accepted. For others, the error has the line, the cause and a solution. Errors never
 //! contain the content of a file, because it may be a secret.
@@ -11,16 +12,20 @@ mod decode;
 mod error;
 mod flaws;
 mod format;
+mod output;
 mod pem;
 mod read;
+mod redact;
 mod secret;
 mod value;
 pub mod yaml;
 
 pub use error::{Flaw, ReadError};
 pub use format::{byte_size, error_line, error_message, printable, shell_word};
+pub use output::{safe_json, safe_text};
 pub use pem::{pem, read_pem};
 pub use read::{decode, read, read_within};
+pub use redact::{hide_secrets, remember_secret};
 pub use secret::{read_secret, secret_of_variable};
 pub use value::{bracketed, integer, list, path, truth, variable};
 

@@ -41,7 +41,7 @@ pub fn node(text: &str) -> Result<Node, String> {
 
 /// The parser's error, or a more precise cause if one is found.
 fn explained(text: &str, error: &serde_yaml_ng::Error) -> String {
-    let message = with_plain_type(&error.to_string());
+    let message = with_plain_type(&without_value(&error.to_string()));
     if message.contains("more than one document") {
         return "there is more than one document in the file; keep only one of the parts separated by `---`".into();
     }
@@ -72,6 +72,24 @@ fn explained(text: &str, error: &serde_yaml_ng::Error) -> String {
         }
         _ => message,
     }
+}
+
+/// Removes the value that an error quotes: it may be a secret in the wrong place. The error still has its key and line.
+fn without_value(message: &str) -> String {
+    if let Some((before, rest)) = message.split_once(": string \"")
+        && let Some((_, expected)) = rest.rsplit_once("\", expected ")
+    {
+        return format!("{before}: text, expected {expected}");
+    }
+
+    // Without a space after the colon, the value becomes a part of the key.
+    if let Some((before, rest)) = message.split_once("unknown field `")
+        && let Some((field, after)) = rest.split_once("`, ")
+        && let Some(end) = field.find([':', '=', ' '])
+    {
+        return format!("{before}unknown field `{}***`, {after}", &field[..=end]);
+    }
+    message.to_owned()
 }
 
 /// Replaces Rust type names in an error by terms that users know.
@@ -149,6 +167,15 @@ mod tests {
         assert!(why("name: a\ncuont: 1").contains("unknown field `cuont`"));
         assert!(why("name: a\nname: b").contains("duplicate"));
         assert!(why("a: &a {name: x}\n<<: *a").contains("unknown field"));
+    }
+
+    #[test]
+    fn errors_do_not_quote_values() {
+        for text in ["count: canary", "words: canary", "inner: \"a\\\", canary\"", "inner: {name:canary}", "on: canary"]
+        {
+            let why = parse::<Settings>(&format!("name: a\n{text}")).unwrap_err();
+            assert!(why.contains("line 2") && !why.contains("canary"), "{why}");
+        }
     }
 
     #[test]

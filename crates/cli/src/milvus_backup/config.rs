@@ -69,7 +69,7 @@ impl Config {
                 report_failure(output, &format!("{count} keys are unknown or invalid; nothing was written."), "config")
             }
             What::Migrate { file: None, .. } => {
-                out(&page(&read.given, false, output));
+                crate::output::file_content(&page(&read.given, false, output));
                 DONE
             }
             What::Migrate { file: Some(path), force, .. } => {

@@ -143,7 +143,7 @@ async fn schema(context: &Context, source: &Source, pick: Pick, file: Option<&Pa
         Output::Text => Schema::page(&found.seen),
     };
     let Some(file) = file else {
-        out(&text);
+        crate::output::file_content(&text);
         return Ok(DONE);
     };
     let failed = |error: std::io::Error| {

@@ -1,6 +1,5 @@
 //! Log lines on standard error in the format of zap's console encoder, as in etcdutl.
 
-use std::io::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Writes one line: time, level, source location, message, and fields as JSON.
@@ -10,8 +9,7 @@ pub(super) fn line(level: &str, place: &str, message: &str, fields: &[(&str, ser
         let fields: Vec<String> = fields.iter().map(|(name, value)| format!("\"{name}\": {}", spaced(value))).collect();
         text += &format!("\t{{{}}}", fields.join(", "));
     }
-    // A closed stream must not interrupt a restore.
-    let _ = writeln!(std::io::stderr().lock(), "{text}");
+    eprintln!("{text}");
 }
 
 /// zap writes a space after each comma of a list.

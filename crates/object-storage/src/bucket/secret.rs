@@ -8,14 +8,19 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{Error, ErrorKind, Result};
 
+/// Length from which a word may be a generated key.
+const KEY_LEN_MIN: usize = 16;
+
 /// A password, key or token. Formats as `***`; only [`Secret::reveal`] returns the value.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(String);
 
 impl Secret {
-    /// Wraps a secret value.
+    /// Wraps a secret value. From now on, outputs hide it also where another program quotes it.
     pub fn new(secret: impl Into<String>) -> Self {
-        Self(secret.into())
+        let secret = secret.into();
+        eyrie_text::remember_secret(&secret);
+        Self(secret)
     }
 
     /// Returns the value. Pass it only to the call that needs it, never to a message.
@@ -81,13 +86,13 @@ impl SecretSource {
     fn read(&self) -> Result<Secret, String> {
         let text = match self {
             Self::File(path) => {
-                let wrong = |why: String| format!("the secret file {} cannot be used: {why}", path.display());
+                let wrong = |why: String| format!("the secret {self} cannot be used: {why}");
                 eyrie_text::path(&path.to_string_lossy()).map_err(wrong)?;
                 eyrie_text::read_secret(path).map_err(|error| wrong(error.to_string()))?
             }
             Self::Env(name) => {
-                let text = std::env::var(name)
-                    .map_err(|_| format!("the environment variable {name} for a secret is not set"))?;
+                let text =
+                    std::env::var(name).map_err(|_| format!("the environment {self} for a secret is not set"))?;
                 eyrie_text::secret_of_variable(&text)
                     .map_err(|why| format!("the environment variable {name} for a secret cannot be used: {why}"))?
             }
@@ -103,11 +108,34 @@ impl SecretSource {
 impl fmt::Display for SecretSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::File(path) if looks_like_secret(&path.to_string_lossy()) && !path.exists() => f.write_str(
+                "file *** (its name looks like the secret itself: give the path of a file that contains it)",
+            ),
+            Self::Env(name) if !is_variable_name(name) && std::env::var_os(name).is_none() => {
+                f.write_str("variable *** (its name looks like the secret itself: give the name of a variable)")
+            }
             Self::File(path) => write!(f, "file {}", path.display()),
             Self::Env(name) => write!(f, "variable {name}"),
             Self::Given(_) => f.write_str("the configuration"),
         }
     }
+}
+
+/// Whether a path is rather an address or a random key: a long word of mixed letters and digits without a dot.
+fn looks_like_secret(path: &str) -> bool {
+    let is_mixed = [u8::is_ascii_uppercase, u8::is_ascii_lowercase, u8::is_ascii_digit]
+        .iter()
+        .all(|is_of_class| path.as_bytes().iter().any(is_of_class));
+    let is_hex = path.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_word = path.len() >= KEY_LEN_MIN && !path.starts_with('/') && !path.contains(['.', ' ']);
+    path.contains("://") || (is_word && (is_mixed || is_hex))
+}
+
+/// Whether a name has the usual form of a variable, and not that of an access key ID.
+fn is_variable_name(name: &str) -> bool {
+    let is_upper = name.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_');
+    let is_lower = name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
+    (is_upper && name.len() < KEY_LEN_MIN) || ((is_upper || is_lower) && name.contains('_'))
 }
 
 #[cfg(test)]

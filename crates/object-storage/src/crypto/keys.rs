@@ -25,7 +25,10 @@ impl Recipient {
             // The text is not included, because it is a secret.
             return Err(invalid_recipient("this is a private key, but a public key is required"));
         }
-        let shown: String = text.chars().take(80).collect();
+
+        // Any other text may be a password or a private key of another kind.
+        let is_public = ["age1", "ssh-", "/", "./"].iter().any(|start| text.starts_with(start));
+        let shown: String = if is_public { text.chars().take(80).collect() } else { "***".into() };
         text.parse().map(Self).map_err(|why| invalid_recipient(format!("`{shown}` is not a valid public key ({why})")))
     }
 }

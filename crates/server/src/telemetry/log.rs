@@ -161,9 +161,9 @@ pub fn field<T: Serialize + ?Sized>(value: &T) -> String {
 pub fn write(level: Level, file: &str, line: u32, message: &str, fields: &[(&str, &str)]) {
     let time = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
     let text = if CONSOLE.load(Ordering::Relaxed) {
-        console_line(level, time, file, line, message, fields)
+        eyrie_text::safe_text(&console_line(level, time, file, line, message, fields))
     } else {
-        json_line(level, time, file, line, message, fields)
+        eyrie_text::safe_json(&json_line(level, time, file, line, message, fields))
     };
     let mut sinks = SINKS.lock();
     if sinks.is_empty() {
