@@ -1,1 +1,35 @@
 //! Random histories of a backup, checked against a model.
+//!
+//! A history is a list of steps, generated from a seed. It uses only the program's command line, its HTTP pages and the
+//! files of bucket and archive. `docs/design/testing.md` lists the invariants, `CONTRIBUTING.md` the variables.
+//!
+//! ```text
+//! campaign      runs many histories at once, and shrinks those that fail
+//! steps         the kinds of steps, their names, and the generator
+//! world         one installation, and what the test knows about it
+//!   milvus_steps, source_steps, backup_steps, archive_steps     execute the steps
+//!   oracle, probe, pages                                        check the invariants
+//! model         the true keys and objects of every revision
+//! source        the store and Milvus's bucket
+//! program       runs the program, and records its commands
+//! listing, snapshot_file      read the output of `list` and of `restore`
+//! ```
+
+mod archive_steps;
+mod backup_steps;
+mod campaign;
+mod listing;
+mod milvus_steps;
+mod model;
+mod oracle;
+mod pages;
+mod probe;
+mod program;
+mod snapshot_file;
+mod source;
+mod source_steps;
+mod steps;
+mod violation;
+mod world;
+
+pub use campaign::Campaign;

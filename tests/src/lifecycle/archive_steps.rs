@@ -1,0 +1,228 @@
+//! Damage to the archive, and the commands that verify, repair, delete and test it.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+
+use super::listing::{Claim, Point};
+use super::probe::Probe;
+use super::steps::choose;
+use super::violation::require;
+use super::world::World;
+
+/// The kind of a file in the archive.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum FileKind {
+    Object,
+    Index,
+    /// A full snapshot or a change-log segment.
+    Metadata,
+    Record,
+}
+
+/// What the test has done to the archive since it was last found intact.
+#[derive(Default)]
+pub(super) struct Damage {
+    files: Vec<DamagedFile>,
+    /// A record was damaged at any time, so writers need `--accept-damage`.
+    pub(super) has_lost_record: bool,
+}
+
+struct DamagedFile {
+    kind: FileKind,
+    path: PathBuf,
+    original: Vec<u8>,
+    /// A verification has read the file and recorded its result, so every output must take the damage into account.
+    is_seen: bool,
+}
+
+impl Damage {
+    pub(super) fn is_empty(&self) -> bool {
+        self.files.is_empty()
+    }
+
+    pub(super) fn is_all_seen(&self) -> bool {
+        self.files.iter().all(|file| file.is_seen)
+    }
+
+    /// Whether `take` can make a complete point without a repair. It cannot rebuild the index without private keys.
+    pub(super) fn allows_take(&self, is_encrypted: bool) -> bool {
+        !self.has(FileKind::Object) && !(is_encrypted && (self.has(FileKind::Index) || self.has(FileKind::Record)))
+    }
+
+    /// Whether a writer may stop and ask for an operator.
+    pub(super) fn may_stop_writer(&self) -> bool {
+        self.has(FileKind::Index) || self.has(FileKind::Record)
+    }
+
+    fn has(&self, kind: FileKind) -> bool {
+        self.files.iter().any(|file| file.kind == kind)
+    }
+}
+
+impl World {
+    /// Deletes a file, changes one of its bytes, or cuts it short.
+    pub(super) fn damage_file(&mut self, kind: FileKind, choice: usize) -> Result<()> {
+        let folders: &[&str] = match kind {
+            FileKind::Object => &["objects"],
+            FileKind::Index => &["index"],
+            FileKind::Metadata => &["full", "tail"],
+            FileKind::Record => &["catalog"],
+        };
+        let mut paths: Vec<PathBuf> = folders.iter().flat_map(|folder| self.archive_files(folder)).collect();
+        // without its first record, an archive can't be told from a folder with other files
+        paths.retain(|path| !path.ends_with("000000000001.json"));
+        paths.retain(|path| self.damage.files.iter().all(|file| file.path != *path));
+        let Some(path) = choose(paths, choice / 3) else { return Ok(()) };
+        let Ok(original) = std::fs::read(&path) else { return Ok(()) };
+
+        let middle = original.len() / 2;
+        let shown = path.display();
+        if choice.is_multiple_of(3) || original.is_empty() {
+            self.shell.record(format!("rm {shown}"));
+            std::fs::remove_file(&path)?;
+        } else if choice % 3 == 1 {
+            let mut bytes = original.clone();
+            bytes[middle] ^= 1;
+            self.shell
+                .record(format!("printf '\\x{:02x}' | dd of={shown} bs=1 seek={middle} conv=notrunc", bytes[middle]));
+            std::fs::write(&path, bytes)?;
+        } else {
+            self.shell.record(format!("truncate -s {middle} {shown}"));
+            std::fs::write(&path, &original[..middle])?;
+        }
+
+        self.damage.files.push(DamagedFile { kind, path, original, is_seen: false });
+        self.damage.has_lost_record |= kind == FileKind::Record;
+        self.check_after_damage(kind)
+    }
+
+    /// Verifies, usually every byte; half of the time by a job if an agent runs.
+    pub(super) fn verify(&mut self, choice: usize) -> Result<()> {
+        if choice % 2 == 1 && self.agent().is_some() {
+            // the job repairs, too
+            if self.run_job("verify-data")?.is_some_and(|result| result == "ok" || result == "damaged") {
+                self.note_verification(false);
+            }
+            return Ok(());
+        }
+        self.run_verify(if choice % 8 == 6 { "" } else { " --read-data" })
+    }
+
+    pub(super) fn repair(&mut self) -> Result<()> {
+        let is_repairable = |file: &DamagedFile| {
+            let name =
+                file.path.strip_prefix(self.shell.dir.join("archive/objects")).ok().and_then(|name| name.to_str());
+            let at_source = name.and_then(|name| self.source.read_object(name.split('%').next()?));
+            at_source.is_some_and(|bytes| bytes == file.original)
+        };
+        let is_alone = self.writer.is_none() && self.paused.is_none();
+        let must_succeed = is_alone && self.keys.is_empty() && self.damage.files.iter().all(is_repairable);
+
+        self.run_verify(&format!(" --read-data --repair{}", self.identities()))?;
+        let listing = &self.oracle.listing;
+        require!(self.damage.is_empty() || !must_succeed, "a repair does not use intact objects", "before, {listing}");
+        Ok(())
+    }
+
+    pub(super) fn expire(&mut self, choice: usize) -> Result<()> {
+        self.refresh_listing()?;
+        self.oracle.has_expired = true;
+        if choice % 2 == 1 && self.agent().is_some() {
+            return self.run_job("expire").map(drop);
+        }
+
+        let take_over = self.paused.is_some() && self.writer.is_none();
+        let outcome = self
+            .shell
+            .run(&format!("backup expire --config eyrie.yaml{}", if take_over { " --take-over" } else { "" }))?;
+        if take_over {
+            self.retire_writers(true)?;
+        }
+        let must_succeed = self.damage.is_empty() && !self.damage.has_lost_record && self.is_writer_responsive();
+        let has_archive = !self.oracle.listing.ranges.is_empty();
+        require!(outcome.code == 0 || !(must_succeed && has_archive), "expire fails", "{}", outcome.summary);
+        Ok(())
+    }
+
+    /// Restores without `--at`, to a scratch folder.
+    pub(super) fn restore_latest(&mut self) -> Result<()> {
+        self.refresh_listing()?;
+        let expected = self.oracle.listing.newest_complete();
+        let probe = self.probe_latest()?;
+        self.refresh_listing()?;
+        let listing = &self.oracle.listing;
+
+        match probe {
+            Probe::Restored(restored) => {
+                let summary = &restored.summary;
+                let is_newest = Some(restored.point) >= expected;
+                require!(
+                    is_newest || !self.damage.is_all_seen(),
+                    "latest is not the newest point",
+                    "{summary}{listing}"
+                );
+                let is_emptied =
+                    restored.state.collections.is_empty() && self.oracle.has_point_before_loss(restored.point);
+                require!(!is_emptied, "latest is an emptied store", "{summary}{listing}");
+            }
+            Probe::Failed(summary) => {
+                require!(!self.must_restore_latest(expected), "latest is refused", "{summary}{listing}")
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn drill(&mut self) -> Result<()> {
+        self.refresh_listing()?;
+        let expected = self.oracle.listing.newest_complete();
+        let outcome = self.shell.run(&format!("backup drill --config eyrie.yaml -w json{}", self.identities()))?;
+        self.has_failed_drill |= outcome.code != 0;
+        self.refresh_listing()?;
+
+        let listing = &self.oracle.listing;
+        let report = format!("{}{listing}", outcome.summary);
+        if outcome.code != 0 {
+            require!(!self.must_restore_latest(expected), "a drill of a complete point fails", "{report}");
+        } else if self.damage.is_empty() {
+            let revision = outcome.event("drilled")["report"]["revision"].as_i64();
+            let is_listed = listing.points_with(Claim::Complete).iter().any(|point| Some(point.revision) == revision);
+            require!(is_listed, "a drill passes on a point that is not complete", "{report}");
+        }
+        Ok(())
+    }
+
+    /// Whether the newest complete point is the present, and nothing speaks against restoring it.
+    fn must_restore_latest(&self, newest_complete: Option<Point>) -> bool {
+        let is_present = newest_complete.is_some_and(|point| self.oracle.is_known_as(point, self.model.current()));
+        let is_newest = newest_complete == self.oracle.listing.newest_if_complete();
+        let has_milvus = self.model.current().root.is_some();
+        is_present && is_newest && has_milvus && self.damage.is_empty() && !self.model.may_have_large_loss()
+    }
+
+    fn run_verify(&mut self, flags: &str) -> Result<()> {
+        let outcome = self.shell.run(&format!("backup verify --config eyrie.yaml -w json{flags}"))?;
+        let report = outcome.event("verified");
+        if report.is_null() {
+            return Ok(());
+        }
+
+        let is_intact = report["damaged_files"] == 0 && report["catalog"].as_array().is_some_and(Vec::is_empty);
+        let may_be_damaged = !self.damage.is_empty() || self.damage.has_lost_record;
+        require!(is_intact || may_be_damaged, "the program has damaged the archive", "{}", outcome.summary);
+        require!(is_intact || outcome.code != 0, "verify succeeds on a damaged archive", "{}", outcome.summary);
+        if flags.contains("--read-data") && (report["recorded"] == true || is_intact) && outcome.code != 2 {
+            self.note_verification(is_intact && report["recorded"] == true);
+        }
+        Ok(())
+    }
+
+    /// Every byte was read, and the archive has the result.
+    fn note_verification(&mut self, is_intact: bool) {
+        self.oracle.has_found_damage |= !self.damage.is_empty();
+        self.damage.files.iter_mut().for_each(|file| file.is_seen = true);
+        if is_intact {
+            self.damage.files.clear();
+        }
+    }
+}

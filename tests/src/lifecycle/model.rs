@@ -1,0 +1,206 @@
+//! The true keys and objects of every revision. No I/O, and no code of the program.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::small_milvus::{DROPPED, Message, collection};
+
+/// Keys with their values.
+pub(super) type Keys = BTreeMap<String, Vec<u8>>;
+
+/// Length of an object when it is first written: longer than its text.
+const OBJECT_LEN: usize = 64;
+/// Milvus writes the merged statistics of a segment under this ID, so a second flush reuses the name.
+const MERGED_STATISTICS_ID: u64 = 1;
+const PARTITION: u64 = 2;
+const FIELD: u64 = 100;
+
+/// The kind of a segment's log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LogKind {
+    Insert,
+    Statistics,
+    Delta,
+}
+
+/// An object that a segment references.
+#[derive(Debug, Clone)]
+pub(super) struct Object {
+    pub(super) name: String,
+    /// Different for each content that was ever written.
+    pub(super) version: u64,
+    pub(super) len: usize,
+    pub(super) kind: LogKind,
+    log_id: u64,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Segment {
+    pub(super) collection: u64,
+    pub(super) state: u64,
+    pub(super) objects: Vec<Object>,
+}
+
+/// The source at one revision.
+#[derive(Debug, Clone, Default)]
+pub(super) struct State {
+    pub(super) revision: i64,
+    /// Milvus's `etcd.rootPath`; `None` before its first write.
+    pub(super) root: Option<&'static str>,
+    pub(super) collections: BTreeSet<u64>,
+    pub(super) segments: BTreeMap<u64, Segment>,
+    /// The value of a key that every write changes, so that no two states have the same keys; 0 without that key.
+    pub(super) write_id: u64,
+    /// Whether the revision was written with authentication enabled.
+    pub(super) needs_login: bool,
+}
+
+/// Every state that the source has had.
+#[derive(Default)]
+pub(super) struct Model {
+    /// In the order of time; the last one is the present.
+    states: Vec<State>,
+    last_id: u64,
+    /// Versions that a restore has returned.
+    archived: BTreeSet<u64>,
+    /// Versions that no backup can tell from others of the same name and length.
+    ambiguous: BTreeSet<u64>,
+}
+
+impl Object {
+    /// The content without its padding.
+    pub(super) fn text(&self) -> String {
+        format!("{} version {}", self.name, self.version)
+    }
+
+    pub(super) fn bytes(&self) -> Vec<u8> {
+        format!("{:<len$}", self.text(), len = self.len).into_bytes()
+    }
+}
+
+impl State {
+    /// The objects without which a restore is incomplete: those of segments that are not dropped.
+    pub(super) fn required_objects(&self) -> impl Iterator<Item = &Object> {
+        self.segments.values().filter(|segment| segment.state != DROPPED).flat_map(|segment| &segment.objects)
+    }
+
+    /// The IDs of the segments in this state.
+    pub(super) fn segments_in(&self, state: u64) -> Vec<u64> {
+        self.segments.iter().filter(|(_, segment)| segment.state == state).map(|(id, _)| *id).collect()
+    }
+
+    pub(super) fn keys(&self) -> Keys {
+        let Some(root) = self.root else { return Keys::new() };
+        let mut pairs = vec![("session/version".to_owned(), b"2.6.22".to_vec())];
+        pairs.extend(self.collections.iter().map(|id| collection(*id, &format!("birds_{id}"))));
+        pairs.extend(self.segments.iter().flat_map(|(id, segment)| segment.keys(*id)));
+
+        let mut keys: Keys = pairs.into_iter().map(|(key, value)| (format!("{root}/meta/{key}"), value)).collect();
+        keys.insert("write-id".into(), self.write_id.to_string().into_bytes());
+        keys
+    }
+
+    /// This state without the dropped segments that `keys` lacks: a restore for Milvus may leave those out.
+    pub(super) fn without_omitted_segments(&self, keys: &Keys) -> State {
+        let mut state = self.clone();
+        state.segments.retain(|id, segment| {
+            let suffix = format!("/datacoord-meta/s/{}/{PARTITION}/{id}", segment.collection);
+            segment.state != DROPPED || keys.keys().any(|key| key.ends_with(&suffix))
+        });
+        state
+    }
+}
+
+impl Segment {
+    fn keys(&self, id: u64) -> Vec<(String, Vec<u8>)> {
+        let path = format!("{}/{PARTITION}/{id}", self.collection);
+        let channel = format!("by-dev-rootcoord-dml_0_{}v0", self.collection);
+        let info = Message::default().number(1, id).number(2, self.collection).number(3, PARTITION);
+        let info = info.bytes(4, channel).number(5, 10).number(6, self.state);
+        let mut keys = vec![(format!("datacoord-meta/s/{path}"), info.0)];
+
+        let folders = [(LogKind::Insert, "binlog"), (LogKind::Statistics, "statslog"), (LogKind::Delta, "deltalog")];
+        for (kind, folder) in folders {
+            let field = if kind == LogKind::Delta { 0 } else { FIELD };
+            let objects: Vec<&Object> = self.objects.iter().filter(|object| object.kind == kind).collect();
+            let logs = objects.iter().fold(Message::default().number(1, field), |logs, object| {
+                // a size in memory that differs from `log_size` makes that the size of the object
+                let log = Message::default().number(1, 10).number(5, object.len as u64);
+                logs.bytes(2, log.number(6, object.log_id).number(7, 4096).0)
+            });
+            if !objects.is_empty() {
+                keys.push((format!("datacoord-meta/{folder}/{path}/{field}"), logs.0));
+            }
+        }
+        keys
+    }
+}
+
+impl Model {
+    /// The present state.
+    pub(super) fn current(&self) -> &State {
+        self.states.last().expect("a history begins with an empty state")
+    }
+
+    pub(super) fn push(&mut self, state: State) {
+        self.states.push(state);
+    }
+
+    /// The state that had these keys at this revision.
+    pub(super) fn find(&self, revision: i64, keys: &Keys) -> Option<&State> {
+        self.states.iter().find(|state| state.revision == revision && state.keys() == *keys)
+    }
+
+    /// A number that was not used before, also not before a restore.
+    pub(super) fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id + MERGED_STATISTICS_ID
+    }
+
+    /// A new object for a segment of a collection.
+    pub(super) fn new_object(&mut self, kind: LogKind, collection: u64, segment: u64) -> Object {
+        let version = self.next_id();
+        let log_id = if kind == LogKind::Statistics { MERGED_STATISTICS_ID } else { version };
+        let path = format!("{collection}/{PARTITION}/{segment}");
+        let name = match kind {
+            LogKind::Insert => format!("insert_log/{path}/{FIELD}/{log_id}"),
+            LogKind::Statistics => format!("stats_log/{path}/{FIELD}/{log_id}"),
+            LogKind::Delta => format!("delta_log/{path}/{log_id}"),
+        };
+        Object { name, version, len: OBJECT_LEN, kind, log_id }
+    }
+
+    /// Another content for the name of `object`, with a length that no content of that name has had.
+    pub(super) fn rewritten(&mut self, object: &Object) -> Object {
+        let version = self.next_id();
+        Object { version, len: OBJECT_LEN + version as usize, ..object.clone() }
+    }
+
+    /// Whether these bytes are right for the object.
+    pub(super) fn accepts(&self, object: &Object, bytes: &[u8]) -> bool {
+        let is_other_version = bytes.len() == object.len && bytes.starts_with(object.name.as_bytes());
+        bytes == object.bytes() || (is_other_version && self.ambiguous.contains(&object.version))
+    }
+
+    pub(super) fn note_archived(&mut self, state: &State) {
+        self.archived.extend(state.required_objects().map(|object| object.version));
+    }
+
+    pub(super) fn note_ambiguous(&mut self, object: &Object) {
+        self.ambiguous.insert(object.version);
+    }
+
+    /// The source is replaced under a backup that may still be copying: it can read a name that was reused meanwhile.
+    pub(super) fn note_unfinished_copies(&mut self) {
+        let versions = self.states.iter().flat_map(State::required_objects).map(|object| object.version);
+        self.ambiguous.extend(versions.filter(|version| !self.archived.contains(version)));
+    }
+
+    /// Whether the program may see a large loss in the present state: most collections of an earlier one are gone.
+    pub(super) fn may_have_large_loss(&self) -> bool {
+        let now = &self.current().collections;
+        self.states.iter().any(|earlier| {
+            let had = &earlier.collections;
+            had.len() > 2 * now.len() || (!had.is_empty() && had.is_disjoint(now))
+        }) || (self.current().root.is_none() && self.states.iter().any(|earlier| earlier.root.is_some()))
+    }
+}

@@ -1,0 +1,124 @@
+//! Restores a point in time to a scratch folder, and compares keys and objects with the model.
+
+use anyhow::{Context, Result};
+
+use super::listing::Point;
+use super::model::State;
+use super::snapshot_file::{self, StoreContent};
+use super::violation::{require, violate};
+use super::world::World;
+
+/// The result of a restore that did not give wrong data.
+pub(super) enum Probe {
+    Restored(Restored),
+    /// With the command and its output.
+    Failed(String),
+}
+
+/// What a restore gave.
+pub(super) struct Restored {
+    pub(super) point: Point,
+    /// The state of the model that has these keys.
+    pub(super) state: State,
+    pub(super) content: StoreContent,
+    /// The required objects that are missing or wrong. Empty except after `--partial`.
+    pub(super) wrong_objects: Vec<String>,
+    pub(super) summary: String,
+}
+
+impl World {
+    /// Restores a point that `list` calls complete. Only damage that no command has seen excuses a failure.
+    pub(super) fn probe_complete(&mut self, point: Point) -> Result<Probe> {
+        // the keys that `list` names must be enough for the newest point
+        let is_newest = self.oracle.listing.newest_if_complete() == Some(point) && self.damage.is_empty();
+        let identities = if is_newest { self.listed_identities() } else { self.identities() };
+        let probe = self.restore_completely(&format!("{}{identities}", flags_of(point)))?;
+
+        if let Probe::Failed(summary) = &probe
+            && self.damage.is_all_seen()
+        {
+            let lacks_key = identities != self.identities() && matches!(self.probe(point)?, Probe::Restored(_));
+            let kind =
+                if lacks_key { "list does not name a needed key" } else { "a complete point cannot be restored" };
+            violate!(kind, "{point}\n{summary}{}", self.oracle.listing);
+        }
+        Ok(probe)
+    }
+
+    /// Restores a point, whatever `list` says of it.
+    pub(super) fn probe(&mut self, point: Point) -> Result<Probe> {
+        self.restore_completely(&format!("{}{}", flags_of(point), self.identities()))
+    }
+
+    /// Restores the point that the program chooses.
+    pub(super) fn probe_latest(&mut self) -> Result<Probe> {
+        self.restore_completely(&self.identities())
+    }
+
+    /// Restores what the archive has of a point.
+    pub(super) fn probe_partially(&mut self, point: Point) -> Result<Probe> {
+        self.restore_to_scratch(&format!("{} --partial{}", flags_of(point), self.identities()))
+    }
+
+    fn restore_completely(&mut self, flags: &str) -> Result<Probe> {
+        let probe = self.restore_to_scratch(flags)?;
+        if let Probe::Restored(Restored { point, state, content, wrong_objects, summary }) = &probe {
+            let listing = &self.oracle.listing;
+            require!(
+                wrong_objects.is_empty(),
+                "a restore gives wrong objects",
+                "{wrong_objects:#?}\n{summary}{listing}"
+            );
+            require!(content.needs_login || !state.needs_login, "a restored store needs no login", "{summary}");
+            self.model.note_archived(state);
+            self.oracle.note_restored(*point, state)?;
+        }
+        Ok(probe)
+    }
+
+    fn restore_to_scratch(&mut self, flags: &str) -> Result<Probe> {
+        let scratch = self.shell.dir.join("scratch");
+        let _ = std::fs::remove_dir_all(&scratch);
+        std::fs::create_dir(&scratch)?;
+        let targets = format!("--verbatim --to etcd-snapshot scratch/keys.db --to-bucket {}/bucket", scratch.display());
+        let outcome =
+            self.shell.run_unrecorded(&format!("backup restore --config eyrie.yaml -w json {targets}{flags}"))?;
+        let report = &outcome.event("done")["done"];
+        if outcome.code != 0 && !(flags.contains("--partial") && report.is_object()) {
+            return Ok(Probe::Failed(outcome.summary));
+        }
+
+        let summary = outcome.summary;
+        let timeline = report["timeline"].as_i64().with_context(|| format!("no timeline in {summary}"))?;
+        let point = Point { timeline, revision: report["revision"].as_i64().context("a revision")? };
+        let is_requested = !flags.contains("--at") || flags.contains(&flags_of(point));
+        require!(is_requested, "a restore gives another point", "{summary}");
+
+        let content = snapshot_file::read(&std::fs::read(scratch.join("keys.db"))?)?;
+        let Some(state) = self.model.find(point.revision, &content.keys).cloned() else {
+            violate!(
+                "a restore gives wrong keys",
+                "the source never had these at {point}: {:?}\n{summary}",
+                content.keys
+            );
+        };
+        let mut wrong_objects = Vec::new();
+        for object in state.required_objects() {
+            match std::fs::read(scratch.join("bucket").join(&object.name)) {
+                Ok(bytes) if self.model.accepts(object, &bytes) => {}
+                Ok(bytes) => wrong_objects.push(format!("`{}` for `{}`", bytes.escape_ascii(), object.text())),
+                Err(_) => wrong_objects.push(format!("nothing for `{}`", object.text())),
+            }
+        }
+        Ok(Probe::Restored(Restored { point, state, content, wrong_objects, summary }))
+    }
+
+    fn listed_identities(&self) -> String {
+        let listed = self.keys.iter().enumerate().filter(|(_, key)| self.oracle.listing.recipients.contains(key));
+        listed.map(|(index, _)| format!(" --identity {index}.key")).collect()
+    }
+}
+
+fn flags_of(point: Point) -> String {
+    format!(" --timeline {} --at {}", point.timeline, point.revision)
+}

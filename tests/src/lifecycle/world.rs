@@ -1,0 +1,230 @@
+//! One installation: a store, a bucket, an archive and its writers, with what the test knows about them.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use anyhow::Result;
+use rustix::process::Signal;
+
+use super::archive_steps::{Damage, FileKind};
+use super::backup_steps::Writer;
+use super::milvus_steps::Upload;
+use super::model::{Model, State};
+use super::oracle::Oracle;
+use super::program::{CONSOLE_TOKEN, Shell};
+use super::source::{PASSWORD, Source};
+use super::steps::{Action, Step};
+use crate::ports;
+
+/// The ports of one history at a time.
+pub(super) struct Ports {
+    client: u16,
+    peer: u16,
+    /// For a paused agent, a running one, and the one that replaces it.
+    pub(super) agents: [AgentPorts; 3],
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct AgentPorts {
+    pub(super) agent: u16,
+    pub(super) console: u16,
+}
+
+/// What the first release does not have. The test also runs on that release, to show that it finds its faults.
+#[derive(Clone, Copy)]
+pub(super) struct Features {
+    pub(super) has_check: bool,
+    pub(super) has_allow_unencrypted: bool,
+}
+
+pub(super) struct World {
+    pub(super) writer: Option<Writer>,
+    pub(super) paused: Option<Writer>,
+    pub(super) source: Source,
+    pub(super) shell: Rc<Shell>,
+    pub(super) ports: Rc<Ports>,
+    pub(super) features: Features,
+    pub(super) model: Model,
+    pub(super) oracle: Oracle,
+    pub(super) damage: Damage,
+    /// The state in the snapshot `saved.db`.
+    pub(super) saved_state: Option<State>,
+    /// The public keys of the files `0.key` and `1.key`.
+    pub(super) keys: Vec<String>,
+    /// The configured one of them.
+    pub(super) recipient: Option<usize>,
+    pub(super) allows_unencrypted: bool,
+    /// The configured ports.
+    pub(super) agent_ports: AgentPorts,
+    pub(super) clock_offset_secs: i64,
+    pub(super) has_failed_drill: bool,
+}
+
+impl Ports {
+    /// Claims ports until this process ends.
+    pub(super) fn claim() -> Result<Self> {
+        let agent = || anyhow::Ok(AgentPorts { agent: ports::free()?, console: ports::free()? });
+        Ok(Self { client: ports::free()?, peer: ports::free()?, agents: [agent()?, agent()?, agent()?] })
+    }
+}
+
+impl World {
+    /// Starts an empty store. Milvus and the backup begin with their first steps.
+    pub(super) fn start(shell: Rc<Shell>, ports: Rc<Ports>, features: Features) -> Result<Self> {
+        let mut world = Self {
+            writer: None,
+            paused: None,
+            source: Source::new(shell.clone(), ports.client, ports.peer)?,
+            agent_ports: ports.agents[0],
+            shell,
+            ports,
+            features,
+            model: Model::default(),
+            oracle: Oracle::default(),
+            damage: Damage::default(),
+            saved_state: None,
+            keys: Vec::new(),
+            recipient: None,
+            allows_unencrypted: false,
+            clock_offset_secs: 0,
+            has_failed_drill: false,
+        };
+
+        world.shell.record(format!("mkdir bucket; printf {CONSOLE_TOKEN} > token; printf {PASSWORD} > password"));
+        std::fs::create_dir(world.shell.dir.join("bucket"))?;
+        std::fs::write(world.shell.dir.join("token"), CONSOLE_TOKEN)?;
+        std::fs::write(world.shell.dir.join("password"), PASSWORD)?;
+        world.write_config()?;
+        world.continue_on("data", &State::default())?;
+        Ok(world)
+    }
+
+    pub(super) fn execute(&mut self, step: Step) -> Result<()> {
+        let choice = step.choice;
+        match step.action {
+            Action::CreateCollection => self.create_collection(choice),
+            Action::DropCollection => self.drop_collection(choice),
+            Action::Insert => self.insert(choice),
+            Action::Flush => self.flush(choice, Upload::Complete),
+            Action::FlushWithoutObject => self.flush(choice, Upload::Missing),
+            Action::FlushShortObject => self.flush(choice, Upload::Short),
+            Action::DeleteRows => self.delete_rows(choice),
+            Action::CompactSegments => self.compact_segments(choice),
+            Action::CollectGarbage => self.collect_garbage(choice),
+            Action::LoseObject => {
+                self.lose_object(choice);
+                Ok(())
+            }
+            Action::ShortenObject => self.shorten_object(choice),
+            Action::RewriteObject => self.rewrite_object(choice),
+            Action::ReturnObjects => self.return_objects(),
+
+            Action::CompactEtcd => self.compact_etcd(),
+            Action::SourceOutage => self.interrupt_source(),
+            Action::EmptySource => self.empty_source(),
+            Action::SaveSource => self.save_source(),
+            Action::SetSourceBack => self.set_source_back(),
+            Action::Restore => self.restore(choice),
+            Action::AddUser => self.add_user(),
+
+            Action::Take => self.take(),
+            Action::KillTake => self.kill_take(choice),
+            Action::StartTail => self.start_tail(),
+            Action::StartAgent => self.start_agent(),
+            Action::Stop => self.stop_writer(Signal::TERM, "TERM"),
+            Action::Kill => self.stop_writer(Signal::KILL, "KILL"),
+            Action::Pause => self.pause(),
+            Action::Resume => self.resume(),
+            Action::ChangeRecipients => self.change_recipients(choice),
+            Action::ChangeClock => self.change_clock(choice),
+
+            Action::DamageObject => self.damage_file(FileKind::Object, choice),
+            Action::DamageIndex => self.damage_file(FileKind::Index, choice),
+            Action::DamageMetadata => self.damage_file(FileKind::Metadata, choice),
+            Action::DamageRecord => self.damage_file(FileKind::Record, choice),
+            Action::Verify => self.verify(choice),
+            Action::Repair => self.repair(),
+            Action::Expire => self.expire(choice),
+            Action::RestoreLatest => self.restore_latest(),
+            Action::Drill => self.drill(),
+        }
+    }
+
+    /// Writes `eyrie.yaml`. Retention deletes whatever it may, and only `full` has a schedule.
+    pub(super) fn write_config(&self) -> Result<()> {
+        let dir = self.shell.dir.display();
+        let endpoint = self.source.endpoint();
+        let AgentPorts { agent, console } = self.agent_ports;
+        let mut text = format!(
+            "source: {{ endpoints: [\"{endpoint}\"], user: root, password: !file {dir}/password }}
+milvus: {{ bucket: {dir}/bucket }}
+archive: {dir}/archive
+state: {dir}/state
+tail: {{ segment-age-ms: 100 }}
+retention: {{ fulls: [{{ every: 1s, keep: 2s }}], keep-last: 1, tail: 1m, min-age: 1s, superseded: 1s }}
+agent: {{ listen: \"127.0.0.1:{agent}\", healthy-lag-secs: 10, notify: [{{ command: [sh, -c, \"echo >> notices\"] }}],
+  full: \"0 * * * *\", reconcile: never, verify: never, verify-data: never, expire: never }}
+console: {{ listen: \"127.0.0.1:{console}\", admin-token: !file {dir}/token }}
+"
+        );
+        if let Some(index) = self.recipient {
+            text += &format!("recipients: [{}]\n", self.keys[index]);
+        }
+        if self.allows_unencrypted {
+            text += "allow-unencrypted: true\n";
+        }
+
+        let path = self.shell.dir.join("eyrie.yaml");
+        if std::fs::read_to_string(&path).ok().as_ref() != Some(&text) {
+            self.shell.record(format!("cat > eyrie.yaml <<END\n{text}END"));
+            std::fs::write(path, text)?;
+        }
+        Ok(())
+    }
+
+    /// The flags for all private keys, each after a space.
+    pub(super) fn identities(&self) -> String {
+        (0..self.keys.len()).map(|index| format!(" --identity {index}.key")).collect()
+    }
+
+    /// Whether Milvus's bucket has every object that the present state requires.
+    pub(super) fn can_be_archived(&self) -> bool {
+        self.unavailable_objects(self.model.current()).is_empty()
+    }
+
+    /// Whether there is no writer, or one that is known to work.
+    pub(super) fn is_writer_responsive(&self) -> bool {
+        self.writer.is_none() || self.can_be_archived()
+    }
+
+    /// The files below a folder of the archive, sorted, without unfinished uploads.
+    pub(super) fn archive_files(&self, folder: &str) -> Vec<PathBuf> {
+        let mut files = Vec::new();
+        let mut folders = vec![self.shell.dir.join("archive").join(folder)];
+        while let Some(folder) = folders.pop() {
+            let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+            for entry in entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.')) {
+                let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
+                if is_folder { &mut folders } else { &mut files }.push(entry.path());
+            }
+        }
+        files.sort();
+        files
+    }
+
+    /// A hash that changes with any file in these folders of the archive.
+    pub(super) fn hash_files(&self, folders: &[&str]) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        for path in folders.iter().flat_map(|folder| self.archive_files(folder)) {
+            path.metadata().ok().map(|file| (file.len(), file.modified().ok())).hash(&mut hasher);
+            path.hash(&mut hasher);
+        }
+        hasher.finish()
+    }
+
+    /// The text of the newest catalog record; empty if there is none.
+    pub(super) fn newest_record(&self) -> String {
+        self.archive_files("catalog").pop().and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default()
+    }
+}
