@@ -56,7 +56,16 @@ impl Campaign {
         let len = variable("EYRIE_STEPS")?.unwrap_or(len);
 
         let first = seed.unwrap_or(1);
-        let generated = |seed| (format!("EYRIE_SEED={seed} EYRIE_STEPS={len}"), steps::generate(seed, len));
+        let theme_names = variable::<String>("EYRIE_THEMES")?;
+        let themes = theme_names
+            .as_ref()
+            .map(|names| names.split(',').map(str::parse).collect::<Result<Vec<_>>>())
+            .transpose()?;
+        let theme_variable = theme_names.map(|names| format!(" EYRIE_THEMES={names}")).unwrap_or_default();
+        let generated = |seed| {
+            let name = format!("EYRIE_SEED={seed} EYRIE_STEPS={len}{theme_variable}");
+            (name, steps::generate(seed, len, themes.as_deref()))
+        };
         let histories = match variable::<String>("EYRIE_HISTORY")? {
             Some(text) => text.split(';').map(written).collect::<Result<_>>()?,
             None => (first..first + count).map(generated).collect(),

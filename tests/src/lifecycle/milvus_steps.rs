@@ -47,10 +47,13 @@ impl World {
         self.commit(state)
     }
 
-    /// Finishes a growing segment. After a restore, its statistics get a name that had other bytes before.
+    /// Finishes a growing segment, first one that a restore has made growing again: its statistics then get a name that
+    /// had other bytes before.
     pub(super) fn flush(&mut self, choice: usize, upload: Upload) -> Result<()> {
         let mut state = self.model.current().clone();
-        let id = choose(state.segments_in(GROWING), choice).unwrap_or_else(|| self.add_segment(&mut state, choice));
+        let growing = state.segments_in(GROWING);
+        let again = growing.iter().copied().find(|id| self.model.was_flushed(*id));
+        let id = again.or(choose(growing, choice)).unwrap_or_else(|| self.add_segment(&mut state, choice));
         self.finish_segment(&mut state, id, upload)?;
         self.commit(state)
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::small_milvus::{DROPPED, Message, collection};
+use crate::small_milvus::{DROPPED, FLUSHED, Message, collection};
 
 /// Keys with their values.
 pub(super) type Keys = BTreeMap<String, Vec<u8>>;
@@ -148,6 +148,11 @@ impl Model {
     /// The state that had these keys at this revision.
     pub(super) fn find(&self, revision: i64, keys: &Keys) -> Option<&State> {
         self.states.iter().find(|state| state.revision == revision && state.keys() == *keys)
+    }
+
+    /// Whether the segment was flushed at any time, also before a restore.
+    pub(super) fn was_flushed(&self, id: u64) -> bool {
+        self.states.iter().any(|state| state.segments.get(&id).is_some_and(|segment| segment.state == FLUSHED))
     }
 
     /// A number that was not used before, also not before a restore.

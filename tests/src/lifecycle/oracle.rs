@@ -102,7 +102,7 @@ impl World {
         let is_reassessed = self.oracle.has_found_damage || self.oracle.has_expired;
         self.check_complete_points_stay_complete()?;
         self.check_newest_complete_point()?;
-        if is_reassessed || (!is_unchanged && step.choice.is_multiple_of(3)) {
+        if is_reassessed || (!is_unchanged && step.choice.is_multiple_of(2)) {
             self.check_older_complete_point()?;
         }
         self.check_exit_code_of_check()?;
@@ -282,9 +282,14 @@ impl World {
         Ok(())
     }
 
+    /// Restores one earlier point, preferably one that was never restored.
     fn check_older_complete_point(&mut self) -> Result<()> {
         let mut points = self.oracle.listing.points_with(Claim::Complete);
         points.pop();
+        let is_new = |point: &Point| !self.oracle.write_ids.contains_key(point);
+        if !self.oracle.has_expired && !self.oracle.has_found_damage && points.iter().any(is_new) {
+            points.retain(is_new);
+        }
         choose(points, self.oracle.choice / 3).map_or(Ok(()), |point| self.probe_complete(point).map(drop))
     }
 

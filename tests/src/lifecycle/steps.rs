@@ -55,8 +55,8 @@ pub(super) enum Action {
 }
 
 /// Steps that a history has either often or not at all. With all faults in every history, one would hide the next.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Theme {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Theme {
     Always,
     Objects,
     Source,
@@ -148,16 +148,17 @@ struct Situation {
     is_paused: bool,
 }
 
-/// The history of a seed. A shorter history is the beginning of a longer one.
-pub(super) fn generate(seed: u64, len: usize) -> Vec<Step> {
+/// The history of a seed, with these themes or with random ones. A shorter history is the beginning of a longer one.
+pub(super) fn generate(seed: u64, len: usize, themes: Option<&[Theme]>) -> Vec<Step> {
     // the generator ignores the lowest bit of its state
     let mut rng = Rng::new(seed.wrapping_mul(2).wrapping_add(1));
-    let mut themes = vec![Theme::Always];
-    themes.extend(THEMES.iter().filter(|(_, percent)| rng.below(100) < *percent).map(|(theme, _)| *theme));
+    let drawn = THEMES.iter().filter(|(_, percent)| rng.below(100) < *percent);
+    let drawn: Vec<Theme> = drawn.map(|(theme, _)| *theme).collect();
+    let themes = themes.unwrap_or(&drawn);
 
     let weights = ACTIONS.iter().map(|(action, _, theme, weight)| (*action, *theme, *weight)).chain(EMPHASES);
     let lots: Vec<Action> = weights
-        .filter(|(_, theme, _)| themes.contains(theme))
+        .filter(|(_, theme, _)| *theme == Theme::Always || themes.contains(theme))
         .flat_map(|(action, _, weight)| std::iter::repeat_n(action, weight as usize))
         .collect();
 
@@ -241,6 +242,17 @@ impl FromStr for Step {
         let known = ACTIONS.iter().find(|(_, known, ..)| *known == name);
         let (action, ..) = known.with_context(|| format!("there is no step `{name}`"))?;
         Ok(Self { action: *action, choice: choice.parse()?, is_hurried: text.ends_with('+') })
+    }
+}
+
+impl FromStr for Theme {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let mut themes = THEMES.iter().map(|(theme, _)| *theme);
+        themes
+            .find(|theme| format!("{theme:?}").eq_ignore_ascii_case(text))
+            .with_context(|| format!("there is no theme `{text}`"))
     }
 }
 
