@@ -33,6 +33,7 @@ mod hash;
 mod http;
 mod key;
 mod memory;
+mod missing;
 mod object_store;
 mod rate_limit;
 mod read;

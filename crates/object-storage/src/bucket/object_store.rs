@@ -163,6 +163,11 @@ pub(crate) trait ObjectStore: Send + Sync + 'static {
     fn delete<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<(), StoreError>>;
     /// Copies an object within the store. Returns `false` if the store can't copy from this source.
     fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> BoxFuture<'a, Result<bool, StoreError>>;
+    /// Creates the bucket itself.
+    fn create_bucket(&self) -> StoreFuture<'_, ()> {
+        let cause = "the bucket does not exist, and only S3 buckets are created automatically";
+        Box::pin(async move { Err(StoreError::permanent(ErrorKind::Config, cause)) })
+    }
     /// Returns why the store can't hold this name, if known. A write may reveal further restrictions.
     fn cannot_hold(&self, _key: &Key) -> Option<&'static str> {
         None

@@ -98,7 +98,8 @@ impl Client {
         self.0.identity.name()
     }
 
-    fn region(&self) -> String {
+    /// The region for which requests are signed.
+    pub(super) fn region(&self) -> String {
         self.0.region.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 

@@ -265,6 +265,23 @@ impl ObjectStore for S3 {
         .boxed()
     }
 
+    fn create_bucket(&self) -> StoreFuture<'_, ()> {
+        async move {
+            let mut call = Call::new(Method::PUT, "");
+            let region = self.client.region();
+            // S3 rejects its default region as a constraint.
+            if region != "us-east-1" {
+                let constraint = format!("<LocationConstraint>{region}</LocationConstraint>");
+                call.body = format!("<CreateBucketConfiguration>{constraint}</CreateBucketConfiguration>").into();
+            }
+            match self.client.text(&call).await {
+                Err(Failure::Refused(refusal)) if refusal.code == "BucketAlreadyOwnedByYou" => Ok(()),
+                created => Ok(created.map(drop)?),
+            }
+        }
+        .boxed()
+    }
+
     fn cannot_hold(&self, key: &Key) -> Option<&'static str> {
         no_address(key.as_str())
     }
