@@ -232,7 +232,14 @@ impl Life {
             let words = ["default.birds", " after ", " and before ", "only in the message queue"];
             line.as_str().is_some_and(|line| words.iter().all(|word| line.contains(word)))
         };
-        ensure!(lost.iter().any(names_birds), "nobody said what was in the queue alone, and when: {done:#}");
+        let unflushed = done["rpo"]["unflushed"].as_array().context("the unflushed collections")?;
+        let is_unflushed = unflushed.iter().any(|one| one["collection"] == "birds");
+        let was_written = self.rests[moment.rest].from.at_ms >= self.unflushed.1;
+        ensure!(is_unflushed || !was_written, "unflushed rows are not in the RPO: {done:#}");
+        ensure!(
+            lost.iter().any(names_birds) == is_unflushed,
+            "nobody said what was in the queue alone, and when: {done:#}"
+        );
         let program = Program::under_test()?;
         let mut setup = Setup::new(&program, new)?;
         (setup.place, setup.data) = (self.place.clone(), data.clone());

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use crate::{
     Error, ErrorKind,
-    catalog::{Catalog, Full, Timeline},
+    catalog::{Catalog, Full, Outage, Timeline},
     ids::{Revision, TimelineId, UnixMillis},
     record::Segment,
     spans::{Cause, MissingData, RevisionPoint, RevisionRange, Run, known_until, point},
@@ -82,8 +82,23 @@ pub struct RecoveryPoint {
     pub gives_up: Option<DiscardedRevisions>,
     /// Time at which the archive was last up to date; later changes of the source are not in it.
     pub known_until_ms: Option<UnixMillis>,
+    /// The outage of the backup that contains the requested time. The point is the state before it.
+    pub outage: Option<Outage>,
     /// Notes for the user.
     pub notes: Vec<String>,
+}
+
+impl RecoveryPoint {
+    /// Says so if the state at the requested time is not known.
+    pub fn uncertainty(&self) -> Option<String> {
+        let Outage { from_ms, to_ms, after, until, .. } = self.outage?;
+        Some(format!(
+            "the state at the requested time is not known: the backup had an outage from {from_ms} to {to_ms}. It is \
+             one of the revisions {after} to {until} of timeline {}; the first is used. `eyrie backup history` shows \
+             what each of them changed; select one with --at REVISION",
+            self.timeline
+        ))
+    }
 }
 
 /// Revisions that a restore to an earlier point in time discards.
@@ -107,17 +122,19 @@ fn too_early(timeline: TimelineId, oldest: &RevisionPoint) -> Error {
         "this point in time is older than the oldest restorable revision of timeline {timeline}, which is {}",
         say(oldest)
     );
-    Error::new(ErrorKind::NotRestorable, what).advise(format!("use --at {}", oldest.revision))
+    Error::new(ErrorKind::NotRestorable, what).advise(format!("use --timeline {timeline} --at {}", oldest.revision))
 }
 
-fn too_late(line: &Timeline, last: Revision) -> Error {
+/// `latest` would select the current timeline, so the advice names any other.
+fn too_late(line: &Timeline, last: Revision, current: TimelineId) -> Error {
     let until = known_until(line, last).map_or(String::new(), |known| format!(", which was up to date until {known}"));
     let what = format!(
         "this point in time is newer than the archived data of timeline {}{until}; the newest restorable revision is {}",
         line.id,
         say(&point(line, last))
     );
-    Error::new(ErrorKind::NotRestorable, what).advise("use --at latest")
+    let timeline = if line.id == current { String::new() } else { format!("--timeline {} ", line.id) };
+    Error::new(ErrorKind::NotRestorable, what).advise(format!("use {timeline}--at latest"))
 }
 
 fn lost(cause: &Cause, before: Option<RevisionPoint>, after: Option<RevisionPoint>) -> Error {
@@ -128,8 +145,10 @@ fn lost(cause: &Cause, before: Option<RevisionPoint>, after: Option<RevisionPoin
 fn incomplete(lack: &MissingData, before: Option<RevisionPoint>, after: Option<RevisionPoint>) -> Error {
     let nearest = nearest(&before, &after);
     let what = format!("this point in time cannot be restored completely: {lack}. Nearest that can: {nearest}");
-    Error::new(ErrorKind::ObjectsMissing, what)
-        .advise("choose another point in time (eyrie backup list), or restore only the metadata: --metadata-only")
+    Error::new(ErrorKind::ObjectsMissing, what).advise(
+        "restore everything else with --partial; or choose another point in time (eyrie backup list); or, if Milvus's \
+         bucket is intact, use --metadata-only",
+    )
 }
 
 fn nearest(before: &Option<RevisionPoint>, after: &Option<RevisionPoint>) -> String {
@@ -165,6 +184,37 @@ impl Catalog {
     /// [`Error`], with the nearest alternatives.
     pub fn resolve(&self, ask: RestoreRequest) -> Result<RecoveryPoint, Error> {
         let line = self.line_of(ask)?;
+        let resolved = self.resolve_in(line, ask);
+        match ask.at {
+            PointInTime::Latest => resolved,
+            PointInTime::Time(at_ms) => resolved.map(|point| RecoveryPoint { outage: line.outage_at(at_ms), ..point }),
+            PointInTime::Revision(_) if ask.timeline.is_some() => resolved,
+            PointInTime::Revision(revision) => self.mention_other_timeline(resolved, revision),
+        }
+    }
+
+    /// A revision without a timeline is one of the current timeline, but the user may mean an earlier one.
+    fn mention_other_timeline(
+        &self,
+        resolved: Result<RecoveryPoint, Error>,
+        revision: Revision,
+    ) -> Result<RecoveryPoint, Error> {
+        let has_revision = |line: &&Timeline| self.runs(line).iter().any(|run| run.has(revision));
+        let Some(other) = self.timelines().rev().skip(1).find(has_revision) else { return resolved };
+        let other = other.id;
+        match resolved {
+            Ok(mut point) => {
+                point.notes.push(format!("timeline {other} has a revision {revision}, too: --timeline {other}"));
+                Ok(point)
+            }
+            Err(error) if error.kind == ErrorKind::NotRestorable => {
+                Err(error.advise(format!("timeline {other} has this revision: use --timeline {other} --at {revision}")))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn resolve_in(&self, line: &Timeline, ask: RestoreRequest) -> Result<RecoveryPoint, Error> {
         let runs = self.runs(line);
         let (Some(first), Some(last)) = (runs.first(), runs.last()) else {
             let older = self.timelines().rev().find_map(|line| Some((line.id, self.runs(line).last()?.to)));
@@ -178,7 +228,7 @@ impl Catalog {
             PointInTime::Revision(revision)
                 if revision > last.to && line.newest_revision().is_none_or(|new| revision > new) =>
             {
-                return Err(too_late(line, last.to));
+                return Err(too_late(line, last.to, self.current().id));
             }
             PointInTime::Revision(revision) => EndBound::Revision(revision),
             PointInTime::Time(at_ms) => self.stop_at(line, &runs, at_ms)?,
@@ -226,7 +276,7 @@ impl Catalog {
     fn stop_at(&self, line: &Timeline, runs: &[Run], at_ms: UnixMillis) -> Result<EndBound, Error> {
         let last = runs.last().map(|run| run.to).unwrap_or_default();
         if known_until(line, last).is_none_or(|known| at_ms > known) {
-            return Err(too_late(line, last));
+            return Err(too_late(line, last, self.current().id));
         }
         let full = line.fulls.values().rev().find(|full| full.taken.taken_at_ms <= at_ms && self.is_good(full));
         let full = full.map(|full| full.taken.revision);
@@ -304,6 +354,7 @@ impl Catalog {
             lacks,
             gives_up: (last.revision > newest).then(|| DiscardedRevisions { from: newest.next(), to: last }),
             known_until_ms: line.seen.map(|seen| seen.at_ms),
+            outage: None,
         })
     }
 

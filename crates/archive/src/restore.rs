@@ -173,10 +173,11 @@ fn lost_by_time(target: &RecoveryPoint) -> Vec<String> {
     let mut lost = Vec::new();
     if let Some(given) = target.gives_up {
         let until = given.to.at_ms.map_or(String::new(), |at| format!(" (until {at})"));
-        lost.push(format!(
-            "revisions {} to {}{until}: newer than the selected point in time",
-            given.from, given.to.revision
-        ));
+        let why = match target.outage {
+            Some(outage) => format!("those up to {} may be older than the requested time", outage.until),
+            None => "newer than the selected point in time".into(),
+        };
+        lost.push(format!("revisions {} to {}{until}: {why}", given.from, given.to.revision));
     }
     if let Some(known) = target.known_until_ms {
         lost.push(format!("changes after {known} are not in the archive"));

@@ -17,8 +17,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::record::Opened;
-use eyrie_archive::{Catalog, Entry, Link, PointInTime, RecordBody, Revision, TimelineId, UnixMillis};
+use eyrie_archive::{
+    Catalog, EndBound, Entry, Link, PointInTime, RecordBody, RestoreRequest, Revision, Scope, TimelineId,
+};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
@@ -28,13 +29,14 @@ pub use self::milvus::{MilvusCommand, MilvusReport};
 pub use self::report::{CommandReport, DrillReport};
 use self::store::{Group, Store};
 use crate::limits::{BUMP_REVISION, DRILL_CACHE_LEN, DRILL_COMMAND_LIMIT, DRILL_OBJECTS_READ};
+use crate::maintenance::requests;
 use crate::open::{self, MEMBER_NAME, OpenRequest, OpenedDirectory};
 use crate::repository::archive_reader::ArchiveReader;
-use crate::repository::catalog::{self, OpenOptions, Writer};
+use crate::repository::catalog::{self, OpenOptions};
 use crate::repository::download;
 use crate::restore::{
-    self, Changes, ClusterTarget, Digest, InstanceSelection, MetadataTarget, ObjectMode, ObjectsTarget,
-    PreparedRestore, Request, RestoreReport,
+    self, Changes, ClusterTarget, CommandLine, Digest, InstanceSelection, Invocation, MetadataTarget, ObjectMode,
+    ObjectsTarget, PreparedRestore, Request, RestoreReport, Rpo,
 };
 use crate::scratch::Scratch;
 use crate::{Error, Result};
@@ -62,6 +64,8 @@ pub struct DrillRequest {
     pub command_limit: Duration,
     /// The newest catalog record seen earlier.
     pub pin: Option<Link>,
+    /// The command and the configuration behind the drill.
+    pub invocation: Invocation,
 }
 
 impl DrillRequest {
@@ -78,6 +82,7 @@ impl DrillRequest {
             milvus: None,
             command_limit: DRILL_COMMAND_LIMIT,
             pin: None,
+            invocation: Invocation { command_line: CommandLine::of_drill(), ..Invocation::default() },
         }
     }
 }
@@ -93,10 +98,10 @@ pub async fn drill(
     request: &DrillRequest,
     reporter: &Reporter,
 ) -> Result<DrillReport> {
-    let (began, began_at) = (Instant::now(), catalog::now());
+    let began = Instant::now();
     let catalog = catalog::read(archive, request.pin).await?.catalog;
     let scratch = Scratch::make(&request.scratch, "eyrie-drill-")?;
-    let drill = Drill { archive, identities, request, reporter, catalog: &catalog, scratch: &scratch, began, began_at };
+    let drill = Drill { archive, identities, request, reporter, catalog: &catalog, scratch: &scratch, began };
     let mut report = DrillReport::default();
     let ended = match &request.milvus {
         Some(command) => drill.run_with_milvus(command, &mut report).await,
@@ -104,6 +109,9 @@ pub async fn drill(
     };
     if let Err(problem) = ended {
         report.wrong.push(problem);
+    }
+    if report.full.is_none() {
+        drill.name_attempt(&mut report);
     }
     report.ok = report.wrong.is_empty();
     report.took_ms = millis(began.elapsed());
@@ -119,7 +127,6 @@ struct Drill<'a> {
     catalog: &'a Catalog,
     scratch: &'a Scratch,
     began: Instant,
-    began_at: UnixMillis,
 }
 
 impl Drill<'_> {
@@ -152,6 +159,7 @@ impl Drill<'_> {
             partial: false,
             disable_auth: true,
             pin: self.request.pin,
+            invocation: self.request.invocation.clone(),
         };
         let prepared = request.prepare(&archive, &directory, self.reporter).await.map_err(text)?;
         let objects = self.report_plan(&prepared.restore, report);
@@ -179,8 +187,44 @@ impl Drill<'_> {
         let plan = prepared.plan();
         (report.revision, report.at_ms, report.full) = (Some(plan.revision), Some(plan.at_ms), Some(prepared.full()));
         report.metadata_bytes = plan.read_bytes;
-        report.rpo_ms = Some(rpo(self.catalog, plan.timeline, plan.revision, plan.at_ms, self.began_at));
+        report.warnings.clone_from(&plan.warnings);
+
+        let has_objects = self.catalog.timeline(plan.timeline).is_some_and(|line| line.source.objects);
+        let rpo = Rpo { rows_ms: plan.rpo.rows_ms.filter(|_| has_objects), ..plan.rpo.clone() };
+        if plan.rpo.rows_ms.is_some() && !has_objects {
+            report.warnings.push("this archive has only Milvus's metadata: no rows can be restored from it".into());
+        }
+        report.rpo_ms = Some(rpo.metadata_ms);
+        report.rows_rpo_ms = rpo.rows_ms;
+        report.rpo = Some(rpo);
         prepared.wanted().to_vec()
+    }
+
+    /// Names the point in time of a drill that has failed without a plan, so that the failure can be recorded. A point
+    /// that was never archived, or a forgotten private key, says nothing about the backup.
+    fn name_attempt(&self, report: &mut DrillReport) {
+        let is_latest = self.request.at == PointInTime::Latest && self.request.timeline.is_none();
+        let attempt = match self.catalog.resolve(self.asked()) {
+            Ok(point) => match point.stop {
+                EndBound::Revision(revision) | EndBound::Time { first: revision, .. } => {
+                    Some((point.full.seq, revision))
+                }
+            },
+            Err(_) if is_latest => self.catalog.fulls().last().map(|(_, full)| (full.seq, full.taken.revision)),
+            Err(_) => None,
+        };
+        let has_no_key = self.identities.is_empty() && !self.catalog.sealed_to().is_empty();
+        if let Some((full, revision)) = attempt
+            && !has_no_key
+        {
+            report.full = Some(full);
+            report.revision = Some(revision);
+        }
+    }
+
+    /// The request for the metadata of the point in time.
+    fn asked(&self) -> RestoreRequest {
+        RestoreRequest { at: self.request.at, timeline: self.request.timeline, scope: Scope::MetadataOnly }
     }
 
     /// Starts a store, and compares its keys with the restored ones.
@@ -257,7 +301,8 @@ impl Drill<'_> {
     /// A restore to one member, with all objects if the archive has objects.
     fn restore_request(&self, data_dir: PathBuf) -> Request {
         let (request, catalog) = (self.request, self.catalog);
-        let timeline = request.timeline.and_then(|id| catalog.timeline(id)).unwrap_or_else(|| catalog.current());
+        let timeline = catalog.resolve(self.asked()).ok().and_then(|point| catalog.timeline(point.timeline));
+        let timeline = timeline.unwrap_or_else(|| catalog.current());
         let nowhere = || ObjectsTarget { bucket: Bucket::memory(), at: None, from: None, into_existing: false };
         let objects = match timeline.source.objects {
             true => ObjectMode::Restore(request.objects_to.clone().unwrap_or_else(nowhere)),
@@ -274,15 +319,9 @@ impl Drill<'_> {
             scratch: self.scratch.path().to_owned(),
             pin: request.pin,
             disable_auth: true,
+            invocation: request.invocation.clone(),
         }
     }
-}
-
-/// Age of the restored state in milliseconds: time since the source was last known to have nothing newer, or since that
-/// revision.
-fn rpo(catalog: &Catalog, timeline: TimelineId, revision: Revision, at: UnixMillis, now: UnixMillis) -> u64 {
-    let seen = catalog.timeline(timeline).and_then(|timeline| timeline.seen).filter(|seen| seen.revision <= revision);
-    now.since(seen.map_or(at, |seen| seen.at_ms.max(at)))
 }
 
 /// Digest of all keys that the store serves.
@@ -294,18 +333,14 @@ async fn served(store: &Store, revision: Revision) -> Result<Option<Digest>> {
     Ok(is_readable.await?.then(|| digester.finish()))
 }
 
-/// Records the result of a drill in the catalog.
+/// Records the result of a drill in the catalog, through the running backup if there is one.
 ///
 /// # Errors
-/// The archive can't be written; [`ErrorKind::WriterActive`](crate::ErrorKind::WriterActive) if another writer is
-/// active.
+/// The archive can't be written.
 #[boxed]
 pub async fn record(archive: &Bucket, report: &DrillReport) -> Result<()> {
     let Some(drilled) = report.record() else { return Ok(()) };
-    let catalog = catalog::read(archive, None).await?.catalog;
-    let opened = Opened { source: catalog.current().source.clone(), sealed_to: catalog.sealed_to().to_vec() };
-    let mut writer = Writer::open(archive, &opened, &OpenOptions::default()).await?;
-    writer.append(RecordBody::Drilled(drilled)).await
+    requests::record(archive, &OpenOptions::default(), vec![RecordBody::Drilled(drilled)]).await
 }
 
 fn text(error: Error) -> String {

@@ -7,7 +7,7 @@ use eyrie_archive::{Revision, Seq, UnixMillis};
 use serde::Serialize;
 
 use super::MilvusReport;
-use crate::restore::Digest;
+use crate::restore::{Digest, Rpo, duration, write_warnings};
 
 /// Result of a drill.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -22,8 +22,14 @@ pub struct DrillReport {
     pub at_ms: Option<UnixMillis>,
     /// The record of the full snapshot that was used.
     pub full: Option<Seq>,
-    /// RPO in milliseconds: how far the restored state lagged behind the source when the drill started.
+    /// RPO of the rows in milliseconds; `None` if the archive has none.
+    pub rows_rpo_ms: Option<u64>,
+    /// RPO of the metadata in milliseconds: how far it lagged behind the source during the drill.
     pub rpo_ms: Option<u64>,
+    /// Both, with the collections that were not flushed.
+    pub rpo: Option<Rpo>,
+    /// What limits the meaning of a success.
+    pub warnings: Vec<String>,
     /// RTO in milliseconds: from the first read of the archive until the store serves requests.
     pub rto_ms: Option<u64>,
     /// The part of `rto_ms` until the data directory was written and verified.
@@ -66,8 +72,15 @@ impl DrillReport {
             ok: self.ok,
             rpo_ms: self.rpo_ms.unwrap_or_default(),
             rto_ms: self.rto_ms.unwrap_or_default(),
-            detail: if self.ok { self.checked() } else { self.problems() },
+            detail: if self.ok { self.summary() } else { self.problems() },
         })
+    }
+
+    /// The result of a successful drill on one line.
+    fn summary(&self) -> String {
+        let rows = self.rows_rpo_ms.map(|rows_ms| format!("RPO of rows {}", duration(rows_ms)));
+        let warnings = (!self.warnings.is_empty()).then(|| format!("warnings: {}", self.warnings.len()));
+        [rows, Some(self.checked()), warnings].into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
 
     /// The problems on one line.
@@ -93,26 +106,27 @@ const DETAIL_CHARS_MAX: usize = 2000;
 impl fmt::Display for DrillReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let secs = |ms: Option<u64>| ms.map_or("-".into(), |ms| format!("{:.1} s", ms as f64 / 1000.0));
+        write_warnings(f, &self.warnings)?;
         writeln!(f, "{}", if self.ok { "The drill succeeded." } else { "THE DRILL FAILED." })?;
         self.wrong.iter().try_for_each(|wrong| writeln!(f, "  {wrong}"))?;
         if let (Some(revision), Some(at)) = (self.revision, self.at_ms) {
             writeln!(f, "  restored: revision {revision} ({at}), {} bytes of metadata read", self.metadata_bytes)?;
         }
-        if self.rpo_ms.is_none() && self.rto_ms.is_none() {
+        if let Some(rpo) = &self.rpo {
+            write!(f, "{rpo}")?;
+        }
+        if self.rto_ms.is_none() {
             return Ok(());
         }
-        writeln!(
-            f,
-            "  RPO {}: age of the changes that would have been lost if the source had failed when the drill began",
-            secs(self.rpo_ms)
-        )?;
         writeln!(
             f,
             "  RTO {}: from the first byte read until the store served requests (restore: {})",
             secs(self.rto_ms),
             secs(self.restore_ms)
         )?;
-        writeln!(f, "  checked: {}", self.checked())?;
+        if self.digest.is_some() {
+            writeln!(f, "  checked: {}", self.checked())?;
+        }
         if let Some(milvus) = self.milvus.as_ref().filter(|milvus| milvus.answered_ms.is_some()) {
             writeln!(f, "  Milvus answered after {}", secs(milvus.answered_ms))?;
             for one in &milvus.collections {

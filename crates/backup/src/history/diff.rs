@@ -129,8 +129,13 @@ impl fmt::Display for Differences {
         self.milvus.iter().try_for_each(|one| writeln!(f, "  {}", one.text))?;
         let ObjectDifferences { added, added_bytes, removed, removed_bytes } = self.objects;
         if added + removed > 0 {
-            let (added_size, removed_size) = (byte_size(added_bytes), byte_size(removed_bytes));
-            writeln!(f, "  objects: {added} added ({added_size} of logs), {removed} removed ({removed_size} of logs)")?;
+            let size = |count: u64, bytes: u64| match bytes {
+                0 if count > 0 => "size not known".to_owned(),
+                _ => format!("{} of logs", byte_size(bytes)),
+            };
+            let added_size = size(added, added_bytes);
+            let removed_size = size(removed, removed_bytes);
+            writeln!(f, "  objects: {added} added ({added_size}), {removed} removed ({removed_size})")?;
         }
         for (how, keys) in
             [("added", &self.keys.added), ("changed", &self.keys.changed), ("removed", &self.keys.removed)]

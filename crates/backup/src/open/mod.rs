@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::listener::Listener;
-use eyrie_archive::{Link, PointInTime, TimelineId};
+use eyrie_archive::{Link, PointInTime, RestoreRequest, Scope, TimelineId};
 use eyrie_milvus::ObjectRoot;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::ids;
@@ -37,10 +37,10 @@ use crate::limits::BUMP_REVISION;
 use crate::repository::archive_reader::ArchiveReader;
 use crate::repository::catalog;
 use crate::restore::{
-    self, Changes, ClusterTarget, InstanceSelection, MetadataTarget, ObjectMode, ObjectsTarget, PreparedRestore,
-    Request, RestoreReport,
+    self, Changes, ClusterTarget, InstanceSelection, Invocation, MetadataTarget, ObjectMode, ObjectsTarget,
+    PreparedRestore, Request, RestoreReport,
 };
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, Result};
 
 /// The name of the store's only member.
 pub const MEMBER_NAME: &str = "default";
@@ -64,6 +64,8 @@ pub struct OpenRequest {
     pub disable_auth: bool,
     /// The newest catalog record seen earlier.
     pub pin: Option<Link>,
+    /// The command and the configuration behind the request.
+    pub invocation: Invocation,
 }
 
 /// A validated request. Nothing is written yet.
@@ -96,7 +98,8 @@ impl OpenRequest {
         reporter: &Reporter,
     ) -> Result<PreparedOpen> {
         let catalog = catalog::read(&archive.bucket, self.pin).await?.catalog;
-        let timeline = archive.resolve(&catalog, self.at, self.timeline).await?.timeline;
+        let asked = RestoreRequest { at: self.at, timeline: self.timeline, scope: Scope::MetadataOnly };
+        let timeline = catalog.resolve(asked)?.timeline;
         let (rewritten, from) = (Bucket::memory(), self.objects_from);
         let at = from.clone().filter(|root| !root.is_folder());
         let objects = match catalog.timeline(timeline).is_some_and(|timeline| timeline.source.objects) {
@@ -107,7 +110,7 @@ impl OpenRequest {
         let changes = Changes { which: self.which, beside_source: true, embedded_queue, ..Changes::default() };
         let request = Request {
             at: self.at,
-            timeline: Some(timeline),
+            timeline: self.timeline,
             metadata: Some(MetadataTarget::Members(ClusterTarget::single(MEMBER_NAME, into.store()))),
             objects,
             changes: Some(changes.clone()),
@@ -116,14 +119,9 @@ impl OpenRequest {
             scratch: archive.scratch.clone(),
             pin: self.pin,
             disable_auth: self.disable_auth,
+            invocation: self.invocation,
         };
-        let restore = restore::prepare(&archive.bucket, &archive.identities, request, reporter).await;
-        let restore = restore.map_err(|error| match error.kind {
-            ErrorKind::ObjectsMissing => {
-                error.advise("choose another point in time (eyrie backup list), or open what is archived: --partial")
-            }
-            _ => error,
-        })?;
+        let restore = restore::prepare(&archive.bucket, &archive.identities, request, reporter).await?;
         Ok(PreparedOpen { restore, changes, rewritten })
     }
 }

@@ -37,6 +37,7 @@ impl Opened {
         let listed = to.list("").take(if is_new { 1 } else { usize::MAX }).map_ok(|one| (one.key, one.stat.len));
         let present: HashMap<String, u64> = match listed.try_collect().await {
             Err(error) if error.is_not_found() => HashMap::new(),
+            Err(error) if error.is_missing_bucket() => to.create_bucket().await.map(|()| HashMap::new())?,
             listed => listed?,
         };
         if let Some(example) = present.keys().next().filter(|_| is_new) {

@@ -65,7 +65,8 @@ pub(crate) async fn resolve(
     let Some(last) = point.tail.last() else { return Ok(point) };
     let (segment, _) = archive_reader::change_log_segment(bucket, last, identities).await?;
     let at = PointInTime::Revision(newest_at(&segment, at_ms, first));
-    Ok(catalog.resolve(RestoreRequest { at, timeline: Some(point.timeline), ..request })?)
+    let exact = catalog.resolve(RestoreRequest { at, timeline: Some(point.timeline), ..request })?;
+    Ok(RecoveryPoint { outage: point.outage, notes: point.notes, ..exact })
 }
 
 /// The highest revision that was received by `at_ms`; at least `first`, which was.

@@ -12,19 +12,26 @@
 //! A *target* is where data goes; what is restored is a `RecoveryPoint` of the crate `archive`.
 
 mod execute;
+mod findings;
+mod invocation;
 mod live_keys;
+mod next_steps;
 mod plan;
 mod report;
 mod request;
 mod system_buckets;
 mod targets;
+mod users;
 
 pub use eyrie_milvus::{ObjectRoot, Release};
 
 pub(crate) use self::execute::copy_object;
+pub use self::invocation::{CommandLine, Invocation};
 pub use self::live_keys::{Digest, Digester};
-pub use self::plan::{LeftOut, ObjectsPlan, PreparedRestore, RestorePlan, prepare};
+pub(crate) use self::plan::duration;
+pub use self::plan::{LeftOut, ObjectsPlan, PreparedRestore, RestorePlan, Rpo, UnflushedCollection, prepare};
 pub use self::report::RestoreReport;
+pub(crate) use self::report::write_warnings;
 pub use self::request::{Changes, InstanceSelection, ObjectMode, ObjectsTarget, Request};
 pub(crate) use self::targets::beside;
 pub use self::targets::{ClusterTarget, MemberTarget, MetadataTarget};

@@ -7,8 +7,8 @@ use eyrie_text::byte_size;
 use serde::Serialize;
 
 use super::live_keys::Digest;
-use super::request::Request;
-use super::targets::{ClusterTarget, MemberTarget, MetadataTarget, RestoreMarkerGuard};
+use super::plan::Rpo;
+use super::targets::RestoreMarkerGuard;
 
 /// The result of a verified restore.
 ///
@@ -39,6 +39,10 @@ pub struct RestoreReport {
     /// Verified objects of this and earlier runs.
     #[serde(rename = "objects_whole")]
     pub objects_verified: u64,
+    /// The age of the restored rows and metadata.
+    pub rpo: Rpo,
+    /// What the user must know before using the result.
+    pub warnings: Vec<String>,
     /// What was not restored, and why.
     #[serde(rename = "lost")]
     pub not_restored: Vec<String>,
@@ -61,7 +65,9 @@ impl Drop for RestoreReport {
 
 impl fmt::Display for RestoreReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write_warnings(f, &self.warnings)?;
         writeln!(f, "Restored: revision {} ({}), which had {}.", self.revision, self.at_ms, self.source_digest)?;
+        write!(f, "{}", self.rpo)?;
         if !self.metadata.is_empty() {
             let (digest, revision) = (&self.restored_digest, self.final_revision);
             writeln!(f, "The written data was read back and verified: {digest}, revision {revision}.")?;
@@ -88,42 +94,7 @@ pub(super) fn write_list(f: &mut fmt::Formatter<'_>, title: &str, lines: &[Strin
     lines.iter().try_for_each(|line| writeln!(f, "  {line}"))
 }
 
-/// The next steps after a restore. `queue_steps`: those for the message queue; `has_milvus`: the keys contain a Milvus.
-pub(super) fn next_steps(request: &Request, queue_steps: &[String], has_milvus: bool) -> Vec<String> {
-    let Some(metadata) = &request.metadata else { return vec!["start Milvus again".into()] };
-    let mut next = Vec::new();
-    match metadata {
-        MetadataTarget::Snapshot(file) => {
-            next.push(format!("etcdutl snapshot restore {} --data-dir NEW   (or: eyrie utl …)", file.display()));
-        }
-        MetadataTarget::Members(to) => {
-            next.extend(to.write.iter().map(|one| serve_command(to, one)));
-            next.push(
-                "add the previous --listen-client-urls and --advertise-client-urls: without them each member serves \
-                 only its own host"
-                    .into(),
-            );
-        }
-    }
-    if let Some(changes) = &request.changes {
-        if !changes.keep_queue {
-            next.extend(queue_steps.iter().cloned());
-        }
-        if has_milvus {
-            next.push("start Milvus; it loads the collections that were loaded".into());
-        }
-    }
-    next.push("continue the backup: eyrie backup tail (this starts a new timeline)".into());
-    next
-}
-
-fn serve_command(to: &ClusterTarget, one: &MemberTarget) -> String {
-    let url = |member: &eyrie_state::Member| member.peer_urls.join(",");
-    let peers = to.initial_members.iter().find(|member| member.id == one.member).map(url).unwrap_or_default();
-    let wal = one.wal_dir.as_ref().map_or(String::new(), |dir| format!(" --wal-dir {}", dir.display()));
-    format!(
-        "eyrie serve --name {} --data-dir {}{wal} --listen-peer-urls {peers} --initial-advertise-peer-urls {peers}",
-        one.name,
-        one.data_dir.display()
-    )
+/// Writes warnings, each as a paragraph.
+pub(crate) fn write_warnings(f: &mut fmt::Formatter<'_>, warnings: &[String]) -> fmt::Result {
+    warnings.iter().try_for_each(|warning| writeln!(f, "WARNING: {warning}.\n"))
 }

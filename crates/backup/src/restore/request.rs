@@ -6,6 +6,7 @@ use eyrie_archive::{Link, PointInTime, TimelineId};
 use eyrie_milvus::{Generation, Layout, ObjectRoot, QueueKind, Release};
 use eyrie_object_storage::bucket::Bucket;
 
+use super::invocation::Invocation;
 use super::targets::MetadataTarget;
 
 /// A restore request.
@@ -23,7 +24,7 @@ pub struct Request {
     pub changes: Option<Changes>,
     /// How much the revision is increased.
     pub bump_revision: u64,
-    /// Restore even if objects are missing in the archive.
+    /// Restore even if objects are missing or damaged, or keys are of an unknown kind.
     pub partial: bool,
     /// Directory for temporary files.
     pub scratch: PathBuf,
@@ -31,6 +32,8 @@ pub struct Request {
     pub pin: Option<Link>,
     /// Disables authentication in the restored store: for drills, whose store no other client can reach.
     pub disable_auth: bool,
+    /// The command and the configuration behind the request.
+    pub invocation: Invocation,
 }
 
 /// How objects are handled.

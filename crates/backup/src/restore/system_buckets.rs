@@ -12,6 +12,7 @@ use eyrie_state::record::{
 use eyrie_state::{AlarmKind, Bucket, LogIndex, Position, Term};
 
 use super::live_keys::LiveKeys;
+use super::users::Users;
 use crate::limits::LEASE_TTL_UNKNOWN_SECS;
 
 /// Rows of bucket `meta` with the applied Raft index and term.
@@ -84,6 +85,19 @@ impl SystemBuckets {
         }
         adjustment.auth = self.rows(Bucket::Auth).iter().any(|(key, value)| key == AUTH_ENABLED && **value == [1]);
         adjustment
+    }
+
+    /// The users, roles and authentication setting.
+    pub(super) fn users(&self) -> Users {
+        let rows = |bucket| self.get(bucket).iter().cloned().collect();
+        Users { settings: rows(Bucket::Auth), users: rows(Bucket::AuthUsers), roles: rows(Bucket::AuthRoles) }
+    }
+
+    /// Replaces them.
+    pub(super) fn set_users(&mut self, users: Users) {
+        *self.rows(Bucket::Auth) = users.settings.into_iter().collect();
+        *self.rows(Bucket::AuthUsers) = users.users.into_iter().collect();
+        *self.rows(Bucket::AuthRoles) = users.roles.into_iter().collect();
     }
 
     /// The rows of a bucket.

@@ -252,6 +252,7 @@ pub(crate) fn verbatim(dir: &Path) -> Request {
         scratch: dir.to_path_buf(),
         pin: None,
         disable_auth: false,
+        invocation: Default::default(),
     }
 }
 

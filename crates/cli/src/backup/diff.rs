@@ -56,6 +56,9 @@ impl Diff {
         let catalog = catalog::read(&archive.bucket, pinned(&config, &archive.bucket)).await?.catalog;
         let archived = async |at, timeline| -> Result<_> {
             let point = archive.resolve(&catalog, at, timeline).await?;
+            if let Some(uncertainty) = point.uncertainty() {
+                eprintln!("warning: {uncertainty}");
+            }
             Ok((archive.keys(&point).await?, Some(point.timeline)))
         };
         let old = archived(self.moment.at, self.moment.timeline()).await?;

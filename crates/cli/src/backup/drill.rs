@@ -12,7 +12,7 @@ use eyrie_object_storage::bucket::{Bucket, BucketUrl, SecretSource};
 use eyrie_object_storage::crypto::Identities;
 use serde_json::json;
 
-use super::restore::pinned;
+use super::restore::{invocation, pinned};
 use super::settings::{Moment, Settings, other_bucket};
 use super::{DONE, FAILED, Output, REFUSED, invalid, print_error, stop_signal};
 use crate::output::out;
@@ -117,6 +117,7 @@ impl Drill {
             command: self.command.clone(),
             command_limit: Duration::from_secs(self.command_limit),
             pin: pinned(&config, &bucket),
+            invocation: invocation(&config, "drill"),
             ..DrillRequest::new(program, scratch)
         };
         Ok((bucket, identities, request))

@@ -8,10 +8,10 @@ use eyrie_backup::config::Config;
 use eyrie_backup::limits::BUMP_REVISION;
 use eyrie_backup::repository::catalog;
 use eyrie_backup::restore::{
-    Changes, ClusterTarget, InstanceSelection, MemberTarget, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget,
-    Release, Request, prepare,
+    Changes, ClusterTarget, CommandLine, InstanceSelection, Invocation, MemberTarget, MetadataTarget, ObjectMode,
+    ObjectRoot, ObjectsTarget, Release, Request, prepare,
 };
-use eyrie_backup::{Error, Result};
+use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage::bucket::{Bucket, BucketUrl};
 use eyrie_object_storage::crypto::Identities;
 use serde_json::json;
@@ -26,14 +26,17 @@ use crate::utl::cluster::{Bootstrap, parse_cluster};
 #[command(after_help = "\
 Common tasks (docs/runbooks has a page for each):
   List what can be restored:  eyrie backup list --config eyrie.yaml
-  Preview the restore:        eyrie backup restore --config eyrie.yaml --at latest --data-dir NEW --dry-run
+  Preview the restore:        eyrie backup restore --config eyrie.yaml --data-dir NEW --dry-run
   etcd is lost:               eyrie backup restore --config eyrie.yaml --metadata-only --data-dir NEW
   The bucket is lost:         eyrie backup restore --config eyrie.yaml --objects-only --into-existing
   Everything is lost:         eyrie backup restore --config eyrie.yaml --data-dir NEW
   State at a given time:      … --at 2026-11-22T12:00:00Z
   A cluster of three:         … --data-dir NEW --initial-cluster a=http://10.0.0.1:2380,b=http://10.0.0.2:2380,c=…
-  For upstream etcd:          … --to etcd-snapshot FILE --for-milvus
+  For upstream etcd:          … --to etcd-snapshot FILE --for-milvus --into-existing
+  Objects are missing:        … --partial
   For an older Milvus:        … --for-milvus 2.6
+
+Without --at, the restore stops if the source has lost most of its collections, and names the point before the loss.
 
 Exit code: 0 restored and verified, 1 failed (run the same command again to continue), 2 nothing was changed.")]
 pub(super) struct Restore {
@@ -90,14 +93,15 @@ struct MetadataFlags {
     /// New etcd.rootPath of Milvus
     #[arg(long, value_name = "PATH")]
     to_root_path: Option<String>,
-    /// Keep message queue positions (only if the queue is intact and unchanged since that point in time)
+    /// Keep the message queue and its unflushed rows (only if it is intact, and the backup ran until the store was lost)
     #[arg(long)]
     keep_queue: bool,
     /// If several Milvus shared the etcd, restore the keys of all, including those whose objects are not in the archive. These can load
     /// only what their own bucket still has. To restore only one: --milvus-root PATH
     #[arg(long, conflicts_with = "milvus_root")]
     all_milvus: bool,
-    /// Increase the revision by this number, so that no client has seen a higher one [default: 1000000000; 0 for a snapshot]
+    /// Increase the revision by this number, so that no client has seen a higher one [default: 1000000000 above the archive's
+    /// newest revision; 0 for a snapshot]
     #[arg(long, value_name = "N")]
     bump_revision: Option<u64>,
 }
@@ -123,7 +127,7 @@ struct ObjectFlags {
     /// Restore into a bucket in use: add missing objects, replace damaged ones, leave all others
     #[arg(long)]
     into_existing: bool,
-    /// Continue even if objects are missing in the archive
+    /// Continue even if objects are missing or damaged, or keys are of an unknown kind
     #[arg(long)]
     partial: bool,
 }
@@ -166,6 +170,8 @@ impl Restore {
                 drop(report);
                 std::process::exit(DONE)
             }
+            // the same command would fail again; the error names another
+            Err(error) if error.kind == ErrorKind::Damaged => print_error(self.output, &error, FAILED),
             Err(error) => print_error(
                 self.output,
                 &format!("{error}\nUnfinished data is marked as unfinished. Run the same command again to continue."),
@@ -225,8 +231,19 @@ impl Restore {
             scratch: self.scratch.clone().unwrap_or_else(|| config.temp_dir()),
             pin: None,
             disable_auth: false,
+            invocation: Invocation {
+                source: config.source().ok().filter(|source| !source.endpoints.is_empty()),
+                raises_above_archive: flags.bump_revision.is_none() && !to_snapshot,
+                ..invocation(config, "restore")
+            },
         })
     }
+}
+
+/// This process's command line, which is `… backup VERB FLAG…`, and the defaults of the configuration.
+pub(super) fn invocation(config: &Config, verb: &str) -> Invocation {
+    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+    Invocation::new(config, CommandLine::new(verb, words.skip_while(|word| word != verb).skip(1)))
 }
 
 /// The newest catalog record known to this machine, if any.

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::{Options, Queue};
 use crate::catalog::{Catalog, CollectionState, Import};
-use crate::ids::TaskId;
+use crate::ids::{CollectionId, TaskId};
 use crate::key::Key;
 use crate::layout::Layout;
 use crate::limits::FINDINGS_NAMED_MAX;
@@ -58,6 +58,9 @@ pub struct LostWindow {
     pub channel: String,
     /// The collection with its database.
     pub collection: String,
+    /// Its ID.
+    #[serde(skip)]
+    pub collection_id: CollectionId,
     /// Everything up to this time is restored, in milliseconds since the Unix epoch.
     pub from_ms: u64,
     /// An upper bound of the last write before the restored point in time, in milliseconds since the Unix epoch; up to
@@ -145,6 +148,12 @@ impl TransformReport {
         }
     }
 
+    /// The longest window of each collection.
+    pub fn lost_by_collection(&self) -> impl Iterator<Item = &LostWindow> {
+        let collections = self.lost.chunk_by(|one, next| one.collection_id == next.collection_id);
+        collections.filter_map(|windows| windows.iter().min_by_key(|window| window.from_ms))
+    }
+
     pub(super) fn count(&mut self, why: ChangeReason) {
         *self.counts.entry(why).or_default() += 1;
     }
@@ -170,6 +179,7 @@ fn lost_windows(catalog: &Catalog) -> Vec<LostWindow> {
             lost.push(LostWindow {
                 channel: channel.clone(),
                 collection: catalog.name_of(*id),
+                collection_id: *id,
                 from_ms: from.unix_ms(),
                 until_ms: catalog.clock_ms,
             });
@@ -193,7 +203,7 @@ impl fmt::Display for TransformReport {
         for task in &self.broadcasts {
             writeln!(f, "schema change {task} was in progress: check whether it must be repeated")?;
         }
-        self.lost.iter().try_for_each(|window| writeln!(f, "{window}"))?;
+        self.lost_by_collection().try_for_each(|window| writeln!(f, "{window}"))?;
         if self.queue_kept {
             writeln!(
                 f,
@@ -210,7 +220,7 @@ impl fmt::Display for TransformReport {
             )?;
         }
         match self.clock_ms {
-            Some(ms) => writeln!(f, "start Milvus on a machine whose clock is later than {}", utc(ms)),
+            Some(ms) => writeln!(f, "the clock of Milvus's machine must be later than {}", utc(ms)),
             None => Ok(()),
         }
     }
@@ -218,7 +228,7 @@ impl fmt::Display for TransformReport {
 
 impl fmt::Display for LostWindow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: data written to {} after {}", self.collection, self.channel, utc(self.from_ms))?;
+        write!(f, "{}: data written after {}", self.collection, utc(self.from_ms))?;
         if let Some(until) = self.until_ms {
             write!(f, " and before {}", utc(until))?;
         }

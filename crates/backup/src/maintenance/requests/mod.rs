@@ -75,7 +75,10 @@ pub(crate) async fn append_results(writer: &mut Writer, records: Vec<RecordBody>
             RecordBody::Verified(verified) => verified.full,
             RecordBody::Drilled(drilled) => drilled.full,
             _ => {
-                return Err(Error::new(ErrorKind::RecordRejected, "the record is no result of a verification or drill"));
+                return Err(Error::new(
+                    ErrorKind::RecordRejected,
+                    "the record is no result of a verification or drill",
+                ));
             }
         };
         if writer.catalog().full(full).is_some() {

@@ -1,5 +1,5 @@
-//! Copies objects from the archive to a bucket. Encrypted and compressed ones are verified before they become visible. Plain
-//! ones are copied within the store, then verified, and deleted if their hash is wrong.
+//! Copies objects from the archive to a bucket. The content is verified before it becomes visible. Only a plain object
+//! whose name is free is copied within the store, then verified, and deleted if its hash is wrong.
 
 use eyrie_archive::names::Encoding;
 use eyrie_archive::{Entry, Sha256};
@@ -12,7 +12,13 @@ use crate::repository::download;
 use crate::restore::plan::MovedFile;
 use crate::{Error, ErrorKind, Result};
 
-/// Copies one object to its new name.
+/// Whether reading a file of the archive failed because it is missing or damaged.
+pub(in crate::restore) fn is_damage(error: &Error) -> bool {
+    use storage::ErrorKind::{NotFound, Undecodable};
+    matches!(error.kind, ErrorKind::Damaged | ErrorKind::Storage(NotFound | Undecodable))
+}
+
+/// Copies one object to a name that is free.
 pub(crate) async fn copy(
     archive: &Bucket,
     identities: &Identities,
@@ -23,6 +29,18 @@ pub(crate) async fn copy(
     if Encoding::of(&entry.stored.path) == Encoding::default() {
         return copy_plain(archive, entry, to, name).await;
     }
+    replace(archive, identities, entry, to, name).await
+}
+
+/// Copies one object. An existing one stays as it is unless the archived content is intact.
+pub(super) async fn replace(
+    archive: &Bucket,
+    identities: &Identities,
+    entry: &Entry,
+    to: &Bucket,
+    name: &str,
+) -> Result<()> {
+    let to = &to.with_any_name();
     let mut attempt = 1;
     let written = loop {
         let file = download::open_object(archive, entry).await?;

@@ -14,6 +14,7 @@ use futures::{StreamExt, TryStreamExt};
 use super::objects::ObjectTarget;
 use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::repository::download;
+use crate::restore::execute::is_damage;
 use crate::{Error, Result};
 
 /// Where documents are read.
@@ -26,6 +27,8 @@ pub(super) enum DocumentSource<'a> {
         identities: &'a Identities,
         /// The object index.
         index: &'a Index,
+        /// Whether a damaged document counts as missing.
+        is_partial: bool,
     },
     /// Milvus's own bucket.
     Bucket(&'a ObjectTarget<'a>),
@@ -85,17 +88,20 @@ impl DocumentSource<'_> {
     /// Reads an object completely; `None` if it does not exist.
     pub(super) async fn read(&self, path: &str) -> Result<Option<Bytes>> {
         match self {
-            Self::Archive { bucket, identities, index } => match index.get(path) {
+            Self::Archive { bucket, identities, index, is_partial } => match index.get(path) {
                 // returned empty, so that parsing an oversized document fails
                 Some(entry) if entry.len > DOCUMENT_BYTES_MAX => Ok(Some(Bytes::new())),
-                Some(entry) => Ok(Some(download::object(bucket, identities, entry).await?)),
+                Some(entry) => match download::object(bucket, identities, entry).await {
+                    Err(error) if *is_partial && is_damage(&error) => Ok(None),
+                    read => read.map(Some),
+                },
                 None => Ok(None),
             },
             Self::Bucket(target) => {
                 let Ok(source) = SourcePath::new(path) else { return Ok(None) };
                 match target.bucket.read(&target.name(&source)).await {
                     Ok(bytes) => Ok(Some(bytes)),
-                    Err(error) if error.is_not_found() => Ok(None),
+                    Err(error) if error.is_not_found() || error.is_missing_bucket() => Ok(None),
                     Err(error) => Err(error.into()),
                 }
             }

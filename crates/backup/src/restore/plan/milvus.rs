@@ -5,16 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use eyrie_archive::{Index, SourcePath, Timeline};
 use eyrie_milvus::consistency::KeysToRemove;
+use eyrie_milvus::layout::UnsupportedLayout;
 use eyrie_milvus::transform::{Options, Outcome, Queue};
 use eyrie_milvus::{
-    Catalog, ConsistencyCheck, Layout, LossImpact, ObjectName, ObjectRoot, QueueKind, References, Release, Transform,
-    TransformReport, Verdict, clean_root,
+    Catalog, ConsistencyCheck, Layout, LossImpact, ObjectName, ObjectRef, ObjectRoot, QueueKind, References, Release,
+    Transform, TransformReport, clean_root,
 };
 
 use super::instances::is_without_objects;
 use super::milvus_snapshots::MilvusSnapshots;
 use crate::limits::SAMPLED_OBJECTS;
 use crate::objects::misplaced::quoted;
+use crate::restore::findings::Owners;
+use crate::restore::invocation::CommandLine;
 use crate::restore::live_keys::{Edit, LiveKeys, collisions};
 use crate::restore::request::Changes;
 use crate::{Error, ErrorKind, Result};
@@ -32,6 +35,27 @@ pub(super) struct MilvusInstance {
     has_objects: bool,
 }
 
+/// An object that a restore wants.
+pub(super) struct WantedObject {
+    /// Its length, if the metadata has it.
+    pub(super) len: Option<u64>,
+    /// Whether its collection can't be loaded without it.
+    pub(super) is_required: bool,
+}
+
+impl MilvusInstance {
+    /// The name of an object's collection.
+    pub(super) fn owner_of(&self, object: &ObjectRef) -> String {
+        object.collection.map_or_else(|| "Milvus".into(), |id| self.catalog.name_of(id))
+    }
+
+    /// Describes metadata of this instance that this version does not understand.
+    pub(super) fn unknown_metadata(&self) -> Option<String> {
+        let unparsed = || Some(self.references.as_ref()?.unparsed_keys().next()?.to_string());
+        self.layout.check().err().map(|refusal| refusal.to_string()).or_else(unparsed)
+    }
+}
+
 /// Reads every instance to be restored. `objects_at`: the location of their objects, if objects are restored or
 /// checked. An unsupported instance without objects in the archive is restored unmodified, with a note.
 pub(super) fn read(
@@ -40,19 +64,17 @@ pub(super) fn read(
     wanted: Vec<Layout>,
     objects_at: Option<&ObjectRoot>,
     notes: &mut Vec<String>,
-) -> Result<Vec<MilvusInstance>> {
+) -> Vec<MilvusInstance> {
     let mut all = Vec::new();
     for layout in wanted {
         let has_objects = !is_without_objects(timeline, &layout.roots.root);
-        if let Err(refusal) = layout.check() {
-            if !has_objects {
-                notes.push(format!("{refusal}; its keys are restored unmodified, including stale sessions"));
-                continue;
-            }
-            return Err(Error::new(ErrorKind::Request, refusal.to_string())
-                .advise("use a newer version; or restore the keys unmodified: --verbatim --metadata-only"));
+        if let Err(refusal) = layout.check()
+            && (!has_objects || matches!(refusal, UnsupportedLayout::MetadataElsewhere { .. }))
+        {
+            notes.push(format!("{refusal}; its keys are restored unmodified, including stale sessions"));
+            continue;
         }
-        if let Some(version) = layout.unknown_release() {
+        if let Some(version) = layout.unknown_release().filter(|_| layout.check().is_ok()) {
             notes.push(format!(
                 "Milvus {version} is not known to this version of eyrie ({} are). All of its keys are known and are \
                  treated as those of 3.0; a newer version of eyrie may know more",
@@ -64,7 +86,7 @@ pub(super) fn read(
         let references = at.map(|at| References::of(layout.roots.clone(), at.clone(), keys.pairs()));
         all.push(MilvusInstance { layout, catalog, references, snapshots: MilvusSnapshots::default(), has_objects });
     }
-    Ok(all)
+    all
 }
 
 /// The source's object root, derived from the names in the archive.
@@ -85,53 +107,38 @@ pub(super) fn other_root(found: &[MilvusInstance], index: &Index) -> Option<Obje
     roots.filter(|root| tried.insert(root.prefix())).find(|root| has(root))
 }
 
-/// The objects to restore, each with its length if the metadata has it. Includes needed objects that are missing, so
-/// that the plan lists them.
-pub(super) fn wanted(found: &[MilvusInstance], index: &Index) -> Result<BTreeMap<SourcePath, Option<u64>>> {
+/// The objects to restore. Includes required ones that are missing, so that the plan lists them.
+pub(super) fn wanted(found: &[MilvusInstance], index: &Index) -> Result<BTreeMap<SourcePath, WantedObject>> {
     let mut wanted = BTreeMap::new();
-    for references in found.iter().filter_map(|found| found.references.as_ref()) {
-        if let Some(problem) = references.unparsed_keys().next() {
-            let cause = format!(
-                "part of the metadata at this point in time has an unknown format, so the required objects are \
-                 unknown: {problem}"
-            );
-            return Err(Error::new(ErrorKind::Request, cause)
-                .advise("use a newer version, or restore only the metadata: --metadata-only"));
-        }
-        for object in references.iter() {
-            if object.name.is_folder() {
-                let below = index.entries().filter(|entry| entry.source.as_str().starts_with(&object.path));
-                wanted.extend(below.map(|entry| (entry.source.clone(), None)));
-                continue;
-            }
-            if index.get(&object.path).is_some() || object.need == LossImpact::Required {
-                wanted.insert(SourcePath::new(object.path.as_str())?, object.size);
-            }
+    for object in found.iter().filter_map(|found| found.references.as_ref()).flat_map(References::iter) {
+        let is_required = object.need == LossImpact::Required;
+        if object.name.is_folder() {
+            let below = index.entries().filter(|entry| entry.source.as_str().starts_with(&object.path));
+            wanted.extend(below.map(|entry| (entry.source.clone(), WantedObject { len: None, is_required })));
+        } else if is_required || index.get(&object.path).is_some() {
+            wanted.insert(SourcePath::new(object.path.as_str())?, WantedObject { len: object.size, is_required });
         }
     }
     Ok(wanted)
 }
 
-/// Checks each instance against the existing objects; `None` for one whose objects are not in the archive.
-pub(super) fn consistency(found: &[MilvusInstance], present: &BTreeMap<String, u64>) -> Vec<Option<ConsistencyCheck>> {
-    let check = |found: &MilvusInstance| {
-        found.references.as_ref().map(|references| ConsistencyCheck::check(references, &found.catalog, present))
+/// The collection of every referenced object.
+pub(super) fn owners(found: &[MilvusInstance]) -> Owners {
+    let mut owners = Owners::default();
+    for instance in found {
+        let objects = instance.references.iter().flat_map(References::iter);
+        owners.0.extend(objects.map(|object| (object.path.clone(), instance.owner_of(&object))));
+    }
+    owners
+}
+
+/// The keys to remove from each instance, so that it matches the objects `present`.
+pub(super) fn keys_to_remove(found: &[MilvusInstance], present: &BTreeMap<String, u64>) -> Vec<KeysToRemove> {
+    let of_instance = |found: &MilvusInstance| {
+        let check = found.references.as_ref().map(|all| ConsistencyCheck::check(all, &found.catalog, present));
+        check.map(|check| check.strip).unwrap_or_default()
     };
-    found.iter().map(check).collect()
-}
-
-/// The keys to remove from each instance for consistency with its objects.
-pub(super) fn keys_to_remove(checks: Vec<Option<ConsistencyCheck>>) -> Vec<KeysToRemove> {
-    checks.into_iter().map(|check| check.map(|check| check.strip).unwrap_or_default()).collect()
-}
-
-/// Describes the first needed object that is missing; `None` if all collections are complete.
-pub(super) fn missing(checks: &[Option<ConsistencyCheck>]) -> Option<String> {
-    let one = checks.iter().flatten().find(|one| one.verdict() == Verdict::Broken)?;
-    let (missing, short) = (one.missing.count, one.short.count);
-    let example = one.missing.named.iter().find(|missing| missing.object.need == LossImpact::Required);
-    let example = example.or(one.missing.named.first()).map(|missing| format!(", for example {missing}"));
-    Some(format!("{missing} objects are missing and {short} have the wrong size{}", example.unwrap_or_default()))
+    found.iter().map(of_instance).collect()
 }
 
 /// The edits that make each instance start at its new root with an empty message queue, and their reports; `removals`
@@ -143,6 +150,7 @@ pub(super) fn edits(
     keys_to_remove: Vec<KeysToRemove>,
     changes: &Changes,
     objects: Option<(ObjectRoot, ObjectRoot)>,
+    typed: &CommandLine,
 ) -> Result<(Vec<Edit>, Vec<TransformReport>)> {
     let to_root = changes.to_root.as_deref().map(clean_root);
     let moves = if to_root.is_some() { Some(to_move(found)?) } else { None };
@@ -160,10 +168,7 @@ pub(super) fn edits(
             Options { to_root, objects, queue, strip, snapshots, downgrade, beside_source: changes.beside_source };
         let mut transform = Transform::new(&one.layout, &one.catalog, options);
         for (key, value) in keys.pairs() {
-            let outcome = transform.apply(key, value).map_err(|bad| {
-                Error::new(ErrorKind::Request, bad.to_string())
-                    .advise("use a newer version, or restore the keys unmodified: --verbatim")
-            })?;
+            let outcome = transform.apply(key, value).map_err(|bad| cannot_adapt(bad.to_string(), typed))?;
             let to = match outcome {
                 Outcome::Keep => continue,
                 Outcome::Change { key, value } => Some((Bytes::from(key), Bytes::from(value))),
@@ -182,6 +187,18 @@ pub(super) fn edits(
         }
         None => Ok((edits, reports)),
     }
+}
+
+fn cannot_adapt(cause: String, typed: &CommandLine) -> Error {
+    let verbatim = typed.without(&["--for-milvus", "--to-root-path", "--keep-queue"]).with(&["--verbatim"]);
+    let next = match typed.is_restore() {
+        true => format!(
+            "use a newer version of eyrie; or, to restore the keys unmodified, run {}",
+            verbatim.with(&["--partial"])
+        ),
+        false => "use a newer version of eyrie, or choose an earlier point in time".into(),
+    };
+    Error::new(ErrorKind::Request, cause).advise(next)
 }
 
 /// The instance to which `--to-root-path` applies: the only one, or the only one with objects.
@@ -209,7 +226,7 @@ pub(super) fn queue_steps(found: &[MilvusInstance]) -> Vec<String> {
     let kinds: BTreeSet<QueueKind> = found.iter().filter_map(|found| found.catalog.queue()).collect();
     let step = |kind| match kind {
         QueueKind::RocksMq => {
-            "give Milvus an empty rocksmq: delete or move away the folder of rocksmq.path and the one beside it that \
+            "give Milvus an empty rocksmq: move away the folder of rocksmq.path and the one beside it that \
              ends with _meta_kv"
         }
         QueueKind::Kafka => {

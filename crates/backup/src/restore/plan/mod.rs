@@ -1,20 +1,29 @@
 //! What a restore will do. Changes nothing.
 //!
 //! ```text
-//! point_in_time ─▶ metadata ─▶ planner: instances ─▶ milvus, documents ─▶ objects ─▶ Plan
-//! recovery point   live keys   choose keys            choose objects      compare with the target
+//! point ──────────▶ metadata, login ─▶ planner: instances ─▶ milvus, documents ─▶ copies or bucket_check ─▶ plan
+//! recovery point    live keys, users   choose keys            choose objects       compare with the target
 //! ```
 //! The result is a [`RestorePlan`] for the user, and a [`PreparedRestore`] for the next step, `execute`.
 
+mod bucket_check;
+mod copies;
 mod documents;
 mod downgrade;
 mod instances;
+mod login;
 mod metadata;
 mod milvus;
 mod milvus_snapshots;
+mod notes;
+mod object_choice;
 mod objects;
 mod planner;
+mod point;
 mod prepare;
+mod private_keys;
+mod revisions;
+mod rpo;
 
 use std::fmt;
 
@@ -24,11 +33,14 @@ use eyrie_milvus::{Description, TransformReport};
 use eyrie_text::byte_size;
 use serde::Serialize;
 
+pub(super) use self::bucket_check::{StoreCheck, check_store};
 pub use self::instances::LeftOut;
 pub(super) use self::milvus_snapshots::{MovedFile, MovedFiles};
 pub use self::prepare::{PreparedRestore, prepare};
+pub(crate) use self::rpo::duration;
+pub use self::rpo::{Rpo, UnflushedCollection};
 use super::live_keys::Digest;
-use super::report::write_list;
+use super::report::{write_list, write_warnings};
 
 /// A printable restore plan.
 #[derive(Debug, Clone, Serialize)]
@@ -67,6 +79,10 @@ pub struct RestorePlan {
     pub left_out: Vec<LeftOut>,
     /// Changes to the keys of each Milvus instance, and what is lost by them.
     pub changes: Vec<TransformReport>,
+    /// The age of its rows and metadata.
+    pub rpo: Rpo,
+    /// What the user must know before using the result.
+    pub warnings: Vec<String>,
     /// What is not restored, and why.
     #[serde(rename = "lost")]
     pub not_restored: Vec<String>,
@@ -96,10 +112,13 @@ pub struct ObjectsPlan {
     pub copy_bytes: u64,
     /// Objects that exist already with the same content.
     pub present: u64,
+    /// Whether the bucket does not exist, and is created.
+    pub creates_bucket: bool,
 }
 
 impl fmt::Display for RestorePlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write_warnings(f, &self.warnings)?;
         writeln!(f, "Restore of revision {} ({}), timeline {}", self.revision, self.at_ms, self.timeline)?;
         writeln!(f, "  from archive {} in {}", self.archive, self.from)?;
         let tail = match self.segments {
@@ -114,6 +133,7 @@ impl fmt::Display for RestorePlan {
             byte_size(self.read_bytes),
             self.source_digest
         )?;
+        write!(f, "{}", self.rpo)?;
         for target in &self.metadata {
             writeln!(f, "  writes {target}")?;
         }
@@ -122,6 +142,9 @@ impl fmt::Display for RestorePlan {
             writeln!(f, "  the store will be at revision {revision}; earlier revisions count as compacted")?;
         }
         if let Some(objects) = &self.objects {
+            if objects.creates_bucket {
+                writeln!(f, "  creates the bucket {}, which does not exist", objects.to)?;
+            }
             let below = match objects.prefix.as_str() {
                 "" => String::new(),
                 prefix => format!(" below `{prefix}`"),
@@ -136,7 +159,7 @@ impl fmt::Display for RestorePlan {
                 objects.wanted
             )?;
             if let Some(secs) = self.objects_secs.filter(|_| objects.copy > 0) {
-                writeln!(f, "  about {} at the rate of the metadata", time(secs))?;
+                writeln!(f, "  about {} at the rate of the metadata", duration(secs.max(1) * 1000))?;
             }
         }
         for milvus in &self.milvus {
@@ -145,20 +168,10 @@ impl fmt::Display for RestorePlan {
         for changes in &self.changes {
             writeln!(f, "\nChanged in Milvus `{}`:", changes.from_root)?;
             // losses are listed separately below
-            let text = changes.to_string();
-            text.lines()
-                .filter(|line| !self.not_restored.iter().any(|lost| lost == line))
-                .try_for_each(|line| writeln!(f, "  {line}"))?;
+            let text = TransformReport { lost: Vec::new(), ..changes.clone() }.to_string();
+            text.lines().try_for_each(|line| writeln!(f, "  {line}"))?;
         }
         write_list(f, "Not restored:", &self.not_restored)?;
         write_list(f, "Notes:", &self.notes)
-    }
-}
-
-fn time(secs: u64) -> String {
-    match secs {
-        0..120 => format!("{} s", secs.max(1)),
-        120..7200 => format!("{} min", secs / 60),
-        _ => format!("{} h {} min", secs / 3600, secs / 60 % 60),
     }
 }

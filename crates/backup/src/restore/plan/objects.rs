@@ -1,19 +1,15 @@
 //! Compares the objects of a recovery point with the target bucket, and determines their names there.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_archive::names::Encoding;
 use eyrie_archive::{Entry, Sha256, SourcePath};
 use eyrie_milvus::ObjectRoot;
-use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::{Identities, open};
-use eyrie_object_storage::limits::SEAL_HEADER_BYTES_MAX;
+use eyrie_object_storage::bucket::{Bucket, Stat};
 use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
 
-use crate::limits::ENCRYPTED_SAMPLE;
 use crate::restore::request::ObjectsTarget;
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, Result};
 
 /// [`ObjectsTarget`] with all defaults resolved.
 #[derive(Debug)]
@@ -52,6 +48,13 @@ impl<'a> ObjectTarget<'a> {
         self.from = root;
     }
 
+    /// The same target, with both roots given.
+    pub(super) fn resolved(&self) -> ObjectsTarget {
+        let at = Some(self.at.clone());
+        let from = Some(self.from.clone());
+        ObjectsTarget { bucket: self.bucket.clone(), at, from, into_existing: self.into_existing }
+    }
+
     /// Whether an object below this root belongs to another Milvus instance with its own root there.
     fn is_of_another(&self, key: &str) -> bool {
         ObjectRoot::of_object(key).is_some_and(|root| root.prefix() != self.at.prefix())
@@ -74,96 +77,88 @@ impl<'a> ObjectTarget<'a> {
 /// Default of Milvus's `minio.rootPath`.
 const ROOT_DEFAULT: &str = "files";
 
+/// The objects of the bucket below its root.
+#[derive(Debug, Default)]
+pub(super) struct Listing {
+    /// By their names in the archive.
+    pub(super) objects: BTreeMap<SourcePath, Stat>,
+    pub(super) is_bucket_missing: bool,
+}
+
 /// The content of the bucket before the restore.
 #[derive(Debug, Default)]
 pub(super) struct Present {
-    /// Archived objects that exist already, with their lengths.
-    pub(super) known: BTreeMap<SourcePath, u64>,
+    /// Wanted objects that have their archived content.
+    pub(super) equal: BTreeSet<SourcePath>,
+    /// Wanted objects that have another content, or of which the archive has none, with their lengths.
+    pub(super) different: BTreeMap<SourcePath, u64>,
     /// Number of other objects below the root.
     pub(super) others: u64,
     /// The name of one of them.
     pub(super) example: Option<String>,
+    pub(super) is_bucket_missing: bool,
 }
 
 /// Lists the bucket below its root.
-pub(super) async fn list_existing(to: &ObjectTarget<'_>) -> Result<BTreeMap<String, (SourcePath, u64)>> {
-    let mut all = BTreeMap::new();
+pub(super) async fn list_existing(to: &ObjectTarget<'_>) -> Result<Listing> {
+    let mut listing = Listing::default();
     let prefix = to.at.prefix();
     let mut listed = to.bucket.list(&prefix);
     loop {
         match listed.try_next().await {
-            Ok(Some(entry)) => {
-                if let Some(source) = to.source(&entry.key) {
-                    all.insert(entry.key, (source, entry.stat.len));
-                }
-            }
-            Ok(None) => return Ok(all),
+            Ok(Some(entry)) => listing.objects.extend(to.source(&entry.key).map(|source| (source, entry.stat))),
+            Ok(None) => return Ok(listing),
             // a directory that does not exist yet is empty
-            Err(error) if error.is_not_found() => return Ok(all),
+            Err(error) if error.is_not_found() => return Ok(listing),
+            Err(error) if error.is_missing_bucket() => return Ok(Listing { is_bucket_missing: true, ..listing }),
             Err(error) => return Err(error.into()),
         }
     }
 }
 
-/// Determines which of the objects to restore exist already with the same content. One with the same name and another
-/// content does not count.
+/// Compares the bucket with the wanted objects, each given with its archived content if there is one.
 pub(super) async fn compare(
     to: &ObjectTarget<'_>,
-    wanted: &BTreeMap<SourcePath, &Entry>,
+    wanted: &BTreeMap<SourcePath, Option<&Entry>>,
     reporter: &Reporter,
 ) -> Result<Present> {
-    let mut present = Present::default();
+    let listing = list_existing(to).await?;
+    let mut present = Present { is_bucket_missing: listing.is_bucket_missing, ..Present::default() };
     let mut same_length = Vec::new();
-    for (key, (source, len)) in list_existing(to).await? {
+    for (source, stat) in listing.objects {
         match wanted.get(&source) {
-            Some(entry) if entry.len == len => same_length.push((key, *entry)),
-            // another length: replaced if the bucket is in use, otherwise reported as a conflict by the plan
-            Some(_) if to.into_existing => {}
-            Some(_) => drop(present.known.insert(source, len)),
-            None if to.is_of_another(&key) => {}
+            Some(entry) => {
+                same_length.extend(entry.filter(|entry| entry.len == stat.len));
+                present.different.insert(source, stat.len);
+            }
+            None if to.is_of_another(&to.name(&source)) => {}
             None => {
                 present.others += 1;
-                present.example.get_or_insert(key);
+                present.example.get_or_insert_with(|| to.name(&source));
             }
         }
     }
+
     if !same_length.is_empty() {
         reporter.step(format!("comparing {} existing objects", same_length.len()));
     }
-    let compared = futures::stream::iter(same_length)
-        .map(|(key, entry)| async move {
-            match to.bucket.sha256(&key).await {
-                Ok((_, hash)) => Ok(Some((hash, key, entry))),
-                // deleted since the listing
-                Err(error) if error.is_not_found() => Ok(None),
-                Err(error) => Err(Error::from(error)),
-            }
-        })
-        .buffer_unordered(to.bucket.parallel());
-    let mut compared = std::pin::pin!(compared);
-    while let Some(one) = compared.try_next().await? {
-        let Some((hash, key, entry)) = one else { continue };
-        if Sha256(hash) == entry.sha256 {
-            present.known.insert(entry.source.clone(), entry.len);
-        } else if !to.into_existing {
-            let cause = format!("{}/{key} has the same size as in the archive, but different content", to.bucket);
-            return Err(Error::new(ErrorKind::Request, cause)
-                .advise("restore into an empty bucket; or, to replace damaged objects: --into-existing"));
-        }
-    }
+    present.equal = find_equal(to, &same_length).await?;
+    present.different.retain(|source, _| !present.equal.contains(source));
     Ok(present)
 }
 
-/// Verifies on a sample of the encrypted objects that the private keys can decrypt them, before anything is written.
-pub(super) async fn check_identities(archive: &Bucket, identities: &Identities, entries: &[&Entry]) -> Result<()> {
-    let encrypted: Vec<&&Entry> = entries.iter().filter(|entry| Encoding::of(&entry.stored.path).age).collect();
-    let step = encrypted.len().div_ceil(ENCRYPTED_SAMPLE).max(1);
-    for entry in encrypted.into_iter().step_by(step) {
-        let head = archive.read_stream(entry.stored.path.as_str(), 0..SEAL_HEADER_BYTES_MAX).await?;
-        let encoding = Encoding::of(&entry.stored.path);
-        drop(open(head.bytes.map_err(Error::from), encoding, identities, entry.len).await?);
-    }
-    Ok(())
+/// Reads objects of the bucket, and returns those that have their archived content.
+pub(super) async fn find_equal(to: &ObjectTarget<'_>, entries: &[&Entry]) -> Result<BTreeSet<SourcePath>> {
+    let comparisons = entries.iter().map(|entry| async move {
+        match to.bucket.sha256(&to.name(&entry.source)).await {
+            Ok((_, hash)) => Ok((Sha256(hash) == entry.sha256).then(|| entry.source.clone())),
+            // deleted since the listing
+            Err(error) if error.is_not_found() => Ok(None),
+            Err(error) => Err(Error::from(error)),
+        }
+    });
+    let compared = futures::stream::iter(comparisons).buffer_unordered(to.bucket.parallel());
+    compared.try_filter_map(async |equal| Ok(equal)).try_collect().await
 }
 
 #[cfg(test)]

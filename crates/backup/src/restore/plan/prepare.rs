@@ -1,20 +1,25 @@
 //! Makes the plan of a restore, and keeps what its execution needs.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Catalog, Entry, RecoveryPoint, RestoreRequest, Scope, Seq};
+use eyrie_archive::{Catalog, Entry, KeysNeeded, Seq, SourcePath};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 
 use super::planner::Planner;
-use super::{MovedFiles, RestorePlan, instances, metadata};
-use crate::repository::{catalog, point_in_time};
+use super::point::{self, ChosenPoint};
+use super::{MovedFiles, RestorePlan, login, metadata, private_keys};
+use crate::Result;
+use crate::repository::catalog;
+use crate::restore::execute::is_damage;
+use crate::restore::findings::{ObjectFindings, Owners};
 use crate::restore::live_keys::LiveKeys;
-use crate::restore::request::{InstanceSelection, ObjectMode, Request};
+use crate::restore::next_steps::StepContext;
+use crate::restore::request::{ObjectsTarget, Request};
 use crate::restore::system_buckets::SystemBuckets;
-use crate::{ErrorKind, Result};
 
 /// A validated restore. Nothing is written yet.
 #[derive(Debug)]
@@ -29,8 +34,13 @@ pub struct PreparedRestore {
     pub(in crate::restore) copies: Vec<(Entry, String)>,
     pub(in crate::restore) moved: MovedFiles,
     pub(in crate::restore) wanted: Vec<Entry>,
-    /// Steps for the message queue before Milvus starts.
-    pub(in crate::restore) queue_steps: Vec<String>,
+    /// The copies that replace an object.
+    pub(in crate::restore) replaced: BTreeSet<SourcePath>,
+    pub(in crate::restore) findings: ObjectFindings,
+    pub(in crate::restore) owners: Owners,
+    /// The bucket, with the roots that the plan uses.
+    pub(in crate::restore) target: Option<ObjectsTarget>,
+    pub(in crate::restore) step_context: StepContext,
     pub(in crate::restore) full: Seq,
     pub(in crate::restore) began: Instant,
 }
@@ -82,43 +92,51 @@ pub async fn prepare(
     }
     reporter.step("reading the catalog");
     let reading = catalog::read(archive, request.pin).await?;
-    let point = recovery_point(archive, identities, &reading.catalog, &request).await?;
-    reporter.step("reading the metadata");
-    let metadata = metadata::read(archive, &point, identities, &request.scratch, reporter).await?;
-    let damage = reading.damage.iter().map(|damage| format!("the archive's catalog is damaged: {damage}"));
-    let notes = damage.collect();
-    let planner = Planner { archive, identities, request: &request, catalog: &reading.catalog, point: &point, notes };
-    let prepared = planner.plan(metadata, reporter, began).await?;
+    let catalog = &reading.catalog;
+    let mut chosen = point::choose(archive, identities, catalog, &request)
+        .await
+        .map_err(|error| private_keys::name_missing(error, &keys_of_newest(catalog), identities))?;
+    let damage: Vec<String> =
+        reading.damage.iter().map(|damage| format!("the archive's catalog is damaged: {damage}")).collect();
+    if !damage.is_empty() {
+        chosen.warnings.push("the archive's catalog is damaged (see the notes), so newer data may be missing".into());
+    }
+
+    let line = catalog.required_timeline(chosen.point.timeline)?;
+    let needed = catalog.keys_needed(line, point::revision_of(&chosen.point), None);
+    let ChosenPoint { point, warnings } = chosen;
+    let planner = Planner { archive, identities, request: &request, catalog, point: &point, notes: damage, warnings };
+    let planned = read_and_plan(planner, reporter, began).await;
+    let prepared = planned.map_err(|error| private_keys::name_missing(error, &needed, identities))?;
+
     if let Some(to) = &request.metadata {
         to.has_marker(&prepared.plan)?;
     }
     Ok(prepared)
 }
 
-/// Resolves the requested point in time.
-async fn recovery_point(
-    archive: &Bucket,
-    identities: &Identities,
-    catalog: &Catalog,
-    request: &Request,
-) -> Result<RecoveryPoint> {
-    let scope = match (&request.objects, request.partial) {
-        (ObjectMode::Restore(_), false) => Scope::Everything,
-        (ObjectMode::Restore(_), true) => Scope::Partial,
-        _ => Scope::MetadataOnly,
-    };
-    let wanted = RestoreRequest { at: request.at, timeline: request.timeline, scope };
-    let error = match point_in_time::resolve(archive, catalog, identities, wanted).await {
-        Err(error) if error.kind == ErrorKind::ObjectsMissing => error,
-        resolved => return resolved,
-    };
-    match request.changes.as_ref().map(|changes| &changes.which) {
-        // the missing objects may belong to another instance; the planner checks those of this one
-        Some(InstanceSelection::One(_)) => {
-            let wanted = RestoreRequest { scope: Scope::Partial, ..wanted };
-            let point = point_in_time::resolve(archive, catalog, identities, wanted).await?;
-            Ok(RecoveryPoint { lacks: None, ..point })
-        }
-        _ => Err(instances::or_select_one(error, catalog, request.timeline)),
-    }
+async fn read_and_plan(mut planner: Planner<'_>, reporter: &Reporter, began: Instant) -> Result<PreparedRestore> {
+    let Planner { archive, identities, request, catalog, point, .. } = planner;
+    reporter.step("reading the metadata");
+    let mut metadata =
+        metadata::read(archive, point, identities, &request.scratch, reporter).await.map_err(|error| {
+            if !is_damage(&error) {
+                return error;
+            }
+            let verify = request.invocation.command_line.other("verify", &[]).with(&["--read-data"]);
+            error.advise(format!(
+                "run {verify}, which records the damage; then `latest` is the newest intact point in time"
+            ))
+        })?;
+
+    let login = login::restrict(archive, identities, catalog, request, point, &mut metadata).await?;
+    planner.warnings.extend(login.warnings);
+    planner.notes.extend(login.notes);
+    planner.plan(metadata, reporter, began).await
+}
+
+/// The keys for an error that occurs before the point in time is known.
+fn keys_of_newest(catalog: &Catalog) -> KeysNeeded {
+    let newest = catalog.current().newest_revision().unwrap_or_default();
+    KeysNeeded { is_exact: false, ..catalog.keys_needed(catalog.current(), newest, None) }
 }

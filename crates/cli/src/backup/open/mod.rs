@@ -15,7 +15,7 @@ use eyrie_backup::repository::catalog;
 use eyrie_backup::restore::InstanceSelection;
 use eyrie_object_storage::bucket::{Bucket, BucketUrl, SecretSource};
 
-use super::restore::pinned;
+use super::restore::{invocation, pinned};
 use super::settings::{Moment, Settings, target_bucket};
 use super::{DONE, Output, ended, invalid};
 use crate::progress::Progress;
@@ -73,7 +73,7 @@ pub(super) struct Open {
     /// Prepare Milvus's keys for an empty message queue of the source's type, instead of rocksmq
     #[arg(long)]
     same_queue_type: bool,
-    /// Continue even if objects are missing in the archive
+    /// Continue even if objects are missing or damaged, or keys are of an unknown kind
     #[arg(long)]
     partial: bool,
     /// Folder for temporary files
@@ -125,11 +125,13 @@ impl Open {
             partial: self.partial,
             disable_auth: false,
             pin: pinned(config, &archive.bucket),
+            invocation: invocation(config, "open"),
         };
         let progress = Progress::new("open", self.output);
         let reporter = progress.reporter();
         let prepared = request.prepare(archive, directory, &reporter).await?;
         let report = prepared.write(archive, directory, &reporter).await?;
+        report.warnings.iter().for_each(|warning| reporter.warn(warning.clone()));
         report.not_restored.iter().for_each(|what| reporter.info(format!("Not included: {what}")));
         progress.finish();
         Ok(())

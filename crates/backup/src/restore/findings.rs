@@ -1,0 +1,83 @@
+//! What a restore has found out about the objects of the restored Milvus. It decides whether Milvus may be started.
+
+use std::collections::BTreeMap;
+
+use eyrie_text::printable;
+
+/// Objects that are named for one collection.
+const OBJECTS_SHOWN_MAX: usize = 10;
+
+/// The state of the objects after the restore.
+#[derive(Debug, Clone, Default)]
+pub(super) struct ObjectFindings {
+    /// Whether objects were copied or checked.
+    pub(super) is_checked: bool,
+    /// The root paths of restored instances whose objects were not.
+    pub(super) unchecked_roots: Vec<String>,
+    /// Whether objects may be missing or wrong, although none is known to be.
+    pub(super) is_uncertain: bool,
+    /// The required objects that are missing or wrong, by the name of their collection.
+    lost: BTreeMap<String, LostObjects>,
+}
+
+#[derive(Debug, Clone, Default)]
+struct LostObjects {
+    count: u64,
+    /// The first of them, each with the reason.
+    examples: Vec<String>,
+}
+
+/// The name of the collection of each object or folder.
+#[derive(Debug, Default)]
+pub(super) struct Owners(pub(super) BTreeMap<String, String>);
+
+impl ObjectFindings {
+    /// Adds a required object that is missing or wrong.
+    pub(super) fn add_lost(&mut self, collection: &str, path: &str, why: &str) {
+        let lost = self.lost.entry(collection.to_owned()).or_default();
+        lost.count += 1;
+        if lost.examples.len() < OBJECTS_SHOWN_MAX {
+            lost.examples.push(format!("{} ({why})", printable(path)));
+        }
+    }
+
+    /// Whether required objects are missing or wrong.
+    pub(super) fn has_lost(&self) -> bool {
+        !self.lost.is_empty()
+    }
+
+    /// The names of the incomplete collections.
+    pub(super) fn incomplete_collections(&self) -> String {
+        self.lost.keys().map(printable).collect::<Vec<_>>().join(", ")
+    }
+
+    /// One line for each incomplete collection.
+    pub(super) fn lost_lines(&self) -> Vec<String> {
+        let line = |(collection, lost): (&String, &LostObjects)| {
+            let objects = if lost.count == 1 { "1 object".into() } else { format!("{} objects", lost.count) };
+            let more = match lost.count - lost.examples.len() as u64 {
+                0 => String::new(),
+                more => format!(" and {more} more"),
+            };
+            format!("{} lacks {objects}: {}{more}", printable(collection), lost.examples.join(", "))
+        };
+        self.lost.iter().map(line).collect()
+    }
+
+    /// The warning about incomplete collections, if there are any.
+    pub(super) fn warning(&self) -> Option<String> {
+        self.has_lost().then(|| {
+            let collections = self.incomplete_collections();
+            format!("this restore is incomplete. These collections lack objects and cannot be loaded: {collections}")
+        })
+    }
+}
+
+impl Owners {
+    /// The collection of an object.
+    pub(super) fn of(&self, path: &str) -> &str {
+        let folders = path.rmatch_indices('/').map(|(at, _)| &path[..=at]);
+        let owner = std::iter::once(path).chain(folders).find_map(|name| self.0.get(name));
+        owner.map_or("Milvus", String::as_str)
+    }
+}

@@ -1,0 +1,199 @@
+//! Checks that Milvus's bucket has the objects that its metadata needs, without copying any.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime};
+
+use eyrie_archive::{Entry, SourcePath, UnixMillis};
+use eyrie_milvus::{Layout, LossImpact, ObjectRef, References};
+use eyrie_object_storage::bucket::Stat;
+
+use super::copies::ArchivedObjects;
+use super::documents::{self, DocumentSource};
+use super::milvus::MilvusInstance;
+use super::objects::{self, Listing, ObjectTarget};
+use crate::Result;
+use crate::objects::misplaced;
+use crate::repository::archive_reader::KeySpace;
+use crate::restore::findings::ObjectFindings;
+use crate::restore::request::{ObjectsTarget, Request};
+use crate::source::{Source, SourceConfig};
+use crate::{Error, ErrorKind};
+
+/// Time in which the running store must respond. It may be lost, and the restore is complete without it.
+const STORE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time in which all its keys must be read.
+const STORE_READ_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// A check of the bucket against an archived revision.
+pub(super) struct BucketCheck<'a> {
+    pub(super) archived: &'a ArchivedObjects<'a>,
+    /// The time of the revision.
+    pub(super) at_ms: UnixMillis,
+    /// Names that have had several contents.
+    pub(super) rewritten: &'a BTreeSet<SourcePath>,
+    pub(super) instances: &'a [MilvusInstance],
+    pub(super) target: &'a ObjectTarget<'a>,
+}
+
+/// Whether the bucket has what the running store needs.
+#[derive(Debug)]
+pub(in crate::restore) enum StoreCheck {
+    /// It has.
+    Complete,
+    /// It has not, for this reason.
+    Incomplete(String),
+    /// The store could not be read.
+    Unknown,
+}
+
+impl BucketCheck<'_> {
+    /// Returns the usable objects with their sizes, and adds the required ones that are not usable to `findings`.
+    ///
+    /// # Errors
+    /// Required objects are not usable, and the request is not partial.
+    pub(super) async fn run(&self, request: &Request, findings: &mut ObjectFindings) -> Result<BTreeMap<String, u64>> {
+        let listing = objects::list_existing(self.target).await?;
+        let changed = self.find_changed(&listing).await?;
+        let mut usable = sizes(&listing);
+        usable.retain(|path, _| !changed.contains(path.as_str()));
+
+        for instance in self.instances {
+            for object in instance.references.iter().flat_map(References::iter) {
+                let Some(why) = fault(&object, &usable) else { continue };
+                let why = if changed.contains(object.path.as_str()) { "has other content than then" } else { &why };
+                findings.add_lost(&instance.owner_of(&object), &object.path, why);
+            }
+        }
+        if findings.has_lost() && !request.partial {
+            return Err(self.refuse(&listing, request, findings).await);
+        }
+        Ok(usable)
+    }
+
+    /// The objects whose content differs from the archived one. Reads only those that may have been written again.
+    async fn find_changed(&self, listing: &Listing) -> Result<BTreeSet<SourcePath>> {
+        let archived = self.archived;
+        // the archive may have an outdated content of an object that it has not compared yet
+        if archived.line.mirrored_to < Some(archived.revision) {
+            return Ok(BTreeSet::new());
+        }
+        let then = SystemTime::UNIX_EPOCH + Duration::from_millis(self.at_ms.since(UnixMillis(0)));
+        let may_differ = |entry: &Entry, stat: &Stat| {
+            entry.len != stat.len || self.rewritten.contains(&entry.source) || stat.modified > Some(then)
+        };
+
+        let mut suspects = Vec::new();
+        let references = self.instances.iter().filter_map(|instance| instance.references.as_ref());
+        for object in references.flat_map(References::iter) {
+            let entry = archived.index.get(&object.path).filter(|entry| archived.is_of_revision(entry));
+            let Some(entry) = entry.filter(|entry| object.size.is_none_or(|size| size == entry.len)) else { continue };
+            // a restore to another root has adapted the paths in the files of Milvus's snapshots
+            let is_adapted = self.target.from != self.target.at && object.size.is_none() && object.segment.is_none();
+            if !is_adapted && listing.objects.get(&entry.source).is_some_and(|stat| may_differ(entry, stat)) {
+                suspects.push(entry);
+            }
+        }
+
+        let equal = objects::find_equal(self.target, &suspects).await?;
+        Ok(suspects.into_iter().map(|entry| entry.source.clone()).filter(|path| !equal.contains(path)).collect())
+    }
+
+    async fn refuse(&self, listing: &Listing, request: &Request, findings: &ObjectFindings) -> Error {
+        let archived = self.archived;
+        let typed = request.invocation.command_line.at(archived.line.id, archived.revision);
+        let with_objects = typed.without(&["--metadata-only"]).with(&["--into-existing"]);
+        let as_it_is = format!("to restore the metadata without these objects, run {}", typed.with(&["--partial"]));
+        let next = match archived.catalog.lack(archived.line, archived.revision) {
+            _ if !archived.line.source.objects => format!("this archive has no objects; {as_it_is}"),
+            None => format!("to restore the objects, too, run {with_objects}"),
+            Some(_) => format!(
+                "the archive lacks objects, too; to restore those that it has, run {}",
+                with_objects.with(&["--partial"])
+            ),
+        };
+
+        let bucket = self.target.bucket;
+        if listing.is_bucket_missing {
+            return Error::new(ErrorKind::Request, format!("the bucket {bucket} does not exist")).advise(next);
+        }
+        let references = self.instances.iter().filter_map(|instance| instance.references.as_ref());
+        if let Some(error) = misplaced::not_there(bucket, references, &self.target.at).await {
+            // keeps the advice on the setting
+            let Some((setting, _)) = error.next_step().split_once("; or, if") else { return error };
+            let next = format!("{setting}; or, if the objects are lost: {next}");
+            return error.advise(next);
+        }
+        let cause = format!(
+            "this metadata does not match the objects in {bucket}: {}. Milvus would not load these collections, and \
+             its garbage collection could delete their remaining objects",
+            findings.lost_lines().join("; ")
+        );
+        Error::new(ErrorKind::Request, cause).advise(next)
+    }
+}
+
+/// Checks a bucket against the keys that the running store has now. `roots` are the restored Milvus instances.
+pub(in crate::restore) async fn check_store(store: &SourceConfig, to: &ObjectsTarget, roots: &[String]) -> StoreCheck {
+    let connect = async {
+        let source = Source::connect(store).await.ok()?;
+        source.read_any().await.ok().map(|_| source)
+    };
+    let Ok(Some(source)) = tokio::time::timeout(STORE_RESPONSE_TIMEOUT, connect).await else {
+        return StoreCheck::Unknown;
+    };
+    let Ok(Ok(keys)) = tokio::time::timeout(STORE_READ_TIMEOUT, KeySpace::of_source(&source)).await else {
+        return StoreCheck::Unknown;
+    };
+    check_keys(&keys, to, roots).await.unwrap_or(StoreCheck::Unknown)
+}
+
+async fn check_keys(keys: &KeySpace, to: &ObjectsTarget, roots: &[String]) -> Result<StoreCheck> {
+    let target = ObjectTarget::new(to, || eyrie_milvus::ObjectRoot::bucket(""));
+    let usable = sizes(&objects::list_existing(&target).await?);
+    let layouts = Layout::detect(keys.iter());
+
+    let mut findings = ObjectFindings::default();
+    for root in roots {
+        let Some(layout) = layouts.iter().find(|layout| layout.roots.root == *root) else {
+            return Ok(StoreCheck::Incomplete(format!("it has no Milvus at `{}`", eyrie_text::printable(root))));
+        };
+        let catalog = eyrie_milvus::Catalog::read(&layout.roots, keys.iter());
+        if catalog.collections.is_empty() && !usable.is_empty() {
+            return Ok(StoreCheck::Incomplete("it has no collections, so Milvus would delete the objects".into()));
+        }
+        let mut references = References::of(layout.roots.clone(), target.from.clone(), keys.iter());
+        documents::read(&mut references, &DocumentSource::Bucket(&target)).await?;
+        for object in references.iter() {
+            if let Some(why) = fault(&object, &usable) {
+                let owner = object.collection.map_or("Milvus".into(), |id| catalog.name_of(id));
+                findings.add_lost(&owner, &object.path, &why);
+            }
+        }
+    }
+    Ok(if findings.has_lost() {
+        StoreCheck::Incomplete(findings.lost_lines().join("; "))
+    } else {
+        StoreCheck::Complete
+    })
+}
+
+fn sizes(listing: &Listing) -> BTreeMap<String, u64> {
+    listing.objects.iter().map(|(path, stat)| (path.to_string(), stat.len)).collect()
+}
+
+/// What is wrong with a required object.
+fn fault(object: &ObjectRef, usable: &BTreeMap<String, u64>) -> Option<String> {
+    if object.need != LossImpact::Required {
+        return None;
+    }
+    if object.name.is_folder() {
+        let has_files =
+            usable.range(object.path.clone()..).next().is_some_and(|(path, _)| path.starts_with(&object.path));
+        return (!has_files).then(|| "missing".into());
+    }
+    match (usable.get(&object.path), object.size) {
+        (None, _) => Some("missing".into()),
+        (Some(len), Some(size)) if *len != size => Some(format!("wrong size: {len} bytes instead of {size}")),
+        (Some(_), _) => None,
+    }
+}

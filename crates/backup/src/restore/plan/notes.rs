@@ -1,0 +1,87 @@
+//! The notes of a plan on root paths, users, leases, clocks and the message queue.
+
+use eyrie_archive::UnixMillis;
+use eyrie_milvus::TransformReport;
+
+use super::objects::ObjectTarget;
+use super::planner::Planner;
+use crate::repository::catalog;
+use crate::restore::next_steps::{KEEP_QUEUE_CONDITION, StepContext};
+use crate::restore::request::ObjectMode;
+use crate::restore::system_buckets::Adjustment;
+
+impl Planner<'_> {
+    pub(super) fn note_new_root(&mut self, target: &ObjectTarget<'_>) {
+        if matches!(self.request.objects, ObjectMode::Restore(_)) && target.from.prefix() != target.at.prefix() {
+            self.notes.push(format!(
+                "the objects move from `{}` to `{}`: Milvus's minio.rootPath must be the new path",
+                target.from.prefix(),
+                target.at.prefix()
+            ));
+        }
+    }
+
+    pub(super) fn note_adjustment(&mut self, adjustment: &Adjustment) {
+        let full = self.point.full.taken.revision;
+        let at = self.point.full.taken.taken_at_ms;
+        if self.request.metadata.is_none() {
+            return;
+        }
+        if !self.request.disable_auth {
+            self.notes.push(match adjustment.auth {
+                true => "authentication is enabled: clients must log in again, and earlier tokens are invalid".into(),
+                false => "authentication is disabled: the store serves every client without a login".into(),
+            });
+        }
+        if !self.point.tail.is_empty() {
+            self.notes.push(format!(
+                "users, roles and the TTLs of leases come from the full snapshot of revision {full} ({at})"
+            ));
+        }
+        if adjustment.unknown_leases > 0 {
+            self.notes.push(format!(
+                "{} keys are attached to {} leases that were created after that full snapshot: these leases get one \
+                 hour from the start of the store",
+                adjustment.on_unknown_leases, adjustment.unknown_leases
+            ));
+        }
+        if adjustment.alarms_dropped > 0 {
+            self.notes.push("the source's alarm about a full disk (NOSPACE) is not restored".into());
+        }
+        if adjustment.corrupt {
+            self.notes.push("the source's alarm about corrupt data (CORRUPT) is restored, too".into());
+        }
+    }
+
+    pub(super) fn note_clocks(&mut self, changes: &[TransformReport]) {
+        let clock = changes.iter().filter_map(|change| change.clock_ms).max().and_then(|ms| i64::try_from(ms).ok());
+        let now = catalog::now();
+        if let Some(clock) = clock.filter(|clock| *clock > now.0) {
+            self.notes.push(format!(
+                "this machine's clock ({now}) is behind Milvus's ({}): Milvus may assign duplicate ids if it runs \
+                 before that time",
+                UnixMillis(clock)
+            ));
+        }
+    }
+
+    /// Explains `--keep-queue` before the restore, and warns where it loses rows.
+    pub(super) fn note_queue(&mut self, context: &StepContext) {
+        let Some(changes) = self.request.changes.as_ref().filter(|_| self.request.metadata.is_some()) else { return };
+        if context.queue_steps.is_empty() || !self.request.invocation.command_line.is_restore() {
+            return;
+        }
+        match (changes.keep_queue, context.may_keep_queue) {
+            (false, true) => self.notes.push(format!(
+                "the keys are prepared for an empty message queue. With --keep-queue, Milvus replays its unflushed \
+                 inserts and deletes instead; use it if {KEEP_QUEUE_CONDITION}"
+            )),
+            (true, false) => self.warnings.push(
+                "--keep-queue is given, but the source went on after this point in time. Unless the queue is a copy \
+                 from that time, Milvus replays later rows and loses them again at its next restart"
+                    .into(),
+            ),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! The part of the plan that concerns objects: copies them, checks them in the bucket, or leaves them alone.
+
+use std::collections::BTreeSet;
+
+use eyrie_archive::restore::{Objects as PlanObjects, RestoreOptions, RestoreSteps, Step, restore_plan};
+use eyrie_archive::{Entry, Index, KeysNeeded, Scope, SourcePath, UnixMillis};
+use eyrie_milvus::consistency::KeysToRemove;
+use eyrie_object_storage::progress::Reporter;
+
+use super::bucket_check::BucketCheck;
+use super::copies::{self, ArchivedObjects};
+use super::milvus::{self, MilvusInstance};
+use super::objects::ObjectTarget;
+use super::planner::Planner;
+use super::point::{partial_command, revision_of};
+use super::{ObjectsPlan, private_keys};
+use crate::objects::rebuild;
+use crate::restore::findings::{ObjectFindings, Owners};
+use crate::restore::request::{ObjectMode, ObjectsTarget};
+use crate::restore::targets::MetadataTarget;
+use crate::{Error, ErrorKind, Result};
+
+/// The object index at the point in time.
+#[derive(Default)]
+pub(super) struct IndexAtPoint {
+    /// One version of each object.
+    pub(super) index: Index,
+    /// The names that have had several contents.
+    pub(super) rewritten: BTreeSet<SourcePath>,
+    pub(super) needed_keys: KeysNeeded,
+}
+
+/// How objects are handled.
+pub(super) struct ChosenObjects {
+    pub(super) steps: RestoreSteps,
+    pub(super) plan: Option<ObjectsPlan>,
+    pub(super) copies: Vec<(Entry, String)>,
+    pub(super) wanted: Vec<Entry>,
+    /// Per Milvus instance: keys to remove, because their objects are missing.
+    pub(super) keys_to_remove: Vec<KeysToRemove>,
+    pub(super) replaced: BTreeSet<SourcePath>,
+    pub(super) findings: ObjectFindings,
+    pub(super) owners: Owners,
+    /// The bucket, with the object roots at the source and at the target.
+    pub(super) target: Option<ObjectsTarget>,
+}
+
+impl Planner<'_> {
+    /// The objects that the archive has for this revision; none if no bucket is involved.
+    pub(super) async fn read_index(&mut self) -> Result<IndexAtPoint> {
+        if self.request.objects.to().is_none() {
+            return Ok(IndexAtPoint::default());
+        }
+        let reading = rebuild::read(self.archive, self.catalog, None, self.identities).await?;
+        self.notes.extend(reading.description());
+
+        let revision = revision_of(self.point);
+        let later_versions = reading.index.entries().filter(|entry| entry.version().is_some());
+        let rewritten = later_versions.map(|entry| entry.source.clone()).collect();
+        let needed_keys = self.catalog.keys_needed(self.timeline(), revision, Some(&reading.index));
+        Ok(IndexAtPoint { index: reading.index.as_of(self.point.timeline, revision), rewritten, needed_keys })
+    }
+
+    /// Decides what is copied, or checks the bucket.
+    pub(super) async fn choose_objects(
+        &mut self,
+        found: &[MilvusInstance],
+        at_point: &IndexAtPoint,
+        at_ms: UnixMillis,
+        target: Option<ObjectTarget<'_>>,
+        reporter: &Reporter,
+    ) -> Result<ChosenObjects> {
+        let mut chosen = ChosenObjects {
+            steps: self.steps(None)?,
+            plan: None,
+            copies: Vec::new(),
+            wanted: Vec::new(),
+            keys_to_remove: found.iter().map(|_| Default::default()).collect(),
+            replaced: BTreeSet::new(),
+            findings: ObjectFindings::default(),
+            owners: Owners::default(),
+            target: target.as_ref().map(ObjectTarget::resolved),
+        };
+        chosen.findings.is_uncertain = self.check_unknown_metadata(found).await?;
+        let Some(target) = target else {
+            if self.timeline().source.objects {
+                self.notes.push(
+                    "objects were not checked: the bucket must contain every object that this metadata references"
+                        .into(),
+                );
+            }
+            return Ok(chosen);
+        };
+
+        chosen.findings.is_checked = true;
+        let unchecked = found.iter().filter(|instance| instance.references.is_none());
+        chosen.findings.unchecked_roots = unchecked.map(|instance| instance.layout.roots.root.clone()).collect();
+        let revision = revision_of(self.point);
+        let archived =
+            ArchivedObjects { catalog: self.catalog, line: self.timeline(), revision, index: &at_point.index };
+
+        if matches!(self.request.objects, ObjectMode::Restore(_)) {
+            self.choose_copies(&mut chosen, found, &archived, &target, reporter).await?;
+            let entries = chosen.copies.iter().map(|(entry, _)| entry);
+            private_keys::check(self.archive, self.identities, &at_point.needed_keys, entries).await?;
+        } else {
+            reporter.step("checking the objects in the bucket");
+            let rewritten = &at_point.rewritten;
+            let check = BucketCheck { archived: &archived, at_ms, rewritten, instances: found, target: &target };
+            let usable = check.run(self.request, &mut chosen.findings).await?;
+            chosen.keys_to_remove = milvus::keys_to_remove(found, &usable);
+        }
+        Ok(chosen)
+    }
+
+    /// Whether metadata is of an unknown kind, so that objects may be missing. That needs a partial request, unless
+    /// keys and objects stay as they are.
+    async fn check_unknown_metadata(&mut self, found: &[MilvusInstance]) -> Result<bool> {
+        let Some(problem) = found.iter().find_map(MilvusInstance::unknown_metadata) else { return Ok(false) };
+        let cause = format!("this version does not know all metadata of this point in time: {problem}");
+        let is_untouched = self.request.changes.is_none() && !matches!(self.request.objects, ObjectMode::Restore(_));
+        if self.request.partial || is_untouched {
+            self.warnings.push(format!(
+                "{cause}. Unknown keys are restored unmodified; objects that only they reference are neither restored \
+                 nor checked"
+            ));
+            return Ok(true);
+        }
+        let mut next = "use a newer version of eyrie".to_owned();
+        if let Some(partial) = partial_command(self.request, self.point.timeline, revision_of(self.point)).await {
+            next += &format!("; or, for all keys and the objects that known keys reference, run {partial}");
+        }
+        Err(Error::new(ErrorKind::Request, cause).advise(next))
+    }
+
+    /// Determines the objects to copy into the target.
+    async fn choose_copies(
+        &mut self,
+        chosen: &mut ChosenObjects,
+        found: &[MilvusInstance],
+        archived: &ArchivedObjects<'_>,
+        target: &ObjectTarget<'_>,
+        reporter: &Reporter,
+    ) -> Result<()> {
+        let plan = copies::plan(archived, found, target, self.request, &mut chosen.findings, reporter).await?;
+        if chosen.findings.has_lost() && !self.request.partial {
+            return Err(self.refuse_incomplete(&chosen.findings).await);
+        }
+
+        let index = archived.index;
+        chosen.steps = self.steps(Some(PlanObjects { wanted: &plan.restored, present: &plan.present, index }))?;
+        let copies = chosen.steps.steps.iter().filter_map(|step| match step {
+            Step::CopyObject { object } => Some((object.clone(), target.name(&object.source))),
+            _ => None,
+        });
+        chosen.copies = copies.collect();
+        chosen.wanted = plan.restored.keys().filter_map(|path| index.get(path.as_str())).cloned().collect();
+        chosen.keys_to_remove = milvus::keys_to_remove(found, &plan.afterwards);
+        chosen.plan = Some(ObjectsPlan {
+            to: target.bucket.to_string(),
+            prefix: target.at.prefix(),
+            wanted: chosen.wanted.len() as u64,
+            copy: chosen.steps.objects,
+            copy_bytes: chosen.steps.object_bytes,
+            present: chosen.steps.present,
+            creates_bucket: plan.is_bucket_missing,
+        });
+
+        chosen.replaced = plan.replaced;
+        chosen.owners = plan.owners;
+        self.notes.extend(plan.notes);
+        self.warnings.extend(plan.warnings);
+        Ok(())
+    }
+
+    async fn refuse_incomplete(&self, findings: &ObjectFindings) -> Error {
+        let lost = findings.lost_lines().join("; ");
+        let cause = format!("this point in time cannot be restored completely: {lost}. Nothing was changed");
+        let next = match partial_command(self.request, self.point.timeline, revision_of(self.point)).await {
+            Some(partial) => format!("for everything except these objects, run {partial}"),
+            None => "choose another point in time with --at".into(),
+        };
+        Error::new(ErrorKind::ObjectsMissing, cause).advise(next)
+    }
+
+    fn steps(&self, objects: Option<PlanObjects<'_>>) -> Result<RestoreSteps> {
+        let names = &self.request.metadata.as_ref().map(MetadataTarget::names).unwrap_or_default();
+        let scope = match (&objects, self.request.partial) {
+            (Some(_), false) => Scope::Everything,
+            (Some(_), true) => Scope::Partial,
+            (None, _) => Scope::MetadataOnly,
+        };
+        Ok(restore_plan(self.point, &RestoreOptions { scope, members: names, objects })?)
+    }
+}

@@ -1,0 +1,98 @@
+//! The recovery point objectives of a restore: how many of the newest rows, and how much metadata, it lacks.
+
+use std::fmt;
+
+use eyrie_archive::{Catalog, Revision, Timeline, UnixMillis};
+use eyrie_milvus::census::Census;
+use eyrie_milvus::ids::CollectionId;
+use eyrie_text::printable;
+use serde::Serialize;
+
+/// Collections that one line names.
+const COLLECTIONS_SHOWN_MAX: usize = 5;
+
+/// What a point in time lacks, counted back from the start of the restore.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Rpo {
+    /// The period of inserts and deletes, in milliseconds; `None` without a Milvus.
+    pub rows_ms: Option<u64>,
+    /// The period of metadata changes, in milliseconds.
+    pub metadata_ms: u64,
+    /// The collections with writes that were only in the message queue, the longest period first.
+    pub unflushed: Vec<UnflushedCollection>,
+}
+
+/// A collection whose newest writes were only in the message queue.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct UnflushedCollection {
+    /// Its ID in Milvus.
+    #[serde(skip)]
+    pub(super) id: CollectionId,
+    /// Its name.
+    pub collection: String,
+    /// The period of these writes before the point in time, in milliseconds.
+    pub behind_ms: u64,
+}
+
+impl Rpo {
+    /// Computes it from the keys of a point in time whose metadata is `metadata_ms` old.
+    pub(super) fn of<'k>(pairs: impl Iterator<Item = (&'k [u8], &'k [u8])>, metadata_ms: u64) -> Self {
+        let mut census = Census::default();
+        pairs.for_each(|(key, value)| census.put(key, value));
+
+        let named = |(id, behind_ms)| UnflushedCollection {
+            id,
+            collection: census.name(id).unwrap_or_default().to_owned(),
+            behind_ms,
+        };
+        let unflushed: Vec<UnflushedCollection> = census.unflushed().into_iter().map(named).collect();
+        let longest_ms = unflushed.first().map_or(0, |longest| longest.behind_ms);
+        let rows_ms = (census.count() > 0).then(|| metadata_ms.saturating_add(longest_ms));
+        Self { rows_ms, metadata_ms, unflushed }
+    }
+}
+
+/// The age at `now` of a revision that was received at `at`: the time since the source last had nothing newer.
+pub(super) fn metadata_age_ms(
+    catalog: &Catalog,
+    line: &Timeline,
+    revision: Revision,
+    at: UnixMillis,
+    now: UnixMillis,
+) -> u64 {
+    let protection = catalog.protection();
+    let is_newest =
+        protection.restorable.as_ref().is_some_and(|one| (one.timeline, one.revision) == (line.id, revision));
+    let of_newest = protection.metadata_rpo_ms(now).filter(|_| is_newest);
+    let seen = line.seen.filter(|seen| seen.revision == revision).map(|seen| seen.at_ms);
+    let outage = line.outages.iter().find(|outage| (outage.after..outage.until).contains(&revision));
+    of_newest.unwrap_or_else(|| now.0.abs_diff(seen.or(outage.map(|outage| outage.from_ms)).unwrap_or(at).0))
+}
+
+/// Formats one indented line for each figure, rows first.
+impl fmt::Display for Rpo {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(rows_ms) = self.rows_ms {
+            let shown = self.unflushed.iter().take(COLLECTIONS_SHOWN_MAX);
+            let names: Vec<String> =
+                shown.map(|one| format!("{} ({})", printable(&one.collection), duration(one.behind_ms))).collect();
+            let detail = match self.unflushed.len() - names.len() {
+                _ if names.is_empty() => "no unflushed writes are known".to_owned(),
+                0 => format!("not flushed: {}", names.join(", ")),
+                more => format!("not flushed: {} and {more} more", names.join(", ")),
+            };
+            writeln!(f, "  RPO of rows {}: newer inserts and deletes may be missing; {detail}", duration(rows_ms))?;
+        }
+        writeln!(f, "  RPO of metadata {}: newer changes are missing", duration(self.metadata_ms))
+    }
+}
+
+/// Formats a period in milliseconds.
+pub(crate) fn duration(millis: u64) -> String {
+    match millis / 1000 {
+        0..120 => format!("{:.1} s", millis as f64 / 1000.0),
+        secs @ 120..7200 => format!("{} min", secs / 60),
+        secs @ 7200..172_800 => format!("{} h {} min", secs / 3600, secs / 60 % 60),
+        secs => format!("{} days", secs / 86_400),
+    }
+}
