@@ -111,10 +111,15 @@ impl Tail {
 
     /// Asks it to end, as a service manager does.
     pub fn stop(mut self) -> Result<()> {
-        kill_process(Pid::from_raw(self.child.id() as i32).context("pid")?, Signal::TERM)?;
+        self.signal(Signal::TERM)?;
         let status = self.child.wait()?;
         ensure!(status.success(), "the tail ended with {status}");
         Ok(())
+    }
+
+    /// Sends a signal.
+    pub fn signal(&self, signal: Signal) -> Result<()> {
+        Ok(kill_process(Pid::from_raw(self.child.id() as i32).context("pid")?, signal)?)
     }
 
     /// Ends it as a power cut does.

@@ -32,6 +32,8 @@ pub struct SmallMilvus {
     pub store: Store,
     /// The program.
     pub eyrie: Backup,
+    /// Milvus's `etcd.rootPath`.
+    pub root: String,
     dir: TempDir,
 }
 
@@ -71,7 +73,7 @@ impl SmallMilvus {
     pub fn start() -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let store = Setup::new(&Program::under_test()?, dir.path())?.start()?;
-        let milvus = Self { store, eyrie: Backup::new(dir.path(), &Place::Host), dir };
+        let milvus = Self { store, eyrie: Backup::new(dir.path(), &Place::Host), root: "by-dev".into(), dir };
         std::fs::create_dir(milvus.path("bucket"))?;
         milvus.configure("")?;
         Ok(milvus)
@@ -139,10 +141,16 @@ impl SmallMilvus {
         Ok(std::fs::write(file, content)?)
     }
 
-    /// Writes keys below `by-dev/meta/` in one revision.
+    /// Writes keys below Milvus's `meta/` in one revision.
     pub fn put(&self, pairs: &[(String, Vec<u8>)]) -> Result<()> {
+        let pairs = pairs.iter().map(|(key, value)| (format!("{}/meta/{key}", self.root), value.clone()));
+        self.put_keys(&pairs.collect::<Vec<_>>())
+    }
+
+    /// Writes any keys in one revision.
+    pub fn put_keys(&self, pairs: &[(String, Vec<u8>)]) -> Result<()> {
         let put = |(key, value): &(String, Vec<u8>)| {
-            let key = STANDARD.encode(format!("by-dev/meta/{key}"));
+            let key = STANDARD.encode(key);
             json!({ "requestPut": { "key": key, "value": STANDARD.encode(value) } })
         };
         let body = json!({ "success": pairs.iter().map(put).collect::<Value>() });

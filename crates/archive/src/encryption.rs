@@ -100,6 +100,11 @@ impl fmt::Display for KeysNeeded {
 }
 
 impl Catalog {
+    /// The recipients before each change of them, oldest first.
+    pub fn earlier_keys(&self) -> &[KeyPeriod] {
+        &self.earlier_keys
+    }
+
     /// Whether the recipients were ever changed. Only then does [`Catalog::keys_needed`] need the index to be exact.
     pub fn has_earlier_keys(&self) -> bool {
         !self.earlier_keys.is_empty()

@@ -6,7 +6,7 @@
 //! full/0001/0000000000004711-NONCE.snap[.zst][.age]
 //! tail/0001/0000000000004712-0000000000004800-NONCE.tail[.zst][.age]
 //! index/000000000017-NONCE.jsonl[.zst]
-//! objects/SOURCE-PATH[%vTIMELINE-REVISION][.zst][.age]
+//! objects/SOURCE-PATH[%rNONCE][%vTIMELINE-REVISION][.zst][.age]
 //! ```
 //! Each writer generates its own nonce, so a file that a killed writer left behind never collides with a new one.
 
@@ -28,6 +28,8 @@ pub const OBJECTS: &str = "objects/";
 
 /// Separates an object's name from its version. Escaped bytes never look like this.
 const VERSION: &str = "%v";
+/// Separates it from its nonce.
+const NONCE: &str = "%r";
 
 /// Compression and encryption of a stored file, as given by the suffixes of its name; the outermost comes last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -120,6 +122,10 @@ pub struct Version {
     pub revision: Revision,
 }
 
+/// Gives one copy of an object a name of its own, so that it can't replace a file that a record names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Nonce(pub u32);
+
 /// The name of a mirrored object: its source path, with unusual bytes escaped as `%` and two hex digits. The dot of a
 /// final `.zst` or `.age` in the source path is escaped, too, so that these suffixes always denote the encoding.
 ///
@@ -134,6 +140,19 @@ pub fn object(source: &SourcePath, wrap: Encoding) -> Result<StoredPath, Error> 
 /// # Errors
 /// The resulting name is too long.
 pub fn object_again(source: &SourcePath, version: Option<Version>, wrap: Encoding) -> Result<StoredPath, Error> {
+    object_file(source, None, version, wrap)
+}
+
+/// The name of a mirrored object with all its optional parts.
+///
+/// # Errors
+/// The resulting name is too long.
+pub fn object_file(
+    source: &SourcePath,
+    nonce: Option<Nonce>,
+    version: Option<Version>,
+    wrap: Encoding,
+) -> Result<StoredPath, Error> {
     let mut name = String::from(OBJECTS);
     let source = source.as_str();
     let dot = [".zst", ".age"].iter().any(|ending| source.ends_with(ending)).then(|| source.len() - 4);
@@ -144,6 +163,9 @@ pub fn object_again(source: &SourcePath, version: Option<Version>, wrap: Encodin
         } else {
             name.push_str(&format!("%{byte:02X}"));
         }
+    }
+    if let Some(Nonce(nonce)) = nonce {
+        name.push_str(&format!("{NONCE}{nonce:08x}"));
     }
     if let Some(Version { timeline, revision }) = version {
         name.push_str(&format!("{VERSION}{:04}-{:016}", timeline.0, revision.0));
@@ -159,12 +181,18 @@ pub fn object_version(name: &StoredPath) -> Option<Version> {
     Some(Version { timeline: TimelineId(timeline.parse().ok()?), revision: Revision(revision.parse().ok()?) })
 }
 
-/// Parses the source path in an object's name, the inverse of [`object`]. Returns `None` for names that [`object`] and
-/// [`object_again`] never produce.
+/// Parses the nonce in an object's name.
+pub fn object_nonce(name: &StoredPath) -> Option<Nonce> {
+    let (_, rest) = name.as_str().rsplit_once(NONCE)?;
+    u32::from_str_radix(rest.get(..8)?, 16).ok().map(Nonce)
+}
+
+/// Parses the source path in an object's name, the inverse of [`object`]. Returns `None` for names that
+/// [`object_file`] never produces.
 pub fn object_source(name: &StoredPath) -> Option<SourcePath> {
     let (wrap, version) = (Encoding::of(name), object_version(name));
     let escaped = name.as_str().strip_prefix(OBJECTS)?.strip_suffix(wrap.ending())?;
-    let escaped = escaped.split(VERSION).next()?;
+    let escaped = escaped.split(VERSION).next()?.split(NONCE).next()?;
     let mut bytes = Vec::with_capacity(escaped.len());
     let mut rest = escaped.as_bytes();
     while let Some((first, after)) = rest.split_first() {
@@ -181,7 +209,7 @@ pub fn object_source(name: &StoredPath) -> Option<SourcePath> {
         };
     }
     let source = SourcePath::new(String::from_utf8(bytes).ok()?).ok()?;
-    (object_again(&source, version, wrap).as_ref() == Ok(name)).then_some(source)
+    (object_file(&source, object_nonce(name), version, wrap).as_ref() == Ok(name)).then_some(source)
 }
 
 fn seq_of(name: &str, folder: &str) -> Option<Seq> {

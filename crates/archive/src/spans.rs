@@ -371,23 +371,30 @@ impl Catalog {
 fn missing_at(line: &Timeline, revision: Revision) -> Option<MissingData> {
     let holes = line.holes.iter().map(|(seq, hole)| (*seq, &hole.found));
     let holes: Vec<(Seq, &HoleFound)> = holes.filter(|(_, found)| found.contains(revision)).collect();
-    let named = || holes.iter().filter(|(_, found)| !found.objects.is_empty());
-    let (hole, first) = named().next().or(holes.first())?;
+    MissingData::of_holes(&holes)
+}
 
-    // two records name the same object while one replaces the other
-    let objects: BTreeSet<&SourcePath> = named().flat_map(|(_, found)| &found.objects).collect();
-    let unnamed: u64 = named().map(|(_, found)| found.count.saturating_sub(found.objects.len() as u64)).sum();
-    let details = named().flat_map(|(_, found)| &found.details);
-    let collections: BTreeSet<&Collection> = details.filter_map(|object| object.collection.as_ref()).collect();
+impl MissingData {
+    /// What these ranges of missing objects lack together; `None` without any.
+    pub fn of_holes(holes: &[(Seq, &HoleFound)]) -> Option<Self> {
+        let named = || holes.iter().filter(|(_, found)| !found.objects.is_empty());
+        let (hole, first) = named().next().or(holes.first())?;
 
-    Some(MissingData::Hole {
-        hole: *hole,
-        cause: first.cause.clone(),
-        count: (objects.len() as u64 + unnamed).max(1),
-        objects: objects.into_iter().take(NAMED_MAX).cloned().collect(),
-        collections: collections.into_iter().cloned().collect(),
-        is_uncertain: holes.iter().any(|(_, found)| found.objects.is_empty()),
-    })
+        // two records name the same object while one replaces the other
+        let objects: BTreeSet<&SourcePath> = named().flat_map(|(_, found)| &found.objects).collect();
+        let unnamed: u64 = named().map(|(_, found)| found.count.saturating_sub(found.objects.len() as u64)).sum();
+        let details = named().flat_map(|(_, found)| &found.details);
+        let collections: BTreeSet<&Collection> = details.filter_map(|object| object.collection.as_ref()).collect();
+
+        Some(MissingData::Hole {
+            hole: *hole,
+            cause: first.cause.clone(),
+            count: (objects.len() as u64 + unnamed).max(1),
+            objects: objects.into_iter().take(NAMED_MAX).cloned().collect(),
+            collections: collections.into_iter().cloned().collect(),
+            is_uncertain: holes.iter().any(|(_, found)| found.objects.is_empty()),
+        })
+    }
 }
 
 /// The latest time to which the archive can restore, if `last` is the newest recoverable revision.

@@ -1,6 +1,7 @@
 //! The changes of one revision: the unit of the change log, which is never split.
 
 use bytes::Bytes;
+use eyrie_milvus::census::Census;
 use eyrie_object_storage::time::TimeMs;
 use eyrie_state::{LeaseId, Revision};
 
@@ -43,6 +44,14 @@ impl Event {
     pub fn key(&self) -> &Bytes {
         match self {
             Event::Put { key, .. } | Event::Delete { key } => key,
+        }
+    }
+
+    /// Applies the change to a census of collections.
+    pub(crate) fn apply_to(&self, census: &mut Census) {
+        match self {
+            Event::Put { key, value, .. } => census.put(key, value),
+            Event::Delete { key } => census.delete(key),
         }
     }
 

@@ -149,9 +149,26 @@ pub const COPY_RETRY_PAUSE: Duration = Duration::from_secs(2);
 pub const TAIL_WAITING_MAX: usize = 64 << 20;
 /// Largest archive file that is decoded in memory: index files and change-log segments are much smaller.
 pub const UNPACK_LEN_MAX: u64 = 512 << 20;
-/// Interval at which missing objects are checked again, and at which a full snapshot is compared with the tracked
-/// state.
+/// Interval at which all missing objects are tried again, also those that only earlier revisions need.
 pub const RECONCILE_EVERY: Duration = Duration::from_secs(15 * 60);
+/// Shortest interval at which the objects are tried again that the newest revision lacks.
+pub const RECHECK_EVERY_MIN: Duration = Duration::from_secs(5);
+/// That interval for each of many missing objects: they cost two requests a second.
+pub const RECHECK_PER_OBJECT: Duration = Duration::from_millis(500);
+/// Up to this many missing objects, each revision is checked for whether it still needs them; with more, one a second.
+pub const ABSENCES_CHECKED_ALWAYS: usize = 64;
+/// Records for the missing objects of one range; it limits the size of checkpoints when a whole bucket is missing.
+pub const HOLE_RECORDS_MAX: usize = 10;
+/// Largest object that is copied through memory, and created under its plain name.
+pub const SMALL_OBJECT_LEN_MAX: u64 = 4 << 20;
+/// After a gap, objects are compared that were written up to this long before it: clocks differ.
+pub const MODIFIED_MARGIN: Duration = Duration::from_secs(15 * 60);
+/// A source whose revision has grown by this much during a gap was restored: half of [`BUMP_REVISION`].
+pub const RESTORED_REVISION_JUMP: i64 = 500_000_000;
+/// Interval at which the source is asked whether its users or roles have changed.
+pub const AUTH_CHECK_EVERY: Duration = Duration::from_secs(2);
+/// Shortest interval of the full snapshots that such changes cause.
+pub const AUTH_SNAPSHOT_EVERY: Duration = Duration::from_secs(20);
 /// Timer interval of the tail.
 pub const TICK: Duration = Duration::from_millis(100);
 /// Consecutive failed copies after which a single run fails; a tail retries indefinitely.

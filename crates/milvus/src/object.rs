@@ -161,6 +161,12 @@ pub fn may_change(path: &str) -> bool {
     parts.any(|part| matches!(part, "_metadata" | "_stats" | "snapshots")) || ObjectRoot::of_object(path).is_none()
 }
 
+/// Whether Milvus is known to write this name again with another content after a restore: a name that
+/// [may change](may_change), or the merged statistics of a segment, whose log ID is always 1.
+pub fn is_written_again(path: &str) -> bool {
+    may_change(path) || path.ends_with("/1") && path.split('/').any(|part| matches!(part, "stats_log" | "bm25_stats"))
+}
+
 /// One build of an index on one segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct IndexBuild {
@@ -242,6 +248,11 @@ impl ObjectName {
             ObjectName::AsWritten(path) => may_change(path),
             _ => false,
         }
+    }
+
+    /// Whether the name has no ID of its own, so that a second flush of its segment writes it again.
+    pub fn is_fixed(&self) -> bool {
+        matches!(self, ObjectName::Log(LogKind::Stats | LogKind::Bm25, _, _, LogId(1)))
     }
 
     /// Whether the object must be copied first: Milvus deletes large text files within minutes after a compaction, and

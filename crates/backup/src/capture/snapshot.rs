@@ -6,8 +6,10 @@
 //! ```
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::record::{self, FullTaken, MemberDigest};
+use eyrie_archive::limits::COLLECTIONS_NAMED_MAX;
+use eyrie_archive::record::{self, AuthState, Collection, FullTaken, MemberDigest, MilvusSummary, Unflushed};
 use eyrie_archive::{Revision, TimelineId, UnixMillis, names};
+use eyrie_milvus::census::Census;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::ids;
@@ -53,6 +55,8 @@ pub struct FullSnapshot {
     pub end: Option<[u8; 32]>,
     /// The Milvus instances, with object references of those that are backed up.
     pub milvus: MilvusInstances,
+    /// The state of the authentication just before it was taken, if the source reports that.
+    pub auth: Option<AuthState>,
 }
 
 impl BackupJob {
@@ -84,6 +88,16 @@ impl BackupJob {
         }
     }
 
+    /// The catalog's description of the collections. Records are in clear, so an encrypted archive gets no names.
+    pub(crate) fn summarize(&self, census: &Census) -> MilvusSummary {
+        let unflushed = census.unflushed().into_iter().take(COLLECTIONS_NAMED_MAX).map(|(id, behind_ms)| {
+            let name = if self.seal_to.is_empty() { census.name(id).map(str::to_owned) } else { None };
+            Unflushed { collection: Collection { id: id.0, name }, behind_ms }
+        });
+        let ids = census.collections().take(COLLECTIONS_NAMED_MAX).map(|(id, _)| id.0).collect();
+        MilvusSummary { collections: census.count(), ids, unflushed: unflushed.collect() }
+    }
+
     /// Downloads a full snapshot from the most suitable member, verifies it, and compares the members.
     ///
     /// # Errors
@@ -109,6 +123,8 @@ impl BackupJob {
 
     async fn read_full_once(&self) -> Result<FullSnapshot> {
         let members = self.source.fit_members().await?;
+        // a change between this request and the snapshot only causes one more snapshot
+        let auth = self.source.auth_state().await.ok().flatten();
         let taken_at = TimeMs::now();
         let downloaded = self
             .source
@@ -117,7 +133,7 @@ impl BackupJob {
         let comparison = self.source.agree(&downloaded.digest, &members).await?;
         let end = downloaded.last.as_ref().filter(|revised| !revised.events.is_empty()).map(source::digest);
         let milvus = milvus::find(&downloaded, self.milvus.as_ref())?;
-        Ok(FullSnapshot { downloaded, comparison, taken_at, end, milvus })
+        Ok(FullSnapshot { downloaded, comparison, taken_at, end, milvus, auth })
     }
 
     /// Uploads a full snapshot and returns its record.
@@ -150,8 +166,8 @@ impl BackupJob {
             members: members.collect(),
             plain: packed.plain,
             stored: packed.stored,
-            milvus: None,
-            auth: None,
+            milvus: Some(self.summarize(&full.milvus.census)),
+            auth: full.auth,
         })
     }
 }

@@ -33,6 +33,9 @@ pub struct Config {
     /// Public keys (`age1…`) to encrypt to. Empty: no encryption.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recipients: Vec<String>,
+    /// Allows a backup without recipients to continue an encrypted archive.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_unencrypted: bool,
     /// Size and age limits of the change log.
     #[serde(default)]
     pub tail: TailSection,
@@ -221,6 +224,7 @@ impl Config {
             milvus: None,
             archive,
             recipients: Vec::new(),
+            allow_unencrypted: false,
             tail: TailSection::default(),
             retention: Policy::default(),
             logical: None,

@@ -1,19 +1,24 @@
 //! Copies one object from the source bucket to the archive, with its length and hash, encrypted if the archive is.
+//!
+//! No copy changes an existing file, which another writer may have recorded. A small object is created under its plain
+//! name if that is free; every other copy gets a name of its own.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use bytes::{Bytes, BytesMut};
-use eyrie_archive::names::{self, Encoding, Version};
+use eyrie_archive::names::{self, Encoding, Nonce, Version};
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Entry, LivedMillis, ReferencedRange, Sha256, SourcePath};
 use eyrie_object_storage as storage;
-use eyrie_object_storage::bucket::{Bucket, ByteRange, CopyCheck, crc32c_append};
-use eyrie_object_storage::crypto::Recipients;
-use futures::TryStreamExt;
+use eyrie_object_storage::bucket::{Bucket, ByteRange, CopyCheck, Created, Reading, crc32c_append};
+use eyrie_object_storage::crypto::{Compress, Recipients, seal};
+use eyrie_object_storage::ids;
+use futures::{Stream, TryStreamExt};
 
-use super::tracker::{Content, Wanted, What};
-use crate::limits::{CHECKSUMMED_LEN_MIN, DOCUMENT_BYTES_MAX};
+use super::tracker::{Content, Miss, Wanted, What};
+use crate::limits::{CHECKSUMMED_LEN_MIN, DOCUMENT_BYTES_MAX, SMALL_OBJECT_LEN_MAX};
+use crate::repository::download::{self, Check};
 use crate::repository::upload;
 use crate::{Error, ErrorKind};
 
@@ -39,7 +44,7 @@ impl Copied {
 #[derive(Debug)]
 pub(super) enum CopyFault {
     /// The source does not have it.
-    Gone,
+    Missed(Miss),
     /// A transient failure.
     Transient(Error),
     /// A permanent failure that requires an operator.
@@ -55,156 +60,194 @@ pub(super) struct CopyResult {
     pub(super) document: Option<Bytes>,
 }
 
-/// Copies a requested object unless the archive has it already.
-pub(super) async fn wanted(
-    from: &Bucket,
-    wanted: &Wanted,
-    to: &Bucket,
-    seal_to: &Recipients,
-) -> Result<CopyResult, CopyFault> {
-    let Wanted { path, what, before } = wanted;
-    let document = match what {
-        What::Folder => return Ok(CopyResult { copied: folder(from, path, to, seal_to).await?, document: None }),
-        What::Object => None,
-        What::Document => Some(read(from, path).await?),
-    };
-    let hash = match (before, &document) {
-        (None, _) => None,
-        (Some(_), Some(bytes)) if !bytes.is_empty() => Some(Sha256::of(bytes)),
-        (Some(_), _) => Some(hash_of(from, path).await?),
-    };
-    if before.as_ref().is_some_and(|before| hash == Some(before.sha256)) {
-        return Ok(CopyResult { copied: Vec::new(), document });
-    }
-    let version = before.as_ref().map(|before| before.next);
-    let copied = match &document {
-        Some(bytes) if !bytes.is_empty() => store(path, bytes.clone(), to, seal_to, version).await?,
-        _ => one(from, path, to, seal_to, version).await?,
-    };
-    Ok(CopyResult { copied: vec![copied], document })
+/// Copies from Milvus's bucket to the archive's.
+#[derive(Debug, Clone)]
+pub(super) struct Copier {
+    pub(super) from: Bucket,
+    pub(super) to: Bucket,
+    pub(super) seal_to: Recipients,
 }
 
-async fn hash_of(from: &Bucket, path: &str) -> Result<Sha256, CopyFault> {
-    let (_, hash) = from.sha256(path).await.map_err(|error| classified(from, path, error))?;
-    Ok(Sha256(hash))
+impl Copier {
+    /// Copies a requested object unless the archive has it already.
+    pub(super) async fn copy_wanted(&self, wanted: &Wanted) -> Result<CopyResult, CopyFault> {
+        let Wanted { path, what, before, len, takes_any_size } = wanted;
+        if *what == What::Folder {
+            return Ok(CopyResult { copied: self.copy_folder(path).await?, document: None });
+        }
+        let archived = before.as_ref().and_then(|before| before.sha256);
+        let version = before.as_ref().map(|before| before.next);
+
+        let reading = self.open(path).await?;
+        if len.is_some_and(|len| len != reading.len) && !takes_any_size {
+            return Err(CopyFault::Missed(Miss::OtherSize(reading.len)));
+        }
+        // The archive must have the content of a document that was parsed, even if the source has changed. One that
+        // exceeds the limit is returned empty, so that parsing it fails.
+        let is_document = *what == What::Document;
+        let limit = if is_document { DOCUMENT_BYTES_MAX } else { SMALL_OBJECT_LEN_MAX };
+        if reading.len <= limit {
+            let bytes = join(reading.bytes).await.map_err(|error| self.classify(path, error))?;
+            let document = is_document.then(|| bytes.clone());
+            let sha256 = Sha256::of(&bytes);
+            if archived == Some(sha256) {
+                return Ok(CopyResult { copied: Vec::new(), document });
+            }
+            return Ok(CopyResult { copied: vec![self.store(path, bytes, sha256, version).await?], document });
+        }
+
+        let document = is_document.then(Bytes::new);
+        let reading = if archived.is_some() {
+            drop(reading);
+            if archived == Some(self.hash(path).await?) {
+                return Ok(CopyResult { copied: Vec::new(), document });
+            }
+            self.open(path).await?
+        } else {
+            reading
+        };
+        Ok(CopyResult { copied: vec![self.stream(path, reading, version).await?], document })
+    }
+
+    /// Copies an object again whose file in the archive is damaged. Accepts only the recorded content.
+    pub(super) async fn repair(&self, path: &str, content: &Content) -> Result<Copied, CopyFault> {
+        let other_content = CopyFault::Missed(Miss::OtherContent);
+        if self.hash(path).await? != content.sha256 {
+            return Err(other_content);
+        }
+        let source = SourcePath::new(path).map_err(invalid_name)?;
+        let damaged = content.stored(&source).map_err(invalid_name)?;
+        let reading = self.open(path).await?;
+
+        // Encryption never gives the same bytes twice, so such a file can't take the place of the recorded one.
+        if !self.seal_to.is_empty() || Encoding::of(&damaged) != Encoding::default() {
+            let copied = self.stream(path, reading, content.version).await?;
+            return if copied.sha256 == content.sha256 { Ok(copied) } else { Err(other_content) };
+        }
+        // The source may have changed since it was hashed. The stream then fails before the file is replaced.
+        let check = Check::Hash(content.sha256, sha2::Digest::new());
+        let bytes = download::verified(Box::pin(reading.bytes.map_err(Error::from)), path.to_owned(), check);
+        let written = self.to.write_stream(damaged.as_str(), bytes, Some(content.len)).await.map_err(of_upload)?;
+        let stored = Stored { path: damaged, len: written.len, sha256: content.sha256, locked_until_ms: None };
+        Ok(Copied { source, len: written.len, sha256: content.sha256, crc32c: Some(written.crc32c), stored })
+    }
+
+    /// Copies everything below a path. The content is known from a listing only, so an object in it never counts as
+    /// missing.
+    async fn copy_folder(&self, path: &str) -> Result<Vec<Copied>, CopyFault> {
+        let listed = self.from.list(path).map_ok(|entry| entry.key).try_collect::<Vec<String>>().await;
+        let listed = listed.map_err(|error| self.classify(path, error))?;
+        if listed.is_empty() {
+            return Err(CopyFault::Missed(Miss::NotFound));
+        }
+
+        let mut copied = Vec::new();
+        for path in listed {
+            let wanted = Wanted { path, what: What::Object, before: None, len: None, takes_any_size: true };
+            copied.extend(Box::pin(self.copy_wanted(&wanted)).await?.copied);
+        }
+        Ok(copied)
+    }
+
+    /// Stores an object from memory.
+    async fn store(
+        &self,
+        path: &str,
+        bytes: Bytes,
+        sha256: Sha256,
+        version: Option<Version>,
+    ) -> Result<Copied, CopyFault> {
+        let source = SourcePath::new(path).map_err(invalid_name)?;
+        let len = bytes.len() as u64;
+        let crc32c = Some(crc32c_append(0, &bytes));
+        let (file, encoding, file_sha256) = if self.seal_to.is_empty() {
+            (bytes, Encoding::default(), sha256)
+        } else {
+            let plain = futures::stream::iter([Ok::<_, Error>(bytes)]);
+            let sealed = seal(plain, &self.seal_to, Compress::IfItPays).await.map_err(of_upload)?;
+            let encoding = sealed.encoding;
+            let file = join(sealed.bytes).await.map_err(of_upload)?;
+            let file_sha256 = Sha256::of(&file);
+            (file, encoding, file_sha256)
+        };
+
+        let failed = |error: storage::Error| of_upload(error.into());
+        let file_len = file.len() as u64;
+        let mut name = names::object_file(&source, None, version, encoding).map_err(invalid_name)?;
+        let is_created = file_len <= 2 * SMALL_OBJECT_LEN_MAX
+            && self.to.is_conditional().await.map_err(failed)?
+            && self.to.create(name.as_str(), file.clone()).await.map_err(failed)? != Created::Conflict;
+        if !is_created {
+            name = names::object_file(&source, Some(new_nonce()), version, encoding).map_err(invalid_name)?;
+            self.to.put(name.as_str(), file).await.map_err(failed)?;
+        }
+
+        if self.to.stat(name.as_str()).await.map_err(failed)?.is_none_or(|stat| stat.len != file_len) {
+            return Err(inconsistent(format!(
+                "{path} was written without an error, but is missing or has the wrong size"
+            )));
+        }
+        let stored = Stored { path: name, len: file_len, sha256: file_sha256, locked_until_ms: None };
+        Ok(Copied { source, len, sha256, crc32c, stored })
+    }
+
+    /// Copies an opened object of any size under a name of its own.
+    async fn stream(&self, path: &str, reading: Reading, version: Option<Version>) -> Result<Copied, CopyFault> {
+        let source = SourcePath::new(path).map_err(invalid_name)?;
+        let nonce = Some(new_nonce());
+        if self.seal_to.is_empty() {
+            // the store may copy it by itself
+            drop(reading);
+            let target = names::object_file(&source, nonce, version, Encoding::default()).map_err(invalid_name)?;
+            let copied = self.to.copy_from(&self.from, path, target.as_str(), CopyCheck::Hash).await;
+            let copied = copied.map_err(|error| self.classify(path, error))?;
+            let sha256 = copied.hash.map(Sha256).ok_or_else(|| inconsistent(format!("{path} has no checksum")))?;
+            let stored = Stored { path: target, len: copied.len, sha256, locked_until_ms: None };
+            return Ok(Copied { source, len: copied.len, sha256, crc32c: copied.crc32c, stored });
+        }
+
+        let len = reading.len;
+        let checksum = Arc::new(AtomicU32::new(0));
+        let sum = checksum.clone();
+        let add = move |chunk: &Bytes| sum.store(crc32c_append(sum.load(Relaxed), chunk), Relaxed);
+        let bytes = reading.bytes.map_err(Error::from).inspect_ok(add);
+        let name = |encoding| names::object_file(&source, nonce, version, encoding);
+        let packed = upload::stream(&self.to, &self.seal_to, name, bytes).await.map_err(of_upload)?;
+        if packed.plain.len != len {
+            return Err(inconsistent(format!("{path} has {len} bytes, but {} were received", packed.plain.len)));
+        }
+        let crc32c = Some(checksum.load(Relaxed));
+        Ok(Copied { source, len, sha256: packed.plain.sha256, crc32c, stored: packed.stored })
+    }
+
+    async fn open(&self, path: &str) -> Result<Reading, CopyFault> {
+        self.from.read_stream(path, ByteRange::ALL).await.map_err(|error| self.classify(path, error))
+    }
+
+    async fn hash(&self, path: &str) -> Result<Sha256, CopyFault> {
+        let (_, hash) = self.from.sha256(path).await.map_err(|error| self.classify(path, error))?;
+        Ok(Sha256(hash))
+    }
+
+    /// Classifies an error of a copy from the source. Only a "not found" of the *source* means that the object is gone.
+    fn classify(&self, path: &str, error: storage::Error) -> CopyFault {
+        if error.is_not_found() && error.is_of(&self.from) && error.key() == path {
+            return CopyFault::Missed(Miss::NotFound);
+        }
+        of_upload(error.into())
+    }
 }
 
-/// Reads a document completely. One that exceeds the limit is returned empty, so that parsing it fails.
-async fn read(from: &Bucket, path: &str) -> Result<Bytes, CopyFault> {
-    let failed = |error| classified(from, path, error);
-    let reading = from.read_stream(path, ByteRange::ALL).await.map_err(failed)?;
-    if reading.len > DOCUMENT_BYTES_MAX {
-        return Ok(Bytes::new());
-    }
-    let joined = reading.bytes.try_fold(BytesMut::new(), async |mut all, chunk| {
+async fn join<E>(stream: impl Stream<Item = Result<Bytes, E>>) -> Result<Bytes, E> {
+    let joined = stream.try_fold(BytesMut::new(), async |mut all, chunk| {
         all.extend_from_slice(&chunk);
         Ok(all)
     });
-    Ok(joined.await.map_err(failed)?.freeze())
+    Ok(joined.await?.freeze())
 }
 
-/// Stores a document from memory: the archive must have the content that was parsed, even if the source has changed.
-async fn store(
-    path: &str,
-    bytes: Bytes,
-    to: &Bucket,
-    seal_to: &Recipients,
-    version: Option<Version>,
-) -> Result<Copied, CopyFault> {
-    let source = SourcePath::new(path).map_err(invalid_name)?;
-    let len = bytes.len() as u64;
-    if !seal_to.is_empty() {
-        let name = |wrap| names::object_again(&source, version, wrap);
-        let packed = upload::bytes(to, seal_to, name, bytes).await.map_err(of_upload)?;
-        return Ok(Copied { len, sha256: packed.plain.sha256, crc32c: None, stored: packed.stored, source });
-    }
-    let target = names::object_again(&source, version, Encoding::default());
-    let target = target.map_err(invalid_name)?;
-    let stream = futures::stream::iter([Ok::<_, storage::Error>(bytes)]);
-    let failed = |error: storage::Error| of_upload(error.into());
-    let sha256 = Sha256(to.write_stream(target.as_str(), stream, Some(len)).await.map_err(failed)?.hash);
-    match to.stat(target.as_str()).await.map_err(failed)? {
-        Some(stat) if stat.len == len => {
-            let stored = Stored { path: target, len, sha256, locked_until_ms: None };
-            Ok(Copied { source, len, sha256, crc32c: None, stored })
-        }
-        _ => Err(inconsistent(format!("{path} was written without an error, but is missing or has the wrong size"))),
-    }
-}
-
-/// Copies an object again whose copy in the archive is damaged. Fails with `Gone` if the source no longer has that
-/// content.
-pub(super) async fn repair(
-    from: &Bucket,
-    path: &str,
-    to: &Bucket,
-    seal_to: &Recipients,
-    content: Option<&Content>,
-) -> Result<Copied, CopyFault> {
-    if let Some(content) = content
-        && hash_of(from, path).await? != content.sha256
-    {
-        return Err(CopyFault::Gone);
-    }
-    one(from, path, to, seal_to, content.and_then(|content| content.version)).await
-}
-
-/// Copies one object. Overwrites a file that an interrupted run left under its name, since no record references it.
-async fn one(
-    from: &Bucket,
-    path: &str,
-    to: &Bucket,
-    seal_to: &Recipients,
-    version: Option<Version>,
-) -> Result<Copied, CopyFault> {
-    let source = SourcePath::new(path).map_err(invalid_name)?;
-    if seal_to.is_empty() {
-        let target = names::object_again(&source, version, Encoding::default());
-        let target = target.map_err(invalid_name)?;
-        let copied = to.copy_from(from, path, target.as_str(), CopyCheck::Hash).await;
-        let copied = copied.map_err(|error| classified(from, path, error))?;
-        let sha256 = copied.hash.map(Sha256).ok_or_else(|| inconsistent(format!("{path} has no checksum")))?;
-        let stored = Stored { path: target, len: copied.len, sha256, locked_until_ms: None };
-        return Ok(Copied { source, len: copied.len, sha256, crc32c: copied.crc32c, stored });
-    }
-    let reading = from.read_stream(path, ByteRange::ALL).await.map_err(|error| classified(from, path, error))?;
-    let len = reading.len;
-    let named = source.clone();
-    let checksum = Arc::new(AtomicU32::new(0));
-    let sum = checksum.clone();
-    let add = move |chunk: &Bytes| sum.store(crc32c_append(sum.load(Relaxed), chunk), Relaxed);
-    let bytes = reading.bytes.map_err(Error::from).inspect_ok(add);
-    let packed = upload::stream(to, seal_to, |wrap| names::object_again(&named, version, wrap), bytes).await;
-    let packed = packed.map_err(of_upload)?;
-    if packed.plain.len != len {
-        return Err(inconsistent(format!("{path} has {len} bytes, but {} were received", packed.plain.len)));
-    }
-    Ok(Copied { source, len, sha256: packed.plain.sha256, crc32c: Some(checksum.load(Relaxed)), stored: packed.stored })
-}
-
-/// Copies everything below a path. The content is known from a listing only, so an object in it never counts as
-/// missing.
-async fn folder(from: &Bucket, path: &str, to: &Bucket, seal_to: &Recipients) -> Result<Vec<Copied>, CopyFault> {
-    let listed: Vec<String> = match from.list(path).map_ok(|entry| entry.key).try_collect().await {
-        Ok(listed) => listed,
-        Err(error) => return Err(classified(from, path, error)),
-    };
-    if listed.is_empty() {
-        return Err(CopyFault::Gone);
-    }
-    let mut copied = Vec::new();
-    for name in listed {
-        copied.push(one(from, &name, to, seal_to, None).await?);
-    }
-    Ok(copied)
-}
-
-/// Classifies an error of a copy from the source. Only a "not found" of the *source* means that the object is gone.
-fn classified(from: &Bucket, path: &str, error: storage::Error) -> CopyFault {
-    if error.is_not_found() && error.is_of(from) && error.key() == path {
-        return CopyFault::Gone;
-    }
-    of_upload(error.into())
+fn new_nonce() -> Nonce {
+    Nonce(u32::from_str_radix(&ids::random_hex(4), 16).expect("four bytes fit into the number"))
 }
 
 /// Classifies an error that does not say whether the source has the object.

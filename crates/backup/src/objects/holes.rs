@@ -1,87 +1,78 @@
-//! Records missing objects: revision ranges that lack them are opened, closed when nothing needs them, and explained.
+//! Keeps the catalog's ranges of missing objects equal to what the tracker knows, and explains new ones.
 
-use eyrie_archive::limits::NAMED_MAX;
-use eyrie_archive::record::{HoleClosed, HoleFound};
-use eyrie_archive::{Catalog, RecordBody, Seq, SourcePath};
+use eyrie_archive::record::{HoleFound, HoleHealed};
+use eyrie_archive::{Catalog, MissingData, RecordBody, Seq};
 
-use super::tracker::NewHole;
 use super::{Mirror, misplaced};
 use crate::repository::catalog::Writer;
 use crate::{Error, ErrorKind, Result};
 
 impl Mirror {
+    /// Records the ranges that the catalog lacks. Returns its outdated ones, for [`Mirror::withdraw_holes`].
+    pub(super) async fn record_holes(&mut self, writer: &mut Writer) -> Result<Vec<Seq>> {
+        if !self.tracker.has_unrecorded_absences() {
+            return Ok(Vec::new());
+        }
+        let snapshots = writer.catalog().current().fulls.values();
+        let oldest = snapshots.map(|full| full.taken.revision).min().unwrap_or_default();
+        let changes = self.tracker.absences().changes(oldest);
+
+        for mut hole in changes.found {
+            if !hole.objects.is_empty() && !hole.cause.contains(';') {
+                hole.cause.extend(self.explain_absence().await.map(|why| format!("; {why}")));
+            }
+            if !self.tracker.absences().is_reported(&hole) {
+                self.count.holes += 1;
+                self.messages.push(("objects", describe(&hole)));
+            }
+
+            if !self.copier.seal_to.is_empty() {
+                let collections = hole.details.iter_mut().filter_map(|object| object.collection.as_mut());
+                collections.for_each(|collection| collection.name = None);
+            }
+            writer.append(RecordBody::HoleFound(hole.clone())).await?;
+            self.tracker.absences().note_written(hole_seq(writer.catalog()), hole);
+        }
+        Ok(changes.outdated)
+    }
+
+    /// Withdraws ranges. Call it when the objects that have arrived are recorded.
+    pub(super) async fn withdraw_holes(&mut self, writer: &mut Writer, outdated: &[Seq]) -> Result<()> {
+        for hole in outdated.iter().copied() {
+            if writer.catalog().current().holes.contains_key(&hole) {
+                let how = "its objects were copied, or a later record says what is still missing".into();
+                writer.append(RecordBody::HoleHealed(HoleHealed { hole, how })).await?;
+            }
+        }
+        self.tracker.absences().note_settled(outdated);
+        Ok(())
+    }
+
     /// If no object was ever found, a wrong setting is more likely than an empty bucket, so the records mention it.
-    async fn explain_holes(&mut self) {
-        let missing = self.holes.iter().any(|hole| !hole.objects.is_empty());
-        if !missing || self.count.objects > 0 || self.tracker.has_any_in_use() {
-            return;
+    async fn explain_absence(&mut self) -> Option<String> {
+        if self.count.objects > 0 || self.tracker.has_any_in_use() {
+            return None;
         }
         if self.why_none.is_none() {
-            self.why_none = misplaced::explain(&self.from, self.tracker.references()).await;
+            self.why_none = misplaced::explain(&self.copier.from, self.tracker.references()).await;
             self.last_failure = self.why_none.as_ref().map(|why| {
                 Error::new(ErrorKind::ObjectsMissing, why).advise("correct the settings, or restore these objects")
             });
         }
-        let Some(why) = &self.why_none else { return };
-        for hole in self.holes.iter_mut().filter(|hole| !hole.objects.is_empty()) {
-            hole.cause = format!("{}; {why}", hole.cause);
-        }
-    }
-
-    pub(super) async fn settle_holes(&mut self, writer: &mut Writer) -> Result<()> {
-        self.explain_holes().await;
-        for hole in grouped(std::mem::take(&mut self.holes)) {
-            self.count.holes += 1;
-            let named = hole.objects.iter().take(NAMED_MAX).filter_map(|path| SourcePath::new(path.as_str()).ok());
-            let found = HoleFound {
-                from: hole.from,
-                to: hole.to,
-                cause: hole.cause.clone(),
-                objects: named.collect(),
-                count: (hole.objects.len() as u64).max(1),
-                details: Vec::new(),
-            };
-            let revisions = match hole.to {
-                Some(to) if to == hole.from => format!("revision {to}"),
-                Some(to) => format!("revisions {} to {to}", hole.from),
-                None => format!("revisions from {} on", hole.from),
-            };
-            self.messages.push((
-                "objects",
-                format!(
-                    "{revisions} cannot be restored with all objects: {}. To list restorable revisions: eyrie backup \
-                     list",
-                    hole.cause
-                ),
-            ));
-            writer.append(RecordBody::HoleFound(found)).await?;
-            let seq = hole_seq(writer.catalog());
-            match (hole.to, hole.objects.is_empty()) {
-                (None, false) => self.tracker.watch_hole(seq, &hole.objects),
-                (None, true) => self.tracker.watch_parse_error(seq),
-                _ => {}
-            }
-        }
-        for (hole, to) in self.tracker.closed_holes() {
-            let from = writer.catalog().current().holes.get(&hole).map(|hole| hole.found.from);
-            let Some(from) = from else { continue };
-            writer.append(RecordBody::HoleClosed(HoleClosed { hole, to: to.max(from) })).await?;
-        }
-        Ok(())
+        self.why_none.clone()
     }
 }
 
-/// Combines entries with the same revisions and cause.
-fn grouped(holes: Vec<NewHole>) -> Vec<NewHole> {
-    let mut groups: Vec<NewHole> = Vec::new();
-    for hole in holes {
-        let same = |other: &&mut NewHole| (other.from, other.to, &other.cause) == (hole.from, hole.to, &hole.cause);
-        match groups.iter_mut().find(same) {
-            Some(group) => group.objects.extend(hole.objects),
-            None => groups.push(hole),
-        }
-    }
-    groups
+fn describe(hole: &HoleFound) -> String {
+    let revisions = match hole.to {
+        Some(to) if to == hole.from => format!("revision {to}"),
+        Some(to) => format!("revisions {} to {to}", hole.from),
+        None => format!("revisions from {} on", hole.from),
+    };
+    let missing = MissingData::of_holes(&[(Seq::FIRST, hole)]).map(|missing| missing.to_string()).unwrap_or_default();
+    format!(
+        "{revisions} cannot be restored with all objects: {missing}. To list restorable revisions: eyrie backup list"
+    )
 }
 
 /// Sequence number of the record just written, which a checkpoint may follow.

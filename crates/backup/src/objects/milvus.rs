@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use eyrie_archive::record::Source;
-use eyrie_milvus::{Layout, ObjectRoot, References, Roots, UnsupportedLayout, find_root};
+use eyrie_milvus::census::Census;
+use eyrie_milvus::{Change, Layout, ObjectRoot, References, Roots, UnsupportedLayout, find_root};
 use eyrie_object_storage::bucket::{Bucket, BucketUrl};
 
 use crate::change::Event;
@@ -35,6 +36,8 @@ pub struct MilvusInstances {
     pub roots: Vec<String>,
     /// Object references of the instances that are backed up. Without any instance, one at the default root.
     pub kept: Vec<References>,
+    /// The collections of all instances.
+    pub census: Census,
 }
 
 impl MilvusSection {
@@ -72,6 +75,12 @@ impl MilvusBucket {
         !new && kept.iter().all(|root| self.means(kept, root))
     }
 
+    /// Whether the configuration includes an instance that none of these references follows.
+    pub(crate) fn is_untracked(&self, roots: &Roots, tracked: &[References]) -> bool {
+        let is_same = |one: &References| (&one.roots().root, &one.roots().meta) == (&roots.root, &roots.meta);
+        self.means(std::slice::from_ref(&roots.root), &roots.root) && !tracked.iter().any(is_same)
+    }
+
     /// Empty references for the same roots as in an earlier full snapshot.
     pub(crate) fn empty(&self, roots: &[String]) -> Vec<References> {
         let expected = [self.expected()];
@@ -91,7 +100,7 @@ impl MilvusBucket {
 /// [`ErrorKind::UnsupportedLayout`]: an included instance stores its metadata elsewhere.
 pub(crate) fn find(snapshot: &DownloadedSnapshot, bucket: Option<&MilvusBucket>) -> Result<MilvusInstances> {
     if snapshot.milvus.count() == 0 && bucket.is_none() {
-        return Ok(MilvusInstances { roots: Vec::new(), kept: Vec::new() });
+        return Ok(MilvusInstances::default());
     }
     let mut keys: BTreeMap<Bytes, Bytes> = BTreeMap::new();
     snapshot.history(|revised| {
@@ -109,29 +118,37 @@ pub(crate) fn find(snapshot: &DownloadedSnapshot, bucket: Option<&MilvusBucket>)
     let layouts = Layout::detect(keys.iter().map(|(key, value)| (key.as_ref(), value.as_ref())));
     drop(keys);
     let roots: Vec<String> = layouts.iter().map(|layout| layout.roots.root.clone()).collect();
-    let Some(bucket) = bucket else { return Ok(MilvusInstances { roots, kept: Vec::new() }) };
     let mut kept = Vec::new();
-    for layout in layouts.into_iter().filter(|layout| bucket.means(&roots, &layout.roots.root)) {
+    for layout in layouts.into_iter() {
+        let Some(bucket) = bucket.filter(|bucket| bucket.means(&roots, &layout.roots.root)) else { continue };
         // Any other unsupported layout starts a range with missing objects; what is supported is archived.
         if let Err(refusal @ UnsupportedLayout::MetadataElsewhere { .. }) = layout.check() {
             return Err(Error::new(ErrorKind::UnsupportedLayout, refusal.to_string()));
         }
         kept.push(References::new(layout.roots, bucket.objects_at.clone()));
     }
-    if kept.is_empty() {
+    if kept.is_empty()
+        && let Some(bucket) = bucket
+    {
         kept = bucket.empty(&[]);
     }
+
+    let mut census = Census::default();
     snapshot.history(|revised| {
         for event in &revised.events {
-            for references in &mut kept {
-                match event {
-                    Event::Put { key, value, .. } => drop(references.put(key, value)),
-                    Event::Delete { key } => drop(references.delete(key)),
-                }
-            }
+            event.apply_to(&mut census);
+            kept.iter_mut().for_each(|references| drop(apply(references, event)));
         }
     })?;
-    Ok(MilvusInstances { roots, kept })
+    Ok(MilvusInstances { roots, kept, census })
+}
+
+/// Applies a change of a key to references.
+pub fn apply(references: &mut References, event: &Event) -> Change {
+    match event {
+        Event::Put { key, value, .. } => references.put(key, value),
+        Event::Delete { key } => references.delete(key),
+    }
 }
 
 #[cfg(test)]

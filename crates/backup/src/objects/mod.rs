@@ -10,57 +10,57 @@ mod holes;
 pub mod milvus;
 pub mod misplaced;
 pub mod rebuild;
+mod recording;
 pub mod repair;
 pub mod tracker;
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
+use std::time::{Duration, SystemTime};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::index::encode_piece;
-use eyrie_archive::record::{HoleHealed, ObjectsMirrored};
-use eyrie_archive::{Catalog, Line, RecordBody, ReferencedRange, Revision, SourcePath, limits::NAMED_MAX, names};
+use eyrie_archive::{Revision, SourcePath, StoredPath};
 use eyrie_milvus::Release;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
-use eyrie_object_storage::ids;
+use futures::TryStreamExt;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use self::copy::{Copied, CopyFault, CopyResult};
+use self::copy::{Copied, Copier, CopyFault, CopyResult};
 use self::milvus::MilvusBucket;
-use self::tracker::{Content, IndexUpdate, NewHole, ObjectTracker, Verdict};
+use self::tracker::{Content, Miss, ObjectTracker, Recheck, Retry};
 use crate::change::RevisionChanges;
-use crate::limits::{COPY_RETRY_PAUSE, PIECE_AGE, PIECE_OBJECTS_MAX};
+use crate::limits::{COPY_RETRY_PAUSE, PIECE_AGE, RECHECK_EVERY_MIN, RECHECK_PER_OBJECT, RECONCILE_EVERY};
 use crate::progress::{Count, Reporter};
-use crate::repository::catalog::{Writer, now};
 pub use crate::repository::index::read_index;
 pub(crate) use crate::repository::index::unusable_index;
-use crate::repository::upload;
 use crate::{Error, ErrorKind, Result};
 
 /// Copies the objects that the tracker requests, and records them in the archive.
 pub struct Mirror {
     tracker: ObjectTracker,
-    from: Bucket,
-    to: Bucket,
-    seal_to: Recipients,
-    jobs: JoinSet<(String, Result<CopyResult, CopyFault>)>,
+    copier: Copier,
+    jobs: JoinSet<Finished>,
     parallel: usize,
     /// Copied and not recorded yet; several for a directory.
     done: Vec<(String, Vec<Copied>)>,
     done_since: Option<Instant>,
     /// Copied documents: recorded together with the last object that they list.
     documents: Vec<(String, Vec<Copied>)>,
+    /// Copies whose size contradicts the metadata, with the revisions that reference them.
+    wrong_size: Vec<(Copied, Revision, Option<Revision>)>,
     /// Recorded objects that are damaged in the archive, to be copied again.
     to_repair: VecDeque<String>,
     /// Damaged objects being copied.
     repairing: HashSet<String>,
-    /// Damaged objects copied again and not recorded yet.
-    repaired: Vec<Copied>,
+    /// Damaged objects copied again and not recorded yet, each with its damaged file.
+    repaired: Vec<(StoredPath, Copied)>,
     /// Names that an expiry is deleting; they must not be written now.
     blocked: HashSet<String>,
     later: VecDeque<(Instant, String)>,
-    holes: Vec<NewHole>,
+    reviewed_at: Instant,
+    rechecked_at: Instant,
+    reconciled_at: Instant,
     count: Count,
     /// The last copy that failed with a transient error.
     last_failure: Option<Error>,
@@ -75,6 +75,14 @@ pub struct Mirror {
     why_none: Option<String>,
 }
 
+/// The result of a background job.
+enum Finished {
+    Copy(String, Result<CopyResult, CopyFault>),
+    Repair(String, Result<Copied, CopyFault>),
+    /// The objects that were written at the source since some time.
+    Listing(Result<BTreeSet<String>>),
+}
+
 impl std::fmt::Debug for Mirror {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Mirror").field("count", &self.count).finish_non_exhaustive()
@@ -83,24 +91,26 @@ impl std::fmt::Debug for Mirror {
 
 impl Mirror {
     /// A mirror from one bucket to the archive's; `tracker` has the state of the history.
-    pub fn new(mut tracker: ObjectTracker, from: Bucket, to: Bucket, seal_to: Recipients, parallel: usize) -> Self {
-        let holes = tracker.new_parse_error().into_iter().collect();
+    pub fn new(tracker: ObjectTracker, from: Bucket, to: Bucket, seal_to: Recipients, parallel: usize) -> Self {
+        let to_repair = tracker.damaged().into();
+        let now = Instant::now();
         Self {
             tracker,
-            from,
-            to,
-            seal_to,
+            copier: Copier { from, to, seal_to },
             jobs: JoinSet::new(),
             parallel,
             done: Vec::new(),
             done_since: None,
             documents: Vec::new(),
-            to_repair: VecDeque::new(),
+            wrong_size: Vec::new(),
+            to_repair,
             repairing: HashSet::new(),
             repaired: Vec::new(),
             blocked: HashSet::new(),
             later: VecDeque::new(),
-            holes,
+            reviewed_at: now,
+            rechecked_at: now,
+            reconciled_at: now,
             count: Count::default(),
             last_failure: None,
             failures_in_row: 0,
@@ -165,22 +175,35 @@ impl Mirror {
         for revised in revisions {
             self.tracker.follow(revised);
         }
-        self.holes.extend(self.tracker.new_parse_error());
     }
 
-    /// Continues with another tracker, after a gap or on another timeline. Running copy jobs complete normally.
-    pub fn restart(&mut self, mut tracker: ObjectTracker, keep: bool) {
+    /// Continues with another tracker, after a gap or on another timeline. Running copy jobs are cancelled.
+    pub fn restart(&mut self, mut tracker: ObjectTracker) {
         self.jobs = JoinSet::new();
         self.later.clear();
         self.done.clear();
         self.documents.clear();
         self.done_since = None;
+        self.wrong_size.clear();
         self.repairing.clear();
+        self.to_repair = tracker.damaged().into();
         std::mem::swap(&mut self.tracker, &mut tracker);
-        if keep {
-            self.tracker.adopt(tracker);
-        }
-        self.holes.extend(self.tracker.new_parse_error());
+        self.tracker.adopt(tracker);
+    }
+
+    /// The timeline has ended: [`Mirror::restart`] takes over nothing from it.
+    pub fn abandon(&mut self) {
+        self.tracker.abandon();
+    }
+
+    /// After a gap: compares the objects with the archive that were written below `prefix` since this time.
+    pub fn compare_modified(&mut self, prefix: &str, since: SystemTime) {
+        self.tracker.await_listing();
+        let is_modified = move |modified: Option<SystemTime>| modified.is_none_or(|at| at >= since);
+        let listing = self.copier.from.list(prefix);
+        let paths = listing
+            .try_filter_map(move |entry| std::future::ready(Ok(is_modified(entry.stat.modified).then_some(entry.key))));
+        self.jobs.spawn(async move { Finished::Listing(paths.try_collect().await.map_err(Error::from)) });
     }
 
     /// Starts copy jobs up to the limit.
@@ -190,6 +213,7 @@ impl Mirror {
                 self.tracker.failed(&path);
             }
         }
+        self.review_absences();
         self.pump_repairs();
         let room = self.parallel.saturating_sub(self.jobs.len());
         for wanted in self.tracker.take(room) {
@@ -197,11 +221,32 @@ impl Mirror {
                 self.later(wanted.path);
                 continue;
             }
-            let (from, to, seal_to) = (self.from.clone(), self.to.clone(), self.seal_to.clone());
+            let copier = self.copier.clone();
             self.jobs.spawn(async move {
-                let outcome = copy::wanted(&from, &wanted, &to, &seal_to).await;
-                (wanted.path, outcome)
+                let outcome = copier.copy_wanted(&wanted).await;
+                Finished::Copy(wanted.path, outcome)
             });
+        }
+    }
+
+    /// Ends ranges that no longer lack objects, and requests missing objects again: the fewer, the more often.
+    fn review_absences(&mut self) {
+        if self.reviewed_at.elapsed() >= PIECE_AGE {
+            self.reviewed_at = Instant::now();
+            self.tracker.end_absences();
+            if self.tracker.has_unrecorded_absences() || self.tracker.has_urgent_marks() {
+                self.done_since.get_or_insert_with(Instant::now);
+            }
+        }
+
+        let missing = u32::try_from(self.tracker.absences().count()).unwrap_or(u32::MAX);
+        let interval: Duration = RECHECK_PER_OBJECT.saturating_mul(missing).max(RECHECK_EVERY_MIN);
+        if self.reconciled_at.elapsed() >= RECONCILE_EVERY {
+            self.reconciled_at = Instant::now();
+            self.tracker.recheck(Recheck::All);
+        } else if missing > 0 && self.rechecked_at.elapsed() >= interval {
+            self.rechecked_at = Instant::now();
+            self.tracker.recheck(Recheck::Needed);
         }
     }
 
@@ -226,21 +271,25 @@ impl Mirror {
 
     /// Copies damaged objects again. Objects that the source no longer has stay as they are.
     pub fn repair(&mut self, files: impl IntoIterator<Item = String>) {
-        let mut wanted: Vec<String> = files.into_iter().filter(|file| self.tracker.holds(file)).collect();
-        wanted.retain(|file| !self.repairing.contains(file) && !self.to_repair.contains(file));
-        self.to_repair.extend(wanted);
+        for file in files {
+            let Some(content) = self.tracker.content(&file).cloned() else { continue };
+            self.tracker.has_content(&file, content.damaged());
+            if !self.repairing.contains(&file) && !self.to_repair.contains(&file) {
+                self.to_repair.push_back(file);
+            }
+        }
     }
 
     fn pump_repairs(&mut self) {
         while self.jobs.len() < self.parallel
             && let Some(path) = self.to_repair.pop_front()
         {
-            let (from, to, seal_to) = (self.from.clone(), self.to.clone(), self.seal_to.clone());
+            let Some(content) = self.tracker.content(&path).cloned() else { continue };
+            let copier = self.copier.clone();
             self.repairing.insert(path.clone());
-            let content = self.tracker.content(&path).cloned();
             self.jobs.spawn(async move {
-                let copied = copy::repair(&from, &path, &to, &seal_to, content.as_ref()).await;
-                (path, copied.map(|copied| CopyResult { copied: vec![copied], document: None }))
+                let outcome = copier.repair(&path, &content).await;
+                Finished::Repair(path, outcome)
             });
         }
     }
@@ -252,55 +301,77 @@ impl Mirror {
     #[boxed]
     pub async fn next(&mut self) -> Result<()> {
         let Some(ended) = self.jobs.join_next().await else { return std::future::pending().await };
-        let Ok((path, outcome)) = ended else {
-            return Err(Error::new(ErrorKind::Internal, "a copy task stopped unexpectedly"));
-        };
-        if self.repairing.remove(&path) {
-            match outcome {
-                Ok(CopyResult { copied, .. }) => {
-                    self.repaired.extend(copied);
-                    self.done_since.get_or_insert_with(Instant::now);
-                }
-                Err(CopyFault::Gone) => {
-                    let cause = format!("{path} is damaged in the archive, and the source no longer has this content");
-                    self.last_failure = Some(Error::new(ErrorKind::Damaged, cause));
-                }
-                Err(CopyFault::Transient(error) | CopyFault::Permanent(error)) => self.last_failure = Some(error),
-            }
-            return Ok(());
-        }
-        match outcome {
-            Ok(CopyResult { copied, document }) => {
-                self.failures_in_row = 0;
-                let is_document = document.is_some();
-                if let Some(bytes) = document {
-                    self.holes.extend(self.tracker.read_document(&path, &bytes, !copied.is_empty()));
-                    self.holes.extend(self.tracker.new_parse_error());
-                }
-                if copied.is_empty() && !is_document {
-                    self.tracker.unchanged(&path);
-                    return Ok(());
-                }
-                self.tracker.copied(&path);
-                let list = if is_document { &mut self.documents } else { &mut self.done };
-                self.count.objects += copied.len() as u64;
-                self.count.bytes += copied.iter().map(|one| one.len).sum::<u64>();
-                list.push((path, copied));
-                self.done_since.get_or_insert_with(Instant::now);
-            }
-            Err(CopyFault::Gone) => match self.tracker.not_found(&path) {
-                Verdict::Again => self.later(path),
-                Verdict::NotNeeded => {}
-                Verdict::Hole(hole) => self.holes.push(hole),
-            },
-            Err(CopyFault::Transient(error)) => {
+        match ended.map_err(|_| Error::new(ErrorKind::Internal, "a copy task stopped unexpectedly"))? {
+            Finished::Copy(path, Ok(result)) => self.take_in_copy(path, result),
+            Finished::Copy(path, Err(CopyFault::Missed(miss))) => self.take_in_miss(path, miss),
+            Finished::Copy(path, Err(CopyFault::Transient(error))) => {
                 self.failures_in_row += 1;
                 self.last_failure = Some(error);
                 self.later(path);
             }
-            Err(CopyFault::Permanent(error)) => return Err(error),
+            Finished::Copy(_, Err(CopyFault::Permanent(error))) => return Err(error),
+            Finished::Repair(path, outcome) => self.take_in_repair(&path, outcome),
+            Finished::Listing(paths) => {
+                if let Err(error) = &paths {
+                    let what = "cannot find out which objects were written again while the backup was not running";
+                    self.messages.push(("objects", error.clone().context(what).to_string()));
+                }
+                self.tracker.compare_modified(&paths.unwrap_or_default());
+            }
         }
         Ok(())
+    }
+
+    fn take_in_copy(&mut self, path: String, CopyResult { copied, document }: CopyResult) {
+        self.failures_in_row = 0;
+        self.done_since.get_or_insert_with(Instant::now);
+        self.count.objects += copied.len() as u64;
+        self.count.bytes += copied.iter().map(|one| one.len).sum::<u64>();
+        if let Some(bytes) = document {
+            self.tracker.read_document(&path, &bytes, !copied.is_empty());
+            self.tracker.copied(&path);
+            return self.documents.push((path, copied));
+        }
+
+        let len = copied.first().map(|one| one.len).or(self.tracker.content(&path).map(|content| content.len));
+        if let Some(len) = len.filter(|len| !self.tracker.allows_len(&path, *len)) {
+            if let Some(one) = copied.into_iter().next()
+                && let Some((from, to)) = self.tracker.keep_wrong_size(&path)
+            {
+                self.wrong_size.push((one, from, to));
+            }
+            self.take_in_miss(path, Miss::OtherSize(len));
+        } else if copied.is_empty() {
+            self.tracker.unchanged(&path);
+        } else {
+            self.tracker.copied(&path);
+            self.done.push((path, copied));
+        }
+    }
+
+    fn take_in_miss(&mut self, path: String, miss: Miss) {
+        if self.tracker.not_found(&path, miss) == Retry::Later {
+            self.later(path);
+        }
+    }
+
+    fn take_in_repair(&mut self, path: &str, outcome: Result<Copied, CopyFault>) {
+        self.repairing.remove(path);
+        match outcome {
+            Ok(copied) => {
+                // retention may have removed it meanwhile, or a newer version may have replaced it
+                let is_same = |content: &&Content| content.sha256 == copied.sha256 && content.is_damaged;
+                let content = self.tracker.content(path).filter(is_same);
+                let damaged = content.and_then(|content| content.stored(&SourcePath::new(path).ok()?).ok());
+                self.repaired.extend(damaged.map(|damaged| (damaged, copied)));
+                self.done_since.get_or_insert_with(Instant::now);
+            }
+            Err(CopyFault::Missed(_)) => {
+                let cause = format!("{path} is damaged in the archive, and the source no longer has this content");
+                self.last_failure = Some(Error::new(ErrorKind::Damaged, cause));
+            }
+            Err(CopyFault::Transient(error) | CopyFault::Permanent(error)) => self.last_failure = Some(error),
+        }
     }
 
     /// Fails after this many consecutive failed copies.
@@ -320,102 +391,19 @@ impl Mirror {
         self.later.push_back((Instant::now() + COPY_RETRY_PAUSE, path));
     }
 
-    /// Whether [`Mirror::settle`] has something to record now.
-    pub fn is_due(&self) -> bool {
-        let aged = self.done_since.is_some_and(|since| since.elapsed() >= PIECE_AGE);
-        let some = !(self.done.is_empty() && self.documents.is_empty() && self.repaired.is_empty());
-        let last = some && self.jobs.is_empty() && self.tracker.waiting() == 0;
-        // all required objects were copied for another timeline; only their index entries need an update
-        let marks_only = self.tracker.waits_for_marks_only();
-        aged || last || marks_only || self.done.len() >= PIECE_OBJECTS_MAX || !self.holes.is_empty()
-    }
-
-    /// Records copied objects, missing objects, and objects that are no longer missing.
-    ///
-    /// # Errors
-    /// The archive can't be written.
-    #[boxed]
-    pub async fn settle(&mut self, writer: &mut Writer) -> Result<()> {
-        self.settle_holes(writer).await?;
-        self.settle_documents();
-        let marks = self.tracker.take_marks();
-        if self.done.is_empty() && marks.is_empty() && self.repaired.is_empty() {
-            self.done_since = None;
-            return Ok(());
-        }
-        let done = std::mem::take(&mut self.done);
-        self.done_since = None;
-        let timeline = writer.catalog().current().id;
-        // marks first: an object may have been released before it was copied again
-        let mut lines: Vec<Line> = marks.iter().flat_map(|mark| mark_lines(mark, timeline, &self.tracker)).collect();
-        let mut spans = Vec::new();
-        for (path, copies) in &done {
-            let Some((since, until)) = self.tracker.uses(path) else { continue };
-            spans.push((path.clone(), until, copies.iter().map(|one| one.source.as_str().to_owned()).collect()));
-            let lived_ms = writer.catalog().lived_at(now());
-            lines.extend(copies.iter().map(|one| {
-                Line::Mirrored(one.entry(lived_ms, vec![ReferencedRange { timeline, from: since, to: until }]))
-            }));
-        }
-        let sums = sums(&lines, &self.tracker);
-        let repaired = self.repaired.split_off(self.repaired.len().saturating_sub(NAMED_MAX));
-        let lived_ms = writer.catalog().lived_at(now());
-        lines.extend(repaired.iter().map(|one| Line::Mirrored(one.entry(lived_ms, Vec::new()))));
-        let after = writer.catalog().head().seq;
-        let nonce = ids::random_hex(4);
-        let name = |wrap| names::index(after, &nonce, wrap);
-        let packed = upload::bytes(&self.to, &Recipients::none(), name, encode_piece(&lines).into()).await?;
-        for (path, until, files) in spans {
-            self.tracker.recorded(&path, until, files);
-        }
-        for one in done.iter().flat_map(|(_, copies)| copies) {
-            let content = Content { sha256: one.sha256, version: names::object_version(&one.stored.path) };
-            self.tracker.has_content(one.source.as_str(), content);
-        }
-        self.tracker.marks_recorded(&marks);
-        let (objects, bytes, stored_bytes) = sums;
-        let mirrored_to = self.mirrored_to(writer.catalog(), None);
-        let repaired = repaired.into_iter().map(|one| one.stored.path).collect();
-        let record = ObjectsMirrored { piece: packed.stored, objects, bytes, stored_bytes, mirrored_to, repaired };
-        writer.append(RecordBody::ObjectsMirrored(record)).await?;
-        for hole in self.tracker.healed_holes() {
-            let how = "its objects could be copied after all".into();
-            writer.append(RecordBody::HoleHealed(HoleHealed { hole, how })).await?;
-        }
-        Ok(())
-    }
-
-    /// Moves documents to the next record if everything that they list is copied.
-    fn settle_documents(&mut self) {
-        let tracker = &self.tracker;
-        let complete: Vec<_> = self.documents.extract_if(.., |(path, _)| tracker.is_complete(path)).collect();
-        for (path, copied) in complete {
-            match copied.is_empty() {
-                true => self.tracker.unchanged(&path),
-                false => self.done.push((path, copied)),
-            }
-        }
-    }
-
-    /// The revision up to which the archive may be marked as mirrored; `coming` is a revision that the same record
-    /// adds.
-    pub fn mirrored_to(&self, catalog: &Catalog, coming: Option<Revision>) -> Option<Revision> {
-        if !self.holes.is_empty() {
-            return None;
-        }
-        let timeline = catalog.current();
-        let held = timeline.tail_head.max(coming)?;
-        let to = self.tracker.mirrored_to().min(held);
-        (timeline.mirrored_to.is_none_or(|before| before <= to) && to.0 > 0).then_some(to)
-    }
-
     /// Whether nothing is pending and everything is recorded.
     pub fn is_settled(&self) -> bool {
         self.tracker.open_count() == 0
-            && self.done.is_empty()
+            && !self.has_copies()
             && self.documents.is_empty()
-            && self.holes.is_empty()
             && self.jobs.is_empty()
+            && !self.is_retrying()
+    }
+
+    /// Whether objects that were missing or damaged are being tried again, or the outcome is not recorded yet.
+    pub fn is_retrying(&self) -> bool {
+        let is_repairing = !(self.to_repair.is_empty() && self.repairing.is_empty() && self.repaired.is_empty());
+        is_repairing || self.tracker.is_rechecking() || self.tracker.has_unrecorded_absences()
     }
 
     /// The current progress.
@@ -426,27 +414,5 @@ impl Mirror {
     /// Returns the last transient copy failure, once.
     pub fn take_failure(&mut self) -> Option<Error> {
         self.last_failure.take()
-    }
-}
-
-/// Number and bytes of the objects that are new to the index.
-fn sums(lines: &[Line], tracker: &ObjectTracker) -> (u64, u64, u64) {
-    lines.iter().fold((0, 0, 0), |sum, line| match line {
-        Line::Mirrored(entry) if entry.version().is_some() || !tracker.holds(entry.source.as_str()) => {
-            (sum.0 + 1, sum.1 + entry.len, sum.2 + entry.stored.len)
-        }
-        _ => sum,
-    })
-}
-
-fn mark_lines(mark: &IndexUpdate, timeline: eyrie_archive::TimelineId, tracker: &ObjectTracker) -> Vec<Line> {
-    let sources = |path: &str| tracker.files_of(path).into_iter().filter_map(|file| SourcePath::new(file).ok());
-    match mark {
-        IndexUpdate::Used { path, from } => {
-            sources(path).map(|source| Line::Used { source, timeline, from: *from }).collect()
-        }
-        IndexUpdate::Released { path, to } => {
-            sources(path).map(|source| Line::Released { source, timeline, to: *to }).collect()
-        }
     }
 }

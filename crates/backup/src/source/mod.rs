@@ -28,7 +28,9 @@ pub(crate) use change_stream::diverged;
 pub use change_stream::{ChangeStream, ResumePoint, SourceEvent, digest};
 pub use compare_members::{MemberComparison, MemberDigest};
 use eyrie_api::client::{Address, CallError, Client, Config, Repeat, Tls, TlsFiles, User};
+use eyrie_api::pb::AuthStatusRequest;
 use eyrie_api::unary::Unary;
+use eyrie_archive::record::AuthState;
 pub(crate) use failure::unreachable;
 pub use members::Member;
 pub use snapshot::{DownloadedSnapshot, TrailerCheck, history};
@@ -163,6 +165,18 @@ impl Source {
     /// The login failed, or no endpoint responds.
     pub(crate) async fn log_in_again(&self) -> Result<()> {
         self.client.log_in().await.map_err(|error| self.failed("log in to etcd", &error))
+    }
+
+    /// The state of the source's authentication; `None` if it has no call for that, like etcd 3.4.
+    ///
+    /// # Errors
+    /// The source does not respond, or rejects the request.
+    pub(crate) async fn auth_state(&self) -> Result<Option<AuthState>> {
+        match self.read(AuthStatusRequest::default()).await {
+            Ok(status) => Ok(Some(AuthState { enabled: status.enabled, revision: status.auth_revision })),
+            Err(CallError::Status(status)) if status.code() == tonic::Code::Unimplemented => Ok(None),
+            Err(error) => Err(self.failed("report the state of its authentication", &error)),
+        }
     }
 
     /// Sends a read request. If access is denied, authenticates again and retries once.

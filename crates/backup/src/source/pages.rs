@@ -13,7 +13,8 @@ use crate::limits::ASK_LIMIT;
 use crate::{Error, ErrorKind, Result};
 
 impl Source {
-    /// Visits every live key at `revision`, in key order. Returns `false` if that revision is compacted.
+    /// Visits every live key at `revision`, in key order. Returns `false` if the source does not have that
+    /// revision: it is compacted, or the source was set back.
     ///
     /// # Errors
     /// The source does not respond, or rejects the request.
@@ -49,7 +50,7 @@ impl Source {
         })
     }
 
-    /// Returns the revision that was read; `None` if it is compacted.
+    /// Returns the revision that was read; `None` if the source does not have it.
     async fn read_pairs(
         &self,
         prefix: &[u8],
@@ -69,6 +70,7 @@ impl Source {
                 }
                 Ok(None) => return Ok(Some(Revision(pairs.revision()))),
                 Err(error) if error.message().contains("revision has been compacted") => return Ok(None),
+                Err(error) if error.message().contains("is a future revision") => return Ok(None),
                 Err(error) => error,
             };
             let failure = self.failed("read the keys", &error);

@@ -15,7 +15,8 @@ use eyrie_archive::retention::{ByUse, Period, Policy, Rule, plan, plan_objects};
 use eyrie_archive::{RecordBody, Revision, RevisionRange, SourcePath, UnixMillis, names};
 use eyrie_backup::change::RevisionChanges;
 use eyrie_backup::maintenance::expire::{Deleted, finish};
-use eyrie_backup::objects::tracker::{Known, ObjectTracker};
+use eyrie_backup::objects::milvus::apply;
+use eyrie_backup::objects::tracker::{History, Known, ObjectTracker, Recheck};
 use eyrie_backup::objects::{Mirror, read_index};
 use eyrie_backup::progress::Reporter;
 use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
@@ -140,7 +141,7 @@ impl World {
                     1 => self.full(&mut running).await,
                     3 => self.milvus.upgrade(),
                     2 => self.milvus.compacted = self.milvus.revision - self.chance.below(20) as i64,
-                    _ => running.mirror.tracker().recheck(),
+                    _ => running.mirror.tracker().recheck(Recheck::All),
                 },
                 _ => self.check().await,
             }
@@ -199,7 +200,6 @@ impl World {
         }
         let line = writer.catalog().current().clone();
         let index = read_index(&self.lying, writer.catalog()).await.unwrap();
-        let mut ledger = ObjectTracker::new(vec![self.references()], Known::of(&index, writer.catalog()));
         let oldest = line.fulls.values().map(|full| full.taken.revision).min();
         let head = line.tail_head.filter(|head| head.0 >= self.milvus.compacted);
         let unwatched = |from: Revision, to: Revision| {
@@ -245,14 +245,12 @@ impl World {
                 (revision, [0; 32])
             }
         };
+        let mut references = self.references();
         for event in self.milvus.keys_at(base.0) {
-            ledger.load(&event);
+            apply(&mut references, &event);
         }
-        ledger.begin(base);
-        for (seq, hole) in line.holes.iter().filter(|(_, hole)| hole.found.to.is_none()) {
-            let objects: Vec<String> = hole.found.objects.iter().map(|path| path.as_str().to_owned()).collect();
-            ledger.known_hole(*seq, &objects);
-        }
+        let mut ledger = ObjectTracker::new(vec![references], Known::of(&index, writer.catalog()));
+        ledger.begin(base, if Some(base) == mirrored { History::Continuous } else { History::AfterGap });
         let mirror = Mirror::new(ledger, self.milvus.bucket.clone(), self.lying.clone(), Recipients::none(), 4);
         Some(Running { writer, mirror, followed: base.0, heard: Vec::new(), previous })
     }

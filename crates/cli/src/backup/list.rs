@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use eyrie_archive::{
     Catalog, Installation, Installations, MissingData, PointInTime, Reading, RecoveryPoint, RestoreRequest,
-    RevisionPoint, RevisionRange, Scope, TimelineId,
+    RevisionPoint, RevisionRange, Scope, Timeline, TimelineId,
 };
 use eyrie_backup::config::Config;
 use eyrie_backup::repository::{archive_reader, catalog};
@@ -19,12 +19,14 @@ use serde_json::json;
 
 use super::settings::Settings;
 use super::show::archived_text;
-use super::{DONE, FAILED, Output, failed, refused};
+use super::{DONE, FAILED, Output, failed, protection, refused};
 use crate::milvus_backup::list;
 use crate::output::out;
 
 /// Larger snapshots are not read for a list, because the command would take too long.
 const READ_LEN_MAX: u64 = 32 << 20;
+/// Outages of a timeline that the text shows; there is one between any two runs of `take`.
+const OUTAGES_SHOWN: usize = 3;
 
 #[derive(clap::Args)]
 pub(super) struct List {
@@ -51,9 +53,12 @@ impl List {
             Some(section) => Some(logical(section).await.map_err(|failure| failure.to_string())),
         };
         let installed = installed(&bucket, &reading.catalog, &config).await;
+        let verdict = protection::read(&bucket, &reading.catalog).await;
         match self.output {
             Output::Json => {
                 let mut all = machine(&reading);
+                all["protection"] = protection::machine(&verdict, protection::now());
+                all["outages"] = reading.catalog.timelines().flat_map(outages).collect();
                 all["installations"] = installed.iter().flat_map(of_timeline).collect();
                 match &logical {
                     None => {}
@@ -67,6 +72,7 @@ impl List {
             }
             Output::Text => {
                 let mut page = text(&bucket, &reading, &installed);
+                page += &format!("\n{}", protection::text(&verdict, protection::now()));
                 match &logical {
                     None => {}
                     Some(Ok((place, listed))) if listed.is_empty() => {
@@ -121,6 +127,15 @@ fn of_timeline((timeline, all): (&TimelineId, &Installations)) -> Vec<serde_json
     all.known.iter().map(one).collect()
 }
 
+fn outages(line: &Timeline) -> impl Iterator<Item = serde_json::Value> {
+    line.outages.iter().map(|outage| {
+        json!({
+            "timeline": line.id, "from_ms": outage.from_ms, "to_ms": outage.to_ms, "after": outage.after,
+            "until": outage.until,
+        })
+    })
+}
+
 fn machine(reading: &Reading) -> serde_json::Value {
     let catalog = &reading.catalog;
     let fulls: Vec<_> = catalog
@@ -145,10 +160,7 @@ fn machine(reading: &Reading) -> serde_json::Value {
 fn text(bucket: &Bucket, reading: &Reading, installed: &BTreeMap<TimelineId, Installations>) -> String {
     let catalog = &reading.catalog;
     let mut page = format!("Archive {} in {bucket}\n", catalog.archive());
-    let sealed = match catalog.sealed_to() {
-        [] => "not encrypted: anyone who can read the bucket can read all data".to_owned(),
-        keys => format!("encrypted for {}", keys.join(", ")),
-    };
+    let sealed = describe_encryption(catalog);
     page += &format!("  {sealed}\n  last record {} by {}\n", moment(catalog.head_at_ms().0), catalog.writer());
     let totals = catalog.totals();
     page += &format!("  {} objects, {} stored\n", totals.objects, byte_size(totals.stored_bytes));
@@ -184,6 +196,7 @@ fn text(bucket: &Bucket, reading: &Reading, installed: &BTreeMap<TimelineId, Ins
                 }
             };
         }
+        page.extend(catalog.timeline(spans.timeline).map(describe_outages));
         let newest = spans.stretches.iter().rev().find_map(|stretch| match stretch {
             RevisionRange::Span(span) => span.to.at_ms,
             RevisionRange::Break(_) => None,
@@ -193,6 +206,44 @@ fn text(bucket: &Bucket, reading: &Reading, installed: &BTreeMap<TimelineId, Ins
         }
     }
     page
+}
+
+/// The recipients of new files, and those of earlier ones.
+fn describe_encryption(catalog: &Catalog) -> String {
+    let describe = |recipients: &[String]| match recipients {
+        [] => "not encrypted".to_owned(),
+        keys => format!("encrypted for {}", keys.join(", ")),
+    };
+    let current = describe(catalog.sealed_to());
+    let mut earlier: Vec<String> = catalog.earlier_keys().iter().map(|period| describe(&period.sealed_to)).collect();
+    earlier.sort();
+    earlier.dedup();
+    earlier.retain(|text| *text != current);
+
+    match (earlier.is_empty(), catalog.sealed_to().is_empty()) {
+        (true, true) => format!("{current}: anyone who can read the bucket can read all data"),
+        (true, false) => current,
+        (false, _) => format!("new files are {current}; earlier ones were {}", earlier.join(", or ")),
+    }
+}
+
+/// The periods whose changes have no known time; only the newest ones if there are many.
+fn describe_outages(line: &Timeline) -> String {
+    let older = line.outages.len().saturating_sub(OUTAGES_SHOWN);
+    let mut text = match older {
+        0 => String::new(),
+        _ => format!("  {older} earlier outages of the backup are listed with -w json\n"),
+    };
+    for outage in &line.outages[older..] {
+        text += &format!(
+            "  the backup was not following the source from {} to {}: the times of revisions {} to {} are not known\n",
+            moment(outage.from_ms.0),
+            moment(outage.to_ms.0),
+            outage.after.next(),
+            outage.until
+        );
+    }
+    text
 }
 
 fn origin(catalog: &Catalog, spans: &eyrie_archive::RecoverableRanges) -> String {

@@ -1,11 +1,13 @@
 //! `eyrie backup`: continuous backup of a complete Milvus to a bucket.
 
+mod check;
 mod diff;
 mod drill;
 mod expire;
 mod history;
 mod list;
 mod open;
+mod protection;
 mod restore;
 mod settings;
 mod show;
@@ -41,7 +43,8 @@ Common tasks:
   Find out what happened:        eyrie backup history --config eyrie.yaml
   Run a Milvus on the past:      eyrie backup open --config eyrie.yaml --at 10:42:06
   Back up now:                   eyrie backup take --config eyrie.yaml
-  Check the archive:             eyrie backup verify --config eyrie.yaml --read-data
+  Monitor the backup:            eyrie backup check --config eyrie.yaml
+  Verify the archive:            eyrie backup verify --config eyrie.yaml --read-data
   Repair a damaged archive:      eyrie backup verify --config eyrie.yaml --repair
   Preview retention:             eyrie backup expire --config eyrie.yaml --dry-run
   Preview a restore:             eyrie backup restore --config eyrie.yaml --at latest --data-dir NEW --dry-run
@@ -49,7 +52,8 @@ Common tasks:
                                    --bucket s3://milvus-bucket --recipient age1...
 
 Exit code: 0 success, 1 failed (recorded data is safe; run the command again), 2 nothing was done.
-For verify: 0 no damage, 1 damage found, 2 some or all files could not be checked."
+For verify: 0 no damage, 1 damage found, 2 some or all files could not be checked.
+For check: 0 the newest point in time is restorable and recent, 1 it is not, 2 the archive cannot be read."
 )]
 pub(super) struct Arguments {
     #[command(subcommand)]
@@ -64,6 +68,8 @@ enum Command {
     Tail(take::Tail),
     /// List what can be restored, and what cannot and why
     List(list::List),
+    /// Check that the newest point in time can be restored and is recent; for monitoring
+    Check(check::Check),
     /// Show a summary of the archive's contents
     Show(show::Show),
     /// Show what happened and when: to collections, rows and users, or to keys
@@ -112,6 +118,7 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
             Command::Take(take) => take.run().await,
             Command::Tail(tail) => tail.run().await,
             Command::List(list) => list.run().await,
+            Command::Check(check) => check.run().await,
             Command::Show(show) => show.run().await,
             Command::History(history) => history.run().await,
             Command::Diff(diff) => diff.run().await,

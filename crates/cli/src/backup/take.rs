@@ -2,16 +2,18 @@
 
 use std::future::Future;
 
+use eyrie_archive::Verdict;
 use eyrie_backup::ErrorKind;
 use eyrie_backup::capture::snapshot::BackupJob;
 use eyrie_backup::capture::tail::resume;
 use eyrie_backup::capture::tail::run::{RunSummary, Until};
-use eyrie_backup::repository::catalog::OpenOptions;
+use eyrie_backup::repository::catalog::{self, OpenOptions};
+use eyrie_object_storage::bucket::Bucket;
 use eyrie_text::byte_size;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::settings::Settings;
-use super::{DONE, FAILED, Output, failed, refused};
+use super::{DONE, FAILED, Output, failed, protection, refused};
 use crate::progress::{self, Progress};
 
 /// What both commands have.
@@ -25,6 +27,9 @@ struct Writing {
     /// Continue even if the catalog is damaged
     #[arg(long)]
     accept_damage: bool,
+    /// Continue an encrypted archive without recipients, and so write new data in clear
+    #[arg(long)]
+    allow_unencrypted: bool,
     /// Output format
     #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
     output: Output,
@@ -56,7 +61,7 @@ impl Tail {
 
 impl Writing {
     async fn run(self, until: Until) -> i32 {
-        let config = match self.settings.with_source() {
+        let mut config = match self.settings.with_source() {
             Ok(config) => config,
             Err(why) => return refused(&why),
         };
@@ -64,6 +69,7 @@ impl Writing {
             Ok(stop) => stop,
             Err(error) => return refused(&format!("cannot install signal handlers: {error}")),
         };
+        config.allow_unencrypted |= self.allow_unencrypted;
         let kept = config.milvus.is_some();
         let progress = Progress::status(self.output);
         let backup = match BackupJob::open(config, progress::backup::reporter(&progress)).await {
@@ -73,20 +79,20 @@ impl Writing {
         let pin = Some(backup.config.pin(&backup.archive));
         let (take_over, accept_damage) = (self.take_over, self.accept_damage);
         let options = OpenOptions { take_over, accept_damage, pin, ..OpenOptions::default() };
+        let archive = backup.archive.clone();
         let done = match until {
             Until::Stopped => resume::follow(backup, options, stop).await,
             Until::CaughtUp => backup.run(until, &options, stop).await,
         };
         progress.finish();
         match done {
-            Ok(done) => self.print_result(&done, until, kept),
+            Ok(done) => self.print_result(&done, until, kept, &archive).await,
             Err(error) if matches!(error.kind, ErrorKind::Config | ErrorKind::UnsupportedLayout) => refused(&error),
             Err(error) => failed(&error),
         }
     }
 
-    fn print_result(&self, done: &RunSummary, until: Until, kept: bool) -> i32 {
-        let is_recoverable = !kept || done.mirrored_to == Some(done.revision);
+    async fn print_result(&self, done: &RunSummary, until: Until, kept: bool, archive: &Bucket) -> i32 {
         match self.output {
             Output::Json => {
                 let mut value = serde_json::to_value(done).unwrap_or_default();
@@ -94,36 +100,43 @@ impl Writing {
                 progress::json(&value);
             }
             Output::Text => {
-                let objects = if kept {
-                    format!(", {} objects copied ({})", done.objects, byte_size(done.bytes))
-                } else {
-                    ", no objects (no Milvus bucket is configured)".into()
-                };
-                eprintln!(
-                    "The archive is complete up to revision {}: {} full snapshots and {} change-log segments in \
-                     this run{objects}.",
-                    done.revision,
-                    done.fulls.len(),
-                    done.pieces
-                );
-                if done.holes > 0 {
-                    eprintln!(
-                        "{} revision ranges have missing objects and cannot be restored completely. Run \
-                         `eyrie backup list` for details",
-                        done.holes
-                    );
+                if let Ok(reading) = catalog::read(archive, None).await {
+                    let verdict = protection::read(archive, &reading.catalog).await;
+                    eprint!("{}", protection::details(&verdict, protection::now()));
                 }
-                if !is_recoverable {
-                    let to = done.mirrored_to.map_or("nothing".into(), |to| format!("revision {to}"));
-                    eprintln!("All objects are copied up to {to}; the next run copies the rest.");
-                }
+                eprintln!("{}", describe(done, kept));
             }
         }
-        // Stopping `tail` is a success; a `take` that did not catch up has failed.
-        if until == Until::CaughtUp && !done.fulls.is_empty() && done.holes == 0 || until == Until::Stopped {
-            DONE
-        } else {
-            FAILED
+        // Stopping `tail` is a success; `take` succeeds only if what it took can be restored.
+        let is_taken = !done.fulls.is_empty() && done.verdict.as_ref().is_some_and(Verdict::is_restorable);
+        if is_taken || until == Until::Stopped { DONE } else { FAILED }
+    }
+}
+
+/// What a run has archived, and the verdict on it.
+fn describe(done: &RunSummary, kept: bool) -> String {
+    let objects = if kept {
+        format!("{} objects copied ({})", done.objects, byte_size(done.bytes))
+    } else {
+        "no objects (no Milvus bucket is configured)".into()
+    };
+    let work =
+        format!("{} full snapshots and {} change-log segments in this run, {objects}", done.fulls.len(), done.pieces);
+
+    match &done.verdict {
+        None => "Stopped before anything was archived.".into(),
+        Some(verdict) if verdict.is_restorable() => {
+            let earlier = match done.holes {
+                0 => "",
+                _ => " Some earlier revisions lack objects; `eyrie backup list` shows them.",
+            };
+            format!("The archive is complete up to revision {}: {work}.{earlier}", verdict.revision)
+        }
+        Some(verdict) => {
+            let newest =
+                done.mirrored_to.map_or("No revision of this timeline can".into(), |to| format!("Revision {to} can"));
+            let next = protection::advice(verdict).unwrap_or_default();
+            format!("Archived {work}.\nRevision {} {verdict}. {newest}.\n  Next: {next}.", verdict.revision)
         }
     }
 }

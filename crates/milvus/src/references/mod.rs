@@ -222,9 +222,7 @@ impl References {
             }
         };
         let came_to_use = had_manifest != self.has_manifest(&key) || !before && self.is_in_use(&key);
-        let same = self.named.get(&Referrer::Key(key.clone())).into_iter().flatten().map(|(name, _)| name);
-        let same: Vec<ObjectName> =
-            same.filter(|name| name.may_be_replaced() && named.iter().any(|(new, _)| new == *name)).cloned().collect();
+        let same = self.rewritten_by(&key, &named);
         self.pass_on_documents(&key, &named);
         let mut change = self.exchange(Referrer::Key(key.clone()), named);
         if came_to_use {
@@ -319,6 +317,16 @@ impl References {
                 None
             }
         }
+    }
+
+    /// The objects that a key references before and after it is written again, and whose content may have changed.
+    fn rewritten_by(&self, key: &Key, named: &[(ObjectName, Option<u64>)]) -> Vec<ObjectName> {
+        let Some(before) = self.named.get(&Referrer::Key(key.clone())) else { return Vec::new() };
+        let is_rewritten = |(name, size): &&(ObjectName, Option<u64>)| {
+            let old = before.binary_search_by(|(old, _)| old.cmp(name)).map(|at| before[at].1);
+            old.is_ok_and(|old| name.may_be_replaced() || name.is_fixed() || old != *size)
+        };
+        named.iter().filter(is_rewritten).map(|(name, _)| name.clone()).collect()
     }
 
     fn has_manifest(&self, key: &Key) -> bool {

@@ -1,36 +1,42 @@
 //! Starts a run: from a new full snapshot, or from the end of an earlier run.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use eyrie_archive::record::{HoleFound, Opened};
-use eyrie_archive::{Index, RecordBody, Revision, Timeline, UnixMillis};
-use eyrie_milvus::RootFinder;
+use eyrie_archive::{Catalog, RecordBody, Revision, Timeline, UnixMillis};
+use eyrie_milvus::References;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_state::ClusterId;
 
 use super::batcher::SegmentBatcher;
+use super::collections::Collections;
+use super::logins::LoginWatch;
 use super::merging::Merges;
 use super::requests::Requests;
+use super::resume_point::SourceState;
 use super::run::{Run, RunSummary, Until};
 use super::source_timeout::UnresponsiveSource;
 use crate::capture::snapshot::{BackupJob, FullSnapshot, MilvusBucket};
-use crate::change::Event;
-use crate::objects::tracker::{Known, ObjectTracker};
+use crate::limits::{MODIFIED_MARGIN, RESTORED_REVISION_JUMP};
+use crate::objects::tracker::{History, Known, ObjectTracker};
 use crate::objects::{Mirror, misplaced, rebuild};
 use crate::repository::catalog::{self, OpenOptions, Writer};
 use crate::source::{ChangeStream, ResumePoint};
-use crate::{ErrorKind, Result};
+use crate::{Error, ErrorKind, Result};
 
 impl<'a> Run<'a> {
     pub(super) async fn begin(backup: &'a BackupJob, until: Until, options: &OpenOptions) -> Result<Self> {
         match catalog::read(&backup.archive, options.pinned()).await {
             Ok(reading) => {
+                check_encryption(backup, &reading.catalog)?;
                 let timeline = reading.catalog.current();
                 let meant = backup.milvus.as_ref().is_none_or(|milvus| milvus.continues(&timeline.source, &[]));
                 let same = timeline.source.objects == backup.milvus.is_some() && meant;
                 if timeline.tail_head.is_some() && same {
-                    Self::resume(backup, until, options).await
+                    let opened = Opened { source: timeline.source.clone(), sealed_to: backup.seal_to.texts() };
+                    drop(reading);
+                    Self::resume(backup, Writer::open(&backup.archive, &opened, options).await?, until).await
                 } else {
                     Self::with_full(backup, until, options).await
                 }
@@ -50,26 +56,15 @@ impl<'a> Run<'a> {
         Self::begin_with(backup, writer, until, full).await
     }
 
-    async fn begin_with(backup: &'a BackupJob, writer: Writer, until: Until, mut full: FullSnapshot) -> Result<Self> {
-        let mut run = Self::new(backup, writer, until, &full);
+    async fn begin_with(backup: &'a BackupJob, writer: Writer, until: Until, full: FullSnapshot) -> Result<Self> {
+        let mut run = Self::new(backup, writer, backup.follow(anchor_of(&full)));
+        run.goal = (until == Until::CaughtUp).then_some(Revision(full.downloaded.revision.0));
         run.finish_sweeps().await?;
-        run.record_untracked().await?;
-        run.record_first_full(&full).await?;
-        run.start_tracker(&mut full, false).await?;
-        run.is_source_known = true;
+        run.continue_from(full, None).await?;
         Ok(run)
     }
 
-    fn new(backup: &'a BackupJob, writer: Writer, until: Until, full: &FullSnapshot) -> Self {
-        let anchor = anchor_of(full);
-        let revision = Revision(anchor.revision.0);
-        let mut run = Self::bare(backup, writer, backup.follow(anchor));
-        run.skip_to = revision;
-        run.goal = (until == Until::CaughtUp).then_some(revision);
-        run
-    }
-
-    fn bare(backup: &'a BackupJob, writer: Writer, follow: ChangeStream) -> Self {
+    fn new(backup: &'a BackupJob, writer: Writer, follow: ChangeStream) -> Self {
         let now = Instant::now();
         let tail = &backup.config.tail;
         Self {
@@ -79,6 +74,8 @@ impl<'a> Run<'a> {
             sweeping: None,
             merges: Merges::default(),
             requests: Requests::default(),
+            logins: LoginWatch::default(),
+            collections: Collections::default(),
             batcher: SegmentBatcher::new(tail.segment_bytes, tail.segment_age()),
             storing: None,
             follow,
@@ -88,7 +85,8 @@ impl<'a> Run<'a> {
             previous: [0; 32],
             up_to_date: None,
             full_at: now,
-            reconciled_at: now,
+            full_failed_at: None,
+            progress_at: None,
             reported_recoverable: Revision(0),
             reported_head: None,
             full: None,
@@ -96,6 +94,7 @@ impl<'a> Run<'a> {
             full_wanted: false,
             anchored: false,
             is_source_known: false,
+            is_state_unknown: false,
             digests: BTreeMap::new(),
             goal: None,
             done: RunSummary::default(),
@@ -104,37 +103,31 @@ impl<'a> Run<'a> {
 
     /// Continues an earlier run. Objects are tracked from the last fully mirrored revision, to include those that were
     /// referenced and released since.
-    async fn resume(backup: &'a BackupJob, until: Until, options: &OpenOptions) -> Result<Self> {
-        let reading = catalog::read(&backup.archive, options.pinned()).await?;
-        let timeline = reading.catalog.current();
-        let opened = Opened { source: timeline.source.clone(), sealed_to: backup.seal_to.texts() };
-        let mut writer = Writer::open(&backup.archive, &opened, options).await?;
+    async fn resume(backup: &'a BackupJob, writer: Writer, until: Until) -> Result<Self> {
         let timeline = writer.catalog().current();
         let cluster = ClusterId(u64::from_str_radix(&timeline.source.cluster, 16).unwrap_or_default());
         let head = timeline.tail_head.unwrap_or_default();
         let (end, previous) = known_end(timeline, head);
-        let mut begin = Begin { base: head, hole: None, tracker: None, roots: Vec::new() };
-        if let Some(milvus) = &backup.milvus {
-            match Begin::find(backup, &mut writer, head, milvus, until).await? {
-                Some(found) => begin = found,
-                // the objects of another Milvus instance must be backed up: a full snapshot defines from which revision
-                None => return Self::begin_with(backup, writer, until, first_full(backup).await?).await,
-            }
+
+        let state = SourceState::read(backup, timeline, head).await?;
+        let roots: Vec<String> = state.iter().flat_map(|state| &state.roots).map(|roots| roots.root.clone()).collect();
+        if backup.milvus.as_ref().is_some_and(|milvus| !milvus.continues(&timeline.source, &roots)) {
+            // the objects of another Milvus instance must be backed up: a full snapshot defines from which revision
+            return Self::begin_with(backup, writer, until, first_full(backup).await?).await;
         }
-        let base = begin.base;
+
+        let base = state.as_ref().map_or(head, |state| state.revision);
         let digest = if base == head { end } else { None };
         let anchor = ResumePoint { cluster, revision: eyrie_state::Revision(base.0), digest };
-        let mut run = Self::bare(backup, writer, backup.follow(anchor));
+        let mut run = Self::new(backup, writer, backup.follow(anchor));
         (run.skip_to, run.skip_end, run.previous) = (head, end, previous);
         run.finish_sweeps().await?;
-        if let Some(hole) = begin.hole {
-            run.writer.append(RecordBody::HoleFound(hole)).await?;
+        match state {
+            Some(state) => run.resume_tracking(state, &roots, until).await?,
+            // the watch tells whether the source was compacted or replaced, and a full snapshot follows
+            None => run.is_state_unknown = true,
         }
-        if let (Some(tracker), Some(milvus)) = (begin.tracker, &backup.milvus) {
-            let mut mirror = run.mirror_with(tracker, milvus);
-            mirror.report_others(milvus, &begin.roots, &backup.reporter);
-            run.mirror = Some(mirror);
-        }
+
         if until == Until::CaughtUp {
             run.goal = Some(Revision(i64::MAX));
             run.full_wanted = true;
@@ -148,71 +141,156 @@ impl<'a> Run<'a> {
         Ok(run)
     }
 
-    fn mirror_with(&self, tracker: ObjectTracker, milvus: &MilvusBucket) -> Mirror {
-        let (from, to) = (milvus.bucket.clone(), self.backup.archive.clone());
-        Mirror::new(tracker, from, to, self.backup.seal_to.clone(), milvus.parallel)
+    async fn resume_tracking(&mut self, state: SourceState, roots: &[String], until: Until) -> Result<()> {
+        self.collections = Collections::new(state.census, state.revision);
+        let Some(milvus) = &self.backup.milvus else { return Ok(()) };
+        let last_complete = self.last_complete_at();
+        self.record_untracked(Some(state.revision)).await?;
+
+        let mut tracker = self.new_tracker(state.references).await?;
+        misplaced::check_again(milvus, &tracker, until == Until::CaughtUp, &self.backup.reporter).await?;
+        tracker.begin(state.revision, state.history);
+        self.start_mirror(tracker, milvus, (state.history == History::AfterGap).then_some(last_complete), roots);
+        Ok(())
     }
 
-    /// Stores the first full snapshot of a timeline, or the first one after a gap.
-    pub(super) async fn record_first_full(&mut self, full: &FullSnapshot) -> Result<()> {
+    /// Continues from a full snapshot: the first one of a timeline, or the first one after a gap. `new_timeline` is
+    /// the reason for one, if the caller knows any.
+    pub(super) async fn continue_from(&mut self, mut full: FullSnapshot, new_timeline: Option<String>) -> Result<()> {
+        let revision = Revision(full.downloaded.revision.0);
+        let last_complete = self.last_complete_at();
+        if let Some(why) = new_timeline.or_else(|| self.why_new_timeline(&full).map(str::to_owned)) {
+            self.record_untracked(None).await?;
+            self.begin_timeline(self.backup.described(&full), why).await?;
+            if let Some(mirror) = &mut self.mirror {
+                mirror.abandon();
+            }
+        } else if self.mirror.is_none() {
+            self.record_untracked(Some(revision)).await?;
+        }
+
+        let taken = self.backup.store_full(&full, self.writer.catalog().current().id).await?;
+        self.record_full(&full, taken).await?;
+        let timeline = self.writer.catalog().current();
+        let head = timeline.tail_head.unwrap_or_default();
+        self.previous = known_end(timeline, head).1;
+
+        self.collections = Collections::new(std::mem::take(&mut full.milvus.census), revision);
+        if let Some(milvus) = &self.backup.milvus {
+            let mut tracker = self.new_tracker(std::mem::take(&mut full.milvus.kept)).await?;
+            let modified_since = tracker.has_any_in_use().then_some(last_complete);
+            tracker.begin(revision, History::AfterGap);
+            self.start_mirror(tracker, milvus, modified_since, &full.milvus.roots);
+        }
+
+        (self.is_source_known, self.is_state_unknown) = (true, false);
+        (self.skip_to, self.skip_end, self.up_to_date) = (head.max(revision), None, None);
+        self.goal = self.goal.map(|_| revision);
+        Ok(())
+    }
+
+    /// Why a full snapshot does not belong to the current timeline.
+    fn why_new_timeline(&self, full: &FullSnapshot) -> Option<&'static str> {
         let source = self.backup.described(full);
         let timeline = self.writer.catalog().current();
         let revision = Revision(full.downloaded.revision.0);
-        let other =
-            timeline.source.cluster != source.cluster || timeline.newest_revision().is_some_and(|had| had > revision);
-        let kept = timeline.source.objects != source.objects;
-        let milvus = self.backup.milvus.as_ref();
-        let others = milvus.is_some_and(|milvus| !milvus.continues(&timeline.source, &full.milvus.roots));
-        if other || kept || others {
-            let why = match (other, kept) {
-                (true, _) => "the source is another one, or was restored",
-                (_, true) => "objects are kept, or not any more",
-                _ => "the objects of another Milvus are kept than before",
-            };
-            self.begin_timeline(source, why.to_owned()).await?;
+
+        // A restored store may have the same cluster ID. Its revision is then lower or far higher, or its term lower.
+        let has_jumped = |had: Revision| had > revision || revision.0 - had.0 >= RESTORED_REVISION_JUMP;
+        let has_lower_term =
+            timeline.newest_full().is_some_and(|had| had.taken.raft_term > full.downloaded.member.term.0);
+        let is_other = timeline.source.cluster != source.cluster
+            || timeline.newest_revision().is_some_and(has_jumped)
+            || has_lower_term;
+
+        if is_other {
+            Some("the source is another one, or was restored")
+        } else if timeline.source.objects != source.objects {
+            Some("objects are kept, or not any more")
+        } else {
+            let milvus = self.backup.milvus.as_ref();
+            milvus.is_some_and(|milvus| !milvus.continues(&timeline.source, &full.milvus.roots)).then_some(OTHER_MILVUS)
         }
-        let taken = self.backup.store_full(full, self.writer.catalog().current().id).await?;
-        self.record_full(full, taken).await?;
-        let timeline = self.writer.catalog().current();
-        self.previous = known_end(timeline, timeline.tail_head.unwrap_or_default()).1;
-        Ok(())
     }
 
-    /// Records missing objects for revisions that an earlier run did not mirror and that are no longer tracked.
-    async fn record_untracked(&mut self) -> Result<()> {
+    /// Records that the objects of archived revisions are not known, where they were not copied and will not be
+    /// tracked. `tracked_from` is the revision at which tracking continues on this timeline.
+    async fn record_untracked(&mut self, tracked_from: Option<Revision>) -> Result<()> {
         let timeline = self.writer.catalog().current();
-        let oldest = timeline.fulls.values().map(|full| full.taken.revision.before()).min();
-        let mirrored_to = timeline.mirrored_to.or(oldest);
-        let (Some(mirrored_to), Some(newest), true) =
-            (mirrored_to, timeline.newest_revision(), timeline.source.objects)
-        else {
+        let oldest = timeline.fulls.values().map(|full| full.taken.revision).min();
+        let (Some(oldest), Some(newest)) = (oldest, timeline.newest_revision()) else { return Ok(()) };
+        let from = timeline.mirrored_to.map_or(oldest, Revision::next);
+        let to = tracked_from.map_or(newest, |tracked| newest.min(tracked.before()));
+
+        let is_recorded = timeline.holes.values().any(|hole| (hole.found.from, hole.found.to) == (from, Some(to)));
+        if !timeline.source.objects || from > to || is_recorded {
             return Ok(());
+        }
+        let cause = "the backup was interrupted before their objects were copied, and the source no longer has that \
+                     history"
+            .into();
+        let hole = HoleFound { from, to: Some(to), cause, objects: Vec::new(), count: 1, details: Vec::new() };
+        self.writer.append(RecordBody::HoleFound(hole)).await
+    }
+
+    /// A time before which every write to Milvus's bucket is known to the archive.
+    fn last_complete_at(&self) -> SystemTime {
+        let until = self.writer.catalog().protection().metadata_until_ms.unwrap_or_default().min(catalog::now());
+        let since_epoch = Duration::from_millis(until.since(UnixMillis(0)));
+        SystemTime::UNIX_EPOCH + since_epoch.saturating_sub(MODIFIED_MARGIN)
+    }
+
+    /// Reads the object index for a tracker. Rebuilds a damaged one first, since the mirror can't continue without it.
+    async fn new_tracker(&mut self, references: Vec<References>) -> Result<ObjectTracker> {
+        let backup = self.backup;
+        let from = backup.milvus.as_ref().map(|milvus| &milvus.bucket);
+        let identities = available_identities(backup);
+        let index = rebuild::read_or_rebuild(&mut self.writer, from, &identities, &backup.reporter).await?;
+        Ok(ObjectTracker::new(references, Known::of(&index, self.writer.catalog())))
+    }
+
+    /// `modified_since`: after a gap, objects that were written since this time are compared with the archive.
+    fn start_mirror(
+        &mut self,
+        tracker: ObjectTracker,
+        milvus: &MilvusBucket,
+        modified_since: Option<SystemTime>,
+        roots: &[String],
+    ) {
+        let backup = self.backup;
+        let mirror = match &mut self.mirror {
+            Some(mirror) => {
+                mirror.restart(tracker);
+                mirror
+            }
+            none => {
+                let (from, to) = (milvus.bucket.clone(), backup.archive.clone());
+                none.insert(Mirror::new(tracker, from, to, backup.seal_to.clone(), milvus.parallel))
+            }
         };
-        if mirrored_to < newest {
-            self.writer.append(RecordBody::HoleFound(uncertain(mirrored_to, newest))).await?;
+        if let Some(since) = modified_since {
+            mirror.compare_modified(&milvus.objects_at.prefix(), since);
         }
-        Ok(())
+        mirror.report_others(milvus, roots, &backup.reporter);
     }
+}
 
-    async fn read_index(&mut self) -> Result<Index> {
-        index_of(self.backup, &mut self.writer).await
-    }
+/// Why a timeline begins when a Milvus appears, or when the settings select another one.
+pub(super) const OTHER_MILVUS: &str = "the objects of another Milvus are kept than before";
 
-    /// Starts tracking the objects that the full snapshot references; moves the references out of it.
-    pub(super) async fn start_tracker(&mut self, full: &mut FullSnapshot, keep: bool) -> Result<()> {
-        let Some(milvus) = &self.backup.milvus else { return Ok(()) };
-        let known = Known::of(&self.read_index().await?, self.writer.catalog());
-        let mut tracker = ObjectTracker::new(std::mem::take(&mut full.milvus.kept), known);
-        tracker.begin(Revision(full.downloaded.revision.0));
-        match &mut self.mirror {
-            Some(mirror) => mirror.restart(tracker, keep),
-            None => self.mirror = Some(self.mirror_with(tracker, milvus)),
-        }
-        if let Some(mirror) = &mut self.mirror {
-            mirror.report_others(milvus, &full.milvus.roots, &self.backup.reporter);
-        }
-        Ok(())
+/// Refuses to write in clear into an encrypted archive, unless that is allowed.
+fn check_encryption(backup: &BackupJob, catalog: &Catalog) -> Result<()> {
+    let recipients = catalog.sealed_to();
+    if recipients.is_empty() || !backup.seal_to.is_empty() || backup.config.allow_unencrypted {
+        return Ok(());
     }
+    let cause = "the archive is encrypted, but no recipients are set, so new data would be written in clear";
+    Err(Error::new(ErrorKind::Config, cause).advise(format!(
+        "add `recipients: [{}]` to the configuration, or --recipient {}; to write without encryption from now on, add \
+         `allow-unencrypted: true` to it, or --allow-unencrypted",
+        recipients.join(", "),
+        recipients.join(" --recipient ")
+    )))
 }
 
 /// Takes the first full snapshot of a timeline. Detects wrong settings before anything is written.
@@ -224,84 +302,9 @@ async fn first_full(backup: &BackupJob) -> Result<FullSnapshot> {
     Ok(full)
 }
 
-/// Reads the object index. Rebuilds a damaged one first, since the mirror can't continue without it.
-async fn index_of(backup: &BackupJob, writer: &mut Writer) -> Result<Index> {
-    let from = backup.milvus.as_ref().map(|milvus| &milvus.bucket);
-    rebuild::read_or_rebuild(writer, from, &available_identities(backup), &backup.reporter).await
-}
-
 /// The private keys, if configured: only an agent with drills on an encrypted archive has them.
 pub(super) fn available_identities(backup: &BackupJob) -> Identities {
     Identities::load(backup.config.agent.drill_identity.as_ref()).unwrap_or_default()
-}
-
-/// The initial tracker state of a resumed run.
-struct Begin {
-    base: Revision,
-    hole: Option<HoleFound>,
-    tracker: Option<ObjectTracker>,
-    /// Roots of the Milvus instances in the etcd, if its keys could be read.
-    roots: Vec<String>,
-}
-
-impl Begin {
-    /// `None`: an instance must be backed up of which the archive has no objects yet.
-    async fn find(
-        backup: &BackupJob,
-        writer: &mut Writer,
-        head: Revision,
-        milvus: &MilvusBucket,
-        until: Until,
-    ) -> Result<Option<Self>> {
-        let mut known = Known::of(&index_of(backup, writer).await?, writer.catalog());
-        let timeline = writer.catalog().current();
-        let oldest_full = timeline.fulls.values().map(|full| full.taken.revision).min();
-        let wanted = timeline.mirrored_to.or(oldest_full).unwrap_or(head).min(head);
-        for base in [wanted, head] {
-            let mut tracker = ObjectTracker::new(milvus.empty(&timeline.source.milvus_roots), known);
-            let mut finder = RootFinder::default();
-            let load = |event: Event| {
-                if let Event::Put { key, .. } = &event {
-                    finder.see(key);
-                }
-                tracker.load(&event);
-            };
-            if !backup.source.keys_at(eyrie_state::Revision(base.0), load).await? {
-                known = tracker.into_known();
-                continue;
-            }
-            let roots: Vec<String> = finder.roots().into_iter().map(|roots| roots.root).collect();
-            if !milvus.continues(&timeline.source, &roots) {
-                return Ok(None);
-            }
-            misplaced::check_again(milvus, &tracker, until == Until::CaughtUp, &backup.reporter).await?;
-            tracker.begin(base);
-            for (seq, hole) in timeline.holes.iter().filter(|(_, hole)| hole.found.to.is_none()) {
-                let objects: Vec<String> = hole.found.objects.iter().map(|path| path.as_str().to_owned()).collect();
-                tracker.known_hole(*seq, &objects);
-            }
-            let hole = (base > wanted).then(|| uncertain(wanted, head));
-            return Ok(Some(Self { base, hole, tracker: Some(tracker), roots }));
-        }
-        // the latest archived revision is compacted: the watch reports that, and a full snapshot follows
-        let tracker = ObjectTracker::new(milvus.empty(&timeline.source.milvus_roots), known);
-        let hole = (head > wanted).then(|| uncertain(wanted, head));
-        Ok(Some(Self { base: head, hole, tracker: Some(tracker), roots: Vec::new() }))
-    }
-}
-
-/// Revisions whose objects were not tracked.
-fn uncertain(mirrored_to: Revision, head: Revision) -> HoleFound {
-    HoleFound {
-        from: mirrored_to.next(),
-        to: Some(head),
-        cause: "the backup was away before their objects were copied, and the source has compacted that history: what \
-                they needed is not known"
-            .into(),
-        objects: Vec::new(),
-        count: 1,
-        details: Vec::new(),
-    }
 }
 
 /// Digest of the last archived revision, if known, and the hash that the next segment must reference.

@@ -5,6 +5,7 @@ use std::time::Instant;
 use eyrie_archive::RecordBody;
 use eyrie_archive::record::{FullTaken, Source, TimelineBegan};
 
+use super::begin::OTHER_MILVUS;
 use super::run::Run;
 use crate::Result;
 use crate::capture::snapshot::FullSnapshot;
@@ -17,6 +18,8 @@ impl Run<'_> {
         self.writer.append(RecordBody::FullTaken(taken)).await?;
         self.done.fulls.push(revision.0);
         self.full_at = Instant::now();
+        self.full_failed_at = None;
+        self.logins.forget_response();
         for why in &full.comparison.not_compared {
             self.backup.reporter.warn(format!("cannot compare the full snapshot with a member: {why}"));
         }
@@ -35,6 +38,7 @@ impl Run<'_> {
     pub(super) fn start_full(&mut self) {
         self.full_wanted = false;
         if self.full.is_none() && self.full_stored.is_none() {
+            self.full_failed_at = self.full_failed_at.map(|_| Instant::now());
             let (backup, timeline) = (self.backup.clone(), self.writer.catalog().current().id);
             self.digests.clear();
             self.full = Some(tokio::spawn(async move {
@@ -61,8 +65,7 @@ impl Run<'_> {
                 let message =
                     format!("the full snapshot failed; retrying in {} s: {error}", FULL_RETRY_AFTER.as_secs());
                 self.backup.reporter.report(Event::failed("full", message));
-                let every = self.backup.config.tail.full_every().unwrap_or_default();
-                self.full_at = (Instant::now() + FULL_RETRY_AFTER).checked_sub(every).unwrap_or_else(Instant::now);
+                self.full_failed_at = Some(Instant::now());
                 Ok(())
             }
         }
@@ -86,16 +89,34 @@ impl Run<'_> {
             self.full_wanted = true;
             return Ok(());
         }
-        let kept = &self.writer.catalog().current().source;
-        if self.backup.milvus.as_ref().is_some_and(|milvus| !milvus.continues(kept, &full.milvus.roots)) {
-            // Another Milvus instance matches the settings since: its objects are backed up from here on.
+        if self.has_untracked_milvus(&full) {
+            // its objects are backed up from here on
             self.settle().await?;
-            return self.go_on_from(full, false).await;
+            return self.resume_from(full, Some(OTHER_MILVUS.into())).await;
         }
+        let revision = taken.revision;
         self.record_full(&full, taken).await?;
+        match (self.collections.appeared_at, &mut self.mirror) {
+            (Some(appeared_at), _) if appeared_at > revision => self.full_wanted = true,
+            (Some(_), Some(mirror)) => {
+                mirror.tracker().end_untracked(revision);
+                self.collections.forget_appeared();
+            }
+            _ => {}
+        }
         if let (Some(mirror), Some(milvus)) = (&mut self.mirror, &self.backup.milvus) {
             mirror.report_others(milvus, &full.milvus.roots, &self.backup.reporter);
         }
         Ok(())
+    }
+
+    /// Whether a full snapshot has a Milvus that matches the settings, and whose objects this timeline does not keep.
+    fn has_untracked_milvus(&mut self, full: &FullSnapshot) -> bool {
+        let (Some(mirror), Some(milvus)) = (&mut self.mirror, &self.backup.milvus) else { return false };
+        let tracked = mirror.tracker().references();
+        let with_keys =
+            full.milvus.kept.iter().map(|one| one.roots()).filter(|roots| full.milvus.roots.contains(&roots.root));
+        !milvus.continues(&self.writer.catalog().current().source, &full.milvus.roots)
+            || with_keys.into_iter().any(|roots| milvus.is_untracked(roots, tracked))
     }
 }

@@ -2,13 +2,16 @@
 
 pub mod batcher;
 mod begin;
+mod collections;
 pub mod commands;
 mod fulls;
+mod logins;
 mod merging;
 mod pieces;
 mod recoverable;
 mod requests;
 pub mod resume;
+mod resume_point;
 pub mod retry_policy;
 pub mod run;
 mod source_timeout;

@@ -1,7 +1,9 @@
 //! Stores change-log segments in the background and records them when they are durable. One at a time, to keep their
 //! order.
 
-use eyrie_archive::record::{Segment as SegmentRecord, TailCut};
+use std::time::Instant;
+
+use eyrie_archive::record::{CollectionPeak, MilvusSummary, Segment as SegmentRecord, TailCut};
 use eyrie_archive::{RecordBody, Revision, UnixMillis, names};
 use eyrie_object_storage::ids;
 use eyrie_object_storage::time::TimeMs;
@@ -27,6 +29,8 @@ pub(super) struct Storing {
     end: [u8; 32],
     revisions: Vec<RevisionChanges>,
     previous: [u8; 32],
+    milvus: Option<MilvusSummary>,
+    peaks: Vec<CollectionPeak>,
 }
 
 impl Run<'_> {
@@ -44,6 +48,7 @@ impl Run<'_> {
             let name = |wrap| names::tail(timeline, first_revision, last_revision, &nonce, wrap);
             upload::bytes(&bucket, &seal_to, name, bytes.into()).await
         });
+        let (milvus, peaks) = self.describe_collections(first_revision, last_revision);
         self.storing = Some(Storing {
             task,
             first: first_revision,
@@ -54,6 +59,8 @@ impl Run<'_> {
             end,
             revisions: kept,
             previous,
+            milvus,
+            peaks,
         });
     }
 
@@ -61,7 +68,7 @@ impl Run<'_> {
         let Some(piece) = self.storing.take() else { return Ok(()) };
         let Packed { plain, stored } = stored??;
         let stored_len = stored.len;
-        let Storing { first, last, first_at, last_at, events, revisions, previous, .. } = piece;
+        let Storing { first, last, first_at, last_at, events, revisions, previous, milvus, peaks, .. } = piece;
         let segment = SegmentRecord {
             first,
             last,
@@ -76,18 +83,11 @@ impl Run<'_> {
         let recorded = segment.clone();
         let mirrored_to = self.mirror.as_ref().and_then(|mirror| mirror.mirrored_to(self.writer.catalog(), Some(last)));
         let up_to_date_ms = self.up_to_date.filter(|(revision, _)| *revision == last).map(|(_, at)| millis(at));
-        self.writer
-            .append(RecordBody::TailCut(TailCut {
-                segment,
-                mirrored_to,
-                up_to_date_ms,
-                milvus: None,
-                peaks: Vec::new(),
-            }))
-            .await?;
+        self.writer.append(RecordBody::TailCut(TailCut { segment, mirrored_to, up_to_date_ms, milvus, peaks })).await?;
         let without_milvus = WithoutMilvus::of(self.writer.catalog().current().id, &revisions);
         self.remember(recorded, revisions, previous);
         self.previous = plain.sha256.0;
+        self.progress_at = Some(Instant::now());
         self.done.pieces += 1;
         self.done.events += events;
         let lag_ms = TimeMs::now().0.saturating_sub(first_at.0);

@@ -1,6 +1,6 @@
 //! Reports up to which revision the archive can be restored, objects included, and since when the rest is waiting.
 
-use eyrie_archive::{Catalog, Revision, RevisionRange, UnixMillis};
+use eyrie_archive::{Catalog, Revision, UnixMillis};
 use eyrie_object_storage::time::TimeMs;
 
 use super::run::Run;
@@ -42,21 +42,7 @@ impl Run<'_> {
 
 /// The latest revision of the current timeline that can be restored, with all objects if they are backed up.
 fn recoverable_to(catalog: &Catalog) -> Revision {
-    let timeline = catalog.current();
-    let archived = timeline.tail_head.or(timeline.newest_revision()).unwrap_or_default();
-    let to = if timeline.source.objects { timeline.mirrored_to.unwrap_or_default().min(archived) } else { archived };
-    let lacks_objects =
-        timeline.holes.values().any(|hole| hole.found.from <= to && hole.found.to.is_none_or(|end| to <= end));
-    if !lacks_objects && catalog.damaged().next().is_none() {
-        return to;
-    }
-    let spans = catalog.spans();
-    let stretches = spans.iter().filter(|spans| spans.timeline == timeline.id).flat_map(|spans| &spans.stretches);
-    let mut good = stretches.filter_map(|stretch| match stretch {
-        RevisionRange::Span(span) if span.lacks.is_none() || !timeline.source.objects => Some(span.to.revision),
-        _ => None,
-    });
-    good.next_back().unwrap_or_default().min(to)
+    catalog.newest_restorable(catalog.current()).unwrap_or_default()
 }
 
 /// When the first archived but not yet recoverable revision was received; `None` if all are recoverable.

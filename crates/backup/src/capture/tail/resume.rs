@@ -82,6 +82,7 @@ fn counted(reporter: &Reporter, done: &Arc<Mutex<RunSummary>>, objects: bool) ->
                 (done.objects, done.bytes, done.holes) = (count.objects, count.bytes, count.holes);
             }
             Event::Recoverable { revision } if objects => done.mirrored_to = Some(revision.0),
+            Event::Protection(protection) => done.verdict.clone_from(&protection.newest),
             _ => {}
         }
         drop(done);
@@ -102,6 +103,7 @@ impl RunSummary {
             objects: self.objects + later.objects,
             bytes: self.bytes + later.bytes,
             holes: self.holes + later.holes,
+            verdict: later.verdict.or(self.verdict),
         }
     }
 }

@@ -15,7 +15,8 @@ use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::record::{FullTaken, GapCause, GapFound, Progress};
-use eyrie_archive::{RecordBody, Revision, Seq};
+use eyrie_archive::{RecordBody, Revision, Seq, Verdict};
+use eyrie_milvus::ids::CollectionId;
 use eyrie_object_storage::time::TimeMs;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -23,16 +24,18 @@ use tokio::task::JoinHandle;
 
 use super::batcher::SegmentBatcher;
 use super::begin::anchor_of;
+use super::collections::Collections;
 use super::commands::{self, CommandReceiver, Sweeping};
+use super::logins::LoginWatch;
 use super::merging::{self, Merges};
 use super::pieces::{Storing, millis};
 use super::requests::Requests;
 use super::source_timeout::UnresponsiveSource;
 use crate::capture::snapshot::{BackupJob, FullSnapshot};
-use crate::limits::{COPY_FAILURES_MAX, PROGRESS_RECORD_EVERY, RECONCILE_EVERY, TAIL_WAITING_MAX, TICK};
+use crate::limits::{COPY_FAILURES_MAX, FULL_RETRY_AFTER, PROGRESS_RECORD_EVERY, TAIL_WAITING_MAX, TICK};
 use crate::objects::Mirror;
 use crate::progress::Event;
-use crate::repository::catalog::{self, OpenOptions, Writer};
+use crate::repository::catalog::{OpenOptions, Writer};
 use crate::source::{self, ChangeStream, SourceEvent};
 use crate::{Error, ErrorKind, Result};
 
@@ -65,6 +68,8 @@ pub struct RunSummary {
     pub bytes: u64,
     /// Revision ranges with missing objects.
     pub holes: u64,
+    /// The verdict on the revision at which `take` has ended, or on the latest archived one.
+    pub verdict: Option<Verdict>,
 }
 
 impl BackupJob {
@@ -137,6 +142,8 @@ pub(super) struct Run<'a> {
     pub(super) sweeping: Option<Sweeping>,
     pub(super) merges: Merges,
     pub(super) requests: Requests,
+    pub(super) logins: LoginWatch,
+    pub(super) collections: Collections,
     pub(super) batcher: SegmentBatcher,
     pub(super) storing: Option<Storing>,
     pub(super) follow: ChangeStream,
@@ -149,7 +156,10 @@ pub(super) struct Run<'a> {
     pub(super) previous: [u8; 32],
     pub(super) up_to_date: Option<(Revision, TimeMs)>,
     pub(super) full_at: Instant,
-    pub(super) reconciled_at: Instant,
+    /// Set while the last attempt to take a full snapshot has failed.
+    pub(super) full_failed_at: Option<Instant>,
+    /// When this run last recorded how far the archive is up to date.
+    pub(super) progress_at: Option<Instant>,
     pub(super) reported_recoverable: Revision,
     /// The newest record when the verdict was last reported.
     pub(super) reported_head: Option<Seq>,
@@ -162,6 +172,8 @@ pub(super) struct Run<'a> {
     /// Whether the source has the tracked history. Until this is confirmed, nothing is copied or recorded: on another
     /// timeline, the same path may have another content.
     pub(super) is_source_known: bool,
+    /// The source no longer has the keys of the revision at which this run continues, so a full snapshot is needed.
+    pub(super) is_state_unknown: bool,
     /// Digests of the revisions received while a full snapshot is being taken.
     pub(super) digests: BTreeMap<Revision, [u8; 32]>,
     /// For `take`: the run ends when this revision is archived and recoverable.
@@ -219,6 +231,8 @@ impl Run<'_> {
         if let Some(mirror) = self.mirror.as_mut().filter(|_| self.is_source_known) {
             mirror.pump();
             if mirror.is_due() {
+                let census = &self.collections.census;
+                mirror.tracker().absences().name_collections(|id| census.name(CollectionId(id)).map(str::to_owned));
                 mirror.settle(&mut self.writer).await?;
                 self.backup.reporter.report(Event::Objects(mirror.count()));
             }
@@ -232,14 +246,14 @@ impl Run<'_> {
                 let message = error.context("cannot copy an object").to_string();
                 self.backup.reporter.report(Event::failed("copy", message));
             }
-            if self.reconciled_at.elapsed() > RECONCILE_EVERY {
-                self.reconciled_at = Instant::now();
-                mirror.tracker().recheck();
-            }
         }
         if self.backup.config.tail.full_every().is_some_and(|every| self.full_at.elapsed() > every) {
             self.full_at = Instant::now();
             self.full_wanted = true;
+        }
+        self.full_wanted |= self.full_failed_at.is_some_and(|at| at.elapsed() >= FULL_RETRY_AFTER);
+        if self.anchored && self.goal.is_none() {
+            self.watch_logins()?;
         }
         if self.full_wanted && self.anchored {
             self.start_full();
@@ -261,6 +275,10 @@ impl Run<'_> {
     fn on_source_event(&mut self, event: SourceEvent) -> Option<Error> {
         if !matches!(event, SourceEvent::ConnectionLost(_)) && self.unresponsive.ended() {
             self.backup.reporter.info("the source responds again");
+        }
+        if self.is_state_unknown && !matches!(event, SourceEvent::ConnectionLost(_)) {
+            let cause = format!("the source no longer has the keys of revision {}", self.skip_to);
+            return Some(Error::new(ErrorKind::HistoryCompacted, cause));
         }
         match event {
             SourceEvent::ConnectionLost(why) => {
@@ -285,6 +303,7 @@ impl Run<'_> {
                 let now = Instant::now();
                 for revised in revisions {
                     let revision = Revision(revised.revision.0);
+                    self.follow_collections(&revised);
                     if self.full.is_some() || self.full_stored.is_some() {
                         self.digests.insert(revision, source::digest(&revised));
                     }
@@ -307,7 +326,7 @@ impl Run<'_> {
         if head < goal || self.full_wanted || self.full.is_some() || self.full_stored.is_some() {
             return false;
         }
-        self.mirror.is_none() || timeline.mirrored_to.is_some_and(|to| to >= goal)
+        self.mirror.as_ref().is_none_or(|mirror| timeline.mirrored_to >= Some(goal) && !mirror.is_retrying())
     }
 
     /// Records that the archive is up to date, if the source just confirmed it and nothing is pending: immediately when
@@ -319,10 +338,11 @@ impl Run<'_> {
             return Ok(());
         }
         let mirrored_to = self.mirror.as_ref().and_then(|mirror| mirror.mirrored_to(self.writer.catalog(), None));
-        let quiet = catalog::now().since(self.writer.catalog().head_at_ms());
-        if mirrored_to <= timeline.mirrored_to && u128::from(quiet) < PROGRESS_RECORD_EVERY.as_millis() {
+        let is_recent = self.progress_at.is_some_and(|at| at.elapsed() < PROGRESS_RECORD_EVERY);
+        if mirrored_to <= timeline.mirrored_to && is_recent {
             return Ok(());
         }
+        self.progress_at = Some(Instant::now());
         let up_to_date_ms = Some(millis(at));
         self.writer.append(RecordBody::Progress(Progress { revision, mirrored_to, up_to_date_ms })).await?;
         self.report_recoverable();
@@ -347,10 +367,7 @@ impl Run<'_> {
             self.writer.append(RecordBody::GapFound(gap)).await?;
         }
         let full = self.backup.read_full().await?;
-        if other {
-            self.begin_timeline(self.backup.described(&full), detail).await?;
-        }
-        self.go_on_from(full, !other).await
+        self.resume_from(full, other.then_some(detail)).await
     }
 
     /// Stores what was received, and ends background tasks.
@@ -366,19 +383,11 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Watches the source from a full snapshot on; `keep`: the tracked objects are still valid.
-    pub(super) async fn go_on_from(&mut self, mut full: FullSnapshot, keep: bool) -> Result<()> {
-        self.record_first_full(&full).await?;
-        self.start_tracker(&mut full, keep).await?;
-        self.is_source_known = true;
+    /// Watches the source from a full snapshot on. `new_timeline` is the reason for one, if it is known.
+    pub(super) async fn resume_from(&mut self, full: FullSnapshot, new_timeline: Option<String>) -> Result<()> {
         let anchor = anchor_of(&full);
-        self.skip_to = Revision(anchor.revision.0);
-        self.skip_end = None;
-        self.up_to_date = None;
+        self.continue_from(full, new_timeline).await?;
         self.report_state();
-        if self.goal.is_some() {
-            self.goal = Some(self.skip_to);
-        }
         self.follow = self.backup.follow(anchor);
         Ok(())
     }
@@ -400,11 +409,21 @@ impl Run<'_> {
         if let Some(mirror) = self.mirror.as_mut().filter(|_| self.is_source_known) {
             mirror.settle(&mut self.writer).await?;
         }
+        self.progress_at = None;
         self.record_progress().await?;
         self.writer.keep_pin(false);
-        let timeline = self.writer.catalog().current();
-        self.done.revision = timeline.newest_revision().map_or(0, |revision| revision.0);
-        self.done.mirrored_to = timeline.mirrored_to.map(|revision| revision.0);
+        self.report_protection();
+
+        let catalog = self.writer.catalog();
+        let timeline = catalog.current();
+        let newest = timeline.newest_revision();
+        self.done.revision = newest.map_or(0, |revision| revision.0);
+        if timeline.source.objects {
+            self.done.mirrored_to = catalog.newest_restorable(timeline).map(|revision| revision.0);
+        }
+        // a busy source has gone on since the goal; the objects of those revisions are left to the next run
+        let checked = timeline.mirrored_to.filter(|to| self.goal.is_some_and(|goal| *to >= goal));
+        self.done.verdict = checked.or(newest).map(|revision| catalog.verdict(timeline, revision));
         if let Some(mirror) = &self.mirror {
             let count = mirror.count();
             (self.done.objects, self.done.bytes, self.done.holes) = (count.objects, count.bytes, count.holes);

@@ -12,13 +12,17 @@ pub struct Wanted {
     pub what: What,
     /// The archived content of this name, if any.
     pub before: Option<Before>,
+    /// Its size in bytes according to the metadata.
+    pub len: Option<u64>,
+    /// Whether to copy it even if it has another size.
+    pub takes_any_size: bool,
 }
 
 /// The archived content of a name that is checked again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Before {
-    /// Its hash; if it is unchanged, nothing is copied.
-    pub sha256: Sha256,
+    /// Its hash; if it is unchanged, nothing is copied. `None` if its file is damaged.
+    pub sha256: Option<Sha256>,
     /// The version number for a changed content.
     pub next: Version,
 }
@@ -62,29 +66,34 @@ impl IndexUpdate {
     }
 }
 
-/// A revision range with missing objects.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NewHole {
-    /// The first revision.
-    pub from: Revision,
-    /// The last revision; `None` while it is open.
-    pub to: Option<Revision>,
-    /// The reason.
-    pub cause: String,
-    /// The objects' paths.
-    pub objects: Vec<String>,
+/// How the first tracked revision relates to what the archive has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum History {
+    /// All revisions of the timeline up to it were tracked.
+    Continuous,
+    /// Revisions before it were not: anything may have happened to the source.
+    AfterGap,
 }
 
-/// How to handle an object that was not found.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
-    /// Report it by [`failed`](super::ObjectTracker::failed) and retry after a pause: a later event may show that it is no longer
+/// What the source has instead of a requested object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Miss {
+    /// Nothing.
+    NotFound,
+    /// An object of this size in bytes.
+    OtherSize(u64),
+    /// An object with another hash.
+    OtherContent,
+}
+
+/// Whether to request an object again that was not found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Retry {
+    /// Report it by [`failed`](super::ObjectTracker::failed) after a pause: a later event may show that it is no longer
     /// needed.
-    Again,
-    /// Nothing needs it.
-    NotNeeded,
-    /// Some revisions can't be recovered completely.
-    Hole(NewHole),
+    Later,
+    /// The tracker has drawn its conclusion.
+    No,
 }
 
 /// Number of "not found" results after which an object counts as missing.

@@ -2,33 +2,79 @@
 
 use std::collections::HashMap;
 
-use eyrie_archive::names::Version;
-use eyrie_archive::{Catalog, Entry, Index, Revision, Sha256, TimelineId};
-use eyrie_milvus::object::may_change;
+use eyrie_archive::names::{self, Encoding, Nonce, Version};
+use eyrie_archive::record::HoleFound;
+use eyrie_archive::{
+    Catalog, Entry, Index, ReferencedRange, Revision, Seq, Sha256, SourcePath, StoredPath, TimelineId,
+};
 
-/// Objects known from the archive's index.
+use super::holes::Absences;
+
+/// What the archive knows of objects.
 #[derive(Debug, Clone)]
 pub struct Known {
     /// The current timeline.
     pub(super) timeline: TimelineId,
-    /// Each object, and whether the current timeline references it.
-    pub(super) used: HashMap<String, bool>,
-    /// Since when, for those whose use begins after the last complete revision.
+    /// The objects in the index.
+    pub(super) recorded: HashMap<String, Recorded>,
+    /// The first revision that references an object, for those whose use begins after the last complete revision.
     pub(super) used_since: HashMap<String, Revision>,
-    /// The latest content of names whose content may change.
-    pub(super) contents: HashMap<String, Content>,
+    /// The objects that earlier runs did not find.
+    pub(super) absences: Absences,
 }
 
-/// One version of an object's content.
+/// The newest version of an object in the index, or a folder whose files are there.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Recorded {
+    /// Whether the index marks it as referenced by the newest revision.
+    pub(super) is_used: bool,
+    /// The last revision of the current timeline that is known to reference this content.
+    pub(super) used_to: Option<Revision>,
+    /// Earlier revisions of the current timeline reference another content.
+    pub(super) replaces_at: Option<Revision>,
+    /// `None` for a folder.
+    pub(super) content: Option<Content>,
+}
+
+/// One version of an object's content, and its file in the archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Content {
     /// Its hash.
     pub sha256: Sha256,
+    /// Its size in bytes.
+    pub len: u64,
     /// Its version in the archive.
     pub version: Option<Version>,
+    /// Whether the file is known to be damaged.
+    pub is_damaged: bool,
+    nonce: Option<Nonce>,
+    encoding: Encoding,
 }
 
 impl Content {
+    /// The content of an index entry.
+    pub fn of(entry: &Entry) -> Self {
+        let path = &entry.stored.path;
+        Self {
+            sha256: entry.sha256,
+            len: entry.len,
+            version: entry.version(),
+            is_damaged: false,
+            nonce: names::object_nonce(path),
+            encoding: Encoding::of(path),
+        }
+    }
+
+    /// The same content, whose file is damaged.
+    pub(crate) fn damaged(self) -> Self {
+        Self { is_damaged: true, ..self }
+    }
+
+    /// The name of its file. It is computed, since the names of all objects would take much memory.
+    pub(crate) fn stored(&self, source: &SourcePath) -> Result<StoredPath, eyrie_archive::Error> {
+        names::object_file(source, self.nonce, self.version, self.encoding)
+    }
+
     /// The version number for a new content.
     pub(super) fn next(&self, now: Version) -> Version {
         match self.version {
@@ -36,11 +82,15 @@ impl Content {
             _ => now,
         }
     }
-}
 
-impl From<&Entry> for Content {
-    fn from(entry: &Entry) -> Self {
-        Self { sha256: entry.sha256, version: entry.version() }
+    /// Whether the file is intact and has the size that the metadata states.
+    pub(super) fn fits(&self, expected_len: Option<u64>) -> bool {
+        !self.is_damaged && self.has_len(expected_len)
+    }
+
+    /// Whether it has the size that the metadata states, if any.
+    pub(super) fn has_len(&self, expected_len: Option<u64>) -> bool {
+        expected_len.is_none_or(|len| len == self.len)
     }
 }
 
@@ -50,19 +100,40 @@ impl Known {
         let line = catalog.current();
         let timeline = line.id;
         let complete = line.mirrored_to.or_else(|| line.fulls.values().map(|full| full.taken.revision).min());
-        let mut known = Self { timeline, used: HashMap::new(), used_since: HashMap::new(), contents: HashMap::new() };
+        let newest = line.newest_revision().unwrap_or_default();
+        let mut recorded: HashMap<String, Recorded> = HashMap::with_capacity(index.len());
+        let mut used_since = HashMap::new();
+
+        // the newest of several versions comes last
         for entry in index.entries() {
             let path = entry.source.as_str();
-            // the latest of several contents comes last
-            let open = entry.uses.iter().find(|one| one.timeline == timeline && one.to.is_none());
-            known.used.insert(path.to_owned(), open.is_some());
+            let uses = || entry.uses.iter().filter(|one| one.timeline == timeline);
+            let open = uses().find(|one| one.to.is_none());
             if let Some(one) = open.filter(|one| complete.is_none_or(|complete| one.from > complete)) {
-                known.used_since.insert(path.to_owned(), one.from);
+                used_since.insert(path.to_owned(), one.from);
             }
-            if may_change(path) {
-                known.contents.insert(path.to_owned(), entry.into());
-            }
+
+            let has_older = recorded.get(path).is_some_and(|older| older.used_to.is_some());
+            let content = Content { is_damaged: catalog.is_damaged(&entry.stored.path), ..Content::of(entry) };
+            let known = Recorded {
+                is_used: open.is_some(),
+                used_to: uses().map(|one| one.to.unwrap_or(newest.max(one.from))).max(),
+                replaces_at: uses().map(|one| one.from).min().filter(|_| has_older),
+                content: Some(content),
+            };
+            recorded.insert(path.to_owned(), known);
         }
-        known
+
+        let holes = line.holes.iter().map(|(seq, hole)| (*seq, &hole.found));
+        let is_archived = |hole: &HoleFound, path: &SourcePath, len: Option<u64>| {
+            let covers = |one: &ReferencedRange| {
+                let lasts = one.to.is_none() || hole.to.is_some_and(|to| one.to >= Some(to));
+                one.meets(timeline, hole.from, hole.from) && lasts
+            };
+            let entry = index.at(path, timeline, hole.from);
+            entry.is_some_and(|entry| entry.uses.iter().any(covers) && len.is_none_or(|len| len == entry.len))
+        };
+        let absences = Absences::of_records(holes.collect::<Vec<(Seq, _)>>(), is_archived);
+        Self { timeline, recorded, used_since, absences }
     }
 }

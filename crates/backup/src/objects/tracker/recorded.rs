@@ -5,34 +5,61 @@ use eyrie_archive::Revision;
 use super::{Content, IndexUpdate, ObjectTracker};
 
 impl ObjectTracker {
-    /// Extends the use of an object to an older revision, whose document was read late.
-    pub(super) fn use_since(&mut self, path: &str, since: Revision) {
-        if self.open.contains_key(path) {
-            self.hold_since(path, since);
-        } else if self.used_since.get(path).is_some_and(|from| since < *from) {
-            self.mark_used(path.to_owned(), since);
+    /// The object is recorded durably, as referenced up to `until`; `files` is the content of a directory.
+    pub fn recorded(&mut self, path: &str, until: Option<Revision>, files: Vec<String>) {
+        let Some(open) = self.close(path) else { return };
+        if path.ends_with('/') {
+            for file in &files {
+                self.recorded.entry(file.clone()).or_default().is_used = open.until.is_none();
+            }
+            self.folders.insert(path.to_owned(), files);
+        }
+        self.note_new_entry(path, open.since, open.until);
+
+        match (until, open.until) {
+            (None, Some(to)) => self.marks.push(IndexUpdate::Released { path: path.to_owned(), to }),
+            (Some(_), None) => self.mark_used(path.to_owned(), open.since),
+            _ => {}
         }
     }
 
-    /// Remembers since when a recorded object is used, if older revisions are not complete yet.
-    pub(super) fn note_use(&mut self, path: &str, since: Revision) {
-        if self.holding.first_key_value().is_some_and(|(oldest, _)| *oldest < since) {
-            self.used_since.insert(path.to_owned(), since);
-        } else {
-            self.used_since.remove(path);
+    /// A copy of the wrong size is in the archive's bucket. It gets an index entry with the returned range, since
+    /// it may be all that is left of the object, but the object stays missing.
+    pub fn keep_wrong_size(&mut self, path: &str) -> Option<(Revision, Option<Revision>)> {
+        let (since, until) = self.uses(path)?;
+        self.note_new_entry(path, since, until);
+        Some((since, until))
+    }
+
+    /// The content still matches the recorded one.
+    pub fn unchanged(&mut self, path: &str) {
+        let Some(open) = self.close(path) else { return };
+        let known = self.recorded.entry(path.to_owned()).or_default();
+        known.used_to = known.used_to.max(Some(open.since));
+        if !std::mem::replace(&mut known.is_used, true) {
+            self.mark_used(path.to_owned(), open.since);
+        }
+        if let Some(to) = open.until {
+            self.release_recorded(path, to);
         }
     }
 
-    /// Sets the recorded content of a file whose content may change.
+    /// Sets the recorded content of a file.
     pub fn has_content(&mut self, file: &str, content: Content) {
-        if eyrie_milvus::object::may_change(file) {
-            self.contents.insert(file.to_owned(), content);
-        }
+        self.recorded.entry(file.to_owned()).or_default().content = Some(content);
     }
 
-    /// The recorded content of a file whose content may change.
+    /// The recorded content of a file.
     pub fn content(&self, file: &str) -> Option<&Content> {
-        self.contents.get(file)
+        self.recorded.get(file)?.content.as_ref()
+    }
+
+    /// The files in use that are known to be damaged.
+    pub fn damaged(&self) -> Vec<String> {
+        let is_damaged = |content: &Content| content.is_damaged;
+        let damaged =
+            self.recorded.iter().filter(|(_, known)| known.is_used && known.content.as_ref().is_some_and(is_damaged));
+        damaged.map(|(path, _)| path.clone()).collect()
     }
 
     /// Whether the index has this file.
@@ -42,22 +69,21 @@ impl ObjectTracker {
 
     /// Whether the current timeline references any recorded object, as far as known.
     pub fn has_any_in_use(&self) -> bool {
-        self.recorded.values().any(|used| *used)
+        self.recorded.values().any(|known| known.is_used)
     }
 
     /// Whether the current timeline references the object or it is pending, so that retention must keep it.
     pub fn is_in_use(&self, file: &str) -> bool {
-        let mut folders = self.open.keys().filter(|path| path.ends_with('/'));
-        self.recorded.get(file).copied().unwrap_or_default()
+        let mut folders = file.match_indices('/').map(|(at, _)| &file[..=at]);
+        self.is_marked_used(file)
             || self.open.contains_key(file)
-            || folders.any(|folder| file.starts_with(folder.as_str()))
+            || folders.any(|folder| self.open.contains_key(folder))
             || self.marks.iter().any(|mark| mark.path() == file)
     }
 
     /// Retention expired the object: if it is referenced again, it must be copied again.
     pub fn given_up(&mut self, file: &str) {
         self.recorded.remove(file);
-        self.contents.remove(file);
         let folder = |(path, _): (&String, &Vec<String>)| file.starts_with(path.as_str()).then(|| path.clone());
         for folder in self.folders.iter().filter_map(folder).collect::<Vec<_>>() {
             self.folders.remove(&folder);
@@ -75,9 +101,9 @@ impl ObjectTracker {
         std::mem::take(&mut self.marks)
     }
 
-    /// Whether there are pending index updates.
-    pub fn has_marks(&self) -> bool {
-        !self.marks.is_empty()
+    /// Whether a pending index update delays revisions.
+    pub fn has_urgent_marks(&self) -> bool {
+        self.marks.iter().rev().any(|mark| matches!(mark, IndexUpdate::Used { .. }))
     }
 
     /// The updates are recorded durably.
@@ -89,5 +115,53 @@ impl ObjectTracker {
         }
         let oldest = self.holding.first_key_value().map(|(oldest, _)| *oldest);
         self.used_since.retain(|_, since| oldest.is_some_and(|oldest| oldest < *since));
+    }
+
+    pub(super) fn is_marked_used(&self, file: &str) -> bool {
+        self.recorded.get(file).is_some_and(|known| known.is_used)
+    }
+
+    pub(super) fn mark_used(&mut self, path: String, from: Revision) {
+        let replaces_at = self.recorded.get(&path).and_then(|known| known.replaces_at);
+        let from = replaces_at.map_or(from, |at| at.max(from));
+        self.note_use(&path, from);
+        self.hold(from);
+        self.marks.push(IndexUpdate::Used { path, from });
+    }
+
+    /// Ends the use of a recorded object with revision `to`.
+    pub(super) fn release_recorded(&mut self, path: &str, to: Revision) {
+        if let Some(known) = self.recorded.get_mut(path)
+            && std::mem::take(&mut known.is_used)
+        {
+            known.used_to = known.used_to.max(Some(to));
+            self.marks.push(IndexUpdate::Released { path: path.to_owned(), to });
+        }
+    }
+
+    /// Extends the use of an object to an older revision, whose document was read late.
+    pub(super) fn use_since(&mut self, path: &str, since: Revision) {
+        if self.open.contains_key(path) {
+            self.hold_since(path, since);
+        } else if self.used_since.get(path).is_some_and(|from| since < *from) {
+            self.mark_used(path.to_owned(), since);
+        }
+    }
+
+    fn note_new_entry(&mut self, path: &str, since: Revision, until: Option<Revision>) {
+        let known = self.recorded.entry(path.to_owned()).or_default();
+        known.replaces_at = known.used_to.map(|_| since);
+        known.used_to = Some(until.unwrap_or(since));
+        known.is_used = until.is_none();
+        self.note_use(path, since);
+    }
+
+    /// Remembers since when a recorded object is used, if older revisions are not complete yet.
+    fn note_use(&mut self, path: &str, since: Revision) {
+        if self.holding.first_key_value().is_some_and(|(oldest, _)| *oldest < since) {
+            self.used_since.insert(path.to_owned(), since);
+        } else {
+            self.used_since.remove(path);
+        }
     }
 }

@@ -1,0 +1,87 @@
+//! Follows Milvus's collections for the records of the change log, and notices a Milvus that appears.
+
+use eyrie_archive::Revision;
+use eyrie_archive::record::{CollectionPeak, MilvusSummary};
+use eyrie_milvus::census::Census;
+use eyrie_milvus::{RootFinder, Roots};
+
+use super::run::Run;
+use crate::change::RevisionChanges;
+
+/// The collections at the newest received revision.
+#[derive(Debug, Default)]
+pub(super) struct Collections {
+    pub(super) census: Census,
+    revision: Revision,
+    /// Decreases of their number that no record has yet.
+    peaks: Vec<CollectionPeak>,
+    finder: RootFinder,
+    /// The last revision at which a Milvus appeared that no full snapshot has yet.
+    pub(super) appeared_at: Option<Revision>,
+}
+
+impl Collections {
+    pub(super) fn new(census: Census, revision: Revision) -> Self {
+        Self { census, revision, ..Self::default() }
+    }
+
+    /// Applies the next revision. Returns all Milvus instances that were seen, if this one is the first to show one.
+    fn follow(&mut self, changes: &RevisionChanges) -> Vec<Roots> {
+        let collections = self.census.count();
+        let instances = self.finder.count();
+        for event in &changes.events {
+            event.apply_to(&mut self.census);
+            if event.value().is_some() {
+                self.finder.see(event.key());
+            }
+        }
+
+        self.revision = Revision(changes.revision.0);
+        if self.census.count() < collections {
+            self.peaks.push(CollectionPeak { revision: self.revision.before(), collections });
+        }
+        if self.finder.count() > instances { self.finder.roots() } else { Vec::new() }
+    }
+
+    /// The peaks that the segment from `first` to `last` ends.
+    fn take_peaks(&mut self, first: Revision, last: Revision) -> Vec<CollectionPeak> {
+        let mut peaks = Vec::new();
+        for peak in self.peaks.extract_if(.., |peak| peak.revision < last).filter(|peak| peak.revision.next() >= first)
+        {
+            peak.add_to(&mut peaks);
+        }
+        peaks.truncate(eyrie_archive::limits::NAMED_MAX);
+        peaks
+    }
+
+    /// A full snapshot has shown which instances there are: watches for further ones.
+    pub(super) fn forget_appeared(&mut self) {
+        self.appeared_at = None;
+        self.finder = RootFinder::default();
+    }
+}
+
+impl Run<'_> {
+    /// Follows the collections. A Milvus whose objects must be archived, and are not, requests a full snapshot.
+    pub(super) fn follow_collections(&mut self, changes: &RevisionChanges) {
+        let seen = self.collections.follow(changes);
+        let (Some(mirror), Some(milvus)) = (&mut self.mirror, &self.backup.milvus) else { return };
+        let tracked = mirror.tracker().references();
+        let Some(new) = seen.iter().find(|roots| milvus.is_untracked(roots, tracked)) else { return };
+
+        let revision = Revision(changes.revision.0);
+        mirror.tracker().note_untracked(&new.root, revision);
+        self.collections.appeared_at = Some(revision);
+        self.full_wanted = true;
+    }
+
+    /// What the record of a segment says about collections. They are known only at the newest received revision.
+    pub(super) fn describe_collections(
+        &mut self,
+        first: Revision,
+        last: Revision,
+    ) -> (Option<MilvusSummary>, Vec<CollectionPeak>) {
+        let summary = (self.collections.revision == last).then(|| self.backup.summarize(&self.collections.census));
+        (summary, self.collections.take_peaks(first, last))
+    }
+}

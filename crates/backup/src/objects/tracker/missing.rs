@@ -1,0 +1,246 @@
+//! Decides about objects that the source does not have: since when they count as missing, until when they are needed,
+//! and when they are tried again.
+
+use eyrie_archive::Revision;
+use eyrie_archive::record::{Collection, MissingObject};
+use eyrie_milvus::object::is_written_again;
+use eyrie_milvus::{LossImpact, ObjectName, References};
+
+use super::holes::{Absence, Absences, UnnamedKind};
+use super::{IndexUpdate, MISSES_UNTIL_LOST, Miss, ObjectTracker, PendingObject, Retry, State, Trust};
+
+/// Which missing objects to try again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Recheck {
+    /// Those that the newest revision needs.
+    Needed,
+    /// Also those that only earlier revisions need, or none.
+    All,
+}
+
+impl ObjectTracker {
+    /// The missing objects.
+    pub fn absences(&mut self) -> &mut Absences {
+        &mut self.absences
+    }
+
+    /// Whether the catalog may not say yet what is missing.
+    pub fn has_unrecorded_absences(&self) -> bool {
+        self.absences.is_changed
+    }
+
+    /// The source's bucket does not have the object, or not with the size that the metadata states.
+    pub fn not_found(&mut self, path: &str, miss: Miss) -> Retry {
+        let Some(open) = self.open.get_mut(path) else { return Retry::No };
+        if !open.is_holding {
+            self.set_aside(path);
+            return Retry::No;
+        }
+        open.misses += 1;
+
+        let need = self.milvus.get(open.milvus).and_then(|references| references.need(&open.name));
+        let is_extra = need == Some(LossImpact::Rebuilt) && !open.was_needed;
+        let is_final = open.misses >= MISSES_UNTIL_LOST || is_extra;
+        let content = self.recorded.get(path).and_then(|known| known.content.as_ref());
+        let is_trusted = match open.trust {
+            Trust::Full => true,
+            Trust::IfAbsent => is_final && content.is_some_and(|content| !content.is_damaged),
+            Trust::None => false,
+        };
+        if is_trusted && content.is_some_and(|content| content.has_len(open.len)) {
+            // the source lost it, but the archive has it and everything that it lists
+            self.unchanged(path);
+            return Retry::No;
+        }
+        if !is_final {
+            return Retry::Later;
+        }
+
+        open.is_passed_over = need != Some(LossImpact::Required);
+        if open.was_needed || !open.is_passed_over {
+            let last_needed = open.until.unwrap_or(self.now.before()).max(open.since);
+            let to = open.is_passed_over.then_some(last_needed);
+            let absence = Absence { from: open.since, to, cause: miss.cause(open.len), detail: open.detail(path) };
+            self.absences.add(path, absence);
+        }
+        self.set_aside(path);
+        Retry::No
+    }
+
+    /// Requests missing objects again. They get one attempt, and delay no revision.
+    pub fn recheck(&mut self, which: Recheck) {
+        if which == Recheck::All {
+            self.request_unreferenced();
+        }
+        for (path, open) in &mut self.open {
+            if open.state == State::Missing && (which == Recheck::All || self.absences.is_open(path)) {
+                open.state = State::Waiting;
+                self.queue.insert(open.turn(path));
+                self.retrying.insert(path.clone());
+            }
+        }
+    }
+
+    /// Whether a request of [`ObjectTracker::recheck`] is unfinished.
+    pub fn is_rechecking(&self) -> bool {
+        !self.retrying.is_empty()
+    }
+
+    /// Ends the ranges whose objects the newest revision no longer needs.
+    pub fn end_absences(&mut self) {
+        if self.milvus.iter().any(References::has_unread) {
+            return;
+        }
+        let before = self.now.before();
+        if self.milvus.iter().all(|references| references.unparsed_keys().next().is_none()) {
+            self.absences.end_unnamed(UnnamedKind::Unparsed, before);
+        }
+        // by now, this run has found out by itself what these revisions lack
+        let inherited = self.absences.open_unnamed(UnnamedKind::Inherited).map(|hole| hole.from);
+        if inherited.is_some_and(|from| self.mirrored_to() >= from.max(self.began_at)) {
+            self.absences.end_unnamed(UnnamedKind::Inherited, self.began_at.before());
+        }
+
+        let is_ended = |ranges: &Vec<Absence>| ranges.iter().any(|range| range.to.is_none() && range.from < self.now);
+        let open = self.absences.objects.iter().filter(|(_, ranges)| is_ended(ranges)).map(|(path, _)| path);
+        let unneeded: Vec<String> = open.filter(|path| !self.is_required(path)).cloned().collect();
+        for path in unneeded {
+            let until = self.open.get_mut(&path).and_then(|open| {
+                open.is_passed_over = true;
+                open.until
+            });
+            self.absences.end(&path, until.unwrap_or(before));
+        }
+    }
+
+    /// A Milvus has appeared whose objects must be archived: until it is tracked, revisions may lack objects.
+    pub fn note_untracked(&mut self, root: &str, from: Revision) {
+        if self.absences.open_unnamed(UnnamedKind::Untracked).is_none() {
+            let root = eyrie_text::printable(root);
+            let cause =
+                format!("a Milvus appeared at `{root}`; its objects are archived from the next full snapshot on");
+            self.absences.add_unnamed(from, None, cause, UnnamedKind::Untracked);
+        }
+    }
+
+    /// A full snapshot of this revision has no untracked Milvus.
+    pub fn end_untracked(&mut self, at: Revision) {
+        self.absences.end_unnamed(UnnamedKind::Untracked, at.before());
+    }
+
+    /// Opens a range if the metadata contains something unsupported: from `since` on, the objects can't be determined.
+    pub(super) fn note_unparsed(&mut self, since: Revision) {
+        let Some(first) = self.milvus.iter().find_map(|references| references.unparsed_keys().next()) else { return };
+        let cause = format!("the metadata is not understood, so objects may be missing: {first}");
+        match self.absences.open_unnamed(UnnamedKind::Unparsed) {
+            // a document that was read late also affects earlier revisions
+            Some(hole) if since < hole.from => {
+                hole.from = since;
+                self.absences.is_changed = true;
+            }
+            Some(_) => {}
+            None => self.absences.add_unnamed(since, None, cause, UnnamedKind::Unparsed),
+        }
+    }
+
+    /// Gives the objects that earlier runs did not find one attempt, for all revisions that lack them.
+    pub(super) fn resume_absences(&mut self, is_continuous: bool) {
+        let open = self.absences.objects.iter().filter_map(|(path, ranges)| {
+            let range = ranges.iter().find(|range| range.to.is_none() && range.from <= self.now)?;
+            // after a gap, a name that is written again may stand for another content
+            Some((path.clone(), if is_continuous || range.detail.is_single { range.from } else { self.now }))
+        });
+        for (path, since) in open.collect::<Vec<_>>() {
+            self.stop_holding(&path);
+            self.hold_since(&path, since);
+            if self.open.contains_key(&path) {
+                self.retrying.insert(path);
+            }
+        }
+        self.end_absences();
+        self.request_unreferenced();
+    }
+
+    /// The metadata states another size for a pending object after revision `to`.
+    pub(super) fn note_superseded(&mut self, path: &str, open: &PendingObject, to: Revision) {
+        let has_content = self.content(path).is_some_and(|content| content.fits(open.len));
+        if open.is_holding && open.was_needed && !(has_content && open.trust == Trust::Full) {
+            let cause = "it was written again before it could be copied".into();
+            self.absences.add(path, Absence { from: open.since, to: Some(to), cause, detail: open.detail(path) });
+        }
+        self.absences.end(path, to);
+    }
+
+    /// Requests the missing objects that only earlier revisions reference.
+    fn request_unreferenced(&mut self) {
+        let ended = self.absences.objects.iter().filter(|(path, _)| !self.open.contains_key(*path));
+        let ended = ended.filter_map(|(path, ranges)| {
+            let range = ranges.iter().find(|range| range.detail.is_single)?;
+            Some((path.clone(), range.from, range.to?, range.detail.len))
+        });
+
+        for (path, from, to, len) in ended.collect::<Vec<_>>() {
+            let Some(known) = self.recorded.get(&path) else {
+                let name = ObjectName::AsWritten(path.as_str().into());
+                let open =
+                    PendingObject { until: Some(to), len, is_passed_over: true, ..PendingObject::new(0, name, from) };
+                self.queue.insert(open.turn(&path));
+                self.retrying.insert(path.clone());
+                self.open.insert(path, open);
+                continue;
+            };
+            // it was copied for later revisions of this timeline
+            let is_same = known.used_to.is_some() && known.replaces_at.is_none();
+            if is_same && known.content.as_ref().is_some_and(|content| content.fits(len)) {
+                let is_used = known.is_used;
+                self.mark_used(path.clone(), from);
+                if !is_used {
+                    self.marks.push(IndexUpdate::Released { path: path.clone(), to });
+                }
+                self.absences.found(&path, from, Some(to));
+            }
+        }
+    }
+
+    /// Stops requesting an object until it is needed or checked again.
+    pub(super) fn set_aside(&mut self, path: &str) {
+        self.stop_holding(path);
+        self.retrying.remove(path);
+        let Some(open) = self.open.get_mut(path) else { return };
+        self.queue.remove(&open.turn(path));
+        open.state = State::Missing;
+
+        if let Some(until) = open.until {
+            // whatever appears under a name that is written again need not be what these revisions referenced
+            let is_final = open.name.is_fixed();
+            self.release_recorded(path, until);
+            if is_final || !self.absences.objects.contains_key(path) {
+                self.open.remove(path);
+            }
+        }
+    }
+
+    fn is_required(&self, path: &str) -> bool {
+        let need = |open: &PendingObject| self.milvus.get(open.milvus)?.need(&open.name);
+        self.open.get(path).and_then(need) == Some(LossImpact::Required)
+    }
+}
+
+impl PendingObject {
+    fn detail(&self, path: &str) -> MissingObject {
+        let collection = self.collection.map(|id| Collection { id: id.0, name: None });
+        let is_single = !self.name.is_document() && !self.name.is_folder() && !is_written_again(path);
+        MissingObject { collection, len: self.len, is_single }
+    }
+}
+
+impl Miss {
+    fn cause(self, expected_len: Option<u64>) -> String {
+        match (self, expected_len) {
+            (Self::OtherSize(len), Some(expected)) => {
+                format!("Milvus's bucket has {len} bytes of it, but the metadata says {expected}")
+            }
+            _ => "not found in Milvus's bucket".into(),
+        }
+    }
+}

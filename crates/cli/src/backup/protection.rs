@@ -1,0 +1,114 @@
+//! Displays the verdict on the newest point in time, in the same words for every command.
+
+use eyrie_archive::{Catalog, Completeness, MissingData, Protection, UnixMillis, Verdict};
+use eyrie_backup::repository::index::read_index;
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::time::TimeMs;
+use serde_json::{Value, json};
+
+/// The verdict on the present. If the recipients were ever changed, the object index tells which keys are needed.
+pub(super) async fn read(bucket: &Bucket, catalog: &Catalog) -> Protection {
+    let mut protection = catalog.protection();
+    if catalog.has_earlier_keys()
+        && let Ok(index) = read_index(bucket, catalog).await
+    {
+        for verdict in protection.newest.iter_mut().chain(&mut protection.restorable) {
+            verdict.keys = catalog.keys_needed(catalog.current(), verdict.revision, Some(&index));
+        }
+    }
+    protection
+}
+
+/// The verdict as JSON.
+pub(super) fn machine(protection: &Protection, now: UnixMillis) -> Value {
+    let mut value = json!(protection);
+    value["rows_rpo_ms"] = json!(protection.rows_rpo_ms(now));
+    value["metadata_rpo_ms"] = json!(protection.metadata_rpo_ms(now));
+    value
+}
+
+/// The verdict as lines of text.
+pub(super) fn text(protection: &Protection, now: UnixMillis) -> String {
+    let Some(newest) = &protection.newest else { return "The current timeline has no full snapshot yet.\n".into() };
+    let mut page = format!("The newest revision, {}, {newest}.\n", newest.revision);
+    if let Some(next) = advice(newest) {
+        page += &format!("  Next: {next}.\n");
+    }
+    match &protection.restorable {
+        Some(restorable) if restorable.revision == newest.revision => {}
+        Some(restorable) => page += &format!("Revision {} {restorable}.\n", restorable.revision),
+        None => page += "No revision of this timeline can be restored completely.\n",
+    }
+    page + &details(protection, now)
+}
+
+/// What a restore would lose, which keys it needs, and a large loss at the source.
+pub(super) fn details(protection: &Protection, now: UnixMillis) -> String {
+    let mut page = String::new();
+    if let (Some(restorable), Some(metadata_ms)) = (&protection.restorable, protection.metadata_rpo_ms(now)) {
+        let rows = match protection.rows_rpo_ms(now) {
+            _ if restorable.state == Completeness::MetadataOnly => "all (objects are not archived)".to_owned(),
+            None => "not known".to_owned(),
+            Some(rows_ms) => format!("the last {}{}", duration(rows_ms), unflushed(protection)),
+        };
+        page += &format!(
+            "A restore now would lose\n  rows:      {rows}\n  metadata:  the last {}\n",
+            duration(metadata_ms)
+        );
+    }
+    if let Some(verdict) = protection.restorable.as_ref().or(protection.newest.as_ref())
+        && verdict.keys.is_encrypted()
+    {
+        page += &format!("Revision {} {}.\n", verdict.revision, verdict.keys);
+    }
+    if let Some(loss) = &protection.loss {
+        page += &format!(
+            "Warning: {loss}.\n  Next: to get that back, restore with --timeline {} --at {}; if it was intended, set \
+             `keep-before-loss: false` in the section `retention`.\n",
+            loss.timeline, loss.revision
+        );
+    }
+    page
+}
+
+/// What makes a revision complete.
+pub(super) fn advice(verdict: &Verdict) -> Option<&'static str> {
+    Some(match (&verdict.lost, &verdict.lacks) {
+        (Some(_), _) => "take a new full snapshot: eyrie backup take",
+        (None, None | Some(MissingData::NotKept)) => return None,
+        (None, Some(MissingData::NotMirroredYet)) => "a running backup copies them; if none runs: eyrie backup take",
+        (None, Some(MissingData::Hole { objects, .. })) if objects.is_empty() => {
+            "resolve that cause, then run `eyrie backup take`; a restore with --partial gives all that is archived"
+        }
+        (None, Some(MissingData::Hole { .. })) => {
+            "put the objects back into Milvus's bucket, and the backup copies them; until then, a restore with \
+             --partial gives all the others"
+        }
+        (None, Some(MissingData::DamagedObjects { .. } | MissingData::DamagedIndex { .. })) => {
+            "eyrie backup verify --read-data --repair"
+        }
+    })
+}
+
+/// Formats a period, rounded up.
+pub(super) fn duration(millis: u64) -> String {
+    match millis.div_ceil(1000) {
+        secs @ ..120 => format!("{} s", secs.max(1)),
+        secs @ 120..7200 => format!("{} min", secs.div_ceil(60)),
+        secs @ 7200..172_800 => format!("{} h", secs.div_ceil(3600)),
+        secs => format!("{} days", secs.div_ceil(86_400)),
+    }
+}
+
+/// The time of this machine.
+pub(super) fn now() -> UnixMillis {
+    UnixMillis(i64::try_from(TimeMs::now().0).unwrap_or(i64::MAX))
+}
+
+fn unflushed(protection: &Protection) -> String {
+    let each = protection.unflushed.iter().map(|one| format!("{} for {}", one.collection, duration(one.behind_ms)));
+    match each.collect::<Vec<_>>().join(", ") {
+        all if all.is_empty() => " (no unflushed writes are known)".into(),
+        all => format!("; not flushed, and only in Milvus's message queue: {all}"),
+    }
+}
