@@ -10,6 +10,9 @@ use super::steps::choose;
 use super::violation::require;
 use super::world::World;
 
+/// More than the configured retention of the change log, which is the shortest possible one.
+const RETENTION_PASSED_SECS: i64 = 120;
+
 /// The kind of a file in the archive.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FileKind {
@@ -125,7 +128,12 @@ impl World {
         Ok(())
     }
 
+    /// Applies retention, usually after some minutes have passed; half of the time by a job if an agent runs.
     pub(super) fn expire(&mut self, choice: usize) -> Result<()> {
+        if !choice.is_multiple_of(3) {
+            self.clock_offset_secs += RETENTION_PASSED_SECS;
+            self.shell.set_clock(self.clock_offset_secs)?;
+        }
         self.refresh_listing()?;
         self.oracle.has_expired = true;
         if choice % 2 == 1 && self.agent().is_some() {

@@ -10,6 +10,8 @@ use super::program::{Process, poll};
 use super::violation::{require, violate};
 use super::world::{AgentPorts, World};
 
+/// Values of `tail.segment-age-ms`: objects are copied before their revision is recorded, or after.
+pub(super) const SEGMENT_AGES_MS: [u64; 2] = [1000, 100];
 const HOUR_SECS: i64 = 3600;
 const DAY_SECS: i64 = 24 * HOUR_SECS;
 /// Jumps of the clock. Each one forward passes a scheduled time of the agent's job `full`.
@@ -66,17 +68,16 @@ impl World {
         self.retire_writers(true)
     }
 
-    pub(super) fn start_tail(&mut self) -> Result<()> {
-        self.start_writer("backup tail", None)
+    pub(super) fn start_tail(&mut self, choice: usize) -> Result<()> {
+        self.start_writer("backup tail", None, choice)
     }
 
-    pub(super) fn start_agent(&mut self) -> Result<()> {
+    pub(super) fn start_agent(&mut self, choice: usize) -> Result<()> {
         let in_use: Vec<AgentPorts> =
             self.writer.iter().chain(&self.paused).filter_map(|writer| writer.agent).collect();
         self.agent_ports =
             *self.ports.agents.iter().find(|ports| !in_use.contains(ports)).context("ports of an agent")?;
-        self.write_config()?;
-        self.start_writer("agent", Some(self.agent_ports))
+        self.start_writer("agent", Some(self.agent_ports), choice)
     }
 
     pub(super) fn stop_writer(&mut self, signal: Signal, name: &str) -> Result<()> {
@@ -168,7 +169,9 @@ impl World {
         Ok(())
     }
 
-    fn start_writer(&mut self, command: &str, agent: Option<AgentPorts>) -> Result<()> {
+    fn start_writer(&mut self, command: &str, agent: Option<AgentPorts>, choice: usize) -> Result<()> {
+        self.segment_age_ms = SEGMENT_AGES_MS[choice % SEGMENT_AGES_MS.len()];
+        self.write_config()?;
         let mut process = self.shell.start(&format!("{command} --config eyrie.yaml{}", self.writer_flags()))?;
         self.shell.record("sleep 2");
 

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail};
 use tempfile::TempDir;
 
 use super::program::Shell;
-use super::steps::{self, Action, Step};
+use super::steps::{self, Step};
 use super::violation::Violation;
 use super::world::{Features, Ports, World};
 
@@ -166,8 +166,7 @@ impl Campaign {
 
     fn try_history(&self, steps: &[Step], executed: &mut Vec<Step>, transcript: &mut String) -> Result<()> {
         let dir = new_folder()?;
-        let has_own_clock = steps.iter().any(|step| step.action == Action::ChangeClock);
-        let shell = Rc::new(Shell::new(dir.path(), self.timeout, has_own_clock)?);
+        let shell = Rc::new(Shell::new(dir.path(), self.timeout)?);
         let idle = self.idle_ports.lock().expect("no panic with the lock").pop();
         let ports = Rc::new(idle.map_or_else(Ports::claim, Ok)?);
 
@@ -218,7 +217,7 @@ fn written(text: &str) -> Result<(String, Vec<Step>)> {
 
 fn detect_features() -> Result<Features> {
     let dir = new_folder()?;
-    let shell = Shell::new(dir.path(), Duration::from_secs(TIMEOUT_SECS), false)?;
+    let shell = Shell::new(dir.path(), Duration::from_secs(TIMEOUT_SECS))?;
     let has_check = shell.run("backup check --help")?.code == 0;
     let has_allow_unencrypted = shell.run("backup take --help")?.stdout.contains("--allow-unencrypted");
     Ok(Features { has_check, has_allow_unencrypted })

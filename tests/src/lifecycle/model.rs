@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::small_milvus::{DROPPED, FLUSHED, Message, collection};
+use crate::small_milvus::{DROPPED, FLUSHED, GROWING, Message, collection};
 
 /// Keys with their values.
 pub(super) type Keys = BTreeMap<String, Vec<u8>>;
@@ -153,6 +153,12 @@ impl Model {
     /// Whether the segment was flushed at any time, also before a restore.
     pub(super) fn was_flushed(&self, id: u64) -> bool {
         self.states.iter().any(|state| state.segments.get(&id).is_some_and(|segment| segment.state == FLUSHED))
+    }
+
+    /// Whether this revision had a growing segment that was flushed later.
+    pub(super) fn is_before_flush(&self, revision: i64) -> bool {
+        let states = self.states.iter().filter(|state| state.revision == revision);
+        states.flat_map(|state| state.segments_in(GROWING)).any(|id| self.was_flushed(id))
     }
 
     /// A number that was not used before, also not before a restore.

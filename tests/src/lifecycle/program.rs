@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -30,7 +30,7 @@ pub(super) struct Shell {
     /// Time limit of a command, and of everything that the program must do eventually.
     pub(super) timeout: Duration,
     binary: OsString,
-    machine: Option<Machine>,
+    machine: Machine,
     transcript: RefCell<Vec<String>>,
     processes: Cell<usize>,
 }
@@ -53,10 +53,10 @@ pub(super) struct Outcome {
 }
 
 impl Shell {
-    pub(super) fn new(dir: &Path, timeout: Duration, has_own_clock: bool) -> Result<Self> {
+    pub(super) fn new(dir: &Path, timeout: Duration) -> Result<Self> {
         std::fs::create_dir(dir.join("output"))?;
         let binary = std::fs::canonicalize(&Program::under_test()?.serve[0])?.into_os_string();
-        let machine = has_own_clock.then(|| Machine::new(dir)).transpose()?;
+        let machine = Machine::new(dir)?;
         Ok(Self { dir: dir.into(), timeout, binary, machine, transcript: RefCell::default(), processes: Cell::new(0) })
     }
 
@@ -72,7 +72,7 @@ impl Shell {
     /// Sets the wall clock of all commands, running ones included. The store keeps its own.
     pub(super) fn set_clock(&self, offset_secs: i64) -> Result<()> {
         self.record(format!("# from here on, the clock of the backup host is off by {offset_secs} seconds"));
-        self.machine.as_ref().context("this history has no clock")?.clock_is_off(offset_secs)
+        self.machine.clock_is_off(offset_secs)
     }
 
     /// Runs a command of a step. Words are separated by spaces.
@@ -117,7 +117,7 @@ impl Shell {
         let stderr = self.dir.join(format!("output/{number}.err"));
         std::fs::write(self.dir.join(format!("output/{number}.command")), line)?;
 
-        let mut words = self.machine.as_ref().map(Machine::wrapper).transpose()?.unwrap_or_default();
+        let mut words = self.machine.wrapper()?;
         words.push(self.binary.clone());
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]).args(line.split_whitespace()).current_dir(&self.dir).env("TMPDIR", &self.dir);

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 
-use super::listing::Claim;
+use super::listing::{Claim, Point};
 use super::model::State;
 use super::probe::Probe;
 use super::steps::choose;
@@ -59,10 +59,15 @@ impl World {
         self.continue_on(&data_dir, &state)
     }
 
-    /// The store is lost, and perhaps the bucket. A complete point is restored, and Milvus continues on it.
+    /// The store is lost, and perhaps the bucket. A complete point is restored, and Milvus continues on it: the
+    /// newest, a recent one, or one after which Milvus will use a name again.
     pub(super) fn restore(&mut self, choice: usize) -> Result<()> {
         self.refresh_listing()?;
-        let points = self.oracle.listing.points_with(Claim::Complete);
+        let mut points = self.oracle.listing.points_with(Claim::Complete);
+        let is_before_flush = |point: &Point| self.model.is_before_flush(point.revision);
+        if choice >= 60 && points.iter().any(is_before_flush) {
+            points.retain(is_before_flush);
+        }
         let recent = points.into_iter().rev().take(if choice < 30 { 1 } else { 8 });
         let Some(point) = choose(recent, choice / 3) else { return Ok(()) };
         let Probe::Restored(restored) = self.probe_complete(point)? else { return Ok(()) };

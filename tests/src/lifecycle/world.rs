@@ -8,7 +8,7 @@ use anyhow::Result;
 use rustix::process::Signal;
 
 use super::archive_steps::{Damage, FileKind};
-use super::backup_steps::Writer;
+use super::backup_steps::{SEGMENT_AGES_MS, Writer};
 use super::milvus_steps::Upload;
 use super::model::{Model, State};
 use super::oracle::Oracle;
@@ -57,6 +57,7 @@ pub(super) struct World {
     pub(super) allows_unencrypted: bool,
     /// The configured ports.
     pub(super) agent_ports: AgentPorts,
+    pub(super) segment_age_ms: u64,
     pub(super) clock_offset_secs: i64,
     pub(super) has_failed_drill: bool,
 }
@@ -87,6 +88,7 @@ impl World {
             keys: Vec::new(),
             recipient: None,
             allows_unencrypted: false,
+            segment_age_ms: SEGMENT_AGES_MS[1],
             clock_offset_secs: 0,
             has_failed_drill: false,
         };
@@ -130,8 +132,8 @@ impl World {
 
             Action::Take => self.take(),
             Action::KillTake => self.kill_take(choice),
-            Action::StartTail => self.start_tail(),
-            Action::StartAgent => self.start_agent(),
+            Action::StartTail => self.start_tail(choice),
+            Action::StartAgent => self.start_agent(choice),
             Action::Stop => self.stop_writer(Signal::TERM, "TERM"),
             Action::Kill => self.stop_writer(Signal::KILL, "KILL"),
             Action::Pause => self.pause(),
@@ -155,13 +157,14 @@ impl World {
     pub(super) fn write_config(&self) -> Result<()> {
         let dir = self.shell.dir.display();
         let endpoint = self.source.endpoint();
+        let segment_age_ms = self.segment_age_ms;
         let AgentPorts { agent, console } = self.agent_ports;
         let mut text = format!(
             "source: {{ endpoints: [\"{endpoint}\"], user: root, password: !file {dir}/password }}
 milvus: {{ bucket: {dir}/bucket }}
 archive: {dir}/archive
 state: {dir}/state
-tail: {{ segment-age-ms: 100 }}
+tail: {{ segment-age-ms: {segment_age_ms} }}
 retention: {{ fulls: [{{ every: 1s, keep: 2s }}], keep-last: 1, tail: 1m, min-age: 1s, superseded: 1s }}
 agent: {{ listen: \"127.0.0.1:{agent}\", healthy-lag-secs: 10, notify: [{{ command: [sh, -c, \"echo >> notices\"] }}],
   full: \"0 * * * *\", reconcile: never, verify: never, verify-data: never, expire: never }}
