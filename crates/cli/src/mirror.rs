@@ -10,7 +10,7 @@ use clap::Parser;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, RateLimiter};
 use eyrie_object_storage::mirror::{self, Event, Gap, MirrorPlan, Options, Report, Round, Side};
 use eyrie_object_storage::progress::Reporter;
-use eyrie_text::byte_size;
+use eyrie_text::{byte_size, printable};
 use serde_json::json;
 
 use crate::output::out;
@@ -49,6 +49,8 @@ Common tasks:
   Delete extra objects in DST:   eyrie mirror --remove --dry-run SRC DST       (check the list, then omit --dry-run)
   To and from MinIO:             eyrie mirror /data s3://backup/milvus --target-endpoint http://minio:9000
 
+The catalog of a backup archive is copied after its files, so that an interruption leaves an earlier state of the archive.
+
 Object names are compared byte for byte: /c, c and c/ are three objects. Objects that DST cannot store are listed and skipped;
 a folder, for example, cannot store these three.
 
@@ -70,7 +72,7 @@ pub(super) struct Arguments {
     /// Delete objects that only DST has, after all copies succeeded; the list is printed first
     #[arg(long)]
     remove: bool,
-    /// With --remove, delete all objects in DST if SRC is empty
+    /// With --remove, delete in DST even if SRC is empty, or lacks the newest record of an archive
     #[arg(long, requires = "remove")]
     remove_all_if_source_is_empty: bool,
     /// Print what would be done and why, and change nothing
@@ -155,17 +157,29 @@ pub(crate) fn config(url: &str, file: Option<&Path>, endpoint: Option<&String>) 
         None => BucketConfig::new(url),
         Some(path) => {
             let wrong = |error: String| format!("invalid settings in {}: {error}", path.display());
-            let text = std::fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
-            let mut fields: serde_yaml_ng::Mapping =
-                serde_yaml_ng::from_str(&text).map_err(|error| wrong(error.to_string()))?;
-            fields.insert("url".into(), url.to_string().into());
-            serde_yaml_ng::from_value(fields.into()).map_err(|error| wrong(error.to_string()))?
+            let text = eyrie_text::read(path).or_else(|error| match path.metadata() {
+                Ok(meta) if meta.is_file() && meta.len() == 0 => Ok(String::new()),
+                _ => Err(wrong(error.to_string())),
+            })?;
+            with_url(&text, &url).map_err(wrong)?
         }
     };
     if let Some(endpoint) = endpoint {
         config.endpoint = Some(endpoint.clone());
     }
     Ok(config)
+}
+
+/// Parses settings that have no `url`. Errors do not quote values, which may be secrets.
+fn with_url(text: &str, url: &BucketUrl) -> Result<BucketConfig, String> {
+    eyrie_text::yaml::node(text)?;
+    let mut fields: serde_yaml_ng::Mapping =
+        serde_yaml_ng::from_str(text).map_err(|_| "expected settings of the form `key: value`")?;
+    fields.insert("url".into(), url.to_string().into());
+
+    // The lines of this text are not those of the file.
+    let complete = serde_yaml_ng::to_string(&fields).map_err(|error| error.to_string())?;
+    eyrie_text::yaml::parse_data(&complete).map_err(|why| why.split(" at line ").next().unwrap_or_default().to_owned())
 }
 
 async fn work(arguments: &Arguments, source: &Bucket, target: &Bucket) -> i32 {
@@ -251,7 +265,7 @@ impl Screen {
             Event::Progress(event) => screen.progress.show(event),
             Event::Planned(plan) => screen.planned(&plan),
             Event::Failed(failure) => {
-                screen.progress.line(&printable_lines(&failure.error));
+                screen.progress.line(&failure.error);
                 screen.progress.event(&json!({ "event": "failure", "failure": failure }));
             }
         })
@@ -309,17 +323,6 @@ impl Screen {
         }
         if report.is_complete() { DONE } else { INCOMPLETE }
     }
-}
-
-/// Escapes a name, which may contain terminal control characters.
-fn printable(name: &str) -> String {
-    let shown = |letter: char| if letter.is_control() { letter.escape_default().to_string() } else { letter.into() };
-    name.chars().map(shown).collect()
-}
-
-/// The same for a message, keeping its line ends.
-fn printable_lines(message: &str) -> String {
-    message.split('\n').map(printable).collect::<Vec<_>>().join("\n")
 }
 
 fn removals(plan: &MirrorPlan) -> String {

@@ -316,8 +316,12 @@ impl Bucket {
                 let next = within(silence, async { listing.next().await.transpose() }).await?;
                 Ok::<_, StoreError>(next.map(|item| (item, listing)))
             });
-            Ok(listing.map(move |item| match item {
+            Ok(listing.enumerate().map(move |(position, item)| match item {
                 Ok(listed) => Ok(bucket.relative(listed, &wanted)),
+                // Callers take "not found" for an empty folder, which this one is not.
+                Err(fault) if fault.kind == ErrorKind::NotFound && position > 0 => {
+                    Err(bucket.error(StoreError { kind: ErrorKind::Unavailable, ..fault }, Action::List, &asked))
+                }
                 Err(fault) => Err(bucket.error(fault, Action::List, &asked)),
             }))
         };

@@ -6,12 +6,16 @@
 //! Names are compared byte for byte: `/c` and `c` are two objects. Objects whose names the target does not support are
 //! reported and skipped, and the run counts as incomplete.
 //!
+//! The records of a backup are copied after its files, so that the target is a valid backup at any time.
+//!
 //! Deletions start after all copies have succeeded. By default, nothing is deleted if the source is empty. After an
 //! interruption, the next run continues: objects with the same length and a later time are not copied again.
 
 mod names;
 mod plan;
+mod records;
 mod run;
+mod survey;
 mod watch;
 
 use std::sync::Arc;
@@ -38,5 +42,7 @@ impl From<progress::Event> for Event {
     }
 }
 
+#[cfg(test)]
+mod backup_tests;
 #[cfg(test)]
 mod tests;

@@ -89,7 +89,7 @@ fn files_and_folders(source: &[Entry]) -> BTreeMap<String, String> {
 }
 
 /// The parent folders of a path, outermost first.
-fn folders_of(path: &str) -> impl Iterator<Item = &str> {
+pub(super) fn folders_of(path: &str) -> impl Iterator<Item = &str> {
     path.match_indices('/').map(|(slash, _)| &path[..slash])
 }
 

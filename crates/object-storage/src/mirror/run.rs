@@ -1,6 +1,6 @@
 //! A single mirror run.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -8,13 +8,19 @@ use async_recursion::async_recursion as boxed;
 use futures::{StreamExt, TryStreamExt};
 use serde::Serialize;
 
-use super::Event;
-use super::names::{self, Rules};
-use super::plan::{CopyStep, Gap, MirrorPlan, Side, SkipReason, plan};
+use super::plan::{CopyStep, Gap, MirrorPlan, Side, SkipReason};
+use super::survey::Survey;
+use super::{Event, records};
 use crate::bucket::{Action, Bucket, CopyCheck, Entry, Listed, RateLimiter};
-use crate::limits::{FAILURES_KEPT, LISTED_BETWEEN_REPORTS, LISTED_FOR_ONE, MIRROR_PROGRESS_EVERY as PROGRESS_EVERY};
+use crate::limits::{FAILURES_KEPT, LISTED_FOR_ONE, MIRROR_PROGRESS_EVERY as PROGRESS_EVERY};
 use crate::progress::Reporter;
 use crate::{Error, ErrorKind, Result};
+
+/// Records that are copied one after the other, so that an interruption leaves no gap between them. Older ones of a
+/// larger backlog are copied in parallel: days of records would otherwise take hours.
+const RECORDS_IN_ORDER_MAX: usize = 4096;
+/// Passes of a run over a backup from which files are deleted meanwhile.
+const PASSES_MAX: usize = 3;
 
 /// Options of a mirror run.
 #[derive(Clone, Default)]
@@ -78,6 +84,11 @@ impl Report {
     pub fn is_complete(&self) -> bool {
         self.failed == 0 && self.stopped.is_none() && self.gaps.iter().all(|gap| gap.side == Side::Target)
     }
+
+    /// Adds a reason why steps were left out.
+    fn stop(&mut self, why: String) {
+        self.stopped = Some(self.stopped.take().map_or(why.clone(), |first| format!("{first}; {why}")));
+    }
 }
 
 /// Makes `target` equal to `source` once. Returns the plan and the result.
@@ -104,23 +115,37 @@ pub async fn mirror(
         moved,
         stop: AtomicBool::new(false),
     };
-    let mut plan = run.plan(options).await?;
-    if options.checksum {
-        run.compare_contents(&mut plan).await?;
-    }
-    let plan = Arc::new(plan);
-    reporter.found(plan.copies.len() as u64, plan.copy_bytes());
-    reporter.report(Event::Planned(plan.clone()));
-    let mut report = Report {
-        same: plan.same,
-        extra: plan.extra,
-        gaps: plan.gaps.clone(),
-        folder_markers: plan.folder_markers,
-        ..Report::default()
-    };
-    if !options.dry_run {
-        run.copy(&plan, &mut report).await;
-        run.remove(&plan, &mut report).await;
+    let survey = Survey { source: &run.source, target, options, reporter };
+    let mut plan = run.plan(&survey).await?;
+    let mut report = Report { same: plan.same, ..Report::default() };
+    for pass in 1..=PASSES_MAX {
+        report.extra = plan.extra;
+        report.gaps = plan.gaps.clone();
+        report.folder_markers = plan.folder_markers;
+        if options.dry_run {
+            break;
+        }
+
+        let Some(outdated) = run.copy(&plan, &mut report).await else {
+            run.remove(&plan, &mut report).await;
+            break;
+        };
+
+        // An expiry has deleted files that the listed records name. Its own record is in the next listing.
+        match (pass < PASSES_MAX, report.is_complete()) {
+            (true, true) => match run.plan(&survey).await {
+                Ok(next) => plan = next,
+                Err(error) => {
+                    run.note(&mut report, failure("", &error));
+                    break;
+                }
+            },
+            _ => {
+                report
+                    .stop(format!("the newest records of the backup in {outdated} were not copied: it keeps changing"));
+                break;
+            }
+        }
     }
     Ok((Arc::unwrap_or_clone(plan), report))
 }
@@ -142,30 +167,24 @@ enum StepResult {
     Skipped,
 }
 
+/// Names of objects that the target did not get.
+#[derive(Default)]
+struct NotCopied<'a> {
+    failed: Vec<&'a str>,
+    vanished: Vec<&'a str>,
+}
+
 impl Run<'_> {
-    async fn plan(&self, options: &Options) -> Result<MirrorPlan> {
-        let (from, to) = (AtomicU64::new(0), AtomicU64::new(0));
-        let report = || {
-            let (source, target) = (from.load(Ordering::Relaxed), to.load(Ordering::Relaxed));
-            self.reporter.step(format!("listing: {source} objects in SRC, {target} in DST"));
-        };
-        let source = list(&self.source, Side::Source, &from, &report);
-        let target = async {
-            match list(self.target, Side::Target, &to, &report).await {
-                // A target folder that does not exist yet counts as empty.
-                Err(error) if error.is_not_found() => Ok((Vec::new(), Vec::new())),
-                listed => listed,
-            }
-        };
-        let ((source, mut gaps), (target, more)) = futures::try_join!(source, target)?;
-        gaps.extend(more);
-        let rules = Rules { cannot_hold: &|name| self.target.cannot_hold(name), is_tree: self.target.is_tree() };
-        let sorted = names::sort(source, &target, &rules);
-        // A source with unsupported names is not empty. Deletion is skipped later, because the copy is incomplete.
-        let even_if_empty = options.remove_if_source_is_empty || !sorted.gaps.is_empty();
-        gaps.extend(sorted.gaps);
-        let mut plan = plan(sorted.fitting, target, options.remove, even_if_empty)?;
-        (plan.gaps, plan.folder_markers) = (gaps, sorted.markers);
+    async fn plan(&self, survey: &Survey<'_>) -> Result<Arc<MirrorPlan>> {
+        let mut plan = survey.plan().await?;
+        if survey.options.checksum {
+            self.compare_contents(&mut plan).await?;
+        }
+        survey.protect_existing_records(&plan).await?;
+
+        let plan = Arc::new(plan);
+        self.reporter.found(plan.copies.len() as u64, plan.copy_bytes());
+        self.reporter.report(Event::Planned(plan.clone()));
         Ok(plan)
     }
 
@@ -184,6 +203,10 @@ impl Run<'_> {
         let mut compared = std::pin::pin!(compared);
         while let Some(step) = compared.next().await {
             let Some(step) = step? else { continue };
+            if step.why == SkipReason::Missing && records::backup_of(&step.key).is_some() {
+                // Written after the plan, which does not have its files.
+                continue;
+            }
             if step.why == SkipReason::Content {
                 plan.same = plan.same.saturating_sub(1);
                 plan.same_bytes = plan.same_bytes.saturating_sub(step.len);
@@ -207,12 +230,61 @@ impl Run<'_> {
         Ok(Some(CopyStep { key: entry.key, len, why }))
     }
 
-    async fn copy(&self, plan: &MirrorPlan, report: &mut Report) {
+    /// Copies all files, then the records of each backup whose files have arrived. Returns the address of a backup
+    /// whose records were left out only because some of its files have been deleted since the listing.
+    async fn copy(&self, plan: &MirrorPlan, report: &mut Report) -> Option<String> {
+        let mut files = Vec::new();
+        let mut backups: BTreeMap<&str, Vec<&CopyStep>> = BTreeMap::new();
+        for step in &plan.copies {
+            match records::backup_of(&step.key) {
+                Some(root) => backups.entry(root).or_default().push(step),
+                None => files.push(step),
+            }
+        }
+
+        let mut missing = self.copy_all(&files, self.parallel, report).await;
+        missing.failed.extend(plan.gaps.iter().filter(|gap| gap.side == Side::Source).map(|gap| gap.name.as_str()));
+        if !missing.vanished.is_empty() && !self.has_source().await {
+            report.stop("SRC became empty or unreadable during the copy: check that it is mounted".into());
+            return None;
+        }
+
+        let mut outdated = None;
+        for (root, steps) in backups {
+            let address = |bucket: &Bucket| format!("{}/{root}", bucket.to_string().trim_end_matches('/'));
+            if missing.failed.iter().any(|name| records::is_part_of(root, name)) {
+                report.stop(held_back(&steps, &address(&self.source), &address(self.target)));
+            } else if missing.vanished.iter().any(|name| records::is_part_of(root, name))
+                || !self.copy_records(&steps, report).await.vanished.is_empty()
+            {
+                outdated = Some(address(&self.source));
+            }
+        }
+        outdated
+    }
+
+    /// Copies records in their order, up to the first one that can't be copied.
+    async fn copy_records<'s>(&self, steps: &[&'s CopyStep], report: &mut Report) -> NotCopied<'s> {
+        let (backlog, newest) = steps.split_at(steps.len().saturating_sub(RECORDS_IN_ORDER_MAX));
+        let mut missing = self.copy_all(backlog, self.parallel, report).await;
+        for step in newest {
+            if !missing.failed.is_empty() || !missing.vanished.is_empty() {
+                break;
+            }
+            missing = self.copy_all(&[step], 1, report).await;
+        }
+        missing
+    }
+
+    async fn copy_all<'s>(&self, steps: &[&'s CopyStep], parallel: usize, report: &mut Report) -> NotCopied<'s> {
         // Excludes the bytes read for comparisons.
         let before = self.moved.load(Ordering::Relaxed);
         let mut reported = before;
-        let steps = futures::stream::iter(&plan.copies).map(|step| self.copy_one(step));
-        let mut done = std::pin::pin!(steps.buffer_unordered(self.parallel));
+        let mut missing = NotCopied::default();
+        let mut skipped = 0;
+
+        let copies = futures::stream::iter(steps).map(|&step| async move { (&*step.key, self.copy_one(step).await) });
+        let mut done = std::pin::pin!(copies.buffer_unordered(parallel));
         let mut tick = tokio::time::interval(PROGRESS_EVERY);
         loop {
             let next = tokio::select! {
@@ -222,25 +294,39 @@ impl Run<'_> {
                     continue;
                 }
             };
-            let Some(next) = next else { break };
+            let Some((key, result)) = next else { break };
             self.report_moved(&mut reported);
-            match next {
+            match result {
                 StepResult::Copied { len } => {
                     report.copied += 1;
                     report.copied_bytes += len;
                     self.reporter.done(1, 0);
                 }
-                StepResult::Vanished => report.vanished += 1,
-                StepResult::Skipped => {}
-                StepResult::Failed(failure) => self.note(report, failure),
+                StepResult::Vanished => {
+                    report.vanished += 1;
+                    missing.vanished.push(key);
+                }
+                StepResult::Skipped => {
+                    skipped += 1;
+                    missing.failed.push(key);
+                }
+                StepResult::Failed(failure) => {
+                    self.note(report, failure);
+                    missing.failed.push(key);
+                }
             }
         }
-        report.moved_bytes = self.moved.load(Ordering::Relaxed) - before;
-        if self.stop.load(Ordering::Relaxed) {
-            let left = plan.copies.len() as u64 - report.copied - report.failed - report.vanished;
-            report.stopped =
-                Some(format!("{left} more objects were skipped because they would fail for the same reason"));
+
+        report.moved_bytes += self.moved.load(Ordering::Relaxed) - before;
+        if skipped > 0 {
+            report.stop(format!("{skipped} more objects were skipped because they would fail for the same reason"));
         }
+        missing
+    }
+
+    /// Whether the source still has anything. The files of a disk that was unmounted all appear to be deleted.
+    async fn has_source(&self) -> bool {
+        matches!(self.source.list_all("").next().await, Some(Ok(_)))
     }
 
     /// Reports the bytes that were read from the source since the last call.
@@ -303,8 +389,7 @@ impl Run<'_> {
             return;
         }
         if !report.is_complete() {
-            let why = format!("{} objects were not removed because some copies failed", plan.removals.len());
-            report.stopped = Some(report.stopped.take().map_or(why.clone(), |first| format!("{first}; {why}")));
+            report.stop(format!("{} objects were not removed because some copies failed", plan.removals.len()));
             return;
         }
         let steps = futures::stream::iter(&plan.removals)
@@ -343,27 +428,18 @@ impl Run<'_> {
     }
 }
 
-fn failure(key: &str, error: &Error) -> Failure {
-    Failure { key: key.to_owned(), kind: error.kind.word(), error: error.to_string() }
+/// Explains why the records of a backup were not copied. The addresses end with a slash.
+fn held_back(steps: &[&CopyStep], source: &str, target: &str) -> String {
+    let is_archive = steps.iter().any(|step| records::archive_of(&step.key).is_some());
+    let folder = if is_archive { "catalog" } else { "meta" };
+    let [from, to] = [source, target].map(|root| eyrie_text::shell_word(format!("{root}{folder}")));
+    format!(
+        "{} files of {folder}/ were not copied, because they would name files that DST lacks. If those files are lost, \
+         copy the rest with the same storage settings and `eyrie mirror --checksum {from} {to}`, then verify the backup in DST",
+        steps.len()
+    )
 }
 
-/// Lists one side completely. An interrupted listing is an error.
-async fn list(
-    bucket: &Bucket,
-    side: Side,
-    count: &AtomicU64,
-    report: &(dyn Fn() + Sync),
-) -> Result<(Vec<Entry>, Vec<Gap>)> {
-    let (mut entries, mut gaps) = (Vec::new(), Vec::new());
-    let mut listed = bucket.list_all("");
-    while let Some(item) = listed.next().await {
-        match item? {
-            Listed::Object(entry) => entries.push(entry),
-            Listed::Unsupported { name, why } => gaps.push(Gap { side, name, why }),
-        }
-        if count.fetch_add(1, Ordering::Relaxed).is_multiple_of(LISTED_BETWEEN_REPORTS) {
-            report();
-        }
-    }
-    Ok((entries, gaps))
+fn failure(key: &str, error: &Error) -> Failure {
+    Failure { key: key.to_owned(), kind: error.kind.word(), error: error.to_string() }
 }

@@ -76,7 +76,13 @@ impl Stop {
 fn walk(folder: &OwnedFd, path: &str, first: &str, depth: usize, send: &mpsc::Sender<Item>) -> Result<(), Stop> {
     let send_item = |item: Listed| send.blocking_send(Ok(item)).map_err(|_| Stop::Unread);
     let odd = |name: String, why: &str| send_item(Listed::Unsupported { name, why: why.to_owned() });
-    for name in names(folder).map_err(Stop::Failed)? {
+    let names = match names(folder) {
+        // Deleted since it was opened. Callers would take this error for a missing root.
+        Err(fault) if fault.kind == ErrorKind::NotFound && !path.is_empty() => Vec::new(),
+        other => other.map_err(Stop::Failed)?,
+    };
+
+    for name in names {
         if !name.starts_with(first.as_bytes()) {
             continue;
         }

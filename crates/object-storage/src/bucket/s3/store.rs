@@ -195,10 +195,7 @@ impl ObjectStore for S3 {
                         let Some(token) = next.take() else { return Ok(None) };
                         let mut page = attempts.run(|| page(&client, &prefix, false, Some(&token))).await?;
                         if page.next.as_ref() == Some(&token) {
-                            return Err(StoreError::permanent(
-                                ErrorKind::Damaged,
-                                "the store's listing repeats the same page",
-                            ));
+                            return Err(repeated_page());
                         }
                         (waiting, next) = (objects(&mut page), page.next);
                     }
@@ -217,8 +214,9 @@ impl ObjectStore for S3 {
                 let names = page.folders.iter().filter_map(|name| name.strip_prefix(prefix)?.strip_suffix('/'));
                 folders.extend(names.filter(|name| !name.is_empty()).map(str::to_owned));
                 match page.next {
-                    Some(token) if next.as_ref() != Some(&token) => next = Some(token),
-                    _ => return Ok(Some(folders)),
+                    Some(token) if next.as_ref() == Some(&token) => return Err(repeated_page()),
+                    Some(token) => next = Some(token),
+                    None => return Ok(Some(folders)),
                 }
             }
         }
@@ -295,12 +293,22 @@ impl ObjectStore for S3 {
     }
 }
 
+fn repeated_page() -> StoreError {
+    StoreError::permanent(ErrorKind::Damaged, "the store's listing repeats the same page")
+}
+
 /// Requests one listing page. With `folders`, only items directly below the prefix are listed.
 async fn page(client: &Client, prefix: &str, folders: bool, token: Option<&str>) -> Result<Page, StoreError> {
     let mut call = Call::new(Method::GET, "");
     call.query = vec![("encoding-type", "url"), ("list-type", "2"), ("prefix", prefix)];
     call.query.extend(folders.then_some(("delimiter", "/")));
     call.query.extend(token.map(|token| ("continuation-token", token)));
-    let text = client.text(&call).await?;
+    let text = match client.text(&call).await {
+        // A proxy without a route, or a lost continuation: this does not mean that there are no objects.
+        Err(Failure::Refused(refusal)) if refusal.status == 404 && (refusal.code.is_empty() || token.is_some()) => {
+            return Err(StoreError::permanent(ErrorKind::Unavailable, refusal.fault().cause));
+        }
+        other => other?,
+    };
     Page::read(&text).map_err(|error| StoreError::transient(format!("the store's listing cannot be read: {error}")))
 }
