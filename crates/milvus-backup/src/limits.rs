@@ -83,10 +83,10 @@ pub const WORKING_EVERY: Duration = Duration::from_secs(20);
 pub const WORKING_DEAD_MAX: usize = 1000;
 /// Tasks that the REST API remembers; the oldest finished ones are deleted first.
 pub const TASKS_KEPT: usize = 1000;
-/// Concurrent TLS handshakes of the REST API.
-pub const REST_HANDSHAKES_MAX: usize = 64;
-/// Timeout of a TLS handshake.
-pub const REST_HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
+/// Open connections of the REST API; far fewer than the usual limit of 1024 files, which its tasks need, too.
+pub const REST_CONNECTIONS_MAX: usize = 256;
+/// Time until a connection without a request is closed.
+pub const REST_IDLE_LIMIT: Duration = Duration::from_secs(10);
 /// Maximum number of folders searched for Milvus's root path: takes a few seconds on a remote store.
 pub const FOLDERS_SEARCHED_MAX: usize = 300;
 /// Maximum depth of this search: `minio.rootPath` rarely has more than two components.

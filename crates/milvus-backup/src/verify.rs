@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use async_recursion::async_recursion as boxed;
 use eyrie_milvus::logical::manifest::Object;
 use eyrie_milvus::logical::meta::BackupInfo;
-use eyrie_milvus::logical::{BackupName, Grouping, Manifest, layout};
+use eyrie_milvus::logical::{BackupName, Grouping, Manifest, incomplete_segments, layout};
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
 use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
@@ -59,6 +59,13 @@ pub async fn record(store: &Store, name: &BackupName, reporter: &Reporter) -> Re
     compare(store, name, true, true, reporter).await
 }
 
+/// Compares the objects of `manifest`, a part of a backup's manifest, with their checksums. Returns the faults.
+pub(super) async fn content_faults(store: &Store, name: &BackupName, manifest: &Manifest) -> Result<Vec<String>> {
+    let mut found = Verified::default();
+    compare_contents(&mut found, store, name, manifest, false, &Reporter::none()).await?;
+    Ok(found.faults)
+}
+
 async fn compare(store: &Store, name: &BackupName, read: bool, record: bool, reporter: &Reporter) -> Result<Verified> {
     let (info, manifest) = match store.read(name).await {
         Ok(backup) => (Some(backup.info), backup.manifest),
@@ -81,6 +88,10 @@ async fn compare(store: &Store, name: &BackupName, read: bool, record: bool, rep
     // Most files missing from an export were already reported.
     exported.retain(|fault| !found.faults.contains(fault));
     found.faults.extend(exported);
+    if let Some(info) = &info {
+        let incomplete = info.collection_backups.iter().flat_map(|one| incomplete_segments(one, &info.milvus_version));
+        found.faults.extend(incomplete.map(|segment| segment.to_string()));
+    }
     let Some(manifest) = &manifest else { return Ok(found) };
     for failed in &manifest.failed {
         found.faults.push(format!("{}.{} is not in the backup: {}", failed.database, failed.name, failed.why));

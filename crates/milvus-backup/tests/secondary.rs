@@ -363,9 +363,9 @@ async fn the_rest_interface_fills_a_secondary() {
     let bucket = Bucket::at("memory:secondary-rest").unwrap();
     let world = world_of((&bucket, "memory:secondary-rest"), (&bucket, "memory:secondary-rest")).await;
     world.write(&backup()).await;
-    let listener = tokio::net::TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
-    let url = format!("http://{}/api/v1/restore_secondary", listener.local_addr().unwrap());
-    tokio::spawn(server::serve(world.settings.clone(), listener, None, None, std::future::pending()));
+    let listener = eyrie_api::listener::Listener::bind(([127, 0, 0, 1], 0).into(), None).await.unwrap();
+    let url = format!("http://{}/api/v1/restore_secondary", listener.address());
+    tokio::spawn(server::serve(world.settings.clone(), listener, None, std::future::pending()));
     let _ = rustls::crypto::ring::default_provider().install_default();
     let ask = async |body: &str| {
         let answer = reqwest::Client::new().post(&url).body(body.to_owned()).send().await.unwrap();

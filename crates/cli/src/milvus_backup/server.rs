@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
+use eyrie_api::listener::Listener;
 use eyrie_milvus_backup::{Error, ErrorKind, server};
 use eyrie_object_storage::bucket::SecretSource;
 
@@ -40,27 +41,27 @@ impl Server {
             let next = "give --token-file FILE, or --insecure-no-token if only trusted clients can reach the address";
             return Err(Error::new(ErrorKind::Request, what).advise(next));
         }
-        let certificate = match (&self.tls_cert, &self.tls_key) {
-            (Some(cert), Some(key)) => Some(server::Certificate::read(cert, key)?),
-            _ => None,
-        };
+        let certificate = self.tls_cert.as_deref().zip(self.tls_key.as_deref());
         if token.is_some() && certificate.is_none() && !self.address.is_loopback() {
             eprintln!(
                 "Warning: without --tls-cert the token is sent unencrypted. Give --tls-cert and --tls-key, or use a TLS proxy."
             );
         }
         let address = SocketAddr::new(self.address, self.port);
-        let listener = tokio::net::TcpListener::bind(address).await.map_err(|error| {
-            Error::new(ErrorKind::Request, format!("cannot listen on {address}: {error}"))
-                .advise("give another port with -p")
+        let listener = Listener::bind(address, certificate).await.map_err(|why| {
+            let is_address = why.starts_with("cannot listen");
+            wrong(why).advise(if is_address {
+                "give another port with -p"
+            } else {
+                "use PEM files for --tls-cert and --tls-key"
+            })
         })?;
-        let at = listener.local_addr().unwrap_or(address);
-        let scheme = if certificate.is_some() { "https" } else { "http" };
-        eprintln!("Serving on {scheme}://{at}/api/v1; press Ctrl-C to stop. Interrupted tasks can be started again.");
+        let url = listener.url();
+        eprintln!("Serving on {url}/api/v1; press Ctrl-C to stop. Interrupted tasks can be started again.");
         let stop = async {
             let _ = tokio::signal::ctrl_c().await;
         };
-        server::serve(context.settings.clone(), listener, token, certificate, stop).await?;
+        server::serve(context.settings.clone(), listener, token, stop).await?;
         Ok(DONE)
     }
 }

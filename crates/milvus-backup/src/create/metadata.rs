@@ -133,7 +133,7 @@ fn shown(info: &BackupInfo) -> BackupInfo {
     BackupInfo {
         id: info.id.clone(),
         state_code: STATE_FAILED,
-        error_message: "sealed with age by eyrie: restore it with eyrie milvus-backup and the private key".into(),
+        error_message: "sealed with age by eyrie: restore it with `eyrie milvus-backup` and the private key".into(),
         name: info.name.clone(),
         backup_timestamp: info.backup_timestamp,
         size: info.size,

@@ -7,10 +7,10 @@ use eyrie_milvus::binlog;
 use eyrie_milvus::ids::{FieldId, LogId};
 use eyrie_milvus::logical::manifest::Object;
 use eyrie_milvus::logical::meta::{CollectionBackup, FieldLogs, Log, SegmentBackup};
-use eyrie_milvus::logical::{CollectionName, Grouping, layout};
+use eyrie_milvus::logical::{CollectionName, Grouping, check_segment, layout};
 use eyrie_milvus::salvage::schema::TIME_FIELD;
 use eyrie_milvus::{LogKind, ObjectName};
-use eyrie_object_storage::bucket::CopyCheck;
+use eyrie_object_storage::bucket::{CopyCheck, Listed};
 use futures::{StreamExt, TryStreamExt};
 
 use super::Run;
@@ -67,7 +67,7 @@ impl Run<'_> {
         let infos: Vec<PersistentSegmentInfo> = infos.copied().collect();
         let named = &self.named(name, &infos).await?;
         let listed = futures::stream::iter(infos)
-            .map(|info| async move { self.segment(name, &info, named.get(&info.segment_id)).await });
+            .map(|info| async move { self.segment(name, backup, &info, named.get(&info.segment_id)).await });
         let listed: Vec<Option<(SegmentBackup, Vec<Job>)>> =
             listed.buffered(self.settings.concurrency.copies.min(64)).try_collect().await?;
         let listed: Vec<_> = listed.into_iter().flatten().collect();
@@ -95,6 +95,7 @@ impl Run<'_> {
     async fn segment(
         &self,
         name: &CollectionName,
+        backup: &CollectionBackup,
         info: &PersistentSegmentInfo,
         named: Option<&Named>,
     ) -> Result<Option<(SegmentBackup, Vec<Job>)>> {
@@ -137,22 +138,53 @@ impl Run<'_> {
             ..SegmentBackup::default()
         };
         segment.size = segment.logs_len();
-        let counts: BTreeSet<usize> = segment.binlogs.iter().map(|field| field.binlogs.len()).collect();
-        if counts.len() > 1 && info.storage_version < COLUMN_GROUPS {
-            let what = format!("the fields of {place} have different numbers of binlogs: {counts:?}");
-            return Err(Error::new(ErrorKind::NotFound, what)
-                .advise("run again; if the error persists, compact the collection first"));
+        // Where Milvus names the column groups, they have been compared with that list.
+        if named.is_none() || info.storage_version < COLUMN_GROUPS {
+            self.compare_with_schema(name, backup, &segment)?;
         }
         self.count_rows(&place, &mut segment).await?;
         let jobs = jobs(&segment, &inserts, &deltas);
         Ok(Some((segment, jobs)))
     }
 
+    fn compare_with_schema(
+        &self,
+        name: &CollectionName,
+        backup: &CollectionBackup,
+        segment: &SegmentBackup,
+    ) -> Result<()> {
+        let counts: BTreeSet<usize> = segment.binlogs.iter().map(|field| field.binlogs.len()).collect();
+        if counts.len() > 1 && segment.storage_version < COLUMN_GROUPS {
+            let id = segment.segment_id;
+            let what = format!("the fields of segment {id} of {name} have different numbers of binlogs: {counts:?}");
+            return Err(Error::new(ErrorKind::NotFound, what)
+                .advise("run again; if the error persists, compact the collection first"));
+        }
+
+        let Some(incomplete) = check_segment(backup, segment, self.milvus.version_text()) else { return Ok(()) };
+        let folder = format!("insert_log/{}/{}/{}/", segment.collection_id, segment.partition_id, segment.segment_id);
+        Err(Error::new(ErrorKind::NotFound, format!("{incomplete} in {}", self.source)).advise(format!(
+            "keep the earlier backups of {name}, and do not release it: Milvus cannot load this segment again. Copy \
+             the missing files of {folder} back from another copy of the bucket, then run again"
+        )))
+    }
+
     /// The binlogs of one kind in a segment's folder, by field and id, with names and lengths.
     async fn logs(&self, kind: LogKind, path: &str, place: &str) -> Result<Logs> {
         let mut logs = BTreeMap::new();
-        let mut listed = self.source.list(&format!("{}/{path}", kind.in_paths()));
-        while let Some(entry) = listed.try_next().await? {
+        let mut listed = self.source.list_all(&format!("{}/{path}", kind.in_paths()));
+        while let Some(item) = listed.try_next().await? {
+            let entry = match item {
+                Listed::Object(entry) if entry.is_folder_marker() => continue,
+                Listed::Object(entry) => entry,
+                // Leaving it out could lose rows, or bring deleted ones back.
+                Listed::Unsupported { name, why } => {
+                    let what = format!("{name} of {place} in {} cannot be read: {why}", self.source);
+                    return Err(
+                        Error::new(ErrorKind::Store, what).advise("replace it by a regular file, then run again")
+                    );
+                }
+            };
             match ObjectName::parse_log(&entry.key) {
                 Some(ObjectName::Log(found, _, FieldId(field), LogId(log))) if found == kind => {
                     logs.insert((field, log), (entry.key, entry.stat.len));

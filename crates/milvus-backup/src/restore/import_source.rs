@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::collection::{TTL, count};
 use super::journal::{Head, Journal};
-use super::{Item, Options, Origin, Run, TEMPORARY, complete, known};
+use super::{Item, Options, Origin, Run, TEMPORARY, integrity, known};
 use crate::Result;
 use crate::clients::Clients;
 use crate::config::Settings;
@@ -39,7 +39,7 @@ impl<'r> ImportSource<'r> {
         static OPTIONS: std::sync::LazyLock<Options> = std::sync::LazyLock::new(Options::default);
         let Clients { milvus, storage, store } = clients;
         let manifest = backup.manifest.as_ref();
-        complete(&store.logs(name, manifest).await?, items)?;
+        integrity::check_binlogs(store, name, backup, items, reporter).await?;
         known::check(milvus, items)?;
         let mut journals = BTreeMap::new();
         for item in items {

@@ -1,7 +1,7 @@
 //! `restore`: restores collections of a backup into a running Milvus.
 //!
 //! ```text
-//! read metadata ─▶ plan: target names, existing collections ─▶ check that all binlogs exist
+//! read metadata ─▶ plan: target names, existing collections ─▶ check the binlogs against metadata and schema
 //!               ─▶ for each: create, partitions, indexes ─▶ import segments ─▶ compare row counts ─▶ load, aliases
 //! ```
 //!
@@ -17,6 +17,7 @@ mod export;
 mod import;
 pub(super) mod import_binlogs;
 mod import_source;
+mod integrity;
 mod journal;
 mod known;
 pub mod plan;
@@ -30,7 +31,7 @@ use std::sync::Arc;
 use async_recursion::async_recursion as boxed;
 use eyrie_api::milvus as pb;
 use eyrie_milvus::logical::meta::DatabaseBackup;
-use eyrie_milvus::logical::{BackupName, CollectionName, Manifest, layout};
+use eyrie_milvus::logical::{BackupName, CollectionName, Manifest};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
@@ -152,6 +153,7 @@ pub async fn plan(clients: &Clients, settings: &Settings, name: &BackupName, opt
     export::check(&clients.milvus, settings, &backup.info, options)?;
     let items = decided(&clients.milvus, &folder, plan::items(&backup.info, options)?, options).await?.0;
     if !options.meta_only {
+        integrity::check_binlogs(&clients.store, name, &backup, &items, &Reporter::none()).await?;
         known::check(&clients.milvus, &items)?;
     }
     Ok(items)
@@ -178,8 +180,9 @@ pub async fn restore(
     let (items, journals) = decided(milvus, &source, plan::items(&backup.info, options)?, options).await?;
     if !options.meta_only {
         reporter.step("checking that all binlogs of the backup exist");
-        complete(&store.logs(name, backup.manifest.as_ref()).await?, &items)?;
+        integrity::check_binlogs(store, name, &backup, &items, reporter).await?;
         known::check(milvus, &items)?.into_iter().for_each(|fault| reporter.warn(fault));
+        integrity::check_replacements(store, name, &backup, &items, reporter).await?;
     }
     let exported_rows = export::complete(&source, &items, reporter).await?;
     if options.rbac {
@@ -346,32 +349,6 @@ async fn begun(milvus: &Milvus, target: &CollectionName, journal: &Journal, opti
         _ if head.collection_id == id || unknown => Begun::Part,
         _ => Begun::Nothing,
     })
-}
-
-/// Checks that every binlog in the metadata exists with the right length.
-fn complete(there: &BTreeMap<String, u64>, items: &[Item]) -> Result<()> {
-    let (mut wrong, mut first) = (0u64, None);
-    for item in items {
-        for segment in item.collection.segments() {
-            for (key, len) in layout::logs(segment, item.grouping) {
-                let why = match there.get(&key) {
-                    None => "is missing".to_owned(),
-                    Some(found) if len != 0 && *found != len => format!("has {found} bytes instead of {len}"),
-                    Some(_) => continue,
-                };
-                wrong += 1;
-                first.get_or_insert_with(|| format!("{key} of {} {why}", item.source));
-            }
-        }
-    }
-    match first {
-        None => Ok(()),
-        Some(first) => Err(Error::new(
-            ErrorKind::Damaged,
-            format!("{wrong} binlogs of the backup are missing or damaged: {first}; nothing was changed"),
-        )
-        .advise("run verify to list all of them; other collections can be restored with --filter")),
-    }
 }
 
 /// Creates missing databases.

@@ -7,9 +7,9 @@
 //! The codes in the body are those of milvus-backup. The HTTP status matches them, whereas milvus-backup always returns
 //! 200.
 
+mod connections;
 mod secondary;
 mod tasks;
-mod tls;
 mod wire;
 
 use std::collections::BTreeMap;
@@ -23,6 +23,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
+use eyrie_api::listener::Listener;
 use eyrie_milvus::logical::BackupName;
 use eyrie_object_storage::bucket::Secret;
 use eyrie_object_storage::progress::Reporter;
@@ -30,8 +31,6 @@ use futures::future::BoxFuture;
 use serde_json::{Value, json};
 
 use self::tasks::{TaskKind, Tasks};
-pub use self::tls::Certificate;
-use self::tls::TlsListener;
 use super::config::Settings;
 use super::store::{State as BackupState, Store};
 use super::{Clients, check, create, restore};
@@ -51,7 +50,7 @@ struct App {
 type Shared = State<Arc<App>>;
 type Parameters = Query<BTreeMap<String, String>>;
 
-/// Serves until `stop` is ready; with TLS if there is a certificate. Several servers may share the backup storage: each
+/// Serves until `stop` is ready and all open requests are answered. Several servers may share the backup storage: each
 /// runs its own tasks, and tasks of a server that is no longer active are reported as failed.
 ///
 ///
@@ -59,37 +58,26 @@ type Parameters = Query<BTreeMap<String, String>>;
 /// The backup storage can't be read or written.
 pub async fn serve(
     settings: Settings,
-    listener: tokio::net::TcpListener,
+    listener: Listener,
     token: Option<Secret>,
-    certificate: Option<Certificate>,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> Result<()> {
-    serve_until(settings, listener, token, certificate, Box::pin(stop)).await
+    serve_until(settings, listener, token, Box::pin(stop)).await
 }
 
 #[boxed]
 async fn serve_until(
     settings: Settings,
-    listener: tokio::net::TcpListener,
+    listener: Listener,
     token: Option<Secret>,
-    certificate: Option<Certificate>,
     stop: BoxFuture<'static, ()>,
 ) -> Result<()> {
     let store = Store::open(&settings)?;
     // Held here to release the lock when the server stops, even if tasks are still running.
     let (tasks, _claim) = Tasks::open(store.bucket()).await?;
     let app = Arc::new(App { settings, store, tasks, token });
-    let cant = |error: std::io::Error| {
-        Error::new(ErrorKind::Unavailable, format!("cannot serve requests: {error}")).advise("restart the server")
-    };
-    match certificate {
-        None => axum::serve(listener, router(app)).with_graceful_shutdown(stop).await,
-        Some(certificate) => {
-            let listener = TlsListener::over(listener, &certificate).map_err(cant)?;
-            axum::serve(listener, router(app)).with_graceful_shutdown(stop).await
-        }
-    }
-    .map_err(cant)
+    connections::serve(listener, router(app), stop).await;
+    Ok(())
 }
 
 fn router(app: Arc<App>) -> Router {

@@ -12,6 +12,7 @@
 //! docs/format/milvus-backup.md describes the format. This module does no I/O.
 
 pub mod bundle;
+mod completeness;
 mod default_value;
 pub mod layout;
 mod live_rows;
@@ -22,6 +23,7 @@ pub mod names;
 mod validate;
 
 pub use bundle::Bundle;
+pub use completeness::{IncompleteSegment, check_segment, incomplete_segments};
 pub use layout::{BackupName, Grouping};
 pub use live_rows::{Deletes, LiveRows};
 pub use manifest::Manifest;

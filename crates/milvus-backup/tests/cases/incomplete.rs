@@ -1,0 +1,76 @@
+//! Backups that lack a field's binlogs, or have damaged ones, neither count as complete nor replace a collection.
+
+use eyrie_milvus::logical::{BackupName, MetaFiles};
+use eyrie_milvus_backup::store::State;
+use eyrie_milvus_backup::{ErrorKind, restore, verify};
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::progress::Reporter;
+use futures::TryStreamExt;
+
+use crate::environment::{World, world};
+
+#[tokio::test]
+async fn collection_without_its_vectors_is_reported_as_missing() {
+    let world = world().await;
+    world.fake_milvus.add("birds", &[(4, 0)]).await;
+    for key in vector_logs(&world.clients.storage).await {
+        world.clients.storage.delete(&key).await.unwrap();
+    }
+    world.fake_milvus.add("fish", &[(4, 0)]).await;
+
+    let created = world.create("one").await.unwrap();
+
+    assert_eq!(world.states().await, [("one".to_owned(), State::Partial(vec!["default.birds".into()]))]);
+    assert!(created.failed[0].why.contains("lacks binlogs of the field vector"), "{}", created.failed[0].why);
+}
+
+#[tokio::test]
+async fn existing_backup_without_vectors_fails_verification_and_drops_nothing() {
+    let world = world().await;
+    world.fake_milvus.add("birds", &[(4, 0)]).await;
+    let mut info = world.create("one").await.unwrap().info;
+
+    // As another program writes it: no manifest, and metadata that names only what was there.
+    let name = BackupName::parse("one").unwrap();
+    let bucket = world.clients.store.bucket();
+    info.collection_backups[0].partition_backups[0].segment_backups[0].binlogs.retain(|field| field.field_id != 101);
+    bucket.delete(&name.manifest()).await.unwrap();
+    for (file, bytes) in MetaFiles::of(&info).files() {
+        bucket.put(&name.meta(file), bytes.to_vec()).await.unwrap();
+    }
+
+    assert_replacement_is_refused(&world, "lacks binlogs of the field vector").await;
+}
+
+#[tokio::test]
+async fn damaged_binlog_of_the_right_length_drops_nothing() {
+    let world = world().await;
+    world.fake_milvus.add("birds", &[(4, 0)]).await;
+    world.create("one").await.unwrap();
+
+    let bucket = world.clients.store.bucket();
+    let key = vector_logs(bucket).await.remove(0);
+    let len = bucket.read(&key).await.unwrap().len();
+    bucket.put(&key, vec![0; len]).await.unwrap();
+
+    assert_replacement_is_refused(&world, "does not match its checksum").await;
+}
+
+async fn vector_logs(bucket: &Bucket) -> Vec<String> {
+    let keys: Vec<String> = bucket.list("").map_ok(|entry| entry.key).try_collect().await.unwrap();
+    keys.into_iter().filter(|key| key.contains("/101/")).collect()
+}
+
+/// Asserts that a restore keeps the collection, and that the verification which it proposes names the same fault.
+async fn assert_replacement_is_refused(world: &World, fault: &str) {
+    let before = world.fake_milvus.rows();
+    let options = restore::Options { drop_exist_collection: true, ..restore::Options::default() };
+    let error = world.restore("one", &options).await.unwrap_err();
+    assert_eq!(error.kind, ErrorKind::Damaged);
+    assert!(error.what.contains(fault) && error.next_step().contains("verify -n one"), "{error}");
+    assert_eq!(world.fake_milvus.rows(), before);
+
+    let name = BackupName::parse("one").unwrap();
+    let verified = verify::verify(&world.clients.store, &name, true, &Reporter::none()).await.unwrap();
+    assert!(verified.faults.iter().any(|line| line.contains(fault)), "{:?}", verified.faults);
+}
