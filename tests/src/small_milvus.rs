@@ -180,7 +180,8 @@ impl SmallMilvus {
 
 /// Key and value of a collection, for [`SmallMilvus::put`].
 pub fn collection(id: u64, name: &str) -> (String, Vec<u8>) {
-    let info = Message::default().number(1, id).bytes(2, Message::default().bytes(1, name).0).number(15, 1);
+    let info = Message::default().number(1, id).bytes(2, Message::default().bytes(1, name).0);
+    let info = info.bytes(7, format!("by-dev-rootcoord-dml_0_{id}v0")).number(15, 1);
     (format!("root-coord/database/collection-info/1/{id}"), info.0)
 }
 

@@ -212,7 +212,10 @@ fn a_replaced_writer_changes_no_recorded_file() -> Result<()> {
     milvus.backup_ok("take --take-over")?;
     let recorded = files::files(&milvus.path("archive/objects"))?;
     replaced.signal(Signal::CONT)?;
-    ensure!(replaced.wait("none", |_| true).is_err_and(|error| error.to_string().contains("ended")));
+    // it copies what it has missed, learns of the takeover, and continues once the other writer has ended
+    let revision = milvus.store.revision()?;
+    replaced.wait("recoverable", |event| event["revision"] == revision)?;
+    replaced.stop()?;
 
     let afterwards = files::files(&milvus.path("archive/objects"))?;
     ensure!(recorded.iter().all(|(name, bytes)| afterwards.get(name) == Some(bytes)), "a recorded file has changed");

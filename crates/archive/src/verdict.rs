@@ -135,7 +135,7 @@ impl Catalog {
     pub fn protection(&self) -> Protection {
         let line = self.current();
         let restorable = self.newest_restorable(line);
-        let metadata_until_ms = restorable.and_then(|revision| current_until(line, revision));
+        let metadata_until_ms = restorable.and_then(|revision| line.current_until(revision));
 
         let summary = restorable.filter(|_| line.source.objects).and_then(|revision| line.summary_at(revision));
         let unflushed = summary.as_ref().map(|known| known.summary.unflushed.clone()).unwrap_or_default();
@@ -163,15 +163,17 @@ impl Catalog {
     }
 }
 
-/// The latest time at which the source is known to have had nothing newer than `revision`.
-fn current_until(line: &Timeline, revision: Revision) -> Option<UnixMillis> {
-    if let Some(seen) = line.seen.filter(|seen| seen.revision == revision) {
-        return Some(seen.at_ms);
+impl Timeline {
+    /// The latest time at which the source is known to have had nothing newer than `revision`.
+    pub fn current_until(&self, revision: Revision) -> Option<UnixMillis> {
+        if let Some(seen) = self.seen.filter(|seen| seen.revision == revision) {
+            return Some(seen.at_ms);
+        }
+        // changes that were caught up after an outage are older than the time at which they were received
+        if let Some(outage) = self.outages.iter().find(|outage| (outage.after..outage.until).contains(&revision)) {
+            return Some(outage.from_ms);
+        }
+        let segment = self.tail.range(..=revision).next_back().map(|(_, piece)| &piece.segment);
+        point(self, revision).at_ms.or(segment.map(|segment| segment.first_at_ms))
     }
-    // changes that were caught up after an outage are older than the time at which they were received
-    if let Some(outage) = line.outages.iter().find(|outage| (outage.after..outage.until).contains(&revision)) {
-        return Some(outage.from_ms);
-    }
-    let segment = line.tail.range(..=revision).next_back().map(|(_, piece)| &piece.segment);
-    point(line, revision).at_ms.or(segment.map(|segment| segment.first_at_ms))
 }

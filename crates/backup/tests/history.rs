@@ -209,7 +209,7 @@ async fn an_object_that_vanished_is_a_hole_until_nothing_needs_it() {
     let at = PointInTime::Revision(eyrie_archive::Revision(revision));
     let catalog = must_be_whole(&archive).await;
     let why = catalog.resolve(RestoreRequest { at, timeline: None, scope: Scope::Everything }).unwrap_err().to_string();
-    assert!(why.contains("gone"), "{why}");
+    assert!(why.contains("not found in Milvus's bucket") && why.contains(&lost), "{why}");
 }
 
 #[tokio::test]

@@ -66,6 +66,8 @@ pub(super) struct Copier {
     pub(super) from: Bucket,
     pub(super) to: Bucket,
     pub(super) seal_to: Recipients,
+    /// Whether every copy gets a name of its own, since a replaced writer may still delete files.
+    pub(super) avoids_plain_names: bool,
 }
 
 impl Copier {
@@ -174,7 +176,8 @@ impl Copier {
         let failed = |error: storage::Error| of_upload(error.into());
         let file_len = file.len() as u64;
         let mut name = names::object_file(&source, None, version, encoding).map_err(invalid_name)?;
-        let is_created = file_len <= 2 * SMALL_OBJECT_LEN_MAX
+        let is_created = !self.avoids_plain_names
+            && file_len <= 2 * SMALL_OBJECT_LEN_MAX
             && self.to.is_conditional().await.map_err(failed)?
             && self.to.create(name.as_str(), file.clone()).await.map_err(failed)? != Created::Conflict;
         if !is_created {

@@ -96,7 +96,7 @@ impl Mirror {
         let now = Instant::now();
         Self {
             tracker,
-            copier: Copier { from, to, seal_to },
+            copier: Copier { from, to, seal_to, avoids_plain_names: false },
             jobs: JoinSet::new(),
             parallel,
             done: Vec::new(),
@@ -262,6 +262,11 @@ impl Mirror {
             self.tracker.given_up(&path);
             self.blocked.insert(path);
         }
+    }
+
+    /// An earlier writer was deleting objects and may only be paused: no copy gets a name that it could know.
+    pub fn avoid_plain_names(&mut self) {
+        self.copier.avoids_plain_names = true;
     }
 
     /// Ends the effect of [`Mirror::block`].

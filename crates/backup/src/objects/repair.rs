@@ -43,7 +43,7 @@ pub async fn objects(
     files: &[String],
 ) -> Result<Repaired> {
     let seal_to = Recipients::parse(writer.catalog().sealed_to().iter().map(String::as_str))?;
-    let copier = Copier { from: from.clone(), to: writer.bucket().clone(), seal_to };
+    let copier = Copier { from: from.clone(), to: writer.bucket().clone(), seal_to, avoids_plain_names: true };
     let index = read_index(&copier.to, writer.catalog()).await?;
 
     // the versions that are known to be damaged, or else the newest one

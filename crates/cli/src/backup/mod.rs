@@ -52,7 +52,7 @@ Common tasks:
                                    --bucket s3://milvus-bucket --recipient age1...
 
 Exit code: 0 success, 1 failed (recorded data is safe; run the command again), 2 nothing was done.
-For verify: 0 no damage, 1 damage found, 2 some or all files could not be checked.
+For verify: 0 no damage, 1 damage found or the newest point in time is incomplete, 2 some or all files could not be checked.
 For check: 0 the newest point in time is restorable and recent, 1 it is not, 2 the archive cannot be read."
 )]
 pub(super) struct Arguments {

@@ -67,6 +67,7 @@ impl<'a> Run<'a> {
     fn new(backup: &'a BackupJob, writer: Writer, follow: ChangeStream) -> Self {
         let now = Instant::now();
         let tail = &backup.config.tail;
+        let follows_expiry = writer.catalog().unswept().any(|(_, pending)| pending.objects.is_some());
         Self {
             backup,
             writer,
@@ -95,6 +96,7 @@ impl<'a> Run<'a> {
             anchored: false,
             is_source_known: false,
             is_state_unknown: false,
+            follows_expiry,
             digests: BTreeMap::new(),
             goal: None,
             done: RunSummary::default(),
@@ -268,6 +270,9 @@ impl<'a> Run<'a> {
                 none.insert(Mirror::new(tracker, from, to, backup.seal_to.clone(), milvus.parallel))
             }
         };
+        if self.follows_expiry {
+            mirror.avoid_plain_names();
+        }
         if let Some(since) = modified_since {
             mirror.compare_modified(&milvus.objects_at.prefix(), since);
         }

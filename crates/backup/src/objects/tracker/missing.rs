@@ -6,7 +6,7 @@ use eyrie_archive::record::{Collection, MissingObject};
 use eyrie_milvus::object::is_written_again;
 use eyrie_milvus::{LossImpact, ObjectName, References};
 
-use super::holes::{Absence, Absences, UnnamedKind};
+use super::holes::{Absence, Absences, Unnamed, UnnamedKind};
 use super::{IndexUpdate, MISSES_UNTIL_LOST, Miss, ObjectTracker, PendingObject, Retry, State, Trust};
 
 /// Which missing objects to try again.
@@ -81,24 +81,24 @@ impl ObjectTracker {
         }
     }
 
-    /// Whether a request of [`ObjectTracker::recheck`] is unfinished.
+    /// Whether it is not decided yet if something that was missing still is.
     pub fn is_rechecking(&self) -> bool {
-        !self.retrying.is_empty()
+        let is_inherited = |one: &Unnamed| one.kind == UnnamedKind::Inherited && one.hole.to.is_none();
+        !self.retrying.is_empty() || self.absences.unnamed.iter().any(is_inherited)
     }
 
     /// Ends the ranges whose objects the newest revision no longer needs.
     pub fn end_absences(&mut self) {
-        if self.milvus.iter().any(References::has_unread) {
+        // by now, this run has found out by itself what these revisions lack
+        if self.mirrored_to() >= self.began_at {
+            self.absences.end_unnamed(UnnamedKind::Inherited, self.began_at.before());
+        }
+        if self.has_unread() {
             return;
         }
         let before = self.now.before();
         if self.milvus.iter().all(|references| references.unparsed_keys().next().is_none()) {
             self.absences.end_unnamed(UnnamedKind::Unparsed, before);
-        }
-        // by now, this run has found out by itself what these revisions lack
-        let inherited = self.absences.open_unnamed(UnnamedKind::Inherited).map(|hole| hole.from);
-        if inherited.is_some_and(|from| self.mirrored_to() >= from.max(self.began_at)) {
-            self.absences.end_unnamed(UnnamedKind::Inherited, self.began_at.before());
         }
 
         let is_ended = |ranges: &Vec<Absence>| ranges.iter().any(|range| range.to.is_none() && range.from < self.now);
@@ -218,6 +218,12 @@ impl ObjectTracker {
                 self.open.remove(path);
             }
         }
+    }
+
+    /// Whether a document is still to be read. One that is missing will not be, and has a range of its own.
+    fn has_unread(&self) -> bool {
+        let is_coming = |open: &PendingObject| open.name.is_document() && open.is_holding;
+        self.milvus.iter().any(References::has_unread) && self.open.values().any(is_coming)
     }
 
     fn is_required(&self, path: &str) -> bool {
