@@ -29,6 +29,8 @@
 //! open_calls calls of every kind that wait, and how each ends
 //! watching   one watch stream, of which every answer is seen
 //! moto       an S3 server
+//! minio      a real MinIO
+//! runbook    a machine on which the pages of docs/runbooks are followed from their text
 //! ```
 
 pub mod auth;
@@ -47,6 +49,7 @@ pub mod lifecycle;
 pub mod load;
 pub mod machine;
 pub mod milvus;
+pub mod minio;
 pub mod moto;
 pub mod net;
 pub mod open_calls;
@@ -54,6 +57,7 @@ pub mod peers;
 pub mod place;
 pub mod ports;
 pub mod recorded_milvus;
+pub mod runbook;
 pub mod small_disk;
 pub mod small_milvus;
 pub mod store;

@@ -62,6 +62,18 @@ impl Milvus {
         Milvus::start_at(dir, place, endpoint, storage, PORTS)
     }
 
+    /// The same, with settings that override its configuration, as variables such as `DATANODE_SEGMENT_SYNCPERIOD=2`.
+    pub fn start_tuned(
+        dir: &Path,
+        place: &Place,
+        endpoint: &str,
+        bucket: Storage,
+        variables: &[&str],
+    ) -> Result<Milvus> {
+        let exports: String = variables.iter().map(|variable| format!("export {variable}; ")).collect();
+        Milvus::run(dir, place, &(exports + &configure(dir, endpoint, bucket, PORTS)?), PORTS, None)
+    }
+
     /// A second Milvus beside another one, with another root in the same store: its proxy has the port 19630.
     pub fn start_beside(dir: &Path, place: &Place, endpoint: &str) -> Result<Milvus> {
         Milvus::start_at(dir, place, endpoint, Storage::Folder, PORTS + PORTS_STEP)
@@ -193,8 +205,8 @@ fn config(dir: &Path, endpoint: &str, storage: Storage, ports: u16) -> String {
         Storage::At(port, bucket) => (
             "remote",
             format!(
-                "minio: {{ address: 127.0.0.1, port: {port}, bucketName: {bucket}, rootPath: files, accessKeyID: test, \
-                 secretAccessKey: test }}\n"
+                "minio: {{ address: 127.0.0.1, port: {port}, bucketName: {bucket}, rootPath: files, accessKeyID: minioadmin, \
+                 secretAccessKey: minioadmin }}\n"
             ),
         ),
     };

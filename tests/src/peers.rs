@@ -19,6 +19,9 @@ const PYTHON_CLIENT_PACKAGES: [&str; 2] = ["etcd3==0.12.0", "protobuf==3.20.3"];
 /// An S3 server that enforces conditional writes. It checks no signatures.
 const MOTO_PACKAGES: [&str; 1] = ["moto[server]==5.2.5"];
 
+/// The conda-forge package of the MinIO server.
+const MINIO_PACKAGE: &str = "minio-server=2025.01.20.14.49.07";
+
 /// Microsoft's own emulator of Azure's blobs, a package of the npm registry. It checks signatures.
 const AZURITE_PACKAGE: &str = "azurite@3.35.0";
 /// Starts it in the working folder: the port, then `account:key`.
@@ -121,6 +124,26 @@ pub fn moto() -> Result<PathBuf> {
     once("moto", |dir| venv(dir, &MOTO_PACKAGES))
 }
 
+/// The MinIO server: the program that `EYRIE_MINIO` names, else `minio` on the `PATH`, else conda-forge's.
+///
+/// Only long tests need it, so [`fetch_all`] leaves it out.
+pub fn minio() -> Result<PathBuf> {
+    if let Some(program) = std::env::var_os("EYRIE_MINIO").map(PathBuf::from).or_else(|| find_on_path("minio")) {
+        return Ok(program);
+    }
+    if !peers_dir()?.join("minio").is_dir() && find_on_path("micromamba").is_none() {
+        bail!(
+            "this test needs MinIO: put `minio` or `micromamba` on the PATH, or set EYRIE_MINIO to the server program"
+        );
+    }
+
+    let home = once("minio", |dir| {
+        let create = ["create", "-q", "-y", "--override-channels", "-c", "conda-forge", MINIO_PACKAGE, "-p"];
+        run(Command::new("micromamba").args(create).arg(dir.join("env")))
+    })?;
+    Ok(home.join("env/bin/minio"))
+}
+
 /// A folder with `run PORT ACCOUNT:KEY`, an Azure blob server with its files in the working folder.
 pub fn azurite() -> Result<PathBuf> {
     once("azurite", |dir| {
@@ -166,6 +189,10 @@ pub fn s3_client() -> Result<PathBuf> {
 /// A folder whose `node_modules` drive a browser and check pages and their scripts.
 pub fn browser_tools() -> Result<PathBuf> {
     once("browser-tools", |dir| npm_install(dir, &BROWSER_PACKAGES))
+}
+
+fn find_on_path(program: &str) -> Option<PathBuf> {
+    std::env::split_paths(&std::env::var_os("PATH")?).map(|dir| dir.join(program)).find(|path| path.is_file())
 }
 
 fn npm_install(dir: &Path, packages: &[&str]) -> Result<()> {

@@ -1,177 +1,167 @@
-//! Each page in docs/runbooks is tried word by word: every command of it, in its order, on a recorded Milvus that was lost in
-//! just that way. Only names of files, addresses and directories are put in place of the page's.
+//! The pages of docs/runbooks are followed from their text, on a recorded Milvus that was damaged in the way they describe.
+//! `disaster_rounds` does the same with a real Milvus.
 
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
-use anyhow::{Context, Result, ensure};
-use eyrie_tests::binaries::{Program, source_dir};
-use eyrie_tests::files::{commands, files};
-use eyrie_tests::place::wait_until;
+use anyhow::{Result, ensure};
+use eyrie_tests::binaries::Program;
+use eyrie_tests::files::files;
 use eyrie_tests::recorded_milvus;
-use eyrie_tests::store::{Setup, Store, bounded};
-use eyrie_tests::verdict::Verdict;
-use rustix::process::{Pid, Signal, kill_process};
+use eyrie_tests::runbook::{DATA_DIR, Machine, Queue, Runbook};
+use eyrie_tests::store::Setup;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The keys that a restore keeps unchanged with any queue.
+const SCHEMAS: &str = "by-dev/meta/root-coord/fields/";
+/// The positions in the message queue.
+const CHECKPOINTS: &str = "by-dev/meta/datacoord-meta/channel-cp/";
 
 #[test]
-fn etcd_lost() -> Verdict {
-    Ok(etcd()?)
-}
+fn etcd_lost_keeps_the_queue_then_restores_a_store_that_restarted_empty() -> Result<()> {
+    let mut machine = machine_with_backup(&Program::under_test()?)?;
+    let schemas = pairs(&machine, SCHEMAS)?;
+    let checkpoints = pairs(&machine, CHECKPOINTS)?;
+    machine.run("mkdir milvus/rocksmq milvus/rocksmq_meta_kv")?;
 
-fn etcd() -> Result<()> {
-    let mut lost = Lost::new("etcd-lost.md")?;
-    lost.store.take().context("a store")?.kill9()?;
-    std::fs::remove_dir_all(&lost.setup.data)?;
-    lost.commands(5)?;
-    lost.starts_again(&lost.path("eyrie"))?;
-    lost.follow()?;
-    let members = lost.path("eyrie-new");
-    ensure!(["a", "b", "c"].iter().all(|name| members.join(name).join("eyrie").is_file()), "not all members were made");
-    ensure!(lost.path("milvus.db").metadata()?.len() > 10_000, "no snapshot was made");
+    machine.store = None;
+    machine.run(&format!("find {DATA_DIR} -type f -exec truncate -s 100 {{}} +"))?;
+    machine.follow_etcd_lost(Queue::Keep)?;
+    assert_eq!(pairs(&machine, SCHEMAS)?, schemas);
+    assert_eq!(pairs(&machine, CHECKPOINTS)?, checkpoints);
+    assert!(!machine.run("etcdctl get by-dev/meta/session/ --prefix --keys-only")?.contains("datacoord"));
+
+    machine.store = None;
+    machine.run(&format!("rm -r {DATA_DIR}"))?;
+    machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
+    machine.wait_for_timeline(3)?;
+    machine.follow_etcd_lost(Queue::Empty)?;
+    assert_eq!(pairs(&machine, SCHEMAS)?, schemas);
+    assert_ne!(pairs(&machine, CHECKPOINTS)?, checkpoints);
+    machine.run("test ! -e milvus/rocksmq; test -d milvus/old-queue.*/rocksmq_meta_kv")?;
     Ok(())
 }
 
 #[test]
-fn objects_lost() -> Verdict {
-    Ok(objects()?)
+fn etcd_lost_restores_a_cluster_and_upstream_etcd() -> Result<()> {
+    let mut machine = machine_with_backup(&Program::upstream()?)?;
+    let schemas = pairs(&machine, SCHEMAS)?;
+    let page = Runbook::read("etcd-lost.md")?;
+    machine.stop_and_move_aside(&page)?;
+
+    machine.run_expecting(&page.block_with("For a cluster", "--keep-queue")?, "Restored: revision")?;
+    for member in ["a", "b", "c"] {
+        assert!(machine.path("eyrie-members").join(member).join("eyrie").is_file(), "{member}");
+    }
+
+    machine.run_expecting(&page.block("For upstream etcd")?, "Restored: revision")?;
+    machine.start_store("etcd --data-dir /var/lib/etcd")?;
+    assert_eq!(pairs(&machine, SCHEMAS)?, schemas);
+    machine.resume_backup(&page)
 }
 
-fn objects() -> Result<()> {
-    let lost = Lost::new("objects-lost.md")?;
-    let before = files(&lost.path("objects"))?;
-    // some are gone, one is another, one is of somebody else
-    for (n, name) in before.keys().enumerate() {
-        let file = lost.path("objects").join(name);
-        match n % 3 {
-            0 => std::fs::remove_file(&file)?,
-            1 if n < 3 => std::fs::write(&file, vec![0; usize::try_from(file.metadata()?.len())?])?,
+#[test]
+fn objects_lost_restores_missing_and_damaged_objects_and_a_missing_bucket() -> Result<()> {
+    let machine = machine_with_backup(&Program::upstream()?)?;
+    let bucket = machine.path("objects");
+    let before = files(&bucket)?;
+
+    for (number, (name, content)) in before.iter().enumerate() {
+        match number {
+            1 => std::fs::write(bucket.join(name), vec![0; content.len()])?,
+            _ if number % 3 == 0 => std::fs::remove_file(bucket.join(name))?,
             _ => {}
         }
     }
-    std::fs::write(lost.path("objects").join("insert_log/newer"), b"made since")?;
-    lost.commands(3)?;
-    let mut after = files(&lost.path("objects"))?;
-    ensure!(after.remove("insert_log/newer").is_some(), "a restore has removed something");
-    ensure!(after == before, "the bucket is not what it was");
-    ensure!(files(&lost.path("milvus-new"))? == before, "the new bucket is not what the old one was");
+    std::fs::write(bucket.join("insert_log/newer"), "written since")?;
+    machine.follow_objects_lost()?;
+    let mut after = files(&bucket)?;
+    ensure!(after.remove("insert_log/newer").is_some(), "the restore deleted an object");
+    ensure!(after == before, "the bucket differs");
+
+    std::fs::remove_dir_all(&bucket)?;
+    machine.follow_objects_lost()?;
+    ensure!(files(&bucket)? == before, "the recreated bucket differs");
+
+    let into_new_bucket = Runbook::read("objects-lost.md")?.block("Or into a new bucket")?;
+    machine.run(&into_new_bucket.replace("s3://", "/var/lib/"))?;
+    ensure!(files(&machine.path("milvus-new"))? == before, "the new bucket differs");
     Ok(())
 }
 
 #[test]
-fn all_lost() -> Verdict {
-    Ok(all()?)
+fn all_lost_restores_without_a_bucket_then_past_a_store_that_restarted_empty() -> Result<()> {
+    let mut machine = machine_with_backup(&Program::upstream()?)?;
+    let before = state(&machine)?;
+
+    machine.store = None;
+    machine.run(&format!("rm -r {DATA_DIR} objects"))?;
+    machine.follow_all_lost("")?;
+    ensure!(state(&machine)? == before, "the first restore differs");
+
+    machine.store = None;
+    machine.run(&format!("rm -r {DATA_DIR} objects/insert_log"))?;
+    machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
+    machine.wait_for_timeline(3)?;
+    machine.follow_all_lost("--into-existing")?;
+    ensure!(state(&machine)? == before, "the second restore differs");
+    Ok(())
 }
 
-fn all() -> Result<()> {
-    let mut lost = Lost::new("all-lost.md")?;
-    let before = files(&lost.path("objects"))?;
-    lost.store.take().context("a store")?.kill9()?;
-    std::fs::remove_dir_all(&lost.setup.data)?;
-    std::fs::remove_dir_all(lost.path("objects"))?;
-    lost.commands(3)?;
-    lost.starts_again(&lost.path("eyrie"))?;
-    ensure!(files(&lost.path("objects"))? == before, "the bucket is not what it was");
-    lost.follow()
+#[test]
+fn all_lost_restores_upstream_etcd() -> Result<()> {
+    let mut machine = machine_with_backup(&Program::upstream()?)?;
+    let before = state(&machine)?;
+    let page = Runbook::read("all-lost.md")?;
+    machine.stop_and_move_aside(&page)?;
+    machine.run("rm -r objects")?;
+
+    machine.run(&page.block("For upstream etcd")?)?;
+    machine.start_store("etcd --data-dir /var/lib/etcd")?;
+    ensure!(state(&machine)? == before, "the restore differs");
+    machine.resume_backup(&page)
 }
 
-/// A recorded Milvus with its backup, and a page for the day on which it is lost.
-struct Lost {
-    dir: tempfile::TempDir,
-    page: String,
-    setup: Setup,
-    store: Option<Store>,
+#[test]
+fn objects_lost_leads_to_all_lost_if_the_archive_lacks_an_object() -> Result<()> {
+    let mut machine = machine_with_backup(&Program::under_test()?)?;
+    let before = state(&machine)?;
+
+    // The flushed segment 1/2/3 with one log, 100/4, whose object is lost before the backup can copy it.
+    machine.run(r"printf '\010\003\020\001\030\002\060\004' | etcdctl put by-dev/meta/datacoord-meta/s/1/2/3")?;
+    machine
+        .run(r"printf '\010\144\022\004\010\001\060\004' | etcdctl put by-dev/meta/datacoord-meta/binlog/1/2/3/100")?;
+    machine.run("rm -r objects")?;
+
+    let (_, report) = machine.try_run(&Runbook::read("objects-lost.md")?.block("Into Milvus's bucket")?)?;
+    ensure!(!report.contains("start Milvus again"), "{report}");
+
+    machine.follow_all_lost("--into-existing")?;
+    ensure!(state(&machine)? == before, "the restore differs");
+    assert_eq!(machine.run("etcdctl get by-dev/meta/datacoord-meta/binlog/1/2/3/100")?, "");
+    Ok(())
 }
 
-impl Lost {
-    fn new(page: &str) -> Result<Lost> {
-        let dir = tempfile::tempdir()?;
-        let setup = Setup::new(&Program::upstream()?, dir.path())?;
-        let store = setup.start()?;
-        recorded_milvus::write(&store, &dir.path().join("objects"))?;
-        let page = std::fs::read_to_string(source_dir().join("../docs/runbooks").join(page))?;
-        let lost = Lost { dir, page, setup, store: Some(store) };
-        let config = format!(
-            "source:\n  endpoints: [http://{}]\nmilvus:\n  bucket:\n    url: file://{}\narchive:\n  url: file://{}\n",
-            lost.setup.endpoint(),
-            lost.path("objects").display(),
-            lost.path("archive").display()
-        );
-        std::fs::write(lost.path("eyrie.yaml"), config)?;
-        let taken = lost.shell("eyrie backup take --config eyrie.yaml")?;
-        ensure!(taken.contains("The archive is complete up to revision"), "{taken}");
-        Ok(lost)
-    }
+/// A machine with a recorded Milvus in a store of this program, and a running backup that has all of it.
+fn machine_with_backup(program: &Program) -> Result<Machine> {
+    let mut machine = Machine::new("/var/lib/objects", "/var/lib/archive")?;
+    let setup = Setup::new(program, &machine.path("eyrie-store"))?;
+    let mut store = Setup { place: machine.place.clone(), ..setup }.start()?;
+    recorded_milvus::write(&store, &machine.path("objects"))?;
+    store.stop()?;
 
-    /// Runs every command of the page but the one that goes on for ever; there must be so many.
-    fn commands(&self, expected: usize) -> Result<()> {
-        let commands: Vec<String> =
-            commands(&self.page).into_iter().filter(|line| !line.contains("backup tail")).collect();
-        ensure!(commands.len() >= expected, "the page has only {} commands: {commands:#?}", commands.len());
-        for command in commands {
-            let said = self.shell(&command)?;
-            let planned = command.contains("--dry-run") && said.contains("Nothing was written.");
-            let listed = command.contains("backup list") && said.contains("recoverable");
-            let done = command.contains("backup restore") && said.contains("Restored: revision");
-            ensure!(planned || listed || done, "{command}\n{said}");
-        }
-        Ok(())
-    }
+    let serve = if program.is_upstream() { "etcd" } else { "eyrie serve" };
+    machine.start_store(&format!("{serve} --data-dir {DATA_DIR}"))?;
+    machine.start_backup()?;
+    Ok(machine)
+}
 
-    /// Starts a store on a restored directory, where the lost one was, and looks whether Milvus's keys are in it.
-    fn starts_again(&mut self, data: &Path) -> Result<()> {
-        let program = Program::under_test()?;
-        let setup = Setup { program, data: data.to_path_buf(), ..self.setup.clone() };
-        let store = setup.start()?;
-        let keys = store.etcdctl_ok(&["get", "by-dev/", "--prefix", "--keys-only"])?;
-        ensure!(keys.contains("by-dev/meta/root-coord/"), "{keys}");
-        ensure!(!keys.contains("by-dev/meta/session/datacoord"), "sessions of dead processes came back: {keys}");
-        self.store = Some(store);
-        Ok(())
-    }
+/// The schemas and the objects.
+fn state(machine: &Machine) -> Result<(String, BTreeMap<String, Vec<u8>>)> {
+    Ok((pairs(machine, SCHEMAS)?, files(&machine.path("objects"))?))
+}
 
-    /// The page's last command: the backup goes on, on a new timeline.
-    fn follow(&self) -> Result<()> {
-        let tail = commands(&self.page).into_iter().find(|line| line.contains("backup tail")).context("backup tail")?;
-        let log = std::fs::File::create(self.path("tail.log"))?;
-        let mut child = self.command(&format!("exec {tail}"))?.stdout(log.try_clone()?).stderr(log).spawn()?;
-        let said = || std::fs::read_to_string(self.path("tail.log")).unwrap_or_default();
-        let began =
-            wait_until(PATIENCE, || said().contains("full snapshot taken at revision") || said().contains("Error"));
-        kill_process(Pid::from_raw(child.id() as i32).context("pid")?, Signal::TERM)?;
-        child.wait()?;
-        ensure!(began && said().contains("starting a new timeline"), "{}", said());
-        let list = self.shell("eyrie backup list --config eyrie.yaml")?;
-        ensure!(list.contains("Timeline 2") && !list.contains("LOST"), "{list}");
-        Ok(())
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
-    }
-
-    /// What a person typed, with the names of this day.
-    fn shell(&self, command: &str) -> Result<String> {
-        let out = bounded(self.command(command)?.stdout(Stdio::piped()).stderr(Stdio::piped()), PATIENCE)?;
-        let said = format!("{}{}", String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
-        ensure!(out.status.success(), "{command}\n{}\n{said}", out.status);
-        Ok(said)
-    }
-
-    fn command(&self, command: &str) -> Result<Command> {
-        let eyrie = Program::under_test()?.serve[0].to_string_lossy().into_owned();
-        let there = |name: &str| self.path(name).display().to_string();
-        let command = command
-            .replacen("eyrie ", &format!("{eyrie} "), 1)
-            .replace("eyrie.yaml", &there("eyrie.yaml"))
-            .replace("/var/lib/eyrie-new", &there("eyrie-new"))
-            .replace("/var/lib/eyrie", &there("eyrie"))
-            .replace("milvus.db", &there("milvus.db"))
-            .replace("s3://milvus-new", &there("milvus-new"));
-        let mut shell = Command::new("sh");
-        shell.args(["-c", &command]).stdin(Stdio::null()).env("XDG_STATE_HOME", self.path("state"));
-        Ok(shell)
-    }
+/// The keys below a prefix and their values, in hexadecimal.
+fn pairs(machine: &Machine, prefix: &str) -> Result<String> {
+    let pairs = machine.run(&format!("etcdctl get {prefix} --prefix --hex"))?;
+    ensure!(!pairs.is_empty(), "the store has no keys below {prefix}");
+    Ok(pairs)
 }

@@ -1,0 +1,91 @@
+//! A real MinIO server in a store's network namespace, with its data in a folder.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::Path;
+use std::process::{Child, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use regex::Regex;
+
+use crate::peers;
+use crate::place::{Place, wait_until};
+
+/// Its port within the namespace.
+pub const PORT: u16 = 9000;
+/// Its access key and its secret key.
+pub const CREDENTIAL: &str = "minioadmin";
+/// How long the server may take to accept requests.
+const START_LIMIT: Duration = Duration::from_secs(120);
+
+/// A running server; killed when dropped.
+pub struct Minio {
+    child: Child,
+    place: Place,
+}
+
+impl Minio {
+    /// Starts a server without buckets, with its data and its log in `dir`.
+    pub fn start(dir: &Path, place: &Place) -> Result<Minio> {
+        let log_path = dir.join("minio.log");
+        let log = File::create(&log_path)?;
+        let mut command = place.command(peers::minio()?);
+        command.arg("server").arg(dir.join("minio")).arg("--certs-dir").arg(dir.join("minio-certs"));
+        command.args(["--address", &format!("127.0.0.1:{PORT}")]);
+        command.envs([("MINIO_ROOT_USER", CREDENTIAL), ("MINIO_ROOT_PASSWORD", CREDENTIAL)]);
+        command.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")]);
+        let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn().context("start minio")?;
+
+        let minio = Minio { child, place: place.clone() };
+        let is_ready = wait_until(START_LIMIT, || minio.request("GET", "", &[]).is_ok());
+        ensure!(is_ready, "MinIO does not start: {}", std::fs::read_to_string(log_path)?);
+        Ok(minio)
+    }
+
+    /// The variables that its clients need.
+    pub fn environment(&self) -> Vec<(String, String)> {
+        let variables = [
+            ("AWS_ENDPOINT_URL", format!("http://127.0.0.1:{PORT}")),
+            ("AWS_ACCESS_KEY_ID", CREDENTIAL.into()),
+            ("AWS_SECRET_ACCESS_KEY", CREDENTIAL.into()),
+        ];
+        variables.map(|(name, value)| (name.to_owned(), value)).into()
+    }
+
+    /// Creates a bucket.
+    pub fn create_bucket(&self, bucket: &str) -> Result<()> {
+        self.request("PUT", bucket, &[]).map(drop)
+    }
+
+    /// Deletes a bucket with all its objects.
+    pub fn delete_bucket(&self, bucket: &str) -> Result<()> {
+        self.request("DELETE", bucket, &["-H", "x-minio-force-delete: true"])?;
+        ensure!(self.etags(bucket).is_err(), "the bucket {bucket} still exists");
+        Ok(())
+    }
+
+    /// The ETag, a hash of the content, of each object in a bucket of at most 1,000 objects.
+    pub fn etags(&self, bucket: &str) -> Result<BTreeMap<String, String>> {
+        let listing = self.request("GET", bucket, &[])?;
+        ensure!(listing.contains("<IsTruncated>false"), "the bucket {bucket} has too many objects");
+        let object = Regex::new("<Key>(.*?)</Key>.*?<ETag>(.*?)</ETag>")?;
+        Ok(object.captures_iter(&listing).map(|parts| (parts[1].to_owned(), parts[2].to_owned())).collect())
+    }
+
+    fn request(&self, method: &str, path: &str, flags: &[&str]) -> Result<String> {
+        let mut curl = self.place.command("curl");
+        curl.args(["-sSf", "-m", "60", "-X", method, "--aws-sigv4", "aws:amz:us-east-1:s3"]);
+        curl.args(["-u", &format!("{CREDENTIAL}:{CREDENTIAL}"), "-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
+        let output = curl.args(flags).arg(format!("http://127.0.0.1:{PORT}/{path}")).output()?;
+        ensure!(output.status.success(), "{method} /{path}: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(String::from_utf8(output.stdout)?)
+    }
+}
+
+impl Drop for Minio {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}

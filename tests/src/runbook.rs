@@ -1,0 +1,334 @@
+//! Follows the pages of `docs/runbooks` from their text, on a machine with a store and a continuous backup.
+//!
+//! A shell runs each block of commands as it is written. Only `/var/lib` is replaced, by a temporary folder. The machine
+//! is a network namespace, so the store has etcd's usual ports.
+
+use std::fs::File;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use regex::Regex;
+use rustix::process::{Pid, Signal, kill_process_group};
+use serde_json::Value;
+
+use crate::binaries::{Program, source_dir};
+use crate::peers;
+use crate::place::{Place, wait_until};
+use crate::store::bounded;
+
+/// The store's address within the machine.
+pub const ENDPOINT: &str = "127.0.0.1:2379";
+/// The store's data directory, as the pages name it.
+pub const DATA_DIR: &str = "/var/lib/eyrie-store/data";
+/// How long a command or a wait may take.
+const TIMEOUT: Duration = Duration::from_secs(180);
+/// The pause between two runs of a command that is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+/// One page.
+pub struct Runbook {
+    text: String,
+}
+
+impl Runbook {
+    /// Reads a page, such as `etcd-lost.md`.
+    pub fn read(name: &str) -> Result<Runbook> {
+        Ok(Runbook { text: std::fs::read_to_string(source_dir().join("../docs/runbooks").join(name))? })
+    }
+
+    /// The first block of commands after these words.
+    pub fn block(&self, after: &str) -> Result<String> {
+        let (_, rest) = self.text.split_once(after).with_context(|| format!("the page does not say `{after}`"))?;
+        let block = rest.split("```").nth(1).with_context(|| format!("no commands follow `{after}`"))?;
+        Ok(block.trim().to_owned())
+    }
+
+    /// The same, with flags added to its last command.
+    pub fn block_with(&self, after: &str, flags: &str) -> Result<String> {
+        for flag in flags.split_whitespace().filter(|word| word.starts_with("--")) {
+            ensure!(self.text.contains(&format!("`{flag}")), "the page does not mention {flag}");
+        }
+        Ok(format!("{} {flags}", self.block(after)?))
+    }
+}
+
+/// What the operator decides about the message queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Queue {
+    /// Milvus replays it.
+    Keep,
+    /// Milvus starts on an empty one.
+    Empty,
+}
+
+/// A machine with `eyrie`, upstream's programs and `eyrie.yaml` in its working folder.
+pub struct Machine {
+    /// The running `eyrie backup tail`.
+    pub backup: Option<Process>,
+    /// The running store.
+    pub store: Option<Process>,
+    /// Its network.
+    pub place: Place,
+    /// Variables for every command.
+    pub environment: Vec<(String, String)>,
+    dir: tempfile::TempDir,
+}
+
+/// A shell command that runs in the background; killed with its children when dropped.
+pub struct Process {
+    child: Child,
+    log: PathBuf,
+}
+
+impl Machine {
+    /// A machine with these addresses of Milvus's bucket and of the archive. Nothing runs yet.
+    pub fn new(bucket: &str, archive: &str) -> Result<Machine> {
+        let dir = tempfile::tempdir()?;
+        let machine = Machine { backup: None, store: None, place: Place::apart()?, environment: Vec::new(), dir };
+        for folder in ["bin", "eyrie-store", "milvus"] {
+            std::fs::create_dir(machine.path(folder))?;
+        }
+        symlink(&Program::under_test()?.serve[0], machine.path("bin/eyrie"))?;
+        for program in ["etcd", "etcdctl", "etcdutl"] {
+            symlink(peers::etcd()?.join(program), machine.path("bin").join(program))?;
+        }
+
+        let config = format!(
+            "source: {{endpoints: ['http://{ENDPOINT}']}}\nmilvus: {{bucket: '{bucket}'}}\narchive: '{archive}'\n\
+             state: /var/lib/eyrie\n"
+        );
+        std::fs::write(machine.path("eyrie.yaml"), machine.localize(&config))?;
+        Ok(machine)
+    }
+
+    /// Follows `etcd-lost.md` for one member, until Milvus is to be started. Milvus must be stopped.
+    pub fn follow_etcd_lost(&mut self, queue: Queue) -> Result<()> {
+        let page = Runbook::read("etcd-lost.md")?;
+        self.stop_and_move_aside(&page)?;
+        let flags = self.check_plan(&page, "")?;
+
+        let form = if queue == Queue::Keep { "To keep the queue:" } else { "For an empty queue:" };
+        self.restore_and_start_store(&page.block_with(form, &flags)?)?;
+        if queue == Queue::Empty {
+            self.empty_queue()?;
+        }
+        self.resume_backup(&page)
+    }
+
+    /// Follows `all-lost.md` with these further flags and an empty queue, until Milvus is to be started.
+    pub fn follow_all_lost(&mut self, flags: &str) -> Result<()> {
+        let page = Runbook::read("all-lost.md")?;
+        self.stop_and_move_aside(&page)?;
+        let flags = self.check_plan(&page, flags)?;
+
+        self.restore_and_start_store(&page.block_with("## 4. Restore", &flags)?)?;
+        self.empty_queue()?;
+        self.resume_backup(&page)
+    }
+
+    /// Follows `objects-lost.md` into Milvus's own bucket. Milvus must be stopped.
+    pub fn follow_objects_lost(&self) -> Result<()> {
+        let page = Runbook::read("objects-lost.md")?;
+        self.run_expecting(&page.block("Check what is missing")?, "to copy")?;
+        self.run_expecting(&page.block("Into Milvus's bucket")?, "start Milvus again")?;
+        self.run(&page.block("confirm that the backup is complete")?).map(drop)
+    }
+
+    /// Stops the backup and the store, and moves the data directory aside if it exists.
+    pub fn stop_and_move_aside(&mut self, page: &Runbook) -> Result<()> {
+        for process in [self.backup.take(), self.store.take()].into_iter().flatten() {
+            process.stop()?;
+        }
+        if self.path("eyrie-store/data").exists() {
+            self.run(&page.block("move it aside")?)?;
+        }
+        Ok(())
+    }
+
+    /// Runs the dry run. Returns the flags for the restore: if the dry run stops and names a point in time, with that one.
+    fn check_plan(&self, page: &Runbook, flags: &str) -> Result<String> {
+        let (is_planned, output) = self.try_run(&page.block_with("Check the plan", flags)?)?;
+        if is_planned {
+            ensure!(output.contains("Nothing was written."), "{output}");
+            return Ok(flags.to_owned());
+        }
+
+        let point = Regex::new(r"--timeline \d+ --at \d+|--at \d+ --timeline \d+")?.find(&output);
+        let flags = format!("{flags} {}", point.with_context(|| format!("the dry run failed:\n{output}"))?.as_str());
+        self.run_expecting(&page.block_with("Check the plan", &flags)?, "Nothing was written.")?;
+        Ok(flags)
+    }
+
+    fn restore_and_start_store(&mut self, restore: &str) -> Result<()> {
+        let report = self.run_expecting(restore, "Restored: revision")?;
+        let serve =
+            Regex::new("eyrie serve --.*")?.find(&report).with_context(|| format!("no command in:\n{report}"))?;
+        self.start_store(serve.as_str())
+    }
+
+    fn empty_queue(&self) -> Result<()> {
+        if self.path("milvus/rocksmq").exists() {
+            self.run(&Runbook::read("etcd-lost.md")?.block("For RocksMQ")?.replace("rdb_data", "rocksmq"))?;
+        }
+        Ok(())
+    }
+
+    /// The last step of a page: the backup continues, and its check passes.
+    pub fn resume_backup(&mut self, page: &Runbook) -> Result<()> {
+        self.backup = Some(self.start("backup.log", &page.block("Start the agent, or:")?)?);
+        self.wait_for_backup()?;
+        self.run(&page.block("this exits with 0")?).map(drop)
+    }
+
+    /// Starts a store with this command, and waits until it is healthy.
+    pub fn start_store(&mut self, command: &str) -> Result<()> {
+        let store = self.start("store.log", command)?;
+        let url = format!("http://{ENDPOINT}/health");
+        let is_healthy = wait_until(TIMEOUT, || self.place.get(&url).is_some_and(|body| body.contains("true")));
+        ensure!(is_healthy, "`{command}` is not healthy:\n{}", store.output());
+        self.store = Some(store);
+        Ok(())
+    }
+
+    /// Starts the first backup, and waits until it has everything.
+    pub fn start_backup(&mut self) -> Result<()> {
+        self.backup = Some(self.start("backup.log", "eyrie backup tail --config eyrie.yaml")?);
+        self.wait_for_backup()
+    }
+
+    /// Waits until the archive has this many timelines, and a revision of the last one.
+    pub fn wait_for_timeline(&self, count: usize) -> Result<()> {
+        self.poll(&format!("timeline {count} begins"), || {
+            Ok(self.timelines()?.get(count - 1).is_some_and(|timeline| timeline["stretches"][0]["span"].is_object()))
+        })
+    }
+
+    /// Waits until the store's current revision, or a later one, is archived with all its objects.
+    pub fn wait_for_backup(&self) -> Result<()> {
+        let response: Value = serde_json::from_str(&self.run("etcdctl get none -w json")?)?;
+        let revision = response["header"]["revision"].as_i64().context("a revision")?;
+        let covers = |span: &Value| span["lacks"].is_null() && span["to"]["revision"].as_i64() >= Some(revision);
+
+        self.poll(&format!("revision {revision} is recoverable"), || {
+            let timelines = self.timelines()?;
+            let stretches = timelines.last().and_then(|timeline| timeline["stretches"].as_array());
+            Ok(stretches.into_iter().flatten().any(|stretch| covers(&stretch["span"])))
+        })
+    }
+
+    /// The timelines as `backup list` prints them.
+    pub fn timelines(&self) -> Result<Vec<Value>> {
+        let list = self.run_json("eyrie backup list --config eyrie.yaml -w json")?;
+        Ok(list["timelines"].as_array().context("timelines")?.clone())
+    }
+
+    /// Repeats a check until it is true. An error counts as false until the time is over.
+    pub fn poll(&self, condition: &str, mut check: impl FnMut() -> Result<bool>) -> Result<()> {
+        let mut last = Ok(false);
+        let is_met = wait_until(TIMEOUT, || {
+            std::thread::sleep(POLL_INTERVAL);
+            last = check();
+            matches!(last, Ok(true))
+        });
+        let log = self.backup.as_ref().map(Process::output).unwrap_or_default();
+        ensure!(is_met, "timed out waiting until {condition}: {last:?}\nthe backup's log:\n{log}");
+        Ok(())
+    }
+
+    /// Runs commands that must succeed, and returns their output.
+    pub fn run(&self, commands: &str) -> Result<String> {
+        self.run_expecting(commands, "")
+    }
+
+    /// The same for commands that must also print these words.
+    pub fn run_expecting(&self, commands: &str, words: &str) -> Result<String> {
+        let (is_success, output) = self.try_run(commands)?;
+        ensure!(is_success, "this failed: {commands}\n{output}");
+        ensure!(output.contains(words), "this did not print `{words}`: {commands}\n{output}");
+        Ok(output)
+    }
+
+    /// The first line of a command's output as JSON, whatever its exit code.
+    pub fn run_json(&self, command: &str) -> Result<Value> {
+        let (_, output) = self.try_run(command)?;
+        serde_json::from_str(output.lines().next().unwrap_or_default()).with_context(|| format!("{command}\n{output}"))
+    }
+
+    /// Runs commands until one fails. Returns whether all succeeded, and their standard output and error.
+    pub fn try_run(&self, commands: &str) -> Result<(bool, String)> {
+        let output = bounded(self.shell(commands).stdout(Stdio::piped()).stderr(Stdio::piped()), TIMEOUT)?;
+        Ok((output.status.success(), String::from_utf8([output.stdout, output.stderr].concat())?))
+    }
+
+    /// Starts a command in the background, with its output in the file `log`.
+    pub fn start(&self, log: &str, command: &str) -> Result<Process> {
+        // A subshell can't replace the shell; any other command does, so that its exit can be awaited.
+        let command = if command.starts_with('(') { command.to_owned() } else { format!("exec {command}") };
+        let log = self.path(log);
+        let file = File::create(&log)?;
+        let child = self.shell(&command).process_group(0).stdout(file.try_clone()?).stderr(file).spawn()?;
+        Ok(Process { child, log })
+    }
+
+    /// Installs a shell script as a program of this machine.
+    pub fn install(&self, program: &str, script: &str) -> Result<()> {
+        let path = self.path("bin").join(program);
+        std::fs::write(&path, format!("#!/bin/sh\n{script}\n"))?;
+        Ok(std::fs::set_permissions(path, PermissionsExt::from_mode(0o755))?)
+    }
+
+    /// A path in the folder that is both `/var/lib` and the working folder.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    fn shell(&self, commands: &str) -> Command {
+        let search_path = format!("{}:{}", self.path("bin").display(), std::env::var("PATH").unwrap_or_default());
+        let mut shell = self.place.command("sh");
+        shell.args(["-ec", &self.localize(commands)]).current_dir(self.dir.path()).stdin(Stdio::null());
+        shell.env("PATH", search_path).env("TMPDIR", self.dir.path()).env("XDG_STATE_HOME", self.path("state"));
+        shell.envs(self.environment.iter().cloned());
+        shell
+    }
+
+    fn localize(&self, text: &str) -> String {
+        text.replace("/var/lib/", &format!("{}/", self.dir.path().display()))
+    }
+}
+
+impl Process {
+    /// Sends SIGTERM, as a service manager does, and waits for the exit.
+    pub fn stop(mut self) -> Result<()> {
+        kill_process_group(Pid::from_child(&self.child), Signal::TERM)?;
+        if !wait_until(TIMEOUT, || !self.is_running()) {
+            bail!("the process does not stop:\n{}", self.output());
+        }
+        Ok(())
+    }
+
+    /// Whether it still runs.
+    pub fn is_running(&mut self) -> bool {
+        matches!(self.child.try_wait(), Ok(None))
+    }
+
+    /// The last lines of its output.
+    pub fn output(&self) -> String {
+        let log = std::fs::read(&self.log).unwrap_or_default();
+        let log = String::from_utf8_lossy(&log);
+        let lines: Vec<&str> = log.lines().collect();
+        lines[lines.len().saturating_sub(40)..].join("\n")
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        if self.is_running() {
+            let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
+            let _ = self.child.wait();
+        }
+    }
+}
