@@ -1,1 +1,269 @@
-//! Verification and retention destroy nothing good.
+//! Verification and retention destroy nothing good, and work beside a running backup.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Child, Stdio};
+use std::time::{Duration, Instant, SystemTime};
+
+use anyhow::{Context, Result, ensure};
+use eyrie_tests::small_milvus::{FLUSHED, SmallMilvus, log_name};
+use rustix::process::{Pid, Signal, kill_process};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Keeps as little as a policy can.
+const SHORT_RETENTION: &str = "retention: { fulls: [], keep-last: 1, tail: 1m, min-age: 1s, superseded: 1s }";
+
+#[test]
+fn retention_keeps_the_only_complete_point() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.configure(SHORT_RETENTION)?;
+    let complete = back_up_segment(&milvus, 1)?;
+    milvus.put_segment(2, FLUSHED)?;
+    milvus.compact()?;
+    milvus.backup("take")?;
+
+    let verified = milvus.backup("verify --read-data")?;
+    assert_eq!(verified.code, 1, "{verified:?}");
+    assert!(verified.text.contains(&format!("The newest one that can is revision {complete}.")), "{verified:?}");
+    milvus.backup_ok("expire")?;
+    restore(&milvus, complete, 1)?;
+
+    // the advice of `verify`
+    assert!(verified.text.contains("eyrie backup take"), "{verified:?}");
+    back_up_segment(&milvus, 2)?;
+    milvus.backup_ok("verify").map(drop)
+}
+
+#[test]
+fn objects_of_a_lost_record_return_to_the_index() -> Result<()> {
+    for is_index_file_lost in [false, true] {
+        let milvus = SmallMilvus::start()?;
+        back_up_segment(&milvus, 1)?;
+        let needs_them = back_up_segment(&milvus, 2)?;
+        fs::remove_file(newest_record(&milvus, "\"objects\":2")?)?;
+        if is_index_file_lost {
+            fs::remove_file(files(&milvus, "index")?.pop().context("an index file")?)?;
+        }
+        milvus.store.etcdctl_ok(&["del", "--prefix", "by-dev/meta/datacoord-meta/"])?;
+        milvus.compact()?;
+
+        let refused = milvus.backup("expire")?;
+        assert!(refused.code == 2 && refused.text.contains("eyrie backup take --accept-damage"), "{refused:?}");
+        milvus.backup_ok("take --accept-damage")?;
+        backdate(&milvus, &format!("objects/{}", log_name(2, 1000)))?;
+        milvus.backup("verify --read-data")?;
+        milvus.backup_ok("expire")?;
+        restore(&milvus, needs_them, 2)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn missing_objects_are_known_without_their_record() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    back_up_segment(&milvus, 1)?;
+    milvus.put_segment(2, FLUSHED)?;
+    milvus.backup("take")?;
+    milvus.backup("verify")?;
+    fs::remove_file(newest_record(&milvus, "hole_found")?)?;
+
+    let verified = milvus.backup("verify")?;
+    assert!(verified.text.contains(&log_name(2, 1000)), "{verified:?}");
+    Ok(())
+}
+
+#[test]
+fn only_old_orphans_are_deleted() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.configure(SHORT_RETENTION)?;
+    back_up_segment(&milvus, 1)?;
+    for name in ["old", "new"] {
+        fs::write(milvus.path("archive/objects").join(name), "left by a killed writer")?;
+    }
+    backdate(&milvus, "objects/old")?;
+
+    milvus.backup_ok("expire")?;
+    assert!(!milvus.path("archive/objects/old").exists());
+    assert!(milvus.path("archive/objects/new").exists());
+    Ok(())
+}
+
+#[test]
+fn a_lost_index_file_does_not_affect_earlier_revisions() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    let earlier = back_up_segment(&milvus, 1)?;
+    let later = back_up_segment(&milvus, 2)?;
+    fs::remove_file(files(&milvus, "index")?.pop().context("an index file")?)?;
+    fs::remove_dir_all(milvus.path("archive/objects/insert_log/1/2/2"))?;
+
+    for (command, advice) in [("verify", "again with --repair"), ("verify --repair", "eyrie backup take")] {
+        let verified = milvus.backup(command)?;
+        assert!(verified.code == 1 && verified.text.contains(advice), "{verified:?}");
+        restore(&milvus, earlier, 1)?;
+        restore(&milvus, later, 2).unwrap_err();
+    }
+    milvus.backup_ok("take")?;
+    restore(&milvus, later, 2)
+}
+
+#[test]
+fn a_rebuilt_index_does_not_vouch_for_other_content() -> Result<()> {
+    for is_at_source in [true, false] {
+        let milvus = SmallMilvus::start()?;
+        let revision = back_up_segment(&milvus, 1)?;
+        fs::remove_dir_all(milvus.path("archive/index"))?;
+        flip_a_byte(&milvus, 1)?;
+        if !is_at_source {
+            fs::remove_dir_all(milvus.path("bucket/insert_log"))?;
+        }
+
+        let verified = milvus.backup("verify --read-data --repair")?;
+        assert_eq!(verified.code, 1, "{verified:?}");
+        let restored = milvus.backup(&format!("restore --at {revision} --data-dir new --to-bucket new-bucket"))?;
+        assert_ne!(restored.code, 0, "{restored:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn verify_repair_and_expire_work_beside_a_tail() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.configure(SHORT_RETENTION)?;
+    back_up_segment(&milvus, 1)?;
+    milvus.put_segment(1, FLUSHED)?;
+    milvus.compact()?;
+    let revision = back_up_segment(&milvus, 2)?;
+    let mut tail = RunningTail::start(&milvus)?;
+
+    flip_a_byte(&milvus, 2)?;
+    fs::remove_file(&files(&milvus, "index")?[0])?;
+    let repaired = milvus.backup_ok("verify --read-data --repair")?;
+    assert!(
+        repaired.contains("1 damaged objects were copied again") && !repaired.contains("not recorded"),
+        "{repaired}"
+    );
+
+    assert_eq!(files(&milvus, "full/0001")?.len(), 2);
+    milvus.backup_ok("expire")?;
+    assert_eq!(files(&milvus, "full/0001")?.len(), 1);
+    restore(&milvus, revision, 2)?;
+
+    tail.ensure_follows(&milvus)
+}
+
+#[test]
+fn a_paused_tail_is_reported_and_not_replaced() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    back_up_segment(&milvus, 1)?;
+    let mut tail = RunningTail::start(&milvus)?;
+
+    tail.signal(Signal::STOP)?;
+    let refused = milvus.backup("expire")?;
+    assert!(refused.code == 2 && refused.text.contains("if that process is paused, resume it"), "{refused:?}");
+
+    tail.signal(Signal::CONT)?;
+    milvus.backup_ok("expire")?;
+    tail.ensure_follows(&milvus)
+}
+
+#[test]
+fn a_tail_deletes_the_files_that_a_merge_replaced() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.configure(SHORT_RETENTION)?;
+    back_up_segment(&milvus, 1)?;
+    back_up_segment(&milvus, 2)?;
+    // the tail rebuilds the index, which is a merge
+    let replaced = files(&milvus, "index")?;
+    fs::remove_file(&replaced[0])?;
+
+    let _tail = RunningTail::start(&milvus)?;
+    wait_until("the replaced file is deleted", || !replaced[1].exists())?;
+    milvus.backup_ok("verify --read-data").map(drop)
+}
+
+/// A `tail` process; killed on drop.
+struct RunningTail(Child);
+
+impl RunningTail {
+    /// Returns when it is the archive's writer.
+    fn start(milvus: &SmallMilvus) -> Result<Self> {
+        let mut command = milvus.eyrie.command(&["tail", "--config", "eyrie.yaml"])?;
+        let tail = Self(command.current_dir(milvus.path("")).stdout(Stdio::null()).spawn()?);
+        let writer = format!(":{}:", tail.0.id());
+        wait_until("the tail is the writer", || newest_record(milvus, &writer).is_ok())?;
+        Ok(tail)
+    }
+
+    fn signal(&self, signal: Signal) -> Result<()> {
+        Ok(kill_process(Pid::from_child(&self.0), signal)?)
+    }
+
+    fn ensure_follows(&mut self, milvus: &SmallMilvus) -> Result<()> {
+        milvus.flush(9)?;
+        let object = milvus.path("archive/objects").join(log_name(9, 1000));
+        wait_until("the tail copies a new object", || object.exists())?;
+        ensure!(self.0.try_wait()?.is_none(), "the tail has ended");
+        Ok(())
+    }
+}
+
+impl Drop for RunningTail {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Flushes a segment and takes a backup; returns the revision.
+fn back_up_segment(milvus: &SmallMilvus, segment: u64) -> Result<i64> {
+    milvus.flush(segment)?;
+    milvus.backup_ok("take")?;
+    milvus.store.revision()
+}
+
+/// Restores a revision, and compares an object of the segment with Milvus's.
+fn restore(milvus: &SmallMilvus, revision: i64, segment: u64) -> Result<()> {
+    let target = tempfile::tempdir()?;
+    let dir = target.path().display();
+    milvus.backup_ok(&format!("restore --at {revision} --data-dir {dir}/data --to-bucket {dir}/bucket"))?;
+
+    let name = log_name(segment, 1000);
+    let restored = fs::read(target.path().join("bucket").join(&name))?;
+    ensure!(restored == fs::read(milvus.path("bucket").join(&name))?, "{name} has another content");
+    Ok(())
+}
+
+fn flip_a_byte(milvus: &SmallMilvus, segment: u64) -> Result<()> {
+    let file = milvus.path("archive/objects").join(log_name(segment, 1000));
+    let mut bytes = fs::read(&file)?;
+    bytes[5] ^= 1;
+    Ok(fs::write(file, bytes)?)
+}
+
+/// Makes a file of the archive two days old.
+fn backdate(milvus: &SmallMilvus, name: &str) -> Result<()> {
+    let file = fs::File::open(milvus.path("archive").join(name))?;
+    Ok(file.set_modified(SystemTime::now() - Duration::from_secs(2 * 24 * 3600))?)
+}
+
+/// The files in a folder of the archive, sorted.
+fn files(milvus: &SmallMilvus, folder: &str) -> Result<Vec<PathBuf>> {
+    let entries = fs::read_dir(milvus.path("archive").join(folder))?;
+    let mut files = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    files.sort();
+    Ok(files)
+}
+
+fn newest_record(milvus: &SmallMilvus, text: &str) -> Result<PathBuf> {
+    let has_text = |file: &PathBuf| fs::read_to_string(file).is_ok_and(|record| record.contains(text));
+    files(milvus, "catalog")?.into_iter().rev().find(has_text).with_context(|| format!("no record has {text}"))
+}
+
+fn wait_until(what: &str, condition: impl Fn() -> bool) -> Result<()> {
+    let began = Instant::now();
+    while !condition() {
+        ensure!(began.elapsed() < TIMEOUT, "timed out waiting until {what}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    Ok(())
+}

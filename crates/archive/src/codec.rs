@@ -50,8 +50,11 @@ pub(crate) fn encode_state<T: Serialize>(state: &T) -> Vec<u8> {
 /// Decodes the state in a checkpoint file.
 pub(crate) fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     let inner = unframe("state", bytes)?;
-    newer_version(inner)?;
-    Ok(parse::<Versioned<T>>(inner)?.state)
+    match parse::<Versioned<T>>(inner) {
+        Ok(versioned) if versioned.v <= FORMAT => Ok(versioned.state),
+        // a checkpoint can be large, so it is parsed again only to explain a failure
+        parsed => newer_version(inner).and(parsed.map(|versioned| versioned.state)),
+    }
 }
 
 #[derive(Serialize, Deserialize)]

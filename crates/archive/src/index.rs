@@ -14,6 +14,7 @@
 //! restore finds the version that matches its revision.
 
 use std::collections::BTreeMap;
+use std::io::BufRead;
 
 use serde::{Deserialize, Serialize};
 
@@ -109,19 +110,14 @@ impl Line {
     }
 }
 
-/// Approximate length of a line in bytes without its two names: hashes, sizes and one referenced range.
-const LINE_LEN_BESIDE_NAMES: usize = 320;
+/// Longest line in bytes: two names, and the ranges of an object that a million timelines reference.
+const LINE_BYTES_MAX: usize = 64 << 20;
+/// Approximate size in bytes of a part of a merged file.
+const PART_LEN: usize = 256 << 10;
 
 #[derive(Serialize, Deserialize)]
 struct Header {
     index: u32,
-}
-
-/// A line of a merged index file: serialized like [`Line::Mirrored`], but without cloning the entry.
-#[derive(Serialize)]
-#[serde(rename_all = "snake_case")]
-enum Merged<'a> {
-    Mirrored(&'a Entry),
 }
 
 /// Encodes an index file. Lines are sorted by object; lines of the same object keep their order.
@@ -142,34 +138,76 @@ pub fn encode_piece(lines: &[Line]) -> Vec<u8> {
 /// # Errors
 /// If the file is corrupt or from a newer version.
 pub fn decode_piece(bytes: &[u8]) -> Result<Vec<Line>, Error> {
-    let damaged = |line: usize, what: String| {
-        Error::new(ErrorKind::Damaged, format!("line {line} of an index file is damaged: {what}"))
-    };
-    let body = bytes.strip_suffix(b"\n").ok_or_else(|| damaged(1, "the end of the file is missing".into()))?;
-    // A merged file has a line per object; growing the vector step by step would need twice the memory.
-    let mut lines: Vec<Line> = Vec::with_capacity(body.iter().filter(|byte| **byte == b'\n').count());
-    for (at, text) in body.split(|byte| *byte == b'\n').enumerate() {
-        let place = at + 1;
-        if at == 0 {
-            let header: Header = serde_json::from_slice(text).map_err(|error| damaged(place, error.to_string()))?;
-            if header.index > INDEX_FORMAT {
-                return Err(Error::new(
-                    ErrorKind::Newer,
-                    format!("the index was written by a newer version of eyrie (format {})", header.index),
-                ));
+    let mut decoder = PieceDecoder::default();
+    let lines = decoder.push(bytes)?;
+    decoder.finish().map(|()| lines)
+}
+
+/// Decodes an index file of any size, part by part.
+#[derive(Debug, Default)]
+pub struct PieceDecoder {
+    /// The beginning of a line whose end is in the next part.
+    partial: Vec<u8>,
+    /// Number of complete lines so far.
+    count: usize,
+    last_source: Option<SourcePath>,
+}
+
+impl PieceDecoder {
+    /// Returns the lines that end in the next part of the file.
+    ///
+    /// # Errors
+    /// If the file is corrupt or from a newer version.
+    pub fn push(&mut self, mut bytes: &[u8]) -> Result<Vec<Line>, Error> {
+        let mut lines = Vec::new();
+        while !bytes.is_empty() {
+            bytes.read_until(b'\n', &mut self.partial).map_err(|error| self.damaged(error))?;
+            if self.partial.len() > LINE_BYTES_MAX {
+                return Err(self.damaged("it is too long"));
             }
-            continue;
+            if self.partial.pop_if(|byte| *byte == b'\n').is_some() {
+                lines.extend(self.decode_line()?);
+                self.partial.clear();
+                self.count += 1;
+            }
         }
-        let line: Line = serde_json::from_slice(text).map_err(|error| damaged(place, error.to_string()))?;
-        if lines.last().is_some_and(|before| before.source() > line.source()) {
-            return Err(Error::new(
-                ErrorKind::Damaged,
-                format!("line {place} of an index file is out of order: {}", line.source()),
-            ));
-        }
-        lines.push(line);
+        Ok(lines)
     }
-    Ok(lines)
+
+    /// Checks that the file was complete.
+    ///
+    /// # Errors
+    /// If it is empty or ends within a line.
+    pub fn finish(self) -> Result<(), Error> {
+        if self.count > 0 && self.partial.is_empty() {
+            Ok(())
+        } else {
+            Err(self.damaged("the end of the file is missing"))
+        }
+    }
+
+    /// `None` for the header.
+    fn decode_line(&mut self) -> Result<Option<Line>, Error> {
+        if self.count == 0 {
+            let header: Header = serde_json::from_slice(&self.partial).map_err(|error| self.damaged(error))?;
+            if header.index > INDEX_FORMAT {
+                let what = format!("the index was written by a newer version of eyrie (format {})", header.index);
+                return Err(Error::new(ErrorKind::Newer, what));
+            }
+            return Ok(None);
+        }
+
+        let line: Line = serde_json::from_slice(&self.partial).map_err(|error| self.damaged(error))?;
+        if self.last_source.replace(line.source().clone()).is_some_and(|before| before > *line.source()) {
+            let what = format!("line {} of an index file is out of order: {}", self.count + 1, line.source());
+            return Err(Error::new(ErrorKind::Damaged, what));
+        }
+        Ok(Some(line))
+    }
+
+    fn damaged(&self, what: impl std::fmt::Display) -> Error {
+        Error::new(ErrorKind::Damaged, format!("line {} of an index file is damaged: {what}", self.count + 1))
+    }
 }
 
 fn write_line<T: Serialize>(bytes: &mut Vec<u8>, line: &T) {
@@ -230,13 +268,28 @@ impl Index {
 
     /// Encodes the complete index as one file, which replaces all applied ones.
     pub fn merged(&self) -> Vec<u8> {
+        self.clone().into_merged().flatten().collect()
+    }
+
+    /// The same file in small parts; the memory of the index is released as they are taken.
+    pub fn into_merged(self) -> impl Iterator<Item = Vec<u8>> + Send {
         let has_versions = self.entries().any(|entry| entry.version().is_some());
-        let names = self.entries().map(|entry| entry.source.as_str().len() + entry.stored.path.as_str().len());
-        // Reserve the capacity: a buffer that grows by doubling could need twice the memory.
-        let mut bytes = Vec::with_capacity(names.map(|names| names + LINE_LEN_BESIDE_NAMES).sum());
-        write_line(&mut bytes, &Header { index: if has_versions { INDEX_FORMAT } else { FORMAT } });
-        self.entries().for_each(|entry| write_line(&mut bytes, &Merged::Mirrored(entry)));
-        bytes
+        let mut header = Vec::new();
+        write_line(&mut header, &Header { index: if has_versions { INDEX_FORMAT } else { FORMAT } });
+
+        let Self { entries, mut older } = self;
+        let versions = move |(source, newest)| older.remove(&source).into_iter().flatten().chain([newest]);
+        let mut entries = entries.into_iter().flat_map(versions);
+        let parts = std::iter::from_fn(move || {
+            let mut part = Vec::new();
+            while part.len() < PART_LEN
+                && let Some(entry) = entries.next()
+            {
+                write_line(&mut part, &Line::Mirrored(entry));
+            }
+            (!part.is_empty()).then_some(part)
+        });
+        std::iter::once(header).chain(parts)
     }
 
     /// The version of an object that a revision references.

@@ -15,7 +15,7 @@ use crate::{
     catalog::{Catalog, Damage, Reading, Start},
     codec,
     ids::{Seq, StoredPath},
-    limits::{PROBE_AHEAD, WANT_MAX},
+    limits::{PROBE_AHEAD, RECORD_BYTES_MAX, WANT_MAX},
     names,
     record::{Link, Record, RecordBody},
 };
@@ -55,6 +55,15 @@ impl Load {
             self.records.insert(seq, content);
         } else if let Some(seq) = names::checkpoint_seq(name.as_str()) {
             self.checkpoints.insert(seq, content);
+        }
+    }
+
+    /// The greatest valid length of a requested file: for a checkpoint, the recorded one. Give a longer file as empty.
+    pub fn len_max(&self, name: &StoredPath) -> u64 {
+        let Some(seq) = names::checkpoint_seq(name.as_str()) else { return RECORD_BYTES_MAX as u64 };
+        match self.record(seq).map(|record| record.what) {
+            Some(RecordBody::Checkpoint(checkpoint)) => checkpoint.stored.len,
+            _ => 0,
         }
     }
 
@@ -127,11 +136,12 @@ impl Load {
                 _ => record.checkpoint.map(|link| link.seq).filter(|link| *link < seq),
             };
             let Some(start) = start else { return Ok(None) };
-            if !self.checkpoints.contains_key(&start) {
-                return Err(vec![names::checkpoint(start)]);
-            }
+            // the record first: it has the length of the file
             if let Some(names) = self.missing([start]) {
                 return Err(names);
+            }
+            if !self.checkpoints.contains_key(&start) {
+                return Err(vec![names::checkpoint(start)]);
             }
             return Ok(Some(start));
         }

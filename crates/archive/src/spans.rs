@@ -17,6 +17,7 @@ use crate::{
     ids::{Revision, Seq, SourcePath, StoredPath, TimelineId, UnixMillis},
     index::ReferencedRange,
     limits::NAMED_MAX,
+    names::OBJECTS,
     record::{Collection, GapCause, HoleFound},
 };
 
@@ -273,7 +274,8 @@ impl Catalog {
             return None;
         }
         let needs = |uses: &Vec<ReferencedRange>| uses.iter().any(|one| one.meets(line.id, revision, revision));
-        let mut named = self.damaged_uses.iter().filter(|(_, uses)| needs(uses)).map(|(path, _)| path);
+        let affecting = self.damaged_uses.iter().filter(|(_, uses)| needs(uses)).map(|(path, _)| path);
+        let mut named = affecting.clone().filter(|path| path.as_str().starts_with(OBJECTS));
         if let Some(path) = named.next() {
             let what = self.damaged.get(path).cloned().unwrap_or_default();
             return Some(MissingData::DamagedObjects {
@@ -286,7 +288,11 @@ impl Catalog {
             let what = "more objects are damaged than the catalog can list; run: eyrie backup verify".into();
             return Some(MissingData::DamagedObjects { path: None, what, count: 0 });
         }
-        let piece = self.pieces.values().map(|piece| &piece.stored.path).find(|path| self.is_damaged(path))?;
+
+        // An index file without recorded revisions may affect all. No revision needs a list of removals.
+        let additions = self.pieces.values().filter(|piece| !piece.removes).map(|piece| &piece.stored.path);
+        let unbounded = additions.filter(|path| self.is_damaged(path) && !self.damaged_uses.contains_key(*path));
+        let piece = affecting.chain(unbounded).next()?;
         let what = self.damaged.get(piece).cloned().unwrap_or_default();
         Some(MissingData::DamagedIndex { path: piece.clone(), what })
     }

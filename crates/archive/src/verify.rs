@@ -9,6 +9,7 @@ use crate::{
     ids::{Revision, Seq, Sha256, SourcePath, StoredPath, TimelineId},
     index::{Entry, Index, ReferencedRange},
     limits::NAMED_MAX,
+    names::OBJECTS,
     record::{DamagedFile, Depth, Stored, Verified},
     spans::Run,
 };
@@ -49,7 +50,7 @@ pub struct Check {
     pub read: bool,
     /// What the file contains.
     pub is: Part,
-    /// For an object: the revisions that reference it.
+    /// For an object or a damaged index file: the revisions that depend on it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub uses: Vec<ReferencedRange>,
 }
@@ -155,7 +156,7 @@ impl VerifyPlan {
                 })
                 .collect();
             // Sort metadata first, so that only objects exceed the limit.
-            damaged.sort_by_key(|file| !file.uses.is_empty());
+            damaged.sort_by_key(|file| file.path.as_str().starts_with(OBJECTS));
             let rest = damaged.split_off(damaged.len().min(NAMED_MAX));
             let unnamed = joined(rest.into_iter().flat_map(|file| file.uses));
             let (full, up_to, depth, ok) = (chain.full, chain.up_to, self.depth, damaged.is_empty());
@@ -174,31 +175,39 @@ pub struct Loss {
     pub objects: Vec<ReferencedRange>,
 }
 
-/// The additional loss if the file of `check` is damaged. A full snapshot that the previous chain covers causes no
-/// loss; a change-log segment affects all revisions up to the next full snapshot.
-pub fn loss(catalog: &Catalog, check: &Check) -> Loss {
-    match &check.is {
-        Part::Object(_) => Loss { metadata: Vec::new(), objects: check.uses.clone() },
-        Part::Index => {
-            let whole = |line: &Timeline| {
-                let runs = catalog.runs(line).into_iter();
-                let id = line.id;
-                runs.map(move |run| ReferencedRange { timeline: id, from: run.from, to: Some(run.to) })
-                    .collect::<Vec<_>>()
-            };
-            Loss { metadata: Vec::new(), objects: catalog.timelines().flat_map(whole).collect() }
-        }
-        Part::Full(_) | Part::Tail(..) => {
-            let mut without = catalog.clone();
-            without.damaged.insert(check.stored.path.clone(), String::new());
-            let lost = catalog.timelines().flat_map(|line| {
-                let left = without.runs(line);
-                let lost = catalog.runs(line).into_iter().flat_map(move |run| minus(run, &left));
-                lost.map(|run| ReferencedRange { timeline: line.id, from: run.from, to: Some(run.to) })
-            });
-            Loss { metadata: lost.collect(), objects: Vec::new() }
-        }
+/// The revisions whose metadata can be restored with the `damaged` files, and not without them. A full snapshot that the
+/// previous chain covers causes no loss; a change-log segment affects all revisions up to the next intact snapshot.
+pub fn lost_metadata<'a>(catalog: &Catalog, damaged: impl Iterator<Item = &'a StoredPath>) -> Vec<ReferencedRange> {
+    let mut intact = catalog.clone();
+    intact.damaged.clear();
+    let mut without = intact.clone();
+    without.damaged.extend(damaged.map(|path| (path.clone(), String::new())));
+
+    let mut lost = Vec::new();
+    for line in catalog.timelines() {
+        let left = without.runs(line);
+        let runs = intact.runs(line).into_iter().flat_map(|run| minus(run, &left));
+        lost.extend(runs.map(|run| ReferencedRange { timeline: line.id, from: run.from, to: Some(run.to) }));
     }
+    lost
+}
+
+/// What the damaged file of `check` contributes to the loss. `lost` is the result of [`lost_metadata`].
+pub fn loss(catalog: &Catalog, check: &Check, lost: &[ReferencedRange]) -> Loss {
+    let (first, last) = match check.is {
+        Part::Object(_) | Part::Index => return Loss { metadata: Vec::new(), objects: check.uses.clone() },
+        Part::Full(revision) => (revision, revision),
+        Part::Tail(first, last) => (first, last),
+    };
+    let has_file = |line: &&Timeline| {
+        line.tail.get(&first).is_some_and(|piece| piece.segment.stored.path == check.stored.path)
+            || line.fulls.values().any(|full| full.taken.stored.path == check.stored.path)
+    };
+    let Some(line) = catalog.timelines().find(has_file) else { return Loss::default() };
+
+    let caused = lost.iter().filter(|range| range.meets(line.id, first, last));
+    let metadata = caused.map(|range| ReferencedRange { from: range.from.max(first), ..*range }).collect();
+    Loss { metadata, objects: Vec::new() }
 }
 
 /// The parts of a range that none of the others covers; `others` is sorted.

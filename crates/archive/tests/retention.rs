@@ -84,7 +84,7 @@ fn the_default_is_the_table_of_the_runbooks() {
 }
 
 #[test]
-fn a_clock_ten_years_ahead_ages_nothing_by_more_than_two_days() {
+fn a_clock_that_jumps_ages_nothing() {
     let mut archive = Archive::open();
     for day in 0..40 {
         archive.now.0 += 24 * HOUR;
@@ -95,8 +95,40 @@ fn a_clock_ten_years_ahead_ages_nothing_by_more_than_two_days() {
     let mad = plan(&archive.catalog, &Policy::default(), UnixMillis(archive.now.0 + 10 * YEAR)).unwrap();
     let past = plan(&archive.catalog, &Policy::default(), UnixMillis(0)).unwrap();
     let gone = |plan: &eyrie_archive::ExpirePlan| plan.items.iter().filter(|item| item.decision.goes()).count();
-    assert!(gone(&mad) <= gone(&sane) + 2, "{} and {}", gone(&mad), gone(&sane));
-    assert_eq!(gone(&past), gone(&sane));
+    assert!(gone(&sane) > 0);
+    assert_eq!(gone(&mad), gone(&sane));
+    assert_eq!(gone(&past), 0);
+
+    // the backup continues while the clock flaps, ending ahead and then right
+    let expired = sane.record().fulls;
+    for (step, jump) in (0..).zip([YEAR, -YEAR, -YEAR, YEAR].repeat(10)) {
+        archive.now.0 += jump;
+        archive.full(50 + step);
+        archive.verify_last();
+        if step % 4 != 2 {
+            let plan = plan(&archive.catalog, &Policy::default(), archive.now).unwrap().record();
+            let oldest_kept = archive.catalog.fulls()[12].1.seq;
+            let newest_before = archive.catalog.fulls()[38].1.seq;
+            let is_early = |seq: &&_| (oldest_kept..=newest_before).contains(*seq) && !expired.contains(seq);
+            assert_eq!(plan.fulls.iter().find(is_early), None, "step {step}");
+        }
+    }
+}
+
+#[test]
+fn an_expiry_of_very_many_snapshots_is_split_into_runs() {
+    let mut archive = Archive::open();
+    for revision in 10..10_110 {
+        archive.full(revision);
+    }
+    archive.verify_last();
+    archive.now.0 += 30 * HOUR;
+    let policy = Policy { fulls: Vec::new(), keep_last: 1, ..Policy::default() };
+
+    let first = plan(&archive.catalog, &policy, archive.now).unwrap().record();
+    assert_eq!(first.fulls.len(), 10_000);
+    archive.write(RecordBody::Expired(first));
+    assert_eq!(plan(&archive.catalog, &policy, archive.now).unwrap().record().fulls.len(), 99);
 }
 
 #[test]

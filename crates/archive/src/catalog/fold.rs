@@ -1,21 +1,17 @@
 //! Applies records to the catalog state. Never fails: a faulty but usable record is applied as far as possible.
 
+mod damage;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    Catalog, Full, Gap, Hole, Observation, OldRecords, Past, PendingDeletion, Piece, Superseded, TailPiece, Timeline,
-    VerifiedMark,
+    Catalog, Full, Gap, Hole, Observation, OldRecords, PendingDeletion, Piece, Superseded, TailPiece, Timeline,
 };
 use crate::{
     encryption::KeyPeriod,
     ids::{LivedMillis, Revision, Seq, StoredPath, TimelineId, UnixMillis},
-    index::ReferencedRange,
-    limits::{NAMED_MAX, REMEMBERED_MAX},
-    names::{CATALOG, CHECKPOINT, OBJECTS},
-    record::{
-        DeletionDone, Depth, Drilled, Expired, IndexMerged, Link, ObjectsMirrored, Record, RecordBody, Segment, Source,
-        Stored, Verified,
-    },
+    names::{self, CATALOG, CHECKPOINT, OBJECTS},
+    record::{DeletionDone, Expired, IndexMerged, Link, ObjectsMirrored, Record, RecordBody, Segment, Source, Stored},
 };
 
 impl Catalog {
@@ -202,83 +198,18 @@ impl Catalog {
         let piece = Piece { stored: merged.piece.clone(), removes: false, objects, bytes, stored_bytes };
         self.names.insert(merged.piece.path.clone());
         self.pieces.insert(merged.up_to, piece);
+
+        let covered: Vec<Seq> = self.lost_records().filter(|lost| *lost <= merged.up_to).collect();
+        covered.into_iter().for_each(|lost| self.found_well(&names::record(lost)));
     }
 
     fn supersede(&mut self, seq: Seq, files: Vec<Stored>) {
         for file in &files {
-            self.damaged.remove(&file.path);
+            self.found_well(&file.path);
         }
         if !files.is_empty() {
             self.superseded.insert(seq, Superseded { files, lived: self.lived });
         }
-    }
-
-    fn verified(&mut self, seq: Seq, at_ms: UnixMillis, verified: &Verified) {
-        if verified.depth >= Depth::Sample && verified.damaged.len() < NAMED_MAX {
-            let pieces: Vec<StoredPath> = self.pieces.values().map(|piece| piece.stored.path.clone()).collect();
-            for path in self.chain_files(verified.full, verified.up_to).iter().chain(&pieces) {
-                self.damaged.remove(path);
-            }
-        }
-        if verified.depth == Depth::Data {
-            self.forget_damaged_objects(verified);
-        }
-        for file in &verified.damaged {
-            self.damaged.insert(file.path.clone(), file.what.clone());
-            if !file.uses.is_empty() {
-                self.damaged_uses.insert(file.path.clone(), file.uses.clone());
-            }
-        }
-        if !verified.unnamed.is_empty() {
-            self.damaged_unnamed.insert(verified.full, verified.unnamed.clone());
-        }
-        let mark = VerifiedMark { at_ms, depth: verified.depth, up_to: verified.up_to };
-        if let Some(full) = self.full_mut(verified.full) {
-            match (verified.ok, verified.depth >= Depth::Sample) {
-                (true, true) => full.verified = Some(mark),
-                (true, false) => {}
-                (false, _) => full.verified = None,
-            }
-        }
-        remember(&mut self.verifications, Past { seq, at_ms, what: verified.clone() });
-    }
-
-    /// After a verification that read every byte, discards the earlier damage reports for the chain's objects. Less
-    /// thorough verifications only add reports.
-    fn forget_damaged_objects(&mut self, verified: &Verified) {
-        self.damaged_unnamed.remove(&verified.full);
-        let Some((line, full)) = self.full(verified.full) else { return };
-        let (line, from) = (line.id, full.taken.revision);
-        let of_chain = |uses: &Vec<ReferencedRange>| uses.iter().any(|one| one.meets(line, from, verified.up_to));
-        let known = self.damaged_uses.iter().filter(|(_, uses)| of_chain(uses));
-        let known: Vec<StoredPath> = known.map(|(path, _)| path.clone()).collect();
-        known.iter().for_each(|path| self.found_well(path));
-    }
-
-    fn found_well(&mut self, object: &StoredPath) {
-        self.damaged.remove(object);
-        self.damaged_uses.remove(object);
-    }
-
-    fn drilled(&mut self, seq: Seq, at_ms: UnixMillis, drilled: &Drilled) {
-        if drilled.ok {
-            let mark = VerifiedMark { at_ms, depth: Depth::Sample, up_to: drilled.revision };
-            if let Some(full) = self.full_mut(drilled.full) {
-                full.verified = Some(mark);
-            }
-        }
-        remember(&mut self.drills, Past { seq, at_ms, what: drilled.clone() });
-    }
-
-    fn chain_files(&self, full: Seq, up_to: Revision) -> Vec<StoredPath> {
-        let Some((line, full)) = self.full(full) else { return Vec::new() };
-        let tail = line.chain(full).take_while(|piece| piece.segment.first <= up_to);
-        let tail = tail.map(|piece| piece.segment.stored.path.clone());
-        std::iter::once(full.taken.stored.path.clone()).chain(tail).collect()
-    }
-
-    fn full_mut(&mut self, seq: Seq) -> Option<&mut Full> {
-        self.timelines.values_mut().find_map(|line| line.fulls.get_mut(&seq))
     }
 
     pub(crate) fn expire(&mut self, seq: Seq, expired: &Expired) {
@@ -296,7 +227,8 @@ impl Catalog {
         for old in &expired.superseded {
             files.extend(self.superseded.remove(old).into_iter().flat_map(|old| old.files));
         }
-        for file in &files {
+        // a lost index file stays listed as long as it explains why revisions are incomplete
+        for file in files.iter().filter(|file| !self.damaged_uses.contains_key(&file.path)) {
             self.damaged.remove(&file.path);
         }
         self.forget_unneeded_objects(expired);
@@ -315,20 +247,6 @@ impl Catalog {
         });
         let objects = expired.objects.as_ref().map(|removed| removed.list.clone());
         self.unswept.insert(seq, PendingDeletion { files, objects, records });
-    }
-
-    /// Discards damage reports of objects that no kept revision references.
-    fn forget_unneeded_objects(&mut self, expired: &Expired) {
-        expired.fulls.iter().for_each(|full| drop(self.damaged_unnamed.remove(full)));
-        let oldest = |line: &Timeline| line.fulls.values().map(|full| full.taken.revision).min();
-        let oldest: BTreeMap<TimelineId, Revision> =
-            self.timelines.values().filter_map(|line| Some((line.id, oldest(line)?))).collect();
-        let needed = |one: &ReferencedRange| {
-            oldest.get(&one.timeline).is_some_and(|oldest| one.to.is_none_or(|to| to >= *oldest))
-        };
-        let unneeded = self.damaged_uses.iter().filter(|(_, uses)| !uses.iter().any(needed));
-        let unneeded: Vec<StoredPath> = unneeded.map(|(path, _)| path.clone()).collect();
-        unneeded.iter().for_each(|path| self.found_well(path));
     }
 
     /// Removes deleted files from the state. The list of deleted objects is kept while any of them remains.
@@ -431,11 +349,4 @@ impl Timeline {
         self.holes.retain(|_, hole| hole.found.to.is_none_or(|to| to >= oldest));
         self.forget_annotations(oldest);
     }
-}
-
-fn remember<T>(past: &mut Vec<Past<T>>, one: Past<T>) {
-    if past.len() >= REMEMBERED_MAX {
-        past.remove(0);
-    }
-    past.push(one);
 }

@@ -265,6 +265,7 @@ fn fold_all(start: Start<'_>, first: Seq, head: Seq, good: Good, damage: &mut Ve
         }
         if seq > expected {
             note_missing(expected, seq, damage);
+            catalog.note_lost(expected);
             lost = true;
         }
         expected = seq.next();
@@ -282,7 +283,10 @@ fn fold_all(start: Start<'_>, first: Seq, head: Seq, good: Good, damage: &mut Ve
             }
         }
     }
-    note_missing(expected, head.next(), damage);
+    if expected <= head {
+        note_missing(expected, head.next(), damage);
+        catalog.note_lost(expected);
+    }
     Ok(catalog)
 }
 

@@ -2,13 +2,13 @@
 
 use std::fmt;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::Period;
 use crate::ids::UnixMillis;
 
 /// A decision and its reason.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "is", content = "because")]
 pub enum Decision {
     /// The item is kept.
@@ -25,18 +25,20 @@ impl Decision {
 }
 
 /// Why an item is kept.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KeepReason {
     /// It belongs to the last verified chain.
     LastVerified,
     /// It belongs to the newest chain.
     Newest,
+    /// The newest restorable point in time needs it, or the newest verified one.
+    NewestRestorable,
     /// No chain is verified yet, so nothing is deleted.
     NothingVerified,
     /// No newer chain is verified.
     NoneVerifiedSince,
-    /// The source has lost most of its keys since then.
+    /// The source has lost most of its collections or keys since then.
     BeforeLoss,
     /// It is one of the last `keep-last` verified full snapshots.
     KeepLast,
@@ -64,10 +66,12 @@ pub enum KeepReason {
     StandInDamaged,
     /// An unfinished expiry still reads it.
     InUse,
+    /// One record can't name more items.
+    NextRun,
 }
 
 /// Why an item is deleted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DeleteReason {
     /// No rule keeps a full snapshot of that age and slot.
@@ -86,11 +90,18 @@ impl fmt::Display for KeepReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::LastVerified => f.write_str("part of the last verified snapshot chain"),
+            Self::NewestRestorable => {
+                f.write_str("needed for the newest point in time that can be restored completely")
+            }
             Self::Newest => f.write_str("part of the newest snapshot chain"),
-            Self::NothingVerified => f.write_str("no snapshot chain is verified yet; run: eyrie backup verify"),
-            Self::NoneVerifiedSince => f.write_str("no newer snapshot chain is verified; run: eyrie backup verify"),
+            Self::NothingVerified => {
+                f.write_str("no snapshot chain is verified yet; run: eyrie backup verify --sample 5%")
+            }
+            Self::NoneVerifiedSince => {
+                f.write_str("no newer snapshot chain is verified; run: eyrie backup verify --sample 5%")
+            }
             Self::BeforeLoss => f.write_str(
-                "the source has lost 90% of its keys since then; if that was intended, set keep-before-loss: false",
+                "the source has lost most of its data since then; if that was intended, set keep-before-loss: false",
             ),
             Self::KeepLast => f.write_str("one of the newest snapshots (keep-last)"),
             Self::Rule { every, keep } => write!(f, "one every {every} is kept for {keep}"),
@@ -100,6 +111,7 @@ impl fmt::Display for KeepReason {
             Self::Young => f.write_str("younger than the minimum age"),
             Self::Locked { until_ms } => write!(f, "object lock until {until_ms}"),
             Self::StandInDamaged => f.write_str("the merged file that replaces it is damaged"),
+            Self::NextRun => f.write_str("too many items for one run; the next run deletes it"),
             Self::InUse => f.write_str("still in use by an unfinished expiry"),
         }
     }

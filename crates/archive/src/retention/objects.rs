@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::ExpirePlan;
 use crate::{
@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// A range of revisions that stays recoverable.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kept {
     /// The timeline.
     pub timeline: TimelineId,
@@ -108,7 +108,7 @@ pub fn plan_objects(plan: &ExpirePlan, index: &Index, references: &dyn Reference
     for entry in index.entries() {
         if references.need(&plan.needed, entry) {
             objects.needed += 1;
-        } else if entry.lived_ms.age(plan.lived) < plan.min_age.millis() {
+        } else if entry.lived_ms.age(plan.lived) < plan.min_age_ms {
             objects.young += 1;
         } else if entry.stored.locked_until_ms.is_some_and(|until| until > plan.now) {
             objects.locked += 1;

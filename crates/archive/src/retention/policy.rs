@@ -125,8 +125,8 @@ pub struct Policy {
     pub min_age: Period,
     /// Minimum age for deletion of files replaced by merges; a reader may still use them.
     pub superseded: Period,
-    /// If the number of keys at the source has dropped by 90%, keep the last verified full snapshot from before the
-    /// drop until the user sets this to `false`.
+    /// If the source has lost most of its collections or keys, keep the last point in time before that until the user
+    /// sets this to `false`.
     pub keep_before_loss: bool,
 }
 

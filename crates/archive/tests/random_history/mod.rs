@@ -340,6 +340,13 @@ fn what_must_stay_stays(before: &Catalog, after: &Catalog, policy: &Policy, now:
     }
     let newest = |catalog: &Catalog| catalog.fulls().last().map(|(_, full)| full.seq);
     assert_eq!(newest(before), newest(after));
+    let restorable = |catalog: &Catalog| {
+        catalog.timelines().rev().find_map(|line| Some((line.id, catalog.newest_restorable(line)?)))
+    };
+    assert_eq!(restorable(before), restorable(after), "the newest restorable point");
+    if let Some(loss) = before.source_loss().filter(|_| policy.keep_before_loss) {
+        assert!(recoverable(after, loss.timeline, loss.revision), "{loss}");
+    }
     for line in before.timelines() {
         for piece in line.tail.values().filter(|piece| age(piece.lived, lived) <= policy.tail.millis()) {
             for revision in [piece.segment.first, piece.segment.last] {

@@ -1,5 +1,6 @@
-//! Maintains an archive: verification and retention.
+//! Maintains an archive: verification, repair and retention.
 
 pub mod expire;
+pub mod repair;
 pub mod requests;
 pub mod verify;

@@ -1,65 +1,66 @@
-//! Rebuilds the object index after damage, from the readable index files and a listing of the bucket.
+//! Rebuilds the object index after one of its files or records was lost.
 //!
 //! ```text
-//! readable index files ────────────────────────────────────────▶ entries ─┐
-//! list objects/ ─▶ files in no readable index file ─▶ read ─▶ entries ────┴─▶ one merged index file ─▶ IndexMerged
+//! readable index files ─────────────────────────────────────────▶ entries ─┐
+//! index files whose records are lost ───────────────────────────▶ entries ─┼─▶ one merged index file ─▶ IndexMerged
+//! list objects/ ─▶ files in none of them ─▶ content confirmed? ─▶ entries ─┘
 //! ```
-//! A lost index file also had the objects' hashes and the revisions that need them. The hashes are computed again from
-//! the stored files, and all retained revisions count as needing an object without other information, so that retention
-//! deletes none too early. A restore is not affected: it takes the required objects from the metadata.
+//! A lost index file also had the objects' hashes and the revisions that need them. All retained revisions count as
+//! needing an object without other information, so that retention deletes none too early.
 //!
-//! Objects that were only in the lost index file and are no longer stored are known by number only, since the catalog
-//! counts objects. If any are missing, no revision up to now counts as recoverable.
+//! If objects are missing or their content can't be confirmed, the revisions that were not complete before the lost
+//! file count as incomplete. The next run checks the newest of them again.
+
+mod adopt;
+mod record;
+mod unrecorded;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::index::decode_piece;
-use eyrie_archive::limits::NAMED_MAX;
-use eyrie_archive::names::{self, Encoding, Version};
-use eyrie_archive::record::{DeletionDone, HoleFound, IndexMerged, Stored};
-use eyrie_archive::{Catalog, Entry, Index, Line, RecordBody, ReferencedRange, Seq, Sha256, SourcePath, StoredPath};
+use eyrie_archive::names::{self, Version};
+use eyrie_archive::retention::{ByUse, Kept};
+use eyrie_archive::{
+    Catalog, Entry, Index, Line, ReferencedRange, References, Revision, Seq, SourcePath, StoredPath, record::Stored,
+};
 use eyrie_object_storage as storage;
-use eyrie_object_storage::bucket::{Bucket, ByteRange};
-use eyrie_object_storage::crypto::{Identities, Recipients, open};
-use eyrie_object_storage::ids;
-use futures::{StreamExt, TryStreamExt};
-use sha2::Digest;
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::Identities;
 
-use super::unusable_index;
-use crate::limits::{INDEX_READS, OBJECT_LEN_MAX};
-use crate::progress::{Event, Reporter};
-use crate::repository::catalog::{Writer, now};
-use crate::repository::{download, upload};
-use crate::{Error, ErrorKind, Result};
+use self::adopt::{Adoption, Candidates};
+pub use self::record::Rebuilt;
+use crate::limits::INDEX_READS;
+use crate::progress::Reporter;
+use crate::repository::catalog::Writer;
+use crate::repository::index::{dependent_revisions, is_damage, read_lines};
+use crate::{ErrorKind, Result};
 
 /// An object index, and what had to be reconstructed.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Reading {
     /// The index.
     pub index: Index,
-    /// Missing or damaged index files, with the reason.
+    /// Index files that are missing, damaged or without their record, and lost records; each with the reason.
     pub damaged: Vec<(StoredPath, String)>,
-    /// Objects in no readable index file that were found in the bucket.
+    /// Objects in no recorded index file that were found in the bucket.
     pub found: u64,
     /// Objects left out because a list of removals is lost and their files do not exist.
     pub gone: u64,
+    /// Objects of which it is not known whether their files have the content that was archived.
+    pub unconfirmed: BTreeSet<SourcePath>,
+    /// Objects that the catalog counts, but that are not stored.
+    missing: u64,
+    /// The revisions that may need the objects of the lost files.
+    dependent: Vec<ReferencedRange>,
     /// Expiries whose list of removals is lost. Their files that are not deleted yet are in the index again.
     lost_lists: Vec<Seq>,
 }
 
-/// A merged index file that replaces a complete index; stored, not recorded yet.
-#[derive(Debug)]
-pub struct Rebuilt {
-    merged: IndexMerged,
-    lost_lists: Vec<Seq>,
-    description: Option<String>,
-    hole: Option<HoleFound>,
-}
+/// A path and its version.
+type Content = (SourcePath, Option<Version>);
 
-/// The index of an archive that is being written to; rebuilt and recorded if an index file is damaged. `from` is the
-/// source bucket, to compare lengths. Encrypted objects that are in no readable index file require a matching key.
+/// The index of an archive that is being written to; rebuilt and recorded if it is damaged. `from` is the source
+/// bucket, to compare contents. Encrypted objects that are in no readable index file require a matching key.
 ///
 /// # Errors
 /// The index can't be read or rebuilt; nothing was changed.
@@ -80,303 +81,179 @@ pub async fn read_or_rebuild(
     Ok(index)
 }
 
-/// Reads an index, even if some of its files are damaged. Writes nothing.
+/// Reads an index, even if some of its files or records are lost. Writes nothing.
 ///
 /// # Errors
 /// The bucket failed, or [`ErrorKind::IndexDamaged`] if the index can't be rebuilt with these private keys.
 #[boxed]
 pub async fn read(bucket: &Bucket, catalog: &Catalog, from: Option<&Bucket>, keys: &Identities) -> Result<Reading> {
-    let mut pieces = Pieces::read(bucket, catalog).await?;
-    let mut reading = Reading {
-        index: std::mem::take(&mut pieces.index),
-        damaged: std::mem::take(&mut pieces.damaged),
-        found: 0,
-        gone: 0,
-        lost_lists: Vec::new(),
-    };
+    let mut reading = Reading::default();
+    let mut removed = BTreeSet::new();
+    let mut lost_files = Vec::new();
+    for (seq, piece) in catalog.pieces() {
+        if let Some(what) = reading.apply_file(bucket, &piece.stored, &mut removed).await? {
+            reading.damaged.push((piece.stored.path.clone(), what));
+            lost_files.push((seq, piece));
+        }
+    }
+
+    let recorded = reading.index.len();
+    for (path, lines) in unrecorded::read(bucket, catalog, &reading.index).await? {
+        reading.damaged.push((path, "its catalog record is lost".into()));
+        reading.index.take(lines);
+    }
+    let unrecorded = (reading.index.len() - recorded) as u64;
+    reading.found = unrecorded;
+    reading.damaged.extend(catalog.lost_records().map(|seq| (names::record(seq), "it is lost".into())));
     if reading.damaged.is_empty() {
         return Ok(reading);
     }
-    let listed = listed(bucket).await?;
-    if pieces.removals_lost {
-        reading.leave_out(&listed);
+
+    let lost_additions: Vec<Seq> = lost_files.iter().filter(|(_, piece)| !piece.removes).map(|(seq, _)| *seq).collect();
+    for seq in lost_additions.iter().copied().chain(catalog.lost_records()) {
+        reading.dependent.extend(dependent_revisions(bucket, catalog, seq).await?);
     }
-    let lost = |path: &StoredPath| reading.damaged.iter().any(|(damaged, _)| damaged == path);
-    let of_lost =
-        |rest: &eyrie_archive::catalog::PendingDeletion| rest.objects.as_ref().is_some_and(|list| lost(&list.path));
-    reading.lost_lists = catalog.unswept().filter(|(_, rest)| of_lost(rest)).map(|(seq, _)| seq).collect();
-    let known = |path: &StoredPath, source: &SourcePath| {
-        let version = names::object_version(path);
-        let mut versions = reading.index.versions(source).map(Entry::version);
-        versions.any(|one| one == version) || pieces.removed.contains(&(source.clone(), version))
-    };
-    let mut unnamed = listed;
-    unnamed.retain(|(path, source)| !known(path, source));
-    if keys.is_empty() && unnamed.iter().any(|(path, _)| Encoding::of(path).age) {
-        return Err(needs_a_key(&reading.damaged));
+    let mut candidates = adopt::list(bucket).await?;
+    let is_list_lost = lost_files.len() > lost_additions.len();
+    if is_list_lost {
+        reading.leave_out_expired(catalog, &candidates);
     }
-    let (uses, lived_ms) = (catalog.every_use(), catalog.lived_at(now()));
-    let measures = unnamed.into_iter().map(|(path, source)| measured(bucket, from, keys, path, source));
-    let mut measures = futures::stream::iter(measures).buffer_unordered(bucket.parallel());
-    while let Some(measured) = measures.try_next().await? {
-        let Some(Measured { source, len, sha256, stored }) = measured else { continue };
-        let uses = match names::object_version(&stored.path) {
-            Some(version) => vec![ReferencedRange { timeline: version.timeline, from: version.revision, to: None }],
-            None => uses.clone(),
-        };
-        let entry = Entry { source, len, sha256, crc32c: None, stored, lived_ms, uses };
-        reading.index.apply(&[Line::Mirrored(entry)]);
-        reading.found += 1;
+    if !lost_additions.is_empty() {
+        reading.assume_later_uses();
+    }
+    // files that no lost record can have named are orphans
+    if !reading.dependent.is_empty() {
+        candidates.retain(|content, _| !removed.contains(content) && entry_of(&reading.index, content).is_none());
+        let adoption = Adoption { bucket, catalog, from, keys, lost_files: &lost_additions };
+        adoption.run(candidates, &mut reading).await?;
+    }
+
+    if !lost_additions.is_empty() {
+        reading.count_missing(catalog, unrecorded, is_list_lost);
     }
     Ok(reading)
 }
 
+/// Why an index that was read without errors may lack objects; `None` if it is complete.
+///
+/// # Errors
+/// The bucket failed.
+#[boxed]
+pub async fn find_omission(bucket: &Bucket, catalog: &Catalog, index: &Index) -> Result<Option<String>> {
+    if let Some(seq) = catalog.lost_records().next() {
+        return Ok(Some(format!("catalog record {seq} is lost, so the object index may lack objects")));
+    }
+    let files = unrecorded::read(bucket, catalog, index).await?;
+    Ok(files.first().map(|(path, _)| format!("the record of {path} is lost, so the object index lacks its objects")))
+}
+
 impl Reading {
-    /// Stores the index as one file.
-    ///
-    /// # Errors
-    /// The archive's bucket failed.
-    #[boxed]
-    pub async fn merged(self, bucket: &Bucket, catalog: &Catalog) -> Result<Rebuilt> {
-        let description = self.description();
-        let hole = self.hole(catalog);
-        let Self { index, lost_lists, .. } = self;
-        let (up_to, nonce) = (catalog.head().seq, ids::random_hex(4));
-        let name = |wrap| names::index(up_to, &nonce, wrap);
-        let objects = index.len() as u64;
-        let (bytes, stored_bytes) =
-            index.entries().fold((0, 0), |(bytes, stored), entry| (bytes + entry.len, stored + entry.stored.len));
-        let lines = index.merged();
-        drop(index);
-        let piece = upload::bytes(bucket, &Recipients::none(), name, lines.into()).await?.stored;
-        let merged = IndexMerged { piece, up_to, objects, bytes, stored_bytes };
-        Ok(Rebuilt { merged, lost_lists, description, hole })
-    }
-
-    /// A record of missing objects for all revisions so far, since any of them may need an object that is counted but
-    /// not stored.
-    fn hole(&self, catalog: &Catalog) -> Option<HoleFound> {
-        let count = catalog.totals().objects.saturating_sub(self.index.len() as u64);
-        let timeline = catalog.current();
-        let from = timeline.fulls.values().map(|full| full.taken.revision).min()?;
-        let to = timeline.newest_revision()?;
-        if self.damaged.is_empty() || count == 0 || !timeline.source.objects {
-            return None;
-        }
-        let known = catalog.damaged().filter_map(|(path, _)| names::object_source(path));
-        let missing = known.filter(|source| self.index.get(source.as_str()).is_none());
-        let cause = "a piece of the index of objects was lost, and so many of the objects that it named are not in the \
-                     archive any more: which revisions need them is not known";
-        let objects: Vec<SourcePath> =
-            missing.take(NAMED_MAX.min(usize::try_from(count).unwrap_or(NAMED_MAX))).collect();
-        Some(HoleFound { from, to: Some(to), cause: cause.into(), objects, count, details: Vec::new() })
-    }
-
     /// Describes what was reconstructed; `None` if nothing was damaged.
     pub fn description(&self) -> Option<String> {
         let (path, what) = self.damaged.first()?;
-        let more = match self.damaged.len() {
-            1 => String::new(),
-            many => format!(" (and {} more)", many - 1),
-        };
-        let gone = match self.gone {
-            0 => String::new(),
-            gone => format!("; {gone} objects without files were treated as deleted by retention"),
-        };
-        Some(format!(
-            "the object index was rebuilt, because its file {path} is damaged: {what}{more}. {} objects that no other \
-             index file lists were added from the files in the archive{gone}. Next: eyrie backup verify --read-data; \
-             to see what cannot be restored, if anything: eyrie backup list",
-            self.found
-        ))
-    }
-
-    /// Removes all entries without a file: after the loss of a list of removals, removed objects can't be distinguished
-    /// from missing ones.
-    fn leave_out(&mut self, listed: &[(StoredPath, SourcePath)]) {
-        let there: BTreeSet<Content> =
-            listed.iter().map(|(path, source)| (source.clone(), names::object_version(path))).collect();
-        let missing = |entry: &&Entry| !there.contains(&(entry.source.clone(), entry.version()));
-        let gone: Vec<Line> = self
-            .index
-            .entries()
-            .filter(missing)
-            .map(|entry| Line::Removed { source: entry.source.clone(), stored: Some(entry.stored.clone()) })
-            .collect();
-        self.gone = gone.len() as u64;
-        self.index.apply(&gone);
-    }
-}
-
-impl Rebuilt {
-    /// Objects that are counted but not stored. If there are any, the mirror must check all references of the metadata
-    /// again.
-    pub fn missing(&self) -> u64 {
-        self.hole.as_ref().map_or(0, |hole| hole.count)
-    }
-
-    /// Whether an expiry may have removed the missing objects meanwhile, so that the result is inconclusive.
-    pub fn is_outdated(&self, catalog: &Catalog) -> bool {
-        self.hole.is_some() && catalog.pieces().any(|(seq, piece)| piece.removes && seq > self.merged.up_to)
-    }
-
-    /// Records that the merged file replaces all earlier index files.
-    ///
-    /// # Errors
-    /// The archive can't be written.
-    #[boxed]
-    pub async fn record(self, writer: &mut Writer, reporter: &Reporter) -> Result<()> {
-        writer.append(RecordBody::IndexMerged(self.merged)).await?;
-        if let Some(hole) = self.hole {
-            writer.append(RecordBody::HoleFound(hole)).await?;
+        let mut text = format!("the object index was rebuilt, because {path} is damaged: {what}");
+        if self.damaged.len() > 1 {
+            text += &format!(" (and {} more)", self.damaged.len() - 1);
         }
-        for expired in self.lost_lists {
-            if writer.catalog().unswept().any(|(seq, _)| seq == expired) {
-                writer.append(RecordBody::Swept(DeletionDone { expired, left: Vec::new() })).await?;
-            }
+        text += &format!(". Objects that were added from the files in the archive: {}", self.found);
+        if self.gone > 0 {
+            text += &format!("; without files, and treated as deleted by retention: {}", self.gone);
         }
-        if let Some(description) = self.description {
-            reporter.report(Event::failed("index", description));
+        if self.missing > 0 {
+            text += &format!("; missing: {}", self.missing);
         }
-        Ok(())
+        if !self.unconfirmed.is_empty() {
+            text += &format!("; with a content that cannot be confirmed: {}", self.unconfirmed.len());
+        }
+        Some(text + ". To see what can be restored: eyrie backup list")
     }
-}
 
-/// The readable index files.
-#[derive(Default)]
-struct Pieces {
-    index: Index,
-    damaged: Vec<(StoredPath, String)>,
-    /// Whether an unreadable file is a list of removals.
-    removals_lost: bool,
-    /// Expired objects that were not copied again; their files may still exist.
-    removed: BTreeSet<Content>,
-}
-
-/// A path and its version.
-type Content = (SourcePath, Option<Version>);
-
-impl Pieces {
-    async fn read(bucket: &Bucket, catalog: &Catalog) -> Result<Self> {
-        let mut pieces = Self::default();
-        for (_, piece) in catalog.pieces() {
-            let lines = match lines(bucket, &piece.stored).await? {
-                Ok(lines) => lines,
-                Err(what) => {
-                    pieces.damaged.push((piece.stored.path.clone(), what));
-                    pieces.removals_lost |= piece.removes;
-                    continue;
-                }
-            };
+    /// Applies an index file, or returns what is wrong with it. Damage counts only if it is seen twice. `removed` has
+    /// the expired objects that were not copied again; their files may still exist.
+    async fn apply_file(
+        &mut self,
+        bucket: &Bucket,
+        stored: &Stored,
+        removed: &mut BTreeSet<Content>,
+    ) -> Result<Option<String>> {
+        let mut apply = |lines: Vec<Line>| {
             for line in &lines {
                 match line {
                     Line::Removed { source, stored } => {
                         let version = stored.as_ref().and_then(|stored| names::object_version(&stored.path));
-                        pieces.removed.insert((source.clone(), version));
+                        removed.insert((source.clone(), version));
                     }
-                    Line::Mirrored(entry) if !pieces.removed.is_empty() => {
-                        pieces.removed.remove(&(entry.source.clone(), entry.version()));
+                    Line::Mirrored(entry) if !removed.is_empty() => {
+                        removed.remove(&(entry.source.clone(), entry.version()));
                     }
                     _ => {}
                 }
             }
-            pieces.index.take(lines);
-        }
-        Ok(pieces)
-    }
-}
-
-/// The lines of an index file, or what is wrong with it. Damage counts only if it is seen twice.
-async fn lines(bucket: &Bucket, stored: &Stored) -> Result<Result<Vec<Line>, String>> {
-    let mut wrong = String::new();
-    for _ in 0..INDEX_READS {
-        wrong = match download::bytes(bucket, stored).await {
-            // the hash matches the record, but the content is invalid: a bug of the writer, not damage to repair
-            Ok(bytes) => return decode_piece(&bytes).map(Ok).map_err(|error| unusable_index(error.to_string())),
-            Err(error) => match error.kind {
-                ErrorKind::Storage(storage::ErrorKind::NotFound) => "it is missing".into(),
-                ErrorKind::Damaged | ErrorKind::Storage(storage::ErrorKind::Damaged) => error.cause,
-                ErrorKind::Storage(kind) if kind.is_encryption() => return Err(unusable_index(error.what())),
-                _ => return Err(error),
-            },
+            self.index.take(lines);
         };
-    }
-    Ok(Err(wrong))
-}
 
-/// All copied files, with their names at the source.
-async fn listed(bucket: &Bucket) -> Result<Vec<(StoredPath, SourcePath)>> {
-    let mut entries = bucket.list(names::OBJECTS);
-    let mut all = Vec::new();
-    loop {
-        match entries.try_next().await {
-            Ok(Some(entry)) => {
-                let path = StoredPath::new(entry.key).ok();
-                all.extend(path.and_then(|path| names::object_source(&path).map(|source| (path, source))));
-            }
-            Ok(None) => return Ok(all),
-            // a directory that does not exist is empty
-            Err(error) if error.is_not_found() => return Ok(all),
-            Err(error) => return Err(error.into()),
+        let mut damage = None;
+        for _ in 0..INDEX_READS {
+            let Err(error) = read_lines(bucket, stored, &mut apply).await else { return Ok(None) };
+            damage = Some(match error.kind {
+                ErrorKind::Storage(storage::ErrorKind::NotFound) => "it is missing".into(),
+                // an invalid file with the recorded hash is a bug of its writer, not damage to repair
+                kind if kind != ErrorKind::IndexDamaged && is_damage(&error) => error.cause,
+                _ => return Err(error),
+            });
+        }
+        Ok(damage)
+    }
+
+    /// After the loss of a list of removals: removes the entries without a file that no retained revision needs.
+    fn leave_out_expired(&mut self, catalog: &Catalog, stored: &Candidates) {
+        let mut kept = Vec::new();
+        for line in catalog.timelines() {
+            kept.extend(catalog.runs(line).iter().map(|run| Kept { timeline: line.id, from: run.from, to: run.to }));
+        }
+        let references = ByUse { current: catalog.current().id };
+        let is_expired = |entry: &&Entry| {
+            !stored.contains_key(&(entry.source.clone(), entry.version())) && !references.need(&kept, entry)
+        };
+        let removal =
+            |entry: &Entry| Line::Removed { source: entry.source.clone(), stored: Some(entry.stored.clone()) };
+        let removals: Vec<Line> = self.index.entries().filter(is_expired).map(removal).collect();
+        self.gone = removals.len() as u64;
+        self.index.take(removals);
+
+        let is_lost = |list: &Stored| self.damaged.iter().any(|(path, _)| *path == list.path);
+        let expiries = catalog.unswept().filter(|(_, rest)| rest.objects.as_ref().is_some_and(is_lost));
+        self.lost_lists = expiries.map(|(seq, _)| seq).collect();
+    }
+
+    /// The first index files of a timeline say which earlier objects it references. If one is lost, all may be needed.
+    fn assume_later_uses(&mut self) {
+        for range in self.dependent.iter().filter(|range| range.from == Revision(1) && range.to.is_none()) {
+            let is_earlier = |entry: &&Entry| entry.uses.iter().any(|one| one.timeline < range.timeline);
+            let is_assumed = |entry: &&Entry| {
+                self.index.versions(&entry.source).filter(is_earlier).last() == Some(*entry)
+                    && entry.uses.iter().all(|one| one.timeline != range.timeline)
+            };
+            let with_use = |entry: &Entry| Line::Mirrored(Entry { uses: vec![*range], ..entry.clone() });
+            let lines = self.index.entries().filter(is_assumed).map(with_use).collect();
+            self.index.take(lines);
+        }
+    }
+
+    /// Compares the index with the catalog's totals, which lack `unrecorded` objects.
+    fn count_missing(&mut self, catalog: &Catalog, unrecorded: u64, is_list_lost: bool) {
+        let totals = catalog.totals();
+        let objects = self.index.len() as u64;
+        self.missing = (totals.objects + unrecorded).saturating_sub(objects);
+
+        // an orphan may have taken the place of a missing object
+        let is_comparable = objects == totals.objects && unrecorded == 0 && !is_list_lost;
+        if is_comparable && self.index.entries().map(|entry| entry.len).sum::<u64>() != totals.bytes {
+            self.missing = 1;
         }
     }
 }
 
-/// Length and hash of a file in the archive.
-struct Measured {
-    source: SourcePath,
-    len: u64,
-    sha256: Sha256,
-    stored: Stored,
-}
-
-/// Reads one object. Returns `None` if its length differs from the source's: it is another content, and is copied again
-/// if needed.
-async fn measured(
-    bucket: &Bucket,
-    from: Option<&Bucket>,
-    keys: &Identities,
-    path: StoredPath,
-    source: SourcePath,
-) -> Result<Option<Measured>> {
-    let reading = match bucket.read_stream(path.as_str(), ByteRange::ALL).await {
-        Ok(reading) => reading,
-        // deleted meanwhile by retention or replaced by a repair
-        Err(error) if error.is_not_found() => return Ok(None),
-        Err(error) => return Err(error.into()),
-    };
-    let stored_len = reading.len;
-    let hash = Arc::new(Mutex::new(sha2::Sha256::new()));
-    let outer = hash.clone();
-    let stored = reading.bytes.map_err(Error::from).inspect_ok(move |piece| {
-        outer.lock().unwrap_or_else(PoisonError::into_inner).update(piece);
-    });
-    let bad = |error: Error| match error.kind {
-        ErrorKind::Storage(kind) if !kind.is_encryption() => error,
-        _ => unusable_index(format!("{path}, which no readable index file lists, cannot be opened: {}", error.what())),
-    };
-    let plain = open(stored, Encoding::of(&path), keys, OBJECT_LEN_MAX).await.map_err(bad)?;
-    let plain = plain.try_fold((0, sha2::Sha256::new()), |(len, mut hash), piece| async move {
-        hash.update(&piece);
-        Ok((len + piece.len() as u64, hash))
-    });
-    let (len, sha256) = plain.await.map_err(bad)?;
-    if let Some(from) = from
-        && from.stat(source.as_str()).await?.is_some_and(|stat| stat.len != len)
-    {
-        return Ok(None);
-    }
-    let stored_hash = hash.lock().unwrap_or_else(PoisonError::into_inner).clone().finalize();
-    let (sha256, stored_hash) = (Sha256(sha256.finalize().into()), Sha256(stored_hash.into()));
-    let stored = Stored { path, len: stored_len, sha256: stored_hash, locked_until_ms: None };
-    Ok(Some(Measured { source, len, sha256, stored }))
-}
-
-fn needs_a_key(damaged: &[(StoredPath, String)]) -> Error {
-    let (path, what) = &damaged[0];
-    unusable_index(format!(
-        "index file {path} is damaged: {what}; the objects that it listed are encrypted and can only be checked with a \
-         private key"
-    ))
-    .advise("run `eyrie backup verify --repair --identity FILE` with the private key")
+fn entry_of<'a>(index: &'a Index, (source, version): &Content) -> Option<&'a Entry> {
+    index.versions(source).find(|entry| entry.version() == *version)
 }

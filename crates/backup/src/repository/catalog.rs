@@ -8,23 +8,24 @@
 //! record references are durable before the record is created.
 
 mod activity;
+mod reading;
 
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::record::{Opened, WriterTookOver};
-use eyrie_archive::{
-    ArchiveId, Catalog, Damage, Link, Load, Reading, RecordBody, Sha256, Step, StoredPath, UnixMillis, WriterId,
-};
+use eyrie_archive::{ArchiveId, Catalog, Damage, Link, Reading, RecordBody, Sha256, StoredPath, UnixMillis, WriterId};
 use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
 use eyrie_object_storage::time::TimeMs;
-use futures::{StreamExt, TryStreamExt};
 
 pub use self::activity::Fence;
 use self::activity::{check_inactive, guest_id};
 pub(crate) use self::activity::{is_dead, is_guest};
-use crate::limits::{CATALOG_READS, PIN_EVERY, STILL_HERE_EVERY, WRITER_QUIET};
+use self::reading::unreadable;
+pub(crate) use self::reading::{copied_records, copy_name, list, read_file, read_record};
+pub use self::reading::{read, read_newer};
+use crate::limits::{PIN_EVERY, STILL_HERE_EVERY, WRITER_QUIET};
 use crate::repository::pin::PinFile;
 use crate::{Error, ErrorKind, Result};
 
@@ -51,78 +52,6 @@ impl OpenOptions {
     pub fn pinned(&self) -> Option<Link> {
         self.pin.as_ref().and_then(|pin| pin.read().ok().flatten())
     }
-}
-
-/// Reads the catalog.
-///
-/// # Errors
-/// The bucket failed, or there is no readable record. Partial damage is reported in the [`Reading`].
-#[boxed]
-pub async fn read(bucket: &Bucket, pin: Option<Link>) -> Result<Reading> {
-    let listed: Vec<String> =
-        match bucket.list(eyrie_archive::names::CATALOG).map_ok(|entry| entry.key).try_collect().await {
-            Ok(listed) => listed,
-            // a directory that does not exist yet is empty
-            Err(error) if error.is_not_found() => Vec::new(),
-            Err(error) => return Err(error.into()),
-        };
-    let mut load = Load::new(listed.iter().map(String::as_str), pin);
-    loop {
-        match load.step() {
-            Step::Get(names) => {
-                let reads = names.into_iter().map(|name| async move {
-                    let content = match bucket.read(name.as_str()).await {
-                        Ok(bytes) => Some(bytes.to_vec()),
-                        Err(error) if error.is_not_found() => None,
-                        Err(error) => return Err(error),
-                    };
-                    Ok((name, content))
-                });
-                let mut contents = futures::stream::iter(reads).buffer_unordered(CATALOG_READS);
-                while let Some((name, content)) = contents.try_next().await? {
-                    load.give(&name, content);
-                }
-            }
-            Step::Done(reading) => return reading.map_err(|cause| unreadable(bucket, &cause)),
-        }
-    }
-}
-
-/// The catalog with the records that were written since it was read, with one request each; `None` if there are none.
-///
-/// # Errors
-/// As [`read`].
-#[boxed]
-pub async fn read_newer(bucket: &Bucket, known: &Reading) -> Result<Option<Reading>> {
-    let (name, mut newer) = (eyrie_archive::names::record, None::<Reading>);
-    loop {
-        let head = newer.as_ref().unwrap_or(known).catalog.head().seq;
-        match bucket.read(name(head.next()).as_str()).await {
-            Ok(bytes) if newer.get_or_insert_with(|| known.clone()).catalog.follow(bytes.to_vec()) => {}
-            Err(error) if !error.is_not_found() => return Err(error.into()),
-            // the next record is also missing if retention has deleted it, or if the archive is gone
-            Err(_) if newer.is_some() || bucket.stat(name(head).as_str()).await?.is_some() => return Ok(newer),
-            _ => return read(bucket, Some(known.catalog.head())).await.map(Some),
-        }
-    }
-}
-
-fn unreadable(bucket: &Bucket, cause: &eyrie_archive::Error) -> Error {
-    let error = Error::from(cause.clone()).context(format!("the archive in {bucket} cannot be used"));
-    if error.kind == ErrorKind::CatalogDamaged {
-        return error.advise(
-            "run `eyrie backup verify` to see the damage; to continue despite it, run `eyrie backup take \
-             --accept-damage`; intact data stays usable",
-        );
-    }
-    if error.kind != ErrorKind::ArchiveVanished {
-        return error;
-    }
-    error.advise(format!(
-        "check the address; if the archive was really deleted, remove {} from the folder `pins` in `state` (by default \
-         ~/.local/state/eyrie) to start a new one",
-        PinFile::name(bucket)
-    ))
 }
 
 /// The only writer of an archive.
@@ -347,6 +276,9 @@ impl Writer {
             return Ok(false);
         }
         self.wrote_at = Instant::now();
+        if matches!(draft.record().what, RecordBody::HoleFound(_)) {
+            self.bucket.put(copy_name(draft.record().seq).as_str(), draft.bytes().to_vec()).await?;
+        }
         self.catalog.commit(draft)?;
         Ok(true)
     }

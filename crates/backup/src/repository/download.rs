@@ -14,7 +14,7 @@ use sha2::Digest;
 use crate::limits::UNPACK_LEN_MAX;
 use crate::{Error, Result};
 
-/// Downloads a small unencrypted file, such as an index file.
+/// Downloads a small unencrypted file.
 ///
 /// # Errors
 /// [`ErrorKind::Damaged`](crate::ErrorKind::Damaged) if it does not match its record, and errors of the bucket.
@@ -29,15 +29,26 @@ pub async fn bytes(bucket: &Bucket, stored: &Stored) -> Result<Bytes> {
 /// As [`bytes()`], and if none of the private keys matches.
 #[boxed]
 pub async fn bytes_with(bucket: &Bucket, stored: &Stored, identities: &Identities) -> Result<Bytes> {
-    let file = bucket.read_max(stored.path.as_str(), UNPACK_LEN_MAX).await?;
+    let file = futures::stream::iter([Ok::<_, Error>(stored_bytes(bucket, stored).await?)]);
+    joined(open(file, Encoding::of(&stored.path), identities, UNPACK_LEN_MAX).await?).await
+}
+
+/// The content of an unencrypted file of any size. Only the compressed file is held in memory, so that it is verified
+/// before its first byte is used.
+pub(crate) async fn plain_stream(bucket: &Bucket, stored: &Stored) -> Result<BoxStream<'static, Result<Bytes>>> {
+    let file = futures::stream::iter([Ok::<_, Error>(stored_bytes(bucket, stored).await?)]);
+    open(file, Encoding::of(&stored.path), &Identities::default(), u64::MAX).await
+}
+
+async fn stored_bytes(bucket: &Bucket, stored: &Stored) -> Result<Bytes> {
+    let file = bucket.read_max(stored.path.as_str(), stored.len).await?;
     if file.len() as u64 != stored.len {
         return Err(Error::damaged(&stored.path, "size mismatch"));
     }
     if Sha256::of(&file) != stored.sha256 {
         return Err(Error::damaged(&stored.path, "checksum mismatch"));
     }
-    let file = futures::stream::iter([Ok::<_, Error>(file)]);
-    joined(open(file, Encoding::of(&stored.path), identities, UNPACK_LEN_MAX).await?).await
+    Ok(file)
 }
 
 /// Opens the file of an object for [`object_stream`].

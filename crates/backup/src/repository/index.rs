@@ -1,26 +1,140 @@
 //! Reads the object index from its files.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Catalog, Index};
+use bytes::Bytes;
+use eyrie_archive::index::PieceDecoder;
+use eyrie_archive::record::Stored;
+use eyrie_archive::{Catalog, Index, Line, RecordBody, ReferencedRange, Revision, Seq, TimelineId};
+use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
+use futures::TryStreamExt;
+use futures::stream::BoxStream;
 
+use crate::repository::catalog::read_record;
+use crate::repository::download;
 use crate::{Error, ErrorKind, Result};
+
+/// Records that are read to find out what was complete before an index file: a tail says so every few records.
+const RECORDS_SEARCHED_MAX: usize = 1000;
 
 /// Reads the archive's object index: each object, and whether the current timeline references it.
 ///
 /// # Errors
-/// [`ErrorKind::IndexDamaged`]: an index file is missing or damaged.
+/// [`ErrorKind::IndexDamaged`]: an index file is missing or damaged. Errors of the bucket.
 #[boxed]
 pub async fn read_index(bucket: &Bucket, catalog: &Catalog) -> Result<Index> {
     let mut index = Index::new();
     for (_, piece) in catalog.pieces() {
-        let bytes = crate::repository::download::bytes(bucket, &piece.stored)
-            .await
-            .map_err(|error| unusable_index(error.what()))?;
-        let lines = eyrie_archive::index::decode_piece(&bytes).map_err(|error| unusable_index(error.to_string()))?;
-        index.take(lines);
+        apply_file(bucket, &piece.stored, &mut index).await?;
     }
     Ok(index)
+}
+
+/// Applies one index file. Fails like [`read_index`].
+pub(crate) async fn apply_file(bucket: &Bucket, stored: &Stored, index: &mut Index) -> Result<()> {
+    let outcome = read_lines(bucket, stored, &mut |lines| index.take(lines)).await;
+    outcome.map_err(|error| if is_damage(&error) { unusable_index(error.what()) } else { error })
+}
+
+/// Passes the lines of an index file to `take`, in portions; none unless the file matches its record.
+///
+/// # Errors
+/// Those of a download; [`ErrorKind::IndexDamaged`] if the file matches its record, but is invalid.
+#[boxed]
+pub(crate) async fn read_lines(
+    bucket: &Bucket,
+    stored: &Stored,
+    take: &mut (dyn FnMut(Vec<Line>) + Send),
+) -> Result<()> {
+    let content = download::plain_stream(bucket, stored).await?;
+    let outcome = decode_lines(content, take).await;
+    outcome.map_err(|error| unusable_index(format!("{}: {}", stored.path, error.what())))
+}
+
+/// Passes the lines in the content of an index file to `take`, in portions.
+pub(crate) async fn decode_lines(
+    mut content: BoxStream<'static, Result<Bytes>>,
+    take: &mut (dyn FnMut(Vec<Line>) + Send),
+) -> Result<()> {
+    let mut decoder = PieceDecoder::default();
+    while let Some(part) = content.try_next().await? {
+        take(decoder.push(&part)?);
+    }
+    Ok(decoder.finish()?)
+}
+
+/// Whether the error of a download means that the file is missing or damaged, rather than unreachable.
+pub(crate) fn is_damage(error: &Error) -> bool {
+    match error.kind {
+        ErrorKind::Damaged | ErrorKind::IndexDamaged => true,
+        ErrorKind::Storage(storage::ErrorKind::NotFound | storage::ErrorKind::Damaged) => true,
+        ErrorKind::Storage(kind) => kind.is_encryption(),
+        _ => false,
+    }
+}
+
+/// The revisions that may need the objects in the index file of record `seq`: those that were not complete before it.
+/// All revisions if the records no longer tell.
+#[boxed]
+pub(crate) async fn dependent_revisions(bucket: &Bucket, catalog: &Catalog, seq: Seq) -> Result<Vec<ReferencedRange>> {
+    let adds_only = match (catalog.pieces().find(|(of, _)| *of == seq), read_record(bucket, seq).await?) {
+        (Some((_, piece)), Some(record)) => matches!(
+            record.what,
+            RecordBody::ObjectsMirrored(mirrored) if mirrored.piece == piece.stored && mirrored.repaired.is_empty()
+        ),
+        (piece, _) => piece.is_none(),
+    };
+    let start = if adds_only { first_incomplete(bucket, seq).await? } else { None };
+    let (timeline, from) = start.unwrap_or((TimelineId(1), Revision(1)));
+
+    let lines = catalog.timelines().filter(|line| line.id >= timeline && line.source.objects);
+    let range = |id| ReferencedRange { timeline: id, from: if id == timeline { from } else { Revision(1) }, to: None };
+    let mut ranges: Vec<ReferencedRange> = lines.map(|line| range(line.id)).collect();
+    if start.is_some() {
+        ranges.extend(completed_by(bucket, seq).await?.into_iter().filter(|healed| healed.from < from));
+    }
+    Ok(ranges)
+}
+
+/// The first revision whose objects were not all copied before record `seq`.
+async fn first_incomplete(bucket: &Bucket, seq: Seq) -> Result<Option<(TimelineId, Revision)>> {
+    let mut start = None;
+    for earlier in (1..seq.0).rev().take(RECORDS_SEARCHED_MAX) {
+        let Some(record) = read_record(bucket, Seq(earlier)).await? else { break };
+        start = Some((record.timeline, Revision(1)));
+        let mirrored_to = match record.what {
+            RecordBody::Progress(progress) => progress.mirrored_to,
+            RecordBody::TailCut(cut) => cut.mirrored_to,
+            RecordBody::ObjectsMirrored(mirrored) => mirrored.mirrored_to,
+            RecordBody::TimelineBegan(_) => break,
+            _ => None,
+        };
+        if let Some(revision) = mirrored_to {
+            return Ok(Some((record.timeline, revision.next())));
+        }
+    }
+    Ok(start)
+}
+
+/// The ranges of missing objects that were withdrawn right after record `seq`, since their objects had arrived.
+async fn completed_by(bucket: &Bucket, seq: Seq) -> Result<Vec<ReferencedRange>> {
+    let mut ranges = Vec::new();
+    let mut later = seq.next();
+    while let Some(record) = read_record(bucket, later).await? {
+        let timeline = record.timeline;
+        match record.what {
+            RecordBody::HoleHealed(healed) => {
+                ranges.push(match read_record(bucket, healed.hole).await?.map(|found| found.what) {
+                    Some(RecordBody::HoleFound(hole)) => ReferencedRange { timeline, from: hole.from, to: hole.to },
+                    _ => ReferencedRange { timeline, from: Revision(1), to: None },
+                });
+            }
+            RecordBody::Checkpoint(_) => {}
+            _ => break,
+        }
+        later = later.next();
+    }
+    Ok(ranges)
 }
 
 /// The archive's object index can't be used.

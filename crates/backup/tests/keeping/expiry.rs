@@ -4,9 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use eyrie_archive::record::Stored;
 use eyrie_archive::retention::{Period, Rule};
-use eyrie_archive::{Catalog, Policy, RecordBody, Seq, names};
-use eyrie_backup::maintenance::expire::{ExpiryResult, expire, prepare};
+use eyrie_archive::{Catalog, Policy, RecordBody, Seq, Sha256, StoredPath, names};
+use eyrie_backup::ErrorKind;
+use eyrie_backup::maintenance::expire::{ExpiryResult, delete, expire, prepare};
 use eyrie_backup::maintenance::verify::{CheckDepth, Options, verify};
 use eyrie_backup::progress::Reporter;
 use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
@@ -15,7 +17,7 @@ use eyrie_object_storage::bucket::{Action, Bucket};
 
 use super::sample::{HOUR, Sample, contents, copy_of, now};
 
-/// Twelve days with a full snapshot each, an object each that the next day no longer needs, and an orphaned file.
+/// Twelve days with a full snapshot each, an object each that the next day no longer needs, and two new orphans.
 async fn archive() -> Sample {
     let mut sample = Sample::open(12 * 24).await;
     for day in 0..12 {
@@ -78,7 +80,7 @@ async fn a_dry_run_lists_exactly_what_is_deleted() {
     let before = contents(&sample.bucket).await;
     let planned = prepare(&sample.bucket, &sample.catalog, &policy()).await.unwrap();
     assert_eq!(contents(&sample.bucket).await, before, "a dry run changes nothing");
-    assert!(planned.objects.count >= 5 && planned.orphans == 2, "{planned:#?}");
+    assert!(planned.objects.count >= 5 && planned.orphans == 0, "{planned:#?}");
     let outcome = run(&sample.bucket).await.unwrap();
     assert_eq!(outcome.prepared.objects, planned.objects);
     assert_eq!(outcome.prepared.plan.items.len(), planned.plan.items.len());
@@ -88,7 +90,7 @@ async fn a_dry_run_lists_exactly_what_is_deleted() {
     let files = items
         .filter(|item| !matches!(item.subject, eyrie_archive::retention::RetainedItem::Records { .. }))
         .count() as u64;
-    assert_eq!(gone, files + planned.objects.count + 2);
+    assert_eq!(gone, files + planned.objects.count);
     // retained revisions still have their objects
     let newest = catalog.current().newest_revision().unwrap();
     assert!(catalog.current().mirrored_to == Some(newest) && after.contains("objects/files/day-11"));
@@ -185,7 +187,7 @@ async fn an_object_that_was_stored_again_survives_the_sweep_that_comes_late() {
 /// Records that the object of the first day is mirrored and needed from now on.
 async fn index_line(bucket: &Bucket, catalog: &Catalog) -> RecordBody {
     use eyrie_archive::record::ObjectsMirrored;
-    use eyrie_archive::{Entry, Line, ReferencedRange, Sha256, SourcePath, index::encode_piece};
+    use eyrie_archive::{Entry, Line, ReferencedRange, SourcePath, index::encode_piece};
     let source = SourcePath::new("files/day-00").unwrap();
     let text = "the object files/day-00";
     let name = |wrap| names::object(&source.clone(), wrap);
@@ -207,6 +209,30 @@ async fn index_line(bucket: &Bucket, catalog: &Catalog) -> RecordBody {
         mirrored_to: None,
         repaired: Vec::new(),
     })
+}
+
+#[tokio::test]
+async fn a_replaced_writer_deletes_nothing() {
+    let sample = archive().await;
+    let replaced = Writer::join(&sample.bucket, &OpenOptions::default()).await.unwrap();
+    let object = Stored {
+        path: StoredPath::new("objects/files/day-11").unwrap(),
+        len: 0,
+        sha256: Sha256([0; 32]),
+        locked_until_ms: None,
+    };
+    let mut fence = replaced.fence();
+    Writer::join(&sample.bucket, &OpenOptions::default()).await.unwrap();
+
+    let error = delete(&mut fence, std::slice::from_ref(&object)).await.unwrap_err();
+    assert_eq!(error.kind, ErrorKind::TakenOver);
+
+    // also when the successor's retention has deleted the records that show the takeover
+    for seq in [replaced.catalog().head().seq, replaced.catalog().head().seq.next()] {
+        sample.bucket.delete(names::record(seq).as_str()).await.unwrap();
+    }
+    delete(&mut fence, std::slice::from_ref(&object)).await.unwrap_err();
+    assert!(sample.bucket.stat(object.path.as_str()).await.unwrap().is_some());
 }
 
 #[tokio::test]

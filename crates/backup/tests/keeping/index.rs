@@ -2,8 +2,13 @@
 //! revision needs, in listings or to retention.
 
 use bytes::Bytes;
+use eyrie_archive::record::{ObjectsMirrored, Stored, WriterTookOver};
 use eyrie_archive::retention::{ByUse, Period, Policy, plan, plan_objects};
-use eyrie_archive::{Catalog, Entry, Index, PointInTime, RestoreRequest, Revision, Scope, UnixMillis};
+use eyrie_archive::{
+    Catalog, Entry, Index, PointInTime, RecordBody, RestoreRequest, Revision, Scope, Sha256, StoredPath, UnixMillis,
+    WriterId, names,
+};
+use eyrie_backup::maintenance::requests;
 use eyrie_backup::maintenance::verify::{CheckDepth, Options, Report, record, verify};
 use eyrie_backup::objects::{read_index, rebuild, repair};
 use eyrie_backup::progress::Reporter;
@@ -33,7 +38,11 @@ async fn look(bucket: &Bucket) -> Report {
 
 async fn mended(bucket: &Bucket, keys: &Identities) -> eyrie_backup::Result<(Catalog, Index)> {
     let mut writer = Writer::join(bucket, &OpenOptions::default()).await.unwrap();
-    let index = rebuild::read_or_rebuild(&mut writer, None, keys, &Reporter::none()).await?;
+    let milvus = super::sample::hasty();
+    for name in ["files/a", "files/b.zst", "files/c d%.age", "files/e", "files/f", "files/ü"] {
+        milvus.with_any_name().put(name, format!("the object {name}")).await.unwrap();
+    }
+    let index = rebuild::read_or_rebuild(&mut writer, Some(&milvus.with_any_name()), keys, &Reporter::none()).await?;
     assert_eq!(index, read_index(bucket, writer.catalog()).await.unwrap(), "what is recorded is what was found");
     Ok((writer.catalog().clone(), index))
 }
@@ -148,7 +157,7 @@ fn flipped(bytes: &Bytes) -> Vec<u8> {
 async fn a_lost_list_of_removals_removes_nothing_that_is_needed() {
     let mut sample = Sample::open(50 * 24).await;
     archive(&mut sample).await;
-    sample.now.0 += 30 * 24 * HOUR;
+    sample.now.0 += 40 * HOUR;
     sample.full(41).await;
     sample.verified().await;
     let index = read_index(&sample.bucket, &sample.catalog).await.unwrap();
@@ -176,6 +185,85 @@ async fn a_lost_list_of_removals_removes_nothing_that_is_needed() {
         let report = look(&bucket).await;
         assert!(report.is_well(), "{deleted} deleted: {report:#?}");
     }
+}
+
+/// The file has 520 MiB of lines that are padded with spaces, so that the test takes little time and memory.
+#[tokio::test]
+async fn an_index_file_of_any_size_is_read() {
+    let mut sample = Sample::open(50).await;
+    archive(&mut sample).await;
+    let before = read_index(&sample.bucket, &sample.catalog).await.unwrap();
+    let line = r#"{"used":{"source":"files/a","timeline":2,"from":7}}"#;
+    let frame = |text: String| zstd::encode_all(text.as_bytes(), 1).unwrap();
+    let long_line = frame(format!("{}{line}\n", " ".repeat(1 << 20)));
+    let file = [frame("{\"index\":1}\n".into()), long_line.repeat(520)].concat();
+
+    let path = StoredPath::new("index/000000000009-large.jsonl.zst").unwrap();
+    let piece = Stored { path, len: file.len() as u64, sha256: Sha256::of(&file), locked_until_ms: None };
+    sample.bucket.put(piece.path.as_str(), file).await.unwrap();
+    let record =
+        ObjectsMirrored { piece, objects: 0, bytes: 0, stored_bytes: 0, mirrored_to: None, repaired: Vec::new() };
+    sample.write(RecordBody::ObjectsMirrored(record)).await;
+
+    let index = read_index(&sample.bucket, &sample.catalog).await.unwrap();
+    assert_eq!(index.get("files/a").unwrap().uses.len(), before.get("files/a").unwrap().uses.len() + 1);
+}
+
+#[tokio::test]
+async fn a_checkpoint_of_any_size_is_read() {
+    let mut sample = Sample::open(50).await;
+    archive(&mut sample).await;
+    let (name, bytes) = sample.catalog.checkpoint_file();
+    let state = &bytes["{\"state\":".len()..bytes.len() - ",\"sha256\":\"\"}\n".len() - 64];
+    let padded = [state, " ".repeat(65 << 20).as_bytes()].concat();
+    let file =
+        [b"{\"state\":", &padded[..], format!(",\"sha256\":\"{}\"}}\n", Sha256::of(&padded)).as_bytes()].concat();
+    let record = sample.catalog.checkpoint_record(&file);
+    sample.bucket.put(name.as_str(), file).await.unwrap();
+    sample.write(record).await;
+
+    let reading = catalog::read(&sample.bucket, None).await.unwrap();
+    assert_eq!(reading.whole().unwrap(), sample.catalog);
+}
+
+#[tokio::test]
+async fn a_writer_passes_over_an_unusable_checkpoint() {
+    let mut sample = Sample::open(50).await;
+    archive(&mut sample).await;
+    let checkpoint = sample.checkpoint().await;
+    sample.bucket.put(names::checkpoint(checkpoint).as_str(), vec![b' '; 1 << 20]).await.unwrap();
+
+    let writer = Writer::join(&sample.bucket, &OpenOptions::default()).await.unwrap();
+    assert_eq!(writer.catalog().spans(), sample.catalog.spans());
+    assert_eq!(catalog::read(&sample.bucket, None).await.unwrap().damage, []);
+}
+
+#[tokio::test]
+async fn a_backup_continues_after_a_guest_and_does_not_wait_for_one() {
+    let mut sample = Sample::open(50).await;
+    archive(&mut sample).await;
+    let options = OpenOptions::default();
+    let results = look(&sample.bucket).await.records();
+    // a writer of the same process counts as dead, like one that has been silent for long
+    let mut backup = Writer::join(&sample.bucket, &options).await.unwrap();
+    requests::record(&sample.bucket, &options, results.clone()).await.unwrap();
+
+    backup.append(results[0].clone()).await.unwrap();
+    let catalog = catalog::read(&sample.bucket, None).await.unwrap().whole().unwrap();
+    assert_eq!(&catalog, backup.catalog());
+    assert_eq!(catalog.verifications().len(), 1 + results.len() + 1);
+
+    // a guest on another machine has just written
+    let guest = WriterId::new("elsewhere:2:b:guest").unwrap();
+    let took_over = WriterTookOver {
+        fence: catalog.fence() + 1,
+        was: backup.me().clone(),
+        why: String::new(),
+        sealed_to: Vec::new(),
+    };
+    let draft = catalog.draft(&guest, super::sample::now(), RecordBody::WriterTookOver(took_over)).unwrap();
+    sample.bucket.put(draft.name().as_str(), draft.bytes().to_vec()).await.unwrap();
+    Writer::join(&sample.bucket, &options).await.unwrap();
 }
 
 #[tokio::test]

@@ -165,8 +165,8 @@ async fn what_damage_means_is_reported_and_listed() {
     bucket.delete("objects/files/a").await.unwrap();
     let report = look(bucket, CheckDepth::Data).await.unwrap();
     let means: BTreeMap<_, _> = report.damaged.iter().map(|one| (one.path.as_str(), one.means())).collect();
-    assert_eq!(means[first_tail.as_str()], "lost: revisions 11 to 29 of timeline 1");
-    assert_eq!(means[newest_full.as_str()], "no revision is lost: other files contain the same data");
+    assert_eq!(means[first_tail.as_str()], "lost: revisions 11 to 40 of timeline 1");
+    assert_eq!(means[newest_full.as_str()], "lost: revisions 30 to 40 of timeline 1");
     assert_eq!(means["objects/files/a"], "needed by revisions 10 to 15 of timeline 1");
     assert!(report.verdicts.iter().all(|one| one.depth == Depth::Data && !one.ok));
 
@@ -191,6 +191,27 @@ async fn what_damage_means_is_reported_and_listed() {
     let stretches = writer.catalog().spans().remove(0).stretches;
     let RevisionRange::Span(span) = &stretches[0] else { panic!("{stretches:#?}") };
     assert_eq!((span.from.revision, span.to.revision, &span.lacks), (Revision(10), Revision(40), &None));
+}
+
+#[tokio::test]
+async fn the_loss_of_one_file_is_reported_alike_by_every_verification() {
+    for is_segment in [true, false] {
+        let sample = archive().await;
+        let line = sample.catalog.current();
+        let (file, expected) = match is_segment {
+            true => (&line.tail[&Revision(11)].segment.stored, "lost: revisions 11 to 29 of timeline 1"),
+            false => {
+                (&line.newest_full().unwrap().taken.stored, "no revision is lost: other files contain the same data")
+            }
+        };
+        sample.bucket.delete(file.path.as_str()).await.unwrap();
+
+        for _ in 0..2 {
+            let report = look(&sample.bucket, CheckDepth::Data).await.unwrap();
+            assert_eq!(report.damaged[0].means(), expected);
+            record(&mut Writer::join(&sample.bucket, &OpenOptions::default()).await.unwrap(), &report).await.unwrap();
+        }
+    }
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use eyrie_archive::retention::{Decision, PlannedItem, RetainedItem};
 use eyrie_backup::maintenance::expire::{self, ExpiryResult, Prepared};
-use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
+use eyrie_backup::repository::catalog::{self, OpenOptions};
 use eyrie_backup::{Error, ErrorKind};
 use eyrie_text::byte_size;
 use serde_json::json;
@@ -22,7 +22,7 @@ pub(super) struct Expire {
     /// Also show what is kept and why
     #[arg(long)]
     all: bool,
-    /// Take over the archive from a writer that seems active; that writer then stops
+    /// Stop a running backup and take over the archive, instead of asking that backup to do the work
     #[arg(long)]
     take_over: bool,
     /// Output format
@@ -41,28 +41,25 @@ impl Expire {
         }
         let pin = Some(config.pin(&bucket));
         let options = OpenOptions { take_over: self.take_over, pin, ..OpenOptions::default() };
+        let reading = match catalog::read(&bucket, options.pinned()).await {
+            Ok(reading) => reading,
+            Err(error) => return refused(&error),
+        };
         if self.dry_run {
-            let reading = match catalog::read(&bucket, options.pinned()).await {
-                Ok(reading) => reading,
-                Err(error) => return refused(&error),
-            };
             return match expire::prepare(&bucket, &reading.catalog, &config.retention).await {
                 Ok(prepared) => self.plan(&prepared),
                 Err(error) => refused(&error),
             };
         }
-        let mut writer = match Writer::join(&bucket, &options).await {
-            Ok(writer) => writer,
-            Err(error) => return refused(&error),
-        };
+        drop(reading);
+
         let progress = Progress::status(self.output);
         let reporter = progress::backup::reporter(&progress);
-        let outcome = expire::expire(&mut writer, &config.retention, &reporter).await;
+        let outcome = expire::run(&bucket, &options, &config.retention, &reporter).await;
         progress.finish();
-        writer.keep_pin(false);
         match outcome {
             Ok(outcome) => self.done(&outcome),
-            Err(error) if error.kind == ErrorKind::Config => refused(&error),
+            Err(error) if has_done_nothing(&error) => refused(&error),
             Err(error) => failed(&error),
         }
     }
@@ -106,6 +103,10 @@ impl Expire {
     fn text(&self, prepared: &Prepared) -> String {
         let plan = &prepared.plan;
         let mut page = format!("Policy: {}\n", plan.policy);
+        if let Some(until) = plan.ages_until_ms {
+            page +=
+                &format!("Ages are counted up to {until}: after it, the backup paused for days or the clock jumped.\n");
+        }
         for item in plan.items.iter().filter(|item| self.all || item.decision.goes()) {
             page += &format!("  {}\n", line(item));
         }
@@ -126,6 +127,11 @@ impl Expire {
         }
         page
     }
+}
+
+fn has_done_nothing(error: &Error) -> bool {
+    use ErrorKind::{ArchiveNewer, ArchiveVanished, CatalogDamaged, Config, NoArchive, WriterActive};
+    matches!(error.kind, Config | NoArchive | ArchiveVanished | ArchiveNewer | CatalogDamaged | WriterActive)
 }
 
 fn line(item: &PlannedItem) -> String {

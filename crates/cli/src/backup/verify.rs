@@ -5,13 +5,12 @@ use std::path::PathBuf;
 use eyrie_backup::capture::snapshot::MilvusBucket;
 use eyrie_backup::config::Config;
 use eyrie_backup::maintenance::verify::{self, CheckDepth, Options, Report};
-use eyrie_backup::objects::rebuild;
-use eyrie_backup::objects::repair::{self, Repaired};
+use eyrie_backup::maintenance::{repair, requests};
+use eyrie_backup::objects::repair::Repaired;
 use eyrie_backup::progress::Reporter;
-use eyrie_backup::repository::catalog::{OpenOptions, Writer};
-use eyrie_backup::{Error, ErrorKind};
+use eyrie_backup::repository::catalog::OpenOptions;
+use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Recipients;
 use eyrie_text::byte_size;
 use serde_json::json;
 
@@ -75,135 +74,145 @@ impl Verify {
         let options = Options { check_depth, pin: pinned, ..Options::default() };
         let progress = Progress::status(self.output);
         let reporter = progress::backup::reporter(&progress);
-        let verified = match self.repair {
-            true => self.repaired(&config, &bucket, &options, &reporter).await,
-            false => {
-                let verified = verify::verify(&bucket, &options, &reporter).await;
-                verified.map(|report| (report, None)).map_err(NoReport::from)
-            }
-        };
+        let opening = OpenOptions { pin: Some(pin), ..OpenOptions::default() };
+        let job = Job { config: &config, bucket: &bucket, options, opening, reporter };
+        let mut repairs = Repairs::default();
+        let verified = if self.repair { self.repair(&job, &mut repairs).await } else { job.verify().await };
         progress.finish();
-        let (report, repaired) = match verified {
-            Ok(verified) => verified,
-            Err(NoReport::Unchecked(error)) => return refused(&error),
-            Err(NoReport::Damaged(error)) => return failed(&error),
+        let report = match verified {
+            Ok(report) => report,
+            Err(error) if is_inconclusive(&error) => return refused(&error),
+            Err(error) => return failed(&error),
         };
-        let recorded = self.record(&config, &bucket, &report).await;
+
+        let recorded =
+            if self.no_record { Err("nothing was to be recorded".into()) } else { job.record(&report).await };
         match self.output {
-            Output::Json => out(&format!("{}\n", machine(&report, &recorded, repaired.as_ref()))),
+            Output::Json => out(&format!("{}\n", machine(&report, &recorded, &repairs))),
             Output::Text => {
-                out(&repaired.as_ref().map(repair_text).unwrap_or_default());
-                out(&text(&bucket, &report, &recorded));
+                let conclusion = conclusion(&report, self.repair);
+                out(&format!("{}{}{}{conclusion}\n", repair_text(&repairs), text(&bucket, &report), verdict(&report)));
+                if let Err(why) = &recorded {
+                    out(&format!("Result not recorded in the catalog: {why}\n"));
+                }
             }
         }
-        match (report.is_damaged(), report.is_well()) {
-            (true, _) => FAILED,
-            (false, true) => DONE,
-            (false, false) => REFUSED,
-        }
+        exit_code(&report)
     }
 
     /// Repairs the object index, verifies the archive, repairs damaged objects, and verifies again if there were any.
-    async fn repaired(
-        &self,
-        config: &Config,
-        bucket: &Bucket,
-        options: &Options,
-        reporter: &Reporter,
-    ) -> Result<(Report, Option<Repaired>), NoReport> {
-        let identities = identities(&self.identity).map_err(NoReport::Unchecked)?;
-        let seal_to = Recipients::parse(config.recipients.iter().map(String::as_str));
-        let seal_to = seal_to.map_err(|error| NoReport::Unchecked(error.into()))?;
-        let milvus = config.milvus.as_ref().map(MilvusBucket::open).transpose().map_err(NoReport::Unchecked)?;
+    async fn repair(&self, job: &Job<'_>, repairs: &mut Repairs) -> Result<Report> {
+        let identities = identities(&self.identity)?;
+        let milvus = job.config.milvus.as_ref().map(MilvusBucket::open).transpose()?;
         let from = milvus.as_ref().map(|milvus| &milvus.bucket);
-        let opening = OpenOptions { pin: Some(config.pin(bucket)), ..OpenOptions::default() };
-        let mut writer = Writer::join(bucket, &opening).await?;
-        rebuild::read_or_rebuild(&mut writer, from, &identities, reporter).await.map_err(NoReport::Damaged)?;
-        let report = verify::verify(bucket, options, reporter).await?;
+        let rebuilt = repair::index(job.bucket, &job.opening, from, &identities, &job.reporter).await;
+        repairs.error = rebuilt.err().map(|error| error.to_string());
+
+        let report = job.verify().await?;
         let damaged = report.damaged_objects();
-        let (Some(milvus), false) = (&milvus, damaged.is_empty()) else {
-            writer.keep_pin(false);
-            return Ok((report, None));
+        if damaged.is_empty() || repairs.error.is_some() {
+            return Ok(report);
+        }
+        let Some(milvus) = &milvus else {
+            let cause = "damaged objects are copied again from Milvus's bucket, which is not configured";
+            repairs.error = Some(invalid(cause).advise("use --config with the section `milvus`").to_string());
+            return Ok(report);
         };
-        if writer.catalog().sealed_to() != seal_to.texts() {
-            let cause =
-                "the archive is encrypted for other recipients than the configuration has, so no object was copied";
-            let next = "set `recipients` to the same keys as in the configuration of the backup";
-            return Err(NoReport::Unchecked(invalid(cause).advise(next)));
+
+        // the catalog then says which versions are damaged
+        let repaired = match requests::record(job.bucket, &job.opening, report.records()).await {
+            Ok(()) => repair::objects(job.bucket, &job.opening, &milvus.bucket, milvus.parallel, &damaged).await,
+            Err(error) => Err(error),
+        };
+        match repaired {
+            Ok(repaired) => repairs.objects = Some(repaired),
+            Err(error) => repairs.error = Some(error.to_string()),
         }
-        let repaired = repair::objects(&mut writer, &milvus.bucket, milvus.parallel, &seal_to, &damaged).await;
-        let repaired = repaired.map_err(NoReport::Damaged)?;
-        writer.keep_pin(false);
-        let options = Options { pin: Some(writer.catalog().head()), ..options.clone() };
-        Ok((verify::verify(bucket, &options, reporter).await?, Some(repaired)))
+        job.verify().await
+    }
+}
+
+/// A verification of one archive.
+struct Job<'a> {
+    config: &'a Config,
+    bucket: &'a Bucket,
+    options: Options,
+    opening: OpenOptions,
+    reporter: Reporter,
+}
+
+/// What `--repair` did.
+#[derive(Default)]
+struct Repairs {
+    objects: Option<Repaired>,
+    /// Why it stopped.
+    error: Option<String>,
+}
+
+impl Job<'_> {
+    async fn verify(&self) -> Result<Report> {
+        verify::verify(self.bucket, &self.options, &self.reporter).await
     }
 
-    /// Records the result in the archive unless another writer is active. The error says why nothing was recorded.
-    async fn record(&self, config: &Config, bucket: &Bucket, report: &Report) -> Result<(), String> {
-        if self.no_record {
-            return Err("nothing was to be recorded".into());
-        }
+    /// Records the result in the archive. The error says why nothing was recorded.
+    async fn record(&self, report: &Report) -> Result<(), String> {
         if report.verdicts.is_empty() {
-            return Err("there is nothing to record".into());
+            return Err("no snapshot chain could be checked completely".into());
         }
-        let options = OpenOptions { pin: Some(config.pin(bucket)), ..OpenOptions::default() };
-        let mut writer = Writer::join(bucket, &options).await.map_err(|error| match error.kind {
-            // not a failure, and no reason to take over the archive
-            ErrorKind::WriterActive => {
-                error.advise("let the agent verify, or run this command again when that writer has ended").to_string()
-            }
-            _ => error.to_string(),
-        })?;
-        verify::record(&mut writer, report).await.map_err(|error| error.to_string())?;
-        writer.keep_pin(false);
-        Ok(())
+        requests::record(self.bucket, &self.opening, report.records()).await.map_err(|error| error.to_string())
     }
 }
 
-/// Why there is no report.
-enum NoReport {
-    /// Nothing could be checked, or there was nothing to do.
-    Unchecked(Error),
-    /// The archive is unusable.
-    Damaged(Error),
+/// Whether the error says nothing about the archive: an unreachable one is not necessarily damaged.
+fn is_inconclusive(error: &Error) -> bool {
+    matches!(error.kind, ErrorKind::Storage(_) | ErrorKind::Config | ErrorKind::Request | ErrorKind::LocalFile)
 }
 
-impl From<Error> for NoReport {
-    fn from(error: Error) -> Self {
-        match error.kind {
-            // An unreachable archive is not necessarily damaged.
-            ErrorKind::Storage(_) | ErrorKind::WriterActive => Self::Unchecked(error),
-            _ => Self::Damaged(error),
+fn exit_code(report: &Report) -> i32 {
+    if report.is_damaged() || !report.is_newest_restorable() {
+        FAILED
+    } else if report.is_well() {
+        DONE
+    } else {
+        REFUSED
+    }
+}
+
+fn repair_text(repairs: &Repairs) -> String {
+    let mut text = String::new();
+    if let Some(repaired) = &repairs.objects {
+        text += &format!("{} damaged objects were copied again\n", repaired.copied);
+        for gone in repaired.gone.iter().take(SHOWN) {
+            text += &format!("  cannot be repaired: its content is no longer in Milvus's bucket: {gone}\n");
+        }
+        for why in repaired.failed.iter().take(SHOWN) {
+            text += &format!("  not copied: {why}\n");
         }
     }
-}
-
-fn repair_text(repaired: &Repaired) -> String {
-    let mut text = format!("{} damaged objects were copied again\n", repaired.copied);
-    for gone in repaired.gone.iter().take(SHOWN) {
-        text += &format!("  cannot be repaired: no longer in Milvus's bucket: {gone}\n");
-    }
-    for why in repaired.failed.iter().take(SHOWN) {
-        text += &format!("  not copied: {why}\n");
+    if let Some(why) = &repairs.error {
+        text += &format!("Not repaired: {why}\n");
     }
     text
 }
 
-fn machine(report: &Report, recorded: &Result<(), String>, repaired: Option<&Repaired>) -> serde_json::Value {
+fn machine(report: &Report, recorded: &Result<(), String>, repairs: &Repairs) -> serde_json::Value {
     let mut value = serde_json::to_value(report).unwrap_or_default();
     value["event"] = "verified".into();
-    value["ok"] = report.is_well().into();
+    value["ok"] = (exit_code(report) == DONE).into();
     value["recorded"] = recorded.is_ok().into();
     if let Err(why) = recorded {
         value["not_recorded"] = json!(why);
     }
-    if let Some(Repaired { copied, gone, failed }) = repaired {
+    if let Some(Repaired { copied, gone, failed }) = &repairs.objects {
         value["repaired"] = json!({"copied": copied, "gone": gone, "failed": failed});
+    }
+    if let Some(why) = &repairs.error {
+        value["not_repaired"] = json!(why);
     }
     value
 }
 
-fn text(bucket: &Bucket, report: &Report, recorded: &Result<(), String>) -> String {
+fn text(bucket: &Bucket, report: &Report) -> String {
     let mut page = format!(
         "Archive {} in {bucket}: {} snapshot chains, {} objects, {} files checked, {} read, in {:.1} s\n",
         report.archive,
@@ -229,13 +238,43 @@ fn text(bucket: &Bucket, report: &Report, recorded: &Result<(), String>) -> Stri
     for one in report.unseen.iter().take(SHOWN) {
         page += &format!("  not checked: {one}\n");
     }
-    page += match (report.is_damaged(), report.is_well()) {
-        (true, _) => "The archive is damaged. Run `eyrie backup list` to see what can still be restored\n",
-        (false, true) => "No damage found.\n",
-        (false, false) => "No damage found, but some files could not be checked. Run the command again\n",
-    };
-    if let Err(why) = recorded {
-        page += &format!("Result not recorded in the catalog: {why}\n");
+    for one in report.incomplete.iter().take(SHOWN) {
+        page += &format!("  INCOMPLETE: {one}\n");
     }
     page
+}
+
+fn verdict(report: &Report) -> String {
+    let Some(newest) = &report.newest else { return "The current timeline has no full snapshot yet.\n".into() };
+    let text =
+        format!("The newest point in time, revision {} of timeline {}, {newest}.\n", newest.revision, newest.timeline);
+    match &report.restorable {
+        _ if newest.is_restorable() => text,
+        Some(earlier) => format!("{text}The newest one that can is revision {}.\n", earlier.revision),
+        None => format!("{text}No revision of this timeline can.\n"),
+    }
+}
+
+/// The last line, with the next step.
+fn conclusion(report: &Report, has_repaired: bool) -> String {
+    let is_repairable = report.is_index_damaged() || !report.damaged_objects().is_empty();
+    let next = if is_repairable && !has_repaired {
+        "run this command again with --repair"
+    } else if report.is_newest_restorable() {
+        "run `eyrie backup list` to see what can be restored"
+    } else {
+        "run `eyrie backup take` to archive the current state, or `eyrie backup list` to see what can be restored"
+    };
+
+    if report.is_damaged() {
+        format!("The archive is damaged. Next: {next}.")
+    } else if !report.is_newest_restorable() {
+        format!("The files that were checked are intact, but the backup is incomplete. Next: {next}.")
+    } else if !report.is_well() {
+        "Some files could not be checked; the others are intact. Next: run this command again.".into()
+    } else if !report.incomplete.is_empty() {
+        format!("The files that were checked are intact, but earlier revisions are incomplete. Next: {next}.")
+    } else {
+        "No damage found.".into()
+    }
 }

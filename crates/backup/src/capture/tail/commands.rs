@@ -2,12 +2,12 @@
 //! to record. Retention runs in the tail, which knows the objects in use.
 
 use std::collections::VecDeque;
+use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::index::decode_piece;
 use eyrie_archive::record::{Expired, Stored};
+use eyrie_archive::retention::plan_superseded;
 use eyrie_archive::{Index, Policy, RecordBody, Seq};
-use eyrie_object_storage::bucket::Bucket;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
@@ -15,11 +15,16 @@ use super::run::Run;
 use crate::limits::{COMMANDS_WAITING, SWEEP_BATCH};
 use crate::maintenance::expire::{self, Deleted, ExpiryResult, Prepared, Sweep};
 use crate::maintenance::requests;
-use crate::objects::unusable_index;
+use crate::objects::rebuild::Rebuilt;
 use crate::progress::{Event, Reporter};
-use crate::repository::catalog::now;
-use crate::repository::download;
+use crate::repository::catalog::{Fence, now};
+use crate::repository::index::apply_file;
 use crate::{Error, ErrorKind, Result};
+
+/// Longest interval at which a tail deletes the files that merges have replaced.
+const CLEANUP_EVERY: Duration = Duration::from_secs(600);
+/// Pause after it could not delete them.
+const CLEANUP_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
 /// A command, with the channel for its result.
 #[derive(Debug)]
@@ -28,6 +33,7 @@ enum TailCommand {
     Expire(Box<Expiry>, oneshot::Sender<Result<ExpiryResult>>),
     Repair(Vec<String>),
     RebuildIndex,
+    RecordIndex(Box<Rebuilt>, oneshot::Sender<Result<bool>>),
     Full,
     CancelFull,
 }
@@ -41,9 +47,14 @@ struct Expiry {
     as_of: Seq,
 }
 
-/// Expiries that wait for the deletions of an earlier one.
+/// Expiries that have not started yet.
 #[derive(Default)]
-pub(super) struct QueuedExpiries(VecDeque<(Box<Expiry>, oneshot::Sender<Result<ExpiryResult>>)>);
+pub(super) struct QueuedExpiries {
+    /// They wait for the deletions of an earlier one.
+    requested: VecDeque<(Box<Expiry>, oneshot::Sender<Result<ExpiryResult>>)>,
+    /// When the files that merges have replaced are deleted next.
+    cleanup_at: Option<Instant>,
+}
 
 /// Sends commands to a tail. Clones send to the same tail.
 #[derive(Debug, Clone)]
@@ -62,6 +73,11 @@ pub fn channel() -> (TailHandle, CommandReceiver) {
 /// The run ended before it responded.
 fn stopped<E>(_: E) -> Error {
     Error::new(ErrorKind::Internal, "continuous backup stopped before it responded")
+}
+
+/// A rejected record was not written, so the backup can continue.
+fn ignore_rejection(error: Error) -> Result<()> {
+    if error.kind == ErrorKind::RecordRejected { Ok(()) } else { Err(error) }
 }
 
 impl TailHandle {
@@ -98,6 +114,13 @@ impl TailHandle {
     #[boxed]
     pub async fn rebuild_index(&self) {
         let _ = self.0.send(TailCommand::RebuildIndex).await;
+    }
+
+    /// Records an index that another process has rebuilt. Returns `false` if it is outdated.
+    pub(super) async fn record_index(&self, rebuilt: Box<Rebuilt>) -> Result<bool> {
+        let (response, outcome) = oneshot::channel();
+        self.0.send(TailCommand::RecordIndex(rebuilt, response)).await.map_err(stopped)?;
+        outcome.await.map_err(stopped)?
     }
 
     /// Requests a full snapshot.
@@ -151,11 +174,10 @@ impl Run<'_> {
             TailCommand::Record(records, response) => {
                 let outcome = requests::append_results(&mut self.writer, records).await;
                 let _ = response.send(outcome.clone());
-                // nothing was written, so the backup can continue
-                outcome.or_else(|error| if error.kind == ErrorKind::RecordRejected { Ok(()) } else { Err(error) })
+                outcome.or_else(ignore_rejection)
             }
             TailCommand::Expire(expiry, response) => {
-                self.requests.expiries.0.push_back((expiry, response));
+                self.requests.expiries.requested.push_back((expiry, response));
                 self.start_next_expiry().await
             }
             TailCommand::Repair(files) => {
@@ -167,6 +189,11 @@ impl Run<'_> {
             TailCommand::RebuildIndex => {
                 self.rebuild_index();
                 Ok(())
+            }
+            TailCommand::RecordIndex(rebuilt, response) => {
+                let outcome = self.record_index(*rebuilt).await;
+                let _ = response.send(outcome.clone());
+                outcome.map(drop).or_else(ignore_rejection)
             }
             TailCommand::CancelFull => {
                 self.full_wanted = false;
@@ -183,11 +210,44 @@ impl Run<'_> {
     /// Starts a queued expiry, unless another one is still deleting.
     pub(super) async fn start_next_expiry(&mut self) -> Result<()> {
         if self.sweeping.is_none()
-            && let Some((expiry, response)) = self.requests.expiries.0.pop_front()
+            && let Some((expiry, response)) = self.requests.expiries.requested.pop_front()
         {
             self.expire(*expiry, response).await?;
         }
         Ok(())
+    }
+
+    /// Deletes the files that merges have replaced, if that is due. Every checkpoint lists them, so without an `expire`
+    /// checkpoints would grow by a name per second.
+    pub(super) async fn clean_up_if_due(&mut self) -> Result<()> {
+        let policy = &self.backup.config.retention;
+        let interval = Duration::from_millis(policy.superseded.millis()).min(CLEANUP_EVERY);
+        let due_at = self.requests.expiries.cleanup_at.get_or_insert_with(Instant::now);
+        // `take` would not wait for the deletions
+        if Instant::now() < *due_at || self.sweeping.is_some() || self.goal.is_some() {
+            return Ok(());
+        }
+        *due_at = Instant::now() + interval;
+
+        if self.pending_cleanups().is_empty()
+            && let Some(expired) = plan_superseded(self.writer.catalog(), policy, now())
+        {
+            self.writer.append(RecordBody::Expired(expired)).await?;
+        }
+        let mut sweeps = Vec::new();
+        for seq in self.pending_cleanups() {
+            sweeps.extend(Sweep::of(&self.backup.archive, self.writer.catalog(), None, seq).await?);
+        }
+        if !sweeps.is_empty() {
+            let task = tokio::spawn(delete_all(self.writer.fence(), sweeps, Reporter::none()));
+            self.sweeping = Some(Sweeping { task, prepared: None, response: None });
+        }
+        Ok(())
+    }
+
+    /// Unfinished expiries without objects.
+    fn pending_cleanups(&self) -> Vec<Seq> {
+        self.writer.catalog().unswept().filter(|(_, rest)| rest.objects.is_none()).map(|(seq, _)| seq).collect()
     }
 
     /// Starts an expiry; its deletions run in the background. An error before anything is recorded is only returned to
@@ -205,14 +265,13 @@ impl Run<'_> {
         };
         match self.record_expiry(&prepared, index, expired).await {
             Ok(sweeps) => {
-                let (bucket, reporter) = (self.backup.archive.clone(), self.backup.reporter.clone());
-                let task = tokio::spawn(delete_all(bucket, sweeps, reporter));
+                let task = tokio::spawn(delete_all(self.writer.fence(), sweeps, self.backup.reporter.clone()));
                 self.sweeping = Some(Sweeping { task, prepared: Some(prepared), response: Some(response) });
                 Ok(())
             }
             Err(error) => {
                 let _ = response.send(Err(error.clone()));
-                Err(error)
+                ignore_rejection(error)
             }
         }
     }
@@ -223,11 +282,10 @@ impl Run<'_> {
         let newer = self.writer.catalog().pieces().filter(|(seq, _)| *seq > as_of);
         let newer: Vec<Stored> = newer.map(|(_, piece)| piece.stored.clone()).collect();
         for stored in newer {
-            let bytes = download::bytes(&self.backup.archive, &stored).await;
-            let bytes = bytes.map_err(|error| unusable_index(error.what()))?;
-            index.take(decode_piece(&bytes).map_err(|error| unusable_index(error.to_string()))?);
+            apply_file(&self.backup.archive, &stored, &mut index).await?;
         }
-        let mut prepared = expire::plan(self.writer.catalog(), Ok(&index), &policy, now())?;
+        let now = expire::trusted_time(&self.writer).await?;
+        let mut prepared = expire::plan(self.writer.catalog(), Ok(&index), &policy, now)?;
         if let Some(mirror) = &self.mirror {
             prepared.spare(|file| mirror.is_in_use(file));
         }
@@ -277,6 +335,13 @@ impl Run<'_> {
         if let (Some(prepared), Some(response)) = (sweeping.prepared.take(), sweeping.response.take()) {
             let outcome = ExpiryResult { prepared, deleted: all.files, left: all.left, unfinished: all.unfinished };
             let _ = response.send(Ok(outcome));
+        } else if all.unfinished.is_some() || !all.left.is_empty() {
+            self.requests.expiries.cleanup_at = Some(Instant::now() + CLEANUP_RETRY_AFTER);
+            if let Some(why) = all.unfinished {
+                self.backup
+                    .reporter
+                    .warn(format!("cannot delete files that were merged; will retry in an hour: {why}"));
+            }
         }
         Ok(())
     }
@@ -308,13 +373,17 @@ pub(super) async fn swept(sweeping: Option<&mut Sweeping>) -> Result<Vec<(Seq, b
     }
 }
 
-async fn delete_all(bucket: Bucket, sweeps: Vec<Sweep>, reporter: Reporter) -> Vec<(Seq, bool, Deleted)> {
+async fn delete_all(mut fence: Fence, sweeps: Vec<Sweep>, reporter: Reporter) -> Vec<(Seq, bool, Deleted)> {
     let of_files = sweeps.iter().map(|sweep| sweep.files.len() as u64).sum();
-    let (mut all, mut files) = (Vec::new(), 0);
+    let mut files = 0;
+    let mut all = Vec::new();
     for sweep in sweeps {
         let mut done = Deleted::default();
         for batch in sweep.files.chunks(SWEEP_BATCH) {
-            done.add(expire::delete(&bucket, batch).await);
+            match expire::delete(&mut fence, batch).await {
+                Ok(deleted) => done.add(deleted),
+                Err(error) => done.unfinished = Some(error.to_string()),
+            }
             files += batch.len() as u64;
             reporter.report(Event::Deleting { files, of_files });
             if done.unfinished.is_some() {

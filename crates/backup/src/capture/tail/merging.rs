@@ -7,7 +7,7 @@
 //!
 //! A damaged index is rebuilt and stored as one merged file.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use eyrie_archive::limits::MERGE_SPAN_MS;
 use eyrie_archive::record::{Segment as SegmentRecord, TailMerged};
@@ -25,6 +25,9 @@ use crate::objects::rebuild::{self, Rebuilt};
 use crate::repository::segment::Segment;
 use crate::repository::upload;
 use crate::{Error, ErrorKind, Result};
+
+/// Time to respond to the command that has rebuilt the index, before the run restarts.
+const RESTART_DELAY: Duration = Duration::from_secs(2);
 
 /// Recorded segments of the current interval, with their revisions.
 #[derive(Default)]
@@ -65,6 +68,8 @@ pub(super) struct Merges {
     /// Whether an index file is damaged.
     index_wanted: bool,
     failed_at: Option<Instant>,
+    /// When an index was recorded that has lost objects.
+    incomplete_since: Option<Instant>,
 }
 
 impl Recent {
@@ -140,15 +145,9 @@ impl Run<'_> {
     /// Records which files the merged one replaces. A failed merge only costs storage space.
     pub(super) async fn take_in_merge(&mut self, ended: Result<Merged>) -> Result<()> {
         let Some(merging) = self.merges.under_way.take() else { return Ok(()) };
-        let mut missing = 0;
         let recorded = match ended {
-            Ok(Merged::Index(rebuilt)) if rebuilt.is_outdated(self.writer.catalog()) => {
-                self.merges.index_wanted = true;
-                Ok(())
-            }
             Ok(Merged::Index(rebuilt)) => {
-                missing = rebuilt.missing();
-                rebuilt.record(&mut self.writer, &self.backup.reporter).await
+                self.record_index(*rebuilt).await.map(|is_recorded| self.merges.index_wanted |= !is_recorded)
             }
             Ok(Merged::Tail(record)) if self.writer.catalog().current().id == merging.timeline => {
                 self.writer.append(record).await
@@ -168,20 +167,32 @@ impl Run<'_> {
             }
             other => other?,
         }
-        // the tracker counts them as mirrored: restart the run, so that they are requested again
-        if missing > 0 { Err(objects_missing(missing)) } else { Ok(()) }
+        Ok(())
     }
-}
 
-/// A lost index file listed objects that are not stored.
-fn objects_missing(count: u64) -> Error {
-    let cause = format!(
-        "{count} objects that a lost index file listed are no longer in the archive, and it is unknown which ones. \
-         Recorded data is safe, but revisions so far do not count as recoverable"
-    );
-    Error::new(ErrorKind::ObjectsMissing, cause).advise(
-        "run the same command again; it checks all objects that the metadata references and copies missing ones",
-    )
+    /// Records a merged or rebuilt index. Returns `false` if it is outdated.
+    pub(super) async fn record_index(&mut self, rebuilt: Rebuilt) -> Result<bool> {
+        if rebuilt.is_outdated(self.writer.catalog()) {
+            return Ok(false);
+        }
+        if rebuilt.is_incomplete() {
+            self.merges.incomplete_since.get_or_insert_with(Instant::now);
+        }
+        rebuilt.record(&mut self.writer, &self.backup.reporter).await?;
+        Ok(true)
+    }
+
+    /// Ends the run after a rebuilt index has lost objects: the tracker counts them as copied, and the next run does not.
+    pub(super) fn restart_if_incomplete(&self) -> Result<()> {
+        if self.merges.incomplete_since.is_none_or(|since| since.elapsed() < RESTART_DELAY) {
+            return Ok(());
+        }
+        let cause = "objects that a lost index file listed are missing, and it is unknown which ones. Recorded data is \
+                     safe, but the revisions since that file do not count as recoverable";
+        Err(Error::new(ErrorKind::ObjectsMissing, cause).advise(
+            "run the same command again; it checks all objects that the metadata references and copies missing ones",
+        ))
+    }
 }
 
 /// Awaits the running merge; pends forever if there is none.

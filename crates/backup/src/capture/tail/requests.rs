@@ -43,7 +43,9 @@ impl Run<'_> {
         if let Some(command) = commands.try_next() {
             self.handle_command(command).await?;
         }
-        self.start_next_expiry().await
+        self.start_next_expiry().await?;
+        self.clean_up_if_due().await?;
+        self.restart_if_incomplete()
     }
 }
 
@@ -92,6 +94,7 @@ async fn execute(bucket: &Bucket, tail: &TailHandle, request: Request) -> Result
     match request {
         Request::Record(records) => tail.record(records).await?,
         Request::Repair(objects) => tail.repair(objects).await,
+        Request::RecordIndex(rebuilt) => return Ok(tail.record_index(rebuilt).await?.into()),
         Request::Expire(policy) => {
             let catalog = catalog::read(bucket, None).await?.catalog;
             let index = read_index(bucket, &catalog).await?;

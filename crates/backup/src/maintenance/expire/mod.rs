@@ -16,20 +16,27 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::record::{DeletionDone, Expired, ObjectsRemoved, UndeletedFile};
 use eyrie_archive::retention::{self, ByUse, ExpirePlan, ObjectPlan, plan_objects};
 use eyrie_archive::{Catalog, Index, Line, Policy, RecordBody, Seq, StoredPath, UnixMillis, names};
-use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::bucket::{Bucket, Stat};
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::ids;
-use futures::TryStreamExt;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 pub use self::sweep::{Deleted, Sweep, delete};
+use super::requests::{self, Attempts, Request, Route};
+use crate::objects::rebuild;
 use crate::progress::Reporter;
-use crate::repository::catalog::{Writer, now};
+use crate::repository::catalog::{self, OpenOptions, Writer, now};
+use crate::repository::index::read_index;
 use crate::repository::upload;
-use crate::{Result, objects};
+use crate::{Error, ErrorKind, Result};
+
+/// Minimum age of an orphan, whatever the policy says: a silent backup may be about to record a large upload.
+const ORPHAN_AGE_MIN_MS: u64 = 3600 * 1000;
+/// How far this machine's clock may be ahead of the store's; S3 itself allows 15 minutes.
+const CLOCK_AHEAD_MAX_MS: u64 = 10 * 60 * 1000;
 
 /// What would be deleted, and why; print it for a dry run.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Prepared {
     /// Full snapshots, change log, merged files and records.
     pub plan: ExpirePlan,
@@ -52,7 +59,7 @@ pub struct Prepared {
 }
 
 /// Number and size of some objects.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Gone {
     /// Number of objects.
     pub count: u64,
@@ -68,7 +75,7 @@ impl Prepared {
 }
 
 /// Result of a retention run.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ExpiryResult {
     /// The plan.
     pub prepared: Prepared,
@@ -86,13 +93,45 @@ pub struct ExpiryResult {
 /// The policy is invalid, or the bucket can't be listed.
 #[boxed]
 pub async fn prepare(bucket: &Bucket, catalog: &Catalog, policy: &Policy) -> Result<Prepared> {
-    let index = objects::read_index(bucket, catalog).await.map_err(|error| error.to_string());
-    let mut prepared = plan(catalog, index.as_ref().map_err(Clone::clone), policy, now())?;
+    prepare_at(bucket, catalog, policy, now()).await
+}
+
+async fn prepare_at(bucket: &Bucket, catalog: &Catalog, policy: &Policy, now: UnixMillis) -> Result<Prepared> {
+    let index = complete_index(bucket, catalog).await?;
+    let mut prepared = plan(catalog, index.as_ref().map_err(Clone::clone), policy, now)?;
     if let Ok(index) = &index {
-        prepared.orphan_names = orphans(bucket, catalog, index).await?;
+        let until = prepared.plan.ages_until_ms.unwrap_or(now);
+        prepared.orphan_names = orphans(bucket, catalog, index, policy, until).await?;
         prepared.orphans = prepared.orphan_names.len() as u64;
     }
     Ok(prepared)
+}
+
+/// The object index, or why it does not tell which objects are needed.
+async fn complete_index(bucket: &Bucket, catalog: &Catalog) -> Result<Result<Index, String>> {
+    let index = match read_index(bucket, catalog).await {
+        Err(error) if error.kind == ErrorKind::IndexDamaged => return Ok(Err(with_repair_advice(&error.what()))),
+        index => index?,
+    };
+    let omission = rebuild::find_omission(bucket, catalog, &index).await?;
+    Ok(omission.map_or(Ok(index), |why| Err(with_repair_advice(&why))))
+}
+
+fn with_repair_advice(problem: &str) -> String {
+    format!("{problem}. Next: eyrie backup verify --repair")
+}
+
+/// The time for retention: this machine's, unless it is far ahead of the time at which the store wrote the newest
+/// record.
+pub(crate) async fn trusted_time(writer: &Writer) -> Result<UnixMillis> {
+    let head = writer.bucket().stat(names::record(writer.catalog().head().seq).as_str()).await?;
+    let stored_at = head.as_ref().and_then(modified_at);
+    Ok(stored_at.filter(|at| now().since(*at) > CLOCK_AHEAD_MAX_MS).unwrap_or_else(now))
+}
+
+fn modified_at(stat: &Stat) -> Option<UnixMillis> {
+    let since_epoch = stat.modified?.duration_since(std::time::UNIX_EPOCH).ok()?;
+    Some(UnixMillis(since_epoch.as_millis().try_into().ok()?))
 }
 
 /// Plans everything except orphans, from a catalog and its index.
@@ -104,16 +143,17 @@ pub fn plan(catalog: &Catalog, index: Result<&Index, String>, policy: &Policy, n
     let counted = catalog.totals().objects;
     let index = index.and_then(|index| match index.len() as u64 {
         read if read == counted => Ok(index),
-        read => Err(format!(
-            "the object index has {read} objects, but the catalog counts {counted}. Next: eyrie backup verify"
-        )),
+        read => {
+            Err(with_repair_advice(&format!("the object index has {read} objects, but the catalog counts {counted}")))
+        }
     });
     // Without a verified chain nothing expires, including objects.
     let nothing_verified = catalog.last_verified().is_none();
     let (object_plan, objects_unknown) = match index {
-        Ok(_) if nothing_verified => {
-            (ObjectPlan::default(), Some("no snapshot chain has been verified yet".to_owned()))
-        }
+        Ok(_) if nothing_verified => (
+            ObjectPlan::default(),
+            Some("no snapshot chain has been verified yet. Next: eyrie backup verify --sample 5%".to_owned()),
+        ),
         Ok(index) => (plan_objects(&plan, index, &ByUse { current: catalog.current().id }), None),
         Err(why) => (ObjectPlan::default(), Some(why)),
     };
@@ -130,22 +170,54 @@ pub fn plan(catalog: &Catalog, index: Result<&Index, String>, policy: &Policy, n
     })
 }
 
-/// Files that no record references. Only for the active writer, while it writes no files.
-async fn orphans(bucket: &Bucket, catalog: &Catalog, index: &Index) -> Result<Vec<StoredPath>> {
+/// Old files that no record references.
+async fn orphans(
+    bucket: &Bucket,
+    catalog: &Catalog,
+    index: &Index,
+    policy: &Policy,
+    now: UnixMillis,
+) -> Result<Vec<StoredPath>> {
+    // while something is missing, a file that no record names may be its only copy
+    let has_holes = catalog.timelines().any(|line| !line.holes.is_empty());
+    let lacks_objects = has_holes || catalog.damaged().next().is_some();
+    let mut folders = vec![names::FULL, names::TAIL, names::INDEX, names::CHECKPOINT];
+    folders.extend((!lacks_objects).then_some(names::OBJECTS));
+
+    let min_age_ms = policy.min_age.millis().max(ORPHAN_AGE_MIN_MS);
     let mut listed: Vec<StoredPath> = Vec::new();
-    for folder in [names::FULL, names::TAIL, names::INDEX, names::CHECKPOINT, names::OBJECTS] {
-        let mut entries = bucket.list(folder);
-        loop {
-            match entries.try_next().await {
-                Ok(Some(entry)) => listed.extend(StoredPath::new(entry.key).ok()),
-                Ok(None) => break,
-                Err(error) if error.is_not_found() => break,
-                Err(error) => return Err(error.into()),
-            }
-        }
+    for folder in folders {
+        let entries = catalog::list(bucket, folder).await?.into_iter();
+        let old = entries.filter(|entry| modified_at(&entry.stat).is_some_and(|at| now.since(at) >= min_age_ms));
+        listed.extend(old.filter_map(|entry| StoredPath::new(entry.key).ok()));
     }
     // If the index is inconsistent, which was reported before, no file counts as orphaned.
     Ok(retention::orphans(catalog, index, &listed, &BTreeSet::new()).unwrap_or_default())
+}
+
+/// Applies the policy, directly or through the running backup. Orphans are deleted only while no backup runs.
+///
+/// # Errors
+/// As [`expire`]; [`ErrorKind::WriterActive`] if the archive's writer does not respond.
+#[boxed]
+pub async fn run(bucket: &Bucket, options: &OpenOptions, policy: &Policy, reporter: &Reporter) -> Result<ExpiryResult> {
+    let request = Request::Expire(policy.clone());
+    let mut attempts = Attempts::default();
+    loop {
+        let mut writer = match requests::route(bucket, options, &request).await? {
+            Route::Direct(writer) => writer,
+            Route::Served(result) => return serde_json::from_value(result).map_err(unknown_result),
+        };
+        let outcome = expire(&mut writer, policy, reporter).await;
+        if let Some(outcome) = attempts.finish(&mut writer, outcome) {
+            return outcome;
+        }
+    }
+}
+
+fn unknown_result(cause: serde_json::Error) -> Error {
+    let cause = format!("the running backup has applied the policy, but its report cannot be read: {cause}");
+    Error::new(ErrorKind::Internal, cause).advise("use the same release of eyrie as the running backup")
 }
 
 /// Completes earlier expiries, applies the policy, and deletes orphans.
@@ -157,7 +229,7 @@ pub async fn expire(writer: &mut Writer, policy: &Policy, reporter: &Reporter) -
     let mut done = Deleted::default();
     finish(writer, reporter, &mut done).await?;
     let bucket = writer.bucket().clone();
-    let prepared = prepare(&bucket, writer.catalog(), policy).await?;
+    let prepared = prepare_at(&bucket, writer.catalog(), policy, trusted_time(writer).await?).await?;
     if let Some(expired) = store_removals(writer, &prepared).await? {
         let seq = record_expired(writer, expired).await?;
         sweep_one(writer, seq, reporter, &mut done).await?;
@@ -203,9 +275,8 @@ pub(crate) async fn store_removals(writer: &Writer, prepared: &Prepared) -> Resu
 
 /// Records what expires; deletes nothing yet.
 pub(crate) async fn record_expired(writer: &mut Writer, expired: Expired) -> Result<Seq> {
-    let seq = writer.catalog().head().seq.next();
     writer.append(RecordBody::Expired(expired)).await?;
-    Ok(seq)
+    Ok(writer.catalog().unswept().last().map(|(seq, _)| seq).unwrap_or_default())
 }
 
 impl Prepared {
@@ -230,7 +301,7 @@ impl Prepared {
 
 async fn sweep_one(writer: &mut Writer, seq: Seq, reporter: &Reporter, done: &mut Deleted) -> Result<()> {
     let bucket = writer.bucket().clone();
-    let index = objects::read_index(&bucket, writer.catalog()).await.ok();
+    let index = complete_index(&bucket, writer.catalog()).await?.ok();
     let Some(sweep) = Sweep::of(&bucket, writer.catalog(), index.as_ref(), seq).await? else { return Ok(()) };
     let is_complete = sweep.is_complete();
     let deleted = sweep_files(writer, sweep.files, reporter).await?;
@@ -247,18 +318,16 @@ pub(crate) async fn swept(writer: &mut Writer, expired: Seq, is_complete: bool, 
     Ok(())
 }
 
-/// Deletes files in batches, and checks before each that this is still the writer: a new writer may have stored an
-/// object again under the same name.
+/// Deletes files in batches, and shows between them that this writer is active.
 async fn sweep_files(
     writer: &mut Writer,
     files: Vec<eyrie_archive::record::Stored>,
     reporter: &Reporter,
 ) -> Result<Deleted> {
     let (mut done, of_files) = (Deleted::default(), files.len() as u64);
-    let bucket = writer.bucket().clone();
     for batch in files.chunks(crate::limits::SWEEP_BATCH) {
         writer.still_here().await?;
-        done.add(delete(&bucket, batch).await);
+        done.add(delete(&mut writer.fence(), batch).await?);
         reporter.report(crate::progress::Event::Deleting { files: done.files, of_files });
         if done.unfinished.is_some() {
             break;

@@ -10,8 +10,9 @@ use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use futures::StreamExt;
 
-use crate::repository::download;
-use crate::{Error, ErrorKind, Result};
+use crate::repository::catalog::{Fence, copied_records, copy_name};
+use crate::repository::index::{is_damage, read_lines};
+use crate::{Error, Result};
 
 /// Files to delete for an expiry.
 #[derive(Debug, Clone)]
@@ -60,6 +61,10 @@ impl Sweep {
         // The catalog's own files go last, after everything else is deleted.
         let named: BTreeSet<StoredPath> = rest.files.iter().map(|file| file.path.clone()).collect();
         sweep.files.extend(rest.names().filter(|name| !named.contains(name)).map(unknown));
+        if let Some(records) = &rest.records {
+            let copies = copied_records(bucket).await?.into_iter().filter(|seq| *seq < records.before);
+            sweep.files.extend(copies.map(copy_name).map(unknown));
+        }
         Ok(Some(sweep))
     }
 
@@ -85,18 +90,9 @@ async fn removals(
     list: &Stored,
 ) -> Result<(Vec<String>, Vec<Stored>), RemovalsError> {
     let permanent = |error: &dyn std::fmt::Display| RemovalsError::Permanent(error.to_string());
-    let bytes = match download::bytes(bucket, list).await {
-        Ok(bytes) => bytes,
-        Err(error) => {
-            return Err(match error.kind {
-                ErrorKind::Storage(kind) if kind != storage::ErrorKind::NotFound && !kind.is_encryption() => {
-                    RemovalsError::Transient(error)
-                }
-                _ => permanent(&error),
-            });
-        }
-    };
-    let lines = eyrie_archive::index::decode_piece(&bytes).map_err(|error| permanent(&error))?;
+    let mut lines = Vec::new();
+    let outcome = read_lines(bucket, list, &mut |part| lines.extend(part)).await;
+    outcome.map_err(|error| if is_damage(&error) { permanent(&error) } else { RemovalsError::Transient(error) })?;
     let index = index.ok_or_else(|| {
         permanent(&"cannot read the object index, so it is unknown which of these objects were copied again")
     })?;
@@ -133,8 +129,27 @@ pub(super) fn unknown(path: StoredPath) -> Stored {
 
 /// Deletes files in parallel. A locked file is not an error; a store that denies everything or does not respond ends
 /// the run.
+///
+/// # Errors
+/// Another writer has taken over, or that can't be checked.
 #[boxed]
-pub async fn delete(bucket: &Bucket, files: &[Stored]) -> Deleted {
+pub async fn delete(fence: &mut Fence, files: &[Stored]) -> Result<Deleted> {
+    // A successor may store an object again under the same name, so no deletion of one waits in a queue after the check.
+    let has_objects = files.iter().any(|file| file.path.as_str().starts_with(names::OBJECTS));
+    let per_check = if has_objects { fence.bucket().parallel() } else { files.len() };
+
+    let mut done = Deleted::default();
+    for group in files.chunks(per_check.max(1)) {
+        fence.check().await?;
+        done.add(delete_group(fence.bucket(), group).await);
+        if done.unfinished.is_some() {
+            break;
+        }
+    }
+    Ok(done)
+}
+
+async fn delete_group(bucket: &Bucket, files: &[Stored]) -> Deleted {
     let mut done = Deleted::default();
     let deletions = files.iter().cloned().map(|file| delete_one(bucket.clone(), file));
     let mut deletions = futures::stream::iter(deletions).buffer_unordered(bucket.parallel());

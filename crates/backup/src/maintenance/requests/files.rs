@@ -8,12 +8,11 @@ use std::time::{Duration, Instant};
 use eyrie_archive::{Sha256, WriterId};
 use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
-use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Request;
-use crate::repository::catalog::is_dead;
+use crate::repository::catalog::{self, is_dead};
 use crate::{Error, ErrorKind, Result};
 
 const FOLDER: &str = "requests/";
@@ -102,10 +101,7 @@ async fn await_response(bucket: &Bucket, to: &WriterId, file: &str, limit: Durat
 
 /// The names of all files of requests and responses.
 pub(crate) async fn list(bucket: &Bucket) -> Result<Vec<String>> {
-    match bucket.list(FOLDER).map_ok(|entry| entry.key).try_collect().await {
-        Err(error) if error.is_not_found() => Ok(Vec::new()),
-        listed => Ok(listed?),
-    }
+    Ok(catalog::list(bucket, FOLDER).await?.into_iter().map(|entry| entry.key).collect())
 }
 
 /// Whether the file is a request to this writer.

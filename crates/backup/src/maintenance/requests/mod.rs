@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use self::files::Delivery;
 use crate::limits::WRITER_QUIET;
+use crate::objects::rebuild::Rebuilt;
 use crate::repository::catalog::{self, OpenOptions, Writer, is_dead, is_guest, now};
 use crate::{Error, ErrorKind, Result};
 
@@ -40,6 +41,8 @@ pub(crate) enum Request {
     Expire(Policy),
     /// Start to copy these damaged objects again.
     Repair(Vec<String>),
+    /// Record this index; the result is whether it was still valid.
+    RecordIndex(Box<Rebuilt>),
 }
 
 /// How a request is executed.

@@ -2,20 +2,25 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_archive::index::decode_piece;
-use eyrie_archive::record::Stored;
+use eyrie_archive::record::{Checkpoint, Stored};
 use eyrie_archive::verify::{Check, VerifyPlan};
-use eyrie_archive::{Catalog, Damage, Index, Link, Sha256, StoredPath, limits::RECORD_BYTES_MAX, names};
+use eyrie_archive::{
+    Catalog, Damage, Index, Link, RecordBody, Sha256, StoredPath, codec, limits::RECORD_BYTES_MAX, names,
+};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
-use eyrie_object_storage::limits::READ_BYTES_MAX;
 use futures::{StreamExt, TryStreamExt};
 use sha2::Digest;
 
 use super::Findings;
 use crate::progress::{Event, Reporter};
-use crate::repository::download;
-use crate::{Error, ErrorKind};
+use crate::repository::catalog::read_file;
+use crate::repository::index::read_lines;
+use crate::{Error, ErrorKind, Result};
+
+/// Bytes of checkpoints that are held in memory. Further ones are only hashed: an archive that never expires has
+/// hundreds.
+const CHECKPOINTS_IN_MEMORY_MAX: u64 = 128 << 20;
 
 /// The result of a check.
 enum CheckResult {
@@ -32,27 +37,41 @@ pub(super) async fn catalogue(
     pin: Option<Link>,
     seen: &mut Findings,
 ) -> Vec<Damage> {
-    let reads = catalog.own_files().map(|name| async move {
-        let max = if names::record_seq(name.as_str()).is_some() { RECORD_BYTES_MAX as u64 } else { READ_BYTES_MAX };
-        (bucket.read_max(name.as_str(), max).await, name)
-    });
-    let mut files: BTreeMap<StoredPath, Vec<u8>> = BTreeMap::new();
+    let records = catalog.own_files().filter(|name| names::record_seq(name.as_str()).is_some());
+    let reads = records.map(|name| async move { (read_file(bucket, &name, RECORD_BYTES_MAX as u64).await, name) });
     let mut reads = futures::stream::iter(reads).buffer_unordered(bucket.parallel());
-    let mut is_complete = true;
-    while let Some((read, name)) = reads.next().await {
-        match read {
-            Ok(bytes) => drop(files.insert(name, bytes.to_vec())),
-            Err(error) if error.is_not_found() => {}
-            // Longer than the limit for its kind: treated as damaged without reading it.
-            Err(error) if error.kind == storage::ErrorKind::Damaged => drop(files.insert(name, Vec::new())),
-            Err(error) => {
-                is_complete = false;
-                seen.unseen.insert(name, error.to_string());
-            }
+    let mut files: BTreeMap<StoredPath, Vec<u8>> = BTreeMap::new();
+    while let Some((content, name)) = reads.next().await {
+        seen.keep(name, content, &mut files);
+    }
+
+    let mut room = CHECKPOINTS_IN_MEMORY_MAX;
+    let mut streamed = Vec::new();
+    for seq in catalog.checkpoints().iter().map(|(seq, _)| *seq) {
+        let record = files.get(&names::record(seq)).and_then(|bytes| codec::decode_record(bytes).ok());
+        let Some(RecordBody::Checkpoint(Checkpoint { stored, .. })) = record.map(|record| record.what) else {
+            continue;
+        };
+        // the records are applied to the oldest one
+        if stored.len <= room || seq == catalog.records_from() {
+            room = room.saturating_sub(stored.len);
+            let content = read_file(bucket, &stored.path, stored.len).await;
+            seen.keep(stored.path, content, &mut files);
+        } else {
+            streamed.push((seq, read(bucket, &stored, &BTreeMap::new()).await));
         }
     }
+
     // Unreadable records would count as missing.
-    if is_complete { catalog.inspect(&files, pin) } else { Vec::new() }
+    let mut damage = if seen.unseen.is_empty() { catalog.inspect(&files, pin) } else { Vec::new() };
+    for (seq, result) in streamed {
+        damage.retain(|one| !matches!(one, Damage::Checkpoint { seq: of, .. } if *of == seq));
+        match result {
+            CheckResult::Wrong(what) => damage.push(Damage::Checkpoint { seq, what }),
+            other => seen.take(names::checkpoint(seq), other),
+        }
+    }
+    damage
 }
 
 /// Reads the index from its readable files.
@@ -60,16 +79,9 @@ pub(super) async fn index(bucket: &Bucket, catalog: &Catalog, seen: &mut Finding
     let mut index = Index::new();
     seen.index_is_whole = true;
     for (_, piece) in catalog.pieces() {
-        let path = piece.stored.path.clone();
-        let outcome = match download::bytes(bucket, &piece.stored).await {
-            Ok(bytes) => match decode_piece(&bytes).map(|lines| index.take(lines)) {
-                Ok(()) => CheckResult::Well,
-                Err(error) => CheckResult::Wrong(error.to_string()),
-            },
-            Err(error) => failed(error),
-        };
-        seen.index_is_whole &= matches!(outcome, CheckResult::Well);
-        seen.take(path, outcome);
+        let outcome = read_lines(bucket, &piece.stored, &mut |lines| index.take(lines)).await;
+        seen.index_is_whole &= outcome.is_ok();
+        seen.take(piece.stored.path.clone(), outcome.map_or_else(failed, |()| CheckResult::Well));
     }
     index
 }
@@ -90,6 +102,14 @@ pub(super) async fn files(bucket: &Bucket, plan: &VerifyPlan, seen: &mut Finding
 }
 
 impl Findings {
+    /// Adds a file of the catalog to `files` if it was read.
+    fn keep(&mut self, name: StoredPath, content: Result<Option<Vec<u8>>>, files: &mut BTreeMap<StoredPath, Vec<u8>>) {
+        match content {
+            Ok(content) => files.extend(content.map(|bytes| (name, bytes))),
+            Err(error) => drop(self.unseen.insert(name, error.to_string())),
+        }
+    }
+
     fn take(&mut self, path: StoredPath, saw: CheckResult) {
         match saw {
             CheckResult::Well => {}
@@ -149,7 +169,9 @@ fn other_length(stored: &Stored, len: u64) -> String {
 fn failed(error: Error) -> CheckResult {
     match error.kind {
         ErrorKind::Storage(storage::ErrorKind::NotFound) => CheckResult::Wrong("it is missing".into()),
-        ErrorKind::Damaged | ErrorKind::Storage(storage::ErrorKind::Damaged) => CheckResult::Wrong(error.cause),
+        ErrorKind::Damaged | ErrorKind::IndexDamaged | ErrorKind::Storage(storage::ErrorKind::Damaged) => {
+            CheckResult::Wrong(error.cause)
+        }
         ErrorKind::Storage(kind) if kind.is_encryption() => CheckResult::Wrong(error.to_string()),
         _ => CheckResult::Nothing(error.to_string()),
     }

@@ -11,18 +11,21 @@
 mod check;
 mod report;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::verify::{VerifyPlan, verify_plan};
-use eyrie_archive::{Catalog, Damage, Index, Link, RecordBody, Seq, StoredPath};
+use eyrie_archive::verify::{Chain, VerifyPlan, verify_plan};
+use eyrie_archive::{Catalog, Damage, Index, Link, Reading, Seq, StoredPath};
 use eyrie_object_storage::bucket::Bucket;
 
-pub use self::report::{CatalogFinding, Finding, Report};
+pub use self::report::{CatalogFinding, Finding, IncompleteRange, Report};
+use super::requests::append_results;
 use crate::Result;
+use crate::objects::rebuild;
 use crate::progress::Reporter;
 use crate::repository::catalog::{self, Writer};
+use crate::repository::index::dependent_revisions;
 
 /// How thoroughly to check.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -64,54 +67,77 @@ impl Default for Options {
 #[boxed(?Send)]
 pub async fn verify(bucket: &Bucket, options: &Options, reporter: &Reporter) -> Result<Report> {
     let began = Instant::now();
-    let reading = catalog::read(bucket, options.pin).await?;
+    let Reading { catalog, mut damage } = catalog::read(bucket, options.pin).await?;
     let mut seen = Findings::default();
-    let mut damage = reading.damage;
-    for one in check::catalogue(bucket, &reading.catalog, options.pin, &mut seen).await {
+    for one in check::catalogue(bucket, &catalog, options.pin, &mut seen).await {
         if !damage.contains(&one) {
             damage.push(one);
         }
     }
-    let index = check::index(bucket, &reading.catalog, &mut seen).await;
-    let plan = planned(&reading.catalog, &index, options);
+    let index = check::index(bucket, &catalog, &mut seen).await;
+    let mut plan = planned(&catalog, &index, options);
+    let mut report = Report::of(&catalog, &plan, index.len() as u64);
+    if seen.index_is_whole {
+        report.notes.extend(index_inconsistency(bucket, &catalog, &index).await?);
+    }
     check::files(bucket, &plan, &mut seen, reporter).await;
-    let counted = reading.catalog.totals().objects;
-    let miscounted = seen.index_is_whole && index.len() as u64 != counted;
-    let mut report = Report {
-        archive: reading.catalog.archive().clone(),
-        head: reading.catalog.head().seq,
-        depth: plan.depth,
-        chains: plan.chains.len(),
-        files: plan.checks.len() as u64 + reading.catalog.own_files().count() as u64,
-        objects: index.len() as u64,
-        bytes: plan.read_bytes,
-        ..Report::of(&reading.catalog)
-    };
-    if !seen.wrong.is_empty() || !damage.is_empty() || miscounted {
+
+    if !seen.wrong.is_empty() || !damage.is_empty() {
         // An expiry may have deleted files meanwhile: a missing file is damage only if the catalog still references it.
         let again = catalog::read(bucket, options.pin).await?.catalog;
-        let index = if again.head() == reading.catalog.head() {
+        let index = if again.head() == catalog.head() {
             index
         } else {
             check::index(bucket, &again, &mut Findings::default()).await
         };
+        let objects: BTreeSet<&StoredPath> = index.entries().map(|entry| &entry.stored.path).collect();
         damage.retain(|one| !is_expired(one, &again));
-        seen.wrong.retain(|path, _| still_counts(path, &again, &index));
-        if miscounted && again.head() == reading.catalog.head() {
-            report.miscounted(index.len() as u64, counted);
-        }
+        seen.wrong.retain(|path, _| objects.contains(path) || again.counts_on(path));
     }
-    report.add_damage(&reading.catalog, damage);
-    report.add_files(&reading.catalog, &plan, &seen.wrong);
+    add_dependent_revisions(bucket, &catalog, &seen, &mut plan).await?;
+
+    report.add_damage(&catalog, damage);
+    report.add_files(&catalog, &plan, &seen.wrong);
     report.unseen = seen.unseen.iter().map(|(path, why)| format!("{path}: {why}")).collect();
     report.took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-    let unseen = |chain: &eyrie_archive::verify::Chain| chain.files.iter().any(|path| seen.unseen.contains_key(path));
-    let seen_whole: Vec<Seq> = plan.chains.iter().filter(|chain| !unseen(chain)).map(|chain| chain.full).collect();
+
+    let is_unseen = |chain: &&Chain| chain.files.iter().any(|path| seen.unseen.contains_key(path));
+    let unseen: Vec<Seq> = plan.chains.iter().filter(is_unseen).map(|chain| chain.full).collect();
     // With an incomplete index or inconsistent counts, no chain can be confirmed as intact.
-    let known = seen.index_is_whole && report.notes.is_empty();
-    report.verdicts = plan.verdicts(&seen.wrong, report.took_ms);
-    report.verdicts.retain(|one| seen_whole.contains(&one.full) && (known || !one.ok));
+    let is_known = seen.index_is_whole && report.notes.is_empty();
+    let mut results = plan.verdicts(&seen.wrong, report.took_ms);
+    results.retain(|one| !one.ok || is_known && !unseen.contains(&one.full));
+    report.add_verdict(&catalog.with_results(&results));
+    results.retain(|one| !unseen.contains(&one.full));
+    report.verdicts = results;
     Ok(report)
+}
+
+/// What is wrong with an index whose files are all intact.
+async fn index_inconsistency(bucket: &Bucket, catalog: &Catalog, index: &Index) -> Result<Option<String>> {
+    let counted = catalog.totals().objects;
+    if index.len() as u64 != counted {
+        return Ok(Some(format!("the object index has {} objects, but the catalog counts {counted}", index.len())));
+    }
+    rebuild::find_omission(bucket, catalog, index).await
+}
+
+/// Notes in the plan which revisions each damaged index file affects.
+async fn add_dependent_revisions(
+    bucket: &Bucket,
+    catalog: &Catalog,
+    seen: &Findings,
+    plan: &mut VerifyPlan,
+) -> Result<()> {
+    for (seq, piece) in catalog.pieces() {
+        if !piece.removes
+            && seen.wrong.contains_key(&piece.stored.path)
+            && let Some(check) = plan.checks.iter_mut().find(|check| check.stored.path == piece.stored.path)
+        {
+            check.uses = dependent_revisions(bucket, catalog, seq).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Findings so far.
@@ -148,20 +174,11 @@ fn is_expired(damage: &Damage, now: &Catalog) -> bool {
     }
 }
 
-fn still_counts(path: &StoredPath, now: &Catalog, index: &Index) -> bool {
-    now.counts_on(path) || index.entries().any(|entry| entry.stored.path == *path)
-}
-
 /// Records the result for `list`, retention and monitoring. Skips chains that an expiry deleted since.
 ///
 /// # Errors
 /// The archive can't be written.
 #[boxed]
 pub async fn record(writer: &mut Writer, report: &Report) -> Result<()> {
-    for verdict in &report.verdicts {
-        if writer.catalog().full(verdict.full).is_some() {
-            writer.append(RecordBody::Verified(verdict.clone())).await?;
-        }
-    }
-    Ok(())
+    append_results(writer, report.records()).await
 }

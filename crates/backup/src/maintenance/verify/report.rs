@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use eyrie_archive::index::ReferencedRange;
 use eyrie_archive::record::{Depth, Verified};
-use eyrie_archive::verify::{Check, Loss, Part, VerifyPlan, loss};
-use eyrie_archive::{ArchiveId, Catalog, Damage, Seq, StoredPath};
+use eyrie_archive::verify::{Check, Loss, Part, VerifyPlan, loss, lost_metadata};
+use eyrie_archive::{
+    ArchiveId, Catalog, Cause, Completeness, Damage, MissingData, RecordBody, RevisionRange, Seq, StoredPath, Verdict,
+};
 use serde::Serialize;
 
 use crate::limits::FINDINGS_LISTED_MAX;
@@ -41,6 +43,30 @@ pub struct Report {
     pub verdicts: Vec<Verified>,
     /// Duration in milliseconds.
     pub took_ms: u64,
+    /// The verdict on the newest point in time, with the damage that was found; `None` before the first snapshot.
+    pub newest: Option<Verdict>,
+    /// The same for the newest point of the current timeline that can be restored.
+    pub restorable: Option<Verdict>,
+    /// Archived revisions that can't be restored completely.
+    pub incomplete: Vec<IncompleteRange>,
+    /// All damaged objects, by their names at the source.
+    #[serde(skip)]
+    objects_to_repair: Vec<String>,
+}
+
+/// Revisions with missing or damaged data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct IncompleteRange {
+    /// The revisions.
+    pub revisions: ReferencedRange,
+    /// What they lack.
+    pub why: String,
+}
+
+impl std::fmt::Display for IncompleteRange {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}: {}", ranges(&[self.revisions]), self.why)
+    }
 }
 
 /// Damage to the catalog.
@@ -66,15 +92,15 @@ pub struct Finding {
 }
 
 impl Report {
-    pub(super) fn of(catalog: &Catalog) -> Self {
+    pub(super) fn of(catalog: &Catalog, plan: &VerifyPlan, objects: u64) -> Self {
         Self {
             archive: catalog.archive().clone(),
             head: catalog.head().seq,
-            depth: Depth::Structure,
-            chains: 0,
-            files: 0,
-            objects: 0,
-            bytes: 0,
+            depth: plan.depth,
+            chains: plan.chains.len(),
+            files: plan.checks.len() as u64 + catalog.own_files().count() as u64,
+            objects,
+            bytes: plan.read_bytes,
             catalog: Vec::new(),
             damaged: Vec::new(),
             damaged_files: 0,
@@ -82,6 +108,10 @@ impl Report {
             unseen: Vec::new(),
             verdicts: Vec::new(),
             took_ms: 0,
+            newest: None,
+            restorable: None,
+            incomplete: Vec::new(),
+            objects_to_repair: Vec::new(),
         }
     }
 
@@ -97,20 +127,47 @@ impl Report {
 
     /// Damaged objects, by their names at the source.
     pub fn damaged_objects(&self) -> Vec<String> {
-        let object = |finding: &Finding| match &finding.is {
-            Part::Object(source) => Some(source.as_str().to_owned()),
-            _ => None,
-        };
-        self.damaged.iter().filter_map(object).collect()
+        self.objects_to_repair.clone()
     }
 
-    /// Whether an index file is damaged.
+    /// Whether the object index must be rebuilt.
     pub fn is_index_damaged(&self) -> bool {
-        self.damaged.iter().any(|finding| finding.is == Part::Index)
+        !self.notes.is_empty() || self.damaged.iter().any(|finding| finding.is == Part::Index)
     }
 
-    pub(super) fn miscounted(&mut self, read: u64, counted: u64) {
-        self.notes.push(format!("the object index has {read} objects, but the catalog counts {counted}"));
+    /// Whether the newest point in time can be restored, or an earlier one while its objects are being copied.
+    pub fn is_newest_restorable(&self) -> bool {
+        let is_pending = |newest: &Verdict| newest.state == Completeness::ObjectsPending && self.restorable.is_some();
+        self.newest.as_ref().is_some_and(|newest| newest.is_restorable() || is_pending(newest))
+    }
+
+    /// The results as catalog records.
+    pub fn records(&self) -> Vec<RecordBody> {
+        self.verdicts.iter().cloned().map(RecordBody::Verified).collect()
+    }
+
+    /// `catalog` includes the results of this verification.
+    pub(super) fn add_verdict(&mut self, catalog: &Catalog) {
+        let protection = catalog.protection();
+        self.newest = protection.newest;
+        self.restorable = protection.restorable;
+
+        for line in catalog.spans() {
+            for stretch in line.stretches {
+                let (from, to, why) = match stretch {
+                    RevisionRange::Span(span) => match span.lacks {
+                        None | Some(MissingData::NotKept | MissingData::NotMirroredYet) => continue,
+                        Some(lack) => (span.from.revision, Some(span.to.revision), lack.to_string()),
+                    },
+                    RevisionRange::Break(lost) => match lost.cause {
+                        Cause::Gap { .. } | Cause::Expired => continue,
+                        cause => (lost.from, lost.to, cause.to_string()),
+                    },
+                };
+                let revisions = ReferencedRange { timeline: line.timeline, from, to };
+                self.incomplete.push(IncompleteRange { revisions, why });
+            }
+        }
     }
 
     pub(super) fn add_damage(&mut self, catalog: &Catalog, damage: Vec<Damage>) {
@@ -127,10 +184,10 @@ impl Report {
                         "an older checkpoint is used instead; nothing is lost as long as that one exists"
                     }
                     _ if one.place() < begins => {
-                        "the newest checkpoint includes this older record: nothing is lost, and retention will delete \
-                         the record"
+                        "restores begin at a later checkpoint, which has this record's content unless it was damaged \
+                         before. Retention will remove the record"
                     }
-                    _ => "the content of this record is unknown: the files that it listed are ignored",
+                    _ => "the content of this record is unknown: a snapshot or change log that it named cannot be used",
                 };
                 CatalogFinding { what: one.to_string(), means: means.into() }
             })
@@ -142,6 +199,19 @@ impl Report {
         let found = |check: &&Check| wrong.contains_key(&check.stored.path);
         let mut found: Vec<&Check> = plan.checks.iter().filter(found).collect();
         found.sort_by_key(|check| matches!(check.is, Part::Object(_)));
+        let object = |check: &&Check| match &check.is {
+            Part::Object(source) => Some(source.to_string()),
+            _ => None,
+        };
+        self.objects_to_repair = found.iter().filter_map(object).collect();
+        if found.is_empty() {
+            return;
+        }
+
+        // two files may each be dispensable, but not both
+        let known = catalog.damaged().map(|(path, _)| path);
+        let unread: Vec<&StoredPath> = if plan.depth == Depth::Structure { known.collect() } else { Vec::new() };
+        let lost = lost_metadata(catalog, wrong.keys().chain(unread));
         self.damaged = found
             .into_iter()
             .take(FINDINGS_LISTED_MAX)
@@ -149,7 +219,7 @@ impl Report {
                 path: check.stored.path.clone(),
                 is: check.is.clone(),
                 what: wrong.get(&check.stored.path).cloned().unwrap_or_default(),
-                loss: loss(catalog, check),
+                loss: loss(catalog, check, &lost),
             })
             .collect();
     }
@@ -160,9 +230,10 @@ impl Finding {
     pub fn means(&self) -> String {
         let Loss { metadata, objects } = &self.loss;
         match (&self.is, metadata.is_empty(), objects.is_empty()) {
-            (Part::Index, ..) => "it is not fully known which objects are archived until the index is rebuilt: by the \
-                                  agent, or with --repair"
-                .into(),
+            (Part::Index, _, true) => {
+                "no revision needs it; retention deletes no objects until the index is rebuilt".into()
+            }
+            (Part::Index, ..) => format!("until the index is rebuilt, the objects of {} are unknown", ranges(objects)),
             (Part::Object(_), _, true) => "it is unknown which revisions need this object".into(),
             (Part::Object(_), ..) => format!("needed by {}", ranges(objects)),
             (_, true, _) => "no revision is lost: other files contain the same data".into(),

@@ -26,6 +26,11 @@ pub struct Fence {
 }
 
 impl Fence {
+    /// The archive's bucket.
+    pub fn bucket(&self) -> &Bucket {
+        &self.bucket
+    }
+
     /// Reads the records that were written since the last check.
     ///
     /// # Errors

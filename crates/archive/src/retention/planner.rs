@@ -1,0 +1,276 @@
+//! Applies the rules of a policy to each full snapshot, change-log segment, merge and checkpoint.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::ages::Ages;
+use super::points::KeptPoint;
+use super::{Decision, DeleteReason, KeepReason, Period, PlannedItem, Policy, RetainedItem};
+use crate::{
+    catalog::{Catalog, Full, TailPiece, Timeline},
+    ids::{Revision, Seq, StoredPath, UnixMillis},
+    limits::{LOSS_KEYS_FACTOR, LOSS_KEYS_MIN},
+    names::INDEX,
+    record::Stored,
+    spans::MissingData,
+};
+
+pub(super) struct RetentionPlanner<'a> {
+    pub(super) catalog: &'a Catalog,
+    pub(super) policy: &'a Policy,
+    pub(super) now: UnixMillis,
+    pub(super) ages: Ages,
+}
+
+impl RetentionPlanner<'_> {
+    /// The full snapshots to keep, each with its strongest reason.
+    pub(super) fn fulls(&self, points: &[KeptPoint]) -> BTreeMap<Seq, KeepReason> {
+        let all = self.catalog.fulls();
+        let mut kept: BTreeMap<Seq, KeepReason> = BTreeMap::new();
+        let mut keep = |seq: Seq, why: KeepReason| {
+            kept.entry(seq).or_insert(why);
+        };
+        let verified = self.catalog.last_verified().map(|(_, full)| full.seq);
+        verified.into_iter().for_each(|seq| keep(seq, KeepReason::LastVerified));
+        all.last().into_iter().for_each(|(_, full)| keep(full.seq, KeepReason::Newest));
+        points.iter().for_each(|point| keep(point.full.seq, point.why));
+        for (_, full) in &all {
+            match verified {
+                None => keep(full.seq, KeepReason::NothingVerified),
+                Some(verified) if full.seq > verified => keep(full.seq, KeepReason::NoneVerifiedSince),
+                Some(_) => {}
+            }
+        }
+        let good = || all.iter().rev().filter(|(_, full)| full.verified.is_some() && self.catalog.is_good(full));
+        if let Some(seq) = self.before_loss(&all, good().map(|(_, full)| *full)) {
+            keep(seq, KeepReason::BeforeLoss);
+        }
+        good().take(self.policy.keep_last).for_each(|(_, full)| keep(full.seq, KeepReason::KeepLast));
+
+        // a snapshot with missing objects does not take the place of a complete one
+        let is_complete = |(line, full): &(&Timeline, &Full)| {
+            matches!(self.catalog.lack(line, full.taken.revision), None | Some(MissingData::NotKept))
+        };
+        let complete: Vec<_> = all.iter().copied().filter(is_complete).collect();
+        let newest_complete = good().filter(|snapshot| is_complete(snapshot)).take(self.policy.keep_last);
+        newest_complete.for_each(|(_, full)| keep(full.seq, KeepReason::KeepLast));
+        for rule in &self.policy.fulls {
+            let slots = [&all, &complete].map(|fulls| self.slots(fulls, rule.every, rule.keep));
+            for seq in slots.into_iter().flatten() {
+                keep(seq, KeepReason::Rule { every: rule.every, keep: rule.keep });
+            }
+        }
+        for (_, full) in &all {
+            if self.ages.of(full.seq) < self.policy.min_age.millis() {
+                keep(full.seq, KeepReason::Young);
+            }
+            if let Some(until_ms) = full.taken.stored.locked_until_ms.filter(|until| *until > self.now) {
+                keep(full.seq, KeepReason::Locked { until_ms });
+            }
+        }
+        kept
+    }
+
+    /// The newest verified full snapshot with at least ten times the keys of the newest full snapshot, if any.
+    fn before_loss<'a>(&self, all: &[(&Timeline, &Full)], mut good: impl Iterator<Item = &'a Full>) -> Option<Seq> {
+        let (_, newest) = all.last().filter(|_| self.policy.keep_before_loss)?;
+        let loss = newest.taken.keys.saturating_mul(LOSS_KEYS_FACTOR).max(LOSS_KEYS_MIN);
+        good.find(|full| full.taken.keys >= loss).map(|full| full.seq)
+    }
+
+    /// The best full snapshot of each slot: verified ones are preferred, then newer ones. Damaged ones are ignored.
+    fn slots(&self, all: &[(&Timeline, &Full)], every: Period, keep: Period) -> Vec<Seq> {
+        let mut slots: BTreeMap<u64, (bool, Seq)> = BTreeMap::new();
+        for (_, full) in all.iter().filter(|(_, full)| self.catalog.is_good(full)) {
+            if self.ages.of(full.seq) <= keep.millis() {
+                let slot = slots.entry(full.lived.0 / every.millis()).or_default();
+                *slot = (*slot).max((full.verified.is_some(), full.seq));
+            }
+        }
+        slots.into_values().map(|(_, seq)| seq).collect()
+    }
+
+    /// Decides about the change log, and adds the full snapshots that it requires to `fulls`.
+    pub(super) fn tail(&self, fulls: &mut BTreeMap<Seq, KeepReason>, points: &[KeptPoint]) -> Vec<(Seq, PlannedItem)> {
+        let mut items = Vec::new();
+        for line in self.catalog.timelines() {
+            let mut kept = self.wanted(line);
+            let unusable = self.bases(line, &mut kept, fulls);
+            for point in points.iter().filter(|point| point.line.id == line.id) {
+                for piece in &point.segments {
+                    kept.entry(piece.segment.first).or_insert(point.why);
+                }
+            }
+            for piece in line.tail.values() {
+                let decision = self.decide_piece(piece, &kept, &unusable);
+                items.push((piece.seq, self.item_of_piece(line, piece, decision)));
+            }
+        }
+        items
+    }
+
+    /// The segments to keep: all from some revision on.
+    fn wanted(&self, line: &Timeline) -> BTreeMap<Revision, KeepReason> {
+        let mut wanted: BTreeMap<Revision, KeepReason> = BTreeMap::new();
+        let verified = self.catalog.last_verified().map(|(_, full)| full.seq);
+        for (owner, full) in self.catalog.protected() {
+            let why = if Some(full.seq) == verified { KeepReason::LastVerified } else { KeepReason::Newest };
+            for piece in owner.chain(full).filter(|_| owner.id == line.id) {
+                wanted.entry(piece.segment.first).or_insert(why);
+            }
+        }
+        for piece in line.tail.values() {
+            let why = match verified {
+                None => KeepReason::NothingVerified,
+                Some(verified) if piece.seq > verified => KeepReason::NoneVerifiedSince,
+                Some(_) if self.ages.of(piece.seq) <= self.policy.tail.millis() => KeepReason::TailWindow,
+                Some(_) => continue,
+            };
+            wanted.entry(piece.segment.first).or_insert(why);
+        }
+        // Never delete later segments of a timeline before earlier ones.
+        if let Some((start, _)) = wanted.first_key_value() {
+            for first in line.tail.range(*start..).map(|(first, _)| *first).collect::<Vec<_>>() {
+                wanted.entry(first).or_insert(KeepReason::TailWindow);
+            }
+        }
+        wanted
+    }
+
+    /// For each contiguous part of the kept change log, keeps an undamaged full snapshot and the segments in between.
+    /// Removes segments without a usable full snapshot from `kept` and returns them.
+    fn bases(
+        &self,
+        line: &Timeline,
+        kept: &mut BTreeMap<Revision, KeepReason>,
+        fulls: &mut BTreeMap<Seq, KeepReason>,
+    ) -> BTreeSet<Revision> {
+        let Some(start) = kept.first_key_value().map(|(start, _)| *start) else { return BTreeSet::new() };
+        let mut by_revision: Vec<&Full> = line.fulls.values().filter(|full| self.catalog.is_good(full)).collect();
+        by_revision.sort_by_key(|full| (full.taken.revision, full.seq));
+        let mut unusable: BTreeSet<Revision> = kept.keys().copied().collect();
+        // Use the newest undamaged full snapshot before the start whose undamaged change log extends to it. Without
+        // one, the recoverable part begins with a later snapshot.
+        let leads = |full: &&Full| self.catalog.good_chain(line, full).any(|piece| piece.segment.first >= start);
+        let before = by_revision.iter().rev().filter(|full| full.taken.revision < start).find(|full| leads(full));
+        let inside = by_revision.iter().filter(|full| full.taken.revision >= start);
+        let mut reached: Option<Revision> = None;
+        for full in before.into_iter().chain(inside) {
+            if reached.is_some_and(|reached| full.taken.revision <= reached) {
+                continue;
+            }
+            fulls.entry(full.seq).or_insert(KeepReason::TailBase);
+            reached = reached.max(Some(full.taken.revision));
+            for piece in self.catalog.good_chain(line, full) {
+                kept.entry(piece.segment.first).or_insert(KeepReason::LeadsToTail);
+                unusable.remove(&piece.segment.first);
+                reached = reached.max(Some(piece.segment.last));
+            }
+        }
+        // Keep damaged segments as long as their neighbors: the next verification may find them intact.
+        unusable.retain(|first| {
+            let damaged = line.tail.get(first).is_some_and(|piece| self.catalog.is_damaged(&piece.segment.stored.path));
+            kept.get(first) == Some(&KeepReason::TailWindow) && !damaged
+        });
+        for first in &unusable {
+            kept.remove(first);
+        }
+        unusable
+    }
+
+    fn decide_piece(
+        &self,
+        piece: &TailPiece,
+        kept: &BTreeMap<Revision, KeepReason>,
+        unusable: &BTreeSet<Revision>,
+    ) -> Decision {
+        if let Some(why) = kept.get(&piece.segment.first) {
+            return Decision::Kept(*why);
+        }
+        if self.ages.of(piece.seq) < self.policy.min_age.millis() {
+            return Decision::Kept(KeepReason::Young);
+        }
+        match piece.segment.stored.locked_until_ms.filter(|until| *until > self.now) {
+            Some(until_ms) => Decision::Kept(KeepReason::Locked { until_ms }),
+            None if unusable.contains(&piece.segment.first) => Decision::Removed(DeleteReason::NoBase),
+            None => Decision::Removed(DeleteReason::BeforeTail),
+        }
+    }
+
+    pub(super) fn superseded(&self) -> Vec<(Seq, PlannedItem)> {
+        let lists: BTreeSet<&StoredPath> =
+            self.catalog.unswept().filter_map(|(_, rest)| rest.objects.as_ref()).map(|list| &list.path).collect();
+        let tail = self.catalog.timelines().flat_map(|line| line.tail.values());
+        let damaged: BTreeSet<Seq> =
+            tail.filter(|piece| self.catalog.is_damaged(&piece.segment.stored.path)).map(|piece| piece.seq).collect();
+        // the replaced index files have the recorded hashes that a rebuild needs
+        let is_index_damaged = self.catalog.pieces().any(|(_, piece)| self.catalog.is_damaged(&piece.stored.path));
+        let is_index = |file: &Stored| file.path.as_str().starts_with(INDEX);
+
+        let planned = self.catalog.superseded().map(|(by, old)| {
+            let age_ms = old.lived.age(self.ages.lived);
+            let locked = old.files.iter().filter_map(|file| file.locked_until_ms).max();
+            let decision = if age_ms < self.policy.superseded.millis() {
+                Decision::Kept(KeepReason::Young)
+            } else if damaged.contains(&by) || is_index_damaged && old.files.iter().any(is_index) {
+                Decision::Kept(KeepReason::StandInDamaged)
+            } else if old.files.iter().any(|file| lists.contains(&file.path)) {
+                Decision::Kept(KeepReason::InUse)
+            } else if let Some(until_ms) = locked.filter(|until| *until > self.now) {
+                Decision::Kept(KeepReason::Locked { until_ms })
+            } else {
+                Decision::Removed(DeleteReason::Superseded)
+            };
+            let bytes = old.files.iter().map(|file| file.len).fold(0, u64::saturating_add);
+            (
+                by,
+                PlannedItem {
+                    subject: RetainedItem::Superseded { by, files: old.files.len() },
+                    bytes,
+                    age_ms,
+                    decision,
+                },
+            )
+        });
+        planned.collect()
+    }
+
+    /// Deletes records before the newest checkpoint that exceeds the minimum age. The newest two checkpoints are always
+    /// kept.
+    pub(super) fn records(&self) -> Option<(Seq, PlannedItem)> {
+        let checkpoints = self.catalog.checkpoints();
+        let old = checkpoints.iter().rev().skip(1);
+        let (before, age_ms) = old
+            .map(|(seq, lived)| (*seq, lived.age(self.ages.lived)))
+            .find(|(_, age)| *age >= self.policy.min_age.millis())?;
+        if before <= self.catalog.records_from() {
+            return None;
+        }
+        Some((
+            before,
+            PlannedItem {
+                subject: RetainedItem::Records { before },
+                bytes: 0,
+                age_ms,
+                decision: Decision::Removed(DeleteReason::Folded),
+            },
+        ))
+    }
+
+    pub(super) fn item_of_full(&self, line: &Timeline, full: &Full, decision: Decision) -> PlannedItem {
+        let subject = RetainedItem::Full {
+            timeline: line.id,
+            seq: full.seq,
+            revision: full.taken.revision,
+            taken_at_ms: full.taken.taken_at_ms,
+            path: full.taken.stored.path.clone(),
+        };
+        PlannedItem { subject, bytes: full.taken.stored.len, age_ms: self.ages.of(full.seq), decision }
+    }
+
+    fn item_of_piece(&self, line: &Timeline, piece: &TailPiece, decision: Decision) -> PlannedItem {
+        let segment = &piece.segment;
+        let path = segment.stored.path.clone();
+        let subject = RetainedItem::Tail { timeline: line.id, first: segment.first, last: segment.last, path };
+        PlannedItem { subject, bytes: segment.stored.len, age_ms: self.ages.of(piece.seq), decision }
+    }
+}

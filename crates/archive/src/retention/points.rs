@@ -1,0 +1,86 @@
+//! The points in time that retention keeps whatever the policy says.
+
+use super::{KeepReason, Policy};
+use crate::{
+    catalog::{Catalog, Full, TailPiece, Timeline},
+    ids::Revision,
+    spans::{MissingData, RevisionRange},
+};
+
+/// The files that restore one revision.
+pub(super) struct KeptPoint<'a> {
+    pub(super) line: &'a Timeline,
+    pub(super) full: &'a Full,
+    pub(super) segments: Vec<&'a TailPiece>,
+    pub(super) why: KeepReason,
+}
+
+/// Consecutive revisions that are restorable.
+#[derive(Clone, Copy)]
+struct Restorable<'a> {
+    line: &'a Timeline,
+    from: Revision,
+    to: Revision,
+}
+
+/// The newest restorable point, also with objects if the current timeline archives none, and the point before a large
+/// loss. Each may turn out to be damaged, so the newest verified one up to it is kept as well.
+pub(super) fn kept_points<'a>(catalog: &'a Catalog, policy: &Policy) -> Vec<KeptPoint<'a>> {
+    let ranges = restorable_ranges(catalog);
+    let with_objects: Vec<Restorable> = ranges.iter().filter(|range| range.line.source.objects).copied().collect();
+    let mut points = newest_points(catalog, &ranges, KeepReason::NewestRestorable);
+    points.extend(newest_points(catalog, &with_objects, KeepReason::NewestRestorable));
+
+    if policy.keep_before_loss
+        && let Some(loss) = catalog.source_loss()
+        && let Some(line) = catalog.timeline(loss.timeline)
+    {
+        points.extend(point_at(catalog, line, loss.revision, KeepReason::BeforeLoss));
+
+        let earlier = ranges.iter().filter(|range| range.line.id == line.id && range.from <= loss.revision);
+        let earlier: Vec<_> = earlier.map(|range| Restorable { to: range.to.min(loss.revision), ..*range }).collect();
+        points.extend(newest_points(catalog, &earlier, KeepReason::BeforeLoss));
+    }
+    points
+}
+
+/// Newest first.
+fn restorable_ranges(catalog: &Catalog) -> Vec<Restorable<'_>> {
+    let mut ranges = Vec::new();
+    for line in catalog.timelines() {
+        for stretch in catalog.stretches(line) {
+            if let RevisionRange::Span(span) = stretch
+                && matches!(span.lacks, None | Some(MissingData::NotKept))
+            {
+                ranges.push(Restorable { line, from: span.from.revision, to: span.to.revision });
+            }
+        }
+    }
+    ranges.reverse();
+    ranges
+}
+
+/// The newest point of the ranges, and the newest one whose files were verified.
+fn newest_points<'a>(catalog: &'a Catalog, ranges: &[Restorable<'a>], why: KeepReason) -> Vec<KeptPoint<'a>> {
+    let newest = ranges.first().and_then(|range| point_at(catalog, range.line, range.to, why));
+    let verified = ranges.iter().find_map(|range| verified_point(catalog, range, why));
+    newest.into_iter().chain(verified).collect()
+}
+
+fn point_at<'a>(catalog: &'a Catalog, line: &'a Timeline, at: Revision, why: KeepReason) -> Option<KeptPoint<'a>> {
+    let (full, segments) = catalog.chain_to(line, at, at)?;
+    Some(KeptPoint { line, full, segments, why })
+}
+
+fn verified_point<'a>(catalog: &'a Catalog, range: &Restorable<'a>, why: KeepReason) -> Option<KeptPoint<'a>> {
+    let line = range.line;
+    let candidates = line.fulls.values().filter(|full| catalog.is_good(full)).filter_map(|full| {
+        let revision = full.verified.as_ref()?.up_to.min(range.to);
+        (revision >= range.from.max(full.taken.revision)).then_some((revision, full))
+    });
+    let (revision, full) = candidates.max_by_key(|(revision, full)| (*revision, full.seq))?;
+
+    let is_needed = |piece: &&TailPiece| revision > full.taken.revision && piece.segment.first <= revision;
+    let segments = catalog.good_chain(line, full).take_while(is_needed).collect();
+    Some(KeptPoint { line, full, segments, why })
+}

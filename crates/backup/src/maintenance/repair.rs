@@ -1,0 +1,131 @@
+//! Repairs the object index and damaged objects, directly or through the running backup.
+//!
+//! The command rebuilds the index itself, so private keys never leave it; the backup only records the result.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::{RecordBody, Seq, Sha256, names};
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::{Identities, Recipients};
+use futures::{StreamExt, TryStreamExt};
+
+use super::requests::{self, Attempts, Request, Route};
+use crate::objects::rebuild;
+use crate::objects::repair::{self, Repaired};
+use crate::progress::{Event, Reporter};
+use crate::repository::catalog::{self, OpenOptions};
+use crate::repository::index::read_index;
+use crate::{Error, ErrorKind, Result};
+
+/// Rebuilds of an index that the running backup may outdate before the command gives up.
+const REBUILDS_MAX: u32 = 4;
+/// How long the command waits for the running backup to record the next repaired object.
+const REPAIR_LIMIT: Duration = Duration::from_secs(60);
+/// Interval at which it looks for new records.
+const RECORD_POLL: Duration = Duration::from_millis(250);
+
+/// Rebuilds the object index if it is damaged. `from` is Milvus's bucket.
+///
+/// # Errors
+/// The index can't be rebuilt or recorded.
+#[boxed(?Send)]
+pub async fn index(
+    bucket: &Bucket,
+    options: &OpenOptions,
+    from: Option<&Bucket>,
+    keys: &Identities,
+    reporter: &Reporter,
+) -> Result<()> {
+    for _ in 0..REBUILDS_MAX {
+        let catalog = catalog::read(bucket, options.pinned()).await?.catalog;
+        let reading = rebuild::read(bucket, &catalog, from, keys).await?;
+        if reading.damaged.is_empty() && reading.index.len() as u64 == catalog.totals().objects {
+            return Ok(());
+        }
+        let rebuilt = reading.merged(bucket, &catalog).await?;
+
+        match requests::route(bucket, options, &Request::RecordIndex(Box::new(rebuilt.clone()))).await? {
+            Route::Served(is_recorded) if is_recorded == true => {
+                rebuilt.description().into_iter().for_each(|text| reporter.report(Event::failed("index", text)));
+                return Ok(());
+            }
+            Route::Direct(mut writer) if !rebuilt.is_outdated(writer.catalog()) => {
+                let outcome = rebuilt.record(&mut writer, reporter).await;
+                if let Some(outcome) = Attempts::default().finish(&mut writer, outcome) {
+                    return outcome;
+                }
+            }
+            _ => {}
+        }
+    }
+    Err(Error::new(ErrorKind::Internal, "the object index kept changing while it was rebuilt"))
+}
+
+/// Copies damaged objects again from Milvus's bucket `from`, if that has their recorded content.
+///
+/// # Errors
+/// The archive or Milvus's bucket failed.
+#[boxed(?Send)]
+pub async fn objects(
+    bucket: &Bucket,
+    options: &OpenOptions,
+    from: &Bucket,
+    parallel: usize,
+    damaged: &[String],
+) -> Result<Repaired> {
+    let request = Request::Repair(damaged.to_vec());
+    let before = catalog::read(bucket, options.pinned()).await?.catalog.head().seq;
+    let mut attempts = Attempts::default();
+    loop {
+        let Route::Direct(mut writer) = requests::route(bucket, options, &request).await? else {
+            return await_repairs(bucket, from, before, damaged).await;
+        };
+        let recipients = Recipients::parse(writer.catalog().sealed_to().iter().map(String::as_str))?;
+        let outcome = repair::objects(&mut writer, from, parallel, &recipients, damaged).await;
+        if let Some(outcome) = attempts.finish(&mut writer, outcome) {
+            return outcome;
+        }
+    }
+}
+
+/// Follows the records after `seen` until the running backup has copied every object that can be repaired.
+async fn await_repairs(bucket: &Bucket, from: &Bucket, mut seen: Seq, damaged: &[String]) -> Result<Repaired> {
+    let mut repaired = Repaired { gone: without_content(bucket, from, damaged).await?, ..Repaired::default() };
+    let mut pending: BTreeSet<&str> = damaged.iter().map(String::as_str).collect();
+    repaired.gone.iter().for_each(|object| _ = pending.remove(object.as_str()));
+
+    let mut progressed_at = Instant::now();
+    while !pending.is_empty() && progressed_at.elapsed() < REPAIR_LIMIT {
+        let Some(record) = catalog::read_record(bucket, seen.next()).await? else {
+            tokio::time::sleep(RECORD_POLL).await;
+            continue;
+        };
+        seen = record.seq;
+        let RecordBody::ObjectsMirrored(mirrored) = record.what else { continue };
+        for source in mirrored.repaired.iter().filter_map(names::object_source) {
+            repaired.copied += u64::from(pending.remove(source.as_str()));
+            progressed_at = Instant::now();
+        }
+    }
+
+    let failure = |object| format!("{object}: the running backup has not copied it so far; its log says why");
+    repaired.failed = pending.into_iter().map(failure).collect();
+    Ok(repaired)
+}
+
+/// The objects whose recorded content Milvus's bucket does not have.
+async fn without_content(bucket: &Bucket, from: &Bucket, objects: &[String]) -> Result<Vec<String>> {
+    let index = read_index(bucket, &catalog::read(bucket, None).await?.catalog).await?;
+    let checks = objects.iter().map(async |object| {
+        let sha256 = match from.sha256(object).await {
+            Err(error) if error.is_not_found() => None,
+            hashed => Some(Sha256(hashed?.1)),
+        };
+        let is_there = index.get(object).is_some_and(|entry| Some(entry.sha256) == sha256);
+        Ok::<_, Error>((!is_there).then(|| object.clone()))
+    });
+    let results: Vec<Option<String>> = futures::stream::iter(checks).buffered(from.parallel()).try_collect().await?;
+    Ok(results.into_iter().flatten().collect())
+}

@@ -1,0 +1,206 @@
+//! Takes files of objects that no index file lists back into the index, and judges their content.
+//!
+//! | evidence | the file is |
+//! |---|---|
+//! | an index file from before a lost merge lists it | adopted with the recorded hashes |
+//! | Milvus's bucket has the same content | adopted |
+//! | Milvus's bucket has another content, and the archive no later version | left out, and kept |
+//! | it is compressed or encrypted, so its own checksum was verified | adopted |
+//! | none | adopted as unconfirmed |
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use eyrie_archive::names::{self, Encoding};
+use eyrie_archive::record::Stored;
+use eyrie_archive::{Catalog, Entry, Index, Line, ReferencedRange, Seq, Sha256, SourcePath, StoredPath};
+use eyrie_object_storage as storage;
+use eyrie_object_storage::bucket::{Bucket, ByteRange};
+use eyrie_object_storage::crypto::{Identities, open};
+use futures::{StreamExt, TryStreamExt};
+use sha2::Digest;
+
+use super::{Content, Reading, entry_of};
+use crate::limits::OBJECT_LEN_MAX;
+use crate::repository::catalog::{self, now};
+use crate::repository::index::{is_damage, read_lines, unusable_index};
+use crate::{Error, ErrorKind, Result};
+
+/// The files of each version of an object. There are several if it was written again.
+pub(super) type Candidates = BTreeMap<Content, Vec<StoredPath>>;
+
+/// What is needed to adopt files.
+pub(super) struct Adoption<'a> {
+    pub(super) bucket: &'a Bucket,
+    pub(super) catalog: &'a Catalog,
+    pub(super) from: Option<&'a Bucket>,
+    pub(super) keys: &'a Identities,
+    /// The lost index files. Without any, only records are lost, and the files may be orphans.
+    pub(super) lost_files: &'a [Seq],
+}
+
+/// The result for one version of an object.
+enum Judgement {
+    Confirmed(Entry),
+    Unconfirmed(Entry),
+    Unusable(SourcePath),
+}
+
+/// Lists all files of objects.
+pub(super) async fn list(bucket: &Bucket) -> Result<Candidates> {
+    let mut candidates = Candidates::new();
+    for entry in catalog::list(bucket, names::OBJECTS).await? {
+        if let Ok(path) = StoredPath::new(entry.key)
+            && let Some(source) = names::object_source(&path)
+        {
+            candidates.entry((source, names::object_version(&path))).or_default().push(path);
+        }
+    }
+    Ok(candidates)
+}
+
+impl Adoption<'_> {
+    /// Adds the candidates to the index.
+    pub(super) async fn run(&self, candidates: Candidates, reading: &mut Reading) -> Result<()> {
+        let earlier = self.index_before_merge().await?;
+        let mut unknown = Vec::new();
+        let mut candidates = candidates.into_iter().peekable();
+        while let Some((content, files)) = candidates.next() {
+            if let Some(entry) = entry_of(&earlier, &content).filter(|entry| files.contains(&entry.stored.path)) {
+                self.add(entry.clone(), reading);
+                continue;
+            }
+            let is_replaced = candidates.peek().is_some_and(|((next, _), _)| *next == content.0)
+                || reading.index.get(content.0.as_str()).is_some_and(|newest| newest.version() > content.1);
+            unknown.push((content.0, files, is_replaced));
+        }
+
+        let is_encrypted = unknown.iter().flat_map(|(_, files, _)| files).any(|path| Encoding::of(path).age);
+        if is_encrypted && self.keys.is_empty() && !self.lost_files.is_empty() {
+            return Err(needs_a_key(&reading.damaged));
+        }
+        let judgements = unknown.into_iter().map(|(source, files, is_replaced)| self.judge(source, files, is_replaced));
+        let mut judgements = futures::stream::iter(judgements).buffer_unordered(self.bucket.parallel());
+        while let Some(judgement) = judgements.try_next().await? {
+            match judgement {
+                Judgement::Confirmed(entry) => self.add(entry, reading),
+                Judgement::Unconfirmed(entry) => {
+                    reading.unconfirmed.insert(entry.source.clone());
+                    self.add(entry, reading);
+                }
+                Judgement::Unusable(source) => drop(reading.unconfirmed.insert(source)),
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&self, mut entry: Entry, reading: &mut Reading) {
+        let mut uses = self.catalog.every_use();
+        if let Some(version) = entry.version() {
+            uses.retain(|range| range.timeline > version.timeline);
+            uses.push(ReferencedRange { timeline: version.timeline, from: version.revision, to: None });
+        }
+        entry.uses = uses;
+        entry.lived_ms = self.catalog.lived_at(now());
+        reading.index.take(vec![Line::Mirrored(entry)]);
+        reading.found += 1;
+    }
+
+    /// What is left of the index files that a lost merged file has replaced.
+    async fn index_before_merge(&self) -> Result<Index> {
+        let mut index = Index::new();
+        let oldest = self.catalog.pieces().next().map(|(seq, _)| seq).filter(|seq| self.lost_files.contains(seq));
+        let Some(up_to) = oldest else { return Ok(index) };
+
+        let replaced = self.catalog.superseded().filter(|(by, _)| *by > up_to).flat_map(|(_, old)| &old.files);
+        let files: Vec<&Stored> = replaced.filter(|file| file.path.as_str().starts_with(names::INDEX)).collect();
+        for file in files {
+            match read_lines(self.bucket, file, &mut |lines| index.take(lines)).await {
+                Err(error) if is_damage(&error) => {}
+                outcome => outcome?,
+            }
+        }
+        Ok(index)
+    }
+
+    /// `is_replaced`: the archive has a later version, so Milvus's bucket says nothing about this one.
+    async fn judge(&self, source: SourcePath, files: Vec<StoredPath>, is_replaced: bool) -> Result<Judgement> {
+        let mut entries = Vec::new();
+        for path in files {
+            entries.extend(self.measure(&source, path).await?);
+        }
+        let Some(first) = entries.first().cloned() else { return Ok(Judgement::Unusable(source)) };
+
+        if !is_replaced && let Some(sha256) = self.hash_at_source(&source).await? {
+            let equal = entries.into_iter().find(|entry| entry.sha256 == sha256);
+            return Ok(equal.map_or(Judgement::Unusable(source), Judgement::Confirmed));
+        }
+        let has_checksum = entries.iter().any(|entry| Encoding::of(&entry.stored.path) != Encoding::default());
+        let agree = entries.iter().all(|entry| entry.sha256 == first.sha256);
+        Ok(if has_checksum && agree { Judgement::Confirmed(first) } else { Judgement::Unconfirmed(first) })
+    }
+
+    async fn hash_at_source(&self, source: &SourcePath) -> Result<Option<Sha256>> {
+        let Some(from) = self.from else { return Ok(None) };
+        match from.sha256(source.as_str()).await {
+            Err(error) if error.is_not_found() => Ok(None),
+            hashed => Ok(Some(Sha256(hashed?.1))),
+        }
+    }
+
+    /// Reads a file. Returns `None` if it is gone or can't be decoded.
+    async fn measure(&self, source: &SourcePath, path: StoredPath) -> Result<Option<Entry>> {
+        match read_entry(self.bucket, self.keys, source, &path).await {
+            Ok(entry) => Ok(Some(entry)),
+            Err(error)
+                if error.kind == ErrorKind::Storage(storage::ErrorKind::NoMatchingKey)
+                    && !self.lost_files.is_empty() =>
+            {
+                let cause = format!("{path}, which no readable index file lists, cannot be opened: {}", error.what());
+                Err(unusable_index(cause).advise(KEY_ADVICE))
+            }
+            Err(error) if is_damage(&error) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// The entry of a file, without its age and uses.
+async fn read_entry(bucket: &Bucket, keys: &Identities, source: &SourcePath, path: &StoredPath) -> Result<Entry> {
+    let reading = bucket.read_stream(path.as_str(), ByteRange::ALL).await?;
+    let stored_hash = Arc::new(Mutex::new(sha2::Sha256::new()));
+    let shared_hash = stored_hash.clone();
+    let stored = reading.bytes.map_err(Error::from).inspect_ok(move |part| {
+        shared_hash.lock().unwrap_or_else(PoisonError::into_inner).update(part);
+    });
+
+    let mut plain = open(stored, Encoding::of(path), keys, OBJECT_LEN_MAX).await?;
+    let mut len = 0;
+    let mut hash = sha2::Sha256::new();
+    while let Some(part) = plain.try_next().await? {
+        len += part.len() as u64;
+        hash.update(&part);
+    }
+
+    let stored_hash = Sha256(stored_hash.lock().unwrap_or_else(PoisonError::into_inner).clone().finalize().into());
+    Ok(Entry {
+        source: source.clone(),
+        len,
+        sha256: Sha256(hash.finalize().into()),
+        crc32c: None,
+        stored: Stored { path: path.clone(), len: reading.len, sha256: stored_hash, locked_until_ms: None },
+        lived_ms: Default::default(),
+        uses: Vec::new(),
+    })
+}
+
+const KEY_ADVICE: &str = "run `eyrie backup verify --repair --identity FILE` with each private key of the archive";
+
+fn needs_a_key(damaged: &[(StoredPath, String)]) -> Error {
+    let (path, what) = &damaged[0];
+    unusable_index(format!(
+        "index file {path} is damaged: {what}; the objects that it listed are encrypted and can only be checked with a \
+         private key"
+    ))
+    .advise(KEY_ADVICE)
+}

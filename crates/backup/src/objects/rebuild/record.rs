@@ -1,0 +1,162 @@
+//! Stores a rebuilt or merged index, and records it with the revisions that are incomplete.
+
+use async_recursion::async_recursion as boxed;
+use bytes::Bytes;
+use eyrie_archive::record::{DamagedFile, DeletionDone, Depth, HoleFound, IndexMerged, Verified};
+use eyrie_archive::{Catalog, RecordBody, ReferencedRange, Seq, StoredPath, TimelineId, names};
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::Recipients;
+use eyrie_object_storage::ids;
+use serde::{Deserialize, Serialize};
+
+use super::Reading;
+use crate::Result;
+use crate::progress::{Event, Reporter};
+use crate::repository::catalog::Writer;
+use crate::repository::upload;
+
+/// A merged index file that replaces a complete index; stored, not recorded yet.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Rebuilt {
+    merged: IndexMerged,
+    /// The index files that it replaces.
+    replaces: Vec<StoredPath>,
+    timeline: TimelineId,
+    lost_lists: Vec<Seq>,
+    description: Option<String>,
+    /// Incomplete revisions of the current timeline.
+    holes: Vec<HoleFound>,
+    /// Those of earlier timelines, for which only a verification can record them.
+    earlier: Option<Verified>,
+    /// Whether objects are missing or unconfirmed.
+    is_incomplete: bool,
+}
+
+impl Reading {
+    /// Stores the index as one file.
+    ///
+    /// # Errors
+    /// The archive's bucket failed.
+    #[boxed]
+    pub async fn merged(self, bucket: &Bucket, catalog: &Catalog) -> Result<Rebuilt> {
+        let description = self.description();
+        let cause = self.cause();
+        let ranges = self.retained_ranges(catalog);
+        let timeline = catalog.current().id;
+        let hole = |range: &ReferencedRange| {
+            let cause = cause.clone()?;
+            let count = self.missing.max(1);
+            Some(HoleFound { from: range.from, to: range.to, cause, objects: Vec::new(), count, details: Vec::new() })
+        };
+        let holes = ranges.iter().filter(|range| range.timeline == timeline).filter_map(hole).collect();
+        let earlier = cause.clone().and_then(|what| self.earlier_damage(catalog, &ranges, what));
+
+        let up_to = catalog.head().seq;
+        let objects = self.index.len() as u64;
+        let bytes = self.index.entries().map(|entry| entry.len).sum();
+        let stored_bytes = self.index.entries().map(|entry| entry.stored.len).sum();
+        let nonce = ids::random_hex(4);
+        let name = |encoding| names::index(up_to, &nonce, encoding);
+        let parts = futures::stream::iter(self.index.into_merged().map(|part| Ok(Bytes::from(part))));
+        let piece = upload::stream(bucket, &Recipients::none(), name, parts).await?.stored;
+
+        Ok(Rebuilt {
+            merged: IndexMerged { piece, up_to, objects, bytes, stored_bytes },
+            replaces: catalog.pieces().map(|(_, piece)| piece.stored.path.clone()).collect(),
+            timeline,
+            lost_lists: self.lost_lists,
+            description,
+            holes,
+            earlier,
+            is_incomplete: cause.is_some(),
+        })
+    }
+
+    /// Why the dependent revisions are incomplete; `None` if they are not.
+    fn cause(&self) -> Option<String> {
+        let problem = match (self.missing, self.unconfirmed.len()) {
+            (0, 0) => return None,
+            (0, 1) => "the content of 1 of its objects cannot be confirmed".into(),
+            (0, count) => format!("the content of {count} of its objects cannot be confirmed"),
+            (1, _) => "at least 1 object that it listed is missing".into(),
+            (count, _) => format!("at least {count} objects that it listed are missing"),
+        };
+        Some(format!("an object index file was lost, and {problem}"))
+    }
+
+    /// The dependent revisions that are in the archive, without ranges that another one includes.
+    fn retained_ranges(&self, catalog: &Catalog) -> Vec<ReferencedRange> {
+        let retained = |range: &ReferencedRange| {
+            let line = catalog.timeline(range.timeline)?;
+            let from = line.fulls.values().map(|full| full.taken.revision).min()?.max(range.from);
+            (from <= range.to.or(line.newest_revision())?).then_some(ReferencedRange { from, ..*range })
+        };
+        let mut ranges: Vec<ReferencedRange> = self.dependent.iter().filter_map(retained).collect();
+        ranges.sort_by_key(|range| (range.timeline, range.from, range.to));
+        ranges.dedup_by(|later, first| first.timeline == later.timeline && (first.to.is_none() || first == later));
+        ranges
+    }
+
+    fn earlier_damage(&self, catalog: &Catalog, ranges: &[ReferencedRange], what: String) -> Option<Verified> {
+        let uses: Vec<_> = ranges.iter().filter(|range| range.timeline != catalog.current().id).copied().collect();
+        let full = catalog.timeline(uses.last()?.timeline)?.newest_full()?;
+        Some(Verified {
+            full: full.seq,
+            up_to: full.taken.revision,
+            depth: Depth::Structure,
+            ok: false,
+            files: 1,
+            bytes: 0,
+            damaged: vec![DamagedFile { path: self.damaged.first()?.0.clone(), what, uses }],
+            unnamed: Vec::new(),
+            took_ms: 0,
+        })
+    }
+}
+
+impl Rebuilt {
+    /// Whether objects are missing or unconfirmed. The mirror must then check all references of the metadata again.
+    pub fn is_incomplete(&self) -> bool {
+        self.is_incomplete
+    }
+
+    /// Describes what was reconstructed; `None` if nothing was damaged.
+    pub fn description(&self) -> Option<&str> {
+        self.description.as_deref()
+    }
+
+    /// Whether it must not be recorded: another merge came first, or its findings are inconclusive because of an expiry
+    /// or a new timeline.
+    pub fn is_outdated(&self, catalog: &Catalog) -> bool {
+        let up_to = self.merged.up_to;
+        let replaced = catalog.pieces().filter(|(seq, _)| *seq <= up_to).map(|(_, piece)| &piece.stored.path);
+        let has_expired = catalog.pieces().any(|(seq, piece)| piece.removes && seq > up_to);
+        !replaced.eq(&self.replaces) || self.is_incomplete && (has_expired || catalog.current().id != self.timeline)
+    }
+
+    /// Records that the merged file replaces all earlier index files.
+    ///
+    /// # Errors
+    /// The archive can't be written.
+    #[boxed]
+    pub async fn record(self, writer: &mut Writer, reporter: &Reporter) -> Result<()> {
+        // first, so that an interruption does not make their revisions look complete
+        for hole in self.holes {
+            writer.append(RecordBody::HoleFound(hole)).await?;
+        }
+        writer.append(RecordBody::IndexMerged(self.merged)).await?;
+        if let Some(earlier) = self.earlier.filter(|earlier| writer.catalog().full(earlier.full).is_some()) {
+            writer.append(RecordBody::Verified(earlier)).await?;
+        }
+
+        for expired in self.lost_lists {
+            if writer.catalog().unswept().any(|(seq, _)| seq == expired) {
+                writer.append(RecordBody::Swept(DeletionDone { expired, left: Vec::new() })).await?;
+            }
+        }
+        if let Some(description) = self.description {
+            reporter.report(Event::failed("index", description));
+        }
+        Ok(())
+    }
+}

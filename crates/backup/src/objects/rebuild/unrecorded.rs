@@ -1,0 +1,89 @@
+//! Finds index files whose catalog records are lost.
+
+use eyrie_archive::names::{self, Encoding};
+use eyrie_archive::{Catalog, Entry, Index, Line, RecordBody, ReferencedRange, Seq, StoredPath};
+use eyrie_object_storage::bucket::{Bucket, ByteRange};
+use eyrie_object_storage::crypto::{Identities, open};
+use futures::TryStreamExt;
+
+use super::entry_of;
+use crate::repository::catalog::{list, read_record};
+use crate::repository::index::{decode_lines, is_damage};
+use crate::{Error, Result};
+
+/// The index files without a record, each with the lines that add an object or a use to `index`. Files without such
+/// lines are left out, and so are those of interrupted writers.
+pub(super) async fn read(bucket: &Bucket, catalog: &Catalog, index: &Index) -> Result<Vec<(StoredPath, Vec<Line>)>> {
+    let listed = list(bucket, names::INDEX).await?.into_iter().filter_map(|entry| StoredPath::new(entry.key).ok());
+    let mut unnamed: Vec<StoredPath> = listed.filter(|path| !catalog.names(path)).collect();
+    unnamed.sort();
+
+    let mut files = Vec::new();
+    for path in unnamed {
+        if !is_record_lost(bucket, catalog, &path).await? {
+            continue;
+        }
+        let lines = match additions(bucket, index, &path).await {
+            Err(error) if is_damage(&error) => continue,
+            lines => lines?,
+        };
+        if !lines.is_empty() {
+            files.push((path, lines));
+        }
+    }
+    Ok(files)
+}
+
+/// Whether the record that would name the file is lost or has expired. Its name has the number of the record before.
+async fn is_record_lost(bucket: &Bucket, catalog: &Catalog, path: &StoredPath) -> Result<bool> {
+    let number = path.as_str().trim_start_matches(names::INDEX).split('-').next();
+    let Some(after) = number.and_then(|digits| digits.parse::<u64>().ok()) else { return Ok(false) };
+    for seq in after.saturating_add(1)..=catalog.head().seq.0 {
+        match read_record(bucket, Seq(seq)).await?.map(|record| record.what) {
+            None => return Ok(true),
+            // these may come between an index file and its record
+            Some(RecordBody::HoleFound(_) | RecordBody::Checkpoint(_)) => {}
+            Some(_) => break,
+        }
+    }
+    Ok(false)
+}
+
+/// Lines that end a use are left out: they would be applied too late, and might end a later one.
+async fn additions(bucket: &Bucket, index: &Index, path: &StoredPath) -> Result<Vec<Line>> {
+    let file = bucket.read_stream(path.as_str(), ByteRange::ALL).await?.bytes.map_err(Error::from);
+    let content = open(file, Encoding::of(path), &Identities::default(), u64::MAX).await?;
+    let mut lines = Vec::new();
+    decode_lines(content, &mut |part| lines.extend(part.into_iter().filter_map(|line| addition(index, line)))).await?;
+
+    // an object without its file has expired since, and must not return
+    let mut additions = Vec::new();
+    for line in lines {
+        let is_stored = match &line {
+            Line::Mirrored(entry) => bucket.stat(entry.stored.path.as_str()).await?.is_some(),
+            _ => true,
+        };
+        additions.extend(is_stored.then_some(line));
+    }
+    Ok(additions)
+}
+
+fn addition(index: &Index, line: Line) -> Option<Line> {
+    let has = |entry: &Entry, range: &ReferencedRange| {
+        entry.uses.iter().any(|one| one.meets(range.timeline, range.from, range.from))
+    };
+    match line {
+        Line::Mirrored(entry) => match entry_of(index, &(entry.source.clone(), entry.version())) {
+            None => Some(Line::Mirrored(entry)),
+            Some(known) if known.sha256 != entry.sha256 || entry.uses.iter().all(|range| has(known, range)) => None,
+            Some(known) => Some(Line::Mirrored(Entry { uses: entry.uses, ..known.clone() })),
+        },
+        Line::Used { source, timeline, from } => {
+            let range = ReferencedRange { timeline, from, to: None };
+            let newest = index.get(source.as_str())?;
+            let is_known = index.versions(&source).any(|entry| has(entry, &range));
+            (!is_known).then(|| Line::Mirrored(Entry { uses: vec![range], ..newest.clone() }))
+        }
+        Line::Released { .. } | Line::Removed { .. } => None,
+    }
+}

@@ -1,0 +1,144 @@
+//! Reads the catalog and single records.
+//!
+//! A record of missing objects has a second copy in `holes/`. Nothing else tells of such a loss, so without the record
+//! its revisions would look complete.
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::{Damage, Link, Load, Reading, Record, Seq, Step, StoredPath, codec, names};
+use eyrie_object_storage::bucket::{Bucket, ByteRange, Entry};
+use futures::{StreamExt, TryStreamExt};
+
+use crate::limits::CATALOG_READS;
+use crate::repository::pin::PinFile;
+use crate::{Error, ErrorKind, Result};
+
+/// Prefix of the copies of records of missing objects.
+const COPIES: &str = "holes/";
+
+/// Reads the catalog.
+///
+/// # Errors
+/// The bucket failed, or there is no readable record. Partial damage is reported in the [`Reading`].
+#[boxed]
+pub async fn read(bucket: &Bucket, pin: Option<Link>) -> Result<Reading> {
+    let listed = list(bucket, names::CATALOG).await?;
+    let mut load = Load::new(listed.iter().map(|entry| entry.key.as_str()), pin);
+    let reading = complete_load(bucket, &mut load).await?;
+    if reading.damage.is_empty() {
+        return Ok(reading);
+    }
+
+    let is_lost = |seq: &Seq| {
+        reading.damage.iter().any(|damage| match damage {
+            Damage::Missing { from, to } => (from..=to).contains(&seq),
+            Damage::Changed { seq: changed, .. } => changed == seq,
+            _ => false,
+        })
+    };
+    let copies: Vec<Seq> = copied_records(bucket).await?.into_iter().filter(is_lost).collect();
+    for seq in &copies {
+        let name = names::record(*seq);
+        load.give(&name, read_file(bucket, &copy_name(*seq), load.len_max(&name)).await?);
+    }
+    if copies.is_empty() { Ok(reading) } else { complete_load(bucket, &mut load).await }
+}
+
+async fn complete_load(bucket: &Bucket, load: &mut Load) -> Result<Reading> {
+    loop {
+        let names = match load.step() {
+            Step::Get(names) => names,
+            Step::Done(reading) => return reading.map_err(|cause| unreadable(bucket, &cause)),
+        };
+        let files: Vec<(u64, StoredPath)> = names.into_iter().map(|name| (load.len_max(&name), name)).collect();
+        let reads = files.into_iter().map(|(len_max, name)| async move {
+            read_file(bucket, &name, len_max).await.map(|content| (name, content))
+        });
+
+        let mut contents = futures::stream::iter(reads).buffer_unordered(CATALOG_READS);
+        while let Some((name, content)) = contents.try_next().await? {
+            load.give(&name, content);
+        }
+    }
+}
+
+/// The content of a file; `None` if it is missing. A longer file than `len_max` is returned as empty, so that it counts
+/// as damaged.
+pub(crate) async fn read_file(bucket: &Bucket, name: &StoredPath, len_max: u64) -> Result<Option<Vec<u8>>> {
+    let content = async {
+        let mut reading = bucket.read_stream(name.as_str(), ByteRange::ALL).await?;
+        let mut content = Vec::new();
+        while reading.len <= len_max
+            && let Some(part) = reading.bytes.try_next().await?
+        {
+            content.extend_from_slice(&part);
+        }
+        Ok::<_, eyrie_object_storage::Error>(content)
+    };
+    match content.await {
+        Err(error) if error.is_not_found() => Ok(None),
+        content => Ok(Some(content?)),
+    }
+}
+
+/// One record, not checked against the others; `None` if it is missing or damaged.
+pub(crate) async fn read_record(bucket: &Bucket, seq: Seq) -> Result<Option<Record>> {
+    let content = read_file(bucket, &names::record(seq), eyrie_archive::limits::RECORD_BYTES_MAX as u64).await?;
+    Ok(content.and_then(|bytes| codec::decode_record(&bytes).ok()).filter(|record| record.seq == seq))
+}
+
+/// The files in a folder of the archive. A directory that does not exist yet is empty.
+pub(crate) async fn list(bucket: &Bucket, folder: &str) -> Result<Vec<Entry>> {
+    match bucket.list(folder).try_collect().await {
+        Err(error) if error.is_not_found() => Ok(Vec::new()),
+        listed => Ok(listed?),
+    }
+}
+
+/// The name of a record's second copy.
+pub(crate) fn copy_name(seq: Seq) -> StoredPath {
+    let name = names::record(seq).as_str().replacen(names::CATALOG, COPIES, 1);
+    StoredPath::new(name).expect("folder names and digits are valid path characters")
+}
+
+/// The records that have a second copy.
+pub(crate) async fn copied_records(bucket: &Bucket) -> Result<Vec<Seq>> {
+    let seq = |entry: &Entry| names::record_seq(&entry.key.replacen(COPIES, names::CATALOG, 1));
+    Ok(list(bucket, COPIES).await?.iter().filter_map(seq).collect())
+}
+
+/// The catalog with the records that were written since it was read, with one request each; `None` if there are none.
+///
+/// # Errors
+/// As [`read`].
+#[boxed]
+pub async fn read_newer(bucket: &Bucket, known: &Reading) -> Result<Option<Reading>> {
+    let (name, mut newer) = (names::record, None::<Reading>);
+    loop {
+        let head = newer.as_ref().unwrap_or(known).catalog.head().seq;
+        match bucket.read(name(head.next()).as_str()).await {
+            Ok(bytes) if newer.get_or_insert_with(|| known.clone()).catalog.follow(bytes.to_vec()) => {}
+            Err(error) if !error.is_not_found() => return Err(error.into()),
+            // the next record is also missing if retention has deleted it, or if the archive is gone
+            Err(_) if newer.is_some() || bucket.stat(name(head).as_str()).await?.is_some() => return Ok(newer),
+            _ => return read(bucket, Some(known.catalog.head())).await.map(Some),
+        }
+    }
+}
+
+pub(super) fn unreadable(bucket: &Bucket, cause: &eyrie_archive::Error) -> Error {
+    let error = Error::from(cause.clone()).context(format!("the archive in {bucket} cannot be used"));
+    if error.kind == ErrorKind::CatalogDamaged {
+        return error.advise(
+            "run `eyrie backup verify` to see the damage; to continue despite it, run `eyrie backup take \
+             --accept-damage`; intact data stays usable",
+        );
+    }
+    if error.kind != ErrorKind::ArchiveVanished {
+        return error;
+    }
+    error.advise(format!(
+        "check the address; if the archive was really deleted, remove {} from the folder `pins` in `state` (by default \
+         ~/.local/state/eyrie) to start a new one",
+        PinFile::name(bucket)
+    ))
+}
