@@ -18,7 +18,7 @@ paths:
         default: {$ref: "#/components/responses/Problem"}
   /live:
     get:
-      summary: Server-sent events, each with an Overview as its data, every 1 to 5 seconds
+      summary: Server-sent events, each with an Overview as its data, every 1 to 3 seconds
       responses:
         "200": {description: OK, content: {text/event-stream: {schema: {type: string}}}}
         default: {$ref: "#/components/responses/Problem"}
@@ -184,12 +184,17 @@ components:
         next: {type: string, description: What to do}
     Overview:
       type: object
-      required: [now_ms, role, protection, rpo_ms, recoverable_revision, oldest_ms, verification, drill, archive, cluster, jobs, latest_event, events_added]
+      required: [now_ms, role, protection, alarms, rpo_ms, rows_rpo_ms, metadata_rpo_ms, has_rows, unflushed, recoverable_revision, oldest_ms, verification, drill, archive, cluster, jobs, latest_event, events_added]
       properties:
         now_ms: {type: integer, description: The server's clock}
         role: {enum: [reader, admin]}
         protection: {$ref: "#/components/schemas/Protection"}
-        rpo_ms: {type: [integer, "null"], description: Age of the newest complete moment}
+        alarms: {type: array, items: {$ref: "#/components/schemas/Protection"}, description: "The worst first, which is also `protection`"}
+        rpo_ms: {type: [integer, "null"], description: "`rows_rpo_ms`, or without that `metadata_rpo_ms`"}
+        rows_rpo_ms: {type: [integer, "null"], description: Period of inserts and deletes that a restore would lose; null if not known}
+        metadata_rpo_ms: {type: [integer, "null"], description: The same for the metadata; null if nothing can be restored}
+        has_rows: {type: boolean, description: Whether the archive has the objects of a Milvus}
+        unflushed: {type: array, items: {$ref: "#/components/schemas/Unflushed"}}
         recoverable_revision: {type: [integer, "null"]}
         oldest_ms: {type: [integer, "null"], description: The oldest moment}
         verification: {oneOf: [{$ref: "#/components/schemas/Verification"}, {type: "null"}]}
@@ -204,10 +209,20 @@ components:
       required: [level, state, sentence, advice, command]
       properties:
         level: {enum: [ok, warning, critical]}
-        state: {enum: [protected, unverified, metadata_only, drill_failed, behind, stopped, never_backed_up, damaged, archive_unreachable]}
+        state:
+          enum: [protected, unflushed, unverified, logical_incomplete, rows_behind, metadata_only, source_lost_data, job_failed,
+            jobs_late, cluster_critical, drill_failed, behind, never_backed_up, source_unreachable, stopped, objects_missing,
+            damaged, archive_unreachable, archive_emptied]
         sentence: {type: string}
         advice: {type: [string, "null"]}
         command: {type: [string, "null"]}
+    Unflushed:
+      type: object
+      required: [id, name, behind_ms]
+      properties:
+        id: {type: string}
+        name: {type: string, description: "The collection; its ID if the archive is encrypted"}
+        behind_ms: {type: integer, description: Period of its writes that are only in Milvus's message queue}
     Verification:
       type: object
       required: [at_ms, ok, depth]
@@ -224,10 +239,11 @@ components:
         rto_ms: {type: integer, description: Time until the restored store served}
     Storage:
       type: object
-      required: [address, encrypted, objects, stored_bytes]
+      required: [address, encrypted, keys, objects, stored_bytes]
       properties:
         address: {type: string}
-        encrypted: {type: boolean}
+        encrypted: {type: boolean, description: Whether all of the newest point in time is encrypted}
+        keys: {type: [string, "null"], description: "The keys that it needs, and what of it is not encrypted"}
         objects: {type: integer}
         stored_bytes: {type: integer}
     ClusterSummary:
@@ -301,10 +317,13 @@ components:
         name: {type: string, description: As database.name}
     Point:
       type: object
-      required: [timeline, revision, has_objects, missing, content, problem, steps]
+      required: [timeline, revision, verdict, has_objects, missing, keys, cautions, content, problem, steps]
       properties:
         timeline: {type: integer}
         revision: {type: integer}
+        verdict: {enum: [complete, metadata_only, objects_pending, objects_missing, lost]}
+        keys: {type: string, description: "The keys that it needs, and what of it is not encrypted"}
+        cautions: {type: array, items: {type: string}, description: "An uncertain time, and unflushed rows"}
         has_objects: {type: boolean}
         missing: {type: [string, "null"], description: Why objects are missing}
         content: {oneOf: [{$ref: "#/components/schemas/Content"}, {type: "null"}]}
@@ -340,7 +359,7 @@ components:
       properties:
         collections: {type: integer}
         rows: {type: integer}
-        bytes: {type: integer}
+        bytes: {type: [integer, "null"], description: Null if Milvus's metadata lacks sizes}
     Collections:
       type: object
       required: [read, roots, databases, totals, collections, more]
@@ -362,7 +381,7 @@ components:
         loaded: {type: boolean}
         rows: {type: integer, description: Flushed rows before deletes}
         deletes: {type: integer, description: Not compacted yet}
-        bytes: {type: integer, description: Size of its logs}
+        bytes: {type: [integer, "null"], description: Size of its logs; null if not known}
         segments: {type: integer}
         indexes: {type: integer}
     CollectionDetails:
@@ -389,7 +408,7 @@ components:
         id: {type: string}
         state: {type: string}
         rows: {type: integer}
-        bytes: {type: integer}
+        bytes: {type: [integer, "null"], description: Null if not known}
     Keys:
       type: object
       required: [read, prefix, count, partial, entries, more]
@@ -512,6 +531,7 @@ components:
         last_run_ms: {type: [integer, "null"]}
         last_success_ms: {type: [integer, "null"]}
         detail: {type: [string, "null"]}
+        is_retried: {type: boolean, description: The last run ended before it had a result}
     JobProgress:
       type: object
       required: [began_ms, step, step_began_ms, done, total, unit, cancelled]

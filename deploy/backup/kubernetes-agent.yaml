@@ -68,8 +68,9 @@ spec:
           livenessProbe:
             tcpSocket: {port: metrics}
             periodSeconds: 20
+          # Not /healthz: during an alarm, the pod must stay in its Service for metrics.
           readinessProbe:
-            httpGet: {path: /healthz, port: metrics}
+            httpGet: {path: /readyz, port: metrics}
             periodSeconds: 10
           resources:
             requests: {cpu: 100m, memory: 256Mi}

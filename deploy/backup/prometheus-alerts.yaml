@@ -16,6 +16,65 @@ groups:
         annotations:
           summary: The backup agent does not follow the source
           description: The agent's /status and its log say why. The source keeps its history only until it is compacted.
+      - alert: EyrieBackupArchiveEmptied
+        expr: eyrie_backup_alarm{alarm="archive_emptied"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: The archive was emptied, or its disk is not mounted
+          description: Nothing can be restored from it. The agent's /healthz says what to do.
+      - alert: EyrieBackupArchiveUnreachable
+        expr: eyrie_backup_alarm{alarm="archive_unreachable"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The archive cannot be read
+          description: Nothing can be restored now. The agent's /healthz says why.
+      - alert: EyrieBackupObjectsMissing
+        expr: eyrie_backup_alarm{alarm="objects_missing"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: The newest point in time lacks objects
+          description: The agent's /healthz names their collections, and the newest complete revision.
+      - alert: EyrieBackupSourceUnreachable
+        expr: eyrie_backup_alarm{alarm="source_unreachable"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The source of the backup does not respond
+          description: Check that etcd is running; the backup continues when it responds.
+      - alert: EyrieBackupNothingRestorable
+        expr: eyrie_backup_alarm{alarm="never_backed_up"} == 1
+        for: 30m
+        labels: {severity: critical}
+        annotations:
+          summary: No point in time can be restored yet
+          description: A first backup takes as long as the copy of all objects. The agent's /healthz counts the remaining ones.
+      - alert: EyrieBackupClusterCritical
+        expr: eyrie_backup_alarm{alarm="cluster_critical"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The source of the backup has a critical problem
+          description: The agent's /healthz has the finding of `eyrie doctor`, and what to do.
+      - alert: EyrieBackupJobsLate
+        expr: eyrie_backup_alarm{alarm="jobs_late"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: Scheduled jobs of the backup do not run
+          description: The agent's /healthz names them, and the job that holds them up.
+      - alert: EyrieBackupSourceLostData
+        expr: eyrie_backup_alarm{alarm="source_lost_data"} == 1
+        labels: {severity: warning}
+        annotations:
+          summary: The source has lost most of its collections or keys
+          description: The agent's /healthz names the point in time before the loss.
+      - alert: EyrieBackupRowsBehind
+        expr: eyrie_backup_alarm{alarm="rows_behind"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Milvus has not flushed rows for more than 15 minutes
+          description: A restore would lose them. The agent's /healthz names the collections.
       - alert: EyrieBackupBehind
         expr: eyrie_backup_lag_seconds > 60
         for: 2m

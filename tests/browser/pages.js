@@ -46,8 +46,9 @@ const gapShown = (chart) =>
 
 async function overview() {
   await page.goto(url);
-  await sees(/Everything is protected.*in 1 gap/);
+  await sees(/You can go back to any moment.*in 1 gap/);
   await Promise.all([sees("1 failing"), sees("leader: eyrie"), sees("full snapshot")]);
+  await Promise.all([sees("Rows you would lose"), sees("Metadata you would lose"), sees("is not encrypted")]);
   const bytes = await page.evaluate(() =>
     performance.getEntries().reduce((sum, one) => sum + (one.transferSize ?? 0), 0),
   );
@@ -150,7 +151,7 @@ async function jobs() {
 async function silence() {
   process.kill(Number(pid), "SIGSTOP");
   await sees("Eyrie has not answered since").finally(() => process.kill(Number(pid), "SIGCONT"));
-  await sees("Everything is protected");
+  await sees("You can go back to any moment");
 }
 
 session(url, async (...tools) => {

@@ -54,13 +54,12 @@ fn kept() -> Result<()> {
         agent.until(job, |page| value(page, &ran) >= Some(1.0))?;
     }
     let page = agent.get("/metrics")?.1;
-    ensure!(value(&page, "eyrie_backup_lag_seconds") < Some(5.0), "{page}");
+    ensure!(value(&page, "eyrie_backup_lag_seconds").is_some_and(|lag| lag < 5.0), "{page}");
     ensure!(value(&page, r#"eyrie_backup_job_runs_total{job="verify",result="failed"}"#) == Some(0.0), "{page}");
     ensure!(value(&page, "eyrie_backup_drill_ok") == Some(1.0), "{page}");
     ensure!(agent.get("/healthz")?.0 == 200 && agent.get("/readyz")?.0 == 200);
 
     second_is_refused(&config, &schedule, &store)?;
-    damage_is_reported(&mut agent, &config, &notices)?;
 
     // the source is away for a while
     let mut store = store;
@@ -71,6 +70,8 @@ fn kept() -> Result<()> {
     let revision = store.revision()?;
     agent.until("it caught up", |page| value(page, archived) >= Some(revision as f64))?;
     until("it is well", || Ok(agent.get("/healthz")?.0 == 200))?;
+
+    damage_is_reported(&mut agent, &config, &notices)?;
     agent.stop()?;
 
     restart_keeps_status(&config, &store)?;
@@ -97,6 +98,7 @@ fn damage_is_reported(agent: &mut Agent, config: &Settings, notices: &Path) -> R
     agent.until("the damage is seen", |page| value(page, "eyrie_backup_damaged_files") >= Some(1.0))?;
     until("the notice", || Ok(fs::read_to_string(notices).unwrap_or_default().contains("archive-damaged")))?;
     ensure!(fs::read_to_string(notices)?.contains(&format!("{}", full.file_name().context("name")?.display())));
+    ensure!(agent.get("/healthz")?.0 == 503);
     // that it ran is no success
     let verified = |status: &Value| status["jobs"]["verify"]["result"] == "damaged";
     until("the result of the verification", || Ok(verified(&agent.status()?)))?;

@@ -1,1 +1,379 @@
 //! Alarms of the agent and the console follow states.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use eyrie_tests::backup::value;
+use eyrie_tests::place::wait_until;
+use eyrie_tests::ports;
+use eyrie_tests::small_milvus::{FLUSHED, GROWING, SmallMilvus, collection, log_name};
+use eyrie_tests::store::bounded;
+use regex::Regex;
+use serde_json::{Value, json};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const NO_JOBS: &str = "full: never, reconcile: never, verify: never, verify-data: never, expire: never";
+
+/// A Milvus with one flushed segment, and an agent whose notices go to a file.
+struct World {
+    agent: Option<Process>,
+    milvus: SmallMilvus,
+    agent_port: u16,
+    console_port: u16,
+}
+
+/// Killed when dropped.
+struct Process(Child);
+
+#[test]
+fn dead_source_is_one_alarm_and_is_logged_with_time() -> Result<()> {
+    let mut world = World::start()?;
+    world.milvus.store.kill9()?;
+    world.alarm("source_unreachable", 503)?;
+    world.notices_are(&["source-unreachable"])?;
+
+    world.milvus.store.restart()?;
+    world.protected()?;
+    world.notices_are(&["source-unreachable", "alarm-ended"])?;
+
+    let log = fs::read_to_string(world.milvus.path("log"))?;
+    let stamped = Regex::new(r"^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z\t(info|warn)\t")?;
+    ensure!(log.lines().all(|line| stamped.is_match(line)) && log.contains("\twarn\tthe source does not"), "{log}");
+    Ok(())
+}
+
+#[test]
+fn missing_object_is_one_alarm_across_a_restart() -> Result<()> {
+    let mut world = World::start()?;
+    world.milvus.put_segment(4, FLUSHED)?;
+    let banner = world.alarm("objects_missing", 503)?;
+    ensure!(banner["sentence"].to_string().contains("collection birds"), "{banner}");
+    ensure!(world.run_offered(&banner)?.1.contains(&log_name(4, 1000)));
+    world.notices_are(&["objects-missing"])?;
+
+    world.agent = None;
+    for log in [1000, 1001] {
+        world.milvus.write_object(&log_name(4, log), "rows")?;
+    }
+    world.start_agent()?;
+    world.protected()?;
+    world.notices_are(&["objects-missing", "alarm-ended"])
+}
+
+#[test]
+fn emptied_archive_is_an_alarm_although_the_writer_continues() -> Result<()> {
+    let world = World::start()?;
+    // as in a bucket that is emptied while records are appended
+    let records = fs::read_dir(world.milvus.path("archive/catalog"))?.map(|entry| Ok(entry?.path()));
+    let first = records.collect::<Result<Vec<_>>>()?.into_iter().min().context("a record")?;
+    fs::rename(&first, world.milvus.path("record"))?;
+    world.alarm("archive_emptied", 503)?;
+    ensure!(world.overview()["rpo_ms"].is_null());
+    world.notices_are(&["archive-emptied"])?;
+
+    fs::rename(world.milvus.path("record"), first)?;
+    world.protected()?;
+    world.notices_are(&["archive-emptied", "alarm-ended"])
+}
+
+#[test]
+fn missing_snapshot_is_an_alarm_whose_command_names_it() -> Result<()> {
+    let world = World::start()?;
+    fs::remove_dir_all(world.milvus.path("archive/full"))?;
+    let (code, output) = world.run_offered(&world.alarm("damaged", 503)?)?;
+    ensure!(code == 1 && output.contains("full/0001/"), "{code}: {output}");
+    world.notices_are(&["archive-damaged"])
+}
+
+#[test]
+fn failed_drill_by_hand_is_an_alarm_until_the_offered_drill_succeeds() -> Result<()> {
+    let world = World::start()?;
+    ensure!(world.milvus.backup("drill --command false")?.code == 1);
+    let banner = world.alarm("drill_failed", 503)?;
+    world.notices_are(&["drill-failed"])?;
+
+    let (code, output) = world.run_offered(&banner)?;
+    ensure!(code == 0, "{output}");
+    world.protected()?;
+    ensure!(world.overview()["drill"]["ok"] == true);
+    world.notices_are(&["drill-failed", "job-recovered"])
+}
+
+#[test]
+fn critical_finding_of_doctor_is_an_alarm() -> Result<()> {
+    let world = World::start()?;
+    let store = &world.milvus.store;
+    let status: Value = serde_json::from_str(&store.etcdctl_ok(&["endpoint", "status", "-w", "json"])?)?;
+    let request =
+        json!({"action": "ACTIVATE", "alarm": "NOSPACE", "memberID": status[0]["Status"]["leader"].to_string()});
+    world.post_to_store("maintenance/alarm", &request)?;
+    ensure!(world.alarm("cluster_critical", 503)?["sentence"].to_string().contains("NOSPACE"));
+    world.notices_are(&["cluster-critical"])?;
+
+    store.etcdctl_ok(&["alarm", "disarm"])?;
+    world.protected()?;
+    world.notices_are(&["cluster-critical", "alarm-ended"])
+}
+
+#[test]
+fn failing_job_is_an_alarm() -> Result<()> {
+    let mut world = World::start()?;
+    world.restart_with(&format!("{NO_JOBS}, logical: '* * * * * *'"), "logical: {config: missing.yaml}")?;
+    ensure!(world.alarm("job_failed", 503)?["advice"].to_string().contains("missing.yaml"));
+    world.notices_are(&["job-failed"])
+}
+
+#[test]
+fn unflushed_rows_are_shown_and_are_no_alarm() -> Result<()> {
+    let world = World::start()?;
+    world.banner("protected")?;
+    world.milvus.flush(4)?;
+    // the collection was created at time 0, and has no checkpoint since
+    let clock = Duration::from_secs(300).as_nanos() as u64;
+    let put = json!({"key": STANDARD.encode("by-dev/kv/gid/timestamp"), "value": STANDARD.encode(clock.to_be_bytes())});
+    world.post_to_store("kv/put", &put)?;
+    world.milvus.put_segment(4, GROWING)?;
+
+    let banner = world.banner("unflushed")?;
+    ensure!(banner["level"] == "ok" && banner["sentence"].to_string().contains("birds (5 minutes)"), "{banner}");
+    let overview = world.overview();
+    ensure!(overview["rpo_ms"].as_u64() >= Some(300_000), "{overview}");
+    ensure!(overview["metadata_rpo_ms"].as_u64().is_some_and(|rpo_ms| rpo_ms < 100_000), "{overview}");
+    let metrics = get(world.agent_port, "/metrics")?.1;
+    ensure!(value(&metrics, r#"eyrie_backup_rpo_seconds{of="rows"}"#) >= Some(300.0), "{metrics}");
+    ensure!(get(world.agent_port, "/healthz")? == (200, "ok\n".into()));
+    world.notices_are(&[])
+}
+
+#[test]
+fn large_loss_is_a_warning_until_it_is_acknowledged() -> Result<()> {
+    let mut world = World::start()?;
+    let before = world.milvus.store.revision()?;
+    world.milvus.store.etcdctl_ok(&["del", &format!("by-dev/meta/{}", collection(1, "birds").0)])?;
+    let banner = world.alarm("source_lost_data", 200)?;
+    world.notices_are(&["source-lost-data"])?;
+    let point = format!("--timeline 1 --at {before}");
+    ensure!(fs::read_to_string(world.milvus.path("notices"))?.contains(&point));
+    ensure!(world.run_offered(&banner)?.1.contains(&format!("revision {before}")));
+    world.milvus.backup_ok(&format!("restore {point} --data-dir back --to-bucket back-objects"))?;
+
+    world.restart_with(&format!("{NO_JOBS}, drill: '*/5 * * * * *'"), "")?;
+    let drill = || get_json(world.agent_port, "/status")["last_drill"].clone();
+    world.until("a drill", || !drill().is_null())?;
+    ensure!(drill()["ok"] == true && drill()["revision"] == before, "{}", drill());
+
+    world.restart_with(NO_JOBS, "retention: {keep-before-loss: false}")?;
+    world.protected()?;
+    world.notices_are(&["source-lost-data", "alarm-ended"])
+}
+
+#[test]
+fn console_without_a_backup_offers_the_command_that_starts_one() -> Result<()> {
+    let mut world = World::new()?;
+    let _console = world.spawn(&["console", "--config", "eyrie.yaml"])?;
+    let banner = world.banner("never_backed_up")?;
+
+    // the agent's own console would need the same port
+    let text = fs::read_to_string(world.milvus.path("eyrie.yaml"))?;
+    fs::write(world.milvus.path("eyrie.yaml"), text.replace("console: {", "console: {enabled: false, "))?;
+    world.agent = Some(world.spawn(&offered_words(&banner)?)?);
+    world.protected()
+}
+
+#[test]
+fn jobs_run_after_the_clock_was_ahead() -> Result<()> {
+    let mut world = World::start()?;
+    world.agent = None;
+    let history = fs::read_dir(world.milvus.path("state/eyrie/agent"))?.next().context("the job history")??.path();
+    fs::write(history, json!({"ran_at_ms": {"full": 4_000_000_000_000_u64}}).to_string())?;
+
+    world.restart_with("full: '*/2 * * * * *'", "")?;
+    let ran = r#"eyrie_backup_job_runs_total{task="full",result="ok"}"#;
+    let has_run = || get(world.agent_port, "/metrics").is_ok_and(|(_, page)| value(&page, ran) >= Some(1.0));
+    world.until("a full snapshot", has_run)
+}
+
+#[test]
+fn silent_connections_are_evicted_and_delay_no_request() -> Result<()> {
+    let world = World::start()?;
+    for (port, page) in [(world.agent_port, "/healthz"), (world.console_port, "/api/v1/overview")] {
+        let mut silent = (0..300).map(|_| TcpStream::connect(("127.0.0.1", port))).collect::<Result<Vec<_>, _>>()?;
+        ensure!(get(port, page)?.0 == 200);
+        silent[0].set_read_timeout(Some(Duration::from_secs(10)))?;
+        ensure!(silent[0].read(&mut [0]).context("the oldest connection is still open")? == 0);
+    }
+    Ok(())
+}
+
+#[test]
+fn test_notice_reports_each_receiver() -> Result<()> {
+    let world = World::new()?;
+    let test = || world.run(&["agent", "--config", "eyrie.yaml", "--test-notice"]);
+    ensure!(test()? == (0, "The test notice was delivered to the command sh.\n".into()));
+    world.notices_are(&["test"])?;
+
+    let webhook = format!("http://127.0.0.1:{}", ports::free()?);
+    world.milvus.configure(&format!("agent: {{notify: [{{webhook: '{webhook}/hidden'}}]}}"))?;
+    let (code, output) = test()?;
+    ensure!(code == 1 && output.contains(&webhook) && !output.contains("hidden"), "{code}: {output}");
+
+    world.milvus.configure("")?;
+    ensure!(test()?.0 == 2);
+    Ok(())
+}
+
+impl World {
+    /// Without a running agent.
+    fn new() -> Result<Self> {
+        let milvus = SmallMilvus::start()?;
+        milvus.flush(3)?;
+        let world = Self { agent: None, milvus, agent_port: ports::free()?, console_port: ports::free()? };
+        world.configure(NO_JOBS, "")?;
+        Ok(world)
+    }
+
+    fn start() -> Result<Self> {
+        let mut world = Self::new()?;
+        world.start_agent()?;
+        world.protected()?;
+        Ok(world)
+    }
+
+    fn configure(&self, jobs: &str, more: &str) -> Result<()> {
+        let Self { agent_port, console_port, .. } = self;
+        self.milvus.configure(&format!(
+            "agent: {{listen: '127.0.0.1:{agent_port}', {jobs}, notify: [{{command: [sh, -c, 'cat >> notices']}}]}}\n\
+             console: {{listen: '127.0.0.1:{console_port}'}}\n{more}"
+        ))
+    }
+
+    fn start_agent(&mut self) -> Result<()> {
+        self.agent = Some(self.spawn(&["agent", "--config", "eyrie.yaml"])?);
+        Ok(())
+    }
+
+    fn restart_with(&mut self, jobs: &str, more: &str) -> Result<()> {
+        self.agent = None;
+        self.configure(jobs, more)?;
+        self.start_agent()
+    }
+
+    fn command(&self, words: &[&str]) -> Result<Command> {
+        let mut command = self.milvus.eyrie.program(words[0], &words[1..])?;
+        command.current_dir(self.milvus.path(""));
+        Ok(command)
+    }
+
+    fn spawn(&self, words: &[&str]) -> Result<Process> {
+        let log = fs::File::options().create(true).append(true).open(self.milvus.path("log"))?;
+        Ok(Process(self.command(words)?.stdout(log.try_clone()?).stderr(log).spawn()?))
+    }
+
+    /// Exit code and output of the program.
+    fn run(&self, words: &[&str]) -> Result<(i32, String)> {
+        let output = bounded(self.command(words)?.stdout(Stdio::piped()).stderr(Stdio::piped()), TIMEOUT)?;
+        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+        Ok((output.status.code().context("an exit code")?, text))
+    }
+
+    fn run_offered(&self, banner: &Value) -> Result<(i32, String)> {
+        self.run(&offered_words(banner)?)
+    }
+
+    fn post_to_store(&self, route: &str, request: &Value) -> Result<()> {
+        let url = format!("http://{}/v3/{route}", self.milvus.store.endpoint());
+        let output = Command::new("curl").args(["-sf", "-m", "20", "-d", &request.to_string(), &url]).output()?;
+        ensure!(output.status.success(), "the store rejected {request}");
+        Ok(())
+    }
+
+    fn overview(&self) -> Value {
+        get_json(self.console_port, "/api/v1/overview")
+    }
+
+    /// Waits until the console's banner has this state.
+    fn banner(&self, state: &str) -> Result<Value> {
+        let mut banner = Value::Null;
+        self.until(state, || {
+            banner = self.overview()["protection"].clone();
+            banner["state"] == state
+        })?;
+        Ok(banner)
+    }
+
+    /// Waits for an alarm in the banner, and checks that the agent's pages agree.
+    fn alarm(&self, state: &str, healthz: u16) -> Result<Value> {
+        let banner = self.banner(state)?;
+        let (code, text) = get(self.agent_port, "/healthz")?;
+        let level = banner["level"].as_str().context("a level")?;
+        ensure!(code == healthz && text.contains(&format!("{level}: ")), "{code}: {text}");
+
+        let status = get_json(self.agent_port, "/status");
+        ensure!(status["alarms"][0]["state"] == state && status["healthy"] == (healthz == 200), "{status}");
+        let metrics = get(self.agent_port, "/metrics")?.1;
+        ensure!(value(&metrics, &format!("eyrie_backup_alarm{{alarm={state:?}}}")) == Some(1.0), "{metrics}");
+        Ok(banner)
+    }
+
+    fn protected(&self) -> Result<()> {
+        self.until("a banner without alarm", || self.overview()["protection"]["level"] == "ok")?;
+        self.until("/healthz returns 200", || get(self.agent_port, "/healthz").is_ok_and(|(code, _)| code == 200))
+    }
+
+    /// Waits for as many notices, and checks their events.
+    fn notices_are(&self, expected: &[&str]) -> Result<()> {
+        let read = || -> Vec<Value> {
+            let text = fs::read_to_string(self.milvus.path("notices")).unwrap_or_default();
+            serde_json::Deserializer::from_str(&text).into_iter().map_while(Result::ok).collect()
+        };
+        self.until("the notices", || read().len() >= expected.len())?;
+        let notices = read();
+        ensure!(notices.iter().map(|notice| &notice["event"]).eq(expected), "{notices:#?}");
+        Ok(())
+    }
+
+    fn until(&self, what: &str, mut is_reached: impl FnMut() -> bool) -> Result<()> {
+        let is_reached = wait_until(TIMEOUT, || {
+            std::thread::sleep(Duration::from_millis(200));
+            is_reached()
+        });
+        let log = fs::read_to_string(self.milvus.path("log")).unwrap_or_default();
+        ensure!(is_reached, "{what}: not within {TIMEOUT:?}\n{}\n{log}", self.overview());
+        Ok(())
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// The arguments of the command that a banner offers.
+fn offered_words(banner: &Value) -> Result<Vec<&str>> {
+    Ok(banner["command"].as_str().context("a command")?.split(' ').skip(1).collect())
+}
+
+/// Status and body of a page.
+fn get(port: u16, page: &str) -> Result<(u16, String)> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
+    stream.set_read_timeout(Some(Duration::from_secs(20)))?;
+    write!(stream, "GET {page} HTTP/1.1\r\nhost: 127.0.0.1:{port}\r\nconnection: close\r\n\r\n")?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+
+    let (head, body) = response.split_once("\r\n\r\n").context("a body")?;
+    Ok((head.split(' ').nth(1).context("a status")?.parse()?, body.to_owned()))
+}
+
+/// Null if the page does not respond.
+fn get_json(port: u16, page: &str) -> Value {
+    get(port, page).ok().and_then(|(_, body)| serde_json::from_str(&body).ok()).unwrap_or_default()
+}

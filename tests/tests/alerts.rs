@@ -22,9 +22,18 @@ const STEPS: u32 = 90;
 type Course = (&'static str, &'static str);
 
 /// When each alert of the agent must fire.
-const AGENT: [(&str, &[Course]); 12] = [
+const AGENT: [(&str, &[Course]); 21] = [
     ("EyrieBackupAgentDown", &[("-eyrie_backup_up", "")]),
     ("EyrieBackupNotFollowing", &[("eyrie_backup_up", "0+0")]),
+    ("EyrieBackupArchiveEmptied", &[("eyrie_backup_alarm{alarm=\"archive_emptied\"}", "1+0")]),
+    ("EyrieBackupArchiveUnreachable", &[("eyrie_backup_alarm{alarm=\"archive_unreachable\"}", "1+0")]),
+    ("EyrieBackupObjectsMissing", &[("eyrie_backup_alarm{alarm=\"objects_missing\"}", "1+0")]),
+    ("EyrieBackupSourceUnreachable", &[("eyrie_backup_alarm{alarm=\"source_unreachable\"}", "1+0")]),
+    ("EyrieBackupNothingRestorable", &[("eyrie_backup_alarm{alarm=\"never_backed_up\"}", "1+0")]),
+    ("EyrieBackupClusterCritical", &[("eyrie_backup_alarm{alarm=\"cluster_critical\"}", "1+0")]),
+    ("EyrieBackupJobsLate", &[("eyrie_backup_alarm{alarm=\"jobs_late\"}", "1+0")]),
+    ("EyrieBackupSourceLostData", &[("eyrie_backup_alarm{alarm=\"source_lost_data\"}", "1+0")]),
+    ("EyrieBackupRowsBehind", &[("eyrie_backup_alarm{alarm=\"rows_behind\"}", "1+0")]),
     ("EyrieBackupBehind", &[("eyrie_backup_lag_seconds", "120+0")]),
     (
         "EyrieBackupObjectsBehind",
@@ -247,7 +256,7 @@ fn pages(dir: &Path) -> Result<(String, String)> {
     let page = "http://127.0.0.1:9180/metrics";
     // Nothing is recoverable before the first snapshot.
     let is_up = |page: &str| {
-        value(page, "eyrie_backup_up") == Some(1.0)
+        value(page, "eyrie_backup_healthy") == Some(1.0)
             && value(page, "eyrie_backup_lag_seconds").is_some_and(|lag| lag < 5.0)
     };
     let follows = wait_until(Duration::from_secs(60), || place.get(page).is_some_and(|page| is_up(&page)));

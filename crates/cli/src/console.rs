@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Parser;
 use eyrie_backup::Result;
-use eyrie_backup::agent::AgentHandle;
+use eyrie_backup::agent::{AgentHandle, Monitor};
 use eyrie_backup::config::Config;
 use eyrie_console::{Console, Setup};
 use eyrie_object_storage::bucket::SecretSource;
@@ -62,7 +62,11 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
 pub(crate) fn start(config: &Config, file: &Path, agent: Option<AgentHandle>) -> Result<Console> {
     let program = std::env::args_os().next().map_or("eyrie".into(), |name| name.to_string_lossy().into_owned());
     let inspector = doctor::inspector(config.clone());
-    Console::start(Setup { config: config.clone(), config_file: file.to_owned(), program, agent, inspector })
+    let monitor = match &agent {
+        Some(agent) => agent.monitor.clone(),
+        None => Monitor::without_agent(config, doctor::source_check(config.clone()))?,
+    };
+    Console::start(Setup { config: config.clone(), config_file: file.to_owned(), program, agent, monitor, inspector })
 }
 
 /// Says where the console and its token are.

@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use eyrie_archive::catalog::Full;
 use eyrie_archive::{Catalog, PointInTime, Reading, UnixMillis};
-use eyrie_backup::agent::AgentHandle;
+use eyrie_backup::agent::{KnownArchive, Monitor, Status};
 use eyrie_backup::config::Config;
 use eyrie_backup::history::{History, HistoryQuery};
 use eyrie_backup::repository::archive_reader::ArchiveReader;
-use eyrie_backup::repository::catalog;
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
@@ -16,7 +15,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use crate::events::Events;
-use crate::limits::{HISTORY_RETRY_PAUSE, REFRESH_EVERY, RESPONSE_LIMIT};
+use crate::limits::HISTORY_RETRY_PAUSE;
 use crate::ranges::{self, Range};
 
 /// The archive.
@@ -55,29 +54,28 @@ impl Archive {
         self.known.borrow().clone()
     }
 
-    pub(crate) async fn follow_catalog(&self, config: &Config) {
+    /// Takes each new state of the archive from the monitor.
+    pub(crate) async fn follow_catalog(&self, monitor: &Monitor, config: &Config) {
+        let mut archive = monitor.archive();
         loop {
-            let mut refresh = std::pin::pin!(self.refresh(config));
-            let refreshed = match tokio::time::timeout(RESPONSE_LIMIT, &mut refresh).await {
-                Ok(refreshed) => refreshed,
-                Err(_) => {
-                    self.set_failure(Some(
-                        storage::Error::new(storage::ErrorKind::Unavailable, "no response yet").into(),
-                    ));
-                    refresh.await
-                }
-            };
+            let KnownArchive { reading, failure } = archive.borrow_and_update().clone();
             // secrets may have been replaced
-            if let Some(bucket) = refreshed.is_err().then(|| Bucket::open(&config.archive).ok()).flatten() {
+            if (failure.is_some() || self.known.borrow().failure.is_some())
+                && let Ok(bucket) = Bucket::open(&config.archive)
+            {
                 self.reader.lock().bucket = bucket;
             }
-            self.set_failure(refreshed.err());
-            tokio::time::sleep(REFRESH_EVERY).await;
+
+            let ranges = Arc::new(reading.as_ref().map(|reading| ranges::of(&reading.catalog)).unwrap_or_default());
+            self.known.send_replace(Known { reading, ranges, failure });
+            if archive.changed().await.is_err() {
+                return;
+            }
         }
     }
 
     /// Reads the history, and then each change. For a source without a Milvus, this waits for the first client.
-    pub(crate) async fn follow_history(&self, agent: Option<&AgentHandle>) {
+    pub(crate) async fn follow_history(&self, status: &Status) {
         let (mut known, mut is_wanted) = (self.known.subscribe(), self.is_history_wanted.subscribe());
         tokio::select! {
             _ = known.wait_for(|known| known.catalog().is_some_and(has_milvus)) => {}
@@ -87,7 +85,7 @@ impl Archive {
         loop {
             let reading = known.borrow_and_update().reading.clone();
             let advanced = match reading {
-                Some(reading) => self.advance(&mut history, &reading.catalog, agent).await,
+                Some(reading) => self.advance(&mut history, &reading.catalog, status).await,
                 None => Ok(()),
             };
             self.events.write().set_result(advanced.clone());
@@ -99,45 +97,25 @@ impl Archive {
         }
     }
 
-    async fn advance(
-        &self,
-        history: &mut Option<History>,
-        catalog: &Catalog,
-        agent: Option<&AgentHandle>,
-    ) -> Result<()> {
+    async fn advance(&self, history: &mut Option<History>, catalog: &Catalog, status: &Status) -> Result<()> {
         let history = match history {
             Some(history) => history,
             None => history.insert(History::new(self.reader(), query(catalog), catalog)?),
         };
         history.set_archive(self.reader());
-        history.may_skip(agent.and_then(|agent| agent.status.now().without_milvus));
+        history.may_skip(status.now().without_milvus);
         let mut sink = |entry| self.events.write().push(entry);
         while let Err(error) = history.advance(catalog, &mut sink).await {
             if error.kind != ErrorKind::Damaged || !history.skip_damage(catalog, &mut sink).await? {
                 return Err(error);
             }
         }
+        if history.has_milvus() {
+            status.note_milvus();
+        }
         let mut events = self.events.write();
-        events.has_milvus = history.has_milvus();
         events.forget_before(catalog.fulls().iter().map(|(_, full)| full.taken.taken_at_ms.0).min().unwrap_or(0));
         Ok(())
-    }
-
-    async fn refresh(&self, config: &Config) -> Result<()> {
-        let (bucket, last) = (self.reader().bucket, self.known.borrow().reading.clone());
-        let newer = match last {
-            Some(last) => catalog::read_newer(&bucket, &last).await?,
-            None => Some(catalog::read(&bucket, config.pin(&bucket).read().ok().flatten()).await?),
-        };
-        if let Some(reading) = newer {
-            let ranges = Arc::new(ranges::of(&reading.catalog));
-            self.known.send_replace(Known { reading: Some(Arc::new(reading)), ranges, failure: None });
-        }
-        Ok(())
-    }
-
-    fn set_failure(&self, failure: Option<Error>) {
-        self.known.send_if_modified(|known| std::mem::replace(&mut known.failure, failure) != known.failure);
     }
 }
 
@@ -154,7 +132,7 @@ impl Known {
 }
 
 /// Whether the source had a Milvus at its last full snapshot, or is configured to have one.
-pub(crate) fn has_milvus(catalog: &Catalog) -> bool {
+fn has_milvus(catalog: &Catalog) -> bool {
     let roots = catalog.current().newest_full().and_then(|full| full.taken.milvus_roots.as_ref());
     catalog.current().source.objects || roots.is_some_and(|roots| !roots.is_empty())
 }

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use crate::limits::{DIAGNOSIS_AGE_MAX, RESPONSE_LIMIT, SAMPLE_EVERY, SAMPLES_MAX};
+use crate::limits::{DIAGNOSIS_AGE_MAX, SAMPLE_EVERY, SAMPLES_MAX, SECOND_SAMPLE_AFTER};
 
 /// Reads the state of the cluster. With `true`, it also checks for problems, which takes longer.
 pub type Inspector = Box<dyn Fn(bool) -> BoxFuture<'static, ClusterView> + Send + Sync>;
@@ -88,8 +88,7 @@ impl Cluster {
 
     pub(crate) async fn follow(&self) {
         let mut before = ClusterView::default();
-        // the second sample comes early, so that a new console has figures soon
-        for pause in std::iter::once(RESPONSE_LIMIT).chain(std::iter::repeat(SAMPLE_EVERY)) {
+        for pause in std::iter::once(SECOND_SAMPLE_AFTER).chain(std::iter::repeat(SAMPLE_EVERY)) {
             let now = (self.inspector)(false).await;
             self.record(&before, &now);
             before = now;

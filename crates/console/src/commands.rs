@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use eyrie_archive::{Catalog, RecoveryPoint};
+use eyrie_archive::{Completeness, KeysNeeded, Verdict};
 use eyrie_backup::config::Config;
 use eyrie_milvus::history::CollectionSummary;
 use eyrie_object_storage::bucket::{BucketUrl, SecretSource};
@@ -28,7 +28,7 @@ pub(crate) struct Commands {
 
 impl Commands {
     pub(crate) fn new(program: &str, file: &Path, config: &Config) -> Self {
-        let identity = match &config.console.identity {
+        let identity = match config.console.identity.as_ref().or(config.agent.drill_identity.as_ref()) {
             Some(SecretSource::File(path)) => quoted(path),
             _ => "FILE_WITH_PRIVATE_KEY".into(),
         };
@@ -38,26 +38,23 @@ impl Commands {
     }
 
     /// A command of this program with the configuration, and with the private key if it needs that.
-    pub(crate) fn line(&self, words: &str, catalog: Option<&Catalog>) -> String {
+    pub(crate) fn line(&self, words: &str, keys: Option<&KeysNeeded>) -> String {
         let reads_content = ["backup drill", "backup open", "backup restore"].contains(&words);
-        let is_encrypted = catalog.is_some_and(|catalog| !catalog.sealed_to().is_empty());
-        let identity =
-            if reads_content && is_encrypted { format!(" --identity {}", self.identity) } else { String::new() };
+        let identity = if reads_content && keys.is_some_and(KeysNeeded::is_encrypted) {
+            format!(" --identity {}", self.identity)
+        } else {
+            String::new()
+        };
         format!("{} {words} --config {}{identity}", self.program, self.config)
     }
 
     /// The ways back to a revision: for one collection, and for everything.
-    pub(crate) fn steps(
-        &self,
-        catalog: &Catalog,
-        point: &RecoveryPoint,
-        revision: i64,
-        collection: Option<&CollectionSummary>,
-    ) -> Vec<Step> {
-        let has_objects = catalog.timeline(point.timeline).is_some_and(|timeline| timeline.source.objects);
-        let partial = if has_objects && point.lacks.is_some() { " --partial" } else { "" };
+    pub(crate) fn steps(&self, point: &Verdict, collection: Option<&CollectionSummary>) -> Vec<Step> {
+        let revision = point.revision;
+        let has_objects = point.state != Completeness::MetadataOnly;
+        let partial = if point.is_restorable() { "" } else { " --partial" };
         let at = |words| {
-            format!("{} --timeline {} --at {revision}{partial}", self.line(words, Some(catalog)), point.timeline)
+            format!("{} --timeline {} --at {revision}{partial}", self.line(words, Some(&point.keys)), point.timeline)
         };
         let (past, restored) = (format!("past-{revision}"), format!("restored-{revision}"));
         let root = collection.map(|one| format!(" --milvus-root={}", shell_word(&one.root))).unwrap_or_default();

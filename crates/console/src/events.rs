@@ -37,7 +37,6 @@ pub(crate) struct Events {
     names: HashSet<Arc<CollectionName>>,
     /// Events since the start, including those that were dropped.
     pub(crate) added: u64,
-    pub(crate) has_milvus: bool,
     /// Whether everything that is archived has been read.
     pub(crate) is_complete: bool,
     pub(crate) failure: Option<Error>,

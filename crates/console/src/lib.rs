@@ -5,7 +5,7 @@
 //!                                                              ├─▶ archive: catalog and events, followed in the background
 //!                                                              ├─▶ cluster: samples of the last hour
 //!                                                              ├─▶ moment: keys of the source or the archive, read per request
-//!                                                              └─▶ the agent's status and jobs
+//!                                                              └─▶ the monitor's alarms, and the agent's jobs
 //! ```
 //! It runs on threads of its own, so that no page delays the backup. It never restores or changes keys: it shows the
 //! commands that do. The pages are in `web/`, the API's definition is `openapi.yaml`.

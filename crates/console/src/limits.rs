@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-/// Interval at which the catalog is read for new records.
-pub(crate) const REFRESH_EVERY: Duration = Duration::from_secs(2);
-/// Time after which an archive or a source that does not respond is shown as such.
+/// Time after which a source that does not respond is shown as such.
 pub(crate) const RESPONSE_LIMIT: Duration = Duration::from_secs(10);
+/// Pause before the second sample of the cluster, so that a new console has figures soon.
+pub(crate) const SECOND_SAMPLE_AFTER: Duration = Duration::from_secs(10);
 /// Pause before the history is read again after a failure.
 pub(crate) const HISTORY_RETRY_PAUSE: Duration = Duration::from_secs(30);
 /// Events in memory, each about 150 bytes. Beyond that, the oldest are dropped.
@@ -32,17 +32,11 @@ pub(crate) const SAMPLES_MAX: usize = 120;
 pub(crate) const DIAGNOSIS_AGE_MAX: Duration = Duration::from_secs(20);
 /// Interval of live updates while a job runs, and the shortest one.
 pub(crate) const LIVE_BUSY: Duration = Duration::from_secs(1);
-/// Interval of live updates otherwise.
-pub(crate) const LIVE_IDLE: Duration = Duration::from_secs(5);
-/// A job counts as late this many milliseconds after its time: another one may run for hours.
-pub(crate) const LATE_MS: u64 = 6 * 3600 * 1000;
+/// Interval of live updates otherwise. It adds to the time until the banner shows an alarm.
+pub(crate) const LIVE_IDLE: Duration = Duration::from_secs(3);
 /// Minutes of a pause: the default, and the most.
 pub(crate) const PAUSE_MINUTES: (u64, u64) = (60, 24 * 60);
 /// Characters of a token.
 pub(crate) const TOKEN_LEN_MIN: usize = 12;
 /// Delay of the response to a wrong token.
 pub(crate) const WRONG_TOKEN_DELAY: Duration = Duration::from_millis(500);
-/// Open connections, so that the backup never lacks file descriptors.
-pub(crate) const CONNECTIONS_MAX: usize = 128;
-/// Time until a connection without a request is closed.
-pub(crate) const IDLE_LIMIT: Duration = Duration::from_secs(30);

@@ -5,23 +5,20 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use eyrie_api::listener::Listener;
-use eyrie_backup::agent::AgentHandle;
+use eyrie_backup::agent::{AgentHandle, Monitor, serve_http};
 use eyrie_backup::config::Config;
 use eyrie_backup::config::ConsoleSection;
 use eyrie_backup::repository::archive_reader::ArchiveReader;
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage::bucket::SecretSource;
 use eyrie_object_storage::crypto::Identities;
-use hyper::server::conn::http1;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
 use tokio::sync::Semaphore;
 
 use crate::access::Access;
 use crate::archive::Archive;
 use crate::cluster::{Cluster, Inspector};
 use crate::commands::Commands;
-use crate::limits::{CONNECTIONS_MAX, IDLE_LIMIT, READS_MAX};
+use crate::limits::READS_MAX;
 use crate::{api, assets};
 
 /// What a console shows.
@@ -34,6 +31,8 @@ pub struct Setup {
     pub program: String,
     /// The agent in this process, if there is one.
     pub agent: Option<AgentHandle>,
+    /// Follows the archive, and has the alarms.
+    pub monitor: Monitor,
     /// Reads the state of the source's cluster.
     pub inspector: Inspector,
 }
@@ -55,6 +54,7 @@ pub(crate) struct Shared {
     pub(crate) cluster: Cluster,
     pub(crate) commands: Commands,
     pub(crate) agent: Option<AgentHandle>,
+    pub(crate) monitor: Monitor,
     pub(crate) reads: Arc<Semaphore>,
 }
 
@@ -65,7 +65,7 @@ impl Console {
     /// The section `console` is invalid, or its address can't be used.
     pub fn start(setup: Setup) -> Result<Self> {
         let no_thread = |cause: std::io::Error| Error::new(ErrorKind::Internal, cause.to_string());
-        let Setup { config, config_file, program, agent, inspector } = setup;
+        let Setup { config, config_file, program, agent, monitor, inspector } = setup;
         let identity: Option<&SecretSource> = config.console.identity.as_ref();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(no_thread)?;
         let (access, token_file) = Access::new(&config)?;
@@ -77,15 +77,16 @@ impl Console {
             cluster: Cluster::new(inspector),
             commands: Commands::new(&program, &config_file, &config),
             agent,
+            monitor,
             reads: Arc::new(Semaphore::new(READS_MAX)),
             config,
         });
         let (handle, indexed) = (runtime.handle().clone(), shared.clone());
-        let index = move || handle.block_on(indexed.archive.follow_history(indexed.agent.as_ref()));
+        let index = move || handle.block_on(indexed.archive.follow_history(&indexed.monitor.status));
         let all = async move {
             tokio::join!(
                 serve(listener, &shared),
-                shared.archive.follow_catalog(&shared.config),
+                shared.archive.follow_catalog(&shared.monitor, &shared.config),
                 shared.cluster.follow()
             );
         };
@@ -109,8 +110,5 @@ async fn listen(section: &ConsoleSection) -> Result<Listener> {
 
 async fn serve(listener: Listener, shared: &Arc<Shared>) {
     let router = api::router(shared.clone()).merge(assets::router());
-    let service = TowerToHyperService::new(router.layer(axum::middleware::map_response(assets::secured)));
-    let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(IDLE_LIMIT);
-    listener.serve(CONNECTIONS_MAX, |stream| http.serve_connection(TokioIo::new(stream), service.clone())).await;
+    serve_http(listener, router.layer(axum::middleware::map_response(assets::secured))).await;
 }

@@ -14,8 +14,9 @@ export const number = (value) => String(value).replace(/\B(?=(\d{3})+$)/g, ",");
 /** @param {number} value @param {string} unit */
 export const count = (value, unit) => `${number(value)} ${unit}${value === 1 ? "" : "s"}`;
 
-/** @param {number} value */
+/** @param {number | null} value */
 export function bytes(value) {
+  if (value === null) return "unknown size";
   const power = Math.min(5, Math.floor(Math.log2(Math.max(1, value)) / 10));
   return power ? `${(value / 1024 ** power).toFixed(1)} ${"KMGTP"[power - 1]}iB` : `${Math.round(value)} B`;
 }

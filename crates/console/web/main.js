@@ -64,6 +64,12 @@ function received(latest) {
   showStatus(protection.level, LEVELS[protection.level], protection.sentence, [
     hasAdvice && protection.advice && p(protection.advice),
     hasAdvice && protection.command && command(protection.command),
+    latest.alarms
+      .slice(1)
+      .map((alarm) => [
+        p(badge(alarm.level, LEVELS[alarm.level]), ` ${alarm.sentence} ${alarm.advice}`),
+        alarm.command && command(alarm.command),
+      ]),
     skew && note(skew),
   ]);
   if (shownPage) page?.live?.(latest);

@@ -160,7 +160,7 @@ export const timeColumn = (at) => ({
   },
 });
 
-/** @template {{ bytes: number }} Row @returns {Column<Row>} */
+/** @template {{ bytes: number | null }} Row @returns {Column<Row>} */
 export const sizeColumn = () => ({
   title: "Size",
   kind: "number",

@@ -18,6 +18,7 @@ const HOOK: u16 = 32601;
 const MILVUS: u16 = 32602;
 /// All jobs run every hour: they are due when the clock has moved on by so many seconds.
 const HOUR: i64 = 3600;
+const JOBS: [&str; 7] = ["full", "reconcile", "verify", "verify-data", "expire", "drill", "logical"];
 
 /// Runs an agent through everything that it reports.
 pub(crate) fn observe() -> Result<Observations> {
@@ -50,6 +51,12 @@ pub(crate) fn observe() -> Result<Observations> {
     let milvus = Milvus::start(&session.place, MILVUS, &session.dir().join("objects"), false)?;
     machine.clock_is_off(2 * HOUR)?;
     until(&session, "job-recovered", &|| told("job-recovered"))?;
+    let succeeded = || {
+        let status = session.ask(AGENT, "GET /status", &[]).map(|(_, page)| page).unwrap_or_default();
+        serde_json::from_str::<Value>(&status).ok()?["succeeded_at_ms"].as_object().map(serde_json::Map::len)
+    };
+    until(&session, "all jobs succeed", &|| succeeded() == Some(JOBS.len()))?;
+    pages(&mut session)?;
     milvus.add_stuck();
     std::fs::write(session.dir().join("broken"), "")?;
     std::fs::write(session.dir().join("released/backup/first/eyrie/manifest.json"), "damage")?;
@@ -57,7 +64,6 @@ pub(crate) fn observe() -> Result<Observations> {
     for event in ["drill-failed", "logical-incomplete", "logical-retention-failed"] {
         until(&session, event, &|| told(event))?;
     }
-    pages(&mut session)?;
     std::fs::write(newest(&session.dir().join("archive/full"))?, "damage")?;
     machine.clock_is_off(4 * HOUR)?;
     until(&session, "archive-damaged", &|| told("archive-damaged"))?;
@@ -95,8 +101,7 @@ fn is(session: &Session, request: &str, wanted: u64) -> bool {
 
 /// All jobs run every hour. The drill's command fails as soon as there is a file `broken`.
 fn configure(session: &Session) -> Result<()> {
-    let jobs = ["full", "reconcile", "verify", "verify-data", "expire", "drill", "logical"];
-    let jobs: String = jobs.iter().map(|job| format!("  {job}: '0 * * * *'\n")).collect();
+    let jobs: String = JOBS.iter().map(|job| format!("  {job}: '0 * * * *'\n")).collect();
     let more = format!(
         "agent:\n  listen: 127.0.0.1:{AGENT}\n{jobs}  drill-command: 'env > {{dir}}/drill.txt; ! test -e {{dir}}/broken'\n  healthy-lag-secs: 5\n  \
          notify:\n    - webhook: http://127.0.0.1:{HOOK}/\n    - command: [sh, -c, 'env > {{dir}}/notice.txt']\n\

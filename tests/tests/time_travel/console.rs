@@ -139,7 +139,8 @@ fn the_sentence_follows_what_can_be_restored() -> Result<()> {
     world.shows("overview", "never_backed_up")?;
     recorded_milvus::write(&world.store, &world.path("objects"))?;
     let tail = world.start(&format!("tail --recipient {}", world.keygen()?))?;
-    world.shows("overview", "Everything is protected")?;
+    world.shows("overview", "needs the private key of age1")?;
+    world.shows("overview", "You can go back to any moment")?;
     // without the private key: the present, and commands for the past
     world.shows("collections", "\"timeline\":null")?;
     has_all(&world.shows("point", "--identity FILE_WITH_PRIVATE_KEY")?["problem"].to_string(), &["no private key"])?;
@@ -150,7 +151,7 @@ fn the_sentence_follows_what_can_be_restored() -> Result<()> {
     output(&mut world.command("verify")?, 1)?;
     world.shows("overview", "The archive is damaged")?;
     std::fs::remove_dir_all(world.path("archive"))?;
-    world.shows("overview", "archive_unreachable").map(drop)
+    world.shows("overview", "archive_emptied").map(drop)
 }
 
 #[test]

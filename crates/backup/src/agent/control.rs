@@ -1,8 +1,8 @@
 //! What the agent's jobs are doing, and an operator's requests to run, pause or cancel them. Nothing here is stored.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Deref;
-use std::time::Duration;
+use std::ops::{Deref, Range};
+use std::time::{Duration, Instant};
 
 use eyrie_object_storage::progress;
 use eyrie_object_storage::time::TimeMs;
@@ -30,7 +30,10 @@ pub struct Jobs {
     pub due_ms: BTreeMap<Job, u64>,
     /// The agent's last messages, oldest first.
     pub log: VecDeque<LogLine>,
-    paused: BTreeMap<Job, u64>,
+    /// The period of each pause. A clock that is set back leaves the period, too.
+    paused: BTreeMap<Job, Range<u64>>,
+    /// When any job last started, advanced or ended.
+    advanced_at: Option<Instant>,
 }
 
 /// The progress of a job.
@@ -81,7 +84,8 @@ impl JobControl {
     /// Holds back the scheduled runs of a job.
     pub fn pause(&self, job: Job, time: Duration) {
         self.change(|jobs| {
-            jobs.paused.insert(job, TimeMs::now().0.saturating_add(time.as_millis() as u64));
+            let now = TimeMs::now().0;
+            jobs.paused.insert(job, now..now.saturating_add(time.as_millis() as u64));
             jobs.log(false, &format!("{} was paused for {} min", job.name(), time.as_secs() / 60));
         });
     }
@@ -109,14 +113,14 @@ impl JobControl {
         result
     }
 
-    /// Sets the schedule, and returns the job to run now.
+    /// Sets the schedule, and returns the job to run now: a requested one, or the one that has waited longest.
     pub(super) fn next(&self, due_ms: BTreeMap<Job, u64>, now: TimeMs) -> Option<Job> {
         if self.now().due_ms != due_ms {
             self.change(|jobs| jobs.due_ms = due_ms);
         }
         let jobs = self.now();
-        let due = jobs.due_ms.iter().find(|(job, due)| **due <= now.0 && jobs.paused_until(**job, now).is_none());
-        jobs.requested.first().or(due.map(|(job, _)| job)).copied()
+        let longest = jobs.due(now).min_by_key(|(_, due_ms)| *due_ms).map(|(job, _)| job);
+        jobs.requested.first().copied().or(longest)
     }
 
     /// Runs the work of a job; `None` if it was cancelled.
@@ -124,6 +128,7 @@ impl JobControl {
         let (began_ms, step) = (TimeMs::now().0, "starting".to_owned());
         self.change(|jobs| {
             jobs.requested.remove(&job);
+            jobs.advanced_at = Some(Instant::now());
             let (step_began_ms, unit) = (began_ms, "bytes");
             jobs.running =
                 Some(RunningJob { job, began_ms, step, step_began_ms, done: 0, total: 0, unit, cancelled: false });
@@ -144,6 +149,7 @@ impl JobControl {
                 jobs.log(false, &format!("{} ended after {secs:.1} s: {result}", run.job.name()));
             }
             jobs.running = None;
+            jobs.advanced_at = Some(Instant::now());
         });
     }
 
@@ -190,7 +196,12 @@ impl JobControl {
     }
 
     fn advance(&self, change: impl FnOnce(&mut RunningJob)) {
-        self.change(|jobs| jobs.running.as_mut().map_or((), change));
+        self.change(|jobs| {
+            if let Some(run) = &mut jobs.running {
+                change(run);
+                jobs.advanced_at = Some(Instant::now());
+            }
+        });
     }
 
     fn change(&self, change: impl FnOnce(&mut Jobs)) {
@@ -204,12 +215,25 @@ impl JobControl {
 impl Jobs {
     /// The end of a job's pause, in milliseconds since 1970.
     pub fn paused_until(&self, job: Job, now: TimeMs) -> Option<u64> {
-        self.paused.get(&job).copied().filter(|until| *until > now.0)
+        self.paused.get(&job).filter(|period| period.contains(&now.0)).map(|period| period.end)
+    }
+
+    /// The jobs that are due and not paused, with the time since which they are due.
+    pub(super) fn due(&self, now: TimeMs) -> impl Iterator<Item = (Job, u64)> {
+        let all = self.due_ms.iter().map(|(job, due_ms)| (*job, *due_ms));
+        all.filter(move |(job, due_ms)| *due_ms <= now.0 && self.paused_until(*job, now).is_none())
+    }
+
+    /// The time since any job started, advanced or ended.
+    pub(super) fn idle(&self) -> Duration {
+        self.advanced_at.map_or(Duration::MAX, |at| at.elapsed())
     }
 
     fn log(&mut self, warning: bool, text: &str) {
-        let (job, text) =
-            (self.running.as_ref().map(|run| run.job.name()), text.chars().take(LOG_LINE_CHARS).collect());
+        let (job, text) = (
+            self.running.as_ref().map(|run| run.job.name()),
+            eyrie_text::safe_text(text).chars().take(LOG_LINE_CHARS).collect(),
+        );
         self.log.push_back(LogLine { at_ms: TimeMs::now().0, job, warning, text });
         if self.log.len() > LOG_LINES {
             self.log.pop_front();
@@ -228,6 +252,7 @@ mod tests {
         assert_eq!(next(0), Some(Job::Expire));
         control.pause(Job::Expire, Duration::from_secs(3600));
         assert_eq!((next(0), next(3_600_000)), (None, Some(Job::Expire)));
+        assert_eq!(control.next([(Job::Expire, 0)].into(), TimeMs(1)), Some(Job::Expire), "the clock was set back");
         control.request(Job::Expire);
         assert_eq!(next(0), Some(Job::Expire));
     }

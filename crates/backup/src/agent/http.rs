@@ -1,36 +1,33 @@
 //! HTTP endpoints of the agent: `/metrics`, `/healthz`, `/readyz`, `/status`. Read-only; they expose no secrets.
 
 use std::sync::Arc;
-use std::time::Duration;
 
+use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::{Router, serve};
 use eyrie_object_storage::time::TimeMs;
-use tokio::net::TcpListener;
+use serde_json::Value;
 
+use super::clock::Now;
 use super::status::Status;
 
 /// State shared by the HTTP handlers.
 #[derive(Clone)]
 pub(super) struct Pages {
     pub(super) status: Arc<Status>,
-    pub(super) healthy_lag: Duration,
+    /// The configuration file, quoted for a shell.
+    pub(super) config_word: String,
 }
 
-/// Serves the endpoints until `stop` completes.
-pub(super) async fn serve_pages(listener: TcpListener, pages: Pages, stop: impl Future<Output = ()> + Send + 'static) {
-    let router = Router::new()
+pub(super) fn router(pages: Pages) -> Router {
+    Router::new()
         .route("/metrics", get(metrics))
         .route("/healthz", get(health))
         .route("/readyz", get(ready))
         .route("/status", get(status))
-        .with_state(pages);
-    if let Err(error) = serve(listener, router).with_graceful_shutdown(stop).await {
-        eprintln!("warning: the agent's HTTP server stopped: {error}");
-    }
+        .with_state(pages)
 }
 
 async fn metrics(State(pages): State<Pages>) -> Response {
@@ -38,12 +35,19 @@ async fn metrics(State(pages): State<Pages>) -> Response {
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
 }
 
-/// Succeeds if the source is being watched and the restorable state does not lag too far behind it.
+/// Fails while an alarm is critical. Lists the alarms that cause notices, one on each line.
 async fn health(State(pages): State<Pages>) -> (StatusCode, String) {
-    let healthy_lag_ms = u64::try_from(pages.healthy_lag.as_millis()).unwrap_or(u64::MAX);
-    match pages.status.now().unhealthy_reason(healthy_lag_ms, TimeMs::now()) {
-        Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
-        None => (StatusCode::OK, "ok\n".into()),
+    let health = pages.status.health();
+    let alarms = health.alarms.iter().filter(|alarm| alarm.is_urgent());
+    let lines: Vec<String> =
+        alarms.map(|alarm| format!("{}: {}\n", alarm.level.name(), alarm.text(&pages.config_word))).collect();
+
+    match pages.status.now().trouble {
+        _ if health.is_healthy => (StatusCode::OK, format!("ok\n{}", lines.concat())),
+        Some(why) if lines.is_empty() => {
+            (StatusCode::SERVICE_UNAVAILABLE, eyrie_text::safe_text(&format!("this agent is on standby: {why}\n")))
+        }
+        _ => (StatusCode::SERVICE_UNAVAILABLE, lines.concat()),
     }
 }
 
@@ -59,6 +63,9 @@ async fn ready(State(pages): State<Pages>) -> (StatusCode, &'static str) {
 async fn status(State(pages): State<Pages>) -> Response {
     let state = pages.status.now();
     let mut response = serde_json::to_value(&state).unwrap_or_default();
-    response["lag_ms"] = state.lag_ms(TimeMs::now()).into();
-    ([(header::CONTENT_TYPE, "application/json")], response.to_string()).into_response()
+    response["lag_ms"] = state.lag_ms(Now::read()).into();
+    if let Ok(Value::Object(health)) = serde_json::to_value(pages.status.health()) {
+        health.into_iter().for_each(|(name, value)| response[name] = value);
+    }
+    ([(header::CONTENT_TYPE, "application/json")], eyrie_text::safe_json(&response.to_string())).into_response()
 }

@@ -8,6 +8,7 @@ use eyrie_object_storage::time::TimeMs;
 use serde::{Deserialize, Serialize};
 
 use super::jobs::Job;
+use super::state_file;
 use crate::config::AgentSection;
 use crate::limits::{JOB_RETRY_FIRST, JOB_RETRY_MAX};
 
@@ -53,6 +54,9 @@ pub struct JobState {
     pub last_success_ms: Option<u64>,
     /// What the last run found, or why it failed; `None` after a success.
     pub detail: Option<String>,
+    /// The last run ended before it had a result, so the job is still due.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_retried: bool,
 }
 
 impl JobState {
@@ -60,7 +64,7 @@ impl JobState {
     #[must_use]
     pub fn after(&self, result: JobResult, detail: Option<String>, at: TimeMs) -> Self {
         let last_success_ms = if result == JobResult::Ok { Some(at.0) } else { self.last_success_ms };
-        Self { result, last_run_ms: Some(at.0), last_success_ms, detail }
+        Self { result, last_run_ms: Some(at.0), last_success_ms, detail, is_retried: false }
     }
 }
 
@@ -70,6 +74,7 @@ pub(super) struct JobHistory {
     path: PathBuf,
     written: Written,
     failed: BTreeMap<Job, (u32, u64)>,
+    write_error: Option<String>,
 }
 
 /// The persistent part, stored as JSON in the state directory.
@@ -103,15 +108,15 @@ impl JobHistory {
     /// Opens the history. Jobs that are not in it are scheduled from `now`, so a new agent does not start them all at
     /// once.
     pub(super) fn open(path: PathBuf, now: TimeMs) -> Self {
-        let read = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice::<Written>(&bytes).ok());
-        let mut written = read.unwrap_or_default();
+        let mut written: Written = state_file::read(&path);
         if written.jobs.is_none() {
             written.jobs = Some(written.known_jobs());
         }
         for job in Job::ALL {
             written.ran_at_ms.entry(job.name().into()).or_insert(now.0);
         }
-        let history = Self { path, written, failed: BTreeMap::new() };
+        let mut history = Self { path, written, failed: BTreeMap::new(), write_error: None };
+        history.correct_future_times(now);
         history.write();
         history
     }
@@ -119,6 +124,34 @@ impl JobHistory {
     /// The recorded state of a job.
     pub(super) fn state(&self, job: Job) -> JobState {
         self.written.jobs.as_ref().and_then(|jobs| jobs.get(job.name())).cloned().unwrap_or_default()
+    }
+
+    /// Moves times in the future, which a wrong clock has left, to `now`: no job must wait until they are reached.
+    /// Returns whether there were any.
+    pub(super) fn correct_future_times(&mut self, now: TimeMs) -> bool {
+        let results = self.written.jobs.iter_mut().flat_map(BTreeMap::values_mut);
+        let times = results.flat_map(|job| job.last_run_ms.iter_mut().chain(&mut job.last_success_ms));
+        let times = times.chain(self.written.ran_at_ms.values_mut()).chain(self.failed.values_mut().map(|(_, at)| at));
+
+        let mut has_changed = false;
+        for time in times.filter(|time| **time > now.0) {
+            *time = now.0;
+            has_changed = true;
+        }
+        if has_changed {
+            self.write();
+        }
+        has_changed
+    }
+
+    /// Ends the pauses of failed jobs: what stopped the backup has probably failed them, too.
+    pub(super) fn retry_now(&mut self) {
+        self.failed.clear();
+    }
+
+    /// Returns the error of the last write, once. Its only consequence is that a job runs once more than scheduled.
+    pub(super) fn take_write_error(&mut self) -> Option<String> {
+        self.write_error.take()
     }
 
     /// When each scheduled job is due, in milliseconds since 1970. A failed one waits for its retry.
@@ -162,20 +195,8 @@ impl JobHistory {
         self.write();
     }
 
-    /// Write errors are ignored: the only consequence is that a job runs once more than scheduled.
-    fn write(&self) {
-        let bytes = serde_json::to_vec(&self.written).unwrap_or_default();
-        let temporary = self.path.with_extension("new");
-        let outcome = (|| {
-            if let Some(folder) = self.path.parent() {
-                std::fs::create_dir_all(folder)?;
-            }
-            std::fs::write(&temporary, bytes)?;
-            std::fs::rename(&temporary, &self.path)
-        })();
-        if let Err(error) = outcome {
-            eprintln!("warning: cannot write the agent's job history {}: {error}", self.path.display());
-        }
+    fn write(&mut self) {
+        self.write_error = state_file::write(&self.path, &self.written).err();
     }
 }
 
@@ -229,6 +250,34 @@ mod tests {
         assert_eq!(history.due(&section, TimeMs(back.0 + 60_000)), Some(Job::Full));
         history.ended(Job::Full, back, JobState::default());
         assert_eq!(JobHistory::open(path, back).due(&section, TimeMs(back.0 + 60_000)), None, "caught up once");
+    }
+
+    #[test]
+    fn jobs_run_on_schedule_after_the_clock_was_set_back() {
+        let folder = tempfile::tempdir().unwrap();
+        let section = AgentSection { full: When::parse("0 * * * *").unwrap(), ..only("never") };
+        let ahead = TimeMs(BEGIN.0 + 720 * HOUR);
+        let mut history = JobHistory::open(folder.path().join("diary.json"), ahead);
+        history.failed(Job::Full, ahead, JobState::default());
+
+        assert!(history.correct_future_times(BEGIN));
+        assert_eq!(history.due(&section, TimeMs(BEGIN.0 + HOUR - 1)), None);
+        assert_eq!(history.due(&section, TimeMs(BEGIN.0 + HOUR)), Some(Job::Full));
+    }
+
+    #[test]
+    fn no_job_starves_if_all_are_always_due() {
+        let folder = tempfile::tempdir().unwrap();
+        let section = only("* * * * *");
+        let mut history = JobHistory::open(folder.path().join("diary.json"), BEGIN);
+        let mut ran = Vec::new();
+        for hour in 1..=14 {
+            let now = TimeMs(BEGIN.0 + hour * HOUR);
+            let job = history.due(&section, now).unwrap();
+            history.ended(job, now, JobState::default());
+            ran.push(job);
+        }
+        assert_eq!(ran, [Job::ALL, Job::ALL].concat());
     }
 
     #[test]

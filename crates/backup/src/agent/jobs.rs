@@ -1,10 +1,9 @@
 //! The agent's scheduled jobs. One runs at a time.
 
-use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use eyrie_archive::RecordBody;
 use eyrie_archive::record::Drilled;
+use eyrie_archive::{PointInTime, RecordBody};
 use eyrie_milvus_backup::scheduled::{self, ScheduledRun};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
@@ -17,13 +16,16 @@ use super::status::{Status, drill_result};
 use crate::capture::snapshot::BackupJob;
 use crate::capture::tail::commands::TailHandle;
 use crate::config::AgentSection;
-use crate::config::Config;
 use crate::config::When;
 use crate::drill::{self, DrillRequest};
 use crate::maintenance::expire::ExpiryResult;
 use crate::maintenance::verify::{self, CheckDepth, Options, Report};
 use crate::objects;
 use crate::repository::catalog;
+use crate::restore::{CommandLine, Invocation};
+
+/// A full snapshot waits this long for a source that does not respond; then the other jobs go first.
+const POSTPONE_AFTER: Duration = Duration::from_secs(10);
 
 /// A scheduled job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,7 +47,7 @@ pub enum Job {
 }
 
 impl Job {
-    /// All jobs, in the order in which they run when several are due.
+    /// All jobs, in the order in which they run when they are due at the same time.
     pub const ALL: [Self; 7] =
         [Self::Full, Self::Reconcile, Self::Verify, Self::VerifyData, Self::Expire, Self::Drill, Self::Logical];
 
@@ -67,6 +69,11 @@ impl Job {
         self != Self::Expire
     }
 
+    /// Whether its failure is an alarm. That needs a way to end: the next scheduled run, or a drill by hand.
+    pub(super) fn raises_alarm(self, is_scheduled: bool) -> bool {
+        is_scheduled || self == Self::Drill
+    }
+
     /// Its schedule.
     pub fn when(self, section: &AgentSection) -> &When {
         match self {
@@ -85,6 +92,8 @@ impl Job {
 #[derive(Debug)]
 pub(super) enum JobReport {
     Nothing,
+    /// The job needs the source, which does not respond. It stays due.
+    Postponed,
     Verified(Box<Report>),
     Expired(Box<ExpiryResult>),
     Drilled(Box<Drilled>),
@@ -107,14 +116,19 @@ impl JobReport {
 }
 
 fn damage(report: &Report) -> String {
-    let first = report.catalog.first().map(|one| one.what.clone());
-    let first = first.or_else(|| report.damaged.first().map(|one| format!("{}: {}", one.path, one.what)));
     format!(
         "found {} damaged files and {} catalog errors; first: {}. Next: eyrie backup verify",
         report.damaged_files,
         report.catalog.len(),
-        first.unwrap_or_else(|| report.notes.join("; "))
+        first_damage(report)
     )
+}
+
+/// The first damage that a verification found.
+pub(super) fn first_damage(report: &Report) -> String {
+    let first = report.catalog.first().map(|one| one.what.clone());
+    let first = first.or_else(|| report.damaged.first().map(|one| format!("{}: {}", one.path, one.what)));
+    first.unwrap_or_else(|| report.notes.join("; "))
 }
 
 /// Runs a job alongside the running tail.
@@ -136,7 +150,7 @@ pub(super) async fn run(
         Job::Verify => verify(backup, tail, CheckDepth::Sample { percent, seed }).await,
         Job::VerifyData => verify(backup, tail, CheckDepth::Data).await,
         Job::Expire => expire(backup, tail).await,
-        Job::Drill => drill(backup, tail, reporter).await,
+        Job::Drill => drill(backup, tail, &agent.status, reporter).await,
         Job::Logical => logical(backup, reporter).await,
     }
 }
@@ -145,11 +159,18 @@ pub(super) async fn run(
 async fn full(tail: &TailHandle, status: &Status) -> Result<JobReport, String> {
     let (before, failed) = (status.fulls(), status.full_failures());
     tail.full().await;
+    let mut followed_at = Instant::now();
     loop {
         tokio::time::sleep(Duration::from_millis(200)).await;
         let state = status.now();
         if status.fulls() > before {
             return Ok(JobReport::Nothing);
+        }
+        if state.is_following() {
+            followed_at = Instant::now();
+        } else if followed_at.elapsed() > POSTPONE_AFTER {
+            tail.cancel_full().await;
+            return Ok(JobReport::Postponed);
         }
         if status.full_failures() > failed {
             return Err(state.trouble.unwrap_or_else(|| "the full snapshot failed; will retry".into()));
@@ -192,18 +213,30 @@ async fn expire(backup: &BackupJob, tail: &TailHandle) -> Result<JobReport, Stri
     }
 }
 
-/// Runs a restore drill and records its result.
-async fn drill(backup: &BackupJob, tail: &TailHandle, reporter: Reporter) -> Result<JobReport, String> {
+/// Runs a restore drill and records its result. After a large loss, it tests the point in time before that.
+async fn drill(
+    backup: &BackupJob,
+    tail: &TailHandle,
+    status: &Status,
+    reporter: Reporter,
+) -> Result<JobReport, String> {
     let section = &backup.config.agent;
     let identities = Identities::load(section.drill_identity.as_ref()).map_err(|error| error.to_string())?;
     let program =
         std::env::current_exe().map_err(|error| format!("cannot find the path of the eyrie program: {error}"))?;
     let scratch = section.drill_scratch.clone().unwrap_or_else(|| backup.config.temp_dir());
+
+    let invocation = Invocation::new(&backup.config, CommandLine::of_drill());
+    let loss = if invocation.accepts_loss { None } else { status.health().protection.and_then(|known| known.loss) };
     let request = DrillRequest {
+        at: loss.as_ref().map_or(PointInTime::Latest, |loss| PointInTime::Revision(loss.revision)),
+        timeline: loss.map(|loss| loss.timeline),
+        invocation,
         command: section.drill_command.clone(),
         pin: backup.config.pin(&backup.archive).read().ok().flatten(),
         ..DrillRequest::new(program, scratch)
     };
+
     // open the bucket again: connections are bound to the runtime that created them
     let config = backup.config.archive.clone();
     let report = on_own_thread(Job::Drill, async move || {
@@ -240,11 +273,4 @@ async fn on_own_thread<T: Send + 'static, E: ToString>(
     let thread = std::thread::Builder::new().name(job.name().into()).spawn(run);
     thread.map_err(|error| format!("cannot start a thread for the job {}: {error}", job.name()))?;
     ended.await.map_err(|_| format!("the job {} stopped unexpectedly", job.name()))?
-}
-
-/// Path of the job history file.
-pub(super) fn history_path(config: &Config, archive: &Bucket) -> PathBuf {
-    let state = crate::repository::pin::state_folder(config.state.as_deref());
-    let hash = eyrie_archive::Sha256::of(archive.to_string().as_bytes()).to_string();
-    state.join("agent").join(format!("{}.json", &hash[..16]))
 }

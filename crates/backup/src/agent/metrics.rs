@@ -1,15 +1,30 @@
 //! Prometheus metrics of the agent. Dashboards and alerts depend on the names.
 
+use eyrie_archive::Completeness;
 use prometheus::{Gauge, GaugeVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
 
+use super::alarms::{AlarmKind, Facts, Health};
 use super::job_history::{JobResult, JobState};
 use super::jobs::Job;
+
+/// The verdicts on the newest point in time, with their labels.
+const VERDICTS: [(Completeness, &str); 5] = [
+    (Completeness::Complete, "complete"),
+    (Completeness::MetadataOnly, "metadata_only"),
+    (Completeness::ObjectsPending, "objects_pending"),
+    (Completeness::ObjectsMissing, "objects_missing"),
+    (Completeness::Lost, "lost"),
+];
 
 /// One field per metric, documented in `docs/agent.md`.
 #[derive(Debug)]
 pub(super) struct Metrics {
     registry: Registry,
     pub(super) up: IntGauge,
+    healthy: IntGauge,
+    alarms: IntGaugeVec,
+    rpo_secs: GaugeVec,
+    newest_point: IntGaugeVec,
     last_success: IntGaugeVec,
     runs: IntCounterVec,
     pub(super) failures: IntCounterVec,
@@ -20,7 +35,7 @@ pub(super) struct Metrics {
     pub(super) objects: IntCounter,
     pub(super) objects_open: IntGauge,
     pub(super) holes: IntCounter,
-    pub(super) damaged: IntGauge,
+    damaged: IntGauge,
     pub(super) verified_bytes: IntCounter,
     pub(super) expired_files: IntCounter,
     pub(super) locked_files: IntGauge,
@@ -31,7 +46,6 @@ pub(super) struct Metrics {
 
 impl Metrics {
     pub(super) fn new() -> Self {
-        // Long because it is a table with one entry per metric.
         let registry = Registry::new();
         let keep = |metric: Box<dyn prometheus::core::Collector>| {
             registry.register(metric).expect("every metric is registered once");
@@ -49,61 +63,64 @@ impl Metrics {
                 metric
             }};
         }
-        let up = metric!(IntGauge, "up", "1 while continuous backup is running");
-        // the label is `task` because Prometheus reserves `job` and would rename it to `exported_job`
-        let last_success = metric!(
-            IntGaugeVec,
-            "last_success_timestamp_seconds",
-            "Time of a job's last success, 0: never",
-            "job",
-            "task"
-        );
-        let runs = metric!(IntCounterVec, "job_runs_total", "Finished runs of a job", "job", "task", "result");
-        let failures = metric!(IntCounterVec, "failures_total", "Failed operations that are retried", "what");
-        let lag_secs =
-            metric!(Gauge, "lag_seconds", "How far the restorable state, objects included, is behind the source");
-        let lag_revisions = metric!(IntGauge, "lag_revisions", "Revisions of the source that cannot be restored yet");
-        let revision = metric!(IntGaugeVec, "revision", "Newest revision: source, archived, recoverable", "of");
-        let bytes = metric!(
-            IntCounterVec,
-            "stored_bytes_total",
-            "Bytes backed up: full snapshots and change log as stored, objects as read",
-            "what"
-        );
-        let objects = metric!(IntCounter, "objects_copied_total", "Objects copied");
-        let objects_open = metric!(IntGauge, "objects_open", "Objects waiting to be copied");
-        let holes = metric!(IntCounter, "holes_total", "Revision ranges found with missing objects");
-        let damaged = metric!(IntGauge, "damaged_files", "Archive files known to be damaged");
-        let verified_bytes = metric!(IntCounter, "verified_bytes_total", "Bytes read by verifications");
-        let expired_files = metric!(IntCounter, "expired_files_total", "Files deleted by retention");
-        let locked_files =
-            metric!(IntGauge, "locked_files", "Files that the object store refused to delete in the last run");
-        let drill_ok = metric!(IntGauge, "drill_ok", "1: the last drill succeeded, 0: it failed, -1: none yet");
-        let drill_secs = metric!(GaugeVec, "drill_seconds", "RPO and RTO of the last drill", "of");
-        let notices_failed = metric!(IntCounter, "notices_failed_total", "Notifications that could not be delivered");
         let metrics = Self {
+            up: metric!(IntGauge, "up", "1 while continuous backup is running"),
+            healthy: metric!(IntGauge, "healthy", "1 while /healthz succeeds"),
+            alarms: metric!(IntGaugeVec, "alarm", "1 while an alarm lasts", "alarm", "level"),
+            rpo_secs: metric!(GaugeVec, "rpo_seconds", "Period that a restore would lose, NaN: unknown", "of"),
+            newest_point: metric!(IntGaugeVec, "newest_point", "1 for the verdict on the newest point", "verdict"),
+            // the label is `task` because Prometheus reserves `job` and would rename it to `exported_job`
+            last_success: metric!(
+                IntGaugeVec,
+                "last_success_timestamp_seconds",
+                "Time of a job's last success, 0: never",
+                "job",
+                "task"
+            ),
+            runs: metric!(IntCounterVec, "job_runs_total", "Finished runs of a job", "job", "task", "result"),
+            failures: metric!(IntCounterVec, "failures_total", "Failed operations that are retried", "what"),
+            lag_secs: metric!(Gauge, "lag_seconds", "How far the restorable state is behind the source"),
+            lag_revisions: metric!(IntGauge, "lag_revisions", "Revisions of the source that cannot be restored yet"),
+            revision: metric!(IntGaugeVec, "revision", "Newest revision: source, archived, recoverable", "of"),
+            bytes: metric!(
+                IntCounterVec,
+                "stored_bytes_total",
+                "Bytes backed up: full snapshots and change log as stored, objects as read",
+                "what"
+            ),
+            objects: metric!(IntCounter, "objects_copied_total", "Objects copied"),
+            objects_open: metric!(IntGauge, "objects_open", "Objects waiting to be copied"),
+            holes: metric!(IntCounter, "holes_total", "Revision ranges found with missing objects"),
+            damaged: metric!(IntGauge, "damaged_files", "Archive files known to be damaged"),
+            verified_bytes: metric!(IntCounter, "verified_bytes_total", "Bytes read by verifications"),
+            expired_files: metric!(IntCounter, "expired_files_total", "Files deleted by retention"),
+            locked_files: metric!(IntGauge, "locked_files", "Files that retention could not delete in its last run"),
+            drill_ok: metric!(IntGauge, "drill_ok", "1: the last drill succeeded, 0: it failed, -1: none yet"),
+            drill_secs: metric!(GaugeVec, "drill_seconds", "RPO and RTO of the last drill, NaN: none yet", "of"),
+            notices_failed: metric!(IntCounter, "notices_failed_total", "Notifications that could not be delivered"),
             registry,
-            up,
-            last_success,
-            runs,
-            failures,
-            lag_secs,
-            lag_revisions,
-            revision,
-            bytes,
-            objects,
-            objects_open,
-            holes,
-            damaged,
-            verified_bytes,
-            expired_files,
-            locked_files,
-            drill_ok,
-            drill_secs,
-            notices_failed,
         };
         metrics.set_initial_values();
         metrics
+    }
+
+    /// Sets the alarms and the verdict.
+    pub(super) fn set_alarms(&self, facts: &Facts) {
+        let health = Health::of(facts);
+        self.healthy.set(health.is_healthy.into());
+        self.damaged.set(facts.damage.as_ref().map_or(0, |damage| i64::try_from(damage.files).unwrap_or(i64::MAX)));
+        for kind in AlarmKind::ALL {
+            let is_active = health.alarms.iter().any(|alarm| alarm.kind == kind);
+            self.alarms.with_label_values(&[kind.name().as_str(), kind.level().name()]).set(is_active.into());
+        }
+
+        for (of, millis) in [("rows", health.rows_rpo_ms), ("metadata", health.metadata_rpo_ms)] {
+            self.rpo_secs.with_label_values(&[of]).set(millis.map_or(f64::NAN, |millis| millis as f64 / 1000.0));
+        }
+        let newest = health.protection.as_ref().and_then(|known| known.newest.as_ref()).map(|newest| newest.state);
+        for (state, label) in VERDICTS {
+            self.newest_point.with_label_values(&[label]).set((newest == Some(state)).into());
+        }
     }
 
     /// Records a completed run of a job.
@@ -141,7 +158,7 @@ impl Metrics {
             self.bytes.with_label_values(&[what]);
         }
         for of in ["rpo", "rto"] {
-            self.drill_secs.with_label_values(&[of]);
+            self.drill_secs.with_label_values(&[of]).set(f64::NAN);
         }
     }
 }

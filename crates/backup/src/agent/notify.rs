@@ -1,6 +1,7 @@
 //! Notifications: a webhook that receives JSON, or a program that receives it on standard input.
 //!
-//! Notifications never delay a backup: they wait in a bounded queue; when it is full, they are counted and dropped.
+//! Notifications never delay a backup: each receiver has a bounded queue; when it is full, they are counted and
+//! dropped.
 
 use std::io::Write;
 use std::process::Stdio;
@@ -8,12 +9,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use eyrie_object_storage::bucket::cause;
+use eyrie_object_storage::ids;
+use eyrie_object_storage::time::TimeMs;
+use futures::future::join_all;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
+use super::alarms::AlarmKind;
 use super::status::Status;
-use crate::config::Target;
+use crate::config::{Config, Target};
 use crate::limits::{NOTICE_ATTEMPTS, NOTICE_LIMIT, NOTICES_WAITING};
+use crate::progress::Reporter;
 
 /// A notification.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -30,6 +36,9 @@ pub struct Notice {
     pub host: String,
     /// Time of the event, in milliseconds since 1970.
     pub at_ms: u64,
+    /// The alarm that begins or ends with it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub alarm: Option<AlarmKind>,
 }
 
 /// Severity of a notification.
@@ -44,41 +53,78 @@ pub enum Severity {
     Critical,
 }
 
-/// Queue of notifications to send.
+/// Queues of notifications to send, one for each receiver, so that a broken one does not delay the others.
 #[derive(Debug, Clone)]
 pub(super) struct Notifications {
-    queue: mpsc::Sender<Notice>,
+    queues: Vec<mpsc::Sender<Notice>>,
+    archive: String,
     status: Arc<Status>,
 }
 
+impl Notice {
+    fn new(event: &'static str, severity: Severity, text: String, archive: String) -> Self {
+        Self { event, severity, text, archive, host: ids::host().to_owned(), at_ms: TimeMs::now().0, alarm: None }
+    }
+}
+
 impl Notifications {
-    /// Starts delivery to `targets`. The task ends when all senders are dropped and the queue is empty.
-    pub(super) fn begin(targets: Vec<Target>, status: Arc<Status>) -> (Self, tokio::task::JoinHandle<()>) {
-        let (queue, mut waiting) = mpsc::channel(NOTICES_WAITING);
-        let counted = status.clone();
-        let task = tokio::spawn(async move {
-            while let Some(notice) = waiting.recv().await {
-                for target in &targets {
-                    if let Err(why) = deliver(target, &notice).await {
-                        eprintln!("warning: cannot deliver a notification: {why}");
-                        counted.notice_failed();
-                    }
-                }
-            }
-        });
-        (Self { queue, status }, task)
+    /// Starts delivery to `targets`. The task ends when all clones are dropped and the queues are empty.
+    pub(super) fn begin(
+        targets: &[Target],
+        archive: String,
+        status: &Arc<Status>,
+        reporter: &Reporter,
+    ) -> (Self, tokio::task::JoinHandle<Vec<()>>) {
+        let mut queues = Vec::new();
+        let mut deliveries = Vec::new();
+        for target in targets {
+            let (queue, waiting) = mpsc::channel(NOTICES_WAITING);
+            queues.push(queue);
+            deliveries.push(deliver_all(target.clone(), waiting, status.clone(), reporter.clone()));
+        }
+        (Self { queues, archive, status: status.clone() }, tokio::spawn(join_all(deliveries)))
     }
 
     /// Queues a notification without blocking.
-    pub(super) fn send(&self, notice: Notice) {
-        if self.queue.try_send(notice).is_err() {
-            self.status.notice_failed();
+    pub(super) fn send(&self, event: &'static str, severity: Severity, text: String, alarm: Option<AlarmKind>) {
+        let notice = Notice { alarm, ..Notice::new(event, severity, text, self.archive.clone()) };
+        for queue in &self.queues {
+            if queue.try_send(notice.clone()).is_err() {
+                self.status.notice_failed();
+            }
         }
     }
 }
 
+/// Sends the event `test` to each receiver of `agent.notify`. Returns a description of each, with its result.
+pub async fn send_test_notice(config: &Config) -> Vec<(String, Result<(), String>)> {
+    let text = "This is a test of `agent.notify`. It says nothing about the state of the backup.";
+    let notice = Notice::new("test", Severity::Info, text.into(), config.archive.url.to_string());
+    join_all(config.agent.notify.iter().map(async |target| (describe(target), deliver(target, &notice).await))).await
+}
+
+async fn deliver_all(target: Target, mut waiting: mpsc::Receiver<Notice>, status: Arc<Status>, reporter: Reporter) {
+    while let Some(notice) = waiting.recv().await {
+        if let Err(why) = deliver(&target, &notice).await {
+            reporter.warn(format!("cannot deliver the notice {} to {}: {why}", notice.event, describe(&target)));
+            status.notice_failed();
+        }
+    }
+}
+
+/// Names a receiver without the parts that may be secret: the path of a webhook, and the arguments of a program.
+fn describe(target: &Target) -> String {
+    let url = target.webhook.as_deref().and_then(|address| reqwest::Url::parse(address).ok());
+    match (url, target.command.first()) {
+        (Some(url), _) => format!("the webhook at {}", url.origin().ascii_serialization()),
+        (None, Some(program)) => format!("the command {program}"),
+        (None, None) => "the webhook".into(),
+    }
+}
+
 async fn deliver(target: &Target, notice: &Notice) -> Result<(), String> {
-    let body = serde_json::to_vec(notice).map_err(|error| error.to_string())?;
+    let json = serde_json::to_string(notice).map_err(|error| error.to_string())?;
+    let body = eyrie_text::safe_json(&json).into_bytes();
     let mut last = String::new();
     for attempt in 1..=NOTICE_ATTEMPTS {
         let outcome = match &target.webhook {
@@ -89,29 +135,31 @@ async fn deliver(target: &Target, notice: &Notice) -> Result<(), String> {
             Ok(()) => return Ok(()),
             Err(why) => last = why,
         }
-        tokio::time::sleep(Duration::from_secs(u64::from(attempt))).await;
+        if attempt < NOTICE_ATTEMPTS {
+            tokio::time::sleep(Duration::from_secs(u64::from(attempt))).await;
+        }
     }
     Err(last)
 }
 
 async fn post(target: &Target, body: Vec<u8>) -> Result<(), String> {
     let secret;
-    let (address, shown) = match (&target.webhook, &target.webhook_from) {
-        (Some(address), _) => (address.as_str(), address.as_str()),
+    let address = match (&target.webhook, &target.webhook_from) {
+        (Some(address), _) => address.as_str(),
         (None, Some(source)) => {
             secret = source.resolve().map_err(|error| error.cause)?;
-            (secret.reveal(), "the webhook")
+            secret.reveal()
         }
         (None, None) => return Err("no webhook address is set".into()),
     };
     // the client's errors contain the URL, which may be a secret
-    let failed = |error: reqwest::Error| format!("{shown}: {}", cause(error));
+    let failed = |error: reqwest::Error| cause(error);
     // an error means that a provider is already installed
     let _ = rustls::crypto::ring::default_provider().install_default();
     let client = reqwest::Client::builder().timeout(NOTICE_LIMIT).build().map_err(failed)?;
     let request = client.post(address).header("content-type", "application/json").body(body);
     let response = request.send().await.map_err(failed)?;
-    if response.status().is_success() { Ok(()) } else { Err(format!("{shown} returned {}", response.status())) }
+    if response.status().is_success() { Ok(()) } else { Err(format!("it returned {}", response.status())) }
 }
 
 /// Runs the program on a separate thread, and kills it at the time limit.

@@ -53,7 +53,7 @@ pub struct AgentSection {
     pub sample_percent: u8,
     /// The agent reports itself unhealthy when the archive lags behind the source by more than this.
     pub healthy_lag_secs: u64,
-    /// Receivers of notifications about failures and recoveries.
+    /// Receivers of notifications about alarms and their ends.
     pub notify: Vec<Target>,
 }
 

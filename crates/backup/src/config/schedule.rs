@@ -61,9 +61,16 @@ impl When {
         }
     }
 
-    /// When a job is due that last ran at `last_ms`. A time in the future (the clock was set back) counts as now.
+    /// When a job is due that last ran at `last_ms`. A time in the future (the clock was set back) counts as now;
+    /// the caller must store that correction, or the job is never due.
     pub fn due(&self, last_ms: i64, now_ms: i64, zone: Zone) -> Option<i64> {
         self.next(last_ms.min(now_ms), zone)
+    }
+
+    /// The interval between the next two scheduled times.
+    pub fn period_ms(&self, now_ms: i64, zone: Zone) -> Option<u64> {
+        let next = self.next(now_ms, zone)?;
+        Some(self.next(next, zone)?.abs_diff(next))
     }
 
     /// Whether the job is disabled.

@@ -5,14 +5,14 @@ use std::path::PathBuf;
 
 use clap::Parser;
 use eyrie_backup::ErrorKind;
-use eyrie_backup::agent::{Agent, StartOptions};
+use eyrie_backup::agent::{Agent, StartOptions, send_test_notice};
 use eyrie_backup::config::Config;
 use eyrie_backup::config::ConsoleSection;
 
 use crate::backup::Output;
 use crate::backup::take::stop;
-use crate::progress::{self, Progress};
-use crate::{console, memory, notify};
+use crate::progress::{self, Progress, log};
+use crate::{console, doctor, memory, notify, output};
 
 /// Stopped on request.
 const DONE: i32 = 0;
@@ -33,7 +33,8 @@ const REFUSED: i32 = 2;
     after_help = "\
 Only one agent can write to an archive at a time; a second one exits, or waits with --standby.
 Exit code: 0 stopped by SIGTERM or Ctrl-C, 1 stopped by an error that needs an operator, 2 nothing was done.
-See docs/agent.md for settings, metrics and notices."
+With --test-notice: 0 all receivers accepted it, 1 one did not, 2 there is none.
+See docs/agent.md for settings, alarms, metrics and notices."
 )]
 pub(super) struct Arguments {
     /// Configuration file
@@ -48,6 +49,9 @@ pub(super) struct Arguments {
     /// Continue even if the catalog is damaged
     #[arg(long)]
     accept_damage: bool,
+    /// Only send a test notice to each receiver of `agent.notify`; a running agent is not disturbed
+    #[arg(long, conflicts_with_all = ["standby", "take_over", "accept_damage"])]
+    test_notice: bool,
     /// Output format
     #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
     output: Output,
@@ -61,10 +65,6 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         Ok(arguments) => arguments,
         Err(code) => return code,
     };
-    let refused = |why: &str| {
-        eprintln!("Error: {why}");
-        REFUSED
-    };
     let config = match Config::read(&arguments.config) {
         Ok(config) => config,
         Err(error) => return refused(&error.to_string()),
@@ -73,38 +73,75 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         Ok(runtime) => runtime,
         Err(error) => return refused(&format!("cannot start: {error}")),
     };
+    if arguments.test_notice {
+        return runtime.block_on(test_notice(&config, arguments.output));
+    }
+
     let stop = match runtime.block_on(async { stop() }) {
         Ok(stop) => stop,
         Err(error) => return refused(&format!("cannot install signal handlers: {error}")),
     };
-    let Arguments { config: file, standby, take_over, accept_damage, output } = arguments;
-    let agent = match runtime.block_on(Agent::start(config.clone(), StartOptions { standby, take_over, accept_damage }))
-    {
-        Ok(agent) => agent,
-        Err(error) => return refused(&error.to_string()),
-    };
+    let Arguments { config: file, standby, take_over, accept_damage, output, .. } = arguments;
+    let options = StartOptions { standby, take_over, accept_damage };
+    let agent =
+        match runtime.block_on(Agent::start(config.clone(), &file, options, doctor::source_check(config.clone()))) {
+            Ok(agent) => agent,
+            Err(error) => return refused(&error.to_string()),
+        };
     match config.console.enabled.then(|| console::start(&config, &file, Some(agent.handle()))) {
-        Some(Ok(started)) => eprintln!("{}", console::announcement(&started)),
+        Some(Ok(started)) => log::print(&console::announcement(&started)),
         // a console that nobody has asked for must not stop the backup
-        Some(Err(error)) if config.console == ConsoleSection::default() => eprintln!("Warning: no console: {error}"),
+        Some(Err(error)) if config.console == ConsoleSection::default() => {
+            log::print(&format!("Warning: no console: {error}"))
+        }
         Some(Err(error)) => return refused(&error.to_string()),
         None => {}
     }
+
     runtime.block_on(async {
         let stopping = async move {
             stop.await;
             notify::stopping();
         };
-        let progress = Progress::status(output);
+        let progress = Progress::log(output);
         let ended = agent.run(notify::ready, progress::backup::reporter(&progress), stopping).await;
         progress.finish();
         match ended {
             Ok(()) => DONE,
             Err(error) if error.kind == ErrorKind::WriterActive => refused(&error.to_string()),
             Err(error) => {
-                eprintln!("Error: {error}");
+                log::print(&format!("Error: {error}"));
                 ENDED
             }
         }
     })
+}
+
+/// Sends a test notice, prints the result for each receiver, and returns the exit code.
+async fn test_notice(config: &Config, format: Output) -> i32 {
+    let results = send_test_notice(config).await;
+    if results.is_empty() {
+        return refused(
+            "`agent.notify` has no receiver. Nothing was sent.\n  Next: add one; docs/agent.md has examples.",
+        );
+    }
+
+    for (receiver, result) in &results {
+        match (format, result) {
+            (Output::Json, _) => progress::json(
+                &serde_json::json!({"event": "test_notice", "receiver": receiver, "error": result.as_ref().err()}),
+            ),
+            (Output::Text, Ok(())) => output::line(&format!("The test notice was delivered to {receiver}.")),
+            (Output::Text, Err(why)) => eprintln!(
+                "Error: the test notice was not delivered to {receiver}: {why}.\n  Next: correct the receiver or \
+                 `agent.notify`, then run the same command again."
+            ),
+        }
+    }
+    if results.iter().all(|(_, result)| result.is_ok()) { DONE } else { ENDED }
+}
+
+fn refused(why: &str) -> i32 {
+    eprintln!("Error: {why}");
+    REFUSED
 }

@@ -3,6 +3,7 @@
 //! [`collect`] queries the members, [`model`] has the observations, and [`rules`] derives the findings. Works with
 //! Eyrie and etcd, is read-only, and needs only the client port.
 
+mod alarms;
 mod collect;
 mod console;
 mod milvus;
@@ -15,6 +16,7 @@ use clap::{Parser, ValueEnum};
 use eyrie_api::client::{Address, Config, Tls, TlsFiles, User};
 use eyrie_text::byte_size;
 
+pub(crate) use self::alarms::source_check;
 use self::collect::Members;
 pub(crate) use self::console::inspector;
 use self::model::{MemberStatus, Observations};

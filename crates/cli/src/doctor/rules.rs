@@ -48,6 +48,9 @@ const BEHIND_MAX: u64 = 5_000;
 const CERTIFICATE_SOON_DAYS: i64 = 30;
 const DAY_SECS: i64 = 86_400;
 
+/// How the finding about a rejected login begins.
+pub(super) const AUTHENTICATION_FAILED: &str = "Authentication failed";
+
 /// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -118,7 +121,7 @@ impl Findings {
         let status = match &member.status {
             Ok(status) => status,
             Err(why) if why.contains("authentication failed") => {
-                let what = format!("Authentication failed: {why}");
+                let what = format!("{AUTHENTICATION_FAILED}: {why}");
                 return self.add(Severity::Critical, "no-answer", about, what, "Check --user and --password");
             }
             Err(why) => {

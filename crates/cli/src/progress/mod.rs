@@ -3,6 +3,7 @@
 //! Progress goes to standard error, except for JSON, which is the result itself and goes to standard output.
 
 pub(crate) mod backup;
+pub(crate) mod log;
 
 use std::io::IsTerminal;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,7 +11,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use eyrie_object_storage::progress::{Event, Reporter};
-use eyrie_text::byte_size;
+use eyrie_object_storage::time::TimeMs;
+use eyrie_text::{byte_size, safe_text};
 use indicatif::{HumanDuration, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 use serde_json::json;
@@ -43,6 +45,10 @@ pub(crate) struct Progress {
     bytes: Counter,
     /// When the next line is due in a pipe or as JSON.
     line_due: Mutex<Instant>,
+    /// Lines have time and level, unless they go to a terminal.
+    is_log: bool,
+    /// The last step in a log, which does not repeat it.
+    last_step: Mutex<String>,
 }
 
 #[derive(Default)]
@@ -75,28 +81,36 @@ impl Progress {
     /// Shows the completed and the total work: JSON if requested, otherwise a bar on a terminal and lines in a pipe.
     pub(crate) fn new(verb: &'static str, output: Output) -> Arc<Self> {
         let first_line = if output == Output::Json { JSON_EVERY } else { LINE_EVERY };
-        Self::start(verb, output, BYTES, Some(0), first_line)
+        Arc::new(Self::start(verb, output, BYTES, Some(0), first_line))
     }
 
     /// Shows the current step only, for commands without a known total.
     pub(crate) fn status(output: Output) -> Arc<Self> {
-        Self::start("", output, STATUS, None, Duration::ZERO)
+        Arc::new(Self::start("", output, STATUS, None, Duration::ZERO))
     }
 
-    fn start(
-        verb: &'static str,
-        output: Output,
-        template: &str,
-        total: Option<u64>,
-        first_line: Duration,
-    ) -> Arc<Self> {
+    /// The same for a daemon: each line has time and level, unless it goes to a terminal.
+    pub(crate) fn log(output: Output) -> Arc<Self> {
+        Arc::new(Self { is_log: true, ..Self::start("", output, STATUS, None, Duration::ZERO) })
+    }
+
+    fn start(verb: &'static str, output: Output, template: &str, total: Option<u64>, first_line: Duration) -> Self {
         let display = match output {
             Output::Json => Display::Json,
             Output::Text if std::io::stderr().is_terminal() => Display::Terminal(bar(verb, template, total)),
             Output::Text => Display::Lines,
         };
         let (began, objects, bytes) = (Instant::now(), Counter::default(), Counter::default());
-        Arc::new(Self { display, verb, began, objects, bytes, line_due: Mutex::new(began + first_line) })
+        Self {
+            display,
+            verb,
+            began,
+            objects,
+            bytes,
+            line_due: Mutex::new(began + first_line),
+            is_log: false,
+            last_step: Mutex::default(),
+        }
     }
 
     /// Returns a reporter whose events are shown here.
@@ -129,8 +143,8 @@ impl Progress {
     /// Shows the current step. Not part of JSON output.
     fn step(&self, message: &str) {
         match &self.display {
-            Display::Terminal(bar) => bar.set_message(message.to_owned()),
-            Display::Lines if self.is_due(LINE_EVERY) => eprintln!("{message}"),
+            Display::Terminal(bar) => bar.set_message(safe_text(message)),
+            Display::Lines if self.is_due(LINE_EVERY) && !self.is_repeated(message) => self.line(message),
             Display::Lines | Display::Json => {}
         }
     }
@@ -155,6 +169,7 @@ impl Progress {
     pub(crate) fn line(&self, line: &str) {
         match &self.display {
             Display::Terminal(bar) => bar.suspend(|| eprintln!("{line}")),
+            Display::Lines if self.is_log => log::print(line),
             Display::Lines => eprintln!("{line}"),
             Display::Json => {}
         }
@@ -162,8 +177,14 @@ impl Progress {
 
     /// Prints a JSON event. Ignored with other output.
     pub(crate) fn event(&self, event: &impl Serialize) {
-        if matches!(self.display, Display::Json) {
-            json(event);
+        match self.display {
+            Display::Json if self.is_log => {
+                let mut event = serde_json::to_value(event).unwrap_or_default();
+                log::stamp(&mut event, TimeMs::now());
+                json(&event);
+            }
+            Display::Json => json(event),
+            Display::Terminal(_) | Display::Lines => {}
         }
     }
 
@@ -187,6 +208,11 @@ impl Progress {
             Display::Json if self.is_due(JSON_EVERY) => json(&self.counts()),
             Display::Lines | Display::Json => {}
         }
+    }
+
+    /// Whether a log has this step as its last one already.
+    fn is_repeated(&self, step: &str) -> bool {
+        self.is_log && self.last_step.lock().is_ok_and(|mut last| std::mem::replace(&mut *last, step.into()) == step)
     }
 
     /// Whether the next line is due.
@@ -277,6 +303,8 @@ mod tests {
             objects: Counter::default(),
             bytes: Counter::default(),
             line_due: Mutex::new(Instant::now() + LINE_EVERY),
+            is_log: false,
+            last_step: Mutex::default(),
         };
         progress.show(Event::Found { objects: 4, bytes: 1 << 20 });
         progress.show(Event::Found { objects: 6, bytes: 3 << 20 });

@@ -15,6 +15,7 @@ use serde_yaml_ng::Value;
 use tokio::sync::oneshot;
 
 use super::Options;
+use crate::progress::log::print as print_log;
 
 /// Time for the backup to store what it has received. Its next start continues in any case.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
@@ -89,9 +90,9 @@ impl Settings {
         std::thread::Builder::new().name("backup".into()).spawn(move || {
             let _running = running;
             // after a restart in a new container, the last writer looks active for a minute
-            let agent = match runtime
-                .block_on(Agent::start(config.clone(), StartOptions { standby: true, ..Default::default() }))
-            {
+            let options = StartOptions { standby: true, ..Default::default() };
+            let check = crate::doctor::source_check(config.clone());
+            let agent = match runtime.block_on(Agent::start(config.clone(), &file, options, check)) {
                 Ok(agent) => agent,
                 Err(error) => return drop(started.send(Err(error))),
             };
@@ -129,7 +130,7 @@ fn report(event: Event) {
     match event {
         Event::Progress(progress::Event::Info(message)) => log::info!("backup", "message" = message),
         Event::Progress(progress::Event::Warning(message)) | Event::Failed { message, .. } => {
-            eprintln!("Warning: backup: {message}");
+            print_log(&format!("Warning: backup: {message}"));
             log::warn!("backup", "message" = message);
         }
         _ => {}

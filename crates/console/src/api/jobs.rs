@@ -10,19 +10,22 @@ use eyrie_object_storage::time::TimeMs;
 use serde_json::json;
 
 use super::{Call, Json, Problem, RouteResult};
-use crate::limits::{LATE_MS, PAUSE_MINUTES};
+use crate::limits::PAUSE_MINUTES;
 
 pub(super) async fn jobs(call: Call) -> RouteResult {
     let (agent, now, section) = (agent(&call)?, TimeMs::now(), &call.shared.config.agent);
+    let late_jobs = agent.status.health().late_jobs;
     let (status, control) = (agent.status.now(), agent.jobs.now());
     let jobs = Job::ALL.map(|job| {
         let (next_ms, running) = (control.due_ms.get(&job), control.running.as_ref().filter(|run| run.job == job));
+        let mut last = status.jobs[job.name()].clone();
+        last.detail = last.detail.as_deref().map(eyrie_text::safe_text);
         json!({
             "name": job.name(),
             "schedule": String::from(job.when(section).clone()),
-            "last": status.jobs[job.name()],
+            "last": last,
             "next_ms": next_ms,
-            "late": running.is_none() && next_ms.is_some_and(|due| now.0.saturating_sub(*due) > LATE_MS),
+            "late": late_jobs.contains(&job),
             "requested": control.requested.contains(&job),
             "paused_until_ms": control.paused_until(job, now),
             "can_run": missing_setting(job, &call.shared.config).is_none(),

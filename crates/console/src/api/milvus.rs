@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use eyrie_milvus::history::CollectionSummary;
+use eyrie_milvus::history::{CollectionSummary, SegmentSummary};
 use eyrie_text::printable;
 use serde_json::{Value, json};
 
@@ -38,19 +38,30 @@ pub(super) async fn collection(call: Call) -> RouteResult {
         "partitions": one.partitions,
         "indexes": one.indexes,
         "aliases": one.aliases,
-        "segments": one.segments.iter().take(DETAILS_MAX).collect::<Vec<_>>(),
+        "segments": one.segments.iter().take(DETAILS_MAX).map(segment).collect::<Vec<_>>(),
     })))
 }
 
 pub(super) fn totals(all: &[CollectionSummary]) -> Value {
     let rows = all.iter().map(|one| one.rows).fold(0, i64::saturating_add);
-    json!({"collections": all.len(), "rows": rows, "bytes": all.iter().map(|one| one.bytes).fold(0, u64::saturating_add)})
+    json!({"collections": all.len(), "rows": rows, "bytes": size(all.iter().flat_map(|one| &one.segments))})
+}
+
+/// The size of these segments; `None` if the metadata lacks that of one with rows, as some versions of Milvus do.
+fn size<'a>(segments: impl IntoIterator<Item = &'a SegmentSummary>) -> Option<u64> {
+    segments
+        .into_iter()
+        .try_fold(0, |sum: u64, one| (one.bytes > 0 || one.rows == 0).then(|| sum.saturating_add(one.bytes)))
+}
+
+fn segment(one: &SegmentSummary) -> Value {
+    json!({"id": one.id, "state": one.state, "rows": one.rows, "bytes": size([one])})
 }
 
 fn figures(one: &CollectionSummary) -> Value {
     json!({
         "id": one.id, "root": one.root, "database": printable(&one.database), "name": printable(&one.name),
-        "loaded": one.loaded, "rows": one.rows, "deletes": one.deletes, "bytes": one.bytes,
+        "loaded": one.loaded, "rows": one.rows, "deletes": one.deletes, "bytes": size(&one.segments),
         "segments": one.segments.len(), "indexes": one.indexes.len(),
     })
 }

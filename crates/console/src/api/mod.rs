@@ -22,7 +22,7 @@ use eyrie_archive::{PointInTime, TimelineId};
 use eyrie_backup::repository::point_in_time::parse_at;
 use eyrie_backup::{Error, ErrorKind};
 use eyrie_object_storage as storage;
-use eyrie_text::printable;
+use eyrie_text::{printable, safe_text};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -170,7 +170,7 @@ impl IntoResponse for Json {
 
 impl Problem {
     pub(crate) fn new(status: StatusCode, error: impl Display, next: &str) -> Self {
-        Self { status, error: error.to_string(), next: next.into() }
+        Self { status, error: safe_text(&error.to_string()), next: safe_text(next) }
     }
 
     fn invalid(error: impl Display) -> Self {

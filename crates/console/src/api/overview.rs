@@ -5,20 +5,15 @@ use std::convert::Infallible;
 use axum::Extension;
 use axum::response::IntoResponse;
 use axum::response::sse::{Event, Sse};
-use eyrie_archive::Catalog;
 use eyrie_archive::record::Depth;
-use eyrie_backup::ErrorKind;
-use eyrie_backup::agent::{Job, JobResult};
-use eyrie_backup::limits::WRITER_QUIET;
+use eyrie_archive::{Catalog, KeysNeeded};
 use eyrie_object_storage::time::TimeMs;
 use serde_json::{Value, json};
 
 use super::{Call, Json};
 use crate::access::Role;
-use crate::archive::{Known, has_milvus};
-use crate::limits::{LATE_MS, LIVE_BUSY, LIVE_IDLE};
-use crate::protection::{Facts, Protection};
-use crate::ranges::{Range, RangeState};
+use crate::limits::{LIVE_BUSY, LIVE_IDLE};
+use crate::protection::Banner;
 use crate::server::Shared;
 
 pub(super) async fn overview(Extension(role): Extension<Role>, call: Call) -> Json {
@@ -62,10 +57,25 @@ pub(super) async fn cluster(call: Call) -> Json {
 
 async fn describe(shared: &Shared, role: Role) -> Json {
     let known = shared.archive.known().await;
-    let (catalog, facts) = (known.catalog(), facts(shared, &known));
-    let found = Protection::of(&facts);
-    let mut protection = json!(found);
-    protection["command"] = json!(found.command.map(|words| shared.commands.line(words, catalog)));
+    let catalog = known.catalog();
+    let health = shared.monitor.status.health();
+    let now_ms = TimeMs::now().0 as i64;
+    let drill = catalog.and_then(|catalog| catalog.drills().last());
+    let verdict = health.protection.as_ref();
+    let restorable = verdict.and_then(|verdict| verdict.restorable.as_ref());
+    let keys = restorable.or(verdict.and_then(|verdict| verdict.newest.as_ref())).map(|point| &point.keys);
+
+    let with_command = |banner: Banner| {
+        let mut shown = json!(banner);
+        shown["command"] = json!(banner.command.map(|words| shared.commands.line(words, keys)));
+        shown
+    };
+    let alarms: Vec<Value> = health.alarms.iter().map(Banner::of_alarm).map(with_command).collect();
+    let without_alarm = || with_command(Banner::without_alarm(&health, &known.ranges, now_ms, drill.is_some()));
+    let unflushed = verdict.iter().flat_map(|verdict| &verdict.unflushed).map(|one| {
+        json!({"id": one.collection.id.to_string(), "name": one.collection.to_string(), "behind_ms": one.behind_ms})
+    });
+
     let cluster = shared.cluster.last.lock().as_ref().map(|view| {
         let leader = view.members.iter().find(|member| member.role == "leader").map(|member| &member.name);
         let responding = view.members.iter().filter(|member| member.version.is_some()).count();
@@ -75,58 +85,28 @@ async fn describe(shared: &Shared, role: Role) -> Json {
         let (failing, jobs) = (agent.status.now().failures.into_keys().collect::<Vec<_>>(), agent.jobs.now());
         json!({"running": jobs.running.as_ref().map(|run| run.job.name()), "failing": failing, "version": jobs.version})
     });
-    let drill = catalog.and_then(|catalog| catalog.drills().last());
+
     let events = shared.archive.events.read();
     Json(json!({
-        "now_ms": facts.now_ms,
+        "now_ms": now_ms,
         "role": role,
-        "protection": protection,
-        "rpo_ms": facts.rpo_ms,
-        "recoverable_revision": newest(&known.ranges).and_then(|range| range.revisions[1]),
+        "protection": alarms.first().cloned().unwrap_or_else(without_alarm),
+        "alarms": alarms,
+        "rpo_ms": health.rows_rpo_ms.or(health.metadata_rpo_ms),
+        "rows_rpo_ms": health.rows_rpo_ms,
+        "metadata_rpo_ms": health.metadata_rpo_ms,
+        "has_rows": health.has_rows,
+        "unflushed": unflushed.collect::<Vec<_>>(),
+        "recoverable_revision": restorable.map(|point| point.revision),
         "oldest_ms": known.ranges.first().map(|range| range.from_ms),
         "verification": catalog.and_then(verification),
         "drill": drill.map(|last| json!({"at_ms": last.at_ms, "ok": last.what.ok, "rto_ms": last.what.rto_ms})),
-        "archive": catalog.map(|catalog| storage(shared, catalog)),
+        "archive": catalog.map(|catalog| storage(shared, catalog, keys)),
         "cluster": cluster,
         "jobs": jobs,
         "latest_event": events.latest(),
         "events_added": events.added,
     }))
-}
-
-fn facts<'a>(shared: &Shared, known: &'a Known) -> Facts<'a> {
-    let (now, catalog) = (TimeMs::now(), known.catalog());
-    let age = |at_ms: i64| now.0.saturating_sub(at_ms.max(0) as u64);
-    let agent = shared.agent.as_ref().map(|agent| agent.status.now());
-    // the agent knows the present; the catalog is some seconds behind, and all that a standby or a console alone has
-    let following = agent.as_ref().filter(|state| state.running && state.responded_at_ms > 0);
-    let is_written = catalog.is_some_and(|catalog| u128::from(age(catalog.head_at_ms().0)) < WRITER_QUIET.as_millis());
-    let has_milvus = shared.archive.events.read().has_milvus || catalog.is_some_and(has_milvus);
-    let last_check = catalog.map(|of| of.verifications().last().map_or(of.opened_at_ms(), |last| last.at_ms).0);
-    let schedules = &shared.config.agent;
-    let check_due = last_check.and_then(|last| schedules.verify.next(last, schedules.time_zone));
-    let has_failed = |job: Job| agent.as_ref().is_some_and(|state| state.jobs[job.name()].result == JobResult::Failed);
-    Facts {
-        now_ms: now.0 as i64,
-        ranges: &known.ranges,
-        rpo_ms: newest(&known.ranges).map(|range| following.map_or(age(range.to_ms), |state| state.lag_ms(now))),
-        rpo_limit_ms: schedules.healthy_lag_secs.saturating_mul(1000),
-        archive_failure: known
-            .failure
-            .as_ref()
-            .filter(|error| error.kind != ErrorKind::NoArchive)
-            .map(ToString::to_string),
-        is_running: is_written || agent.as_ref().is_some_and(|state| state.running || state.trouble.is_none()),
-        damaged_files: known.reading.as_ref().map_or(0, |one| one.damage.len() + one.catalog.damaged().count()),
-        lacks_objects: has_milvus && catalog.is_some_and(|catalog| !catalog.current().source.objects),
-        drill: catalog.and_then(|catalog| catalog.drills().last()).map(|last| last.what.ok),
-        is_unverified: check_due.is_some_and(|due| age(due) > LATE_MS) || has_failed(Job::Verify),
-        trouble: agent.and_then(|state| state.trouble),
-    }
-}
-
-fn newest(ranges: &[Range]) -> Option<&Range> {
-    ranges.iter().rfind(|range| range.state == RangeState::Recoverable)
 }
 
 fn verification(catalog: &Catalog) -> Option<Value> {
@@ -140,13 +120,15 @@ fn verification(catalog: &Catalog) -> Option<Value> {
     Some(json!({"at_ms": last.at_ms, "ok": last.what.ok && catalog.damaged().next().is_none(), "depth": depth}))
 }
 
-fn storage(shared: &Shared, catalog: &Catalog) -> Value {
+/// `keys` are those of the newest point in time.
+fn storage(shared: &Shared, catalog: &Catalog, keys: Option<&KeysNeeded>) -> Value {
     let fulls = catalog.timelines().flat_map(|one| one.fulls.values()).map(|full| full.taken.stored.len);
     let change_log = catalog.timelines().flat_map(|one| one.tail.values()).map(|piece| piece.segment.stored.len);
     let objects = catalog.totals();
     json!({
-        "address": shared.config.archive.url.to_string(),
-        "encrypted": !catalog.sealed_to().is_empty(),
+        "address": eyrie_text::safe_text(&shared.config.archive.url.to_string()),
+        "encrypted": keys.map_or(!catalog.sealed_to().is_empty(), |keys| keys.is_encrypted() && !keys.has_clear_data()),
+        "keys": keys.map(ToString::to_string),
         "objects": objects.objects,
         "stored_bytes": fulls.chain(change_log).fold(objects.stored_bytes, u64::saturating_add),
     })

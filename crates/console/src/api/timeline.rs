@@ -1,6 +1,7 @@
 //! The timeline: its chart, its events, and one point of it.
 
-use eyrie_archive::{EndBound, MissingData, PointInTime};
+use eyrie_archive::{EndBound, MissingData, PointInTime, Revision, Timeline};
+use eyrie_backup::agent::alarms::unflushed_collections;
 use eyrie_backup::history::Difference;
 use eyrie_milvus::history::Deployments;
 use eyrie_object_storage::time::TimeMs;
@@ -70,6 +71,9 @@ pub(super) async fn point(call: Call) -> RouteResult {
         }
     };
     let (EndBound::Revision(revision) | EndBound::Time { first: revision, .. }) = point.stop;
+    let line = catalog.timeline(point.timeline).unwrap_or(catalog.current());
+    let verdict = catalog.verdict(line, revision);
+
     let (mut content, mut problem, mut collection) = (None, None, None);
     match Moment::Archived(reader, point.clone()).milvus().await {
         Ok((read, then)) => {
@@ -81,12 +85,37 @@ pub(super) async fn point(call: Call) -> RouteResult {
     Ok(Json(json!({
         "timeline": point.timeline,
         "revision": revision,
-        "has_objects": point.lacks != Some(MissingData::NotKept),
-        "missing": point.lacks.as_ref().filter(|lacks| **lacks != MissingData::NotKept).map(ToString::to_string),
+        "verdict": verdict.state,
+        "has_objects": verdict.lacks != Some(MissingData::NotKept),
+        "missing": verdict.lacks.as_ref().filter(|lacks| **lacks != MissingData::NotKept).map(ToString::to_string),
+        "keys": verdict.keys.to_string(),
+        "cautions": cautions(line, at, revision),
         "content": content,
         "problem": problem,
-        "steps": call.shared.commands.steps(catalog, &point, revision.0, collection.as_ref()),
+        "steps": call.shared.commands.steps(&verdict, collection.as_ref()),
     })))
+}
+
+/// What a restore of this point does not give, although nothing is missing from the archive.
+fn cautions(line: &Timeline, at: PointInTime, revision: Revision) -> Vec<String> {
+    let mut cautions = Vec::new();
+    if let PointInTime::Time(time) = at
+        && let Some(outage) = line.outage_at(time)
+    {
+        cautions.push(format!(
+            "This time is uncertain: the backup did not follow the source from {} to {}. The state then was one of the \
+             revisions {} to {}.",
+            outage.from_ms, outage.to_ms, outage.after, outage.until
+        ));
+    }
+    if let Some(known) = line.summary_at(revision)
+        && known.revision == revision
+        && !known.summary.unflushed.is_empty()
+    {
+        let collections = unflushed_collections(&known.summary.unflushed);
+        cautions.push(format!("The last inserts and deletes of {collections} were only in Milvus's message queue."));
+    }
+    cautions
 }
 
 async fn content_of(call: &Call, at_ms: i64, then: &Deployments) -> Result<Value, Problem> {

@@ -1,4 +1,4 @@
-// Overview: six figures, the last days, and the latest event.
+// Overview: the main figures, the last days, and the latest event.
 
 import * as address from "../address.js";
 import * as api from "../api.js";
@@ -7,6 +7,7 @@ import { fill, h } from "../dom.js";
 import { MINUTE, ago, bytes, count, duration, time } from "../format.js";
 import { card, command, link, note, p, region } from "../widgets.js";
 
+const UNFLUSHED_SHOWN = 5;
 const DEPTHS = { structure: "all files looked up", sample: "a sample read", data: "every byte read" };
 
 /** @param {Api["Overview"]} first @returns {Page} */
@@ -44,7 +45,16 @@ export function open(first) {
 }
 
 /** @param {Api["Overview"]} overview */
-function figures({ rpo_ms, recoverable_revision, drill, verification, archive, cluster, jobs }) {
+function rowsAtRisk({ rows_rpo_ms, unflushed }) {
+  const names = unflushed.slice(0, UNFLUSHED_SHOWN).map((one) => `${one.name} (${duration(one.behind_ms)})`);
+  const others = unflushed.length > names.length ? " and others" : "";
+  const detail = names.length ? `only in Milvus's queue: ${names.join(", ")}${others}` : "all rows are flushed";
+  return rows_rpo_ms === null ? null : [duration(rows_rpo_ms), detail];
+}
+
+/** @param {Api["Overview"]} overview */
+function figures(overview) {
+  const { has_rows, metadata_rpo_ms, recoverable_revision, drill, verification, archive, cluster, jobs } = overview;
   /** @param {string} title @param {Content[] | null} known The figure and its detail. @param {string} unknown */
   const figure = (title, known, unknown, isBad = false) =>
     h(
@@ -55,10 +65,18 @@ function figures({ rpo_ms, recoverable_revision, drill, verification, archive, c
       h("dd", {}, known?.[1] ?? unknown),
     );
   return [
+    has_rows &&
+      figure(
+        "Rows you would lose (RPO)",
+        rowsAtRisk(overview),
+        metadata_rpo_ms === null ? "all: there is no complete backup" : "unknown",
+      ),
     figure(
-      "You would lose (RPO)",
-      rpo_ms === null ? null : [duration(rpo_ms), `recoverable up to revision ${recoverable_revision}`],
-      "everything: there is no backup",
+      has_rows ? "Metadata you would lose" : "You would lose (RPO)",
+      metadata_rpo_ms === null
+        ? null
+        : [duration(metadata_rpo_ms), `recoverable up to revision ${recoverable_revision}`],
+      "everything: there is no complete backup",
     ),
     figure(
       "Restore tested",
@@ -79,7 +97,7 @@ function figures({ rpo_ms, recoverable_revision, drill, verification, archive, c
       "Stored",
       archive && [
         bytes(archive.stored_bytes),
-        `${count(archive.objects, "object")}, ${archive.encrypted ? "" : "not "}encrypted, in ${archive.address}`,
+        `${count(archive.objects, "object")} in ${archive.address}${archive.keys ? `; the newest point ${archive.keys}` : ""}`,
       ],
       "the archive has not been read",
     ),

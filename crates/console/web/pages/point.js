@@ -8,7 +8,7 @@ import { badge, card, command, link, note, p, problem } from "../widgets.js";
 const DIFFERENCES_SHOWN = 8;
 
 /** @param {Api["Point"]} found */
-export function point({ timeline, revision, has_objects, missing, content, problem: unreadable, steps }) {
+export function point({ timeline, revision, has_objects, missing, keys, cautions, content, problem: unreadable, steps }) {
   const there = { at: revision, timeline };
   const commands = (/** @type {string[]} */ ...ids) =>
     steps.filter((step) => ids.includes(step.id)).map((step) => command(step.command, step.purpose));
@@ -23,6 +23,8 @@ export function point({ timeline, revision, has_objects, missing, content, probl
       lacks ? [badge("warning", "! Metadata only"), ` ${lacks}. `] : [badge("ok", "✓ Recoverable"), " "],
       content && time(content.at_ms),
     ),
+    cautions.map((text) => p(badge("warning", "!"), ` ${text}`)),
+    note(`It ${keys}.`),
     unreadable && problem(unreadable),
     content &&
       p(

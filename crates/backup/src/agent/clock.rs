@@ -1,0 +1,35 @@
+//! The wall clock together with one that cannot be set, so that a changed clock neither raises nor hides an alarm.
+
+use std::sync::LazyLock;
+use std::time::Instant;
+
+use eyrie_archive::UnixMillis;
+use eyrie_object_storage::time::TimeMs;
+
+static START: LazyLock<(Instant, TimeMs)> = LazyLock::new(|| (Instant::now(), TimeMs::now()));
+
+/// The present by both clocks.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Now {
+    /// For times that are shown or stored.
+    pub(super) wall: TimeMs,
+    /// For durations: the wall clock at its first use, plus the monotonic time since.
+    pub(super) steady_ms: u64,
+}
+
+impl Now {
+    pub(super) fn read() -> Self {
+        let (started, started_at) = *START;
+        Self { wall: TimeMs::now(), steady_ms: started_at.0.saturating_add(started.elapsed().as_millis() as u64) }
+    }
+
+    /// The wall clock as the catalog has it.
+    pub(super) fn unix(self) -> UnixMillis {
+        UnixMillis(i64::try_from(self.wall.0).unwrap_or(i64::MAX))
+    }
+
+    /// Milliseconds since an earlier value of `steady_ms`.
+    pub(super) fn since(self, steady_ms: u64) -> u64 {
+        self.steady_ms.saturating_sub(steady_ms)
+    }
+}

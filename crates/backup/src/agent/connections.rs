@@ -1,0 +1,67 @@
+//! Serves HTTP for the agent and the console, so that idle clients can neither use up the backup's file descriptors
+//! nor keep a health check waiting.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use axum::Router;
+use eyrie_api::listener::Listener;
+use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use tokio::sync::oneshot;
+
+/// Open connections of one listener. A further one evicts another.
+const CONNECTIONS_MAX: usize = 128;
+/// Time until a connection without a request is closed.
+const IDLE_LIMIT: Duration = Duration::from_secs(30);
+
+/// A connection, which is closed when this is dropped.
+struct OpenConnection {
+    keep_open: oneshot::Sender<()>,
+    has_requested: Arc<AtomicBool>,
+}
+
+/// Serves the routes until the future is dropped.
+pub async fn serve_http(listener: Listener, router: Router) -> Infallible {
+    let service = TowerToHyperService::new(router);
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(IDLE_LIMIT);
+    let open = Mutex::new(VecDeque::new());
+
+    let serve = |stream| {
+        let (keep_open, evicted) = oneshot::channel();
+        let has_requested = Arc::new(AtomicBool::new(false));
+        let connection = OpenConnection { keep_open, has_requested: has_requested.clone() };
+        admit(&mut open.lock().unwrap_or_else(PoisonError::into_inner), connection);
+
+        let service = service.clone();
+        let respond = service_fn(move |request| {
+            has_requested.store(true, Ordering::Relaxed);
+            service.call(request)
+        });
+        let served = http.serve_connection(TokioIo::new(stream), respond);
+        async move {
+            tokio::select! {
+                _ = served => {}
+                _ = evicted => {}
+            }
+        }
+    };
+    // one more, so that the listener accepts the connection that evicts another
+    listener.serve(CONNECTIONS_MAX + 1, serve).await
+}
+
+/// At the limit, evicts the oldest connection that has sent no request, or else the oldest.
+fn admit(open: &mut VecDeque<OpenConnection>, new: OpenConnection) {
+    open.retain(|connection| !connection.keep_open.is_closed());
+    if open.len() >= CONNECTIONS_MAX {
+        let silent = open.iter().position(|connection| !connection.has_requested.load(Ordering::Relaxed));
+        open.remove(silent.unwrap_or(0));
+    }
+    open.push_back(new);
+}

@@ -1,0 +1,218 @@
+//! Observes the archive and the source's cluster from outside, as an operator would, on a thread of its own.
+//!
+//! The writer can't do this: it has the catalog in memory, and does not notice if the bucket loses it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use eyrie_archive::{Catalog, Reading, Seq, names};
+use eyrie_object_storage as storage;
+use eyrie_object_storage::bucket::Bucket;
+use futures::future::BoxFuture;
+use tokio::sync::{Notify, watch};
+
+use super::alarms::{ArchiveFailure, ArchiveSummary, CriticalFinding, Damage, Phase, SourceReport};
+use super::status::{ArchiveCheck, Status};
+use crate::config::Config;
+use crate::repository::catalog;
+use crate::{Error, ErrorKind, Result};
+
+/// Interval at which new records are read for a console.
+const REFRESH_EVERY: Duration = Duration::from_secs(2);
+/// Interval at which the files that every restore needs are looked up; without a console, also that of new records.
+const PROBE_EVERY: Duration = Duration::from_secs(5);
+/// Interval at which a damaged catalog is read again from its start, to see a repair.
+const REREAD_EVERY: Duration = Duration::from_secs(60);
+/// Time after which an archive that does not respond counts as unreachable.
+const RESPONSE_LIMIT: Duration = Duration::from_secs(10);
+/// Pause between checks of the cluster. Each one logs in, and reads the members' metrics.
+const CHECK_PAUSE: Duration = Duration::from_secs(8);
+/// Pause before a new finding is checked again. Findings of an election do not last this long.
+const CONFIRM_PAUSE: Duration = Duration::from_secs(2);
+
+/// Runs the checks of `eyrie doctor` on the source.
+pub type SourceCheck = Box<dyn Fn() -> BoxFuture<'static, SourceReport> + Send + Sync>;
+
+/// The results of the observation, which continues until the process ends. Clones share them.
+#[derive(Debug, Clone)]
+pub struct Monitor {
+    /// The state of the backup, and its alarms.
+    pub status: Arc<Status>,
+    archive: watch::Sender<KnownArchive>,
+    wake: Arc<Notify>,
+}
+
+/// What is known of the archive. Both are `None` before the first attempt to read it.
+#[derive(Debug, Clone, Default)]
+pub struct KnownArchive {
+    /// The last catalog that could be read.
+    pub reading: Option<Arc<Reading>>,
+    /// Why the last attempt failed.
+    pub failure: Option<Error>,
+}
+
+impl Monitor {
+    /// Starts the observation in a process without an agent.
+    ///
+    /// # Errors
+    /// The archive's settings are invalid, or no thread can be started.
+    pub fn without_agent(config: &Config, check: SourceCheck) -> Result<Self> {
+        Self::start(config, Status::new(config, Phase::Absent), check)
+    }
+
+    pub(super) fn start(config: &Config, status: Status, check: SourceCheck) -> Result<Self> {
+        let monitor = Self { status: Arc::new(status), archive: watch::Sender::default(), wake: Arc::default() };
+        let follower = ArchiveFollower {
+            monitor: monitor.clone(),
+            config: config.clone(),
+            bucket: Bucket::open(&config.archive)?,
+            read_at: None,
+            probed_at: Instant::now(),
+            missing: None,
+        };
+
+        let no_thread = |cause: std::io::Error| Error::new(ErrorKind::Internal, cause.to_string());
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(no_thread)?;
+        let status = monitor.status.clone();
+        let observe = move || runtime.block_on(async { tokio::join!(follower.run(), check_source(&check, &status)) });
+        std::thread::Builder::new().name("monitor".into()).spawn(observe).map_err(no_thread)?;
+        Ok(monitor)
+    }
+
+    /// Receives each new state of the archive.
+    pub fn archive(&self) -> watch::Receiver<KnownArchive> {
+        self.archive.subscribe()
+    }
+
+    /// Reads the archive now instead of at the next interval.
+    pub(super) fn refresh(&self) {
+        self.wake.notify_one();
+    }
+}
+
+/// Reads the new records of the catalog, and checks that the archive still has its beginning.
+struct ArchiveFollower {
+    monitor: Monitor,
+    config: Config,
+    bucket: Bucket,
+    /// When the catalog was last read from its start; `None` if that is necessary.
+    read_at: Option<Instant>,
+    probed_at: Instant,
+    /// The newest full snapshot, if it does not exist.
+    missing: Option<Damage>,
+}
+
+impl ArchiveFollower {
+    async fn run(mut self) {
+        let pause = if self.config.console.enabled { REFRESH_EVERY } else { PROBE_EVERY };
+        let monitor = self.monitor.clone();
+        loop {
+            let last = monitor.archive.borrow().reading.clone();
+            let result = {
+                let mut refresh = std::pin::pin!(self.refresh(last.as_deref()));
+                match tokio::time::timeout(RESPONSE_LIMIT, &mut refresh).await {
+                    Ok(result) => result,
+                    Err(_) => {
+                        report_no_response(&monitor);
+                        refresh.await
+                    }
+                }
+            };
+
+            self.publish(result, last.is_some());
+            let _ = tokio::time::timeout(pause, monitor.wake.notified()).await;
+        }
+    }
+
+    /// The catalog, if it has changed.
+    async fn refresh(&mut self, last: Option<&Reading>) -> Result<Option<Reading>> {
+        let (Some(last), Some(read_at)) = (last, self.read_at) else { return self.read().await.map(Some) };
+        if !last.damage.is_empty() && read_at.elapsed() >= REREAD_EVERY {
+            return self.read().await.map(Some);
+        }
+        let newer = catalog::read_newer(&self.bucket, last).await?;
+        if self.probed_at.elapsed() < PROBE_EVERY {
+            return Ok(newer);
+        }
+
+        // A writer goes on appending to a bucket that was emptied, so new records prove nothing.
+        let reading = newer.as_ref().unwrap_or(last);
+        let first = names::record(reading.catalog.checkpoint().map_or(Seq::FIRST, |link| link.seq));
+        if reading.damage.is_empty() && self.bucket.stat(first.as_str()).await?.is_none() {
+            return self.read().await.map(Some);
+        }
+        self.probe_snapshot(&reading.catalog).await?;
+        Ok(newer)
+    }
+
+    async fn read(&mut self) -> Result<Reading> {
+        let pin = self.config.pin(&self.bucket).read().ok().flatten();
+        let reading = catalog::read(&self.bucket, pin).await?;
+        self.probe_snapshot(&reading.catalog).await?;
+        self.read_at = Some(Instant::now());
+        Ok(reading)
+    }
+
+    async fn probe_snapshot(&mut self, catalog: &Catalog) -> Result<()> {
+        self.probed_at = Instant::now();
+        let newest = catalog.current().newest_full().map(|full| &full.taken.stored.path);
+        self.missing = match newest {
+            Some(path) if self.bucket.stat(path.as_str()).await?.is_none() => {
+                Some(Damage { files: 1, example: format!("{path}: the newest full snapshot is missing") })
+            }
+            _ => None,
+        };
+        Ok(())
+    }
+
+    fn publish(&mut self, result: Result<Option<Reading>>, was_read: bool) {
+        let (newer, error) = match result {
+            Ok(newer) => (newer, None),
+            Err(error) => (None, Some(error)),
+        };
+        let failure = error.as_ref().and_then(|error| match error.kind {
+            ErrorKind::NoArchive if !was_read => None,
+            ErrorKind::NoArchive | ErrorKind::ArchiveVanished | ErrorKind::CatalogDamaged => {
+                Some(ArchiveFailure::Emptied(error.what()))
+            }
+            _ => Some(ArchiveFailure::Unreachable(error.to_string())),
+        });
+        if error.is_some() {
+            self.read_at = None;
+            // secrets may have been replaced
+            if let Ok(bucket) = Bucket::open(&self.config.archive) {
+                self.bucket = bucket;
+            }
+        }
+
+        let summary = newer.as_ref().map(ArchiveSummary::of);
+        self.monitor.status.set_archive(ArchiveCheck { summary, failure, missing: self.missing.clone() });
+        self.monitor.archive.send_if_modified(|known| {
+            let has_changed = newer.is_some() || known.failure != error;
+            known.reading = newer.map(Arc::new).or(known.reading.take());
+            known.failure = error;
+            has_changed
+        });
+    }
+}
+
+fn report_no_response(monitor: &Monitor) {
+    let error = Error::from(storage::Error::new(storage::ErrorKind::Unavailable, "no response yet"));
+    monitor.status.set_archive_slow(error.to_string());
+    monitor.archive.send_modify(|known| known.failure = Some(error));
+}
+
+/// Reports the findings that two checks in a row have.
+async fn check_source(check: &SourceCheck, status: &Status) {
+    let mut earlier: Vec<CriticalFinding> = Vec::new();
+    loop {
+        let mut report = check().await;
+        let found = report.findings.clone();
+        report.findings.retain(|new| earlier.iter().any(|old| old.kind == new.kind && old.about == new.about));
+
+        let is_settled = report.findings.len() == found.len() && report.unreachable.is_none();
+        earlier = found;
+        status.set_source(report);
+        tokio::time::sleep(if is_settled { CHECK_PAUSE } else { CONFIRM_PAUSE }).await;
+    }
+}

@@ -1,0 +1,245 @@
+//! Restarts the tail after failures, and runs the scheduled jobs beside it.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use eyrie_milvus_backup::scheduled::ScheduledRun;
+use eyrie_object_storage::time::TimeMs;
+
+use super::alarms::Phase;
+use super::job_history::{JobHistory, JobResult, JobState};
+use super::jobs::{self, Job, JobReport};
+use super::notify::{Notifications, Severity};
+use super::{AgentHandle, StartOptions, Stopped};
+use crate::capture::snapshot::BackupJob;
+use crate::capture::tail::commands::{self, TailHandle};
+use crate::capture::tail::retry_policy::RetryPolicy;
+use crate::capture::tail::run::Until;
+use crate::config::Config;
+use crate::limits::{SCHEDULE_TICK, STANDBY_EVERY};
+use crate::progress::Reporter;
+use crate::repository::catalog::OpenOptions;
+use crate::{Error, ErrorKind, Result};
+
+/// The agent's main task.
+pub(super) struct Supervisor {
+    pub(super) config: Config,
+    pub(super) options: StartOptions,
+    pub(super) reporter: Reporter,
+    pub(super) agent: AgentHandle,
+    pub(super) notices: Notifications,
+    pub(super) stopped: Stopped,
+}
+
+impl Supervisor {
+    pub(super) async fn run(self, mut history: JobHistory) -> Result<()> {
+        let mut retry = RetryPolicy::default();
+        loop {
+            let error = match self.follow(&mut history, &retry).await {
+                Ok(()) => return Ok(()),
+                Err(error) => error,
+            };
+            if self.stopped.is() {
+                return Ok(());
+            }
+
+            let message = error.to_string();
+            let is_standby = error.kind == ErrorKind::WriterActive && self.options.standby;
+            self.agent.status.tail_failed(message.clone(), if is_standby { Phase::Standby } else { Phase::Failed });
+            self.agent.monitor.refresh();
+            self.agent.jobs.ended("interrupted");
+            if is_standby {
+                self.pause(STANDBY_EVERY).await;
+                continue;
+            }
+
+            let Some((pause, _)) = retry.after(&error) else {
+                return Err(self.ended(error, retry.has_worked()));
+            };
+            self.reporter.warn(format!("continuous backup failed; restarting in {} s: {message}", pause.as_secs()));
+            self.pause(pause).await;
+        }
+    }
+
+    /// The error with which the agent ends. `has_worked`: it was the archive's writer before.
+    fn ended(&self, error: Error, has_worked: bool) -> Error {
+        let error = match error.kind {
+            ErrorKind::WriterActive if !has_worked => return error,
+            ErrorKind::WriterActive => Error::new(ErrorKind::TakenOver, error.what()),
+            _ => error,
+        };
+        self.notices.send("agent-ended", Severity::Critical, error.to_string(), None);
+        error
+    }
+
+    /// Runs one tail and the scheduled jobs. Opens the source and the buckets again, so that rotated secrets take
+    /// effect.
+    async fn follow(&self, history: &mut JobHistory, retry: &RetryPolicy) -> Result<()> {
+        let backup = BackupJob::open(self.config.clone(), retry.observe(&self.reporter)).await?;
+        let (pin, must_exist) = (Some(self.config.pin(&backup.archive)), retry.has_worked());
+        // applies only once: a writer that took over since must not be displaced
+        let StartOptions { take_over, accept_damage, .. } =
+            if must_exist { StartOptions::default() } else { self.options };
+        let options = OpenOptions { take_over, accept_damage, must_exist, pin };
+        let (handle, mut commands) = commands::channel();
+        let stop = self.stopped.clone().wait();
+        let tail = backup.run_with(Until::Stopped, &options, Some(&mut commands), stop);
+        tokio::select! {
+            ended = tail => ended.map(drop),
+            never = self.run_jobs(&backup, &handle, history) => match never {},
+        }
+    }
+
+    async fn run_jobs(&self, backup: &BackupJob, handle: &TailHandle, history: &mut JobHistory) -> Infallible {
+        let control = &self.agent.jobs;
+        history.retry_now();
+        loop {
+            tokio::time::sleep(SCHEDULE_TICK).await;
+            let began = TimeMs::now();
+            let Some(job) = self.next_job(history, began) else { continue };
+
+            match control.run(job, jobs::run(job, backup, handle, &self.agent)).await {
+                Some(Ok(JobReport::Postponed)) => control.ended("postponed, because the source does not respond"),
+                Some(outcome) => self.record_job(job, began, outcome, history),
+                None => {
+                    if job == Job::Full {
+                        handle.cancel_full().await;
+                    }
+                    history.ended(job, began, self.agent.status.job(job));
+                    control.ended("cancelled");
+                }
+            }
+            self.agent.monitor.refresh();
+        }
+    }
+
+    /// Updates the schedule, and returns the job to start now.
+    fn next_job(&self, history: &mut JobHistory, now: TimeMs) -> Option<Job> {
+        if history.correct_future_times(now) {
+            self.reporter.warn("the clock was set back; jobs run at their next scheduled times");
+        }
+        if let Some(why) = history.take_write_error() {
+            self.reporter.warn(format!("{why}; jobs may be repeated after a restart"));
+        }
+
+        let state = self.agent.status.now();
+        let mut schedule = history.schedule(&self.config.agent, now);
+        if !state.is_following() {
+            // it would hold up the jobs that need only the archive
+            schedule.remove(&Job::Full);
+        }
+        let next = self.agent.jobs.next(schedule, now);
+        if state.running { next } else { None }
+    }
+
+    fn record_job(&self, job: Job, began: TimeMs, outcome: Result<JobReport, String>, history: &mut JobHistory) {
+        let before = self.agent.status.job(job);
+        let state = match outcome {
+            Ok(report) => {
+                let (result, detail) = report.result();
+                let state = before.after(result, detail, TimeMs::now());
+                if let JobReport::Expired(outcome) = &report {
+                    history.locked(outcome.left.len() as u64);
+                }
+                history.ended(job, began, state.clone());
+                self.report_job(job, &report);
+                state
+            }
+            Err(why) => {
+                self.reporter.warn(format!("{} failed: {why}", job.name()));
+                let state = JobState { is_retried: true, ..before.after(JobResult::Failed, Some(why), TimeMs::now()) };
+                history.failed(job, TimeMs::now(), state.clone());
+                state
+            }
+        };
+
+        self.notify_without_alarm(job, &before, &state);
+        self.agent.status.ended(job, &state);
+        self.agent.jobs.ended(state.result.word());
+    }
+
+    /// Notifies the results of a job that no alarm reports.
+    fn notify_without_alarm(&self, job: Job, before: &JobState, after: &JobState) {
+        let has_alarm = job.raises_alarm(!job.when(&self.config.agent).is_never());
+        let was_notified = match before.result {
+            JobResult::Failed => !has_alarm,
+            JobResult::Damaged => job == Job::Logical,
+            _ => false,
+        };
+        if after.result == JobResult::Failed && !has_alarm {
+            let message = format!("{}: {}", job.name(), after.detail.as_deref().unwrap_or_default());
+            self.notices.send("job-failed", Severity::Warning, message, None);
+        } else if after.result == JobResult::Ok && was_notified {
+            self.notices.send("job-recovered", Severity::Info, format!("{} succeeds again", job.name()), None);
+        }
+    }
+
+    /// Reports a problem as a warning and as a notification.
+    fn warn(&self, event: &'static str, severity: Severity, message: String) {
+        self.reporter.warn(message.clone());
+        self.notices.send(event, severity, message, None);
+    }
+
+    fn report_job(&self, job: Job, report: &JobReport) {
+        let status = &self.agent.status;
+        match report {
+            JobReport::Nothing | JobReport::Postponed => {}
+            JobReport::Verified(verified) => {
+                status.verified(verified);
+                if let (JobResult::Damaged, Some(found)) = report.result() {
+                    self.reporter.warn(format!("{} {found}", job.name()));
+                }
+            }
+            JobReport::Drilled(drilled) => {
+                status.drilled(drilled);
+                let (rpo, rto) = (drilled.rpo_ms as f64 / 1000.0, drilled.rto_ms as f64 / 1000.0);
+                let drill = format!("restore drill of revision {}", drilled.revision);
+                if drilled.ok {
+                    self.reporter.info(format!(
+                        "{drill} succeeded: {}; RPO of metadata {rpo:.1} s, RTO {rto:.1} s",
+                        drilled.detail
+                    ));
+                } else {
+                    self.reporter.warn(format!("{drill} failed: {}", drilled.detail));
+                }
+            }
+            JobReport::Logical(run) => self.report_logical(run),
+            JobReport::Expired(outcome) => {
+                status.expired(outcome);
+                if outcome.deleted > 0 {
+                    self.reporter.info(format!("retention deleted {} files", outcome.deleted));
+                }
+                if let Some(left) = outcome.left.first() {
+                    self.reporter.warn(format!(
+                        "{} files are locked and were not deleted; first: {}: {}",
+                        outcome.left.len(),
+                        left.stored.path,
+                        left.why
+                    ));
+                }
+            }
+        }
+    }
+
+    fn report_logical(&self, run: &ScheduledRun) {
+        let deleted: Vec<&str> = run.deleted.iter().map(|name| name.as_str()).collect();
+        let deleted = if deleted.is_empty() { String::new() } else { format!("; deleted {}", deleted.join(", ")) };
+        self.reporter.info(format!("logical backup {} was created{deleted}", run.name));
+        if let Some(why) = &run.kept_for {
+            let message = format!("old logical backups could not be deleted: {why}");
+            self.warn("logical-retention-failed", Severity::Warning, message);
+        }
+        if !run.failed.is_empty() {
+            let message = format!("logical backup {} is incomplete: {}", run.name, run.failed.join("; "));
+            self.warn("logical-incomplete", Severity::Warning, message);
+        }
+    }
+
+    /// Pauses, or returns at once when the agent is stopped.
+    async fn pause(&self, pause: Duration) {
+        tokio::select! {
+            () = tokio::time::sleep(pause) => {}
+            () = self.stopped.clone().wait() => {}
+        }
+    }
+}
