@@ -246,16 +246,14 @@ impl SegmentCounts {
 impl fmt::Display for Description {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Milvus {} at `{}`", self.version(), self.root)?;
+        let logs = match self.log_bytes {
+            0 if self.rows > 0 => "logs of unknown size".to_owned(),
+            bytes => format!("{bytes} bytes of logs"),
+        };
         writeln!(
             f,
-            "  {} segments ({} growing, {} dropped), {} rows, {} bytes of logs; {} users, {} roles",
-            self.segments.live,
-            self.segments.growing,
-            self.segments.dropped,
-            self.rows,
-            self.log_bytes,
-            self.users,
-            self.roles
+            "  {} segments ({} growing, {} dropped), {} rows, {logs}; {} users, {} roles",
+            self.segments.live, self.segments.growing, self.segments.dropped, self.rows, self.users, self.roles
         )?;
         self.notes().iter().try_for_each(|note| writeln!(f, "  {note}"))?;
         for database in &self.databases {

@@ -6,17 +6,24 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::time::TimeMs;
 use serde_json::{Value, json};
 
-/// The verdict on the present. If the recipients were ever changed, the object index tells which keys are needed.
+/// The verdict on the present.
 pub(super) async fn read(bucket: &Bucket, catalog: &Catalog) -> Protection {
     let mut protection = catalog.protection();
-    if catalog.has_earlier_keys()
-        && let Ok(index) = read_index(bucket, catalog).await
-    {
-        for verdict in protection.newest.iter_mut().chain(&mut protection.restorable) {
-            verdict.keys = catalog.keys_needed(catalog.current(), verdict.revision, Some(&index));
+    refine_keys(bucket, catalog, protection.newest.iter_mut().chain(&mut protection.restorable)).await;
+    protection
+}
+
+/// If the recipients were ever changed, the object index tells exactly which keys are needed.
+pub(super) async fn refine_keys(bucket: &Bucket, catalog: &Catalog, verdicts: impl IntoIterator<Item = &mut Verdict>) {
+    if !catalog.has_earlier_keys() {
+        return;
+    }
+    let Ok(index) = read_index(bucket, catalog).await else { return };
+    for verdict in verdicts {
+        if let Some(line) = catalog.timeline(verdict.timeline) {
+            verdict.keys = catalog.keys_needed(line, verdict.revision, Some(&index));
         }
     }
-    protection
 }
 
 /// The verdict as JSON.

@@ -12,7 +12,7 @@ use eyrie_text::byte_size;
 use serde_json::json;
 
 use super::settings::{Settings, identities};
-use super::{DONE, Output, failed, refused};
+use super::{DONE, Output, failed, protection, refused};
 use crate::output::out;
 
 #[derive(clap::Args)]
@@ -54,6 +54,8 @@ impl Show {
         let described = space.describe();
         let line = reading.catalog.timeline(point.timeline).unwrap_or_else(|| reading.catalog.current());
         let installed = Installed::of(&space, line);
+        let mut verdict = reading.catalog.verdict(line, space.revision);
+        protection::refine_keys(&bucket, &reading.catalog, [&mut verdict]).await;
         match self.output {
             Output::Json => {
                 let (known, not): (Vec<_>, Vec<_>) = described.into_iter().partition(Result::is_ok);
@@ -62,7 +64,7 @@ impl Show {
                     "milvus": known.into_iter().filter_map(Result::ok).collect::<Vec<_>>(),
                     "not_understood": not.into_iter().filter_map(Result::err).collect::<Vec<_>>(),
                     "installations": installed.all, "other_keys": installed.other_keys,
-                    "notes": point.notes,
+                    "notes": point.notes, "verdict": verdict,
                 });
                 out(&format!("{value}\n"));
             }
@@ -75,6 +77,7 @@ impl Show {
                     totals.objects,
                     byte_size(totals.bytes)
                 );
+                page += &format!("It {verdict}.\nIt {}.\n", verdict.keys);
                 if described.is_empty() {
                     page += "No Milvus was found in these keys.\n";
                 }

@@ -71,7 +71,10 @@ impl Writing {
         };
         config.allow_unencrypted |= self.allow_unencrypted;
         let kept = config.milvus.is_some();
-        let progress = Progress::status(self.output);
+        let progress = match until {
+            Until::Stopped => Progress::log(self.output),
+            Until::CaughtUp => Progress::status(self.output),
+        };
         let backup = match BackupJob::open(config, progress::backup::reporter(&progress)).await {
             Ok(backup) => backup,
             Err(error) => return refused(&error),
