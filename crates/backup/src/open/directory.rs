@@ -39,6 +39,9 @@ pub struct OpenedState {
     pub(super) objects_sha256: Sha256,
     /// Milvus's `minio.rootPath`; `None` if the archive has no objects.
     pub root_path: Option<String>,
+    /// Whether objects are known or suspected to be missing or wrong.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_objects: bool,
     /// The Milvus instances.
     pub milvus: Vec<OpenedMilvus>,
     /// The secret access key, unless the user gives one.

@@ -158,6 +158,7 @@ impl PreparedOpen {
             at_ms: plan.at_ms,
             objects_sha256: into.write_objects(served)?,
             root_path: plan.objects.map(|objects| objects.prefix.trim_end_matches('/').to_owned()),
+            lacks_objects: report.lacks_objects,
             milvus: plan.milvus.iter().map(|milvus| OpenedMilvus::of(milvus, &self.changes)).collect(),
             secret_key: ids::random_hex(16),
             promoted_to: None,

@@ -39,6 +39,8 @@ pub struct RestoreReport {
     /// Verified objects of this and earlier runs.
     #[serde(rename = "objects_whole")]
     pub objects_verified: u64,
+    /// Whether objects are known or suspected to be missing or wrong.
+    pub lacks_objects: bool,
     /// The age of the restored rows and metadata.
     pub rpo: Rpo,
     /// What the user must know before using the result.

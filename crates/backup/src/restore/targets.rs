@@ -119,14 +119,14 @@ impl MetadataTarget {
         if found == self.marker(plan) {
             return Ok(true);
         }
-        let RestoreMarker { revision, cluster, .. } = found;
+        let RestoreMarker { timeline, revision, cluster, .. } = found;
         let cause = format!(
             "{} shows that another restore was started here (revision {revision}, cluster {cluster})",
             path.display()
         );
         let next = format!(
-            "to complete that restore, run its command again with --at {revision}; to give it up, delete the files that \
-             it created and this marker file"
+            "to complete that restore, run its command again with --timeline {timeline} --at {revision}; to give it up, \
+             delete the files that it created and this marker file"
         );
         Err(Error::new(ErrorKind::Request, cause).advise(next))
     }

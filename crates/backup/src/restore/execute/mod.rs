@@ -8,6 +8,8 @@ mod data_dirs;
 mod objects;
 mod snapshot_file;
 
+use std::collections::BTreeSet;
+
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::Entry;
 use eyrie_object_storage::bucket::Bucket;
@@ -39,7 +41,7 @@ impl PreparedRestore {
         let bytes_copied = self.copies.iter().map(|(entry, _)| entry.len).sum();
         let next = self.next_steps(reporter).await;
 
-        let Self { request, plan, keys, buckets, wanted, began, .. } = self;
+        let Self { request, plan, keys, buckets, wanted, findings, began, .. } = self;
         let mut marker = None;
         if let Some(to) = request.metadata {
             reporter.step("writing the metadata");
@@ -58,6 +60,7 @@ impl PreparedRestore {
             objects_copied,
             bytes_copied,
             objects_verified: wanted.len() as u64,
+            lacks_objects: findings.has_lost() || findings.is_uncertain,
             rpo: plan.rpo,
             warnings: plan.warnings,
             not_restored: plan.not_restored,
@@ -128,7 +131,7 @@ impl PreparedRestore {
         if damaged.is_empty() {
             return;
         }
-        let names: std::collections::BTreeSet<_> = damaged.iter().map(|entry| &entry.source).collect();
+        let names: BTreeSet<_> = damaged.iter().map(|entry| &entry.source).collect();
         self.copies.retain(|(entry, _)| !names.contains(&entry.source));
         self.wanted.retain(|entry| !names.contains(&entry.source));
 

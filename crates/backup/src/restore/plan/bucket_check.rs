@@ -85,7 +85,9 @@ impl BucketCheck<'_> {
         let mut suspects = Vec::new();
         let references = self.instances.iter().filter_map(|instance| instance.references.as_ref());
         for object in references.flat_map(References::iter) {
-            let entry = archived.index.get(&object.path).filter(|entry| archived.is_of_revision(entry));
+            let is_known =
+                |entry: &&Entry| archived.is_of_revision(entry) && !archived.unconfirmed.contains(&entry.source);
+            let entry = archived.index.get(&object.path).filter(is_known);
             let Some(entry) = entry.filter(|entry| object.size.is_none_or(|size| size == entry.len)) else { continue };
             // a restore to another root has adapted the paths in the files of Milvus's snapshots
             let is_adapted = self.target.from != self.target.at && object.size.is_none() && object.segment.is_none();

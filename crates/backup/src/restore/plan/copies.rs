@@ -26,6 +26,8 @@ pub(super) struct ArchivedObjects<'a> {
     pub(super) revision: Revision,
     /// The index, with one version of each object.
     pub(super) index: &'a Index,
+    /// The objects whose hashes were lost with an index file.
+    pub(super) unconfirmed: &'a BTreeSet<SourcePath>,
 }
 
 /// The decisions.
@@ -39,13 +41,14 @@ pub(super) struct CopyPlan {
     pub(super) replaced: BTreeSet<SourcePath>,
     /// All objects that the target will have, with their sizes.
     pub(super) afterwards: BTreeMap<String, u64>,
-    /// Empty unless objects are lost or may be skipped.
+    /// Empty unless objects are lost, doubtful, or may be skipped.
     pub(super) owners: Owners,
     pub(super) is_bucket_missing: bool,
     pub(super) warnings: Vec<String>,
     pub(super) notes: Vec<String>,
     kept: Vec<SourcePath>,
-    doubtful: Vec<SourcePath>,
+    of_other_revision: Vec<SourcePath>,
+    unconfirmed: Vec<SourcePath>,
     lost: Vec<(SourcePath, String)>,
 }
 
@@ -72,7 +75,7 @@ pub(super) async fn plan(
         check_empty(target, &present, request)?;
     }
 
-    if request.partial || !plan.lost.is_empty() {
+    if request.partial || !(plan.lost.is_empty() && plan.of_other_revision.is_empty() && plan.unconfirmed.is_empty()) {
         plan.owners = milvus::owners(instances);
     }
     plan.describe(target, findings);
@@ -112,13 +115,14 @@ impl CopyPlan {
         present: &Present,
     ) {
         let entry = archived.entry(path, object);
-        let is_doubtful = !is_complete && entry.is_some_and(|entry| !archived.is_of_revision(entry));
+        let is_of_other_revision = !is_complete && entry.is_some_and(|entry| !archived.is_of_revision(entry));
+        let is_unconfirmed = archived.unconfirmed.contains(path);
         let is_equal = present.equal.contains(path);
         let existing_len = present.different.get(path).copied();
 
         let has_right_size = |len: &u64| object.len.map_or(*len > 0, |expected| expected == *len);
         if let Some(len) = existing_len.filter(has_right_size)
-            && (entry.is_none() || is_doubtful)
+            && (entry.is_none() || is_of_other_revision || is_unconfirmed)
         {
             self.kept.push(path.clone());
             self.afterwards.insert(path.to_string(), len);
@@ -138,8 +142,10 @@ impl CopyPlan {
         } else if existing_len.is_some() {
             self.replaced.insert(path.clone());
         }
-        if is_doubtful {
-            self.doubtful.push(path.clone());
+        if is_of_other_revision {
+            self.of_other_revision.push(path.clone());
+        } else if is_unconfirmed {
+            self.unconfirmed.push(path.clone());
         }
     }
 
@@ -147,14 +153,20 @@ impl CopyPlan {
         for (path, why) in &self.lost {
             findings.add_lost(self.owners.of(path.as_str()), path.as_str(), why);
         }
-        if let Some(first) = self.doubtful.first() {
+        let doubts = [
+            (
+                &self.of_other_revision,
+                "were archived for another timeline or a later revision, and may have other content",
+            ),
+            (&self.unconfirmed, "cannot be verified, because their hashes were lost with an index file"),
+        ];
+        for (paths, why) in doubts {
+            let Some(first) = paths.first() else { continue };
             findings.is_uncertain = true;
-            let collections: BTreeSet<&str> = self.doubtful.iter().map(|path| self.owners.of(path.as_str())).collect();
+            let collections: BTreeSet<&str> = paths.iter().map(|path| self.owners.of(path.as_str())).collect();
             self.warnings.push(format!(
-                "objects that were archived for another timeline or a later revision are used: {}, for example \
-                 {first}. Milvus can write a name again, so they may have other content than at this point in time. \
-                 Check the rows of {}",
-                self.doubtful.len(),
+                "objects are used that {why}: {}, for example {first}. Check the rows of {}",
+                paths.len(),
                 eyrie_text::printable(Vec::from_iter(collections).join(", "))
             ));
         }

@@ -67,7 +67,7 @@ impl InstanceSplit {
                 quoted(&timeline.source.milvus_roots)
             );
             return Err(Error::new(ErrorKind::Request, cause).advise(
-                "if the bucket of that Milvus is intact, restore only the metadata: --metadata-only; then back up that \
+                "if the bucket of that Milvus is intact, use `restore` with --metadata-only; then back up that \
                  Milvus with `milvus.root` set to its path",
             ));
         }
@@ -118,8 +118,8 @@ impl std::fmt::Display for LeftOut {
         write!(
             f,
             "this archive has its keys, but none of its objects. Do not start this Milvus on the restored store: it \
-             would start empty, and its garbage collection would delete the objects in its bucket. To restore its \
-             keys, too: --all-milvus; Milvus then loads what its bucket still has"
+             would start empty, and its garbage collection would delete the objects in its bucket. `restore` \
+             includes its keys with --all-milvus; Milvus then loads what its bucket still has"
         )
     }
 }

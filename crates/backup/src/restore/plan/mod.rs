@@ -166,10 +166,10 @@ impl fmt::Display for RestorePlan {
             write!(f, "\n{milvus}")?;
         }
         for changes in &self.changes {
-            writeln!(f, "\nChanged in Milvus `{}`:", changes.from_root)?;
             // losses are listed separately below
             let text = TransformReport { lost: Vec::new(), ..changes.clone() }.to_string();
-            text.lines().try_for_each(|line| writeln!(f, "  {line}"))?;
+            let lines: Vec<String> = text.lines().map(str::to_owned).collect();
+            write_list(f, &format!("Changed in Milvus `{}`:", changes.from_root), &lines)?;
         }
         write_list(f, "Not restored:", &self.not_restored)?;
         write_list(f, "Notes:", &self.notes)

@@ -27,6 +27,8 @@ pub(super) struct IndexAtPoint {
     pub(super) index: Index,
     /// The names that have had several contents.
     pub(super) rewritten: BTreeSet<SourcePath>,
+    /// The objects whose hashes were lost with an index file.
+    pub(super) unconfirmed: BTreeSet<SourcePath>,
     pub(super) needed_keys: KeysNeeded,
 }
 
@@ -58,7 +60,8 @@ impl Planner<'_> {
         let later_versions = reading.index.entries().filter(|entry| entry.version().is_some());
         let rewritten = later_versions.map(|entry| entry.source.clone()).collect();
         let needed_keys = self.catalog.keys_needed(self.timeline(), revision, Some(&reading.index));
-        Ok(IndexAtPoint { index: reading.index.as_of(self.point.timeline, revision), rewritten, needed_keys })
+        let index = reading.index.as_of(self.point.timeline, revision);
+        Ok(IndexAtPoint { index, rewritten, unconfirmed: reading.unconfirmed, needed_keys })
     }
 
     /// Decides what is copied, or checks the bucket.
@@ -96,8 +99,13 @@ impl Planner<'_> {
         let unchecked = found.iter().filter(|instance| instance.references.is_none());
         chosen.findings.unchecked_roots = unchecked.map(|instance| instance.layout.roots.root.clone()).collect();
         let revision = revision_of(self.point);
-        let archived =
-            ArchivedObjects { catalog: self.catalog, line: self.timeline(), revision, index: &at_point.index };
+        let archived = ArchivedObjects {
+            catalog: self.catalog,
+            line: self.timeline(),
+            revision,
+            index: &at_point.index,
+            unconfirmed: &at_point.unconfirmed,
+        };
 
         if matches!(self.request.objects, ObjectMode::Restore(_)) {
             self.choose_copies(&mut chosen, found, &archived, &target, reporter).await?;

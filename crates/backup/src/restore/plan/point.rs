@@ -126,6 +126,13 @@ impl Choice<'_> {
             (false, _) => Scope::MetadataOnly,
         };
 
+        // The index is rebuilt from the stored files, and the planner checks that no object is missing.
+        let has_damaged_index =
+            matches!(self.catalog.lack(self.line, self.asked), Some(MissingData::DamagedIndex { .. }));
+        if has_damaged_index && self.line.mirrored_to >= Some(self.asked) {
+            return Ok(RecoveryPoint { lacks: None, ..resolve(Scope::Partial)? });
+        }
+
         let which = self.request.changes.as_ref().map(|changes| &changes.which);
         match (resolve(scope).map_err(Error::from), which) {
             // the missing objects may belong to another instance; the planner checks those of this one

@@ -11,6 +11,9 @@ use super::Open;
 use crate::output;
 use crate::progress::{self, Output};
 
+const LACKS_OBJECTS: &str =
+    "WARNING: objects of this point in time are missing or unverified, so some collections may not load.";
+
 pub(super) fn opened(flags: &Open, opened: &Opened, at: &Addresses, access: &Access) {
     let (state, (objects, bytes)) = (opened.state(), opened.archived_objects());
     let (etcd, s3) =
@@ -24,6 +27,11 @@ pub(super) fn opened(flags: &Open, opened: &Opened, at: &Addresses, access: &Acc
         text += &format!("  keys      {} and {}\n", access.access_key, secret_key.unwrap_or("your secret key"));
         text += &format!("  objects   {objects} ({}), read from the archive on demand\n", byte_size(bytes));
     }
+    let start = if state.lacks_objects {
+        format!("{LACKS_OBJECTS}\nFor the others, run Milvus")
+    } else {
+        "Start Milvus".into()
+    };
     text += &match (state.milvus.first(), &state.root_path) {
         (None, _) => String::new(),
         (Some(_), None) => {
@@ -32,7 +40,7 @@ pub(super) fn opened(flags: &Open, opened: &Opened, at: &Addresses, access: &Acc
                 .into()
         }
         (Some(milvus), Some(_)) => format!(
-            "\nStart Milvus {} with these settings; beside another Milvus, also set PROXY_PORT and METRICS_PORT:\n\n  \
+            "\n{start} {} with these settings; beside another Milvus, also set PROXY_PORT and METRICS_PORT:\n\n  \
              (set -a; . {}; milvus run standalone)\n\nThe same as a file for Milvus: {}\n",
             milvus.version,
             file(opened, "milvus.env"),
@@ -54,7 +62,7 @@ pub(super) fn opened(flags: &Open, opened: &Opened, at: &Addresses, access: &Acc
         "event": "opened", "revision": revision, "timeline": timeline, "at_ms": state.at_ms, "etcd": etcd, "s3": s3,
         "bucket": access.bucket, "root_path": state.root_path, "access_key": access.access_key,
         "secret_key": secret_key, "objects": objects, "bytes": bytes, "milvus": state.milvus,
-        "directory": opened.path().to_string_lossy(),
+        "lacks_objects": state.lacks_objects, "directory": opened.path().to_string_lossy(),
     });
     print(flags, &event, &text);
 }
@@ -72,6 +80,11 @@ pub(super) fn independent(flags: &Open, opened: &Opened) {
 pub(super) fn closed(flags: &Open, opened: &Opened, left: Option<(u64, u64)>) {
     let (bucket, directory) = (opened.state().promoted_to.as_deref().unwrap_or_default(), opened.path().display());
     let text = match left {
+        Some((0, _)) if opened.state().lacks_objects => format!(
+            "Stopped. {bucket} has all archived objects and all changes.\n{LACKS_OBJECTS}\n  Next: eyrie serve \
+             --data-dir {}; then set that store and that bucket in Milvus's settings and in eyrie.yaml",
+            file(opened, "store")
+        ),
         Some((0, _)) => format!(
             "Stopped. {bucket} has all objects and changes.\nNext:\n  1. eyrie serve --data-dir {}\n  2. start Milvus on \
              that store and that bucket, with minio.rootPath `{}` and the message queue that it used here\n  3. set both \
