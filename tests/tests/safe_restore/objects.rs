@@ -1,0 +1,194 @@
+//! Objects that are missing, short, damaged or rewritten; and when a restore says to start Milvus.
+
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+use eyrie_tests::moto::Moto;
+use eyrie_tests::place::Place;
+use eyrie_tests::ports;
+use eyrie_tests::small_milvus::{Message, SmallMilvus, log_name};
+
+use super::{archived_milvus, follow, refused};
+
+#[test]
+fn every_refusal_over_a_missing_object_leads_to_a_restore() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.flush(1)?;
+    fs::remove_file(milvus.path("bucket").join(log_name(1, 1000)))?;
+    milvus.backup("take")?;
+    milvus.write_object("insert_log/1/2/9/100/1", "an upload in progress")?;
+
+    for (number, flags) in ["", "--metadata-only", "--into-existing"].iter().enumerate() {
+        let refusal = refused(&milvus, &format!("restore --data-dir new-{number} {flags}"))?;
+        let text = follow(&milvus, &refusal, "--partial")?;
+        ensure!(text.contains(&format!("birds lacks 1 object: {}", log_name(1, 1000))), "{text}");
+        ensure!(text.contains("WARNING") && !text.contains("start Milvus"), "{text}");
+    }
+    let drill = milvus.backup("drill")?;
+    ensure!(
+        drill.code == 1 && !drill.text.contains("--partial") && !drill.text.contains("--metadata-only"),
+        "{drill:?}"
+    );
+    Ok(())
+}
+
+#[test]
+fn short_object_is_left_out_and_replaces_nothing() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.flush(1)?;
+    let name = log_name(1, 1000);
+    let content = fs::read(milvus.path("bucket").join(&name))?;
+    // the sizes of the object and in memory
+    let log = |id| Message::default().number(1, 10).number(5, content.len() as u64).number(6, id).number(7, 1).0;
+    let logs = Message::default().number(1, 100).bytes(2, log(1000)).bytes(2, log(1001));
+    milvus.put(&[("datacoord-meta/binlog/1/2/1/100".into(), logs.0)])?;
+    milvus.write_object(&name, "")?;
+    milvus.backup("take")?;
+
+    let refusal = refused(&milvus, "restore --data-dir new --to-bucket ./new-bucket")?;
+    let text = follow(&milvus, &refusal, "--partial")?;
+    ensure!(text.contains(&format!("birds lacks 1 object: {name}")), "{text}");
+    ensure!(
+        milvus.path("new-bucket").join(log_name(1, 1001)).exists() && !milvus.path("new-bucket").join(&name).exists()
+    );
+
+    milvus.write_object(&name, &content)?;
+    let text = milvus.backup_ok("restore --objects-only --into-existing --partial")?;
+    ensure!(fs::read(milvus.path("bucket").join(&name))? == content && !text.contains("birds lacks"), "{text}");
+    Ok(())
+}
+
+#[test]
+fn damaged_copy_replaces_nothing_and_partial_restores_the_rest() -> Result<()> {
+    let milvus = archived_milvus()?;
+    let name = log_name(1, 1000);
+    let archived = milvus.path("archive/objects").join(&name);
+    let len = fs::read(&archived)?.len();
+    fs::write(&archived, "x".repeat(len))?;
+    milvus.write_object(&name, "y".repeat(len))?;
+    fs::remove_file(milvus.path("bucket").join(log_name(1, 1001)))?;
+
+    let failed = milvus.backup("restore --objects-only --into-existing")?;
+    ensure!(failed.code == 1 && !failed.text.contains("same command again"), "{}", failed.text);
+    ensure!(fs::read_to_string(milvus.path("bucket").join(&name))? == "y".repeat(len));
+
+    let text = follow(&milvus, &failed.text, "--partial")?;
+    ensure!(
+        text.contains(&format!("birds lacks 1 object: {name} (damaged")) && !text.contains("start Milvus"),
+        "{text}"
+    );
+    ensure!(fs::read_to_string(milvus.path("bucket").join(&name))? == "y".repeat(len));
+    ensure!(milvus.path("bucket").join(log_name(1, 1001)).exists());
+    Ok(())
+}
+
+#[test]
+fn damaged_index_does_not_prevent_a_restore() -> Result<()> {
+    let milvus = archived_milvus()?;
+    for file in fs::read_dir(milvus.path("archive/index"))? {
+        fs::write(file?.path(), "damaged")?;
+    }
+    ensure!(milvus.backup("verify --read-data")?.code == 1);
+
+    // nothing can confirm the archived bytes any more, so they replace no others
+    let name = log_name(1, 1000);
+    let content = fs::read(milvus.path("bucket").join(&name))?;
+    fs::write(milvus.path("archive/objects").join(&name), "x".repeat(content.len()))?;
+    fs::remove_file(milvus.path("bucket").join(log_name(1, 1001)))?;
+    let text = milvus.backup_ok("restore --data-dir new --into-existing")?;
+    ensure!(fs::read(milvus.path("bucket").join(&name))? == content, "{text}");
+    ensure!(milvus.path("bucket").join(log_name(1, 1001)).exists(), "{text}");
+    ensure!(text.contains("WARNING") && !text.contains("start Milvus"), "{text}");
+    Ok(())
+}
+
+#[test]
+fn metadata_is_refused_over_an_object_with_other_bytes() -> Result<()> {
+    let milvus = archived_milvus()?;
+    let name = log_name(1, 1000);
+    let content = fs::read(milvus.path("bucket").join(&name))?;
+    milvus.write_object(&name, "y".repeat(content.len()))?;
+
+    let refusal = refused(&milvus, "restore --metadata-only --data-dir new")?;
+    let text = follow(&milvus, &refusal, "--into-existing")?;
+    ensure!(fs::read(milvus.path("bucket").join(&name))? == content && text.contains("start Milvus"), "{text}");
+    Ok(())
+}
+
+#[test]
+fn content_of_another_timeline_is_used_only_with_a_warning() -> Result<()> {
+    let mut milvus = archived_milvus()?;
+    milvus.backup_ok("restore --metadata-only --data-dir second")?;
+    milvus.flush(2)?;
+    milvus.backup_ok("take")?;
+
+    // the restored Milvus uses the names of segment 2 again, and the backup misses one of them
+    milvus.start_store_on("second")?;
+    milvus.backup_ok("take")?;
+    milvus.flush(2)?;
+    fs::remove_file(milvus.path("bucket").join(log_name(2, 1000)))?;
+    milvus.backup("take")?;
+
+    let text = milvus.backup_ok("restore --partial --data-dir new --to-bucket ./new-bucket")?;
+    let warning = text.lines().find(|line| line.contains("another timeline")).with_context(|| text.clone())?;
+    ensure!(warning.contains(&log_name(2, 1000)) && warning.contains("birds"), "{text}");
+    ensure!(!text.contains("start Milvus"), "{text}");
+    Ok(())
+}
+
+#[test]
+fn start_milvus_is_printed_only_when_its_objects_are_there() -> Result<()> {
+    let milvus = archived_milvus()?;
+    fs::remove_dir_all(milvus.path("bucket"))?;
+
+    let snapshot = milvus.backup_ok("restore --to etcd-snapshot back.db --for-milvus")?;
+    ensure!(!snapshot.contains("start Milvus"), "{snapshot}");
+    let objects = follow(&milvus, &snapshot, "--objects-only")?;
+    ensure!(objects.contains("start Milvus") && milvus.path("bucket").join(log_name(1, 1000)).exists(), "{objects}");
+
+    // the running store is now ahead of the archive
+    milvus.flush(2)?;
+    fs::remove_dir_all(milvus.path("bucket"))?;
+    let behind = milvus.backup_ok("restore --objects-only")?;
+    ensure!(!behind.contains("start Milvus") && behind.contains(&log_name(2, 1000)), "{behind}");
+    let metadata = follow(&milvus, &behind, "--metadata-only")?;
+    ensure!(metadata.contains("start Milvus"), "{metadata}");
+    Ok(())
+}
+
+#[test]
+fn unknown_kind_of_key_is_restored_with_a_warning_and_a_flag() -> Result<()> {
+    let milvus = archived_milvus()?;
+    milvus.put(&[("datacoord-meta/of-a-later-release/1".into(), b"value".to_vec())])?;
+    milvus.flush(2)?;
+    let revision = milvus.store.revision()?;
+    milvus.store.etcdctl_ok(&["del", "by-dev/meta/datacoord-meta/of-a-later-release/1"])?;
+    milvus.backup("take")?;
+
+    for (name, flags) in [("all", "--to-bucket ./new-bucket"), ("metadata", "--metadata-only")] {
+        let refusal = refused(&milvus, &format!("restore --data-dir {name} {flags} --at {revision}"))?;
+        let text = follow(&milvus, &refusal, "--partial")?;
+        ensure!(text.lines().any(|line| line.starts_with("WARNING") && line.contains("of-a-later-release")), "{text}");
+    }
+    ensure!(milvus.path("new-bucket").join(log_name(2, 1001)).exists());
+    Ok(())
+}
+
+#[test]
+fn missing_bucket_is_created() -> Result<()> {
+    let mut milvus = archived_milvus()?;
+    let server = Moto::start(&milvus.path(""), &Place::Host, ports::free()?)?;
+    milvus.eyrie.environment(server.environment());
+
+    let restore = "restore --data-dir new --to-bucket s3://new-bucket";
+    for _ in 0..2 {
+        let plan = milvus.backup_ok(&format!("{restore} --dry-run"))?;
+        ensure!(plan.contains("creates the bucket"), "{plan}");
+    }
+    let refusal = refused(&milvus, &format!("{restore} --metadata-only"))?;
+    follow(&milvus, &refusal, "--into-existing")?;
+
+    let plan = milvus.backup_ok("restore --objects-only --to-bucket s3://new-bucket --dry-run")?;
+    ensure!(plan.contains("2 of 2 already exist") && !plan.contains("creates the bucket"), "{plan}");
+    Ok(())
+}
