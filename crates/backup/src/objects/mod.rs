@@ -33,7 +33,6 @@ use crate::change::RevisionChanges;
 use crate::limits::{COPY_RETRY_PAUSE, PIECE_AGE, RECHECK_EVERY_MIN, RECHECK_PER_OBJECT, RECONCILE_EVERY};
 use crate::progress::{Count, Reporter};
 pub use crate::repository::index::read_index;
-pub(crate) use crate::repository::index::unusable_index;
 use crate::{Error, ErrorKind, Result};
 
 /// Copies the objects that the tracker requests, and records them in the archive.

@@ -62,6 +62,8 @@ pub struct Writer {
     me: WriterId,
     /// Why no further writes are made: another writer's record was found.
     fenced: Option<Error>,
+    /// Whether it was told to take over from an active writer.
+    displaces: bool,
     pin: Option<PinFile>,
     pinned_at: Option<Instant>,
     pin_error: Option<String>,
@@ -137,7 +139,17 @@ impl Writer {
         let pin = options.pin.clone();
         let pin_error = pin.as_ref().and_then(|pin| pin.read().err()).map(|error| error.to_string());
         let (bucket, wrote_at) = (bucket.clone(), Instant::now());
-        Self { bucket, catalog, me, fenced: None, pin, pinned_at: None, pin_error, wrote_at }
+        Self {
+            bucket,
+            catalog,
+            me,
+            fenced: None,
+            displaces: options.take_over,
+            pin,
+            pinned_at: None,
+            pin_error,
+            wrote_at,
+        }
     }
 
     fn take_over_record(&self, why: &str, sealed_to: Vec<String>) -> RecordBody {
@@ -283,7 +295,8 @@ impl Writer {
         Ok(true)
     }
 
-    /// Applies the records that a guest has written since this writer's last one.
+    /// Applies the records that a guest has written since this writer's last one. A writer that was told to take
+    /// over also applies those of any writer that come before its first.
     ///
     /// # Errors
     /// [`ErrorKind::TakenOver`] if the other writer is no guest, or this one is. [`ErrorKind::Internal`] if the guest
@@ -291,6 +304,7 @@ impl Writer {
     async fn follow_guest(&mut self) -> Result<()> {
         // a writer without a record has not acted on the catalog yet
         let has_begun = self.pinned_at.is_some();
+        let is_displacing = self.displaces && !has_begun;
         loop {
             let name = eyrie_archive::names::record(self.catalog.head().seq.next());
             let bytes = match self.bucket.read(name.as_str()).await {
@@ -298,7 +312,7 @@ impl Writer {
                 read => read?,
             };
             let record = eyrie_archive::codec::decode_record(&bytes).ok();
-            let record = record.filter(|record| is_guest(&record.writer) && !is_guest(&self.me));
+            let record = record.filter(|record| is_displacing || is_guest(&record.writer) && !is_guest(&self.me));
             let Some(record) = record.filter(|_| self.catalog.follow(bytes.to_vec())) else {
                 let error = taken_over(&self.bucket, &self.me, &name).await;
                 return Err(self.stop_writing(error));

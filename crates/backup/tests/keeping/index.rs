@@ -24,9 +24,9 @@ async fn archive(sample: &mut Sample) {
     sample.full(10).await;
     sample.objects(&[("files/a", 10, Some(15)), ("files/b.zst", 12, None), ("files/c d%.age", 11, Some(40))]).await;
     sample.cut(11, 20).await;
-    sample.objects(&[("files/e", 20, None), ("files/f", 20, Some(21))]).await;
+    sample.objects(&[("files/e", 21, None), ("files/f", 21, Some(22))]).await;
     sample.full(20).await;
-    sample.objects(&[("files/ü", 15, None)]).await;
+    sample.objects(&[("files/ü", 21, None)]).await;
     sample.cut(21, 40).await;
     sample.verified().await;
 }
@@ -158,6 +158,7 @@ async fn a_lost_list_of_removals_removes_nothing_that_is_needed() {
     let mut sample = Sample::open(50 * 24).await;
     archive(&mut sample).await;
     sample.now.0 += 40 * HOUR;
+    sample.cut(41, 41).await;
     sample.full(41).await;
     sample.verified().await;
     let index = read_index(&sample.bucket, &sample.catalog).await.unwrap();
@@ -264,6 +265,33 @@ async fn a_backup_continues_after_a_guest_and_does_not_wait_for_one() {
     let draft = catalog.draft(&guest, super::sample::now(), RecordBody::WriterTookOver(took_over)).unwrap();
     sample.bucket.put(draft.name().as_str(), draft.bytes().to_vec()).await.unwrap();
     Writer::join(&sample.bucket, &options).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_takeover_succeeds_against_a_busy_writer() {
+    let mut sample = Sample::open(50).await;
+    archive(&mut sample).await;
+    let result = look(&sample.bucket).await.records().remove(0);
+    let mut busy = Writer::join(&sample.bucket, &OpenOptions::default()).await.unwrap();
+    let options = OpenOptions { take_over: true, ..OpenOptions::default() };
+
+    // the new writer must repeat its first write, and the busy one uses the pause
+    let (slow, faults) = FaultInjector::over(&sample.bucket);
+    catalog::read(&slow, None).await.unwrap();
+    let reads = faults.calls();
+    faults.restart_count();
+    (1..=2).for_each(|call| faults.at(reads + call, Fault::Busy));
+    let write = async {
+        while faults.calls() <= reads {
+            tokio::task::yield_now().await;
+        }
+        busy.append(result.clone()).await
+    };
+    let (new, written) = tokio::join!(Writer::join(&slow, &options), write);
+
+    written.unwrap();
+    new.unwrap();
+    busy.append(result).await.unwrap_err();
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::{Damage, Link, Load, Reading, Record, Seq, Step, StoredPath, codec, names};
-use eyrie_object_storage::bucket::{Bucket, ByteRange, Entry};
+use eyrie_object_storage::bucket::{Bucket, ByteRange, Entry, Listed};
 use futures::{StreamExt, TryStreamExt};
 
 use crate::limits::CATALOG_READS;
@@ -21,8 +21,8 @@ const COPIES: &str = "holes/";
 /// The bucket failed, or there is no readable record. Partial damage is reported in the [`Reading`].
 #[boxed]
 pub async fn read(bucket: &Bucket, pin: Option<Link>) -> Result<Reading> {
-    let listed = list(bucket, names::CATALOG).await?;
-    let mut load = Load::new(listed.iter().map(|entry| entry.key.as_str()), pin);
+    let listed = list_records(bucket).await?;
+    let mut load = Load::new(listed.iter().map(String::as_str), pin);
     let reading = complete_load(bucket, &mut load).await?;
     if reading.damage.is_empty() {
         return Ok(reading);
@@ -41,6 +41,18 @@ pub async fn read(bucket: &Bucket, pin: Option<Link>) -> Result<Reading> {
         load.give(&name, read_file(bucket, &copy_name(*seq), load.len_max(&name)).await?);
     }
     if copies.is_empty() { Ok(reading) } else { complete_load(bucket, &mut load).await }
+}
+
+/// Includes links, so that a record that can't be read does not count as never written.
+async fn list_records(bucket: &Bucket) -> Result<Vec<String>> {
+    let names = bucket.list_all(names::CATALOG).map_ok(|listed| match listed {
+        Listed::Object(entry) => entry.key,
+        Listed::Unsupported { name, .. } => name,
+    });
+    match names.try_collect().await {
+        Err(error) if error.is_not_found() => Ok(Vec::new()),
+        listed => Ok(listed?),
+    }
 }
 
 async fn complete_load(bucket: &Bucket, load: &mut Load) -> Result<Reading> {
