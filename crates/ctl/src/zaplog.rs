@@ -32,7 +32,7 @@ impl Logger {
 fn attempt_failed(logger: Logger, failed: &FailedAttempt<'_>) {
     error_line(
         head(logger, "warn", "v3/retry_interceptor.go:62", "retrying of unary invoker failed")
-            .raw("target", zap_string(failed.target))
+            .raw("target", zap_string(&without_password(failed.target)))
             .value("attempt", failed.attempt)
             .raw("error", zap_string(failed.error))
             .end(),
@@ -52,6 +52,11 @@ pub(crate) fn command(level: &str, caller: &str, message: &str, fields: &[(&str,
         .raw("caller", zap_string(caller))
         .raw("msg", zap_string(message));
     write(object, fields);
+}
+
+/// A target has its endpoint in the place of a URL's path, where no password is expected.
+fn without_password(target: &str) -> String {
+    target.splitn(4, '/').map(eyrie_text::hide_secrets).collect::<Vec<_>>().join("/")
 }
 
 fn write(object: json::Object, fields: &[(&str, &str)]) {

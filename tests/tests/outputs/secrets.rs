@@ -34,6 +34,9 @@ fn secrets_in_the_wrong_place_are_not_printed() -> Verdict {
         ("mirror ftp://user:canary@127.0.0.1:1/a copy".into(), String::new()),
         ("mirror bucket copy --parallel https://127.0.0.1:1/?sig=canary".into(), String::new()),
         (format!("milvus-backup list --config {KEY}"), String::new()),
+        ("milvus-backup list --set milvus.password:canary".into(), String::new()),
+        ("milvus-backup list --config wrong.yaml".into(), "milvus: {password:canary, port: canary}".into()),
+        ("ctl --endpoints http://root:canary@127.0.0.1:1 --command-timeout 1s get a".into(), String::new()),
         ("serve --listen-client-urls ftp://root:canary@127.0.0.1:1".into(), String::new()),
         (format!("utl snapshot status {KEY}"), String::new()),
     ];

@@ -172,7 +172,10 @@ impl Gather {
                 name.rsplit('.').next().is_some_and(|other| !name.is_empty() && other.eq_ignore_ascii_case(last))
             });
             let near = near.map(|near| format!("; did you mean `{near}`?")).unwrap_or_default();
-            self.warn(format!("{place}: unknown key, ignored{near}"));
+
+            // Without a space after the colon, the value becomes a part of the key.
+            let hidden = typed.split_once([':', '=']).map(|(key, _)| place.replace(typed, &format!("{key}:***")));
+            self.warn(format!("{}: unknown key, ignored{near}", hidden.as_deref().unwrap_or(&place)));
         }
         Ok(())
     }
@@ -215,7 +218,7 @@ impl Gather {
     }
 
     fn set(&mut self, typed: &str) -> Result<()> {
-        let place = format!("--set {}", typed.split('=').next().unwrap_or_default());
+        let place = format!("--set {}", typed.split(['=', ':', ' ']).next().unwrap_or_default());
         let wrong = |why: &str| invalid(&place, why);
         let (key, value) = typed.split_once('=').ok_or_else(|| wrong("expected KEY=VALUE"))?;
         let is = |name: &str| !name.is_empty() && name.eq_ignore_ascii_case(key.trim());

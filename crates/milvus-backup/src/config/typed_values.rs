@@ -19,7 +19,7 @@ impl Get<'_> {
     pub(super) fn number<T: std::str::FromStr + TryFrom<i128>>(&self, key: &str) -> Result<T> {
         let text = self.text(key).unwrap_or_default();
         let number = text.trim().parse().ok().or_else(|| T::try_from(eyrie_text::integer(&text)?).ok());
-        number.ok_or_else(|| self.wrong(key, format!("`{text}` is not a valid number for this setting")))
+        number.ok_or_else(|| self.wrong(key, "the value is not a valid number for this setting".into()))
     }
 
     pub(super) fn at_least_one(&self, key: &str) -> Result<usize> {
