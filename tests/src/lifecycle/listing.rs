@@ -93,7 +93,16 @@ impl Listing {
     }
 
     pub(super) fn claim_at(&self, point: Point) -> Option<Claim> {
-        self.ranges.iter().find(|range| (range.first..=range.last).contains(&point)).map(|range| range.claim)
+        self.range_at(point).map(|range| range.claim)
+    }
+
+    /// Whether the object is named as a reason why the point is not complete.
+    pub(super) fn names_object(&self, point: Point, name: &str) -> bool {
+        self.range_at(point).is_some_and(|range| range.cause.contains(&format!("\"{name}\"")))
+    }
+
+    fn range_at(&self, point: Point) -> Option<&Range> {
+        self.ranges.iter().find(|range| (range.first..=range.last).contains(&point))
     }
 }
 

@@ -87,20 +87,21 @@ impl World {
         let dropped = state.segments_in(DROPPED);
         // a transaction has at most 128 operations
         for segment in dropped.iter().take(20).filter_map(|id| state.segments.remove(id)) {
-            segment.objects.iter().for_each(|object| self.source.delete_object(&object.name));
+            segment.objects.iter().for_each(|object| self.remove_object(object));
         }
         if dropped.is_empty() || choice % 3 == 2 { Ok(()) } else { self.commit(state) }
     }
 
     pub(super) fn lose_object(&mut self, choice: usize) {
-        if let Some(object) = choose(self.model.current().required_objects(), choice) {
-            self.source.delete_object(&object.name);
+        if let Some(object) = choose(self.model.current().required_objects(), choice).cloned() {
+            self.remove_object(&object);
         }
     }
 
     pub(super) fn shorten_object(&mut self, choice: usize) -> Result<()> {
-        let Some(object) = choose(self.model.current().required_objects(), choice) else { return Ok(()) };
-        self.source.write_object(object, if choice < 60 { 0 } else { object.len / 2 })
+        let Some(object) = choose(self.model.current().required_objects(), choice).cloned() else { return Ok(()) };
+        self.model.note_removed(&object);
+        self.source.write_object(&object, if choice < 60 { 0 } else { object.len / 2 })
     }
 
     /// Writes statistics again under their name, with another length that the metadata then has.
@@ -128,6 +129,11 @@ impl World {
             self.source.read_object(&object.name).is_some_and(|bytes| self.model.accepts(object, &bytes))
         };
         state.required_objects().filter(|object| !is_available(object)).collect()
+    }
+
+    fn remove_object(&mut self, object: &Object) {
+        self.model.note_removed(object);
+        self.source.delete_object(&object.name);
     }
 
     /// Adds a collection. The first one starts Milvus.

@@ -64,6 +64,8 @@ pub(super) struct Model {
     archived: BTreeSet<u64>,
     /// Versions that no backup can tell from others of the same name and length.
     ambiguous: BTreeSet<u64>,
+    /// Versions that Milvus's bucket has lost at some time.
+    removed: BTreeSet<u64>,
 }
 
 impl Object {
@@ -182,6 +184,7 @@ impl Model {
 
     /// Another content for the name of `object`, with a length that no content of that name has had.
     pub(super) fn rewritten(&mut self, object: &Object) -> Object {
+        self.note_removed(object);
         let version = self.next_id();
         Object { version, len: OBJECT_LEN + version as usize, ..object.clone() }
     }
@@ -198,6 +201,17 @@ impl Model {
 
     pub(super) fn note_ambiguous(&mut self, object: &Object) {
         self.ambiguous.insert(object.version);
+    }
+
+    pub(super) fn note_removed(&mut self, object: &Object) {
+        self.removed.insert(object.version);
+    }
+
+    /// Whether a backup may be unable to tell that its copy of the object is the right one: Milvus reuses the name, and
+    /// the bucket had nothing to compare with.
+    pub(super) fn may_be_unconfirmed(&self, object: &Object) -> bool {
+        let was_removed = self.removed.contains(&object.version) || self.ambiguous.contains(&object.version);
+        object.kind == LogKind::Statistics && was_removed
     }
 
     /// The source is replaced under a backup that may still be copying: it can read a name that was reused meanwhile.

@@ -13,7 +13,7 @@ use anyhow::Result;
 
 use super::archive_steps::FileKind;
 use super::listing::{Claim, Listing, Point, Range};
-use super::model::State;
+use super::model::{Object, State};
 use super::probe::Probe;
 use super::steps::{Step, choose};
 use super::violation::{require, violate};
@@ -184,7 +184,10 @@ impl World {
 
         let probe = self.probe_partially(point)?;
         let listing = &self.oracle.listing;
+        let is_in_doubt =
+            |object: &Object| self.model.may_be_unconfirmed(object) && listing.names_object(point, &object.name);
         match probe {
+            Probe::Restored(restored) if restored.state.required_objects().any(is_in_doubt) => Ok(()),
             Probe::Restored(restored) if restored.wrong_objects.is_empty() => {
                 violate!("a point with all its objects is called incomplete", "{point}\n{}{listing}", restored.summary)
             }
