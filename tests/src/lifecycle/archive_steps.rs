@@ -53,8 +53,8 @@ impl Damage {
         !self.has(FileKind::Object) && !(is_encrypted && (self.has(FileKind::Index) || self.has(FileKind::Record)))
     }
 
-    /// Whether a writer may stop and ask for an operator.
-    pub(super) fn may_stop_writer(&self) -> bool {
+    /// Whether a record or an index file is damaged. A writer may then stop and ask for an operator.
+    pub(super) fn affects_catalog_or_index(&self) -> bool {
         self.has(FileKind::Index) || self.has(FileKind::Record)
     }
 

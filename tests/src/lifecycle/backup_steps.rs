@@ -147,7 +147,7 @@ impl World {
     pub(super) fn check_writer_runs(&mut self) -> Result<()> {
         let Some(writer) = &mut self.writer else { return Ok(()) };
         let Some(code) = writer.process.wait(Duration::ZERO)? else { return Ok(()) };
-        let has_reason = (writer.may_refuse && matches!(code, 1 | 2)) || self.damage.may_stop_writer();
+        let has_reason = (writer.may_refuse && matches!(code, 1 | 2)) || self.damage.affects_catalog_or_index();
         if !has_reason {
             violate!("a writer ends by itself", "exit code {code}:\n{}", writer.process.output_end());
         }
@@ -178,7 +178,7 @@ impl World {
         // the name of a writer has its process ID
         let name = format!(":{}:", process.id());
         let may_refuse = !self.can_be_archived();
-        let must_start = !may_refuse && !self.damage.may_stop_writer();
+        let must_start = !may_refuse && !self.damage.affects_catalog_or_index();
         let limit = if must_start { self.shell.timeout } else { REPLACED_WRITER_LIMIT };
         let started = poll(limit, || {
             let has_ended = process.wait(Duration::ZERO)?.is_some();

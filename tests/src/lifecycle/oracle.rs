@@ -151,7 +151,7 @@ impl World {
         self.oracle.listed_catalog = catalog;
         self.oracle.listing = match Listing::parse(&outcome.stdout) {
             Ok(listing) => listing,
-            Err(_) if outcome.code != 0 && self.damage.may_stop_writer() => Listing::default(),
+            Err(_) if outcome.code != 0 && self.damage.affects_catalog_or_index() => Listing::default(),
             Err(error) => violate!("list fails", "{error}\n{}", outcome.summary),
         };
         Ok(())
@@ -273,7 +273,14 @@ impl World {
             self.oracle.newest_good = None;
         } else if self.oracle.listing != self.oracle.checked_listing || self.oracle.has_expired || newest == Some(good)
         {
-            let probe = self.probe(good)?;
+            let probe = match self.probe(good)? {
+                // without an index file or a record nothing confirms the objects, but they must all be there
+                Probe::Failed(_) if self.damage.affects_catalog_or_index() => match self.probe_partially(good)? {
+                    Probe::Restored(restored) if !restored.wrong_objects.is_empty() => Probe::Failed(restored.summary),
+                    other => other,
+                },
+                other => other,
+            };
             let Oracle { listing, checked_listing, .. } = &self.oracle;
             if let Probe::Failed(summary) = probe {
                 violate!(
