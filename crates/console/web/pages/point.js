@@ -8,7 +8,17 @@ import { badge, card, command, link, note, p, problem } from "../widgets.js";
 const DIFFERENCES_SHOWN = 8;
 
 /** @param {Api["Point"]} found */
-export function point({ timeline, revision, has_objects, missing, keys, cautions, content, problem: unreadable, steps }) {
+export function point({
+  timeline,
+  revision,
+  has_objects,
+  missing,
+  keys,
+  cautions,
+  content,
+  problem: unreadable,
+  steps,
+}) {
   const there = { at: revision, timeline };
   const commands = (/** @type {string[]} */ ...ids) =>
     steps.filter((step) => ids.includes(step.id)).map((step) => command(step.command, step.purpose));
