@@ -22,6 +22,7 @@ const JOBS: [&str; 7] = ["full", "reconcile", "verify", "verify-data", "expire",
 
 /// Runs an agent through everything that it reports.
 pub(crate) fn observe() -> Result<Observations> {
+    // Long because it is one scenario, in which each step needs the state that the last one left.
     let mut session = Session::new("agent")?;
     let mut store = source(&session)?;
     let hook = HttpLog::start(&session.place, HOOK)?;
@@ -82,10 +83,12 @@ pub(crate) fn observe() -> Result<Observations> {
     // the source is away, and comes back as another one
     until(&session, "it runs again", &|| is(&session, "GET /readyz", 200))?;
     store.kill9()?;
-    until(&session, "it is behind", &|| is(&session, "GET /healthz", 503))?;
+    until(&session, "source-unreachable", &|| told("source-unreachable"))?;
     session.request("agent without its source", AGENT, "GET /healthz")?;
     let _store = session.store(&session.dir().join("other"), &[])?;
     until(&session, "history-broke", &|| told("history-broke"))?;
+    // by then the agent has recorded the new timeline
+    until(&session, "source-lost-data", &|| told("source-lost-data"))?;
     session.run("backup take --config {dir}/eyrie.yaml --take-over")?;
     until(&session, "agent-ended", &|| told("agent-ended") || agent.has_ended())?;
     let outcome = agent.end()?;
