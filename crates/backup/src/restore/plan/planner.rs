@@ -54,43 +54,35 @@ struct Selection {
 
 impl<'p> Planner<'p> {
     /// Makes the plan.
-    pub(super) async fn plan(
-        mut self,
-        metadata: Metadata,
-        reporter: &Reporter,
-        began: Instant,
-    ) -> Result<PreparedRestore> {
+    pub(super) async fn plan(mut self, read: Metadata, reporter: &Reporter, began: Instant) -> Result<PreparedRestore> {
         let Self { archive, request, point, .. } = self;
-        let source_digest = metadata.keys.digest().clone();
-        let at_ms = UnixMillis(metadata.at_ms);
+        let source_digest = read.keys.digest().clone();
+        let at_ms = UnixMillis(read.at_ms);
         let age_ms = rpo::metadata_age_ms(self.catalog, self.timeline(), revision_of(point), at_ms, catalog::now());
-        let mut rpo = Rpo::of(metadata.keys.pairs(), age_ms);
+        let mut rpo = Rpo::of(read.keys.pairs(), age_ms);
 
         let Selection { found, left_out, removals, moved, mut objects } =
-            self.select(&metadata.keys, at_ms, reporter).await?;
-        let milvus = found.iter().map(|found| Description::of(&found.layout, &found.catalog)).collect();
-        let (keys, changes) = self.change_keys(metadata.keys, removals, &found, &mut objects)?;
+            self.select(&read.keys, at_ms, reporter).await?;
+        let (keys, changes) = self.change_keys(read.keys, removals, &found, &mut objects)?;
         let left_out = if request.metadata.is_some() { left_out } else { Vec::new() };
 
-        let mut not_restored = objects.steps.lost.clone();
-        not_restored.extend(objects.findings.lost_lines());
+        let mut not_restored = [objects.steps.lost.clone(), objects.findings.lost_lines()].concat();
         not_restored.extend(left_out.iter().map(ToString::to_string));
         not_restored.extend(self.describe_unflushed(&changes, &mut rpo));
 
         let final_revision = revisions::final_revision(self.catalog, request, keys.revision)?;
-        let buckets = self.adjust_buckets(metadata.buckets, &keys, final_revision);
+        let buckets = self.adjust_buckets(read.buckets, &keys, final_revision);
         let step_context = self.step_context(&found);
         self.note_queue(&step_context);
         self.note_clocks(&changes);
         self.warnings.extend(objects.findings.warning());
-        let notes = [objects.steps.notes.clone(), self.notes].concat();
 
         let bytes_to_copy = objects.plan.as_ref().map_or(0, |plan| plan.copy_bytes);
         let plan = RestorePlan {
             archive: self.catalog.archive().to_string(),
             from: archive.to_string(),
             timeline: point.timeline,
-            revision: Revision(metadata.revision),
+            revision: Revision(read.revision),
             at_ms,
             full: point.full.taken.revision,
             segments: point.tail.len(),
@@ -99,15 +91,15 @@ impl<'p> Planner<'p> {
             final_revision: Revision(final_revision),
             metadata: request.metadata.as_ref().map(MetadataTarget::names).unwrap_or_default(),
             objects: objects.plan,
-            milvus,
+            milvus: found.iter().map(|found| Description::of(&found.layout, &found.catalog)).collect(),
             left_out,
             changes,
             rpo,
             warnings: self.warnings,
             not_restored,
-            notes,
-            read_bytes: metadata.stored_bytes,
-            objects_secs: estimated_secs(bytes_to_copy, metadata.stored_bytes, began),
+            notes: [objects.steps.notes.clone(), self.notes].concat(),
+            read_bytes: read.stored_bytes,
+            objects_secs: estimated_secs(bytes_to_copy, read.stored_bytes, began),
             steps: objects.steps,
         };
         Ok(PreparedRestore {
