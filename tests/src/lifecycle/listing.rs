@@ -101,6 +101,12 @@ impl Listing {
         self.range_at(point).is_some_and(|range| range.cause.contains(&format!("\"{name}\"")))
     }
 
+    /// Whether the archive has every change of the source since this point.
+    pub(super) fn is_continuous_since(&self, point: Point) -> bool {
+        let is_gap = |range: &Range| range.first > point && matches!(range.claim, Claim::Lost | Claim::Expired);
+        point.timeline == self.timeline && !self.ranges.iter().any(is_gap)
+    }
+
     fn range_at(&self, point: Point) -> Option<&Range> {
         self.ranges.iter().find(|range| (range.first..=range.last).contains(&point))
     }

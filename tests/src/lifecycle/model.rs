@@ -66,6 +66,8 @@ pub(super) struct Model {
     ambiguous: BTreeSet<u64>,
     /// Versions that Milvus's bucket has lost at some time.
     removed: BTreeSet<u64>,
+    /// The store was put back to a snapshot. A real Milvus may then use any ID again.
+    pub(super) was_set_back: bool,
 }
 
 impl Object {
@@ -207,11 +209,11 @@ impl Model {
         self.removed.insert(object.version);
     }
 
-    /// Whether a backup may be unable to tell that its copy of the object is the right one: Milvus reuses the name, and
-    /// the bucket had nothing to compare with.
+    /// Whether a backup may be unable to tell that its copy of the object is the right one: Milvus may reuse the name,
+    /// and the bucket had nothing to compare with.
     pub(super) fn may_be_unconfirmed(&self, object: &Object) -> bool {
         let was_removed = self.removed.contains(&object.version) || self.ambiguous.contains(&object.version);
-        object.kind == LogKind::Statistics && was_removed
+        was_removed && (object.kind == LogKind::Statistics || self.was_set_back)
     }
 
     /// The source is replaced under a backup that may still be copying: it can read a name that was reused meanwhile.

@@ -13,7 +13,7 @@ use anyhow::Result;
 
 use super::archive_steps::FileKind;
 use super::listing::{Claim, Listing, Point, Range};
-use super::model::{Object, State};
+use super::model::{LogKind, Object, State};
 use super::probe::Probe;
 use super::steps::{Step, choose};
 use super::violation::{require, violate};
@@ -184,8 +184,11 @@ impl World {
 
         let probe = self.probe_partially(point)?;
         let listing = &self.oracle.listing;
-        let is_in_doubt =
-            |object: &Object| self.model.may_be_unconfirmed(object) && listing.names_object(point, &object.name);
+        let is_in_doubt = |object: &Object| {
+            // statistics that arrive after a gap may be those of another flush
+            let is_after_gap = object.kind == LogKind::Statistics && !listing.is_continuous_since(point);
+            (is_after_gap || self.model.may_be_unconfirmed(object)) && listing.names_object(point, &object.name)
+        };
         match probe {
             Probe::Restored(restored) if restored.state.required_objects().any(is_in_doubt) => Ok(()),
             Probe::Restored(restored) if restored.wrong_objects.is_empty() => {

@@ -52,6 +52,7 @@ impl World {
         let restored = self.shell.run(&format!("utl snapshot restore saved.db --data-dir {data_dir}"))?;
         ensure!(restored.code == 0, "{}", restored.summary);
 
+        self.model.was_set_back = true;
         // nothing tells which content of a name these keys meant
         for object in self.unavailable_objects(&state) {
             self.model.note_ambiguous(object);
