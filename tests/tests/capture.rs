@@ -123,7 +123,7 @@ fn names_that_are_written_again_after_each_restore_are_archived_again() -> Resul
         flushes.push((round, milvus.store.revision()?));
 
         milvus
-            .backup_ok(&format!("restore --timeline 1 --at {growing} --metadata-only --data-dir restored-{round}"))?;
+            .backup_ok(&format!("restore --timeline 1 --at {growing} --into-existing --data-dir restored-{round}"))?;
         milvus.start_store_on(&format!("restored-{round}"))?;
     }
 
@@ -131,6 +131,25 @@ fn names_that_are_written_again_after_each_restore_are_archived_again() -> Resul
         let bucket = restore(&milvus, &format!("--timeline {round} --at {revision}"))?;
         ensure!(fs::read_to_string(bucket.join(STATISTICS))? == format!("keys of round {round}"));
     }
+    Ok(())
+}
+
+#[test]
+fn an_absent_object_is_taken_from_an_earlier_timeline_only_if_the_restore_brought_its_key() -> Result<()> {
+    let mut milvus = backed_up()?;
+    let restored = milvus.store.revision()?;
+    milvus.flush(2)?;
+    milvus.backup_ok("take")?;
+    milvus.backup_ok(&format!("restore --at {restored} --metadata-only --data-dir restored"))?;
+    milvus.start_store_on("restored")?;
+
+    milvus.flush(2)?;
+    for segment in [1, 2] {
+        fs::remove_file(milvus.path("bucket").join(log_name(segment, 1000)))?;
+    }
+    let take = milvus.backup("take")?;
+    let missing = format!("1 object of the collection birds is missing ({})", log_name(2, 1000));
+    ensure!(take.code == 1 && take.text.contains(&missing), "{take:?}");
     Ok(())
 }
 

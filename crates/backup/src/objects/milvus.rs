@@ -1,8 +1,9 @@
 //! Finds the Milvus instances in an etcd, and selects those whose objects are backed up.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use eyrie_archive::Revision;
 use eyrie_archive::record::Source;
 use eyrie_milvus::census::Census;
 use eyrie_milvus::{Change, Layout, ObjectRoot, References, Roots, UnsupportedLayout, find_root};
@@ -141,6 +142,29 @@ pub(crate) fn find(snapshot: &DownloadedSnapshot, bucket: Option<&MilvusBucket>)
         }
     })?;
     Ok(MilvusInstances { roots, kept, census })
+}
+
+/// The objects that keys of a full snapshot have come to reference after a revision.
+///
+/// # Errors
+/// The temporary file can't be read.
+pub(crate) fn referenced_after(
+    snapshot: &DownloadedSnapshot,
+    instances: &[References],
+    after: Revision,
+) -> Result<BTreeSet<String>> {
+    let empty = |one: &References| References::new(one.roots().clone(), one.objects_at().clone());
+    let mut instances: Vec<References> = instances.iter().map(empty).collect();
+    let mut paths = BTreeSet::new();
+    snapshot.history(|revised| {
+        for event in &revised.events {
+            for change in instances.iter_mut().map(|references| apply(references, event)) {
+                let new = change.added.into_iter().chain(change.again).filter(|_| revised.revision.0 > after.0);
+                paths.extend(new.map(|object| object.path));
+            }
+        }
+    })?;
+    Ok(paths)
 }
 
 /// Applies a change of a key to references.

@@ -19,6 +19,7 @@ use super::run::{Run, RunSummary, Until};
 use super::source_timeout::UnresponsiveSource;
 use crate::capture::snapshot::{BackupJob, FullSnapshot, MilvusBucket};
 use crate::limits::{MODIFIED_MARGIN, RESTORED_REVISION_JUMP};
+use crate::objects::milvus::referenced_after;
 use crate::objects::tracker::{History, Known, ObjectTracker};
 use crate::objects::{Mirror, misplaced, rebuild};
 use crate::repository::catalog::{self, OpenOptions, Writer};
@@ -161,6 +162,9 @@ impl<'a> Run<'a> {
     pub(super) async fn continue_from(&mut self, mut full: FullSnapshot, new_timeline: Option<String>) -> Result<()> {
         let revision = Revision(full.downloaded.revision.0);
         let last_complete = self.last_complete_at();
+        // a restore raises the revision, so keys up to the newest archived one are those that it has brought
+        let archived_to = self.writer.catalog().timelines().filter_map(Timeline::newest_revision).max();
+        let restored_to = archived_to.filter(|to| revision.0 - to.0 >= RESTORED_REVISION_JUMP);
         if let Some(why) = new_timeline.or_else(|| self.why_new_timeline(&full).map(str::to_owned)) {
             self.record_untracked(None).await?;
             self.begin_timeline(self.backup.described(&full), why).await?;
@@ -182,6 +186,10 @@ impl<'a> Run<'a> {
             let mut tracker = self.new_tracker(std::mem::take(&mut full.milvus.kept)).await?;
             let modified_since = tracker.has_any_in_use().then_some(last_complete);
             tracker.begin(revision, History::AfterGap);
+            if let Some(restored_to) = restored_to {
+                let anew = referenced_after(&full.downloaded, tracker.references(), restored_to)?;
+                tracker.inherit_all_but(&anew);
+            }
             self.start_mirror(tracker, milvus, modified_since, &full.milvus.roots);
         }
 

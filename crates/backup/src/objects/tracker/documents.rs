@@ -95,7 +95,7 @@ impl ObjectTracker {
                 collection: document.collection,
                 until: Some(to),
                 was_needed: document.was_needed,
-                trust: self.trust(&path, from),
+                trust: self.trust(&path),
                 ..PendingObject::new(document.milvus, name, from)
             };
             return self.request(path, open);

@@ -126,6 +126,18 @@ impl ObjectTracker {
         self.resume_absences(history == History::Continuous);
     }
 
+    /// The timeline began with a restore, which brought all references but these. If the source lacks one of the
+    /// others, the archive's only content of that name is the right one. Call it after [`ObjectTracker::begin`].
+    pub fn inherit_all_but(&mut self, referenced_anew: &BTreeSet<String>) {
+        for (path, open) in self.open.iter_mut().filter(|(_, open)| open.trust == Trust::None) {
+            let content = self.recorded.get(path).and_then(|known| known.content.as_ref());
+            let is_only_version = content.is_some_and(|content| content.version.is_none());
+            if is_only_version && !is_written_again(path) && !referenced_anew.contains(path) {
+                open.trust = Trust::IfAbsent;
+            }
+        }
+    }
+
     /// Processes the next revision.
     pub fn follow(&mut self, revised: &RevisionChanges) {
         let revision = Revision(revised.revision.0);
@@ -314,7 +326,7 @@ impl ObjectTracker {
         let ObjectRef { name, path, collection, size: len, need, .. } = object;
         let was_needed = need == LossImpact::Required;
         let Some(open) = self.open.get_mut(&path) else {
-            let trust = self.trust(&path, since);
+            let trust = self.trust(&path);
             let open = PendingObject { collection, len, was_needed, trust, ..PendingObject::new(milvus, name, since) };
             return self.request(path, open);
         };
@@ -333,16 +345,8 @@ impl ObjectTracker {
         self.hold_since(&path, since);
     }
 
-    /// Whether the archived content of a name can stand in for the source's, from `since` on.
-    fn trust(&self, path: &str, since: Revision) -> Trust {
-        let Some(known) = self.recorded.get(path) else { return Trust::None };
-        let is_only_version = known.content.as_ref().is_some_and(|content| content.version.is_none());
-        if known.is_used {
-            Trust::Full
-        } else if is_only_version && !is_written_again(path) && (since == self.began_at || known.used_to.is_some()) {
-            Trust::IfAbsent
-        } else {
-            Trust::None
-        }
+    /// Whether the archived content of a name can stand in for the source's.
+    fn trust(&self, path: &str) -> Trust {
+        if self.is_marked_used(path) { Trust::Full } else { Trust::None }
     }
 }
