@@ -59,6 +59,44 @@ fn an_object_that_only_past_revisions_need_is_tried_again() -> Result<()> {
 }
 
 #[test]
+fn revisions_after_the_drop_of_a_segment_do_not_lack_its_objects() -> Result<()> {
+    let milvus = backed_up()?;
+    milvus.put_segment(2, FLUSHED)?;
+    let lacking = milvus.store.revision()?;
+    milvus.put_segment(2, DROPPED)?;
+    milvus.flush(3)?;
+    milvus.flush(4)?;
+    milvus.backup_ok("take")?;
+
+    let list: Value = serde_json::from_str(&milvus.backup("list -w json")?.stdout)?;
+    let spans = list["timelines"][0]["stretches"].as_array().context("ranges")?.iter().map(|range| &range["span"]);
+    let incomplete: Vec<&Value> = spans.filter(|span| !span["lacks"].is_null()).collect();
+    ensure!(incomplete.len() == 1 && incomplete[0]["to"]["revision"] == lacking, "{list}");
+    Ok(())
+}
+
+#[test]
+fn a_rebuilt_index_keeps_an_object_whose_name_milvus_has_written_again() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.configure(&format!("recipients: [{}]", make_key(&milvus, "key")?))?;
+    milvus.flush(2)?;
+    milvus.write_object(STATISTICS, "first flush")?;
+    put_statistics(&milvus, None)?;
+    milvus.backup_ok("take")?;
+
+    milvus.write_object(STATISTICS, "other flush")?;
+    for file in fs::read_dir(milvus.path("archive/index"))? {
+        fs::write(file?.path(), "damaged")?;
+    }
+    milvus.backup_ok("verify --repair --identity key")?;
+    ensure!(fs::read_to_string(restore(&milvus, "--identity key")?.join(STATISTICS))? == "first flush");
+
+    put_statistics(&milvus, None)?;
+    milvus.backup_ok("take")?;
+    assert_restores_bucket(&milvus, "--identity key")
+}
+
+#[test]
 fn more_missing_objects_than_one_record_names_all_come_back() -> Result<()> {
     let milvus = backed_up()?;
     (2..80).try_for_each(|segment| milvus.put_segment(segment, FLUSHED))?;

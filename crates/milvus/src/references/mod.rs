@@ -102,8 +102,7 @@ pub enum LossImpact {
 /// Changes to the references caused by one event.
 ///
 /// The `need` of an added object is as of this event, since its own key may be written before or after its segment's
-/// key. If the object becomes required later, a later event reports it in `needed`. That it is no longer required is
-/// not reported.
+/// key. If the object becomes required later, a later event reports it in `needed`, and the end of that in `unneeded`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Change {
     /// Objects that were not referenced before.
@@ -112,6 +111,8 @@ pub struct Change {
     pub removed: Vec<ObjectName>,
     /// Objects that were referenced before and became required by this event.
     pub needed: Vec<ObjectRef>,
+    /// Objects of a segment or index that this event has dropped; they may no longer be required.
+    pub unneeded: Vec<ObjectName>,
     /// Objects that are still referenced by a rewritten key; their content may have changed.
     pub again: Vec<ObjectRef>,
 }
@@ -231,6 +232,9 @@ impl References {
             change.needed = old.collect();
         }
         self.need_older_json(json, &mut change);
+        if before && !self.is_in_use(&key) {
+            change.unneeded = self.depend_on(&key);
+        }
         change.again = same.iter().filter_map(|name| self.get(name)).collect();
         change
     }
@@ -241,8 +245,9 @@ impl References {
         let Ok(key) = Key::parse(&self.roots, raw) else { return Change::default() };
         let json = self.newest_json();
         self.unknown_releases.remove(&key);
+        let unneeded = if self.is_in_use(&key) { self.depend_on(&key) } else { Vec::new() };
         self.forget(&key);
-        let mut change = self.exchange(Referrer::Key(key), Vec::new());
+        let mut change = Change { unneeded, ..self.exchange(Referrer::Key(key), Vec::new()) };
         self.need_older_json(json, &mut change);
         change
     }

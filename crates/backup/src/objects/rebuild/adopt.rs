@@ -4,7 +4,8 @@
 //! |---|---|
 //! | an index file from before a lost merge lists it | adopted with the recorded hashes |
 //! | Milvus's bucket has the same content | adopted |
-//! | Milvus's bucket has another content, and the archive no later version | left out, and kept |
+//! | Milvus's bucket has another content under a name that it may have written again | judged as below, for the revisions that were complete |
+//! | Milvus's bucket has another content otherwise, and the archive no later version | left out, and kept |
 //! | it is compressed or encrypted, so its own checksum was verified | adopted |
 //! | none | adopted as unconfirmed |
 
@@ -14,6 +15,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use eyrie_archive::names::{self, Encoding};
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Catalog, Entry, Index, Line, ReferencedRange, Seq, Sha256, SourcePath, StoredPath};
+use eyrie_milvus::object::is_written_again;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
 use eyrie_object_storage::crypto::{Identities, open};
@@ -43,6 +45,11 @@ pub(super) struct Adoption<'a> {
 enum Judgement {
     Confirmed(Entry),
     Unconfirmed(Entry),
+    /// Milvus has written its name again since.
+    Outdated {
+        entry: Entry,
+        is_confirmed: bool,
+    },
     Unusable(SourcePath),
 }
 
@@ -88,18 +95,44 @@ impl Adoption<'_> {
                     reading.unconfirmed.insert(entry.source.clone());
                     self.add(entry, reading);
                 }
+                Judgement::Outdated { entry, is_confirmed } => {
+                    if !is_confirmed {
+                        reading.unconfirmed.insert(entry.source.clone());
+                    }
+                    let uses = self.complete_ranges(&entry);
+                    self.add_with(entry, uses, reading);
+                }
                 Judgement::Unusable(source) => drop(reading.unconfirmed.insert(source)),
             }
         }
         Ok(())
     }
 
-    fn add(&self, mut entry: Entry, reading: &mut Reading) {
+    fn add(&self, entry: Entry, reading: &mut Reading) {
+        let uses = self.possible_ranges(&entry);
+        self.add_with(entry, uses, reading);
+    }
+
+    /// The revisions that may reference a file.
+    fn possible_ranges(&self, entry: &Entry) -> Vec<ReferencedRange> {
         let mut uses = self.catalog.every_use();
         if let Some(version) = entry.version() {
             uses.retain(|range| range.timeline > version.timeline);
             uses.push(ReferencedRange { timeline: version.timeline, from: version.revision, to: None });
         }
+        uses
+    }
+
+    /// Those of them whose objects were all copied. For later ones, the backup compares the name with the source.
+    fn complete_ranges(&self, entry: &Entry) -> Vec<ReferencedRange> {
+        let complete = |range: ReferencedRange| {
+            let to = self.catalog.timeline(range.timeline)?.mirrored_to?;
+            (range.from <= to).then_some(ReferencedRange { to: Some(to), ..range })
+        };
+        self.possible_ranges(entry).into_iter().filter_map(complete).collect()
+    }
+
+    fn add_with(&self, mut entry: Entry, uses: Vec<ReferencedRange>, reading: &mut Reading) {
         entry.uses = uses;
         entry.lived_ms = self.catalog.lived_at(now());
         reading.index.take(vec![Line::Mirrored(entry)]);
@@ -131,13 +164,17 @@ impl Adoption<'_> {
         }
         let Some(first) = entries.first().cloned() else { return Ok(Judgement::Unusable(source)) };
 
-        if !is_replaced && let Some(sha256) = self.hash_at_source(&source).await? {
-            let equal = entries.into_iter().find(|entry| entry.sha256 == sha256);
-            return Ok(equal.map_or(Judgement::Unusable(source), Judgement::Confirmed));
-        }
         let has_checksum = entries.iter().any(|entry| Encoding::of(&entry.stored.path) != Encoding::default());
-        let agree = entries.iter().all(|entry| entry.sha256 == first.sha256);
-        Ok(if has_checksum && agree { Judgement::Confirmed(first) } else { Judgement::Unconfirmed(first) })
+        let is_confirmed = has_checksum && entries.iter().all(|entry| entry.sha256 == first.sha256);
+
+        if !is_replaced && let Some(sha256) = self.hash_at_source(&source).await? {
+            return Ok(match entries.into_iter().find(|entry| entry.sha256 == sha256) {
+                Some(equal) => Judgement::Confirmed(equal),
+                None if is_written_again(source.as_str()) => Judgement::Outdated { entry: first, is_confirmed },
+                None => Judgement::Unusable(source),
+            });
+        }
+        Ok(if is_confirmed { Judgement::Confirmed(first) } else { Judgement::Unconfirmed(first) })
     }
 
     async fn hash_at_source(&self, source: &SourcePath) -> Result<Option<Sha256>> {

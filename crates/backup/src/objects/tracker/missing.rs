@@ -58,7 +58,7 @@ impl ObjectTracker {
 
         open.is_passed_over = need != Some(LossImpact::Required);
         if open.was_needed || !open.is_passed_over {
-            let last_needed = open.until.unwrap_or(self.now.before()).max(open.since);
+            let last_needed = open.last_needed().unwrap_or(self.now.before()).max(open.since);
             let to = open.is_passed_over.then_some(last_needed);
             let absence = Absence { from: open.since, to, cause: miss.cause(open.len), detail: open.detail(path) };
             self.absences.add(path, absence);
@@ -107,7 +107,7 @@ impl ObjectTracker {
         for path in unneeded {
             let until = self.open.get_mut(&path).and_then(|open| {
                 open.is_passed_over = true;
-                open.until
+                open.last_needed()
             });
             self.absences.end(&path, until.unwrap_or(before));
         }
@@ -224,6 +224,15 @@ impl ObjectTracker {
     fn has_unread(&self) -> bool {
         let is_coming = |open: &PendingObject| open.name.is_document() && open.is_holding;
         self.milvus.iter().any(References::has_unread) && self.open.values().any(is_coming)
+    }
+
+    /// The segment or index of an object was dropped by the newest revision.
+    pub(super) fn note_unneeded(&mut self, path: &str) {
+        if !self.is_required(path)
+            && let Some(open) = self.open.get_mut(path)
+        {
+            open.needed_until.get_or_insert(self.now.before());
+        }
     }
 
     fn is_required(&self, path: &str) -> bool {

@@ -143,6 +143,7 @@ impl ObjectTracker {
         let revision = Revision(revised.revision.0);
         self.now = revision;
         let (mut added, mut needed, mut removed, mut again) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut unneeded = Vec::new();
         for event in &revised.events {
             for (at, references) in self.milvus.iter_mut().enumerate() {
                 let change = apply(references, event);
@@ -150,6 +151,7 @@ impl ObjectTracker {
                 needed.extend(change.needed.into_iter().map(|object| object.path));
                 again.extend(change.again.into_iter().map(|object| (at, object.name)));
                 let objects_at = references.objects_at();
+                unneeded.extend(change.unneeded.into_iter().map(|name| name.path(objects_at)));
                 removed.extend(change.removed.into_iter().map(|name| name.path(objects_at)));
             }
             removed.drain(..).for_each(|path| self.unname(&path, revision.before()));
@@ -168,6 +170,9 @@ impl ObjectTracker {
         }
         for path in needed {
             self.need(&path, revision);
+        }
+        for path in unneeded {
+            self.note_unneeded(&path);
         }
 
         self.note_unparsed(revision);
@@ -255,6 +260,7 @@ impl ObjectTracker {
     fn need(&mut self, path: &str, since: Revision) {
         let Some(open) = self.open.get_mut(path) else { return };
         open.was_needed = true;
+        open.needed_until = None;
         if open.is_passed_over {
             self.restart(path, since);
         }
@@ -274,6 +280,7 @@ impl ObjectTracker {
         {
             // referenced again before its first copy is recorded
             open.until = None;
+            open.needed_until = None;
             open.was_needed |= object.need == LossImpact::Required;
             self.hold_since(&object.path, since);
             return self.compare_again(milvus, object, since);
@@ -338,6 +345,9 @@ impl ObjectTracker {
             self.queue.insert(open.turn(&path));
         }
         open.was_needed |= was_needed;
+        if was_needed {
+            open.needed_until = None;
+        }
         let was_unreferenced = open.until.take().is_some();
         if !open.is_holding && (was_unreferenced || was_needed && open.is_passed_over) {
             self.restart(&path, since);

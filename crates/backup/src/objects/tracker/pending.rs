@@ -22,6 +22,8 @@ pub(super) struct PendingObject {
     pub(super) since: Revision,
     /// The last revision that references it, once known.
     pub(super) until: Option<Revision>,
+    /// The last revision that needs it, if a later one has dropped its segment or index.
+    pub(super) needed_until: Option<Revision>,
     /// Whether any of these revisions needs it.
     pub(super) was_needed: bool,
     pub(super) state: State,
@@ -64,6 +66,7 @@ impl PendingObject {
             len: None,
             since,
             until: None,
+            needed_until: None,
             was_needed: false,
             state: State::Waiting,
             is_holding: false,
@@ -71,6 +74,11 @@ impl PendingObject {
             trust: Trust::None,
             misses: 0,
         }
+    }
+
+    /// The last revision that needs it, if that is known.
+    pub(super) fn last_needed(&self) -> Option<Revision> {
+        self.needed_until.into_iter().chain(self.until).min()
     }
 
     pub(super) fn turn(&self, path: &str) -> CopyPriority {
