@@ -175,7 +175,7 @@ impl Gather {
 
             // Without a space after the colon, the value becomes a part of the key.
             let hidden = typed.split_once([':', '=']).map(|(key, _)| place.replace(typed, &format!("{key}:***")));
-            self.warn(format!("{}: unknown key, ignored{near}", hidden.as_deref().unwrap_or(&place)));
+            self.warn(format!("{}: unknown key, ignored{near}", hidden.as_deref().unwrap_or(place)));
         }
         Ok(())
     }
