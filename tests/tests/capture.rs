@@ -97,6 +97,53 @@ fn a_rebuilt_index_keeps_an_object_whose_name_milvus_has_written_again() -> Resu
 }
 
 #[test]
+fn a_file_whose_hash_was_lost_is_compared_with_the_source_before_it_counts() -> Result<()> {
+    let milvus = backed_up()?;
+    let file = milvus.path("archive/objects").join(log_name(1, 1000));
+    fs::write(&file, fs::read_to_string(&file)?.replace("rows", "XXXX"))?;
+    fs::remove_dir_all(milvus.path("archive/index"))?;
+    milvus.eyrie.output(&["verify", "--repair", "--archive", &milvus.path("archive").display().to_string()])?;
+
+    milvus.backup_ok("take")?;
+    assert_restores_bucket(&milvus, "")
+}
+
+#[test]
+fn a_missing_object_is_not_filled_with_the_content_of_an_earlier_timeline() -> Result<()> {
+    let mut milvus = backed_up()?;
+    let first_index = files::files(&milvus.path("archive/index"))?;
+    milvus.start_store_on("empty")?;
+    milvus.flush(2)?;
+    milvus.flush(1)?;
+    fs::remove_file(milvus.path("bucket").join(log_name(1, 1000)))?;
+    ensure!(milvus.backup("take")?.code == 1);
+
+    for name in files::files(&milvus.path("archive/index"))?.keys().filter(|name| !first_index.contains_key(*name)) {
+        fs::remove_file(milvus.path("archive/index").join(name))?;
+    }
+    let take = milvus.backup("take")?;
+    ensure!(take.code == 1 && take.text.contains(&log_name(1, 1000)), "{take:?}");
+    Ok(())
+}
+
+#[test]
+fn the_point_before_an_emptied_source_is_the_end_of_its_timeline() -> Result<()> {
+    let mut milvus = SmallMilvus::start()?;
+    milvus.flush(1)?;
+    milvus.put(&[collection(2, "fish")])?;
+    milvus.backup_ok("take")?;
+    milvus.store.etcdctl_ok(&["del", &format!("by-dev/meta/{}", collection(2, "").0)])?;
+    milvus.flush(2)?;
+    milvus.backup_ok("take")?;
+    let end = milvus.store.revision()?;
+
+    milvus.start_store_on("empty")?;
+    let take = milvus.backup_ok("take")?;
+    ensure!(take.contains(&format!("--timeline 1 --at {end};")), "{take}");
+    Ok(())
+}
+
+#[test]
 fn more_missing_objects_than_one_record_names_all_come_back() -> Result<()> {
     let milvus = backed_up()?;
     (2..80).try_for_each(|segment| milvus.put_segment(segment, FLUSHED))?;

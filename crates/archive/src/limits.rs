@@ -66,3 +66,6 @@ pub const LOSS_KEYS_FACTOR: u64 = 10;
 
 /// Minimum number of keys before the decrease; smaller sources are ignored.
 pub const LOSS_KEYS_MIN: u64 = 100;
+
+/// Drops of collections within this many milliseconds count as one loss, as from a script that drops one after another.
+pub const LOSS_SPAN_MS: u64 = 3600 * 1000;

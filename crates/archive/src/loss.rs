@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::{
     catalog::{Catalog, Timeline},
     ids::{Revision, TimelineId, UnixMillis},
-    limits::{LOSS_KEYS_FACTOR, LOSS_KEYS_MIN},
+    limits::{LOSS_KEYS_FACTOR, LOSS_KEYS_MIN, LOSS_SPAN_MS},
     record::MilvusSummary,
     spans::point,
 };
@@ -48,6 +48,13 @@ pub enum LostData {
     },
 }
 
+/// A point in time with its number of collections.
+struct Candidate<'a> {
+    line: &'a Timeline,
+    revision: Revision,
+    collections: u64,
+}
+
 impl fmt::Display for SourceLoss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let time = self.at_ms.map_or(String::new(), |at| format!(" ({at})"));
@@ -77,8 +84,41 @@ impl Catalog {
         of_collections.or_else(|| self.lost_milvus(summary.as_ref())).or_else(|| self.lost_keys())
     }
 
-    /// The last point in time with the most collections, if more than half of them are gone.
+    /// The point in time before more than half of the collections were lost: the end of an earlier timeline, or the
+    /// last one before a series of drops.
     fn fewer_collections(&self, now: &MilvusSummary) -> Option<SourceLoss> {
+        let candidates = self.points_before_loss(now);
+        let last = candidates.last()?;
+        let loss =
+            |line, revision, had| loss_after(line, revision, LostData::Collections { had, has: now.collections });
+
+        let end = self.earlier_timelines().find(|(line, _)| line.id == last.line.id);
+        if let Some((line, end)) = end
+            && let Some(known) = line.summary_at(end)
+            && known.summary.collections >= last.collections
+        {
+            return Some(loss(line, end, known.summary.collections));
+        }
+
+        let time = |point: &Candidate| point.line.current_until(point.revision).unwrap_or_default();
+        let is_same_loss =
+            |point: &&Candidate| point.line.id == last.line.id && time(last).since(time(point)) <= LOSS_SPAN_MS;
+        let rank =
+            |point: &&Candidate| (point.collections, self.lack(point.line, point.revision).is_none(), point.revision);
+        let best = candidates.iter().filter(is_same_loss).max_by_key(rank)?;
+        Some(loss(best.line, best.revision, best.collections))
+    }
+
+    /// The newest point in time that still has most of the collections, if the newest one does not. It has fewer than
+    /// the point of [`Catalog::source_loss`] if they were dropped one by one, but newer rows.
+    pub(crate) fn last_point_before_loss(&self) -> Option<(&Timeline, Revision)> {
+        let current = self.current();
+        let now = current.summary_at(current.newest_revision()?)?.summary;
+        self.points_before_loss(&now).last().map(|point| (point.line, point.revision))
+    }
+
+    /// The points in time with more than twice the collections of now that have not lost most of them, oldest first.
+    fn points_before_loss(&self, now: &MilvusSummary) -> Vec<Candidate<'_>> {
         let mut candidates = Vec::new();
         for line in self.timelines() {
             let snapshots = line.fulls.values().filter_map(|full| {
@@ -88,16 +128,17 @@ impl Catalog {
             let latest = line.summaries.iter().map(|known| (known.revision, known.summary.collections));
 
             let runs = self.runs(line);
-            for (revision, had) in snapshots.chain(peaks).chain(latest) {
-                if had > now.collections.saturating_mul(2) && runs.iter().any(|run| run.has(revision)) {
-                    let is_complete = self.lack(line, revision).is_none();
-                    candidates.push((had, line.id, is_complete, revision));
+            for (revision, collections) in snapshots.chain(peaks).chain(latest) {
+                if collections > now.collections.saturating_mul(2) && runs.iter().any(|run| run.has(revision)) {
+                    candidates.push(Candidate { line, revision, collections });
                 }
             }
         }
 
-        let (had, timeline, _, revision) = candidates.into_iter().max()?;
-        Some(loss_after(self.timeline(timeline)?, revision, LostData::Collections { had, has: now.collections }))
+        let most = candidates.iter().map(|point| point.collections).max().unwrap_or_default();
+        candidates.retain(|point| point.collections.saturating_mul(2) >= most);
+        candidates.sort_by_key(|point| (point.line.id, point.revision));
+        candidates
     }
 
     /// An application may create its collections again in an emptied source. Their number is then as before, but no

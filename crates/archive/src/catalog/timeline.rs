@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{DatedSummary, Outage};
 use crate::{
-    ids::{LivedMillis, Revision, Seq, TimelineId, UnixMillis},
+    ids::{LivedMillis, Revision, Seq, SourcePath, TimelineId, UnixMillis},
     record::{Branch, CollectionPeak, Depth, FullTaken, GapFound, HoleFound, Segment, Source},
 };
 
@@ -134,6 +134,14 @@ impl Timeline {
                 next = piece.segment.last.next();
                 follows
             })
+    }
+    /// The objects that any revision is known to lack.
+    pub fn missing_objects(&self) -> impl Iterator<Item = &SourcePath> {
+        self.holes.values().flat_map(|hole| &hole.found.objects)
+    }
+    /// Whether any revision is known to lack this object.
+    pub fn lacks(&self, object: &SourcePath) -> bool {
+        self.missing_objects().any(|missing| missing == object)
     }
     /// The newest full snapshot.
     pub fn newest_full(&self) -> Option<&Full> {

@@ -36,6 +36,8 @@ pub(super) fn kept_points<'a>(catalog: &'a Catalog, policy: &Policy) -> Vec<Kept
         && let Some(line) = catalog.timeline(loss.timeline)
     {
         points.extend(point_at(catalog, line, loss.revision, KeepReason::BeforeLoss));
+        let last = catalog.last_point_before_loss();
+        points.extend(last.and_then(|(line, revision)| point_at(catalog, line, revision, KeepReason::BeforeLoss)));
 
         let earlier = ranges.iter().filter(|range| range.line.id == line.id && range.from <= loss.revision);
         let earlier: Vec<_> = earlier.map(|range| Restorable { to: range.to.min(loss.revision), ..*range }).collect();

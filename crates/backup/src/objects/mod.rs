@@ -317,10 +317,11 @@ impl Mirror {
             Finished::Repair(path, outcome) => self.take_in_repair(&path, outcome),
             Finished::Listing(paths) => {
                 if let Err(error) = &paths {
-                    let what = "cannot find out which objects were written again while the backup was not running";
+                    let what =
+                        "every object is read and compared, since it is not known which were written during the gap";
                     self.messages.push(("objects", error.clone().context(what).to_string()));
                 }
-                self.tracker.compare_modified(&paths.unwrap_or_default());
+                self.tracker.compare_modified(paths.as_ref().ok());
             }
         }
         Ok(())

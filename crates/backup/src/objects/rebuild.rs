@@ -119,7 +119,7 @@ pub async fn read(bucket: &Bucket, catalog: &Catalog, from: Option<&Bucket>, key
         reading.leave_out_expired(catalog, &candidates);
     }
     if !lost_additions.is_empty() {
-        reading.assume_later_uses();
+        reading.assume_later_uses(catalog);
     }
     // files that no lost record can have named are orphans
     if !reading.dependent.is_empty() {
@@ -227,12 +227,18 @@ impl Reading {
     }
 
     /// The first index files of a timeline say which earlier objects it references. If one is lost, all may be needed.
-    fn assume_later_uses(&mut self) {
+    fn assume_later_uses(&mut self, catalog: &Catalog) {
         for range in self.dependent.iter().filter(|range| range.from == Revision(1) && range.to.is_none()) {
+            // what the timeline has not compared with the source, or did not find there, may have another content
+            let Some(line) = catalog.timeline(range.timeline).filter(|line| line.mirrored_to.is_some()) else {
+                continue;
+            };
+            let missing: BTreeSet<&SourcePath> = line.missing_objects().collect();
             let is_earlier = |entry: &&Entry| entry.uses.iter().any(|one| one.timeline < range.timeline);
             let is_assumed = |entry: &&Entry| {
                 self.index.versions(&entry.source).filter(is_earlier).last() == Some(*entry)
                     && entry.uses.iter().all(|one| one.timeline != range.timeline)
+                    && !missing.contains(&entry.source)
             };
             let with_use = |entry: &Entry| Line::Mirrored(Entry { uses: vec![*range], ..entry.clone() });
             let lines = self.index.entries().filter(is_assumed).map(with_use).collect();

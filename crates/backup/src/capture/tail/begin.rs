@@ -171,7 +171,7 @@ impl<'a> Run<'a> {
             if let Some(mirror) = &mut self.mirror {
                 mirror.abandon();
             }
-        } else if self.mirror.is_none() {
+        } else if self.tracked_to() < self.writer.catalog().current().newest_revision() {
             self.record_untracked(Some(revision)).await?;
         }
 
@@ -187,7 +187,10 @@ impl<'a> Run<'a> {
             let modified_since = tracker.has_any_in_use().then_some(last_complete);
             tracker.begin(revision, History::AfterGap);
             if let Some(restored_to) = restored_to {
-                let anew = referenced_after(&full.downloaded, tracker.references(), restored_to)?;
+                let mut anew = referenced_after(&full.downloaded, tracker.references(), restored_to)?;
+                // the restored point may have lacked an object, while an earlier timeline has one of that name
+                let missing = self.writer.catalog().timelines().flat_map(Timeline::missing_objects);
+                anew.extend(missing.map(ToString::to_string));
                 tracker.inherit_all_but(&anew);
             }
             self.start_mirror(tracker, milvus, modified_since, &full.milvus.roots);
@@ -197,6 +200,11 @@ impl<'a> Run<'a> {
         (self.skip_to, self.skip_end, self.up_to_date) = (head.max(revision), None, None);
         self.goal = self.goal.map(|_| revision);
         Ok(())
+    }
+
+    /// The last revision whose objects this run has seen.
+    fn tracked_to(&mut self) -> Option<Revision> {
+        self.mirror.as_mut().map(|mirror| mirror.tracker().tracked_to())
     }
 
     /// Why a full snapshot does not belong to the current timeline.

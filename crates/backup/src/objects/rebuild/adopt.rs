@@ -45,11 +45,8 @@ pub(super) struct Adoption<'a> {
 enum Judgement {
     Confirmed(Entry),
     Unconfirmed(Entry),
-    /// Milvus has written its name again since.
-    Outdated {
-        entry: Entry,
-        is_confirmed: bool,
-    },
+    /// Intact, but Milvus has written its name again since.
+    Outdated(Entry),
     Unusable(SourcePath),
 }
 
@@ -91,14 +88,8 @@ impl Adoption<'_> {
         while let Some(judgement) = judgements.try_next().await? {
             match judgement {
                 Judgement::Confirmed(entry) => self.add(entry, reading),
-                Judgement::Unconfirmed(entry) => {
-                    reading.unconfirmed.insert(entry.source.clone());
-                    self.add(entry, reading);
-                }
-                Judgement::Outdated { entry, is_confirmed } => {
-                    if !is_confirmed {
-                        reading.unconfirmed.insert(entry.source.clone());
-                    }
+                Judgement::Unconfirmed(entry) => self.add_unconfirmed(entry, reading),
+                Judgement::Outdated(entry) => {
                     let uses = self.complete_ranges(&entry);
                     self.add_with(entry, uses, reading);
                 }
@@ -113,6 +104,20 @@ impl Adoption<'_> {
         self.add_with(entry, uses, reading);
     }
 
+    /// The use of such a file ends before the revision at which the backup continues, so that it is compared with the
+    /// source before it serves any revision.
+    fn add_unconfirmed(&self, entry: Entry, reading: &mut Reading) {
+        let current = self.catalog.current();
+        let mut uses = self.possible_ranges(&entry);
+        uses.retain(|range| range.timeline != current.id || current.mirrored_to.is_some());
+        for range in uses.iter_mut().filter(|range| range.timeline == current.id) {
+            let to = current.mirrored_to.unwrap_or_default().before();
+            *range = ReferencedRange { from: range.from.min(to), to: Some(to), ..*range };
+        }
+        reading.unconfirmed.insert(entry.source.clone());
+        self.add_with(entry, uses, reading);
+    }
+
     /// The revisions that may reference a file.
     fn possible_ranges(&self, entry: &Entry) -> Vec<ReferencedRange> {
         let mut uses = self.catalog.every_use();
@@ -120,6 +125,11 @@ impl Adoption<'_> {
             uses.retain(|range| range.timeline > version.timeline);
             uses.push(ReferencedRange { timeline: version.timeline, from: version.revision, to: None });
         }
+
+        // a later timeline that lacks this name did not find this content under it
+        let first = uses.iter().map(|range| range.timeline).min();
+        let lacks_it = |timeline| self.catalog.timeline(timeline).is_some_and(|line| line.lacks(&entry.source));
+        uses.retain(|range| Some(range.timeline) == first || !lacks_it(range.timeline));
         uses
     }
 
@@ -170,8 +180,9 @@ impl Adoption<'_> {
         if !is_replaced && let Some(sha256) = self.hash_at_source(&source).await? {
             return Ok(match entries.into_iter().find(|entry| entry.sha256 == sha256) {
                 Some(equal) => Judgement::Confirmed(equal),
-                None if is_written_again(source.as_str()) => Judgement::Outdated { entry: first, is_confirmed },
-                None => Judgement::Unusable(source),
+                None if !is_written_again(source.as_str()) => Judgement::Unusable(source),
+                None if is_confirmed => Judgement::Outdated(first),
+                None => Judgement::Unconfirmed(first),
             });
         }
         Ok(if is_confirmed { Judgement::Confirmed(first) } else { Judgement::Unconfirmed(first) })

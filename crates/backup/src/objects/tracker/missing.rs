@@ -190,7 +190,7 @@ impl ObjectTracker {
                 continue;
             };
             // it was copied for later revisions of this timeline
-            let is_same = known.used_to.is_some() && known.replaces_at.is_none();
+            let is_same = (known.is_used || known.used_to > Some(to)) && known.replaces_at.is_none();
             if is_same && known.content.as_ref().is_some_and(|content| content.fits(len)) {
                 let is_used = known.is_used;
                 self.mark_used(path.clone(), from);

@@ -186,10 +186,12 @@ impl ObjectTracker {
         self.hold(self.began_at);
     }
 
-    /// Compares the objects with the archive that were written at the source while its history was not followed.
-    pub fn compare_modified(&mut self, paths: &BTreeSet<String>) {
-        let is_stale =
-            |path: &String| paths.contains(path) && self.is_marked_used(path) && !self.open.contains_key(path);
+    /// Compares the objects with the archive that were written at the source while its history was not followed;
+    /// all objects, if these are not known.
+    pub fn compare_modified(&mut self, paths: Option<&BTreeSet<String>>) {
+        let is_stale = |path: &String| {
+            paths.is_none_or(|paths| paths.contains(path)) && self.is_marked_used(path) && !self.open.contains_key(path)
+        };
         let all = self.milvus.iter().enumerate().flat_map(|(at, one)| one.iter().map(move |object| (at, object)));
         let stale: Vec<_> = all.filter(|(_, object)| is_stale(&object.path)).collect();
 
@@ -218,6 +220,11 @@ impl ObjectTracker {
                 self.request(path, PendingObject { until, state: State::Waiting, ..open });
             }
         }
+    }
+
+    /// The last processed revision.
+    pub fn tracked_to(&self) -> Revision {
+        self.now
     }
 
     /// The current references of each Milvus instance.
