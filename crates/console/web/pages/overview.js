@@ -48,22 +48,26 @@ export function open(first) {
 function rowsAtRisk({ rows_rpo_ms, unflushed }) {
   const names = unflushed.slice(0, UNFLUSHED_SHOWN).map((one) => `${one.name} (${duration(one.behind_ms)})`);
   const others = unflushed.length > names.length ? " and others" : "";
-  const detail = names.length ? `only in Milvus's queue: ${names.join(", ")}${others}` : "all rows are flushed";
+  const detail = names.length
+    ? `only in Milvus's queue: ${names.join(", ")}${others}`
+    : "no unflushed writes are known";
   return rows_rpo_ms === null ? null : [duration(rows_rpo_ms), detail];
+}
+
+/** @param {string} title @param {Content[] | null} known The figure and its detail. @param {string} unknown */
+function figure(title, known, unknown, isBad = false) {
+  return h(
+    "div",
+    { class: "card" },
+    h("dt", {}, title),
+    h("dd", { class: isBad ? "figure critical" : "figure" }, known?.[0] ?? "–"),
+    h("dd", {}, known?.[1] ?? unknown),
+  );
 }
 
 /** @param {Api["Overview"]} overview */
 function figures(overview) {
   const { has_rows, metadata_rpo_ms, recoverable_revision, drill, verification, archive, cluster, jobs } = overview;
-  /** @param {string} title @param {Content[] | null} known The figure and its detail. @param {string} unknown */
-  const figure = (title, known, unknown, isBad = false) =>
-    h(
-      "div",
-      { class: "card" },
-      h("dt", {}, title),
-      h("dd", { class: isBad ? "figure critical" : "figure" }, known?.[0] ?? "–"),
-      h("dd", {}, known?.[1] ?? unknown),
-    );
   return [
     has_rows &&
       figure(
