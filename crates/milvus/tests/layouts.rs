@@ -140,7 +140,9 @@ fn need_follows_segment_and_index() {
 
     let mut deleted = value(field_index);
     deleted.extend([2 << 3, 1]);
-    assert_eq!(references.put(field_index.as_bytes(), &deleted), Default::default());
+    let change = references.put(field_index.as_bytes(), &deleted);
+    assert!(change.unneeded.contains(&index) && !change.unneeded.contains(&log), "{change:?}");
+    assert_eq!(Change { unneeded: Vec::new(), ..change }, Change::default());
     assert_eq!(both(&references), (Some(LossImpact::Required), Some(LossImpact::DeletedIndex)));
 
     let mut dropped = value(segment);

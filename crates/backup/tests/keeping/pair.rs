@@ -278,7 +278,7 @@ impl World {
         writer.append(RecordBody::TimelineBegan(began)).await.unwrap();
     }
 
-    /// Runs retention as the command does, two days later: deletes everything that it may, or half of it.
+    /// Runs retention as the command does, a day later: deletes everything that it may, or half of it.
     async fn expire(&mut self) {
         let Ok(mut writer) = Writer::join(&self.lying, &OpenOptions::default()).await else { return };
         let Some((line, full)) = writer.catalog().fulls().last().copied() else { return };
@@ -296,7 +296,7 @@ impl World {
             keep_before_loss: false,
         };
         let index = read_index(&self.lying, writer.catalog()).await.unwrap();
-        let plan = plan(writer.catalog(), &policy, UnixMillis(now().0 + 48 * HOUR)).unwrap();
+        let plan = plan(writer.catalog(), &policy, UnixMillis(now().0 + 24 * HOUR)).unwrap();
         let objects = plan_objects(&plan, &index, &ByUse { current: writer.catalog().current().id });
         if plan.is_empty() && objects.removed.is_empty() {
             return;

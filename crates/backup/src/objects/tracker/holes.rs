@@ -139,13 +139,18 @@ impl Absences {
         self.unnamed.retain(|one| one.hole.to.is_none_or(|to| to >= one.hole.from));
     }
 
-    /// Ends the open range of an object with revision `to`.
-    pub(super) fn end(&mut self, path: &str, to: Revision) {
-        let ranges = self.objects.get_mut(path).into_iter().flatten();
-        for range in ranges.filter(|range| range.to.is_none()) {
+    /// Ends the open range of an object with revision `to`. It is not needed at `now`, so a range that begins there is
+    /// removed: an earlier run looked for the object under another root path.
+    pub(super) fn end(&mut self, path: &str, to: Revision, now: Revision) {
+        let Some(ranges) = self.objects.get_mut(path) else { return };
+        ranges.retain(|range| range.to.is_some() || range.from != now);
+        for range in ranges.iter_mut().filter(|range| range.to.is_none()) {
             range.to = Some(to.max(range.from));
-            self.is_changed = true;
         }
+        if ranges.is_empty() {
+            self.objects.remove(path);
+        }
+        self.is_changed = true;
     }
 
     /// The archive has the object for the revisions from `from` on, up to `to`.

@@ -101,7 +101,7 @@ impl ObjectTracker {
             self.absences.end_unnamed(UnnamedKind::Unparsed, before);
         }
 
-        let is_ended = |ranges: &Vec<Absence>| ranges.iter().any(|range| range.to.is_none() && range.from < self.now);
+        let is_ended = |ranges: &Vec<Absence>| ranges.iter().any(|range| range.to.is_none() && range.from <= self.now);
         let open = self.absences.objects.iter().filter(|(_, ranges)| is_ended(ranges)).map(|(path, _)| path);
         let unneeded: Vec<String> = open.filter(|path| !self.is_required(path)).cloned().collect();
         for path in unneeded {
@@ -109,7 +109,7 @@ impl ObjectTracker {
                 open.is_passed_over = true;
                 open.last_needed()
             });
-            self.absences.end(&path, until.unwrap_or(before));
+            self.absences.end(&path, until.unwrap_or(before), self.now);
         }
     }
 
@@ -168,7 +168,7 @@ impl ObjectTracker {
             let cause = "it was written again before it could be copied".into();
             self.absences.add(path, Absence { from: open.since, to: Some(to), cause, detail: open.detail(path) });
         }
-        self.absences.end(path, to);
+        self.absences.end(path, to, to.next());
     }
 
     /// Requests the missing objects that only earlier revisions reference.
