@@ -275,7 +275,7 @@ impl Rules<'_> {
             Alarm::new(
                 AlarmKind::MetadataOnly,
                 "Only metadata is protected. Milvus's rows are not archived.",
-                "Add the section `milvus` to the configuration, or --milvus-bucket ADDRESS to `eyrie up`.",
+                "Add the section `milvus` to the configuration, or use `eyrie up --milvus-bucket ADDRESS`.",
             )
         })
     }
