@@ -110,15 +110,11 @@ fn unflushed_rows_are_reported_and_the_queue_is_explained_first() -> Result<()> 
         let position = Message::default().bytes(1, channel).bytes(2, 7u64.to_le_bytes()).number(4, at_ms << 18);
         (format!("datacoord-meta/channel-cp/{channel}"), position.0)
     };
-    let with_channel = |id, name, channel: &str| {
-        let (key, value) = collection(id, name);
-        (key, Message(value).bytes(7, channel).0)
-    };
     milvus.put(&[
-        with_channel(1, "birds", channel),
+        collection(1, "birds"),
         checkpoint(channel, 600),
-        with_channel(5, "idle", "by-dev-rootcoord-dml_1_5v0"),
-        checkpoint("by-dev-rootcoord-dml_1_5v0", 0),
+        collection(5, "idle"),
+        checkpoint("by-dev-rootcoord-dml_0_5v0", 0),
     ])?;
     milvus.backup_ok("take")?;
 
