@@ -263,7 +263,7 @@ fn a_milvus_that_appears_under_another_root_is_archived_at_once() -> Result<()> 
     let mut milvus = SmallMilvus::start()?;
     milvus.store.etcdctl_ok(&["put", "first", "1"])?;
     let mut tail = start_tail(&milvus)?;
-    tail.wait("recoverable", |_| true)?;
+    tail.wait("recoverable", |event| event["revision"].is_i64())?;
 
     milvus.root = "late".into();
     milvus.flush(1)?;
@@ -309,17 +309,16 @@ fn a_replaced_writer_changes_no_recorded_file() -> Result<()> {
     milvus.configure(&format!("recipients: [{}]", make_key(&milvus, "key")?))?;
     milvus.flush(1)?;
     let mut replaced = start_tail(&milvus)?;
-    replaced.wait("recoverable", |_| true)?;
+    replaced.wait("recoverable", |event| event["revision"].is_i64())?;
     replaced.signal(Signal::STOP)?;
 
     (2..6).try_for_each(|segment| milvus.flush(segment))?;
     milvus.backup_ok("take --take-over")?;
     let recorded = files::files(&milvus.path("archive/objects"))?;
     replaced.signal(Signal::CONT)?;
-    // it copies what it has missed, learns of the takeover, and continues once the other writer has ended
-    let revision = milvus.store.revision()?;
-    replaced.wait("recoverable", |event| event["revision"] == revision)?;
-    replaced.stop()?;
+    // it copies what it has missed, and ends when it tries to record that
+    let ended = replaced.wait("done", |_| true);
+    ensure!(ended.is_err_and(|error| error.to_string().contains("the tail ended")), "the replaced writer goes on");
 
     let afterwards = files::files(&milvus.path("archive/objects"))?;
     ensure!(recorded.iter().all(|(name, bytes)| afterwards.get(name) == Some(bytes)), "a recorded file has changed");
