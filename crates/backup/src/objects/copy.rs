@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use eyrie_archive::names::{self, Encoding, Nonce, Version};
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Entry, LivedMillis, ReferencedRange, Sha256, SourcePath};
@@ -14,7 +14,7 @@ use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, ByteRange, CopyCheck, Created, Reading, crc32c_append};
 use eyrie_object_storage::crypto::{Compress, Recipients, seal};
 use eyrie_object_storage::ids;
-use futures::{Stream, TryStreamExt};
+use futures::TryStreamExt;
 
 use super::tracker::{Content, Miss, Wanted, What};
 use crate::limits::{CHECKSUMMED_LEN_MIN, DOCUMENT_BYTES_MAX, SMALL_OBJECT_LEN_MAX};
@@ -89,7 +89,7 @@ impl Copier {
         let is_document = *what == What::Document;
         let limit = if is_document { DOCUMENT_BYTES_MAX } else { SMALL_OBJECT_LEN_MAX };
         if reading.len <= limit {
-            let bytes = join(reading.bytes).await.map_err(|error| self.classify(path, error))?;
+            let bytes = download::joined(reading.bytes).await.map_err(|error| self.classify(path, error))?;
             let document = is_document.then(|| bytes.clone());
             let sha256 = Sha256::of(&bytes);
             if archived == Some(sha256) {
@@ -168,7 +168,7 @@ impl Copier {
             let plain = futures::stream::iter([Ok::<_, Error>(bytes)]);
             let sealed = seal(plain, &self.seal_to, Compress::IfItPays).await.map_err(of_upload)?;
             let encoding = sealed.encoding;
-            let file = join(sealed.bytes).await.map_err(of_upload)?;
+            let file = download::joined(sealed.bytes).await.map_err(of_upload)?;
             let file_sha256 = Sha256::of(&file);
             (file, encoding, file_sha256)
         };
@@ -239,14 +239,6 @@ impl Copier {
         }
         of_upload(error.into())
     }
-}
-
-async fn join<E>(stream: impl Stream<Item = Result<Bytes, E>>) -> Result<Bytes, E> {
-    let joined = stream.try_fold(BytesMut::new(), async |mut all, chunk| {
-        all.extend_from_slice(&chunk);
-        Ok(all)
-    });
-    Ok(joined.await?.freeze())
 }
 
 fn new_nonce() -> Nonce {

@@ -363,7 +363,8 @@ async fn taken_over(bucket: &Bucket, me: &WriterId, name: &StoredPath) -> Error 
     Error::new(ErrorKind::TakenOver, cause)
 }
 
-pub(crate) fn now() -> UnixMillis {
+/// The time of this machine.
+pub fn now() -> UnixMillis {
     UnixMillis(i64::try_from(TimeMs::now().0).unwrap_or(i64::MAX))
 }
 

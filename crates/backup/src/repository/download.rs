@@ -151,7 +151,8 @@ pub(crate) async fn check_object(archive: &Bucket, identities: &Identities, entr
     if len == entry.len { Ok(()) } else { Err(Error::damaged(&stored.path, "size mismatch")) }
 }
 
-async fn joined(stream: impl Stream<Item = Result<Bytes>>) -> Result<Bytes> {
+/// Reads a stream into memory.
+pub(crate) async fn joined<E>(stream: impl Stream<Item = Result<Bytes, E>>) -> Result<Bytes, E> {
     let joined = stream.try_fold(BytesMut::new(), async |mut all, chunk| {
         all.extend_from_slice(&chunk);
         Ok(all)

@@ -36,7 +36,7 @@ impl Check {
             Err(error) => return print_error(self.output, &error, REFUSED),
         };
 
-        let now = protection::now();
+        let now = catalog::now();
         let verdict = protection::read(&bucket, &reading.catalog).await;
         let problems = self.find_problems(&config, &reading, &verdict, now);
         match self.output {

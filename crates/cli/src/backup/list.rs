@@ -57,7 +57,7 @@ impl List {
         match self.output {
             Output::Json => {
                 let mut all = machine(&reading);
-                all["protection"] = protection::machine(&verdict, protection::now());
+                all["protection"] = protection::machine(&verdict, catalog::now());
                 all["outages"] = reading.catalog.timelines().flat_map(outages).collect();
                 all["installations"] = installed.iter().flat_map(of_timeline).collect();
                 match &logical {
@@ -72,7 +72,7 @@ impl List {
             }
             Output::Text => {
                 let mut page = text(&bucket, &reading, &installed);
-                page += &format!("\n{}", protection::text(&verdict, protection::now()));
+                page += &format!("\n{}", protection::text(&verdict, catalog::now()));
                 match &logical {
                     None => {}
                     Some(Ok((place, listed))) if listed.is_empty() => {

@@ -3,7 +3,6 @@
 use eyrie_archive::{Catalog, Completeness, MissingData, Protection, UnixMillis, Verdict};
 use eyrie_backup::repository::index::read_index;
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::time::TimeMs;
 use serde_json::{Value, json};
 
 /// The verdict on the present.
@@ -105,11 +104,6 @@ pub(super) fn duration(millis: u64) -> String {
         secs @ 7200..172_800 => format!("{} h", secs.div_ceil(3600)),
         secs => format!("{} days", secs.div_ceil(86_400)),
     }
-}
-
-/// The time of this machine.
-pub(super) fn now() -> UnixMillis {
-    UnixMillis(i64::try_from(TimeMs::now().0).unwrap_or(i64::MAX))
 }
 
 fn unflushed(protection: &Protection) -> String {

@@ -105,7 +105,7 @@ impl Writing {
             Output::Text => {
                 if let Ok(reading) = catalog::read(archive, None).await {
                     let verdict = protection::read(archive, &reading.catalog).await;
-                    eprint!("{}", protection::details(&verdict, protection::now()));
+                    eprint!("{}", protection::details(&verdict, catalog::now()));
                 }
                 eprintln!("{}", describe(done, kept));
             }
