@@ -129,7 +129,7 @@ mod tests {
     fn the_rules_keep_the_layers() {
         const LAYERS: &[&[&str]] = &[
             &["eyrie-text"],
-            &["eyrie-api", "eyrie-raft", "eyrie-state", "eyrie-archive", "eyrie-milvus"],
+            &["eyrie-api", "eyrie-raft", "eyrie-state", "eyrie-archive", "eyrie-milvus", "eyrie-platform"],
             &["eyrie-cluster", "eyrie-disk", "eyrie-object-storage"],
             &["eyrie-server", "eyrie-milvus-backup", "eyrie-message-queue", "eyrie-ctl", "eyrie-s3-endpoint"],
             &["eyrie-backup"],

@@ -41,6 +41,12 @@ pub(super) const RULES: &[Rule] = &[
         reason: "it reads text and knows no setting",
     },
     Rule {
+        package: "eyrie-platform",
+        may_use: &["base64", "eyrie-text", "serde", "serde_json", "serde_yaml_ng", "thiserror"],
+        tools: &["tempfile"],
+        reason: "it runs the user's kubectl and docker, and knows no archive formats",
+    },
+    Rule {
         package: "eyrie-raft",
         may_use: &["bytes", "protobuf", "raft", "slog", "thiserror"],
         tools: &["proptest"],
@@ -359,6 +365,7 @@ pub(super) const RULES: &[Rule] = &[
             "eyrie-milvus",
             "eyrie-milvus-backup",
             "eyrie-object-storage",
+            "eyrie-platform",
             "eyrie-server",
             "eyrie-state",
             "eyrie-text",

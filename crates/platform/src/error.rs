@@ -1,0 +1,61 @@
+//! The error of this crate.
+
+/// The result of this crate's functions.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// What went wrong, what is still safe, and the next step.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{}", self.message())]
+pub struct Error {
+    /// The kind of the cause.
+    pub kind: ErrorKind,
+    what: String,
+    safe: String,
+    next: Option<String>,
+}
+
+/// The kind of an [`Error`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ErrorKind {
+    /// Milvus or one of its parts was not found.
+    NotFound,
+    /// The installation or the request cannot be handled.
+    Unsupported,
+    /// `kubectl` or `docker` cannot be run, or has failed.
+    Tool,
+    /// A wait has exceeded its limit.
+    Timeout,
+    /// A step has failed.
+    Failed,
+}
+
+impl Error {
+    /// An error without advice.
+    pub fn new(kind: ErrorKind, what: impl Into<String>) -> Self {
+        Self { kind, what: what.into(), safe: String::new(), next: None }
+    }
+
+    /// Sets the next step, an imperative sentence.
+    #[must_use]
+    pub fn advise(self, next: impl Into<String>) -> Self {
+        Self { next: Some(next.into()), ..self }
+    }
+
+    /// Sets what is still safe.
+    #[must_use]
+    pub fn safe(self, safe: impl Into<String>) -> Self {
+        Self { safe: safe.into(), ..self }
+    }
+
+    /// The cause alone.
+    pub fn cause(&self) -> &str {
+        &self.what
+    }
+
+    fn message(&self) -> String {
+        match &self.next {
+            Some(next) => eyrie_text::error_message(&self.what, &self.safe, next),
+            None => eyrie_text::error_line(&self.what, &self.safe, None),
+        }
+    }
+}

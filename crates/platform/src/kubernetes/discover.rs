@@ -1,0 +1,142 @@
+//! Finds a Milvus by its labels, and its store by Milvus's settings.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::{Release, Workload};
+use crate::json::{fields, items, text};
+use crate::settings::{FILES, Layers, MilvusSettings, Mode, version_of_image};
+use crate::{AGENT_LABEL, Error, ErrorKind, Result};
+
+const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
+
+/// Reads the objects of one namespace.
+pub trait Objects {
+    /// The namespace.
+    fn namespace(&self) -> &str;
+
+    /// One object, if it exists.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    fn get(&self, kind: &str, name: &str) -> Result<Option<Value>>;
+
+    /// All objects of some kinds, separated by commas.
+    ///
+    /// # Errors
+    /// They cannot be read.
+    fn all(&self, kinds: &str) -> Result<Vec<Value>>;
+}
+
+/// Finds the Milvus of a Helm release or of a `Milvus` resource. No pod needs to run.
+///
+/// # Errors
+/// There is no such Milvus, or its settings cannot be read.
+pub fn discover(objects: &impl Objects, release: &str) -> Result<Release> {
+    let all = objects.all("deployments,statefulsets,services")?;
+    let (services, workloads): (Vec<Value>, Vec<Value>) =
+        all.into_iter().partition(|object| object["kind"] == "Service");
+    let workloads: Vec<Workload> = workloads.into_iter().map(Workload::new).collect();
+
+    let is_of_release = |workload: &&Workload| is_milvus(workload) && workload.label(INSTANCE_LABEL) == release;
+    let mut milvus: Vec<Workload> = workloads.iter().filter(is_of_release).cloned().collect();
+    milvus.sort_by_key(|workload| (!matches!(component(workload), "standalone" | "proxy"), workload.replicas == 0));
+    // The operator keeps an unused standalone Deployment beside a cluster.
+    let is_cluster = milvus.iter().any(|workload| component(workload) == "proxy");
+    milvus.sort_by_key(|workload| is_cluster && component(workload) == "standalone");
+    let Some(front) = milvus.first() else { return Err(not_found(objects.namespace(), release, &workloads)) };
+
+    let settings = read_settings(objects, front, if is_cluster { Mode::Cluster } else { Mode::Standalone })?;
+    let is_store = |workload: &&Workload| {
+        workload.kind == "StatefulSet"
+            && settings.etcd.embedded_dir.is_none()
+            && settings.etcd.endpoints.iter().all(|url| serves(workload, url, objects.namespace(), &services))
+    };
+    let is_for_clients = |service: &&Value| {
+        selects(service, front)
+            && items(&service["spec"]["ports"])
+                .iter()
+                .any(|port| port["name"] == "milvus" || port["port"] == settings.port)
+    };
+    let owners = items(&front.object["metadata"]["ownerReferences"]);
+
+    Ok(Release {
+        name: release.to_owned(),
+        version: version_of_image(text(&front.container()["image"])),
+        is_operated: owners.iter().any(|owner| owner["kind"] == "Milvus"),
+        store: workloads.iter().find(is_store).cloned(),
+        agent: workloads.iter().find(|workload| workload.label(AGENT_LABEL) == release).cloned(),
+        service: services.iter().find(is_for_clients).map(|service| text(&service["metadata"]["name"]).to_owned()),
+        settings,
+        milvus,
+    })
+}
+
+fn is_milvus(workload: &Workload) -> bool {
+    // Attu, the chart's web interface, has the same labels.
+    workload.kind == "Deployment"
+        && workload.label("app.kubernetes.io/name") == "milvus"
+        && component(workload) != "attu"
+}
+
+fn component(workload: &Workload) -> &str {
+    let of_pods = &workload.object["spec"]["template"]["metadata"]["labels"];
+    let labels = ["component", "app.kubernetes.io/component"].into_iter();
+    labels
+        .flat_map(|name| [workload.label(name), text(&of_pods[name])])
+        .find(|value| !value.is_empty())
+        .unwrap_or_default()
+}
+
+fn read_settings(objects: &impl Objects, workload: &Workload, mode: Mode) -> Result<MilvusSettings> {
+    let mut layers = Layers::default();
+    let files = workload.mounted_files(objects, &FILES)?;
+    for name in FILES {
+        if let Some(text) = files.get(name) {
+            layers.add_yaml(&format!("{name} of {}", workload.name), text)?;
+        }
+    }
+    for (name, value) in workload.variables(objects, &workload.name)? {
+        layers.add_variable(&name, &value);
+    }
+    layers.resolve(mode)
+}
+
+/// Whether the host of a URL is a pod of this `StatefulSet`, or a Service in front of it.
+fn serves(set: &Workload, url: &str, namespace: &str, services: &[Value]) -> bool {
+    let address = url.split_once("://").map_or(url, |(_, address)| address);
+    let labels: Vec<&str> = address.split([':', '/']).next().unwrap_or_default().split('.').collect();
+    let is_local = |domain: &[&str]| domain.first().is_none_or(|first| *first == namespace);
+    let is_pod = |name: &str| {
+        name.rsplit_once('-').is_some_and(|(set_name, ordinal)| set_name == set.name && ordinal.parse::<u32>().is_ok())
+    };
+
+    match labels.as_slice() {
+        [pod, service, domain @ ..] if is_pod(pod) && set.object["spec"]["serviceName"] == *service => is_local(domain),
+        [name, domain @ ..] => {
+            is_local(domain)
+                && services.iter().any(|service| service["metadata"]["name"] == *name && selects(service, set))
+        }
+        [] => false,
+    }
+}
+
+fn selects(service: &Value, workload: &Workload) -> bool {
+    let labels = &workload.object["spec"]["template"]["metadata"]["labels"];
+    let mut selector = fields(&service["spec"]["selector"]).peekable();
+    selector.peek().is_some() && selector.all(|(name, value)| labels[name] == *value)
+}
+
+fn not_found(namespace: &str, release: &str, workloads: &[Workload]) -> Error {
+    let others: BTreeSet<&str> =
+        workloads.iter().filter(|other| is_milvus(other)).map(|other| other.label(INSTANCE_LABEL)).collect();
+    let next = if others.is_empty() {
+        "list all with `kubectl get deployments --all-namespaces -l app.kubernetes.io/name=milvus --show-labels`"
+            .to_owned()
+    } else {
+        format!("use one of those in that namespace: {}", Vec::from_iter(others).join(", "))
+    };
+    Error::new(ErrorKind::NotFound, format!("there is no Milvus named {release} in the namespace {namespace}"))
+        .advise(next)
+}

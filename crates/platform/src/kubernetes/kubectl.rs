@@ -1,0 +1,82 @@
+//! The user's `kubectl`, bound to one namespace.
+
+use serde_json::Value;
+
+use super::Objects;
+use crate::json::items;
+use crate::limits::REQUEST_TIMEOUT_FLAG;
+use crate::{Error, ErrorKind, Result, Tool};
+
+/// Calls `kubectl` in one namespace.
+#[derive(Debug, Clone)]
+pub struct Kubectl {
+    tool: Tool,
+    namespace: String,
+}
+
+impl Kubectl {
+    /// Uses this context of the user's configuration, or else the current one.
+    pub fn new(namespace: &str, context: Option<&str>) -> Self {
+        let context = context.map(|context| format!("--context={context}"));
+        let tool = Tool::new("kubectl").with(context).with([format!("--namespace={namespace}")]);
+        Self { tool, namespace: namespace.to_owned() }
+    }
+
+    /// The namespace.
+    pub fn namespace(&self) -> &str {
+        &self.namespace
+    }
+
+    /// `kubectl` with the flags for context and namespace.
+    pub fn tool(&self) -> &Tool {
+        &self.tool
+    }
+
+    /// Reads an object, if it exists.
+    ///
+    /// # Errors
+    /// `kubectl` has failed.
+    pub fn get(&self, kind: &str, name: &str) -> Result<Option<Value>> {
+        let args = ["get", "--ignore-not-found", "--output=json", REQUEST_TIMEOUT_FLAG, "--", kind, name];
+        let printed = self.tool.run(&args)?;
+        if printed.trim().is_empty() {
+            return Ok(None);
+        }
+        serde_json::from_str(&printed).map(Some).map_err(|error| {
+            Error::new(ErrorKind::Tool, format!("`{}` did not print JSON: {error}", self.tool.command_line(&args)))
+        })
+    }
+
+    /// Lists the objects of some kinds, separated by commas, that have these labels. An empty selector matches all.
+    ///
+    /// # Errors
+    /// `kubectl` has failed.
+    pub fn list(&self, kinds: &str, selector: &str) -> Result<Vec<Value>> {
+        let selector = format!("--selector={selector}");
+        let list = self.tool.json(&["get", kinds, &selector, "--output=json", REQUEST_TIMEOUT_FLAG])?;
+        Ok(items(&list["items"]).to_vec())
+    }
+
+    /// Creates or updates an object.
+    ///
+    /// # Errors
+    /// `kubectl` has failed.
+    pub fn apply(&self, object: &Value) -> Result<()> {
+        let args = ["apply", "--filename=-", REQUEST_TIMEOUT_FLAG];
+        self.tool.run_with_input(&args, object.to_string().as_bytes()).map(drop)
+    }
+}
+
+impl Objects for Kubectl {
+    fn namespace(&self) -> &str {
+        &self.namespace
+    }
+
+    fn get(&self, kind: &str, name: &str) -> Result<Option<Value>> {
+        Kubectl::get(self, kind, name)
+    }
+
+    fn all(&self, kinds: &str) -> Result<Vec<Value>> {
+        self.list(kinds, "")
+    }
+}

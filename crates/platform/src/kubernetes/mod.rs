@@ -1,0 +1,76 @@
+//! A Milvus in Kubernetes, from its Helm chart or its operator.
+
+mod discover;
+mod kubectl;
+#[cfg(test)]
+mod tests;
+mod workload;
+
+use std::str::FromStr;
+
+pub use discover::{Objects, discover};
+pub use kubectl::Kubectl;
+pub use workload::{Mount, Workload};
+
+use crate::limits::NAME_BYTES_MAX;
+use crate::settings::MilvusSettings;
+
+/// A Helm release or a `Milvus` resource, written as `NAMESPACE/NAME`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReleaseName {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+}
+
+impl FromStr for ReleaseName {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.split_once('/') {
+            Some((namespace, name)) if is_name(namespace) && is_name(name) => {
+                Ok(Self { namespace: namespace.to_owned(), name: name.to_owned() })
+            }
+            _ => {
+                Err("write NAMESPACE/RELEASE, such as milvus/my-release; `helm list --all-namespaces` shows both"
+                    .into())
+            }
+        }
+    }
+}
+
+impl std::fmt::Display for ReleaseName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{}", self.namespace, self.name)
+    }
+}
+
+/// A Milvus with its store and its backup.
+#[derive(Debug, Clone)]
+pub struct Release {
+    /// The name of the Helm release, or of the `Milvus` resource.
+    pub name: String,
+    /// Milvus's settings.
+    pub settings: MilvusSettings,
+    /// Milvus's release, if the tag of its image names one.
+    pub version: Option<String>,
+    /// Whether Milvus's operator manages it.
+    pub is_operated: bool,
+    /// Milvus's Deployments. The first one serves clients.
+    pub milvus: Vec<Workload>,
+    /// The `StatefulSet` behind `etcd.endpoints`, if it is in this namespace.
+    pub store: Option<Workload>,
+    /// The backup agent, if it is installed.
+    pub agent: Option<Workload>,
+    /// The Service for Milvus's clients.
+    pub service: Option<String>,
+}
+
+/// Whether this is a name that cannot be mistaken for a flag, or for a part of a label selector.
+fn is_name(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-.".contains(&byte);
+    text.len() <= NAME_BYTES_MAX
+        && text.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && text.bytes().all(is_allowed)
+}

@@ -1,0 +1,108 @@
+use serde_json::{Value, json};
+
+use super::*;
+use crate::settings::{Mode, Storage};
+
+struct Namespace(Vec<Value>);
+
+impl Objects for Namespace {
+    fn namespace(&self) -> &'static str {
+        "ns"
+    }
+
+    fn get(&self, kind: &str, name: &str) -> crate::Result<Option<Value>> {
+        let is_it = |object: &&Value| {
+            object["kind"].as_str().unwrap().eq_ignore_ascii_case(kind) && object["metadata"]["name"] == name
+        };
+        Ok(self.0.iter().find(is_it).cloned())
+    }
+
+    fn all(&self, _kinds: &str) -> crate::Result<Vec<Value>> {
+        Ok(self.0.iter().filter(|object| object["spec"].is_object()).cloned().collect())
+    }
+}
+
+fn deployment(component: &str, container: &Value) -> Value {
+    let labels = json!({"app.kubernetes.io/name": "milvus", "app.kubernetes.io/instance": "r", "component": component});
+    json!({"kind": "Deployment", "metadata": {"name": format!("r-milvus-{component}"), "labels": labels},
+        "spec": {"replicas": 1, "template": {"metadata": {"labels": labels}, "spec": {
+            "containers": [container], "volumes": [{"name": "config", "configMap": {"name": "r-milvus"}}]}}}})
+}
+
+fn namespace(endpoint: &str, deployments: Vec<Value>) -> Namespace {
+    let default =
+        format!("etcd: {{endpoints: ['{endpoint}']}}\nminio: {{address: r-minio, rootPath: file, bucketName: b}}");
+    let mut objects = vec![
+        json!({"kind": "ConfigMap", "metadata": {"name": "r-milvus"},
+            "data": {"default.yaml": default, "user.yaml": "minio: {bucketName: mine}"}}),
+        json!({"kind": "Secret", "metadata": {"name": "r-minio"}, "data": {"secretkey": "c2VjcmV0"}}),
+        json!({"kind": "StatefulSet", "metadata": {"name": "r-etcd"}, "spec": {"replicas": 3,
+            "serviceName": "r-etcd-headless", "template": {"metadata": {"labels": {"app": "etcd"}}}}}),
+        json!({"kind": "Service", "metadata": {"name": "r-etcd"}, "spec": {"selector": {"app": "etcd"}}}),
+        json!({"kind": "Service", "metadata": {"name": "r-milvus"},
+            "spec": {"selector": {"component": "standalone"}, "ports": [{"port": 19530}]}}),
+    ];
+    objects.extend(deployments);
+    Namespace(objects)
+}
+
+fn chart_container() -> Value {
+    json!({"image": "milvusdb/milvus:v2.5.4", "volumeMounts": [
+        {"name": "config", "mountPath": "/milvus/configs/user.yaml", "subPath": "user.yaml"},
+        {"name": "config", "mountPath": "/milvus/configs/default.yaml", "subPath": "default.yaml"}]})
+}
+
+#[test]
+fn a_release_of_the_chart_is_found() {
+    let deployments = vec![deployment("attu", &json!({})), deployment("standalone", &chart_container())];
+    let release = discover(&namespace("r-etcd-0.r-etcd-headless.ns.svc.cluster.local:2379", deployments), "r").unwrap();
+
+    let Storage::Bucket(bucket) = &release.settings.storage else { panic!("{release:?}") };
+    assert_eq!([&bucket.endpoint, &bucket.name, &bucket.root_path], ["http://r-minio:9000", "mine", "file"]);
+    assert_eq!(release.version.as_deref(), Some("2.5.4"));
+    assert_eq!(release.milvus.len(), 1);
+    assert_eq!(release.store.unwrap().replicas, 3);
+    assert_eq!(release.service.as_deref(), Some("r-milvus"));
+    assert!(!release.is_operated);
+}
+
+#[test]
+fn a_cluster_of_the_operator_is_found() {
+    let container = json!({"volumeMounts": [{"name": "config", "mountPath": "/milvus/configs/operator"}], "env": [
+        {"name": "MINIO_SECRET_ACCESS_KEY", "valueFrom": {"secretKeyRef": {"name": "r-minio", "key": "secretkey"}}},
+        {"name": "NS", "valueFrom": {"fieldRef": {"fieldPath": "metadata.namespace"}}},
+        {"name": "ETCD_ROOTPATH", "value": "$(NS)-$$(NS)-$(OTHER)"}]});
+    let mut deployments = ["standalone", "datanode", "proxy"].map(|component| deployment(component, &container));
+    deployments[2]["metadata"]["ownerReferences"] = json!([{"kind": "Milvus"}]);
+    let release = discover(&namespace("r-etcd.ns:2379", deployments.to_vec()), "r").unwrap();
+
+    let Storage::Bucket(bucket) = &release.settings.storage else { panic!("{release:?}") };
+    assert_eq!(bucket.keys.as_ref().unwrap().secret.expose(), "secret");
+    assert_eq!(release.settings.etcd.root_path, "ns-$(NS)-$(OTHER)");
+    assert_eq!(release.settings.mode, Mode::Cluster);
+    assert_eq!(release.milvus[0].name, "r-milvus-proxy");
+    assert!(release.is_operated && release.store.is_some());
+}
+
+#[test]
+fn a_store_of_the_same_name_in_another_namespace_is_external() {
+    for endpoint in ["r-etcd.other:2379", "r-etcd-0.r-etcd-headless.other.svc:2379", "etcd.example.com:2379"] {
+        let objects = namespace(endpoint, vec![deployment("standalone", &chart_container())]);
+        assert!(discover(&objects, "r").unwrap().store.is_none(), "{endpoint}");
+    }
+}
+
+#[test]
+fn a_wrong_name_lists_the_releases() {
+    let objects = namespace("r-etcd:2379", vec![deployment("standalone", &chart_container())]);
+    let message = discover(&objects, "typo").unwrap_err().to_string();
+    assert!(message.contains("in that namespace: r"), "{message}");
+}
+
+#[test]
+fn names_cannot_become_flags_or_selectors() {
+    for text in ["r", "ns/", "ns/-r", "--ns/r", "ns/r,a=b", "ns/r/x", "ns/$(id)"] {
+        assert!(text.parse::<ReleaseName>().is_err(), "{text}");
+    }
+    assert_eq!("ns/my-release".parse::<ReleaseName>().unwrap().to_string(), "ns/my-release");
+}

@@ -1,0 +1,200 @@
+//! A Deployment or a `StatefulSet`: its container, mounts, files and environment.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use serde_json::Value;
+
+use super::Objects;
+use crate::json::{fields, innermost_mount, items, text};
+use crate::{Error, ErrorKind, Result};
+
+/// A Deployment or a `StatefulSet`.
+#[derive(Debug, Clone)]
+pub struct Workload {
+    /// `Deployment` or `StatefulSet`.
+    pub kind: String,
+    /// Its name.
+    pub name: String,
+    /// The number of pods that it should have.
+    pub replicas: u32,
+    /// The complete object.
+    pub object: Value,
+}
+
+/// Where a path of a container is stored.
+#[derive(Debug, Clone)]
+pub struct Mount {
+    /// The entry of `volumeMounts`.
+    pub mount: Value,
+    /// The entry of `volumes`; none for a claim template of a `StatefulSet`.
+    pub volume: Option<Value>,
+}
+
+impl Workload {
+    /// Wraps an object.
+    pub fn new(object: Value) -> Self {
+        let replicas = object["spec"]["replicas"].as_u64().and_then(|count| u32::try_from(count).ok());
+        Self {
+            kind: text(&object["kind"]).to_owned(),
+            name: text(&object["metadata"]["name"]).to_owned(),
+            replicas: replicas.unwrap_or(1),
+            object,
+        }
+    }
+
+    /// The specification of its pods.
+    pub fn pod(&self) -> &Value {
+        &self.object["spec"]["template"]["spec"]
+    }
+
+    /// The first container of its pods.
+    pub fn container(&self) -> &Value {
+        &self.pod()["containers"][0]
+    }
+
+    /// The value of one of its labels, or an empty string.
+    pub fn label(&self, name: &str) -> &str {
+        text(&self.object["metadata"]["labels"][name])
+    }
+
+    /// The command and the arguments of the first container.
+    pub fn command(&self) -> Vec<&str> {
+        ["command", "args"].into_iter().flat_map(|field| items(&self.container()[field])).map(text).collect()
+    }
+
+    /// The mount of the first container that contains this path.
+    pub fn mount_of(&self, path: &str) -> Option<Mount> {
+        let mount = innermost_mount(&self.container()["volumeMounts"], "mountPath", path)?;
+        Some(Mount { mount: mount.clone(), volume: self.volume(mount).cloned() })
+    }
+
+    /// The environment of the first container in the pod with this name. Of the fields of a pod, only its name and its
+    /// namespace are known.
+    ///
+    /// # Errors
+    /// A `ConfigMap` or a Secret cannot be read.
+    pub fn variables(&self, objects: &impl Objects, pod_name: &str) -> Result<BTreeMap<String, String>> {
+        let mut variables = BTreeMap::new();
+        for source in items(&self.container()["envFrom"]) {
+            for (field, kind) in [("configMapRef", "configmap"), ("secretRef", "secret")] {
+                let entries = read_entries(objects, kind, &source[field], "name")?;
+                variables
+                    .extend(entries.into_iter().map(|(key, value)| (text(&source["prefix"]).to_owned() + &key, value)));
+            }
+        }
+
+        for variable in items(&self.container()["env"]) {
+            let from = &variable["valueFrom"];
+            let mut value = match text(&from["fieldRef"]["fieldPath"]) {
+                "metadata.name" => Some(pod_name.to_owned()),
+                "metadata.namespace" => Some(objects.namespace().to_owned()),
+                _ => from.is_null().then(|| expand(text(&variable["value"]), &variables)),
+            };
+            for (field, kind) in [("configMapKeyRef", "configmap"), ("secretKeyRef", "secret")] {
+                value = value.or(read_entries(objects, kind, &from[field], "name")?.remove(text(&from[field]["key"])));
+            }
+            variables.extend(value.map(|value| (text(&variable["name"]).to_owned(), value)));
+        }
+        Ok(variables)
+    }
+
+    /// The files with one of these names that the first container mounts from `ConfigMap`s and Secrets, by name.
+    ///
+    /// # Errors
+    /// One of these objects cannot be read.
+    pub fn mounted_files(&self, objects: &impl Objects, names: &[&str]) -> Result<BTreeMap<String, String>> {
+        let mut files = BTreeMap::new();
+        for mount in items(&self.container()["volumeMounts"]) {
+            let Some(volume) = self.volume(mount) else { continue };
+            let path = text(&mount["mountPath"]);
+            let sub_path = text(&mount["subPath"]);
+            let file_name = path.rsplit('/').next().unwrap_or_default();
+            // The operator mounts user.yaml under another name, and copies it at the start.
+            let single = [file_name, sub_path].into_iter().find(|name| names.contains(name));
+            // Other Secrets, such as certificates, may be unreadable for this user.
+            let is_wanted = if sub_path.is_empty() {
+                volume["secret"].is_null() || path.contains("config")
+            } else {
+                single.is_some()
+            };
+            if !is_wanted {
+                continue;
+            }
+
+            let mut entries = volume_entries(objects, volume)?;
+            match single {
+                Some(name) if !sub_path.is_empty() => {
+                    files.extend(entries.remove(sub_path).map(|text| (name.to_owned(), text)))
+                }
+                _ => files.extend(entries.into_iter().filter(|(name, _)| names.contains(&name.as_str()))),
+            }
+        }
+        Ok(files)
+    }
+
+    fn volume(&self, mount: &Value) -> Option<&Value> {
+        items(&self.pod()["volumes"]).iter().find(|volume| volume["name"] == mount["name"])
+    }
+}
+
+/// Replaces `$(NAME)` as Kubernetes does: unknown names stay, and `$$` is a `$`.
+pub(crate) fn expand(template: &str, variables: &BTreeMap<String, String>) -> String {
+    let mut expanded = String::new();
+    let mut rest = template;
+    while let Some((before, after)) = rest.split_once('$') {
+        expanded += before;
+        let reference = after.strip_prefix('(').and_then(|inner| inner.split_once(')'));
+        if let Some((name, tail)) = reference
+            && let Some(value) = variables.get(name)
+        {
+            expanded += value;
+            rest = tail;
+        } else {
+            expanded.push('$');
+            rest = after.strip_prefix('$').unwrap_or(after);
+        }
+    }
+    expanded + rest
+}
+
+/// The files of a volume, by their path in it.
+fn volume_entries(objects: &impl Objects, volume: &Value) -> Result<BTreeMap<String, String>> {
+    let mut files = BTreeMap::new();
+    for (field, kind, name_field) in [("configMap", "configmap", "name"), ("secret", "secret", "secretName")] {
+        let mut entries = read_entries(objects, kind, &volume[field], name_field)?;
+        match items(&volume[field]["items"]) {
+            [] => files.append(&mut entries),
+            chosen => {
+                files.extend(chosen.iter().filter_map(|item| {
+                    Some((text(&item["path"]).to_owned(), entries.get(text(&item["key"]))?.clone()))
+                }))
+            }
+        }
+    }
+    Ok(files)
+}
+
+/// The entries of the `ConfigMap` or Secret that `reference` names; none if it names nothing.
+fn read_entries(
+    objects: &impl Objects,
+    kind: &str,
+    reference: &Value,
+    name_field: &str,
+) -> Result<BTreeMap<String, String>> {
+    let Some(name) = reference[name_field].as_str() else { return Ok(BTreeMap::new()) };
+    let Some(object) = objects.get(kind, name)? else {
+        if reference["optional"] == true {
+            return Ok(BTreeMap::new());
+        }
+        let cause =
+            format!("the {kind} {name}, which has settings of a pod, does not exist in {}", objects.namespace());
+        return Err(Error::new(ErrorKind::NotFound, cause).advise("install it again, for example with `helm upgrade`"));
+    };
+
+    let decode = |value: &Value| match kind {
+        "secret" => String::from_utf8(base64::engine::general_purpose::STANDARD.decode(text(value)).ok()?).ok(),
+        _ => Some(text(value).to_owned()),
+    };
+    Ok(fields(&object["data"]).filter_map(|(key, value)| Some((key.clone(), decode(value)?))).collect())
+}

@@ -1,0 +1,25 @@
+//! Finds, stops and starts a Milvus: in Kubernetes, in a Compose project, or from its configuration files.
+//!
+//! ```text
+//! kubectl, docker compose, files ─▶ layers of settings ─▶ MilvusSettings: etcd, storage, queue
+//! ```
+//! The user's own `kubectl` and `docker` do the work, so that their logins apply. Names are always passed as arguments,
+//! never as shell text. All calls block. The crate knows no archive formats.
+
+pub mod compose;
+mod error;
+mod json;
+pub mod kubernetes;
+pub mod limits;
+pub mod settings;
+mod tool;
+
+pub use error::{Error, ErrorKind, Result};
+pub use tool::{Output, Tool};
+
+/// The name of the backup agent's service in a Compose project.
+pub const AGENT_NAME: &str = "eyrie-agent";
+/// The label of the agent's workload in Kubernetes. Its value is the name of Milvus's release.
+pub const AGENT_LABEL: &str = "eyrie.io/backup-of";
+/// The agent's configuration file, in its container.
+pub const AGENT_CONFIG: &str = "/etc/eyrie/eyrie.yaml";

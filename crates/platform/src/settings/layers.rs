@@ -1,0 +1,90 @@
+//! Merges files and environment variables as Milvus does.
+
+use std::collections::BTreeMap;
+
+use eyrie_text::yaml::{Kind, Node};
+use serde_yaml_ng::Value;
+
+use crate::{Error, ErrorKind, Result};
+
+/// Settings from several sources. A later file overrides an earlier one, and variables override all files.
+///
+/// As in Milvus, names are compared without case, `.`, `_` and `/`: `ETCD_ROOT_PATH` sets `etcd.rootPath`.
+#[derive(Clone, Default)]
+pub struct Layers {
+    files: BTreeMap<String, String>,
+    variables: BTreeMap<String, String>,
+    /// Variables with the prefix `MILVUS_CONF_`, which override the others.
+    prefixed: BTreeMap<String, String>,
+}
+
+impl Layers {
+    /// Adds the text of a file. `name` is for errors.
+    ///
+    /// # Errors
+    /// The text is not YAML.
+    pub fn add_yaml(&mut self, name: &str, text: &str) -> Result<()> {
+        // The strict reader keeps the digits of `00123`, but refuses characters that Milvus accepts, also in comments.
+        let node = eyrie_text::yaml::node(text).or_else(|why| {
+            serde_yaml_ng::from_str::<Value>(text).map(|value| node_of(&value)).map_err(|_| {
+                Error::new(ErrorKind::Unsupported, format!("cannot read Milvus's settings in {name}: {why}"))
+                    .advise("correct that file")
+            })
+        })?;
+        self.add_node("", &node);
+        Ok(())
+    }
+
+    /// Adds a variable of Milvus's environment.
+    pub fn add_variable(&mut self, name: &str, value: &str) {
+        match name.strip_prefix("MILVUS_CONF_") {
+            Some(name) => self.prefixed.insert(normalize(name), value.to_owned()),
+            None => self.variables.insert(normalize(name), value.to_owned()),
+        };
+    }
+
+    /// The value of a setting such as `minio.port`. The items of a list are separated by commas.
+    pub fn get(&self, name: &str) -> Option<&str> {
+        let name = normalize(name);
+        [&self.prefixed, &self.variables, &self.files]
+            .into_iter()
+            .find_map(|layer| layer.get(&name))
+            .map(String::as_str)
+    }
+
+    fn add_node(&mut self, name: &str, node: &Node) {
+        let value = match node {
+            Node::Map(entries) => {
+                for (key, child) in entries {
+                    self.add_node(&format!("{name}.{key}"), child);
+                }
+                return;
+            }
+            Node::Tagged(_, inner) => return self.add_node(name, inner),
+            Node::List(items) => items.iter().filter_map(Node::text).collect::<Vec<_>>().join(","),
+            Node::Scalar { kind: Kind::Null, .. } => String::new(),
+            Node::Scalar { text, .. } => text.clone(),
+        };
+        self.files.insert(normalize(name), value);
+    }
+}
+
+fn normalize(name: &str) -> String {
+    let name = name.to_lowercase();
+    name.strip_prefix("milvus.").unwrap_or(&name).replace(['.', '_', '/'], "")
+}
+
+fn node_of(value: &Value) -> Node {
+    let scalar = |text: String| Node::Scalar { text, kind: Kind::Text };
+    match value {
+        Value::Null => scalar(String::new()),
+        Value::Bool(value) => scalar(value.to_string()),
+        Value::Number(value) => scalar(value.to_string()),
+        Value::String(value) => scalar(value.clone()),
+        Value::Sequence(items) => Node::List(items.iter().map(node_of).collect()),
+        Value::Mapping(entries) => Node::Map(
+            entries.iter().filter_map(|(key, value)| Some((key.as_str()?.to_owned(), node_of(value)))).collect(),
+        ),
+        Value::Tagged(tagged) => node_of(&tagged.value),
+    }
+}

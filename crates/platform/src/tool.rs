@@ -1,0 +1,145 @@
+//! Runs the user's programs, without a shell.
+
+use std::ffi::OsString;
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+use serde_json::Value;
+
+use crate::limits::ERROR_LINES_MAX;
+use crate::{Error, ErrorKind, Result};
+
+/// A program with the arguments that every call begins with.
+#[derive(Debug, Clone)]
+pub struct Tool {
+    program: String,
+    leading: Vec<OsString>,
+}
+
+/// How a call has ended.
+#[derive(Debug, Clone, Default)]
+pub struct Output {
+    /// The exit code; none after a signal.
+    pub code: Option<i32>,
+    /// Standard output.
+    pub stdout: String,
+    /// Standard error.
+    pub stderr: String,
+}
+
+impl Output {
+    /// The last lines of standard error, as one line.
+    pub fn error_summary(&self) -> String {
+        let lines: Vec<&str> = self.stderr.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+        lines[lines.len().saturating_sub(ERROR_LINES_MAX)..].join(" ")
+    }
+}
+
+impl Tool {
+    /// A program on the `PATH`.
+    pub fn new(program: &str) -> Self {
+        Self { program: program.to_owned(), leading: Vec::new() }
+    }
+
+    /// Adds arguments that every call begins with.
+    #[must_use]
+    pub fn with<A: Into<OsString>>(mut self, args: impl IntoIterator<Item = A>) -> Self {
+        self.leading.extend(args.into_iter().map(Into::into));
+        self
+    }
+
+    /// Runs the program and returns its standard output.
+    ///
+    /// # Errors
+    /// It cannot be started, or its exit code is not 0.
+    pub fn run(&self, args: &[&str]) -> Result<String> {
+        self.run_with_input(args, b"")
+    }
+
+    /// Like [`Self::run`], with `stdin` as its input. Secrets belong there, since every user can see arguments.
+    ///
+    /// # Errors
+    /// As [`Self::run`].
+    pub fn run_with_input(&self, args: &[&str], stdin: &[u8]) -> Result<String> {
+        let output = self.output(args, stdin)?;
+        if output.code == Some(0) {
+            return Ok(output.stdout);
+        }
+        Err(Error::new(ErrorKind::Tool, format!("`{}` failed: {}", self.command_line(args), output.error_summary())))
+    }
+
+    /// Runs the program and parses its output.
+    ///
+    /// # Errors
+    /// As [`Self::run`], or the output is not JSON.
+    pub fn json(&self, args: &[&str]) -> Result<Value> {
+        serde_json::from_str(&self.run(args)?).map_err(|error| {
+            Error::new(ErrorKind::Tool, format!("`{}` did not print JSON: {error}", self.command_line(args)))
+        })
+    }
+
+    /// Runs the program and returns how it ended, whatever its exit code.
+    ///
+    /// # Errors
+    /// It cannot be started.
+    pub fn output(&self, args: &[&str], stdin: &[u8]) -> Result<Output> {
+        let cannot_run = |error: std::io::Error| {
+            Error::new(ErrorKind::Tool, format!("cannot run {}: {error}", self.program))
+                .advise(format!("install {}, or add its folder to PATH", self.program))
+        };
+        let mut command = Command::new(&self.program);
+        command.args(&self.leading).args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().map_err(cannot_run)?;
+
+        let pipe = child.stdin.take();
+        let ended = std::thread::scope(|scope| {
+            // A program that ends without reading its input reports that by its exit code.
+            scope.spawn(move || pipe.map(|mut pipe| pipe.write_all(stdin)));
+            child.wait_with_output()
+        });
+        let ended = ended.map_err(cannot_run)?;
+
+        Ok(Output {
+            code: ended.status.code(),
+            stdout: String::from_utf8_lossy(&ended.stdout).into_owned(),
+            stderr: String::from_utf8_lossy(&ended.stderr).into_owned(),
+        })
+    }
+
+    /// The call as a user would type it.
+    pub fn command_line(&self, args: &[&str]) -> String {
+        let leading = self.leading.iter().map(|arg| arg.to_string_lossy().into_owned());
+        let words = std::iter::once(self.program.clone()).chain(leading).chain(args.iter().map(|&arg| arg.to_owned()));
+        // `=` needs no quotes after a command's first word
+        let quote = |word: String| {
+            let plain = word.replace('=', "-");
+            if eyrie_text::shell_word(&plain) == plain { word } else { eyrie_text::shell_word(word) }
+        };
+        words.map(quote).collect::<Vec<_>>().join(" ")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn arguments_are_never_shell_text() {
+        let printed = Tool::new("printf").with(["%s|"]).run(&["$(id)", "a b", ";"]).unwrap();
+        assert_eq!(printed, "$(id)|a b|;|");
+    }
+
+    #[test]
+    fn large_input_and_output_do_not_block_each_other() {
+        let input = "x".repeat(1 << 20);
+        assert_eq!(Tool::new("cat").run_with_input(&[], input.as_bytes()).unwrap(), input);
+    }
+
+    #[test]
+    fn failures_name_the_command() {
+        let missing = Tool::new("eyrie-no-such-program").run(&[]).unwrap_err().to_string();
+        assert!(missing.contains("install eyrie-no-such-program"), "{missing}");
+        let failed = Tool::new("false").run(&["--a=b", "c d"]).unwrap_err().to_string();
+        assert!(failed.contains("`false --a=b 'c d'` failed"), "{failed}");
+    }
+}
