@@ -43,8 +43,8 @@ pub fn decode_record(bytes: &[u8]) -> Result<Record, Error> {
 }
 
 /// Encodes the state for a checkpoint file.
-pub(crate) fn encode_state<T: Serialize>(state: &T) -> Vec<u8> {
-    frame("state", &Versioned { v: FORMAT, state })
+pub(crate) fn encode_state<T: Serialize>(format: u32, state: &T) -> Vec<u8> {
+    frame("state", &Versioned { v: format, state })
 }
 
 /// Decodes the state in a checkpoint file.

@@ -123,7 +123,7 @@ impl Sha256 {
 
 impl fmt::Display for Sha256 {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&String::from(*self))
     }
 }
 
@@ -135,7 +135,14 @@ impl fmt::Debug for Sha256 {
 
 impl From<Sha256> for String {
     fn from(hash: Sha256) -> Self {
-        hash.to_string()
+        // An index has millions of hashes, and `format!` would take most of the time of writing it.
+        const DIGITS: &[u8; 16] = b"0123456789abcdef";
+        let mut text = String::with_capacity(2 * hash.0.len());
+        for byte in hash.0 {
+            text.push(char::from(DIGITS[usize::from(byte >> 4)]));
+            text.push(char::from(DIGITS[usize::from(byte & 0xf)]));
+        }
+        text
     }
 }
 

@@ -13,15 +13,19 @@
 //! The index also records which revisions reference an object. So retention needs no key to decrypt old metadata, and a
 //! restore finds the version that matches its revision.
 
-use std::collections::BTreeMap;
+mod parts;
+mod table;
+
 use std::io::BufRead;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::parts::{Part, PartList, split_into_parts};
+pub use self::table::{Index, apply_line};
 use crate::{
     Error, ErrorKind,
     ids::{LivedMillis, Revision, Sha256, SourcePath, TimelineId},
-    limits::{FORMAT, INDEX_FORMAT},
+    limits::{FIRST_INDEX_FORMAT, INDEX_FORMAT},
     names::{self, Version},
     record::Stored,
 };
@@ -112,12 +116,36 @@ impl Line {
 
 /// Longest line in bytes: two names, and the ranges of an object that a million timelines reference.
 const LINE_BYTES_MAX: usize = 64 << 20;
-/// Approximate size in bytes of a part of a merged file.
-const PART_LEN: usize = 256 << 10;
+/// Approximate size in bytes of a portion of a file that is streamed.
+const PORTION_LEN: usize = 256 << 10;
 
 #[derive(Serialize, Deserialize)]
 struct Header {
     index: u32,
+}
+
+impl Header {
+    fn of(has_versions: bool) -> Self {
+        Self { index: if has_versions { INDEX_FORMAT } else { FIRST_INDEX_FORMAT } }
+    }
+}
+
+/// Encodes sorted lines as one index file, in small portions. `lines` is called twice.
+pub fn encode_sorted<I: Iterator<Item = Line>>(lines: impl Fn() -> I) -> impl Iterator<Item = Vec<u8>> {
+    let mut header = Vec::new();
+    write_line(&mut header, &Header::of(lines().any(|line| line.version().is_some())));
+
+    let mut lines = lines();
+    let portions = std::iter::from_fn(move || {
+        let mut portion = Vec::new();
+        while portion.len() < PORTION_LEN
+            && let Some(line) = lines.next()
+        {
+            write_line(&mut portion, &line);
+        }
+        (!portion.is_empty()).then_some(portion)
+    });
+    std::iter::once(header).chain(portions)
 }
 
 /// Encodes an index file. Lines are sorted by object; lines of the same object keep their order.
@@ -125,8 +153,7 @@ pub fn encode_piece(lines: &[Line]) -> Vec<u8> {
     let mut sorted: Vec<&Line> = lines.iter().collect();
     sorted.sort_by_key(|line| line.source());
     let mut bytes = Vec::new();
-    let has_versions = lines.iter().any(|line| line.version().is_some());
-    write_line(&mut bytes, &Header { index: if has_versions { INDEX_FORMAT } else { FORMAT } });
+    write_line(&mut bytes, &Header::of(lines.iter().any(|line| line.version().is_some())));
     for line in sorted {
         write_line(&mut bytes, line);
     }
@@ -215,162 +242,6 @@ fn write_line<T: Serialize>(bytes: &mut Vec<u8>, line: &T) {
     bytes.push(b'\n');
 }
 
-/// The complete index, with all index files applied.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Index {
-    /// The newest version of each path.
-    entries: BTreeMap<SourcePath, Entry>,
-    /// Older versions of the few paths that have any, oldest first.
-    older: BTreeMap<SourcePath, Vec<Entry>>,
-}
-
-impl Index {
-    /// Creates an empty index.
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Applies the lines of the next index file.
-    pub fn apply(&mut self, lines: &[Line]) {
-        lines.iter().for_each(|line| self.apply_one(line.clone()));
-    }
-
-    /// Like [`Index::apply`], but takes ownership of the lines and so avoids copying them.
-    pub fn take(&mut self, lines: Vec<Line>) {
-        lines.into_iter().for_each(|line| self.apply_one(line));
-    }
-
-    /// The newest version of an object.
-    pub fn get(&self, source: &str) -> Option<&Entry> {
-        self.entries.get(source)
-    }
-
-    /// All versions of an object, oldest first.
-    pub fn versions(&self, source: &SourcePath) -> impl Iterator<Item = &Entry> {
-        self.older.get(source).into_iter().flatten().chain(self.entries.get(source))
-    }
-
-    /// All versions of all objects, sorted by path, oldest version first.
-    pub fn entries(&self) -> impl Iterator<Item = &Entry> {
-        let older = |source: &SourcePath| self.older.get(source).into_iter().flatten();
-        self.entries.iter().flat_map(move |(source, newest)| older(source).chain([newest]))
-    }
-
-    /// Number of entries, counting each version.
-    pub fn len(&self) -> usize {
-        self.entries.len() + self.older.values().map(Vec::len).sum::<usize>()
-    }
-
-    /// Whether the index is empty.
-    pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
-    }
-
-    /// Encodes the complete index as one file, which replaces all applied ones.
-    pub fn merged(&self) -> Vec<u8> {
-        self.clone().into_merged().flatten().collect()
-    }
-
-    /// The same file in small parts; the memory of the index is released as they are taken.
-    pub fn into_merged(self) -> impl Iterator<Item = Vec<u8>> + Send {
-        let has_versions = self.entries().any(|entry| entry.version().is_some());
-        let mut header = Vec::new();
-        write_line(&mut header, &Header { index: if has_versions { INDEX_FORMAT } else { FORMAT } });
-
-        let Self { entries, mut older } = self;
-        let versions = move |(source, newest)| older.remove(&source).into_iter().flatten().chain([newest]);
-        let mut entries = entries.into_iter().flat_map(versions);
-        let parts = std::iter::from_fn(move || {
-            let mut part = Vec::new();
-            while part.len() < PART_LEN
-                && let Some(entry) = entries.next()
-            {
-                write_line(&mut part, &Line::Mirrored(entry));
-            }
-            (!part.is_empty()).then_some(part)
-        });
-        std::iter::once(header).chain(parts)
-    }
-
-    /// The version of an object that a revision references.
-    pub fn at(&self, source: &SourcePath, timeline: TimelineId, revision: Revision) -> Option<&Entry> {
-        // `max_by_key` returns the last of equal elements, which is the newest version.
-        self.versions(source).max_by_key(|entry| entry.used_since(timeline, revision))
-    }
-
-    /// Reduces the index to one version per object: the one that the revision references.
-    #[must_use]
-    pub fn as_of(mut self, timeline: TimelineId, revision: Revision) -> Self {
-        let rewritten = self.older.keys();
-        let then: Vec<Entry> = rewritten.filter_map(|source| self.at(source, timeline, revision).cloned()).collect();
-        self.older.clear();
-        self.entries.extend(then.into_iter().map(|entry| (entry.source.clone(), entry)));
-        self
-    }
-
-    fn apply_one(&mut self, line: Line) {
-        match line {
-            Line::Mirrored(entry) => self.take_in(entry),
-            Line::Used { source, timeline, from } => {
-                if let Some(entry) = self.entries.get_mut(&source) {
-                    entry.add(ReferencedRange { timeline, from, to: None });
-                }
-            }
-            Line::Released { source, timeline, to } => {
-                let open = |one: &&mut ReferencedRange| one.timeline == timeline && one.to.is_none();
-                if let Some(one) = self.entries.get_mut(&source).and_then(|entry| entry.uses.iter_mut().find(open)) {
-                    one.to = Some(to.max(one.from));
-                }
-            }
-            Line::Removed { source, stored } => {
-                let removed = stored.as_ref().map(|stored| names::object_version(&stored.path));
-                let mut versions = self.take_out(&source);
-                versions.retain(|entry| removed.is_some_and(|removed| removed != entry.version()));
-                self.put_back(versions);
-            }
-        }
-    }
-
-    fn take_in(&mut self, entry: Entry) {
-        if !self.entries.contains_key(&entry.source) {
-            self.entries.insert(entry.source.clone(), entry);
-            return;
-        }
-        let mut versions = self.take_out(&entry.source);
-        match versions.binary_search_by_key(&entry.version(), Entry::version) {
-            Ok(at) => {
-                let uses = std::mem::replace(&mut versions[at], entry).uses;
-                let new = std::mem::replace(&mut versions[at].uses, uses);
-                new.into_iter().for_each(|one| versions[at].add(one));
-            }
-            Err(at) => versions.insert(at, entry),
-        }
-        // A path has one version at a time.
-        for at in 1..versions.len() {
-            let (before, after) = versions.split_at_mut(at);
-            for next in &after[0].uses {
-                before.iter_mut().for_each(|entry| entry.end_before(next));
-            }
-        }
-        self.put_back(versions);
-    }
-
-    fn take_out(&mut self, source: &SourcePath) -> Vec<Entry> {
-        let mut versions =
-            if self.older.is_empty() { Vec::new() } else { self.older.remove(source).unwrap_or_default() };
-        versions.extend(self.entries.remove(source));
-        versions
-    }
-
-    fn put_back(&mut self, mut versions: Vec<Entry>) {
-        let Some(newest) = versions.pop() else { return };
-        if !versions.is_empty() {
-            self.older.insert(newest.source.clone(), versions);
-        }
-        self.entries.insert(newest.source.clone(), newest);
-    }
-}
-
 impl ReferencedRange {
     /// Whether the range includes any of the revisions `from..=to` of `timeline`.
     pub fn meets(&self, timeline: TimelineId, from: Revision, to: Revision) -> bool {
@@ -382,6 +253,16 @@ impl Entry {
     /// The version of the object; `None` for the first one.
     pub fn version(&self) -> Option<Version> {
         names::object_version(&self.stored.path)
+    }
+
+    /// Of the versions of a path, oldest first, the one that a revision references.
+    pub fn version_at(
+        versions: impl IntoIterator<Item = Self>,
+        timeline: TimelineId,
+        revision: Revision,
+    ) -> Option<Self> {
+        // `max_by_key` returns the last of equal elements, which is the newest version.
+        versions.into_iter().max_by_key(|entry| entry.used_since(timeline, revision))
     }
 
     /// First revision of the latest range that begins at or before `revision`.

@@ -2,12 +2,18 @@
 
 use crate::ids::LivedMillis;
 
-/// Record format that this version writes, and the newest one that it reads. Records with a newer format are rejected.
-pub const FORMAT: u32 = 1;
+/// Format of new archives, and the newest one that this version reads. Records with a newer format are rejected.
+pub const FORMAT: u32 = 2;
 
-/// Format of index files in which a path has several versions. All others use [`FORMAT`], which older releases can
-/// read.
+/// Format of index files in which a path has several versions. All others use [`FIRST_INDEX_FORMAT`], which the first
+/// release can read.
 pub const INDEX_FORMAT: u32 = 2;
+
+/// See [`INDEX_FORMAT`].
+pub const FIRST_INDEX_FORMAT: u32 = 1;
+
+/// Lines in one part of a large index file: less than a megabyte, which is what the search for one object reads.
+pub const INDEX_PART_LINES: usize = 8192;
 
 /// Maximum size of a record in bytes. Data that grows with the number of objects is stored in files that records
 /// reference.

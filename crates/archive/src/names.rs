@@ -7,9 +7,14 @@
 //! tail/0001/0000000000004712-0000000000004800-NONCE.tail[.zst][.age]
 //! rows/0001/000000000120-000000000179-NONCE.rows    messages of Milvus's queue; its parts have their own encoding
 //! index/000000000017-NONCE.jsonl[.zst]
+//! index/000000000017-NONCE.parts                    a large index file: the list of its parts
+//! index/000000000017-NONCE/000001.jsonl[.zst]       one of them
 //! objects/SOURCE-PATH[%rNONCE][%vTIMELINE-REVISION][.zst][.age]
+//! packs/ID.pack                                     small objects; their names have %pID-OFFSET, and no file
 //! ```
 //! Each writer generates its own nonce, so a file that a killed writer left behind never collides with a new one.
+
+use serde::{Deserialize, Serialize};
 
 use crate::Error;
 use crate::ids::{Revision, Seq, SourcePath, StoredPath, TimelineId};
@@ -28,11 +33,17 @@ pub const ROWS: &str = "rows/";
 pub const INDEX: &str = "index/";
 /// Prefix of mirrored objects.
 pub const OBJECTS: &str = "objects/";
+/// Prefix of packs.
+pub const PACKS: &str = "packs/";
 
 /// Separates an object's name from its version. Escaped bytes never look like this.
 const VERSION: &str = "%v";
 /// Separates it from its nonce.
 const NONCE: &str = "%r";
+/// Separates it from its place in a pack.
+const PACKED: &str = "%p";
+/// Ending of the list of an index file's parts.
+const PARTS: &str = ".parts";
 
 /// Compression and encryption of a stored file, as given by the suffixes of its name; the outermost comes last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -124,8 +135,82 @@ pub fn index(after: Seq, nonce: &str, wrap: Encoding) -> Result<StoredPath, Erro
     StoredPath::new(format!("{INDEX}{:012}-{}.jsonl{}", after.0, word(nonce)?, wrap.ending()))
 }
 
+/// The name of the list of a large index file's parts; otherwise like [`index`].
+///
+/// # Errors
+/// The nonce is not 1 to 64 letters and digits.
+pub fn index_list(after: Seq, nonce: &str) -> Result<StoredPath, Error> {
+    StoredPath::new(format!("{INDEX}{:012}-{}{PARTS}", after.0, word(nonce)?))
+}
+
+/// The name of a part of the index file with this list.
+///
+/// # Errors
+/// The nonce is not 1 to 64 letters and digits.
+pub fn index_part(after: Seq, nonce: &str, number: usize, wrap: Encoding) -> Result<StoredPath, Error> {
+    StoredPath::new(format!("{INDEX}{:012}-{}/{number:06}.jsonl{}", after.0, word(nonce)?, wrap.ending()))
+}
+
+/// The folder with the parts of an index file, with a trailing slash; `None` unless `list` is a list of parts.
+pub fn index_parts_folder(list: &StoredPath) -> Option<String> {
+    let stem = list.as_str().strip_suffix(PARTS).filter(|stem| stem.starts_with(INDEX))?;
+    Some(format!("{stem}/"))
+}
+
+/// The list that names a part of an index file; `None` for other names.
+pub fn index_list_of(part: &str) -> Option<StoredPath> {
+    let (stem, _) = part.strip_prefix(INDEX)?.split_once('/')?;
+    StoredPath::new(format!("{INDEX}{stem}{PARTS}")).ok()
+}
+
+/// The random number of a pack.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct PackId(pub u64);
+
+/// Where the stored bytes of an object begin in a pack.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Packed {
+    /// The pack.
+    pub pack: PackId,
+    /// Offset in bytes.
+    pub offset: u64,
+}
+
+/// The name of a pack.
+pub fn pack(id: PackId) -> StoredPath {
+    made(format!("{PACKS}{:016x}.pack", id.0))
+}
+
+/// Parses a pack's name. Returns `None` for any other name.
+pub fn pack_id(name: &str) -> Option<PackId> {
+    let digits = name.strip_prefix(PACKS)?.strip_suffix(".pack")?;
+    let id = PackId(u64::from_str_radix(digits, 16).ok()?);
+    (pack(id).as_str() == name).then_some(id)
+}
+
+/// The name of an object in a pack. No file has it.
+///
+/// # Errors
+/// The resulting name is too long.
+pub fn packed_object(
+    source: &SourcePath,
+    at: Packed,
+    version: Option<Version>,
+    wrap: Encoding,
+) -> Result<StoredPath, Error> {
+    object_name(source, &format!("{PACKED}{:016x}-{}", at.pack.0, at.offset), version, wrap)
+}
+
+/// Parses the place of an object in its name; `None` if it has a file of its own.
+pub fn packed_at(name: &StoredPath) -> Option<Packed> {
+    let (_, place) = name.as_str().strip_prefix(OBJECTS)?.rsplit_once(PACKED)?;
+    let (id, rest) = place.split_once('-')?;
+    let offset = rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()?;
+    Some(Packed { pack: PackId(u64::from_str_radix(id, 16).ok()?), offset })
+}
+
 /// Distinguishes several versions of an object with the same path: where its content was first mirrored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Version {
     /// The timeline.
     pub timeline: TimelineId,
@@ -164,6 +249,12 @@ pub fn object_file(
     version: Option<Version>,
     wrap: Encoding,
 ) -> Result<StoredPath, Error> {
+    let nonce = nonce.map(|Nonce(nonce)| format!("{NONCE}{nonce:08x}"));
+    object_name(source, &nonce.unwrap_or_default(), version, wrap)
+}
+
+/// `copy` distinguishes several copies of the same version.
+fn object_name(source: &SourcePath, copy: &str, version: Option<Version>, wrap: Encoding) -> Result<StoredPath, Error> {
     let mut name = String::from(OBJECTS);
     let source = source.as_str();
     let dot = [".zst", ".age"].iter().any(|ending| source.ends_with(ending)).then(|| source.len() - 4);
@@ -175,9 +266,7 @@ pub fn object_file(
             name.push_str(&format!("%{byte:02X}"));
         }
     }
-    if let Some(Nonce(nonce)) = nonce {
-        name.push_str(&format!("{NONCE}{nonce:08x}"));
-    }
+    name.push_str(copy);
     if let Some(Version { timeline, revision }) = version {
         name.push_str(&format!("{VERSION}{:04}-{:016}", timeline.0, revision.0));
     }
@@ -199,11 +288,11 @@ pub fn object_nonce(name: &StoredPath) -> Option<Nonce> {
 }
 
 /// Parses the source path in an object's name, the inverse of [`object`]. Returns `None` for names that
-/// [`object_file`] never produces.
+/// neither [`object_file`] nor [`packed_object`] produces.
 pub fn object_source(name: &StoredPath) -> Option<SourcePath> {
     let (wrap, version) = (Encoding::of(name), object_version(name));
     let escaped = name.as_str().strip_prefix(OBJECTS)?.strip_suffix(wrap.ending())?;
-    let escaped = escaped.split(VERSION).next()?.split(NONCE).next()?;
+    let escaped = escaped.split(VERSION).next()?.split(NONCE).next()?.split(PACKED).next()?;
     let mut bytes = Vec::with_capacity(escaped.len());
     let mut rest = escaped.as_bytes();
     while let Some((first, after)) = rest.split_first() {
@@ -220,7 +309,11 @@ pub fn object_source(name: &StoredPath) -> Option<SourcePath> {
         };
     }
     let source = SourcePath::new(String::from_utf8(bytes).ok()?).ok()?;
-    (object_file(&source, object_nonce(name), version, wrap).as_ref() == Ok(name)).then_some(source)
+    let again = match packed_at(name) {
+        Some(at) => packed_object(&source, at, version, wrap),
+        None => object_file(&source, object_nonce(name), version, wrap),
+    };
+    (again.as_ref() == Ok(name)).then_some(source)
 }
 
 fn seq_of(name: &str, folder: &str) -> Option<Seq> {

@@ -23,7 +23,7 @@ use crate::ids::{ArchiveId, Revision, Seq, Sha256, SourcePath, StoredPath, Timel
 /// One record of the catalog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// Format version; [`crate::limits::FORMAT`].
+    /// The format of the archive; at most [`crate::limits::FORMAT`].
     pub v: u32,
     /// Sequence number; the file name contains the same number.
     pub seq: Seq,

@@ -153,7 +153,7 @@ impl RestoreSteps {
                     self.read_bytes = self.read_bytes.saturating_add(entry.stored.len);
                     self.objects += 1;
                     self.object_bytes = self.object_bytes.saturating_add(entry.len);
-                    self.steps.push(Step::CopyObject { object: entry.clone() });
+                    self.steps.push(Step::CopyObject { object: entry });
                 }
             }
         }

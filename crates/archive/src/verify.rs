@@ -129,7 +129,7 @@ pub fn verify_plan(catalog: &Catalog, index: &Index, fulls: &[Seq], coverage: Co
         for (_, piece) in catalog.pieces() {
             add(&mut chain, &piece.stored, read, Part::Index, &[]);
         }
-        let needed: Vec<&Entry> = index.entries().filter(|entry| needs(&chain, entry)).collect();
+        let needed: Vec<Entry> = index.entries().filter(|entry| needs(&chain, entry)).collect();
         for entry in needed {
             let read = read && sample.as_ref().is_none_or(|sample| sample.contains(&entry.source));
             add(&mut chain, &entry.stored, read, Part::Object(entry.source.clone()), &entry.uses);
@@ -262,10 +262,10 @@ fn needs(chain: &Chain, entry: &Entry) -> bool {
 /// The objects that a sample reads; `None` for other modes.
 fn sample(index: &Index, coverage: Coverage) -> Option<BTreeSet<SourcePath>> {
     let Coverage::Sample { objects, seed } = coverage else { return None };
-    let mut all: Vec<(Sha256, &SourcePath)> =
-        index.entries().map(|entry| (draw(seed, &entry.source), &entry.source)).collect();
+    let mut all: Vec<(Sha256, SourcePath)> =
+        index.entries().map(|entry| (draw(seed, &entry.source), entry.source)).collect();
     all.sort_unstable();
-    Some(all.into_iter().take(objects).map(|(_, source)| source.clone()).collect())
+    Some(all.into_iter().take(objects).map(|(_, source)| source).collect())
 }
 
 /// Whether a file of a row log is read. They are as large as the objects, so a sample has only some of them.

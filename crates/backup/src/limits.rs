@@ -337,3 +337,15 @@ pub const DELETES_PAUSE_MAX_MS: u64 = 30_000;
 pub const ROWS_REPEATED_LEN_MAX: usize = 64 << 10;
 /// Interval at which the catalog is searched for files of the row log to merge.
 pub const ROWS_MERGE_EVERY: Duration = Duration::from_secs(10);
+
+/// Parts of an index file that are transferred at once.
+pub(crate) const INDEX_PARTS_AT_ONCE: usize = 3;
+
+/// Size in bytes at which a pack is full: one request to store it, and cheap to write again.
+pub(crate) const PACK_LEN: usize = 16 << 20;
+
+/// Number of objects at which a pack is full, so that its table of contents stays small.
+pub(crate) const PACK_OBJECTS_MAX: usize = 4096;
+
+/// Maximum size in bytes of a pack's table of contents: twice that of a full one with the longest names.
+pub(crate) const PACK_CONTENTS_LEN_MAX: usize = 32 << 20;

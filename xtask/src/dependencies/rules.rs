@@ -41,6 +41,12 @@ pub(super) const RULES: &[Rule] = &[
         reason: "it reads text and knows no setting",
     },
     Rule {
+        package: "eyrie-paged",
+        may_use: &["crc32c", "parking_lot", "serde", "serde_json", "tempfile", "zstd"],
+        tools: &["proptest"],
+        reason: "a table knows nothing of what it holds",
+    },
+    Rule {
         package: "eyrie-platform",
         may_use: &["base64", "eyrie-text", "serde", "serde_json", "serde_yaml_ng", "thiserror"],
         tools: &["tempfile"],
@@ -66,13 +72,13 @@ pub(super) const RULES: &[Rule] = &[
     },
     Rule {
         package: "eyrie-archive",
-        may_use: &["eyrie-text", "serde", "serde_json", "sha2", "thiserror"],
+        may_use: &["eyrie-paged", "eyrie-text", "serde", "serde_json", "sha2", "thiserror"],
         tools: &["proptest"],
         reason: "the backup catalog is pure: no network, clock, ciphers or file contents",
     },
     Rule {
         package: "eyrie-milvus",
-        may_use: &["apache-avro", "base64", "bytes", "prost", "serde", "serde_json", "thiserror"],
+        may_use: &["apache-avro", "base64", "bytes", "eyrie-paged", "prost", "serde", "serde_json", "thiserror"],
         tools: &["prost-build", "proptest", "protox", "tempfile"],
         reason: "what is known of Milvus is pure: no network, clock or deletions",
     },
@@ -263,6 +269,7 @@ pub(super) const RULES: &[Rule] = &[
             "eyrie-milvus",
             "eyrie-milvus-backup",
             "eyrie-object-storage",
+            "eyrie-paged",
             "eyrie-s3-endpoint",
             "eyrie-state",
             "eyrie-text",
@@ -280,8 +287,9 @@ pub(super) const RULES: &[Rule] = &[
             "tokio",
             "tokio-stream",
             "tonic",
+            "zstd",
         ],
-        tools: &["proptest", "serde_yaml_ng", "tempfile", "zstd"],
+        tools: &["proptest", "serde_yaml_ng", "tempfile"],
         reason: "the physical backup uses the public API of etcd: no server, no raft; it deletes nothing without a plan from archive",
     },
     Rule {

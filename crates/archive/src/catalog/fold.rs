@@ -27,6 +27,7 @@ impl Catalog {
         let first = Timeline::begun(TimelineId(1), record.at_ms, opened.source.clone());
         Some(Self {
             archive: record.archive.clone(),
+            format: record.v,
             head: link,
             head_at_ms: record.at_ms,
             lived: LivedMillis(0),
@@ -57,6 +58,7 @@ impl Catalog {
     /// Applies the next record.
     pub(super) fn fold(&mut self, record: &Record, link: Link) {
         self.lived = self.lived_at(record.at_ms);
+        self.format = self.format.max(record.v);
         self.head = link;
         self.head_at_ms = record.at_ms;
         let (seq, at_ms, lived) = (record.seq, record.at_ms, self.lived);

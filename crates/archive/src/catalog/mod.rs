@@ -41,6 +41,9 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Catalog {
     pub(crate) archive: ArchiveId,
+    /// The highest format of any record.
+    #[serde(default = "first_format", skip_serializing_if = "is_first_format")]
+    pub(crate) format: u32,
     pub(crate) head: Link,
     pub(crate) head_at_ms: UnixMillis,
     pub(crate) lived: LivedMillis,
@@ -82,6 +85,14 @@ pub struct Catalog {
     /// All names in use; each name is used only once.
     #[serde(skip)]
     pub(crate) names: BTreeSet<StoredPath>,
+}
+
+fn first_format() -> u32 {
+    1
+}
+
+fn is_first_format(format: &u32) -> bool {
+    *format == first_format()
 }
 
 /// An index file.
@@ -237,7 +248,7 @@ impl Catalog {
             _ => self.current,
         };
         let record = Record {
-            v: FORMAT,
+            v: self.format,
             seq: self.head.seq.next(),
             prev: Some(self.head.sha256),
             checkpoint: self.checkpoint,
@@ -281,7 +292,7 @@ impl Catalog {
 
     /// The name and content of the next checkpoint file. Create the file, then draft [`Catalog::checkpoint_record`].
     pub fn checkpoint_file(&self) -> (StoredPath, Vec<u8>) {
-        (names::checkpoint(self.head.seq.next()), codec::encode_state(self))
+        (names::checkpoint(self.head.seq.next()), codec::encode_state(self.format, self))
     }
 
     /// The record for the checkpoint file with the content `bytes`.
@@ -303,6 +314,14 @@ impl Catalog {
     /// The archive's id.
     pub fn archive(&self) -> &ArchiveId {
         &self.archive
+    }
+    /// The archive's format, which its next record has too.
+    pub fn format(&self) -> u32 {
+        self.format
+    }
+    /// Whether writers may use what format 2 adds.
+    pub fn is_format_2(&self) -> bool {
+        self.format >= 2
     }
     /// The newest record. Store it outside of the archive to detect a rollback to an older state later.
     pub fn head(&self) -> Link {

@@ -40,9 +40,8 @@ pub fn plan_objects(
 
     let only_own = paths(own_index).filter(|path| their_index.get(path.as_str()).is_none());
     for path in paths(their_index).chain(only_own) {
-        let theirs: Vec<&Entry> = their_index.versions(path).collect();
-        let own: Vec<&Entry> = own_index.versions(path).collect();
-        planner.plan_path(&theirs, &own)?;
+        let (theirs, own) = (their_index.versions(&path), own_index.versions(&path));
+        planner.plan_path(&Vec::from_iter(theirs.as_slice()), &Vec::from_iter(own.as_slice()))?;
     }
     Ok(planner.changes)
 }
@@ -143,9 +142,8 @@ impl ObjectPlanner<'_> {
     }
 }
 
-fn paths(index: &Index) -> impl Iterator<Item = &SourcePath> {
-    let mut last = None;
-    index.entries().map(|entry| &entry.source).filter(move |path| last.replace(*path) != Some(*path))
+fn paths(index: &Index) -> impl Iterator<Item = SourcePath> {
+    index.paths().map(|(path, _)| path)
 }
 
 /// For each version of the origin, the position of the same one in `own`.
@@ -198,8 +196,8 @@ fn as_indexed(versions: Vec<Entry>) -> Vec<Entry> {
         return versions;
     }
     let mut index = Index::new();
-    index.take(versions.into_iter().map(Line::Mirrored).collect());
-    index.entries().cloned().collect()
+    index.take(versions.into_iter().map(Line::Mirrored));
+    index.entries().collect()
 }
 
 fn sorted(mut uses: Vec<ReferencedRange>) -> Vec<ReferencedRange> {

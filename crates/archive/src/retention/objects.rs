@@ -106,7 +106,7 @@ pub fn plan_objects(plan: &ExpirePlan, index: &Index, references: &dyn Reference
     let mut objects = ObjectPlan::default();
     let mut stay = BTreeSet::new();
     for entry in index.entries() {
-        if references.need(&plan.needed, entry) {
+        if references.need(&plan.needed, &entry) {
             objects.needed += 1;
         } else if entry.lived_ms.age(plan.lived) < plan.min_age_ms {
             objects.young += 1;
@@ -116,13 +116,13 @@ pub fn plan_objects(plan: &ExpirePlan, index: &Index, references: &dyn Reference
             objects.removed.push(entry.clone());
             continue;
         }
-        stay.insert(&entry.source);
+        stay.insert(entry.source);
     }
     // Keep the newest version of a path as long as any older one: a writer knows only the newest version.
-    let is_newest = |entry: &Entry| index.get(entry.source.as_str()) == Some(entry);
+    let is_newest = |entry: &Entry| index.get(entry.source.as_str()).as_ref() == Some(entry);
     objects.removed.retain(|entry| !(stay.contains(&entry.source) && is_newest(entry)));
     objects.stay =
-        objects.removed.iter().map(|entry| &entry.source).filter(|path| stay.contains(path)).cloned().collect();
+        objects.removed.iter().map(|entry| &entry.source).filter(|path| stay.contains(*path)).cloned().collect();
     objects
 }
 

@@ -7,7 +7,7 @@ use crate::{
     catalog::Catalog,
     ids::{Seq, StoredPath},
     index::Index,
-    names::{CHECKPOINT, FULL, INDEX, OBJECTS, ROWS, TAIL, checkpoint_seq},
+    names::{CHECKPOINT, FULL, INDEX, OBJECTS, ROWS, TAIL, checkpoint_seq, index_list_of},
 };
 
 /// Returns the listed files that no record names and that are not being written. They can be deleted safely.
@@ -33,15 +33,18 @@ pub fn orphans<'a>(
             ),
         ));
     }
-    let objects: BTreeSet<&StoredPath> = index.entries().map(|entry| &entry.stored.path).collect();
+    let objects: BTreeSet<StoredPath> = index.entries().map(|entry| entry.stored.path).collect();
     let checkpoints: BTreeSet<Seq> = catalog.checkpoints().iter().map(|(seq, _)| *seq).collect();
     let is_orphan = |path: &&StoredPath| {
         let name = path.as_str();
         if in_flight.contains(*path) || catalog.names(path) {
             return false;
         }
+        if let Some(list) = index_list_of(name) {
+            return !(in_flight.contains(&list) || catalog.names(&list));
+        }
         if name.starts_with(OBJECTS) {
-            return !objects.contains(path);
+            return !objects.contains(*path);
         }
         if name.starts_with(CHECKPOINT) {
             // A checkpoint with a higher number may be in the process of being written.

@@ -175,7 +175,7 @@ impl RandomHistory {
                 uses,
             }));
         }
-        let open = |entry: &&Entry| entry.uses.iter().any(|one| one.timeline == timeline && one.to.is_none());
+        let open = |entry: &Entry| entry.uses.iter().any(|one| one.timeline == timeline && one.to.is_none());
         let used: Vec<SourcePath> = self.index.entries().filter(open).map(|entry| entry.source.clone()).collect();
         if let Some(source) = self.chance.pick(&used) {
             lines.push(Line::Released { source, timeline, to: Revision(head) });

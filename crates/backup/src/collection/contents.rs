@@ -23,7 +23,7 @@ use crate::wording::{duration, plural};
 use crate::{Error, ErrorKind, Result};
 
 /// The versions of each log in the index, by its name below any root.
-type ArchivedLogs<'i> = BTreeMap<ObjectName, Vec<&'i Entry>>;
+type ArchivedLogs = BTreeMap<ObjectName, Vec<Entry>>;
 
 /// A collection with the files that it needs.
 #[derive(Debug)]
@@ -88,14 +88,14 @@ impl Reader<'_> {
         &self,
         collection: &CollectionAtPoint,
         reading: &Reading,
-        logs: &ArchivedLogs<'i>,
+        logs: &'i ArchivedLogs,
     ) -> Result<BTreeMap<ObjectName, &'i Entry>> {
         let CollectionAtPoint { timeline, revision, .. } = *collection;
         let names = collection.archived.backup.segments().flat_map(log_names);
         let listed = names.filter_map(|(name, _)| {
             let is_of_revision =
-                |entry: &&&Entry| entry.uses.iter().any(|range| range.meets(timeline, revision, revision));
-            let entry = *logs.get(&name)?.iter().max_by_key(is_of_revision)?;
+                |entry: &&Entry| entry.uses.iter().any(|range| range.meets(timeline, revision, revision));
+            let entry = logs.get(&name)?.iter().max_by_key(is_of_revision)?;
             let is_usable = entry.len > 0
                 && collection.sizes.get(&name).is_none_or(|len| *len == entry.len)
                 && !self.catalog.is_damaged(&entry.stored.path)
@@ -219,7 +219,7 @@ impl Contents {
     }
 }
 
-fn archived_logs<'i>(reading: &'i Reading, collections: &BTreeSet<i64>) -> ArchivedLogs<'i> {
+fn archived_logs(reading: &Reading, collections: &BTreeSet<i64>) -> ArchivedLogs {
     let mut logs = ArchivedLogs::new();
     for entry in reading.index.entries() {
         let path = entry.source.as_str();

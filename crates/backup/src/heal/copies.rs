@@ -49,7 +49,7 @@ pub(super) struct CopyFinder<'a> {
 /// A file whose name may have had several contents.
 struct Ambiguous<'a> {
     file: &'a DamagedFile,
-    candidates: Vec<&'a Entry>,
+    candidates: Vec<Entry>,
     /// The live keys that identify it.
     keys: Vec<&'a Bytes>,
     /// The last revision that changed one of them.
@@ -97,7 +97,7 @@ impl<'a> CopyFinder<'a> {
                 let copy = match (&versions[..], &candidates[..]) {
                     ([], _) => Err(NoCopy::NotArchived),
                     (_, []) => Err(NoCopy::OtherSize),
-                    ([_], [only]) if is_unique && only.version().is_none() => Ok((*only).clone()),
+                    ([_], [only]) if is_unique && only.version().is_none() => Ok(only.clone()),
                     _ => {
                         let keys = keys.get_or_insert_with(|| keys_by_segment(&self.checked.keys, roots));
                         let own = keys.get(&file.object.segment).into_iter().flatten();
@@ -160,8 +160,8 @@ impl Ambiguous<'_> {
         if self.keys.is_empty() || may_change(&self.file.path) && revision < self.since {
             return None;
         }
-        let is_used = |entry: &&&Entry| entry.uses.iter().any(|range| range.meets(timeline, revision, revision));
-        self.candidates.iter().rfind(is_used).copied()
+        let is_used = |entry: &&Entry| entry.uses.iter().any(|range| range.meets(timeline, revision, revision));
+        self.candidates.iter().rfind(is_used)
     }
 }
 

@@ -202,7 +202,7 @@ pub(super) async fn add_changed(
 async fn compare(
     milvus: &MilvusBucket,
     object: ObjectRef,
-    entry: &Entry,
+    entry: Entry,
     reporter: &Reporter,
 ) -> Result<Option<(ObjectRef, u64)>> {
     match milvus.bucket.sha256(&object.path).await {

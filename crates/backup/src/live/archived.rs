@@ -32,12 +32,12 @@ impl ArchivedFiles {
     }
 
     /// The archived contents of a name, oldest first.
-    pub(crate) fn versions(&self, path: &str) -> Vec<&Entry> {
+    pub(crate) fn versions(&self, path: &str) -> Vec<Entry> {
         self.index.get(path).map(|newest| self.index.versions(&newest.source).collect()).unwrap_or_default()
     }
 
     /// The content that the archive's newest revision references.
-    pub(crate) fn in_use(&self, path: &str) -> Option<&Entry> {
+    pub(crate) fn in_use(&self, path: &str) -> Option<Entry> {
         let timeline = self.catalog.current().id;
         self.index.get(path).filter(|entry| entry.uses.iter().any(|one| one.timeline == timeline && one.to.is_none()))
     }
@@ -48,8 +48,8 @@ impl ArchivedFiles {
     }
 
     /// The contents of a damaged file's name that may be the right one.
-    pub(crate) fn candidates(&self, file: &DamagedFile) -> Vec<&Entry> {
-        let fits = |entry: &&Entry| match (file.object.size, file.fault) {
+    pub(crate) fn candidates(&self, file: &DamagedFile) -> Vec<Entry> {
+        let fits = |entry: &Entry| match (file.object.size, file.fault) {
             (Some(size), _) => entry.len == size,
             // the backup may have copied the file when it was short already
             (None, Fault::WrongSize) => Some(entry.len) > file.found_bytes && Some(entry.len) >= file.expected_bytes,

@@ -66,8 +66,8 @@ async fn files_of(bucket: &Bucket, catalog: &Catalog, is_wanted: impl Fn(&Stored
         Err(error) if error.kind == ErrorKind::IndexDamaged => Index::new(),
         index => index?,
     };
-    let all = catalog.metadata_files().chain(index.entries().map(|entry| &entry.stored));
-    Ok(all.filter(|stored| is_wanted(stored)).cloned().collect())
+    let all = catalog.metadata_files().cloned().chain(index.entries().map(|entry| entry.stored));
+    Ok(all.filter(|stored| is_wanted(stored)).collect())
 }
 
 /// Withdraws the catalog's reports of damage. The files keep their names and hashes, so the index file is empty.

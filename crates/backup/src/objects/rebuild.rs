@@ -26,6 +26,7 @@ use eyrie_archive::{
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
+use eyrie_paged::PagedList;
 
 use self::adopt::{Adoption, Candidates};
 pub use self::record::Rebuilt;
@@ -218,11 +219,10 @@ impl Reading {
             kept.extend(catalog.runs(line).iter().map(|run| Kept { timeline: line.id, from: run.from, to: run.to }));
         }
         let references = ByUse { current: catalog.current().id };
-        let is_expired = |entry: &&Entry| {
+        let is_expired = |entry: &Entry| {
             !stored.contains_key(&(entry.source.clone(), entry.version())) && !references.need(&kept, entry)
         };
-        let removal =
-            |entry: &Entry| Line::Removed { source: entry.source.clone(), stored: Some(entry.stored.clone()) };
+        let removal = |entry: Entry| Line::Removed { source: entry.source, stored: Some(entry.stored) };
         let removals: Vec<Line> = self.index.entries().filter(is_expired).map(removal).collect();
         self.gone = removals.len() as u64;
         self.index.take(removals);
@@ -240,14 +240,14 @@ impl Reading {
                 continue;
             };
             let missing: BTreeSet<&SourcePath> = line.missing_objects().collect();
-            let is_earlier = |entry: &&Entry| entry.uses.iter().any(|one| one.timeline < range.timeline);
-            let is_assumed = |entry: &&Entry| {
-                self.index.versions(&entry.source).filter(is_earlier).last() == Some(*entry)
+            let is_earlier = |entry: &Entry| entry.uses.iter().any(|one| one.timeline < range.timeline);
+            let is_assumed = |entry: &Entry| {
+                self.index.versions(&entry.source).filter(is_earlier).last().as_ref() == Some(entry)
                     && entry.uses.iter().all(|one| one.timeline != range.timeline)
                     && !missing.contains(&entry.source)
             };
-            let with_use = |entry: &Entry| Line::Mirrored(Entry { uses: vec![*range], ..entry.clone() });
-            let lines = self.index.entries().filter(is_assumed).map(with_use).collect();
+            let with_use = |entry: Entry| Line::Mirrored(Entry { uses: vec![*range], ..entry });
+            let lines: PagedList<Line> = self.index.entries().filter(is_assumed).map(with_use).collect();
             self.index.take(lines);
         }
     }
@@ -266,6 +266,6 @@ impl Reading {
     }
 }
 
-fn entry_of<'a>(index: &'a Index, (source, version): &Content) -> Option<&'a Entry> {
+fn entry_of(index: &Index, (source, version): &Content) -> Option<Entry> {
     index.versions(source).find(|entry| entry.version() == *version)
 }

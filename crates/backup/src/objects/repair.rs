@@ -41,15 +41,15 @@ pub async fn objects(writer: &mut Writer, from: &Bucket, parallel: usize, files:
     let index = read_index(&copier.to, writer.catalog()).await?;
 
     // the versions that are known to be damaged, or else the newest one
-    let mut entries: Vec<&Entry> = Vec::new();
+    let mut entries: Vec<Entry> = Vec::new();
     for newest in files.iter().collect::<BTreeSet<_>>().into_iter().filter_map(|file| index.get(file)) {
         let damaged = index.versions(&newest.source).filter(|entry| writer.catalog().is_damaged(&entry.stored.path));
-        let damaged: Vec<&Entry> = damaged.collect();
+        let damaged: Vec<Entry> = damaged.collect();
         entries.extend(if damaged.is_empty() { vec![newest] } else { damaged });
     }
 
     let copies =
-        entries.into_iter().map(async |entry| (entry, copier.repair(entry.source.as_str(), &Content::of(entry)).await));
+        entries.iter().map(async |entry| (entry, copier.repair(entry.source.as_str(), &Content::of(entry)).await));
     let mut copies = futures::stream::iter(copies).buffer_unordered(parallel.max(1));
     let mut repaired = Repaired::default();
     let mut done = Vec::new();

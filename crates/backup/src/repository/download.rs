@@ -2,7 +2,7 @@
 
 use async_recursion::async_recursion as boxed;
 use bytes::{Bytes, BytesMut};
-use eyrie_archive::names::Encoding;
+use eyrie_archive::names::{self, Encoding};
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Entry, Sha256};
 use eyrie_object_storage::bucket::{Bucket, ByteRange, Reading, crc32c_append};
@@ -53,8 +53,29 @@ async fn stored_bytes(bucket: &Bucket, stored: &Stored) -> Result<Bytes> {
 
 /// Opens the file of an object for [`object_stream`].
 pub(crate) async fn open_object(archive: &Bucket, entry: &Entry) -> Result<Reading> {
-    let reading = archive.read_stream(entry.stored.path.as_str(), ByteRange::ALL).await?;
-    if reading.len == entry.stored.len { Ok(reading) } else { Err(Error::damaged(&entry.stored.path, "size mismatch")) }
+    open_stored(archive, &entry.stored).await
+}
+
+/// Opens stored bytes with one request, whether they are a file or a part of a pack. Checks only their length.
+pub(crate) async fn open_stored(archive: &Bucket, stored: &Stored) -> Result<Reading> {
+    let reading = match names::packed_at(&stored.path) {
+        Some(at) => {
+            archive.read_stream(names::pack(at.pack).as_str(), at.offset..at.offset.saturating_add(stored.len)).await?
+        }
+        None => archive.read_stream(stored.path.as_str(), ByteRange::ALL).await?,
+    };
+    if reading.len == stored.len { Ok(reading) } else { Err(Error::damaged(&stored.path, "size mismatch")) }
+}
+
+/// How many of the stored bytes exist, whether they are a file or a part of a pack; `None` without the file or pack.
+pub(crate) async fn stored_len(archive: &Bucket, stored: &Stored) -> Result<Option<u64>> {
+    Ok(match names::packed_at(&stored.path) {
+        Some(at) => {
+            let stat = archive.stat(names::pack(at.pack).as_str()).await?;
+            stat.map(|pack| pack.len.saturating_sub(at.offset).min(stored.len))
+        }
+        None => archive.stat(stored.path.as_str()).await?.map(|file| file.len),
+    })
 }
 
 /// The content of an object as it was at the source. The stream ends with an error if its hash is wrong.
@@ -140,8 +161,8 @@ pub(crate) async fn object(archive: &Bucket, identities: &Identities, entry: &En
 pub(crate) async fn check_object(archive: &Bucket, identities: &Identities, entry: &Entry, read: bool) -> Result<()> {
     let stored = &entry.stored;
     if !read {
-        return match archive.stat(stored.path.as_str()).await? {
-            Some(stat) if stat.len == stored.len => Ok(()),
+        return match stored_len(archive, stored).await? {
+            Some(len) if len == stored.len => Ok(()),
             Some(_) => Err(Error::damaged(&stored.path, "size mismatch")),
             None => Err(Error::damaged(&stored.path, "the file is missing")),
         };

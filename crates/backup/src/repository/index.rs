@@ -1,15 +1,21 @@
-//! Reads the object index from its files.
+//! Reads the object index from its files, and stores such files.
+
+mod lookup;
+mod store;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use eyrie_archive::index::PieceDecoder;
+use eyrie_archive::index::{PartList, PieceDecoder};
 use eyrie_archive::record::Stored;
-use eyrie_archive::{Catalog, Index, Line, RecordBody, ReferencedRange, Revision, Seq, TimelineId};
+use eyrie_archive::{Catalog, Index, Line, RecordBody, ReferencedRange, Revision, Seq, TimelineId, names};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
-use futures::TryStreamExt;
 use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
 
+pub use self::lookup::Lookup;
+pub use self::store::store_sorted;
+use crate::limits::INDEX_PARTS_AT_ONCE;
 use crate::repository::catalog::read_record;
 use crate::repository::download;
 use crate::{Error, ErrorKind, Result};
@@ -33,10 +39,32 @@ pub async fn read_index(bucket: &Bucket, catalog: &Catalog) -> Result<Index> {
 /// Applies one index file. Fails like [`read_index`].
 pub(crate) async fn apply_file(bucket: &Bucket, stored: &Stored, index: &mut Index) -> Result<()> {
     let outcome = read_lines(bucket, stored, &mut |lines| index.take(lines)).await;
-    outcome.map_err(|error| if is_damage(&error) { unusable_index(error.what()) } else { error })
+    outcome.map_err(of_index)
 }
 
-/// Passes the lines of an index file to `take`, in portions; none unless the file matches its record.
+/// Says of a missing or damaged index file that it makes the index unusable.
+fn of_index(error: Error) -> Error {
+    if is_damage(&error) { unusable_index(error.what()) } else { error }
+}
+
+/// The list of an index file's parts; `None` if it is a single file. Fails like [`read_lines`].
+pub(crate) async fn read_part_list(bucket: &Bucket, stored: &Stored) -> Result<Option<PartList>> {
+    if names::index_parts_folder(&stored.path).is_none() {
+        return Ok(None);
+    }
+    let list = PartList::decode(&download::bytes(bucket, stored).await?);
+    list.map(Some).map_err(|error| unusable_index(format!("{}: {error}", stored.path)))
+}
+
+/// The files with the lines of an index file: its parts, or itself. Fails like [`read_lines`].
+pub(crate) async fn files_with_lines(bucket: &Bucket, stored: &Stored) -> Result<Vec<Stored>> {
+    Ok(match read_part_list(bucket, stored).await? {
+        Some(list) => list.parts.into_iter().map(|part| part.stored).collect(),
+        None => vec![stored.clone()],
+    })
+}
+
+/// Passes the lines of an index file to `take`, in portions; none of a file or part that does not match its record.
 ///
 /// # Errors
 /// Those of a download; [`ErrorKind::IndexDamaged`] if the file matches its record, but is invalid.
@@ -46,9 +74,15 @@ pub(crate) async fn read_lines(
     stored: &Stored,
     take: &mut (dyn FnMut(Vec<Line>) + Send),
 ) -> Result<()> {
-    let content = download::plain_stream(bucket, stored).await?;
-    let outcome = decode_lines(content, take).await;
-    outcome.map_err(|error| unusable_index(format!("{}: {}", stored.path, error.what())))
+    let download =
+        |file: Stored| async move { download::plain_stream(bucket, &file).await.map(|content| (file, content)) };
+    let files = files_with_lines(bucket, stored).await?;
+    let mut downloads = futures::stream::iter(files).map(download).buffered(INDEX_PARTS_AT_ONCE);
+    while let Some((file, content)) = downloads.try_next().await? {
+        let outcome = decode_lines(content, take).await;
+        outcome.map_err(|error| unusable_index(format!("{}: {}", file.path, error.what())))?;
+    }
+    Ok(())
 }
 
 /// Passes the lines in the content of an index file to `take`, in portions.

@@ -4,6 +4,7 @@ pub mod archive_reader;
 pub mod catalog;
 pub mod download;
 pub mod index;
+pub mod pack;
 pub mod pin;
 pub mod point_in_time;
 pub mod point_objects;

@@ -91,12 +91,12 @@ impl ArchiveReader {
 
 impl PointObjects {
     /// The objects, sorted by their names at the source.
-    pub fn entries(&self) -> impl Iterator<Item = &Entry> {
+    pub fn entries(&self) -> impl Iterator<Item = Entry> {
         self.index.entries().filter(|entry| self.has(entry))
     }
 
     /// The object of this name at the source.
-    pub fn get(&self, name: &str) -> Option<&Entry> {
+    pub fn get(&self, name: &str) -> Option<Entry> {
         self.index.get(name).filter(|entry| self.has(entry))
     }
 

@@ -57,12 +57,12 @@ fn what(entry: &Entry) -> (String, u64, String, String) {
 fn must_cover(new: &Index, old: &Index, catalog: &Catalog) {
     for entry in old.entries() {
         let found = new.get(entry.source.as_str()).unwrap_or_else(|| panic!("{} is lost", entry.source));
-        assert_eq!(what(found), what(entry));
+        assert_eq!(what(&found), what(&entry));
         for line in catalog.timelines() {
             let revisions = catalog.runs(line).into_iter().flat_map(|run| run.from.0..=run.to.0).map(Revision);
             for at in revisions {
                 let needs = |entry: &Entry| entry.uses.iter().any(|one| one.meets(line.id, at, at));
-                assert!(!needs(entry) || needs(found), "{} at revision {at}: {found:?}", entry.source);
+                assert!(!needs(&entry) || needs(&found), "{} at revision {at}: {found:?}", entry.source);
             }
         }
     }
@@ -131,7 +131,7 @@ async fn an_object_that_is_lost_with_its_piece_is_missed() {
                 let at = Revision(revision);
                 let needs = |entry: &Entry| entry.uses.iter().any(|one| one.meets(catalog.current().id, at, at));
                 let needed =
-                    before.entries().any(|entry| entry.stored.path.as_str() == object.as_str() && needs(entry));
+                    before.entries().any(|entry| entry.stored.path.as_str() == object.as_str() && needs(&entry));
                 assert!(
                     why.is_err() || !needed,
                     "{object} is not there, nor is {piece}; revision {revision} is promised"

@@ -99,7 +99,7 @@ impl Get {
                 invalid(cause).advise(format!("run {ls} to see its objects, or choose another point with --at"))
             );
         };
-        archive.save_object(entry, &self.to).await?;
+        archive.save_object(&entry, &self.to).await?;
 
         match self.output {
             Output::Json => progress::json(&json!({

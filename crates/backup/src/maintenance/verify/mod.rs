@@ -90,7 +90,7 @@ pub async fn verify(bucket: &Bucket, options: &Options, reporter: &Reporter) -> 
         let mut seen_again = Findings { index_is_whole: seen.index_is_whole, ..Findings::default() };
         let index =
             if again.head() == catalog.head() { index } else { check::index(bucket, &again, &mut seen_again).await };
-        let objects: BTreeSet<&StoredPath> = index.entries().map(|entry| &entry.stored.path).collect();
+        let objects: BTreeSet<StoredPath> = index.entries().map(|entry| entry.stored.path).collect();
         // an index that was not read completely does not tell that an object has expired
         let may_be_needed = |path: &StoredPath| !seen_again.index_is_whole && path.as_str().starts_with(names::OBJECTS);
         damage.retain(|one| !is_expired(one, &again));

@@ -73,7 +73,7 @@ impl Adoption<'_> {
         let mut candidates = candidates.into_iter().peekable();
         while let Some((content, files)) = candidates.next() {
             if let Some(entry) = entry_of(&earlier, &content).filter(|entry| files.contains(&entry.stored.path)) {
-                self.add(entry.clone(), reading);
+                self.add(entry, reading);
                 continue;
             }
             let is_replaced = candidates.peek().is_some_and(|((next, _), _)| *next == content.0)
@@ -105,7 +105,7 @@ impl Adoption<'_> {
     fn complete_repaired(&self, reading: &mut Reading) {
         for content in std::mem::take(&mut reading.without_uses) {
             if let Some(entry) = entry_of(&reading.index, &content) {
-                let entry = Entry { uses: self.possible_ranges(entry), ..entry.clone() };
+                let entry = Entry { uses: self.possible_ranges(&entry), ..entry };
                 reading.index.take(vec![Line::Mirrored(entry)]);
             }
         }

@@ -1,20 +1,17 @@
 //! Stores a rebuilt or merged index, and records it with the revisions that are incomplete.
 
 use async_recursion::async_recursion as boxed;
-use bytes::Bytes;
 use eyrie_archive::record::{DamagedFile, DeletionDone, Depth, HoleFound, IndexMerged, Verified};
 use eyrie_archive::replica::INDEX_FILE_LOST;
-use eyrie_archive::{Catalog, RecordBody, ReferencedRange, Seq, StoredPath, TimelineId, names};
+use eyrie_archive::{Catalog, Line, RecordBody, ReferencedRange, Seq, StoredPath, TimelineId};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Recipients;
-use eyrie_object_storage::ids;
 use serde::{Deserialize, Serialize};
 
 use super::Reading;
 use crate::Result;
 use crate::progress::{Event, Reporter};
 use crate::repository::catalog::Writer;
-use crate::repository::upload;
+use crate::repository::index::store_sorted;
 
 /// A merged index file that replaces a complete index; stored, not recorded yet.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -54,12 +51,12 @@ impl Reading {
 
         let up_to = catalog.head().seq;
         let objects = self.index.len() as u64;
-        let bytes = self.index.entries().map(|entry| entry.len).sum();
-        let stored_bytes = self.index.entries().map(|entry| entry.stored.len).sum();
-        let nonce = ids::random_hex(4);
-        let name = |encoding| names::index(up_to, &nonce, encoding);
-        let parts = futures::stream::iter(self.index.into_merged().map(|part| Ok(Bytes::from(part))));
-        let piece = upload::stream(bucket, &Recipients::none(), name, parts).await?.stored;
+        let (mut bytes, mut stored_bytes) = (0, 0);
+        let lines = self.index.entries().inspect(|entry| {
+            bytes += entry.len;
+            stored_bytes += entry.stored.len;
+        });
+        let piece = store_sorted(bucket, catalog, lines.map(Line::Mirrored)).await?;
 
         Ok(Rebuilt {
             merged: IndexMerged { piece, up_to, objects, bytes, stored_bytes },

@@ -8,6 +8,7 @@ use futures::TryStreamExt;
 
 use super::entry_of;
 use crate::repository::catalog::{list, read_record};
+use crate::repository::download;
 use crate::repository::index::{decode_lines, is_damage};
 use crate::{Error, Result};
 
@@ -60,7 +61,7 @@ async fn additions(bucket: &Bucket, index: &Index, path: &StoredPath) -> Result<
     let mut additions = Vec::new();
     for line in lines {
         let is_stored = match &line {
-            Line::Mirrored(entry) => bucket.stat(entry.stored.path.as_str()).await?.is_some(),
+            Line::Mirrored(entry) => download::stored_len(bucket, &entry.stored).await?.is_some(),
             _ => true,
         };
         additions.extend(is_stored.then_some(line));
@@ -75,14 +76,14 @@ fn addition(index: &Index, line: Line) -> Option<Line> {
     match line {
         Line::Mirrored(entry) => match entry_of(index, &(entry.source.clone(), entry.version())) {
             None => Some(Line::Mirrored(entry)),
-            Some(known) if known.sha256 != entry.sha256 || entry.uses.iter().all(|range| has(known, range)) => None,
-            Some(known) => Some(Line::Mirrored(Entry { uses: entry.uses, ..known.clone() })),
+            Some(known) if known.sha256 != entry.sha256 || entry.uses.iter().all(|range| has(&known, range)) => None,
+            Some(known) => Some(Line::Mirrored(Entry { uses: entry.uses, ..known })),
         },
         Line::Used { source, timeline, from } => {
             let range = ReferencedRange { timeline, from, to: None };
             let newest = index.get(source.as_str())?;
-            let is_known = index.versions(&source).any(|entry| has(entry, &range));
-            (!is_known).then(|| Line::Mirrored(Entry { uses: vec![range], ..newest.clone() }))
+            let is_known = index.versions(&source).any(|entry| has(&entry, &range));
+            (!is_known).then(|| Line::Mirrored(Entry { uses: vec![range], ..newest }))
         }
         Line::Released { .. } | Line::Removed { .. } => None,
     }

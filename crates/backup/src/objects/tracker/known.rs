@@ -114,7 +114,7 @@ impl Known {
             }
 
             let has_older = recorded.get(path).is_some_and(|older| older.used_to.is_some());
-            let content = Content { is_damaged: catalog.is_damaged(&entry.stored.path), ..Content::of(entry) };
+            let content = Content { is_damaged: catalog.is_damaged(&entry.stored.path), ..Content::of(&entry) };
             let known = Recorded {
                 is_used: open.is_some(),
                 used_to: uses().map(|one| one.to.unwrap_or(newest.max(one.from))).max(),

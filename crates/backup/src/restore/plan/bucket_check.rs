@@ -86,17 +86,17 @@ impl BucketCheck<'_> {
         let references = self.instances.iter().filter_map(|instance| instance.references.as_ref());
         for object in references.flat_map(References::iter) {
             let is_known =
-                |entry: &&Entry| archived.is_of_revision(entry) && !archived.unconfirmed.contains(&entry.source);
+                |entry: &Entry| archived.is_of_revision(entry) && !archived.unconfirmed.contains(&entry.source);
             let entry = archived.index.get(&object.path).filter(is_known);
             let Some(entry) = entry.filter(|entry| object.size.is_none_or(|size| size == entry.len)) else { continue };
             // a restore to another root has adapted the paths in the files of Milvus's snapshots
             let is_adapted = self.target.from != self.target.at && object.size.is_none() && object.segment.is_none();
-            if !is_adapted && listing.objects.get(&entry.source).is_some_and(|stat| may_differ(entry, stat)) {
+            if !is_adapted && listing.objects.get(&entry.source).is_some_and(|stat| may_differ(&entry, stat)) {
                 suspects.push(entry);
             }
         }
 
-        let equal = objects::find_equal(self.target, &suspects).await?;
+        let equal = objects::find_equal(self.target, &Vec::from_iter(&suspects)).await?;
         Ok(suspects.into_iter().map(|entry| entry.source.clone()).filter(|path| !equal.contains(path)).collect())
     }
 

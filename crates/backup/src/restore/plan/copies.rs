@@ -85,7 +85,7 @@ pub(super) async fn plan(
 
 impl ArchivedObjects<'_> {
     /// The archived content of an object, unless its size contradicts the metadata.
-    fn entry(&self, path: &SourcePath, object: &WantedObject) -> Option<&Entry> {
+    fn entry(&self, path: &SourcePath, object: &WantedObject) -> Option<Entry> {
         self.index.get(path.as_str()).filter(|entry| object.len.is_none_or(|len| len == entry.len))
     }
 
@@ -118,7 +118,7 @@ impl CopyPlan {
         let entry = archived.entry(path, object);
         // nothing has verified such a content for this revision, and Milvus can do without it
         let entry = entry.filter(|entry| object.is_required || archived.is_of_revision(entry));
-        let is_of_other_revision = !is_complete && entry.is_some_and(|entry| !archived.is_of_revision(entry));
+        let is_of_other_revision = !is_complete && entry.as_ref().is_some_and(|entry| !archived.is_of_revision(entry));
         let is_unconfirmed = archived.unconfirmed.contains(path);
         let is_equal = present.equal.contains(path);
         let existing_len = present.different.get(path).copied();

@@ -67,7 +67,7 @@ impl DocumentSource<'_> {
     }
 
     /// An object's index entry; `None` if the archive does not have it, or for Milvus's own bucket.
-    pub(super) fn entry(&self, path: &str) -> Option<&Entry> {
+    pub(super) fn entry(&self, path: &str) -> Option<Entry> {
         match self {
             Self::Archive { index, .. } => index.get(path),
             Self::Bucket(_) => None,
@@ -91,7 +91,7 @@ impl DocumentSource<'_> {
             Self::Archive { bucket, identities, index, is_partial } => match index.get(path) {
                 // returned empty, so that parsing an oversized document fails
                 Some(entry) if entry.len > DOCUMENT_BYTES_MAX => Ok(Some(Bytes::new())),
-                Some(entry) => match download::object(bucket, identities, entry).await {
+                Some(entry) => match download::object(bucket, identities, &entry).await {
                     Err(error) if *is_partial && is_damage(&error) => Ok(None),
                     read => read.map(Some),
                 },

@@ -126,7 +126,7 @@ async fn move_files(
         };
         let moved = moved.and_then(|moved| match (moved, source.entry(&one.path)) {
             (None, _) => Ok(None),
-            (Some(bytes), Some(archived)) => Ok(Some(MovedFile::new(part, target, archived, &bytes))),
+            (Some(bytes), Some(archived)) => Ok(Some(MovedFile::new(part, target, &archived, &bytes))),
             // files can't be changed if none are copied
             (Some(_), None) => Err("it refers to the old location of the objects".into()),
         });

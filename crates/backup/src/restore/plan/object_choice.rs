@@ -165,7 +165,7 @@ impl Planner<'_> {
             _ => None,
         });
         chosen.copies = copies.collect();
-        chosen.wanted = plan.restored.keys().filter_map(|path| index.get(path.as_str())).cloned().collect();
+        chosen.wanted = plan.restored.keys().filter_map(|path| index.get(path.as_str())).collect();
         chosen.keys_to_remove = milvus::keys_to_remove(found, &plan.afterwards);
         chosen.plan = Some(ObjectsPlan {
             to: target.bucket.to_string(),

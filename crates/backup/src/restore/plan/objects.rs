@@ -119,7 +119,7 @@ pub(super) async fn list_existing(to: &ObjectTarget<'_>) -> Result<Listing> {
 /// Compares the bucket with the wanted objects, each given with its archived content if there is one.
 pub(super) async fn compare(
     to: &ObjectTarget<'_>,
-    wanted: &BTreeMap<SourcePath, Option<&Entry>>,
+    wanted: &BTreeMap<SourcePath, Option<Entry>>,
     reporter: &Reporter,
 ) -> Result<Present> {
     let listing = list_existing(to).await?;
@@ -128,7 +128,7 @@ pub(super) async fn compare(
     for (source, stat) in listing.objects {
         match wanted.get(&source) {
             Some(entry) => {
-                same_length.extend(entry.filter(|entry| entry.len == stat.len));
+                same_length.extend(entry.as_ref().filter(|entry| entry.len == stat.len));
                 present.different.insert(source, stat.len);
             }
             None if to.is_of_another(&to.name(&source)) => {}

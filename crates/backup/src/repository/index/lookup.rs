@@ -1,0 +1,115 @@
+//! Finds objects in the index without reading all of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::index::{PartList, apply_line};
+use eyrie_archive::record::Stored;
+use eyrie_archive::{Catalog, Entry, Index, Line, SourcePath, StoredPath};
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_paged::PagedMap;
+use tokio::sync::Mutex;
+
+use super::{of_index, read_lines, read_part_list};
+use crate::Result;
+
+/// The index of one state of the catalog. A search reads one part of each index file, and nothing twice.
+#[derive(Debug)]
+pub struct Lookup {
+    bucket: Bucket,
+    /// The index files, in the order in which they apply.
+    files: Vec<Stored>,
+    fetched: Mutex<Fetched>,
+}
+
+#[derive(Debug, Default)]
+struct Fetched {
+    /// By the position of the index file; `None` if it has no parts.
+    lists: BTreeMap<usize, Option<PartList>>,
+    /// The files and parts whose lines are in `lines`.
+    files: BTreeSet<StoredPath>,
+    /// By path and by the position of the index file.
+    lines: PagedMap<String, BTreeMap<usize, Vec<Line>>>,
+}
+
+impl Lookup {
+    /// Reads nothing yet.
+    pub fn new(bucket: &Bucket, catalog: &Catalog) -> Self {
+        let files = catalog.pieces().map(|(_, piece)| piece.stored.clone()).collect();
+        Self { bucket: bucket.clone(), files, fetched: Mutex::default() }
+    }
+
+    /// All versions of an object, oldest first.
+    ///
+    /// # Errors
+    /// As [`read_index`](super::read_index), also if a merged file has replaced one of this state, which then expired.
+    #[boxed]
+    pub async fn versions(&self, source: &SourcePath) -> Result<Vec<Entry>> {
+        let mut fetched = self.fetched.lock().await;
+        let needed = |list: &PartList| Vec::from_iter(list.with_path(source.as_str()).map(|part| part.stored.clone()));
+        self.fetch(&mut fetched, &needed).await.map_err(of_index)?;
+
+        let mut versions = Vec::new();
+        for line in fetched.lines.get(source.as_str()).unwrap_or_default().into_values().flatten() {
+            apply_line(&mut versions, line);
+        }
+        Ok(versions)
+    }
+
+    /// The index of the paths that begin with `prefix`.
+    ///
+    /// # Errors
+    /// As [`Lookup::versions`].
+    #[boxed]
+    pub async fn below(&self, prefix: &str) -> Result<Index> {
+        let mut fetched = self.fetched.lock().await;
+        let needed = |list: &PartList| list.below(prefix).iter().map(|part| part.stored.clone()).collect();
+        self.fetch(&mut fetched, &needed).await.map_err(of_index)?;
+
+        let paths = fetched.lines.iter_from(prefix).take_while(|(path, _)| path.starts_with(prefix));
+        let mut index = Index::new();
+        index.take(paths.flat_map(|(_, lines)| lines.into_values().flatten()));
+        Ok(index)
+    }
+
+    /// Reads the index files without parts, and the `needed` parts of the others.
+    async fn fetch(&self, fetched: &mut Fetched, needed: &(dyn Fn(&PartList) -> Vec<Stored> + Sync)) -> Result<()> {
+        for (position, file) in self.files.iter().enumerate() {
+            if !fetched.lists.contains_key(&position) {
+                let list = read_part_list(&self.bucket, file).await?;
+                fetched.lists.insert(position, list);
+            }
+            let files = match &fetched.lists[&position] {
+                Some(list) => needed(list),
+                None if fetched.files.contains(&file.path) => continue,
+                None => vec![file.clone()],
+            };
+
+            for file in files {
+                if !fetched.files.contains(&file.path) {
+                    fetched.read(&self.bucket, position, file).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Fetched {
+    async fn read(&mut self, bucket: &Bucket, position: usize, file: Stored) -> Result<()> {
+        let mut last: Option<SourcePath> = None;
+        let mut keep = |lines: Vec<Line>| {
+            for line in lines {
+                let of_path = self.lines.get_or_default(line.source().to_string()).entry(position).or_default();
+                // an attempt that was cancelled may have left lines
+                if last.replace(line.source().clone()).as_ref() != Some(line.source()) {
+                    of_path.clear();
+                }
+                of_path.push(line);
+            }
+        };
+        read_lines(bucket, &file, &mut keep).await?;
+        self.files.insert(file.path);
+        Ok(())
+    }
+}
