@@ -1,0 +1,8 @@
+etcd:
+  enabled: true
+  replicaCount: 1
+  # Or eyrie:latest.
+  image: milvusdb/etcd:3.5.1
+# With etcd.enabled=false. For example [store-eyrie-client:2379].
+externalEtcd:
+  endpoints: []
