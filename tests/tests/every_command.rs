@@ -138,8 +138,9 @@ json     milvus-backup delete -n first
 goes-on  milvus-backup server -p 8081
 ";
 
-/// Commands that other tests run, for they need more than one Milvus (`salvage.rs`) or a known history (`holds.rs`).
-const ELSEWHERE: [&str; 3] = ["milvus-backup salvage restore", "backup forget", "backup get"];
+/// Commands that other tests run, for they need more than one Milvus (`salvage.rs`), a known history (`holds.rs`) or
+/// leave an agent running (`init.rs`).
+const ELSEWHERE: [&str; 4] = ["backup init", "milvus-backup salvage restore", "backup forget", "backup get"];
 
 #[test]
 fn every_command_works_with_real_arguments() -> Verdict {

@@ -42,7 +42,7 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
     for signal in [SIGINT, SIGTERM] {
         let _ = signal_hook::flag::register_conditional_shutdown(signal, 0, std::sync::Arc::new(true.into()));
     }
-    let started = Config::read(&arguments.config).and_then(|mut config| {
+    let started = crate::config::read(&arguments.config).and_then(|mut config| {
         config.console.listen = arguments.listen.or(config.console.listen);
         config.console.identity = arguments.identity.map(SecretSource::File).or(config.console.identity);
         start(&config, &arguments.config, None)

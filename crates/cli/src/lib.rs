@@ -10,6 +10,7 @@ mod agent;
 mod arguments;
 mod backup;
 mod completion;
+mod config;
 mod console;
 mod doctor;
 mod local_store;

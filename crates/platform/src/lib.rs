@@ -8,6 +8,7 @@
 
 pub mod compose;
 mod error;
+pub mod init;
 mod json;
 pub mod kubernetes;
 pub mod limits;

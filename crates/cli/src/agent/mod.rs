@@ -66,7 +66,7 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         Ok(arguments) => arguments,
         Err(code) => return code,
     };
-    let config = match Config::read(&arguments.config) {
+    let config = match crate::config::read(&arguments.config) {
         Ok(config) => config,
         Err(error) => return refused(&error.to_string()),
     };

@@ -11,6 +11,7 @@ mod forget;
 mod heal;
 mod history;
 mod hold;
+mod init;
 mod list;
 mod objects;
 mod open;
@@ -46,6 +47,7 @@ const REFUSED: i32 = 2;
     disable_version_flag = true,
     after_help = "\
 Common tasks:
+  Protect a running Milvus:      eyrie backup init --kubernetes milvus/my-release --archive s3://backups/milvus
   List what can be restored:     eyrie backup list --config eyrie.yaml
   Show the contents:             eyrie backup show --config eyrie.yaml
   Find out what happened:        eyrie backup history --config eyrie.yaml
@@ -76,6 +78,8 @@ pub(super) struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Protect a running Milvus: install an agent with an encrypted archive, and test a restore
+    Init(Box<init::Init>),
     /// Archive a full snapshot, all history since the last run and every required object, then exit
     Take(take::Take),
     /// Archive every change continuously, until Ctrl-C
@@ -148,6 +152,7 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
     };
     runtime.block_on(async {
         match arguments.command {
+            Command::Init(init) => init.run().await,
             Command::Take(take) => take.run().await,
             Command::Tail(tail) => tail.run().await,
             Command::List(list) => list.run().await,

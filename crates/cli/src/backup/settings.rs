@@ -149,7 +149,7 @@ impl Settings {
     /// The configuration, with flags taking precedence.
     pub(super) fn config(&self) -> Result<Config> {
         let config = match &self.config {
-            Some(path) => Config::read(path)?,
+            Some(path) => crate::config::read(path)?,
             None => {
                 let archive = self.archive.as_ref().ok_or_else(|| missing("--archive ADDRESS"))?;
                 Config::of_archive(bucket(archive)?)
@@ -161,7 +161,7 @@ impl Settings {
     /// The archive and the replicas of the configuration file, except the one in use.
     pub(super) fn other_copies(&self, in_use: &BucketConfig) -> Result<Vec<BucketConfig>> {
         let Some(path) = self.config.as_ref().filter(|_| self.archive.is_none()) else { return Ok(Vec::new()) };
-        let config = Config::read(path)?;
+        let config = crate::config::read(path)?;
         let all = std::iter::once(config.archive).chain(config.replicas.into_iter().map(|replica| replica.archive));
         Ok(all.filter(|bucket| bucket != in_use).collect())
     }

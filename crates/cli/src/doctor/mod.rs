@@ -161,7 +161,8 @@ async fn examine(args: &Args, subject: &Subject) -> Result<(Observations, Option
 impl Args {
     /// With `--config`, only endpoints on the command line replace the configured ones, not those of the environment.
     fn subject(&self, has_endpoints: bool) -> Result<Subject, String> {
-        let mut config = self.config.as_deref().map(Config::read).transpose().map_err(|error| error.to_string())?;
+        let mut config =
+            self.config.as_deref().map(crate::config::read).transpose().map_err(|error| error.to_string())?;
         let mut milvus = config.as_ref().and_then(|config| config.milvus.clone());
         if let Some(address) = &self.bucket {
             let url = BucketUrl::parse(address).map_err(|error| error.to_string())?;

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use eyrie_backup::config::Config;
 use eyrie_backup::repository::traces::has_backup;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_server::ArchiveCheck;
@@ -27,7 +26,7 @@ pub(super) fn check_of(config_file: PathBuf) -> Box<ArchiveCheck> {
 }
 
 async fn describe_backups(config_file: &Path) -> eyrie_backup::Result<Option<String>> {
-    let config = Config::read(config_file)?;
+    let config = crate::config::read(config_file)?;
     for archive in std::iter::once(&config.archive).chain(config.replicas.iter().map(|replica| &replica.archive)) {
         let bucket = Bucket::open(archive)?;
         if has_backup(&bucket, &config.pin(&bucket)).await? {

@@ -1,0 +1,175 @@
+//! Chooses the archive's keys. `init` never changes the recipients of an archive, and never drops a private key.
+
+use std::path::{Path, PathBuf};
+
+use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
+use eyrie_object_storage::time::TimeMs;
+use eyrie_platform::Result;
+use eyrie_platform::init::AgentFiles;
+use eyrie_platform::init::config::{IDENTITY, Keys};
+use serde::Deserialize;
+
+use super::invalid;
+
+/// The key file, in the working directory.
+const FILE_DEFAULT: &str = "eyrie-backup.key";
+
+#[derive(clap::Args)]
+pub(super) struct KeyFlags {
+    /// File with the private key; it is created for a new archive. The agent gets a copy for its drills
+    /// [default: eyrie-backup.key]
+    #[arg(long, value_name = "FILE")]
+    identity: Option<PathBuf>,
+    /// Encrypt for this public key, and give the agent no private key; it then cannot run drills. May be repeated
+    #[arg(long, value_name = "age1...", conflicts_with = "identity")]
+    recipient: Vec<String>,
+}
+
+/// The part of an `eyrie.yaml` that matters here.
+#[derive(Default, Deserialize)]
+struct Configured {
+    #[serde(default)]
+    recipients: Vec<String>,
+}
+
+impl KeyFlags {
+    /// The keys of `--recipient`, or those in the key file if that exists.
+    pub(super) fn read(&self) -> Result<Option<Keys>> {
+        if !self.recipient.is_empty() {
+            let recipients = Recipients::parse(self.recipient.iter().map(String::as_str))
+                .map_err(|error| invalid(error.cause, "correct --recipient"))?;
+            return Ok(Some(Keys { recipients: recipients.texts(), identity: None }));
+        }
+        self.file().exists().then(|| read_file(self.file())).transpose()
+    }
+
+    /// Returns the keys, and what the user must know about them. `of_archive` are the recipients of its newest files.
+    pub(super) fn choose(
+        &self,
+        given: Option<Keys>,
+        installed: &AgentFiles,
+        of_archive: &[String],
+    ) -> Result<(Keys, String)> {
+        let fixed = if of_archive.is_empty() { configured(&installed.config) } else { of_archive.to_vec() };
+        let of_agent = installed.secrets.get(IDENTITY).map(|text| parse(text)).transpose()?;
+
+        let given = match given {
+            None if fixed.is_empty() && of_agent.is_none() => Some(self.generate()?),
+            given => given,
+        };
+        let has_file = given.as_ref().is_some_and(|keys| keys.identity.is_some());
+        let keys = combine(given, of_agent, fixed)?;
+        let advice = self.advise(&keys, has_file);
+        Ok((keys, advice))
+    }
+
+    fn file(&self) -> &Path {
+        self.identity.as_deref().unwrap_or(Path::new(FILE_DEFAULT))
+    }
+
+    fn generate(&self) -> Result<Keys> {
+        keygen(self.file(), &TimeMs::now().to_string())
+            .map_err(|error| invalid(error.cause, "name another file with --identity"))?;
+        read_file(self.file())
+    }
+
+    fn advise(&self, keys: &Keys, has_file: bool) -> String {
+        let file = std::path::absolute(self.file()).unwrap_or_else(|_| self.file().to_owned());
+        let keep = "Keep a copy in a password manager, or elsewhere away from Milvus and from the archive.";
+        match (has_file, keys.identity.is_some()) {
+            (true, _) => {
+                format!("KEEP THE PRIVATE KEY, {}. Without it, no backup can be read.\n{keep}", file.display())
+            }
+            (false, true) => format!(
+                "KEEP THE PRIVATE KEY. It is not in {}; the agent has it as its secret `{IDENTITY}`.\n{keep}",
+                file.display()
+            ),
+            (false, false) => format!(
+                "No backup can be read without the private key of {}. Make sure that you have it.",
+                keys.recipients.join(" or ")
+            ),
+        }
+    }
+}
+
+/// The recipients in the text of an `eyrie.yaml`.
+pub(super) fn configured(config: &str) -> Vec<String> {
+    serde_yaml_ng::from_str::<Configured>(config).unwrap_or_default().recipients
+}
+
+/// `fixed` are the recipients that are already in use, if any.
+fn combine(given: Option<Keys>, of_agent: Option<Keys>, fixed: Vec<String>) -> Result<Keys> {
+    let is_among = |keys: &Keys, others: &[String]| keys.recipients.iter().any(|key| others.contains(key));
+    let first = given.as_ref().or(of_agent.as_ref()).map(|keys| keys.recipients.clone());
+    let recipients = if fixed.is_empty() { first.unwrap_or_default() } else { fixed };
+
+    if let Some(given) = given.as_ref().filter(|given| !is_among(given, &recipients)) {
+        return Err(invalid(
+            format!("this backup is encrypted for {}, not for {}", recipients.join(", "), given.recipients.join(", ")),
+            "name the file with its private key in --identity, or its public key in --recipient",
+        ));
+    }
+    if of_agent.as_ref().is_some_and(|own| !is_among(own, &recipients)) {
+        return Err(invalid(
+            "the installed agent has a private key for other backups, which would be lost",
+            format!("save its secret `{IDENTITY}`, delete it there, then run the same command again"),
+        ));
+    }
+    let identity = of_agent.and_then(|own| own.identity).or(given.and_then(|given| given.identity));
+    Ok(Keys { recipients, identity })
+}
+
+fn read_file(path: &Path) -> Result<Keys> {
+    let text = eyrie_text::read(path).map_err(|error| {
+        invalid(format!("cannot read the key file {}: {error}", path.display()), "correct --identity")
+    })?;
+    parse(&text)
+}
+
+fn parse(text: &str) -> Result<Keys> {
+    let identities = Identities::parse(text)
+        .map_err(|error| invalid(error.cause, "name a file of `eyrie backup keygen` in --identity"))?;
+    let recipients = identities.recipients().iter().map(ToString::to_string).collect();
+    Ok(Keys { recipients, identity: Some(text.to_owned()) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn flags(folder: &Path, name: &str) -> KeyFlags {
+        KeyFlags { identity: Some(folder.join(name)), recipient: Vec::new() }
+    }
+
+    fn choose(flags: &KeyFlags, installed: &AgentFiles, of_archive: &[String]) -> Result<Keys> {
+        flags.choose(flags.read()?, installed, of_archive).map(|(keys, _)| keys)
+    }
+
+    #[test]
+    fn a_key_is_made_only_for_a_new_archive() {
+        let folder = tempfile::tempdir().unwrap();
+        let (first, second, nothing) = (flags(folder.path(), "a"), flags(folder.path(), "b"), AgentFiles::default());
+        let made = choose(&first, &nothing, &[]).unwrap();
+        assert!(made.identity.is_some() && choose(&first, &nothing, &[]).unwrap().identity == made.identity);
+
+        let without_file = choose(&second, &nothing, &made.recipients).unwrap();
+        assert!(without_file.recipients == made.recipients && without_file.identity.is_none());
+        assert!(!second.file().exists());
+
+        choose(&second, &nothing, &[]).unwrap();
+        assert!(choose(&second, &nothing, &made.recipients).is_err());
+    }
+
+    #[test]
+    fn the_agents_private_key_is_never_dropped() {
+        let folder = tempfile::tempdir().unwrap();
+        let made = choose(&flags(folder.path(), "a"), &AgentFiles::default(), &[]).unwrap();
+        let secrets = [(IDENTITY.to_owned(), made.identity.clone().unwrap())].into();
+        let installed = AgentFiles { config: String::new(), secrets };
+
+        let other = flags(folder.path(), "b");
+        assert!(choose(&other, &installed, &[]).unwrap().identity == made.identity);
+        choose(&other, &AgentFiles::default(), &[]).unwrap();
+        assert!(choose(&other, &installed, &[]).is_err());
+    }
+}

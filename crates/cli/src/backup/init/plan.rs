@@ -1,0 +1,92 @@
+//! Decides whether the agent is installed and started.
+
+use eyrie_platform::Result;
+use eyrie_platform::init::AgentState;
+
+use super::inside::Findings;
+use super::invalid;
+
+/// The installed agent, and what the user has asked for.
+pub(super) struct Situation {
+    pub(super) state: AgentState,
+    /// Its configuration exists, and is not to be replaced.
+    pub(super) keeps_files: bool,
+    /// That configuration names the requested archive.
+    pub(super) is_same_archive: bool,
+    /// The user says that the archive belongs to this Milvus.
+    pub(super) is_confirmed: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Plan {
+    pub(super) installs: bool,
+    pub(super) starts: bool,
+    /// The archive has what Milvus has lost, so the agent stays stopped.
+    pub(super) awaits_recovery: bool,
+}
+
+/// An agent that starts on the backups of another Milvus would let them expire, so that takes a confirmation.
+pub(super) fn decide(situation: &Situation, findings: &Findings) -> Result<Plan> {
+    let is_active = !matches!(situation.state, AgentState::Absent | AgentState::Stopped);
+    let installs = situation.state == AgentState::Absent || !situation.keeps_files;
+    let plan = Plan { installs, starts: !is_active, awaits_recovery: false };
+    if is_active && situation.is_same_archive {
+        return Ok(plan);
+    }
+
+    if findings.has_backups && findings.collections == 0 && !is_active && !situation.is_confirmed {
+        return Ok(Plan { starts: false, awaits_recovery: true, ..plan });
+    }
+    if findings.is_being_written {
+        return Err(invalid(
+            format!("another backup has written to {} within the last minute", findings.archive),
+            "name another archive. If that backup is of this Milvus, stop it, wait a minute, and add --continue-archive",
+        ));
+    }
+    if findings.has_backups && !situation.is_confirmed {
+        return Err(invalid(
+            format!("{} already has backups, and no agent of this Milvus is writing to it", findings.archive),
+            "if they are of this Milvus, and no recovery is under way, add --continue-archive. Otherwise name another archive",
+        ));
+    }
+    Ok(plan)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn situation(state: AgentState) -> Situation {
+        let is_installed = state != AgentState::Absent;
+        Situation { state, keeps_files: is_installed, is_same_archive: is_installed, is_confirmed: false }
+    }
+
+    fn backups(collections: u64, is_being_written: bool) -> Findings {
+        Findings { has_backups: true, collections, is_being_written, ..Findings::default() }
+    }
+
+    #[test]
+    fn a_running_agent_is_left_alone() {
+        for collections in [0, 1] {
+            let plan = decide(&situation(AgentState::Running), &backups(collections, true)).unwrap();
+            assert_eq!(plan, Plan { installs: false, starts: false, awaits_recovery: false });
+        }
+    }
+
+    #[test]
+    fn an_empty_milvus_beside_backups_gets_a_stopped_agent() {
+        let plan = decide(&situation(AgentState::Absent), &backups(0, true)).unwrap();
+        assert_eq!(plan, Plan { installs: true, starts: false, awaits_recovery: true });
+    }
+
+    #[test]
+    fn existing_backups_are_continued_only_on_request_and_never_beside_their_writer() {
+        let moved = Situation { keeps_files: false, is_same_archive: false, ..situation(AgentState::Running) };
+        for mut situation in [situation(AgentState::Absent), situation(AgentState::Stopped), moved] {
+            assert!(decide(&situation, &backups(1, false)).unwrap_err().to_string().contains("--continue-archive"));
+            situation.is_confirmed = true;
+            assert!(decide(&situation, &backups(1, false)).is_ok());
+            assert!(decide(&situation, &backups(1, true)).unwrap_err().to_string().contains("another backup"));
+        }
+    }
+}

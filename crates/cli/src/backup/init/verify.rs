@@ -1,0 +1,205 @@
+//! Waits for the agent's first recoverable point, and tests a restore.
+
+use std::time::{Duration, Instant};
+
+use eyrie_platform::init::config::IDENTITY;
+use eyrie_platform::init::{AgentFiles, AgentState, Site};
+use eyrie_platform::{Error, ErrorKind, Result};
+use serde_json::Value;
+
+use super::inside;
+use crate::output::line;
+
+/// Time without progress after which the wait ends. It covers the pull of an image, and the minute for which a new
+/// agent waits for its predecessor.
+const STALL_LIMIT: Duration = Duration::from_secs(300);
+/// The same for an agent that is running and has a critical alarm.
+const ALARM_LIMIT: Duration = Duration::from_secs(90);
+/// Pause between two queries; each starts several programs.
+const POLL: Duration = Duration::from_secs(3);
+
+const NOT_PROTECTED: &str = "The agent is installed, but MILVUS IS NOT PROTECTED YET";
+
+pub(super) struct Outcome {
+    pub(super) headline: &'static str,
+    pub(super) is_healthy: bool,
+    pub(super) archives_queue: bool,
+    pub(super) warnings: Vec<String>,
+}
+
+pub(super) fn verify(site: &dyn Site, files: &AgentFiles) -> Result<Outcome> {
+    let (status, verdict) = wait_for_point(site, files)?;
+    line(&indent("Backup", verdict.trim_start_matches("OK\n")));
+
+    let has_key = files.secrets.contains_key(IDENTITY);
+    let was_tested = status["last_drill"]["ok"] == true;
+    let status = if was_tested {
+        line("Drill     the last one succeeded");
+        status
+    } else if has_key {
+        drill(site)?;
+        wait_for_drill_result(site, files)?
+    } else {
+        status
+    };
+
+    let mut warnings = alarms(&status);
+    if !has_key {
+        warnings.push(
+            "the agent has no private key, so it runs no drills. Run `eyrie backup drill --identity FILE` yourself"
+                .into(),
+        );
+    }
+    if status["protection"]["row_log"]["is_unverified"] == true {
+        warnings.push("a restore does not replay the queue of this Milvus release by default (docs/rows.md)".into());
+    }
+    let is_healthy = status["healthy"] == true;
+    let headline = match (is_healthy, was_tested || has_key) {
+        (false, _) => "NOT PROTECTED: the agent has a critical alarm.",
+        (true, true) => "Milvus is protected: the backup is running, and a restore was tested.",
+        (true, false) => "Milvus is backed up, but NO RESTORE WAS TESTED.",
+    };
+    Ok(Outcome { headline, is_healthy, archives_queue: status["has_queue"] == true, warnings })
+}
+
+/// Returns the agent's status, and the output of `check`.
+fn wait_for_point(site: &dyn Site, files: &AgentFiles) -> Result<(Value, String)> {
+    let config = site.layout().config.to_string_lossy();
+    let (mut progress_at, mut objects_left, mut shown) = (Instant::now(), u64::MAX, String::new());
+    let mut alarm_at = None;
+    loop {
+        let mut status = Value::Null;
+        let pending = match site.state()? {
+            AgentState::Running => match inside::status(site, files) {
+                Ok(read) => {
+                    status = read;
+                    find_pending(&status)
+                }
+                Err(_) => Some("the agent does not respond yet".to_owned()),
+            },
+            AgentState::Starting(why) => Some(why),
+            AgentState::Failing(why) => return Err(unprotected(site, &format!("the agent does not run: {why}"))),
+            AgentState::Absent | AgentState::Stopped => return Err(unprotected(site, "the agent has ended")),
+        };
+        let pending = match pending {
+            Some(pending) => pending,
+            // the archive itself must confirm what the agent says
+            None => match site.eyrie().output(&["backup", "check", "--config", &config], b"")? {
+                checked if checked.code == Some(0) => return Ok((status, checked.stdout)),
+                checked => checked.stdout.lines().next().map_or_else(|| checked.error_summary(), str::to_owned),
+            },
+        };
+
+        if let Some(left) = status["objects_open"].as_u64().filter(|left| (1..objects_left).contains(left)) {
+            (progress_at, objects_left) = (Instant::now(), left);
+        }
+        alarm_at = has_lasting_alarm(&status).then(|| alarm_at.unwrap_or_else(Instant::now));
+        if progress_at.elapsed() > STALL_LIMIT || alarm_at.is_some_and(|at| at.elapsed() > ALARM_LIMIT) {
+            let causes: Vec<String> = std::iter::once(pending).chain(alarms(&status)).collect();
+            return Err(unprotected(site, &format!("the backup makes no progress: {}", causes.join("; "))));
+        }
+        if pending != shown {
+            line(&format!("Waiting   {pending}"));
+            shown = pending;
+        }
+        std::thread::sleep(POLL);
+    }
+}
+
+/// What keeps this status from being that of a complete and current backup.
+fn find_pending(status: &Value) -> Option<String> {
+    let (protection, open) = (&status["protection"], status["objects_open"].as_u64().unwrap_or(0));
+    let rows = &protection["row_log"];
+    let has_rows = rows["gap"].is_null() && (rows["until_ms"].is_number() || rows["is_unverified"] == true);
+
+    if status["running"] != true {
+        Some(status["trouble"].as_str().unwrap_or("the agent is starting").to_owned())
+    } else if protection["restorable"]["state"] != "complete" {
+        Some(match open {
+            0 => "no point in time is complete yet".to_owned(),
+            _ => format!("{} to copy", eyrie_text::plural(open, "object")),
+        })
+    } else if status["has_queue"] == true && !has_rows {
+        Some("the message queue is not archived yet".to_owned())
+    } else {
+        None
+    }
+}
+
+/// Whether there is a critical alarm that a long first copy does not explain.
+fn has_lasting_alarm(status: &Value) -> bool {
+    let is_lasting = |alarm: &Value| {
+        let is_of_start = matches!(alarm["state"].as_str(), Some("stopped" | "never_backed_up" | "behind"));
+        alarm["level"] == "critical" && !is_of_start
+    };
+    status["alarms"].as_array().is_some_and(|alarms| alarms.iter().any(is_lasting))
+}
+
+fn drill(site: &dyn Site) -> Result<()> {
+    let layout = site.layout();
+    let (config, identity) = (layout.config.display().to_string(), layout.secrets.join(IDENTITY).display().to_string());
+    let args = ["backup", "drill", "--config", config.as_str(), "--identity", identity.as_str()];
+    let drilled = site.eyrie().output(&args, b"")?;
+    line(&indent("Drill", &drilled.stdout));
+    if drilled.code == Some(0) {
+        return Ok(());
+    }
+    Err(Error::new(ErrorKind::Failed, format!("the test of a restore failed: {}", drilled.error_summary()))
+        .safe(NOT_PROTECTED)
+        .advise("resolve the cause above, then run the same command again"))
+}
+
+/// The agent reads the result from the archive, and only then ends the alarm of an earlier drill.
+fn wait_for_drill_result(site: &dyn Site, files: &AgentFiles) -> Result<Value> {
+    let deadline = Instant::now() + ALARM_LIMIT;
+    loop {
+        let status = inside::status(site, files)?;
+        if (status["last_drill"]["ok"] == true && status["healthy"] == true) || Instant::now() > deadline {
+            return Ok(status);
+        }
+        std::thread::sleep(POLL);
+    }
+}
+
+fn alarms(status: &Value) -> Vec<String> {
+    let text = |value: &Value| value.as_str().unwrap_or_default().trim_end_matches('.').to_owned();
+    let alarms = status["alarms"].as_array().into_iter().flatten();
+    alarms.map(|alarm| format!("{}. {}", text(&alarm["sentence"]), text(&alarm["advice"]))).collect()
+}
+
+fn unprotected(site: &dyn Site, cause: &str) -> Error {
+    line(&indent("Log", &site.log()));
+    Error::new(ErrorKind::Failed, cause).safe(NOT_PROTECTED).advise(
+        "resolve the cause in the agent's log above, then run the same command again; with --replace if a setting has changed",
+    )
+}
+
+fn indent(label: &str, text: &str) -> String {
+    format!("{label:<10}{}", text.trim_end().replace('\n', "\n          "))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_running_backup_with_objects_and_rows_ends_the_wait() {
+        let protection = json!({"restorable": {"state": "complete"}, "row_log": {"until_ms": 1, "gap": null}});
+        let good = json!({"running": true, "has_queue": true, "protection": protection});
+        assert_eq!(find_pending(&good), None);
+
+        for (pointer, value) in [
+            ("/running", json!(false)),
+            ("/protection/restorable", Value::Null),
+            ("/protection/restorable/state", json!("metadata_only")),
+            ("/protection/row_log", Value::Null),
+            ("/protection/row_log/gap", json!({"cause": "unread"})),
+        ] {
+            let mut status = good.clone();
+            *status.pointer_mut(pointer).unwrap() = value;
+            assert!(find_pending(&status).is_some(), "{pointer}");
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Reads `eyrie.yaml`, which may refer to Milvus's own configuration with `milvus.config`.
+
+use std::path::Path;
+
+use eyrie_backup::config::Config;
+use eyrie_backup::{Error, ErrorKind, Result};
+use eyrie_object_storage::bucket::{Secret, SecretSource};
+use eyrie_platform::init::Secrets;
+use eyrie_platform::init::config::fill_in;
+use eyrie_platform::settings::read_settings;
+use serde_yaml_ng::Value;
+
+/// Marks the secrets of Milvus's configuration while the text is parsed. No such folder is read.
+const MILVUS_SECRETS: &str = "/milvus.config";
+
+/// Reads a file.
+pub(crate) fn read(path: &Path) -> Result<Config> {
+    let text = eyrie_text::read(path).map_err(|error| invalid(error.to_string()));
+    text.and_then(|text| parse(&text)).map_err(|error| error.context(path.display()))
+}
+
+/// Parses the text of a file.
+pub(crate) fn parse(text: &str) -> Result<Config> {
+    // the strict parser words all errors, and limits the cost of the next one
+    let value = eyrie_text::yaml::node(text).ok().and_then(|_| serde_yaml_ng::from_str::<Value>(text).ok());
+    let Some(mut value) = value else { return Config::parse(text) };
+    let section = value.get_mut("milvus").and_then(Value::as_mapping_mut);
+    let Some(reference) = section.and_then(|section| section.remove("config")) else { return Config::parse(text) };
+
+    let Some(path) = reference.as_str().map(Path::new).filter(|path| path.is_absolute()) else {
+        return Err(invalid("`milvus.config` must be the absolute path of Milvus's milvus.yaml"));
+    };
+    let settings = read_settings(path).map_err(|error| {
+        invalid(error.cause()).context("`milvus.config`").advise(
+            "correct that file or its path. To read the archive without it, pass --archive ADDRESS instead of --config",
+        )
+    })?;
+    let secrets = fill_in(&mut value, &settings, Path::new(MILVUS_SECRETS));
+
+    let text = serde_yaml_ng::to_string(&value).map_err(|error| invalid(error.to_string()))?;
+    let mut config = Config::parse(&text)?;
+    give_secrets(&mut config, Path::new(MILVUS_SECRETS), &secrets);
+    Ok(config)
+}
+
+/// Replaces the references to files in `folder` by their content, for the source and the two buckets.
+pub(crate) fn give_secrets(config: &mut Config, folder: &Path, secrets: &Secrets) {
+    let buckets = config.milvus.iter_mut().map(|milvus| &mut milvus.bucket).chain([&mut config.archive]);
+    let keys = buckets.flat_map(|bucket| [&mut bucket.access_key, &mut bucket.secret_key, &mut bucket.session_token]);
+    for source in keys.chain([&mut config.source.password]).flatten() {
+        let is_meant = |name: &str| *source == SecretSource::File(folder.join(name));
+        if let Some((_, secret)) = secrets.iter().find(|(name, _)| is_meant(name)) {
+            *source = SecretSource::Given(Secret::new(secret.as_str()));
+        }
+    }
+}
+
+fn invalid(cause: impl Into<String>) -> Error {
+    Error::new(ErrorKind::Config, cause)
+}
+
+#[cfg(test)]
+mod tests {
+    use eyrie_backup::config::QueueConfig;
+
+    use super::*;
+
+    const MILVUS: &str =
+        "etcd: {endpoints: [a:2379], rootPath: birds}\nminio: {address: minio, secretAccessKey: hunter2}";
+
+    fn parse_beside_milvus(further: &str) -> Result<Config> {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("milvus.yaml"), MILVUS).unwrap();
+        std::fs::write(folder.path().join("user.yaml"), "minio: {bucketName: nest}").unwrap();
+        parse(&format!("archive: 'memory:'\nmilvus:\n  config: {}/milvus.yaml\n{further}", folder.path().display()))
+    }
+
+    #[test]
+    fn milvus_configuration_fills_in_source_bucket_and_queue() {
+        let config = parse_beside_milvus("").unwrap();
+        let milvus = config.milvus.unwrap();
+
+        assert_eq!(config.source.endpoints, ["http://a:2379"]);
+        assert_eq!((milvus.root.as_deref(), milvus.bucket.url.to_string().as_str()), (Some("birds"), "s3://nest"));
+        assert_eq!(milvus.bucket.secret_key.unwrap().resolve().unwrap().reveal(), "hunter2");
+        assert_eq!(milvus.queue, Some(QueueConfig::RocksMq { path: "/var/lib/milvus/rdb_data".into() }));
+    }
+
+    #[test]
+    fn own_settings_take_precedence() {
+        let own =
+            "  queue: null\n  bucket: {endpoint: 'http://other:1', secret-key: !env KEY}\nsource: {endpoints: [b]}";
+        let config = parse_beside_milvus(own).unwrap();
+        let milvus = config.milvus.unwrap();
+
+        assert_eq!((config.source.endpoints, milvus.queue), (vec!["b".to_owned()], None));
+        assert_eq!(milvus.bucket.endpoint.as_deref(), Some("http://other:1"));
+        assert_eq!(milvus.bucket.secret_key, Some(SecretSource::Env("KEY".into())));
+        assert_eq!(milvus.bucket.url.to_string(), "s3://nest");
+    }
+
+    #[test]
+    fn wrong_references_and_keys_are_named() {
+        let why = |text: &str| parse(text).unwrap_err().to_string();
+        assert!(why("archive: 'memory:'\nmilvus: {config: milvus.yaml}").contains("absolute"));
+        assert!(why("archive: 'memory:'\nmilvus: {config: /nowhere/milvus.yaml}").contains("--archive"));
+        assert!(parse_beside_milvus("  rot: x").unwrap_err().to_string().contains("`root`"));
+    }
+}

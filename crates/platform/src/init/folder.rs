@@ -1,0 +1,65 @@
+//! The agent's files in a folder of this machine.
+
+use std::fs::{DirBuilder, File};
+use std::io::Write;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::Path;
+
+use super::AgentFiles;
+use crate::{Error, ErrorKind, Result};
+
+/// The name of the folder.
+pub(super) const FOLDER: &str = "eyrie-backup";
+/// The configuration in it.
+pub(super) const CONFIG: &str = "eyrie.yaml";
+/// The folder of the secrets in it.
+pub(super) const SECRETS: &str = "secrets";
+
+pub(super) fn read_files(folder: &Path) -> Result<AgentFiles> {
+    let read = |path: &Path| std::fs::read_to_string(path).map_err(|error| failed("read", path, &error));
+    let (config, secrets) = (folder.join(CONFIG), folder.join(SECRETS));
+    let mut files = AgentFiles::default();
+    if config.try_exists().map_err(|error| failed("read", &config, &error))? {
+        files.config = read(&config)?;
+    }
+    if secrets.exists() {
+        for entry in std::fs::read_dir(&secrets).map_err(|error| failed("list", &secrets, &error))? {
+            let entry = entry.map_err(|error| failed("list", &secrets, &error))?;
+            files.secrets.insert(entry.file_name().to_string_lossy().into_owned(), read(&entry.path())?);
+        }
+    }
+    Ok(files)
+}
+
+/// Writes the configuration last, so that its secrets exist whenever it does.
+pub(super) fn write_files(folder: &Path, files: &AgentFiles) -> Result<()> {
+    create(&folder.join(SECRETS))?;
+    write(&folder.join(".gitignore"), "secrets/\nstate/\n*.log\n")?;
+    for (name, secret) in &files.secrets {
+        write(&folder.join(SECRETS).join(name), secret)?;
+    }
+    write(&folder.join(CONFIG), &files.config)
+}
+
+/// Creates a folder and its parents, with access for the owner only.
+pub(super) fn create(folder: &Path) -> Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| failed("create", folder, &error))
+}
+
+/// Replaces a file atomically and durably, with access for the owner only.
+pub(super) fn write(path: &Path, text: &str) -> Result<()> {
+    let partial = path.with_extension("partial");
+    let write = || -> std::io::Result<()> {
+        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        std::fs::rename(&partial, path)?;
+        path.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+    };
+    write().map_err(|error| failed("write", path, &error))
+}
+
+pub(super) fn failed(verb: &str, path: &Path, error: &std::io::Error) -> Error {
+    Error::new(ErrorKind::Failed, format!("cannot {verb} {}: {error}", path.display()))
+        .advise("resolve this, then run the same command again")
+}

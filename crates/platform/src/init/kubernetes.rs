@@ -1,0 +1,167 @@
+//! Installs the agent in Milvus's namespace.
+
+use std::time::Instant;
+
+use base64::Engine;
+use serde_json::Value;
+
+use super::manifests::{Manifests, SECRETS, pod_state};
+use super::{AgentFiles, AgentState, CONTAINER_STATE, Choices, Layout, Milvus, Site, to_yaml};
+use crate::json::{fields, text};
+use crate::kubernetes::{Kubectl, ReleaseName, discover};
+use crate::limits::{AGENT_LOG_LINES, CHECK_POD_POLL, CHECK_POD_START_LIMIT, REQUEST_TIMEOUT_FLAG};
+use crate::{AGENT_CONFIG, AGENT_LABEL, Error, ErrorKind, Output, Result, Tool};
+
+/// A Milvus in Kubernetes.
+pub struct KubernetesSite {
+    kubectl: Kubectl,
+    release: String,
+    manifests: Manifests,
+    layout: Layout,
+}
+
+impl KubernetesSite {
+    /// Finds the Milvus of a release.
+    ///
+    /// # Errors
+    /// There is none, or an agent could not read it.
+    pub fn find(name: &ReleaseName, context: Option<&str>, choices: &Choices) -> Result<Self> {
+        let kubectl = Kubectl::new(&name.namespace, context);
+        let release = discover(&kubectl, &name.name)?;
+        let mut manifests = Manifests::new(&release, &name.namespace, choices)?;
+        if let Some(other) =
+            release.agent.iter().find(|agent| agent.kind != "Deployment" || agent.name != manifests.name)
+        {
+            let cause = format!("{name} already has an agent, the {} {}", other.kind, other.name);
+            return Err(Error::new(ErrorKind::Unsupported, cause).advise("keep using it, or delete it first"));
+        }
+
+        // The class of a claim cannot be changed; and not every cluster has a default one.
+        let claims = match kubectl.get("persistentvolumeclaim", &manifests.name)? {
+            Some(own) => vec![own],
+            None => kubectl.list("persistentvolumeclaims", &format!("app.kubernetes.io/instance={}", name.name))?,
+        };
+        let class = claims.iter().map(|claim| text(&claim["spec"]["storageClassName"])).find(|class| !class.is_empty());
+        manifests.storage_class = class.map(str::to_owned);
+
+        let layout = Layout {
+            config: AGENT_CONFIG.into(),
+            secrets: SECRETS.into(),
+            state: CONTAINER_STATE.into(),
+            listen: "0.0.0.0:9180",
+            milvus_config: None,
+        };
+        Ok(Self { kubectl, release: name.name.clone(), manifests, layout })
+    }
+
+    fn deployment(&self) -> String {
+        format!("deployment/{}", self.manifests.name)
+    }
+
+    fn wait_for_pod(&self, name: &str) -> Result<()> {
+        let deadline = Instant::now() + CHECK_POD_START_LIMIT;
+        loop {
+            let why = match pod_state(&self.kubectl.get("pod", name)?.unwrap_or_default()) {
+                AgentState::Running => return Ok(()),
+                AgentState::Failing(why) => why,
+                AgentState::Starting(why) if Instant::now() > deadline => why,
+                _ => {
+                    std::thread::sleep(CHECK_POD_POLL);
+                    continue;
+                }
+            };
+            let next = if why.contains("Image") {
+                "build Eyrie's image (docs/install.md), push it to a registry of yours, and name it with --image"
+            } else {
+                "check that Milvus is running. If no second pod may mount its volume, add --no-queue"
+            };
+            return Err(
+                Error::new(ErrorKind::Failed, format!("a pod like the agent's does not start: {why}")).advise(next)
+            );
+        }
+    }
+}
+
+impl Site for KubernetesSite {
+    fn milvus(&self) -> &Milvus {
+        &self.manifests.milvus
+    }
+
+    fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    fn describe(&self) -> Vec<String> {
+        let (name, namespace) = (&self.manifests.name, self.kubectl.namespace());
+        vec![format!("The agent is the Deployment {name} in {namespace}, with a ConfigMap and a Secret of that name.")]
+    }
+
+    fn print(&self, files: &AgentFiles) -> String {
+        self.manifests.agent(files, 1).iter().map(to_yaml).collect::<Vec<_>>().join("---\n")
+    }
+
+    fn read_files(&self) -> Result<AgentFiles> {
+        let config = self.kubectl.get("configmap", &self.manifests.name)?.unwrap_or_default();
+        let secret = self.kubectl.get("secret", &self.manifests.name)?.unwrap_or_default();
+        let decode = |(name, value): (&String, &Value)| {
+            let bytes = base64::engine::general_purpose::STANDARD.decode(text(value)).ok()?;
+            Some((name.clone(), String::from_utf8(bytes).ok()?))
+        };
+        Ok(AgentFiles {
+            config: text(&config["data"]["eyrie.yaml"]).to_owned(),
+            secrets: fields(&secret["data"]).filter_map(decode).collect(),
+        })
+    }
+
+    fn state(&self) -> Result<AgentState> {
+        let Some(deployment) = self.kubectl.get("deployment", &self.manifests.name)? else {
+            return Ok(AgentState::Absent);
+        };
+        if deployment["spec"]["replicas"] == 0 {
+            return Ok(AgentState::Stopped);
+        }
+
+        let status = &deployment["status"];
+        let is_current =
+            status["observedGeneration"] == deployment["metadata"]["generation"] && status["updatedReplicas"] == 1;
+        let mut pods = self.kubectl.list("pods", &format!("{AGENT_LABEL}={}", self.release))?;
+        // evicted pods stay until they are deleted
+        pods.retain(|pod| !matches!(text(&pod["status"]["phase"]), "Failed" | "Succeeded"));
+        Ok(match pods.as_slice() {
+            [pod] if is_current && pod["metadata"]["deletionTimestamp"].is_null() => pod_state(pod),
+            _ => AgentState::Starting("its pod is being created".to_owned()),
+        })
+    }
+
+    fn run_temporary(&self, args: &[&str], stdin: &[u8]) -> Result<Output> {
+        let pod = self.manifests.check_pod();
+        let name = text(&pod["metadata"]["name"]);
+        let delete = || self.kubectl.tool().run(&["delete", "pod", name, "--ignore-not-found", "--timeout=60s"]);
+        delete()?;
+        self.kubectl.apply(&pod)?;
+
+        let exec = self.kubectl.tool().clone().with(["exec", "--stdin", name, "--container=agent", "--", "eyrie"]);
+        let output = self.wait_for_pod(name).and_then(|()| exec.output(args, stdin));
+        // a pod that stays ends by itself
+        let _ = delete();
+        output
+    }
+
+    fn install(&self, files: &AgentFiles) -> Result<()> {
+        let replicas = u32::from(!matches!(self.state()?, AgentState::Absent | AgentState::Stopped));
+        self.manifests.agent(files, replicas).iter().try_for_each(|object| self.kubectl.apply(object))
+    }
+
+    fn start(&self) -> Result<()> {
+        self.kubectl.tool().run(&["scale", &self.deployment(), "--replicas=1", REQUEST_TIMEOUT_FLAG]).map(drop)
+    }
+
+    fn eyrie(&self) -> Tool {
+        self.kubectl.tool().clone().with(["exec", "-i", self.deployment().as_str(), "--", "eyrie"])
+    }
+
+    fn log(&self) -> String {
+        let lines = format!("--tail={AGENT_LOG_LINES}");
+        self.kubectl.tool().run(&["logs", &self.deployment(), &lines, REQUEST_TIMEOUT_FLAG]).unwrap_or_default()
+    }
+}
