@@ -25,6 +25,7 @@
 //! milvus     a real Milvus on a store
 //! recorded_milvus    the keys and objects of a stopped one
 //! small_milvus   a few keys and objects like those of Milvus, with a backup configuration
+//! large_milvus   the keys and a computed bucket of a Milvus with millions of objects
 //! lifecycle  random histories of a backup, checked against a model
 //! files      the content of a folder, and the commands of a page
 //! open_calls calls of every kind that wait, and how each ends
@@ -47,6 +48,7 @@ pub mod etcd_files;
 pub mod faults;
 pub mod files;
 pub mod history;
+pub mod large_milvus;
 pub mod lifecycle;
 pub mod load;
 pub mod machine;

@@ -60,6 +60,7 @@ mod rows;
 mod runbooks;
 mod safe_restore;
 mod salvage;
+mod scale;
 mod secure_cluster;
 mod self_repair;
 mod slow_log;

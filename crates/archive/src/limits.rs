@@ -54,6 +54,12 @@ pub const MERGE_BYTES_MAX: u64 = 64 << 20;
 /// Number of index files above which they should be merged: a writer must fetch all of them before it mirrors objects.
 pub const INDEX_PIECES_MAX: usize = 64;
 
+/// An index of fewer stored bytes is always merged as a whole: that costs one request, too.
+pub const INDEX_WHOLE_MERGE_BYTES: u64 = 256 << 10;
+
+/// A part of an index file has about 700 kB, and its line in the list of parts about 350 bytes.
+pub const PART_BYTES_PER_LIST_BYTE: u64 = 2000;
+
 /// Collections that a record names; enough to recognize a Milvus, and small enough for a record every second.
 pub const COLLECTIONS_NAMED_MAX: usize = 16;
 

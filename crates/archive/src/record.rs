@@ -74,7 +74,7 @@ pub enum RecordBody {
     Progress(Progress),
     /// Objects are mirrored and verified; the index file lists them.
     ObjectsMirrored(ObjectsMirrored),
-    /// One index file replaces all previous ones.
+    /// One index file replaces previous ones.
     IndexMerged(IndexMerged),
     /// Objects were deleted before they could be copied: revisions that reference them can't be restored completely.
     HoleFound(HoleFound),
@@ -402,11 +402,14 @@ pub struct ObjectsMirrored {
 /// See [`RecordBody::IndexMerged`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexMerged {
-    /// The file with the complete index.
+    /// The file with the complete index, or with the lines of the files from `from` on.
     pub piece: Stored,
+    /// Only in format 2: index files of records before this one stay.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<Seq>,
     /// It replaces all index files and removals of records up to and including this one.
     pub up_to: Seq,
-    /// Number of objects in the index.
+    /// Number of objects that it adds to the index.
     pub objects: u64,
     /// Their total size at the source in bytes.
     pub bytes: u64,

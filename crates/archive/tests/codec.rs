@@ -169,7 +169,7 @@ fn objects() -> impl Strategy<Value = RecordBody> {
             }
         ),
         (stored(), any::<(u64, u64, u64, u64)>()).prop_map(|(piece, (up_to, objects, bytes, stored_bytes))| {
-            RecordBody::IndexMerged(IndexMerged { piece, up_to: Seq(up_to), objects, bytes, stored_bytes })
+            RecordBody::IndexMerged(IndexMerged { piece, from: None, up_to: Seq(up_to), objects, bytes, stored_bytes })
         }),
         (revision(), option::of(revision()), words(), vec(source_path(), 0..3), any::<u64>()).prop_map(
             |(from, to, cause, objects, count)| RecordBody::HoleFound(HoleFound {

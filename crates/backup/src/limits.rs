@@ -349,3 +349,12 @@ pub(crate) const PACK_OBJECTS_MAX: usize = 4096;
 
 /// Maximum size in bytes of a pack's table of contents: twice that of a full one with the longest names.
 pub(crate) const PACK_CONTENTS_LEN_MAX: usize = 32 << 20;
+
+/// Largest object that goes into a pack. For larger ones, the transfer takes longer than the request.
+pub(crate) const PACKED_LEN_MAX: u64 = 512 << 10;
+
+/// Packs that are uploaded at once. Each is in memory meanwhile.
+pub(crate) const PACKS_AT_ONCE: usize = 2;
+
+/// Default of `milvus.pack-from`: more objects than one flush of a collection writes.
+pub(crate) const PACK_FROM_DEFAULT: usize = 100;

@@ -84,11 +84,12 @@ impl Layout {
     }
 
     /// Finds all deployments among `pairs`, ordered by root.
-    pub fn detect<'a>(pairs: impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone) -> Vec<Layout> {
+    pub fn detect(pairs: impl Iterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)> + Clone) -> Vec<Layout> {
         let mut finder = RootFinder::default();
-        pairs.clone().for_each(|(key, _)| finder.see(key));
+        pairs.clone().for_each(|(key, _)| finder.see(key.as_ref()));
         let mut layouts: Vec<Layout> = finder.roots().into_iter().map(Layout::empty).collect();
         for (key, value) in pairs {
+            let (key, value) = (key.as_ref(), value.as_ref());
             // The longest matching root owns the key: one deployment's root may be below another's.
             let owner = layouts
                 .iter_mut()

@@ -55,3 +55,6 @@ pub(crate) const SEGMENT_BUFFER_LEN_MAX: usize = 8 << 20;
 
 /// Memory of all segments' messages at which those of the largest become logs, in bytes.
 pub(crate) const SEGMENT_BUFFERS_LEN_MAX: usize = 64 << 20;
+
+/// Keys in one page of the table of references. A key names up to some hundred objects.
+pub(crate) const KEYS_PER_PAGE: usize = 64;

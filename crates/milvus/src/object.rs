@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::ids::{BuildId, CollectionId, FieldId, LogId, PartitionId, SegmentId, SegmentPath, TaskId};
 use crate::key::LogKind;
@@ -91,7 +91,7 @@ impl ObjectRoot {
 }
 
 /// An object referenced by metadata, independent of the location of the bucket.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ObjectName {
     /// A log of a segment. Paths of delta logs contain no field ID.
     Log(LogKind, SegmentPath, FieldId, LogId),
@@ -114,7 +114,7 @@ pub enum ObjectName {
 }
 
 /// An object that lists other objects, which are known only after it was read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Document {
     /// The manifest of one version of a segment (storage version 3).
     Manifest,
@@ -123,7 +123,7 @@ pub enum Document {
 }
 
 /// Kind of a file listed by a manifest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Listed {
     /// Rows.
     Rows,
@@ -168,7 +168,7 @@ pub fn is_written_again(path: &str) -> bool {
 }
 
 /// One build of an index on one segment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct IndexBuild {
     /// The segment.
     pub segment: SegmentPath,
@@ -181,7 +181,7 @@ pub struct IndexBuild {
 }
 
 /// One build of a text or JSON index on one segment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct StatsBuild {
     /// The segment.
     pub segment: SegmentPath,

@@ -1,7 +1,7 @@
 //! Decoding of metadata values: protobuf, JSON, text or empty, depending on the key's class.
 
 use prost::Message;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::key::{Key, WalKey};
@@ -153,7 +153,7 @@ fn is_root_coord(key: &Key) -> bool {
 }
 
 /// State of a segment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SegmentState {
     /// The segment accepts new rows.

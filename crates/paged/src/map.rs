@@ -181,6 +181,7 @@ where
 }
 
 /// The entries of the map `M`, which is borrowed or owned.
+#[derive(Clone)]
 pub struct Iter<M, K, V> {
     map: M,
     page: Option<Entries<K, V>>,

@@ -74,7 +74,7 @@ impl World {
     /// Deletes a file, changes one of its bytes, or cuts it short.
     pub(super) fn damage_file(&mut self, kind: FileKind, choice: usize) -> Result<()> {
         let folders: &[&str] = match kind {
-            FileKind::Object => &["objects"],
+            FileKind::Object => &["objects", "packs"],
             FileKind::Index => &["index"],
             FileKind::Metadata => &["full", "tail"],
             FileKind::Record => &["catalog"],

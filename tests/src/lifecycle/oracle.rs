@@ -339,7 +339,7 @@ impl World {
 
     /// Whether the newest complete point restores. The result is reused while no file has changed.
     fn probe_newest(&mut self, point: Point) -> Result<bool> {
-        let files = self.hash_files(&["full", "tail", "index", "objects"]);
+        let files = self.hash_files(&["full", "tail", "index", "objects", "packs"]);
         let is_known = match &self.oracle.last_probe {
             Some((.., Probe::Failed(_))) if self.damage.is_all_seen() => false,
             Some((probed, probed_files, _)) => *probed == point && *probed_files == files,

@@ -39,6 +39,7 @@ pub(super) struct Features {
     pub(super) has_allow_unencrypted: bool,
     pub(super) has_bucket_job: bool,
     pub(super) has_holds_and_replicas: bool,
+    pub(super) has_format_2: bool,
 }
 
 pub(super) struct World {
@@ -61,6 +62,8 @@ pub(super) struct World {
     /// The configured ports.
     pub(super) agent_ports: AgentPorts,
     pub(super) segment_age_ms: u64,
+    /// Whether the next run of the backup stores even a single object in a pack.
+    makes_packs: bool,
     pub(super) clock_offset_secs: i64,
     pub(super) has_failed_drill: bool,
     /// The points that are held, and were complete when the archive was last intact.
@@ -96,6 +99,7 @@ impl World {
             recipient: None,
             allows_unencrypted: false,
             segment_age_ms: SEGMENT_AGES_MS[1],
+            makes_packs: false,
             clock_offset_secs: 0,
             has_failed_drill: false,
             held: Vec::new(),
@@ -113,6 +117,11 @@ impl World {
 
     pub(super) fn execute(&mut self, step: Step) -> Result<()> {
         let choice = step.choice;
+        if matches!(step.action, Action::Take | Action::KillTake | Action::StartTail | Action::StartAgent) {
+            self.makes_packs = self.features.has_format_2 && choice % 5 >= 2;
+            self.write_config()?;
+        }
+
         match step.action {
             Action::CreateCollection => self.create_collection(choice),
             Action::DropCollection => self.drop_collection(choice),
@@ -170,9 +179,10 @@ impl World {
         let AgentPorts { agent, console } = self.agent_ports;
         // histories damage Milvus's bucket on purpose, and the pages are compared with the archive
         let bucket_job = if self.features.has_bucket_job { ", bucket: never" } else { "" };
+        let packs = if self.makes_packs { ", pack-from: 1" } else { "" };
         let mut text = format!(
             "source: {{ endpoints: [\"{endpoint}\"], user: root, password: !file {dir}/password }}
-milvus: {{ bucket: {dir}/bucket }}
+milvus: {{ bucket: {dir}/bucket{packs} }}
 archive: {dir}/archive
 state: {dir}/state
 tail: {{ segment-age-ms: {segment_age_ms} }}

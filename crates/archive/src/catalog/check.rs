@@ -189,6 +189,14 @@ impl Catalog {
             }
             RecordBody::IndexMerged(merged) => {
                 self.check_new(&merged.piece)?;
+                if let Some(unknown) = merged
+                    .from
+                    .into_iter()
+                    .flat_map(|from| [from, merged.up_to])
+                    .find(|seq| !self.pieces.contains_key(seq))
+                {
+                    return Err(Fault::Unknown(unknown));
+                }
                 if merged.up_to > self.head.seq { Err(Fault::Unknown(merged.up_to)) } else { Ok(()) }
             }
             RecordBody::HoleFound(hole) => check_hole(hole),

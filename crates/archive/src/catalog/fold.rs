@@ -11,6 +11,7 @@ use super::{
 use crate::{
     encryption::KeyPeriod,
     ids::{LivedMillis, Revision, Seq, StoredPath, TimelineId, UnixMillis},
+    merge::MergedRange,
     names::{self, CATALOG, CHECKPOINT, OBJECTS},
     record::{DeletionDone, Expired, IndexMerged, Link, ObjectsMirrored, Record, RecordBody, Segment, Source, Stored},
     record::{RowsCut, RowsMerged, TailCut},
@@ -217,7 +218,7 @@ impl Catalog {
         self.names.insert(mirrored.piece.path.clone());
         let (objects, bytes, stored_bytes) = (mirrored.objects, mirrored.bytes, mirrored.stored_bytes);
         let stored = mirrored.piece.clone();
-        self.pieces.insert(seq, Piece { stored, removes: false, objects, bytes, stored_bytes });
+        self.pieces.insert(seq, Piece { stored, removes: false, objects, bytes, stored_bytes, merged: None });
         for path in &mirrored.repaired {
             self.found_well(path);
         }
@@ -225,15 +226,16 @@ impl Catalog {
     }
 
     fn merge_index(&mut self, seq: Seq, merged: &IndexMerged) {
-        let later = self.pieces.split_off(&merged.up_to.next());
-        let before = std::mem::replace(&mut self.pieces, later);
-        self.supersede(seq, before.into_values().map(|piece| piece.stored).collect());
+        let is_replaced = |of: &Seq| merged.from.is_none_or(|from| *of >= from) && *of <= merged.up_to;
+        let before: Vec<(Seq, Piece)> = self.pieces.extract_if(.., |of, _| is_replaced(of)).collect();
+        let range = merged.from.map(|from| MergedRange::of(from, &before));
+        self.supersede(seq, before.into_iter().map(|(_, piece)| piece.stored).collect());
         let (objects, bytes, stored_bytes) = (merged.objects, merged.bytes, merged.stored_bytes);
-        let piece = Piece { stored: merged.piece.clone(), removes: false, objects, bytes, stored_bytes };
+        let piece = Piece { stored: merged.piece.clone(), removes: false, objects, bytes, stored_bytes, merged: range };
         self.names.insert(merged.piece.path.clone());
         self.pieces.insert(merged.up_to, piece);
 
-        let covered: Vec<Seq> = self.lost_records().filter(|lost| *lost <= merged.up_to).collect();
+        let covered: Vec<Seq> = self.lost_records().filter(|lost| range.is_none() && *lost <= merged.up_to).collect();
         covered.into_iter().for_each(|lost| self.found_well(&names::record(lost)));
     }
 
@@ -273,7 +275,7 @@ impl Catalog {
             self.names.insert(removed.list.path.clone());
             let (objects, bytes, stored_bytes) = (removed.objects, removed.bytes, removed.stored_bytes);
             let stored = removed.list.clone();
-            self.pieces.insert(seq, Piece { stored, removes: true, objects, bytes, stored_bytes });
+            self.pieces.insert(seq, Piece { stored, removes: true, objects, bytes, stored_bytes, merged: None });
         }
         let records = expired.records_before.map(|before| {
             let gone = self.checkpoints.iter().map(|(seq, _)| *seq).filter(|seq| *seq < before).collect();

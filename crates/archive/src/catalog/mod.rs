@@ -33,6 +33,7 @@ use crate::{
     ids::{ArchiveId, LivedMillis, Seq, Sha256, StoredPath, TimelineId, UnixMillis, WriterId},
     index::ReferencedRange,
     limits::{CHECKPOINT_EVERY, FORMAT, SILENCE_MAX},
+    merge::MergedRange,
     names,
     record::{Checkpoint, Drilled, Link, Opened, Record, RecordBody, Stored, Verified},
 };
@@ -108,6 +109,9 @@ pub struct Piece {
     pub bytes: u64,
     /// Their total stored size in bytes.
     pub stored_bytes: u64,
+    /// Set if it has replaced some index files, but not the oldest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub merged: Option<MergedRange>,
 }
 
 /// Files that a merged file replaced.
@@ -164,7 +168,7 @@ pub struct Past<T> {
 }
 
 /// Totals of the object index.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Totals {
     /// Number of objects.
     pub objects: u64,
@@ -424,16 +428,8 @@ impl Catalog {
     }
     /// Totals of the mirrored objects.
     pub fn totals(&self) -> Totals {
-        let mut totals = Totals::default();
-        for piece in self.pieces.values() {
-            let add = |to: &mut u64, what: u64| {
-                *to = if piece.removes { to.saturating_sub(what) } else { to.saturating_add(what) };
-            };
-            add(&mut totals.objects, piece.objects);
-            add(&mut totals.bytes, piece.bytes);
-            add(&mut totals.stored_bytes, piece.stored_bytes);
-        }
-        totals
+        let add = |sum: Totals, piece: &Piece| sum.plus(piece.added()).minus(piece.removed());
+        self.pieces.values().fold(Totals::default(), add)
     }
     /// The archive's age at `now`, on which retention is based. It never decreases, and a clock jump changes it by at
     /// most [`SILENCE_MAX`].

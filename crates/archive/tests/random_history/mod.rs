@@ -198,7 +198,14 @@ impl RandomHistory {
             let (up_to, objects) = (self.archive.catalog.head().seq, lines.len() as u64);
             let piece = self.piece(lines);
             let (bytes, stored_bytes) = (7 * objects, 1000 * objects);
-            self.archive.write(RecordBody::IndexMerged(IndexMerged { piece, up_to, objects, bytes, stored_bytes }));
+            self.archive.write(RecordBody::IndexMerged(IndexMerged {
+                piece,
+                from: None,
+                up_to,
+                objects,
+                bytes,
+                stored_bytes,
+            }));
         }
     }
 

@@ -28,6 +28,9 @@ pub struct MilvusSection {
     /// Milvus's `minio.rootPath`; ignored for local storage.
     #[serde(default = "root_path")]
     pub root_path: String,
+    /// Small objects are stored in packs while at least this many objects wait for their copy; 0 for never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pack_from: Option<usize>,
     /// Milvus's message queue, whose messages are archived. Default: only what Milvus has flushed is archived.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue: Option<QueueConfig>,
@@ -76,6 +79,7 @@ impl MilvusSection {
             root: None,
             bucket,
             root_path: root_path(),
+            pack_from: None,
             queue: None,
             max_unflushed: None,
             address: None,

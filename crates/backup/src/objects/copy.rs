@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use bytes::Bytes;
-use eyrie_archive::names::{self, Encoding, Nonce, Version};
+use eyrie_archive::names::{self, Encoding, Nonce, PackId, Packed, Version};
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Entry, LivedMillis, ReferencedRange, Sha256, SourcePath};
 use eyrie_object_storage as storage;
@@ -17,7 +17,7 @@ use eyrie_object_storage::ids;
 use futures::TryStreamExt;
 
 use super::tracker::{Content, Miss, Wanted, What};
-use crate::limits::{CHECKSUMMED_LEN_MIN, DOCUMENT_BYTES_MAX, SMALL_OBJECT_LEN_MAX};
+use crate::limits::{CHECKSUMMED_LEN_MIN, DOCUMENT_BYTES_MAX, PACKED_LEN_MAX, SMALL_OBJECT_LEN_MAX};
 use crate::repository::download::{self, Check};
 use crate::repository::upload;
 use crate::{Error, ErrorKind};
@@ -33,6 +33,11 @@ pub(super) struct Copied {
 }
 
 impl Copied {
+    /// The same object in another place.
+    pub(super) fn stored_as(self, stored: Stored) -> Self {
+        Self { stored, ..self }
+    }
+
     /// Its entry in the object index.
     pub(super) fn entry(&self, lived_ms: LivedMillis, uses: Vec<ReferencedRange>) -> Entry {
         let Self { source, len, sha256, crc32c, stored } = self.clone();
@@ -58,6 +63,15 @@ pub(super) struct CopyResult {
     pub(super) copied: Vec<Copied>,
     /// The content, if the object is a document.
     pub(super) document: Option<Bytes>,
+    /// The bytes to store for the only copied object, if they are left for a pack.
+    pub(super) unstored: Option<Bytes>,
+}
+
+/// What a copy job does with a small object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SmallObjects {
+    Store,
+    LeaveForPack,
 }
 
 /// Copies from Milvus's bucket to the archive's.
@@ -72,10 +86,10 @@ pub(super) struct Copier {
 
 impl Copier {
     /// Copies a requested object unless the archive has it already.
-    pub(super) async fn copy_wanted(&self, wanted: &Wanted) -> Result<CopyResult, CopyFault> {
+    pub(super) async fn copy_wanted(&self, wanted: &Wanted, small: SmallObjects) -> Result<CopyResult, CopyFault> {
         let Wanted { path, what, before, len, takes_any_size } = wanted;
         if *what == What::Folder {
-            return Ok(CopyResult { copied: self.copy_folder(path).await?, document: None });
+            return Ok(CopyResult { copied: self.copy_folder(path).await?, ..CopyResult::default() });
         }
         let archived = before.as_ref().and_then(|before| before.sha256);
         let version = before.as_ref().map(|before| before.next);
@@ -93,22 +107,26 @@ impl Copier {
             let document = is_document.then(|| bytes.clone());
             let sha256 = Sha256::of(&bytes);
             if archived == Some(sha256) {
-                return Ok(CopyResult { copied: Vec::new(), document });
+                return Ok(CopyResult { document, ..CopyResult::default() });
             }
-            return Ok(CopyResult { copied: vec![self.store(path, bytes, sha256, version).await?], document });
+            let (copied, file) = self.encode(path, bytes, sha256, version).await?;
+            if small == SmallObjects::LeaveForPack && !is_document && fits_pack(&copied) {
+                return Ok(CopyResult { copied: vec![copied], document, unstored: Some(file) });
+            }
+            return Ok(CopyResult { copied: vec![self.store(copied, file).await?], document, unstored: None });
         }
 
         let document = is_document.then(Bytes::new);
         let reading = if archived.is_some() {
             drop(reading);
             if archived == Some(self.hash(path).await?) {
-                return Ok(CopyResult { copied: Vec::new(), document });
+                return Ok(CopyResult { document, ..CopyResult::default() });
             }
             self.open(path).await?
         } else {
             reading
         };
-        Ok(CopyResult { copied: vec![self.stream(path, reading, version).await?], document })
+        Ok(CopyResult { copied: vec![self.stream(path, reading, version).await?], document, unstored: None })
     }
 
     /// Copies an object again whose file in the archive is damaged. Accepts only the recorded content.
@@ -118,11 +136,13 @@ impl Copier {
             return Err(other_content);
         }
         let source = SourcePath::new(path).map_err(invalid_name)?;
-        let damaged = content.stored(&source).map_err(invalid_name)?;
+        let damaged = content.stored.clone();
         let reading = self.open(path).await?;
 
-        // Encryption never gives the same bytes twice, so such a file can't take the place of the recorded one.
-        if !self.seal_to.is_empty() || Encoding::of(&damaged) != Encoding::default() {
+        // Encryption never gives the same bytes twice, so such a file can't take the place of the recorded one. Nor
+        // can a part of a pack be replaced.
+        let is_packed = names::packed_at(&damaged).is_some();
+        if is_packed || !self.seal_to.is_empty() || Encoding::of(&damaged) != Encoding::default() {
             let copied = self.stream(path, reading, content.version).await?;
             return if copied.sha256 == content.sha256 { Ok(copied) } else { Err(other_content) };
         }
@@ -146,19 +166,19 @@ impl Copier {
         let mut copied = Vec::new();
         for path in listed {
             let wanted = Wanted { path, what: What::Object, before: None, len: None, takes_any_size: true };
-            copied.extend(Box::pin(self.copy_wanted(&wanted)).await?.copied);
+            copied.extend(Box::pin(self.copy_wanted(&wanted, SmallObjects::Store)).await?.copied);
         }
         Ok(copied)
     }
 
-    /// Stores an object from memory.
-    async fn store(
+    /// Compresses and encrypts an object in memory. Returns it under its plain name, with the bytes to store.
+    async fn encode(
         &self,
         path: &str,
         bytes: Bytes,
         sha256: Sha256,
         version: Option<Version>,
-    ) -> Result<Copied, CopyFault> {
+    ) -> Result<(Copied, Bytes), CopyFault> {
         let source = SourcePath::new(path).map_err(invalid_name)?;
         let len = bytes.len() as u64;
         let crc32c = Some(crc32c_append(0, &bytes));
@@ -173,25 +193,33 @@ impl Copier {
             (file, encoding, file_sha256)
         };
 
+        let path = names::object_file(&source, None, version, encoding).map_err(invalid_name)?;
+        let stored = Stored { path, len: file.len() as u64, sha256: file_sha256, locked_until_ms: None };
+        Ok((Copied { source, len, sha256, crc32c, stored }, file))
+    }
+
+    /// Stores an encoded object in a file of its own.
+    async fn store(&self, copied: Copied, file: Bytes) -> Result<Copied, CopyFault> {
         let failed = |error: storage::Error| of_upload(error.into());
         let file_len = file.len() as u64;
-        let mut name = names::object_file(&source, None, version, encoding).map_err(invalid_name)?;
+        let mut name = copied.stored.path.clone();
         let is_created = !self.avoids_plain_names
             && file_len <= 2 * SMALL_OBJECT_LEN_MAX
             && self.to.is_conditional().await.map_err(failed)?
             && self.to.create(name.as_str(), file.clone()).await.map_err(failed)? != Created::Conflict;
         if !is_created {
-            name = names::object_file(&source, Some(new_nonce()), version, encoding).map_err(invalid_name)?;
+            let (version, encoding) = (names::object_version(&name), Encoding::of(&name));
+            name = names::object_file(&copied.source, Some(new_nonce()), version, encoding).map_err(invalid_name)?;
             self.to.put(name.as_str(), file).await.map_err(failed)?;
         }
 
         if self.to.stat(name.as_str()).await.map_err(failed)?.is_none_or(|stat| stat.len != file_len) {
             return Err(inconsistent(format!(
-                "{path} was written without an error, but is missing or has the wrong size"
+                "{} was written without an error, but is missing or has the wrong size",
+                copied.source
             )));
         }
-        let stored = Stored { path: name, len: file_len, sha256: file_sha256, locked_until_ms: None };
-        Ok(Copied { source, len, sha256, crc32c, stored })
+        Ok(Copied { stored: Stored { path: name, ..copied.stored.clone() }, ..copied })
     }
 
     /// Copies an opened object of any size under a name of its own.
@@ -241,12 +269,20 @@ impl Copier {
     }
 }
 
+/// Whether the object is small, and its name has room for any place in a pack.
+fn fits_pack(copied: &Copied) -> bool {
+    let Stored { path, len, .. } = &copied.stored;
+    let longest = Packed { pack: PackId(0), offset: u64::MAX };
+    *len <= PACKED_LEN_MAX
+        && names::packed_object(&copied.source, longest, names::object_version(path), Encoding::of(path)).is_ok()
+}
+
 fn new_nonce() -> Nonce {
     Nonce(u32::from_str_radix(&ids::random_hex(4), 16).expect("four bytes fit into the number"))
 }
 
 /// Classifies an error that does not say whether the source has the object.
-fn of_upload(error: Error) -> CopyFault {
+pub(super) fn of_upload(error: Error) -> CopyFault {
     use storage::ErrorKind::{Damaged, Expired, Full, NotFound, Unavailable};
     match error.kind {
         ErrorKind::Storage(Unavailable | Damaged | NotFound | Expired | Full) => CopyFault::Transient(error),

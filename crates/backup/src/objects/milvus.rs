@@ -1,13 +1,13 @@
 //! Finds the Milvus instances in an etcd, and selects those whose objects are backed up.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use eyrie_archive::Revision;
 use eyrie_archive::record::Source;
 use eyrie_milvus::census::Census;
 use eyrie_milvus::{Change, Layout, ObjectRoot, References, Roots, UnsupportedLayout, find_root};
 use eyrie_object_storage::bucket::{Bucket, BucketUrl};
+use eyrie_paged::PagedMap;
 
 use crate::change::Event;
 use crate::config::MilvusSection;
@@ -103,20 +103,20 @@ pub(crate) fn find(snapshot: &DownloadedSnapshot, bucket: Option<&MilvusBucket>)
     if snapshot.milvus.count() == 0 && bucket.is_none() {
         return Ok(MilvusInstances::default());
     }
-    let mut keys: BTreeMap<Bytes, Bytes> = BTreeMap::new();
+    let mut keys: PagedMap<String, Vec<u8>> = PagedMap::new();
     snapshot.history(|revised| {
-        for event in revised.events.into_iter().filter(|event| snapshot.milvus.matters(event.key())) {
+        for event in revised.events.iter().filter(|event| snapshot.milvus.matters(event.key())) {
+            // the keys of a Milvus are text
+            let Ok(key) = std::str::from_utf8(event.key()) else { continue };
             match event {
                 // only values of sessions are needed to detect the layout
-                Event::Put { key, value, .. } => {
-                    let session = key.windows(9).any(|part| part == b"/session/");
-                    keys.insert(Bytes::copy_from_slice(&key), if session { value } else { Bytes::new() });
-                }
-                Event::Delete { key } => drop(keys.remove(&key)),
-            }
+                Event::Put { value, .. } if key.contains("/session/") => keys.insert(key.to_owned(), value.to_vec()),
+                Event::Put { .. } => keys.insert(key.to_owned(), Vec::new()),
+                Event::Delete { .. } => keys.remove(key),
+            };
         }
     })?;
-    let layouts = Layout::detect(keys.iter().map(|(key, value)| (key.as_ref(), value.as_ref())));
+    let layouts = Layout::detect(keys.iter());
     drop(keys);
     let roots: Vec<String> = layouts.iter().map(|layout| layout.roots.root.clone()).collect();
     let mut kept = Vec::new();

@@ -9,6 +9,7 @@ mod copy;
 mod holes;
 pub mod milvus;
 pub mod misplaced;
+mod packing;
 pub mod rebuild;
 mod recording;
 pub mod repair;
@@ -18,16 +19,19 @@ use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::time::{Duration, SystemTime};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Revision, SourcePath, StoredPath};
+use eyrie_archive::names::PackId;
+use eyrie_archive::{Revision, StoredPath};
 use eyrie_milvus::Release;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
+use eyrie_paged::PagedSet;
 use futures::TryStreamExt;
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
 use self::copy::{Copied, Copier, CopyFault, CopyResult};
 use self::milvus::MilvusBucket;
+use self::packing::Packing;
 use self::tracker::{Content, Miss, ObjectTracker, Recheck, Retry};
 use crate::change::RevisionChanges;
 use crate::limits::{COPY_RETRY_PAUSE, PIECE_AGE, RECHECK_EVERY_MIN, RECHECK_PER_OBJECT, RECONCILE_EVERY};
@@ -41,6 +45,7 @@ pub struct Mirror {
     copier: Copier,
     jobs: JoinSet<Finished>,
     parallel: usize,
+    packing: Packing,
     /// Copied and not recorded yet; several for a directory.
     done: Vec<(String, Vec<Copied>)>,
     done_since: Option<Instant>,
@@ -78,8 +83,9 @@ pub struct Mirror {
 enum Finished {
     Copy(String, Result<CopyResult, CopyFault>),
     Repair(String, Result<Copied, CopyFault>),
+    Pack(PackId, Vec<Copied>, Result<(), CopyFault>),
     /// The objects that were written at the source since some time.
-    Listing(Result<BTreeSet<String>>),
+    Listing(Result<PagedSet<String>>),
 }
 
 impl std::fmt::Debug for Mirror {
@@ -98,6 +104,7 @@ impl Mirror {
             copier: Copier { from, to, seal_to, avoids_plain_names: false },
             jobs: JoinSet::new(),
             parallel,
+            packing: Packing::default(),
             done: Vec::new(),
             done_since: None,
             documents: Vec::new(),
@@ -179,6 +186,7 @@ impl Mirror {
     /// Continues with another tracker, after a gap or on another timeline. Running copy jobs are cancelled.
     pub fn restart(&mut self, mut tracker: ObjectTracker) {
         self.jobs = JoinSet::new();
+        self.packing.reset();
         self.later.clear();
         self.done.clear();
         self.documents.clear();
@@ -214,7 +222,9 @@ impl Mirror {
         }
         self.review_absences();
         self.pump_repairs();
-        let room = self.parallel.saturating_sub(self.jobs.len());
+        let small = self.packing.choose(self.tracker.waiting());
+        let copying = self.jobs.len() - self.packing.storing_count();
+        let room = if self.packing.is_congested() { 0 } else { self.parallel.saturating_sub(copying) };
         for wanted in self.tracker.take(room) {
             if self.is_blocked(&wanted.path) {
                 self.later(wanted.path);
@@ -222,10 +232,11 @@ impl Mirror {
             }
             let copier = self.copier.clone();
             self.jobs.spawn(async move {
-                let outcome = copier.copy_wanted(&wanted).await;
+                let outcome = copier.copy_wanted(&wanted, small).await;
                 Finished::Copy(wanted.path, outcome)
             });
         }
+        self.store_pack_if_due();
     }
 
     /// Ends ranges that no longer lack objects, and requests missing objects again: the fewer, the more often.
@@ -276,7 +287,7 @@ impl Mirror {
     /// Copies damaged objects again. Objects that the source no longer has stay as they are.
     pub fn repair(&mut self, files: impl IntoIterator<Item = String>) {
         for file in files {
-            let Some(content) = self.tracker.content(&file).cloned() else { continue };
+            let Some(content) = self.tracker.content(&file) else { continue };
             self.tracker.has_content(&file, content.damaged());
             if !self.repairing.contains(&file) && !self.to_repair.contains(&file) {
                 self.to_repair.push_back(file);
@@ -288,7 +299,7 @@ impl Mirror {
         while self.jobs.len() < self.parallel
             && let Some(path) = self.to_repair.pop_front()
         {
-            let Some(content) = self.tracker.content(&path).cloned() else { continue };
+            let Some(content) = self.tracker.content(&path) else { continue };
             let copier = self.copier.clone();
             self.repairing.insert(path.clone());
             self.jobs.spawn(async move {
@@ -305,12 +316,23 @@ impl Mirror {
     #[boxed]
     pub async fn next(&mut self) -> Result<()> {
         let Some(ended) = self.jobs.join_next().await else { return std::future::pending().await };
+        self.take_in(ended)?;
+        while let Some(ended) = self.jobs.try_join_next() {
+            self.take_in(ended)?;
+        }
+        Ok(())
+    }
+
+    fn take_in(&mut self, ended: Result<Finished, JoinError>) -> Result<()> {
         match ended.map_err(|_| Error::new(ErrorKind::Internal, "a copy task stopped unexpectedly"))? {
+            Finished::Copy(_, Ok(CopyResult { copied, unstored: Some(file), .. })) => {
+                copied.into_iter().try_for_each(|one| self.add_to_pack(one, &file))?;
+            }
             Finished::Copy(path, Ok(result)) => self.take_in_copy(path, result),
+            Finished::Pack(id, objects, outcome) => self.take_in_pack(id, objects, outcome)?,
             Finished::Copy(path, Err(CopyFault::Missed(miss))) => self.take_in_miss(path, miss),
             Finished::Copy(path, Err(CopyFault::Transient(error))) => {
-                self.failures_in_row += 1;
-                self.last_failure = Some(error);
+                self.note_failure(error);
                 self.later(path);
             }
             Finished::Copy(_, Err(CopyFault::Permanent(error))) => return Err(error),
@@ -327,7 +349,12 @@ impl Mirror {
         Ok(())
     }
 
-    fn take_in_copy(&mut self, path: String, CopyResult { copied, document }: CopyResult) {
+    fn note_failure(&mut self, error: Error) {
+        self.failures_in_row += 1;
+        self.last_failure = Some(error);
+    }
+
+    fn take_in_copy(&mut self, path: String, CopyResult { copied, document, .. }: CopyResult) {
         self.failures_in_row = 0;
         self.done_since.get_or_insert_with(Instant::now);
         self.count.objects += copied.len() as u64;
@@ -338,7 +365,7 @@ impl Mirror {
             return self.documents.push((path, copied));
         }
 
-        let len = copied.first().map(|one| one.len).or(self.tracker.content(&path).map(|content| content.len));
+        let len = copied.first().map(|one| one.len).or_else(|| self.tracker.content(&path).map(|content| content.len));
         if let Some(len) = len.filter(|len| !self.tracker.allows_len(&path, *len)) {
             if let Some(one) = copied.into_iter().next()
                 && let Some((from, to)) = self.tracker.keep_wrong_size(&path)
@@ -365,10 +392,9 @@ impl Mirror {
         match outcome {
             Ok(copied) => {
                 // retention may have removed it meanwhile, or a newer version may have replaced it
-                let is_same = |content: &&Content| content.sha256 == copied.sha256 && content.is_damaged;
+                let is_same = |content: &Content| content.sha256 == copied.sha256 && content.is_damaged;
                 let content = self.tracker.content(path).filter(is_same);
-                let damaged = content.and_then(|content| content.stored(&SourcePath::new(path).ok()?).ok());
-                self.repaired.extend(damaged.map(|damaged| (damaged, copied)));
+                self.repaired.extend(content.map(|content| (content.stored, copied)));
                 self.done_since.get_or_insert_with(Instant::now);
             }
             Err(CopyFault::Missed(_)) => {
@@ -402,6 +428,7 @@ impl Mirror {
             && !self.has_copies()
             && self.documents.is_empty()
             && self.jobs.is_empty()
+            && !self.packing.is_filling()
             && !self.is_retrying()
     }
 

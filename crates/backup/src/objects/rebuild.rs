@@ -3,7 +3,7 @@
 //! ```text
 //! readable index files ─────────────────────────────────────────▶ entries ─┐
 //! index files whose records are lost ───────────────────────────▶ entries ─┼─▶ one merged index file ─▶ IndexMerged
-//! list objects/ ─▶ files in none of them ─▶ content confirmed? ─▶ entries ─┘
+//! objects/, packs/ ─▶ in none of them ─▶ content confirmed? ────▶ entries ─┘
 //! ```
 //! A lost index file also had the objects' hashes and the revisions that need them. All retained revisions count as
 //! needing an object without other information, so that retention deletes none too early.
@@ -26,14 +26,14 @@ use eyrie_archive::{
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
-use eyrie_paged::PagedList;
+use eyrie_paged::{PagedList, PagedSet};
 
 use self::adopt::{Adoption, Candidates};
-pub use self::record::Rebuilt;
+pub use self::record::{Rebuilt, merge_newest};
 use crate::limits::INDEX_READS;
 use crate::progress::Reporter;
 use crate::repository::catalog::Writer;
-use crate::repository::index::{dependent_revisions, is_damage, read_lines};
+use crate::repository::index::{dependent_revisions, files_with_lines, is_damage, read_lines};
 use crate::{ErrorKind, Result};
 
 /// An object index, and what had to be reconstructed.
@@ -56,7 +56,7 @@ pub struct Reading {
     /// Expiries whose list of removals is lost. Their files that are not deleted yet are in the index again.
     lost_lists: Vec<Seq>,
     /// Objects whose first readable entry is that of a repair, which has their hash but not their revisions.
-    without_uses: BTreeSet<Content>,
+    without_uses: PagedSet<Content>,
 }
 
 /// A path and its version.
@@ -91,7 +91,7 @@ pub async fn read_or_rebuild(
 #[boxed]
 pub async fn read(bucket: &Bucket, catalog: &Catalog, from: Option<&Bucket>, keys: &Identities) -> Result<Reading> {
     let mut reading = Reading::default();
-    let mut removed = BTreeSet::new();
+    let mut removed = PagedSet::new();
     let mut lost_files = Vec::new();
     for (seq, piece) in catalog.pieces() {
         if let Some(what) = reading.apply_file(bucket, &piece.stored, &mut removed).await? {
@@ -117,7 +117,7 @@ pub async fn read(bucket: &Bucket, catalog: &Catalog, from: Option<&Bucket>, key
         reading.dependent.extend(dependent_revisions(bucket, catalog, seq).await?);
     }
     let mut candidates = adopt::list(bucket).await?;
-    let is_list_lost = lost_files.len() > lost_additions.len();
+    let is_list_lost = lost_files.iter().any(|(_, piece)| piece.removes || piece.removed().objects > 0);
     if is_list_lost {
         reading.leave_out_expired(catalog, &candidates);
     }
@@ -177,7 +177,7 @@ impl Reading {
         &mut self,
         bucket: &Bucket,
         stored: &Stored,
-        removed: &mut BTreeSet<Content>,
+        removed: &mut PagedSet<Content>,
     ) -> Result<Option<String>> {
         let mut apply = |lines: Vec<Line>| {
             for line in &lines {
@@ -199,17 +199,30 @@ impl Reading {
             self.index.take(lines);
         };
 
-        let mut damage = None;
+        let mut files = Err(String::new());
         for _ in 0..INDEX_READS {
-            let Err(error) = read_lines(bucket, stored, &mut apply).await else { return Ok(None) };
-            damage = Some(match error.kind {
-                ErrorKind::Storage(storage::ErrorKind::NotFound) => "it is missing".into(),
-                // an invalid file with the recorded hash is a bug of its writer, not damage to repair
-                kind if kind != ErrorKind::IndexDamaged && is_damage(&error) => error.cause,
-                _ => return Err(error),
-            });
+            if files.is_err() {
+                files = damage_in(files_with_lines(bucket, stored).await)?;
+            }
         }
-        Ok(damage)
+        let files = match files {
+            Ok(files) => files,
+            Err(damage) => return Ok(Some(damage)),
+        };
+
+        // the other parts of a file with a damaged one still count
+        let mut first_damage = None;
+        for file in files {
+            let mut outcome = Err(String::new());
+            for _ in 0..INDEX_READS {
+                if outcome.is_err() {
+                    outcome = damage_in(read_lines(bucket, &file, &mut apply).await)?;
+                }
+            }
+            let of_file = |what| if file == *stored { what } else { format!("its part {}: {what}", file.path) };
+            first_damage = first_damage.or(outcome.err().map(of_file));
+        }
+        Ok(first_damage)
     }
 
     /// After the loss of a list of removals: removes the entries without a file that no retained revision needs.
@@ -223,7 +236,7 @@ impl Reading {
             !stored.contains_key(&(entry.source.clone(), entry.version())) && !references.need(&kept, entry)
         };
         let removal = |entry: Entry| Line::Removed { source: entry.source, stored: Some(entry.stored) };
-        let removals: Vec<Line> = self.index.entries().filter(is_expired).map(removal).collect();
+        let removals: PagedList<Line> = self.index.entries().filter(is_expired).map(removal).collect();
         self.gone = removals.len() as u64;
         self.index.take(removals);
 
@@ -263,6 +276,19 @@ impl Reading {
         if is_comparable && self.index.entries().map(|entry| entry.len).sum::<u64>() != totals.bytes {
             self.missing = 1;
         }
+    }
+}
+
+/// Tells the damage of an index file from other errors.
+fn damage_in<T>(outcome: Result<T>) -> Result<Result<T, String>> {
+    match outcome {
+        Ok(value) => Ok(Ok(value)),
+        Err(error) => match error.kind {
+            ErrorKind::Storage(storage::ErrorKind::NotFound) => Ok(Err("it is missing".into())),
+            // an invalid file with the recorded hash is a bug of its writer, not damage to repair
+            kind if kind != ErrorKind::IndexDamaged && is_damage(&error) => Ok(Err(error.cause)),
+            _ => Err(error),
+        },
     }
 }
 

@@ -68,7 +68,10 @@ pub(crate) async fn open_stored(archive: &Bucket, stored: &Stored) -> Result<Rea
 }
 
 /// How many of the stored bytes exist, whether they are a file or a part of a pack; `None` without the file or pack.
-pub(crate) async fn stored_len(archive: &Bucket, stored: &Stored) -> Result<Option<u64>> {
+///
+/// # Errors
+/// The bucket failed.
+pub async fn stored_len(archive: &Bucket, stored: &Stored) -> Result<Option<u64>> {
     Ok(match names::packed_at(&stored.path) {
         Some(at) => {
             let stat = archive.stat(names::pack(at.pack).as_str()).await?;
@@ -153,7 +156,10 @@ pub(crate) fn verified(
 }
 
 /// Reads an object of the archive into memory.
-pub(crate) async fn object(archive: &Bucket, identities: &Identities, entry: &Entry) -> Result<Bytes> {
+///
+/// # Errors
+/// As [`bytes_with`].
+pub async fn object(archive: &Bucket, identities: &Identities, entry: &Entry) -> Result<Bytes> {
     joined(object_stream(open_object(archive, entry).await?, entry, identities).await?).await
 }
 

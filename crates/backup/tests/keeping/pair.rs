@@ -21,7 +21,7 @@ use eyrie_backup::objects::{Mirror, read_index};
 use eyrie_backup::progress::Reporter;
 use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
 use eyrie_backup::repository::segment::Segment;
-use eyrie_backup::repository::upload;
+use eyrie_backup::repository::{download, upload};
 use eyrie_milvus::{ObjectRoot, References, Roots};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::bucket::faults::FaultInjector;
@@ -251,7 +251,8 @@ impl World {
         }
         let mut ledger = ObjectTracker::new(vec![references], Known::of(&index, writer.catalog()));
         ledger.begin(base, if Some(base) == mirrored { History::Continuous } else { History::AfterGap });
-        let mirror = Mirror::new(ledger, self.milvus.bucket.clone(), self.lying.clone(), Recipients::none(), 4);
+        let mut mirror = Mirror::new(ledger, self.milvus.bucket.clone(), self.lying.clone(), Recipients::none(), 4);
+        mirror.pack_from(self.seed as usize % 3);
         Some(Running { writer, mirror, followed: base.0, heard: Vec::new(), previous })
     }
 
@@ -417,8 +418,8 @@ impl World {
                     );
                     let uses = entry.uses.iter().any(|one| one.meets(line, Revision(revision), Revision(revision)));
                     assert!(uses, "retention would not know that revision {revision} needs {path}: {entry:?}");
-                    let stat = self.archive.stat(entry.stored.path.as_str()).await.unwrap();
-                    assert_eq!(stat.map(|stat| stat.len), Some(entry.stored.len), "{path} of revision {revision}");
+                    let len = download::stored_len(&self.archive, &entry.stored).await.unwrap();
+                    assert_eq!(len, Some(entry.stored.len), "{path} of revision {revision}");
                 }
             }
         }

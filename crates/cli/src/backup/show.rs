@@ -118,7 +118,7 @@ struct InstalledHere {
 
 impl Installed {
     fn of(space: &KeySpace, line: &Timeline) -> Self {
-        let layouts = Layout::detect(space.pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref())));
+        let layouts = Layout::detect(space.pairs.iter());
         let here = |layout: &Layout| {
             let root = layout.roots.root.clone();
             let installation = Installation { archived: line.archived(&root), root };

@@ -84,7 +84,7 @@ impl References {
             self.named.get(referrer).is_some_and(|named| named.iter().any(|(one, _)| one == name))
         };
         let mut ids = self.snapshots.keys().copied();
-        let Some(id) = ids.find(|(collection, id)| named(&Referrer::Key(Key::Snapshot(*collection, *id)))) else {
+        let Some(id) = ids.find(|(collection, id)| named(&Referrer::of(&Key::Snapshot(*collection, *id)))) else {
             return Vec::new();
         };
         if self.snapshots.get(&id) == Some(&holds) {
@@ -92,7 +92,7 @@ impl References {
         }
         let first = SegmentPath { collection: id.0, ..SegmentPath::MIN };
         let of_collection =
-            self.segments.range(first..).map(|(path, _)| *path).take_while(|path| path.collection == id.0);
+            self.segments.iter_from(&first).map(|(path, _)| path).take_while(|path| path.collection == id.0);
         let held: Vec<SegmentPath> = of_collection.filter(|path| holds.segments.contains(&path.segment)).collect();
         self.snapshots.insert(id, holds);
         let names = held.into_iter().flat_map(|path| self.depend_on(&Key::Segment(path)));
@@ -103,8 +103,8 @@ impl References {
     pub fn snapshots(&self) -> Vec<(Key, Vec<ObjectRef>)> {
         let keys = self.snapshots.keys().map(|(collection, id)| Key::Snapshot(*collection, *id));
         let files = |key: &Key| {
-            let named = self.named.get(&Referrer::Key(key.clone())).into_iter().flatten();
-            let description: Vec<ObjectRef> = named.filter_map(|(name, _)| self.get(name)).collect();
+            let named = self.named.get(&Referrer::of(key)).into_iter().flatten();
+            let description: Vec<ObjectRef> = named.filter_map(|(name, _)| self.get(&name)).collect();
             let listed = description.iter().flat_map(|one| self.listed(&one.name));
             let of_segments: Vec<ObjectRef> = listed.filter(|one| !one.name.is_document()).collect();
             description.into_iter().chain(of_segments).collect()
@@ -115,7 +115,7 @@ impl References {
     /// The objects listed by a document that was read.
     pub fn listed(&self, name: &ObjectName) -> impl Iterator<Item = ObjectRef> + '_ {
         let listed = self.named.get(&Referrer::Document(name.clone()));
-        listed.into_iter().flatten().filter_map(|(name, _)| self.get(name))
+        listed.into_iter().flatten().filter_map(|(name, _)| self.get(&name))
     }
 
     /// Parses a document that need not be referenced any more, and returns the objects that it lists.
@@ -141,12 +141,12 @@ impl References {
         let document = |named: &[(ObjectName, Option<u64>)]| {
             named.iter().map(|(name, _)| name).find(|name| name.is_document()).cloned()
         };
-        let before = self.named.get(&Referrer::Key(key.clone())).and_then(|named| document(named));
+        let before = self.named.get(&Referrer::of(key)).and_then(|named| document(&named));
         let (Some(before), Some(next)) = (before, document(next)) else { return };
         if before == next || self.objects.contains_key(&next) {
             return;
         }
-        if let Some(listed) = self.named.get(&Referrer::Document(before)).cloned() {
+        if let Some(listed) = self.named.get(&Referrer::Document(before)) {
             self.exchange(Referrer::Document(next), listed);
         }
     }

@@ -17,19 +17,22 @@
 mod documents;
 pub(crate) mod named;
 mod need;
+mod referrer;
 mod values;
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 
-use serde::Serialize;
+use eyrie_paged::PagedMap;
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use self::documents::Documents;
+use self::referrer::Referrer;
 use crate::documents::Holds;
 use crate::ids::{BuildId, CollectionId, IndexId, SegmentPath};
 use crate::key::{Key, UnknownKey};
 use crate::layout::{is_known, version_in};
+use crate::limits::KEYS_PER_PAGE;
 use crate::object::{ObjectClass, ObjectName, ObjectRoot};
 use crate::roots::Roots;
 use crate::value::{BadValue, SegmentState};
@@ -40,12 +43,12 @@ pub struct References {
     roots: Roots,
     objects_at: ObjectRoot,
     /// The objects referenced by each key and document.
-    named: BTreeMap<Referrer, Vec<(ObjectName, Option<u64>)>>,
+    named: PagedMap<Referrer, Vec<(ObjectName, Option<u64>)>>,
     /// The referenced objects, with one entry per referencing key or document.
-    objects: BTreeMap<ObjectName, Vec<Reference>>,
-    segments: BTreeMap<SegmentPath, SegmentState>,
+    objects: PagedMap<ObjectName, Vec<Reference>>,
+    segments: PagedMap<SegmentPath, SegmentState>,
     indexes: BTreeMap<(CollectionId, IndexId), Wanted>,
-    builds: BTreeMap<(SegmentPath, BuildId), (IndexId, Wanted)>,
+    builds: PagedMap<(SegmentPath, BuildId), (IndexId, Wanted)>,
     documents: Documents,
     /// Segments whose files are listed by a manifest, so that their log IDs do not name objects.
     manifests: BTreeMap<SegmentPath, InFolder>,
@@ -136,13 +139,6 @@ pub enum UnparsedKey {
     },
 }
 
-/// The source of a reference.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Referrer {
-    Key(Key),
-    Document(ObjectName),
-}
-
 /// Contents of the folder of a segment with a manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum InFolder {
@@ -152,13 +148,13 @@ enum InFolder {
     All,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Reference {
     size: Option<u64>,
     segment: Option<SegmentPath>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Wanted {
     Yes,
     No,
@@ -170,11 +166,11 @@ impl References {
         References {
             roots,
             objects_at,
-            named: BTreeMap::new(),
-            objects: BTreeMap::new(),
-            segments: BTreeMap::new(),
+            named: PagedMap::with_page_len(KEYS_PER_PAGE),
+            objects: PagedMap::new(),
+            segments: PagedMap::new(),
             indexes: BTreeMap::new(),
-            builds: BTreeMap::new(),
+            builds: PagedMap::new(),
             documents: Documents::default(),
             manifests: BTreeMap::new(),
             snapshots: BTreeMap::new(),
@@ -186,14 +182,14 @@ impl References {
     }
 
     /// Collects the references of a complete key space at one revision. Keys of other programs are ignored.
-    pub fn of<'a>(
+    pub fn of(
         roots: Roots,
         objects_at: ObjectRoot,
-        pairs: impl IntoIterator<Item = (&'a [u8], &'a [u8])>,
+        pairs: impl IntoIterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>,
     ) -> References {
         let mut references = References::new(roots, objects_at);
         for (key, value) in pairs {
-            references.put(key, value);
+            references.put(key.as_ref(), value.as_ref());
         }
         references
     }
@@ -225,7 +221,7 @@ impl References {
         let came_to_use = had_manifest != self.has_manifest(&key) || !before && self.is_in_use(&key);
         let same = self.rewritten_by(&key, &named);
         self.pass_on_documents(&key, &named);
-        let mut change = self.exchange(Referrer::Key(key.clone()), named);
+        let mut change = self.exchange(Referrer::of(&key), named);
         if came_to_use {
             let old = self.depend_on(&key).into_iter().filter(|name| !change.added.iter().any(|new| new.name == *name));
             let old = old.filter_map(|name| self.get(&name)).filter(|object| object.need == LossImpact::Required);
@@ -247,14 +243,14 @@ impl References {
         self.unknown_releases.remove(&key);
         let unneeded = if self.is_in_use(&key) { self.depend_on(&key) } else { Vec::new() };
         self.forget(&key);
-        let mut change = Change { unneeded, ..self.exchange(Referrer::Key(key), Vec::new()) };
+        let mut change = Change { unneeded, ..self.exchange(Referrer::of(&key), Vec::new()) };
         self.need_older_json(json, &mut change);
         change
     }
 
     /// All referenced objects, ordered by name.
     pub fn iter(&self) -> impl Iterator<Item = ObjectRef> + '_ {
-        self.objects.iter().map(|(name, namings)| self.describe(name, namings))
+        self.objects.iter().map(|(name, namings)| self.describe(&name, &namings))
     }
 
     /// The number of required objects, and a sample of at most `max` of them, spread over the metadata. The sample
@@ -262,22 +258,23 @@ impl References {
     pub fn sample(&self, max: usize) -> (u64, Vec<ObjectRef>) {
         let required =
             || self.objects.iter().filter(|(name, namings)| self.need_of(name, namings) == LossImpact::Required);
-        let placed = required().filter(|(name, _)| !name.is_as_written()).count();
-        let all = required().count();
+        let count = |(all, placed), (name, _): (ObjectName, _)| (all + 1, placed + usize::from(!name.is_as_written()));
+        let (all, placed): (usize, usize) = required().fold((0, 0), count);
         let (of, written) = if placed > 0 { (placed, false) } else { (all, true) };
         let sample = required().filter(|(name, _)| name.is_as_written() == written);
-        let sample = sample.step_by(of.div_ceil(max.max(1)).max(1)).map(|(name, namings)| self.describe(name, namings));
+        let sample =
+            sample.step_by(of.div_ceil(max.max(1)).max(1)).map(|(name, namings)| self.describe(&name, &namings));
         (all as u64, sample.collect())
     }
 
     /// A referenced object, or `None` if nothing references it.
     pub fn get(&self, name: &ObjectName) -> Option<ObjectRef> {
-        self.objects.get(name).map(|namings| self.describe(name, namings))
+        self.objects.read(name, |namings| self.describe(name, namings))
     }
 
     /// The current consequence of losing an object, or `None` if nothing references it.
     pub fn need(&self, name: &ObjectName) -> Option<LossImpact> {
-        self.objects.get(name).map(|namings| self.need_of(name, namings))
+        self.objects.read(name, |namings| self.need_of(name, namings))
     }
 
     /// Number of referenced objects.
@@ -326,7 +323,7 @@ impl References {
 
     /// The objects that a key references before and after it is written again, and whose content may have changed.
     fn rewritten_by(&self, key: &Key, named: &[(ObjectName, Option<u64>)]) -> Vec<ObjectName> {
-        let Some(before) = self.named.get(&Referrer::Key(key.clone())) else { return Vec::new() };
+        let Some(before) = self.named.get(&Referrer::of(key)) else { return Vec::new() };
         let is_rewritten = |(name, size): &&(ObjectName, Option<u64>)| {
             let old = before.binary_search_by(|(old, _)| old.cmp(name)).map(|at| before[at].1);
             old.is_ok_and(|old| name.may_be_replaced() || name.is_fixed() || old != *size)
@@ -376,18 +373,13 @@ impl References {
 
     /// Adds a reference and returns whether it is the first one to this object.
     fn add(&mut self, name: &ObjectName, naming: Reference) -> bool {
-        match self.objects.entry(name.clone()) {
-            Entry::Vacant(slot) => {
-                slot.insert(vec![naming]);
-                true
-            }
-            Entry::Occupied(mut slot) => {
-                let namings = slot.get_mut();
-                let at = namings.partition_point(|other| *other < naming);
-                namings.insert(at, naming);
-                false
-            }
-        }
+        let Some(namings) = self.objects.get_mut(name) else {
+            self.objects.insert(name.clone(), vec![naming]);
+            return true;
+        };
+        let at = namings.partition_point(|other| *other < naming);
+        namings.insert(at, naming);
+        false
     }
 
     /// Removes a reference and returns whether it was the last one to this object.
@@ -401,15 +393,5 @@ impl References {
             self.objects.remove(name);
         }
         last
-    }
-}
-
-impl Referrer {
-    fn segment(&self) -> Option<SegmentPath> {
-        match self {
-            Referrer::Key(Key::Segment(path) | Key::Logs(_, path, _) | Key::SegmentIndex(path, _)) => Some(*path),
-            Referrer::Key(_) => None,
-            Referrer::Document(name) => name.segment(),
-        }
     }
 }

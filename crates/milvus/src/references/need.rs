@@ -2,7 +2,7 @@
 
 use super::{Change, InFolder, LossImpact, ObjectRef, Reference, References, Referrer, Wanted};
 use crate::documents::Holds;
-use crate::ids::{BuildId, CollectionId, FieldId, SegmentPath};
+use crate::ids::{BuildId, CollectionId, SegmentPath};
 use crate::key::{Key, LogKind};
 use crate::object::ObjectName;
 use crate::value::SegmentState;
@@ -23,7 +23,7 @@ impl References {
             |name: &ObjectName| change.added.iter().chain(&change.needed).any(|object| object.name == *name);
         let needed =
             indexes.filter(|(name, namings)| self.need_of(name, namings) == LossImpact::Required && !is_reported(name));
-        let needed: Vec<ObjectRef> = needed.map(|(name, namings)| self.describe(name, namings)).collect();
+        let needed: Vec<ObjectRef> = needed.map(|(name, namings)| self.describe(&name, &namings)).collect();
         change.needed.extend(needed);
     }
 
@@ -32,7 +32,7 @@ impl References {
         match key {
             Key::Segment(path) => {
                 let state = self.segments.get(path);
-                state.is_some_and(|state| *state != SegmentState::Dropped || self.is_held(path))
+                state.is_some_and(|state| state != SegmentState::Dropped || self.is_held(path))
             }
             Key::FieldIndex(collection, index) => self.indexes.get(&(*collection, *index)) == Some(&Wanted::Yes),
             Key::SegmentIndex(path, build) => {
@@ -60,37 +60,32 @@ impl References {
     pub(super) fn depend_on(&self, key: &Key) -> Vec<ObjectName> {
         let keys: Vec<Key> = match key {
             Key::Segment(path) => {
-                let (first, last) = (FieldId(i64::MIN), FieldId(i64::MAX));
-                let logs = LogKind::ALL.map(|kind| Key::Logs(kind, *path, first)..=Key::Logs(kind, *path, last));
-                let builds = Key::SegmentIndex(*path, BuildId(i64::MIN))..=Key::SegmentIndex(*path, BuildId(i64::MAX));
-                let ranges = logs.into_iter().chain([builds, key.clone()..=key.clone()]);
-                let ranges =
-                    ranges.map(|range| Referrer::Key(range.start().clone())..=Referrer::Key(range.end().clone()));
-                return self
-                    .named_by(ranges.flat_map(|range| self.named.range(range).map(|(referrer, _)| referrer.clone())));
+                let referrers = self.named.iter_from(&Referrer::first_of(*path)).map(|(referrer, _)| referrer);
+                let is_own = |referrer: &Referrer| matches!(referrer, Referrer::Segment(of, _) if of == path);
+                return self.named_by(referrers.take_while(is_own));
             }
             Key::FieldIndex(collection, index) => {
                 let first = SegmentPath { collection: *collection, ..SegmentPath::MIN };
-                let builds = self.builds.range((first, BuildId(i64::MIN))..);
+                let builds = self.builds.iter_from(&(first, BuildId(i64::MIN)));
                 let builds = builds.take_while(|((path, _), _)| path.collection == *collection);
                 let of_index = builds.filter(|(_, (of, _))| of == index);
-                of_index.map(|((path, build), _)| Key::SegmentIndex(*path, *build)).collect()
+                of_index.map(|((path, build), _)| Key::SegmentIndex(path, build)).collect()
             }
             Key::SegmentIndex(..) => vec![key.clone()],
             _ => Vec::new(),
         };
-        self.named_by(keys.into_iter().map(Referrer::Key))
+        self.named_by(keys.iter().map(Referrer::of))
     }
 
     /// The objects referenced by these sources, including those listed by referenced documents.
     fn named_by(&self, namers: impl Iterator<Item = Referrer>) -> Vec<ObjectName> {
         let mut names: Vec<ObjectName> =
-            namers.filter_map(|referrer| self.named.get(&referrer)).flatten().map(|(name, _)| name.clone()).collect();
+            namers.filter_map(|referrer| self.named.get(&referrer)).flatten().map(|(name, _)| name).collect();
         let mut at = 0;
         while at < names.len() {
             if names[at].is_document() {
                 let listed = self.named.get(&Referrer::Document(names[at].clone()));
-                names.extend(listed.into_iter().flatten().map(|(name, _)| name.clone()));
+                names.extend(listed.into_iter().flatten().map(|(name, _)| name));
             }
             at += 1;
         }
@@ -151,6 +146,6 @@ impl References {
 
     fn is_wanted(&self, segment: SegmentPath, build: BuildId) -> bool {
         let Some((index, Wanted::Yes)) = self.builds.get(&(segment, build)) else { return false };
-        self.indexes.get(&(segment.collection, *index)) == Some(&Wanted::Yes)
+        self.indexes.get(&(segment.collection, index)) == Some(&Wanted::Yes)
     }
 }

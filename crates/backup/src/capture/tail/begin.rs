@@ -9,6 +9,7 @@ use eyrie_milvus::References;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_state::ClusterId;
 use eyrie_text::build;
+use tokio::task::spawn_blocking;
 
 use super::batcher::SegmentBatcher;
 use super::collections::Collections;
@@ -20,7 +21,7 @@ use super::rows::RowTasks;
 use super::run::{Run, RunSummary, Until};
 use super::source_timeout::UnresponsiveSource;
 use crate::capture::snapshot::{BackupJob, FullSnapshot, MilvusBucket};
-use crate::limits::{MODIFIED_MARGIN, RESTORED_REVISION_JUMP};
+use crate::limits::{MODIFIED_MARGIN, PACK_FROM_DEFAULT, RESTORED_REVISION_JUMP};
 use crate::objects::milvus::referenced_after;
 use crate::objects::tracker::{History, Known, ObjectTracker};
 use crate::objects::{Mirror, misplaced, rebuild};
@@ -158,11 +159,11 @@ impl<'a> Run<'a> {
         let last_complete = self.last_complete_at();
         self.record_untracked(Some(state.revision)).await?;
 
-        let mut tracker = self.new_tracker(state.references).await?;
+        let tracker = self.new_tracker(state.references).await?;
         misplaced::check_again(milvus, &tracker, until == Until::CaughtUp, &self.backup.reporter).await?;
-        tracker.begin(state.revision, state.history);
+        let mut tracker = begun(tracker, state.revision, state.history).await?;
         if state.history == History::AfterGap {
-            tracker.resume_after_gap(|path, since| state.written_at.get(path).is_some_and(|at| *at <= since));
+            tracker.resume_after_gap(|path, since| state.written_at.get(path).is_some_and(|at| at <= since));
         }
         self.start_mirror(tracker, milvus, (state.history == History::AfterGap).then_some(last_complete), roots);
         Ok(())
@@ -194,9 +195,9 @@ impl<'a> Run<'a> {
 
         self.collections = Collections::new(std::mem::take(&mut full.milvus.census), revision);
         if let Some(milvus) = &self.backup.milvus {
-            let mut tracker = self.new_tracker(std::mem::take(&mut full.milvus.kept)).await?;
+            let tracker = self.new_tracker(std::mem::take(&mut full.milvus.kept)).await?;
             let modified_since = tracker.has_any_in_use().then_some(last_complete);
-            tracker.begin(revision, History::AfterGap);
+            let mut tracker = begun(tracker, revision, History::AfterGap).await?;
             resume_unchanged_absences(&mut tracker, &full)?;
             if let Some(restored_to) = restored_to {
                 let mut anew = referenced_after(&full.downloaded, tracker.references(), |_| Some(restored_to))?;
@@ -277,7 +278,8 @@ impl<'a> Run<'a> {
         let from = backup.milvus.as_ref().map(|milvus| &milvus.bucket);
         let identities = available_identities(backup);
         let index = rebuild::read_or_rebuild(&mut self.writer, from, &identities, &backup.reporter).await?;
-        Ok(ObjectTracker::new(references, Known::of(&index, self.writer.catalog())))
+        let catalog = self.writer.catalog().clone();
+        Ok(spawn_blocking(move || ObjectTracker::new(references, Known::of(&index, &catalog))).await?)
     }
 
     /// `modified_since`: after a gap, objects that were written since this time are compared with the archive.
@@ -299,6 +301,10 @@ impl<'a> Run<'a> {
                 none.insert(Mirror::new(tracker, from, to, backup.seal_to.clone(), milvus.parallel))
             }
         };
+        if self.writer.catalog().is_format_2() {
+            let configured = backup.config.milvus.as_ref().and_then(|section| section.pack_from);
+            mirror.pack_from(configured.unwrap_or(PACK_FROM_DEFAULT));
+        }
         if self.follows_expiry {
             mirror.avoid_plain_names();
         }
@@ -311,6 +317,15 @@ impl<'a> Run<'a> {
 
 /// Why a timeline begins when a Milvus appears, or when the settings select another one.
 pub(super) const OTHER_MILVUS: &str = "the objects of another Milvus are kept than before";
+
+/// Requests the referenced objects. With millions of them that takes long, and the agent must go on responding.
+async fn begun(mut tracker: ObjectTracker, at: Revision, history: History) -> Result<ObjectTracker> {
+    let begin = move || {
+        tracker.begin(at, history);
+        tracker
+    };
+    Ok(spawn_blocking(begin).await?)
+}
 
 /// A missing object whose key was not written during a gap is still the one that the revisions before the gap lack.
 fn resume_unchanged_absences(tracker: &mut ObjectTracker, full: &FullSnapshot) -> Result<()> {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::record::{Expired, Stored};
+use eyrie_archive::record::Expired;
 use eyrie_archive::retention::plan_superseded;
 use eyrie_archive::{Index, Policy, RecordBody, Seq};
 use tokio::sync::{mpsc, oneshot};
@@ -20,7 +20,7 @@ use crate::maintenance::requests;
 use crate::objects::rebuild::Rebuilt;
 use crate::progress::{Event, Reporter};
 use crate::repository::catalog::{Fence, now};
-use crate::repository::index::apply_file;
+use crate::repository::index::update_index;
 use crate::{Error, ErrorKind, Result};
 
 /// Longest interval at which a tail deletes the files that merges have replaced.
@@ -299,11 +299,7 @@ impl Run<'_> {
     /// Determines what expires. Returns it with the current object index and the record to write.
     async fn plan_expiry(&mut self, expiry: Expiry) -> Result<(Prepared, Index, Option<Expired>)> {
         let Expiry { policy, mut index, as_of } = expiry;
-        let newer = self.writer.catalog().pieces().filter(|(seq, _)| *seq > as_of);
-        let newer: Vec<Stored> = newer.map(|(_, piece)| piece.stored.clone()).collect();
-        for stored in newer {
-            apply_file(&self.backup.archive, &stored, &mut index).await?;
-        }
+        update_index(&self.backup.archive, self.writer.catalog(), as_of, &mut index).await?;
         let now = expire::trusted_time(&self.writer).await?;
         let catalog = with_readers(&self.backup.archive, self.writer.catalog(), now).await?;
         let mut prepared = expire::plan(&catalog, Ok(&index), &policy, now)?;

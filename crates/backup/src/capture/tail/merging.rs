@@ -134,10 +134,10 @@ impl Run<'_> {
         }
         let rests = self.merges.failed_at.is_some_and(|at| at.elapsed() < MERGE_RETRY_AFTER);
         if (self.merges.index_wanted || self.writer.catalog().index_merge_due()) && !rests {
-            self.merges.index_wanted = false;
+            let is_damaged = std::mem::take(&mut self.merges.index_wanted);
             let from = self.backup.milvus.as_ref().map(|milvus| milvus.bucket.clone());
             let keys = available_identities(self.backup);
-            let task = tokio::spawn(merged_index(bucket, self.writer.catalog().clone(), from, keys));
+            let task = tokio::spawn(merged_index(bucket, self.writer.catalog().clone(), is_damaged, from, keys));
             self.merges.under_way = Some(Merging { task, timeline });
         }
     }
@@ -226,7 +226,16 @@ async fn merged_tail(bucket: Bucket, seal_to: Recipients, over: Recent) -> Resul
     Ok(Merged::Tail(RecordBody::TailMerged(TailMerged { segment })))
 }
 
-async fn merged_index(bucket: Bucket, catalog: Catalog, from: Option<Bucket>, keys: Identities) -> Result<Merged> {
+async fn merged_index(
+    bucket: Bucket,
+    catalog: Catalog,
+    is_damaged: bool,
+    from: Option<Bucket>,
+    keys: Identities,
+) -> Result<Merged> {
+    if !is_damaged && let Some(merged) = rebuild::merge_newest(&bucket, &catalog).await? {
+        return Ok(Merged::Index(Box::new(merged)));
+    }
     let reading = rebuild::read(&bucket, &catalog, from.as_ref(), &keys).await?;
     Ok(Merged::Index(Box::new(reading.merged(&bucket, &catalog).await?)))
 }

@@ -1,11 +1,10 @@
 //! Reads the state of the source at which a run continues an earlier one.
 
-use std::collections::BTreeMap;
-
 use eyrie_archive::{Revision, Timeline};
 use eyrie_milvus::census::Census;
 use eyrie_milvus::object::is_written_again;
 use eyrie_milvus::{References, RootFinder, Roots};
+use eyrie_paged::PagedMap;
 
 use crate::Result;
 use crate::capture::snapshot::BackupJob;
@@ -22,7 +21,7 @@ pub(super) struct SourceState {
     /// The references of the Milvus instances whose objects the timeline archives.
     pub(super) references: Vec<References>,
     /// For names that Milvus writes again: the last revision at which a key that references them was written.
-    pub(super) written_at: BTreeMap<String, Revision>,
+    pub(super) written_at: PagedMap<String, Revision>,
     pub(super) census: Census,
     /// The Milvus instances that have keys.
     pub(super) roots: Vec<Roots>,
@@ -56,7 +55,7 @@ impl SourceState {
             revision,
             history: History::Continuous,
             references,
-            written_at: BTreeMap::new(),
+            written_at: PagedMap::new(),
             census: Census::default(),
             roots: Vec::new(),
         }

@@ -221,6 +221,6 @@ impl Round<'_> {
 
         let added = objects.added;
         let (objects, bytes, stored_bytes) = (added.objects, added.bytes, added.stored_bytes);
-        Ok(Some(CopiedItem::Index(Piece { stored, removes: false, objects, bytes, stored_bytes })))
+        Ok(Some(CopiedItem::Index(Piece { stored, removes: false, objects, bytes, stored_bytes, merged: None })))
     }
 }

@@ -6,12 +6,12 @@
 //! | Milvus's bucket has the same content | adopted |
 //! | Milvus's bucket has another content under a name that it may have written again | judged as below, for the revisions that were complete |
 //! | Milvus's bucket has another content otherwise, and the archive no later version | left out, and kept |
-//! | it is compressed or encrypted, so its own checksum was verified | adopted |
+//! | it is compressed, encrypted or in a pack, so its own checksum was verified | adopted |
 //! | none | adopted as unconfirmed |
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use eyrie_archive::catalog::Piece;
 use eyrie_archive::names::{self, Encoding};
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Catalog, Entry, Index, Line, ReferencedRange, Seq, Sha256, SourcePath, StoredPath};
@@ -19,17 +19,28 @@ use eyrie_milvus::object::is_written_again;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
 use eyrie_object_storage::crypto::{Identities, open};
-use futures::{StreamExt, TryStreamExt};
+use eyrie_paged::{PagedList, PagedMap};
+use futures::{Stream, StreamExt, TryStreamExt};
+use serde::{Deserialize, Serialize};
 use sha2::Digest;
 
 use super::{Content, Reading, entry_of};
 use crate::limits::OBJECT_LEN_MAX;
-use crate::repository::catalog::{self, now};
+use crate::repository::catalog::now;
 use crate::repository::index::{is_damage, read_lines, unusable_index};
+use crate::repository::{download, pack};
 use crate::{Error, ErrorKind, Result};
 
 /// The files of each version of an object. There are several if it was written again.
-pub(super) type Candidates = BTreeMap<Content, Vec<StoredPath>>;
+pub(super) type Candidates = PagedMap<Content, Vec<Candidate>>;
+
+/// A file, or a part of a pack.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Candidate {
+    path: StoredPath,
+    /// What the pack's table of contents says of it.
+    listed: Option<Entry>,
+}
 
 /// What is needed to adopt files.
 pub(super) struct Adoption<'a> {
@@ -50,17 +61,39 @@ enum Judgement {
     Unusable(SourcePath),
 }
 
-/// Lists all files of objects.
+/// Lists all files of objects, and the contents of all packs.
 pub(super) async fn list(bucket: &Bucket) -> Result<Candidates> {
     let mut candidates = Candidates::new();
-    for entry in catalog::list(bucket, names::OBJECTS).await? {
-        if let Ok(path) = StoredPath::new(entry.key)
+    let mut files = list_folder(bucket, names::OBJECTS);
+    while let Some(file) = files.try_next().await? {
+        if let Ok(path) = StoredPath::new(file.key)
             && let Some(source) = names::object_source(&path)
         {
-            candidates.entry((source, names::object_version(&path))).or_default().push(path);
+            candidates.get_or_default((source, names::object_version(&path))).push(Candidate { path, listed: None });
+        }
+    }
+
+    let mut packs = list_folder(bucket, names::PACKS);
+    while let Some(file) = packs.try_next().await? {
+        let Some(id) = names::pack_id(&file.key) else { continue };
+        let entries = match pack::read_contents(bucket, id, file.stat.len).await {
+            Err(error) if is_damage(&error) => continue,
+            entries => entries?,
+        };
+        for entry in entries {
+            let versions = candidates.get_or_default((entry.source.clone(), entry.version()));
+            versions.push(Candidate { path: entry.stored.path.clone(), listed: Some(entry) });
         }
     }
     Ok(candidates)
+}
+
+/// A folder that does not exist is empty.
+fn list_folder(
+    bucket: &Bucket,
+    folder: &str,
+) -> impl Stream<Item = Result<storage::bucket::Entry, storage::Error>> + Unpin {
+    bucket.list(folder).filter(|file| std::future::ready(!file.as_ref().is_err_and(storage::Error::is_not_found)))
 }
 
 impl Adoption<'_> {
@@ -69,19 +102,22 @@ impl Adoption<'_> {
         let earlier = self.index_before_merge().await?;
         self.complete_repaired(reading);
 
-        let mut unknown = Vec::new();
+        let mut unknown = PagedList::new();
+        let mut is_encrypted = false;
         let mut candidates = candidates.into_iter().peekable();
         while let Some((content, files)) = candidates.next() {
-            if let Some(entry) = entry_of(&earlier, &content).filter(|entry| files.contains(&entry.stored.path)) {
+            if let Some(entry) =
+                entry_of(&earlier, &content).filter(|entry| files.iter().any(|file| file.path == entry.stored.path))
+            {
                 self.add(entry, reading);
                 continue;
             }
             let is_replaced = candidates.peek().is_some_and(|((next, _), _)| *next == content.0)
                 || reading.index.get(content.0.as_str()).is_some_and(|newest| newest.version() > content.1);
+            is_encrypted |= files.iter().any(|file| file.listed.is_none() && Encoding::of(&file.path).age);
             unknown.push((content.0, files, is_replaced));
         }
 
-        let is_encrypted = unknown.iter().flat_map(|(_, files, _)| files).any(|path| Encoding::of(path).age);
         if is_encrypted && self.keys.is_empty() && !self.lost_files.is_empty() {
             return Err(needs_a_key(&reading.damaged));
         }
@@ -164,8 +200,10 @@ impl Adoption<'_> {
     /// What is left of the index files that a lost merged file has replaced.
     async fn index_before_merge(&self) -> Result<Index> {
         let mut index = Index::new();
-        let oldest = self.catalog.pieces().next().map(|(seq, _)| seq).filter(|seq| self.lost_files.contains(seq));
-        let Some(up_to) = oldest else { return Ok(index) };
+        let is_merged = |at: usize, piece: &Piece| at == 0 || piece.merged.is_some();
+        let mut pieces = self.catalog.pieces().enumerate();
+        let oldest = pieces.find(|(at, (seq, piece))| is_merged(*at, piece) && self.lost_files.contains(seq));
+        let Some(up_to) = oldest.map(|(_, (seq, _))| seq) else { return Ok(index) };
 
         let replaced = self.catalog.superseded().filter(|(by, _)| *by > up_to).flat_map(|(_, old)| &old.files);
         let files: Vec<&Stored> = replaced.filter(|file| file.path.as_str().starts_with(names::INDEX)).collect();
@@ -179,14 +217,19 @@ impl Adoption<'_> {
     }
 
     /// `is_replaced`: the archive has a later version, so Milvus's bucket says nothing about this one.
-    async fn judge(&self, source: SourcePath, files: Vec<StoredPath>, is_replaced: bool) -> Result<Judgement> {
+    async fn judge(&self, source: SourcePath, files: Vec<Candidate>, is_replaced: bool) -> Result<Judgement> {
         let mut entries = Vec::new();
-        for path in files {
-            entries.extend(self.measure(&source, path).await?);
+        for file in files {
+            entries.extend(match file.listed {
+                Some(entry) => self.confirm_packed(entry).await?,
+                None => self.measure(&source, file.path).await?,
+            });
         }
         let Some(first) = entries.first().cloned() else { return Ok(Judgement::Unusable(source)) };
 
-        let has_checksum = entries.iter().any(|entry| Encoding::of(&entry.stored.path) != Encoding::default());
+        let has_checksum = entries.iter().any(|entry| {
+            Encoding::of(&entry.stored.path) != Encoding::default() || names::packed_at(&entry.stored.path).is_some()
+        });
         let is_confirmed = has_checksum && entries.iter().all(|entry| entry.sha256 == first.sha256);
 
         if !is_replaced && let Some(sha256) = self.hash_at_source(&source).await? {
@@ -205,6 +248,17 @@ impl Adoption<'_> {
         match from.sha256(source.as_str()).await {
             Err(error) if error.is_not_found() => Ok(None),
             hashed => Ok(Some(Sha256(hashed?.1))),
+        }
+    }
+
+    /// Compares an object in a pack with its table of contents, which needs no key. Returns `None` if they differ.
+    async fn confirm_packed(&self, entry: Entry) -> Result<Option<Entry>> {
+        let read =
+            async { Ok(download::joined(download::open_stored(self.bucket, &entry.stored).await?.bytes).await?) };
+        match read.await {
+            Ok(bytes) => Ok((Sha256::of(&bytes) == entry.stored.sha256).then_some(entry)),
+            Err(error) if is_damage(&error) => Ok(None),
+            Err(error) => Err(error),
         }
     }
 

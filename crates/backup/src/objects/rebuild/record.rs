@@ -1,19 +1,21 @@
 //! Stores a rebuilt or merged index, and records it with the revisions that are incomplete.
 
 use async_recursion::async_recursion as boxed;
+use eyrie_archive::catalog::Totals;
 use eyrie_archive::record::{DamagedFile, DeletionDone, Depth, HoleFound, IndexMerged, Verified};
 use eyrie_archive::replica::INDEX_FILE_LOST;
-use eyrie_archive::{Catalog, Line, RecordBody, ReferencedRange, Seq, StoredPath, TimelineId};
+use eyrie_archive::{Catalog, Line, RecordBody, ReferencedRange, Seq, SourcePath, StoredPath, TimelineId};
 use eyrie_object_storage::bucket::Bucket;
+use eyrie_paged::PagedMap;
 use serde::{Deserialize, Serialize};
 
 use super::Reading;
 use crate::Result;
 use crate::progress::{Event, Reporter};
 use crate::repository::catalog::Writer;
-use crate::repository::index::store_sorted;
+use crate::repository::index::{is_damage, read_lines, store_sorted};
 
-/// A merged index file that replaces a complete index; stored, not recorded yet.
+/// A merged index file; stored, not recorded yet.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Rebuilt {
     merged: IndexMerged,
@@ -28,6 +30,44 @@ pub struct Rebuilt {
     earlier: Option<Verified>,
     /// Whether objects are missing or unconfirmed.
     is_incomplete: bool,
+}
+
+/// Joins the newest index files, whose lines stay as they are. `None` if the whole index should be merged instead, or
+/// must be rebuilt.
+///
+/// # Errors
+/// The archive's bucket failed.
+#[boxed]
+pub async fn merge_newest(bucket: &Bucket, catalog: &Catalog) -> Result<Option<Rebuilt>> {
+    let Some(from) = catalog.index_merge_start() else { return Ok(None) };
+    let mut by_path: PagedMap<SourcePath, Vec<Line>> = PagedMap::new();
+    let mut keep = |lines: Vec<Line>| {
+        lines.into_iter().for_each(|line| by_path.get_or_default(line.source().clone()).push(line));
+    };
+
+    let (mut up_to, mut added, mut replaces) = (from, Totals::default(), Vec::new());
+    for (seq, piece) in catalog.pieces().filter(|(seq, _)| *seq >= from) {
+        match read_lines(bucket, &piece.stored, &mut keep).await {
+            Err(error) if is_damage(&error) => return Ok(None),
+            outcome => outcome?,
+        }
+        up_to = seq;
+        added = added.plus(piece.added());
+        replaces.push(piece.stored.path.clone());
+    }
+
+    let piece = store_sorted(bucket, catalog, by_path.values().flatten()).await?;
+    let Totals { objects, bytes, stored_bytes } = added;
+    Ok(Some(Rebuilt {
+        merged: IndexMerged { piece, from: Some(from), up_to, objects, bytes, stored_bytes },
+        replaces,
+        timeline: catalog.current().id,
+        lost_lists: Vec::new(),
+        description: None,
+        holes: Vec::new(),
+        earlier: None,
+        is_incomplete: false,
+    }))
 }
 
 impl Reading {
@@ -59,7 +99,7 @@ impl Reading {
         let piece = store_sorted(bucket, catalog, lines.map(Line::Mirrored)).await?;
 
         Ok(Rebuilt {
-            merged: IndexMerged { piece, up_to, objects, bytes, stored_bytes },
+            merged: IndexMerged { piece, from: None, up_to, objects, bytes, stored_bytes },
             replaces: catalog.pieces().map(|(_, piece)| piece.stored.path.clone()).collect(),
             timeline,
             lost_lists: self.lost_lists,
@@ -127,12 +167,13 @@ impl Rebuilt {
     /// or a new timeline.
     pub fn is_outdated(&self, catalog: &Catalog) -> bool {
         let up_to = self.merged.up_to;
-        let replaced = catalog.pieces().filter(|(seq, _)| *seq <= up_to).map(|(_, piece)| &piece.stored.path);
-        let has_expired = catalog.pieces().any(|(seq, piece)| piece.removes && seq > up_to);
+        let is_replaced = |seq: Seq| self.merged.from.is_none_or(|from| seq >= from) && seq <= up_to;
+        let replaced = catalog.pieces().filter(|(seq, _)| is_replaced(*seq)).map(|(_, piece)| &piece.stored.path);
+        let has_expired = catalog.pieces().any(|(seq, piece)| piece.removed().objects > 0 && seq > up_to);
         !replaced.eq(&self.replaces) || self.is_incomplete && (has_expired || catalog.current().id != self.timeline)
     }
 
-    /// Records that the merged file replaces all earlier index files.
+    /// Records that the merged file replaces earlier index files.
     ///
     /// # Errors
     /// The archive can't be written.

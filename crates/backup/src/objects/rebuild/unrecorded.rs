@@ -16,7 +16,9 @@ use crate::{Error, Result};
 /// lines are left out, and so are those of interrupted writers.
 pub(super) async fn read(bucket: &Bucket, catalog: &Catalog, index: &Index) -> Result<Vec<(StoredPath, Vec<Line>)>> {
     let listed = list(bucket, names::INDEX).await?.into_iter().filter_map(|entry| StoredPath::new(entry.key).ok());
-    let mut unnamed: Vec<StoredPath> = listed.filter(|path| !catalog.names(path)).collect();
+    let has_lines = |path: &StoredPath| names::index_parts_folder(path).is_none();
+    let whole = |path: &StoredPath| names::index_list_of(path.as_str()).unwrap_or_else(|| path.clone());
+    let mut unnamed: Vec<StoredPath> = listed.filter(|path| has_lines(path) && !catalog.names(&whole(path))).collect();
     unnamed.sort();
 
     let mut files = Vec::new();

@@ -11,7 +11,7 @@ impl ObjectTracker {
     /// Processes the content of a document that [`ObjectTracker::take`] returned; call it before reporting the outcome.
     /// `is_new`: the archive did not have that content.
     pub fn read_document(&mut self, path: &str, bytes: &[u8], is_new: bool) {
-        let Some(open) = self.open.get(path).cloned() else { return };
+        let Some(open) = self.open.get(path) else { return };
         let references = &mut self.milvus[open.milvus];
         if references.get(&open.name).is_none() {
             return self.read_outdated(path, &open, bytes);

@@ -1,12 +1,12 @@
 //! The archive's object index, prepared for the tracker.
 
-use std::collections::HashMap;
-
-use eyrie_archive::names::{self, Encoding, Nonce, Version};
+use eyrie_archive::names::Version;
 use eyrie_archive::record::HoleFound;
 use eyrie_archive::{
     Catalog, Entry, Index, ReferencedRange, Revision, Seq, Sha256, SourcePath, StoredPath, TimelineId,
 };
+use eyrie_paged::PagedMap;
+use serde::{Deserialize, Serialize};
 
 use super::holes::Absences;
 
@@ -16,15 +16,17 @@ pub struct Known {
     /// The current timeline.
     pub(super) timeline: TimelineId,
     /// The objects in the index.
-    pub(super) recorded: HashMap<String, Recorded>,
+    pub(super) recorded: PagedMap<String, Recorded>,
     /// The first revision that references an object, for those whose use begins after the last complete revision.
-    pub(super) used_since: HashMap<String, Revision>,
+    pub(super) used_since: PagedMap<String, Revision>,
+    /// The objects in use whose files are known to be damaged.
+    pub(super) damaged: Vec<String>,
     /// The objects that earlier runs did not find.
     pub(super) absences: Absences,
 }
 
 /// The newest version of an object in the index, or a folder whose files are there.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Recorded {
     /// Whether the index marks it as referenced by the newest revision.
     pub(super) is_used: bool,
@@ -37,7 +39,7 @@ pub(super) struct Recorded {
 }
 
 /// One version of an object's content, and its file in the archive.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Content {
     /// Its hash.
     pub sha256: Sha256,
@@ -47,32 +49,20 @@ pub struct Content {
     pub version: Option<Version>,
     /// Whether the file is known to be damaged.
     pub is_damaged: bool,
-    nonce: Option<Nonce>,
-    encoding: Encoding,
+    /// The name of its file.
+    pub stored: StoredPath,
 }
 
 impl Content {
     /// The content of an index entry.
     pub fn of(entry: &Entry) -> Self {
-        let path = &entry.stored.path;
-        Self {
-            sha256: entry.sha256,
-            len: entry.len,
-            version: entry.version(),
-            is_damaged: false,
-            nonce: names::object_nonce(path),
-            encoding: Encoding::of(path),
-        }
+        let stored = entry.stored.path.clone();
+        Self { sha256: entry.sha256, len: entry.len, version: entry.version(), is_damaged: false, stored }
     }
 
     /// The same content, whose file is damaged.
     pub(crate) fn damaged(self) -> Self {
         Self { is_damaged: true, ..self }
-    }
-
-    /// The name of its file. It is computed, since the names of all objects would take much memory.
-    pub(crate) fn stored(&self, source: &SourcePath) -> Result<StoredPath, eyrie_archive::Error> {
-        names::object_file(source, self.nonce, self.version, self.encoding)
     }
 
     /// The version number for a new content.
@@ -101,27 +91,30 @@ impl Known {
         let timeline = line.id;
         let complete = line.mirrored_to.or_else(|| line.fulls.values().map(|full| full.taken.revision).min());
         let newest = line.newest_revision().unwrap_or_default();
-        let mut recorded: HashMap<String, Recorded> = HashMap::with_capacity(index.len());
-        let mut used_since = HashMap::new();
+        let (mut recorded, mut used_since, mut damaged) = (PagedMap::new(), PagedMap::new(), Vec::new());
 
-        // the newest of several versions comes last
-        for entry in index.entries() {
-            let path = entry.source.as_str();
-            let uses = || entry.uses.iter().filter(|one| one.timeline == timeline);
-            let open = uses().find(|one| one.to.is_none());
-            if let Some(one) = open.filter(|one| complete.is_none_or(|complete| one.from > complete)) {
-                used_since.insert(path.to_owned(), one.from);
+        for (path, versions) in index.paths() {
+            let path = String::from(path);
+            // the newest of several versions comes last
+            let mut known = Recorded::default();
+            for entry in &versions {
+                let uses = || entry.uses.iter().filter(|one| one.timeline == timeline);
+                let open = uses().find(|one| one.to.is_none());
+                if let Some(one) = open.filter(|one| complete.is_none_or(|complete| one.from > complete)) {
+                    used_since.insert(path.clone(), one.from);
+                }
+                known = Recorded {
+                    is_used: open.is_some(),
+                    used_to: uses().map(|one| one.to.unwrap_or(newest.max(one.from))).max(),
+                    replaces_at: uses().map(|one| one.from).min().filter(|_| known.used_to.is_some()),
+                    content: Some(Content { is_damaged: catalog.is_damaged(&entry.stored.path), ..Content::of(entry) }),
+                };
             }
 
-            let has_older = recorded.get(path).is_some_and(|older| older.used_to.is_some());
-            let content = Content { is_damaged: catalog.is_damaged(&entry.stored.path), ..Content::of(&entry) };
-            let known = Recorded {
-                is_used: open.is_some(),
-                used_to: uses().map(|one| one.to.unwrap_or(newest.max(one.from))).max(),
-                replaces_at: uses().map(|one| one.from).min().filter(|_| has_older),
-                content: Some(content),
-            };
-            recorded.insert(path.to_owned(), known);
+            if known.is_used && known.content.as_ref().is_some_and(|content| content.is_damaged) {
+                damaged.push(path.clone());
+            }
+            recorded.insert(path, known);
         }
 
         let holes = line.holes.iter().map(|(seq, hole)| (*seq, &hole.found));
@@ -134,6 +127,6 @@ impl Known {
             entry.is_some_and(|entry| entry.uses.iter().any(covers) && len.is_none_or(|len| len == entry.len))
         };
         let absences = Absences::of_records(holes.collect::<Vec<(Seq, _)>>(), is_archived);
-        Self { timeline, recorded, used_since, absences }
+        Self { timeline, recorded, used_since, damaged, absences }
     }
 }

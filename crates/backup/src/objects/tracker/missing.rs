@@ -43,7 +43,8 @@ impl ObjectTracker {
         let need = self.milvus.get(open.milvus).and_then(|references| references.need(&open.name));
         let is_extra = need == Some(LossImpact::Rebuilt) && !open.was_needed;
         let is_final = open.misses >= MISSES_UNTIL_LOST || is_extra;
-        let content = self.recorded.get(path).and_then(|known| known.content.as_ref());
+        let content = self.recorded.get(path).and_then(|known| known.content);
+        let content = content.as_ref();
         let is_trusted = match open.trust {
             Trust::Full => true,
             Trust::IfAbsent => is_final && content.is_some_and(|content| !content.is_damaged),
@@ -74,11 +75,11 @@ impl ObjectTracker {
         if which == Recheck::All {
             self.request_unreferenced();
         }
-        for (path, open) in &mut self.open {
-            if open.state == State::Missing && (which == Recheck::All || self.absences.is_open(path)) {
+        for path in self.set_aside.iter().filter(|path| which == Recheck::All || self.absences.is_open(path)) {
+            if let Some(open) = self.open.get_mut(&path).filter(|open| open.state == State::Missing) {
                 open.state = State::Waiting;
-                self.queue.insert(open.turn(path));
-                self.retrying.insert(path.clone());
+                self.queue.insert(open.turn(&path));
+                self.retrying.insert(path);
             }
         }
     }
@@ -174,7 +175,9 @@ impl ObjectTracker {
     pub fn resume_after_gap(&mut self, is_key_unchanged: impl Fn(&str, Revision) -> bool) {
         for (path, since) in self.missing_written_again() {
             let open = self.open.get(&path);
-            if open.is_some_and(|open| matches!(open.name, ObjectName::Log(..))) && is_key_unchanged(&path, since) {
+            if open.as_ref().is_some_and(|open| matches!(open.name, ObjectName::Log(..)))
+                && is_key_unchanged(&path, since)
+            {
                 self.retry_since(path, since);
             } else {
                 // later runs do not know of the gap, so the records must tell both contents apart
@@ -244,6 +247,7 @@ impl ObjectTracker {
         let Some(open) = self.open.get_mut(path) else { return };
         self.queue.remove(&open.turn(path));
         open.state = State::Missing;
+        self.set_aside.insert(path.to_owned());
 
         if let Some(until) = open.until {
             // whatever appears under a name that is written again need not be what these revisions referenced
@@ -251,14 +255,17 @@ impl ObjectTracker {
             self.release_recorded(path, until);
             if is_final || !self.absences.objects.contains_key(path) {
                 self.open.remove(path);
+                self.open_documents.remove(path);
+                self.set_aside.remove(path);
             }
         }
     }
 
     /// Whether a document is still to be read. One that is missing will not be, and has a range of its own.
     fn has_unread(&self) -> bool {
-        let is_coming = |open: &PendingObject| open.name.is_document() && open.is_holding;
-        self.milvus.iter().any(References::has_unread) && self.open.values().any(is_coming)
+        let is_coming =
+            |path: &String| self.open.read(path, |open| open.name.is_document() && open.is_holding) == Some(true);
+        self.milvus.iter().any(References::has_unread) && self.open_documents.iter().any(is_coming)
     }
 
     /// The segment or index of an object was dropped by the newest revision.
@@ -271,7 +278,7 @@ impl ObjectTracker {
     }
 
     fn is_required(&self, path: &str) -> bool {
-        let need = |open: &PendingObject| self.milvus.get(open.milvus)?.need(&open.name);
+        let need = |open: PendingObject| self.milvus.get(open.milvus)?.need(&open.name);
         self.open.get(path).and_then(need) == Some(LossImpact::Required)
     }
 }
@@ -309,7 +316,8 @@ mod tests {
         let recorded = Recorded { is_used: true, replaces_at: replaces_at.map(Revision), ..Recorded::default() };
         let known = Known {
             timeline: TimelineId(1),
-            recorded: [(PATH.to_owned(), recorded)].into(),
+            recorded: [(PATH.to_owned(), recorded)].into_iter().collect(),
+            damaged: Vec::new(),
             used_since: Default::default(),
             absences: Absences::default(),
         };

@@ -27,6 +27,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use eyrie_archive::{Revision, TimelineId};
 use eyrie_milvus::object::is_written_again;
 use eyrie_milvus::{LossImpact, ObjectRef, References};
+use eyrie_paged::{PagedMap, PagedSet};
 
 pub use self::decisions::{Before, History, IndexUpdate, MISSES_UNTIL_LOST, Miss, Retry, Wanted, What};
 pub use self::holes::{Absences, HoleChanges};
@@ -48,28 +49,36 @@ pub struct ObjectTracker {
     /// The revision of the references.
     now: Revision,
     /// Objects in the index.
-    recorded: HashMap<String, Recorded>,
+    recorded: PagedMap<String, Recorded>,
     /// Since when the index marks recorded objects as referenced, if an unread document of an older revision may list
     /// them too.
-    used_since: HashMap<String, Revision>,
+    used_since: PagedMap<String, Revision>,
+    /// The first revision that was not complete when `used_since` was last reduced.
+    oldest_waiting: Option<Revision>,
+    /// The objects in use whose files were known to be damaged at the start.
+    damaged: Vec<String>,
     /// The files of recorded directories that this run copied.
     folders: BTreeMap<String, Vec<String>>,
     /// Pending updates of recorded objects in the index.
     marks: Vec<IndexUpdate>,
-    open: BTreeMap<String, PendingObject>,
+    open: PagedMap<String, PendingObject>,
+    /// The documents in `open`.
+    open_documents: BTreeSet<String>,
+    /// Includes the objects in `open` that are missing.
+    set_aside: PagedSet<String>,
     /// What pending documents list. A document is recorded with the last object that it lists, so that a recorded one
     /// is complete.
     lists: HashMap<String, Vec<String>>,
     /// Waiting objects by their first revision: the oldest first, since they delay the most revisions. Urgent ones
     /// precede all others.
-    queue: BTreeSet<CopyPriority>,
+    queue: PagedSet<CopyPriority>,
     /// Number of objects per first revision that are neither recorded nor missing.
     holding: BTreeMap<Revision, usize>,
     /// References that were written again while their object was being copied; they are compared afterwards.
     rewritten: Vec<(usize, ObjectRef, Revision)>,
     absences: Absences,
     /// Missing objects that are being tried again.
-    retrying: BTreeSet<String>,
+    retrying: PagedSet<String>,
     /// Whether objects that the index marks as in use without a reference still have to be released. This waits until
     /// all initial documents are read.
     is_release_pending: bool,
@@ -78,7 +87,7 @@ pub struct ObjectTracker {
 impl ObjectTracker {
     /// A tracker that knows the archive's index and no metadata yet.
     pub fn new(milvus: Vec<References>, known: Known) -> Self {
-        let Known { timeline, recorded, used_since, absences } = known;
+        let Known { timeline, recorded, used_since, damaged, absences } = known;
         Self {
             milvus,
             timeline,
@@ -86,15 +95,19 @@ impl ObjectTracker {
             now: Revision(0),
             recorded,
             used_since,
+            oldest_waiting: None,
+            damaged,
             folders: BTreeMap::new(),
             marks: Vec::new(),
-            open: BTreeMap::new(),
+            open: PagedMap::new(),
+            open_documents: BTreeSet::new(),
+            set_aside: PagedSet::new(),
             lists: HashMap::new(),
-            queue: BTreeSet::new(),
+            queue: PagedSet::new(),
             holding: BTreeMap::new(),
             rewritten: Vec::new(),
             absences,
-            retrying: BTreeSet::new(),
+            retrying: PagedSet::new(),
             is_release_pending: false,
         }
     }
@@ -129,11 +142,10 @@ impl ObjectTracker {
     /// The timeline began with a restore, which brought all references but these. If the source lacks one of the
     /// others, the archive's only content of that name is the right one. Call it after [`ObjectTracker::begin`].
     pub fn inherit_all_but(&mut self, referenced_anew: &BTreeSet<String>) {
-        for (path, open) in self.open.iter_mut().filter(|(_, open)| open.trust == Trust::None) {
-            let content = self.recorded.get(path).and_then(|known| known.content.as_ref());
-            let is_only_version = content.is_some_and(|content| content.version.is_none());
-            if is_only_version && !is_written_again(path) && !referenced_anew.contains(path) {
-                open.trust = Trust::IfAbsent;
+        for (path, open) in self.open.clone().into_iter().filter(|(_, open)| open.trust == Trust::None) {
+            let is_only_version = self.content(&path).is_some_and(|content| content.version.is_none());
+            if is_only_version && !is_written_again(&path) && !referenced_anew.contains(&path) {
+                self.open.insert(path, PendingObject { trust: Trust::IfAbsent, ..open });
             }
         }
     }
@@ -188,25 +200,28 @@ impl ObjectTracker {
 
     /// Compares the objects with the archive that were written at the source while its history was not followed;
     /// all objects, if these are not known.
-    pub fn compare_modified(&mut self, paths: Option<&BTreeSet<String>>) {
-        let is_stale = |path: &String| {
-            paths.is_none_or(|paths| paths.contains(path)) && self.is_marked_used(path) && !self.open.contains_key(path)
-        };
-        let all = self.milvus.iter().enumerate().flat_map(|(at, one)| one.iter().map(move |object| (at, object)));
-        let stale: Vec<_> = all.filter(|(_, object)| is_stale(&object.path)).collect();
-
-        for (milvus, object) in stale {
+    pub fn compare_modified(&mut self, paths: Option<&PagedSet<String>>) {
+        let all = std::mem::take(&mut self.milvus);
+        let objects = all.iter().enumerate().flat_map(|(at, one)| one.iter().map(move |object| (at, object)));
+        let is_any_modified = paths.is_none_or(|paths| !paths.is_empty());
+        for (milvus, object) in objects.take_while(|_| is_any_modified) {
             // what this run has copied is up to date
-            if self.recorded.get(&object.path).is_some_and(|known| known.replaces_at < Some(self.began_at)) {
+            let is_stale = |known: &Recorded| known.is_used && known.replaces_at < Some(self.began_at);
+            if paths.is_none_or(|paths| paths.contains(&object.path))
+                && self.recorded.read(&object.path, is_stale) == Some(true)
+                && !self.open.contains_key(&object.path)
+            {
                 self.open_up(milvus, object, self.began_at);
             }
         }
+        self.milvus = all;
         self.release(self.began_at);
     }
 
     /// Forgets what is pending, since the timeline has ended.
     pub fn abandon(&mut self) {
         self.open.clear();
+        self.open_documents.clear();
     }
 
     /// Takes over from an earlier tracker after a gap: unrecorded objects of older revisions stay requested.
@@ -239,7 +254,10 @@ impl ObjectTracker {
             return;
         }
         let used = self.recorded.iter().filter(|(_, known)| known.is_used);
-        let mut unnamed: BTreeSet<&str> = used.map(|(path, _)| path.as_str()).collect();
+        let mut unnamed: PagedSet<String> = used.map(|(path, _)| path).collect();
+        if unnamed.is_empty() {
+            return;
+        }
         let mut folders = Vec::new();
         for object in self.milvus.iter().flat_map(References::iter) {
             unnamed.remove(object.path.as_str());
@@ -247,9 +265,8 @@ impl ObjectTracker {
                 folders.push(object.path);
             }
         }
-        unnamed.retain(|path| !folders.iter().any(|folder| path.starts_with(folder)));
 
-        for path in unnamed.into_iter().map(str::to_owned).collect::<Vec<_>>() {
+        for path in unnamed.into_iter().filter(|path| !folders.iter().any(|folder| path.starts_with(folder))) {
             self.release_recorded(&path, self.now);
         }
     }
@@ -292,13 +309,14 @@ impl ObjectTracker {
             self.hold_since(&object.path, since);
             return self.compare_again(milvus, object, since);
         }
-        let Some(known) = self.recorded.get_mut(&object.path).filter(|known| !is_pending && is_same(known)) else {
+        let Some(known) = self.recorded.get(&object.path).filter(|known| !is_pending && is_same(known)) else {
             return self.open_up(milvus, object, since);
         };
 
-        if std::mem::replace(&mut known.is_used, true) {
+        if known.is_used {
             self.use_since(&object.path, since);
         } else {
+            self.recorded.insert(object.path.clone(), Recorded { is_used: true, ..known });
             self.mark_used(object.path, since);
         }
     }
@@ -339,6 +357,9 @@ impl ObjectTracker {
     fn open_up(&mut self, milvus: usize, object: ObjectRef, since: Revision) {
         let ObjectRef { name, path, collection, size: len, need, .. } = object;
         let was_needed = need == LossImpact::Required;
+        if name.is_document() {
+            self.open_documents.insert(path.clone());
+        }
         let Some(open) = self.open.get_mut(&path) else {
             let trust = self.trust(&path);
             let open = PendingObject { collection, len, was_needed, trust, ..PendingObject::new(milvus, name, since) };

@@ -4,6 +4,7 @@ use eyrie_archive::Revision;
 use eyrie_archive::names::Version;
 use eyrie_milvus::ObjectName;
 use eyrie_milvus::ids::CollectionId;
+use serde::{Deserialize, Serialize};
 
 use super::{Before, Content, MISSES_UNTIL_LOST, ObjectTracker, Wanted, What};
 
@@ -11,7 +12,7 @@ use super::{Before, Content, MISSES_UNTIL_LOST, ObjectTracker, Wanted, What};
 pub(super) type CopyPriority = (bool, Revision, String);
 
 /// A referenced object that is not recorded yet, or that is compared with the source again.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct PendingObject {
     pub(super) name: ObjectName,
     pub(super) milvus: usize,
@@ -36,7 +37,7 @@ pub(super) struct PendingObject {
     pub(super) misses: u32,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum State {
     Waiting,
     Copying,
@@ -46,7 +47,7 @@ pub(super) enum State {
 }
 
 /// Whether the archived content of the same name may stand in for an object that the source does not have.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Trust {
     /// The name may stand for another content now.
     None,
@@ -103,11 +104,12 @@ impl ObjectTracker {
             };
 
             let now = Version { timeline: self.timeline, revision: self.now };
-            let content = self.recorded.get(&path).and_then(|known| known.content.as_ref());
+            let content = self.recorded.get(&path).and_then(|known| known.content);
             // a damaged file that is in use is repaired; any other is not used again
             let is_usable = |had: &Content| !had.is_damaged || open.trust == Trust::Full;
-            let before =
-                content.map(|had| Before { sha256: is_usable(had).then_some(had.sha256), next: had.next(now) });
+            let before = content
+                .as_ref()
+                .map(|had| Before { sha256: is_usable(had).then_some(had.sha256), next: had.next(now) });
             let is_last_attempt = open.is_holding && open.misses + 1 >= MISSES_UNTIL_LOST;
             let takes_any_size = is_last_attempt && open.was_needed && content.is_none();
             let len = open.len.filter(|_| what == What::Object);
@@ -165,6 +167,9 @@ impl ObjectTracker {
         if open.state == State::Waiting {
             self.queue.insert(open.turn(&path));
         }
+        if open.name.is_document() {
+            self.open_documents.insert(path.clone());
+        }
         self.open.insert(path, open);
     }
 
@@ -212,6 +217,8 @@ impl ObjectTracker {
     fn remove(&mut self, path: &str) -> Option<PendingObject> {
         self.stop_holding(path);
         self.retrying.remove(path);
+        self.open_documents.remove(path);
+        self.set_aside.remove(path);
         let open = self.open.remove(path)?;
         self.queue.remove(&open.turn(path));
         Some(open)

@@ -3,6 +3,7 @@
 use eyrie_archive::Revision;
 
 use super::{Content, IndexUpdate, ObjectTracker};
+use crate::limits::PIECE_OBJECTS_MAX;
 
 impl ObjectTracker {
     /// The object is recorded durably, as referenced up to `until`; `files` is the content of a directory.
@@ -10,7 +11,7 @@ impl ObjectTracker {
         let Some(open) = self.close(path) else { return };
         if path.ends_with('/') {
             for file in &files {
-                self.recorded.entry(file.clone()).or_default().is_used = open.until.is_none();
+                self.recorded.get_or_default(file.clone()).is_used = open.until.is_none();
             }
             self.folders.insert(path.to_owned(), files);
         }
@@ -34,7 +35,7 @@ impl ObjectTracker {
     /// The content still matches the recorded one.
     pub fn unchanged(&mut self, path: &str) {
         let Some(open) = self.close(path) else { return };
-        let known = self.recorded.entry(path.to_owned()).or_default();
+        let known = self.recorded.get_or_default(path.to_owned());
         known.used_to = known.used_to.max(Some(open.since));
         if !std::mem::replace(&mut known.is_used, true) {
             self.mark_used(path.to_owned(), open.since);
@@ -46,20 +47,17 @@ impl ObjectTracker {
 
     /// Sets the recorded content of a file.
     pub fn has_content(&mut self, file: &str, content: Content) {
-        self.recorded.entry(file.to_owned()).or_default().content = Some(content);
+        self.recorded.get_or_default(file.to_owned()).content = Some(content);
     }
 
     /// The recorded content of a file.
-    pub fn content(&self, file: &str) -> Option<&Content> {
-        self.recorded.get(file)?.content.as_ref()
+    pub fn content(&self, file: &str) -> Option<Content> {
+        self.recorded.get(file)?.content
     }
 
-    /// The files in use that are known to be damaged.
+    /// The files in use that were known to be damaged at the start.
     pub fn damaged(&self) -> Vec<String> {
-        let is_damaged = |content: &Content| content.is_damaged;
-        let damaged =
-            self.recorded.iter().filter(|(_, known)| known.is_used && known.content.as_ref().is_some_and(is_damaged));
-        damaged.map(|(path, _)| path.clone()).collect()
+        self.damaged.clone()
     }
 
     /// Whether the index has this file.
@@ -101,9 +99,10 @@ impl ObjectTracker {
         std::mem::take(&mut self.marks)
     }
 
-    /// Whether a pending index update delays revisions.
+    /// Whether a pending index update delays revisions, or they are so many that they fill an index file.
     pub fn has_urgent_marks(&self) -> bool {
-        self.marks.iter().rev().any(|mark| matches!(mark, IndexUpdate::Used { .. }))
+        self.marks.len() >= PIECE_OBJECTS_MAX
+            || self.marks.iter().rev().any(|mark| matches!(mark, IndexUpdate::Used { .. }))
     }
 
     /// The updates are recorded durably.
@@ -114,11 +113,13 @@ impl ObjectTracker {
             }
         }
         let oldest = self.holding.first_key_value().map(|(oldest, _)| *oldest);
-        self.used_since.retain(|_, since| oldest.is_some_and(|oldest| oldest < *since));
+        if std::mem::replace(&mut self.oldest_waiting, oldest) != oldest || oldest.is_none() {
+            self.used_since.retain(|_, since| oldest.is_some_and(|oldest| oldest < *since));
+        }
     }
 
     pub(super) fn is_marked_used(&self, file: &str) -> bool {
-        self.recorded.get(file).is_some_and(|known| known.is_used)
+        self.recorded.read(file, |known| known.is_used) == Some(true)
     }
 
     pub(super) fn mark_used(&mut self, path: String, from: Revision) {
@@ -143,13 +144,13 @@ impl ObjectTracker {
     pub(super) fn use_since(&mut self, path: &str, since: Revision) {
         if self.open.contains_key(path) {
             self.hold_since(path, since);
-        } else if self.used_since.get(path).is_some_and(|from| since < *from) {
+        } else if self.used_since.get(path).is_some_and(|from| since < from) {
             self.mark_used(path.to_owned(), since);
         }
     }
 
     fn note_new_entry(&mut self, path: &str, since: Revision, until: Option<Revision>) {
-        let known = self.recorded.entry(path.to_owned()).or_default();
+        let known = self.recorded.get_or_default(path.to_owned());
         known.replaces_at = known.used_to.map(|_| since);
         known.used_to = Some(until.unwrap_or(since));
         known.is_used = until.is_none();

@@ -1,0 +1,127 @@
+//! A large index: merges write little more than what has changed, and a search reads little more than it needs.
+
+use eyrie_archive::limits::{INDEX_PART_LINES, INDEX_PIECES_MAX};
+use eyrie_archive::record::{ObjectsMirrored, Stored};
+use eyrie_archive::{Entry, Index, Line, RecordBody, ReferencedRange, Revision, Sha256, SourcePath, TimelineId, names};
+use eyrie_backup::objects::{read_index, rebuild};
+use eyrie_backup::progress::Reporter;
+use eyrie_backup::repository::catalog::{OpenOptions, Writer};
+use eyrie_backup::repository::index::{Lookup, store_sorted};
+use eyrie_object_storage::bucket::faults::FaultInjector;
+use eyrie_object_storage::crypto::Identities;
+
+use super::sample::{Sample, contents};
+
+const TIMELINE: TimelineId = TimelineId(1);
+const OBJECTS: usize = 2 * INDEX_PART_LINES + 100;
+
+fn source(number: usize) -> SourcePath {
+    SourcePath::new(format!("files/{number:06}")).unwrap()
+}
+
+fn mirrored(number: usize) -> Line {
+    let (source, sha256) = (source(number), Sha256::of(&number.to_le_bytes()));
+    let path = names::object(&source, Default::default()).unwrap();
+    let stored = Stored { path, len: 8, sha256, locked_until_ms: None };
+    let uses = vec![ReferencedRange { timeline: TIMELINE, from: Revision(10), to: None }];
+    let entry = serde_json::json!({
+        "source": source, "len": 8, "sha256": sha256, "stored": stored, "lived_ms": 0, "uses": uses,
+    });
+    Line::Mirrored(serde_json::from_value::<Entry>(entry).unwrap())
+}
+
+/// An archive, and the index that it should have.
+struct Scene {
+    writer: Writer,
+    faults: FaultInjector,
+    expected: Index,
+}
+
+impl Scene {
+    async fn new() -> Self {
+        let mut sample = Sample::open(1).await;
+        sample.full(10).await;
+        let (archive, faults) = FaultInjector::over(&sample.bucket);
+        let writer = Writer::join(&archive, &OpenOptions::default()).await.unwrap();
+        let mut scene = Self { writer, faults, expected: Index::new() };
+        scene.record((0..OBJECTS).map(mirrored).collect()).await;
+        scene
+    }
+
+    async fn record(&mut self, lines: Vec<Line>) {
+        let objects = lines.iter().filter(|line| matches!(line, Line::Mirrored(_))).count() as u64;
+        self.expected.apply(&lines);
+        let piece = store_sorted(self.writer.bucket(), self.writer.catalog(), lines.into_iter()).await.unwrap();
+        let (bytes, stored_bytes) = (8 * objects, 8 * objects);
+        let record = ObjectsMirrored { piece, objects, bytes, stored_bytes, mirrored_to: None, repaired: Vec::new() };
+        self.writer.append(RecordBody::ObjectsMirrored(record)).await.unwrap();
+    }
+
+    /// Each change adds an object, and ends or resumes the use of an old one. Merges when that is due.
+    async fn change(&mut self, times: usize) {
+        for step in 0..times {
+            let (old, at) = (source(step / 2 * 50), Revision(20 + 2 * step as i64));
+            let mark = match step % 2 {
+                0 => Line::Released { source: old, timeline: TIMELINE, to: at },
+                _ => Line::Used { source: old, timeline: TIMELINE, from: at },
+            };
+            self.record(vec![mark, mirrored(OBJECTS + step)]).await;
+
+            if self.writer.catalog().index_merge_due() {
+                let merged = rebuild::merge_newest(self.writer.bucket(), self.writer.catalog()).await.unwrap().unwrap();
+                assert!(!merged.is_outdated(self.writer.catalog()));
+                merged.record(&mut self.writer, &Reporter::none()).await.unwrap();
+            }
+        }
+    }
+
+    async fn index_bytes(&self) -> usize {
+        let files = contents(self.writer.bucket()).await;
+        files.iter().filter(|(name, _)| name.starts_with(names::INDEX)).map(|(_, bytes)| bytes.len()).sum()
+    }
+}
+
+#[tokio::test]
+async fn merges_write_in_proportion_to_the_change() {
+    let mut scene = Scene::new().await;
+    let (whole, before_changes) = (scene.index_bytes().await, scene.writer.catalog().head().seq);
+    scene.change(3 * INDEX_PIECES_MAX + 10).await;
+
+    // nothing was deleted, so this is all that was written
+    assert!(scene.index_bytes().await - whole < whole / 3);
+    let catalog = scene.writer.catalog();
+    assert_eq!(read_index(scene.writer.bucket(), catalog).await.unwrap(), scene.expected);
+    assert_eq!(catalog.totals().objects, scene.expected.len() as u64);
+    assert!(catalog.pieces_after(before_changes).is_some());
+    assert_eq!(catalog.pieces_after(before_changes.next()), None, "merged lines would apply twice");
+}
+
+#[tokio::test]
+async fn a_search_reads_one_part_of_each_index_file() {
+    let mut scene = Scene::new().await;
+    scene.change(4).await;
+    let lookup = Lookup::new(scene.writer.bucket(), scene.writer.catalog());
+    scene.faults.restart_count();
+
+    for number in [0, 50, 51, INDEX_PART_LINES - 1] {
+        let expected: Vec<Entry> = scene.expected.versions(&source(number)).collect();
+        assert_eq!(lookup.versions(&source(number)).await.unwrap(), expected);
+    }
+    assert_eq!(scene.faults.calls(), 2 + 4, "the list, one part and the small files: {:?}", scene.faults.log());
+    assert_eq!(lookup.versions(&source(999_999)).await.unwrap(), []);
+    let across_parts = lookup.below("files/0081").await.unwrap();
+    assert!(across_parts.len() == 100 && across_parts.entries().eq(scene.expected.below("files/0081")));
+}
+
+#[tokio::test]
+async fn a_lost_part_takes_only_its_own_lines() {
+    let scene = Scene::new().await;
+    let (archive, catalog) = (scene.writer.bucket(), scene.writer.catalog());
+    let part = contents(archive).await.into_keys().find(|name| name.contains("/000002.jsonl")).unwrap();
+    archive.delete(&part).await.unwrap();
+
+    assert!(read_index(archive, catalog).await.unwrap_err().to_string().contains(&part));
+    let reading = rebuild::read(archive, catalog, None, &Identities::default()).await.unwrap();
+    assert_eq!(reading.index.len(), OBJECTS - INDEX_PART_LINES);
+    assert!(reading.description().unwrap().contains(&format!("missing: {INDEX_PART_LINES}")));
+}

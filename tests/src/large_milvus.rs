@@ -1,0 +1,196 @@
+//! The keys and the bucket of a Milvus with millions of objects. The objects are computed, so they need no disk.
+//!
+//! An S3 server has two buckets: `milvus` with all objects, and `restored`, which accepts only their right contents.
+
+use std::collections::HashMap;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use anyhow::Result;
+use eyrie_api::pb;
+
+use crate::caller::put_op;
+use crate::small_milvus::{FLUSHED, Message, collection};
+use crate::store::Store;
+
+/// IDs have as many digits as those of a real Milvus, so the names of the objects sort like their numbers.
+const FIRST_ID: u64 = 450_000_000_000_000_000;
+const FIRST_FIELD: u64 = 100;
+const LOGS_PER_FIELD: u64 = 5;
+const FIELDS: u64 = 10;
+const LOGS_PER_SEGMENT: u64 = LOGS_PER_FIELD * FIELDS;
+const SEGMENTS_PER_COLLECTION: u64 = 5000;
+const OBJECT_LEN: usize = 100;
+/// Their keys fit into one transaction.
+const SEGMENTS_AT_ONCE: u64 = 10;
+const LISTING_LEN: usize = 1000;
+
+/// The server. It runs until the process ends.
+pub struct LargeMilvus {
+    /// The URL of the S3 server.
+    pub endpoint: String,
+    /// For each object, whether the bucket `restored` has it.
+    restored: Arc<[AtomicBool]>,
+}
+
+struct Request {
+    method: String,
+    bucket: String,
+    key: String,
+    query: HashMap<String, String>,
+    body: Vec<u8>,
+}
+
+impl LargeMilvus {
+    /// Writes the keys of about this many objects to the store, and starts the server.
+    pub fn start(store: &Store, objects: u64) -> Result<Self> {
+        let segments = objects.div_ceil(LOGS_PER_SEGMENT);
+        let caller = store.caller()?;
+        caller.put("by-dev/meta/session/version", b"2.6.22")?;
+        for first in (0..segments).step_by(SEGMENTS_AT_ONCE as usize) {
+            let pairs = (first..segments.min(first + SEGMENTS_AT_ONCE)).flat_map(keys_of);
+            let success = pairs.map(|(key, value)| put_op(&format!("by-dev/meta/{key}"), &value)).collect();
+            caller.txn(pb::TxnRequest { success, ..Default::default() })?;
+        }
+
+        let restored: Arc<[AtomicBool]> = (0..segments * LOGS_PER_SEGMENT).map(|_| AtomicBool::new(false)).collect();
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let milvus = Self { endpoint: format!("http://{}", listener.local_addr()?), restored: restored.clone() };
+        std::thread::spawn(move || {
+            for connection in listener.incoming().flatten() {
+                let restored = restored.clone();
+                std::thread::spawn(move || serve(&connection, &restored));
+            }
+        });
+        Ok(milvus)
+    }
+
+    /// The number of objects.
+    pub fn objects(&self) -> usize {
+        self.restored.len()
+    }
+
+    /// The number of objects that were restored with their content.
+    pub fn restored(&self) -> usize {
+        self.restored.iter().filter(|is_there| is_there.load(Relaxed)).count()
+    }
+}
+
+/// The IDs of a segment's collection, its partition and itself.
+fn ids_of(segment: u64) -> [u64; 3] {
+    let collection = FIRST_ID + 2 * (segment / SEGMENTS_PER_COLLECTION);
+    [collection, collection + 1, FIRST_ID + 1_000_000 + segment]
+}
+
+fn keys_of(segment: u64) -> Vec<(String, Vec<u8>)> {
+    let [owner, partition, id] = ids_of(segment);
+    let mut pairs = Vec::new();
+    if segment.is_multiple_of(SEGMENTS_PER_COLLECTION) {
+        pairs.push(collection(owner, &format!("birds{}", segment / SEGMENTS_PER_COLLECTION)));
+    }
+
+    let info = Message::default().number(1, id).number(2, owner).number(3, partition);
+    let info = info.bytes(4, format!("by-dev-rootcoord-dml_0_{owner}v0")).number(5, 50).number(6, FLUSHED);
+    pairs.push((format!("datacoord-meta/s/{owner}/{partition}/{id}"), info.0));
+    for field in 0..FIELDS {
+        let first = FIRST_ID + segment * LOGS_PER_SEGMENT + field * LOGS_PER_FIELD;
+        let add_log = |logs: Message, log| logs.bytes(2, Message::default().number(1, 10).number(6, log).0);
+        let logs = (first..first + LOGS_PER_FIELD).fold(Message::default().number(1, FIRST_FIELD + field), add_log);
+        pairs.push((format!("datacoord-meta/binlog/{owner}/{partition}/{id}/{}", FIRST_FIELD + field), logs.0));
+    }
+    pairs
+}
+
+fn name_of(number: usize) -> String {
+    let number = number as u64;
+    let [owner, partition, segment] = ids_of(number / LOGS_PER_SEGMENT);
+    let field = FIRST_FIELD + number % LOGS_PER_SEGMENT / LOGS_PER_FIELD;
+    format!("files/insert_log/{owner}/{partition}/{segment}/{field}/{}", FIRST_ID + number)
+}
+
+fn number_of(name: &str) -> Option<usize> {
+    let number = name.rsplit('/').next()?.parse::<u64>().ok()?.checked_sub(FIRST_ID)?;
+    usize::try_from(number).ok().filter(|number| name_of(*number) == name)
+}
+
+fn content_of(number: usize) -> Vec<u8> {
+    format!("{number:0OBJECT_LEN$}").into_bytes()
+}
+
+fn serve(mut connection: &TcpStream, restored: &[AtomicBool]) -> io::Result<()> {
+    connection.set_nodelay(true)?;
+    let mut reader = BufReader::new(connection);
+    while let Some(request) = read_request(&mut reader)? {
+        let (status, body) = respond(&request, restored);
+        let headers = "ETag: \"e\"\r\nLast-Modified: Mon, 01 Jan 2024 00:00:00 GMT";
+        let mut response =
+            format!("HTTP/1.1 {status}\r\n{headers}\r\nContent-Length: {}\r\n\r\n", body.len()).into_bytes();
+        if request.method != "HEAD" {
+            response.extend(body);
+        }
+        connection.write_all(&response)?;
+    }
+    Ok(())
+}
+
+fn read_request(reader: &mut BufReader<&TcpStream>) -> io::Result<Option<Request>> {
+    let head = reader.by_ref().lines().take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
+    let head: Vec<String> = head.collect::<io::Result<_>>()?;
+    let Some((method, target)) = head.first().and_then(|line| line.strip_suffix(" HTTP/1.1")?.split_once(" /")) else {
+        return Ok(None);
+    };
+    let len = head.iter().find_map(|line| line.to_ascii_lowercase().strip_prefix("content-length: ")?.parse().ok());
+    let mut body = vec![0; len.unwrap_or(0)];
+    reader.read_exact(&mut body)?;
+
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let (bucket, key) = path.split_once('/').unwrap_or((path, ""));
+    let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
+    let query = pairs.map(|(name, value)| (name.to_owned(), value.replace("%2F", "/"))).collect();
+    Ok(Some(Request { method: method.into(), bucket: bucket.into(), key: key.into(), query, body }))
+}
+
+fn respond(request: &Request, restored: &[AtomicBool]) -> (&'static str, Vec<u8>) {
+    let exists =
+        |number: &usize| restored.get(*number).is_some_and(|flag| request.bucket == "milvus" || flag.load(Relaxed));
+    let error = |status, code: &str| (status, format!("<Error><Code>{code}</Code></Error>").into_bytes());
+    let number = number_of(&request.key).filter(|number| *number < restored.len());
+
+    match (request.method.as_str(), number) {
+        ("GET", _) if request.query.contains_key("list-type") => {
+            let from = request.query.get("continuation-token").and_then(|token| token.parse().ok()).unwrap_or(0);
+            ("200 OK", list(&request.query, (from..restored.len()).filter(exists)).into_bytes())
+        }
+        (_, _) if request.key.is_empty() => ("200 OK", Vec::new()),
+        ("GET" | "HEAD", Some(number)) if exists(&number) => ("200 OK", content_of(number)),
+        ("GET" | "HEAD", _) => error("404 Not Found", "NoSuchKey"),
+        ("PUT", Some(number)) if request.bucket == "restored" && request.body == content_of(number) => {
+            restored[number].store(true, Relaxed);
+            ("200 OK", Vec::new())
+        }
+        _ => error("403 Forbidden", "AccessDenied"),
+    }
+}
+
+/// A page of a listing. Folders are not listed.
+fn list(query: &HashMap<String, String>, numbers: impl Iterator<Item = usize>) -> String {
+    let prefix = query.get("prefix").map_or("", String::as_str);
+    let named = numbers.take_while(|_| !query.contains_key("delimiter")).map(|number| (number, name_of(number)));
+    let mut named =
+        named.skip_while(|(_, name)| name.as_str() < prefix).take_while(|(_, name)| name.starts_with(prefix));
+
+    let mut page = String::from("<ListBucketResult>");
+    for (_, name) in named.by_ref().take(LISTING_LEN) {
+        let time = "<LastModified>2024-01-01T00:00:00.000Z</LastModified>";
+        page += &format!("<Contents><Key>{name}</Key>{time}<Size>{OBJECT_LEN}</Size></Contents>");
+    }
+    page += &match named.next() {
+        Some((next, _)) => {
+            format!("<IsTruncated>true</IsTruncated><NextContinuationToken>{next}</NextContinuationToken>")
+        }
+        None => "<IsTruncated>false</IsTruncated>".into(),
+    };
+    page + "</ListBucketResult>"
+}

@@ -1,0 +1,182 @@
+//! The backup of a Milvus with many objects needs little memory. `EYRIE_OBJECTS` sets their number; the test prints the
+//! time and the memory of each command. Use a release build for millions.
+
+use std::fs::File;
+use std::path::Path;
+use std::process::{Child, Command};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use eyrie_tests::backup::Backup;
+use eyrie_tests::binaries::Program;
+use eyrie_tests::large_milvus::LargeMilvus;
+use eyrie_tests::place::{Place, wait_until};
+use eyrie_tests::ports;
+use eyrie_tests::store::Setup;
+use eyrie_tests::verdict::Verdict;
+use serde_json::Value;
+
+/// Enough for several packs, and for an index file with parts.
+const OBJECTS_DEFAULT: u64 = 10_000;
+const MEGABYTES_MAX: u64 = 400;
+const TOKEN: &str = "token-of-the-test";
+
+#[test]
+fn memory_is_bounded_at_any_number_of_objects() -> Verdict {
+    let objects = std::env::var("EYRIE_OBJECTS").ok().and_then(|count| count.parse().ok()).unwrap_or(OBJECTS_DEFAULT);
+    let dir = tempfile::tempdir()?;
+    let store = Setup::new(&Program::under_test()?, dir.path())?.start()?;
+    let milvus = LargeMilvus::start(&store, objects)?;
+    let mut scene = Scene::new(dir.path(), &store.endpoint(), &milvus)?;
+
+    scene.measure("take")?;
+    assert!(std::fs::read_dir(dir.path().join("archive/packs"))?.count() > 0);
+    for command in ["list", "verify", "verify --read-data", "expire"] {
+        scene.measure(command)?;
+    }
+    scene.measure("restore --data-dir restored --to-bucket s3://restored")?;
+    assert_eq!(milvus.restored(), milvus.objects());
+    scene.measure_agent()?;
+
+    assert!(scene.too_large.is_empty(), "more than {MEGABYTES_MAX} MB: {:?}", scene.too_large);
+    Ok(())
+}
+
+struct Scene<'a> {
+    dir: &'a Path,
+    eyrie: Backup,
+    objects: usize,
+    agent_port: u16,
+    console_port: u16,
+    too_large: Vec<String>,
+}
+
+/// A process that is killed on drop.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+impl Running {
+    fn peak_megabytes(&self) -> Option<u64> {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.0.id())).ok()?;
+        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
+        Some(line.trim_end_matches("kB").trim().parse::<u64>().ok()? * 1024 / 1_000_000)
+    }
+}
+
+impl<'a> Scene<'a> {
+    fn new(dir: &'a Path, store: &str, milvus: &LargeMilvus) -> Result<Self> {
+        let mut eyrie = Backup::new(dir, &Place::Host);
+        let settings = [
+            ("AWS_ENDPOINT_URL", milvus.endpoint.as_str()),
+            ("AWS_ACCESS_KEY_ID", "user"),
+            ("AWS_SECRET_ACCESS_KEY", "password"),
+            ("AWS_REGION", "us-east-1"),
+            ("TOKEN", TOKEN),
+        ];
+        eyrie.environment(settings.map(|(name, value)| (name.into(), value.into())).into());
+
+        let (agent_port, console_port, folder) = (ports::free()?, ports::free()?, dir.display());
+        let config = format!(
+            "source: {{ endpoints: [{store}] }}
+milvus: {{ bucket: \"s3://milvus\" }}
+archive: {folder}/archive
+agent: {{ listen: \"127.0.0.1:{agent_port}\", reconcile: never, verify: never, verify-data: never, expire: never, bucket: never }}
+console: {{ listen: \"127.0.0.1:{console_port}\", admin-token: !env TOKEN }}
+"
+        );
+        std::fs::write(dir.join("eyrie.yaml"), config)?;
+        Ok(Self { dir, eyrie, objects: milvus.objects(), agent_port, console_port, too_large: Vec::new() })
+    }
+
+    /// Runs a command of `eyrie backup` to its end.
+    fn measure(&mut self, line: &str) -> Result<()> {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let mut running = self.spawn(self.eyrie.command(&words)?)?;
+        let (start, mut megabytes, mut status) = (Instant::now(), 0, None);
+        wait_until(self.time_limit(), || {
+            megabytes = running.peak_megabytes().unwrap_or(megabytes);
+            status = running.0.try_wait().ok().flatten();
+            status.is_some()
+        });
+
+        ensure!(status.is_some_and(|status| status.success()), "`{line}` ended with {status:?}:\n{}", self.output());
+        self.report(line, start, megabytes);
+        Ok(())
+    }
+
+    /// Runs the agent through its jobs and the pages of its console. Each figure is its peak so far.
+    fn measure_agent(&mut self) -> Result<()> {
+        let agent = self.spawn(self.eyrie.agent(&[])?)?;
+        let start = Instant::now();
+        self.wait_for_status(|status| status["running"] == true)?;
+        self.report("agent: start", start, agent.peak_megabytes().context("the agent has ended")?);
+
+        for job in ["full", "reconcile", "verify", "expire", "bucket"] {
+            let start = Instant::now();
+            let last_run = |status: &Value| status["jobs"][job]["last_run_ms"].as_i64();
+            let before = last_run(&self.wait_for_status(Value::is_object)?);
+            self.request(self.console_port, "POST", &format!("/api/v1/jobs/{job}/run"))?;
+            let status = self.wait_for_status(|status| last_run(status) > before)?;
+
+            ensure!(status["jobs"][job]["result"] == "ok", "{job}: {}\n{}", status["jobs"][job], self.output());
+            self.report(&format!("agent: {job}"), start, agent.peak_megabytes().context("the agent has ended")?);
+        }
+        for page in ["overview", "timeline", "point", "collections"] {
+            let start = Instant::now();
+            self.request(self.console_port, "GET", &format!("/api/v1/{page}"))?;
+            self.report(&format!("console: {page}"), start, agent.peak_megabytes().context("the agent has ended")?);
+        }
+        Ok(())
+    }
+
+    fn wait_for_status(&self, is_reached: impl Fn(&Value) -> bool) -> Result<Value> {
+        let mut status = Value::Null;
+        let has_come = wait_until(self.time_limit(), || {
+            std::thread::sleep(Duration::from_millis(200));
+            status = self.request(self.agent_port, "GET", "/status").unwrap_or_default();
+            is_reached(&status)
+        });
+        ensure!(has_come, "the agent does not get there: {status}\n{}", self.output());
+        Ok(status)
+    }
+
+    fn request(&self, port: u16, method: &str, path: &str) -> Result<Value> {
+        let mut curl = Command::new("curl");
+        curl.args(["-s", "--fail-with-body", "-m", &self.time_limit().as_secs().to_string(), "-X", method]);
+        curl.args(["-H", &format!("Authorization: Bearer {TOKEN}"), &format!("http://127.0.0.1:{port}{path}")]);
+        let output = curl.output()?;
+        ensure!(output.status.success(), "{path}: {}", String::from_utf8_lossy(&output.stdout));
+        Ok(serde_json::from_slice(&output.stdout).unwrap_or_default())
+    }
+
+    fn spawn(&self, mut command: Command) -> Result<Running> {
+        let output = File::create(self.dir.join("output"))?;
+        command.args(["--config", "eyrie.yaml"]).current_dir(self.dir).stdout(output.try_clone()?).stderr(output);
+        Ok(Running(command.spawn()?))
+    }
+
+    /// The last lines of the latest command.
+    fn output(&self) -> String {
+        let output = std::fs::read_to_string(self.dir.join("output")).unwrap_or_default();
+        let lines: Vec<&str> = output.lines().collect();
+        lines[lines.len().saturating_sub(20)..].join("\n")
+    }
+
+    /// Only ends a command that hangs.
+    fn time_limit(&self) -> Duration {
+        Duration::from_secs(240) + Duration::from_millis(self.objects as u64)
+    }
+
+    fn report(&mut self, what: &str, start: Instant, megabytes: u64) {
+        println!("{} objects, {what}: {:.1} s, {megabytes} MB", self.objects, start.elapsed().as_secs_f64());
+        if megabytes > MEGABYTES_MAX {
+            self.too_large.push(what.to_owned());
+        }
+    }
+}
