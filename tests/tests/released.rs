@@ -6,6 +6,8 @@
 //! EYRIE_BIN=RELEASE EYRIE_WRITE=$PWD/tests/released/VERSION scripts/test --run-ignored only write_what_a_release_has
 //! ```
 
+mod archive_formats;
+
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;

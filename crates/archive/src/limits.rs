@@ -44,6 +44,12 @@ pub const REMEMBERED_MAX: usize = 32;
 /// lower limit would make archives with infrequent snapshots age too slowly.
 pub const SILENCE_MAX: LivedMillis = LivedMillis(2 * 24 * 3600 * 1000);
 
+/// The cost of a month is estimated from one to two periods of this length: a week includes its quiet days.
+pub const TRAFFIC_PERIOD_MS: u64 = 7 * 24 * 3600 * 1000;
+
+/// A shorter period gives no estimate: it need not even include a merge.
+pub const TRAFFIC_PERIOD_MIN_MS: u64 = 10 * 60 * 1000;
+
 /// Length in milliseconds of the time window whose change-log segments are merged into one. A week of change log is
 /// then about a thousand files.
 pub const MERGE_SPAN_MS: i64 = 10 * 60 * 1000;

@@ -5,6 +5,7 @@
 //! fields, but never changes or reuses one.
 
 mod copied;
+mod inline;
 mod maintenance;
 mod milvus;
 mod rows;
@@ -12,6 +13,7 @@ mod rows;
 use serde::{Deserialize, Serialize};
 
 pub use self::copied::{Commit, Copied, CopiedItem, Position};
+pub use self::inline::{Inline, TailStored};
 pub use self::maintenance::{
     Checkpoint, DamagedFile, DeletionDone, Depth, Drilled, Expired, ObjectsRemoved, TailRange, UndeletedFile, Verified,
 };
@@ -68,6 +70,10 @@ pub enum RecordBody {
     TailCut(TailCut),
     /// One merged change-log segment replaces the short ones that it covers.
     TailMerged(TailMerged),
+    /// Inline segments now have files of their own.
+    TailStored(TailStored),
+    /// The archive has a newer format from this record on.
+    Migrated(Migrated),
     /// Changes after the end of the change log are lost; a new full snapshot is needed to continue it.
     GapFound(GapFound),
     /// The archive is up to date with the source, or object mirroring has caught up.
@@ -115,6 +121,8 @@ impl RecordBody {
         "full_taken",
         "tail_cut",
         "tail_merged",
+        "tail_stored",
+        "migrated",
         "gap_found",
         "progress",
         "objects_mirrored",
@@ -180,6 +188,13 @@ pub struct Opened {
     /// Version and commit of the program that writes from here on; absent in records of the first releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub program: Option<String>,
+}
+
+/// See [`RecordBody::Migrated`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Migrated {
+    /// The new format.
+    pub format: u32,
 }
 
 /// See [`RecordBody::TimelineBegan`].
@@ -305,8 +320,11 @@ pub struct Segment {
     pub followed_as: Option<Sha256>,
     /// The content, in the format of docs/format/tail.md.
     pub plain: Plain,
-    /// The stored file.
+    /// The stored file. It need not exist while `inline` has its bytes.
     pub stored: Stored,
+    /// The bytes of that file, until the segment is merged or stored. Only in format 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inline: Option<Inline>,
 }
 
 /// See [`RecordBody::TailCut`].
@@ -326,6 +344,9 @@ pub struct TailCut {
     /// Revisions after which the number of collections decreased, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub peaks: Vec<CollectionPeak>,
+    /// A new mark of the row log, without a file; it applies after the segment. Only in format 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rows: Option<Box<RowsCut>>,
 }
 
 /// See [`RecordBody::TailMerged`].

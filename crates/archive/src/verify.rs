@@ -120,7 +120,10 @@ pub fn verify_plan(catalog: &Catalog, index: &Index, fulls: &[Seq], coverage: Co
         for piece in line.chain(full) {
             let segment = &piece.segment;
             chain.up_to = chain.up_to.max(segment.last);
-            add(&mut chain, &segment.stored, read, Part::Tail(segment.first, segment.last), &[]);
+            // an inline segment is verified with the catalog
+            if segment.inline.is_none() {
+                add(&mut chain, &segment.stored, read, Part::Tail(segment.first, segment.last), &[]);
+            }
         }
         for file in line.rows.needed(chain.from, chain.up_to).map(|one| &one.file) {
             let is = Part::Rows(file.oldest_ms, file.newest_ms);

@@ -74,6 +74,7 @@ fn segment() -> impl Strategy<Value = Segment> {
             events,
             end,
             followed_as: end,
+            inline: None,
             plain,
             stored,
         },
@@ -138,7 +139,14 @@ fn tails() -> impl Strategy<Value = RecordBody> {
     prop_oneof![
         full(),
         (segment(), option::of(revision()), up_to_date()).prop_map(|(segment, mirrored_to, up_to_date_ms)| {
-            RecordBody::TailCut(TailCut { segment, mirrored_to, up_to_date_ms, milvus: None, peaks: Vec::new() })
+            RecordBody::TailCut(TailCut {
+                segment,
+                mirrored_to,
+                up_to_date_ms,
+                milvus: None,
+                peaks: Vec::new(),
+                rows: None,
+            })
         }),
         segment().prop_map(|segment| RecordBody::TailMerged(TailMerged { segment })),
         (revision(), option::of(revision()), cause, words())
@@ -377,6 +385,7 @@ fn kit_record() -> Record {
             up_to_date_ms: None,
             milvus: None,
             peaks: Vec::new(),
+            rows: None,
         }),
     }
 }

@@ -145,6 +145,7 @@ fn a_quiet_time_is_known_as_far_as_the_source_was_received() {
         up_to_date_ms: Some(UnixMillis(later)),
         milvus: None,
         peaks: Vec::new(),
+        rows: None,
     }));
     assert_eq!(at(&archive, later), "30: full 10 tail [11-20 21-30]");
     assert!(at(&archive, later + 1).contains("newer than the archived data"));

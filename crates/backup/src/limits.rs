@@ -136,6 +136,28 @@ pub const SEGMENT_LEN: usize = 4 << 20;
 /// A change-log segment is closed this long after its first event: including the upload, the archive lags by less than
 /// two seconds.
 pub const SEGMENT_AGE: Duration = Duration::from_secs(1);
+/// Default age of a segment in which only Milvus's clock and checkpoints change. With the 3 s to the next such change,
+/// there is a record every half of [`WRITER_QUIET`].
+pub const IDLE_AGE_MS: u64 = 27_000;
+/// With a greater one, a slow request could make the writer look inactive.
+pub const IDLE_AGE_MAX_MS: u64 = 40_000;
+/// A longer pause between two changes ends an idle period. Milvus saves its clock every 3 s, and the catalog takes 6 s
+/// without a sign of the source for an outage.
+pub const IDLE_PAUSE_MAX: Duration = Duration::from_millis(4500);
+/// Segments that get files of their own after a pause of [`INLINE_PAUSE`]. Further ones travel in their records.
+pub const FILES_AFTER_PAUSE: u32 = 3;
+/// With this pause, these files and their records average one request a second.
+pub const INLINE_PAUSE: Duration = Duration::from_secs(4);
+/// Largest stored segment in a record. Readers fetch hundreds of records.
+pub const INLINE_LEN_MAX: u64 = 64 << 10;
+/// A segment of a larger plain size is unlikely to become that small.
+pub const INLINE_PLAIN_LEN_MAX: usize = 1 << 20;
+/// Inline segments are merged early at this total size, since checkpoints contain them.
+pub const INLINE_TOTAL_LEN_MAX: u64 = 2 << 20;
+/// Inline segments that get their files with one record: those of an interrupted interval of ten minutes.
+pub const INLINE_STORED_AT_ONCE: usize = 600;
+/// Interval at which a running backup lists the requests of other commands.
+pub const REQUESTS_POLL_EVERY: Duration = Duration::from_secs(2);
 /// Largest segment that is decoded: a revision is never split, and a request has at most some MiB.
 pub const SEGMENT_LEN_MAX: usize = 512 << 20;
 /// Catalog records read in parallel.

@@ -118,6 +118,7 @@ impl Catalog {
     pub(super) fn without_annotations(&self) -> Self {
         let mut state = self.clone();
         state.earlier_keys.clear();
+        state.traffic = None;
         for line in state.timelines.values_mut() {
             line.summaries.clear();
             line.peaks.clear();

@@ -3,7 +3,7 @@
 use super::{Catalog, Timeline};
 use crate::{
     ids::{Revision, Seq, StoredPath, TimelineId, WriterId},
-    limits::NAMED_MAX,
+    limits::{FORMAT, NAMED_MAX},
     names,
     record::{Expired, FullTaken, HoleFound, Record, RecordBody, Segment, Stored, TailRange, Verified, WriterTookOver},
 };
@@ -160,6 +160,7 @@ impl Catalog {
             RecordBody::TailCut(cut) => {
                 self.check_new(&cut.segment.stored)?;
                 check_segment(&cut.segment)?;
+                self.check_carried(cut)?;
                 check_follows(line.tail_head, cut.segment.first)?;
                 check_mirrored(line, cut.mirrored_to, line.newest_revision().max(Some(cut.segment.last)))
             }
@@ -173,7 +174,9 @@ impl Catalog {
                 line.rows.check_cut(cut)
             }
             RecordBody::RowsMerged(merged) => self.check_new(&merged.file.stored).and(line.rows.check_merged(merged)),
-            RecordBody::RowsStopped(_) => Ok(()),
+            RecordBody::RowsStopped(_) | RecordBody::TailStored(_) => Ok(()),
+            RecordBody::Migrated(_) if (self.format + 1..=FORMAT).contains(&record.v) => Ok(()),
+            RecordBody::Migrated(_) => Err(Fault::InvalidValues("the archive cannot move to this format")),
             RecordBody::GapFound(gap) => match gap.to {
                 Some(to) if to < gap.from => Err(Fault::InvalidValues("the gap ends before it begins")),
                 _ => Ok(()),

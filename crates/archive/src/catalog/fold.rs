@@ -51,6 +51,7 @@ impl Catalog {
             verifications: Vec::new(),
             drills: Vec::new(),
             holds: BTreeMap::new(),
+            traffic: None,
             replica: None,
             names: BTreeSet::new(),
         })
@@ -62,10 +63,15 @@ impl Catalog {
         self.format = self.format.max(record.v);
         self.head = link;
         self.head_at_ms = record.at_ms;
+        self.note_promotion(record.seq, &record.what);
+        self.fold_body(record, link);
+        self.count_traffic(&record.what);
+    }
+
+    fn fold_body(&mut self, record: &Record, link: Link) {
         let (seq, at_ms, lived) = (record.seq, record.at_ms, self.lived);
-        self.note_promotion(seq, &record.what);
         match &record.what {
-            RecordBody::Opened(_) => {}
+            RecordBody::Opened(_) | RecordBody::Migrated(_) => {}
             RecordBody::TimelineBegan(began) => {
                 let mut line = Timeline::begun(record.timeline, at_ms, began.source.clone());
                 line.parent = began.parent;
@@ -89,6 +95,7 @@ impl Catalog {
             RecordBody::RowsMerged(merged) => self.merge_rows(seq, merged),
             RecordBody::RowsStopped(stopped) => self.line().rows.stop(stopped),
             RecordBody::TailMerged(merged) => self.merge_tail(seq, &merged.segment),
+            RecordBody::TailStored(stored) => self.note_stored(stored),
             RecordBody::GapFound(gap) => {
                 let line = self.line();
                 line.tail_head = None;
@@ -183,6 +190,9 @@ impl Catalog {
             line.confirm(cut.segment.last, up_to_date_ms, at_ms);
         }
         line.mirrored(cut.mirrored_to);
+        if let Some(rows) = &cut.rows {
+            self.cut_rows(seq, at_ms, rows);
+        }
     }
 
     fn cut_rows(&mut self, seq: Seq, at_ms: UnixMillis, cut: &RowsCut) {
@@ -207,10 +217,10 @@ impl Catalog {
         // Use the age of the newest replaced segment, so that merging does not make it expire earlier.
         let lived = pieces.iter().map(|piece| piece.lived).max().unwrap_or_default();
         let firsts: Vec<Revision> = pieces.iter().map(|piece| piece.segment.first).collect();
-        let files = firsts.iter().filter_map(|first| line.tail.remove(first)).map(|piece| piece.segment.stored);
-        let files: Vec<Stored> = files.collect();
+        let replaced = firsts.iter().filter_map(|first| line.tail.remove(first)).collect();
         line.tail.insert(segment.first, TailPiece { seq, segment: segment.clone(), lived });
         self.names.insert(segment.stored.path.clone());
+        let files = self.files_of_replaced(replaced);
         self.supersede(seq, files);
     }
 

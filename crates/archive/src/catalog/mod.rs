@@ -10,10 +10,13 @@
 
 mod annotations;
 mod check;
+mod file_names;
 mod fold;
+mod inline;
 mod inspect;
 mod replay;
 mod timeline;
+mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,9 +25,11 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     annotations::{DatedSummary, Outage},
     check::Fault,
+    file_names::parse_segment_name,
     fold::copied::Replica,
     replay::{Damage, Reading, Start},
     timeline::{Full, Gap, Hole, Observation, TailPiece, Timeline, VerifiedMark},
+    traffic::MonthlyTraffic,
 };
 use crate::{
     Error, ErrorKind, codec,
@@ -80,6 +85,9 @@ pub struct Catalog {
     pub(crate) drills: Vec<Past<Drilled>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) holds: BTreeMap<Label, Hold>,
+    /// What was written recently.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) traffic: Option<traffic::Traffic>,
     /// Set if the archive is or was a replica.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) replica: Option<Replica>,
@@ -209,8 +217,22 @@ impl Catalog {
     /// # Errors
     /// [`ErrorKind::RecordRejected`] if the record is too large.
     pub fn open(archive: ArchiveId, writer: WriterId, at_ms: UnixMillis, opened: Opened) -> Result<Draft, Error> {
+        Self::open_in_format(FORMAT, archive, writer, at_ms, opened)
+    }
+
+    /// Like [`Catalog::open`], for a format from 1 to [`FORMAT`].
+    ///
+    /// # Errors
+    /// As [`Catalog::open`].
+    pub fn open_in_format(
+        format: u32,
+        archive: ArchiveId,
+        writer: WriterId,
+        at_ms: UnixMillis,
+        opened: Opened,
+    ) -> Result<Draft, Error> {
         let record = Record {
-            v: FORMAT,
+            v: format.clamp(1, FORMAT),
             seq: Seq::FIRST,
             prev: None,
             checkpoint: None,
@@ -251,8 +273,9 @@ impl Catalog {
             RecordBody::TimelineBegan(_) => TimelineId(self.current.0.saturating_add(1)),
             _ => self.current,
         };
+        let v = if let RecordBody::Migrated(migrated) = &what { migrated.format } else { self.format };
         let record = Record {
-            v: self.format,
+            v,
             seq: self.head.seq.next(),
             prev: Some(self.head.sha256),
             checkpoint: self.checkpoint,

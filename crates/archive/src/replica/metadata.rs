@@ -75,7 +75,8 @@ impl MetadataPlan {
             }
 
             for piece in line.tail.values().filter(|piece| piece.seq >= first) {
-                let segment = piece.segment.clone();
+                // the replica has a file for each segment
+                let segment = crate::record::Segment { inline: None, ..piece.segment.clone() };
                 let has_parts = |own: &Timeline| own.overlapping(segment.first, segment.last).next().is_some();
                 if unusable.contains_key(&segment.stored.path) && replica.timeline(timeline).is_some_and(has_parts) {
                     self.skipped.push(segment.stored.path);

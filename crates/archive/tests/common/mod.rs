@@ -73,6 +73,7 @@ pub(crate) fn segment(
         events: u64::try_from(last - first + 1).unwrap(),
         end: None,
         followed_as: None,
+        inline: None,
         plain: plain(),
         stored: stored(path),
     }
@@ -86,6 +87,7 @@ pub(crate) fn cut_record(first: i64, last: i64) -> RecordBody {
         up_to_date_ms: None,
         milvus: None,
         peaks: Vec::new(),
+        rows: None,
     })
 }
 
@@ -145,6 +147,7 @@ impl Archive {
             up_to_date_ms: None,
             milvus: None,
             peaks: Vec::new(),
+            rows: None,
         }))
     }
 

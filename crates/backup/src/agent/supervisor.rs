@@ -83,7 +83,7 @@ impl Supervisor {
         // applies only once: a writer that took over since must not be displaced
         let StartOptions { take_over, accept_damage, .. } =
             if must_exist { StartOptions::default() } else { self.options };
-        let options = OpenOptions { take_over, accept_damage, must_exist, pin };
+        let options = OpenOptions { take_over, accept_damage, must_exist, format: None, pin };
         let (handle, mut commands) = commands::channel();
         let stop = self.stopped.clone().wait();
         let tail = backup.run_with(Until::Stopped, &options, Some(&mut commands), stop);

@@ -20,7 +20,7 @@ pub use self::agent::{AgentSection, ConsoleSection, Target};
 pub use self::milvus::{MilvusSection, QueueConfig};
 pub use self::replica::ReplicaSection;
 pub use self::schedule::{When, Zone};
-use crate::limits::{SEGMENT_AGE, SEGMENT_LEN};
+use crate::limits::{IDLE_AGE_MAX_MS, IDLE_AGE_MS, SEGMENT_AGE, SEGMENT_LEN};
 use crate::{Error, ErrorKind, Result};
 
 /// The complete configuration.
@@ -128,6 +128,8 @@ pub struct TailSection {
     pub segment_bytes: usize,
     /// A segment is closed at this age.
     pub segment_age_ms: u64,
+    /// The age at which a segment is closed while only Milvus's clock and checkpoints change.
+    pub idle_age_ms: u64,
     /// Hours between two full snapshots while the tail runs; 0: only when the change log can't be continued.
     pub full_every_hours: u64,
     /// Read a busy source in batches from its history instead of watching it live.
@@ -138,7 +140,13 @@ pub struct TailSection {
 impl Default for TailSection {
     fn default() -> Self {
         let age = u64::try_from(SEGMENT_AGE.as_millis()).unwrap_or(1000);
-        Self { segment_bytes: SEGMENT_LEN, segment_age_ms: age, full_every_hours: 6, batch_reads: true }
+        Self {
+            segment_bytes: SEGMENT_LEN,
+            segment_age_ms: age,
+            idle_age_ms: IDLE_AGE_MS,
+            full_every_hours: 6,
+            batch_reads: true,
+        }
     }
 }
 
@@ -181,6 +189,10 @@ impl Config {
         if self.tail.segment_age_ms < 50 || self.tail.segment_age_ms > 600_000 {
             return Err(invalid("`tail.segment-age-ms` must be between 50 and 600000"));
         }
+        if self.tail.idle_age_ms > IDLE_AGE_MAX_MS {
+            return Err(invalid(format!("`tail.idle-age-ms` must be at most {IDLE_AGE_MAX_MS}")));
+        }
+        self.check_format()?;
         if self.console.cert_file.is_some() != self.console.key_file.is_some() {
             return Err(invalid("only one of `console.cert-file` and `console.key-file` is set; set both or neither"));
         }
@@ -196,6 +208,26 @@ impl Config {
             return Err(invalid("`agent.heal` needs the private key of the archive in `agent.drill-identity`"));
         }
         self.agent.check()
+    }
+
+    fn check_format(&self) -> Result<()> {
+        if self.archive.format.is_some_and(|format| !(1..=eyrie_archive::limits::FORMAT).contains(&format)) {
+            return Err(invalid("`archive.format` must be 1 or 2"));
+        }
+        let replicas = self.replicas.iter().map(|replica| &replica.archive);
+        let mut others = replicas.chain(self.milvus.iter().map(|milvus| &milvus.bucket));
+        if others.any(|bucket| bucket.format.is_some()) {
+            return Err(invalid("only `archive` has the setting `format`; replicas follow the archive's format"));
+        }
+        Ok(())
+    }
+
+    /// How long changes of Milvus's clock and checkpoints may wait. It stays well below the limits for the backup's lag.
+    pub(crate) fn idle_age(&self) -> Duration {
+        let unflushed_ms =
+            self.milvus.as_ref().and_then(|milvus| milvus.max_unflushed).map(eyrie_archive::Period::millis);
+        let limit_ms = self.agent.healthy_lag_secs.saturating_mul(1000).min(unflushed_ms.unwrap_or(u64::MAX));
+        Duration::from_millis(self.tail.idle_age_ms.min(limit_ms / 4))
     }
 
     fn check_paths(&self) -> Result<()> {

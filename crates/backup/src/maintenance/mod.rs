@@ -2,6 +2,7 @@
 
 pub mod expire;
 pub mod forget;
+pub mod migrate;
 pub mod readers;
 pub mod repair;
 pub mod repair_from;

@@ -263,7 +263,14 @@ pub async fn change_log_segment(
     identities: &Identities,
 ) -> Result<(Segment, [u8; 32])> {
     let name = &record.stored.path;
-    let bytes = download::bytes_with(bucket, &record.stored, identities).await?;
+    let bytes = match &record.inline {
+        Some(inline) => {
+            let memory = Bucket::memory();
+            memory.put(name.as_str(), inline.bytes().to_vec()).await?;
+            download::bytes_with(&memory, &record.stored, identities).await?
+        }
+        None => download::bytes_with(bucket, &record.stored, identities).await?,
+    };
     let segment = Segment::decode(&bytes).map_err(|error| error.context(name))?;
     let (first, last) = segment.bounds();
     if (first.0, last.0) != (record.first.0, record.last.0) {

@@ -42,6 +42,8 @@ pub struct OpenOptions {
     pub accept_damage: bool,
     /// Fail if there is no archive instead of creating one.
     pub must_exist: bool,
+    /// The format of an archive that is created; default: the newest.
+    pub format: Option<u32>,
     /// File outside the archive that stores the newest known record.
     pub pin: Option<PinFile>,
 }
@@ -169,7 +171,8 @@ impl Writer {
 
     async fn create(bucket: &Bucket, opened: &Opened, me: WriterId, options: &OpenOptions) -> Result<Self> {
         let archive = ArchiveId::new(ids::random_hex(16)).expect("hex digits are a valid archive id");
-        let draft = Catalog::open(archive, me.clone(), now(), opened.clone())?;
+        let format = options.format.unwrap_or(eyrie_archive::limits::FORMAT);
+        let draft = Catalog::open_in_format(format, archive, me.clone(), now(), opened.clone())?;
         match bucket.create(draft.name().as_str(), draft.bytes().to_vec()).await? {
             Created::New | Created::Same => {
                 let mut writer = Self::new(bucket, Catalog::begin(draft)?, me, options);
@@ -323,10 +326,10 @@ impl Writer {
                 return Err(self.stop_writing(error));
             };
 
-            use RecordBody::{Checkpoint, Drilled, Held, Released, Verified, WriterTookOver};
+            use RecordBody::{Checkpoint, Drilled, Held, Migrated, Released, Verified, WriterTookOver};
             let keeps_files = matches!(
                 record.what,
-                WriterTookOver(_) | Verified(_) | Drilled(_) | Checkpoint(_) | Held(_) | Released(_)
+                WriterTookOver(_) | Verified(_) | Drilled(_) | Checkpoint(_) | Held(_) | Released(_) | Migrated(_)
             );
             if has_begun && !keeps_files {
                 let cause = format!("{} expired or repaired files while this backup was silent", record.writer);

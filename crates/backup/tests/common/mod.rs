@@ -308,7 +308,8 @@ pub(crate) async fn must_be_whole(archive: &Bucket) -> Catalog {
     let mut named: Vec<eyrie_archive::record::Stored> = Vec::new();
     for line in catalog.timelines() {
         named.extend(line.fulls.values().map(|full| full.taken.stored.clone()));
-        named.extend(line.tail.values().map(|piece| piece.segment.stored.clone()));
+        let files = line.tail.values().filter(|piece| piece.segment.inline.is_none());
+        named.extend(files.map(|piece| piece.segment.stored.clone()));
     }
     named.extend(catalog.pieces().map(|(_, piece)| piece.stored.clone()));
     let index = read_index(archive, &catalog).await.unwrap();

@@ -12,6 +12,7 @@ mod packs;
 mod pair;
 mod replica;
 mod replica_rows;
+mod requests;
 mod sample;
 mod tampering;
 mod unconditional;

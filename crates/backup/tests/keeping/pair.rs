@@ -361,6 +361,7 @@ impl World {
             events,
             end: None,
             followed_as: None,
+            inline: None,
             plain: packed.plain,
             stored: packed.stored,
         };
@@ -373,6 +374,7 @@ impl World {
                 up_to_date_ms: None,
                 milvus: None,
                 peaks: Vec::new(),
+                rows: None,
             }))
             .await
             .unwrap();

@@ -150,6 +150,7 @@ impl Sample {
             events: u64::try_from(last - first + 1).unwrap(),
             end: None,
             followed_as: None,
+            inline: None,
             plain: packed.plain,
             stored: packed.stored,
         };
@@ -159,6 +160,7 @@ impl Sample {
             up_to_date_ms: None,
             milvus: None,
             peaks: Vec::new(),
+            rows: None,
         }))
         .await
     }

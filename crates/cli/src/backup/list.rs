@@ -162,7 +162,7 @@ fn machine(reading: &Reading) -> serde_json::Value {
         })
         .collect();
     json!({
-        "archive": catalog.archive(), "head": catalog.head(), "writer": catalog.writer(),
+        "archive": catalog.archive(), "format": catalog.format(), "head": catalog.head(), "writer": catalog.writer(),
         "last_record_at_ms": catalog.head_at_ms(), "sealed_to": catalog.sealed_to(), "objects": catalog.totals(),
         "replica": catalog.replica().map(|replica| json!({"of": replica.of, "position": replica.position})),
         "timelines": catalog.spans(), "fulls": fulls,
@@ -179,6 +179,9 @@ fn text(bucket: &Bucket, reading: &Reading, installed: &BTreeMap<TimelineId, Ins
     if let Some(replica) = catalog.replica() {
         let state = replica.position.map(|position| format!("as of {}", moment(position.at_ms.0)));
         page += &format!("  replica of archive {}, {}\n", replica.of, state.as_deref().unwrap_or("not copied yet"));
+    }
+    if !catalog.is_format_2() {
+        page += "  format 1; `eyrie backup migrate --dry-run` describes the move to format 2\n";
     }
     let totals = catalog.totals();
     page += &format!("  {} objects, {} stored\n", totals.objects, byte_size(totals.stored_bytes));

@@ -3,6 +3,7 @@
 mod check;
 mod collection;
 mod copy;
+mod cost;
 mod diff;
 mod drill;
 mod expire;
@@ -13,6 +14,7 @@ mod history;
 mod hold;
 mod init;
 mod list;
+mod migrate;
 mod objects;
 mod open;
 mod protection;
@@ -123,6 +125,8 @@ enum Command {
     Export(Box<export::Export>),
     /// Test a restore in a temporary directory and report RPO and RTO
     Drill(Box<drill::Drill>),
+    /// Move the archive to the newest format, which needs fewer requests; earlier releases then refuse it
+    Migrate(migrate::Migrate),
     /// Create a key pair; taking backups needs only the public key
     Keygen(Keygen),
 }
@@ -168,6 +172,7 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
             Command::Expire(expire) => expire.run().await,
             Command::Hold(hold) => hold.run().await,
             Command::Release(release) => release.run().await,
+            Command::Migrate(migrate) => migrate.run().await,
             Command::Forget(forget) => forget.run().await,
             Command::Ls(ls) => ls.run().await,
             Command::Get(get) => get.run().await,

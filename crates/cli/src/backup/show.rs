@@ -13,7 +13,7 @@ use eyrie_text::byte_size;
 use serde_json::json;
 
 use super::settings::{Settings, identities};
-use super::{DONE, Output, failed, protection, refused};
+use super::{DONE, Output, cost, failed, protection, refused};
 use crate::output::out;
 
 #[derive(clap::Args)]
@@ -65,7 +65,7 @@ impl Show {
                     "milvus": known.into_iter().filter_map(Result::ok).collect::<Vec<_>>(),
                     "not_understood": not.into_iter().filter_map(Result::err).collect::<Vec<_>>(),
                     "installations": installed.all, "other_keys": installed.other_keys,
-                    "notes": point.notes, "verdict": verdict,
+                    "notes": point.notes, "verdict": verdict, "cost": cost::machine(&reading.catalog),
                 });
                 out(&format!("{value}\n"));
             }
@@ -93,7 +93,7 @@ impl Show {
                     page += &format!("\n{} keys of other programs\n", installed.other_keys);
                 }
                 point.notes.iter().for_each(|note| page += &format!("\n{note}\n"));
-                out(&page);
+                out(&(page + &cost::text(&reading.catalog)));
             }
         }
         DONE

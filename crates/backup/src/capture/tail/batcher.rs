@@ -3,13 +3,24 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use eyrie_state::Revision;
+
+use super::idle::is_idle_change;
 use crate::change::RevisionChanges;
+use crate::limits::IDLE_PAUSE_MAX;
 
 /// Collects revisions until a segment is due.
 #[derive(Debug)]
 pub struct SegmentBatcher {
     len_max: usize,
     age_max: Duration,
+    /// Replaces `age_max` once nothing but Milvus's clock and checkpoints has changed for this long.
+    idle_age: Duration,
+    /// The last other change, or pause.
+    active_at: Option<Instant>,
+    pushed_at: Option<Instant>,
+    /// A revision that must begin a segment: the catalog sees an outage only between two segments.
+    after_pause: Option<Revision>,
     waiting: VecDeque<(Instant, usize, RevisionChanges)>,
     weight: usize,
 }
@@ -20,11 +31,43 @@ const REVISION_WEIGHT: usize = 64;
 impl SegmentBatcher {
     /// Segments of about `len_max` bytes, or `age_max` after their first revision was received.
     pub fn new(len_max: usize, age_max: Duration) -> Self {
-        Self { len_max, age_max, waiting: VecDeque::new(), weight: 0 }
+        let (active_at, pushed_at, after_pause, waiting) = Default::default();
+        Self { len_max, age_max, idle_age: Duration::ZERO, active_at, pushed_at, after_pause, waiting, weight: 0 }
+    }
+
+    /// Lets the changes of an idle Milvus wait this long.
+    #[must_use]
+    pub fn idle_for(self, idle_age: Duration) -> Self {
+        Self { idle_age, ..self }
+    }
+
+    /// Ends an idle period.
+    pub fn note_activity(&mut self, now: Instant) {
+        self.active_at = Some(now);
+    }
+
+    /// Whether Milvus's clock runs, and nothing else has changed for a while.
+    pub fn is_idle(&self, now: Instant) -> bool {
+        self.is_settled(now) && self.pushed_at.is_some_and(|at| now - at <= IDLE_PAUSE_MAX)
+    }
+
+    fn is_settled(&self, now: Instant) -> bool {
+        self.idle_age > self.age_max && self.active_at.is_some_and(|at| now - at >= self.idle_age)
     }
 
     /// Adds a revision.
     pub fn push(&mut self, revised: RevisionChanges, now: Instant) {
+        let is_late = self.pushed_at.replace(now).is_none_or(|at| now - at > IDLE_PAUSE_MAX);
+        // revisions may have been queued before they got here
+        let pause_ms = |(_, _, last): &(_, _, RevisionChanges)| revised.received_at.0.abs_diff(last.received_at.0);
+        let has_paused = self.waiting.back().is_some_and(|last| Duration::from_millis(pause_ms(last)) > IDLE_PAUSE_MAX);
+        if has_paused && self.is_settled(now) {
+            self.after_pause = Some(revised.revision);
+        }
+        if is_late || has_paused || !is_idle_change(&revised) {
+            self.note_activity(now);
+        }
+
         let weight = revised.weight() + REVISION_WEIGHT;
         self.weight += weight;
         self.waiting.push_back((now, weight, revised));
@@ -37,7 +80,8 @@ impl SegmentBatcher {
 
     /// Whether a segment is due.
     pub fn is_due(&self, now: Instant) -> bool {
-        self.weight >= self.len_max || self.waiting.front().is_some_and(|(since, ..)| now - *since >= self.age_max)
+        let age_max = if self.is_idle(now) { self.idle_age } else { self.age_max };
+        self.weight >= self.len_max || self.waiting.front().is_some_and(|(since, ..)| now - *since >= age_max)
     }
 
     /// The next segment: the oldest revisions up to the configured size, at least one. Empty if none is pending.
@@ -49,6 +93,10 @@ impl SegmentBatcher {
             len += weight;
             self.weight -= weight;
             piece.push(revised);
+            if self.waiting.front().is_some_and(|(_, _, next)| Some(next.revision) == self.after_pause) {
+                self.after_pause = None;
+                break;
+            }
         }
         piece
     }
@@ -57,7 +105,6 @@ impl SegmentBatcher {
 #[cfg(test)]
 mod tests {
     use eyrie_object_storage::time::TimeMs;
-    use eyrie_state::Revision;
 
     use super::*;
     use crate::change::Event;

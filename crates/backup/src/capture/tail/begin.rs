@@ -13,6 +13,7 @@ use tokio::task::spawn_blocking;
 
 use super::batcher::SegmentBatcher;
 use super::collections::Collections;
+use super::inline::Streak;
 use super::logins::LoginWatch;
 use super::merging::Merges;
 use super::requests::Requests;
@@ -61,7 +62,8 @@ impl<'a> Run<'a> {
         let full = first_full(backup).await?;
         let opened =
             Opened { source: backup.described(&full), sealed_to: backup.seal_to.texts(), program: Some(build::name()) };
-        let writer = Writer::open(&backup.archive, &opened, options).await?;
+        let options = OpenOptions { format: backup.config.archive.format, ..options.clone() };
+        let writer = Writer::open(&backup.archive, &opened, &options).await?;
         Self::begin_with(backup, writer, until, full).await
     }
 
@@ -87,7 +89,8 @@ impl<'a> Run<'a> {
             requests: Requests::default(),
             logins: LoginWatch::default(),
             collections: Collections::default(),
-            batcher: SegmentBatcher::new(tail.segment_bytes, tail.segment_age()),
+            batcher: SegmentBatcher::new(tail.segment_bytes, tail.segment_age()).idle_for(backup.config.idle_age()),
+            streak: Streak::default(),
             storing: None,
             follow,
             unresponsive: UnresponsiveSource::default(),

@@ -2,7 +2,7 @@
 //!
 //! Closing a segment every second limits data loss to a second, but creates 86,400 files a day. Encrypted segments
 //! can't be read back here, so the tail keeps the revisions of the current interval in memory and stores them again as
-//! one segment at its end. After an interruption, the last interval stays in small segments. Large segments are not
+//! one segment at its end. After an interruption, the last interval stays in small segments, and inline ones get files. Large segments are not
 //! merged.
 //!
 //! A damaged index is rebuilt and stored as one merged file.
@@ -18,9 +18,10 @@ use eyrie_object_storage::ids;
 use tokio::task::JoinHandle;
 
 use super::begin::available_identities;
+use super::inline::Leftovers;
 use super::run::Run;
 use crate::change::RevisionChanges;
-use crate::limits::{MERGE_RETRY_AFTER, TAIL_LONG_LEN, TAIL_MERGE_LEN};
+use crate::limits::{INLINE_TOTAL_LEN_MAX, MERGE_RETRY_AFTER, TAIL_LONG_LEN, TAIL_MERGE_LEN};
 use crate::objects::rebuild::{self, Rebuilt};
 use crate::repository::segment::Segment;
 use crate::repository::upload;
@@ -38,6 +39,8 @@ pub(super) struct Recent {
     /// The hash of the preceding segment, which the first of them references.
     previous: [u8; 32],
     len: u64,
+    /// The stored size of those that are inline.
+    inline_len: u64,
 }
 
 /// A merged file being stored.
@@ -65,6 +68,8 @@ pub(super) struct Merges {
     under_way: Option<Merging>,
     /// Intervals that ended while another merge was running.
     waiting: Vec<Recent>,
+    /// Whether all inline segments of the catalog are known to be in `recent`.
+    is_tidy: bool,
     /// Whether an index file is damaged.
     index_wanted: bool,
     failed_at: Option<Instant>,
@@ -76,7 +81,7 @@ impl Recent {
     fn fits(&self, timeline: TimelineId, next: &SegmentRecord) -> bool {
         let span = |piece: &SegmentRecord| piece.first_at_ms.0.div_euclid(MERGE_SPAN_MS);
         let follows = |last: &SegmentRecord| last.last.next() == next.first && span(last) == span(next);
-        let room = self.len + next.plain.len <= TAIL_MERGE_LEN;
+        let room = self.len + next.plain.len <= TAIL_MERGE_LEN && self.inline_len < INLINE_TOTAL_LEN_MAX;
         self.pieces.is_empty() || self.timeline == timeline && room && self.pieces.last().is_some_and(follows)
     }
 
@@ -91,6 +96,7 @@ impl Recent {
             (self.timeline, self.previous) = (timeline, previous);
         }
         self.len += piece.plain.len;
+        self.inline_len += if piece.inline.is_some() { piece.stored.len } else { 0 };
         self.pieces.push(piece);
         self.revisions.extend(revisions);
     }
@@ -103,6 +109,7 @@ impl Run<'_> {
         let long = piece.plain.len >= TAIL_LONG_LEN;
         if long || !self.merges.recent.fits(timeline, &piece) {
             let over = std::mem::take(&mut self.merges.recent);
+            self.merges.is_tidy = false;
             if over.pieces.len() > 1 {
                 self.merges.waiting.push(over);
             }
@@ -133,6 +140,11 @@ impl Run<'_> {
             return;
         }
         let rests = self.merges.failed_at.is_some_and(|at| at.elapsed() < MERGE_RETRY_AFTER);
+        if let Some(leftovers) = self.find_leftovers(rests) {
+            let store = async move { leftovers.store(bucket).await.map(RecordBody::TailStored).map(Merged::Tail) };
+            self.merges.under_way = Some(Merging { task: tokio::spawn(store), timeline });
+            return;
+        }
         if (self.merges.index_wanted || self.writer.catalog().index_merge_due()) && !rests {
             let is_damaged = std::mem::take(&mut self.merges.index_wanted);
             let from = self.backup.milvus.as_ref().map(|milvus| milvus.bucket.clone());
@@ -140,6 +152,31 @@ impl Run<'_> {
             let task = tokio::spawn(merged_index(bucket, self.writer.catalog().clone(), is_damaged, from, keys));
             self.merges.under_way = Some(Merging { task, timeline });
         }
+    }
+
+    /// The inline segments that no merge will replace. `take` would not wait for their files.
+    fn find_leftovers(&mut self, rests: bool) -> Option<Leftovers> {
+        if self.merges.is_tidy || rests || self.goal.is_some() {
+            return None;
+        }
+        let recent = &self.merges.recent;
+        let merged_from = recent.pieces.first().map(|first| (recent.timeline, first.first));
+        let leftovers = Leftovers::find(self.writer.catalog(), merged_from);
+        self.merges.is_tidy = leftovers.is_none();
+        leftovers
+    }
+
+    /// At the end of a run, gives the inline segments of its last interval a file.
+    pub(super) async fn merge_inline_segments(&mut self) -> Result<()> {
+        let over = std::mem::take(&mut self.merges.recent);
+        if over.inline_len == 0 || over.timeline != self.writer.catalog().current().id {
+            return Ok(());
+        }
+        let timeline = over.timeline;
+        let task = tokio::spawn(merged_tail(self.backup.archive.clone(), self.backup.seal_to.clone(), over));
+        self.merges.under_way = Some(Merging { task, timeline });
+        let ended = merged(&mut self.merges).await;
+        self.take_in_merge(ended).await
     }
 
     /// Records which files the merged one replaces. A failed merge only costs storage space.
@@ -222,6 +259,7 @@ async fn merged_tail(bucket: Bucket, seal_to: Recipients, over: Recent) -> Resul
         followed_as: Some(last.plain.sha256),
         plain: packed.plain,
         stored: packed.stored,
+        inline: None,
     };
     Ok(Merged::Tail(RecordBody::TailMerged(TailMerged { segment })))
 }

@@ -5,6 +5,8 @@ mod begin;
 pub(crate) mod collections;
 pub mod commands;
 mod fulls;
+mod idle;
+mod inline;
 mod logins;
 mod merging;
 mod pieces;

@@ -3,14 +3,16 @@
 
 use std::time::Instant;
 
-use eyrie_archive::record::{CollectionPeak, MilvusSummary, Segment as SegmentRecord, TailCut};
+use eyrie_archive::record::{CollectionPeak, Inline, MilvusSummary, Segment as SegmentRecord, TailCut};
 use eyrie_archive::{RecordBody, Revision, UnixMillis, names};
 use eyrie_object_storage::ids;
 use eyrie_object_storage::time::TimeMs;
 use tokio::task::JoinHandle;
 
+use super::inline::encode_or_upload;
 use super::run::Run;
 use crate::change::RevisionChanges;
+use crate::limits::INLINE_PLAIN_LEN_MAX;
 use crate::progress::Event;
 use crate::repository::catalog::sha;
 use crate::repository::segment::Segment;
@@ -20,7 +22,7 @@ use crate::{Result, source};
 
 /// A segment being uploaded.
 pub(super) struct Storing {
-    pub(super) task: JoinHandle<Result<Packed>>,
+    pub(super) task: JoinHandle<Result<(Packed, Option<Inline>)>>,
     first: Revision,
     last: Revision,
     first_at: TimeMs,
@@ -44,9 +46,15 @@ impl Run<'_> {
         let bytes = Segment { previous, revisions }.encode();
         let (bucket, seal_to) = (self.backup.archive.clone(), self.backup.seal_to.clone());
         let (timeline, nonce) = (self.writer.catalog().current().id, ids::random_hex(4));
+        let now = Instant::now();
+        let is_frequent = self.streak.add(now) || self.batcher.is_idle(now);
+        let may_inline = is_frequent && self.may_combine_records() && bytes.len() <= INLINE_PLAIN_LEN_MAX;
         let task = tokio::spawn(async move {
             let name = |wrap| names::tail(timeline, first_revision, last_revision, &nonce, wrap);
-            upload::bytes(&bucket, &seal_to, name, bytes.into()).await
+            if may_inline {
+                return encode_or_upload(&bucket, &seal_to, name, bytes.into()).await;
+            }
+            upload::bytes(&bucket, &seal_to, name, bytes.into()).await.map(|packed| (packed, None))
         });
         let (milvus, peaks) = self.describe_collections(first_revision, last_revision);
         self.storing = Some(Storing {
@@ -64,9 +72,9 @@ impl Run<'_> {
         });
     }
 
-    pub(super) async fn record_piece(&mut self, stored: Result<Result<Packed>>) -> Result<()> {
+    pub(super) async fn record_piece(&mut self, stored: Result<Result<(Packed, Option<Inline>)>>) -> Result<()> {
         let Some(piece) = self.storing.take() else { return Ok(()) };
-        let Packed { plain, stored } = stored??;
+        let (Packed { plain, stored }, inline) = stored??;
         let stored_len = stored.len;
         let Storing { first, last, first_at, last_at, events, revisions, previous, milvus, peaks, .. } = piece;
         let segment = SegmentRecord {
@@ -79,11 +87,14 @@ impl Run<'_> {
             followed_as: None,
             plain,
             stored,
+            inline,
         };
         let recorded = segment.clone();
         let mirrored_to = self.mirror.as_ref().and_then(|mirror| mirror.mirrored_to(self.writer.catalog(), Some(last)));
         let up_to_date_ms = self.up_to_date.filter(|(revision, _)| *revision == last).map(|(_, at)| millis(at));
-        self.writer.append(RecordBody::TailCut(TailCut { segment, mirrored_to, up_to_date_ms, milvus, peaks })).await?;
+        let rows = self.rows.renewal.take().map(Box::new);
+        let cut = TailCut { segment, mirrored_to, up_to_date_ms, milvus, peaks, rows };
+        self.writer.append(RecordBody::TailCut(cut)).await?;
         let without_milvus = WithoutMilvus::of(self.writer.catalog().current().id, &revisions);
         self.remember(recorded, revisions, previous);
         self.previous = plain.sha256.0;

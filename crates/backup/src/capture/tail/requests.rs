@@ -13,11 +13,10 @@ use tokio::task::JoinSet;
 use super::commands::{self, CommandReceiver, QueuedExpiries, TailHandle};
 use super::run::Run;
 use crate::Result;
+use crate::limits::REQUESTS_POLL_EVERY;
 use crate::maintenance::expire;
 use crate::maintenance::requests::{Request, files};
 
-/// Interval at which the archive is listed for requests.
-const POLL_EVERY: Duration = Duration::from_secs(2);
 /// Time after which the files of a request are removed, if its sender did not do that.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 
@@ -53,7 +52,7 @@ async fn poll(bucket: Bucket, writer: WriterId, tail: TailHandle) {
     let mut first_seen: HashMap<String, Instant> = HashMap::new();
     let mut responses = JoinSet::new();
     loop {
-        tokio::time::sleep(POLL_EVERY).await;
+        tokio::time::sleep(REQUESTS_POLL_EVERY).await;
         let Ok(listed) = files::list(&bucket).await else { continue };
         while responses.try_join_next().is_some() {}
 

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use eyrie_archive::record::{RowStop, RowsMerged, RowsStopped};
+use eyrie_archive::record::{RowStop, RowsCut, RowsMerged, RowsStopped};
 use eyrie_archive::{RecordBody, Revision};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -24,6 +24,8 @@ pub(super) struct RowTasks {
     is_started: bool,
     /// Whether this run has recorded why the queue can't be read, and no mark since.
     is_failing: bool,
+    /// A mark that waits for the record of the next segment.
+    pub(super) renewal: Option<RowsCut>,
 }
 
 struct FollowerTask {
@@ -85,7 +87,13 @@ impl Run<'_> {
     pub(super) async fn take_in_rows(&mut self, news: RowNews) -> Result<()> {
         match news {
             RowNews::Record(RecordBody::RowsStopped(RowsStopped { kind, cause })) => self.stop_rows(kind, cause).await,
+            RowNews::Record(RecordBody::RowsCut(cut)) if self.is_renewal(&cut) => {
+                self.rows.renewal = Some(cut);
+                Ok(())
+            }
             RowNews::Record(record) => {
+                self.rows.renewal = None;
+                self.batcher.note_activity(Instant::now());
                 let was_stopped = self.writer.catalog().current().rows.stopped.is_some();
                 self.writer.append(record).await?;
                 if was_stopped && self.writer.catalog().current().rows.stopped.is_none() {
@@ -147,6 +155,7 @@ impl Run<'_> {
         };
         self.backup.reporter.report(Event::failed("rows", format!("{effect}: {cause}")));
         self.rows.is_failing = kind == RowStop::Failing;
+        self.record_renewal().await?;
         self.writer.append(RecordBody::RowsStopped(RowsStopped { kind, cause })).await
     }
 

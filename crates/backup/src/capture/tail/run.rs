@@ -26,6 +26,7 @@ use super::batcher::SegmentBatcher;
 use super::begin::anchor_of;
 use super::collections::Collections;
 use super::commands::{self, CommandReceiver, Sweeping};
+use super::inline::Streak;
 use super::logins::LoginWatch;
 use super::merging::{self, Merges};
 use super::pieces::{Storing, millis};
@@ -151,6 +152,7 @@ pub(super) struct Run<'a> {
     pub(super) logins: LoginWatch,
     pub(super) collections: Collections,
     pub(super) batcher: SegmentBatcher,
+    pub(super) streak: Streak,
     pub(super) storing: Option<Storing>,
     pub(super) follow: ChangeStream,
     pub(super) unresponsive: UnresponsiveSource,
@@ -235,9 +237,12 @@ impl Run<'_> {
 
     /// Executes what is due after each event.
     async fn step(&mut self) -> Result<()> {
-        if self.storing.is_none() && self.batcher.is_due(Instant::now()) {
+        let now = Instant::now();
+        self.end_idle_if_awaited(now);
+        if self.storing.is_none() && self.batcher.is_due(now) {
             self.store_piece();
         }
+        self.record_renewal_if_due(now).await?;
         self.merge_if_due();
         self.follow_rows().await?;
         self.serve_requests().await?;
@@ -395,6 +400,7 @@ impl Run<'_> {
         if let Some(task) = self.full.take() {
             task.abort();
         }
+        self.record_renewal().await?;
         self.rows = RowTasks::default();
         (self.full_stored, self.full_wanted, self.anchored) = (None, false, false);
         Ok(())
@@ -423,6 +429,8 @@ impl Run<'_> {
 
     async fn finish(mut self) -> Result<RunSummary> {
         self.flush().await?;
+        self.record_renewal().await?;
+        self.merge_inline_segments().await?;
         if let Some(mirror) = self.mirror.as_mut().filter(|_| self.is_source_known) {
             mirror.settle(&mut self.writer).await?;
         }

@@ -208,6 +208,7 @@ impl Copier {
             },
         };
 
+        super::migrate::follow_origin(&mut writer, origin).await?;
         if writer.catalog().replica().is_none() {
             let record = replica::first_record(origin, writer.catalog());
             writer.append(record).await?;
@@ -219,7 +220,8 @@ impl Copier {
         let source = origin.current().source.clone();
         let opened =
             Opened { source, sealed_to: origin.sealed_to().to_vec(), program: Some(eyrie_text::build::name()) };
-        Writer::create_as_guest(&self.replica, &opened, &self.options).await
+        let options = OpenOptions { format: Some(origin.format()), ..self.options.clone() };
+        Writer::create_as_guest(&self.replica, &opened, &options).await
     }
 
     async fn visit(&self, reading: Reading) -> Result<Writer> {

@@ -139,8 +139,14 @@ impl Round<'_> {
         }
 
         let (from, to) = (self.origin, self.writer.bucket());
-        let copies =
-            files.into_iter().map(|file| async move { Ok::<_, Error>((file, transfer(from, to, file).await?)) });
+        let origin = self.catalog;
+        let copies = files.into_iter().map(|file| async move {
+            let Some(bytes) = origin.inline_bytes(&file.from) else {
+                return Ok::<_, Error>((file, transfer(from, to, file).await?));
+            };
+            to.put(file.to.path.as_str(), bytes.to_vec()).await?;
+            Ok((file, Transfer::Copied))
+        });
         let mut copies = futures::stream::iter(copies).buffer_unordered(to.parallel());
         let mut failed = Unusable::new();
         while let Some((file, outcome)) = copies.try_next().await? {

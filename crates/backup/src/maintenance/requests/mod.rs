@@ -95,6 +95,7 @@ fn still_applies(catalog: &Catalog, record: &RecordBody) -> Result<bool> {
         RecordBody::ObjectsMirrored(repair) if repair.objects == 0 && repair.mirrored_to.is_none() => Ok(true),
         RecordBody::Held(held) => catalog.check_hold(*held).map_err(rejected),
         RecordBody::Released(_) => Ok(true),
+        RecordBody::Migrated(migrated) => Ok(catalog.format() < migrated.format),
         RecordBody::Expired(forgotten) if forgotten.objects.is_none() => {
             check_forget(catalog, forgotten).map(|()| true).map_err(rejected)
         }

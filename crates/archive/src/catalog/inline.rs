@@ -1,0 +1,55 @@
+//! The inline segments of a catalog. Its checkpoints contain them, so no reader needs their records.
+
+use super::{Catalog, Fault, TailPiece};
+use crate::{
+    ids::{Sha256, StoredPath},
+    record::{Inline, Segment, Stored, TailCut, TailStored},
+};
+
+impl Catalog {
+    /// The bytes of a file that is an inline segment.
+    pub fn inline_bytes(&self, path: &StoredPath) -> Option<&[u8]> {
+        let (timeline, first, _) = super::parse_segment_name(path)?;
+        let segment = &self.timeline(timeline)?.tail.get(&first)?.segment;
+        segment.inline.as_ref().filter(|_| segment.stored.path == *path).map(Inline::bytes)
+    }
+
+    /// Checks what format 2 adds to the record of a segment.
+    pub(super) fn check_carried(&self, cut: &TailCut) -> Result<(), Fault> {
+        let Segment { inline, stored, .. } = &cut.segment;
+        if (inline.is_some() || cut.rows.is_some()) && !self.is_format_2() {
+            return Err(Fault::InvalidValues("in format 1, a record contains neither a segment nor a mark"));
+        }
+        let differs = |bytes: &[u8]| bytes.len() as u64 != stored.len || Sha256::of(bytes) != stored.sha256;
+        if inline.as_ref().is_some_and(|inline| differs(inline.bytes())) {
+            return Err(Fault::InvalidValues("an inline segment does not match its size and hash"));
+        }
+        match &cut.rows {
+            Some(rows) if rows.file.is_some() => Err(Fault::InvalidValues("the mark beside a segment names a file")),
+            Some(rows) => self.current().rows.check_cut(rows),
+            None => Ok(()),
+        }
+    }
+
+    /// Segments that have expired meanwhile are skipped.
+    pub(super) fn note_stored(&mut self, stored: &TailStored) {
+        let Some(line) = self.timelines.get_mut(&stored.timeline) else { return };
+        for first in &stored.segments {
+            if let Some(piece) = line.tail.get_mut(first) {
+                piece.segment.inline = None;
+            }
+        }
+    }
+
+    /// The files of segments that a merge has replaced. Inline ones have none to delete.
+    pub(super) fn files_of_replaced(&mut self, replaced: Vec<TailPiece>) -> Vec<Stored> {
+        let mut files = Vec::new();
+        for Segment { inline, stored, .. } in replaced.into_iter().map(|piece| piece.segment) {
+            match inline {
+                Some(_) => _ = self.names.remove(&stored.path),
+                None => files.push(stored),
+            }
+        }
+        files
+    }
+}

@@ -1,0 +1,82 @@
+//! `migrate`: moves an archive to the newest format.
+
+use eyrie_archive::limits::FORMAT;
+use eyrie_backup::Result;
+use eyrie_backup::maintenance::migrate::migrate;
+use eyrie_backup::repository::catalog::{self, OpenOptions};
+use serde_json::json;
+
+use super::settings::Settings;
+use super::{DONE, Output, ended};
+use crate::output::out;
+use crate::progress;
+
+#[derive(clap::Args)]
+#[command(after_help = "\
+Common tasks:
+  See what it means:   eyrie backup migrate --config eyrie.yaml --dry-run
+
+It writes one record, copies nothing, needs no private key, and works beside a running backup. It cannot be undone.
+
+Exit code: 0 the archive has the newest format, 1 failed (run the command again), 2 nothing was done.")]
+pub(super) struct Migrate {
+    #[command(flatten)]
+    settings: Settings,
+    /// Show what would happen, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Output format
+    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    output: Output,
+}
+
+impl Migrate {
+    pub(super) async fn run(self) -> i32 {
+        self.migrate().await.map_or_else(|error| ended(self.output, &error), |()| DONE)
+    }
+
+    async fn migrate(&self) -> Result<()> {
+        let (config, bucket) = self.settings.archive()?;
+        let options = OpenOptions { pin: Some(config.pin(&bucket)), ..OpenOptions::default() };
+        let from = catalog::read(&bucket, options.pinned()).await?.whole_but_checkpoints()?.format();
+        if from < FORMAT && !self.dry_run {
+            migrate(&bucket, &options).await?;
+        }
+
+        let replicas: Vec<&str> = config.replicas.iter().map(|replica| replica.name.as_str()).collect();
+        match self.output {
+            Output::Json => progress::json(&json!({
+                "event": if self.dry_run { "plan" } else { "migrated" }, "archive": bucket.to_string(),
+                "from": from, "to": FORMAT, "replicas": replicas,
+            })),
+            Output::Text => out(&self.describe(&bucket.to_string(), from, &replicas)),
+        }
+        Ok(())
+    }
+
+    fn describe(&self, archive: &str, from: u32, replicas: &[&str]) -> String {
+        if from >= FORMAT {
+            return format!("The archive in {archive} has format {from} already. Nothing was changed.\n");
+        }
+        let replicas = match replicas {
+            [] => String::new(),
+            names => format!("Replicas change their format with their next copy: {}.\n", names.join(", ")),
+        };
+        if !self.dry_run {
+            return format!(
+                "The archive in {archive} has format {FORMAT} now. No file was copied or changed.\n\
+                 Releases that know only format {from} refuse it: keep this release for restores.\n{replicas}"
+            );
+        }
+
+        format!(
+            "The archive in {archive} has format {from}. One record moves it to format {FORMAT}; no file is copied or \
+             changed.\n\
+             This cannot be undone. Releases that know only format {from} then refuse the archive, also to restore its \
+             older points in time. After going back to such a release, you would have to start a new archive.\n\
+             Upgrade every host that backs up or restores first.\n{replicas}\
+             Nothing was changed. To migrate, run {}\n",
+            self.settings.advisor(None).command("migrate")
+        )
+    }
+}

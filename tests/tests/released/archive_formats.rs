@@ -1,0 +1,222 @@
+//! Archives of format 1 work before and after `backup migrate`, and the earlier release refuses format 2. The fixture of
+//! format 2 is written by:
+//!
+//! ```sh
+//! EYRIE_BLESS=1 scripts/test the_fixture_of_format_2
+//! ```
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use eyrie_tests::backup::Backup;
+use eyrie_tests::binaries::{Program, source_dir};
+use eyrie_tests::files::files;
+use eyrie_tests::place::{Place, wait_until};
+use eyrie_tests::small_milvus::SmallMilvus;
+use eyrie_tests::store::bounded;
+use serde_json::Value;
+
+use super::{FILES, Known, PATIENCE, newest, releases, start, tar, text};
+use crate::replicas::{Agent, agent_settings, keygen, restore};
+
+const FIXTURE: &str = "released/archive-2.tar.zst";
+/// Segments of two objects each, so that the objects are packed.
+const FIXTURE_SEGMENTS: u64 = 60;
+
+#[test]
+fn released_archives_work_before_and_after_their_migration() -> Result<()> {
+    releases(FILES)?.iter().try_for_each(|file| use_and_migrate(file).with_context(|| file.display().to_string()))
+}
+
+#[test]
+fn the_earlier_release_uses_format_1_and_refuses_format_2_by_name() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.flush(1)?;
+    create_in_format_1(&milvus, "")?;
+    milvus.flush(2)?;
+    for line in ["take", "verify --read-data"] {
+        let (code, said) = run_earlier(&milvus, line)?;
+        ensure!(code == 0, "{line}: {said}");
+    }
+
+    milvus.backup_ok("migrate")?;
+    let before = files(&milvus.path("archive"))?;
+    let restore_line = "restore --data-dir new --to-bucket ./restored";
+    let readers =
+        ["list", "show", "history", "diff --to live", "open --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0"];
+    let writers = ["take", "take --take-over --accept-damage", "tail", "verify --repair", "expire", "drill"];
+    for line in readers.into_iter().chain(writers).chain([restore_line]) {
+        let (code, said) = run_earlier(&milvus, line)?;
+        ensure!(code > 0 && said.contains("format 2; this version supports up to 1"), "{line}: {code}: {said}");
+    }
+    ensure!(files(&milvus.path("archive"))? == before, "the earlier release has changed the archive");
+    restore(&milvus, "--at latest", &[1, 2])
+}
+
+#[test]
+fn a_running_agent_migrates_its_archive_and_its_replica() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.flush(1)?;
+    let replica = format!("replicas: [{{name: near, every: 1s, archive: {}}}]", milvus.path("replica").display());
+    create_in_format_1(&milvus, &format!("{replica}\n{}", agent_settings()?.1))?;
+    let list = |flags: &str| -> Value {
+        let listed = milvus.backup(&format!("list -w json {flags}"));
+        listed.ok().and_then(|listed| serde_json::from_str(&listed.stdout).ok()).unwrap_or_default()
+    };
+    let _agent = Agent::start(&milvus)?;
+    ensure!(wait_until(PATIENCE, || list("--replica near")["format"] == 1));
+    let writer = list("")["writer"].clone();
+
+    let plan = milvus.backup_ok("migrate --dry-run")?;
+    ensure!(plan.contains("cannot be undone") && plan.contains("near") && list("")["format"] == 1, "{plan}");
+    milvus.backup_ok("migrate")?;
+    ensure!(list("")["format"] == 2 && list("")["writer"] == writer, "the agent was replaced");
+    ensure!(milvus.backup_ok("migrate")?.contains("already"));
+
+    milvus.flush(2)?;
+    let revision = milvus.store.revision()?;
+    ensure!(wait_until(PATIENCE, || list("--replica near")["protection"]["restorable"]["revision"] == revision));
+    ensure!(list("--replica near")["format"] == 2);
+    restore(&milvus, "--replica near --at latest", &[1, 2])
+}
+
+#[test]
+fn a_running_earlier_release_is_not_migrated() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.flush(1)?;
+    let mut tail = earlier_command(&milvus, "tail")?.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+    let is_running = wait_until(PATIENCE, || milvus.path("archive/catalog/000000000003.json").exists());
+    let outcome = milvus.backup("migrate");
+    tail.kill()?;
+    tail.wait()?;
+
+    let outcome = outcome?;
+    ensure!(is_running && outcome.code != 0 && outcome.text.contains("earlier release"), "{outcome:?}");
+    ensure!(milvus.backup_ok("list")?.contains("format 1"));
+    Ok(())
+}
+
+#[test]
+fn the_fixture_of_format_2_is_restored_and_continued() -> Result<()> {
+    let fixture = source_dir().join(FIXTURE);
+    if std::env::var_os("EYRIE_BLESS").is_some() {
+        write_fixture(&fixture)?;
+    }
+    let milvus = SmallMilvus::start()?;
+    tar(&["-I", "zstd", "-xf", text(&fixture), "-C", text(&milvus.path(""))])?;
+    let recipient = fs::read_to_string(milvus.path("recipient"))?;
+    milvus.configure(&format!("recipients: [{recipient}]"))?;
+    let segments: Vec<u64> = (1..=FIXTURE_SEGMENTS + 1).collect();
+
+    milvus.backup_ok("verify --read-data")?;
+    restore(&milvus, "--identity key --at first", &segments[..segments.len() - 1])?;
+    restore(&milvus, "--identity key --at latest", &segments)?;
+    let history = milvus.backup_ok("history --identity key --key counter")?;
+    ensure!((0..8).all(|count| history.contains(&format!("counter = {count}"))), "{history}");
+
+    // another store, so a new timeline
+    milvus.flush(1)?;
+    milvus.backup_ok("take --take-over")?;
+    restore(&milvus, "--identity key --at latest", &[1])?;
+    restore(&milvus, "--identity key --timeline 1 --at latest", &segments)
+}
+
+/// An encrypted archive with packs, a hold, and segments in files and in records.
+fn write_fixture(to: &Path) -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    let recipient = keygen(&milvus)?;
+    fs::write(milvus.path("recipient"), &recipient)?;
+    milvus.configure(&format!("recipients: [{recipient}]\ntail: {{segment-age-ms: 50}}"))?;
+    (1..=FIXTURE_SEGMENTS).try_for_each(|segment| milvus.flush(segment))?;
+    milvus.backup_ok("take")?;
+    milvus.backup_ok("hold first")?;
+
+    let mut tail = milvus.eyrie.tail(&["tail", "--config", text(&milvus.path("eyrie.yaml"))])?;
+    milvus.flush(FIXTURE_SEGMENTS + 1)?;
+    for count in 0..8 {
+        milvus.store.etcdctl_ok(&["put", "counter", &count.to_string()])?;
+        let revision = milvus.store.revision()?;
+        tail.wait("recoverable", |news| news["revision"].as_i64() >= Some(revision))?;
+    }
+    tail.kill();
+
+    ensure!(milvus.path("archive/packs").is_dir(), "no object is in a pack");
+    let has_inline = |record: &Vec<u8>| String::from_utf8_lossy(record).contains("\"inline\":");
+    ensure!(files(&milvus.path("archive/catalog"))?.values().any(has_inline), "no segment is in its record");
+    tar(&["-I", "zstd -19", "-cf", text(to), "-C", text(&milvus.path("")), "archive", "bucket", "key", "recipient"])
+}
+
+/// Takes a first backup in format 1, and leaves a configuration with these further lines.
+fn create_in_format_1(milvus: &SmallMilvus, more: &str) -> Result<()> {
+    let (config, archive) = (milvus.path("eyrie.yaml"), milvus.path("archive"));
+    let with_format = format!("archive: {{url: {}, format: 1}}", archive.display());
+    fs::write(&config, fs::read_to_string(&config)?.replace(&format!("archive: {}", archive.display()), &with_format))?;
+    milvus.backup_ok("take")?;
+    milvus.configure(more)
+}
+
+fn earlier_command(milvus: &SmallMilvus, line: &str) -> Result<Command> {
+    let mut command = Command::new(&Program::earlier()?.serve[0]);
+    command.arg("backup").args(line.split(' ')).args(["--config", "eyrie.yaml"]).current_dir(milvus.path(""));
+    command.env_remove("STATE_DIRECTORY").env("XDG_STATE_HOME", milvus.path("state")).stdin(Stdio::null());
+    Ok(command)
+}
+
+fn run_earlier(milvus: &SmallMilvus, line: &str) -> Result<(i32, String)> {
+    let mut command = earlier_command(milvus, line)?;
+    let out = bounded(command.stdout(Stdio::piped()).stderr(Stdio::piped()), Duration::from_secs(60))?;
+    Ok((out.status.code().unwrap_or(-1), String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned()))
+}
+
+fn use_and_migrate(file: &Path) -> Result<()> {
+    let (root, place) = (tempfile::tempdir()?, Place::apart()?);
+    tar(&["-I", "zstd", "-xf", text(file), "-C", text(root.path())])?;
+    let dir = root.path().join("released");
+    let known: Known = serde_json::from_slice(&fs::read(dir.join("known.json"))?)?;
+    let config = dir.join("eyrie.yaml");
+    fs::write(&config, fs::read_to_string(&config)?.replace(text(&known.dir), text(&dir)))?;
+    let eyrie = Backup::new(root.path(), &place);
+    let backup = |args: &[&str]| eyrie.run(&[args, &["--config", text(&config)]].concat());
+
+    let objects = dir.join("milvus/objects");
+    backup(&["restore", "--objects-only", "--to-bucket", text(&objects)])?;
+    let store = start(root.path(), &dir.join("store"), &place)?;
+    let (first, mut restored) = (known.revision.to_string(), Vec::new());
+    for format in [1, 2] {
+        let name = format!("format-{format}");
+        store.etcdctl_ok(&["put", &name, "x"])?;
+        backup(&["take"])?;
+        let list = backup(&["list", "--output", "json"])?;
+        ensure!(newest(&list)? == (1, store.revision()?) && serde_json::from_str::<Value>(&list)?["format"] == format);
+        backup(&["verify", "--read-data"])?;
+
+        for at in [first.as_str(), "latest"] {
+            let (data, bucket) = (dir.join(format!("{name}-{at}")), dir.join(format!("{name}-{at}-objects")));
+            backup(&["restore", "--at", at, "--data-dir", text(&data), "--to-bucket", text(&bucket)])?;
+            restored.push(files(&bucket)?);
+        }
+        let ports = ["--listen-etcd", "127.0.0.1:0", "--listen-s3", "127.0.0.1:0"];
+        let mut opened = eyrie.tail(&[&["open", "--config", text(&config), "--at", &first][..], &ports].concat())?;
+        opened.wait("opened", |news| news["revision"] == known.revision)?;
+        opened.stop()?;
+
+        let before = files(&dir.join("archive"))?;
+        backup(&["migrate"])?;
+        check_only_records_were_added(&before, files(&dir.join("archive"))?)?;
+    }
+    ensure!(!restored[0].is_empty() && restored.iter().all(|one| *one == restored[0]), "the objects differ");
+    Ok(())
+}
+
+fn check_only_records_were_added(
+    before: &BTreeMap<String, Vec<u8>>,
+    mut after: BTreeMap<String, Vec<u8>>,
+) -> Result<()> {
+    after.retain(|name, _| before.contains_key(name) || !name.starts_with("catalog/"));
+    ensure!(after == *before, "the migration has changed files");
+    Ok(())
+}
