@@ -380,3 +380,13 @@ pub(crate) const PACKS_AT_ONCE: usize = 2;
 
 /// Default of `milvus.pack-from`: more objects than one flush of a collection writes.
 pub(crate) const PACK_FROM_DEFAULT: usize = 100;
+
+/// Time after which a run that began without the whole index compares all references with it. It is not urgent, and a
+/// restart should not cause it.
+pub(crate) const WHOLE_INDEX_AFTER: Duration = Duration::from_secs(60 * 60);
+
+/// Objects that this comparison handles without a pause: about 20 milliseconds.
+pub(crate) const OBJECTS_COMPARED_AT_ONCE: usize = 2000;
+
+/// Revisions that wait in memory for an index that can't be read. The next run reads them from the source again.
+pub(crate) const REVISIONS_BEHIND_MAX: usize = 100_000;

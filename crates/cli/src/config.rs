@@ -16,7 +16,9 @@ const MILVUS_SECRETS: &str = "/milvus.config";
 /// Reads a file.
 pub(crate) fn read(path: &Path) -> Result<Config> {
     let text = eyrie_text::read(path).map_err(|error| invalid(error.to_string()));
-    text.and_then(|text| parse(&text)).map_err(|error| error.context(path.display()))
+    let config = text.and_then(|text| parse(&text)).map_err(|error| error.context(path.display()))?;
+    config.apply_temp_dir();
+    Ok(config)
 }
 
 /// Parses the text of a file.

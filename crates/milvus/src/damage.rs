@@ -15,7 +15,7 @@ use crate::remedy::{self, Remedy};
 use crate::value::{SegmentLevel, SegmentState};
 
 /// The sizes in bytes of the objects in a bucket, by path.
-pub type Sizes = BTreeMap<String, u64>;
+pub type Sizes = eyrie_paged::PagedMap<String, u64>;
 
 /// A collection with damaged files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -91,7 +91,7 @@ impl Instance {
     /// The needed files that are missing or have a wrong size. `archived_bytes` gives the size that a file once had.
     pub fn find_damage(&self, present: &Sizes, archived_bytes: &dyn Fn(&str) -> Option<u64>) -> Vec<DamagedFile> {
         let damage = |object: ObjectRef| {
-            let Some(found) = present.get(&object.path).copied() else {
+            let Some(found) = present.get(&object.path) else {
                 return Some(self.damaged_file(object, Fault::Missing, None));
             };
             // The archive's copy may be the short one, so a longer file is no damage.

@@ -1,5 +1,7 @@
 //! Damage, remedies and usage on the recorded deployments.
 
+use std::collections::BTreeMap;
+
 use eyrie_milvus::damage::{DamagedCollection, Sizes};
 use eyrie_milvus::instance::Instance;
 use eyrie_milvus::remedy::{self, Remedy};
@@ -19,9 +21,9 @@ fn instance(fixture: &Fixture) -> Instance {
     Instance::read(Layout::detect(fixture.pairs()).remove(0), fixture.objects_at.clone(), fixture.pairs())
 }
 
-fn damage(fixture: &Fixture, present: &Sizes) -> Vec<DamagedCollection> {
+fn damage(fixture: &Fixture, present: &BTreeMap<String, u64>) -> Vec<DamagedCollection> {
     let instance = instance(fixture);
-    instance.group_damage(instance.find_damage(present, &|_| None))
+    instance.group_damage(instance.find_damage(&Sizes::from_iter(present.clone()), &|_| None))
 }
 
 #[test]
@@ -80,7 +82,7 @@ fn a_short_file_is_found_by_the_metadata_or_by_the_archive() {
         fixture.objects.keys().find(|path| path.contains(COMPACTED) && words.iter().all(|w| path.contains(w))).unwrap()
     };
     let found = |path: &String, bytes: u64, archived: Option<u64>| {
-        let mut present = fixture.objects.clone();
+        let mut present = Sizes::from_iter(fixture.objects.clone());
         present.insert(path.clone(), bytes);
         instance(&fixture).find_damage(&present, &|other| archived.filter(|_| other == path)).len()
     };

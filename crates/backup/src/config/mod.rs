@@ -170,6 +170,11 @@ impl Config {
         Ok(config)
     }
 
+    /// Lets the large tables of this process use `source.temp-dir`.
+    pub fn apply_temp_dir(&self) {
+        eyrie_paged::set_directory(self.temp_dir());
+    }
+
     /// Validates the settings.
     ///
     /// # Errors

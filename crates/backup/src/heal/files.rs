@@ -180,7 +180,7 @@ pub(super) async fn add_changed(
                 skipped += 1;
                 continue;
             };
-            reporter.found(1, checked.present.get(&object.path).copied().unwrap_or(entry.len));
+            reporter.found(1, checked.present.get(&object.path).unwrap_or(entry.len));
             comparisons.push(compare(milvus, object, entry, reporter));
         }
 

@@ -62,6 +62,11 @@ pub(crate) async fn check(milvus: &MilvusBucket, found: &MilvusInstances) -> Res
     }
 }
 
+/// Whether the bucket has the objects of these instances, as far as it responds.
+pub(crate) async fn is_in_place(milvus: &MilvusBucket, kept: &[References]) -> bool {
+    find_lost(milvus, kept, |_| false).await.is_empty()
+}
+
 /// Validates the settings for a backup that continues, before objects are tracked. An instance whose bucket is lost but
 /// whose objects are archived passes. `ends`: the run ends when everything is recoverable.
 ///

@@ -7,12 +7,14 @@
 
 mod copy;
 mod holes;
+mod index_reads;
 pub mod milvus;
 pub mod misplaced;
 mod packing;
 pub mod rebuild;
 mod recording;
 pub mod repair;
+mod repairing;
 pub mod tracker;
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
@@ -30,9 +32,10 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
 use self::copy::{Copied, Copier, CopyFault, CopyResult};
+pub use self::index_reads::IndexReads;
 use self::milvus::MilvusBucket;
 use self::packing::Packing;
-use self::tracker::{Content, Miss, ObjectTracker, Recheck, Retry};
+use self::tracker::{Miss, ObjectTracker, Recheck, Retry};
 use crate::change::RevisionChanges;
 use crate::limits::{COPY_RETRY_PAUSE, PIECE_AGE, RECHECK_EVERY_MIN, RECHECK_PER_OBJECT, RECONCILE_EVERY};
 use crate::progress::{Count, Reporter};
@@ -46,6 +49,8 @@ pub struct Mirror {
     jobs: JoinSet<Finished>,
     parallel: usize,
     packing: Packing,
+    /// Set until the tracker knows the whole index.
+    reads: Option<IndexReads>,
     /// Copied and not recorded yet; several for a directory.
     done: Vec<(String, Vec<Copied>)>,
     done_since: Option<Instant>,
@@ -77,6 +82,8 @@ pub struct Mirror {
     reported_release: Option<String>,
     /// Why no object was found, once determined.
     why_none: Option<String>,
+    /// Whether it was reported that the temporary file of the tables can't be written.
+    has_table_trouble: bool,
 }
 
 /// The result of a background job.
@@ -105,6 +112,7 @@ impl Mirror {
             jobs: JoinSet::new(),
             parallel,
             packing: Packing::default(),
+            reads: None,
             done: Vec::new(),
             done_since: None,
             documents: Vec::new(),
@@ -124,6 +132,7 @@ impl Mirror {
             messages: Vec::new(),
             reported_release: None,
             why_none: None,
+            has_table_trouble: false,
         }
     }
 
@@ -178,6 +187,9 @@ impl Mirror {
 
     /// Processes new revisions.
     pub fn follow(&mut self, revisions: &[RevisionChanges]) {
+        if let Some(reads) = &mut self.reads {
+            return reads.queue(revisions);
+        }
         for revised in revisions {
             self.tracker.follow(revised);
         }
@@ -187,6 +199,7 @@ impl Mirror {
     pub fn restart(&mut self, mut tracker: ObjectTracker) {
         self.jobs = JoinSet::new();
         self.packing.reset();
+        self.reads = None;
         self.later.clear();
         self.done.clear();
         self.documents.clear();
@@ -215,6 +228,9 @@ impl Mirror {
 
     /// Starts copy jobs up to the limit.
     pub fn pump(&mut self) {
+        if self.is_waiting_for_index() || self.tracker.needs_whole_index() {
+            return;
+        }
         while self.later.front().is_some_and(|(at, _)| *at <= Instant::now()) {
             if let Some((_, path)) = self.later.pop_front() {
                 self.tracker.failed(&path);
@@ -237,6 +253,10 @@ impl Mirror {
             });
         }
         self.store_pack_if_due();
+    }
+
+    fn is_waiting_for_index(&self) -> bool {
+        self.reads.as_ref().is_some_and(IndexReads::is_waiting)
     }
 
     /// Ends ranges that no longer lack objects, and requests missing objects again: the fewer, the more often.
@@ -284,38 +304,29 @@ impl Mirror {
         self.blocked.clear();
     }
 
-    /// Copies damaged objects again. Objects that the source no longer has stay as they are.
-    pub fn repair(&mut self, files: impl IntoIterator<Item = String>) {
-        for file in files {
-            let Some(content) = self.tracker.content(&file) else { continue };
-            self.tracker.has_content(&file, content.damaged());
-            if !self.repairing.contains(&file) && !self.to_repair.contains(&file) {
-                self.to_repair.push_back(file);
-            }
-        }
-    }
-
-    fn pump_repairs(&mut self) {
-        while self.jobs.len() < self.parallel
-            && let Some(path) = self.to_repair.pop_front()
-        {
-            let Some(content) = self.tracker.content(&path) else { continue };
-            let copier = self.copier.clone();
-            self.repairing.insert(path.clone());
-            self.jobs.spawn(async move {
-                let outcome = copier.repair(&path, &content).await;
-                Finished::Repair(path, outcome)
-            });
-        }
-    }
-
     /// Waits for the next copy to complete; pends forever if none is running.
     ///
     /// # Errors
     /// A copy failed permanently.
     #[boxed]
     pub async fn next(&mut self) -> Result<()> {
-        let Some(ended) = self.jobs.join_next().await else { return std::future::pending().await };
+        let (is_waiting, is_comparing) = (self.is_waiting_for_index(), self.tracker.is_comparing());
+        let read = async {
+            match &mut self.reads {
+                Some(reads) => reads.next().await,
+                None => std::future::pending().await,
+            }
+        };
+        let ended = tokio::select! {
+            biased;
+            read = read => {
+                self.take_in_read(read?);
+                return Ok(());
+            }
+            Some(ended) = self.jobs.join_next(), if !is_waiting => ended,
+            // the comparison continues after whatever else is ready
+            () = tokio::task::yield_now(), if is_comparing && !is_waiting => return Ok(()),
+        };
         self.take_in(ended)?;
         while let Some(ended) = self.jobs.try_join_next() {
             self.take_in(ended)?;
@@ -387,24 +398,6 @@ impl Mirror {
         }
     }
 
-    fn take_in_repair(&mut self, path: &str, outcome: Result<Copied, CopyFault>) {
-        self.repairing.remove(path);
-        match outcome {
-            Ok(copied) => {
-                // retention may have removed it meanwhile, or a newer version may have replaced it
-                let is_same = |content: &Content| content.sha256 == copied.sha256 && content.is_damaged;
-                let content = self.tracker.content(path).filter(is_same);
-                self.repaired.extend(content.map(|content| (content.stored, copied)));
-                self.done_since.get_or_insert_with(Instant::now);
-            }
-            Err(CopyFault::Missed(_)) => {
-                let cause = format!("{path} is damaged in the archive, and the source no longer has this content");
-                self.last_failure = Some(Error::new(ErrorKind::Damaged, cause));
-            }
-            Err(CopyFault::Transient(error) | CopyFault::Permanent(error)) => self.last_failure = Some(error),
-        }
-    }
-
     /// Fails after this many consecutive failed copies.
     ///
     /// # Errors
@@ -429,6 +422,7 @@ impl Mirror {
             && self.documents.is_empty()
             && self.jobs.is_empty()
             && !self.packing.is_filling()
+            && self.reads.as_ref().is_none_or(IndexReads::is_idle)
             && !self.is_retrying()
     }
 

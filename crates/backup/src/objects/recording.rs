@@ -37,6 +37,7 @@ impl Mirror {
     #[boxed]
     pub async fn settle(&mut self, writer: &mut Writer) -> Result<()> {
         self.done_since = None;
+        self.note_trouble_of_tables();
         self.settle_documents();
         // The index file is stored first, since the tracker then knows what is no longer missing. Its record follows
         // the new ranges of missing objects and precedes the withdrawal of old ones: an interruption never makes a
@@ -54,6 +55,17 @@ impl Mirror {
     /// adds.
     pub fn mirrored_to(&self, catalog: &Catalog, coming: Option<Revision>) -> Option<Revision> {
         if self.tracker.has_unrecorded_absences() { None } else { self.copied_to(catalog, coming) }
+    }
+
+    /// Says once that the tables of objects can't leave memory.
+    fn note_trouble_of_tables(&mut self) {
+        let trouble = eyrie_paged::trouble();
+        if let Some(cause) = trouble.as_ref().filter(|_| !self.has_table_trouble) {
+            let effect = "The backup goes on, but needs about 1 kB of memory for each object";
+            self.messages
+                .push(("objects", format!("{cause}. {effect}. Next: set `source.temp-dir` to a folder with room")));
+        }
+        self.has_table_trouble = trouble.is_some();
     }
 
     pub(super) fn has_copies(&self) -> bool {

@@ -1,22 +1,29 @@
 //! A large index: merges write little more than what has changed, and a search reads little more than it needs.
 
+use std::time::Duration;
+
 use eyrie_archive::limits::{INDEX_PART_LINES, INDEX_PIECES_MAX};
-use eyrie_archive::record::{ObjectsMirrored, Stored};
+use eyrie_archive::record::{ObjectsMirrored, Progress, Stored};
 use eyrie_archive::{Entry, Index, Line, RecordBody, ReferencedRange, Revision, Sha256, SourcePath, TimelineId, names};
-use eyrie_backup::objects::{read_index, rebuild};
+use eyrie_backup::change::{Event, RevisionChanges};
+use eyrie_backup::objects::tracker::ObjectTracker;
+use eyrie_backup::objects::{IndexReads, Mirror, read_index, rebuild};
 use eyrie_backup::progress::Reporter;
 use eyrie_backup::repository::catalog::{OpenOptions, Writer};
 use eyrie_backup::repository::index::{Lookup, store_sorted};
 use eyrie_object_storage::bucket::faults::FaultInjector;
-use eyrie_object_storage::crypto::Identities;
+use eyrie_object_storage::crypto::{Identities, Recipients};
 
-use super::sample::{Sample, contents};
+use super::packs::{logs_of, references_to};
+use super::sample::{Sample, contents, hasty};
 
+/// All logs have six digits, so that their names sort like their numbers.
+const FIRST_LOG: usize = 100_000;
 const TIMELINE: TimelineId = TimelineId(1);
 const OBJECTS: usize = 2 * INDEX_PART_LINES + 100;
 
 fn source(number: usize) -> SourcePath {
-    SourcePath::new(format!("files/{number:06}")).unwrap()
+    SourcePath::new(format!("files/insert_log/1/2/3/100/{}", FIRST_LOG + number)).unwrap()
 }
 
 fn mirrored(number: usize) -> Line {
@@ -75,6 +82,19 @@ impl Scene {
         }
     }
 
+    /// Runs the mirror until it has nothing more to do.
+    async fn run(&mut self, mirror: &mut Mirror) {
+        for _ in 0..100 {
+            assert!(!mirror.continue_reading(self.writer.catalog()).unwrap());
+            mirror.pump();
+            if mirror.is_due() {
+                mirror.settle(&mut self.writer).await.unwrap();
+            }
+            tokio::time::timeout(Duration::from_millis(100), mirror.next()).await.unwrap_or(Ok(())).unwrap();
+        }
+        assert!(mirror.is_settled());
+    }
+
     async fn index_bytes(&self) -> usize {
         let files = contents(self.writer.bucket()).await;
         files.iter().filter(|(name, _)| name.starts_with(names::INDEX)).map(|(_, bytes)| bytes.len()).sum()
@@ -108,9 +128,10 @@ async fn a_search_reads_one_part_of_each_index_file() {
         assert_eq!(lookup.versions(&source(number)).await.unwrap(), expected);
     }
     assert_eq!(scene.faults.calls(), 2 + 4, "the list, one part and the small files: {:?}", scene.faults.log());
-    assert_eq!(lookup.versions(&source(999_999)).await.unwrap(), []);
-    let across_parts = lookup.below("files/0081").await.unwrap();
-    assert!(across_parts.len() == 100 && across_parts.entries().eq(scene.expected.below("files/0081")));
+    assert_eq!(lookup.versions(&source(800_000)).await.unwrap(), []);
+    let prefix = "files/insert_log/1/2/3/100/1081";
+    let across_parts = lookup.below(prefix).await.unwrap();
+    assert!(across_parts.len() == 100 && across_parts.entries().eq(scene.expected.below(prefix)));
 }
 
 #[tokio::test]
@@ -124,4 +145,47 @@ async fn a_lost_part_takes_only_its_own_lines() {
     let reading = rebuild::read(archive, catalog, None, &Identities::default()).await.unwrap();
     assert_eq!(reading.index.len(), OBJECTS - INDEX_PART_LINES);
     assert!(reading.description().unwrap().contains(&format!("missing: {INDEX_PART_LINES}")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_continues_without_the_whole_index_and_compares_with_it_later() {
+    let mut scene = Scene::new().await;
+    let at = Revision(10);
+    // the first entry has lost its reference, and the index lacks the last referenced object
+    let references = vec![references_to((1..=OBJECTS).map(|number| (FIRST_LOG + number) as i64))];
+    let archive = scene.writer.bucket().clone();
+    assert!(IndexReads::begin(&archive, scene.writer.catalog(), &references, at).await.unwrap().is_none());
+    let progress = Progress { revision: at, mirrored_to: Some(at), up_to_date_ms: None };
+    scene.writer.append(RecordBody::Progress(progress)).await.unwrap();
+    let moved = [references_to(1..=5)];
+    assert!(IndexReads::begin(&archive, scene.writer.catalog(), &moved, at).await.unwrap().is_none());
+
+    scene.faults.restart_count();
+    let reads = IndexReads::begin(&archive, scene.writer.catalog(), &references, at).await.unwrap().unwrap();
+    let (milvus, new) = (hasty(), "files/insert_log/1/2/3/101/7");
+    for path in [new, source(OBJECTS).as_str()] {
+        milvus.put(path, "rows").await.unwrap();
+    }
+    let tracker = ObjectTracker::resume(references, scene.writer.catalog(), at);
+    let mut mirror = Mirror::new(tracker, milvus, archive.clone(), Recipients::none(), 4);
+    mirror.read_index_later(reads);
+
+    let (key, value) = ("by-dev/meta/datacoord-meta/binlog/1/2/3/101".into(), logs_of(101, 7..=7).into());
+    let revision = eyrie_state::Revision(11);
+    let events = vec![Event::Put { key, value, create_revision: revision, version: 1, lease: Default::default() }];
+    mirror.follow(&[RevisionChanges { revision, received_at: Default::default(), events }]);
+    scene.run(&mut mirror).await;
+    let parts_read = scene.faults.log().into_iter().filter(|call| names::index_list_of(&call.key).is_some());
+    assert_eq!(parts_read.count(), 1, "{:?}", scene.faults.log());
+    assert_eq!(mirror.tracker().mirrored_to(), Revision(11));
+    assert!(read_index(&archive, scene.writer.catalog()).await.unwrap().get(new).is_some());
+
+    tokio::time::sleep(Duration::from_secs(3600)).await;
+    scene.run(&mut mirror).await;
+    mirror.settle(&mut scene.writer).await.unwrap();
+    let index = read_index(&archive, scene.writer.catalog()).await.unwrap();
+    assert!(!mirror.tracker().is_partial() && index.get(source(OBJECTS).as_str()).is_some());
+    let released: Vec<SourcePath> =
+        index.entries().filter(|entry| entry.uses[0].to.is_some()).map(|entry| entry.source).collect();
+    assert_eq!(released, [source(0)]);
 }

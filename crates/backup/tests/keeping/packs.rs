@@ -28,6 +28,21 @@ fn content(path: &str) -> String {
     format!("the rows of {path}\n").repeat(20)
 }
 
+/// The value of a key with these logs of a field.
+pub(super) fn logs_of(field_id: i64, logs: impl Iterator<Item = i64>) -> Vec<u8> {
+    let binlogs = logs.map(|log_id| Binlog { log_id, ..Binlog::default() }).collect();
+    FieldBinlog { field_id, binlogs, ..FieldBinlog::default() }.encode_to_vec()
+}
+
+/// The references of a flushed segment with these logs.
+pub(super) fn references_to(logs: impl Iterator<Item = i64>) -> References {
+    let mut references = References::new(Roots::new("by-dev"), ObjectRoot::bucket("files"));
+    references.put(b"by-dev/meta/datacoord-meta/binlog/1/2/3/100", &logs_of(100, logs));
+    let segment = SegmentInfo { id: 3, collection_id: 1, partition_id: 2, state: 4, ..SegmentInfo::default() };
+    references.put(b"by-dev/meta/datacoord-meta/s/1/2/3", &segment.encode_to_vec());
+    references
+}
+
 /// A Milvus with one flushed segment, and an archive that has its keys.
 struct Scene {
     milvus: Bucket,
@@ -42,12 +57,7 @@ impl Scene {
         for log in 1..=objects {
             milvus.put(&name(log), content(&name(log))).await.unwrap();
         }
-        let binlogs = (1..=objects).map(|log_id| Binlog { log_id, ..Binlog::default() }).collect();
-        let logs = FieldBinlog { field_id: 100, binlogs, ..FieldBinlog::default() };
-        let mut references = References::new(Roots::new("by-dev"), ObjectRoot::bucket("files"));
-        references.put(b"by-dev/meta/datacoord-meta/binlog/1/2/3/100", &logs.encode_to_vec());
-        let segment = SegmentInfo { id: 3, collection_id: 1, partition_id: 2, state: 4, ..SegmentInfo::default() };
-        references.put(b"by-dev/meta/datacoord-meta/s/1/2/3", &segment.encode_to_vec());
+        let references = references_to(1..=objects);
 
         let mut sample = Sample::open(1).await;
         sample.full(REVISION.0).await;

@@ -17,7 +17,7 @@ use eyrie_backup::change::RevisionChanges;
 use eyrie_backup::maintenance::expire::{Deleted, finish};
 use eyrie_backup::objects::milvus::apply;
 use eyrie_backup::objects::tracker::{History, Known, ObjectTracker, Recheck};
-use eyrie_backup::objects::{Mirror, read_index};
+use eyrie_backup::objects::{IndexReads, Mirror, read_index};
 use eyrie_backup::progress::Reporter;
 use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
 use eyrie_backup::repository::segment::Segment;
@@ -51,12 +51,13 @@ fn no_recoverable_revision_needs_an_object_that_is_not_there() {
         all.restores += seen.restores;
         all.older += seen.older;
         all.rewritten += seen.rewritten;
+        all.resumed += seen.resumed;
     }
     eprintln!("{all:?}");
     let enough = |count: u64, of_ten: u64| one.is_some() || count * 10 >= histories * of_ten;
     let met = enough(all.whole, 150) && enough(all.required, 800) && enough(all.kills, 3) && enough(all.deleted, 40);
     let met = met && enough(all.expired, 1) && enough(all.restores, 2) && enough(all.older, 8);
-    let met = met && (one.is_some() || all.rewritten * 20 > histories);
+    let met = met && (one.is_some() || all.rewritten * 20 > histories && all.resumed * 20 > histories);
     assert!(met, "these histories try next to nothing: {all:?}");
     assert!(one.is_some() || all.holes > histories / 10, "the collector never comes first: {all:?}");
 }
@@ -76,6 +77,8 @@ struct Seen {
     older: u64,
     /// Manifests written again with another content.
     rewritten: u64,
+    /// Runs that began without the whole index.
+    resumed: u64,
 }
 
 /// A running mirror.
@@ -145,6 +148,10 @@ impl World {
                 },
                 _ => self.check().await,
             }
+        }
+        if self.seed.is_multiple_of(2) {
+            // a run that began without the whole index reads it now
+            tokio::time::sleep(Duration::from_millis(HOUR as u64)).await;
         }
         // no more changes: eventually everything is processed, copied and recorded
         self.faults.clear();
@@ -249,10 +256,21 @@ impl World {
         for event in self.milvus.keys_at(base.0) {
             apply(&mut references, &event);
         }
-        let mut ledger = ObjectTracker::new(vec![references], Known::of(&index, writer.catalog()));
-        ledger.begin(base, if Some(base) == mirrored { History::Continuous } else { History::AfterGap });
+        let references = vec![references];
+        let reads = IndexReads::begin(&self.lying, writer.catalog(), &references, base).await.unwrap();
+        let ledger = if reads.is_some() {
+            self.seen.resumed += 1;
+            ObjectTracker::resume(references, writer.catalog(), base)
+        } else {
+            let mut ledger = ObjectTracker::new(references, Known::of(&index, writer.catalog()));
+            ledger.begin(base, if Some(base) == mirrored { History::Continuous } else { History::AfterGap });
+            ledger
+        };
         let mut mirror = Mirror::new(ledger, self.milvus.bucket.clone(), self.lying.clone(), Recipients::none(), 4);
         mirror.pack_from(self.seed as usize % 3);
+        if let Some(reads) = reads {
+            mirror.read_index_later(reads);
+        }
         Some(Running { writer, mirror, followed: base.0, heard: Vec::new(), previous })
     }
 
@@ -331,6 +349,7 @@ impl World {
 
     async fn copy(&mut self, running: &mut Running) {
         for _ in 0..=self.chance.below(6) {
+            running.mirror.continue_reading(running.writer.catalog()).unwrap();
             running.mirror.pump();
             // longer than the pause between retries, so that pending copies complete
             if tokio::time::timeout(Duration::from_millis(50), running.mirror.next()).await.is_err() {

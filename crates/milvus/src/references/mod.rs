@@ -253,6 +253,11 @@ impl References {
         self.objects.iter().map(|(name, namings)| self.describe(&name, &namings))
     }
 
+    /// The same from this name on.
+    pub fn iter_from(&self, first: &ObjectName) -> impl Iterator<Item = ObjectRef> + use<'_> {
+        self.objects.iter_from(first).map(|(name, namings)| self.describe(&name, &namings))
+    }
+
     /// The number of required objects, and a sample of at most `max` of them, spread over the metadata. The sample
     /// prefers objects whose paths depend on the configured root.
     pub fn sample(&self, max: usize) -> (u64, Vec<ObjectRef>) {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
 
+use eyrie_archive::limits::INDEX_PART_LINES;
 use eyrie_archive::record::{HoleFound, Opened};
 use eyrie_archive::{Catalog, RecordBody, Revision, Timeline, UnixMillis};
 use eyrie_milvus::References;
@@ -25,7 +26,7 @@ use crate::capture::snapshot::{BackupJob, FullSnapshot, MilvusBucket};
 use crate::limits::{MODIFIED_MARGIN, PACK_FROM_DEFAULT, RESTORED_REVISION_JUMP};
 use crate::objects::milvus::referenced_after;
 use crate::objects::tracker::{History, Known, ObjectTracker};
-use crate::objects::{Mirror, misplaced, rebuild};
+use crate::objects::{IndexReads, Mirror, misplaced, rebuild};
 use crate::repository::catalog::{self, OpenOptions, Writer};
 use crate::source::{ChangeStream, ResumePoint};
 use crate::{Error, ErrorKind, Result};
@@ -162,6 +163,21 @@ impl<'a> Run<'a> {
         let last_complete = self.last_complete_at();
         self.record_untracked(Some(state.revision)).await?;
 
+        // `take` promises to check every object
+        let catalog = self.writer.catalog();
+        if until == Until::Stopped
+            && state.history == History::Continuous
+            && catalog.is_format_2()
+            && catalog.totals().objects > INDEX_PART_LINES as u64
+            && let Some(reads) =
+                IndexReads::begin(&self.backup.archive, catalog, &state.references, state.revision).await?
+            && misplaced::is_in_place(milvus, &state.references).await
+        {
+            let tracker = ObjectTracker::resume(state.references, catalog, state.revision);
+            self.start_mirror(tracker, milvus, None, roots).read_index_later(reads);
+            return Ok(());
+        }
+
         let tracker = self.new_tracker(state.references).await?;
         misplaced::check_again(milvus, &tracker, until == Until::CaughtUp, &self.backup.reporter).await?;
         let mut tracker = begun(tracker, state.revision, state.history).await?;
@@ -292,7 +308,7 @@ impl<'a> Run<'a> {
         milvus: &MilvusBucket,
         modified_since: Option<SystemTime>,
         roots: &[String],
-    ) {
+    ) -> &mut Mirror {
         let backup = self.backup;
         let mirror = match &mut self.mirror {
             Some(mirror) => {
@@ -315,6 +331,7 @@ impl<'a> Run<'a> {
             mirror.compare_modified(&milvus.objects_at.prefix(), since);
         }
         mirror.report_others(milvus, roots, &backup.reporter);
+        mirror
     }
 }
 

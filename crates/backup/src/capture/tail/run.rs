@@ -247,6 +247,11 @@ impl Run<'_> {
         self.follow_rows().await?;
         self.serve_requests().await?;
         self.is_source_known |= self.anchored;
+        if let Some(mirror) = &mut self.mirror
+            && mirror.continue_reading(self.writer.catalog())?
+        {
+            self.rebuild_index();
+        }
         if let Some(mirror) = self.mirror.as_mut().filter(|_| self.is_source_known) {
             mirror.pump();
             if mirror.is_due() {

@@ -84,13 +84,32 @@ impl Content {
     }
 }
 
+/// How far the current timeline went when a run began.
+#[derive(Debug, Clone, Copy)]
+pub struct Basis {
+    complete: Option<Revision>,
+    newest: Revision,
+}
+
+impl Basis {
+    /// That of a run which begins now.
+    pub fn of(catalog: &Catalog) -> Self {
+        let line = catalog.current();
+        let complete = line.mirrored_to.or_else(|| line.fulls.values().map(|full| full.taken.revision).min());
+        Self { complete, newest: line.newest_revision().unwrap_or_default() }
+    }
+}
+
 impl Known {
     /// Reads an index for the current timeline.
     pub fn of(index: &Index, catalog: &Catalog) -> Self {
+        Self::as_of(index, catalog, Basis::of(catalog))
+    }
+
+    /// The same for a run that began earlier, and has not changed these entries.
+    pub fn as_of(index: &Index, catalog: &Catalog, Basis { complete, newest }: Basis) -> Self {
         let line = catalog.current();
         let timeline = line.id;
-        let complete = line.mirrored_to.or_else(|| line.fulls.values().map(|full| full.taken.revision).min());
-        let newest = line.newest_revision().unwrap_or_default();
         let (mut recorded, mut used_since, mut damaged) = (PagedMap::new(), PagedMap::new(), Vec::new());
 
         for (path, versions) in index.paths() {

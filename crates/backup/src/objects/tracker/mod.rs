@@ -19,8 +19,10 @@ mod documents;
 mod holes;
 mod known;
 mod missing;
+mod partial;
 mod pending;
 mod recorded;
+mod revisions;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -32,12 +34,11 @@ use eyrie_paged::{PagedMap, PagedSet};
 pub use self::decisions::{Before, History, IndexUpdate, MISSES_UNTIL_LOST, Miss, Retry, Wanted, What};
 pub use self::holes::{Absences, HoleChanges};
 use self::known::Recorded;
-pub use self::known::{Content, Known};
+pub use self::known::{Basis, Content, Known};
 pub use self::missing::Recheck;
+use self::partial::{Partial, is_replaced_log};
 use self::pending::{CopyPriority, PendingObject, State, Trust};
-use super::milvus::apply;
-use crate::change::RevisionChanges;
-use crate::limits::ABSENCES_CHECKED_ALWAYS;
+pub use self::revisions::ReadRevision;
 
 /// The state of all objects while a source is watched.
 #[derive(Debug)]
@@ -82,6 +83,8 @@ pub struct ObjectTracker {
     /// Whether objects that the index marks as in use without a reference still have to be released. This waits until
     /// all initial documents are read.
     is_release_pending: bool,
+    /// Set while `recorded` has only a part of the index.
+    partial: Option<Partial>,
 }
 
 impl ObjectTracker {
@@ -109,6 +112,7 @@ impl ObjectTracker {
             absences,
             retrying: PagedSet::new(),
             is_release_pending: false,
+            partial: None,
         }
     }
 
@@ -121,12 +125,9 @@ impl ObjectTracker {
         let all = std::mem::take(&mut self.milvus);
         for (milvus, references) in all.iter().enumerate() {
             for object in references.iter() {
-                // a log id that a manifest replaced: rarely an object, so it is checked only once
-                let is_replaced =
-                    object.need == LossImpact::Rebuilt && matches!(object.name, eyrie_milvus::ObjectName::Log(..));
                 if history == History::AfterGap && is_written_again(&object.path) && self.holds(&object.path) {
                     self.open_up(milvus, object, at);
-                } else if is_first || !is_replaced || self.holds(&object.path) {
+                } else if is_first || !is_replaced_log(&object) || self.holds(&object.path) {
                     self.want(milvus, object, at);
                 }
             }
@@ -147,49 +148,6 @@ impl ObjectTracker {
             if is_only_version && !is_written_again(&path) && !referenced_anew.contains(&path) {
                 self.open.insert(path, PendingObject { trust: Trust::IfAbsent, ..open });
             }
-        }
-    }
-
-    /// Processes the next revision.
-    pub fn follow(&mut self, revised: &RevisionChanges) {
-        let revision = Revision(revised.revision.0);
-        self.now = revision;
-        let (mut added, mut needed, mut removed, mut again) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        let mut unneeded = Vec::new();
-        for event in &revised.events {
-            for (at, references) in self.milvus.iter_mut().enumerate() {
-                let change = apply(references, event);
-                added.extend(change.added.into_iter().map(|object| (at, object.name)));
-                needed.extend(change.needed.into_iter().map(|object| object.path));
-                again.extend(change.again.into_iter().map(|object| (at, object.name)));
-                let objects_at = references.objects_at();
-                unneeded.extend(change.unneeded.into_iter().map(|name| name.path(objects_at)));
-                removed.extend(change.removed.into_iter().map(|name| name.path(objects_at)));
-            }
-            removed.drain(..).for_each(|path| self.unname(&path, revision.before()));
-        }
-
-        // how much an object is needed depends on other keys of the same revision, so it is evaluated last
-        for (at, name) in again {
-            if let Some(object) = self.milvus[at].get(&name) {
-                self.compare_again(at, object, revision);
-            }
-        }
-        for (at, name) in added {
-            if let Some(object) = self.milvus[at].get(&name) {
-                self.want(at, object, revision);
-            }
-        }
-        for path in needed {
-            self.need(&path, revision);
-        }
-        for path in unneeded {
-            self.note_unneeded(&path);
-        }
-
-        self.note_unparsed(revision);
-        if self.absences.count() <= ABSENCES_CHECKED_ALWAYS {
-            self.end_absences();
         }
     }
 

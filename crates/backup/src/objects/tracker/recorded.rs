@@ -67,7 +67,7 @@ impl ObjectTracker {
 
     /// Whether the current timeline references any recorded object, as far as known.
     pub fn has_any_in_use(&self) -> bool {
-        self.recorded.values().any(|known| known.is_used)
+        self.is_partial() || self.recorded.values().any(|known| known.is_used)
     }
 
     /// Whether the current timeline references the object or it is pending, so that retention must keep it.
@@ -82,6 +82,9 @@ impl ObjectTracker {
     /// Retention expired the object: if it is referenced again, it must be copied again.
     pub fn given_up(&mut self, file: &str) {
         self.recorded.remove(file);
+        if let Some(partial) = &mut self.partial {
+            partial.loaded.insert(file.to_owned());
+        }
         let folder = |(path, _): (&String, &Vec<String>)| file.starts_with(path.as_str()).then(|| path.clone());
         for folder in self.folders.iter().filter_map(folder).collect::<Vec<_>>() {
             self.folders.remove(&folder);
