@@ -176,6 +176,7 @@ impl Campaign {
         let ports = Rc::new(idle.map_or_else(Ports::claim, Ok)?);
 
         let result = World::start(shell.clone(), ports.clone(), self.features).and_then(|mut world| {
+            world.choose_format(steps)?;
             for step in steps {
                 executed.push(*step);
                 shell.record(format!("\n# step {}: {step}", executed.len()));
@@ -183,6 +184,7 @@ impl Campaign {
                 world.execute(*step)?;
                 world.check_after(*step)?;
                 world.check_holds()?;
+                world.migrate_after(*step)?;
                 world.copy_after(*step)?;
             }
             world.check_at_end()?;

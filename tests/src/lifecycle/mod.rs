@@ -9,7 +9,7 @@
 //! world         one installation, and what the test knows about it
 //!   milvus_steps, source_steps, backup_steps, archive_steps     execute the steps
 //!   oracle, probe, pages                                        check the invariants
-//!   holds, replica                                              hold points and copy the archive between steps
+//!   holds, replica, migration                                   hold points, copy and migrate the archive between steps
 //! model         the true keys and objects of every revision
 //! source        the store and Milvus's bucket
 //! program       runs the program, and records its commands
@@ -21,6 +21,7 @@ mod backup_steps;
 mod campaign;
 mod holds;
 mod listing;
+mod migration;
 mod milvus_steps;
 mod model;
 mod oracle;

@@ -64,6 +64,8 @@ pub(super) struct World {
     pub(super) segment_age_ms: u64,
     /// Whether the next run of the backup stores even a single object in a pack.
     makes_packs: bool,
+    /// Whether the archive is created in format 1, and was not migrated.
+    pub(super) has_format_1: bool,
     pub(super) clock_offset_secs: i64,
     pub(super) has_failed_drill: bool,
     /// The points that are held, and were complete when the archive was last intact.
@@ -100,6 +102,7 @@ impl World {
             allows_unencrypted: false,
             segment_age_ms: SEGMENT_AGES_MS[1],
             makes_packs: false,
+            has_format_1: false,
             clock_offset_secs: 0,
             has_failed_drill: false,
             held: Vec::new(),
@@ -179,11 +182,12 @@ impl World {
         let AgentPorts { agent, console } = self.agent_ports;
         // histories damage Milvus's bucket on purpose, and the pages are compared with the archive
         let bucket_job = if self.features.has_bucket_job { ", bucket: never" } else { "" };
+        let format = if self.has_format_1 { ", format: 1" } else { "" };
         let packs = if self.makes_packs { ", pack-from: 1" } else { "" };
         let mut text = format!(
             "source: {{ endpoints: [\"{endpoint}\"], user: root, password: !file {dir}/password }}
 milvus: {{ bucket: {dir}/bucket{packs} }}
-archive: {dir}/archive
+archive: {{ url: {dir}/archive{format} }}
 state: {dir}/state
 tail: {{ segment-age-ms: {segment_age_ms} }}
 retention: {{ fulls: [{{ every: 1s, keep: 2s }}], keep-last: 1, tail: 1m, min-age: 1s, superseded: 1s }}
