@@ -2,6 +2,7 @@
 
 mod login;
 mod objects;
+mod shards;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -151,6 +152,19 @@ fn drills_are_recorded_beside_a_running_backup() -> Result<()> {
     let failed = milvus.backup("drill")?;
     ensure!(failed.code == 1 && last_drill(&milvus)?["ok"] == false, "{}", failed.text);
     tail.stop()
+}
+
+#[test]
+fn a_drill_holds_its_point_until_the_end() -> Result<()> {
+    let milvus = archived_milvus()?;
+    let (leases, revision) = (milvus.path("archive/readers"), milvus.store.revision()?);
+    let script = milvus.path("check");
+    std::fs::write(&script, format!("ls {}/1-{revision}-*", leases.display()))?;
+    std::fs::set_permissions(&script, std::os::unix::fs::PermissionsExt::from_mode(0o700))?;
+
+    milvus.backup_ok(&format!("drill --command {}", script.display()))?;
+    ensure!(eyrie_tests::files::files(&leases).map_or(0, |leases| leases.len()) == 0);
+    Ok(())
 }
 
 #[test]

@@ -13,6 +13,7 @@
 //! The index also records which revisions reference an object. So retention needs no key to decrypt old metadata, and a
 //! restore finds the version that matches its revision.
 
+mod blocks;
 mod parts;
 mod table;
 
@@ -20,6 +21,7 @@ use std::io::BufRead;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::blocks::Blocks;
 pub use self::parts::{Part, PartList, split_into_parts};
 pub use self::table::{Index, apply_line};
 use crate::{
@@ -42,6 +44,9 @@ pub struct Entry {
     /// CRC-32C of the same, which is quicker to check. Absent for small objects, and from some writers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crc32c: Option<u32>,
+    /// Hashes of the blocks of the same, to verify a part of it. Absent like the CRC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocks: Option<Blocks>,
     /// The file in the archive.
     pub stored: Stored,
     /// The archive's age when the object was mirrored.

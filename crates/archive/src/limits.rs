@@ -97,3 +97,6 @@ pub const ROWS_CURRENT_MS: u64 = 15_000;
 
 /// A verification of a sample reads one in this many files of the row log.
 pub const ROWS_SAMPLED: u8 = 20;
+
+/// Copies of objects that the plan of a restore lists one by one: a few megabytes of JSON. Further ones are counted.
+pub const PLANNED_COPIES_LISTED_MAX: usize = 10_000;

@@ -1,43 +1,14 @@
-//! Plans the steps of a restore before anything is changed.
-//!
-//! ```text
-//! recovery point + options + existing objects ─▶ RestoreSteps
-//! ```
-
-use std::collections::BTreeMap;
+//! The steps of a restore, as its plan lists them before anything is changed.
 
 use serde::Serialize;
 
 use crate::{
-    Error, ErrorKind,
-    ids::{Revision, SourcePath},
-    index::{Entry, Index},
-    limits::NAMED_MAX,
+    ids::Revision,
+    index::Entry,
+    limits::PLANNED_COPIES_LISTED_MAX,
     record::{Plain, Stored},
-    resolve::{EndBound, RecoveryPoint, Scope},
+    resolve::{EndBound, RecoveryPoint},
 };
-
-/// Options of a restore.
-#[derive(Debug, Clone, Copy)]
-pub struct RestoreOptions<'a> {
-    /// Whether to restore objects, and whether all of them are required.
-    pub scope: Scope,
-    /// Members whose data directories are written; empty if only objects are restored.
-    pub members: &'a [String],
-    /// The objects of the target revision; absent if only metadata is restored.
-    pub objects: Option<Objects<'a>>,
-}
-
-/// The objects that a revision references, and where they exist.
-#[derive(Debug, Clone, Copy)]
-pub struct Objects<'a> {
-    /// Referenced objects, with their size in bytes if the metadata contains it.
-    pub wanted: &'a BTreeMap<SourcePath, Option<u64>>,
-    /// Objects that exist in the target bucket, with their size in bytes.
-    pub present: &'a BTreeMap<SourcePath, u64>,
-    /// The index of mirrored objects.
-    pub index: &'a Index,
-}
 
 /// A step of a restore.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -77,7 +48,7 @@ pub enum Step {
     Verify,
 }
 
-/// A restore plan. The backup executes its [`Step::CopyObject`]; the other steps describe what it does with the metadata.
+/// Describes what a restore does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RestoreSteps {
     /// The steps in order. Objects are copied before the data directories are written.
@@ -86,7 +57,9 @@ pub struct RestoreSteps {
     pub read_bytes: u64,
     /// Number of objects to copy.
     pub objects: u64,
-    /// Their total size at the source in bytes.
+    /// Number of those that `steps` leaves out, because they are many.
+    pub unlisted_objects: u64,
+    /// Total size of the objects to copy, at the source in bytes.
     pub object_bytes: u64,
     /// Number of objects that already exist at the target.
     pub present: u64,
@@ -96,30 +69,40 @@ pub struct RestoreSteps {
     pub notes: Vec<String>,
 }
 
-/// Plans the restore of a recovery point.
-///
-/// # Errors
-/// If objects are missing or do not match.
-pub fn restore_plan(target: &RecoveryPoint, want: &RestoreOptions<'_>) -> Result<RestoreSteps, Error> {
-    let mut plan = RestoreSteps {
-        steps: Vec::new(),
-        read_bytes: 0,
-        objects: 0,
-        object_bytes: 0,
-        present: 0,
-        lost: lost_by_time(target),
-        notes: target.notes.clone(),
-    };
-    plan.metadata(target);
-    if let Some(objects) = &want.objects {
-        plan.objects(objects, want.scope)?;
-    }
-    plan.steps.extend(want.members.iter().map(|name| Step::WriteMember { name: name.clone() }));
-    plan.steps.push(Step::Verify);
-    Ok(plan)
-}
-
 impl RestoreSteps {
+    /// The steps for the metadata of a recovery point, and for the data directories of these members.
+    pub fn new(target: &RecoveryPoint, members: &[String]) -> Self {
+        let mut plan = Self {
+            steps: Vec::new(),
+            read_bytes: 0,
+            objects: 0,
+            unlisted_objects: 0,
+            object_bytes: 0,
+            present: 0,
+            lost: lost_by_time(target),
+            notes: target.notes.clone(),
+        };
+        plan.metadata(target);
+        plan.steps.extend(members.iter().map(|name| Step::WriteMember { name: name.clone() }));
+        plan.steps.push(Step::Verify);
+        plan
+    }
+
+    /// Adds the copy of an object.
+    pub fn add_copy(&mut self, entry: &Entry) {
+        self.read_bytes = self.read_bytes.saturating_add(entry.stored.len);
+        self.object_bytes = self.object_bytes.saturating_add(entry.len);
+        self.objects += 1;
+        if self.objects > PLANNED_COPIES_LISTED_MAX as u64 {
+            self.unlisted_objects += 1;
+            return;
+        }
+
+        let later = self.steps.iter().rev().take_while(|step| matches!(step, Step::WriteMember { .. } | Step::Verify));
+        let at = self.steps.len() - later.count();
+        self.steps.insert(at, Step::CopyObject { object: entry.clone() });
+    }
+
     fn metadata(&mut self, target: &RecoveryPoint) {
         let full = &target.full.taken;
         let (stored, plain) = (full.stored.clone(), full.plain);
@@ -132,40 +115,6 @@ impl RestoreSteps {
             self.steps.push(Step::ApplyTail { stored, plain, after, stop: target.stop });
             after = after.max(piece.last);
         }
-    }
-
-    fn objects(&mut self, objects: &Objects<'_>, scope: Scope) -> Result<(), Error> {
-        let mut missing: Vec<&SourcePath> = Vec::new();
-        for (path, len) in objects.wanted {
-            let Some(entry) = objects.index.get(path.as_str()) else {
-                missing.push(path);
-                continue;
-            };
-            if let Some(expected) = len.filter(|len| *len != entry.len) {
-                return Err(other_length(path, entry.len, expected));
-            }
-            match objects.present.get(path) {
-                Some(found) if *found == entry.len => self.present += 1,
-                Some(found) => {
-                    return Err(occupied(path, *found, entry.len));
-                }
-                None => {
-                    self.read_bytes = self.read_bytes.saturating_add(entry.stored.len);
-                    self.objects += 1;
-                    self.object_bytes = self.object_bytes.saturating_add(entry.len);
-                    self.steps.push(Step::CopyObject { object: entry });
-                }
-            }
-        }
-        let count = missing.len() as u64;
-        if let Some(example) = missing.first().filter(|_| scope == Scope::Everything) {
-            return Err(missing_objects(count, example));
-        }
-        self.lost.extend(missing.iter().take(NAMED_MAX).map(|path| format!("object {path}: not in the archive")));
-        if missing.len() > NAMED_MAX {
-            self.lost.push(format!("{} more objects that are not in the archive", missing.len() - NAMED_MAX));
-        }
-        Ok(())
     }
 }
 
@@ -186,20 +135,4 @@ fn lost_by_time(target: &RecoveryPoint) -> Vec<String> {
         lost.push(lack.to_string());
     }
     lost
-}
-
-fn missing_objects(count: u64, example: &SourcePath) -> Error {
-    let what = format!("{count} objects that this revision references are not in the archive, for example {example}");
-    Error::new(ErrorKind::ObjectsMissing, what + ". Nothing was changed")
-        .advise("choose another point in time (eyrie backup list), or restore the available objects with --partial")
-}
-
-fn occupied(path: &SourcePath, found: u64, expected: u64) -> Error {
-    let sizes = format!("{found} bytes there, {expected} bytes in the archive");
-    Error::new(ErrorKind::Occupied, format!("the target bucket already has a different object {path}: {sizes}"))
-}
-
-fn other_length(path: &SourcePath, found: u64, expected: u64) -> Error {
-    let what = format!("{path} has {found} bytes in the archive, but {expected} bytes according to the metadata");
-    Error::new(ErrorKind::Damaged, what + ". Nothing was changed").advise("run `eyrie backup verify --read-data`")
 }

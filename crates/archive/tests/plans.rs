@@ -6,9 +6,10 @@ use eyrie_archive::{
     Entry, Error, ErrorKind, Index, Line, LivedMillis, PointInTime, ReferencedRange, RestoreRequest, Revision, Scope,
     SourcePath, StoredPath, TimelineId,
     index::{decode_piece, encode_piece},
+    limits::PLANNED_COPIES_LISTED_MAX,
     names,
     record::Depth,
-    restore::{Objects, RestoreOptions, Step, restore_plan},
+    restore::{RestoreSteps, Step},
     verify::{Coverage, verify_plan},
 };
 
@@ -28,7 +29,16 @@ fn entry(source: &str, len: u64, uses: &[(i64, Option<i64>)]) -> Entry {
         to: to.map(Revision),
     };
     let uses = uses.iter().map(one).collect();
-    Entry { sha256: hash(source.as_str()), source, len, crc32c: None, stored, lived_ms: LivedMillis(5), uses }
+    Entry {
+        sha256: hash(source.as_str()),
+        source,
+        len,
+        crc32c: None,
+        blocks: None,
+        stored,
+        lived_ms: LivedMillis(5),
+        uses,
+    }
 }
 
 fn index(entries: &[Entry]) -> Index {
@@ -50,15 +60,10 @@ fn archive() -> Archive {
 #[test]
 fn a_restore_reads_the_full_the_tail_and_the_objects_that_are_not_there() {
     let archive = archive();
-    let index = index(&[entry("files/a", 1, &[]), entry("files/b", 2, &[]), entry("files/c", 3, &[])]);
-    let wanted = BTreeMap::from([(path("files/a"), Some(1)), (path("files/b"), None)]);
-    let present = BTreeMap::from([(path("files/b"), 2)]);
     let ask = RestoreRequest { at: PointInTime::Revision(Revision(25)), timeline: None, scope: Scope::Everything };
     let target = archive.catalog.resolve(ask).unwrap();
-    let members = ["m1".to_string(), "m2".to_string()];
-    let objects = Objects { wanted: &wanted, present: &present, index: &index };
-    let want = RestoreOptions { scope: Scope::Everything, members: &members, objects: Some(objects) };
-    let plan = restore_plan(&target, &want).unwrap();
+    let mut plan = RestoreSteps::new(&target, &["m1".to_string(), "m2".to_string()]);
+    plan.add_copy(&entry("files/a", 1, &[]));
     let steps: Vec<String> = plan
         .steps
         .iter()
@@ -71,23 +76,13 @@ fn a_restore_reads_the_full_the_tail_and_the_objects_that_are_not_there() {
         })
         .collect();
     assert_eq!(steps, ["full 20", "tail after 20", "copy files/a", "write m1", "write m2", "verify"]);
-    assert_eq!((plan.objects, plan.object_bytes, plan.present, plan.read_bytes), (1, 1, 1, 3000));
+    assert_eq!((plan.objects, plan.object_bytes, plan.read_bytes), (1, 1, 3000));
     assert!(plan.lost[0].starts_with("revisions 26 to 30"), "{:?}", plan.lost);
 
-    let plan_for = |wanted: &BTreeMap<_, _>, present: &BTreeMap<_, _>, scope| {
-        restore_plan(
-            &target,
-            &RestoreOptions { scope, members: &[], objects: Some(Objects { wanted, present, index: &index }) },
-        )
-    };
-    let more = BTreeMap::from([(path("files/z"), None)]);
-    assert!(matches!(plan_for(&more, &present, Scope::Everything), Err(Error { kind: ErrorKind::ObjectsMissing, .. })));
-    let partial = plan_for(&more, &present, Scope::Partial).unwrap();
-    assert!(partial.lost.iter().any(|line| line.contains("files/z")), "{:?}", partial.lost);
-    let taken = BTreeMap::from([(path("files/a"), 9)]);
-    assert!(matches!(plan_for(&wanted, &taken, Scope::Everything), Err(Error { kind: ErrorKind::Occupied, .. })));
-    let longer = BTreeMap::from([(path("files/a"), Some(7))]);
-    assert!(matches!(plan_for(&longer, &present, Scope::Everything), Err(Error { kind: ErrorKind::Damaged, .. })));
+    let another = entry("files/b", 2, &[]);
+    (0..PLANNED_COPIES_LISTED_MAX).for_each(|_| plan.add_copy(&another));
+    assert_eq!((plan.steps.len(), plan.unlisted_objects), (5 + PLANNED_COPIES_LISTED_MAX, 1));
+    assert_eq!(plan.objects, 1 + PLANNED_COPIES_LISTED_MAX as u64);
 }
 
 #[test]

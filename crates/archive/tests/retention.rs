@@ -167,8 +167,16 @@ fn a_policy_that_cannot_be_meant_is_refused() {
 fn a_list_computed_for_other_revisions_frees_nothing() {
     let source = SourcePath::new("files/a").unwrap();
     let stored = common::stored(names::object(&source, names::Encoding::default()).unwrap());
-    let entry =
-        Entry { source, len: 1, sha256: hash("a"), crc32c: None, stored, lived_ms: LivedMillis(0), uses: Vec::new() };
+    let entry = Entry {
+        source,
+        len: 1,
+        sha256: hash("a"),
+        crc32c: None,
+        blocks: None,
+        stored,
+        lived_ms: LivedMillis(0),
+        uses: Vec::new(),
+    };
     let kept = |from, to| Kept { timeline: TimelineId(1), from: Revision(from), to: Revision(to) };
     let (looked, none) = ([kept(10, 20)], BTreeSet::new());
     let listed = Listed { of: &looked, objects: &none };

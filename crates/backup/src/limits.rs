@@ -230,6 +230,34 @@ pub const LEASE_TTL_UNKNOWN_SECS: i64 = 3600;
 /// Encrypted objects that are tested with the given keys before anything is written: keys change rarely, not per
 /// object.
 pub const ENCRYPTED_SAMPLE: usize = 64;
+/// Objects up to this size are restored through memory, with one request to each bucket.
+pub(crate) const RESTORED_AT_ONCE_LEN_MAX: u64 = 1 << 20;
+/// Bytes of a pack that are read with one request: all of a full one. Few such ranges are in memory at once.
+pub(crate) const PACK_READ_LEN_MAX: u64 = 20 << 20;
+/// Unwanted bytes between two objects of a pack that are read to save a request: about what its latency would transfer.
+pub(crate) const PACK_READ_GAP_MAX: u64 = 512 << 10;
+/// Objects that are read with one such request, so that their entries need little memory.
+pub(crate) const PACK_READ_OBJECTS_MAX: usize = 4096;
+/// From this many objects on, their existence is checked by a listing instead of a request for each.
+pub(crate) const CHECKED_BY_LISTING_MIN: u64 = 100;
+/// Names in a listing that cost as much as one request for an object.
+pub(crate) const LISTED_PER_REQUEST: u64 = 100;
+/// Most shards of a restore. Each leaves a receipt, which the last step reads.
+pub(crate) const RESTORE_SHARDS_MAX: u32 = 10_000;
+/// What an object counts beside its size when objects are divided among shards: the bytes that its requests take.
+pub(crate) const SHARD_WEIGHT_OF_OBJECT: u64 = 256 << 10;
+/// Documents whose contents are in memory at once while a restore is planned.
+pub(crate) const DOCUMENTS_AT_ONCE: usize = 256;
+/// Milvus's keys are read in blocks of this size, and this many of them stay in memory.
+pub(crate) const KEY_BLOCKS: (usize, usize) = (1 << 20, 16);
+/// Places at which a moved object is looked for: one that is outdated, the current one, and one after a further move.
+pub(crate) const MOVES_FOLLOWED_MAX: usize = 3;
+/// Time for which it is not asked again whether the objects of a missing file have moved.
+pub(crate) const MOVES_CHECKED_EVERY: Duration = Duration::from_secs(10);
+/// With more objects in the archive, `open` serves before it has read the index. These take a few megabytes of it.
+pub const OPEN_READS_INDEX_MAX: u64 = 30_000;
+/// Objects that `open` then looks up at its start, to confirm the root path and the private key.
+pub(crate) const OPEN_SAMPLED_OBJECTS: usize = 3;
 /// Bytes to read before a remaining time is estimated from their rate.
 pub const RATE_BYTES_MIN: u64 = 1 << 20;
 /// Time limit for the store of a drill to respond.
@@ -277,8 +305,16 @@ pub const RESTORED_QUOTA: i64 = 16 << 30;
 pub const LOG_LINES: usize = 200;
 /// Characters of each.
 pub const LOG_LINE_CHARS: usize = 1000;
-/// Smaller objects get no CRC-32C in the index: their SHA-256 takes less time than the request for them.
+/// Smaller objects get only a SHA-256 in the index: it takes less time than the request for them.
 pub(crate) const CHECKSUMMED_LEN_MIN: u64 = 256 << 10;
+/// Blocks of an object that get a hash each, as far as their size allows: 512 bytes in its entry.
+pub(crate) const BLOCKS_WANTED: u64 = 16;
+/// Smallest block, and the unit of larger ones: it takes about as long as the request for it.
+pub(crate) const BLOCK_LEN_MIN: u64 = 1 << 20;
+/// Largest block. Each download holds one in memory until it is verified.
+pub(crate) const BLOCK_LEN_MAX: u64 = 8 << 20;
+/// Encrypted objects whose keys `open` keeps, so that a further block costs one request.
+pub(crate) const CHUNK_KEYS_KEPT: usize = 256;
 
 /// IDs that each timeline reserves for Woodpecker's logs. Milvus creates one per physical channel, 16 by default.
 pub(crate) const LOG_IDS_PER_TIMELINE: u64 = 1_000_000;

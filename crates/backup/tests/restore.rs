@@ -1,6 +1,8 @@
 //! A restore reproduces the source at any revision, for any destination, after an interruption at any call; and rejects
 //! a manipulated archive.
 
+mod many;
+mod opened;
 mod several;
 
 use std::path::Path;
@@ -227,6 +229,28 @@ async fn a_restore_killed_before_its_report_can_be_repeated() {
     let why = prepare(&archive, &Identities::default(), refused, &Reporter::none()).await.unwrap_err().to_string();
     assert!(why.contains("another restore was started here"), "{why}");
     assert!(!seen.join("c").exists());
+}
+
+#[tokio::test]
+async fn a_store_that_appears_after_the_plan_is_refused_and_stays() {
+    let (_etcd, archive, _) = milvus_archive(Recipients::none()).await;
+    let dir = tempfile::tempdir().unwrap();
+    // another restore of the same archive gives its store the same IDs
+    for (name, cluster) in [("same-ids", 77), ("foreign", 78)] {
+        let request = metadata_only(dir.path(), name);
+        let planned = prepare(&archive, &Identities::default(), request.clone(), &Reporter::none()).await.unwrap();
+
+        let Some(MetadataTarget::Members(mut to)) = request.metadata.clone() else { panic!("members") };
+        to.cluster = eyrie_state::ClusterId(cluster);
+        let other = Request { metadata: Some(MetadataTarget::Members(to)), bump_revision: 7, ..request };
+        drop(restore(&archive, other).await.unwrap());
+        let files = Bucket::at(dir.path().to_str().unwrap()).unwrap();
+        let before = contents(&files).await;
+
+        let refusal = planned.run(&Reporter::none()).await.map(drop).expect_err(name).to_string();
+        assert!(refusal.contains("already holds a store"), "{name}: {refusal}");
+        assert_eq!(contents(&files).await, before, "{name}");
+    }
 }
 
 #[tokio::test]

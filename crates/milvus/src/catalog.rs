@@ -170,11 +170,12 @@ pub struct Import {
 
 impl Catalog {
     /// Decodes the keys of the deployment at `roots` and ignores all others.
-    pub fn read<'a>(roots: &Roots, pairs: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> Catalog {
+    pub fn read<B: AsRef<[u8]>>(roots: &Roots, pairs: impl IntoIterator<Item = (B, B)>) -> Catalog {
         let mut catalog = Catalog::default();
         let mut jobs = Vec::new();
         let mut tasks = Vec::new();
         for (raw, value) in pairs {
+            let (raw, value) = (raw.as_ref(), value.as_ref());
             let inside = std::str::from_utf8(raw).is_ok_and(|key| roots.split(key).is_some());
             let key = match Key::parse(roots, raw) {
                 Ok(key) => key,

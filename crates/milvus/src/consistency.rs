@@ -196,14 +196,8 @@ impl ConsistencyCheck {
 
     /// Records the consequences of an object that is missing or has the wrong size.
     fn note_unusable(&mut self, object: &ObjectRef, collection: CollectionId, catalog: &Catalog) {
-        match (object.need, object.segment, &object.name) {
-            (LossImpact::DroppedSegment | LossImpact::NoSegment, Some(segment), _) => {
-                self.strip.segments.insert(segment);
-            }
-            (LossImpact::DeletedIndex, _, ObjectName::IndexFile(build, _)) => {
-                self.strip.builds.insert((build.segment, build.build));
-            }
-            _ => self.collection(catalog, collection).broken += 1,
+        if !self.strip.add(object) {
+            self.collection(catalog, collection).broken += 1;
         }
     }
 
@@ -233,6 +227,34 @@ impl ConsistencyCheck {
     fn collection(&mut self, catalog: &Catalog, id: CollectionId) -> &mut CollectionSum {
         let named = || CollectionSum { name: catalog.name_of(id), ..CollectionSum::default() };
         self.collections.entry(id).or_insert_with(named)
+    }
+}
+
+impl KeysToRemove {
+    /// The same as [`ConsistencyCheck::strip`]. `len_of` returns the size of an object that exists; it is called only
+    /// for those of dropped segments and deleted indexes.
+    pub fn of(references: &References, len_of: impl Fn(&str) -> Option<u64>) -> KeysToRemove {
+        let mut keys = KeysToRemove::default();
+        for object in references.iter().filter(|one| !matches!(one.need, LossImpact::Required | LossImpact::Rebuilt)) {
+            if !len_of(&object.path).is_some_and(|len| object.size.is_none_or(|size| size == len)) {
+                keys.add(&object);
+            }
+        }
+        keys
+    }
+
+    /// Adds the keys that reference an unusable object. Returns whether Milvus can do without them.
+    fn add(&mut self, object: &ObjectRef) -> bool {
+        match (object.need, object.segment, &object.name) {
+            (LossImpact::DroppedSegment | LossImpact::NoSegment, Some(segment), _) => {
+                self.segments.insert(segment);
+            }
+            (LossImpact::DeletedIndex, _, ObjectName::IndexFile(build, _)) => {
+                self.builds.insert((build.segment, build.build));
+            }
+            _ => return false,
+        }
+        true
     }
 }
 

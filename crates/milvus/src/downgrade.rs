@@ -83,9 +83,9 @@ pub enum Feature {
 ///
 /// # Errors
 /// [`Unreadable`] describes the first obstacle.
-pub fn check<'a>(
+pub fn check<B: AsRef<[u8]>>(
     layout: &Layout,
-    pairs: impl IntoIterator<Item = (&'a [u8], &'a [u8])>,
+    pairs: impl IntoIterator<Item = (B, B)>,
     release: Release,
 ) -> Result<(), Unreadable> {
     let from = layout.release();
@@ -98,6 +98,7 @@ pub fn check<'a>(
     let mut found: Option<(String, Feature)> = None;
     let mut count = 0;
     for (raw, value) in pairs {
+        let (raw, value) = (raw.as_ref(), value.as_ref());
         let Ok(key) = Key::parse(&layout.roots, raw) else { continue };
         let unreadable = features(&key, value).into_iter().find(|feature| feature.since().is_none_or(|r| r > release));
         if let Some(feature) = unreadable {

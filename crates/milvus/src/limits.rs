@@ -58,3 +58,6 @@ pub(crate) const SEGMENT_BUFFERS_LEN_MAX: usize = 64 << 20;
 
 /// Keys in one page of the table of references. A key names up to some hundred objects.
 pub(crate) const KEYS_PER_PAGE: usize = 64;
+
+/// End times of the newest log files that a replay keeps. It needs one, but must skip those that stand for "unknown".
+pub(crate) const LOG_ENDS_KEPT: usize = 100_000;

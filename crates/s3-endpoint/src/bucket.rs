@@ -6,19 +6,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
 
 use crate::cache::Cache;
-use crate::overlay::{Attributes, Object, OriginObject, Overlay};
+use crate::origin::Origin;
+use crate::overlay::{Attributes, Object, Overlay};
 use crate::streams::ByteStream;
-
-/// Has the content of the read-only objects.
-pub trait Origin: Send + Sync + 'static {
-    /// Reads a complete object. The stream must end with an error unless length and content are correct.
-    ///
-    /// `exported` says that the object was passed to [`LayeredBucket::set_exported`], so there is a second copy.
-    fn read<'a>(&'a self, key: &'a str, exported: bool) -> BoxFuture<'a, io::Result<ByteStream>>;
-}
 
 /// A bucket whose changes are local. Clones share it.
 ///
@@ -26,6 +18,7 @@ pub trait Origin: Send + Sync + 'static {
 #[derive(Clone)]
 pub struct LayeredBucket {
     pub(crate) overlay: Arc<Overlay>,
+    pub(crate) origin: Arc<dyn Origin>,
     cache: Arc<Cache>,
 }
 
@@ -48,18 +41,13 @@ impl LayeredBucket {
         Overlay::create(dir)
     }
 
-    /// Opens a bucket with a cache of `cache_len` bytes. `objects` must be the same each time.
+    /// Opens a bucket with a cache of `cache_len` bytes. The origin must have the same objects each time.
     ///
     /// # Errors
     /// Its files are missing, damaged or in use.
-    pub fn open(
-        dir: &Path,
-        objects: impl Iterator<Item = OriginObject>,
-        origin: Arc<dyn Origin>,
-        cache_len: u64,
-    ) -> io::Result<Self> {
-        let overlay = Arc::new(Overlay::open(dir, objects)?);
-        Ok(Self { overlay, cache: Cache::new(dir.join("cache"), cache_len, origin)? })
+    pub fn open(dir: &Path, origin: Arc<dyn Origin>, cache_len: u64) -> io::Result<Self> {
+        let overlay = Arc::new(Overlay::open(dir, origin.clone())?);
+        Ok(Self { overlay, cache: Cache::new(dir.join("cache"), cache_len, origin.clone())?, origin })
     }
 
     /// Writes an object to the overlay.
@@ -72,9 +60,21 @@ impl LayeredBucket {
         self.overlay.change(move |writer| writer.put(&key, object, None)).await?.map(drop)
     }
 
-    /// Everything that is not exported yet.
-    pub fn pending_exports(&self) -> Vec<PendingExport> {
-        self.overlay.names.read().pending().collect()
+    /// The changes that are not exported now, then the origin's objects that are not when the iteration reaches them.
+    pub fn pending_exports(&self) -> impl Iterator<Item = PendingExport> {
+        let changes: Vec<PendingExport> = self.overlay.names.read().pending_changes().collect();
+        let mut last = String::new();
+        changes.into_iter().chain(std::iter::from_fn(move || {
+            let next = self.overlay.names.read().next_only_in_origin(&last)?;
+            last.clone_from(&next.key);
+            Some(next)
+        }))
+    }
+
+    /// The number and the size of the origin's objects that are not exported; `None` before
+    /// [`LayeredBucket::begin_export`].
+    pub fn only_in_origin(&self) -> Option<(u64, u64)> {
+        self.overlay.names.read().only_in_origin()
     }
 
     /// Whether an object of this name exists, or was deleted.
@@ -96,9 +96,10 @@ impl LayeredBucket {
         self.overlay.change(move |writer| writer.set_exported(&versions)).await?
     }
 
-    /// Makes the objects pending again for whose name and size `is_missing` holds.
-    pub fn export_again(&self, is_missing: impl Fn(&str, u64) -> bool) {
-        self.overlay.names.write().export_again(is_missing);
+    /// Begins or continues the export. Exported objects for whose name and size `is_missing` holds are pending again.
+    /// The origin must know all its objects.
+    pub fn begin_export(&self, is_missing: impl Fn(&str, u64) -> bool) {
+        self.overlay.names.write().begin_export(is_missing);
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<Arc<Object>> {

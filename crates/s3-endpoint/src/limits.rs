@@ -20,6 +20,14 @@ pub(crate) const FAST_ORIGIN_LEN: u64 = 16 << 20;
 pub(crate) const READ_AHEAD_NAMES: usize = 1024;
 /// What a cached object counts at least, so that the size of the cache also bounds the number of files.
 pub(crate) const CACHED_LEN_MIN: u64 = 16 << 10;
+/// Names that are remembered as requested before. With more, all are forgotten.
+pub(crate) const SEEN_NAMES_MAX: usize = 100_000;
+/// Blocks of one range that are downloaded at once, to hide the origin's latency.
+pub(crate) const BLOCKS_AT_ONCE: usize = 4;
+/// Largest object without room in the cache that waits for its verification in memory, and not in a file.
+pub(crate) const UNCACHED_IN_MEMORY_LEN_MAX: u64 = 1 << 20;
+/// Most names that are taken from the origin at once.
+pub(crate) const ORIGIN_NAMES_AT_ONCE: usize = 256;
 /// Memory for pages of the overlay's table, which is read only at the start.
 pub(crate) const TABLE_CACHE_LEN: usize = 4 << 20;
 /// Open connections: Milvus uses up to 200 per process.

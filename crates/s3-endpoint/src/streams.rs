@@ -39,23 +39,20 @@ pub(crate) async fn read_block(path: PathBuf, range: Range<u64>) -> io::Result<B
     .await
 }
 
-/// A range of a stream. Its last block follows only after the stream ended without an error, so that a client never
-/// receives a complete response with damaged data.
-pub(crate) fn verified_range(all: ByteStream, range: Range<u64>) -> ByteStream {
+/// A range of a stream. What follows it is not read.
+pub(crate) fn range_of(all: ByteStream, range: Range<u64>) -> ByteStream {
     let Range { start, end } = range;
-    let blocks = futures::stream::try_unfold((all.fuse(), 0), move |(mut all, mut at)| async move {
-        let mut last = None;
-        while let Some(block) = all.try_next().await? {
+    let blocks = futures::stream::try_unfold((all, 0), move |(mut all, mut at)| async move {
+        while at < end {
+            let block = all.try_next().await?.ok_or(io::ErrorKind::UnexpectedEof)?;
             let within = |offset: u64| offset.saturating_sub(at).min(block.len() as u64) as usize;
             let part = block.slice(within(start)..within(end));
             at += block.len() as u64;
-            match (part.is_empty(), at < end) {
-                (true, _) => {}
-                (false, true) => return Ok(Some((part, (all, at)))),
-                (false, false) => last = Some(part),
+            if !part.is_empty() {
+                return Ok(Some((part, (all, at))));
             }
         }
-        Ok(last.map(|last| (last, (all, at))))
+        io::Result::Ok(None)
     });
     blocks.boxed()
 }

@@ -15,15 +15,26 @@ use super::*;
 
 const LEN: u64 = 100_000;
 
-/// All objects have the same content. `damaged` fails its verification, and `stalled` never ends.
+/// All objects have the same content. `damaged` fails its verification, `stalled` never ends, and `blocks` has ten.
 #[derive(Default)]
 struct Archive {
+    keys: Vec<String>,
     reads: Mutex<Vec<String>>,
     /// Each open download has a reference.
     open: Arc<()>,
 }
 
 impl Origin for Archive {
+    fn objects_from(&self, first: &str, max: usize) -> Vec<OriginObject> {
+        let keys = self.keys.iter().filter(|key| key.as_str() >= first).take(max);
+        keys.map(|key| object(key, LEN)).collect()
+    }
+
+    fn read_block<'a>(&'a self, key: &'a str, block: Range<u64>, _: bool) -> BoxFuture<'a, io::Result<Bytes>> {
+        self.reads.lock().push(format!("{key} {block:?}"));
+        Box::pin(async { Ok(content(block).into()) })
+    }
+
     fn read<'a>(&'a self, key: &'a str, _: bool) -> BoxFuture<'a, io::Result<ByteStream>> {
         self.reads.lock().push(key.to_owned());
         let blocks = (0..10).map(|block| Ok(content(block * LEN / 10..(block + 1) * LEN / 10).into()));
@@ -41,6 +52,11 @@ impl Origin for Archive {
     }
 }
 
+fn object(key: &str, len: u64) -> OriginObject {
+    let verification = if key == "blocks" { Verification::InBlocks(LEN / 10) } else { Verification::AtEnd };
+    OriginObject { key: key.into(), len, etag: "e".into(), modified_ms: 0, verification }
+}
+
 fn content(range: Range<u64>) -> Vec<u8> {
     range.map(|at| (at % 251) as u8).collect()
 }
@@ -49,9 +65,10 @@ fn open(dir: &Path, keys: &[&str], cache_len: u64) -> (LayeredBucket, Arc<Archiv
     if !dir.join("blobs").exists() {
         LayeredBucket::create(dir).unwrap();
     }
-    let archive = Arc::<Archive>::default();
-    let objects = keys.iter().map(|&key| OriginObject { key: key.into(), len: LEN, etag: "e".into(), modified_ms: 0 });
-    (LayeredBucket::open(dir, objects, archive.clone(), cache_len).unwrap(), archive)
+    let mut keys: Vec<String> = keys.iter().map(|&key| key.into()).collect();
+    keys.sort();
+    let archive = Arc::new(Archive { keys, ..Archive::default() });
+    (LayeredBucket::open(dir, archive.clone(), cache_len).unwrap(), archive)
 }
 
 /// The bytes that arrive, and whether the stream ends without an error.
@@ -75,16 +92,27 @@ async fn eventually(holds: impl Fn() -> bool) {
 }
 
 #[tokio::test]
-async fn ranges_are_exact_and_those_of_damaged_objects_never_complete() {
+async fn ranges_are_exact_and_no_byte_of_a_damaged_object_is_sent() {
     for cache_len in [0, 10 * LEN] {
         let dir = tempfile::tempdir().unwrap();
-        let (bucket, _) = open(dir.path(), &["intact", "damaged"], cache_len);
+        let (bucket, _) = open(dir.path(), &["intact", "blocks", "damaged"], cache_len);
         for range in [0..LEN, 0..1, 9_999..30_000, LEN - 1..LEN] {
             assert_eq!(read(&bucket, "intact", range.clone()).await, (content(range.clone()), true));
-            let (arrived, is_ok) = read(&bucket, "damaged", range.clone()).await;
-            assert!(!is_ok && (arrived.len() as u64) < range.end - range.start, "{range:?}, cache of {cache_len}");
+            assert_eq!(read(&bucket, "blocks", range.clone()).await, (content(range.clone()), true));
+            assert_eq!(read(&bucket, "damaged", range).await, (Vec::new(), false), "cache of {cache_len}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_range_fetches_only_its_blocks_and_those_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let (bucket, archive) = open(dir.path(), &["blocks"], 10 * LEN);
+    for range in [19_999..30_001, 20_000..20_010, 30_000..40_000, LEN - 1..LEN] {
+        assert_eq!(read(&bucket, "blocks", range.clone()).await, (content(range), true));
+    }
+    let blocks = ["10000..20000", "20000..30000", "30000..40000", "90000..100000"];
+    assert_eq!(*archive.reads.lock(), blocks.map(|block| format!("blocks {block}")));
 }
 
 #[tokio::test]
@@ -122,6 +150,15 @@ async fn less_is_read_ahead_of_a_fast_origin() {
     const SLICE: u64 = 16 << 20;
     struct Slices(Duration, Mutex<usize>);
     impl Origin for Slices {
+        fn objects_from(&self, first: &str, max: usize) -> Vec<OriginObject> {
+            let keys = (10..40).map(|n| n.to_string()).filter(|key| key.as_str() >= first).take(max);
+            keys.map(|key| object(&key, SLICE)).collect()
+        }
+
+        fn read_block<'a>(&'a self, _: &'a str, _: Range<u64>, _: bool) -> BoxFuture<'a, io::Result<Bytes>> {
+            unreachable!("slices have no blocks")
+        }
+
         fn read<'a>(&'a self, _: &'a str, _: bool) -> BoxFuture<'a, io::Result<ByteStream>> {
             *self.1.lock() += 1;
             Box::pin(async {
@@ -133,10 +170,8 @@ async fn less_is_read_ahead_of_a_fast_origin() {
     for (millis, ahead) in [(200, 4), (20, 1)] {
         let (dir, origin) =
             (tempfile::tempdir().unwrap(), Arc::new(Slices(Duration::from_millis(millis), Mutex::new(0))));
-        let objects =
-            (10..40).map(|n| OriginObject { key: n.to_string(), len: SLICE, etag: "e".into(), modified_ms: 0 });
         LayeredBucket::create(dir.path()).unwrap();
-        let bucket = LayeredBucket::open(dir.path(), objects, origin.clone(), 1 << 30).unwrap();
+        let bucket = LayeredBucket::open(dir.path(), origin.clone(), 1 << 30).unwrap();
         for key in (10..20).map(|n| n.to_string()) {
             bucket.read(&key, &bucket.get(&key).unwrap(), 0..SLICE).await.unwrap().count().await;
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -180,19 +215,22 @@ async fn damage_in_the_overlay_is_an_error_and_deletes_nothing() {
     assert_eq!(read(&bucket, "a", 1..2).await, (Vec::new(), false));
     drop(bucket);
     std::fs::write(dir.path().join("overlay.redb"), "").unwrap();
-    assert!(LayeredBucket::open(dir.path(), std::iter::empty(), archive, 0).is_err());
+    assert!(LayeredBucket::open(dir.path(), archive, 0).is_err());
     assert_eq!(files(dir.path().join("blobs")).len(), 1);
 }
 
 #[tokio::test]
 async fn an_object_that_changes_during_its_export_stays_pending() {
     let dir = tempfile::tempdir().unwrap();
-    let pending = |bucket: &LayeredBucket| bucket.pending_exports().into_iter().map(|one| one.key).collect::<Vec<_>>();
+    let pending = |bucket: &LayeredBucket| bucket.pending_exports().map(|one| one.key).collect::<Vec<_>>();
     let (bucket, _) = open(dir.path(), &["a", "b"], 0);
-    let begun = bucket.pending_exports();
+    bucket.begin_export(|_, _| false);
+    assert_eq!(bucket.only_in_origin(), Some((2, 2 * LEN)));
+    let begun = bucket.pending_exports().collect();
     bucket.put("a".into(), Bytes::new()).await.unwrap();
     bucket.set_exported(begun).await.unwrap();
     assert_eq!(pending(&bucket), ["a"]);
+    assert_eq!(bucket.only_in_origin(), Some((0, 0)));
     drop(bucket);
     assert_eq!(pending(&open(dir.path(), &["a", "b"], 0).0), ["a"]);
 }

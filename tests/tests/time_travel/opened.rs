@@ -20,7 +20,7 @@ fn recorded() -> Result<World> {
     Ok(world)
 }
 
-/// With two objects that are verified by their CRC-32C. Returns the name of the one that is read as a single block.
+/// With two objects that are verified in blocks. Returns the name of the one that is read as a single block.
 fn recorded_with_large_objects() -> Result<(World, String)> {
     let world = recorded()?;
     let names: Vec<_> =

@@ -301,6 +301,7 @@ pub(super) const RULES: &[Rule] = &[
             "crc32c",
             "eyrie-api",
             "eyrie-disk",
+            "eyrie-paged",
             "futures",
             "hyper",
             "hyper-util",

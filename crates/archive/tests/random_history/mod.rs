@@ -170,6 +170,7 @@ impl RandomHistory {
                 len: 7,
                 sha256: hash("7"),
                 crc32c: None,
+                blocks: None,
                 stored,
                 lived_ms,
                 uses,

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_archive::{Catalog, PointInTime, TimelineId, UnixMillis};
 use eyrie_milvus::logical::CollectionName;
-use eyrie_milvus::wal::is_beyond_log;
 use eyrie_milvus_backup::restore::staged::{RunningMilvus, StagedCollection};
 use eyrie_object_storage::progress::Reporter;
 
@@ -18,7 +17,7 @@ use crate::config::Config;
 use crate::limits::{DROP_SERIES_PAUSE_MS, NAMES_SHOWN_MAX};
 use crate::repository::archive_reader::{ArchiveReader, KeySpace};
 use crate::repository::catalog;
-use crate::restore::CommandLine;
+use crate::restore::{CommandLine, step_back};
 use crate::{Error, ErrorKind, Result};
 
 /// A validated selection. Without a database, it is everything.
@@ -319,14 +318,10 @@ impl<'a> Reader<'a> {
         let (warnings, notes) = (self.warnings.len(), self.notes.len());
 
         let (_, keys) = self.keys(PointInTime::Revision(revision), Some(timeline)).await?;
-        let is_structure = |(key, _): &(&[u8], &[u8])| is_beyond_log(key);
-        if keys.iter().filter(is_structure).eq(newest.iter().filter(is_structure)) {
+        if let Some(note) = step_back((newest.revision, newest.iter()), (revision, keys.iter())) {
             let collections = self.read_from(PointInTime::Latest, timeline, &keys).await?;
             if collections.iter().all(|collection| collection.unflushed.is_some()) {
-                self.notes.push(format!(
-                    "revision {revision} is used instead of {}, whose binlogs have writes that the row log does not have yet",
-                    newest.revision
-                ));
+                self.notes.push(note);
                 return Ok(Some(collections));
             }
         }

@@ -6,36 +6,35 @@
 //! ```
 //! With a command that starts Milvus, the point in time is opened instead of restored, and every collection is searched.
 //!
-//! Changes nothing outside the temporary directory. Problems of the backup are in the report; an error means that the
+//! Changes nothing outside the temporary directory, but holds its point with a lease. Problems of the backup are in the report; an error means that the
 //! drill itself could not run.
 
 mod milvus;
+mod objects;
 mod report;
 mod scheduled;
 mod store;
 
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::index::ReferencedRange;
-use eyrie_archive::limits::NAMED_MAX;
-use eyrie_archive::record::DamagedFile;
-use eyrie_archive::{Catalog, EndBound, Entry, Link, PointInTime, RestoreRequest, Revision, Scope, TimelineId};
+use eyrie_archive::{Catalog, EndBound, Link, PointInTime, RestoreRequest, Revision, Scope, TimelineId};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use futures::StreamExt;
 
 pub use self::milvus::{MilvusCommand, MilvusReport};
+use self::objects::NeededObjects;
 pub use self::report::{CommandReport, DrillReport};
 use self::store::{Group, Store};
-use crate::limits::{BUMP_REVISION, DRILL_CACHE_LEN, DRILL_COMMAND_LIMIT, DRILL_OBJECTS_READ};
-use crate::maintenance::{requests, verify};
+use crate::limits::{BUMP_REVISION, DRILL_CACHE_LEN, DRILL_COMMAND_LIMIT};
+use crate::maintenance::readers::ReaderLease;
+use crate::maintenance::requests;
 use crate::open::{self, MEMBER_NAME, OpenRequest, OpenedDirectory};
 use crate::repository::archive_reader::ArchiveReader;
 use crate::repository::catalog::{self, OpenOptions};
-use crate::repository::download;
 use crate::restore::{
     self, Changes, ClusterTarget, CommandLine, Digest, InstanceSelection, Invocation, MetadataTarget, ObjectMode,
     ObjectsTarget, PreparedRestore, QueueTarget, Request, RestoreReport, Rpo,
@@ -106,12 +105,16 @@ pub async fn drill(
     let began = Instant::now();
     let catalog = catalog::read(archive, request.pin).await?.catalog;
     let scratch = Scratch::make(&request.scratch, "eyrie-drill-")?;
-    let drill = Drill { archive, identities, request, reporter, catalog: &catalog, scratch: &scratch, began };
+    let lease = Cell::new(None);
+    let drill = Drill { archive, identities, request, reporter, catalog: &catalog, scratch: &scratch, began, lease };
     let mut report = DrillReport::default();
     let ended = match &request.milvus {
         Some(command) => drill.run_with_milvus(command, &mut report).await,
         None => drill.run(&mut report).await,
     };
+    if let Some(lease) = drill.lease.take() {
+        lease.release().await;
+    }
     if let Err(problem) = ended {
         report.wrong.push(problem);
     }
@@ -132,6 +135,8 @@ struct Drill<'a> {
     catalog: &'a Catalog,
     scratch: &'a Scratch,
     began: Instant,
+    /// Holds the point in time against retention, once that is known.
+    lease: Cell<Option<ReaderLease>>,
 }
 
 impl Drill<'_> {
@@ -140,11 +145,11 @@ impl Drill<'_> {
         let data_dir = self.scratch.path().join("store");
         let request = self.restore_request(data_dir.clone());
         let prepared = restore::prepare(self.archive, self.identities, request, self.reporter).await.map_err(text)?;
-        let objects = self.report_plan(&prepared, report);
+        let objects = self.begin(&prepared, report).await;
         let prepared = if self.request.objects_to.is_some() { prepared } else { prepared.without_copies() };
         let restored = prepared.run(self.reporter).await.map_err(text)?;
         let store = self.start_store(data_dir, &restored, report).await?;
-        self.check_objects(&objects, report).await;
+        self.check_objects(objects, report).await;
         let queue = report.rows.as_ref().map(|_| self.scratch.path().join(QUEUE).display().to_string());
         self.run_command(&store, restored.revision, vec![("EYRIE_QUEUE".into(), queue.unwrap_or_default())], report)
             .await?;
@@ -165,12 +170,13 @@ impl Drill<'_> {
             same_queue_type: false,
             replays_unverified: false,
             partial: false,
+            checks_later: false,
             disable_auth: true,
             pin: self.request.pin,
             invocation: self.request.invocation.clone(),
         };
         let prepared = request.prepare(&archive, &directory, self.reporter).await.map_err(text)?;
-        let objects = self.report_plan(&prepared.restore, report);
+        let objects = self.begin(&prepared.restore, report).await;
         let expected = prepared.restore.plan().milvus.first().cloned().ok_or("this point in time has no Milvus")?;
         let restored = prepared.write(&archive, &directory, self.reporter).await.map_err(text)?;
         let opened = open::Opened::resume(directory, &archive, DRILL_CACHE_LEN).map_err(text)?;
@@ -187,14 +193,17 @@ impl Drill<'_> {
             checked = checks => checked,
             never = opened.serve(listener, access, self.reporter.clone()) => match never {},
         };
-        tokio::join!(running.process.stop(), self.check_objects(&objects, report));
+        tokio::join!(running.process.stop(), self.check_objects(objects, report));
         store.stop().await;
         checked
     }
 
-    /// Adds what the plan says to the report, and returns the objects to check.
-    fn report_plan(&self, prepared: &PreparedRestore, report: &mut DrillReport) -> Vec<Entry> {
+    /// Holds the planned point, adds what the plan says to the report, and returns the objects to check.
+    async fn begin(&self, prepared: &PreparedRestore, report: &mut DrillReport) -> NeededObjects {
         let plan = prepared.plan();
+        self.lease
+            .set(Some(ReaderLease::acquire(self.archive, &[(plan.timeline, plan.revision)], self.reporter).await));
+
         (report.revision, report.at_ms, report.full) = (Some(plan.revision), Some(plan.at_ms), Some(prepared.full()));
         report.metadata_bytes = plan.read_bytes;
         report.warnings.clone_from(&plan.warnings);
@@ -208,7 +217,7 @@ impl Drill<'_> {
         report.rpo_ms = Some(rpo.metadata_ms);
         report.rows_rpo_ms = rpo.rows_ms;
         report.rpo = Some(rpo);
-        prepared.wanted().to_vec()
+        NeededObjects::of(prepared)
     }
 
     /// Names the point in time of a drill that has failed without a plan, so that the failure can be recorded. A point
@@ -290,39 +299,6 @@ impl Drill<'_> {
         Ok(())
     }
 
-    /// Checks that each object exists, and reads all of them or a sample.
-    async fn check_objects(&self, objects: &[Entry], report: &mut DrillReport) {
-        self.reporter.step("checking all objects");
-        let step = if self.request.read_data { 1 } else { objects.len().div_ceil(DRILL_OBJECTS_READ).max(1) };
-        let checks = objects.iter().enumerate().map(|(at, entry)| async move {
-            let read = at % step == 0;
-            (entry, read, download::check_object(self.archive, self.identities, entry, read).await)
-        });
-        let mut checks = futures::stream::iter(checks).buffer_unordered(self.archive.parallel());
-        while let Some((entry, read, checked)) = checks.next().await {
-            report.objects += 1;
-            report.objects_read += u64::from(read);
-            report.object_bytes += entry.len;
-            if let Err(error) = checked {
-                report.wrong.push(format!("object {}: {error}", entry.source));
-                self.note_damage(entry, report).await;
-            }
-        }
-    }
-
-    /// Adds an object that failed its check to the damaged ones, unless the cause is a wrong key or the bucket.
-    async fn note_damage(&self, entry: &Entry, report: &mut DrillReport) {
-        let (Some(full), Some(revision)) = (report.full, report.revision) else { return };
-        let Some((line, _)) = self.catalog.full(full).filter(|_| report.damaged.len() < NAMED_MAX) else { return };
-        let Some(what) = verify::find_damage(self.archive, &entry.stored).await else { return };
-
-        let mut uses = entry.uses.clone();
-        if !uses.iter().any(|one| one.meets(line.id, revision, revision)) {
-            uses.push(ReferencedRange { timeline: line.id, from: revision, to: None });
-        }
-        report.damaged.push(DamagedFile { path: entry.stored.path.clone(), what, uses });
-    }
-
     /// A restore to one member, with all objects if the archive has objects.
     fn restore_request(&self, data_dir: PathBuf) -> Request {
         let (request, catalog) = (self.request, self.catalog);
@@ -338,6 +314,7 @@ impl Drill<'_> {
             timeline: request.timeline,
             metadata: Some(MetadataTarget::Members(ClusterTarget::single(MEMBER_NAME, data_dir))),
             objects,
+            shard: None,
             changes: Some(Changes {
                 queue: QueueTarget::Private(self.scratch.path().join(QUEUE)),
                 ..Changes::default()

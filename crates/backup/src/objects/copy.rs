@@ -3,15 +3,15 @@
 //! No copy changes an existing file, which another writer may have recorded. A small object is created under its plain
 //! name if that is free; every other copy gets a name of its own.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use eyrie_archive::index::Blocks;
 use eyrie_archive::names::{self, Encoding, Nonce, PackId, Packed, Version};
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Entry, LivedMillis, ReferencedRange, Sha256, SourcePath};
 use eyrie_object_storage as storage;
-use eyrie_object_storage::bucket::{Bucket, ByteRange, CopyCheck, Created, Reading, crc32c_append};
+use eyrie_object_storage::bucket::{BlockHasher, Bucket, ByteRange, CopyCheck, Created, Hash, Reading, crc32c_append};
 use eyrie_object_storage::crypto::{Compress, Recipients, seal};
 use eyrie_object_storage::ids;
 use futures::TryStreamExt;
@@ -19,7 +19,7 @@ use futures::TryStreamExt;
 use super::tracker::{Content, Miss, Wanted, What};
 use crate::limits::{CHECKSUMMED_LEN_MIN, DOCUMENT_BYTES_MAX, PACKED_LEN_MAX, SMALL_OBJECT_LEN_MAX};
 use crate::repository::download::{self, Check};
-use crate::repository::upload;
+use crate::repository::{blocks, upload};
 use crate::{Error, ErrorKind};
 
 /// An object that was copied to the archive's bucket.
@@ -29,6 +29,7 @@ pub(super) struct Copied {
     pub(super) len: u64,
     pub(super) sha256: Sha256,
     crc32c: Option<u32>,
+    blocks: Option<Blocks>,
     pub(super) stored: Stored,
 }
 
@@ -40,8 +41,9 @@ impl Copied {
 
     /// Its entry in the object index.
     pub(super) fn entry(&self, lived_ms: LivedMillis, uses: Vec<ReferencedRange>) -> Entry {
-        let Self { source, len, sha256, crc32c, stored } = self.clone();
-        Entry { source, len, sha256, crc32c: crc32c.filter(|_| len >= CHECKSUMMED_LEN_MIN), stored, lived_ms, uses }
+        let Self { source, len, sha256, crc32c, blocks, stored } = self.clone();
+        let (crc32c, blocks) = if len >= CHECKSUMMED_LEN_MIN { (crc32c, blocks) } else { (None, None) };
+        Entry { source, len, sha256, crc32c, blocks, stored, lived_ms, uses }
     }
 }
 
@@ -149,9 +151,18 @@ impl Copier {
         // The source may have changed since it was hashed. The stream then fails before the file is replaced.
         let check = Check::Hash(content.sha256, sha2::Digest::new());
         let bytes = download::verified(Box::pin(reading.bytes.map_err(Error::from)), path.to_owned(), check);
-        let written = self.to.write_stream(damaged.as_str(), bytes, Some(content.len)).await.map_err(of_upload)?;
+        let hash = Hash::Sha256WithBlocks(blocks::block_len(content.len));
+        let written =
+            self.to.write_hashed(damaged.as_str(), bytes, Some(content.len), hash).await.map_err(of_upload)?;
         let stored = Stored { path: damaged, len: written.len, sha256: content.sha256, locked_until_ms: None };
-        Ok(Copied { source, len: written.len, sha256: content.sha256, crc32c: Some(written.crc32c), stored })
+        Ok(Copied {
+            source,
+            len: written.len,
+            sha256: content.sha256,
+            crc32c: Some(written.crc32c),
+            blocks: written.blocks,
+            stored,
+        })
     }
 
     /// Copies everything below a path. The content is known from a listing only, so an object in it never counts as
@@ -181,7 +192,7 @@ impl Copier {
     ) -> Result<(Copied, Bytes), CopyFault> {
         let source = SourcePath::new(path).map_err(invalid_name)?;
         let len = bytes.len() as u64;
-        let crc32c = Some(crc32c_append(0, &bytes));
+        let (crc32c, blocks) = (Some(crc32c_append(0, &bytes)), blocks::of_content(&bytes));
         let (file, encoding, file_sha256) = if self.seal_to.is_empty() {
             (bytes, Encoding::default(), sha256)
         } else {
@@ -195,7 +206,7 @@ impl Copier {
 
         let path = names::object_file(&source, None, version, encoding).map_err(invalid_name)?;
         let stored = Stored { path, len: file.len() as u64, sha256: file_sha256, locked_until_ms: None };
-        Ok((Copied { source, len, sha256, crc32c, stored }, file))
+        Ok((Copied { source, len, sha256, crc32c, blocks, stored }, file))
     }
 
     /// Stores an encoded object in a file of its own.
@@ -225,30 +236,43 @@ impl Copier {
     /// Copies an opened object of any size under a name of its own.
     async fn stream(&self, path: &str, reading: Reading, version: Option<Version>) -> Result<Copied, CopyFault> {
         let source = SourcePath::new(path).map_err(invalid_name)?;
-        let nonce = Some(new_nonce());
+        let (nonce, block_len) = (Some(new_nonce()), blocks::block_len(reading.len));
         if self.seal_to.is_empty() {
             // the store may copy it by itself
             drop(reading);
             let target = names::object_file(&source, nonce, version, Encoding::default()).map_err(invalid_name)?;
-            let copied = self.to.copy_from(&self.from, path, target.as_str(), CopyCheck::Hash).await;
+            let hash = Hash::Sha256WithBlocks(block_len);
+            let copied = self.to.copy_hashed(&self.from, path, target.as_str(), CopyCheck::Hash, hash).await;
             let copied = copied.map_err(|error| self.classify(path, error))?;
             let sha256 = copied.hash.map(Sha256).ok_or_else(|| inconsistent(format!("{path} has no checksum")))?;
             let stored = Stored { path: target, len: copied.len, sha256, locked_until_ms: None };
-            return Ok(Copied { source, len: copied.len, sha256, crc32c: copied.crc32c, stored });
+            return Ok(Copied {
+                source,
+                len: copied.len,
+                sha256,
+                crc32c: copied.crc32c,
+                blocks: copied.blocks,
+                stored,
+            });
         }
 
         let len = reading.len;
-        let checksum = Arc::new(AtomicU32::new(0));
-        let sum = checksum.clone();
-        let add = move |chunk: &Bytes| sum.store(crc32c_append(sum.load(Relaxed), chunk), Relaxed);
+        let checksums = Arc::new(Mutex::new((0, BlockHasher::new(block_len))));
+        let sums = checksums.clone();
+        let add = move |chunk: &Bytes| {
+            let mut sums = sums.lock().unwrap_or_else(PoisonError::into_inner);
+            sums.0 = crc32c_append(sums.0, chunk);
+            sums.1.update(chunk);
+        };
         let bytes = reading.bytes.map_err(Error::from).inspect_ok(add);
         let name = |encoding| names::object_file(&source, nonce, version, encoding);
         let packed = upload::stream(&self.to, &self.seal_to, name, bytes).await.map_err(of_upload)?;
         if packed.plain.len != len {
             return Err(inconsistent(format!("{path} has {len} bytes, but {} were received", packed.plain.len)));
         }
-        let crc32c = Some(checksum.load(Relaxed));
-        Ok(Copied { source, len, sha256: packed.plain.sha256, crc32c, stored: packed.stored })
+        let (crc32c, hasher) = checksums.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let (crc32c, blocks) = (Some(crc32c), Some(hasher.finish()));
+        Ok(Copied { source, len, sha256: packed.plain.sha256, crc32c, blocks, stored: packed.stored })
     }
 
     async fn open(&self, path: &str) -> Result<Reading, CopyFault> {

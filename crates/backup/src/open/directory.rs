@@ -1,15 +1,18 @@
 //! The directory of an opened point in time. `docs/format/opened.md` describes it.
 
 use std::fs::{File, TryLockError};
-use std::io;
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use eyrie_archive::index::{decode_piece, encode_piece};
-use eyrie_archive::{Entry, Line, Revision, Sha256, SourcePath, TimelineId, UnixMillis};
+use eyrie_archive::index::{PieceDecoder, encode_sorted};
+use eyrie_archive::{Line, Revision, Sha256, TimelineId, UnixMillis};
 use eyrie_disk::atomic;
 use eyrie_milvus::Description;
 use serde::{Deserialize, Serialize};
+use sha2::Digest;
 
+use super::served::EntryTable;
+use crate::limits::PACK_BLOCK_LEN;
 use crate::restore::Changes;
 use crate::scratch::Scratch;
 use crate::{Error, ErrorKind, Result};
@@ -19,6 +22,7 @@ pub(super) const FORMAT: u32 = 1;
 
 const STATE: &str = "opened.json";
 const OBJECTS: &str = "objects.index";
+const OBJECTS_UNFINISHED: &str = "objects.index.new";
 const STORE: &str = "store";
 const BUCKET: &str = "bucket";
 /// The local files of a Milvus on it.
@@ -45,6 +49,9 @@ pub struct OpenedState {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requested_ms: Option<UnixMillis>,
     pub(super) objects_sha256: Sha256,
+    /// Present until the objects were compared with the archive's index. There is no list of them until then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) unchecked: Option<Unchecked>,
     /// Milvus's `minio.rootPath`; `None` if the archive has no objects.
     pub root_path: Option<String>,
     /// Whether objects are known or suspected to be missing or wrong.
@@ -56,6 +63,15 @@ pub struct OpenedState {
     pub secret_key: String,
     /// The address of the new bucket, once a promotion has begun.
     pub promoted_to: Option<String>,
+}
+
+/// What is known of the objects without the archive's index.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Unchecked {
+    /// How their names in the archive begin.
+    pub(super) prefix: String,
+    /// Number of those that the metadata requires.
+    pub(super) objects: u64,
 }
 
 /// The settings that a Milvus must share with the source.
@@ -154,30 +170,33 @@ impl OpenedDirectory {
         absent(atomic::remove(&self.path.join(INCOMPLETE))).map_err(|cause| Error::local("write", &self.path, cause))
     }
 
-    /// Stores the archive's entries under the names by which they are served; returns the hash of the file.
-    pub(super) fn write_objects(&self, objects: Vec<(Entry, String)>) -> Result<Sha256> {
-        let line = |(entry, name)| Ok(Line::Mirrored(Entry { source: SourcePath::new(name)?, ..entry }));
-        let mut lines = objects.into_iter().map(line).collect::<Result<Vec<_>>>()?;
-        lines.sort_by(|one, other| one.source().cmp(other.source()));
-        let bytes = encode_piece(&lines);
-        self.write(OBJECTS, &bytes).map(|()| Sha256::of(&bytes))
+    /// Fails if the data directory is gone.
+    pub(super) fn check_store(&self) -> Result<()> {
+        if self.store().read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
+            return Ok(());
+        }
+        Err(self.damaged(format!("{STORE} is missing or empty")))
     }
 
-    /// The archive's entries, ordered by name.
-    pub(super) fn objects(&self, state: &OpenedState) -> Result<Vec<Entry>> {
-        if !self.store().read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
-            return Err(self.damaged(format!("{STORE} is missing or empty")));
-        }
+    /// The archive's entries.
+    pub(super) fn objects(&self, state: &OpenedState) -> Result<EntryTable> {
         let damaged = |cause: &dyn std::fmt::Display| self.damaged(format!("{OBJECTS}: {cause}"));
-        let bytes = std::fs::read(self.path.join(OBJECTS)).map_err(|cause| damaged(&cause))?;
-        if Sha256::of(&bytes) != state.objects_sha256 {
+        let mut file = File::open(self.path.join(OBJECTS)).map_err(|cause| damaged(&cause))?;
+        let (mut table, mut decoder, mut hash) = (EntryTable::default(), PieceDecoder::default(), sha2::Sha256::new());
+
+        let mut buffer = vec![0; PACK_BLOCK_LEN];
+        while let len @ 1.. = file.read(&mut buffer).map_err(|cause| damaged(&cause))? {
+            hash.update(&buffer[..len]);
+            for line in decoder.push(&buffer[..len]).map_err(|cause| damaged(&cause))? {
+                if let Line::Mirrored(entry) = line {
+                    table.insert(entry);
+                }
+            }
+        }
+        if Sha256(hash.finalize().into()) != state.objects_sha256 {
             return Err(damaged(&"checksum mismatch"));
         }
-        let lines = decode_piece(&bytes).map_err(|cause| damaged(&cause))?;
-        Ok(lines
-            .into_iter()
-            .filter_map(|line| if let Line::Mirrored(entry) = line { Some(entry) } else { None })
-            .collect())
+        Ok(table)
     }
 
     /// Replaces a file atomically. Only the owner can read it.
@@ -214,6 +233,23 @@ impl OpenedDirectory {
         absent(std::fs::remove_dir_all(self.path.join(MILVUS)))?;
         absent(std::fs::remove_file(crate::restore::beside(&self.store(), "json")))
     }
+}
+
+/// Stores the archive's entries in the directory `path`, and returns the hash of the file.
+pub(super) fn write_objects(path: &Path, table: &EntryTable) -> Result<Sha256> {
+    let unfinished = path.join(OBJECTS_UNFINISHED);
+    let write = || -> io::Result<Sha256> {
+        absent(std::fs::remove_file(&unfinished))?;
+        let (mut file, mut hash) = (atomic::create(&unfinished)?, sha2::Sha256::new());
+        for portion in encode_sorted(|| table.entries.values().map(Line::Mirrored)) {
+            hash.update(&portion);
+            file.write_all(&portion)?;
+        }
+        file.sync_all()?;
+        atomic::rename(&unfinished, &path.join(OBJECTS))?;
+        Ok(Sha256(hash.finalize().into()))
+    };
+    write().map_err(|cause| Error::local("write", &unfinished, cause))
 }
 
 /// A deletion also succeeds if there was nothing to delete.

@@ -3,16 +3,19 @@
 //!
 //! ```text
 //! create    plan of a restore ─▶ store/, objects.index, bucket/ ─▶ opened.json, last
+//! check     a large point in time gets its objects.index only while it is served
 //! resume    opened.json and objects.index; the archive's catalog is not needed
 //! serve     S3 request ─▶ LayeredBucket ─▶ ArchivedObjects ─▶ archive, or the new bucket of a promotion
 //! promote   all objects and changes ─▶ new bucket, while they are served
 //! ```
 //! Nothing is written to the archive or the source here; the command holds the point with a lease.
 
+mod check;
 mod directory;
 mod milvus_settings;
 mod origin;
 mod promotion;
+mod served;
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -20,19 +23,22 @@ use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::listener::Listener;
-use eyrie_archive::{Link, PointInTime, RestoreRequest, Scope, TimelineId};
+use eyrie_archive::{Link, PointInTime, RestoreRequest, Scope, Sha256, TimelineId, UnixMillis};
 use eyrie_milvus::ObjectRoot;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
 pub use eyrie_s3_endpoint::Access;
-use eyrie_s3_endpoint::LayeredBucket;
+use eyrie_s3_endpoint::{LayeredBucket, PendingExport};
 use futures::TryStreamExt;
 
+pub use self::check::CheckedObjects;
+use self::directory::Unchecked;
 pub use self::directory::{OpenedDirectory, OpenedMilvus, OpenedState};
 pub use self::milvus_settings::{Addresses, MilvusSettings};
 use self::origin::ArchivedObjects;
 pub use self::promotion::Promotion;
+use self::served::{EntryTable, ServedObjects};
 use crate::limits::BUMP_REVISION;
 use crate::repository::archive_reader::ArchiveReader;
 use crate::repository::catalog;
@@ -62,6 +68,8 @@ pub struct OpenRequest {
     pub replays_unverified: bool,
     /// Open it even if objects are missing in the archive.
     pub partial: bool,
+    /// The caller runs [`Opened::check_objects`], so a large object index need not be read first.
+    pub checks_later: bool,
     /// Disable etcd's authentication.
     pub disable_auth: bool,
     /// The newest catalog record seen earlier.
@@ -129,6 +137,7 @@ impl OpenRequest {
             timeline: self.timeline,
             metadata: Some(MetadataTarget::Members(ClusterTarget::single(MEMBER_NAME, into.store()))),
             objects,
+            shard: None,
             changes: Some(changes.clone()),
             bump_revision: BUMP_REVISION,
             partial: self.partial,
@@ -137,7 +146,10 @@ impl OpenRequest {
             disable_auth: self.disable_auth,
             invocation: self.invocation,
         };
-        let restore = restore::prepare(&archive.bucket, &archive.identities, request, reporter).await?;
+        let restore = match self.checks_later {
+            true => restore::prepare_unchecked(&archive.bucket, &archive.identities, request, reporter).await?,
+            false => restore::prepare(&archive.bucket, &archive.identities, request, reporter).await?,
+        };
         Ok(PreparedOpen { restore, at: self.at, changes, rewritten })
     }
 }
@@ -154,14 +166,16 @@ impl PreparedOpen {
         into: &OpenedDirectory,
         reporter: &Reporter,
     ) -> Result<RestoreReport> {
-        let plan = self.restore.plan().clone();
-        let (restore, served) = self.restore.split_off_unchanged();
+        let mut restore = self.restore;
+        let (plan, served) = (restore.plan().clone(), EntryTable::of(restore.take_unchanged())?);
+        let objects = plan.objects.as_ref().map_or(0, |objects| objects.wanted);
+        let unchecked = restore.unchecked_prefix().map(|prefix| Unchecked { prefix, objects });
         into.begin()?;
         let report = restore.run(reporter).await?;
         let failed = |cause| Error::local("write", &into.bucket(), cause);
         LayeredBucket::create(&into.bucket()).map_err(failed)?;
-        let nothing = Arc::new(ArchivedObjects::new(archive, Vec::new()));
-        let bucket = LayeredBucket::open(&into.bucket(), std::iter::empty(), nothing, 0).map_err(failed)?;
+        let nothing = ArchivedObjects::new(archive, ServedObjects::complete(&archive.bucket, EntryTable::default()), 0);
+        let bucket = LayeredBucket::open(&into.bucket(), Arc::new(nothing), 0).map_err(failed)?;
         for object in self.rewritten.list("").try_collect::<Vec<_>>().await? {
             let content = self.rewritten.read_max(&object.key, object.stat.len).await?;
             bucket.put(object.key, content).await.map_err(failed)?;
@@ -174,7 +188,11 @@ impl PreparedOpen {
             at_ms: plan.at_ms,
             rows_until_ms: plan.rows.map(|rows| rows.until_ms),
             requested_ms: if let PointInTime::Time(at_ms) = self.at { Some(at_ms) } else { None },
-            objects_sha256: into.write_objects(served)?,
+            objects_sha256: match unchecked {
+                Some(_) => Sha256::of(b""),
+                None => directory::write_objects(into.path(), &served)?,
+            },
+            unchecked,
             root_path: plan.objects.map(|objects| objects.prefix.trim_end_matches('/').to_owned()),
             lacks_objects: report.lacks_objects,
             milvus: plan.milvus.iter().map(|milvus| OpenedMilvus::of(milvus, &self.changes)).collect(),
@@ -192,8 +210,14 @@ impl Opened {
     /// Its files are missing or damaged.
     pub fn resume(directory: OpenedDirectory, archive: &ArchiveReader, cache_len: u64) -> Result<Self> {
         let state = directory.state()?.ok_or_else(|| directory.damaged("it is incomplete"))?;
-        let objects = Arc::new(ArchivedObjects::new(archive, directory.objects(&state)?));
-        let bucket = LayeredBucket::open(&directory.bucket(), objects.all(state.at_ms), objects.clone(), cache_len)
+        directory.check_store()?;
+        let served = match &state.unchecked {
+            Some(unchecked) => ServedObjects::on_demand(&archive.bucket, &state, unchecked.prefix.clone()),
+            None => ServedObjects::complete(&archive.bucket, directory.objects(&state)?),
+        };
+
+        let objects = Arc::new(ArchivedObjects::new(archive, served, state.at_ms.since(UnixMillis(0))));
+        let bucket = LayeredBucket::open(&directory.bucket(), objects.clone(), cache_len)
             .map_err(|cause| directory.damaged(cause))?;
         Ok(Self { directory, state, objects, bucket })
     }
@@ -213,9 +237,11 @@ impl Opened {
         self.directory.store()
     }
 
-    /// The number and the size of the archived objects.
-    pub fn archived_objects(&self) -> (u64, u64) {
-        self.objects.all(self.state.at_ms).fold((0, 0), |(count, bytes), object| (count + 1, bytes + object.len))
+    /// The number and the size of the archived objects. Before [`Opened::check_objects`], only the number of those that
+    /// the metadata requires may be known.
+    pub fn archived_objects(&self) -> (u64, Option<u64>) {
+        let required = self.state.unchecked.as_ref().map_or(0, |unchecked| unchecked.objects);
+        self.objects.served.totals().map_or((required, None), |(count, bytes)| (count, Some(bytes)))
     }
 
     /// Checks that one of the objects that only the archive has can be read and decrypted.
@@ -224,7 +250,8 @@ impl Opened {
     /// It can't.
     #[boxed]
     pub async fn check_archive(&self) -> Result<()> {
-        match self.bucket.pending_exports().iter().find(|pending| pending.is_of_origin()) {
+        let next = self.bucket.pending_exports().find(PendingExport::is_of_origin);
+        match next {
             Some(pending) => self.objects.read_archived(&pending.key).await.map(drop),
             None => Ok(()),
         }

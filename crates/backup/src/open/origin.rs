@@ -1,69 +1,149 @@
-//! Reads the objects of an opened point in time from the archive.
+//! Reads the objects of an opened point in time from the archive, or from the new bucket of a promotion.
 
+use std::collections::VecDeque;
 use std::io;
-use std::sync::OnceLock;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::Bytes;
-use eyrie_archive::{Entry, UnixMillis};
+use eyrie_archive::names::{self, Encoding};
+use eyrie_archive::{Entry, StoredPath};
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
-use eyrie_s3_endpoint::{ByteStream, Origin, OriginObject};
+use eyrie_object_storage::crypto::{ChunkKey, ChunkLayout};
+use eyrie_s3_endpoint::{ByteStream, Origin, OriginObject, Selection, Verification};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 
+use super::served::ServedObjects;
+use crate::limits::CHUNK_KEYS_KEPT;
 use crate::repository::archive_reader::ArchiveReader;
-use crate::repository::download;
 use crate::repository::download::Check;
+use crate::repository::{blocks, download};
 use crate::{Error, ErrorKind, Result, restore};
+
+type Content = BoxStream<'static, Result<Bytes>>;
 
 /// The archived objects.
 pub(super) struct ArchivedObjects {
-    archive: ArchiveReader,
-    /// Ordered by `source`, the name by which each is served.
-    entries: Vec<Entry>,
+    pub(super) archive: ArchiveReader,
+    pub(super) served: ServedObjects,
+    /// The time that all objects have, in milliseconds since the Unix epoch.
+    modified_ms: u64,
     /// The new bucket of a promotion.
     pub(super) copies: OnceLock<Bucket>,
+    /// The keys of the encrypted objects that were last read in blocks, the newest first.
+    chunk_keys: Mutex<VecDeque<(StoredPath, Arc<ChunkKey>)>>,
 }
 
 impl ArchivedObjects {
-    pub(super) fn new(archive: &ArchiveReader, entries: Vec<Entry>) -> Self {
-        Self { archive: archive.clone(), entries, copies: OnceLock::new() }
+    pub(super) fn new(archive: &ArchiveReader, served: ServedObjects, modified_ms: u64) -> Self {
+        Self { archive: archive.clone(), served, modified_ms, copies: OnceLock::new(), chunk_keys: Mutex::default() }
     }
 
-    pub(super) fn all(&self, at_ms: UnixMillis) -> impl Iterator<Item = OriginObject> {
-        self.entries.iter().map(move |entry| OriginObject {
-            key: entry.source.to_string(),
-            len: entry.len,
-            // in the form of a multipart upload, which clients don't take for an MD5
-            etag: format!("{}-1", &entry.sha256.to_string()[..32]),
-            modified_ms: at_ms.since(UnixMillis(0)),
+    pub(super) async fn read_archived(&self, key: &str) -> Result<Content> {
+        self.at_current_place(key, |entry| async move {
+            let file = download::open_object(&self.archive.bucket, &entry).await?;
+            let content = download::decoded(file, &entry, &self.archive.identities).await?;
+            Ok(verified(content, entry.stored.path.to_string(), entry))
         })
-    }
-
-    pub(super) async fn read_archived(&self, key: &str) -> Result<BoxStream<'static, Result<Bytes>>> {
-        let entry = self.entry(key)?;
-        let file = download::open_object(&self.archive.bucket, entry).await.map_err(explained)?;
-        let content = download::decoded(file, entry, &self.archive.identities).await?;
-        Ok(download::verified(content, entry.stored.path.to_string(), Check::quickest(entry)))
+        .await
     }
 
     /// Copies an object to a bucket, and verifies it.
     pub(super) async fn copy(&self, key: &str, to: &Bucket) -> Result<()> {
-        restore::copy_object(&self.archive.bucket, &self.archive.identities, self.entry(key)?, to, key).await
+        let ArchiveReader { bucket, identities, .. } = &self.archive;
+        self.at_current_place(
+            key,
+            |entry| async move { restore::copy_object(bucket, identities, &entry, to, key).await },
+        )
+        .await
     }
 
-    async fn read_copy(&self, bucket: &Bucket, key: &str) -> Result<BoxStream<'static, Result<Bytes>>> {
+    /// Calls `read` with the entry of an object, and again if the object has moved within the archive.
+    async fn at_current_place<T, F>(&self, key: &str, read: impl Fn(Entry) -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        let entry = self.served.get(key)?;
+        let (place, outcome) = (entry.stored.path.clone(), read(entry.clone()).await);
+        let (entry, outcome) = self.served.index.follow(entry, outcome, read).await;
+        if outcome.is_ok() && entry.stored.path != place {
+            self.served.replace(entry);
+        }
+        outcome.map_err(explained)
+    }
+
+    async fn read_copy(&self, bucket: &Bucket, key: &str) -> Result<Content> {
         let content = bucket.read_stream(key, ByteRange::ALL).await?.bytes.map_err(Error::from).boxed();
-        Ok(download::verified(content, format!("{bucket}/{key}"), Check::quickest(self.entry(key)?)))
+        Ok(verified(content, format!("{bucket}/{key}"), self.served.get(key)?))
     }
 
-    fn entry(&self, key: &str) -> Result<&Entry> {
-        let found = self.entries.binary_search_by(|entry| entry.source.as_str().cmp(key));
-        found.map(|at| &self.entries[at]).map_err(|_| Error::new(ErrorKind::Internal, format!("{key} is not archived")))
+    async fn read_copied_block(&self, bucket: &Bucket, key: &str, block: &Range<u64>) -> Result<Bytes> {
+        let bytes = Bytes::from(read_range(bucket, key, block.clone()).await?);
+        blocks::verify(&self.served.get(key)?, block, std::slice::from_ref(&bytes), &format!("{bucket}/{key}"))?;
+        Ok(bytes)
+    }
+
+    async fn read_archived_block(&self, entry: Entry, block: &Range<u64>) -> Result<Bytes> {
+        let path = &entry.stored.path;
+        let bytes = if Encoding::of(path).age {
+            let layout = ChunkLayout::of(entry.stored.len, entry.len);
+            let layout = layout.ok_or_else(|| Error::damaged(path, "size mismatch"))?;
+            let (key, stored) =
+                futures::try_join!(self.chunk_key(path, layout), self.read_stored(path, layout.stored(block)))?;
+            key.decrypt(block, stored)?
+        } else {
+            self.read_stored(path, block.clone()).await?.into()
+        };
+        blocks::verify(&entry, block, std::slice::from_ref(&bytes), path.as_str())?;
+        Ok(bytes)
+    }
+
+    async fn chunk_key(&self, path: &StoredPath, layout: ChunkLayout) -> Result<Arc<ChunkKey>> {
+        let kept = || self.chunk_keys.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = kept().iter().find(|(of, _)| of == path).map(|(_, key)| key.clone());
+        if let Some(key) = known {
+            return Ok(key);
+        }
+
+        let header = self.read_stored(path, layout.header()).await?;
+        let key = Arc::new(layout.unlock(header.into(), &self.archive.identities).await?);
+        let mut kept = kept();
+        kept.truncate(CHUNK_KEYS_KEPT - 1);
+        kept.push_front((path.clone(), key.clone()));
+        Ok(key)
+    }
+
+    /// Reads a range of the stored bytes of an object, whether they are a file or a part of a pack.
+    async fn read_stored(&self, path: &StoredPath, range: Range<u64>) -> Result<Vec<u8>> {
+        let (file, offset) = names::packed_at(path).map_or((path.clone(), 0), |at| (names::pack(at.pack), at.offset));
+        let range = range.start.saturating_add(offset)..range.end.saturating_add(offset);
+        read_range(&self.archive.bucket, file.as_str(), range).await
+    }
+
+    fn describe(&self, entry: Entry) -> OriginObject {
+        let verification = match blocks::of_entry(&entry) {
+            None => Verification::AtEnd,
+            // a compressed file can't be entered in the middle
+            Some(_) if Encoding::of(&entry.stored.path).zstd => Verification::InOrder,
+            Some(blocks) => Verification::InBlocks(blocks.len),
+        };
+        // in the form of a multipart upload, which clients don't take for an MD5
+        let etag = format!("{}-1", &entry.sha256.to_string()[..32]);
+        OriginObject { key: entry.source.into(), len: entry.len, etag, modified_ms: self.modified_ms, verification }
     }
 }
 
 impl Origin for ArchivedObjects {
+    fn load<'a>(&'a self, names: Selection<'a>) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(async move { self.served.load(names).await.map_err(io::Error::other) })
+    }
+
+    fn objects_from(&self, first: &str, max: usize) -> Vec<OriginObject> {
+        self.served.entries_from(first, max).into_iter().map(|entry| self.describe(entry)).collect()
+    }
+
     fn read<'a>(&'a self, key: &'a str, exported: bool) -> BoxFuture<'a, io::Result<ByteStream>> {
         Box::pin(async move {
             let content = match self.copies.get().filter(|_| exported) {
@@ -76,6 +156,38 @@ impl Origin for ArchivedObjects {
             Ok(content.map_err(io::Error::other)?.map_err(io::Error::other).boxed())
         })
     }
+
+    fn read_block<'a>(&'a self, key: &'a str, block: Range<u64>, exported: bool) -> BoxFuture<'a, io::Result<Bytes>> {
+        Box::pin(async move {
+            let block = &block;
+            let archived = self.at_current_place(key, |entry| self.read_archived_block(entry, block));
+            let bytes = match self.copies.get().filter(|_| exported) {
+                Some(bucket) => match self.read_copied_block(bucket, key, block).await {
+                    Err(error) => archived.await.map_err(|_| error),
+                    bytes => bytes,
+                },
+                None => archived.await,
+            };
+            bytes.map_err(io::Error::other)
+        })
+    }
+}
+
+/// Verifies the content of the file `name` as [`ArchivedObjects::describe`] promises.
+fn verified(content: Content, name: String, entry: Entry) -> Content {
+    match blocks::of_entry(&entry) {
+        Some(_) => blocks::verified(content, entry, name),
+        None => download::verified(content, name, Check::hash(&entry)),
+    }
+}
+
+async fn read_range(bucket: &Bucket, name: &str, range: Range<u64>) -> Result<Vec<u8>> {
+    let reading = bucket.read_stream(name, range).await?;
+    let (mut parts, mut bytes) = (reading.bytes, Vec::with_capacity(reading.len as usize));
+    while let Some(part) = parts.try_next().await? {
+        bytes.extend_from_slice(&part);
+    }
+    Ok(bytes)
 }
 
 fn explained(error: Error) -> Error {

@@ -1,12 +1,12 @@
 //! Copies an opened bucket into a new one while it is served, and then keeps the two equal.
 
-use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_paged::PagedMap;
 use eyrie_s3_endpoint::{LayeredBucket, PendingExport};
 use futures::{StreamExt, TryStreamExt};
 
@@ -24,20 +24,25 @@ pub struct Promotion {
 
 impl Opened {
     /// Begins a promotion into an empty bucket, or continues it. Objects that the bucket has lost are copied again.
+    /// [`Opened::check_objects`] must have succeeded.
     ///
     /// # Errors
     /// The bucket can't be listed or is not empty, or a promotion into another one has begun.
     #[boxed]
     pub async fn promote(&mut self, address: String, to: Bucket) -> Result<Promotion> {
+        let checked = self.directory.state()?.filter(|state| state.unchecked.is_none());
+        self.state =
+            checked.ok_or_else(|| Error::new(ErrorKind::Internal, "the objects to promote are not known yet"))?;
+
         let is_new = self.state.promoted_to.as_ref() != Some(&address);
         if let Some(other) = self.state.promoted_to.as_ref().filter(|_| is_new && self.bucket.has_exports()) {
             let cause = format!("{} is being promoted to {other}", self.path().display());
             return Err(Error::new(ErrorKind::Request, cause).advise("give that address to --promote"));
         }
         let listed = to.list("").take(if is_new { 1 } else { usize::MAX }).map_ok(|one| (one.key, one.stat.len));
-        let present: HashMap<String, u64> = match listed.try_collect().await {
-            Err(error) if error.is_not_found() => HashMap::new(),
-            Err(error) if error.is_missing_bucket() => to.create_bucket().await.map(|()| HashMap::new())?,
+        let present: PagedMap<String, u64> = match listed.try_collect().await {
+            Err(error) if error.is_not_found() => PagedMap::new(),
+            Err(error) if error.is_missing_bucket() => to.create_bucket().await.map(|()| PagedMap::new())?,
             listed => listed?,
         };
         if let Some(example) = present.keys().next().filter(|_| is_new) {
@@ -53,7 +58,7 @@ impl Opened {
         }
         self.state.promoted_to = Some(address);
         self.directory.write_state(&self.state)?;
-        self.bucket.export_again(|key, len| present.get(key) != Some(&len));
+        self.bucket.begin_export(|key, len| present.get(key) != Some(len));
         let to = self.objects.copies.get_or_init(|| to.with_any_name()).clone();
         Ok(Promotion { objects: self.objects.clone(), from: self.bucket.clone(), to })
     }
@@ -82,8 +87,7 @@ impl Promotion {
 
     /// The number and the size of the objects for which the archive is still needed.
     pub fn only_in_archive(&self) -> (u64, u64) {
-        let archived = self.from.pending_exports().into_iter().filter(PendingExport::is_of_origin);
-        archived.filter_map(|one| one.object).fold((0, 0), |(count, bytes), object| (count + 1, bytes + object.len))
+        self.from.only_in_origin().expect("a promotion has begun its export")
     }
 
     /// Copies all objects and deletions that are pending now.
@@ -92,7 +96,7 @@ impl Promotion {
     /// The first failure. It does not stop the other copies, unless many fail in a row.
     #[boxed(?Send)]
     pub async fn copy_pending(&self, reporter: &Reporter) -> Result<()> {
-        let copies = self.from.pending_exports().into_iter().map(|one| async { self.copy(&one).await.map(|()| one) });
+        let copies = self.from.pending_exports().map(|one| async { self.copy(&one).await.map(|()| one) });
         let copies = futures::stream::iter(copies).buffer_unordered(self.to.parallel());
         let mut batches = copies.ready_chunks(PROMOTION_RECORDED_AT_ONCE);
         let (mut first_failure, mut failures) = (None, 0);

@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use eyrie_archive::names::{self, Encoding};
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Entry, Sha256};
-use eyrie_object_storage::bucket::{Bucket, ByteRange, Reading, crc32c_append};
+use eyrie_object_storage::bucket::{Bucket, ByteRange, Reading};
 use eyrie_object_storage::crypto::{Identities, open};
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, TryStreamExt};
@@ -108,31 +108,21 @@ pub(crate) async fn decoded(
 /// What an object's content is compared with, and what was computed so far.
 pub(crate) enum Check {
     Hash(Sha256, sha2::Sha256),
-    Checksum(u32, u32),
 }
 
 impl Check {
-    fn hash(entry: &Entry) -> Self {
+    pub(crate) fn hash(entry: &Entry) -> Self {
         Self::Hash(entry.sha256, sha2::Sha256::new())
     }
 
-    /// For a reader who waits. A checksum finds damage, but not a forgery.
-    pub(crate) fn quickest(entry: &Entry) -> Self {
-        entry.crc32c.map_or_else(|| Self::hash(entry), |expected| Self::Checksum(expected, 0))
-    }
-
     fn update(&mut self, chunk: &[u8]) {
-        match self {
-            Self::Hash(_, hash) => hash.update(chunk),
-            Self::Checksum(_, sum) => *sum = crc32c_append(*sum, chunk),
-        }
+        let Self::Hash(_, hash) = self;
+        hash.update(chunk);
     }
 
     fn passes(self) -> bool {
-        match self {
-            Self::Hash(expected, hash) => Sha256(hash.finalize().into()) == expected,
-            Self::Checksum(expected, sum) => sum == expected,
-        }
+        let Self::Hash(expected, hash) = self;
+        Sha256(hash.finalize().into()) == expected
     }
 }
 

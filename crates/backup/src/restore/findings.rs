@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use eyrie_text::printable;
+use serde::{Deserialize, Serialize};
 
 /// Objects that are named for one collection.
 const OBJECTS_SHOWN_MAX: usize = 10;
@@ -27,9 +28,13 @@ struct LostObjects {
     examples: Vec<String>,
 }
 
-/// The name of the collection of each object or folder.
+/// The names of the collections that have objects.
 #[derive(Debug, Default)]
-pub(super) struct Owners(pub(super) BTreeMap<String, String>);
+pub(super) struct Owners(Vec<String>);
+
+/// One of the [`Owners`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Owner(usize);
 
 impl ObjectFindings {
     /// Adds a required object that is missing or wrong.
@@ -74,10 +79,12 @@ impl ObjectFindings {
 }
 
 impl Owners {
-    /// The collection of an object.
-    pub(super) fn of(&self, path: &str) -> &str {
-        let folders = path.rmatch_indices('/').map(|(at, _)| &path[..=at]);
-        let owner = std::iter::once(path).chain(folders).find_map(|name| self.0.get(name));
-        owner.map_or("Milvus", String::as_str)
+    pub(super) fn add(&mut self, name: String) -> Owner {
+        self.0.push(name);
+        Owner(self.0.len() - 1)
+    }
+
+    pub(super) fn name(&self, owner: Owner) -> &str {
+        &self.0[owner.0]
     }
 }

@@ -108,6 +108,16 @@ impl Outcome<'_> {
         }]
     }
 
+    /// The steps after one shard.
+    pub(super) fn after_shard(&self) -> Vec<String> {
+        let last = self.typed().without(&["--shard"]);
+        let has_target = ["--data-dir", "--to", "--objects-only"].iter().any(|flag| last.has(flag));
+        let last = if has_target { last } else { last.with(&["--data-dir", "NEW"]) };
+        vec![format!(
+            "keep Milvus stopped. When all shards have ended, this checks them and completes the restore: {last}"
+        )]
+    }
+
     /// Explains what the old message queue still has, before a later step empties it.
     fn queue_choice(&self) -> String {
         let holds = "the old message queue has the only copy of the inserts and deletes that Milvus had not flushed";

@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::live_keys::Digest;
 use super::plan::Rpo;
 use super::rows::RowsPlan;
+use super::shards::Shard;
 use super::targets::RestoreMarkerGuard;
 
 /// The result of a verified restore.
@@ -33,6 +34,9 @@ pub struct RestoreReport {
     pub final_revision: Revision,
     /// Directories or files that were written.
     pub metadata: Vec<String>,
+    /// The share of the objects that was restored, if it was only one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shard: Option<Shard>,
     /// Objects copied in this run.
     pub objects_copied: u64,
     /// Their bytes.
@@ -72,8 +76,13 @@ impl Drop for RestoreReport {
 impl fmt::Display for RestoreReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_warnings(f, &self.warnings)?;
-        writeln!(f, "Restored: revision {} ({}), which had {}.", self.revision, self.at_ms, self.source_digest)?;
-        write!(f, "{}", self.rpo)?;
+        let (revision, at_ms) = (self.revision, self.at_ms);
+        match self.shard {
+            Some(shard) => writeln!(f, "Shard {shard} of the objects of revision {revision} ({at_ms}) is done.")?,
+            None => {
+                write!(f, "Restored: revision {revision} ({at_ms}), which had {}.\n{}", self.source_digest, self.rpo)?
+            }
+        }
         if !self.metadata.is_empty() {
             let (digest, revision) = (&self.restored_digest, self.final_revision);
             writeln!(f, "The written data was read back and verified: {digest}, revision {revision}.")?;

@@ -8,6 +8,7 @@ use eyrie_object_storage::bucket::Bucket;
 
 use super::invocation::Invocation;
 use super::rows::QueueTarget;
+use super::shards::Shard;
 use super::targets::MetadataTarget;
 
 /// A restore request.
@@ -21,6 +22,8 @@ pub struct Request {
     pub metadata: Option<MetadataTarget>,
     /// How objects are handled.
     pub objects: ObjectMode,
+    /// Restores only this share of the objects, and no metadata.
+    pub shard: Option<Shard>,
     /// Changes to Milvus's keys; `None` restores them unmodified.
     pub changes: Option<Changes>,
     /// How much the revision is increased.

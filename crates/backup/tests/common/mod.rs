@@ -246,6 +246,7 @@ pub(crate) fn verbatim(dir: &Path) -> Request {
         timeline: None,
         metadata: None,
         objects: ObjectMode::Skip,
+        shard: None,
         changes: None,
         bump_revision: 0,
         partial: false,

@@ -197,8 +197,16 @@ async fn index_line(bucket: &Bucket, catalog: &Catalog) -> RecordBody {
     let line = catalog.current();
     let uses = vec![ReferencedRange { timeline: line.id, from: line.newest_revision().unwrap(), to: None }];
     let (len, sha256) = (text.len() as u64, Sha256::of(text.as_bytes()));
-    let entry =
-        Entry { source, len, sha256, crc32c: None, stored: packed.stored, lived_ms: catalog.lived_at(now()), uses };
+    let entry = Entry {
+        source,
+        len,
+        sha256,
+        crc32c: None,
+        blocks: None,
+        stored: packed.stored,
+        lived_ms: catalog.lived_at(now()),
+        uses,
+    };
     let piece = encode_piece(&[Line::Mirrored(entry)]);
     let name = |wrap| names::index(Seq(999), "late", wrap);
     let piece = eyrie_backup::repository::upload::bytes(bucket, &nobody, name, piece.into()).await.unwrap().stored;

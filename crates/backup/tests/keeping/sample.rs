@@ -186,6 +186,7 @@ impl Sample {
                 len,
                 sha256,
                 crc32c: None,
+                blocks: None,
                 stored: packed.stored,
                 lived_ms,
                 uses,

@@ -11,7 +11,7 @@ use eyrie_backup::maintenance::readers::ReaderLease;
 use eyrie_backup::repository::catalog;
 use eyrie_backup::restore::{
     Changes, ClusterTarget, CommandLine, InstanceSelection, Invocation, MemberTarget, MetadataTarget, ObjectMode,
-    ObjectRoot, ObjectsTarget, QueueTarget, Release, Request, prepare,
+    ObjectRoot, ObjectsTarget, QueueTarget, Release, Request, Shard, prepare,
 };
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_disk::datadir::DataDirFormat;
@@ -27,7 +27,7 @@ use crate::progress::{self, Progress};
 use crate::utl::cluster::{Bootstrap, parse_cluster};
 
 /// The flags that have no meaning in a restore into a running Milvus.
-const OF_FULL_RESTORE: [&str; 8] = [
+const OF_FULL_RESTORE: [&str; 9] = [
     "MetadataFlags",
     "QueueFlags",
     "metadata_only",
@@ -36,6 +36,7 @@ const OF_FULL_RESTORE: [&str; 8] = [
     "to_bucket_config",
     "to_bucket_root",
     "into_existing",
+    "shard",
 ];
 
 #[derive(clap::Args)]
@@ -54,6 +55,7 @@ Common tasks (docs/runbooks has a page for each):
   For etcd's tools:           … --to etcd-snapshot FILE --for-milvus --into-existing
   Another message queue:      … --to-queue rocksmq:///var/lib/milvus/rdb_data
   Objects are missing:        … --partial
+  On several machines:        … --at 4711 --shard 2/8 on each, then once without --shard
   For an older Milvus:        … --for-milvus 2.6
 
 Without --at, the restore stops if the source has lost most of its collections, and names the point before the loss.
@@ -157,6 +159,9 @@ struct ObjectFlags {
     /// Restore into a bucket in use: add missing objects, replace damaged ones, leave all others
     #[arg(long)]
     into_existing: bool,
+    /// Restore only this share of the objects, from 1/N to N/N, of a fixed --at. The same command without it is the last step
+    #[arg(long, value_name = "I/N", conflicts_with = "metadata_only")]
+    shard: Option<Shard>,
     /// Continue even if objects are missing or damaged, or keys are of an unknown kind
     #[arg(long)]
     partial: bool,
@@ -299,6 +304,7 @@ impl Restore {
             (false, None, [form, _]) => {
                 return Err(invalid(format!("unknown format --to {form}")).advise("use --to etcd-snapshot FILE"));
             }
+            (false, None, _) if self.objects.shard.is_some() => None,
             (false, None, _) => {
                 return Err(invalid("no target for the metadata was given")
                     .advise("add --data-dir NEW, --to etcd-snapshot FILE or --objects-only"));
@@ -330,6 +336,7 @@ impl Restore {
             at,
             timeline: self.moment.timeline(),
             objects: self.objects.choose(config, to_snapshot)?,
+            shard: self.objects.shard,
             metadata,
             changes,
             bump_revision: flags.bump_revision.unwrap_or(if to_snapshot { 0 } else { BUMP_REVISION }),

@@ -80,11 +80,12 @@ impl LogPositions {
     }
 
     /// Reads the keys of the Milvus at `roots`, and ignores all others.
-    pub fn read<'a>(roots: &Roots, pairs: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> Self {
+    pub fn read<B: AsRef<[u8]>>(roots: &Roots, pairs: impl IntoIterator<Item = (B, B)>) -> Self {
         let (mut positions, mut checkpoints) = (Self::default(), BTreeMap::new());
         let [own_logs, shared_logs] = log_prefixes(roots);
 
-        for (raw, value) in pairs.into_iter().filter(|(_, value)| *value != TOMBSTONE) {
+        for (raw, value) in pairs.into_iter().filter(|(_, value)| value.as_ref() != TOMBSTONE) {
+            let (raw, value) = (raw.as_ref(), value.as_ref());
             let log = |prefix: &str| str::from_utf8(raw).ok()?.strip_prefix(prefix).filter(|name| !name.contains('/'));
             if let Some(name) = log(&own_logs) {
                 positions.log_ids.insert(name.to_owned(), read_number(value, ID_OF_LOG));

@@ -12,6 +12,7 @@ use super::positions::DROPPED_STATES;
 use super::{Body, KeySample, LogMessage, Rows, Shard};
 use crate::ids::{CollectionId, HybridTs, PartitionId, SegmentPath};
 use crate::key::{Key, LogKind};
+use crate::limits::LOG_ENDS_KEPT;
 use crate::proto;
 use crate::roots::Roots;
 use crate::value::{SegmentState, TOMBSTONE};
@@ -33,7 +34,7 @@ pub struct Replay {
     stored_until: BTreeMap<SegmentPath, HybridTs>,
     capacities: BTreeMap<CollectionId, u64>,
     primary_keys: BTreeMap<CollectionId, proto::FieldSchema>,
-    /// The times of the newest row and the newest delete in each log file.
+    /// The times of the newest row and the newest delete in each of the newest log files.
     log_ends: BTreeSet<HybridTs>,
     /// Later messages are left out.
     until_ms: u64,
@@ -57,12 +58,13 @@ pub struct Replayed {
 
 impl Replay {
     /// Reads the keys of the Milvus at `roots`. Only `shards` get messages.
-    pub fn new<'a>(roots: &Roots, pairs: impl IntoIterator<Item = (&'a [u8], &'a [u8])>, shards: Vec<Shard>) -> Self {
+    pub fn new<B: AsRef<[u8]>>(roots: &Roots, pairs: impl IntoIterator<Item = (B, B)>, shards: Vec<Shard>) -> Self {
         let mut replay = Self::default();
         for shard in shards {
             replay.shards.entry(shard.physical.clone()).or_default().insert(shard.collection, shard);
         }
-        for (raw, value) in pairs.into_iter().filter(|(_, value)| *value != TOMBSTONE) {
+        for (raw, value) in pairs.into_iter().filter(|(_, value)| value.as_ref() != TOMBSTONE) {
+            let (raw, value) = (raw.as_ref(), value.as_ref());
             if let Ok(key) = Key::parse(roots, raw) {
                 replay.read_key(&key, value);
             }
@@ -195,6 +197,9 @@ impl Replay {
             Key::Logs(LogKind::Insert | LogKind::Delta, ..) => {
                 let logs = proto::FieldBinlog::decode(value).unwrap_or_default().binlogs;
                 self.log_ends.extend(logs.iter().map(|log| HybridTs(log.timestamp_to)));
+                while self.log_ends.len() > LOG_ENDS_KEPT {
+                    self.log_ends.pop_first();
+                }
             }
             _ => {}
         }

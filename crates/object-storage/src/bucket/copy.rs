@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use eyrie_archive::index::Blocks;
 use futures::TryStreamExt;
 
 use super::Bucket;
@@ -33,6 +34,8 @@ pub struct Copied {
     pub hash: Option<[u8; 32]>,
     /// CRC-32C of the content, if it was hashed.
     pub crc32c: Option<u32>,
+    /// Hashes of its blocks, if it was hashed with [`Hash::Sha256WithBlocks`].
+    pub blocks: Option<Blocks>,
     /// Whether the store copied the object itself.
     pub server_side: bool,
     /// Metadata of the copy.
@@ -114,8 +117,9 @@ impl Bucket {
                 CopyCheck::Length | CopyCheck::Streamed => None,
                 CopyCheck::Hash => Some(self.read_back(to, hash).await?),
             };
-            let (hash, crc32c) = read.map(|read| (read.hash, read.crc32c)).unzip();
-            return Ok(Copied { len, hash, crc32c, server_side: true, stat });
+            let (hash, crc32c) = read.as_ref().map(|read| (read.hash, read.crc32c)).unzip();
+            let blocks = read.and_then(|read| read.blocks);
+            return Ok(Copied { len, hash, crc32c, blocks, server_side: true, stat });
         }
         let reading = source.read_stream(from, ByteRange::ALL).await?;
         let target = self.with_any_name();
@@ -125,6 +129,7 @@ impl Bucket {
             len: written.len,
             hash: Some(written.hash),
             crc32c: Some(written.crc32c),
+            blocks: written.blocks,
             server_side: false,
             stat,
         })

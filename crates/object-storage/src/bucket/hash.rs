@@ -2,13 +2,16 @@
 
 use sha2::Digest;
 
+use super::blocks::BlockHasher;
 use super::write::Written;
 
-/// Hash function for object contents. Both produce 32 bytes.
+/// Hash function for object contents. All produce 32 bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hash {
     /// SHA-256, which standard tools can verify.
     Sha256,
+    /// SHA-256, and beside it the hashes of blocks of this many bytes.
+    Sha256WithBlocks(u64),
     /// BLAKE3, several times faster on processors without SHA-256 instructions.
     Blake3,
 }
@@ -23,10 +26,11 @@ impl Hash {
 
     pub(super) fn hasher(self) -> Hasher {
         let state = match self {
-            Self::Sha256 => State::Sha256(sha2::Sha256::new()),
+            Self::Sha256 | Self::Sha256WithBlocks(_) => State::Sha256(sha2::Sha256::new()),
             Self::Blake3 => State::Blake3(Box::default()),
         };
-        Hasher { state, len: 0, crc32c: 0 }
+        let blocks = if let Self::Sha256WithBlocks(len) = self { Some(BlockHasher::new(len)) } else { None };
+        Hasher { state, len: 0, crc32c: 0, blocks }
     }
 }
 
@@ -43,6 +47,7 @@ pub(super) struct Hasher {
     state: State,
     len: u64,
     crc32c: u32,
+    blocks: Option<BlockHasher>,
 }
 
 #[derive(Clone)]
@@ -55,6 +60,7 @@ impl Hasher {
     pub(super) fn update(&mut self, bytes: &[u8]) {
         self.len += bytes.len() as u64;
         self.crc32c = crc32c_append(self.crc32c, bytes);
+        self.blocks.iter_mut().for_each(|blocks| blocks.update(bytes));
         match &mut self.state {
             State::Sha256(hasher) => hasher.update(bytes),
             State::Blake3(hasher) => drop(hasher.update(bytes)),
@@ -66,6 +72,6 @@ impl Hasher {
             State::Sha256(hasher) => hasher.finalize().into(),
             State::Blake3(hasher) => hasher.finalize().into(),
         };
-        Written { len: self.len, hash, crc32c: self.crc32c }
+        Written { len: self.len, hash, crc32c: self.crc32c, blocks: self.blocks.map(BlockHasher::finish) }
     }
 }

@@ -16,6 +16,7 @@
 mod azure;
 #[cfg(test)]
 mod azure_tests;
+mod blocks;
 mod claims;
 #[cfg(test)]
 mod cloud_tests;
@@ -64,6 +65,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use tokio::sync::OnceCell;
 
+pub use self::blocks::BlockHasher;
 pub use self::config::BucketConfig;
 pub use self::copy::{Copied, CopyCheck};
 pub use self::error::Action;

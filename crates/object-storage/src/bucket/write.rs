@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use bytes::{Bytes, BytesMut};
+use eyrie_archive::index::Blocks;
 use futures::{Stream, StreamExt, TryStreamExt};
 
 use super::Bucket;
@@ -39,6 +40,8 @@ pub struct Written {
     pub hash: [u8; 32],
     /// CRC-32C of the content.
     pub crc32c: u32,
+    /// Hashes of its blocks, with [`Hash::Sha256WithBlocks`].
+    pub blocks: Option<Blocks>,
 }
 
 impl Bucket {

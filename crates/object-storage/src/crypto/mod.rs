@@ -12,12 +12,14 @@
 mod keys;
 mod open;
 mod payload;
+mod range;
 mod write;
 
 pub use eyrie_archive::names::Encoding;
 
 pub use self::keys::{Identities, Recipient, Recipients, keygen};
 pub use self::open::open;
+pub use self::range::{ChunkKey, ChunkLayout};
 pub use self::write::{Compress, Sealed, seal};
 
 #[cfg(test)]

@@ -46,6 +46,11 @@ impl<R: BufRead> Payload<R> {
         Ok(Self { stored, key: LessSafeKey::new(key.into()), next: Some(0), chunk, unread: 0..0 })
     }
 
+    /// The key of the chunks.
+    pub(super) fn into_key(self) -> LessSafeKey {
+        self.key
+    }
+
     fn decrypt(&mut self, number: u64) -> io::Result<()> {
         self.chunk.clear();
         // A chunk is the last one if no byte follows it.

@@ -8,6 +8,7 @@ use s3s::{S3Result, s3_error};
 
 use super::{Api, etag, timestamp};
 use crate::limits::LIST_PAGE_MAX;
+use crate::origin::Selection;
 use crate::overlay::Page;
 
 /// What `encoding-type=url` escapes.
@@ -19,9 +20,9 @@ impl Api {
         ListBucketsOutput { buckets: Some(vec![bucket]), ..Default::default() }
     }
 
-    pub(super) fn list_v1(&self, input: ListObjectsInput) -> S3Result<ListObjectsOutput> {
+    pub(super) async fn list_v1(&self, input: ListObjectsInput) -> S3Result<ListObjectsOutput> {
         let (prefix, marker) = (input.prefix.unwrap_or_default(), input.marker.unwrap_or_default());
-        let page = self.page(&prefix, input.delimiter.as_deref(), &marker, input.max_keys)?;
+        let page = self.page(&prefix, input.delimiter.as_deref(), &marker, input.max_keys).await?;
         let names = NameEncoding(input.encoding_type.is_some());
         Ok(ListObjectsOutput {
             name: Some(input.bucket),
@@ -38,14 +39,14 @@ impl Api {
         })
     }
 
-    pub(super) fn list_v2(&self, input: ListObjectsV2Input) -> S3Result<ListObjectsV2Output> {
+    pub(super) async fn list_v2(&self, input: ListObjectsV2Input) -> S3Result<ListObjectsV2Output> {
         let after = match input.continuation_token.as_deref() {
             None | Some("") => Some(input.start_after.clone().unwrap_or_default()),
             Some(token) => TOKEN.decode(token).ok().and_then(|name| String::from_utf8(name).ok()),
         };
         let after = after.ok_or_else(|| s3_error!(InvalidArgument, "The continuation token is not valid."))?;
         let prefix = input.prefix.unwrap_or_default();
-        let page = self.page(&prefix, input.delimiter.as_deref(), &after, input.max_keys)?;
+        let page = self.page(&prefix, input.delimiter.as_deref(), &after, input.max_keys).await?;
         let names = NameEncoding(input.encoding_type.is_some());
         Ok(ListObjectsV2Output {
             name: Some(input.bucket),
@@ -64,7 +65,8 @@ impl Api {
         })
     }
 
-    fn page(&self, prefix: &str, delimiter: Option<&str>, after: &str, max: Option<i32>) -> S3Result<Page> {
+    async fn page(&self, prefix: &str, delimiter: Option<&str>, after: &str, max: Option<i32>) -> S3Result<Page> {
+        self.load(Selection::Prefix(prefix)).await?;
         Ok(self.bucket.overlay.names.read().list(prefix, delimiter.unwrap_or_default(), after, page_len(max)?))
     }
 }

@@ -14,6 +14,7 @@ use s3s::dto::*;
 use s3s::{S3, S3Error, S3Request, S3Response, S3Result, s3_error};
 
 use crate::bucket::LayeredBucket;
+use crate::origin::Selection;
 use crate::overlay::{Attributes, Writer};
 
 /// Receives warnings for the operator.
@@ -45,9 +46,9 @@ calls! {
     head_bucket(HeadBucketInput) -> HeadBucketOutput = |_, _| Ok(Default::default());
     create_bucket(CreateBucketInput) -> CreateBucketOutput = |_, _| Ok(Default::default());
     get_bucket_location(GetBucketLocationInput) -> GetBucketLocationOutput = |_, _| Ok(Default::default());
-    list_objects(ListObjectsInput) -> ListObjectsOutput = |api, request| api.list_v1(request.input);
-    list_objects_v2(ListObjectsV2Input) -> ListObjectsV2Output = |api, request| api.list_v2(request.input);
-    head_object(HeadObjectInput) -> HeadObjectOutput = |api, request| api.head(request.input);
+    list_objects(ListObjectsInput) -> ListObjectsOutput = |api, request| api.list_v1(request.input).await;
+    list_objects_v2(ListObjectsV2Input) -> ListObjectsV2Output = |api, request| api.list_v2(request.input).await;
+    head_object(HeadObjectInput) -> HeadObjectOutput = |api, request| api.head(request.input).await;
     get_object(GetObjectInput) -> GetObjectOutput = |api, request| api.get(request.input).await;
     put_object(PutObjectInput) -> PutObjectOutput = |api, request| api.put(request).await;
     copy_object(CopyObjectInput) -> CopyObjectOutput = |api, request| api.copy(request.input).await;
@@ -65,6 +66,19 @@ calls! {
 }
 
 impl Api {
+    /// Lets the origin look up its objects of these names. Clients retry a failure.
+    async fn load(&self, names: Selection<'_>) -> S3Result<()> {
+        self.bucket.origin.load(names).await.map_err(|error| {
+            (self.warn)(format!("cannot look up objects: {error}"));
+            s3_error!(SlowDown, "{error}")
+        })
+    }
+
+    /// The same for one name, unless it is known.
+    async fn load_key(&self, key: &str) -> S3Result<()> {
+        if self.bucket.has_had(key) { Ok(()) } else { self.load(Selection::Key(key)).await }
+    }
+
     /// Runs a change, which may reject the request or fail on the disk.
     async fn change<T: Send + 'static>(
         &self,

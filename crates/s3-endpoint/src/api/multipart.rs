@@ -77,6 +77,9 @@ impl Api {
         &self,
         input: CompleteMultipartUploadInput,
     ) -> S3Result<CompleteMultipartUploadOutput> {
+        if input.if_match.is_some() || input.if_none_match.is_some() {
+            self.load_key(&input.key).await?;
+        }
         let (bucket, key) = (Some(input.bucket), Some(input.key.clone()));
         let parts = input.multipart_upload.and_then(|upload| upload.parts).unwrap_or_default();
         let written = self.change(move |writer| {

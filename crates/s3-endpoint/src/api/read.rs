@@ -24,10 +24,11 @@ pub(super) struct Conditions {
 }
 
 impl Api {
-    pub(super) fn head(&self, input: HeadObjectInput) -> S3Result<HeadObjectOutput> {
+    pub(super) async fn head(&self, input: HeadObjectInput) -> S3Result<HeadObjectOutput> {
         let HeadObjectInput { if_match, if_none_match, if_modified_since, if_unmodified_since, .. } = input;
-        let object =
-            self.find(&input.key, Conditions { if_match, if_none_match, if_modified_since, if_unmodified_since })?;
+        let object = self
+            .find(&input.key, Conditions { if_match, if_none_match, if_modified_since, if_unmodified_since })
+            .await?;
         Ok(describe(&object, input.range)?.0)
     }
 
@@ -36,8 +37,9 @@ impl Api {
             return Err(s3_error!(NotImplemented, "Read a range instead of a part."));
         }
         let GetObjectInput { if_match, if_none_match, if_modified_since, if_unmodified_since, .. } = input;
-        let object =
-            self.find(&input.key, Conditions { if_match, if_none_match, if_modified_since, if_unmodified_since })?;
+        let object = self
+            .find(&input.key, Conditions { if_match, if_none_match, if_modified_since, if_unmodified_since })
+            .await?;
         let (head, range) = describe(&object, input.range)?;
         // `s3s` wants a stream that is `Sync`
         let mut content = Mutex::new(self.content(&input.key, &object, range).await?);
@@ -56,7 +58,8 @@ impl Api {
     }
 
     /// An object that meets the conditions. As in HTTP, those on the entity tag precede those on the time.
-    pub(super) fn find(&self, key: &str, conditions: Conditions) -> S3Result<Arc<Object>> {
+    pub(super) async fn find(&self, key: &str, conditions: Conditions) -> S3Result<Arc<Object>> {
+        self.load_key(key).await?;
         let object = self.bucket.get(key).ok_or_else(|| s3_error!(NoSuchKey, "The specified key does not exist."))?;
         let is_same = |tag: Option<ETagCondition>, time: Option<Timestamp>| {
             tag.map(|tag| has_tag(&object, &tag)).or(time.map(|time| timestamp(object.modified_ms) <= time))

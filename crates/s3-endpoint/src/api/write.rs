@@ -16,6 +16,9 @@ impl Api {
         }
         let blob = self.receive(request.input.body.take(), &request).await?;
         let PutObjectInput { key, content_type, metadata, if_match, if_none_match, .. } = request.input;
+        if if_match.is_some() || if_none_match.is_some() {
+            self.load_key(&key).await?;
+        }
         let object = Object::new(vec![blob.clone()], blob.etag(), attributes(content_type, metadata));
         let written = self.change(move |writer| {
             may_replace(writer.get(&key), if_match, if_none_match)?;
@@ -44,6 +47,7 @@ impl Api {
     }
 
     pub(super) async fn delete(&self, input: DeleteObjectInput) -> S3Result<DeleteObjectOutput> {
+        self.load_key(&input.key).await?;
         let deleted = self.change(move |writer| {
             may_replace(writer.get(&input.key), input.if_match, None)?;
             Ok(writer.delete(&[input.key]))
@@ -53,6 +57,9 @@ impl Api {
 
     pub(super) async fn delete_all(&self, input: DeleteObjectsInput) -> S3Result<DeleteObjectsOutput> {
         let keys: Vec<String> = input.delete.objects.into_iter().map(|object| object.key).collect();
+        for key in &keys {
+            self.load_key(key).await?;
+        }
         let deleted = keys.iter().map(|key| DeletedObject { key: Some(key.clone()), ..Default::default() });
         let deleted = (input.delete.quiet != Some(true)).then(|| deleted.collect());
         self.change(move |writer| Ok(writer.delete(&keys))).await?;
@@ -70,7 +77,7 @@ impl Api {
             CopySource::Bucket { bucket, key, .. } if **bucket == self.name => key,
             _ => return Err(s3_error!(NoSuchBucket)),
         };
-        let object = self.find(key, conditions).map_err(|error| match error.code() {
+        let object = self.find(key, conditions).await.map_err(|error| match error.code() {
             S3ErrorCode::NotModified => s3_error!(PreconditionFailed),
             _ => error,
         })?;

@@ -11,12 +11,17 @@ use futures::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::Wanted;
 use crate::limits::BLOCK_LEN;
+use crate::origin::Verification;
 use crate::streams::{ByteStream, blocking, read_block};
 
 /// An object in memory, or in a file that is deleted on drop. Its readers subscribe to its progress.
 pub(super) struct Entry {
     file: Option<PathBuf>,
+    len: u64,
+    /// Whether bytes are verified when they are written, and not only at the end.
+    is_verified_in_order: bool,
     /// Without a file: the blocks with their offsets.
     blocks: Mutex<Vec<(u64, Bytes)>>,
     progress: watch::Sender<Progress>,
@@ -30,8 +35,15 @@ enum Progress {
 }
 
 impl Entry {
-    pub(super) fn new(file: Option<PathBuf>) -> Self {
-        Self { file, blocks: Mutex::default(), progress: watch::Sender::new(Progress::Written(0)) }
+    pub(super) fn new(wanted: &Wanted, file: Option<PathBuf>) -> Self {
+        let (len, is_verified_in_order) = (wanted.len, wanted.verification != Verification::AtEnd);
+        Self {
+            file,
+            len,
+            is_verified_in_order,
+            blocks: Mutex::default(),
+            progress: watch::Sender::new(Progress::Written(0)),
+        }
     }
 
     pub(super) async fn write(&self, mut content: ByteStream) -> io::Result<()> {
@@ -65,7 +77,7 @@ impl Entry {
         self.progress.closed().await;
     }
 
-    /// Reads a range. Its last block follows only after the verification.
+    /// Reads a range, as far as it is verified.
     pub(super) fn read(self: Arc<Self>, range: Range<u64>) -> ByteStream {
         let (Range { start, end }, progress) = (range, self.progress.subscribe());
         let blocks =
@@ -73,10 +85,12 @@ impl Entry {
                 if at >= end {
                     return Ok(None);
                 }
-                let has_more = |now: &Progress| !matches!(*now, Progress::Written(len) if len <= at || len >= end);
+                // a reader who leaves before the download has ended would cancel it
+                let may_send = |len: u64| entry.is_verified_in_order && len > at && len < entry.len;
+                let has_more = |now: &Progress| !matches!(*now, Progress::Written(len) if !may_send(len));
                 let now = progress.wait_for(has_more).await.map_err(io::Error::other)?.clone();
                 let block = match now {
-                    Progress::Written(len) => entry.block(at..len).await?,
+                    Progress::Written(len) => entry.block(at..len.min(end)).await?,
                     Progress::Verified => entry.block(at..end).await?,
                     Progress::Failed(why) => return Err(io::Error::other(why)),
                 };

@@ -5,7 +5,8 @@
 //! | complete, for the first time; read-ahead | memory: most objects are read once, and a file would halve the rate |
 //! | a range, or for the second time | a file |
 //!
-//! An object is downloaded once, however many requests want it. If there is no room, it is passed through instead.
+//! A range of an object that can be verified in blocks fetches only those, and each is cached like an object. An object is
+//! downloaded once, however many requests want it. If there is no room, each request downloads it for itself.
 
 mod entry;
 mod tier;
@@ -17,15 +18,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use eyrie_disk::atomic;
+use futures::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use self::entry::Entry;
 use self::tier::Tier;
-use crate::bucket::Origin;
-use crate::limits::{DOWNLOADS_MAX, FAST_ORIGIN_LEN, FAST_ORIGIN_RATE, MEMORY_CACHE_LEN};
-use crate::streams::{ByteStream, verified_range};
+use crate::limits::{
+    BLOCKS_AT_ONCE, DOWNLOADS_MAX, FAST_ORIGIN_LEN, FAST_ORIGIN_RATE, MEMORY_CACHE_LEN, SEEN_NAMES_MAX,
+    UNCACHED_IN_MEMORY_LEN_MAX,
+};
+use crate::origin::{Origin, Verification};
+use crate::streams::{ByteStream, range_of};
 
 /// The cache.
 pub(crate) struct Cache {
@@ -35,12 +40,15 @@ pub(crate) struct Cache {
     state: Mutex<State>,
 }
 
-/// An object to read from the origin.
+/// An object to read from the origin, or one block of it.
 #[derive(Clone)]
 pub(crate) struct Wanted {
     pub(crate) key: String,
+    /// Where the block begins; `None` for the complete object.
+    pub(crate) block: Option<u64>,
     pub(crate) len: u64,
     pub(crate) exported: bool,
+    pub(crate) verification: Verification,
 }
 
 struct State {
@@ -69,9 +77,12 @@ impl Cache {
 
     /// Reads a range of an object.
     pub(crate) async fn read(self: &Arc<Self>, wanted: Wanted, range: Range<u64>) -> io::Result<ByteStream> {
-        match self.read_cached(&wanted, range.clone()) {
-            Some(content) => Ok(content),
-            None => Ok(verified_range(self.origin.read(&wanted.key, wanted.exported).await?, range)),
+        let is_part = range != (0..wanted.len) && !self.state.lock().has(&wanted.key);
+        match wanted.verification {
+            Verification::InBlocks(block_len) if is_part && wanted.len > block_len => {
+                Ok(self.clone().read_blocks(wanted, block_len, range))
+            }
+            _ => self.read_one(wanted, range).await,
         }
     }
 
@@ -94,35 +105,80 @@ impl Cache {
         }
     }
 
+    /// Reads a range from the blocks that it touches.
+    fn read_blocks(self: Arc<Self>, object: Wanted, block_len: u64, range: Range<u64>) -> ByteStream {
+        let numbers = range.start / block_len..range.end.div_ceil(block_len);
+        let reads = numbers.map(move |number| {
+            let start = number * block_len;
+            let len = block_len.min(object.len - start);
+            let block = Wanted { block: Some(start), len, verification: Verification::InOrder, ..object.clone() };
+            let (cache, within) = (self.clone(), range.start.saturating_sub(start)..len.min(range.end - start));
+            async move { cache.read_one(block, within).await }
+        });
+        futures::stream::iter(reads).buffered(BLOCKS_AT_ONCE).try_flatten().boxed()
+    }
+
+    /// Reads a range of one download.
+    async fn read_one(self: &Arc<Self>, wanted: Wanted, range: Range<u64>) -> io::Result<ByteStream> {
+        if let Some(content) = self.read_cached(&wanted, range.clone()) {
+            return Ok(content);
+        }
+        if wanted.verification != Verification::AtEnd {
+            return Ok(range_of(self.fetch(&wanted).await?, range));
+        }
+
+        // nothing may be sent before all is verified
+        let file = (wanted.len > UNCACHED_IN_MEMORY_LEN_MAX).then(|| self.next_file(&mut self.state.lock().last_file));
+        let entry = Arc::new(Entry::new(&wanted, file));
+        let content = entry.clone().read(range);
+        tokio::spawn(self.clone().download(wanted, entry, true));
+        Ok(content)
+    }
+
     /// `None` if there is no room.
     fn read_cached(self: &Arc<Self>, wanted: &Wanted, range: Range<u64>) -> Option<ByteStream> {
         let State { memory, files, seen, last_file, .. } = &mut *self.state.lock();
-        // A client that asks for everything and hangs up has enough. One that asks for a range comes back for more.
-        let (key, is_complete) = (&wanted.key, range == (0..wanted.len));
-        let is_new = seen.insert(key.clone());
-        if !memory.has(key) && !files.has(key) {
-            *last_file += 1;
+        if seen.len() >= SEEN_NAMES_MAX {
+            seen.clear();
+        }
+        let (name, is_complete) = (wanted.name(), range == (0..wanted.len));
+        let is_new = seen.insert(name.clone());
+        if !memory.has(&name) && !files.has(&name) {
+            // A client that asks for everything and hangs up has enough, unless it has waited for the verification in
+            // vain. One that asks for a range comes back for more.
+            let may_cancel = is_complete && wanted.verification != Verification::AtEnd;
             match is_new && is_complete {
                 true => self.begin(memory, wanted, None, true),
-                false => self.begin(files, wanted, Some(self.dir.join(last_file.to_string())), is_complete),
+                false => self.begin(files, wanted, Some(self.next_file(last_file)), may_cancel),
             }
         }
-        Some(memory.get(key).or_else(|| files.get(key))?.read(range))
+        Some(memory.get(&name).or_else(|| files.get(&name))?.read(range))
+    }
+
+    fn next_file(&self, last_file: &mut u64) -> PathBuf {
+        *last_file += 1;
+        self.dir.join(last_file.to_string())
     }
 
     /// Begins a download, if the tier has room.
     fn begin(self: &Arc<Self>, tier: &mut Tier, wanted: &Wanted, file: Option<PathBuf>, may_cancel: bool) {
-        let entry = Arc::new(Entry::new(file));
-        if tier.insert(&wanted.key, wanted.len, entry.clone()) {
+        let entry = Arc::new(Entry::new(wanted, file));
+        if tier.insert(&wanted.name(), wanted.len, entry.clone()) {
             tokio::spawn(self.clone().download(wanted.clone(), entry, may_cancel));
         }
+    }
+
+    async fn fetch(&self, wanted: &Wanted) -> io::Result<ByteStream> {
+        let Some(start) = wanted.block else { return self.origin.read(&wanted.key, wanted.exported).await };
+        let block = self.origin.read_block(&wanted.key, start..start + wanted.len, wanted.exported).await?;
+        Ok(futures::stream::iter([Ok(block)]).boxed())
     }
 
     async fn download(self: Arc<Self>, wanted: Wanted, entry: Arc<Entry>, may_cancel: bool) {
         let download = async {
             let _permit = self.downloads.acquire().await;
             let began = Instant::now();
-            entry.write(self.origin.read(&wanted.key, wanted.exported).await?).await?;
+            entry.write(self.fetch(&wanted).await?).await?;
             self.state.lock().add_rate(wanted.len as f64 / began.elapsed().as_secs_f64().max(1e-6));
             io::Result::Ok(())
         };
@@ -132,7 +188,7 @@ impl Cache {
                 // readers begin under this lock
                 let mut state = self.state.lock();
                 if !entry.has_readers() {
-                    return state.remove(&wanted.key);
+                    return state.remove(&wanted.name(), &entry);
                 }
             }
         };
@@ -142,7 +198,7 @@ impl Cache {
         };
         if let Err(error) = &downloaded {
             let mut state = self.state.lock();
-            state.remove(&wanted.key);
+            state.remove(&wanted.name(), &entry);
             if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
                 // the client's next attempt then succeeds, and the overlay gets space
                 state.files.halve();
@@ -152,14 +208,29 @@ impl Cache {
     }
 }
 
+impl Wanted {
+    /// Its name in the cache. No object of the origin has a control character in its name.
+    fn name(&self) -> String {
+        self.block.map_or_else(|| self.key.clone(), |start| format!("{}\0{start}", self.key))
+    }
+}
+
 impl State {
+    fn has(&self, name: &str) -> bool {
+        self.memory.has(name) || self.files.has(name)
+    }
+
     /// The peak fades slowly, since single downloads are slow when they are small or share the network.
     fn add_rate(&mut self, rate: f64) {
         self.peak_rate = rate.max(self.peak_rate * 0.9);
     }
 
-    fn remove(&mut self, key: &str) {
-        self.memory.remove(key);
-        self.files.remove(key);
+    /// Removes a download, but not another one of the same name.
+    fn remove(&mut self, name: &str, entry: &Arc<Entry>) {
+        for tier in [&mut self.memory, &mut self.files] {
+            if tier.has_entry(name, entry) {
+                tier.remove(name);
+            }
+        }
     }
 }

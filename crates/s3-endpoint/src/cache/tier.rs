@@ -39,6 +39,10 @@ impl Tier {
         self.slots.contains_key(key)
     }
 
+    pub(super) fn has_entry(&self, key: &str, entry: &Arc<Entry>) -> bool {
+        self.slots.get(key).is_some_and(|slot| Arc::ptr_eq(&slot.entry, entry))
+    }
+
     /// Counts as a use.
     pub(super) fn get(&mut self, key: &str) -> Option<Arc<Entry>> {
         let slot = self.slots.get_mut(key)?;

@@ -27,23 +27,11 @@ pub(crate) use self::blob::Blob;
 pub(crate) use self::names::{Names, Page};
 use self::table::{Record, Table};
 use crate::limits::UPLOAD_AGE_MAX;
+use crate::origin::{Origin, Verification};
 use crate::streams::{ByteStream, blocking};
 
 const TABLE_FILE: &str = "overlay.redb";
 const BLOBS_DIR: &str = "blobs";
-
-/// A read-only object, whose content the [`Origin`](crate::Origin) has.
-#[derive(Clone, Debug)]
-pub struct OriginObject {
-    /// Its name.
-    pub key: String,
-    /// Its size in bytes.
-    pub len: u64,
-    /// Its entity tag, without quotes. It must be the same at every start.
-    pub etag: String,
-    /// Its time in milliseconds since the Unix epoch; also the same at every start.
-    pub modified_ms: u64,
-}
 
 /// One version of an object. It stays readable when it is replaced or deleted.
 #[derive(Debug)]
@@ -55,6 +43,8 @@ pub struct Object {
     pub(crate) attributes: Attributes,
     /// Its files, in order; none for an object of the origin.
     blobs: Vec<Arc<Blob>>,
+    /// Has a meaning only for an object of the origin.
+    verification: Verification,
 }
 
 /// What a client stores with an object.
@@ -93,7 +83,8 @@ pub(crate) struct Writer<'a> {
 impl Object {
     /// An object that is written now.
     pub(crate) fn new(blobs: Vec<Arc<Blob>>, etag: String, attributes: Attributes) -> Self {
-        Self { len: blobs.iter().map(|blob| blob.record.len).sum(), etag, modified_ms: now_ms(), attributes, blobs }
+        let len = blobs.iter().map(|blob| blob.record.len).sum();
+        Self { len, etag, modified_ms: now_ms(), attributes, blobs, verification: Verification::InOrder }
     }
 
     /// The content of a written object; `None` for an object of the origin.
@@ -122,34 +113,27 @@ impl Overlay {
     }
 
     /// Reads the overlay, and deletes what interrupted writes left.
-    pub(crate) fn open(dir: &Path, origin: impl Iterator<Item = OriginObject>) -> io::Result<Self> {
-        let (table, records) = Table::open(dir.join(TABLE_FILE))?;
-        let (mut names, mut uploads) = (Names::default(), BTreeMap::new());
-        for OriginObject { key, len, etag, modified_ms } in origin {
-            let object = Object { len, etag, modified_ms, attributes: Attributes::default(), blobs: Vec::new() };
-            names.set(&key, 0, Some(Arc::new(object)));
-        }
+    pub(crate) fn open(dir: &Path, origin: Arc<dyn Origin>) -> io::Result<Self> {
+        let (mut names, mut uploads) = (Names::new(origin), BTreeMap::new());
         let (blobs, mut used) = (dir.join(BLOBS_DIR), HashSet::new());
         let mut file = |record: blob::BlobRecord| {
             used.insert(record.id);
             Arc::new(Blob::recorded(&blobs, record))
         };
-        for record in records {
-            match record {
-                Record::Written { key, version, etag, modified_ms, attributes, blobs } => {
-                    let object = Object::new(blobs.into_iter().map(&mut file).collect(), etag, attributes);
-                    names.set(&key, version, Some(Arc::new(Object { modified_ms, ..object })));
-                }
-                Record::Deleted { key, version } => drop(names.set(&key, version, None)),
-                Record::Upload { id, key, began_ms, attributes } => {
-                    uploads.insert(id, Upload { key, began_ms, attributes, parts: BTreeMap::new() });
-                }
-                Record::Part { upload, number, blob } => {
-                    uploads.entry(upload).and_modify(|upload| drop(upload.parts.insert(number, file(blob))));
-                }
-                Record::Exported { key, version } => names.set_exported(&key, version),
+        let table = Table::open(dir.join(TABLE_FILE), |record| match record {
+            Record::Written { key, version, etag, modified_ms, attributes, blobs } => {
+                let object = Object::new(blobs.into_iter().map(&mut file).collect(), etag, attributes);
+                names.set(&key, version, Some(Arc::new(Object { modified_ms, ..object })));
             }
-        }
+            Record::Deleted { key, version } => drop(names.set(&key, version, None)),
+            Record::Upload { id, key, began_ms, attributes } => {
+                uploads.insert(id, Upload { key, began_ms, attributes, parts: BTreeMap::new() });
+            }
+            Record::Part { upload, number, blob } => {
+                uploads.entry(upload).and_modify(|upload| drop(upload.parts.insert(number, file(blob))));
+            }
+            Record::Exported { key, version } => names.set_exported(&key, version),
+        })?;
         for entry in std::fs::read_dir(&blobs)? {
             let entry = entry?;
             if entry.file_name().to_str().and_then(|name| name.parse().ok()).is_some_and(|id| !used.contains(&id)) {

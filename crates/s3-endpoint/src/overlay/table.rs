@@ -71,22 +71,21 @@ impl Table {
         write(&database, &[], None).map_err(|cause| fault(path, cause))
     }
 
-    /// Opens the table, and reads all records.
-    pub(super) fn open(path: PathBuf) -> io::Result<(Self, Vec<Record>)> {
-        let read = || -> Result<_, redb::Error> {
+    /// Opens the table, and visits all records in the order of their names.
+    pub(super) fn open(path: PathBuf, mut visit: impl FnMut(Record)) -> io::Result<Self> {
+        let mut read = || -> Result<_, redb::Error> {
             let mut database = Database::builder().set_cache_size(TABLE_CACHE_LEN).open(&path)?;
             database.check_integrity()?;
-            let mut records = Vec::new();
             for row in database.begin_read()?.open_table(RECORDS)?.iter()? {
                 let (name, value) = row?;
                 let (checksum, json) = value.value();
                 let record = serde_json::from_slice(json).ok().filter(|_| crc32c::crc32c(json) == checksum);
-                records.push(record.ok_or_else(|| redb::Error::Corrupted(format!("record {}", name.value())))?);
+                visit(record.ok_or_else(|| redb::Error::Corrupted(format!("record {}", name.value())))?);
             }
-            Ok((database, records))
+            Ok(database)
         };
-        let (database, records) = read().map_err(|cause| fault(&path, cause))?;
-        Ok((Self { path, database }, records))
+        let database = read().map_err(|cause| fault(&path, cause))?;
+        Ok(Self { path, database })
     }
 
     /// Writes records and removes those of an upload, atomically and durably. After an I/O error, redb

@@ -302,6 +302,7 @@ async fn read_entry(bucket: &Bucket, keys: &Identities, source: &SourcePath, pat
         len,
         sha256: Sha256(hash.finalize().into()),
         crc32c: None,
+        blocks: None,
         stored: Stored { path: path.clone(), len: reading.len, sha256: stored_hash, locked_until_ms: None },
         lived_ms: Default::default(),
         uses: Vec::new(),

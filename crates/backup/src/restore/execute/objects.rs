@@ -1,7 +1,7 @@
-//! Copies objects from the archive to a bucket. The content is verified before it becomes visible. Only a plain object
+//! Copies objects from the archive to a bucket. The content is verified before it becomes visible. Only a plain file
 //! whose name is free is copied within the store, then verified, and deleted if its hash is wrong.
 
-use eyrie_archive::names::Encoding;
+use eyrie_archive::names::{self, Encoding};
 use eyrie_archive::{Entry, Sha256};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, CopyCheck};
@@ -26,7 +26,7 @@ pub(crate) async fn copy(
     to: &Bucket,
     name: &str,
 ) -> Result<()> {
-    if Encoding::of(&entry.stored.path) == Encoding::default() {
+    if Encoding::of(&entry.stored.path) == Encoding::default() && names::packed_at(&entry.stored.path).is_none() {
         return copy_plain(archive, entry, to, name).await;
     }
     replace(archive, identities, entry, to, name).await
@@ -58,8 +58,13 @@ pub(crate) async fn replace(
             written => break written?,
         }
     };
+    confirm(to, name, written.len).await
+}
+
+/// Checks that the bucket has an object that was written.
+pub(super) async fn confirm(to: &Bucket, name: &str, len: u64) -> Result<()> {
     match to.stat(name).await? {
-        Some(stat) if stat.len == written.len => Ok(()),
+        Some(stat) if stat.len == len => Ok(()),
         _ => {
             let cause = format!("{to}/{name} was written without an error, but is missing or has the wrong size");
             Err(Error::new(ErrorKind::Unverified, cause).advise("run the same command again"))

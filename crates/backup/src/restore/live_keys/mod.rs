@@ -7,13 +7,14 @@
 //! Only live keys are restored, as if the store was compacted at its revision. Clients can't use the history of another
 //! store, and it could be many times larger than the quota.
 //!
-//! Keys are sorted in [`runs`], mostly in a temporary file. Only Milvus's keys are also kept in memory.
+//! Keys are sorted in [`runs`], mostly in a temporary file. Milvus's keys are also kept in key order, in [`pairs`].
 
 mod digest;
 mod edit;
+mod pairs;
 mod runs;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::sync_channel;
@@ -27,6 +28,7 @@ use prost::Message;
 
 pub use self::digest::{Digest, Digester};
 pub(crate) use self::edit::{Edit, collisions};
+pub(crate) use self::pairs::Pairs;
 use self::runs::Runs;
 pub(crate) use self::runs::{InHistory, Record};
 use crate::change::{Event, RevisionChanges};
@@ -51,8 +53,8 @@ pub(crate) struct LiveKeys {
     pub(crate) revision: i64,
     runs: Runs,
     summary: Summary,
-    /// The records of keys that belong to a Milvus, by key.
-    milvus: BTreeMap<Bytes, Bytes>,
+    /// The keys that belong to a Milvus.
+    milvus: Pairs,
 }
 
 /// What is known of all live keys.
@@ -145,17 +147,16 @@ impl History {
 
     /// Finds the live keys.
     pub(crate) fn live_keys(mut self) -> Result<LiveKeys> {
-        let (summary, mut milvus) = (self.summary()?, BTreeMap::new());
+        let (summary, mut milvus) = (self.summary()?, Pairs::new(self.runs.scratch()));
         if !summary.roots.is_empty() {
             let merged = self.runs.merge(|record| {
                 if summary.roots.iter().any(|roots| roots.claim(record.key()).is_some()) {
-                    // not a part of a larger block
-                    let record = Bytes::copy_from_slice(&record.bytes);
-                    milvus.insert(record.slice(record::view(&record).unwrap_or_default().key), record);
+                    milvus.push(&record.bytes);
                 }
             });
             merged.map_err(|cause| self.fault(&cause))?;
         }
+        milvus.finish()?;
         Ok(LiveKeys { revision: self.revision, runs: self.runs, summary, milvus })
     }
 
@@ -224,7 +225,9 @@ impl LiveKeys {
         if edits.is_empty() {
             return Ok(self);
         }
-        let Self { revision, runs, mut milvus, .. } = self;
+        let mut before = self.without_values(&edits)?;
+        let Self { revision, runs, milvus, .. } = self;
+        drop(milvus);
         let mut history = History { revision, runs, bump: None, summary: None };
         // remove all first, since a key may move to the former name of another
         let last = Position { main: revision, sub: u32::MAX };
@@ -234,24 +237,40 @@ impl LiveKeys {
         let main = revision + 1;
         let puts = edits.into_iter().filter_map(|Edit { key, to }| Some((key, to?)));
         for ((key, (new, value)), sub) in puts.zip(0..) {
-            let old = milvus.remove(&key).and_then(|record| KeyValue::decode(record).ok()).unwrap_or_default();
+            let old = before.remove(&key).unwrap_or_default();
             let old = if new == key { old } else { KeyValue { lease: old.lease, ..KeyValue::default() } };
             let create_revision = if old.version > 0 { old.create_revision } else { main };
             let (version, lease) = (old.version + 1, old.lease);
             let kv = KeyValue { key: new, value, create_revision, mod_revision: main, version, lease };
             history.push(Position { main, sub }, false, &kv)?;
         }
-        drop(milvus);
         history.revision = main;
         history.live_keys()
     }
 
-    /// Keys and values of all Milvus instances, in key order.
-    pub(crate) fn pairs(&self) -> impl Iterator<Item = (&[u8], &[u8])> + Clone {
-        self.milvus.iter().map(|(key, record)| {
-            let value = record::view(record).unwrap_or_default().value;
-            (key.as_ref(), &record[value])
-        })
+    /// Revision of creation, version and lease of the keys that these edits write again.
+    fn without_values(&self, edits: &[Edit]) -> Result<HashMap<Bytes, KeyValue>> {
+        let written: HashSet<&Bytes> = edits.iter().filter(|edit| edit.to.is_some()).map(|edit| &edit.key).collect();
+        let mut found = HashMap::new();
+        for record in self.milvus.records() {
+            let view = record::view(&record).unwrap_or_default();
+            if let Some(key) = written.get(&record.slice(view.key.clone())) {
+                let (create_revision, version, lease) = (view.create_revision, view.version, view.lease.0);
+                found.insert((*key).clone(), KeyValue { create_revision, version, lease, ..KeyValue::default() });
+            }
+        }
+        self.check_pairs().map(|()| found)
+    }
+
+    /// Keys and values of all Milvus instances, in key order. What is derived from them counts only after
+    /// [`LiveKeys::check_pairs`].
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = (Bytes, Bytes)> + Clone {
+        self.milvus.iter()
+    }
+
+    /// Fails if an iteration over [`LiveKeys::pairs`] has ended early.
+    pub(crate) fn check_pairs(&self) -> Result<()> {
+        self.milvus.check()
     }
 
     /// Which of these keys exist.

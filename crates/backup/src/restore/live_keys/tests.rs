@@ -50,7 +50,7 @@ fn changes_come_one_revision_later_and_keep_what_they_do_not_change() {
     let old =
         [put("m/meta/a", "1", 1), put("m/meta/b", "2", 1), put("m/meta/session/rootcoord", "3", 4), put("x", "4", 1)];
     let live = applied(vec![old.into()]);
-    assert_eq!(live.pairs().count(), 3, "only Milvus's keys are in memory");
+    assert_eq!(live.pairs().count(), 3, "only Milvus's keys are pairs");
     let edits = vec![
         edit("m/meta/a", None),
         edit("m/meta/b", Some(("z", "2"))),

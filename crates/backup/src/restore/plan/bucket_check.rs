@@ -1,20 +1,23 @@
 //! Checks that Milvus's bucket has the objects that its metadata needs, without copying any.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, SystemTime};
+use std::path::Path;
+use std::time::Duration;
 
 use eyrie_archive::{Entry, SourcePath, UnixMillis};
+use eyrie_milvus::consistency::KeysToRemove;
 use eyrie_milvus::{Layout, LossImpact, ObjectRef, References};
-use eyrie_object_storage::bucket::Stat;
+use eyrie_paged::{PagedList, PagedSet};
+use futures::{StreamExt, TryStreamExt};
+use prost::Message;
 
 use super::copies::ArchivedObjects;
 use super::documents::{self, DocumentSource};
-use super::milvus::MilvusInstance;
-use super::objects::{self, Listing, ObjectTarget};
+use super::milvus::{self, MilvusInstance};
+use super::objects::{self, ExistingObject, Listing, ObjectTarget};
 use crate::Result;
 use crate::objects::misplaced;
-use crate::repository::archive_reader::KeySpace;
 use crate::restore::findings::ObjectFindings;
+use crate::restore::live_keys::Pairs;
 use crate::restore::request::{ObjectsTarget, Request};
 use crate::source::{Source, SourceConfig};
 use crate::{Error, ErrorKind};
@@ -30,7 +33,7 @@ pub(super) struct BucketCheck<'a> {
     /// The time of the revision.
     pub(super) at_ms: UnixMillis,
     /// Names that have had several contents.
-    pub(super) rewritten: &'a BTreeSet<SourcePath>,
+    pub(super) rewritten: &'a PagedSet<SourcePath>,
     pub(super) instances: &'a [MilvusInstance],
     pub(super) target: &'a ObjectTarget<'a>,
 }
@@ -47,15 +50,16 @@ pub(in crate::restore) enum StoreCheck {
 }
 
 impl BucketCheck<'_> {
-    /// Returns the usable objects with their sizes, and adds the required ones that are not usable to `findings`.
+    /// Returns the keys to remove from each instance, and adds the required objects that are not usable to `findings`.
     ///
     /// # Errors
     /// Required objects are not usable, and the request is not partial.
-    pub(super) async fn run(&self, request: &Request, findings: &mut ObjectFindings) -> Result<BTreeMap<String, u64>> {
-        let listing = objects::list_existing(self.target).await?;
-        let changed = self.find_changed(&listing).await?;
-        let mut usable = sizes(&listing);
-        usable.retain(|path, _| !changed.contains(path.as_str()));
+    pub(super) async fn run(&self, request: &Request, findings: &mut ObjectFindings) -> Result<Vec<KeysToRemove>> {
+        let mut usable = objects::list_existing(self.target).await?;
+        let changed = self.find_changed(&usable).await?;
+        for path in changed.iter() {
+            usable.objects.remove(&path);
+        }
 
         for instance in self.instances {
             for object in instance.references.iter().flat_map(References::iter) {
@@ -65,39 +69,46 @@ impl BucketCheck<'_> {
             }
         }
         if findings.has_lost() && !request.partial {
-            return Err(self.refuse(&listing, request, findings).await);
+            return Err(self.refuse(&usable, request, findings).await);
         }
-        Ok(usable)
+        Ok(milvus::keys_to_remove(self.instances, |path| usable.objects.read(path, |existing| existing.len)))
     }
 
     /// The objects whose content differs from the archived one. Reads only those that may have been written again.
-    async fn find_changed(&self, listing: &Listing) -> Result<BTreeSet<SourcePath>> {
-        let archived = self.archived;
+    async fn find_changed(&self, listing: &Listing) -> Result<PagedSet<SourcePath>> {
         // the archive may have an outdated content of an object that it has not compared yet
-        if archived.line.mirrored_to < Some(archived.revision) {
-            return Ok(BTreeSet::new());
+        if self.archived.line.mirrored_to < Some(self.archived.revision) {
+            return Ok(PagedSet::new());
         }
-        let then = SystemTime::UNIX_EPOCH + Duration::from_millis(self.at_ms.since(UnixMillis(0)));
-        let may_differ = |entry: &Entry, stat: &Stat| {
-            entry.len != stat.len || self.rewritten.contains(&entry.source) || stat.modified > Some(then)
-        };
 
-        let mut suspects = Vec::new();
         let references = self.instances.iter().filter_map(|instance| instance.references.as_ref());
-        for object in references.flat_map(References::iter) {
-            let is_known =
-                |entry: &Entry| archived.is_of_revision(entry) && !archived.unconfirmed.contains(&entry.source);
-            let entry = archived.index.get(&object.path).filter(is_known);
-            let Some(entry) = entry.filter(|entry| object.size.is_none_or(|size| size == entry.len)) else { continue };
-            // a restore to another root has adapted the paths in the files of Milvus's snapshots
-            let is_adapted = self.target.from != self.target.at && object.size.is_none() && object.segment.is_none();
-            if !is_adapted && listing.objects.get(&entry.source).is_some_and(|stat| may_differ(&entry, stat)) {
-                suspects.push(entry);
-            }
+        let suspects = references.flat_map(References::iter).filter_map(|object| self.suspect(&object, listing));
+        // all are known before the first request, which would otherwise wait for the search
+        let suspects: PagedList<Entry> = suspects.collect();
+        let comparisons = suspects.into_iter().map(|entry| async move {
+            let is_equal = objects::has_content(self.target, &entry).await?;
+            Ok::<_, Error>((!is_equal).then_some(entry.source))
+        });
+        let compared = futures::stream::iter(comparisons).buffer_unordered(self.target.bucket.parallel());
+        compared.try_filter_map(async |changed| Ok(changed)).try_collect().await
+    }
+
+    /// The archived content of an object that the bucket may have with another one.
+    fn suspect(&self, object: &ObjectRef, listing: &Listing) -> Option<Entry> {
+        let archived = self.archived;
+        let is_known = |entry: &Entry| archived.is_of_revision(entry) && !archived.unconfirmed.contains(&entry.source);
+        let entry = archived.index.get(&object.path).filter(is_known)?;
+        // a restore to another root has adapted the paths in the files of Milvus's snapshots
+        let is_adapted = self.target.from != self.target.at && object.size.is_none() && object.segment.is_none();
+        if is_adapted || object.size.is_some_and(|size| size != entry.len) {
+            return None;
         }
 
-        let equal = objects::find_equal(self.target, &Vec::from_iter(&suspects)).await?;
-        Ok(suspects.into_iter().map(|entry| entry.source.clone()).filter(|path| !equal.contains(path)).collect())
+        let then_ns = self.at_ms.since(UnixMillis(0)).saturating_mul(1_000_000);
+        let may_differ = |existing: &ExistingObject| {
+            entry.len != existing.len || self.rewritten.contains(&entry.source) || existing.modified_ns > Some(then_ns)
+        };
+        listing.objects.read(&entry.source, may_differ)?.then_some(entry)
     }
 
     async fn refuse(&self, listing: &Listing, request: &Request, findings: &ObjectFindings) -> Error {
@@ -135,7 +146,12 @@ impl BucketCheck<'_> {
 }
 
 /// Checks a bucket against the keys that the running store has now. `roots` are the restored Milvus instances.
-pub(in crate::restore) async fn check_store(store: &SourceConfig, to: &ObjectsTarget, roots: &[String]) -> StoreCheck {
+pub(in crate::restore) async fn check_store(
+    store: &SourceConfig,
+    to: &ObjectsTarget,
+    roots: &[String],
+    scratch: &Path,
+) -> StoreCheck {
     let connect = async {
         let source = Source::connect(store).await.ok()?;
         source.read_any().await.ok().map(|_| source)
@@ -143,15 +159,19 @@ pub(in crate::restore) async fn check_store(store: &SourceConfig, to: &ObjectsTa
     let Ok(Some(source)) = tokio::time::timeout(STORE_RESPONSE_TIMEOUT, connect).await else {
         return StoreCheck::Unknown;
     };
-    let Ok(Ok(keys)) = tokio::time::timeout(STORE_READ_TIMEOUT, KeySpace::of_source(&source)).await else {
+
+    let mut keys = Pairs::new(scratch);
+    let reading = source.pairs_now(b"", |kv| keys.push(&kv.encode_to_vec()));
+    if !matches!(tokio::time::timeout(STORE_READ_TIMEOUT, reading).await, Ok(Ok(_))) || keys.finish().is_err() {
         return StoreCheck::Unknown;
-    };
-    check_keys(&keys, to, roots).await.unwrap_or(StoreCheck::Unknown)
+    }
+    let checked = check_keys(&keys, to, roots).await;
+    keys.check().and(checked).unwrap_or(StoreCheck::Unknown)
 }
 
-async fn check_keys(keys: &KeySpace, to: &ObjectsTarget, roots: &[String]) -> Result<StoreCheck> {
-    let target = ObjectTarget::new(to, || eyrie_milvus::ObjectRoot::bucket(""));
-    let usable = sizes(&objects::list_existing(&target).await?);
+async fn check_keys(keys: &Pairs, to: &ObjectsTarget, roots: &[String]) -> Result<StoreCheck> {
+    let target = ObjectTarget::of_resolved(to);
+    let usable = objects::list_existing(&target).await?;
     let layouts = Layout::detect(keys.iter());
 
     let mut findings = ObjectFindings::default();
@@ -160,10 +180,10 @@ async fn check_keys(keys: &KeySpace, to: &ObjectsTarget, roots: &[String]) -> Re
             return Ok(StoreCheck::Incomplete(format!("it has no Milvus at `{}`", eyrie_text::printable(root))));
         };
         let catalog = eyrie_milvus::Catalog::read(&layout.roots, keys.iter());
-        if catalog.collections.is_empty() && !usable.is_empty() {
+        if catalog.collections.is_empty() && !usable.objects.is_empty() {
             return Ok(StoreCheck::Incomplete("it has no collections, so Milvus would delete the objects".into()));
         }
-        let mut references = References::of(layout.roots.clone(), target.from.clone(), keys.iter());
+        let mut references = milvus::references_of(&layout.roots, &target.from, keys.iter());
         documents::read(&mut references, &DocumentSource::Bucket(&target)).await?;
         for object in references.iter() {
             if let Some(why) = fault(&object, &usable) {
@@ -179,23 +199,19 @@ async fn check_keys(keys: &KeySpace, to: &ObjectsTarget, roots: &[String]) -> Re
     })
 }
 
-fn sizes(listing: &Listing) -> BTreeMap<String, u64> {
-    listing.objects.iter().map(|(path, stat)| (path.to_string(), stat.len)).collect()
-}
-
 /// What is wrong with a required object.
-fn fault(object: &ObjectRef, usable: &BTreeMap<String, u64>) -> Option<String> {
+fn fault(object: &ObjectRef, usable: &Listing) -> Option<String> {
     if object.need != LossImpact::Required {
         return None;
     }
     if object.name.is_folder() {
-        let has_files =
-            usable.range(object.path.clone()..).next().is_some_and(|(path, _)| path.starts_with(&object.path));
+        let next = usable.objects.iter_from(object.path.as_str()).next();
+        let has_files = next.is_some_and(|(path, _)| path.as_str().starts_with(&object.path));
         return (!has_files).then(|| "missing".into());
     }
-    match (usable.get(&object.path), object.size) {
+    match (usable.objects.read(object.path.as_str(), |existing| existing.len), object.size) {
         (None, _) => Some("missing".into()),
-        (Some(len), Some(size)) if *len != size => Some(format!("wrong size: {len} bytes instead of {size}")),
+        (Some(len), Some(size)) if len != size => Some(format!("wrong size: {len} bytes instead of {size}")),
         (Some(_), _) => None,
     }
 }

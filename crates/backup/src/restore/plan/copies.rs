@@ -7,16 +7,22 @@
 //! archived content is missing, short or damaged ───────────────▶ lost
 //! otherwise ───────────────────────────────────────────────────▶ copied; replaces an object only if that is allowed
 //! ```
+//! The wanted objects, the index and the listing are tables that are read side by side, in the order of the names.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use eyrie_archive::restore::RestoreSteps;
 use eyrie_archive::{Catalog, Entry, Index, Revision, SourcePath, Timeline};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_paged::PagedMap;
+use futures::{StreamExt, TryStreamExt};
+use serde::{Deserialize, Serialize};
 
-use super::milvus::{self, MilvusInstance, WantedObject};
-use super::objects::{self, ObjectTarget, Present};
-use crate::restore::findings::{ObjectFindings, Owners};
+use super::milvus::{self, MilvusInstance, WantedObject, WantedObjects};
+use super::objects::{self, Listing, ObjectTarget};
+use crate::restore::findings::{ObjectFindings, Owner, Owners};
 use crate::restore::request::Request;
+use crate::restore::shards::{Receipt, VerifiedRanges};
 use crate::{Error, ErrorKind, Result};
 
 /// The objects of one revision in the archive.
@@ -30,76 +36,225 @@ pub(super) struct ArchivedObjects<'a> {
     pub(super) unconfirmed: &'a BTreeSet<SourcePath>,
 }
 
+/// Compares the objects that a request needs with the archive and the target.
+pub(super) struct Comparison<'a> {
+    pub(super) archived: &'a ArchivedObjects<'a>,
+    pub(super) target: &'a ObjectTarget<'a>,
+    pub(super) request: &'a Request,
+}
+
+/// The objects that will have their archived content, by their names in the archive.
+pub(in crate::restore) type PlannedObjects = PagedMap<SourcePath, PlannedObject>;
+
+/// An object that will have its archived content.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::restore) struct PlannedObject {
+    pub(in crate::restore) entry: Entry,
+    pub(in crate::restore) action: ObjectAction,
+    pub(in crate::restore) owner: Owner,
+}
+
+/// How it gets that content.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::restore) enum ObjectAction {
+    /// It has it already.
+    Keep,
+    /// Its name is free.
+    Copy,
+    /// It has another content.
+    Replace,
+}
+
 /// The decisions.
 #[derive(Default)]
 pub(super) struct CopyPlan {
-    /// The objects that will have their archived content, with their sizes in the metadata.
-    pub(super) restored: BTreeMap<SourcePath, Option<u64>>,
-    /// Those of them that exist already, with their sizes.
-    pub(super) present: BTreeMap<SourcePath, u64>,
-    /// Those of them that replace another content.
-    pub(super) replaced: BTreeSet<SourcePath>,
-    /// All objects that the target will have, with their sizes.
-    pub(super) afterwards: BTreeMap<String, u64>,
-    /// Empty unless objects are lost, doubtful, or may be skipped.
+    pub(super) objects: PlannedObjects,
     pub(super) owners: Owners,
     pub(super) is_bucket_missing: bool,
+    /// Number of objects that the bucket has already.
+    pub(super) existing: u64,
+    /// The receipts of shards in the bucket.
+    pub(super) receipts: Vec<String>,
     pub(super) warnings: Vec<String>,
     pub(super) notes: Vec<String>,
-    kept: Vec<SourcePath>,
-    of_other_revision: Vec<SourcePath>,
-    /// The objects that would be used although their hashes are lost.
-    pub(super) unconfirmed: Vec<SourcePath>,
-    lost: Vec<(SourcePath, String)>,
+    /// The objects that would be copied although their hashes are lost.
+    pub(super) unverifiable: Tally,
+    /// Those, and the ones that exist already with the same content.
+    unconfirmed: Tally,
+    of_other_revision: Tally,
+    replaced: Tally,
+    /// The objects that stay in the bucket without verification, with their sizes.
+    kept: PagedMap<SourcePath, u64>,
 }
 
-/// Compares the objects that the instances need with the archive and the target. Adds what is lost to `findings`.
-pub(super) async fn plan(
-    archived: &ArchivedObjects<'_>,
-    instances: &[MilvusInstance],
-    target: &ObjectTarget<'_>,
-    request: &Request,
-    findings: &mut ObjectFindings,
-    reporter: &Reporter,
-) -> Result<CopyPlan> {
-    let wanted = milvus::wanted(instances, archived.index)?;
-    let entries = wanted.iter().map(|(path, object)| (path.clone(), archived.entry(path, object))).collect();
-    reporter.step("checking the bucket");
-    let present = objects::compare(target, &entries, reporter).await?;
+/// What a message says about any number of objects.
+#[derive(Default)]
+pub(super) struct Tally {
+    pub(super) count: u64,
+    pub(super) first: Option<SourcePath>,
+    owners: BTreeSet<Owner>,
+}
 
-    let mut plan = CopyPlan { is_bucket_missing: present.is_bucket_missing, ..CopyPlan::default() };
-    let is_complete = archived.catalog.lack(archived.line, archived.revision).is_none();
-    for (path, object) in &wanted {
-        plan.decide(archived, is_complete, path, object, &present);
-    }
-    if !target.into_existing {
-        check_empty(target, &present, request)?;
+/// What is known of a wanted object.
+struct Candidate {
+    path: SourcePath,
+    wanted: WantedObject,
+    /// What the archive has under its name.
+    archived: Option<Entry>,
+    /// Its size in the bucket.
+    existing_len: Option<u64>,
+    /// Whether the bucket has the archived content.
+    is_equal: bool,
+}
+
+impl Comparison<'_> {
+    /// Adds the copies to `steps`, and what is lost to `findings`.
+    pub(super) async fn plan(
+        &self,
+        instances: &[MilvusInstance],
+        steps: &mut RestoreSteps,
+        findings: &mut ObjectFindings,
+        reporter: &Reporter,
+    ) -> Result<CopyPlan> {
+        let (wanted, owners) = milvus::wanted(instances, self.archived.index)?;
+        reporter.step("checking the bucket");
+        let listing = objects::list_existing(self.target).await?;
+        self.refuse_foreign(&listing, &wanted)?;
+
+        let (is_bucket_missing, existing) = (listing.is_bucket_missing, listing.objects.len() as u64);
+        let receipts = listing.receipts.clone();
+        let mut plan = CopyPlan { owners, is_bucket_missing, existing, receipts, ..CopyPlan::default() };
+        let wanted = self.own_share(wanted);
+        let verified = self.read_receipts(&listing, &wanted, &mut plan.notes).await?;
+
+        if existing > 0 {
+            reporter.step("comparing the existing objects");
+        }
+        let is_complete = self.archived.catalog.lack(self.archived.line, self.archived.revision).is_none();
+        let candidates = wanted.into_iter().map(|(path, wanted)| self.examine(path, wanted, &listing, &verified));
+        let mut candidates = futures::stream::iter(candidates).buffered(self.target.bucket.parallel());
+        while let Some(candidate) = candidates.try_next().await? {
+            if !self.target.into_existing && candidate.existing_len.is_some() && !candidate.is_equal {
+                let name = self.target.name(&candidate.path);
+                return Err(self.not_empty(&format!("{name} has different content, or is not in the archive")));
+            }
+            plan.decide(self.archived, is_complete, candidate, steps, findings);
+        }
+
+        plan.describe(self.target, findings);
+        Ok(plan)
     }
 
-    if request.partial || !(plan.lost.is_empty() && plan.of_other_revision.is_empty() && plan.unconfirmed.is_empty()) {
-        plan.owners = milvus::owners(instances);
+    /// Refuses a target that has objects of other names than those of this point in time, unless that is allowed.
+    fn refuse_foreign(&self, listing: &Listing, wanted: &WantedObjects) -> Result<()> {
+        if self.target.into_existing {
+            return Ok(());
+        }
+        let unwanted = listing.objects.keys().filter(|path| !wanted.contains_key(path));
+        let mut foreign = unwanted.map(|path| self.target.name(&path)).filter(|name| !self.target.is_of_another(name));
+        let Some(example) = foreign.next() else { return Ok(()) };
+
+        let count = 1 + foreign.count();
+        Err(self.not_empty(&format!(
+            "it has {count} objects that do not belong to this point in time, for example {example}"
+        )))
     }
-    plan.describe(target, findings);
-    Ok(plan)
+
+    /// The objects of the request's shard; all without one.
+    fn own_share(&self, wanted: WantedObjects) -> WantedObjects {
+        let Some(shard) = self.request.shard else { return wanted };
+        let with_len = |(path, object): (SourcePath, WantedObject)| {
+            let len = object.len.or_else(|| Some(self.archived.index.get(path.as_str())?.len));
+            ((path, object), len.unwrap_or(0))
+        };
+        shard.select(|| wanted.iter().map(with_len)).collect()
+    }
+
+    /// The ranges that shards have verified, and in which nothing has changed since.
+    async fn read_receipts(
+        &self,
+        listing: &Listing,
+        wanted: &WantedObjects,
+        notes: &mut Vec<String>,
+    ) -> Result<VerifiedRanges> {
+        if self.request.shard.is_some() {
+            return Ok(VerifiedRanges::default());
+        }
+        let mut receipts = Receipt::read_all(self.target.bucket, &listing.receipts).await?;
+        let Some(count) = receipts.iter().map(|receipt| receipt.shard.count()).max() else {
+            return Ok(VerifiedRanges::default());
+        };
+
+        // exactly the objects that would be read otherwise
+        let comparable = |(path, object): (SourcePath, WantedObject)| {
+            let entry = self.archived.index.get(path.as_str()).filter(|entry| object.fits(entry))?;
+            let existing = listing.objects.get(&path).filter(|existing| existing.len == entry.len)?;
+            Some((entry, existing))
+        };
+        receipts.retain(|receipt| {
+            receipt.range.as_ref().is_none_or(|(first, last)| {
+                let in_range = wanted.iter_from(first).take_while(|(path, _)| path <= last);
+                receipt.matches(in_range.filter_map(comparable))
+            })
+        });
+
+        let complete = receipts.iter().filter(|receipt| receipt.shard.count() == count).count();
+        notes.push(format!(
+            "{complete} of {count} shards are complete, and their objects were not written since. Only other objects \
+             are read or copied"
+        ));
+        Ok(VerifiedRanges::of(&receipts))
+    }
+
+    async fn examine(
+        &self,
+        path: SourcePath,
+        wanted: WantedObject,
+        listing: &Listing,
+        verified: &VerifiedRanges,
+    ) -> Result<Candidate> {
+        let archived = self.archived.index.get(path.as_str());
+        let existing_len = listing.objects.read(&path, |existing| existing.len);
+        let is_equal = match archived.as_ref().filter(|entry| wanted.fits(entry) && existing_len == Some(entry.len)) {
+            Some(entry) => verified.contains(&path) || objects::has_content(self.target, entry).await?,
+            None => false,
+        };
+        Ok(Candidate { path, wanted, archived, existing_len, is_equal })
+    }
+
+    fn not_empty(&self, why: &str) -> Error {
+        let typed = &self.request.invocation.command_line;
+        let next = match typed.is_restore() {
+            true => format!(
+                "to add missing objects to this bucket and replace different ones, run {}; or choose an empty bucket \
+                 with --to-bucket",
+                typed.with(&["--into-existing"])
+            ),
+            false => "choose an empty bucket".into(),
+        };
+        Error::new(ErrorKind::Request, format!("{} is not empty: {why}", self.target.bucket)).advise(next)
+    }
 }
 
 impl ArchivedObjects<'_> {
-    /// The archived content of an object, unless its size contradicts the metadata.
-    fn entry(&self, path: &SourcePath, object: &WantedObject) -> Option<Entry> {
-        self.index.get(path.as_str()).filter(|entry| object.len.is_none_or(|len| len == entry.len))
-    }
-
     /// Whether the content was archived for this revision. A name can have other bytes at another time.
     pub(super) fn is_of_revision(&self, entry: &Entry) -> bool {
         entry.uses.iter().any(|range| range.meets(self.line.id, self.revision, self.revision))
     }
+}
 
-    /// Why an object can't be copied.
-    fn fault(&self, path: &SourcePath, object: &WantedObject) -> String {
-        match (self.index.get(path.as_str()), object.len) {
+impl WantedObject {
+    /// Whether the size of an archived content agrees with the metadata.
+    fn fits(&self, entry: &Entry) -> bool {
+        self.len.is_none_or(|len| len == entry.len)
+    }
+
+    /// Why it can't be copied from an archive that has a content of this size.
+    fn fault(&self, archived_len: Option<u64>) -> String {
+        match (archived_len, self.len) {
             (None, _) => "not in the archive".into(),
-            (Some(entry), Some(len)) if len != entry.len => {
-                format!("{} bytes in the archive, but {len} according to the metadata", entry.len)
+            (Some(archived), Some(len)) if len != archived => {
+                format!("{archived} bytes in the archive, but {len} according to the metadata")
             }
             (Some(_), _) => "damaged in the archive".into(),
         }
@@ -107,109 +262,96 @@ impl ArchivedObjects<'_> {
 }
 
 impl CopyPlan {
+    /// The size that an object will have in the target.
+    pub(super) fn len_afterwards(&self, path: &str) -> Option<u64> {
+        self.objects.read(path, |object| object.entry.len).or_else(|| self.kept.get(path))
+    }
+
     fn decide(
         &mut self,
         archived: &ArchivedObjects<'_>,
         is_complete: bool,
-        path: &SourcePath,
-        object: &WantedObject,
-        present: &Present,
+        candidate: Candidate,
+        steps: &mut RestoreSteps,
+        findings: &mut ObjectFindings,
     ) {
-        let entry = archived.entry(path, object);
-        // nothing has verified such a content for this revision, and Milvus can do without it
-        let entry = entry.filter(|entry| object.is_required || archived.is_of_revision(entry));
+        let Candidate { path, wanted, archived: entry, existing_len, is_equal } = candidate;
+        let (archived_len, owner) = (entry.as_ref().map(|entry| entry.len), wanted.owner);
+        // nothing has verified an optional content of another revision, and Milvus can do without it
+        let entry = entry.filter(|entry| wanted.fits(entry) && (wanted.is_required || archived.is_of_revision(entry)));
         let is_of_other_revision = !is_complete && entry.as_ref().is_some_and(|entry| !archived.is_of_revision(entry));
-        let is_unconfirmed = archived.unconfirmed.contains(path);
-        let is_equal = present.equal.contains(path);
-        let existing_len = present.different.get(path).copied();
+        let is_unconfirmed = archived.unconfirmed.contains(&path);
 
-        let has_right_size = |len: &u64| object.len.map_or(*len > 0, |expected| expected == *len);
-        if let Some(len) = existing_len.filter(has_right_size)
+        let has_right_size = |len: &u64| wanted.len.map_or(*len > 0, |expected| expected == *len);
+        if let Some(len) = existing_len.filter(|len| !is_equal && has_right_size(len))
             && (entry.is_none() || is_of_other_revision || is_unconfirmed)
         {
-            self.kept.push(path.clone());
-            self.afterwards.insert(path.to_string(), len);
+            self.kept.insert(path, len);
             return;
         }
         let Some(entry) = entry.filter(|entry| is_equal || !archived.catalog.is_damaged(&entry.stored.path)) else {
-            if object.is_required {
-                self.lost.push((path.clone(), archived.fault(path, object)));
+            if wanted.is_required {
+                findings.add_lost(self.owners.name(owner), path.as_str(), &wanted.fault(archived_len));
             }
             return;
         };
 
-        self.restored.insert(path.clone(), object.len);
-        self.afterwards.insert(path.to_string(), entry.len);
-        if is_equal {
-            self.present.insert(path.clone(), entry.len);
-        } else if existing_len.is_some() {
-            self.replaced.insert(path.clone());
+        let action = match existing_len {
+            _ if is_equal => ObjectAction::Keep,
+            Some(_) => ObjectAction::Replace,
+            None => ObjectAction::Copy,
+        };
+        match action {
+            ObjectAction::Keep => steps.present += 1,
+            ObjectAction::Copy | ObjectAction::Replace => steps.add_copy(&entry),
         }
-        if is_unconfirmed {
-            self.unconfirmed.push(path.clone());
-        } else if is_of_other_revision {
-            self.of_other_revision.push(path.clone());
-        }
+        let tallies = [
+            (&mut self.replaced, action == ObjectAction::Replace),
+            (&mut self.unconfirmed, is_unconfirmed),
+            (&mut self.unverifiable, is_unconfirmed && !is_equal),
+            (&mut self.of_other_revision, is_of_other_revision && !is_unconfirmed),
+        ];
+        tallies.into_iter().filter(|(_, applies)| *applies).for_each(|(tally, _)| tally.add(&path, owner));
+        self.objects.insert(path, PlannedObject { entry, action, owner });
     }
 
     fn describe(&mut self, target: &ObjectTarget<'_>, findings: &mut ObjectFindings) {
-        for (path, why) in &self.lost {
-            findings.add_lost(self.owners.of(path.as_str()), path.as_str(), why);
-        }
         let doubts = [
             (&self.of_other_revision, "were archived for another timeline or revision, and may have other content"),
             (&self.unconfirmed, "cannot be verified, because their hashes were lost with an index file"),
         ];
-        for (paths, why) in doubts {
-            let Some(first) = paths.first() else { continue };
+        for (tally, why) in doubts {
+            let Some(first) = &tally.first else { continue };
             findings.is_uncertain = true;
-            let collections: BTreeSet<&str> = paths.iter().map(|path| self.owners.of(path.as_str())).collect();
+            let collections: BTreeSet<&str> = tally.owners.iter().map(|owner| self.owners.name(*owner)).collect();
             self.warnings.push(format!(
                 "objects are used that {why}: {}, for example {first}. Check the rows of {}",
-                paths.len(),
+                tally.count,
                 eyrie_text::printable(Vec::from_iter(collections).join(", "))
             ));
         }
-        if let Some(first) = self.kept.first() {
+        if let Some((first, _)) = self.kept.first() {
             self.notes.push(format!(
                 "objects that the archive cannot provide, but the bucket has, are kept without verification: {}, for \
                  example {}",
                 self.kept.len(),
-                target.name(first)
+                target.name(&first)
             ));
         }
-        if let Some(first) = self.replaced.first() {
+        if let Some(first) = &self.replaced.first {
             self.notes.push(format!(
                 "objects that have other content in the bucket are replaced: {}, for example {}",
-                self.replaced.len(),
+                self.replaced.count,
                 target.name(first)
             ));
         }
     }
 }
 
-/// Refuses a target that has anything but objects of this point in time.
-fn check_empty(target: &ObjectTarget<'_>, present: &Present, request: &Request) -> Result<()> {
-    let bucket = target.bucket;
-    let cause = match (&present.example, present.different.keys().next()) {
-        (Some(example), _) => format!(
-            "{bucket} is not empty: it has {} objects that do not belong to this point in time, for example {example}",
-            present.others
-        ),
-        (None, Some(path)) => {
-            format!("{bucket} is not empty: {} has different content, or is not in the archive", target.name(path))
-        }
-        (None, None) => return Ok(()),
-    };
-
-    let typed = &request.invocation.command_line;
-    let next = match typed.is_restore() {
-        true => format!(
-            "to add missing objects to this bucket and replace different ones, run {}; or choose an empty bucket with \
-             --to-bucket",
-            typed.with(&["--into-existing"])
-        ),
-        false => "choose an empty bucket".into(),
-    };
-    Err(Error::new(ErrorKind::Request, cause).advise(next))
+impl Tally {
+    fn add(&mut self, path: &SourcePath, owner: Owner) {
+        self.count += 1;
+        self.first.get_or_insert_with(|| path.clone());
+        self.owners.insert(owner);
+    }
 }

@@ -1,18 +1,17 @@
 //! Reads documents (objects that list others) before a restore is planned: the metadata alone does not tell which
 //! objects a segment with a manifest needs.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use eyrie_archive::{Entry, Index, SourcePath};
 use eyrie_milvus::object::Document;
 use eyrie_milvus::{ObjectName, ObjectRef, References, SnapshotPart};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
+use eyrie_paged::PagedSet;
 use futures::{StreamExt, TryStreamExt};
 
 use super::objects::ObjectTarget;
-use crate::limits::DOCUMENT_BYTES_MAX;
+use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENTS_AT_ONCE};
 use crate::repository::download;
 use crate::restore::execute::is_damage;
 use crate::{Error, Result};
@@ -37,10 +36,11 @@ pub(super) enum DocumentSource<'a> {
 /// Adds to `references` what each document lists. A missing document is skipped, and reported later as a missing
 /// object.
 pub(super) async fn read(references: &mut References, source: &DocumentSource<'_>) -> Result<()> {
-    let mut tried = BTreeSet::new();
+    let mut tried = PagedSet::new();
     loop {
         // a document may list further documents
-        let unread: Vec<ObjectRef> = references.unread().filter(|one| tried.insert(one.path.clone())).collect();
+        let untried = references.unread().filter(|one| tried.insert(one.path.clone()));
+        let unread: Vec<ObjectRef> = untried.take(DOCUMENTS_AT_ONCE).collect();
         if unread.is_empty() {
             return Ok(());
         }

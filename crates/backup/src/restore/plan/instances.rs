@@ -104,7 +104,7 @@ impl InstanceSplit {
             return Vec::new();
         }
         let theirs = keys.pairs().filter(|(key, _)| claim(&self.left_out, key) > claim(&self.wanted, key));
-        theirs.map(|(key, _)| Edit { key: Bytes::copy_from_slice(key), to: None }).collect()
+        theirs.map(|(key, _)| Edit { key: Bytes::copy_from_slice(&key), to: None }).collect()
     }
 }
 

@@ -8,15 +8,17 @@ use eyrie_milvus::consistency::KeysToRemove;
 use eyrie_milvus::layout::UnsupportedLayout;
 use eyrie_milvus::transform::{Options, Outcome, Queue};
 use eyrie_milvus::{
-    Catalog, ConsistencyCheck, Key, Layout, LossImpact, ObjectName, ObjectRef, ObjectRoot, QueueKind, References,
-    Release, Roots, Transform, TransformReport, clean_root,
+    Catalog, Key, Layout, LossImpact, ObjectName, ObjectRef, ObjectRoot, QueueKind, References, Release, Roots,
+    Transform, TransformReport, clean_root,
 };
+use eyrie_paged::PagedMap;
+use serde::{Deserialize, Serialize};
 
 use super::instances::is_without_objects;
 use super::milvus_snapshots::MilvusSnapshots;
 use crate::limits::SAMPLED_OBJECTS;
 use crate::objects::misplaced::quoted;
-use crate::restore::findings::Owners;
+use crate::restore::findings::{Owner, Owners};
 use crate::restore::invocation::CommandLine;
 use crate::restore::live_keys::{Edit, LiveKeys, collisions};
 use crate::restore::request::Changes;
@@ -36,12 +38,17 @@ pub(super) struct MilvusInstance {
     has_objects: bool,
 }
 
+/// The objects that a restore wants, by their names in the archive.
+pub(super) type WantedObjects = PagedMap<SourcePath, WantedObject>;
+
 /// An object that a restore wants.
+#[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct WantedObject {
     /// Its length, if the metadata has it.
     pub(super) len: Option<u64>,
     /// Whether its collection can't be loaded without it.
     pub(super) is_required: bool,
+    pub(super) owner: Owner,
 }
 
 impl MilvusInstance {
@@ -84,10 +91,19 @@ pub(super) fn read(
         }
         let catalog = Catalog::read(&layout.roots, keys.pairs());
         let at = objects_at.filter(|_| has_objects);
-        let references = at.map(|at| References::of(layout.roots.clone(), at.clone(), keys.pairs()));
+        let references = at.map(|at| references_of(&layout.roots, at, keys.pairs()));
         all.push(MilvusInstance { layout, catalog, references, snapshots: MilvusSnapshots::default(), has_objects });
     }
     all
+}
+
+/// The objects that keys reference.
+pub(super) fn references_of(roots: &Roots, at: &ObjectRoot, pairs: impl Iterator<Item = (Bytes, Bytes)>) -> References {
+    let mut references = References::new(roots.clone(), at.clone());
+    for (key, value) in pairs {
+        references.put(&key, &value);
+    }
+    references
 }
 
 /// The source's object root, derived from the names in the archive.
@@ -108,38 +124,35 @@ pub(super) fn other_root(found: &[MilvusInstance], index: &Index) -> Option<Obje
     roots.filter(|root| tried.insert(root.prefix())).find(|root| has(root))
 }
 
-/// The objects to restore. Includes required ones that are missing, so that the plan lists them.
-pub(super) fn wanted(found: &[MilvusInstance], index: &Index) -> Result<BTreeMap<SourcePath, WantedObject>> {
-    let mut wanted = BTreeMap::new();
-    for object in found.iter().filter_map(|found| found.references.as_ref()).flat_map(References::iter) {
-        let is_required = object.need == LossImpact::Required;
-        if object.name.is_folder() {
-            let below = index.entries().filter(|entry| entry.source.as_str().starts_with(&object.path));
-            wanted.extend(below.map(|entry| (entry.source.clone(), WantedObject { len: None, is_required })));
-        } else if is_required || index.get(&object.path).is_some() {
-            wanted.insert(SourcePath::new(object.path.as_str())?, WantedObject { len: object.size, is_required });
+/// The objects to restore, and their collections. Includes required ones that are missing, so that the plan lists them.
+pub(super) fn wanted(found: &[MilvusInstance], index: &Index) -> Result<(WantedObjects, Owners)> {
+    let (mut wanted, mut owners) = (WantedObjects::new(), Owners::default());
+    let mut add = |path: SourcePath, object: WantedObject| match wanted.get_mut(&path) {
+        Some(known) if known.is_required && !object.is_required => {}
+        Some(known) => *known = object,
+        None => wanted.extend([(path, object)]),
+    };
+
+    for instance in found {
+        let mut collections = BTreeMap::new();
+        for object in instance.references.iter().flat_map(References::iter) {
+            let owner = *collections.entry(object.collection).or_insert_with(|| owners.add(instance.owner_of(&object)));
+            let is_required = object.need == LossImpact::Required;
+            if object.name.is_folder() {
+                let below = index.below(&object.path);
+                below.for_each(|entry| add(entry.source, WantedObject { len: None, is_required, owner }));
+            } else if is_required || index.get(&object.path).is_some() {
+                add(SourcePath::new(object.path)?, WantedObject { len: object.size, is_required, owner });
+            }
         }
     }
-    Ok(wanted)
+    Ok((wanted, owners))
 }
 
-/// The collection of every referenced object.
-pub(super) fn owners(found: &[MilvusInstance]) -> Owners {
-    let mut owners = Owners::default();
-    for instance in found {
-        let objects = instance.references.iter().flat_map(References::iter);
-        owners.0.extend(objects.map(|object| (object.path.clone(), instance.owner_of(&object))));
-    }
-    owners
-}
-
-/// The keys to remove from each instance, so that it matches the objects `present`.
-pub(super) fn keys_to_remove(found: &[MilvusInstance], present: &BTreeMap<String, u64>) -> Vec<KeysToRemove> {
-    let of_instance = |found: &MilvusInstance| {
-        let check = found.references.as_ref().map(|all| ConsistencyCheck::check(all, &found.catalog, present));
-        check.map(|check| check.strip).unwrap_or_default()
-    };
-    found.iter().map(of_instance).collect()
+/// The keys to remove from each instance, so that it matches the objects whose size `len_of` returns.
+pub(super) fn keys_to_remove(found: &[MilvusInstance], len_of: impl Fn(&str) -> Option<u64>) -> Vec<KeysToRemove> {
+    let of_instance = |found: &MilvusInstance| found.references.as_ref().map(|all| KeysToRemove::of(all, &len_of));
+    found.iter().map(of_instance).map(Option::unwrap_or_default).collect()
 }
 
 /// The changes that all instances share.
@@ -186,13 +199,13 @@ pub(super) fn edits(
             Options { to_root, objects, queue, strip, snapshots, downgrade, beside_source, used_log_id, replayed };
         let mut transform = Transform::new(&one.layout, &one.catalog, options);
         for (key, value) in keys.pairs() {
-            let outcome = transform.apply(key, value).map_err(|bad| cannot_adapt(bad.to_string(), typed))?;
+            let outcome = transform.apply(&key, &value).map_err(|bad| cannot_adapt(bad.to_string(), typed))?;
             let to = match outcome {
                 Outcome::Keep => continue,
                 Outcome::Change { key, value } => Some((Bytes::from(key), Bytes::from(value))),
                 Outcome::Drop(_) => None,
             };
-            let key = Bytes::copy_from_slice(key);
+            let key = Bytes::copy_from_slice(&key);
             edits.insert(key.clone(), Edit { key, to });
         }
         reports.push(transform.report().clone());
@@ -213,10 +226,10 @@ pub(super) fn edits(
 /// The edits that describe a rebuilt queue: new segments of Milvus, or Woodpecker's logs in place of the old ones.
 fn replay_edits(keys: &LiveKeys, rows: &PreparedRows, roots: &Roots, new_roots: &Roots) -> Vec<Edit> {
     let is_old_log =
-        |raw: &&[u8]| matches!(Key::parse(roots, raw), Ok(Key::Woodpecker(rest)) if rest.starts_with("logs/"));
+        |raw: &Bytes| matches!(Key::parse(roots, raw), Ok(Key::Woodpecker(rest)) if rest.starts_with("logs/"));
     let old =
         keys.pairs().map(|(key, _)| key).filter(|_| rows.config.kind() == QueueKind::Woodpecker).filter(is_old_log);
-    let removals = old.map(|key| Edit { key: Bytes::copy_from_slice(key), to: None });
+    let removals = old.map(|key| Edit { key: Bytes::copy_from_slice(&key), to: None });
 
     let additions = rows.keys.iter().map(|(key, value)| Edit {
         key: key.print(roots).into(),
@@ -296,8 +309,16 @@ mod tests {
             let path = names::object(&source, names::Encoding::default()).unwrap();
             let stored = Stored { path, len: 1, sha256: Sha256::of(b"x"), locked_until_ms: None };
             let sha256 = Sha256::of(b"x");
-            let entry =
-                Entry { source, len: 1, sha256, crc32c: None, stored, lived_ms: LivedMillis(0), uses: Vec::new() };
+            let entry = Entry {
+                source,
+                len: 1,
+                sha256,
+                crc32c: None,
+                blocks: None,
+                stored,
+                lived_ms: LivedMillis(0),
+                uses: Vec::new(),
+            };
             index.apply(&[Line::Mirrored(entry)]);
         }
         index

@@ -27,7 +27,7 @@ pub(super) struct MilvusSnapshots {
 }
 
 /// Files restored with new paths, by their names in the archive.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(in crate::restore) struct MovedFiles(BTreeMap<SourcePath, MovedFile>);
 
 /// A file that contains paths.
@@ -92,6 +92,11 @@ impl MovedFiles {
         Self(files.into_iter().map(|file| (file.archived.source.clone(), file.clone())).collect())
     }
 
+    /// Their names in the archive.
+    pub(super) fn names(&self) -> impl Iterator<Item = &SourcePath> {
+        self.0.keys()
+    }
+
     /// The archived entry of an object.
     pub(super) fn archived(&self, entry: Entry) -> Entry {
         self.0.get(&entry.source).map_or(entry, |file| file.archived.clone())
@@ -139,7 +144,13 @@ async fn move_files(
 
 impl MovedFile {
     fn new(part: SnapshotPart, target: &ObjectTarget<'_>, archived: &Entry, moved: &[u8]) -> Self {
-        let restored = Entry { len: moved.len() as u64, sha256: Sha256::of(moved), crc32c: None, ..archived.clone() };
+        let restored = Entry {
+            len: moved.len() as u64,
+            sha256: Sha256::of(moved),
+            crc32c: None,
+            blocks: None,
+            ..archived.clone()
+        };
         Self { part, from: target.from.clone(), to: target.at.clone(), archived: archived.clone(), restored }
     }
 

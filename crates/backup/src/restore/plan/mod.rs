@@ -25,6 +25,7 @@ mod private_keys;
 mod revisions;
 mod rows;
 mod rpo;
+mod unchecked;
 
 use std::fmt;
 
@@ -35,13 +36,17 @@ use eyrie_text::byte_size;
 use serde::Serialize;
 
 pub(super) use self::bucket_check::{StoreCheck, check_store};
+pub(super) use self::copies::{ObjectAction, PlannedObject, PlannedObjects};
 pub use self::instances::LeftOut;
 pub(super) use self::milvus_snapshots::{MovedFile, MovedFiles};
+pub(super) use self::objects::{ExistingObject, Listing, ObjectTarget, list_existing};
+pub(crate) use self::prepare::prepare_unchecked;
 pub use self::prepare::{PreparedRestore, prepare};
 pub use self::rpo::{Rpo, UnflushedCollection};
 use super::live_keys::Digest;
 use super::report::{write_list, write_warnings};
 use super::rows::RowsPlan;
+use super::shards::Shard;
 use crate::wording::duration;
 
 /// A printable restore plan.
@@ -109,6 +114,9 @@ pub struct ObjectsPlan {
     pub to: String,
     /// Prefix of all names in it.
     pub prefix: String,
+    /// The share of the objects that the other fields describe, if it is only one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shard: Option<Shard>,
     /// Objects that the revision needs.
     pub wanted: u64,
     /// Objects to copy.
@@ -149,6 +157,9 @@ impl fmt::Display for RestorePlan {
         if let Some(objects) = &self.objects {
             if objects.creates_bucket {
                 writeln!(f, "  creates the bucket {}, which does not exist", objects.to)?;
+            }
+            if let Some(shard) = objects.shard {
+                writeln!(f, "  only shard {shard} of the objects, and no metadata")?;
             }
             let below = match objects.prefix.as_str() {
                 "" => String::new(),

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use eyrie_archive::restore::{Objects as PlanObjects, RestoreOptions, RestoreSteps, Step, restore_plan};
-use eyrie_archive::{Entry, Index, KeysNeeded, Scope, SourcePath, UnixMillis};
+use eyrie_archive::restore::RestoreSteps;
+use eyrie_archive::{Index, KeysNeeded, SourcePath, UnixMillis};
 use eyrie_milvus::consistency::KeysToRemove;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_paged::PagedSet;
 
 use super::bucket_check::BucketCheck;
-use super::copies::{self, ArchivedObjects, CopyPlan};
+use super::copies::{ArchivedObjects, Comparison, CopyPlan, ObjectAction, PlannedObjects};
 use super::milvus::{self, MilvusInstance};
 use super::objects::ObjectTarget;
 use super::planner::Planner;
@@ -25,8 +26,8 @@ use crate::{Error, ErrorKind, Result};
 pub(super) struct IndexAtPoint {
     /// One version of each object.
     pub(super) index: Index,
-    /// The names that have had several contents.
-    pub(super) rewritten: BTreeSet<SourcePath>,
+    /// The names that have had several contents, if the bucket is only checked.
+    pub(super) rewritten: PagedSet<SourcePath>,
     /// The objects whose hashes were lost with an index file.
     pub(super) unconfirmed: BTreeSet<SourcePath>,
     pub(super) needed_keys: KeysNeeded,
@@ -36,11 +37,13 @@ pub(super) struct IndexAtPoint {
 pub(super) struct ChosenObjects {
     pub(super) steps: RestoreSteps,
     pub(super) plan: Option<ObjectsPlan>,
-    pub(super) copies: Vec<(Entry, String)>,
-    pub(super) wanted: Vec<Entry>,
+    pub(super) objects: PlannedObjects,
     /// Per Milvus instance: keys to remove, because their objects are missing.
     pub(super) keys_to_remove: Vec<KeysToRemove>,
-    pub(super) replaced: BTreeSet<SourcePath>,
+    /// Number of objects that the bucket has already.
+    pub(super) existing: u64,
+    /// The receipts of shards in the bucket.
+    pub(super) receipts: Vec<String>,
     pub(super) findings: ObjectFindings,
     pub(super) owners: Owners,
     /// The bucket, with the object roots at the source and at the target.
@@ -57,8 +60,11 @@ impl Planner<'_> {
         self.notes.extend(reading.description());
 
         let revision = revision_of(self.point);
-        let later_versions = reading.index.entries().filter(|entry| entry.version().is_some());
-        let rewritten = later_versions.map(|entry| entry.source.clone()).collect();
+        let mut rewritten = PagedSet::new();
+        if matches!(self.request.objects, ObjectMode::Check(_)) {
+            let later_versions = reading.index.entries().filter(|entry| entry.version().is_some());
+            rewritten.extend(later_versions.map(|entry| entry.source));
+        }
         let needed_keys = self.catalog.keys_needed(self.timeline(), revision, Some(&reading.index));
         let index = reading.index.as_of(self.point.timeline, revision);
         Ok(IndexAtPoint { index, rewritten, unconfirmed: reading.unconfirmed, needed_keys })
@@ -73,17 +79,7 @@ impl Planner<'_> {
         target: Option<ObjectTarget<'_>>,
         reporter: &Reporter,
     ) -> Result<ChosenObjects> {
-        let mut chosen = ChosenObjects {
-            steps: self.steps(None)?,
-            plan: None,
-            copies: Vec::new(),
-            wanted: Vec::new(),
-            keys_to_remove: found.iter().map(|_| Default::default()).collect(),
-            replaced: BTreeSet::new(),
-            findings: ObjectFindings::default(),
-            owners: Owners::default(),
-            target: target.as_ref().map(ObjectTarget::resolved),
-        };
+        let mut chosen = self.without_objects(found, target.as_ref());
         chosen.findings.is_uncertain = self.check_unknown_metadata(found).await?;
         let Some(target) = target else {
             if self.timeline().source.objects {
@@ -109,16 +105,32 @@ impl Planner<'_> {
 
         if matches!(self.request.objects, ObjectMode::Restore(_)) {
             self.choose_copies(&mut chosen, found, &archived, &target, reporter).await?;
-            let entries = chosen.copies.iter().map(|(entry, _)| entry);
+            let copies = chosen.objects.values().filter(|object| object.action != ObjectAction::Keep);
+            let entries = (chosen.steps.objects, copies.map(|object| object.entry));
             private_keys::check(self.archive, self.identities, &at_point.needed_keys, entries).await?;
         } else {
             reporter.step("checking the objects in the bucket");
             let rewritten = &at_point.rewritten;
             let check = BucketCheck { archived: &archived, at_ms, rewritten, instances: found, target: &target };
-            let usable = check.run(self.request, &mut chosen.findings).await?;
-            chosen.keys_to_remove = milvus::keys_to_remove(found, &usable);
+            chosen.keys_to_remove = check.run(self.request, &mut chosen.findings).await?;
         }
         Ok(chosen)
+    }
+
+    /// The choice before any object is considered.
+    pub(super) fn without_objects(&self, found: &[MilvusInstance], target: Option<&ObjectTarget<'_>>) -> ChosenObjects {
+        let members = self.request.metadata.as_ref().map(MetadataTarget::names).unwrap_or_default();
+        ChosenObjects {
+            steps: RestoreSteps::new(self.point, &members),
+            plan: None,
+            objects: PlannedObjects::new(),
+            keys_to_remove: found.iter().map(|_| KeysToRemove::default()).collect(),
+            existing: 0,
+            receipts: Vec::new(),
+            findings: ObjectFindings::default(),
+            owners: Owners::default(),
+            target: target.map(ObjectTarget::resolved),
+        }
     }
 
     /// Whether metadata is of an unknown kind, so that objects may be missing. That needs a partial request, unless
@@ -150,7 +162,8 @@ impl Planner<'_> {
         target: &ObjectTarget<'_>,
         reporter: &Reporter,
     ) -> Result<()> {
-        let plan = copies::plan(archived, found, target, self.request, &mut chosen.findings, reporter).await?;
+        let comparison = Comparison { archived, target, request: self.request };
+        let plan = comparison.plan(found, &mut chosen.steps, &mut chosen.findings, reporter).await?;
         if chosen.findings.has_lost() && !self.request.partial {
             return Err(self.refuse_incomplete(&chosen.findings).await);
         }
@@ -158,27 +171,22 @@ impl Planner<'_> {
             self.check_confirmed(&plan).await?;
         }
 
-        let index = archived.index;
-        chosen.steps = self.steps(Some(PlanObjects { wanted: &plan.restored, present: &plan.present, index }))?;
-        let copies = chosen.steps.steps.iter().filter_map(|step| match step {
-            Step::CopyObject { object } => Some((object.clone(), target.name(&object.source))),
-            _ => None,
-        });
-        chosen.copies = copies.collect();
-        chosen.wanted = plan.restored.keys().filter_map(|path| index.get(path.as_str())).collect();
-        chosen.keys_to_remove = milvus::keys_to_remove(found, &plan.afterwards);
+        if self.request.metadata.is_some() {
+            chosen.keys_to_remove = milvus::keys_to_remove(found, |path| plan.len_afterwards(path));
+        }
         chosen.plan = Some(ObjectsPlan {
             to: target.bucket.to_string(),
             prefix: target.at.prefix(),
-            wanted: chosen.wanted.len() as u64,
+            shard: self.request.shard,
+            wanted: plan.objects.len() as u64,
             copy: chosen.steps.objects,
             copy_bytes: chosen.steps.object_bytes,
             present: chosen.steps.present,
             creates_bucket: plan.is_bucket_missing,
         });
 
-        chosen.replaced = plan.replaced;
-        chosen.owners = plan.owners;
+        (chosen.objects, chosen.owners) = (plan.objects, plan.owners);
+        (chosen.existing, chosen.receipts) = (plan.existing, plan.receipts);
         self.notes.extend(plan.notes);
         self.warnings.extend(plan.warnings);
         Ok(())
@@ -196,13 +204,12 @@ impl Planner<'_> {
 
     /// Refuses to copy objects that may be damaged without a way to tell.
     async fn check_confirmed(&self, plan: &CopyPlan) -> Result<()> {
-        let unverifiable: Vec<_> = plan.unconfirmed.iter().filter(|path| !plan.present.contains_key(*path)).collect();
-        let Some(first) = unverifiable.first() else { return Ok(()) };
+        let Some(first) = &plan.unverifiable.first else { return Ok(()) };
 
         let cause = format!(
             "an index file of the archive is lost, and with it the hashes of objects of this point in time: {}, for \
              example {first}. Their files exist, but cannot be verified. Nothing was changed",
-            unverifiable.len()
+            plan.unverifiable.count
         );
         let mut next =
             "if Milvus's bucket still exists, `eyrie backup verify --repair` compares them with it".to_owned();
@@ -210,15 +217,5 @@ impl Planner<'_> {
             next += &format!("; to use them without verification, run {partial}");
         }
         Err(Error::new(ErrorKind::ObjectsMissing, cause).advise(next))
-    }
-
-    fn steps(&self, objects: Option<PlanObjects<'_>>) -> Result<RestoreSteps> {
-        let names = &self.request.metadata.as_ref().map(MetadataTarget::names).unwrap_or_default();
-        let scope = match (&objects, self.request.partial) {
-            (Some(_), false) => Scope::Everything,
-            (Some(_), true) => Scope::Partial,
-            (None, _) => Scope::MetadataOnly,
-        };
-        Ok(restore_plan(self.point, &RestoreOptions { scope, members: names, objects })?)
     }
 }

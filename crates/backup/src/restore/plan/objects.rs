@@ -1,22 +1,24 @@
-//! Compares the objects of a recovery point with the target bucket, and determines their names there.
+//! The objects that the target bucket has, and the names that restored objects get there.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
 
 use eyrie_archive::{Entry, Sha256, SourcePath};
 use eyrie_milvus::ObjectRoot;
 use eyrie_object_storage::bucket::{Bucket, Stat};
-use eyrie_object_storage::progress::Reporter;
-use futures::{StreamExt, TryStreamExt};
+use eyrie_paged::PagedMap;
+use futures::TryStreamExt;
+use serde::{Deserialize, Serialize};
 
+use crate::Result;
 use crate::restore::request::ObjectsTarget;
-use crate::{Error, Result};
+use crate::restore::shards;
 
 /// [`ObjectsTarget`] with all defaults resolved.
 #[derive(Debug)]
-pub(super) struct ObjectTarget<'a> {
-    pub(super) bucket: &'a Bucket,
+pub(in crate::restore) struct ObjectTarget<'a> {
+    pub(in crate::restore) bucket: &'a Bucket,
     /// The root path in the bucket.
-    pub(super) at: ObjectRoot,
+    pub(in crate::restore) at: ObjectRoot,
     /// The object root at the source.
     pub(super) from: ObjectRoot,
     pub(super) into_existing: bool,
@@ -40,6 +42,11 @@ impl<'a> ObjectTarget<'a> {
         Self { bucket: &to.bucket, at, from, into_existing: to.into_existing, keeps_root }
     }
 
+    /// The inverse of [`ObjectTarget::resolved`].
+    pub(in crate::restore) fn of_resolved(to: &'a ObjectsTarget) -> Self {
+        Self::new(to, || ObjectRoot::bucket(""))
+    }
+
     /// Sets the actual object root of the source.
     pub(super) fn set_source_root(&mut self, root: ObjectRoot) {
         if self.keeps_root {
@@ -56,12 +63,12 @@ impl<'a> ObjectTarget<'a> {
     }
 
     /// Whether an object below this root belongs to another Milvus instance with its own root there.
-    fn is_of_another(&self, key: &str) -> bool {
+    pub(super) fn is_of_another(&self, key: &str) -> bool {
         ObjectRoot::of_object(key).is_some_and(|root| root.prefix() != self.at.prefix())
     }
 
     /// The name of an object at the target.
-    pub(super) fn name(&self, source: &SourcePath) -> String {
+    pub(in crate::restore) fn name(&self, source: &SourcePath) -> String {
         let source = source.as_str();
         let below = source.strip_prefix(&*self.from.prefix()).unwrap_or(source);
         format!("{}{below}", self.at.prefix())
@@ -75,38 +82,44 @@ impl<'a> ObjectTarget<'a> {
 }
 
 /// Default of Milvus's `minio.rootPath`.
-const ROOT_DEFAULT: &str = "files";
+pub(super) const ROOT_DEFAULT: &str = "files";
 
 /// The objects of the bucket below its root.
 #[derive(Debug, Default)]
-pub(super) struct Listing {
+pub(in crate::restore) struct Listing {
     /// By their names in the archive.
-    pub(super) objects: BTreeMap<SourcePath, Stat>,
+    pub(in crate::restore) objects: PagedMap<SourcePath, ExistingObject>,
+    /// The names of the receipts that shards have left.
+    pub(in crate::restore) receipts: Vec<String>,
     pub(super) is_bucket_missing: bool,
 }
 
-/// The content of the bucket before the restore.
-#[derive(Debug, Default)]
-pub(super) struct Present {
-    /// Wanted objects that have their archived content.
-    pub(super) equal: BTreeSet<SourcePath>,
-    /// Wanted objects that have another content, or of which the archive has none, with their lengths.
-    pub(super) different: BTreeMap<SourcePath, u64>,
-    /// Number of other objects below the root.
-    pub(super) others: u64,
-    /// The name of one of them.
-    pub(super) example: Option<String>,
-    pub(super) is_bucket_missing: bool,
+/// What a listing says of an object.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::restore) struct ExistingObject {
+    pub(in crate::restore) len: u64,
+    pub(in crate::restore) etag: Option<String>,
+    /// Time of its last write, in nanoseconds since the Unix epoch.
+    pub(in crate::restore) modified_ns: Option<u64>,
+}
+
+impl From<Stat> for ExistingObject {
+    fn from(stat: Stat) -> Self {
+        let since_epoch = stat.modified.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
+        let modified_ns = since_epoch.map(|time| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
+        Self { len: stat.len, etag: stat.etag, modified_ns }
+    }
 }
 
 /// Lists the bucket below its root.
-pub(super) async fn list_existing(to: &ObjectTarget<'_>) -> Result<Listing> {
+pub(in crate::restore) async fn list_existing(to: &ObjectTarget<'_>) -> Result<Listing> {
     let mut listing = Listing::default();
     let prefix = to.at.prefix();
     let mut listed = to.bucket.list(&prefix);
     loop {
         match listed.try_next().await {
-            Ok(Some(entry)) => listing.objects.extend(to.source(&entry.key).map(|source| (source, entry.stat))),
+            Ok(Some(entry)) if shards::is_receipt(&prefix, &entry.key) => listing.receipts.push(entry.key),
+            Ok(Some(entry)) => listing.objects.extend(to.source(&entry.key).map(|path| (path, entry.stat.into()))),
             Ok(None) => return Ok(listing),
             // a directory that does not exist yet is empty
             Err(error) if error.is_not_found() => return Ok(listing),
@@ -116,58 +129,19 @@ pub(super) async fn list_existing(to: &ObjectTarget<'_>) -> Result<Listing> {
     }
 }
 
-/// Compares the bucket with the wanted objects, each given with its archived content if there is one.
-pub(super) async fn compare(
-    to: &ObjectTarget<'_>,
-    wanted: &BTreeMap<SourcePath, Option<Entry>>,
-    reporter: &Reporter,
-) -> Result<Present> {
-    let listing = list_existing(to).await?;
-    let mut present = Present { is_bucket_missing: listing.is_bucket_missing, ..Present::default() };
-    let mut same_length = Vec::new();
-    for (source, stat) in listing.objects {
-        match wanted.get(&source) {
-            Some(entry) => {
-                same_length.extend(entry.as_ref().filter(|entry| entry.len == stat.len));
-                present.different.insert(source, stat.len);
-            }
-            None if to.is_of_another(&to.name(&source)) => {}
-            None => {
-                present.others += 1;
-                present.example.get_or_insert_with(|| to.name(&source));
-            }
-        }
+/// Reads an object of the bucket, and returns whether it has its archived content.
+pub(super) async fn has_content(to: &ObjectTarget<'_>, entry: &Entry) -> Result<bool> {
+    match to.bucket.sha256(&to.name(&entry.source)).await {
+        Ok((_, hash)) => Ok(Sha256(hash) == entry.sha256),
+        // deleted since the listing
+        Err(error) if error.is_not_found() => Ok(false),
+        Err(error) => Err(error.into()),
     }
-
-    if !same_length.is_empty() {
-        reporter.step(format!("comparing {} existing objects", same_length.len()));
-    }
-    present.equal = find_equal(to, &same_length).await?;
-    present.different.retain(|source, _| !present.equal.contains(source));
-    Ok(present)
-}
-
-/// Reads objects of the bucket, and returns those that have their archived content.
-pub(super) async fn find_equal(to: &ObjectTarget<'_>, entries: &[&Entry]) -> Result<BTreeSet<SourcePath>> {
-    let comparisons = entries.iter().map(|entry| async move {
-        match to.bucket.sha256(&to.name(&entry.source)).await {
-            Ok((_, hash)) => Ok((Sha256(hash) == entry.sha256).then(|| entry.source.clone())),
-            // deleted since the listing
-            Err(error) if error.is_not_found() => Ok(None),
-            Err(error) => Err(Error::from(error)),
-        }
-    });
-    let compared = futures::stream::iter(comparisons).buffer_unordered(to.bucket.parallel());
-    compared.try_filter_map(async |equal| Ok(equal)).try_collect().await
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn target(to: &ObjectsTarget) -> ObjectTarget<'_> {
-        ObjectTarget::new(to, || ObjectRoot::bucket(""))
-    }
 
     #[test]
     fn names_move_with_their_root_and_back() {
@@ -183,7 +157,7 @@ mod tests {
         for (from, at, source, name) in cases {
             let (from, at) = (Some(from.clone()), at.cloned());
             let to = ObjectsTarget { bucket: Bucket::memory(), at, from, into_existing: false };
-            let target = target(&to);
+            let target = ObjectTarget::of_resolved(&to);
             assert_eq!(target.name(&SourcePath::new(source).unwrap()), name);
             assert_eq!(target.source(name).unwrap().as_str(), source);
             assert!(target.source("insert_log/../../etc/passwd").is_none());
@@ -194,7 +168,7 @@ mod tests {
     fn from_folder_to_folder_nothing_moves() {
         let at = Some(ObjectRoot::folder("/new"));
         let to = ObjectsTarget { bucket: Bucket::memory(), at, from: None, into_existing: false };
-        let target = target(&to);
+        let target = ObjectTarget::of_resolved(&to);
         assert_eq!(target.from, target.at);
         assert_eq!(target.name(&SourcePath::new("insert_log/1").unwrap()), "insert_log/1");
     }

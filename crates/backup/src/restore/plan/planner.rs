@@ -38,6 +38,8 @@ pub(super) struct Planner<'a> {
     pub(super) catalog: &'a Catalog,
     /// What is restored.
     pub(super) point: &'a RecoveryPoint,
+    /// Whether the caller compares the objects with the index later, so that a large one need not be read.
+    pub(super) may_skip_index: bool,
     /// Notes for the user.
     pub(super) notes: Vec<String>,
     /// What the user must know before using the result.
@@ -52,6 +54,7 @@ struct Selection {
     removals: Vec<Edit>,
     moved: MovedFiles,
     objects: ChosenObjects,
+    is_unchecked: bool,
 }
 
 impl<'p> Planner<'p> {
@@ -62,11 +65,12 @@ impl<'p> Planner<'p> {
         let at_ms = UnixMillis(read.at_ms);
         let mut rpo = self.measure_rpo(&read.keys, at_ms);
 
-        let Selection { found, left_out, removals, moved, mut objects } =
+        let Selection { found, left_out, removals, moved, mut objects, is_unchecked } =
             self.select(&read.keys, at_ms, reporter).await?;
         let mut step_context = self.step_context(&found);
         let rows = self.plan_rows((&read.keys, at_ms), &found, objects.target.as_ref(), &step_context).await?;
         let (keys, mut changes) = self.change_keys(read.keys, removals, &found, &mut objects, rows.as_ref())?;
+        keys.check_pairs()?;
         if let Some(rows) = &rows {
             rows::deduct_replayed(rows, &mut changes, &mut rpo);
             step_context.queue_steps =
@@ -115,10 +119,11 @@ impl<'p> Planner<'p> {
             plan,
             keys,
             buckets,
-            copies: objects.copies,
-            wanted: objects.wanted.into_iter().map(|entry| moved.archived(entry)).collect(),
+            objects: objects.objects,
             moved,
-            replaced: objects.replaced,
+            is_unchecked,
+            existing: objects.existing,
+            receipts: objects.receipts,
             findings: objects.findings,
             owners: objects.owners,
             target: objects.target,
@@ -160,13 +165,18 @@ impl<'p> Planner<'p> {
             return Err(Error::new(ErrorKind::Request, cause)
                 .advise("add --to-bucket ADDRESS; or, if the bucket of Milvus is intact, --metadata-only"));
         }
-        let mut at_point = self.read_index().await?;
-        let mut target = request.objects.to().map(|to| ObjectTarget::new(to, || milvus::root_of(&at_point.index)));
         let division = InstanceSplit::of(keys, timeline, &self.which())?;
         let (left_out, removals) = (division.report(timeline), division.removals(keys));
         if request.metadata.is_some() {
             self.notes.extend(division.notes(timeline));
         }
+        if let Some((found, objects)) = self.select_unchecked(keys, &division.wanted).await? {
+            let moved = MovedFiles::default();
+            return Ok(Selection { found, left_out, removals, moved, objects, is_unchecked: true });
+        }
+
+        let mut at_point = self.read_index().await?;
+        let mut target = request.objects.to().map(|to| ObjectTarget::new(to, || milvus::root_of(&at_point.index)));
         let wanted = division.wanted.len();
         let found = match (&request.changes, &mut target) {
             (None, None) => Vec::new(),
@@ -179,7 +189,7 @@ impl<'p> Planner<'p> {
         let moved = MovedFiles::of(found.iter().map(|one| &one.snapshots), &mut at_point.index);
         let objects = self.choose_objects(&found, &at_point, at_ms, target, reporter).await?;
         let left_out = if request.metadata.is_some() { left_out } else { Vec::new() };
-        Ok(Selection { found, left_out, removals, moved, objects })
+        Ok(Selection { found, left_out, removals, moved, objects, is_unchecked: false })
     }
 
     /// Changes the keys so that Milvus can start with them, if requested.
@@ -251,7 +261,7 @@ impl<'p> Planner<'p> {
     }
 
     /// Which Milvus instances are included, given the other options.
-    fn which(&self) -> InstanceSelection {
+    pub(super) fn which(&self) -> InstanceSelection {
         let request = self.request;
         let restores_objects = matches!(request.objects, ObjectMode::Restore(_));
         match (&request.changes, &request.metadata) {
@@ -281,6 +291,7 @@ impl<'p> Planner<'p> {
         if let Some(root) = milvus::other_root(&found, index) {
             target.set_source_root(root);
             self.note_new_root(target);
+            drop(found);
             found = milvus::read(keys, timeline, wanted, Some(&target.from), &mut Vec::new());
         }
         let source = match self.request.objects {

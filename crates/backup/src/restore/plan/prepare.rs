@@ -1,27 +1,29 @@
 //! Makes the plan of a restore, and keeps what its execution needs.
 
-use std::collections::BTreeSet;
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Catalog, Entry, KeysNeeded, PointInTime, RecoveryPoint, RestoreRequest, Scope, Seq, SourcePath};
-use eyrie_milvus::wal::is_beyond_log;
+use eyrie_archive::{
+    Catalog, Entry, KeysNeeded, PointInTime, RecoveryPoint, RestoreRequest, Revision, Scope, Seq, UnixMillis,
+};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 
+use super::metadata::Metadata;
+use super::objects::ObjectTarget;
 use super::planner::Planner;
 use super::point::{self, ChosenPoint};
-use super::{MovedFiles, RestorePlan, login, metadata, private_keys};
-use crate::Result;
+use super::{MovedFiles, PlannedObjects, RestorePlan, login, metadata, private_keys};
 use crate::repository::catalog;
 use crate::restore::execute::is_damage;
 use crate::restore::findings::{ObjectFindings, Owners};
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::next_steps::StepContext;
-use crate::restore::request::{ObjectsTarget, Request};
-use crate::restore::rows::PreparedRows;
+use crate::restore::request::{ObjectMode, ObjectsTarget, Request};
+use crate::restore::rows::{PreparedRows, step_back};
 use crate::restore::system_buckets::SystemBuckets;
+use crate::{Error, ErrorKind, Result};
 
 /// A validated restore. Nothing is written yet.
 #[derive(Debug)]
@@ -32,12 +34,14 @@ pub struct PreparedRestore {
     pub(in crate::restore) plan: RestorePlan,
     pub(in crate::restore) keys: LiveKeys,
     pub(in crate::restore) buckets: SystemBuckets,
-    /// The objects to copy, with their names in the target bucket.
-    pub(in crate::restore) copies: Vec<(Entry, String)>,
+    pub(in crate::restore) objects: PlannedObjects,
     pub(in crate::restore) moved: MovedFiles,
-    pub(in crate::restore) wanted: Vec<Entry>,
-    /// The copies that replace an object.
-    pub(in crate::restore) replaced: BTreeSet<SourcePath>,
+    /// Whether the object index was not read, so that `objects` is empty.
+    pub(in crate::restore) is_unchecked: bool,
+    /// Number of objects that the bucket has already.
+    pub(in crate::restore) existing: u64,
+    /// The receipts of shards in the bucket.
+    pub(in crate::restore) receipts: Vec<String>,
     pub(in crate::restore) findings: ObjectFindings,
     pub(in crate::restore) owners: Owners,
     /// The bucket, with the roots that the plan uses.
@@ -54,9 +58,10 @@ impl PreparedRestore {
         &self.plan
     }
 
-    /// The archive's entries of the objects that must exist afterwards.
-    pub fn wanted(&self) -> &[Entry] {
-        &self.wanted
+    /// The archive's entries of the objects that must exist afterwards, sorted by name.
+    pub fn wanted(&self) -> impl Iterator<Item = Entry> + use<> {
+        let moved = self.moved.clone();
+        self.objects.clone().into_iter().map(move |(_, object)| moved.archived(object.entry))
     }
 
     /// The record of the full snapshot.
@@ -64,16 +69,36 @@ impl PreparedRestore {
         self.full
     }
 
+    /// The prefix of the objects' names in the archive, if the plan was made without the object index.
+    pub(crate) fn unchecked_prefix(&self) -> Option<String> {
+        Some(self.target.as_ref().filter(|_| self.is_unchecked)?.from.as_ref()?.prefix())
+    }
+
+    /// Whether objects are known or suspected to be missing or wrong.
+    pub(crate) fn lacks_objects(&self) -> bool {
+        self.findings.has_lost() || self.findings.is_uncertain
+    }
+
+    /// One line for each collection that lacks objects.
+    pub(crate) fn lost_objects(&self) -> Vec<String> {
+        self.findings.lost_lines()
+    }
+
     /// Takes the objects that would be copied unchanged out of the plan, with their names in the target bucket.
-    pub(crate) fn split_off_unchanged(mut self) -> (Self, Vec<(Entry, String)>) {
-        let unchanged = self.copies.extract_if(.., |(entry, _)| self.moved.get(&entry.source).is_none()).collect();
-        (self, unchanged)
+    pub(crate) fn take_unchanged(&mut self) -> impl Iterator<Item = (Entry, String)> + use<> {
+        let mut unchanged = std::mem::take(&mut self.objects);
+        self.objects = self.moved.names().filter_map(|name| Some((name.clone(), unchanged.remove(name)?))).collect();
+
+        let target = self.target.clone();
+        unchanged.into_iter().filter_map(move |(source, object)| {
+            Some((object.entry, ObjectTarget::of_resolved(target.as_ref()?).name(&source)))
+        })
     }
 
     /// Removes all object copies from the plan.
     #[must_use]
     pub fn without_copies(mut self) -> Self {
-        self.copies.clear();
+        self.objects.clear();
         self
     }
 }
@@ -82,49 +107,59 @@ impl PreparedRestore {
 ///
 /// # Errors
 /// What is missing, conflicting or wrong, and how to correct the request.
-#[boxed(?Send)]
 pub async fn prepare(
     archive: &Bucket,
     identities: &Identities,
     request: Request,
     reporter: &Reporter,
 ) -> Result<PreparedRestore> {
+    prepare_with(archive, identities, request, false, reporter).await
+}
+
+/// Like [`prepare`], but a large object index is not read if the catalog calls the point in time complete. See
+/// [`PreparedRestore::unchecked_prefix`].
+pub(crate) async fn prepare_unchecked(
+    archive: &Bucket,
+    identities: &Identities,
+    request: Request,
+    reporter: &Reporter,
+) -> Result<PreparedRestore> {
+    prepare_with(archive, identities, request, true, reporter).await
+}
+
+#[boxed(?Send)]
+async fn prepare_with(
+    archive: &Bucket,
+    identities: &Identities,
+    mut request: Request,
+    may_skip_index: bool,
+    reporter: &Reporter,
+) -> Result<PreparedRestore> {
     let began = Instant::now();
-    if let Some(to) = &request.metadata {
+    if request.shard.is_some() {
+        restrict_to_shard(&mut request)?;
+    } else if let Some(to) = &request.metadata {
         to.check_unused()?;
     }
+
     reporter.step("reading the catalog");
     let reading = catalog::read(archive, request.pin).await?;
     let catalog = &reading.catalog;
-    let mut chosen = point::choose(archive, identities, catalog, &request)
+    let ChosenPoint { point, mut warnings } = point::choose(archive, identities, catalog, &request)
         .await
         .map_err(|error| private_keys::name_missing(error, &keys_of_newest(catalog), identities))?;
-    let damage: Vec<String> =
+    let notes: Vec<String> =
         reading.damage.iter().map(|damage| format!("the archive's catalog is damaged: {damage}")).collect();
-    if !damage.is_empty() {
-        chosen.warnings.push("the archive's catalog is damaged (see the notes), so newer data may be missing".into());
+    if !notes.is_empty() {
+        warnings.push("the archive's catalog is damaged (see the notes), so newer data may be missing".into());
     }
 
-    let line = catalog.required_timeline(chosen.point.timeline)?;
-    let needed = catalog.keys_needed(line, point::revision_of(&chosen.point), None);
-    let ChosenPoint { point, warnings } = chosen;
-    let plan = async |point: RecoveryPoint| {
-        let (notes, warnings) = (damage.clone(), warnings.clone());
-        let planner = Planner { archive, identities, request: &request, catalog, point: &point, notes, warnings };
-        let planned = read_and_plan(planner, reporter, began).await;
-        planned.map_err(|error| private_keys::name_missing(error, &needed, identities))
-    };
-    let mut prepared = plan(point).await?;
-
-    // in the last second of a backup, binlogs can be ahead of the row log
-    if let Some(point) = find_consistent_point(catalog, &prepared) {
-        let mut earlier = plan(point).await?;
-        if pairs_beyond_log(&earlier).eq(pairs_beyond_log(&prepared)) {
-            let newest = prepared.plan.revision;
-            earlier.plan.notes.push(format!("revision {newest} is not used: it may have only one half of an upsert"));
-            prepared = earlier;
-        }
-    }
+    let needed = catalog.keys_needed(catalog.required_timeline(point.timeline)?, point::revision_of(&point), None);
+    let may_skip_index = may_skip_index && notes.is_empty();
+    let planner =
+        Planner { archive, identities, request: &request, catalog, point: &point, may_skip_index, notes, warnings };
+    let planned = read_and_plan(planner, reporter, began).await;
+    let prepared = planned.map_err(|error| private_keys::name_missing(error, &needed, identities))?;
 
     if let Some(to) = &request.metadata {
         to.has_marker(&prepared.plan)?;
@@ -132,38 +167,101 @@ pub async fn prepare(
     Ok(prepared)
 }
 
-/// The point at the end of the row log, if `latest` is ahead of it.
-fn find_consistent_point(catalog: &Catalog, prepared: &PreparedRestore) -> Option<RecoveryPoint> {
-    let (revision, timeline) = (prepared.rows.as_ref()?.consistent_revision()?, prepared.plan.timeline);
-    if prepared.request.at != PointInTime::Latest {
-        return None;
+/// Leaves the metadata to the last step. A request whose point in time is not fixed is refused later, when that is known.
+fn restrict_to_shard(request: &mut Request) -> Result<()> {
+    if !matches!(request.objects, ObjectMode::Restore(_)) {
+        let cause = "--shard restores a share of the objects, but no bucket for them was given";
+        return Err(Error::new(ErrorKind::Request, cause).advise("add --to-bucket ADDRESS"));
     }
-    let at = PointInTime::Revision(revision);
-    catalog.resolve(RestoreRequest { at, timeline: Some(timeline), scope: Scope::Everything }).ok()
+    if has_fixed_point(request) {
+        request.metadata = None;
+    }
+    Ok(())
 }
 
-fn pairs_beyond_log(prepared: &PreparedRestore) -> impl Iterator<Item = (&[u8], &[u8])> {
-    prepared.keys.pairs().filter(|(key, _)| is_beyond_log(key))
+/// Whether the request means the same point in time whenever it is made.
+fn has_fixed_point(request: &Request) -> bool {
+    let typed = request.invocation.command_line.value("--at");
+    match request.at {
+        PointInTime::Latest => false,
+        // without a date, it depends on the clock or the time zone
+        PointInTime::Time(_) => typed.is_none_or(|text| text.contains('-')),
+        PointInTime::Revision(_) | PointInTime::Held(_) => true,
+    }
 }
 
-async fn read_and_plan(mut planner: Planner<'_>, reporter: &Reporter, began: Instant) -> Result<PreparedRestore> {
-    let Planner { archive, identities, request, catalog, point, .. } = planner;
-    reporter.step("reading the metadata");
-    let mut metadata =
-        metadata::read(archive, point, identities, &request.scratch, reporter).await.map_err(|error| {
+async fn read_and_plan(planner: Planner<'_>, reporter: &Reporter, began: Instant) -> Result<PreparedRestore> {
+    let newest = planner.read_metadata(planner.point, reporter).await?;
+    let earlier = planner.find_consistent_point(&newest, reporter).await?;
+
+    let request = planner.request;
+    if request.shard.is_some() && !has_fixed_point(request) {
+        let point = earlier.as_ref().map_or(planner.point, |(point, ..)| point);
+        let fixed = request.invocation.command_line.again_at(request.at, point.timeline, point::revision_of(point));
+        let cause = "--shard needs a fixed point in time, because this one would differ between the shards";
+        let next = format!("give all shards and the last step the same point, as in {fixed}");
+        return Err(Error::new(ErrorKind::Request, cause).advise(next));
+    }
+
+    if let Some((point, metadata, note)) = earlier {
+        let notes = [planner.notes.clone(), vec![note]].concat();
+        let stepped_back = Planner { point: &point, notes, warnings: planner.warnings.clone(), ..planner };
+        let prepared = stepped_back.plan_with_login(metadata, reporter, began).await?;
+        // a damaged row log can't replace the newer binlogs
+        if prepared.rows.as_ref().is_some_and(|rows| !rows.archived.is_damaged) {
+            return Ok(prepared);
+        }
+    }
+    planner.plan_with_login(newest, reporter, began).await
+}
+
+impl Planner<'_> {
+    async fn read_metadata(&self, point: &RecoveryPoint, reporter: &Reporter) -> Result<Metadata> {
+        reporter.step("reading the metadata");
+        let read = metadata::read(self.archive, point, self.identities, &self.request.scratch, reporter).await;
+        read.map_err(|error| {
             if !is_damage(&error) {
                 return error;
             }
-            let verify = request.invocation.command_line.other("verify", &[]).with(&["--read-data"]);
+            let verify = self.request.invocation.command_line.other("verify", &[]).with(&["--read-data"]);
             error.advise(format!(
                 "run {verify}, which records the damage; then `latest` is the newest intact point in time"
             ))
-        })?;
+        })
+    }
 
-    let login = login::restrict(archive, identities, catalog, request, point, &mut metadata).await?;
-    planner.warnings.extend(login.warnings);
-    planner.notes.extend(login.notes);
-    planner.plan(metadata, reporter, began).await
+    /// The point to use instead of `newest` if that is ahead of the row log, with its metadata and a note.
+    async fn find_consistent_point(
+        &self,
+        newest: &Metadata,
+        reporter: &Reporter,
+    ) -> Result<Option<(RecoveryPoint, Metadata, String)>> {
+        let Some(revision) = self.consistent_revision(&newest.keys, UnixMillis(newest.at_ms)).await? else {
+            return Ok(None);
+        };
+        let (at, timeline) = (PointInTime::Revision(revision), Some(self.point.timeline));
+        let Ok(point) = self.catalog.resolve(RestoreRequest { at, timeline, scope: Scope::Everything }) else {
+            return Ok(None);
+        };
+
+        let earlier = self.read_metadata(&point, reporter).await?;
+        let note = step_back((Revision(newest.revision), newest.keys.pairs()), (revision, earlier.keys.pairs()));
+        newest.keys.check_pairs().and(earlier.keys.check_pairs())?;
+        Ok(note.map(|note| (point, earlier, note)))
+    }
+
+    async fn plan_with_login(
+        mut self,
+        mut metadata: Metadata,
+        reporter: &Reporter,
+        began: Instant,
+    ) -> Result<PreparedRestore> {
+        let Self { archive, identities, request, catalog, point, .. } = self;
+        let login = login::restrict(archive, identities, catalog, request, point, &mut metadata).await?;
+        self.warnings.extend(login.warnings);
+        self.notes.extend(login.notes);
+        self.plan(metadata, reporter, began).await
+    }
 }
 
 /// The keys for an error that occurs before the point in time is known.

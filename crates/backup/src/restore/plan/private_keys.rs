@@ -1,30 +1,31 @@
 //! Checks before anything is written that the given private keys decrypt a point in time, and names those that lack.
 
-use eyrie_archive::names::Encoding;
+use eyrie_archive::names::{self, Encoding};
 use eyrie_archive::{Entry, KeysNeeded};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::{Identities, open};
 use eyrie_object_storage::limits::SEAL_HEADER_BYTES_MAX;
+use eyrie_paged::PagedList;
 use futures::{StreamExt, TryStreamExt};
 
 use crate::limits::ENCRYPTED_SAMPLE;
 use crate::restore::execute::is_damage;
 use crate::{Error, ErrorKind, Result};
 
-/// Decrypts the headers of objects: of a sample, or of all if the catalog says that a key may be missing.
+/// Decrypts the headers of `count` objects: of a sample, or of all if the catalog says that a key may be missing.
 pub(super) async fn check(
     archive: &Bucket,
     identities: &Identities,
     needed: &KeysNeeded,
-    entries: impl Iterator<Item = &Entry>,
+    (count, entries): (u64, impl Iterator<Item = Entry>),
 ) -> Result<()> {
-    let encrypted: Vec<&Entry> = entries.filter(|entry| Encoding::of(&entry.stored.path).age).collect();
     let has_all_keys = missing(needed, identities).is_empty() && !needed.has_unknown_recipients;
-    let step = if has_all_keys { encrypted.len().div_ceil(ENCRYPTED_SAMPLE).max(1) } else { 1 };
+    let step = if has_all_keys { (count as usize).div_ceil(ENCRYPTED_SAMPLE).max(1) } else { 1 };
+    let sample: PagedList<Entry> = entries.filter(|entry| Encoding::of(&entry.stored.path).age).step_by(step).collect();
 
-    let checks = encrypted.into_iter().step_by(step).map(|entry| async move {
-        match check_header(archive, identities, entry).await {
+    let checks = sample.into_iter().map(|entry| async move {
+        match check_header(archive, identities, &entry).await {
             // the copy reports damage
             Err(error) if is_damage(&error) => Ok(()),
             checked => checked,
@@ -51,6 +52,9 @@ fn missing(needed: &KeysNeeded, identities: &Identities) -> Vec<String> {
 }
 
 async fn check_header(archive: &Bucket, identities: &Identities, entry: &Entry) -> Result<()> {
-    let head = archive.read_stream(entry.stored.path.as_str(), 0..SEAL_HEADER_BYTES_MAX).await?;
+    let path = &entry.stored.path;
+    let (file, offset) = names::packed_at(path).map_or((path.clone(), 0), |at| (names::pack(at.pack), at.offset));
+    let range = offset..offset.saturating_add(entry.stored.len.min(SEAL_HEADER_BYTES_MAX));
+    let head = archive.read_stream(file.as_str(), range).await?;
     open(head.bytes.map_err(Error::from), Encoding::of(&entry.stored.path), identities, entry.len).await.map(drop)
 }

@@ -1,9 +1,10 @@
 //! Adds the replay of the row log to a plan.
 
-use eyrie_archive::UnixMillis;
-use eyrie_milvus::TransformReport;
+use eyrie_archive::{PointInTime, Revision, UnixMillis};
+use eyrie_milvus::{Catalog, TransformReport};
 
 use super::Rpo;
+use super::instances::InstanceSplit;
 use super::milvus::MilvusInstance;
 use super::planner::Planner;
 use super::point::revision_of;
@@ -12,9 +13,31 @@ use crate::repository::catalog;
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::next_steps::StepContext;
 use crate::restore::request::ObjectsTarget;
-use crate::restore::rows::{PreparedRows, RowPlanner, RowSource};
+use crate::restore::rows::{PreparedRows, QueueTarget, RowPlanner, RowSource};
 
 impl Planner<'_> {
+    /// The revision at the end of the row log, if `latest` is a few seconds ahead of it and the log is to be replayed.
+    pub(super) async fn consistent_revision(&self, keys: &LiveKeys, at_ms: UnixMillis) -> Result<Option<Revision>> {
+        let Self { archive, identities, request, catalog, .. } = *self;
+        let line = self.timeline();
+        let replays = request.at == PointInTime::Latest && request.metadata.is_some() && !line.rows.is_empty();
+        let changes =
+            request.changes.as_ref().filter(|changes| !changes.keep_queue && changes.queue != QueueTarget::Empty);
+        let Some(changes) = changes.filter(|_| replays) else { return Ok(None) };
+
+        let layouts = InstanceSplit::of(keys, line, &self.which())?.wanted;
+        let layout = layouts.iter().find(|layout| line.source.milvus_roots == [layout.roots.root.as_str()]);
+        let Some(layout) = layout.filter(|layout| !changes.is_downgrade(layout)) else { return Ok(None) };
+
+        let (at, revision) = (request.at, revision_of(self.point));
+        let clock_ms = Catalog::read(&layout.roots, keys.pairs()).clock_ms;
+        let source = RowSource { archive, identities, catalog, line, at, revision, at_ms, clock_ms };
+        let rows = source.find(&layout.roots, keys.pairs()).await?;
+        Ok(rows
+            .filter(|rows| !rows.is_streaming || changes.replays_unverified)
+            .and_then(|rows| rows.consistent_revision))
+    }
+
     /// Plans the replay for the Milvus whose queue is archived. `None` if its queue is kept or stays empty.
     pub(super) async fn plan_rows(
         &mut self,

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use bytes::Bytes;
 use eyrie_archive::record::QueueWindow;
 use eyrie_archive::{Catalog, Revision, Timeline, UnixMillis};
 use eyrie_milvus::census::Census;
@@ -42,9 +43,9 @@ pub struct UnflushedCollection {
 
 impl Rpo {
     /// Computes it from the keys of a point in time whose metadata is `metadata_ms` old.
-    pub(super) fn of<'k>(pairs: impl Iterator<Item = (&'k [u8], &'k [u8])>, metadata_ms: u64) -> Self {
+    pub(super) fn of(pairs: impl Iterator<Item = (Bytes, Bytes)>, metadata_ms: u64) -> Self {
         let mut census = Census::default();
-        pairs.for_each(|(key, value)| census.put(key, value));
+        pairs.for_each(|(key, value)| census.put(&key, &value));
 
         let named = |(id, behind_ms)| UnflushedCollection {
             id,

@@ -69,10 +69,10 @@ impl RowSource<'_> {
     ///
     /// # Errors
     /// A file is damaged or can't be decrypted, or the bucket failed.
-    pub(crate) async fn read<'k>(
+    pub(crate) async fn read<B: AsRef<[u8]>>(
         &self,
         roots: &Roots,
-        pairs: impl Iterator<Item = (&'k [u8], &'k [u8])> + Clone,
+        pairs: impl Iterator<Item = (B, B)> + Clone,
         is_partial: bool,
     ) -> Result<Option<ArchivedRows>> {
         let mut with_damage: Option<Catalog> = None;
@@ -89,10 +89,10 @@ impl RowSource<'_> {
     }
 
     /// Selects the files, without reading them.
-    pub(crate) async fn find<'k>(
+    pub(crate) async fn find<B: AsRef<[u8]>>(
         &self,
         roots: &Roots,
-        pairs: impl Iterator<Item = (&'k [u8], &'k [u8])> + Clone,
+        pairs: impl Iterator<Item = (B, B)> + Clone,
     ) -> Result<Option<ArchivedRows>> {
         if self.line.rows.logs.is_empty() {
             return Ok(None);

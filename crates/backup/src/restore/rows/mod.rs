@@ -4,6 +4,7 @@
 //! archived   keys + point in time ─▶ the files of the row log, and the messages that the keys lack
 //! old_queue  whether the queue that Milvus had is intact
 //! plan       the target queue, and the keys that must change for Milvus to replay it
+//! step_back  whether `latest` is a slightly earlier revision, which the row log has reached
 //! rebuild    files ─▶ queue, read back
 //! ```
 
@@ -11,6 +12,7 @@ mod archived;
 mod old_queue;
 mod plan;
 mod rebuild;
+mod step_back;
 
 use std::fmt;
 use std::path::PathBuf;
@@ -24,6 +26,7 @@ use serde::Serialize;
 
 pub(crate) use self::archived::{ArchivedRows, RowSource};
 pub(super) use self::plan::{PreparedRows, RowPlanner};
+pub(crate) use self::step_back::step_back;
 use crate::limits::NAMES_SHOWN_MAX;
 use crate::wording::plural;
 

@@ -1,6 +1,6 @@
 //! Chooses the queue to rebuild, checks it, and determines the keys that its replay needs.
 
-use eyrie_archive::{PointInTime, Revision};
+use eyrie_archive::PointInTime;
 use eyrie_message_queue::{Channel, Queue, QueueConfig};
 use eyrie_milvus::ids::CollectionId;
 use eyrie_milvus::{Catalog, Key, QueueKind, Roots};
@@ -261,11 +261,6 @@ impl PreparedRows {
     /// Whether a collection gets its messages.
     pub(in crate::restore) fn has(&self, collection: CollectionId) -> bool {
         !self.archived.unread.contains(&collection)
-    }
-
-    /// See [`ArchivedRows::consistent_revision`].
-    pub(in crate::restore) fn consistent_revision(&self) -> Option<Revision> {
-        self.archived.consistent_revision
     }
 }
 

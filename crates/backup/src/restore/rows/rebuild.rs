@@ -71,7 +71,7 @@ impl PreparedRows {
         // The backup of the restored Milvus needs a tick after the last write, also before that Milvus has started.
         for channel in self.channels.iter().filter(|_| !rows.is_streaming) {
             let Some(filter) = filters.get_mut(channel.name.as_str()) else { continue };
-            let time = HybridTs((rows.cut_ms.0.unsigned_abs() + 1) << 18);
+            let time = HybridTs::from_unix_ms(rows.cut_ms.0.unsigned_abs() + 1);
             let (id, payload) = (filter.next_id(time).into(), LogMessage::encode_closing_tick(time).into());
             writer.append(channel, vec![Message { id, properties: BTreeMap::new(), payload }]).await?;
         }

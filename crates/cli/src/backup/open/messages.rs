@@ -2,7 +2,7 @@
 
 use std::os::unix::ffi::OsStrExt;
 
-use eyrie_backup::open::{Access, Addresses, Opened};
+use eyrie_backup::open::{Access, Addresses, CheckedObjects, Opened};
 use eyrie_backup::repository::point_in_time::local_time;
 use eyrie_text::{byte_size, printable, shell_word};
 use serde_json::{Value, json};
@@ -25,7 +25,8 @@ pub(super) fn opened(flags: &Open, opened: &Opened, at: &Addresses, access: &Acc
     if let Some(root_path) = &state.root_path {
         text += &format!("  S3        {s3}, bucket {}, root path `{root_path}`\n", access.bucket);
         text += &format!("  keys      {} and {}\n", access.access_key, secret_key.unwrap_or("your secret key"));
-        text += &format!("  objects   {objects} ({}), read from the archive on demand\n", byte_size(bytes));
+        let size = bytes.map_or("not checked yet".into(), byte_size);
+        text += &format!("  objects   {objects} ({size}), read from the archive on demand\n");
     }
     if let Some(until_ms) = state.rows_until_ms {
         text += &format!("  rows      up to {}; Milvus replays those that it had not flushed\n", local_time(until_ms));
@@ -56,6 +57,9 @@ pub(super) fn opened(flags: &Open, opened: &Opened, at: &Addresses, access: &Acc
     if let [first, _, ..] = &state.milvus[..] {
         text += &format!("They are for the Milvus at `{}`; --milvus-root selects another.\n", printable(&first.root));
     }
+    if bytes.is_none() {
+        text += "\nWhether the archive has all objects is being checked; the result follows here.";
+    }
     text += "\nThe archive and the source are not changed. ";
     text += match flags.keep {
         Some(_) => "Ctrl-C stops; the same command continues.",
@@ -64,8 +68,24 @@ pub(super) fn opened(flags: &Open, opened: &Opened, at: &Addresses, access: &Acc
     let event = json!({
         "event": "opened", "revision": revision, "timeline": timeline, "at_ms": state.at_ms, "etcd": etcd, "s3": s3,
         "bucket": access.bucket, "root_path": state.root_path, "access_key": access.access_key,
-        "secret_key": secret_key, "objects": objects, "bytes": bytes, "milvus": state.milvus,
+        "secret_key": secret_key, "objects": objects, "bytes": bytes.unwrap_or(0), "is_checked": bytes.is_some(),
+        "milvus": state.milvus,
         "lacks_objects": state.lacks_objects, "rows_until_ms": state.rows_until_ms, "directory": opened.path().to_string_lossy(),
+    });
+    print(flags, &event, &text);
+}
+
+pub(super) fn checked(flags: &Open, checked: &CheckedObjects) {
+    let CheckedObjects { objects, bytes, lacks_objects, warnings } = checked;
+    let text = match lacks_objects {
+        true => format!(
+            "\n{LACKS_OBJECTS}\n  {}\n  Next: use only the other collections, or open another point in time",
+            warnings.join("\n  ")
+        ),
+        false => format!("\nChecked: the archive's index has all {objects} objects ({}).", byte_size(*bytes)),
+    };
+    let event = json!({
+        "event": "checked", "objects": objects, "bytes": bytes, "lacks_objects": lacks_objects, "warnings": warnings,
     });
     print(flags, &event, &text);
 }

@@ -113,13 +113,16 @@ impl Open {
         if let Some(address) = self.promote.clone().or(opened.state().promoted_to.clone()) {
             let target = target_bucket(&address, self.promote_config.as_deref(), config)?;
             Self::check_apart(config, &target.url)?;
+            if let Some(checked) = opened.check_objects(self.request(config, archive)).await? {
+                messages::checked(self, &checked);
+            }
             promotion = Some(opened.promote(target.url.absolute().to_string(), Bucket::open(&target)?).await?);
         }
         Ok((opened, promotion))
     }
 
-    async fn create(&self, config: &Config, archive: &ArchiveReader, directory: &OpenedDirectory) -> Result<()> {
-        let request = OpenRequest {
+    fn request(&self, config: &Config, archive: &ArchiveReader) -> OpenRequest {
+        OpenRequest {
             at: self.moment.at,
             timeline: self.moment.timeline(),
             which: self
@@ -130,13 +133,17 @@ impl Open {
             same_queue_type: self.same_queue_type,
             replays_unverified: self.replay_unverified,
             partial: self.partial,
+            checks_later: self.promote.is_none(),
             disable_auth: false,
             pin: pinned(config, &archive.bucket),
             invocation: invocation(config, "open"),
-        };
+        }
+    }
+
+    async fn create(&self, config: &Config, archive: &ArchiveReader, directory: &OpenedDirectory) -> Result<()> {
         let progress = Progress::new("open", self.output);
         let reporter = progress.reporter();
-        let prepared = request.prepare(archive, directory, &reporter).await?;
+        let prepared = self.request(config, archive).prepare(archive, directory, &reporter).await?;
         let report = prepared.write(archive, directory, &reporter).await?;
         report.warnings.iter().for_each(|warning| reporter.warn(warning.clone()));
         report.not_restored.iter().for_each(|what| reporter.info(format!("Not included: {what}")));

@@ -8,7 +8,7 @@ use eyrie_api::sites::Sites;
 use eyrie_backup::config::Config;
 use eyrie_backup::limits::RESTORED_QUOTA;
 use eyrie_backup::maintenance::readers::ReaderLease;
-use eyrie_backup::open::{Addresses, MEMBER_NAME, Opened, Promotion};
+use eyrie_backup::open::{Addresses, MEMBER_NAME, OpenRequest, Opened, Promotion};
 use eyrie_backup::restore::ClusterTarget;
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
@@ -57,6 +57,7 @@ pub(super) async fn run(flags: &Open) -> Result<()> {
         server.ready().await;
         notify::ready();
         messages::opened(flags, &opened, &at, &access);
+        check_objects(flags, &opened, flags.request(&config, &archive), &reporter).await;
         let Some(promotion) = &promotion else { return std::future::pending().await };
         let independent = || {
             progress.finish();
@@ -80,6 +81,17 @@ pub(super) async fn run(flags: &Open) -> Result<()> {
     let stopped = tokio::task::spawn_blocking(|| server.stop().map_err(|why| why.to_string())).await?;
     served.and(stopped).map_err(store_failed)?;
     finish(flags, &opened, promotion, &reporter).await
+}
+
+/// Compares a large point in time with the archive's index, and reports the result.
+async fn check_objects(flags: &Open, opened: &Opened, request: OpenRequest, reporter: &Reporter) {
+    match opened.check_objects(request).await {
+        Ok(Some(checked)) => messages::checked(flags, &checked),
+        Ok(None) => {}
+        Err(error) => reporter.warn(format!(
+            "it is not known whether the archive has all objects; they are served, and checked at the next start: {error}"
+        )),
+    }
 }
 
 /// Holds the point against retention, unless a promotion has all its objects. The store does not wait for that.

@@ -1,0 +1,131 @@
+//! Checks that the archive has the objects of a drill: all by their sizes, and all or a sample by their contents.
+
+use std::collections::BTreeMap;
+
+use eyrie_archive::Entry;
+use eyrie_archive::index::ReferencedRange;
+use eyrie_archive::limits::NAMED_MAX;
+use eyrie_archive::names::{self, PackId};
+use eyrie_archive::record::DamagedFile;
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_paged::PagedMap;
+use futures::{StreamExt, TryStreamExt};
+
+use super::{Drill, DrillReport};
+use crate::limits::{CHECKED_BY_LISTING_MIN, DRILL_OBJECTS_READ, LISTED_PER_REQUEST};
+use crate::maintenance::verify;
+use crate::repository::download;
+use crate::repository::neighbors::{StoredObject, in_reading_order};
+use crate::repository::relocation::CurrentIndex;
+use crate::restore::PreparedRestore;
+use crate::{Error, Result};
+
+/// The objects that the revision needs.
+pub(super) struct NeededObjects {
+    count: u64,
+    entries: Box<dyn Iterator<Item = Entry>>,
+}
+
+/// The sizes of the archive's files with objects.
+#[derive(Default)]
+struct ListedFiles {
+    packs: BTreeMap<PackId, u64>,
+    singles: PagedMap<String, u64>,
+}
+
+impl NeededObjects {
+    pub(super) fn of(prepared: &PreparedRestore) -> Self {
+        let count = prepared.plan().objects.as_ref().map_or(0, |objects| objects.wanted);
+        Self { count, entries: Box::new(prepared.wanted()) }
+    }
+}
+
+impl Drill<'_> {
+    /// Checks that each object exists, and reads all of them or a sample.
+    pub(super) async fn check_objects(&self, objects: NeededObjects, report: &mut DrillReport) {
+        self.reporter.step("checking all objects");
+        let NeededObjects { count, entries } = objects;
+        let step = if self.request.read_data { 1 } else { count.div_ceil(DRILL_OBJECTS_READ as u64).max(1) };
+        let is_many = count - count / step >= CHECKED_BY_LISTING_MIN;
+        let listed = match is_many && count * LISTED_PER_REQUEST > self.catalog.totals().objects {
+            // without a listing, each object is asked for
+            true => ListedFiles::read(self.archive).await.unwrap_or_default(),
+            false => ListedFiles::default(),
+        };
+
+        let unconfirmed = entries.zip(0..).filter_map(|(entry, at): (Entry, u64)| {
+            let read = at % step == 0;
+            report.objects += 1;
+            report.objects_read += u64::from(read);
+            report.object_bytes += entry.len;
+            (read || !listed.has(&entry)).then_some((entry, read))
+        });
+        let ordered = in_reading_order(unconfirmed);
+
+        let index = &CurrentIndex::new(self.archive);
+        let checks = ordered.map(|(object, read)| async move {
+            let outcome = self.check_object(&object, read).await;
+            // retention may have moved it into another pack
+            let again = |moved: Entry| async move { self.check_object(&StoredObject::alone(moved), read).await };
+            index.follow(object.entry, outcome, again).await
+        });
+        let (mut checks, mut failed) = (futures::stream::iter(checks).buffer_unordered(self.archive.parallel()), 0);
+        while let Some((entry, checked)) = checks.next().await {
+            let Err(error) = checked else { continue };
+            failed += 1;
+            if failed <= NAMED_MAX {
+                report.wrong.push(format!("object {}: {error}", entry.source));
+            }
+            self.note_damage(&entry, report).await;
+        }
+        if failed > NAMED_MAX {
+            report.wrong.push(format!("{} more objects have failed their check", failed - NAMED_MAX));
+        }
+    }
+
+    async fn check_object(&self, object: &StoredObject, read: bool) -> Result<()> {
+        let entry = &object.entry;
+        if !read {
+            return download::check_object(self.archive, self.identities, entry, false).await;
+        }
+        let content = download::object_stream(object.open(self.archive).await?, entry, self.identities).await?;
+        let len = content.try_fold(0, async |sum, chunk| Ok(sum + chunk.len() as u64)).await?;
+        if len == entry.len { Ok(()) } else { Err(Error::damaged(&entry.stored.path, "size mismatch")) }
+    }
+
+    /// Adds an object that failed its check to the damaged ones, unless the cause is a wrong key or the bucket.
+    async fn note_damage(&self, entry: &Entry, report: &mut DrillReport) {
+        let (Some(full), Some(revision)) = (report.full, report.revision) else { return };
+        let Some((line, _)) = self.catalog.full(full).filter(|_| report.damaged.len() < NAMED_MAX) else { return };
+        let Some(what) = verify::find_damage(self.archive, &entry.stored).await else { return };
+
+        let mut uses = entry.uses.clone();
+        if !uses.iter().any(|one| one.meets(line.id, revision, revision)) {
+            uses.push(ReferencedRange { timeline: line.id, from: revision, to: None });
+        }
+        report.damaged.push(DamagedFile { path: entry.stored.path.clone(), what, uses });
+    }
+}
+
+impl ListedFiles {
+    async fn read(archive: &Bucket) -> Result<Self> {
+        let mut files = Self::default();
+        let mut listing = archive.list(names::PACKS).chain(archive.list(names::OBJECTS));
+        while let Some(file) = listing.try_next().await? {
+            match names::pack_id(&file.key) {
+                Some(id) => files.packs.insert(id, file.stat.len),
+                None => files.singles.insert(file.key, file.stat.len),
+            };
+        }
+        Ok(files)
+    }
+
+    /// Whether a file is listed that is as long as the object needs it.
+    fn has(&self, entry: &Entry) -> bool {
+        let stored = &entry.stored;
+        match names::packed_at(&stored.path) {
+            Some(at) => self.packs.get(&at.pack).is_some_and(|len| *len >= at.offset.saturating_add(stored.len)),
+            None => self.singles.get(stored.path.as_str()) == Some(stored.len),
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Copies the objects of a plan, and confirms that the bucket has them.
+//!
+//! | object | requests |
+//! |---|---|
+//! | in a pack | one read for it and its neighbors, one write |
+//! | small | one read, one write |
+//! | large | see [`objects`] |
+//!
+//! If there are many, one listing at the end confirms them all. Otherwise each is confirmed after its write.
+
+use eyrie_archive::{Entry, SourcePath, names};
+use eyrie_object_storage::progress::Reporter;
+use eyrie_paged::{PagedList, PagedSet};
+use futures::{StreamExt, TryStreamExt};
+
+use super::objects::{self, is_damage};
+use crate::limits::{CHECKED_BY_LISTING_MIN, LISTED_PER_REQUEST, RESTORED_AT_ONCE_LEN_MAX};
+use crate::repository::download;
+use crate::repository::neighbors::{StoredObject, in_reading_order};
+use crate::repository::relocation::CurrentIndex;
+use crate::restore::findings::ObjectFindings;
+use crate::restore::plan::{Listing, ObjectAction, ObjectTarget, PlannedObject, PreparedRestore, list_existing};
+use crate::restore::request::ObjectMode;
+use crate::restore::shards::Receipt;
+use crate::{Error, ErrorKind, Result};
+
+/// What was copied.
+pub(super) struct Copied {
+    pub(super) objects: u64,
+    pub(super) bytes: u64,
+    /// The objects that a partial restore has skipped, because they are damaged.
+    pub(super) damaged: PagedSet<SourcePath>,
+    /// Those of the plan, and these objects.
+    pub(super) findings: ObjectFindings,
+}
+
+/// The copying under way.
+struct Copying<'a> {
+    restore: &'a PreparedRestore,
+    target: ObjectTarget<'a>,
+    index: CurrentIndex,
+    is_confirmed_by_listing: bool,
+}
+
+impl PreparedRestore {
+    /// Copies the missing objects.
+    pub(super) async fn copy_objects(&self, reporter: &Reporter) -> Result<Copied> {
+        let mut copied = Copied { objects: 0, bytes: 0, damaged: PagedSet::new(), findings: self.findings.clone() };
+        let (ObjectMode::Restore(_), Some(to), Some(plan)) = (&self.request.objects, &self.target, &self.plan.objects)
+        else {
+            return Ok(copied);
+        };
+        if plan.creates_bucket {
+            reporter.step("creating the bucket");
+            to.bucket.create_bucket().await?;
+        }
+
+        let is_many = plan.copy >= CHECKED_BY_LISTING_MIN && plan.copy * LISTED_PER_REQUEST > self.existing;
+        let copying = Copying {
+            restore: self,
+            target: ObjectTarget::of_resolved(to),
+            index: CurrentIndex::new(&self.archive),
+            is_confirmed_by_listing: is_many || self.request.shard.is_some(),
+        };
+        if plan.copy > 0 && !self.objects.is_empty() {
+            reporter.step("copying objects");
+            reporter.found(plan.copy, plan.copy_bytes);
+            copying.copy_all(&mut copied, reporter).await?;
+        }
+        if copying.is_confirmed_by_listing && (copied.objects > 0 || self.request.shard.is_some()) {
+            reporter.step("checking that the bucket has the objects");
+            let listing = list_existing(&copying.target).await?;
+            copying.confirm(&listing, &copied.damaged).await?;
+            copying.leave_receipt(&listing, &copied.damaged).await?;
+        }
+        Ok(copied)
+    }
+}
+
+impl Copying<'_> {
+    async fn copy_all(&self, copied: &mut Copied, reporter: &Reporter) -> Result<()> {
+        let restore = self.restore;
+        let planned = restore.objects.values().filter(|object| object.action != ObjectAction::Keep);
+        let ordered = in_reading_order(planned.map(|object| (object.entry, (object.action, object.owner))));
+        let copies = ordered.map(|(object, (action, owner))| async move {
+            let outcome = self.copy_from_any_place(&object, action).await;
+            (object.entry, owner, outcome)
+        });
+
+        let mut copies = futures::stream::iter(copies).buffer_unordered(self.target.bucket.parallel());
+        while let Some((entry, owner, outcome)) = copies.next().await {
+            reporter.done(1, entry.len);
+            match outcome {
+                Ok(()) => (copied.objects, copied.bytes) = (copied.objects + 1, copied.bytes + entry.len),
+                Err(error) if !is_damage(&error) => return Err(error),
+                Err(error) if !restore.request.partial => return Err(self.advise_on_damage(&error, &entry)),
+                Err(_) => {
+                    let collection = restore.owners.name(owner);
+                    copied.findings.add_lost(collection, entry.source.as_str(), "damaged in the archive");
+                    copied.damaged.insert(entry.source);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Retention may move an object into another pack at any time.
+    async fn copy_from_any_place(&self, object: &StoredObject, action: ObjectAction) -> Result<()> {
+        let outcome = self.copy(object, action).await;
+        if outcome.is_ok() || names::packed_at(&object.entry.stored.path).is_none() {
+            return outcome;
+        }
+        let again = |moved: Entry| async move { self.copy(&StoredObject::alone(moved), action).await };
+        self.index.follow(object.entry.clone(), outcome, again).await.1
+    }
+
+    async fn copy(&self, object: &StoredObject, action: ObjectAction) -> Result<()> {
+        let PreparedRestore { archive, identities, moved, .. } = self.restore;
+        let (entry, to) = (&object.entry, self.target.bucket);
+        let name = self.target.name(&entry.source);
+        if let Some(file) = moved.get(&entry.source) {
+            return objects::write_moved(archive, identities, file, to, &name).await;
+        }
+        if entry.len > RESTORED_AT_ONCE_LEN_MAX && names::packed_at(&entry.stored.path).is_none() {
+            return match action {
+                ObjectAction::Replace => objects::replace(archive, identities, entry, to, &name).await,
+                ObjectAction::Copy | ObjectAction::Keep => objects::copy(archive, identities, entry, to, &name).await,
+            };
+        }
+
+        let content = download::object_stream(object.open(archive).await?, entry, identities).await?;
+        to.with_any_name().put(&name, download::joined(content).await?).await?;
+        if self.is_confirmed_by_listing { Ok(()) } else { objects::confirm(to, &name, entry.len).await }
+    }
+
+    /// Checks that the bucket has all objects with their sizes. The listing may be stale.
+    async fn confirm(&self, listing: &Listing, damaged: &PagedSet<SourcePath>) -> Result<()> {
+        let is_listed = |entry: &Entry| listing.objects.read(&entry.source, |existing| existing.len) == Some(entry.len);
+        let unlisted: PagedList<Entry> = self.restored(damaged).filter(|entry| !is_listed(entry)).collect();
+
+        let checks = unlisted.into_iter().map(|entry| async move {
+            objects::confirm(self.target.bucket, &self.target.name(&entry.source), entry.len).await
+        });
+        futures::stream::iter(checks).buffer_unordered(self.target.bucket.parallel()).try_collect().await
+    }
+
+    /// Tells the last step what a shard has verified.
+    async fn leave_receipt(&self, listing: &Listing, damaged: &PagedSet<SourcePath>) -> Result<()> {
+        let Some(shard) = self.restore.request.shard else { return Ok(()) };
+        let listed = self.restored(damaged).filter_map(|entry| {
+            let existing = listing.objects.get(&entry.source)?;
+            Some((entry, existing))
+        });
+        match Receipt::of(shard, listed) {
+            Some(receipt) => receipt.write(self.target.bucket, &self.target.at.prefix()).await,
+            None => Ok(()),
+        }
+    }
+
+    /// The objects that have their archived content now.
+    fn restored(&self, damaged: &PagedSet<SourcePath>) -> impl Iterator<Item = Entry> {
+        let entries = self.restore.objects.values().map(|object: PlannedObject| object.entry);
+        entries.filter(move |entry| !damaged.contains(&entry.source))
+    }
+
+    fn advise_on_damage(&self, error: &Error, entry: &Entry) -> Error {
+        let PreparedRestore { request, plan, .. } = self.restore;
+        let typed = &request.invocation.command_line;
+        let cause = format!(
+            "the archived copy of {} is damaged: {}. It has replaced nothing in the bucket",
+            entry.source,
+            error.what()
+        );
+        let next = match typed.is_drill() {
+            true => format!("run {}", typed.other("verify", &[]).with(&["--read-data"])),
+            false => {
+                let partial = typed.again_at(request.at, plan.timeline, plan.revision).with(&["--partial"]);
+                format!("for everything except damaged objects, run {partial}")
+            }
+        };
+        Error::new(ErrorKind::Damaged, cause).advise(next)
+    }
+}
