@@ -89,6 +89,8 @@ pub const ZSTD_LEVEL: i32 = 3;
 pub const ZSTD_WINDOW_LOG_MAX: u32 = 24;
 /// Failures per mirror run that are kept with their message. All are counted.
 pub const FAILURES_KEPT: usize = 100;
+/// Objects that one request deletes; S3 allows no more.
+pub const DELETE_BATCH_MAX: usize = 1000;
 /// Listed names between two progress reports.
 pub const LISTED_BETWEEN_REPORTS: u64 = 500;
 /// Names to list when checking for a single object. It sorts first among the names that start with its own.

@@ -24,6 +24,7 @@ mod config;
 #[cfg(test)]
 mod conformance;
 mod copy;
+mod delete;
 mod error;
 #[cfg(any(test, feature = "test-util"))]
 pub mod faults;

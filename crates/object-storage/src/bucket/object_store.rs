@@ -182,6 +182,10 @@ pub(crate) trait ObjectStore: Send + Sync + 'static {
     }
     /// Deletes an object. Succeeds if it does not exist.
     fn delete<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<(), StoreError>>;
+    /// Deletes objects with one request. Returns `false` if the store can't do this, or any of them may remain.
+    fn delete_batch<'a>(&'a self, _keys: &'a [Key]) -> StoreFuture<'a, bool> {
+        Box::pin(async { Ok(false) })
+    }
     /// Copies an object within the store. Returns `false` if the store can't copy from this source.
     fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> BoxFuture<'a, Result<bool, StoreError>>;
     /// Creates the bucket itself.

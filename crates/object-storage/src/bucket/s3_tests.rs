@@ -48,6 +48,7 @@ async fn s3_is_a_bucket() {
     copies_between_buckets_are_the_stores_work(&moto).await;
     a_copy_in_parts_is_whole(&moto).await;
     a_wrong_bucket_says_so(&moto).await;
+    a_batch_deletes_exactly_its_names(&moto).await;
     super::server_tests::a_folder_goes_there_and_back(&moto.0, &moto.bucket("s3://two/mirror")).await;
 }
 
@@ -65,6 +66,18 @@ async fn copies_between_buckets_are_the_stores_work(moto: &Moto) {
     assert!(!copied.server_side && copied.hash.is_some());
     let gone = two.copy_from(&one, "none", "d", CopyCheck::Length).await.unwrap_err();
     assert_eq!((gone.kind, gone.operation.unwrap().bucket.as_str()), (ErrorKind::NotFound, "s3://one/from"));
+}
+
+async fn a_batch_deletes_exactly_its_names(moto: &Moto) {
+    let bucket = moto.bucket("s3://one/batch");
+    for name in ["a%p1+b", "b", "kept"] {
+        bucket.put(name, "x").await.unwrap();
+    }
+    assert!(!bucket.try_delete_batch(&["kept "]).await);
+    assert!(bucket.try_delete_batch(&["a%p1+b", "b", "absent"]).await);
+    for (name, exists) in [("a%p1+b", false), ("b", false), ("kept", true)] {
+        assert_eq!(bucket.stat(name).await.unwrap().is_some(), exists, "{name}");
+    }
 }
 
 async fn a_copy_in_parts_is_whole(moto: &Moto) {

@@ -9,6 +9,7 @@
 //! them.
 
 mod client;
+mod delete;
 mod identity;
 mod place;
 mod response;

@@ -248,6 +248,10 @@ impl ObjectStore for S3 {
         .boxed()
     }
 
+    fn delete_batch<'a>(&'a self, keys: &'a [Key]) -> StoreFuture<'a, bool> {
+        super::delete::delete_batch(&self.client, keys).boxed()
+    }
+
     fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> StoreFuture<'a, bool> {
         async move {
             let StoreId::S3 { endpoint, bucket, access_key } = from.body.store() else { return Ok(false) };
