@@ -18,8 +18,10 @@ pub struct MetadataPlan {
     pub items: Vec<CopiedItem>,
     /// The files.
     pub files: FileChanges,
-    /// Damaged merged files that are left out, because the replica has intact parts of them.
+    /// Damaged merged files that are left out, because the replica has all their parts.
     pub skipped: Vec<StoredPath>,
+    /// Those of which it has only the first parts. Every round tries them again.
+    pub lacking: Vec<StoredPath>,
     /// The revisions whose objects the replica needs after the round, with all future ones.
     pub kept: Vec<Kept>,
 }
@@ -74,12 +76,19 @@ impl MetadataPlan {
                 items.push((full.seq, CopiedItem::Full { timeline, taken: full.taken.clone(), lived_ms: full.lived }));
             }
 
-            for piece in line.tail.values().filter(|piece| piece.seq >= first) {
+            for piece in line.tail.values() {
+                let (from, to) = (piece.segment.first, piece.segment.last);
+                let last_part = replica.timeline(timeline).and_then(|own| own.overlapping(from, to).next());
+                let lacks_parts = last_part.is_some_and(|part| part.segment.last < to);
+                if piece.seq < first && !lacks_parts {
+                    continue;
+                }
+
                 // the replica has a file for each segment
                 let segment = crate::record::Segment { inline: None, ..piece.segment.clone() };
-                let has_parts = |own: &Timeline| own.overlapping(segment.first, segment.last).next().is_some();
-                if unusable.contains_key(&segment.stored.path) && replica.timeline(timeline).is_some_and(has_parts) {
-                    self.skipped.push(segment.stored.path);
+                if last_part.is_some() && unusable.contains_key(&segment.stored.path) {
+                    let left_out = if lacks_parts { &mut self.lacking } else { &mut self.skipped };
+                    left_out.push(segment.stored.path);
                     continue;
                 }
                 self.add_file(&segment.stored, unusable);
@@ -110,7 +119,7 @@ impl MetadataPlan {
                 return same.complete_ms != one.complete_ms && one.file.last.saturating_add(1) != theirs.mark.parts;
             }
             [_, ..] if unusable.contains_key(&stored.path) => {
-                self.skipped.extend(has_new_parts.then(|| stored.path.clone()));
+                self.lacking.extend(has_new_parts.then(|| stored.path.clone()));
                 return false;
             }
             _ => {}

@@ -125,7 +125,10 @@ impl ReplicaKeeper {
         match copier.copy(warnings).await {
             Ok(report) => {
                 self.log_copy(&report);
-                self.update(|facts| facts.note_copy(began, report.bytes, copier.catalog()));
+                self.update(|facts| {
+                    facts.note_copy(began, report.bytes, copier.catalog());
+                    facts.lacking = report.lacking;
+                });
             }
             Err(error) => {
                 self.note_failure(&error);
@@ -143,7 +146,8 @@ impl ReplicaKeeper {
             let files = plural(report.repaired, "damaged file");
             self.reporter.warn(format!("replica {name}: repaired {files} from the archive"));
         }
-        if let Some(first) = report.unusable.first() {
+        let logged = self.status.replica(self.position).lacking;
+        if let Some(first) = report.unusable.iter().find(|problem| !logged.contains(problem)) {
             let files = plural(report.unusable.len() as u64, "file");
             self.reporter.warn(format!("replica {name}: cannot copy {files}; first: {first}"));
         }

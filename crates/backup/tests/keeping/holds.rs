@@ -35,6 +35,24 @@ async fn a_hold_keeps_its_point_with_its_objects_in_the_archive_and_in_the_repli
 }
 
 #[tokio::test]
+async fn a_hold_of_a_point_that_the_replica_has_expired_is_reported_until_it_is_released() {
+    let mut origin = days(0..8).await;
+    let mut copier = copier(&origin.bucket, &hasty());
+    run(&mut copier).await;
+    copier.record(assert_intact(copier.bucket()).await.records()).await.unwrap();
+    copier.expire(&short_policy()).await.unwrap();
+
+    let label = "late".parse().unwrap();
+    let held = Held { label, timeline: TimelineId(1), revision: Revision(27), until_ms: None };
+    origin.write(RecordBody::Held(held)).await;
+    for _ in 0..2 {
+        assert_eq!(run(&mut copier).await.lacking.len(), 1);
+    }
+    origin.write(RecordBody::Released(Released { label })).await;
+    assert_eq!(run(&mut copier).await.lacking, Vec::<String>::new());
+}
+
+#[tokio::test]
 async fn forget_loses_exactly_the_revisions_that_its_plan_names() {
     for revision in [10, 20, 27, 30] {
         let mut sample = days(0..4).await;

@@ -197,6 +197,32 @@ async fn damage_is_not_copied_over_good_data_and_each_archive_repairs_the_other(
 }
 
 #[tokio::test]
+async fn a_merged_segment_that_was_damaged_is_reported_until_it_is_copied() {
+    let mut origin = Sample::open(1).await;
+    origin.full(10).await;
+    origin.cut(11, 15).await;
+    let replica = hasty();
+    copy(&origin.bucket, &replica).await.unwrap();
+    origin.objects(&[("files/brief", 17, Some(18))]).await;
+    origin.cut(16, 20).await;
+    let merged = merge(&mut origin, 11, 20).await;
+    origin.full(30).await;
+    let good = origin.bucket.read(merged.as_str()).await.unwrap();
+    origin.bucket.put(merged.as_str(), vec![0; good.len()]).await.unwrap();
+
+    for _ in 0..2 {
+        assert_eq!(copy(&origin.bucket, &replica).await.unwrap().lacking.len(), 1);
+        assert_eq!(state(&read(&replica).await, 17), Completeness::Lost);
+    }
+
+    origin.bucket.put(merged.as_str(), good).await.unwrap();
+    assert_eq!(copy(&origin.bucket, &replica).await.unwrap().unusable, Vec::<String>::new());
+    assert_eq!(state(&read(&replica).await, 17), Completeness::Complete);
+    assert!(replica.stat("objects/files/brief").await.unwrap().is_some());
+    assert_intact(&replica).await;
+}
+
+#[tokio::test]
 async fn an_origin_that_was_erased_or_set_back_changes_nothing() {
     let mut origin = days(0..1).await;
     let (earlier, earlier_catalog) = (contents(&origin.bucket).await, origin.catalog.clone());

@@ -32,6 +32,8 @@ pub(in crate::agent) struct ReplicaFacts {
     pub first_damage: Option<String>,
     /// Damage to the catalog that the last verification found.
     pub unrecorded_damage: Option<String>,
+    /// Data of the archive that the last copy could not give to it.
+    pub lacking: Vec<String>,
 }
 
 /// A failed copy.
@@ -122,7 +124,8 @@ impl ReplicaFacts {
         if matches!(facts.phase, Phase::Standby | Phase::Absent) {
             return Vec::new();
         }
-        let alarms = [self.behind(facts), self.damaged(), self.job_failed()].into_iter().flatten();
+        let alarms =
+            [self.behind(facts), self.damaged().or_else(|| self.incomplete()), self.job_failed()].into_iter().flatten();
         alarms.map(|alarm| Alarm { subject: self.name.clone().into(), ..alarm }).collect()
     }
 
@@ -158,6 +161,18 @@ impl ReplicaFacts {
         let advice = format!(
             "First: {first}. The agent repairs files that the archive has intact. To see what is affected, run `eyrie \
              backup verify` with `--replica {name}`."
+        );
+        Some(Alarm::new(AlarmKind::ReplicaDamaged, sentence, advice))
+    }
+
+    fn incomplete(&self) -> Option<Alarm> {
+        let first = self.lacking.first()?;
+        let name = &self.name;
+        let sentence = format!("The replica {name} cannot restore points in time that it should have.");
+        let advice = format!(
+            "First: {first}. For a damaged file, run `eyrie backup verify --read-data --repair`; the agent then copies \
+             it. For a hold, create a new replica, or release the hold. To see what the replica has, run `eyrie backup \
+             list` with `--replica {name}`."
         );
         Some(Alarm::new(AlarmKind::ReplicaDamaged, sentence, advice))
     }

@@ -44,6 +44,10 @@ pub struct CopyReport {
     pub repaired: u64,
     /// Files that were not copied because they are damaged in the origin, each with its damage.
     pub unusable: Vec<String>,
+    /// Those of `unusable` that the replica's catalog does not list as damaged, and that last: data of the origin that
+    /// the replica lacks.
+    #[serde(skip)]
+    pub lacking: Vec<String>,
 }
 
 /// Keeps one replica up to date. Between rounds, it remembers both catalogs and both object indexes.
@@ -107,7 +111,8 @@ impl Copier {
         for _ in 0..ATTEMPTS_MAX {
             match self.attempt(&mut report, reporter).await {
                 Ok(true) => {
-                    report.unusable.extend(self.catalog().into_iter().flat_map(describe_lost_holds));
+                    report.lacking.extend(self.catalog().into_iter().flat_map(describe_lost_holds));
+                    report.unusable.extend(report.lacking.iter().cloned());
                     return Ok(report);
                 }
                 Ok(false) => {}

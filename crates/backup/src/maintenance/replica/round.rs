@@ -213,6 +213,8 @@ impl Round<'_> {
         self.report
             .unusable
             .extend(skipped.map(|path| format!("{path}: it is damaged in the origin, and was left out")));
+        let describe = |path| format!("{path}: it is damaged in the origin, and the replica has only a part of it");
+        self.report.lacking.extend(metadata.lacking.iter().map(describe));
         Ok(())
     }
 
