@@ -107,6 +107,12 @@ impl Catalog {
         catalog
     }
 
+    /// Whether a running command reads a point. A replica knows of that only by a hold of its own.
+    pub(crate) fn has_readers(&self) -> bool {
+        let is_replica = self.replica().is_some();
+        self.holds.values().any(|hold| hold.held.label.as_str().contains(' ') || is_replica && !hold.is_copied)
+    }
+
     pub(crate) fn add_hold(&mut self, held: Held, since_ms: UnixMillis) {
         self.holds.insert(held.label, Hold { held, since_ms, is_copied: false });
     }

@@ -23,6 +23,7 @@ pub mod load;
 pub mod loss;
 pub mod merge;
 pub mod names;
+pub mod packs;
 pub mod record;
 pub mod replica;
 pub mod resolve;

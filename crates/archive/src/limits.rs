@@ -31,6 +31,21 @@ pub const NAMED_MAX: usize = 100;
 /// Records between two checkpoints. This bounds the number of small files that a reader fetches.
 pub const CHECKPOINT_EVERY: u64 = 512;
 
+/// Packs that one retention run replaces: 8 GB to read, and a record of less than 100 kB.
+pub const REPACKED_PACKS_MAX: usize = 500;
+
+/// Objects that it moves. A running backup pauses while it compares them with its index.
+pub const REPACKED_OBJECTS_MAX: usize = 200_000;
+
+/// Bytes that an object takes at most in a pack's compressed table of contents, apart from its name.
+pub const PACK_LINE_BYTES: u64 = 160;
+
+/// Shards of one verification; its final step takes two requests for each.
+pub const SHARDS_MAX: u32 = 10_000;
+
+/// Milliseconds after which the result of a shard no longer says that its files are intact.
+pub const SHARD_AGE_MAX_MS: u64 = 7 * 24 * 3600 * 1000;
+
 /// Records probed past the newest listed one in one batch: listings may be stale, a `GET` is not.
 pub const PROBE_AHEAD: u64 = 4;
 

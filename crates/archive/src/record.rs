@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 pub use self::copied::{Commit, Copied, CopiedItem, Position};
 pub use self::inline::{Inline, TailStored};
 pub use self::maintenance::{
-    Checkpoint, DamagedFile, DeletionDone, Depth, Drilled, Expired, ObjectsRemoved, TailRange, UndeletedFile, Verified,
+    Checkpoint, DamagedFile, DeletionDone, Depth, Drilled, Expired, ObjectsRemoved, Repacked, TailRange, UndeletedFile,
+    Verified,
 };
 pub use self::milvus::{Collection, CollectionPeak, MilvusSummary, QueueWindow, Unflushed};
 pub use self::rows::{ChannelMark, RowFile, RowLogStart, RowMark, RowRange, RowStop, RowsCut, RowsMerged, RowsStopped};
@@ -102,6 +103,8 @@ pub enum RecordBody {
     Expired(Expired),
     /// The files of an expiry have been deleted.
     Swept(DeletionDone),
+    /// Objects have moved to new packs, which replace mostly unused ones.
+    Repacked(Repacked),
     /// The catalog state before this record is stored in a file.
     Checkpoint(Checkpoint),
     /// The row log has further messages of Milvus's queue, or is complete up to a later time.
@@ -137,6 +140,7 @@ impl RecordBody {
         "drilled",
         "expired",
         "swept",
+        "repacked",
         "checkpoint",
         "rows_cut",
         "rows_merged",

@@ -10,7 +10,7 @@ use eyrie_archive::{
     names,
     record::Depth,
     restore::{RestoreSteps, Step},
-    verify::{Coverage, verify_plan},
+    verify::{Coverage, Listing, verify_plan},
 };
 
 use crate::common;
@@ -93,10 +93,14 @@ fn a_verification_looks_at_each_file_once_and_tells_each_chain() {
     let entries: Vec<Entry> =
         uses.iter().enumerate().map(|(at, one)| entry(&format!("files/{at}"), 1, &[*one])).collect();
     let index = index(&entries);
-    let reads = |look| verify_plan(&archive.catalog, &index, &fulls, look).checks.iter().filter(|one| one.read).count();
+    let plan_of = |coverage| verify_plan(&archive.catalog, &index, &Listing::default(), &fulls, &coverage);
+    let reads = |coverage| {
+        let plan = plan_of(coverage);
+        plan.checks.iter().cloned().chain(plan.single).filter(|one| one.read).count()
+    };
     // Two full snapshots, two change-log segments, and the objects 1, 2 and 3; 0 and 4 belong to other revisions.
-    let plan = verify_plan(&archive.catalog, &index, &fulls, Coverage::Data);
-    assert_eq!((plan.checks.len(), plan.read_bytes), (7, 7000));
+    let plan = plan_of(Coverage::Data);
+    assert_eq!((plan.files, plan.read_bytes), (7, 7000));
     assert_eq!(reads(Coverage::Structure), 0);
     assert_eq!(reads(Coverage::Sample { objects: 0, seed: 1 }), 4);
     let some: Vec<usize> = (0..20).map(|seed| reads(Coverage::Sample { objects: 1, seed })).collect();
@@ -104,13 +108,13 @@ fn a_verification_looks_at_each_file_once_and_tells_each_chain() {
     assert!(some.contains(&5), "a seed draws an object that is needed");
     assert!(reads(Coverage::Sample { objects: 9, seed: 1 }) == 7);
 
-    let none = plan.verdicts(&BTreeMap::new(), 3);
+    let none = plan.verdicts(&BTreeMap::new(), std::iter::empty(), 3);
     assert!(none.iter().all(|one| one.ok && one.depth == Depth::Data));
     // The first chain does not need the second full snapshot.
     assert_eq!((none[0].files, none[1].files), (6, 4));
     // Only the first chain needs object 1.
-    let wrong = BTreeMap::from([(entries[1].stored.path.clone(), "hash differs".to_string())]);
-    let told = plan.verdicts(&wrong, 3);
+    let wrong = plan.single.iter().take(1).map(|check| (check, "hash differs".to_string()));
+    let told = plan.verdicts(&BTreeMap::new(), wrong, 3);
     assert_eq!((told[0].ok, told[1].ok), (false, true));
     assert_eq!(told[0].damaged[0].path, entries[1].stored.path);
     for verified in told.into_iter().chain(none) {

@@ -52,8 +52,14 @@ pub const TAIL_LONG_LEN: u64 = 2 << 20;
 pub const MERGE_RETRY_AFTER: Duration = Duration::from_secs(600);
 /// Queued commands for a running tail.
 pub const COMMANDS_WAITING: usize = 16;
-/// Files that an expiry deletes before it verifies again that it is still the writer.
-pub const SWEEP_BATCH: usize = 200;
+/// Files that an expiry deletes between two signs of activity: one request, where the store deletes in batches.
+pub const SWEEP_BATCH: usize = 1000;
+/// Packs that a verification or a copy works on at once. Each is in memory, during a copy up to three times.
+pub const PACKS_READ_AT_ONCE: usize = 3;
+/// A larger file is no pack, and is not read into memory.
+pub const PACK_FILE_LEN_MAX: u64 = 128 << 20;
+/// Damaged objects that one repair copies again from Milvus's bucket; their names are sent to the running backup.
+pub const REPAIRED_AT_ONCE_MAX: usize = 100_000;
 /// Interval at which a deleting writer renews its sign of activity.
 pub const STILL_HERE_EVERY: Duration = Duration::from_secs(15);
 /// Interval at which an active writer updates the pin file.

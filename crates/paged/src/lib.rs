@@ -17,6 +17,7 @@ mod list;
 mod map;
 mod pages;
 mod set;
+mod sorter;
 #[cfg(test)]
 mod tests;
 
@@ -24,6 +25,7 @@ pub use self::file::{set_directory, trouble};
 pub use self::list::PagedList;
 pub use self::map::{Iter, PagedMap};
 pub use self::set::PagedSet;
+pub use self::sorter::Sorter;
 
 /// What a table can hold: anything that is the same after it was written as JSON and read again.
 pub trait Item: Clone + serde::Serialize + serde::de::DeserializeOwned {}

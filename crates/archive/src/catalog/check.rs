@@ -218,6 +218,9 @@ impl Catalog {
             RecordBody::Expired(expired) => self.check_expiry(expired),
             RecordBody::Swept(swept) if swept.left.len() > NAMED_MAX => Err(Fault::TooMany(swept.left.len())),
             RecordBody::Swept(swept) => self.unswept.get(&swept.expired).map(drop).ok_or(Fault::Unknown(swept.expired)),
+            RecordBody::Repacked(repacked) => {
+                repacked.packs.iter().chain([&repacked.piece]).try_for_each(|stored| self.check_new(stored))
+            }
             RecordBody::Checkpoint(checkpoint) => {
                 let name = names::checkpoint(record.seq);
                 if checkpoint.stored.path == name { Ok(()) } else { Err(Fault::Unknown(record.seq)) }

@@ -2,6 +2,7 @@
 
 pub(super) mod copied;
 mod damage;
+mod repacked;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,7 @@ use crate::{
     encryption::KeyPeriod,
     ids::{LivedMillis, Revision, Seq, StoredPath, TimelineId, UnixMillis},
     merge::MergedRange,
-    names::{self, CATALOG, CHECKPOINT, OBJECTS},
+    names::{self, CATALOG, CHECKPOINT, OBJECTS, PACKS},
     record::{DeletionDone, Expired, IndexMerged, Link, ObjectsMirrored, Record, RecordBody, Segment, Source, Stored},
     record::{RowsCut, RowsMerged, TailCut},
     rows::RowLogs,
@@ -126,6 +127,7 @@ impl Catalog {
             RecordBody::Drilled(drilled) => self.drilled(seq, at_ms, drilled),
             RecordBody::Expired(expired) => self.expire(seq, expired),
             RecordBody::Swept(swept) => self.swept(swept),
+            RecordBody::Repacked(repacked) => self.repack(seq, repacked),
             RecordBody::Checkpoint(_) => {
                 self.checkpoint = Some(link);
                 self.checkpoints.push((seq, lived));
@@ -313,7 +315,7 @@ impl Catalog {
         let own: Vec<Stored> = own.filter(|stored| !rest.files.contains(stored)).cloned().collect();
         rest.files.extend(own);
         rest.records = None;
-        if !left.iter().any(|path| path.as_str().starts_with(OBJECTS)) {
+        if !left.iter().any(|path| path.as_str().starts_with(OBJECTS) || path.as_str().starts_with(PACKS)) {
             rest.objects = None;
         }
         if !rest.files.is_empty() || rest.objects.is_some() {

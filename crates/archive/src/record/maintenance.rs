@@ -139,6 +139,15 @@ pub struct DeletionDone {
     pub left: Vec<UndeletedFile>,
 }
 
+/// See [`RecordBody::Repacked`](super::RecordBody::Repacked).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Repacked {
+    /// An index file with the new places of the objects.
+    pub piece: Stored,
+    /// The old packs. An expiry deletes them like the files that a merge has replaced.
+    pub packs: Vec<Stored>,
+}
+
 /// A file that could not be deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UndeletedFile {

@@ -8,6 +8,7 @@
 //! origin has expired, lost or reported as damaged is never removed from the replica. Plans compare states and read
 //! none of the origin's records, so they don't depend on how long the origin keeps those.
 
+mod copies;
 mod holes;
 mod lineage;
 mod metadata;
@@ -16,10 +17,11 @@ mod objects;
 use std::collections::BTreeMap;
 
 pub use self::{
+    copies::{CopyCollector, ObjectCopies, ObjectCopy},
     holes::INDEX_FILE_LOST,
     lineage::{check_origin, check_pinned_record},
     metadata::{MetadataPlan, plan_metadata},
-    objects::{ObjectChanges, plan_objects},
+    objects::{ObjectChanges, ObjectScope, needs_more, plan_objects},
 };
 use crate::{
     catalog::Catalog,

@@ -3,11 +3,13 @@
 //! A replica may keep a content of a path that the origin has expired, and whose name the origin has used again since.
 //! So versions are matched by content and by their revisions, and a new one may get another name than in the origin.
 
-use super::{FileChanges, FileCopy, Unusable, describe_unusable, position};
+use eyrie_paged::{PagedList, PagedSet};
+
+use super::{CopyCollector, FileChanges, ObjectCopies, Unusable, describe_unusable, position};
 use crate::{
     Error,
     catalog::{Catalog, Timeline, Totals},
-    ids::{Revision, SourcePath, TimelineId},
+    ids::{Revision, SourcePath, StoredPath, TimelineId},
     index::{Entry, Index, Line, ReferencedRange},
     names::{self, Encoding, Version},
     record::{DamagedFile, Stored},
@@ -17,40 +19,78 @@ use crate::{
 /// The part of a round that follows from the two object indexes.
 #[derive(Debug, Clone, Default)]
 pub struct ObjectChanges {
-    /// The lines of the replica's next index file.
-    pub lines: Vec<Line>,
+    /// The lines of the replica's next index file, sorted by path.
+    pub lines: PagedList<Line>,
     /// The objects that they add.
     pub added: Totals,
-    /// The files.
+    /// The objects to copy before the records are written.
+    pub copies: ObjectCopies,
+    /// The reports of damage and repairs.
     pub files: FileChanges,
 }
 
-/// Plans the copy of the objects that the revisions `kept` need, and of those that are damaged in the replica.
+/// What a plan of objects considers.
+#[derive(Debug, Clone, Copy)]
+pub struct ObjectScope<'a> {
+    /// The revisions whose objects the replica needs.
+    pub kept: &'a [Kept],
+    /// The paths that may differ from the last round, with those of damaged objects; `None` compares all.
+    pub paths: Option<&'a PagedSet<SourcePath>>,
+    /// Damaged files of the origin.
+    pub unusable: &'a Unusable,
+    /// Names in the replica that this round has copied already.
+    pub copied: &'a PagedSet<StoredPath>,
+}
+
+/// Whether `kept` has revisions that `before` lacks. They may need objects whose entries have not changed.
+pub fn needs_more(kept: &[Kept], before: &[Kept]) -> bool {
+    let contains = |old: &Kept, new: &Kept| old.timeline == new.timeline && old.from <= new.from && new.to <= old.to;
+    !kept.iter().all(|new| before.iter().any(|old| contains(old, new)))
+}
+
+/// Plans the copy of the objects that the kept revisions need, and of those that are damaged in the replica.
 ///
 /// # Errors
 /// An object needs another name in the replica, and that is too long.
 pub fn plan_objects(
     (origin, their_index): (&Catalog, &Index),
     (replica, own_index): (&Catalog, &Index),
-    kept: &[Kept],
-    unusable: &Unusable,
+    scope: ObjectScope<'_>,
 ) -> Result<ObjectChanges, Error> {
     let references = ByUse { current: origin.current };
-    let mut planner = ObjectPlanner { replica, references, kept, unusable, changes: ObjectChanges::default() };
+    let mut planner = ObjectPlanner {
+        replica,
+        references,
+        scope,
+        copies: CopyCollector::default(),
+        changes: ObjectChanges::default(),
+    };
+    let mut plan_path =
+        |theirs: &[Entry], own: &[Entry]| planner.plan_path(&Vec::from_iter(theirs), &Vec::from_iter(own));
 
-    let only_own = paths(own_index).filter(|path| their_index.get(path.as_str()).is_none());
-    for path in paths(their_index).chain(only_own) {
-        let (theirs, own) = (their_index.versions(&path), own_index.versions(&path));
-        planner.plan_path(&Vec::from_iter(theirs.as_slice()), &Vec::from_iter(own.as_slice()))?;
+    if let Some(paths) = scope.paths {
+        for path in paths.iter() {
+            plan_path(their_index.versions(&path).as_slice(), own_index.versions(&path).as_slice())?;
+        }
+    } else {
+        let mut own_paths = own_index.paths().peekable();
+        for (path, theirs) in their_index.paths() {
+            while let Some((_, own)) = own_paths.next_if(|(other, _)| *other < path) {
+                plan_path(&[], &own)?;
+            }
+            let own = own_paths.next_if(|(other, _)| *other == path).map(|(_, own)| own);
+            plan_path(&theirs, &own.unwrap_or_default())?;
+        }
+        own_paths.try_for_each(|(_, own)| plan_path(&[], &own))?;
     }
-    Ok(planner.changes)
+    Ok(ObjectChanges { copies: planner.copies.finish(), ..planner.changes })
 }
 
 struct ObjectPlanner<'a> {
     replica: &'a Catalog,
     references: ByUse,
-    kept: &'a [Kept],
-    unusable: &'a Unusable,
+    scope: ObjectScope<'a>,
+    copies: CopyCollector,
     changes: ObjectChanges,
 }
 
@@ -88,19 +128,19 @@ impl ObjectPlanner<'_> {
 
     fn is_needed(&self, entry: &Entry) -> bool {
         let is_new = || position(self.replica).is_none_or(|position| entry.lived_ms >= position.lived_ms);
-        self.references.need(self.kept, entry) || (entry.uses.is_empty() && is_new())
+        self.references.need(self.scope.kept, entry) || (entry.uses.is_empty() && is_new())
     }
 
     fn add(&mut self, theirs: &Entry, version: Option<Version>) -> Result<Entry, Error> {
         let entry = Entry { stored: renamed(theirs, version)?, uses: sorted(theirs.uses.clone()), ..theirs.clone() };
-        let ObjectChanges { added, files, .. } = &mut self.changes;
+        let added = &mut self.changes.added;
         added.objects += 1;
         added.bytes += entry.len;
         added.stored_bytes += entry.stored.len;
 
-        match self.unusable.get(&theirs.stored.path) {
-            None => files.copies.push(FileCopy { from: theirs.stored.path.clone(), to: entry.stored.clone() }),
-            Some(what) => files.damaged.push(damage_of(&entry, describe_unusable(what))),
+        match self.scope.unusable.get(&theirs.stored.path) {
+            None => self.add_copy(theirs, &entry),
+            Some(what) => self.changes.files.damaged.push(damage_of(&entry, describe_unusable(what))),
         }
         Ok(entry)
     }
@@ -108,14 +148,20 @@ impl ObjectPlanner<'_> {
     /// The replica keeps its file, unless that is damaged.
     fn update(&mut self, own: &Entry, theirs: &Entry) -> Result<Entry, Error> {
         let uses = self.merge_uses(&own.uses, &theirs.uses);
-        if !self.replica.is_damaged(&own.stored.path) || self.unusable.contains_key(&theirs.stored.path) {
+        if !self.replica.is_damaged(&own.stored.path) || self.scope.unusable.contains_key(&theirs.stored.path) {
             return Ok(Entry { uses, ..own.clone() });
         }
 
-        let stored = renamed(theirs, own.version())?;
-        self.changes.files.copies.push(FileCopy { from: theirs.stored.path.clone(), to: stored.clone() });
+        let entry = Entry { stored: renamed(theirs, own.version())?, uses, ..theirs.clone() };
+        self.add_copy(theirs, &entry);
         self.changes.files.repaired.push(own.stored.path.clone());
-        Ok(Entry { stored, uses, ..theirs.clone() })
+        Ok(entry)
+    }
+
+    fn add_copy(&mut self, theirs: &Entry, own: &Entry) {
+        if !self.scope.copied.contains(&own.stored.path) {
+            self.copies.add(theirs.stored.path.clone(), own);
+        }
     }
 
     /// Keeps the revisions of a damaged object up to date, since the verdict depends on them.
@@ -140,10 +186,6 @@ impl ObjectPlanner<'_> {
         };
         sorted(own.iter().filter(|one| !is_known(one)).map(closed).chain(theirs.iter().copied()).collect())
     }
-}
-
-fn paths(index: &Index) -> impl Iterator<Item = SourcePath> {
-    index.paths().map(|(path, _)| path)
 }
 
 /// For each version of the origin, the position of the same one in `own`.
@@ -186,7 +228,10 @@ fn renamed(entry: &Entry, version: Option<Version>) -> Result<Stored, Error> {
     if version == entry.version() {
         return Ok(entry.stored.clone());
     }
-    let path = names::object_file(&entry.source, names::object_nonce(name), version, Encoding::of(name))?;
+    let path = match names::packed_at(name) {
+        Some(at) => names::packed_object(&entry.source, at, version, Encoding::of(name))?,
+        None => names::object_file(&entry.source, names::object_nonce(name), version, Encoding::of(name))?,
+    };
     Ok(Stored { path, ..entry.stored.clone() })
 }
 

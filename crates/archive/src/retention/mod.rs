@@ -21,6 +21,7 @@ mod plan;
 mod planner;
 mod points;
 mod policy;
+mod repack;
 mod rows;
 
 pub use self::{
@@ -30,4 +31,5 @@ pub use self::{
     orphans::orphans,
     plan::{ExpirePlan, PlannedItem, RetainedItem, plan, plan_superseded},
     policy::{Period, Policy, Rule},
+    repack::plan_repack,
 };

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use eyrie_paged::{PagedList, PagedSet};
 use serde::{Deserialize, Serialize};
 
 use super::ExpirePlan;
@@ -26,6 +27,7 @@ pub struct Kept {
 /// Determines whether revisions reference an object.
 pub trait References {
     /// Whether any revision of `kept`, or a future one, may reference the object. Returns `true` if in doubt.
+    /// `kept` is sorted by timeline and revision, and its ranges do not overlap.
     fn need(&self, kept: &[Kept], object: &Entry) -> bool;
 }
 
@@ -40,7 +42,8 @@ impl References for ByUse {
     fn need(&self, kept: &[Kept], object: &Entry) -> bool {
         object.uses.iter().any(|one| {
             let open = one.timeline == self.current && one.to.is_none();
-            open || kept.iter().any(|kept| one.meets(kept.timeline, kept.from, kept.to))
+            let first = kept.partition_point(|kept| (kept.timeline, kept.to) < (one.timeline, one.from));
+            open || kept.get(first).is_some_and(|kept| one.meets(kept.timeline, kept.from, kept.to))
         })
     }
 }
@@ -68,10 +71,10 @@ impl References for Listed<'_> {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct ObjectPlan {
     /// The entries to delete.
-    pub removed: Vec<Entry>,
+    pub removed: PagedList<Entry>,
     /// Paths of deleted entries whose newest version is kept.
     #[serde(skip)]
-    pub stay: BTreeSet<SourcePath>,
+    pub stay: PagedSet<SourcePath>,
     /// Number of objects kept because a kept revision references them.
     pub needed: u64,
     /// Number of objects kept because they are younger than the minimum age.
@@ -81,49 +84,54 @@ pub struct ObjectPlan {
 }
 
 impl ObjectPlan {
-    /// The content of the list file that [`crate::record::ObjectsRemoved`] names: an index file with a removal entry
-    /// per object.
-    pub fn list(&self) -> Vec<u8> {
-        encode_piece(&self.removals())
+    /// Like [`plan_objects`], for some paths, each given by its versions, oldest first.
+    pub fn of_paths(plan: &ExpirePlan, paths: impl Iterator<Item = Vec<Entry>>, references: &dyn References) -> Self {
+        let mut objects = Self::default();
+        for versions in paths {
+            let count = versions.len();
+            let (mut stays, mut has_removed) = (false, None);
+            for (at, entry) in versions.into_iter().enumerate() {
+                if references.need(&plan.needed, &entry) {
+                    objects.needed += 1;
+                } else if entry.lived_ms.age(plan.lived) < plan.min_age_ms {
+                    objects.young += 1;
+                } else if entry.stored.locked_until_ms.is_some_and(|until| until > plan.now) {
+                    objects.locked += 1;
+                } else if !stays || at + 1 < count {
+                    // the newest version stays as long as any older one: a writer knows only the newest version
+                    has_removed = Some(entry.source.clone());
+                    objects.removed.push(entry);
+                    continue;
+                }
+                stays = true;
+            }
+            objects.stay.extend(has_removed.filter(|_| stays));
+        }
+        objects
     }
 
-    /// A removal entry for each object to delete.
-    pub fn removals(&self) -> Vec<Line> {
-        let removal =
-            |entry: &Entry| Line::Removed { source: entry.source.clone(), stored: Some(entry.stored.clone()) };
-        self.removed.iter().map(removal).collect()
+    /// The content of the list file that [`crate::record::ObjectsRemoved`] names, as one file in memory.
+    pub fn list(&self) -> Vec<u8> {
+        encode_piece(&Vec::from_iter(self.removals()))
+    }
+
+    /// A removal entry for each object to delete, sorted by path.
+    pub fn removals(&self) -> impl Iterator<Item = Line> + Send + use<> {
+        let removal = |entry: Entry| Line::Removed { source: entry.source, stored: Some(entry.stored) };
+        self.removed.clone().into_iter().map(removal)
     }
 
     /// Total size of the objects to delete in bytes, at the source and as stored.
     pub fn bytes(&self) -> (u64, u64) {
-        let sum = |of: fn(&Entry) -> u64| self.removed.iter().map(of).fold(0, u64::saturating_add);
-        (sum(|entry| entry.len), sum(|entry| entry.stored.len))
+        let add =
+            |sum: (u64, u64), entry: Entry| (sum.0.saturating_add(entry.len), sum.1.saturating_add(entry.stored.len));
+        self.removed.iter().fold((0, 0), add)
     }
 }
 
 /// Selects the objects to delete: those that no revision kept by `plan` references and that exceed the minimum age.
 pub fn plan_objects(plan: &ExpirePlan, index: &Index, references: &dyn References) -> ObjectPlan {
-    let mut objects = ObjectPlan::default();
-    let mut stay = BTreeSet::new();
-    for entry in index.entries() {
-        if references.need(&plan.needed, &entry) {
-            objects.needed += 1;
-        } else if entry.lived_ms.age(plan.lived) < plan.min_age_ms {
-            objects.young += 1;
-        } else if entry.stored.locked_until_ms.is_some_and(|until| until > plan.now) {
-            objects.locked += 1;
-        } else {
-            objects.removed.push(entry.clone());
-            continue;
-        }
-        stay.insert(entry.source);
-    }
-    // Keep the newest version of a path as long as any older one: a writer knows only the newest version.
-    let is_newest = |entry: &Entry| index.get(entry.source.as_str()).as_ref() == Some(entry);
-    objects.removed.retain(|entry| !(stay.contains(&entry.source) && is_newest(entry)));
-    objects.stay =
-        objects.removed.iter().map(|entry| &entry.source).filter(|path| stay.contains(*path)).cloned().collect();
-    objects
+    ObjectPlan::of_paths(plan, index.paths().map(|(_, versions)| versions), references)
 }
 
 impl Catalog {

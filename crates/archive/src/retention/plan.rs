@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::ages::Ages;
-use super::planner::RetentionPlanner;
+use super::planner::{RetentionPlanner, is_pack};
 use super::points::kept_points;
 use super::{Decision, DeleteReason, KeepReason, Kept, Policy};
 use crate::{
@@ -157,7 +157,11 @@ pub fn plan(catalog: &Catalog, policy: &Policy, now: UnixMillis) -> Result<Expir
 /// The expiry of only those files that merges have replaced; `None` if there are none to delete. No revision needs them.
 pub fn plan_superseded(catalog: &Catalog, policy: &Policy, now: UnixMillis) -> Option<Expired> {
     let planner = RetentionPlanner { catalog, policy, now, ages: Ages::new(catalog, now) };
-    let expired = planner.superseded().into_iter().filter(|(_, item)| item.decision.goes());
+    // only a full retention run looks for the readers of replaced packs
+    let with_packs = catalog.superseded().filter(|(_, old)| old.files.iter().any(is_pack));
+    let with_packs: BTreeSet<Seq> = with_packs.map(|(by, _)| by).collect();
+    let expired =
+        planner.superseded().into_iter().filter(|(by, item)| item.decision.goes() && !with_packs.contains(by));
     let superseded: Vec<Seq> = expired.map(|(by, _)| by).take(NAMES_PER_RECORD_MAX).collect();
     let policy = format!("files that were merged more than {} ago", policy.superseded);
     (!superseded.is_empty()).then(|| Expired { superseded, policy, ..Expired::default() })

@@ -9,7 +9,7 @@ use crate::{
     catalog::{Catalog, Full, TailPiece, Timeline},
     ids::{Revision, Seq, StoredPath, UnixMillis},
     limits::{LOSS_KEYS_FACTOR, LOSS_KEYS_MIN},
-    names::INDEX,
+    names::{INDEX, PACKS},
     record::Stored,
     spans::MissingData,
 };
@@ -209,17 +209,22 @@ impl RetentionPlanner<'_> {
         let planned = self.catalog.superseded().map(|(by, old)| {
             let age_ms = old.lived.age(self.ages.lived);
             let locked = old.files.iter().filter_map(|file| file.locked_until_ms).max();
-            let decision = if age_ms < self.policy.superseded.millis() {
-                Decision::Kept(KeepReason::Young)
-            } else if damaged.contains(&by) || is_index_damaged && old.files.iter().any(is_index) {
-                Decision::Kept(KeepReason::StandInDamaged)
-            } else if old.files.iter().any(|file| lists.contains(&file.path)) {
-                Decision::Kept(KeepReason::InUse)
-            } else if let Some(until_ms) = locked.filter(|until| *until > self.now) {
-                Decision::Kept(KeepReason::Locked { until_ms })
-            } else {
-                Decision::Removed(DeleteReason::Superseded)
-            };
+            // A reader has the former places of the objects. One without a hold gets the minimum age.
+            let has_packs = old.files.iter().any(is_pack);
+            let decision =
+                if age_ms < self.policy.superseded.millis() || has_packs && age_ms < self.policy.min_age.millis() {
+                    Decision::Kept(KeepReason::Young)
+                } else if has_packs && self.catalog.has_readers() {
+                    Decision::Kept(KeepReason::Held)
+                } else if damaged.contains(&by) || is_index_damaged && old.files.iter().any(is_index) {
+                    Decision::Kept(KeepReason::StandInDamaged)
+                } else if old.files.iter().any(|file| lists.contains(&file.path)) {
+                    Decision::Kept(KeepReason::InUse)
+                } else if let Some(until_ms) = locked.filter(|until| *until > self.now) {
+                    Decision::Kept(KeepReason::Locked { until_ms })
+                } else {
+                    Decision::Removed(DeleteReason::Superseded)
+                };
             let bytes = old.files.iter().map(|file| file.len).fold(0, u64::saturating_add);
             (
                 by,
@@ -273,4 +278,8 @@ impl RetentionPlanner<'_> {
         let subject = RetainedItem::Tail { timeline: line.id, first: segment.first, last: segment.last, path };
         PlannedItem { subject, bytes: segment.stored.len, age_ms: self.ages.of(piece.seq), decision }
     }
+}
+
+pub(super) fn is_pack(file: &Stored) -> bool {
+    file.path.as_str().starts_with(PACKS)
 }

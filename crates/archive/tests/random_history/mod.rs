@@ -246,14 +246,14 @@ impl RandomHistory {
         must_refuse_the_last_chain(&self.archive, &expired);
         // The expiry may include replaced segments; all other files are kept until a record names them.
         let seq = self.archive.write(RecordBody::Expired(expired));
-        for entry in &objects.removed {
+        for entry in objects.removed.iter() {
             self.index.apply(&[Line::Removed { source: entry.source.clone(), stored: None }]);
         }
         let after = self.archive.catalog.clone();
         what_must_stay_stays(&before, &after, &policy, now);
         kept_is_what_stays(&after, &plan.kept);
         young_things_stay(&plan.items, &policy);
-        removed_objects_are_needed_by_none(&objects.removed, &after);
+        removed_objects_are_needed_by_none(&Vec::from_iter(objects.removed), &after);
         self.killed_anywhere(seq);
     }
 
@@ -309,14 +309,15 @@ impl RandomHistory {
             "objects/x",
             "checkpoint/000000000001.json",
         ];
-        let left: Vec<StoredPath> = left.iter().map(|name| StoredPath::new(*name).unwrap()).collect();
+        let mut left: Vec<StoredPath> = left.iter().map(|name| StoredPath::new(*name).unwrap()).collect();
+        left.sort();
         listed.extend(left.iter().cloned());
         listed.push(StoredPath::new("notes/mine.txt").unwrap());
-        assert_eq!(orphans(catalog, &self.index, &listed, &BTreeSet::new()).unwrap(), left);
+        assert_eq!(Vec::from_iter(orphans(catalog, &self.index, listed.clone(), &BTreeSet::new()).unwrap()), left);
         let in_flight: BTreeSet<StoredPath> = left.into_iter().collect();
-        assert_eq!(orphans(catalog, &self.index, &listed, &in_flight).unwrap(), []);
+        assert!(orphans(catalog, &self.index, listed.clone(), &in_flight).unwrap().is_empty());
         if !self.index.is_empty() {
-            assert!(orphans(catalog, &Index::new(), &listed, &BTreeSet::new()).is_err());
+            assert!(orphans(catalog, &Index::new(), listed, &BTreeSet::new()).is_err());
         }
     }
 }

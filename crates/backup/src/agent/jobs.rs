@@ -19,7 +19,8 @@ use crate::capture::tail::commands::TailHandle;
 use crate::config::AgentSection;
 use crate::config::When;
 use crate::drill::{self, DrillRequest};
-use crate::maintenance::expire::{ExpiryResult, read_for_running_backup};
+use crate::maintenance::expire::{ExpiryResult, Survey};
+use crate::maintenance::repair_from::repair_pack_contents;
 use crate::maintenance::verify::{self, CheckDepth, Options, Report};
 
 /// A full snapshot waits this long for a source that does not respond; then the other jobs go first.
@@ -210,15 +211,18 @@ async fn verify(backup: &BackupJob, tail: &TailHandle, check_depth: CheckDepth) 
     if !damaged.is_empty() {
         tail.repair(damaged).await;
     }
+    if let Err(error) = repair_pack_contents(&backup.archive, &report).await {
+        backup.reporter.warn(format!("cannot repair the table of contents of a pack: {error}"));
+    }
     if !report.is_damaged() && !report.unseen.is_empty() {
-        return Err(format!("{} files could not be checked; first: {}", report.unseen.len(), report.unseen[0]));
+        return Err(format!("{} files could not be checked; first: {}", report.unseen_files, report.unseen[0]));
     }
     Ok(JobReport::Verified(Box::new(report)))
 }
 
 async fn expire(backup: &BackupJob, tail: &TailHandle) -> Result<JobReport, String> {
-    let (index, as_of) = read_for_running_backup(&backup.archive).await.map_err(|error| error.to_string())?;
-    let outcome = tail.expire(backup.config.retention.clone(), index, as_of).await;
+    let survey = Survey::read(&backup.archive, backup.config.retention.clone()).await;
+    let outcome = tail.expire(survey.map_err(|error| error.to_string())?).await;
     let outcome = outcome.map_err(|error| error.to_string())?;
     match &outcome.unfinished {
         Some(why) => Err(why.clone()),

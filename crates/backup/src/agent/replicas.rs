@@ -18,6 +18,7 @@ use super::jobs::{Job, first_damage};
 use super::status::Status;
 use super::{Stopped, state_file};
 use crate::config::{Config, ReplicaSection};
+use crate::maintenance::repair_from::repair_pack_contents;
 use crate::maintenance::replica::{Copier, CopyReport};
 use crate::maintenance::verify::{self, CheckDepth, Options};
 use crate::progress::Reporter;
@@ -239,8 +240,9 @@ impl ReplicaKeeper {
         let mut copier = copier.lock().await;
         copier.record(report.records()).await.map_err(|error| error.to_string())?;
         self.update(|facts| facts.note_catalog(copier.catalog()));
+        repair_pack_contents(&bucket, &report).await.map_err(|error| error.to_string())?;
         match report.unseen.first() {
-            Some(first) => Err(format!("{} files could not be checked; first: {first}", report.unseen.len())),
+            Some(first) => Err(format!("{} files could not be checked; first: {first}", report.unseen_files)),
             None if report.verdicts.is_empty() => Err("no snapshot chain could be checked completely".into()),
             None => Ok(()),
         }

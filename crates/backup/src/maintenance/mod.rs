@@ -2,10 +2,17 @@
 
 pub mod expire;
 pub mod forget;
+mod index_changes;
 pub mod migrate;
+mod packs;
 pub mod readers;
 pub mod repair;
 pub mod repair_from;
 pub mod replica;
 pub mod requests;
 pub mod verify;
+
+/// Runs a pass over many objects on another thread, so that a backup on this one continues.
+async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> crate::Result<T> {
+    Ok(tokio::task::spawn_blocking(work).await?)
+}

@@ -8,21 +8,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::index::encode_piece;
 use eyrie_archive::limits::NAMED_MAX;
-use eyrie_archive::record::{ObjectsMirrored, Stored};
-use eyrie_archive::replica::FileCopy;
-use eyrie_archive::{Catalog, Index, RecordBody, Sha256, StoredPath, names};
+use eyrie_archive::names::PackId;
+use eyrie_archive::packs::pack_of;
+use eyrie_archive::record::ObjectsMirrored;
+use eyrie_archive::replica::{CopyCollector, FileCopy, ObjectCopies};
+use eyrie_archive::{Catalog, Entry, Index, RecordBody, Sha256, StoredPath, names};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::ids;
-use futures::{StreamExt, TryStreamExt};
+use eyrie_paged::PagedSet;
 
-use super::replica::transfer::{Transfer, transfer};
-use super::requests;
+use super::replica::transfer::{Transfer, transfer_all};
 use super::verify::Report;
+use super::{compute, requests};
 use crate::repository::catalog::{self, OpenOptions};
 use crate::repository::index::read_index;
 use crate::repository::upload;
-use crate::{Error, ErrorKind, Result};
+use crate::{ErrorKind, Result};
 
 /// Copies the files that `report` or the catalog calls damaged from `other`, and records their repair. Returns their
 /// number; files that `other` does not have intact are left as they are.
@@ -32,42 +34,77 @@ use crate::{Error, ErrorKind, Result};
 #[boxed(?Send)]
 pub async fn repair_from(bucket: &Bucket, options: &OpenOptions, other: &Bucket, report: &Report) -> Result<u64> {
     let own = catalog::read(bucket, options.pinned()).await?.catalog;
-    let paths: BTreeSet<&StoredPath> = own.damaged().map(|(path, _)| path).chain(report.damaged_paths()).collect();
+    let known = own.damaged().map(|(path, _)| path.clone());
+    let paths: PagedSet<StoredPath> = known.chain(report.damaged_paths()).collect();
     if paths.is_empty() {
         return Ok(0);
     }
-    let damaged = files_of(bucket, &own, |stored| paths.contains(&stored.path)).await?;
 
     let theirs = catalog::read(other, None).await?.catalog;
-    let hashes: BTreeSet<Sha256> = damaged.iter().map(|stored| stored.sha256).collect();
-    let equal = files_of(other, &theirs, |stored| hashes.contains(&stored.sha256)).await?;
-    let equal: BTreeMap<Sha256, StoredPath> = equal.into_iter().map(|stored| (stored.sha256, stored.path)).collect();
-
-    let copies = damaged.into_iter().map(|to| {
+    let equal: BTreeMap<Sha256, &StoredPath> = theirs.metadata_files().map(|file| (file.sha256, &file.path)).collect();
+    let files = own.metadata_files().filter(|file| paths.contains(&file.path)).map(|file| {
         // a file that the other catalog no longer names may still exist
-        let file = FileCopy { from: equal.get(&to.sha256).unwrap_or(&to.path).clone(), to };
-        async move {
-            let is_repaired = !matches!(transfer(other, bucket, &file).await?, Transfer::Unusable(_));
-            Ok::<_, Error>(is_repaired.then_some(file.to.path))
-        }
+        FileCopy { from: equal.get(&file.sha256).copied().unwrap_or(&file.path).clone(), to: file.clone() }
     });
-    let outcomes: Vec<_> = futures::stream::iter(copies).buffer_unordered(bucket.parallel()).try_collect().await?;
-    let mut repaired: Vec<StoredPath> = outcomes.into_iter().flatten().collect();
+    let objects = plan_objects(&readable_index(bucket, &own).await?, &readable_index(other, &theirs).await?, &paths);
 
-    let count = repaired.len() as u64;
-    repaired.retain(|path| own.is_damaged(path));
+    let (mut count, mut repaired) = (0, Vec::new());
+    let mut packs_with_losses = BTreeSet::new();
+    let mut take = |file: FileCopy, outcome: Transfer| match outcome {
+        Transfer::Unusable(_) => packs_with_losses.extend(pack_of(&file.to)),
+        Transfer::Present if !paths.contains(&file.to.path) => {}
+        Transfer::Present | Transfer::Copied => {
+            count += 1;
+            repaired.extend(own.is_damaged(&file.to.path).then_some(file.to.path));
+        }
+    };
+    transfer_all((other, bucket), files.collect(), &objects, &mut take).await?;
+
     record(bucket, options, &own, &repaired).await?;
-    Ok(count)
+    Ok(count + report.damaged_packs().iter().filter(|pack| !packs_with_losses.contains(*pack)).count() as u64)
 }
 
-/// The wanted ones of all files with data. Without a readable index, objects are left out.
-async fn files_of(bucket: &Bucket, catalog: &Catalog, is_wanted: impl Fn(&Stored) -> bool) -> Result<Vec<Stored>> {
-    let index = match read_index(bucket, catalog).await {
-        Err(error) if error.kind == ErrorKind::IndexDamaged => Index::new(),
-        index => index?,
+/// Gives the packs whose table of contents `report` calls damaged a new one, from the object index. Returns their
+/// number. The objects keep their places, so nothing is recorded.
+///
+/// # Errors
+/// The archive failed.
+#[boxed(?Send)]
+pub async fn repair_pack_contents(bucket: &Bucket, report: &Report) -> Result<u64> {
+    if report.damaged_packs().is_empty() {
+        return Ok(0);
+    }
+    let index = readable_index(bucket, &catalog::read(bucket, None).await?.catalog).await?;
+    let packs = report.damaged_packs().iter().map(|pack| names::pack(*pack)).collect();
+    let objects = compute(move || plan_objects(&index, &Index::new(), &packs)).await?;
+    Ok(transfer_all((bucket, bucket), Vec::new(), &objects, &mut |_, _| {}).await?.files)
+}
+
+/// The damaged objects, and all others of a damaged pack: its table of contents must list them.
+fn plan_objects(own: &Index, theirs: &Index, damaged: &PagedSet<StoredPath>) -> ObjectCopies {
+    let mut packs: BTreeSet<PackId> = BTreeSet::new();
+    packs.extend(
+        damaged.iter().filter_map(|path| names::pack_id(path.as_str()).or(names::packed_at(&path).map(|at| at.pack))),
+    );
+    let is_wanted = |entry: &Entry| match pack_of(&entry.stored) {
+        Some(pack) => packs.contains(&pack),
+        None => damaged.contains(&entry.stored.path),
     };
-    let all = catalog.metadata_files().cloned().chain(index.entries().map(|entry| entry.stored));
-    Ok(all.filter(|stored| is_wanted(stored)).collect())
+
+    let mut copies = CopyCollector::default();
+    for entry in own.entries().filter(is_wanted) {
+        let equal = theirs.versions(&entry.source).find(|other| other.stored.sha256 == entry.stored.sha256);
+        copies.add(equal.map_or_else(|| entry.stored.path.clone(), |other| other.stored.path), &entry);
+    }
+    copies.finish()
+}
+
+/// Without a readable index, objects are left out.
+async fn readable_index(bucket: &Bucket, catalog: &Catalog) -> Result<Index> {
+    match read_index(bucket, catalog).await {
+        Err(error) if error.kind == ErrorKind::IndexDamaged => Ok(Index::new()),
+        index => index,
+    }
 }
 
 /// Withdraws the catalog's reports of damage. The files keep their names and hashes, so the index file is empty.

@@ -15,6 +15,7 @@ pub mod rebuild;
 mod recording;
 pub mod repair;
 mod repairing;
+mod retention;
 pub mod tracker;
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
@@ -65,7 +66,7 @@ pub struct Mirror {
     /// Damaged objects copied again and not recorded yet, each with its damaged file.
     repaired: Vec<(StoredPath, Copied)>,
     /// Names that an expiry is deleting; they must not be written now.
-    blocked: HashSet<String>,
+    blocked: PagedSet<String>,
     later: VecDeque<(Instant, String)>,
     reviewed_at: Instant,
     rechecked_at: Instant,
@@ -120,7 +121,7 @@ impl Mirror {
             to_repair,
             repairing: HashSet::new(),
             repaired: Vec::new(),
-            blocked: HashSet::new(),
+            blocked: PagedSet::new(),
             later: VecDeque::new(),
             reviewed_at: now,
             rechecked_at: now,
@@ -281,7 +282,9 @@ impl Mirror {
     }
 
     fn is_blocked(&self, path: &str) -> bool {
-        let inside = || path.ends_with('/') && self.blocked.iter().any(|blocked| blocked.starts_with(path));
+        let inside = || {
+            path.ends_with('/') && self.blocked.iter_from(path).next().is_some_and(|blocked| blocked.starts_with(path))
+        };
         !self.blocked.is_empty() && (self.blocked.contains(path) || inside())
     }
 

@@ -36,18 +36,6 @@ pub async fn read_index(bucket: &Bucket, catalog: &Catalog) -> Result<Index> {
     Ok(index)
 }
 
-/// Brings an index up to date that was read at record `as_of`. Fails like [`read_index`].
-pub(crate) async fn update_index(bucket: &Bucket, catalog: &Catalog, as_of: Seq, index: &mut Index) -> Result<()> {
-    let Some(pieces) = catalog.pieces_after(as_of) else {
-        *index = read_index(bucket, catalog).await?;
-        return Ok(());
-    };
-    for piece in pieces {
-        apply_file(bucket, &piece.stored, index).await?;
-    }
-    Ok(())
-}
-
 /// Applies one index file. Fails like [`read_index`].
 pub(crate) async fn apply_file(bucket: &Bucket, stored: &Stored, index: &mut Index) -> Result<()> {
     let outcome = read_lines(bucket, stored, &mut |lines| index.take(lines)).await;

@@ -88,6 +88,11 @@ impl PackWriter {
         Ok(())
     }
 
+    /// The bytes of a pack, followed by a new table of contents with these entries, for a repair.
+    pub(crate) fn append_contents(id: PackId, bytes: &[u8], entries: Vec<Entry>) -> Result<Bytes> {
+        Self { id, bytes: bytes.into(), contents: entries.into_iter().map(Line::Mirrored).collect() }.finish()
+    }
+
     fn finish(mut self) -> Result<Bytes> {
         let contents = zstd::bulk::compress(&encode_piece(&self.contents), 1)
             .map_err(|cause| Error::new(ErrorKind::Internal, format!("cannot compress a pack's contents: {cause}")))?;

@@ -345,7 +345,7 @@ pub(super) async fn expire_origin(sample: &mut Sample) {
     sample.expire(plan.record(), &objects).await;
 
     let (_, pending) = sample.catalog.unswept().last().unwrap();
-    for stored in pending.files.iter().chain(objects.removed.iter().map(|entry| &entry.stored)) {
+    for stored in pending.files.iter().cloned().chain(objects.removed.iter().map(|entry| entry.stored)) {
         sample.bucket.delete(stored.path.as_str()).await.unwrap();
     }
 }

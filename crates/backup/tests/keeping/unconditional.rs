@@ -5,6 +5,7 @@ use eyrie_archive::Policy;
 use eyrie_backup::ErrorKind;
 use eyrie_backup::capture::tail::commands;
 use eyrie_backup::capture::tail::run::Until;
+use eyrie_backup::maintenance::expire::Survey;
 use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
 use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
 use eyrie_object_storage::bucket::{Action, Bucket};
@@ -38,9 +39,7 @@ async fn a_milvus_is_taken_and_followed_there() {
     let last = etcd.put("a", "x").await;
     wait_for(&archive, last).await;
     // retention writes records alongside the tail
-    let reading = catalog::read(&archive, None).await.unwrap();
-    let index = eyrie_backup::objects::read_index(&archive, &reading.catalog).await.unwrap();
-    desk.expire(Policy::default(), index, reading.catalog.head().seq).await.unwrap();
+    desk.expire(Survey::read(&archive, Policy::default()).await.unwrap()).await.unwrap();
     stop.send(()).unwrap();
     tail.await.unwrap().unwrap();
     must_be_whole(&archive).await;

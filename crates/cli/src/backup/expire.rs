@@ -122,6 +122,10 @@ impl Expire {
         if prepared.orphans > 0 {
             page += &format!("{} orphaned files of interrupted runs\n", prepared.orphans);
         }
+        if prepared.repacked.packs > 0 {
+            let (packs, objects) = (prepared.repacked.packs, prepared.repacked.objects);
+            page += &format!("move {objects} objects out of {packs} mostly unused packs, which a later run deletes\n");
+        }
         for seq in &prepared.unswept {
             page += &format!("the expiry of record {seq} was interrupted: its files are deleted now\n");
         }

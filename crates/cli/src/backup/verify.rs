@@ -2,10 +2,12 @@
 
 use std::path::PathBuf;
 
+use eyrie_archive::limits::SHARDS_MAX;
+use eyrie_archive::verify::Shard;
 use eyrie_backup::capture::snapshot::MilvusBucket;
 use eyrie_backup::config::Config;
-use eyrie_backup::maintenance::repair_from::repair_from;
-use eyrie_backup::maintenance::verify::{self, CheckDepth, Options, Report};
+use eyrie_backup::maintenance::repair_from::{repair_from, repair_pack_contents};
+use eyrie_backup::maintenance::verify::{self, CheckDepth, Options, Report, shards};
 use eyrie_backup::maintenance::{repair, requests};
 use eyrie_backup::objects::repair::Repaired;
 use eyrie_backup::progress::Reporter;
@@ -32,6 +34,13 @@ pub(super) struct Verify {
     /// Read and check all data
     #[arg(long, conflicts_with = "sample")]
     read_data: bool,
+    /// Read only one of N shares of the data, and store the result for --finish-shards
+    #[arg(long, value_name = "I/N", requires = "read_data", conflicts_with_all = ["repair", "no_record", "record"])]
+    shard: Option<Shard>,
+    /// Check that all N shards are complete, and report and record their result
+    #[arg(long, value_name = "N", requires = "read_data", conflicts_with_all = ["repair", "shard"])]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(SHARDS_MAX)))]
+    finish_shards: Option<u32>,
     /// Read all metadata and this percentage of the objects
     #[arg(long, value_name = "N%", value_parser = percent)]
     sample: Option<f64>,
@@ -88,37 +97,94 @@ impl Verify {
         let reporter = progress::backup::reporter(&progress);
         let opening = OpenOptions { pin: Some(pin), ..OpenOptions::default() };
         let job = Job { config: &config, bucket: &bucket, options, opening, reporter };
-        let mut repairs = Repairs::default();
-        let verified = if self.repair { self.repair(&job, &mut repairs).await } else { job.verify().await };
-        progress.finish();
-        let report = match verified {
-            Ok(report) => report,
-            Err(error) if is_inconclusive(&error) => return refused(&error),
-            Err(error) => return failed(&error),
-        };
+        if let Some(shard) = self.shard {
+            let verified = shards::verify_shard(&bucket, shard, pinned, &job.reporter).await;
+            progress.finish();
+            return self.print_shard(&bucket, shard, verified);
+        }
 
+        let mut repairs = Repairs::default();
+        let verified = match self.finish_shards {
+            Some(count) => shards::finish(&bucket, count, pinned, &job.reporter).await,
+            None if self.repair => self.repair(&job, &mut repairs).await,
+            None => job.verify().await,
+        };
+        progress.finish();
+        match verified {
+            Ok(report) => self.record_and_print(&job, &report, &repairs).await,
+            Err(error) => end_with(&error),
+        }
+    }
+
+    async fn record_and_print(&self, job: &Job<'_>, report: &Report, repairs: &Repairs) -> i32 {
+        let Job { config, bucket, .. } = *job;
         let recorded = if self.no_record {
             Err("nothing was to be recorded".into())
         } else if report.is_replica && !self.record && !self.repair {
             Err("a replica is changed only with --record".into())
         } else {
-            job.record(&report).await
+            job.record(report).await
         };
+        if let (Some(count), Ok(())) = (self.finish_shards, &recorded) {
+            shards::remove_results(bucket, count).await;
+        }
+
         match self.output {
-            Output::Json => out(&format!("{}\n", machine(&report, &recorded, &repairs))),
+            Output::Json => out(&format!("{}\n", machine(report, &recorded, repairs))),
             Output::Text => {
                 // a running backup learns only of recorded damage
-                let reading = if recorded.is_ok() { catalog::read(&bucket, None).await.ok() } else { None };
+                let reading = if recorded.is_ok() { catalog::read(bucket, None).await.ok() } else { None };
                 let advisor = self.settings.advisor(reading.as_ref().map(|reading| &reading.catalog));
                 let has_copies = self.settings.other_copies(&config.archive).is_ok_and(|copies| !copies.is_empty());
-                let conclusion = conclusion(&report, self.repair, has_copies, &advisor);
-                out(&format!("{}{}{}{conclusion}\n", repair_text(&repairs), text(&bucket, &report), verdict(&report)));
+                let repair = match self.finish_shards {
+                    Some(_) => "run this command again with --repair in place of --read-data and --finish-shards",
+                    None => "run this command again with --repair",
+                };
+                let conclusion = conclusion(report, (!self.repair).then_some(repair), has_copies, &advisor);
+                out(&format!("{}{}{}{conclusion}\n", repair_text(repairs), text(bucket, report), verdict(report)));
                 if let Err(why) = &recorded {
                     out(&format!("Result not recorded in the catalog: {why}\n"));
                 }
             }
         }
-        exit_code(&report)
+        exit_code(report)
+    }
+
+    fn print_shard(&self, bucket: &Bucket, shard: Shard, verified: Result<(Report, bool)>) -> i32 {
+        let (report, is_complete) = match verified {
+            Ok(verified) => verified,
+            Err(error) => return end_with(&error),
+        };
+        let code = match (report.is_damaged(), is_complete) {
+            (true, _) => FAILED,
+            (false, true) => DONE,
+            (false, false) => REFUSED,
+        };
+
+        if self.output == Output::Json {
+            let mut value = serde_json::to_value(&report).unwrap_or_default();
+            value["event"] = "shard_verified".into();
+            value["shard"] = shard.to_string().into();
+            value["complete"] = is_complete.into();
+            value["ok"] = (code == DONE).into();
+            out(&format!("{value}\n"));
+            return code;
+        }
+        let advisor = self.settings.advisor(None);
+        let conclusion = if is_complete {
+            let found = if report.is_damaged() { "has found damage" } else { "has found no damage in its files" };
+            let finish = advisor.command(&format!("verify --read-data --finish-shards {}", shard.count));
+            format!("Shard {shard} is complete, and {found}. Next: when all shards are complete, run {finish}.")
+        } else if report.is_index_damaged() {
+            format!(
+                "Shard {shard} is not complete. Next: run {}, then all shards again.",
+                advisor.command("verify --repair")
+            )
+        } else {
+            format!("Shard {shard} is not complete: some files could not be checked. Next: run this command again.")
+        };
+        out(&format!("{}{conclusion}\n", text(bucket, &report)));
+        code
     }
 
     /// Repairs the object index, verifies the archive, repairs damaged objects, and verifies again if there were any.
@@ -131,6 +197,10 @@ impl Verify {
 
         let mut report = job.verify().await?;
         self.repair_from_copies(job, &mut report, repairs).await?;
+        repairs.packs = repair_pack_contents(job.bucket, &report).await?;
+        if repairs.packs > 0 {
+            report = job.verify().await?;
+        }
         let damaged = report.damaged_objects();
         if damaged.is_empty() || repairs.error.is_some() {
             return Ok(report);
@@ -188,6 +258,8 @@ struct Repairs {
     objects: Option<Repaired>,
     /// Other copies of the archive, each with the number of files that were repaired from it.
     copies: Vec<(String, Result<u64>)>,
+    /// Packs that got a new table of contents from the object index.
+    packs: u64,
     /// Why it stopped.
     error: Option<String>,
 }
@@ -204,6 +276,10 @@ impl Job<'_> {
         }
         requests::record(self.bucket, &self.opening, report.records()).await.map_err(|error| error.to_string())
     }
+}
+
+fn end_with(error: &Error) -> i32 {
+    if is_inconclusive(error) { refused(error) } else { failed(error) }
 }
 
 /// Whether the error says nothing about the archive: an unreachable one is not necessarily damaged.
@@ -228,6 +304,9 @@ fn repair_text(repairs: &Repairs) -> String {
             Ok(files) => format!("Repaired {} from {address}\n", plural(*files, "file")),
             Err(error) => format!("Not repaired from {address}: {error}\n"),
         };
+    }
+    if repairs.packs > 0 {
+        text += &format!("Wrote the table of contents of {} again\n", plural(repairs.packs, "pack"));
     }
     if let Some(repaired) = &repairs.objects {
         text += &format!("{} damaged objects were copied again\n", repaired.copied);
@@ -261,6 +340,9 @@ fn machine(report: &Report, recorded: &Result<(), String>, repairs: &Repairs) ->
             json!({"archive": address, "files": repaired.as_ref().ok(), "error": error})
         };
         value["repaired_from"] = repairs.copies.iter().map(describe).collect();
+    }
+    if repairs.packs > 0 {
+        value["repaired_packs"] = repairs.packs.into();
     }
     if let Some(why) = &repairs.error {
         value["not_repaired"] = json!(why);
@@ -311,12 +393,14 @@ fn verdict(report: &Report) -> String {
     }
 }
 
-/// The last line, with the next step.
-fn conclusion(report: &Report, has_repaired: bool, has_copies: bool, advisor: &Advisor) -> String {
-    let is_repairable =
-        report.is_index_damaged() || !report.damaged_objects().is_empty() || (has_copies && report.damaged_files > 0);
-    let next = if is_repairable && !has_repaired {
-        "run this command again with --repair".into()
+/// The last line, with the next step. `repair` says how to repair, unless that was just tried.
+fn conclusion(report: &Report, repair: Option<&str>, has_copies: bool, advisor: &Advisor) -> String {
+    let is_repairable = report.is_index_damaged()
+        || !report.damaged_objects().is_empty()
+        || !report.damaged_packs().is_empty()
+        || (has_copies && report.damaged_files > 0);
+    let next = if is_repairable && let Some(repair) = repair {
+        repair.into()
     } else if report.is_newest_restorable() {
         format!("run {} to see what can be restored", advisor.command("list"))
     } else if report.is_replica {

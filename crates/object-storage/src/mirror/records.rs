@@ -10,8 +10,20 @@ const COMPLETION_MARKER: &str = "meta/backup_meta.json";
 /// Kinds of records that only a running backup writes.
 const DATA_KINDS: [&str; 4] = ["full_taken", "tail_cut", "objects_mirrored", "rows_cut"];
 /// The folders of archives and logical backups, with everything that their records name.
-const FOLDERS: [&str; 11] =
-    [CATALOG, "checkpoint/", "full/", "tail/", "rows/", "index/", "objects/", "meta/", "binlogs/", "bundle/", "eyrie/"];
+const FOLDERS: [&str; 12] = [
+    CATALOG,
+    "checkpoint/",
+    "full/",
+    "tail/",
+    "rows/",
+    "index/",
+    "objects/",
+    "packs/",
+    "meta/",
+    "binlogs/",
+    "bundle/",
+    "eyrie/",
+];
 
 /// For a record or a completion marker, the folder of its backup: empty, or with a final slash.
 pub(super) fn backup_of(key: &str) -> Option<&str> {

@@ -1,26 +1,29 @@
 //! Commands to a running tail. While a tail runs, only it writes to the archive. So verification, drills and retention send it what
 //! to record. Retention runs in the tail, which knows the objects in use.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
+use eyrie_archive::catalog::PendingDeletion;
+use eyrie_archive::names::{self, PackId};
+use eyrie_archive::packs::pack_of;
 use eyrie_archive::record::Expired;
 use eyrie_archive::retention::plan_superseded;
-use eyrie_archive::{Index, Policy, RecordBody, Seq};
+use eyrie_archive::{Entry, RecordBody, Seq};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use super::collections::CollectionWrites;
 use super::run::Run;
-use crate::limits::{COMMANDS_WAITING, SWEEP_BATCH};
-use crate::maintenance::expire::{self, Deleted, ExpiryResult, Prepared, Sweep};
+use crate::limits::COMMANDS_WAITING;
+use crate::maintenance::expire::{self, Background, Deleted, ExpiryResult, Prepared, Repacking, Survey, Sweep};
 use crate::maintenance::readers::with_readers;
 use crate::maintenance::requests;
+use crate::objects::Mirror;
 use crate::objects::rebuild::Rebuilt;
-use crate::progress::{Event, Reporter};
-use crate::repository::catalog::{Fence, now};
-use crate::repository::index::update_index;
+use crate::progress::Reporter;
+use crate::repository::catalog::now;
 use crate::{Error, ErrorKind, Result};
 
 /// Longest interval at which a tail deletes the files that merges have replaced.
@@ -32,7 +35,7 @@ const CLEANUP_RETRY_AFTER: Duration = Duration::from_secs(3600);
 #[derive(Debug)]
 enum TailCommand {
     Record(Vec<RecordBody>, oneshot::Sender<Result<()>>),
-    Expire(Box<Expiry>, oneshot::Sender<Result<ExpiryResult>>),
+    Expire(Box<Survey>, oneshot::Sender<Result<ExpiryResult>>),
     Repair(Vec<String>),
     RebuildIndex,
     RecordIndex(Box<Rebuilt>, oneshot::Sender<Result<bool>>),
@@ -41,20 +44,11 @@ enum TailCommand {
     CollectionWrites(oneshot::Sender<Option<CollectionWrites>>),
 }
 
-/// Input of a retention run.
-#[derive(Debug)]
-struct Expiry {
-    policy: Policy,
-    /// The index as of this record; the tail reads newer index files itself.
-    index: Index,
-    as_of: Seq,
-}
-
 /// Expiries that have not started yet.
 #[derive(Default)]
 pub(super) struct QueuedExpiries {
     /// They wait for the deletions of an earlier one.
-    requested: VecDeque<(Box<Expiry>, oneshot::Sender<Result<ExpiryResult>>)>,
+    requested: VecDeque<(Box<Survey>, oneshot::Sender<Result<ExpiryResult>>)>,
     /// When the files that merges have replaced are deleted next.
     cleanup_at: Option<Instant>,
 }
@@ -95,15 +89,14 @@ impl TailHandle {
         outcome.await.map_err(stopped)?
     }
 
-    /// Runs retention, with an index that was read as of this record; returns when all files are deleted.
+    /// Runs retention, with the policy of this survey; returns when all files are deleted.
     ///
     /// # Errors
     /// Why it failed or is incomplete.
     #[boxed]
-    pub async fn expire(&self, policy: Policy, index: Index, as_of: Seq) -> Result<ExpiryResult> {
+    pub async fn expire(&self, survey: Survey) -> Result<ExpiryResult> {
         let (response, outcome) = oneshot::channel();
-        let expiry = Box::new(Expiry { policy, index, as_of });
-        self.0.send(TailCommand::Expire(expiry, response)).await.map_err(stopped)?;
+        self.0.send(TailCommand::Expire(Box::new(survey), response)).await.map_err(stopped)?;
         outcome.await.map_err(stopped)?
     }
 
@@ -171,7 +164,7 @@ pub(super) struct Received(TailCommand);
 
 /// Running deletions. They are aborted on drop, since only the writer may delete.
 pub(super) struct Sweeping {
-    task: JoinHandle<Vec<(Seq, bool, Deleted)>>,
+    task: JoinHandle<Background>,
     prepared: Option<Prepared>,
     response: Option<oneshot::Sender<Result<ExpiryResult>>>,
 }
@@ -259,33 +252,39 @@ impl Run<'_> {
             sweeps.extend(Sweep::of(&self.backup.archive, self.writer.catalog(), None, seq).await?);
         }
         if !sweeps.is_empty() {
-            let task = tokio::spawn(delete_all(self.writer.fence(), sweeps, Reporter::none()));
+            let task = tokio::spawn(Background::run(self.writer.fence(), sweeps, None, Reporter::none()));
             self.sweeping = Some(Sweeping { task, prepared: None, response: None });
         }
         Ok(())
     }
 
-    /// Unfinished expiries without objects.
+    /// Unfinished expiries without objects and packs.
     fn pending_cleanups(&self) -> Vec<Seq> {
-        self.writer.catalog().unswept().filter(|(_, rest)| rest.objects.is_none()).map(|(seq, _)| seq).collect()
+        let needs_index = |rest: &PendingDeletion| {
+            rest.objects.is_some() || rest.files.iter().any(|file| names::pack_id(file.path.as_str()).is_some())
+        };
+        self.writer.catalog().unswept().filter(|(_, rest)| !needs_index(rest)).map(|(seq, _)| seq).collect()
     }
 
     /// Starts an expiry; its deletions run in the background. An error before anything is recorded is only returned to
     /// the requester, any later one also ends the run.
-    async fn expire(&mut self, expiry: Expiry, response: oneshot::Sender<Result<ExpiryResult>>) -> Result<()> {
+    async fn expire(&mut self, mut survey: Survey, response: oneshot::Sender<Result<ExpiryResult>>) -> Result<()> {
         if let Some(mirror) = self.mirror.as_mut().filter(|_| self.is_source_known) {
             mirror.settle(&mut self.writer).await?;
         }
-        let (prepared, index, expired) = match self.plan_expiry(expiry).await {
+        let pending = self.mirror.as_ref().map(Mirror::pending_packs).unwrap_or_default();
+        let (prepared, expired) = match self.plan_expiry(&mut survey, &pending).await {
             Ok(planned) => planned,
             Err(error) => {
                 let _ = response.send(Err(error));
                 return Ok(());
             }
         };
-        match self.record_expiry(&prepared, index, expired).await {
+        match self.record_expiry(&prepared, &mut survey, expired).await {
             Ok(sweeps) => {
-                let task = tokio::spawn(delete_all(self.writer.fence(), sweeps, self.backup.reporter.clone()));
+                let repacking = Some(Repacking { survey, catalog: self.writer.catalog().clone(), pending });
+                let task =
+                    tokio::spawn(Background::run(self.writer.fence(), sweeps, repacking, self.backup.reporter.clone()));
                 self.sweeping = Some(Sweeping { task, prepared: Some(prepared), response: Some(response) });
                 Ok(())
             }
@@ -296,18 +295,22 @@ impl Run<'_> {
         }
     }
 
-    /// Determines what expires. Returns it with the current object index and the record to write.
-    async fn plan_expiry(&mut self, expiry: Expiry) -> Result<(Prepared, Index, Option<Expired>)> {
-        let Expiry { policy, mut index, as_of } = expiry;
-        update_index(&self.backup.archive, self.writer.catalog(), as_of, &mut index).await?;
+    /// Determines what expires, and returns it with the record to write. The mirror is about to record objects in the
+    /// packs `pending`.
+    async fn plan_expiry(
+        &mut self,
+        survey: &mut Survey,
+        pending: &BTreeSet<PackId>,
+    ) -> Result<(Prepared, Option<Expired>)> {
+        survey.catch_up(&self.backup.archive, self.writer.catalog()).await?;
         let now = expire::trusted_time(&self.writer).await?;
         let catalog = with_readers(&self.backup.archive, self.writer.catalog(), now).await?;
-        let mut prepared = expire::plan(&catalog, Ok(&index), &policy, now)?;
-        if let Some(mirror) = &self.mirror {
-            prepared.spare(|file| mirror.is_in_use(file));
-        }
+        let prepared = survey.confirm(&catalog, now, &|entry: &Entry| {
+            self.mirror.as_ref().is_some_and(|mirror| mirror.is_in_use(entry.source.as_str()))
+                || pack_of(&entry.stored).is_some_and(|pack| pending.contains(&pack))
+        })?;
         let expired = expire::store_removals(&self.writer, &prepared).await?;
-        Ok((prepared, index, expired))
+        Ok((prepared, expired))
     }
 
     /// Records what expires. From then on, these files count as deleted, and nothing is written under their names.
@@ -315,15 +318,15 @@ impl Run<'_> {
     async fn record_expiry(
         &mut self,
         prepared: &Prepared,
-        mut index: Index,
+        survey: &mut Survey,
         expired: Option<Expired>,
     ) -> Result<Vec<Sweep>> {
         if let Some(expired) = expired {
             expire::record_expired(&mut self.writer, expired).await?;
             if let Some(mirror) = &mut self.mirror {
-                mirror.block(prepared.objects_gone().map(str::to_owned));
+                mirror.block(prepared.objects_gone());
             }
-            index.apply(&prepared.removals());
+            survey.note_expiry(prepared, self.writer.catalog());
         }
         if self.backup.config.append_only {
             return Ok(Vec::new());
@@ -331,10 +334,16 @@ impl Run<'_> {
         let unswept: Vec<Seq> = self.writer.catalog().unswept().map(|(seq, _)| seq).collect();
         let mut sweeps = Vec::new();
         for seq in unswept {
-            let sweep = Sweep::of(&self.backup.archive, self.writer.catalog(), Some(&index), seq).await?;
+            let sweep = Sweep::of(
+                &self.backup.archive,
+                self.writer.catalog(),
+                survey.complete_index(self.writer.catalog()),
+                seq,
+            )
+            .await?;
             let Some(sweep) = sweep else { continue };
             if let Some(mirror) = &mut self.mirror {
-                mirror.block(sweep.sources.iter().cloned());
+                mirror.block(sweep.sources.iter());
             }
             sweeps.push(sweep);
         }
@@ -342,17 +351,22 @@ impl Run<'_> {
     }
 
     /// Handles completed deletions.
-    pub(super) async fn take_in_sweep(&mut self, ended: Result<Vec<(Seq, bool, Deleted)>>) -> Result<()> {
+    pub(super) async fn take_in_sweep(&mut self, ended: Result<Background>) -> Result<()> {
         let Some(mut sweeping) = self.sweeping.take() else { return Ok(()) };
         if let Some(mirror) = &mut self.mirror {
             mirror.unblock();
         }
         let mut all = Deleted::default();
-        for (seq, is_complete, done) in ended? {
+        let mut ended = ended?;
+        for (seq, is_complete, done) in std::mem::take(&mut ended.sweeps) {
             expire::swept(&mut self.writer, seq, is_complete, &done).await?;
             all.add(done);
         }
-        if let (Some(prepared), Some(response)) = (sweeping.prepared.take(), sweeping.response.take()) {
+        if let (Some(mut prepared), Some(response)) = (sweeping.prepared.take(), sweeping.response.take()) {
+            match ended.record_moves(&mut self.writer, self.mirror.as_mut()).await? {
+                Ok(count) => prepared.repacked = count,
+                Err(error) => all.unfinished = all.unfinished.or(Some(error.context("cannot repack").to_string())),
+            }
             let deferred_by = self.backup.config.append_only.then(|| self.writer.me().clone());
             let outcome = ExpiryResult { deferred_by, ..ExpiryResult::of(prepared, all) };
             let _ = response.send(Ok(outcome));
@@ -379,7 +393,7 @@ impl Run<'_> {
             return Ok(());
         }
         self.follows_expiry |= expire::marker::may_still_delete(&self.backup.archive).await?;
-        let with_objects = |rest: &eyrie_archive::catalog::PendingDeletion| rest.objects.is_some();
+        let with_objects = |rest: &PendingDeletion| rest.objects.is_some();
         if !self.writer.catalog().unswept().any(|(_, rest)| with_objects(rest)) {
             return Ok(());
         }
@@ -393,31 +407,9 @@ impl Run<'_> {
 }
 
 /// Awaits the task of [`Sweeping`]; pends forever if there is none.
-pub(super) async fn swept(sweeping: Option<&mut Sweeping>) -> Result<Vec<(Seq, bool, Deleted)>> {
+pub(super) async fn swept(sweeping: Option<&mut Sweeping>) -> Result<Background> {
     match sweeping {
         Some(sweeping) => (&mut sweeping.task).await.map_err(Error::from),
         None => std::future::pending().await,
     }
-}
-
-async fn delete_all(mut fence: Fence, sweeps: Vec<Sweep>, reporter: Reporter) -> Vec<(Seq, bool, Deleted)> {
-    let of_files = sweeps.iter().map(|sweep| sweep.files.len() as u64).sum();
-    let mut files = 0;
-    let mut all = Vec::new();
-    for sweep in sweeps {
-        let mut done = Deleted::default();
-        for batch in sweep.files.chunks(SWEEP_BATCH) {
-            match expire::delete(&mut fence, batch).await {
-                Ok(deleted) => done.add(deleted),
-                Err(error) => done.unfinished = Some(error.to_string()),
-            }
-            files += batch.len() as u64;
-            reporter.report(Event::Deleting { files, of_files });
-            if done.unfinished.is_some() {
-                break;
-            }
-        }
-        all.push((sweep.expired, sweep.is_complete(), done));
-    }
-    all
 }

@@ -94,8 +94,7 @@ async fn execute(bucket: &Bucket, tail: &TailHandle, request: Request) -> Result
         Request::Repair(objects) => tail.repair(objects).await,
         Request::RecordIndex(rebuilt) => return Ok(tail.record_index(rebuilt).await?.into()),
         Request::Expire(policy) => {
-            let (index, as_of) = expire::read_for_running_backup(bucket).await?;
-            let outcome = tail.expire(policy, index, as_of).await?;
+            let outcome = tail.expire(expire::Survey::read(bucket, policy).await?).await?;
             return Ok(serde_json::to_value(outcome).unwrap_or_default());
         }
     }

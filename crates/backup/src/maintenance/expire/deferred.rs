@@ -3,14 +3,14 @@
 //! Such a backup gives every object a name of its own, so it never needs an expired name again. Any other writer that
 //! starts meanwhile finds the unfinished expiry, or the marker, and does the same.
 
-use eyrie_archive::record::DeletionDone;
+use eyrie_archive::record::{DeletionDone, Stored};
 use eyrie_archive::{RecordBody, WriterId};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::ids;
+use eyrie_paged::PagedList;
 
-use super::sweep::{Deleted, Sweep, delete_group};
+use super::sweep::{Deleted, Sweep, batches, delete_batch, delete_group};
 use super::{complete_index, marker};
-use crate::limits::SWEEP_BATCH;
 use crate::maintenance::requests;
 use crate::progress::{Event, Reporter};
 use crate::repository::catalog::{self, OpenOptions};
@@ -37,7 +37,7 @@ pub(super) async fn delete_for_backup(
     let expiries: Vec<_> = catalog.unswept().map(|(seq, _)| seq).collect();
     for expired in expiries {
         let Some(sweep) = Sweep::of(bucket, &catalog, index.as_ref(), expired).await? else { continue };
-        let done = delete_files(bucket, &sweep, reporter).await;
+        let done = delete_files(bucket, sweep.list_files(bucket).await?, reporter).await;
         if sweep.is_complete() && done.can_be_recorded() {
             records.push(RecordBody::Swept(DeletionDone { expired, left: done.left.clone() }));
         }
@@ -54,11 +54,15 @@ pub(super) async fn delete_for_backup(
     Ok(all)
 }
 
-async fn delete_files(bucket: &Bucket, sweep: &Sweep, reporter: &Reporter) -> Deleted {
+async fn delete_files(bucket: &Bucket, files: PagedList<Stored>, reporter: &Reporter) -> Deleted {
     let mut done = Deleted::default();
-    for batch in sweep.files.chunks(SWEEP_BATCH) {
-        done.add(delete_group(bucket, batch).await);
-        reporter.report(Event::Deleting { files: done.files, of_files: sweep.files.len() as u64 });
+    let of_files = files.len() as u64;
+    for batch in batches(files) {
+        done.add(match delete_batch(bucket, &batch).await {
+            Some(deleted) => deleted,
+            None => delete_group(bucket, &batch).await,
+        });
+        reporter.report(Event::Deleting { files: done.files, of_files });
         if done.unfinished.is_some() {
             break;
         }

@@ -8,33 +8,39 @@
 //! Deletes only files that a record marked as expired, and orphans: files of interrupted writers that no record
 //! references.
 
+mod background;
 mod deferred;
 pub(crate) mod marker;
+mod orphans;
+mod repack;
+mod survey;
 mod sweep;
 
 use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::record::{DeletionDone, Expired, ObjectsRemoved, UndeletedFile};
+use eyrie_archive::packs::each_pack;
+use eyrie_archive::record::{DeletionDone, Expired, ObjectsRemoved, Stored, UndeletedFile};
 use eyrie_archive::retention::{self, ByUse, ExpirePlan, ObjectPlan, plan_objects};
-use eyrie_archive::{Catalog, Damage, Index, Line, Policy, RecordBody, Seq, StoredPath, UnixMillis, WriterId, names};
+use eyrie_archive::{Catalog, Index, Policy, RecordBody, Seq, StoredPath, UnixMillis, WriterId, names};
 use eyrie_object_storage::bucket::{Bucket, Stat};
-use eyrie_object_storage::crypto::Recipients;
-use eyrie_object_storage::ids;
+use eyrie_paged::PagedList;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::background::{Background, Repacking};
+use self::repack::Moves;
+pub use self::repack::RepackCount;
+pub use self::survey::Survey;
+use self::sweep::batches;
 pub use self::sweep::{Deleted, Sweep, delete};
 use super::readers::with_readers;
 use super::requests::{self, Attempts, Request, Route};
 use crate::objects::rebuild;
 use crate::progress::Reporter;
-use crate::repository::catalog::{self, OpenOptions, Writer, now};
-use crate::repository::index::read_index;
-use crate::repository::upload;
+use crate::repository::catalog::{OpenOptions, Writer, now};
+use crate::repository::index::{read_index, store_sorted};
 use crate::{Error, ErrorKind, Result};
 
-/// Minimum age of an orphan, whatever the policy says: a silent backup may be about to record a large upload.
-const ORPHAN_AGE_MIN_MS: u64 = 3600 * 1000;
 /// How far this machine's clock may be ahead of the store's; S3 itself allows 15 minutes.
 const CLOCK_AHEAD_MAX_MS: u64 = 10 * 60 * 1000;
 
@@ -55,10 +61,13 @@ pub struct Prepared {
     pub orphans: u64,
     /// Earlier expiries whose files are not all deleted.
     pub unswept: Vec<Seq>,
+    /// Mostly unused packs whose objects move to new ones; in the result of a run, those that have moved.
+    #[serde(default)]
+    pub repacked: RepackCount,
     #[serde(skip)]
     object_plan: ObjectPlan,
     #[serde(skip)]
-    orphan_names: Vec<StoredPath>,
+    orphan_names: PagedList<StoredPath>,
 }
 
 /// Number and size of some objects.
@@ -105,16 +114,30 @@ impl ExpiryResult {
 /// The policy is invalid, or the bucket can't be listed.
 #[boxed]
 pub async fn prepare(bucket: &Bucket, catalog: &Catalog, policy: &Policy) -> Result<Prepared> {
-    prepare_at(bucket, catalog, policy, now()).await
+    let index = complete_index(bucket, catalog).await?;
+    let mut prepared = prepare_at(bucket, catalog, &index, policy, now()).await?;
+    if let Ok(mut index) = index {
+        index.take(prepared.object_plan.removals());
+        for (_, entries) in each_pack(repack::select(bucket, catalog, &index, BTreeSet::new()).await?) {
+            prepared.repacked.packs += 1;
+            prepared.repacked.objects += entries.len() as u64;
+        }
+    }
+    Ok(prepared)
 }
 
-async fn prepare_at(bucket: &Bucket, catalog: &Catalog, policy: &Policy, now: UnixMillis) -> Result<Prepared> {
-    let index = complete_index(bucket, catalog).await?;
+async fn prepare_at(
+    bucket: &Bucket,
+    catalog: &Catalog,
+    index: &Result<Index, String>,
+    policy: &Policy,
+    now: UnixMillis,
+) -> Result<Prepared> {
     let with_readers = with_readers(bucket, catalog, now).await?;
     let mut prepared = plan(&with_readers, index.as_ref().map_err(Clone::clone), policy, now)?;
-    if let Ok(index) = &index {
+    if let Ok(index) = index {
         let until = prepared.plan.ages_until_ms.unwrap_or(now);
-        prepared.orphan_names = orphans(bucket, catalog, index, policy, until).await?;
+        prepared.orphan_names = orphans::find_orphans(bucket, catalog, index, policy, until).await?;
         prepared.orphans = prepared.orphan_names.len() as u64;
     }
     Ok(prepared)
@@ -126,27 +149,16 @@ async fn complete_index(bucket: &Bucket, catalog: &Catalog) -> Result<Result<Ind
         Err(error) if error.kind == ErrorKind::IndexDamaged => return Ok(Err(with_repair_advice(&error.what()))),
         index => index?,
     };
+    let (read, counted) = (index.len() as u64, catalog.totals().objects);
+    if read != counted {
+        return Ok(Err(miscount(read, counted)));
+    }
     let omission = rebuild::find_omission(bucket, catalog, &index).await?;
     Ok(omission.map_or(Ok(index), |why| Err(with_repair_advice(&why))))
 }
 
-/// Reads the object index for a retention run of the running backup, with the newest record that it includes.
-///
-/// # Errors
-/// A record is lost or damaged. The backup has it in memory, and would plan with files that no restore can find.
-#[boxed]
-pub(crate) async fn read_for_running_backup(bucket: &Bucket) -> Result<(Index, Seq)> {
-    let reading = catalog::read(bucket, None).await?;
-    // the records before an unusable checkpoint have the same state
-    if let Some(damage) = reading.damage.iter().find(|damage| !matches!(damage, Damage::Checkpoint { .. })) {
-        let cause = format!("retention has deleted nothing, because the catalog is damaged: {damage}");
-        return Err(Error::new(ErrorKind::CatalogDamaged, cause).advise("run `eyrie backup verify` to see the damage"));
-    }
-    if let Some(seq) = reading.catalog.lost_records().next() {
-        let cause = format!("retention has deleted nothing, because catalog record {seq} is lost");
-        return Err(Error::new(ErrorKind::IndexDamaged, cause).advise("run `eyrie backup verify --repair`"));
-    }
-    Ok((read_index(bucket, &reading.catalog).await?, reading.catalog.head().seq))
+fn miscount(read: u64, counted: u64) -> String {
+    with_repair_advice(&format!("the object index has {read} objects, but the catalog counts {counted}"))
 }
 
 fn with_repair_advice(problem: &str) -> String {
@@ -171,13 +183,22 @@ pub(super) fn modified_at(stat: &Stat) -> Option<UnixMillis> {
 /// # Errors
 /// The policy is invalid.
 pub fn plan(catalog: &Catalog, index: Result<&Index, String>, policy: &Policy, now: UnixMillis) -> Result<Prepared> {
+    let references = ByUse { current: catalog.current().id };
+    plan_with(catalog, index, policy, now, &|plan, index| plan_objects(plan, index, &references))
+}
+
+fn plan_with(
+    catalog: &Catalog,
+    index: Result<&Index, String>,
+    policy: &Policy,
+    now: UnixMillis,
+    select_objects: &dyn Fn(&ExpirePlan, &Index) -> ObjectPlan,
+) -> Result<Prepared> {
     let plan = retention::plan(catalog, policy, now)?;
     let counted = catalog.totals().objects;
     let index = index.and_then(|index| match index.len() as u64 {
         read if read == counted => Ok(index),
-        read => {
-            Err(with_repair_advice(&format!("the object index has {read} objects, but the catalog counts {counted}")))
-        }
+        read => Err(miscount(read, counted)),
     });
     // Without a verified chain nothing expires, including objects.
     let nothing_verified = catalog.last_verified().is_none();
@@ -186,7 +207,7 @@ pub fn plan(catalog: &Catalog, index: Result<&Index, String>, policy: &Policy, n
             ObjectPlan::default(),
             Some("no snapshot chain has been verified yet. Next: eyrie backup verify --sample 5%".to_owned()),
         ),
-        Ok(index) => (plan_objects(&plan, index, &ByUse { current: catalog.current().id }), None),
+        Ok(index) => (select_objects(&plan, index), None),
         Err(why) => (ObjectPlan::default(), Some(why)),
     };
     Ok(Prepared {
@@ -198,33 +219,9 @@ pub fn plan(catalog: &Catalog, index: Result<&Index, String>, policy: &Policy, n
         orphans: 0,
         unswept: catalog.unswept().map(|(seq, _)| seq).collect(),
         object_plan,
-        orphan_names: Vec::new(),
+        repacked: RepackCount::default(),
+        orphan_names: PagedList::new(),
     })
-}
-
-/// Old files that no record references.
-async fn orphans(
-    bucket: &Bucket,
-    catalog: &Catalog,
-    index: &Index,
-    policy: &Policy,
-    now: UnixMillis,
-) -> Result<Vec<StoredPath>> {
-    // while something is missing, a file that no record names may be its only copy
-    let has_holes = catalog.timelines().any(|line| !line.holes.is_empty());
-    let lacks_objects = has_holes || catalog.damaged().next().is_some();
-    let mut folders = vec![names::FULL, names::TAIL, names::ROWS, names::INDEX, names::CHECKPOINT];
-    folders.extend((!lacks_objects).then_some(names::OBJECTS));
-
-    let min_age_ms = policy.min_age.millis().max(ORPHAN_AGE_MIN_MS);
-    let mut listed: Vec<StoredPath> = Vec::new();
-    for folder in folders {
-        let entries = catalog::list(bucket, folder).await?.into_iter();
-        let old = entries.filter(|entry| modified_at(&entry.stat).is_some_and(|at| now.since(at) >= min_age_ms));
-        listed.extend(old.filter_map(|entry| StoredPath::new(entry.key).ok()));
-    }
-    // If the index is inconsistent, which was reported before, no file counts as orphaned.
-    Ok(retention::orphans(catalog, index, &listed, &BTreeSet::new()).unwrap_or_default())
 }
 
 /// Applies the policy, directly or through the running backup. Orphans are deleted only while no backup runs.
@@ -259,25 +256,38 @@ fn unknown_result(cause: serde_json::Error) -> Error {
     Error::new(ErrorKind::Internal, cause).advise("use the same release of eyrie as the running backup")
 }
 
-/// Completes earlier expiries, applies the policy, and deletes orphans.
+/// Completes earlier expiries, applies the policy, deletes orphans, and repacks.
 ///
 /// # Errors
 /// What was recorded as expired stays expired; the next run deletes the rest of its files.
 #[boxed]
 pub async fn expire(writer: &mut Writer, policy: &Policy, reporter: &Reporter) -> Result<ExpiryResult> {
     let mut done = Deleted::default();
-    finish(writer, reporter, &mut done).await?;
     let bucket = writer.bucket().clone();
-    let prepared = prepare_at(&bucket, writer.catalog(), policy, trusted_time(writer).await?).await?;
+    let mut index = complete_index(&bucket, writer.catalog()).await?;
+    sweep_all(writer, index.as_ref().ok(), reporter, &mut done).await?;
+
+    let now = trusted_time(writer).await?;
+    let mut prepared = prepare_at(&bucket, writer.catalog(), &index, policy, now).await?;
     // A silent backup may have uploaded an orphan. The record makes it start again instead of recording that file.
     let of_orphans = || (prepared.orphans > 0).then(|| prepared.plan.record());
     if let Some(expired) = store_removals(writer, &prepared).await?.or_else(of_orphans) {
         let seq = record_expired(writer, expired).await?;
-        sweep_one(writer, seq, reporter, &mut done).await?;
+        if let Ok(index) = &mut index {
+            index.take(prepared.object_plan.removals());
+        }
+        sweep_one(writer, index.as_ref().ok(), seq, reporter, &mut done).await?;
     }
     if done.unfinished.is_none() && !prepared.orphan_names.is_empty() {
-        let left = prepared.orphan_names.iter().map(|path| sweep::unknown(path.clone())).collect();
+        let left = prepared.orphan_names.iter().map(sweep::unknown).collect();
         done.add(sweep_files(writer, left, reporter).await?);
+    }
+
+    if let Ok(index) = &index
+        && done.unfinished.is_none()
+    {
+        let moves = Moves::store(&bucket, writer.catalog(), index, BTreeSet::new()).await?;
+        prepared.repacked = moves.record(writer, index).await?.0;
     }
     Ok(ExpiryResult::of(prepared, done))
 }
@@ -288,9 +298,17 @@ pub async fn expire(writer: &mut Writer, policy: &Policy, reporter: &Reporter) -
 /// The archive can't be written.
 #[boxed]
 pub async fn finish(writer: &mut Writer, reporter: &Reporter, done: &mut Deleted) -> Result<()> {
+    if writer.catalog().unswept().next().is_none() {
+        return Ok(());
+    }
+    let index = complete_index(writer.bucket(), writer.catalog()).await?.ok();
+    sweep_all(writer, index.as_ref(), reporter, done).await
+}
+
+async fn sweep_all(writer: &mut Writer, index: Option<&Index>, reporter: &Reporter, done: &mut Deleted) -> Result<()> {
     let unswept: Vec<Seq> = writer.catalog().unswept().map(|(seq, _)| seq).collect();
     for seq in unswept {
-        sweep_one(writer, seq, reporter, done).await?;
+        sweep_one(writer, index, seq, reporter, done).await?;
     }
     Ok(())
 }
@@ -303,13 +321,10 @@ pub(crate) async fn store_removals(writer: &Writer, prepared: &Prepared) -> Resu
     }
     let mut expired = prepared.plan.record();
     if !prepared.object_plan.removed.is_empty() {
-        let (after, nonce) = (writer.catalog().head().seq, ids::random_hex(4));
-        let name = |wrap| names::index(after, &nonce, wrap);
-        let list = prepared.object_plan.list();
-        let packed = upload::bytes(writer.bucket(), &Recipients::none(), name, list.into()).await?;
+        let list = store_sorted(writer.bucket(), writer.catalog(), prepared.object_plan.removals()).await?;
         let (bytes, stored_bytes) = prepared.object_plan.bytes();
         let objects = prepared.object_plan.removed.len() as u64;
-        expired.objects = Some(ObjectsRemoved { list: packed.stored, objects, bytes, stored_bytes });
+        expired.objects = Some(ObjectsRemoved { list, objects, bytes, stored_bytes });
     }
     Ok(Some(expired))
 }
@@ -321,32 +336,24 @@ pub(crate) async fn record_expired(writer: &mut Writer, expired: Expired) -> Res
 }
 
 impl Prepared {
-    /// Excludes objects that are needed again.
-    pub(crate) fn spare(&mut self, needed: impl Fn(&str) -> bool) {
-        self.object_plan.removed.retain(|entry| !needed(entry.source.as_str()));
-        let (count, bytes) = (self.object_plan.removed.len() as u64, self.object_plan.bytes().1);
-        self.objects = Gone { count, bytes };
-    }
-
-    /// Removal entries for the object index.
-    pub(crate) fn removals(&self) -> Vec<Line> {
-        self.object_plan.removals()
-    }
-
     /// Objects of which no version remains, by their names at the source.
-    pub(crate) fn objects_gone(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn objects_gone(&self) -> impl Iterator<Item = String> {
         let ObjectPlan { removed, stay, .. } = &self.object_plan;
-        removed.iter().filter(|entry| !stay.contains(&entry.source)).map(|entry| entry.source.as_str())
+        removed.iter().filter(|entry| !stay.contains(&entry.source)).map(|entry| String::from(entry.source))
     }
 }
 
-async fn sweep_one(writer: &mut Writer, seq: Seq, reporter: &Reporter, done: &mut Deleted) -> Result<()> {
+async fn sweep_one(
+    writer: &mut Writer,
+    index: Option<&Index>,
+    seq: Seq,
+    reporter: &Reporter,
+    done: &mut Deleted,
+) -> Result<()> {
     let bucket = writer.bucket().clone();
-    let index = complete_index(&bucket, writer.catalog()).await?.ok();
-    let Some(sweep) = Sweep::of(&bucket, writer.catalog(), index.as_ref(), seq).await? else { return Ok(()) };
-    let is_complete = sweep.is_complete();
-    let deleted = sweep_files(writer, sweep.files, reporter).await?;
-    swept(writer, seq, is_complete, &deleted).await?;
+    let Some(sweep) = Sweep::of(&bucket, writer.catalog(), index, seq).await? else { return Ok(()) };
+    let deleted = sweep_files(writer, sweep.list_files(&bucket).await?, reporter).await?;
+    swept(writer, seq, sweep.is_complete(), &deleted).await?;
     done.add(deleted);
     Ok(())
 }
@@ -360,15 +367,11 @@ pub(crate) async fn swept(writer: &mut Writer, expired: Seq, is_complete: bool, 
 }
 
 /// Deletes files in batches, and shows between them that this writer is active.
-async fn sweep_files(
-    writer: &mut Writer,
-    files: Vec<eyrie_archive::record::Stored>,
-    reporter: &Reporter,
-) -> Result<Deleted> {
+async fn sweep_files(writer: &mut Writer, files: PagedList<Stored>, reporter: &Reporter) -> Result<Deleted> {
     let (mut done, of_files) = (Deleted::default(), files.len() as u64);
-    for batch in files.chunks(crate::limits::SWEEP_BATCH) {
+    for batch in batches(files) {
         writer.still_here().await?;
-        done.add(delete(&mut writer.fence(), batch).await?);
+        done.add(delete(&mut writer.fence(), &batch).await?);
         reporter.report(crate::progress::Event::Deleting { files: done.files, of_files });
         if done.unfinished.is_some() {
             break;

@@ -3,29 +3,40 @@
 use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::names::{self, Encoding};
+use eyrie_archive::names::{self, Encoding, PackId};
+use eyrie_archive::packs::{pack_of, packs_in_use};
 use eyrie_archive::record::{Stored, UndeletedFile};
 use eyrie_archive::{Catalog, Index, Line, Seq, Sha256, StoredPath, limits::NAMED_MAX};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
+use eyrie_paged::PagedList;
 use futures::StreamExt;
 
 use super::marker;
-use crate::repository::catalog::{Fence, copied_records, copy_name};
+use crate::Result;
+use crate::limits::{FINDINGS_LISTED_MAX, SWEEP_BATCH};
+use crate::maintenance::compute;
+use crate::repository::catalog::{self, Fence, copied_records, copy_name};
 use crate::repository::index::{is_damage, read_lines};
-use crate::{Error, Result};
 
 /// Files to delete for an expiry.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Sweep {
     /// The record of the expiry.
     pub expired: Seq,
-    /// The files, in order of deletion.
-    pub files: Vec<Stored>,
-    /// Why objects are not included.
+    /// Why objects and packs are not included.
     pub objects_unknown: Option<String>,
     /// Names of the included objects at the source.
-    pub(crate) sources: Vec<String>,
+    pub(crate) sources: PagedList<String>,
+    /// Snapshots, change log, rows and index files.
+    files: Vec<Stored>,
+    /// Objects with a file of their own.
+    objects: PagedList<Stored>,
+    /// Packs to delete unless `index` has an object in them.
+    packs: BTreeSet<PackId>,
+    index: Index,
+    /// Records and checkpoints. They go last, after everything else is deleted.
+    own_files: PagedList<Stored>,
 }
 
 /// Result of deletions.
@@ -33,7 +44,7 @@ pub struct Sweep {
 pub struct Deleted {
     /// Deleted files.
     pub files: u64,
-    /// Files that the store refused to delete.
+    /// Files that the store refused to delete, up to a limit.
     pub left: Vec<UndeletedFile>,
     /// Why the deletion stopped early.
     pub unfinished: Option<String>,
@@ -48,23 +59,39 @@ impl Sweep {
     #[boxed]
     pub async fn of(bucket: &Bucket, catalog: &Catalog, index: Option<&Index>, seq: Seq) -> Result<Option<Self>> {
         let Some((_, rest)) = catalog.unswept().find(|(found, _)| *found == seq) else { return Ok(None) };
-        let mut sweep = Self { expired: seq, files: rest.files.clone(), objects_unknown: None, sources: Vec::new() };
-        if let Some(list) = &rest.objects {
-            match removals(bucket, index, list).await {
-                Ok((sources, files)) => {
-                    sweep.files.extend(files);
-                    sweep.sources = sources;
-                }
-                Err(RemovalsError::Transient(error)) => return Err(error),
-                Err(RemovalsError::Permanent(why)) => sweep.objects_unknown = Some(why),
+        let mut sweep = Self { expired: seq, ..Self::default() };
+        for file in &rest.files {
+            match names::pack_id(file.path.as_str()) {
+                Some(pack) => _ = sweep.packs.insert(pack),
+                None => sweep.files.push(file.clone()),
             }
         }
-        // The catalog's own files go last, after everything else is deleted.
-        let named: BTreeSet<StoredPath> = rest.files.iter().map(|file| file.path.clone()).collect();
-        sweep.files.extend(rest.names().filter(|name| !named.contains(name)).map(unknown));
+
+        if let (Some(list), Some(index)) = (&rest.objects, index) {
+            let mut with_objects = sweep.clone();
+            let mut add =
+                |lines: Vec<Line>| lines.into_iter().for_each(|line| with_objects.add_removal(catalog, index, line));
+            match read_lines(bucket, list, &mut add).await {
+                Ok(()) => sweep = with_objects,
+                Err(error) if is_damage(&error) => sweep.objects_unknown = Some(error.to_string()),
+                Err(error) => return Err(error),
+            }
+        }
+        match index {
+            Some(index) if !sweep.packs.is_empty() => sweep.index = index.clone(),
+            None if rest.objects.is_some() || !sweep.packs.is_empty() => {
+                let why = "cannot read the object index, so it is unknown which of these objects were copied again";
+                sweep.objects_unknown = Some(why.into());
+                sweep.packs.clear();
+            }
+            _ => {}
+        }
+
+        let named: BTreeSet<&StoredPath> = rest.files.iter().map(|file| &file.path).collect();
+        sweep.own_files.extend(rest.names().filter(|name| !named.contains(name)).map(unknown));
         if let Some(records) = &rest.records {
             let copies = copied_records(bucket).await?.into_iter().filter(|seq| *seq < records.before);
-            sweep.files.extend(copies.map(copy_name).map(unknown));
+            sweep.own_files.extend(copies.map(copy_name).map(unknown));
         }
         Ok(Some(sweep))
     }
@@ -73,50 +100,69 @@ impl Sweep {
     pub fn is_complete(&self) -> bool {
         self.objects_unknown.is_none()
     }
-}
 
-/// Why the list of objects to delete can't be used.
-enum RemovalsError {
-    /// The bucket failed; a retry may succeed.
-    Transient(Error),
-    /// The list or the object index is damaged.
-    Permanent(String),
-}
+    /// The files in the order of their deletion, with the parts of index files and the packs that are unused now.
+    ///
+    /// # Errors
+    /// The parts can't be listed.
+    #[boxed]
+    pub async fn list_files(&self, bucket: &Bucket) -> Result<PagedList<Stored>> {
+        let mut files = PagedList::new();
+        for file in &self.files {
+            if let Some(folder) = names::index_parts_folder(&file.path) {
+                let parts = catalog::list(bucket, &folder).await?.into_iter();
+                files.extend(parts.filter_map(|part| StoredPath::new(part.key).ok()).map(unknown));
+            }
+            files.push(file.clone());
+        }
 
-/// The objects in a list of removals that were not copied again since: the names of those without another version, and
-/// the files to delete.
-async fn removals(
-    bucket: &Bucket,
-    index: Option<&Index>,
-    list: &Stored,
-) -> Result<(Vec<String>, Vec<Stored>), RemovalsError> {
-    let permanent = |error: &dyn std::fmt::Display| RemovalsError::Permanent(error.to_string());
-    let mut lines = Vec::new();
-    let outcome = read_lines(bucket, list, &mut |part| lines.extend(part)).await;
-    outcome.map_err(|error| if is_damage(&error) { permanent(&error) } else { RemovalsError::Transient(error) })?;
-    let index = index.ok_or_else(|| {
-        permanent(&"cannot read the object index, so it is unknown which of these objects were copied again")
-    })?;
-    let (mut sources, mut files) = (Vec::new(), Vec::new());
-    for line in lines {
-        let Line::Removed { source, stored } = line else { continue };
-        let version = stored.as_ref().and_then(|stored| names::object_version(&stored.path));
+        let Self { objects, packs, index, own_files, .. } = self.clone();
+        compute(move || {
+            files.extend(objects);
+            files.extend(packs.difference(&packs_in_use(&index)).map(|pack| unknown(names::pack(*pack))));
+            files.extend(own_files);
+            files
+        })
+        .await
+    }
+
+    /// Adds the file of a removed object, unless that was copied again since.
+    fn add_removal(&mut self, catalog: &Catalog, index: &Index, line: Line) {
+        let Line::Removed { source, stored } = line else { return };
+        let pack = stored.as_ref().and_then(pack_of);
+        // a pack that the catalog names was repacked, and is kept for its readers
+        self.packs.extend(pack.filter(|pack| !catalog.names(&names::pack(*pack))));
+
+        let versions = index.versions(&source);
         let is_there_again = match &stored {
-            Some(_) => index.versions(&source).any(|entry| entry.version() == version),
-            None => index.get(source.as_str()).is_some(),
+            Some(stored) => {
+                versions.as_slice().iter().any(|entry| entry.version() == names::object_version(&stored.path))
+            }
+            None => !versions.as_slice().is_empty(),
         };
         if is_there_again {
-            continue;
+            return;
         }
         match stored {
-            Some(stored) => files.push(stored),
-            None => files.extend(every_encoding().filter_map(|wrap| names::object(&source, wrap).ok()).map(unknown)),
+            Some(_) if pack.is_some() => {}
+            Some(stored) => self.objects.push(stored),
+            None => {
+                self.objects.extend(every_encoding().filter_map(|wrap| names::object(&source, wrap).ok()).map(unknown))
+            }
         }
-        if index.get(source.as_str()).is_none() {
-            sources.push(source.into());
+        if versions.as_slice().is_empty() {
+            self.sources.push(source.into());
         }
     }
-    Ok((sources, files))
+}
+
+/// The files in portions for [`delete`].
+pub(super) fn batches(files: PagedList<Stored>) -> Box<dyn Iterator<Item = Vec<Stored>> + Send> {
+    let mut files = files.into_iter();
+    Box::new(std::iter::from_fn(move || {
+        let batch: Vec<Stored> = files.by_ref().take(SWEEP_BATCH).collect();
+        (!batch.is_empty()).then_some(batch)
+    }))
 }
 
 fn every_encoding() -> impl Iterator<Item = Encoding> {
@@ -128,7 +174,7 @@ pub(super) fn unknown(path: StoredPath) -> Stored {
     Stored { path, len: 0, sha256: Sha256([0; 32]), locked_until_ms: None }
 }
 
-/// Deletes files in parallel. A locked file is not an error; a store that denies everything or does not respond ends
+/// Deletes files with one request where the store can, or else in parallel. A locked file is not an error; a store that denies everything or does not respond ends
 /// the run.
 ///
 /// # Errors
@@ -153,6 +199,10 @@ pub async fn delete(fence: &mut Fence, files: &[Stored]) -> Result<Deleted> {
 /// Checks for a takeover before each group of `per_check` files.
 async fn delete_while_writer(fence: &mut Fence, files: &[Stored], per_check: usize) -> Result<Deleted> {
     let mut done = Deleted::default();
+    fence.check().await?;
+    if let Some(done) = delete_batch(fence.bucket(), files).await {
+        return Ok(done);
+    }
     for group in files.chunks(per_check.max(1)) {
         fence.check().await?;
         done.add(delete_group(fence.bucket(), group).await);
@@ -163,6 +213,12 @@ async fn delete_while_writer(fence: &mut Fence, files: &[Stored], per_check: usi
     Ok(done)
 }
 
+/// `None` if they must be deleted one by one.
+pub(super) async fn delete_batch(bucket: &Bucket, files: &[Stored]) -> Option<Deleted> {
+    let names: Vec<&str> = files.iter().map(|file| file.path.as_str()).collect();
+    bucket.try_delete_batch(&names).await.then(|| Deleted { files: files.len() as u64, ..Deleted::default() })
+}
+
 pub(super) async fn delete_group(bucket: &Bucket, files: &[Stored]) -> Deleted {
     let mut done = Deleted::default();
     let deletions = files.iter().cloned().map(|file| delete_one(bucket.clone(), file));
@@ -171,7 +227,9 @@ pub(super) async fn delete_group(bucket: &Bucket, files: &[Stored]) -> Deleted {
         match outcome {
             Ok(()) => done.files += 1,
             Err(error) if error.kind == storage::ErrorKind::Locked => {
-                done.left.push(UndeletedFile { stored: file, why: error.cause });
+                // the catalog knows only the list, by which the next run finds the part again
+                let stored = names::index_list_of(file.path.as_str()).map_or(file, unknown);
+                done.add_left(UndeletedFile { stored, why: error.cause });
             }
             Err(error) => {
                 done.unfinished = Some(error.to_string());
@@ -190,8 +248,17 @@ async fn delete_one(bucket: Bucket, file: Stored) -> (Stored, storage::Result<()
 impl Deleted {
     pub(crate) fn add(&mut self, other: Deleted) {
         self.files += other.files;
-        self.left.extend(other.left);
+        for file in other.left {
+            self.add_left(file);
+        }
         self.unfinished = self.unfinished.take().or(other.unfinished);
+    }
+
+    fn add_left(&mut self, file: UndeletedFile) {
+        if self.left.len() < FINDINGS_LISTED_MAX && self.left.iter().all(|other| other.stored.path != file.stored.path)
+        {
+            self.left.push(file);
+        }
     }
 
     /// Whether the deletion ended, and one record can list all files that are left.

@@ -7,6 +7,7 @@
 //! the replica replaces it at once.
 
 mod cached_index;
+mod pack_transfer;
 mod round;
 pub(crate) mod transfer;
 
@@ -50,7 +51,8 @@ pub struct CopyReport {
     pub lacking: Vec<String>,
 }
 
-/// Keeps one replica up to date. Between rounds, it remembers both catalogs and both object indexes.
+/// Keeps one replica up to date. Between rounds, it remembers both catalogs and both object indexes, so
+/// that a round compares only what has changed.
 #[derive(Debug)]
 pub struct Copier {
     origin: Bucket,

@@ -3,24 +3,24 @@
 use std::collections::BTreeSet;
 
 use eyrie_archive::catalog::Piece;
-use eyrie_archive::index::encode_piece;
 use eyrie_archive::record::CopiedItem;
-use eyrie_archive::replica::{self, FileChanges, FileCopy, MetadataPlan, ObjectChanges, Unusable};
+use eyrie_archive::replica::{
+    self, FileChanges, FileCopy, MetadataPlan, ObjectChanges, ObjectCopies, ObjectScope, Unusable,
+};
 use eyrie_archive::retention::Kept;
-use eyrie_archive::{Catalog, StoredPath, names};
+use eyrie_archive::{Catalog, SourcePath, StoredPath, names};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::{Identities, Recipients};
-use eyrie_object_storage::ids;
+use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_paged::{PagedList, PagedSet, Sorter};
 use futures::{StreamExt, TryStreamExt};
 
 use super::CopyReport;
 use super::cached_index::{CachedIndex, index_files};
-use super::transfer::{Transfer, transfer};
+use super::transfer::{Transfer, transfer_all};
 use crate::objects::rebuild;
 use crate::repository::catalog::{self, Writer};
-use crate::repository::index::read_index;
-use crate::repository::upload;
+use crate::repository::index::{read_index, store_sorted};
 use crate::{Error, ErrorKind, Result, progress};
 
 /// What a copier knows about objects between its rounds.
@@ -28,16 +28,27 @@ use crate::{Error, ErrorKind, Result, progress};
 pub(super) struct ObjectState {
     theirs: CachedIndex,
     own: CachedIndex,
-    /// The last inputs for which nothing was to be done.
-    settled: Option<ObjectInputs>,
+    /// The revisions whose objects the last complete round has copied.
+    kept: Vec<Kept>,
 }
 
-/// Everything that the plan of objects depends on, if none is damaged.
-#[derive(Debug, PartialEq, Eq)]
-struct ObjectInputs {
-    their_files: Vec<StoredPath>,
-    own_files: Vec<StoredPath>,
-    kept: Vec<Kept>,
+impl ObjectState {
+    /// The paths whose plan may differ from the last complete round; `None` if all must be compared.
+    fn changed_paths(&self, replica: &Catalog, kept: &[Kept]) -> Option<PagedSet<SourcePath>> {
+        if replica::needs_more(kept, &self.kept) {
+            return None;
+        }
+        let mut paths = self.theirs.changed.clone()?;
+        paths.extend(self.own.changed.as_ref()?.iter());
+        paths.extend(replica.damaged().filter_map(|(path, _)| names::object_source(path)));
+        Some(paths)
+    }
+
+    fn note_complete_round(&mut self, kept: Vec<Kept>) {
+        self.theirs.changed = Some(PagedSet::new());
+        self.own.changed = Some(PagedSet::new());
+        self.kept = kept;
+    }
 }
 
 /// A round under way.
@@ -66,20 +77,21 @@ impl Round<'_> {
     pub(super) async fn run(mut self) -> Result<bool> {
         self.maintain_own_index().await?;
 
-        let mut done = BTreeSet::new();
+        let mut copied = PagedSet::new();
         let (metadata, objects) = loop {
             let metadata = replica::plan_metadata(self.catalog, self.writer.catalog(), self.unusable);
-            let Some(objects) = self.plan_objects(&metadata.kept).await? else { return Ok(false) };
-            // metadata first: the origin deletes merged segments soonest
-            let copies = metadata.files.copies.iter().chain(&objects.files.copies);
-            match self.copy_files(copies.collect(), &mut done).await? {
+            let Some(objects) = self.plan_objects(&metadata.kept, &copied).await? else { return Ok(false) };
+            let files = metadata.files.copies.iter().filter(|file| !copied.contains(&file.to.path));
+            match self.copy_files(files.cloned().collect(), &objects.copies).await? {
                 Outcome::Complete => break (metadata, objects),
-                Outcome::Damaged => {}
+                Outcome::Damaged => copied = with_planned(copied, &metadata.files.copies, &objects.copies),
                 Outcome::Outdated => return Ok(false),
             }
         };
 
+        let kept = metadata.kept.clone();
         self.record(metadata, objects).await?;
+        self.objects.note_complete_round(kept);
         Ok(true)
     }
 
@@ -100,67 +112,68 @@ impl Round<'_> {
 
         // the index in memory is intact, also if one of its files has been damaged since
         let own = self.writer.catalog();
-        if own.index_merge_due() || own.pieces().any(|(_, piece)| own.is_damaged(&piece.stored.path)) {
+        let has_damaged_file = own.pieces().any(|(_, piece)| own.is_damaged(&piece.stored.path));
+        if !has_damaged_file && !own.index_merge_due() {
+            return Ok(());
+        }
+        let merged = if let Some(merged) = rebuild::merge_newest(&bucket, own).await? {
+            merged
+        } else {
             let mut reading = rebuild::Reading::default();
             reading.index = std::mem::take(&mut self.objects.own).index;
-            let merged = reading.merged(&bucket, own).await?;
-            merged.record(self.writer, &silent).await?;
-            self.objects.own.refresh(&bucket, self.writer.catalog()).await?;
-        }
+            reading.merged(&bucket, own).await?
+        };
+        merged.record(self.writer, &silent).await?;
+        self.objects.own.refresh(&bucket, self.writer.catalog()).await?;
         Ok(())
     }
 
     /// `None` if the origin has deleted an index file since its catalog was read.
-    async fn plan_objects(&mut self, kept: &[Kept]) -> Result<Option<ObjectChanges>> {
-        let own = self.writer.catalog();
-        let inputs =
-            ObjectInputs { their_files: index_files(self.catalog), own_files: index_files(own), kept: kept.to_vec() };
-        if self.objects.settled.as_ref() == Some(&inputs) && own.damaged().next().is_none() {
-            return Ok(Some(ObjectChanges::default()));
-        }
-
+    async fn plan_objects(&mut self, kept: &[Kept], copied: &PagedSet<StoredPath>) -> Result<Option<ObjectChanges>> {
         if let Err(error) = self.objects.theirs.refresh(self.origin, self.catalog).await {
             let is_replaced = error.kind == ErrorKind::IndexDamaged
-                && !index_files(&catalog::read(self.origin, None).await?.catalog).starts_with(&inputs.their_files);
+                && !index_files(&catalog::read(self.origin, None).await?.catalog)
+                    .starts_with(&index_files(self.catalog));
             return if is_replaced { Ok(None) } else { Err(error.context("the origin")) };
         }
 
-        let (theirs, own_index) = (&self.objects.theirs.index, &self.objects.own.index);
-        let changes = replica::plan_objects((self.catalog, theirs), (own, own_index), kept, self.unusable)?;
-        self.objects.settled = changes.lines.is_empty().then_some(inputs);
-        Ok(Some(changes))
+        let own = self.writer.catalog();
+        let paths = self.objects.changed_paths(own, kept);
+        let scope = ObjectScope { kept, paths: paths.as_ref(), unusable: self.unusable, copied };
+        let origin = (self.catalog, &self.objects.theirs.index);
+        Ok(Some(replica::plan_objects(origin, (own, &self.objects.own.index), scope)?))
     }
 
-    /// Copies the files that are not in `done`, and adds them to it.
-    async fn copy_files(&mut self, mut files: Vec<&FileCopy>, done: &mut BTreeSet<StoredPath>) -> Result<Outcome> {
-        files.retain(|file| !done.contains(&file.to.path));
-        if !files.is_empty() {
-            self.reporter.found(files.len() as u64, files.iter().map(|file| file.to.len).sum());
+    /// Copies the files first: the origin deletes merged segments soonest.
+    async fn copy_files(&mut self, files: Vec<FileCopy>, objects: &ObjectCopies) -> Result<Outcome> {
+        let count = files.len() as u64 + objects.count();
+        if count > 0 {
+            self.reporter.found(count, files.iter().map(|file| file.to.len).sum::<u64>() + objects.bytes);
         }
 
-        let (from, to) = (self.origin, self.writer.bucket());
-        let origin = self.catalog;
-        let copies = files.into_iter().map(|file| async move {
-            let Some(bytes) = origin.inline_bytes(&file.from) else {
-                return Ok::<_, Error>((file, transfer(from, to, file).await?));
-            };
-            to.put(file.to.path.as_str(), bytes.to_vec()).await?;
-            Ok((file, Transfer::Copied))
+        let (origin, to) = (self.catalog, self.writer.bucket());
+        let (inline, files): (Vec<_>, Vec<_>) =
+            files.into_iter().partition(|file| origin.inline_bytes(&file.from).is_some());
+        let reporter = self.reporter;
+        let stores = inline.iter().map(|file| async move {
+            to.put(file.to.path.as_str(), origin.inline_bytes(&file.from).unwrap_or_default().to_vec()).await?;
+            reporter.done(1, file.to.len);
+            Ok::<_, Error>(())
         });
-        let mut copies = futures::stream::iter(copies).buffer_unordered(to.parallel());
+        futures::stream::iter(stores).buffer_unordered(to.parallel()).try_collect::<()>().await?;
+        self.report.files += inline.len() as u64;
+        self.report.bytes += inline.iter().map(|file| file.to.len).sum::<u64>();
+
         let mut failed = Unusable::new();
-        while let Some((file, outcome)) = copies.try_next().await? {
+        let mut take = |file: FileCopy, outcome: Transfer| {
             self.reporter.done(1, file.to.len);
             if let Transfer::Unusable(what) = outcome {
-                failed.insert(file.from.clone(), what);
-                continue;
+                failed.insert(file.from, what);
             }
-            if outcome == Transfer::Copied {
-                self.report.files += 1;
-                self.report.bytes += file.to.len;
-            }
-            done.insert(file.to.path.clone());
-        }
+        };
+        let written = transfer_all((self.origin, self.writer.bucket()), files, objects, &mut take).await?;
+        self.report.files += written.files;
+        self.report.bytes += written.bytes;
 
         if failed.is_empty() {
             return Ok(Outcome::Complete);
@@ -222,13 +235,20 @@ impl Round<'_> {
         if objects.lines.is_empty() {
             return Ok(None);
         }
-        let (after, nonce) = (self.writer.catalog().head().seq, ids::random_hex(4));
-        let name = |encoding| names::index(after, &nonce, encoding);
-        let content = encode_piece(&objects.lines).into();
-        let stored = upload::bytes(self.writer.bucket(), &Recipients::none(), name, content).await?.stored;
+        let lines = objects.lines.clone().into_iter();
+        let stored = store_sorted(self.writer.bucket(), self.writer.catalog(), lines).await?;
 
         let added = objects.added;
         let (objects, bytes, stored_bytes) = (added.objects, added.bytes, added.stored_bytes);
         Ok(Some(CopiedItem::Index(Piece { stored, removes: false, objects, bytes, stored_bytes, merged: None })))
     }
+}
+
+/// Adds the names of a plan that was executed. The next plan does not copy those that have failed either.
+fn with_planned(copied: PagedSet<StoredPath>, files: &[FileCopy], objects: &ObjectCopies) -> PagedSet<StoredPath> {
+    let mut names = Sorter::default();
+    for name in copied.into_iter().chain(files.iter().map(|file| file.to.path.clone())).chain(objects.targets()) {
+        names.push(name, ());
+    }
+    names.finish::<PagedList<_>>().into_iter().map(|(name, ())| name).collect()
 }

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use eyrie_archive::packs::{each_pack, pack_of};
 use eyrie_archive::record::{Checkpoint, Stored};
-use eyrie_archive::verify::{Check, VerifyPlan};
+use eyrie_archive::verify::{Check, Listing, VerifyPlan};
 use eyrie_archive::{
     Catalog, Damage, Index, Link, RecordBody, Sha256, StoredPath, codec, limits::RECORD_BYTES_MAX, names,
 };
@@ -12,10 +13,13 @@ use eyrie_object_storage::bucket::{Bucket, ByteRange};
 use futures::{StreamExt, TryStreamExt};
 use sha2::Digest;
 
-use super::Findings;
+use super::findings::Findings;
+use super::packs::check_pack;
+use crate::limits::PACKS_READ_AT_ONCE;
 use crate::progress::{Event, Reporter};
 use crate::repository::catalog::read_file;
-use crate::repository::index::read_lines;
+use crate::repository::download;
+use crate::repository::index::{is_damage, read_lines};
 use crate::{Error, ErrorKind, Result};
 
 /// Bytes of checkpoints that are held in memory. Further ones are only hashed: an archive that never expires has
@@ -23,11 +27,25 @@ use crate::{Error, ErrorKind, Result};
 const CHECKPOINTS_IN_MEMORY_MAX: u64 = 128 << 20;
 
 /// The result of a check.
-enum CheckResult {
+#[derive(Clone)]
+pub(super) enum CheckResult {
     Well,
     Wrong(String),
+    /// The file has the recorded length, and this hash.
+    OtherHash(Sha256),
     /// The file could not be checked.
     Nothing(String),
+}
+
+impl CheckResult {
+    /// Describes the damage; `None` if none was found.
+    pub(super) fn into_damage(self, stored: &Stored) -> Option<String> {
+        match self {
+            Self::Wrong(what) => Some(what),
+            Self::OtherHash(found) => Some(format!("checksum mismatch: its SHA-256 is {found}, not {}", stored.sha256)),
+            Self::Well | Self::Nothing(_) => None,
+        }
+    }
 }
 
 /// Reads every record and checkpoint, and returns the damage.
@@ -58,17 +76,17 @@ pub(super) async fn catalogue(
             let content = read_file(bucket, &stored.path, stored.len).await;
             seen.keep(stored.path, content, &mut files);
         } else {
-            streamed.push((seq, read(bucket, &stored, &BTreeMap::new()).await));
+            streamed.push((seq, read(bucket, &stored).await, stored));
         }
     }
 
     // Unreadable records would count as missing.
     let mut damage = if seen.unseen.is_empty() { catalog.inspect(&files, pin) } else { Vec::new() };
-    for (seq, result) in streamed {
+    for (seq, result, stored) in streamed {
         damage.retain(|one| !matches!(one, Damage::Checkpoint { seq: of, .. } if *of == seq));
         match result {
-            CheckResult::Wrong(what) => damage.push(Damage::Checkpoint { seq, what }),
-            other => seen.take(names::checkpoint(seq), other),
+            CheckResult::Nothing(_) => seen.take(&stored, result),
+            _ => damage.extend(result.into_damage(&stored).map(|what| Damage::Checkpoint { seq, what })),
         }
     }
     damage
@@ -81,60 +99,64 @@ pub(super) async fn index(bucket: &Bucket, catalog: &Catalog, seen: &mut Finding
     for (_, piece) in catalog.pieces() {
         let outcome = read_lines(bucket, &piece.stored, &mut |lines| index.take(lines)).await;
         seen.index_is_whole &= outcome.is_ok();
-        seen.take(piece.stored.path.clone(), outcome.map_or_else(failed, |()| CheckResult::Well));
+
+        let has_parts = names::index_parts_folder(&piece.stored.path).is_some();
+        let result = match outcome {
+            Ok(()) => CheckResult::Well,
+            // the error names the part
+            Err(error) if has_parts && is_damage(&error) => CheckResult::Wrong(error.what()),
+            Err(error) => failed(error),
+        };
+        seen.take(&piece.stored, result);
     }
     index
 }
 
-/// Checks all files of a plan in parallel.
-pub(super) async fn files(bucket: &Bucket, plan: &VerifyPlan, seen: &mut Findings, reporter: &Reporter) {
-    let (of_files, of_bytes) = (plan.checks.len() as u64, plan.read_bytes);
-    let (mut files, mut bytes) = (0, 0);
-    let whose = owners(plan);
-    let checks = plan.checks.iter().map(|check| one(bucket, check, &whose));
-    let mut checks = futures::stream::iter(checks).buffer_unordered(bucket.parallel());
-    while let Some((check, saw)) = checks.next().await {
+/// Makes the requests of a plan in parallel. A file that is not read needs none if the listing confirms it.
+pub(super) async fn files(
+    bucket: &Bucket,
+    plan: &VerifyPlan,
+    listing: &Listing,
+    seen: &mut Findings,
+    reporter: &Reporter,
+) -> Result<()> {
+    let metadata = plan.checks.iter().filter(|check| check.read || !listing.confirms(&check.stored));
+    let requested = (metadata.clone().count() + plan.single.len() + plan.packed.len()) as u64;
+    let (of_files, of_bytes) = (plan.files, plan.read_bytes);
+    let (mut files, mut bytes) = (of_files - requested, 0);
+    reporter.report(Event::Verifying { files, of_files, bytes, of_bytes });
+    let mut take = |seen: &mut Findings, check: Check, result: CheckResult| {
         files += 1;
-        bytes += if check.read { check.stored.len } else { 0 };
+        bytes += check.read_bytes();
         reporter.report(Event::Verifying { files, of_files, bytes, of_bytes });
-        seen.take(check.stored.path.clone(), saw);
-    }
-}
+        seen.take_check(plan, check, result);
+    };
 
-impl Findings {
-    /// Adds a file of the catalog to `files` if it was read.
-    fn keep(&mut self, name: StoredPath, content: Result<Option<Vec<u8>>>, files: &mut BTreeMap<StoredPath, Vec<u8>>) {
-        match content {
-            Ok(content) => files.extend(content.map(|bytes| (name, bytes))),
-            Err(error) => drop(self.unseen.insert(name, error.to_string())),
+    let checks = metadata.cloned().chain(plan.single.iter()).map(|check| check_file(bucket, check));
+    let mut checks = futures::stream::iter(checks).buffer_unordered(bucket.parallel());
+    while let Some((check, result)) = checks.next().await {
+        take(seen, check, result);
+    }
+
+    let packs = each_pack(plan.packed.clone()).map(|(pack, checks)| check_pack(bucket, pack, checks));
+    let mut packs = futures::stream::iter(packs).buffer_unordered(PACKS_READ_AT_ONCE.min(bucket.parallel()));
+    while let Some(checked) = packs.try_next().await? {
+        seen.wrong_packs.extend(checked.contents.map(|what| (checked.pack, what)));
+        for (check, result) in checked.objects {
+            take(seen, check, result);
         }
     }
-
-    fn take(&mut self, path: StoredPath, saw: CheckResult) {
-        match saw {
-            CheckResult::Well => {}
-            CheckResult::Wrong(what) => drop(self.wrong.entry(path).or_insert(what)),
-            CheckResult::Nothing(why) => drop(self.unseen.insert(path, why)),
-        }
-    }
+    Ok(())
 }
 
-/// Maps hashes to files, to detect files that were swapped.
-fn owners(plan: &VerifyPlan) -> BTreeMap<Sha256, &StoredPath> {
-    plan.checks.iter().map(|check| (check.stored.sha256, &check.stored.path)).collect()
+async fn check_file(bucket: &Bucket, check: Check) -> (Check, CheckResult) {
+    let result = if check.read { read(bucket, &check.stored).await } else { ask(bucket, &check.stored).await };
+    (check, result)
 }
 
-async fn one<'a>(bucket: &Bucket, check: &'a Check, whose: &BTreeMap<Sha256, &StoredPath>) -> (&'a Check, CheckResult) {
-    let saw = if check.read { read(bucket, &check.stored, whose).await } else { ask(bucket, &check.stored).await };
-    (check, saw)
-}
-
-/// Reads one file, and returns its damage; `None` if it is intact or can't be checked.
+/// Reads one file or packed object, and returns its damage; `None` if it is intact or can't be checked.
 pub(crate) async fn find_damage(bucket: &Bucket, stored: &Stored) -> Option<String> {
-    match read(bucket, stored, &BTreeMap::new()).await {
-        CheckResult::Wrong(what) => Some(what),
-        CheckResult::Well | CheckResult::Nothing(_) => None,
-    }
+    read(bucket, stored).await.into_damage(stored)
 }
 
 async fn ask(bucket: &Bucket, stored: &Stored) -> CheckResult {
@@ -146,26 +168,25 @@ async fn ask(bucket: &Bucket, stored: &Stored) -> CheckResult {
     }
 }
 
-async fn read(bucket: &Bucket, stored: &Stored, whose: &BTreeMap<Sha256, &StoredPath>) -> CheckResult {
-    let reading = match bucket.read_stream(stored.path.as_str(), ByteRange::ALL).await {
+async fn read(bucket: &Bucket, stored: &Stored) -> CheckResult {
+    let opened = match pack_of(stored) {
+        Some(_) => download::open_stored(bucket, stored).await,
+        None => bucket.read_stream(stored.path.as_str(), ByteRange::ALL).await.map_err(Error::from),
+    };
+    let reading = match opened {
         Ok(reading) if reading.len != stored.len => return CheckResult::Wrong(other_length(stored, reading.len)),
         Ok(reading) => reading,
-        Err(error) => return failed(error.into()),
+        Err(error) => return failed(error),
     };
-    let hash = sha2::Sha256::new();
-    let hash = reading.bytes.try_fold(hash, async |mut hash, piece| {
+
+    let hash = reading.bytes.try_fold(sha2::Sha256::new(), async |mut hash, piece| {
         hash.update(&piece);
         Ok(hash)
     });
-    match hash.await {
+    match hash.await.map(|hash| Sha256(hash.finalize().into())) {
         Err(error) => failed(error.into()),
-        Ok(hash) => match Sha256(hash.finalize().into()) {
-            found if found == stored.sha256 => CheckResult::Well,
-            found => CheckResult::Wrong(match whose.get(&found) {
-                Some(owner) => format!("it holds the content of {owner}"),
-                None => format!("checksum mismatch: its SHA-256 is {found}, not {}", stored.sha256),
-            }),
-        },
+        Ok(found) if found == stored.sha256 => CheckResult::Well,
+        Ok(found) => CheckResult::OtherHash(found),
     }
 }
 
@@ -174,7 +195,7 @@ fn other_length(stored: &Stored, len: u64) -> String {
 }
 
 /// The result of a check that failed: only some errors mean that the file is damaged.
-fn failed(error: Error) -> CheckResult {
+pub(super) fn failed(error: Error) -> CheckResult {
     match error.kind {
         ErrorKind::Storage(storage::ErrorKind::NotFound) => CheckResult::Wrong("it is missing".into()),
         ErrorKind::Damaged | ErrorKind::IndexDamaged | ErrorKind::Storage(storage::ErrorKind::Damaged) => {

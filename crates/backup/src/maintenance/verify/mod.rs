@@ -9,19 +9,25 @@
 //! files. Files that can't be checked because a bucket does not respond are reported separately from damaged ones.
 
 mod check;
+mod findings;
+mod listing;
+mod packs;
 mod report;
+pub mod shards;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::record::{Depth, Verified};
-use eyrie_archive::verify::{Part, VerifyPlan, verify_plan};
-use eyrie_archive::{Catalog, Damage, Index, Link, Reading, Seq, StoredPath, names};
+use eyrie_archive::verify::{Coverage, Listing, VerifyPlan, verify_plan};
+use eyrie_archive::{Catalog, Damage, Index, Link, Reading, Seq};
 use eyrie_object_storage::bucket::Bucket;
 
 pub(crate) use self::check::find_damage;
+use self::findings::Findings;
+use self::report::CheckedState;
 pub use self::report::{CatalogFinding, Finding, IncompleteRange, Report};
+use super::compute;
 use super::requests::append_results;
 use crate::Result;
 use crate::objects::rebuild;
@@ -43,6 +49,18 @@ pub enum CheckDepth {
     },
     /// Every byte is read.
     Data,
+}
+
+impl CheckDepth {
+    fn coverage(self, objects: usize) -> Coverage {
+        match self {
+            Self::Structure => Coverage::Structure,
+            Self::Data => Coverage::Data,
+            Self::Sample { percent, seed } => {
+                Coverage::Sample { objects: (objects as f64 * percent.clamp(0.0, 100.0) / 100.0).ceil() as usize, seed }
+            }
+        }
+    }
 }
 
 /// Options of a verification.
@@ -68,6 +86,17 @@ impl Default for Options {
 /// There is no archive, it has no readable start, or its bucket does not respond.
 #[boxed(?Send)]
 pub async fn verify(bucket: &Bucket, options: &Options, reporter: &Reporter) -> Result<Report> {
+    verify_state(bucket, options, None, reporter).await
+}
+
+/// `coverage` takes the place of the options' depth.
+#[boxed(?Send)]
+async fn verify_state(
+    bucket: &Bucket,
+    options: &Options,
+    coverage: Option<Coverage>,
+    reporter: &Reporter,
+) -> Result<Report> {
     let began = Instant::now();
     let Reading { catalog, mut damage } = catalog::read(bucket, options.pin).await?;
     let mut seen = Findings::default();
@@ -76,44 +105,83 @@ pub async fn verify(bucket: &Bucket, options: &Options, reporter: &Reporter) -> 
             damage.push(one);
         }
     }
+
     let index = check::index(bucket, &catalog, &mut seen).await;
-    let mut plan = planned(&catalog, &index, options);
+    let coverage = coverage.unwrap_or_else(|| options.check_depth.coverage(index.len()));
+    let (mut plan, listing) = plan_checks(bucket, &catalog, &index, options, coverage.clone()).await?;
     let mut report = Report::of(&catalog, &plan, index.len() as u64);
     if seen.index_is_whole {
         report.notes.extend(index_inconsistency(bucket, &catalog, &index).await?);
     }
-    check::files(bucket, &plan, &mut seen, reporter).await;
+    check::files(bucket, &plan, &listing, &mut seen, reporter).await?;
+    drop(listing);
 
-    if !seen.wrong.is_empty() || !damage.is_empty() {
+    if seen.has_damage() || !damage.is_empty() {
         // An expiry may have deleted files meanwhile: a missing file is damage only if the catalog still references it.
         let again = catalog::read(bucket, options.pin).await?.catalog;
-        let mut seen_again = Findings { index_is_whole: seen.index_is_whole, ..Findings::default() };
-        let index =
-            if again.head() == catalog.head() { index } else { check::index(bucket, &again, &mut seen_again).await };
-        let objects: BTreeSet<StoredPath> = index.entries().map(|entry| entry.stored.path).collect();
-        // an index that was not read completely does not tell that an object has expired
-        let may_be_needed = |path: &StoredPath| !seen_again.index_is_whole && path.as_str().starts_with(names::OBJECTS);
         damage.retain(|one| !is_expired(one, &again));
-        seen.wrong.retain(|path, _| objects.contains(path) || may_be_needed(path) || again.counts_on(path));
+        seen.wrong.retain(|path, _| again.counts_on(path));
+        let newer = read_changed_index(bucket, &catalog, &again).await;
+        let checks = plan.checks.clone();
+        seen = compute(move || {
+            if let Some(newer) = newer {
+                seen.keep_indexed(&newer);
+            }
+            seen.name_swapped_files(&checks, &index);
+            seen
+        })
+        .await?;
     }
     add_dependent_revisions(bucket, &catalog, &seen, &mut plan).await?;
 
     report.add_damage(&catalog, damage);
-    report.add_files(&catalog, &plan, &seen.wrong);
-    report.unseen = seen.unseen.iter().map(|(path, why)| format!("{path}: {why}")).collect();
+    report.add_files(&catalog, &plan, &seen);
     report.took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
 
-    report.verdicts = results(&plan, &seen, &report);
+    let is_index_known = seen.index_is_whole && report.notes.is_empty();
+    report.checked = (is_index_known && report.unseen.is_empty()).then(|| CheckedState::of(&catalog, &plan));
+    report.verdicts = results(&plan, &seen, is_index_known, report.took_ms);
+    if let Coverage::AfterShards(done) = &coverage {
+        report.verdicts = report.verdicts.into_iter().map(|result| done.limit(result)).collect();
+    }
     report.add_verdict(&catalog.with_results(&report.verdicts));
     Ok(report)
 }
 
+async fn plan_checks(
+    bucket: &Bucket,
+    catalog: &Catalog,
+    index: &Index,
+    options: &Options,
+    coverage: Coverage,
+) -> Result<(VerifyPlan, Listing)> {
+    let reads_all = matches!(coverage, Coverage::Data | Coverage::Shard(_));
+    let listing = if reads_all { Listing::default() } else { listing::list_files(bucket).await? };
+
+    let all = || catalog.fulls().iter().map(|(_, full)| full.seq).collect();
+    let fulls: Vec<Seq> = if options.fulls.is_empty() { all() } else { options.fulls.clone() };
+    let (catalog, index) = (catalog.clone(), index.clone());
+    compute(move || (verify_plan(&catalog, &index, &listing, &fulls, &coverage), listing)).await
+}
+
+/// `None` if it has not changed, or can't be read completely: it then does not tell that an object has expired.
+async fn read_changed_index(bucket: &Bucket, before: &Catalog, now: &Catalog) -> Option<Index> {
+    if before.pieces().eq(now.pieces()) {
+        return None;
+    }
+    let mut seen = Findings::default();
+    let index = check::index(bucket, now, &mut seen).await;
+    seen.index_is_whole.then_some(index)
+}
+
 /// The results to record. Damage is always recorded; a chain that was not checked completely is neither confirmed as
 /// intact, nor are earlier reports about its files withdrawn.
-fn results(plan: &VerifyPlan, seen: &Findings, report: &Report) -> Vec<Verified> {
-    let is_index_known = seen.index_is_whole && report.notes.is_empty();
-    let results = plan.chains.iter().zip(plan.verdicts(&seen.wrong, report.took_ms)).filter_map(|(chain, result)| {
-        let depth = match chain.files.iter().any(|path| seen.unseen.contains_key(path)) {
+fn results(plan: &VerifyPlan, seen: &Findings, is_index_known: bool, took_ms: u64) -> Vec<Verified> {
+    let verdicts = plan.verdicts(&seen.wrong, seen.wrong_objects.iter(), took_ms);
+    let results = plan.chains.iter().zip(verdicts).enumerate().filter_map(|(at, (chain, result))| {
+        let has_unseen =
+            seen.unseen_chains.contains(&at) || chain.files.iter().any(|path| seen.unseen.contains_key(path));
+        let depth = match has_unseen {
             false if is_index_known => return Some(result),
             // objects that the index does not list were not read
             false => result.depth.min(Depth::Sample),
@@ -149,41 +217,6 @@ async fn add_dependent_revisions(
         }
     }
     Ok(())
-}
-
-/// Findings so far.
-#[derive(Debug, Default)]
-struct Findings {
-    /// Files that do not match their records.
-    wrong: BTreeMap<StoredPath, String>,
-    /// Files that could not be checked, with the reason.
-    unseen: BTreeMap<StoredPath, String>,
-    /// Whether every index file was read and is valid.
-    index_is_whole: bool,
-}
-
-fn planned(catalog: &Catalog, index: &Index, options: &Options) -> VerifyPlan {
-    let depth = match options.check_depth {
-        CheckDepth::Structure => eyrie_archive::verify::Coverage::Structure,
-        CheckDepth::Data => eyrie_archive::verify::Coverage::Data,
-        CheckDepth::Sample { percent, seed } => {
-            let objects = (index.len() as f64 * percent.clamp(0.0, 100.0) / 100.0).ceil() as usize;
-            eyrie_archive::verify::Coverage::Sample { objects, seed }
-        }
-    };
-    let all = || catalog.fulls().iter().map(|(_, full)| full.seq).collect();
-    let fulls: Vec<Seq> = if options.fulls.is_empty() { all() } else { options.fulls.clone() };
-    let mut plan = verify_plan(catalog, index, &fulls, depth);
-
-    // at every depth, an object with recorded damage is read: its length says nothing, and it needs a repair
-    for check in &mut plan.checks {
-        if !check.read && matches!(check.is, Part::Object(_) | Part::Rows(..)) && catalog.is_damaged(&check.stored.path)
-        {
-            check.read = true;
-            plan.read_bytes = plan.read_bytes.saturating_add(check.stored.len);
-        }
-    }
-    plan
 }
 
 fn is_expired(damage: &Damage, now: &Catalog) -> bool {

@@ -1,16 +1,18 @@
 //! The report of a verification, machine-readable and as text.
 
-use std::collections::BTreeMap;
-
 use eyrie_archive::index::ReferencedRange;
+use eyrie_archive::names::{self, PackId};
 use eyrie_archive::record::{Depth, Verified};
 use eyrie_archive::verify::{Check, Loss, Part, VerifyPlan, loss, lost_metadata};
 use eyrie_archive::{
-    ArchiveId, Catalog, Cause, Completeness, Damage, MissingData, RecordBody, RevisionRange, Seq, StoredPath, Verdict,
+    ArchiveId, Catalog, Cause, Completeness, Damage, Link, MissingData, RecordBody, Revision, RevisionRange, Seq,
+    StoredPath, Verdict,
 };
+use eyrie_paged::PagedList;
 use serde::Serialize;
 
-use crate::limits::FINDINGS_LISTED_MAX;
+use super::findings::Findings;
+use crate::limits::{FINDINGS_LISTED_MAX, REPAIRED_AT_ONCE_MAX};
 
 /// The report. Fields may be added; existing ones keep their meaning.
 #[derive(Debug, Clone, Serialize)]
@@ -37,8 +39,10 @@ pub struct Report {
     pub damaged_files: u64,
     /// Inconsistencies.
     pub notes: Vec<String>,
-    /// Files that could not be checked, with the reason.
+    /// Files that could not be checked, with the reason, up to a limit.
     pub unseen: Vec<String>,
+    /// Number of all such files.
+    pub unseen_files: u64,
     /// Results to record in the catalog.
     pub verdicts: Vec<Verified>,
     /// Duration in milliseconds.
@@ -51,12 +55,32 @@ pub struct Report {
     pub incomplete: Vec<IncompleteRange>,
     /// Whether the archive is a replica.
     pub is_replica: bool,
-    /// All damaged objects, by their names at the source.
+    /// All damaged files but objects and packs.
     #[serde(skip)]
-    objects_to_repair: Vec<String>,
-    /// All damaged files.
+    wrong: Vec<StoredPath>,
+    /// All damaged objects.
     #[serde(skip)]
-    damaged_paths: Vec<StoredPath>,
+    wrong_objects: PagedList<(Check, String)>,
+    /// All packs with a damaged table of contents.
+    #[serde(skip)]
+    wrong_packs: Vec<PackId>,
+    /// Set if everything of the plan could be checked.
+    #[serde(skip)]
+    pub(super) checked: Option<CheckedState>,
+}
+
+/// The state of the archive that a verification has checked.
+#[derive(Debug, Clone)]
+pub(super) struct CheckedState {
+    pub(super) head: Link,
+    /// Each full snapshot with the last revision of its chain.
+    pub(super) chains: Vec<(Seq, Revision)>,
+}
+
+impl CheckedState {
+    pub(super) fn of(catalog: &Catalog, plan: &VerifyPlan) -> Self {
+        Self { head: catalog.head(), chains: plan.chains.iter().map(|chain| (chain.full, chain.up_to)).collect() }
+    }
 }
 
 /// Revisions with missing or damaged data.
@@ -103,7 +127,7 @@ impl Report {
             head: catalog.head().seq,
             depth: plan.depth,
             chains: plan.chains.len(),
-            files: plan.checks.len() as u64 + catalog.own_files().count() as u64,
+            files: plan.files + catalog.own_files().count() as u64,
             objects,
             bytes: plan.read_bytes,
             catalog: Vec::new(),
@@ -111,13 +135,16 @@ impl Report {
             damaged_files: 0,
             notes: Vec::new(),
             unseen: Vec::new(),
+            unseen_files: 0,
             verdicts: Vec::new(),
             took_ms: 0,
             newest: None,
             restorable: None,
             incomplete: Vec::new(),
-            objects_to_repair: Vec::new(),
-            damaged_paths: Vec::new(),
+            wrong: Vec::new(),
+            wrong_objects: PagedList::new(),
+            wrong_packs: Vec::new(),
+            checked: None,
             is_replica: catalog.replica().is_some(),
         }
     }
@@ -132,14 +159,24 @@ impl Report {
         !self.catalog.is_empty() || self.damaged_files > 0 || !self.notes.is_empty()
     }
 
-    /// Damaged objects, by their names at the source.
+    /// Damaged objects, by their names at the source; at most as many as one repair copies.
     pub fn damaged_objects(&self) -> Vec<String> {
-        self.objects_to_repair.clone()
+        let source = |(check, _): (Check, String)| match check.is {
+            Part::Object(source) => Some(String::from(source)),
+            _ => None,
+        };
+        self.wrong_objects.iter().filter_map(source).take(REPAIRED_AT_ONCE_MAX).collect()
     }
 
-    /// All damaged files.
-    pub fn damaged_paths(&self) -> &[StoredPath] {
-        &self.damaged_paths
+    /// The packs with a damaged table of contents.
+    pub fn damaged_packs(&self) -> &[PackId] {
+        &self.wrong_packs
+    }
+
+    /// All damaged files and objects.
+    pub fn damaged_paths(&self) -> impl Iterator<Item = StoredPath> {
+        let packs = self.wrong_packs.iter().map(|pack| names::pack(*pack));
+        self.wrong.iter().cloned().chain(packs).chain(self.wrong_objects.iter().map(|(check, _)| check.stored.path))
     }
 
     /// Whether the object index must be rebuilt.
@@ -206,35 +243,37 @@ impl Report {
             .collect();
     }
 
-    pub(super) fn add_files(&mut self, catalog: &Catalog, plan: &VerifyPlan, wrong: &BTreeMap<StoredPath, String>) {
-        self.damaged_files = wrong.len() as u64;
-        self.damaged_paths = wrong.keys().cloned().collect();
-        let found = |check: &&Check| wrong.contains_key(&check.stored.path);
-        let mut found: Vec<&Check> = plan.checks.iter().filter(found).collect();
-        found.sort_by_key(|check| matches!(check.is, Part::Object(_)));
-        let object = |check: &&Check| match &check.is {
-            Part::Object(source) => Some(source.to_string()),
-            _ => None,
-        };
-        self.objects_to_repair = found.iter().filter_map(object).collect();
-        if found.is_empty() {
+    pub(super) fn add_files(&mut self, catalog: &Catalog, plan: &VerifyPlan, seen: &Findings) {
+        self.unseen = seen.unseen.iter().map(|(path, why)| format!("{path}: {why}")).collect();
+        self.unseen_files = seen.unseen.len() as u64 + seen.more_unseen;
+        self.wrong = seen.wrong.keys().cloned().collect();
+        self.wrong_objects = seen.wrong_objects.clone();
+        self.wrong_packs = seen.wrong_packs.keys().copied().collect();
+        self.damaged_files = (self.wrong.len() + self.wrong_objects.len() + self.wrong_packs.len()) as u64;
+        if self.damaged_files == 0 {
             return;
         }
 
         // two files may each be dispensable, but not both
         let known = catalog.damaged().map(|(path, _)| path);
         let unread: Vec<&StoredPath> = if plan.depth == Depth::Structure { known.collect() } else { Vec::new() };
-        let lost = lost_metadata(catalog, wrong.keys().chain(unread));
-        self.damaged = found
-            .into_iter()
-            .take(FINDINGS_LISTED_MAX)
-            .map(|check| Finding {
-                path: check.stored.path.clone(),
-                is: check.is.clone(),
-                what: wrong.get(&check.stored.path).cloned().unwrap_or_default(),
-                loss: loss(catalog, check, &lost),
-            })
-            .collect();
+        let lost = lost_metadata(catalog, seen.wrong.keys().chain(unread));
+        let describe = |(check, what): (Check, String)| {
+            let loss = loss(catalog, &check, &lost);
+            Finding { path: check.stored.path, is: check.is, what, loss }
+        };
+
+        let files = plan.checks.iter().filter_map(|check| Some((seen.wrong.get(&check.stored.path)?.clone(), check)));
+        let files = files.map(|(what, check)| (check.clone(), what));
+        let mut objects: Vec<_> = seen.wrong_objects.iter().take(FINDINGS_LISTED_MAX).collect();
+        objects.sort_by(|(one, _), (other, _)| one.stored.path.cmp(&other.stored.path));
+        let packs = seen.wrong_packs.iter().map(|(pack, what)| Finding {
+            path: names::pack(*pack),
+            is: Part::Pack,
+            what: what.clone(),
+            loss: Loss::default(),
+        });
+        self.damaged = files.chain(objects).map(describe).chain(packs).take(FINDINGS_LISTED_MAX).collect();
     }
 }
 
@@ -249,6 +288,7 @@ impl Finding {
             (Part::Index, ..) => format!("until the index is rebuilt, the objects of {} are unknown", ranges(objects)),
             (Part::Object(_), _, true) => "it is unknown which revisions need this object".into(),
             (Part::Object(_), ..) => format!("needed by {}", ranges(objects)),
+            (Part::Pack, ..) => "no revision needs the table of contents; a rebuild of the object index would".into(),
             (Part::Rows(from, to), ..) => {
                 format!(
                     "the writes from {from} to {to} are missing in points in time at which Milvus had not flushed them"

@@ -1,0 +1,126 @@
+//! Reads all data in several processes. Each stores its result in the archive, the one place that all can reach.
+//!
+//! ```text
+//! shard 1/N … shard N/N ─▶ shards/verify-I-of-N.json ─▶ final step: all there, of this archive's history? ─▶ report
+//! ```
+//! The shards record nothing. The final step reads what they found damaged again, so its report is an ordinary one.
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::limits::RECORD_BYTES_MAX;
+use eyrie_archive::verify::{Coverage, Shard, ShardResult, ShardsDone};
+use eyrie_archive::{Catalog, Link, Sha256, names};
+use eyrie_object_storage::bucket::Bucket;
+
+use super::{CheckDepth, Options, Report, verify_state};
+use crate::limits::FINDINGS_LISTED_MAX;
+use crate::progress::Reporter;
+use crate::repository::catalog::{self, now};
+use crate::{Error, ErrorKind, Result};
+
+/// Shards that the error of the final step names.
+const FAULTS_SHOWN: usize = 10;
+
+/// Reads the files of one shard, and stores the result for [`finish`]. Also returns whether it was stored: it is not
+/// if any file could not be checked, or the object index is damaged.
+///
+/// # Errors
+/// As [`verify`](super::verify); the result can't be stored.
+#[boxed(?Send)]
+pub async fn verify_shard(
+    bucket: &Bucket,
+    shard: Shard,
+    pin: Option<Link>,
+    reporter: &Reporter,
+) -> Result<(Report, bool)> {
+    // an earlier result must not stand in for a run that fails; it also shows at once whether results can be written
+    bucket.put(&name(shard), "{}").await?;
+
+    let began_ms = now();
+    let options = Options { check_depth: CheckDepth::Data, pin, ..Options::default() };
+    let mut report = verify_state(bucket, &options, Some(Coverage::Shard(shard)), reporter).await?;
+    // one shard says nothing about a point in time
+    report.verdicts.clear();
+    report.incomplete.clear();
+    (report.newest, report.restorable) = (None, None);
+    let Some(state) = report.checked.take() else { return Ok((report, false)) };
+
+    let is_named = report.damaged_files <= FINDINGS_LISTED_MAX as u64;
+    let result = ShardResult {
+        shard,
+        archive: report.archive.clone(),
+        head: state.head,
+        began_ms,
+        chains: state.chains,
+        bytes: report.bytes,
+        damaged: is_named.then(|| report.damaged_paths().collect()),
+    };
+    let json = serde_json::to_vec(&result).map_err(|cause| Error::new(ErrorKind::Internal, cause.to_string()))?;
+    bucket.put(&name(shard), json).await?;
+    Ok((report, true))
+}
+
+/// Checks that all `count` shards have read this archive, and completes their verification. Changes nothing.
+///
+/// # Errors
+/// [`ErrorKind::Request`] if a shard has no usable result; otherwise as [`verify`](super::verify).
+#[boxed(?Send)]
+pub async fn finish(bucket: &Bucket, count: u32, pin: Option<Link>, reporter: &Reporter) -> Result<Report> {
+    let catalog = catalog::read(bucket, pin).await?.catalog;
+    let mut results = Vec::new();
+    let mut faults = Vec::new();
+    for shard in (1..=count).map(|number| Shard { number, count }) {
+        match read_result(bucket, &catalog, shard).await? {
+            Ok(result) => results.push(result),
+            Err(why) => faults.push(format!("shard {shard}: {why}")),
+        }
+    }
+
+    let Some(done) = ShardsDone::of(&results) else {
+        let shown = faults[..faults.len().min(FAULTS_SHOWN)].join("; ");
+        let cause =
+            format!("nothing was verified, because {} of {count} shards are not complete: {shown}", faults.len());
+        let next =
+            format!("run `eyrie backup verify --read-data --shard I/{count}` for these, then this command again");
+        return Err(Error::new(ErrorKind::Request, cause).advise(next));
+    };
+    let options = Options { check_depth: CheckDepth::Data, pin: Some(catalog.head()), ..Options::default() };
+    let shard_bytes = done.bytes;
+    let mut report = verify_state(bucket, &options, Some(Coverage::AfterShards(done)), reporter).await?;
+    report.bytes = report.bytes.saturating_add(shard_bytes);
+    Ok(report)
+}
+
+/// Withdraws the results after they were recorded, so that no later verification counts them again.
+#[boxed]
+pub async fn remove_results(bucket: &Bucket, count: u32) {
+    for name in (1..=count).map(|number| name(Shard { number, count })) {
+        if bucket.delete(&name).await.is_err() {
+            let _ = bucket.put(&name, "{}").await;
+        }
+    }
+}
+
+/// The result of a shard, or why it has none that counts.
+async fn read_result(bucket: &Bucket, catalog: &Catalog, shard: Shard) -> Result<Result<ShardResult, &'static str>> {
+    let bytes = match bucket.read(&name(shard)).await {
+        Err(error) if error.is_not_found() => return Ok(Err("it has not been run")),
+        read => read?,
+    };
+    let Ok(result) = serde_json::from_slice::<ShardResult>(&bytes) else {
+        return Ok(Err("it is running, or has failed"));
+    };
+    if let Some(why) = result.find_fault(shard, catalog, now()) {
+        return Ok(Err(why));
+    }
+
+    let record = catalog::read_file(bucket, &names::record(result.head.seq), RECORD_BYTES_MAX as u64).await?;
+    Ok(match record {
+        Some(record) if Sha256::of(&record) == result.head.sha256 => Ok(result),
+        Some(_) => Err("it has read another history of the archive"),
+        None => Err("the record of the state that it has read no longer exists"),
+    })
+}
+
+fn name(shard: Shard) -> String {
+    format!("shards/verify-{}-of-{}.json", shard.number, shard.count)
+}
