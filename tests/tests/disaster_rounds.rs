@@ -3,6 +3,8 @@
 //!
 //! These tests take minutes: `./scripts/test disaster_rounds --run-ignored only`.
 
+mod second_site;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -222,6 +224,12 @@ struct Deployment {
 
 impl Deployment {
     fn start() -> Result<Deployment> {
+        let mut deployment = Self::start_without_backup()?;
+        deployment.machine.start_backup()?;
+        Ok(deployment)
+    }
+
+    fn start_without_backup() -> Result<Deployment> {
         let mut machine = Machine::new(&format!("s3://{BUCKET}"), "s3://backups/milvus")?;
         let minio = Minio::start(&machine.path(""), &machine.place)?;
         minio.create_bucket("backups")?;
@@ -230,7 +238,6 @@ impl Deployment {
 
         let mut deployment = Deployment { milvus: None, minio, machine, rows: Rows::new(), batches: 0 };
         deployment.start_milvus(&[])?;
-        deployment.machine.start_backup()?;
         Ok(deployment)
     }
 

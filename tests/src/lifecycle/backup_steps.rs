@@ -116,12 +116,14 @@ impl World {
     pub(super) fn change_recipients(&mut self, choice: usize) -> Result<()> {
         self.stop_writer(Signal::TERM, "TERM")?;
         self.refresh_listing()?;
+        if choice.is_multiple_of(2) && self.can_rotate() {
+            return self.rotate_key();
+        }
+
         let had_recipient = self.recipient.is_some();
-        self.recipient = [Some(0), Some(1), Some(0), Some(1), None][choice % 5];
+        self.recipient = [Some(0), Some(1), Some(0), Some(1), None][choice % 5].map(|index| self.first_key + index);
         while self.recipient.is_some_and(|index| index >= self.keys.len()) {
-            let outcome = self.shell.run(&format!("backup keygen {}.key", self.keys.len()))?;
-            let mut words = outcome.summary.split(|letter: char| !letter.is_ascii_alphanumeric());
-            self.keys.push(words.find(|word| word.starts_with("age1")).context("a public key")?.to_owned());
+            self.make_key()?;
         }
 
         if self.recipient.is_none() && had_recipient && self.oracle.listing.is_encrypted && self.damage.is_empty() {

@@ -7,7 +7,7 @@
 //! campaign      runs many histories at once, and shrinks those that fail
 //! steps         the kinds of steps, their names, and the generator
 //! world         one installation, and what the test knows about it
-//!   milvus_steps, source_steps, backup_steps, archive_steps     execute the steps
+//!   milvus_steps, source_steps, backup_steps, archive_steps, keys   execute the steps
 //!   oracle, probe, pages                                        check the invariants
 //!   holds, replica, migration                                   hold points, copy and migrate the archive between steps
 //! model         the true keys and objects of every revision
@@ -20,6 +20,7 @@ mod archive_steps;
 mod backup_steps;
 mod campaign;
 mod holds;
+mod keys;
 mod listing;
 mod migration;
 mod milvus_steps;

@@ -54,8 +54,10 @@ pub(super) struct World {
     pub(super) damage: Damage,
     /// The state in the snapshot `saved.db`.
     pub(super) saved_state: Option<State>,
-    /// The public keys of the files `0.key` and `1.key`.
+    /// The public keys of the files `0.key`, `1.key` and so on.
     pub(super) keys: Vec<String>,
+    /// Keys before this one were rotated out, and no command gets them.
+    pub(super) first_key: usize,
     /// The configured one of them.
     pub(super) recipient: Option<usize>,
     pub(super) allows_unencrypted: bool,
@@ -98,6 +100,7 @@ impl World {
             damage: Damage::default(),
             saved_state: None,
             keys: Vec::new(),
+            first_key: 0,
             recipient: None,
             allows_unencrypted: false,
             segment_age_ms: SEGMENT_AGES_MS[1],
@@ -213,7 +216,7 @@ console: {{ listen: \"127.0.0.1:{console}\", admin-token: !file {dir}/token }}
 
     /// The flags for all private keys, each after a space.
     pub(super) fn identities(&self) -> String {
-        (0..self.keys.len()).map(|index| format!(" --identity {index}.key")).collect()
+        (self.first_key..self.keys.len()).map(|index| format!(" --identity {index}.key")).collect()
     }
 
     /// Whether Milvus's bucket has every object that the present state requires.
