@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use eyrie_api::milvus as pb;
+use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus::logical::meta::{BackupInfo, CollectionBackup};
 use prost::Message;
@@ -82,7 +83,7 @@ impl Run<'_> {
         backup.backup_physical_timestamp = u64::try_from(sealed).unwrap_or_default();
         // Channel checkpoints exist since 2.4; older versions return only the time of the flush, or none.
         let of_channels = flushed.channel_cps.values().map(|position| position.timestamp).max();
-        let of_clock = backup.backup_physical_timestamp.saturating_mul(1000) << 18;
+        let of_clock = HybridTs::from_unix_ms(backup.backup_physical_timestamp.saturating_mul(1000)).0;
         backup.backup_timestamp = of_channels.unwrap_or(if flush_ts > 0 { flush_ts } else { of_clock });
         let encoded = |position: pb::MsgPosition| STANDARD.encode(position.encode_to_vec());
         let checkpoints = flushed.channel_cps.into_iter().map(|(channel, position)| (channel, encoded(position)));
@@ -121,7 +122,7 @@ impl Flushed {
         // If the collection's channels are unknown, use the time that all channels have reached.
         let newest = if newest == 0 { self.times.values().min().copied().unwrap_or_default() } else { newest };
         backup.backup_timestamp = newest;
-        backup.backup_physical_timestamp = (newest >> 18) / 1000;
+        backup.backup_physical_timestamp = HybridTs(newest).unix_ms() / 1000;
     }
 
     /// Records the flush in the backup's metadata.

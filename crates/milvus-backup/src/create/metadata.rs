@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use eyrie_api::milvus as pb;
+use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::logical::manifest::{FailedCollection, MANIFEST_VERSION, Object, SEALED_VERSION};
 use eyrie_milvus::logical::meta::{
     BackupInfo, CollectionBackup, DatabaseBackup, FORMAT_SEALED, FORMAT_SNAPSHOT, STATE_FAILED, STATE_SUCCESS,
@@ -45,7 +46,7 @@ impl Run<'_> {
             name: self.name.as_str().to_owned(),
             // Without a flush, use the current time.
             backup_timestamp: match done.iter().map(|collection| collection.backup_timestamp).max() {
-                None | Some(0) => TimeMs::now().0 << 18,
+                None | Some(0) => HybridTs::from_unix_ms(TimeMs::now().0).0,
                 Some(flushed) => flushed,
             },
             size: done.iter().map(|collection| collection.size).sum(),
