@@ -28,18 +28,18 @@ pub struct Instance {
 
 impl Instance {
     /// Decodes the keys of the Milvus with this layout, and ignores all others.
-    pub fn read<'a>(
+    pub fn read<B: AsRef<[u8]>>(
         layout: Layout,
         objects_at: ObjectRoot,
-        pairs: impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone,
+        pairs: impl Iterator<Item = (B, B)> + Clone,
     ) -> Instance {
         let catalog = Catalog::read(&layout.roots, pairs.clone());
         let references = References::of(layout.roots.clone(), objects_at, pairs.clone());
 
-        let index_bytes = |(raw, value): (&[u8], &[u8])| {
-            let key = Key::parse(&layout.roots, raw).ok()?;
+        let index_bytes = |(raw, value): (B, B)| {
+            let key = Key::parse(&layout.roots, raw.as_ref()).ok()?;
             let Key::SegmentIndex(segment, build) = key else { return None };
-            let Ok(Value::SegmentIndex(index)) = Value::decode(&key, value) else { return None };
+            let Ok(Value::SegmentIndex(index)) = Value::decode(&key, value.as_ref()) else { return None };
             (index.index_file_keys.len() == 1).then_some(((segment, build), index.serialize_size))
         };
         // what later releases store in this field was not compared with their files

@@ -39,7 +39,8 @@ impl World {
 
     /// The newest record that says for whom files are encrypted; empty if there is none.
     fn last_takeover(&self) -> String {
-        let mut texts = self.archive_files("catalog").into_iter().rev().filter_map(|path| std::fs::read_to_string(path).ok());
+        let mut texts =
+            self.archive_files("catalog").into_iter().rev().filter_map(|path| std::fs::read_to_string(path).ok());
         texts.find(|text| text.contains("\"sealed_to\"")).unwrap_or_default()
     }
 }

@@ -18,7 +18,8 @@ fn rows_return_from_the_replica_with_a_rotated_key() -> Result<()> {
     let second = Minio::start_on(&machine.path("second-site"), &machine.place, SECOND_PORT)?;
     second.create_bucket("replica")?;
     let replica = format!("{{url: 's3://replica/milvus', endpoint: '{}'}}", second.endpoint());
-    let first_site = format!("archive: 's3://backups/milvus'\nreplicas: [{{name: far, every: 1s, archive: {replica}}}]");
+    let first_site =
+        format!("archive: 's3://backups/milvus'\nreplicas: [{{name: far, every: 1s, archive: {replica}}}]");
     let (old, new) = (make_key(machine, "old.key")?, make_key(machine, "new.key")?);
 
     restart_agent(machine, &first_site, &old)?;
@@ -38,7 +39,8 @@ fn rows_return_from_the_replica_with_a_rotated_key() -> Result<()> {
 
     let mut deployment = erase_first_site(deployment)?;
     configure(&deployment.machine, &format!("archive: {replica}"), &new)?;
-    let (is_restored, output) = deployment.machine.try_run("eyrie backup restore --config eyrie.yaml --data-dir other")?;
+    let (is_restored, output) =
+        deployment.machine.try_run("eyrie backup restore --config eyrie.yaml --data-dir other")?;
     ensure!(!is_restored, "restored without a key:\n{output}");
     deployment.machine.follow_all_lost("--identity new.key")?;
     deployment.start_milvus(&[])?;

@@ -10,6 +10,7 @@ use futures::{StreamExt, TryStreamExt};
 use super::archived::ArchivedFiles;
 use super::metadata::MetadataReader;
 use super::report::BucketReport;
+use super::source_keys::SourceKeys;
 use crate::Result;
 use crate::limits::{DAMAGE_CONFIRMATION_PAUSE, DAMAGE_CONFIRMATIONS, SUSPECTS_REQUESTED_MAX};
 use crate::objects::milvus::MilvusBucket;
@@ -18,23 +19,34 @@ use crate::source::Source;
 
 /// A check, with what it has read last.
 #[derive(Debug)]
-pub(crate) struct Checked {
-    pub(crate) keys: KeySpace,
+pub(crate) struct Checked<Keys = KeySpace> {
+    pub(crate) keys: Keys,
     pub(crate) instances: Vec<Instance>,
     pub(crate) present: Sizes,
     pub(crate) report: BucketReport,
 }
 
-/// Checks the bucket while Milvus may change it.
+/// Checks the bucket for a repair, which needs all keys in memory.
 #[boxed]
 pub(crate) async fn examine(
     source: &Source,
     milvus: &MilvusBucket,
     archived: Option<&ArchivedFiles>,
 ) -> Result<Checked> {
+    let Checked { keys, instances, present, report } = examine_source(source, milvus, archived).await?;
+    Ok(Checked { keys: keys.into_key_space(), instances, present, report })
+}
+
+/// Checks the bucket while Milvus may change it.
+#[boxed]
+pub(super) async fn examine_source(
+    source: &Source,
+    milvus: &MilvusBucket,
+    archived: Option<&ArchivedFiles>,
+) -> Result<Checked<SourceKeys>> {
     let mut reader = MetadataReader::new(milvus);
-    let mut keys = KeySpace::of_source(source).await?;
-    let mut instances = reader.read(&keys).await?;
+    let mut keys = SourceKeys::read(source).await?;
+    let mut instances = reader.read(keys.iter()).await?;
     let mut present = list_if_needed(milvus, &instances).await?;
     let mut report = BucketReport::begin(milvus, keys.revision, &instances, &present, archived);
 
@@ -46,8 +58,9 @@ pub(crate) async fn examine(
         tokio::time::sleep(DAMAGE_CONFIRMATION_PAUSE).await;
         look_again(milvus, &suspects, &mut present).await?;
 
-        keys = KeySpace::of_source(source).await?;
-        instances = reader.read(&keys).await?;
+        keys = SourceKeys::read(source).await?;
+        instances.clear();
+        instances = reader.read(keys.iter()).await?;
         // files that only the newer keys name were written after the listing
         suspects = &suspects & &find_suspects(&instances, &present, archived);
     }
@@ -58,7 +71,7 @@ pub(crate) async fn examine(
 
 /// Checks the bucket against keys that do not change.
 pub(super) async fn examine_keys(keys: &KeySpace, milvus: &MilvusBucket) -> Result<BucketReport> {
-    let instances = MetadataReader::new(milvus).read(keys).await?;
+    let instances = MetadataReader::new(milvus).read(keys.iter()).await?;
     let mut present = list_if_needed(milvus, &instances).await?;
     let mut report = BucketReport::begin(milvus, keys.revision, &instances, &present, None);
 

@@ -8,6 +8,7 @@ use eyrie_archive::Revision;
 use eyrie_disk::snapshot::SnapshotFile;
 use eyrie_milvus::instance::Instance;
 use eyrie_milvus::{Layout, ObjectRef, find_root};
+use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 
 use crate::change::Event;
@@ -32,14 +33,19 @@ impl<'a> MetadataReader<'a> {
     }
 
     /// The instances that the settings select. A missing document is skipped: it is a missing object.
-    pub(super) async fn read(&mut self, keys: &KeySpace) -> Result<Vec<Instance>> {
-        let mut instances = Vec::new();
-        for layout in layouts_of(keys, self.milvus.root.as_deref()) {
-            let mut instance = Instance::read(layout, self.milvus.objects_at.clone(), keys.iter());
-            self.add_documents(&mut instance).await?;
-            instances.push(instance);
-        }
-        Ok(instances)
+    pub(super) fn read<B: AsRef<[u8]>>(
+        &mut self,
+        pairs: impl Iterator<Item = (B, B)> + Clone,
+    ) -> BoxFuture<'_, Result<Vec<Instance>>> {
+        let layouts = select(Layout::detect(pairs.clone()), self.milvus.root.as_deref());
+        let read = |layout| Instance::read(layout, self.milvus.objects_at.clone(), pairs.clone());
+        let mut instances: Vec<Instance> = layouts.into_iter().map(read).collect();
+        Box::pin(async move {
+            for instance in &mut instances {
+                self.add_documents(instance).await?;
+            }
+            Ok(instances)
+        })
     }
 
     async fn add_documents(&mut self, instance: &mut Instance) -> Result<()> {
@@ -69,7 +75,10 @@ impl<'a> MetadataReader<'a> {
 
 /// The Milvus instances among the keys: the one at `root`, or else all.
 pub(crate) fn layouts_of(keys: &KeySpace, root: Option<&str>) -> Vec<Layout> {
-    let mut layouts = Layout::detect(keys.iter());
+    select(Layout::detect(keys.iter()), root)
+}
+
+fn select(mut layouts: Vec<Layout>, root: Option<&str>) -> Vec<Layout> {
     if let Some(wanted) = root {
         let found = find_root(layouts.iter().map(|layout| layout.roots.root.as_str()), wanted).map(str::to_owned);
         layouts.retain(|layout| Some(&layout.roots.root) == found.as_ref());

@@ -10,6 +10,7 @@ mod archived;
 mod check;
 mod metadata;
 mod report;
+mod source_keys;
 mod usage;
 
 use std::path::Path;
@@ -34,7 +35,7 @@ use crate::{Error, ErrorKind, Result};
 /// The store or the bucket can't be read.
 #[boxed]
 pub async fn check_running(source: &Source, milvus: &MilvusBucket) -> Result<BucketReport> {
-    Ok(examine(source, milvus, None).await?.report)
+    Ok(check::examine_source(source, milvus, None).await?.report)
 }
 
 /// The same for the source and the bucket of a configuration. Its archive tells the sizes that the metadata does not
@@ -46,7 +47,7 @@ pub async fn check_running(source: &Source, milvus: &MilvusBucket) -> Result<Buc
 pub async fn check_configured(config: &Config) -> Result<BucketReport> {
     let (source, milvus) = connect(config).await?;
     match ArchivedFiles::read(config).await {
-        Ok(archived) => Ok(examine(&source, &milvus, archived.as_ref()).await?.report),
+        Ok(archived) => Ok(check::examine_source(&source, &milvus, archived.as_ref()).await?.report),
         Err(error) => {
             let mut report = check_running(&source, &milvus).await?;
             report.add_unchecked(format!("sizes were not compared with the archive: {}", error.what()));

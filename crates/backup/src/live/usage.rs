@@ -13,10 +13,10 @@ use serde::Serialize;
 
 use super::metadata::MetadataReader;
 use super::report::no_milvus;
+use super::source_keys::SourceKeys;
 use crate::config::Config;
 use crate::limits::UNREFERENCED_AFTER;
 use crate::objects::milvus::MilvusBucket;
-use crate::repository::archive_reader::KeySpace;
 use crate::{Error, ErrorKind, Result};
 
 /// What fills a bucket.
@@ -44,8 +44,8 @@ pub async fn usage(config: &Config, reporter: &Reporter) -> Result<UsageReport> 
     let (source, milvus) = super::connect(config).await?;
     reporter.step("reading the metadata");
     let recent_since = SystemTime::now() - UNREFERENCED_AFTER;
-    let keys = KeySpace::of_source(&source).await?;
-    let instances = MetadataReader::new(&milvus).read(&keys).await?;
+    let keys = SourceKeys::read(&source).await?;
+    let instances = MetadataReader::new(&milvus).read(keys.iter()).await?;
     if instances.is_empty() {
         return Err(Error::new(ErrorKind::Request, no_milvus(&milvus)).advise("check the endpoints, and --milvus-root"));
     }
