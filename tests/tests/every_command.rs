@@ -111,6 +111,7 @@ json     backup hold first --config {dir}/eyrie.yaml
 json     backup ls --config {dir}/eyrie.yaml --at first
 json     backup release first --config {dir}/eyrie.yaml
 json     backup migrate --config {dir}/eyrie.yaml
+fails    backup rebuild --config {dir}/eyrie.yaml
 json     backup expire --config {dir}/eyrie.yaml
 json     backup restore --config {dir}/eyrie.yaml --at latest --data-dir {dir}/back --to-bucket {dir}/objects-back
 json     backup export --config {dir}/eyrie.yaml --to {dir}/exported --name all

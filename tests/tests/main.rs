@@ -39,6 +39,7 @@ mod leases;
 mod lifecycle;
 mod logical;
 mod long_reads;
+mod lost_catalog;
 mod maintenance;
 mod membership_faults;
 mod metrics;

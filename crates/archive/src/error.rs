@@ -53,7 +53,7 @@ impl Error {
         let next = match kind {
             ErrorKind::Newer => Some("use that newer version of eyrie"),
             ErrorKind::NoBeginning => {
-                Some("restore the catalog files from a copy of the bucket, or start a new archive")
+                Some("restore the catalog files from a copy of the bucket, or run `eyrie backup rebuild --dry-run`")
             }
             ErrorKind::TakenOver => Some("only one writer may be active: stop one of the two"),
             ErrorKind::Occupied => Some("restore into an empty bucket or under another root path"),

@@ -59,6 +59,22 @@ pub const REMEMBERED_MAX: usize = 32;
 /// lower limit would make archives with infrequent snapshots age too slowly.
 pub const SILENCE_MAX: LivedMillis = LivedMillis(2 * 24 * 3600 * 1000);
 
+/// Old segments, or files of row logs, that checkpoints list before some move to a history file. With the default
+/// retention of seven days, there are fewer.
+pub const HISTORY_OPEN_MAX: usize = 1200;
+
+/// Entries of one history file: a week of merged files.
+pub const HISTORY_ENTRIES_MAX: usize = 1000;
+
+/// Fewer consecutive entries are not worth a file, and a request.
+pub const HISTORY_ENTRIES_MIN: usize = 20;
+
+/// Younger entries may still be merged, and are the ones that most restores need.
+pub const HISTORY_AGE_MS: u64 = 24 * 3600 * 1000;
+
+/// Maximum size of a history file: an entry has less than 2 KiB.
+pub const HISTORY_FILE_BYTES_MAX: u64 = 4 << 20;
+
 /// The cost of a month is estimated from one to two periods of this length: a week includes its quiet days.
 pub const TRAFFIC_PERIOD_MS: u64 = 7 * 24 * 3600 * 1000;
 

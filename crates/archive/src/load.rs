@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     Error, ErrorKind,
-    catalog::{Catalog, Damage, Reading, Start},
+    catalog::{Catalog, Damage, HistoryFiles, Reading, Start, is_history_file},
     codec,
     ids::{Seq, StoredPath},
-    limits::{PROBE_AHEAD, RECORD_BYTES_MAX, WANT_MAX},
+    limits::{HISTORY_FILE_BYTES_MAX, PROBE_AHEAD, RECORD_BYTES_MAX, WANT_MAX},
     names,
     record::{Link, Record, RecordBody},
 };
@@ -30,6 +30,9 @@ pub struct Load {
     pin: Option<Link>,
     records: BTreeMap<Seq, Option<Vec<u8>>>,
     checkpoints: BTreeMap<Seq, Option<Vec<u8>>>,
+    history: HistoryFiles,
+    /// Whether history files are requested even if no record needs them.
+    wants_history: bool,
 }
 
 /// The next step.
@@ -46,7 +49,14 @@ impl Load {
     /// archive.
     pub fn new<'a>(listed: impl IntoIterator<Item = &'a str>, pin: Option<Link>) -> Self {
         let listed = listed.into_iter().filter_map(names::record_seq).collect();
-        Self { listed, pin, records: BTreeMap::new(), checkpoints: BTreeMap::new() }
+        let (records, checkpoints, history) = Default::default();
+        Self { listed, pin, records, checkpoints, history, wants_history: true }
+    }
+
+    /// Requests history files only if a record after the checkpoint may change their entries.
+    #[must_use]
+    pub fn without_history(self) -> Self {
+        Self { wants_history: false, ..self }
     }
 
     /// Adds the content of a file, or `None` if it does not exist. Names outside of the catalog are ignored.
@@ -55,11 +65,16 @@ impl Load {
             self.records.insert(seq, content);
         } else if let Some(seq) = names::checkpoint_seq(name.as_str()) {
             self.checkpoints.insert(seq, content);
+        } else if is_history_file(name) {
+            self.history.insert(name.clone(), content);
         }
     }
 
     /// The greatest valid length of a requested file: for a checkpoint, the recorded one. Give a longer file as empty.
     pub fn len_max(&self, name: &StoredPath) -> u64 {
+        if is_history_file(name) {
+            return HISTORY_FILE_BYTES_MAX;
+        }
         let Some(seq) = names::checkpoint_seq(name.as_str()) else { return RECORD_BYTES_MAX as u64 };
         match self.record(seq).map(|record| record.what) {
             Some(RecordBody::Checkpoint(checkpoint)) => checkpoint.stored.len,
@@ -84,7 +99,7 @@ impl Load {
             };
             let from = start.unwrap_or(Seq::FIRST);
             let looked_at = self.pin.map_or(from, |pin| pin.seq.min(from));
-            if let Some(names) = self.wants_of_range(looked_at, head) {
+            if let Some(names) = self.wants_of_range(looked_at, head).or_else(|| self.wants_of_history(from)) {
                 return Step::Get(names);
             }
             match (self.replay(start), start) {
@@ -163,6 +178,16 @@ impl Load {
         self.missing((from.0..=head.0).map(Seq))
     }
 
+    fn wants_of_history(&self, start: Seq) -> Option<Vec<StoredPath>> {
+        let RecordBody::Checkpoint(checkpoint) = self.record(start)?.what else { return None };
+        let unread = checkpoint.history.into_iter().filter(|name| !self.history.contains_key(name));
+        let names: Vec<StoredPath> = unread.take(WANT_MAX).collect();
+        let mut later = self.records.range(start..).filter_map(|(seq, _)| self.record(*seq));
+        let is_wanted =
+            !names.is_empty() && (self.wants_history || later.any(|record| record.what.may_change_history()));
+        is_wanted.then_some(names)
+    }
+
     fn replay(&self, start: Option<Seq>) -> Result<Reading, Error> {
         let records = self.records.iter().filter_map(|(seq, content)| Some((*seq, content.as_deref()?)));
         let newer = records.clone().find_map(|(seq, content)| match codec::decode_record(content) {
@@ -182,7 +207,7 @@ impl Load {
                 }
             },
         };
-        Catalog::replay(start, records, self.pin)
+        Catalog::replay_with_history(start, &self.history, records, self.pin)
     }
 
     /// The names of records not fetched yet, at most [`WANT_MAX`]; `None` if there are none.

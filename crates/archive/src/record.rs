@@ -5,6 +5,7 @@
 //! fields, but never changes or reuses one.
 
 mod copied;
+mod history;
 mod inline;
 mod maintenance;
 mod milvus;
@@ -13,6 +14,7 @@ mod rows;
 use serde::{Deserialize, Serialize};
 
 pub use self::copied::{Commit, Copied, CopiedItem, Position};
+pub use self::history::{HistoryClosed, HistorySummary};
 pub use self::inline::{Inline, TailStored};
 pub use self::maintenance::{
     Checkpoint, DamagedFile, DeletionDone, Depth, Drilled, Expired, ObjectsRemoved, Repacked, TailRange, UndeletedFile,
@@ -73,6 +75,8 @@ pub enum RecordBody {
     TailMerged(TailMerged),
     /// Inline segments now have files of their own.
     TailStored(TailStored),
+    /// Old entries of the catalog state are in a history file, so that later checkpoints need not list them.
+    HistoryClosed(Box<HistoryClosed>),
     /// The archive has a newer format from this record on.
     Migrated(Migrated),
     /// Changes after the end of the change log are lost; a new full snapshot is needed to continue it.
@@ -125,6 +129,7 @@ impl RecordBody {
         "tail_cut",
         "tail_merged",
         "tail_stored",
+        "history_closed",
         "migrated",
         "gap_found",
         "progress",

@@ -243,8 +243,11 @@ fn endings() -> impl Strategy<Value = RecordBody> {
         ),
         (any::<u64>(), vec(left, 0..3))
             .prop_map(|(expired, left)| RecordBody::Swept(DeletionDone { expired: Seq(expired), left })),
-        (stored(), any::<u64>())
-            .prop_map(|(stored, lived)| RecordBody::Checkpoint(Checkpoint { stored, lived_ms: LivedMillis(lived) })),
+        (stored(), any::<u64>()).prop_map(|(stored, lived)| RecordBody::Checkpoint(Checkpoint {
+            stored,
+            lived_ms: LivedMillis(lived),
+            history: Vec::new()
+        })),
     ]
 }
 

@@ -166,6 +166,8 @@ pub const INLINE_STORED_AT_ONCE: usize = 600;
 pub const REQUESTS_POLL_EVERY: Duration = Duration::from_secs(2);
 /// Largest segment that is decoded: a revision is never split, and a request has at most some MiB.
 pub const SEGMENT_LEN_MAX: usize = 512 << 20;
+/// Records that are listed from the start, in ten requests. With more, a search for the newest needs fewer bytes.
+pub const RECORDS_LISTED_MAX: usize = 10_000;
 /// Catalog records read in parallel.
 pub const CATALOG_READS: usize = 16;
 /// A writer whose last record is older than this counts as inactive. A tail writes at least every

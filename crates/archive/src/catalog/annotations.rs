@@ -119,6 +119,8 @@ impl Catalog {
         let mut state = self.clone();
         state.earlier_keys.clear();
         state.traffic = None;
+        state.unload_history();
+        state.damaged.retain(|path, _| !super::is_history_file(path));
         for line in state.timelines.values_mut() {
             line.summaries.clear();
             line.peaks.clear();

@@ -5,7 +5,10 @@ use crate::{
     ids::{Revision, Seq, StoredPath, TimelineId, WriterId},
     limits::{FORMAT, NAMED_MAX},
     names,
-    record::{Expired, FullTaken, HoleFound, Record, RecordBody, Segment, Stored, TailRange, Verified, WriterTookOver},
+    record::{
+        Expired, FullTaken, HoleClosed, HoleFound, Record, RecordBody, Segment, Stored, TailCut, TailRange,
+        TimelineBegan, Verified, WriterTookOver,
+    },
 };
 
 /// A contradiction between a record and earlier ones.
@@ -149,21 +152,10 @@ impl Catalog {
         let line = self.current();
         match &record.what {
             RecordBody::Opened(_) => Err(Fault::NotTheFirst),
-            RecordBody::TimelineBegan(began) => match began.parent {
-                Some(parent) if !self.timelines.contains_key(&parent.timeline) => {
-                    Err(Fault::WrongTimeline { found: parent.timeline, current: self.current })
-                }
-                _ => Ok(()),
-            },
+            RecordBody::TimelineBegan(began) => self.check_parent(began),
             RecordBody::WriterTookOver(took) => self.check_takeover(took),
             RecordBody::FullTaken(full) => self.check_full(line, full),
-            RecordBody::TailCut(cut) => {
-                self.check_new(&cut.segment.stored)?;
-                check_segment(&cut.segment)?;
-                self.check_carried(cut)?;
-                check_follows(line.tail_head, cut.segment.first)?;
-                check_mirrored(line, cut.mirrored_to, line.newest_revision().max(Some(cut.segment.last)))
-            }
+            RecordBody::TailCut(cut) => self.check_cut(line, cut),
             RecordBody::TailMerged(merged) => {
                 self.check_new(&merged.segment.stored)?;
                 check_segment(&merged.segment)?;
@@ -175,6 +167,7 @@ impl Catalog {
             }
             RecordBody::RowsMerged(merged) => self.check_new(&merged.file.stored).and(line.rows.check_merged(merged)),
             RecordBody::RowsStopped(_) | RecordBody::TailStored(_) => Ok(()),
+            RecordBody::HistoryClosed(closed) => self.check_new(closed.file()).and(self.check_closed(closed)),
             RecordBody::Migrated(_) if (self.format + 1..=FORMAT).contains(&record.v) => Ok(()),
             RecordBody::Migrated(_) => Err(Fault::InvalidValues("the archive cannot move to this format")),
             RecordBody::GapFound(gap) => match gap.to {
@@ -203,13 +196,7 @@ impl Catalog {
                 if merged.up_to > self.head.seq { Err(Fault::Unknown(merged.up_to)) } else { Ok(()) }
             }
             RecordBody::HoleFound(hole) => check_hole(hole),
-            RecordBody::HoleClosed(closed) => match line.holes.get(&closed.hole) {
-                Some(hole) if closed.to < hole.found.from => {
-                    Err(Fault::InvalidValues("the range of missing objects ends before it begins"))
-                }
-                Some(_) => Ok(()),
-                None => Err(Fault::Unknown(closed.hole)),
-            },
+            RecordBody::HoleClosed(closed) => check_hole_closed(line, closed),
             RecordBody::HoleHealed(healed) => line.holes.get(&healed.hole).map(drop).ok_or(Fault::Unknown(healed.hole)),
             RecordBody::Copied(copied) => self.check_copied(copied),
             RecordBody::Held(_) | RecordBody::Released(_) => Ok(()),
@@ -248,6 +235,23 @@ impl Catalog {
             }
             _ => Ok(()),
         }
+    }
+
+    fn check_parent(&self, began: &TimelineBegan) -> Result<(), Fault> {
+        match began.parent {
+            Some(parent) if !self.timelines.contains_key(&parent.timeline) => {
+                Err(Fault::WrongTimeline { found: parent.timeline, current: self.current })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check_cut(&self, line: &Timeline, cut: &TailCut) -> Result<(), Fault> {
+        self.check_new(&cut.segment.stored)?;
+        check_segment(&cut.segment)?;
+        self.check_carried(cut)?;
+        check_follows(line.tail_head, cut.segment.first)?;
+        check_mirrored(line, cut.mirrored_to, line.newest_revision().max(Some(cut.segment.last)))
     }
 
     fn check_full(&self, line: &Timeline, full: &FullTaken) -> Result<(), Fault> {
@@ -401,4 +405,14 @@ fn check_hole(hole: &HoleFound) -> Result<(), Fault> {
         return Err(Fault::InvalidValues("the range lists more missing objects than it counts, or counts none"));
     }
     Ok(())
+}
+
+fn check_hole_closed(line: &Timeline, closed: &HoleClosed) -> Result<(), Fault> {
+    match line.holes.get(&closed.hole) {
+        Some(hole) if closed.to < hole.found.from => {
+            Err(Fault::InvalidValues("the range of missing objects ends before it begins"))
+        }
+        Some(_) => Ok(()),
+        None => Err(Fault::Unknown(closed.hole)),
+    }
 }

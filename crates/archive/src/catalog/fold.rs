@@ -52,6 +52,7 @@ impl Catalog {
             verifications: Vec::new(),
             drills: Vec::new(),
             holds: BTreeMap::new(),
+            history: super::history::History::default(),
             traffic: None,
             replica: None,
             names: BTreeSet::new(),
@@ -65,6 +66,7 @@ impl Catalog {
         self.head = link;
         self.head_at_ms = record.at_ms;
         self.note_promotion(record.seq, &record.what);
+        self.retire_history(record.seq, &record.what);
         self.fold_body(record, link);
         self.count_traffic(&record.what);
     }
@@ -96,6 +98,7 @@ impl Catalog {
             RecordBody::RowsMerged(merged) => self.merge_rows(seq, merged),
             RecordBody::RowsStopped(stopped) => self.line().rows.stop(stopped),
             RecordBody::TailMerged(merged) => self.merge_tail(seq, &merged.segment),
+            RecordBody::HistoryClosed(closed) => self.close_history(closed),
             RecordBody::TailStored(stored) => self.note_stored(stored),
             RecordBody::GapFound(gap) => {
                 let line = self.line();
@@ -167,6 +170,7 @@ impl Catalog {
         names.extend(self.superseded.values().flat_map(|old| &old.files).map(|stored| stored.path.clone()));
         let unswept = self.unswept.values().flat_map(|rest| rest.files.iter().chain(&rest.objects));
         names.extend(unswept.map(|stored| stored.path.clone()));
+        names.extend(self.history_files().map(|stored| stored.path.clone()));
         self.names = names;
     }
 
@@ -292,6 +296,7 @@ impl Catalog {
         let records = expired.records_before.map(|before| {
             let gone = self.checkpoints.iter().map(|(seq, _)| *seq).filter(|seq| *seq < before).collect();
             self.checkpoints.retain(|(seq, _)| *seq >= before);
+            files.extend(self.history.expire(before));
             let from = self.records_from;
             self.records_from = from.max(before);
             OldRecords { from, before, checkpoints: gone }
@@ -325,7 +330,7 @@ impl Catalog {
 }
 
 impl Timeline {
-    fn begun(id: TimelineId, at_ms: UnixMillis, source: Source) -> Self {
+    pub(super) fn begun(id: TimelineId, at_ms: UnixMillis, source: Source) -> Self {
         Self {
             id,
             began_at_ms: at_ms,

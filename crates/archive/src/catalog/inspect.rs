@@ -11,12 +11,13 @@ use crate::{
 };
 
 impl Catalog {
-    /// The names of all records and checkpoints that must exist.
+    /// The names of all records, checkpoints and history files that must exist.
     pub fn own_files(&self) -> impl Iterator<Item = StoredPath> {
         let kept = self.records_from.max(Seq(2));
         let records = std::iter::once(Seq::FIRST).chain((kept.0..=self.head.seq.0).map(Seq)).map(names::record);
         let checkpoints: Vec<StoredPath> = self.checkpoints.iter().map(|(seq, _)| names::checkpoint(*seq)).collect();
-        records.chain(checkpoints)
+        let history: Vec<StoredPath> = self.history_files().map(|file| file.path.clone()).collect();
+        records.chain(checkpoints).chain(history)
     }
 
     /// Returns all damage in the records and checkpoints, given the contents of the existing files.
@@ -36,7 +37,8 @@ impl Catalog {
         let from = if matches!(begin, Start::First) { Seq::FIRST } else { start };
         // Ignore an older pin: the records between it and the start were deleted.
         let pin = pin.filter(|pin| pin.seq >= from);
-        let read = Self::replay(begin, records.iter().map(|(seq, bytes)| (*seq, *bytes)), pin);
+        let history = self.history_files().map(|file| (file.path.clone(), files.get(&file.path).cloned())).collect();
+        let read = Self::replay_with_history(begin, &history, records.iter().map(|(seq, bytes)| (*seq, *bytes)), pin);
         let whole = match read {
             Ok(reading) => {
                 let same = reading.catalog.without_annotations() == self.without_annotations();

@@ -12,12 +12,15 @@ mod annotations;
 mod check;
 mod file_names;
 mod fold;
+mod history;
 mod inline;
 mod inspect;
+mod rebuild;
 mod replay;
 mod timeline;
 mod traffic;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -25,8 +28,10 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     annotations::{DatedSummary, Outage},
     check::Fault,
-    file_names::parse_segment_name,
+    file_names::{parse_full_name, parse_segment_name},
     fold::copied::Replica,
+    history::{Closing, HistoryFiles, is_history_file},
+    rebuild::{FoundSegment, Remains},
     replay::{Damage, Reading, Start},
     timeline::{Full, Gap, Hole, Observation, TailPiece, Timeline, VerifiedMark},
     traffic::MonthlyTraffic,
@@ -85,6 +90,8 @@ pub struct Catalog {
     pub(crate) drills: Vec<Past<Drilled>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) holds: BTreeMap<Label, Hold>,
+    #[serde(default, skip_serializing_if = "history::History::is_empty")]
+    pub(crate) history: history::History,
     /// What was written recently.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) traffic: Option<traffic::Traffic>,
@@ -314,12 +321,17 @@ impl Catalog {
     /// without a change unless it is intact and fits; [`Catalog::replay`] then finds out why.
     pub fn follow(&mut self, bytes: Vec<u8>) -> bool {
         let Ok(record) = codec::decode_record(&bytes) else { return false };
-        record.archive == self.archive && self.check(&record).is_ok() && self.commit(Draft { record, bytes }).is_ok()
+        let fits = record.archive == self.archive && !self.needs_history_for(&record.what);
+        fits && self.check(&record).is_ok() && self.commit(Draft { record, bytes }).is_ok()
     }
 
     /// The name and content of the next checkpoint file. Create the file, then draft [`Catalog::checkpoint_record`].
     pub fn checkpoint_file(&self) -> (StoredPath, Vec<u8>) {
-        (names::checkpoint(self.head.seq.next()), codec::encode_state(self.format, self))
+        let mut state = Cow::Borrowed(self);
+        if !self.history.is_empty() {
+            state.to_mut().unload_history();
+        }
+        (names::checkpoint(self.head.seq.next()), codec::encode_state(self.format, &*state))
     }
 
     /// The record for the checkpoint file with the content `bytes`.
@@ -330,7 +342,8 @@ impl Catalog {
             sha256: Sha256::of(bytes),
             locked_until_ms: None,
         };
-        RecordBody::Checkpoint(Checkpoint { stored, lived_ms: self.lived })
+        let history = self.history.closed_files().map(|file| file.path.clone()).collect();
+        RecordBody::Checkpoint(Checkpoint { stored, lived_ms: self.lived, history })
     }
 
     /// Whether a checkpoint is due: at least [`CHECKPOINT_EVERY`] records since the newest one.
@@ -445,9 +458,9 @@ impl Catalog {
         self.timelines.values().any(|line| full(line) || tail(line) || rows(line))
             || self.pieces.values().any(|piece| piece.stored.path == *path)
     }
-    /// Whether a name is in use.
+    /// Whether a name is in use, or may be, if the history is not loaded.
     pub fn names(&self, path: &StoredPath) -> bool {
-        self.names.contains(path)
+        self.names.contains(path) || self.may_be_in_history(path)
     }
     /// Totals of the mirrored objects.
     pub fn totals(&self) -> Totals {

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Catalog, Fault};
+use super::{Catalog, Fault, HistoryFiles};
 use crate::{
     Error, ErrorKind, codec,
     ids::{ArchiveId, Seq, Sha256},
@@ -149,6 +149,16 @@ impl Catalog {
         records: impl IntoIterator<Item = (Seq, &'a [u8])>,
         pin: Option<Link>,
     ) -> Result<Reading, Error> {
+        Self::replay_with_history(start, &HistoryFiles::new(), records, pin)
+    }
+
+    /// Like [`Catalog::replay`], and loads these history files of the checkpoint first.
+    pub(crate) fn replay_with_history<'a>(
+        start: Start<'_>,
+        history: &HistoryFiles,
+        records: impl IntoIterator<Item = (Seq, &'a [u8])>,
+        pin: Option<Link>,
+    ) -> Result<Reading, Error> {
         let first = match start {
             Start::First => Seq::FIRST,
             Start::Checkpoint { seq, .. } => seq,
@@ -161,7 +171,7 @@ impl Catalog {
         let mut damage = Vec::new();
         let mut good = decode_all(&files, &mut damage)?;
         distrust(&mut good, head, pin, &mut damage);
-        let mut catalog = fold_all(start, first, head, good, &mut damage)?;
+        let mut catalog = fold_all((start, history), first, head, good, &mut damage)?;
         missing_behind(from, first, &files, catalog.records_from, &mut damage);
         // A writer must continue after the newest existing record, even if that one is damaged.
         catalog.head =
@@ -245,7 +255,13 @@ fn distrust(good: &mut Good, head: Seq, pin: Option<Link>, damage: &mut Vec<Dama
 }
 
 /// Applies the valid records from the start to the head.
-fn fold_all(start: Start<'_>, first: Seq, head: Seq, good: Good, damage: &mut Vec<Damage>) -> Result<Catalog, Error> {
+fn fold_all(
+    (start, history): (Start<'_>, &HistoryFiles),
+    first: Seq,
+    head: Seq,
+    good: Good,
+    damage: &mut Vec<Damage>,
+) -> Result<Catalog, Error> {
     let no_beginning = |damage: &mut Vec<Damage>| Error::no_beginning(std::mem::take(damage));
     let Some((record, hash)) = good.get(&first) else { return Err(no_beginning(damage)) };
     let link = Link { seq: first, sha256: *hash };
@@ -263,6 +279,7 @@ fn fold_all(start: Start<'_>, first: Seq, head: Seq, good: Good, damage: &mut Ve
             return Err(no_beginning(damage));
         }
     };
+    damage.extend(catalog.load_history(history).into_iter().map(|what| Damage::Checkpoint { seq: first, what }));
     let mut expected = first.next();
     let mut lost = false;
     for (seq, (record, hash)) in good.range(expected..) {

@@ -52,7 +52,7 @@ impl Catalog {
         })
     }
 
-    /// The stored bytes of all snapshots, change logs, row logs and objects.
+    /// The stored bytes of all snapshots, change logs, row logs and objects. The history must be loaded.
     pub fn stored_bytes(&self) -> u64 {
         self.metadata_files().map(|stored| stored.len).fold(self.totals().stored_bytes, u64::saturating_add)
     }
@@ -88,7 +88,7 @@ fn files_of(what: &RecordBody) -> (u64, u64) {
         RecordBody::RowsCut(cut) => cut.file.as_ref().map_or((0, 0), |file| (1, file.stored.len)),
         RecordBody::ObjectsMirrored(mirrored) => (mirrored.objects.saturating_add(1), mirrored.stored_bytes),
         RecordBody::TailMerged(_) | RecordBody::RowsMerged(_) | RecordBody::IndexMerged(_) => (1, 0),
-        RecordBody::Checkpoint(_) => (1, 0),
+        RecordBody::Checkpoint(_) | RecordBody::HistoryClosed(_) => (1, 0),
         RecordBody::Copied(copied) => match &copied.item {
             Some(CopiedItem::Full { taken, .. }) => (1, taken.stored.len),
             Some(CopiedItem::Segment { segment, .. }) => of_segment(segment),

@@ -164,4 +164,7 @@ pub struct Checkpoint {
     pub stored: Stored,
     /// Age of the archive at the checkpoint.
     pub lived_ms: LivedMillis,
+    /// The history files that complete the state.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub history: Vec<StoredPath>,
 }

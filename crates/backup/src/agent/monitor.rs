@@ -57,7 +57,9 @@ impl Monitor {
     /// # Errors
     /// The archive's settings are invalid, or no thread can be started.
     pub fn without_agent(config: &Config, check: SourceCheck) -> Result<Self> {
-        Self::start(config, Status::new(config, Phase::Absent), check)
+        let mut config = config.clone();
+        config.console.enabled = true;
+        Self::start(&config, Status::new(&config, Phase::Absent), check)
     }
 
     pub(super) fn start(config: &Config, status: Status, check: SourceCheck) -> Result<Self> {
@@ -147,7 +149,11 @@ impl ArchiveFollower {
 
     async fn read(&mut self) -> Result<Reading> {
         let pin = self.config.pin(&self.bucket).read().ok().flatten();
-        let reading = catalog::read(&self.bucket, pin).await?;
+        // the console shows the history
+        let reading = match self.config.console.enabled {
+            true => catalog::read(&self.bucket, pin).await?,
+            false => catalog::read_recent(&self.bucket, pin).await?,
+        };
         self.probe_snapshot(&reading.catalog).await?;
         self.read_at = Some(Instant::now());
         Ok(reading)

@@ -66,7 +66,7 @@ impl ReaderLease {
 
     /// Returns `false` for a replica.
     async fn begin(&mut self) -> Result<bool> {
-        if catalog::read(&self.bucket, None).await?.catalog.replica().is_some() {
+        if catalog::read_recent(&self.bucket, None).await?.catalog.replica().is_some() {
             return Ok(false);
         }
         write(&self.bucket, &self.names).await?;

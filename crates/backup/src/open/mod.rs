@@ -108,7 +108,7 @@ impl OpenRequest {
         into: &OpenedDirectory,
         reporter: &Reporter,
     ) -> Result<PreparedOpen> {
-        let catalog = catalog::read(&archive.bucket, self.pin).await?.catalog;
+        let catalog = catalog::read_for(&archive.bucket, self.pin, self.at, self.timeline).await?.catalog;
         let asked = RestoreRequest { at: self.at, timeline: self.timeline, scope: Scope::MetadataOnly };
         let timeline = catalog.resolve(asked)?.timeline;
         let (rewritten, from) = (Bucket::memory(), self.objects_from);

@@ -311,7 +311,7 @@ pub(crate) fn temporary_fault(scratch: &Path, cause: &std::io::Error) -> Error {
 }
 
 /// A path to an open, unlinked file.
-fn nameless(file: &File) -> PathBuf {
+pub(crate) fn nameless(file: &File) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()))
 }
 

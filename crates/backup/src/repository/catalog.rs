@@ -8,6 +8,7 @@
 //! record references are durable before the record is created.
 
 mod activity;
+mod listing;
 mod reading;
 
 use std::time::Instant;
@@ -20,11 +21,12 @@ use eyrie_object_storage::ids;
 use eyrie_object_storage::time::TimeMs;
 
 pub use self::activity::Fence;
-use self::activity::{check_inactive, guest_id};
-pub(crate) use self::activity::{is_dead, is_guest};
+use self::activity::check_inactive;
+pub(crate) use self::activity::{guest_id, is_dead, is_guest};
+pub(crate) use self::reading::load_history;
 use self::reading::unreadable;
 pub(crate) use self::reading::{copied_records, copy_name, list, read_file, read_record};
-pub use self::reading::{read, read_newer};
+pub use self::reading::{read, read_for, read_newer, read_recent};
 use crate::limits::{PIN_EVERY, STILL_HERE_EVERY, WRITER_QUIET};
 use crate::repository::pin::PinFile;
 use crate::{Error, ErrorKind, Result};
@@ -66,6 +68,8 @@ pub struct Writer {
     fenced: Option<Error>,
     /// Whether it was told to take over from an active writer.
     displaces: bool,
+    /// Whether it moves old entries into history files, and keeps only their summaries in memory.
+    closes_history: bool,
     pin: Option<PinFile>,
     pinned_at: Option<Instant>,
     pin_error: Option<String>,
@@ -73,20 +77,22 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Opens the archive, or creates one described by `opened`, and becomes its writer.
+    /// Opens the archive, or creates one described by `opened`, and becomes its writer. Its catalog is that of
+    /// [`read_recent`] until [`Writer::load_history`] is called, and again after the next checkpoint.
     ///
     /// # Errors
     /// The archive can't be used. [`ErrorKind::WriterActive`] if another writer appears to be active, unless
     /// `take_over` is set.
     #[boxed]
     pub async fn open(bucket: &Bucket, opened: &Opened, options: &OpenOptions) -> Result<Self> {
-        match read(bucket, options.pinned()).await {
+        let writer = match read_recent(bucket, options.pinned()).await {
             Ok(reading) => Self::take_over(bucket, reading, ids::writer_id(), Some(&opened.sealed_to), options).await,
             Err(error) if error.kind == ErrorKind::NoArchive && !options.must_exist => {
                 Self::create(bucket, opened, ids::writer_id(), options).await
             }
             Err(error) => Err(error),
-        }
+        };
+        Ok(Self { closes_history: true, ..writer? })
     }
 
     /// Becomes the writer of an existing archive.
@@ -147,6 +153,7 @@ impl Writer {
             me,
             fenced: None,
             displaces: options.take_over,
+            closes_history: false,
             pin,
             pinned_at: None,
             pin_error,
@@ -193,6 +200,7 @@ impl Writer {
     pub async fn append(&mut self, what: RecordBody) -> Result<()> {
         self.write(what).await?;
         if self.catalog.checkpoint_due() {
+            self.close_history().await?;
             self.checkpoint().await?;
         }
         if self.pinned_at.is_none_or(|at| at.elapsed() >= PIN_EVERY) {
@@ -252,6 +260,27 @@ impl Writer {
         self.write(record).await
     }
 
+    /// Completes the catalog with its old segments and row files.
+    ///
+    /// # Errors
+    /// The bucket failed.
+    #[boxed]
+    pub async fn load_history(&mut self) -> Result<()> {
+        load_history(&self.bucket, &mut self.catalog).await
+    }
+
+    async fn close_history(&mut self) -> Result<()> {
+        if !self.closes_history {
+            return Ok(());
+        }
+        while let Some(closing) = self.catalog.next_closing(&ids::random_hex(4))? {
+            self.bucket.put(closing.path.as_str(), closing.bytes).await?;
+            self.write(closing.record).await?;
+        }
+        self.catalog.unload_history();
+        Ok(())
+    }
+
     /// Writes a record. If a guest has written meanwhile, a backup takes the archive back first.
     async fn write(&mut self, mut what: RecordBody) -> Result<()> {
         if let Some(error) = &self.fenced {
@@ -291,6 +320,9 @@ impl Writer {
             return Err(self.stop_writing(Error::new(ErrorKind::Internal, cause)));
         }
 
+        if self.catalog.needs_history_for(&what) {
+            self.load_history().await?;
+        }
         let draft = self.catalog.draft(&self.me, now(), what)?;
         if self.bucket.create(draft.name().as_str(), draft.bytes().to_vec()).await? == Created::Conflict {
             return Ok(false);
@@ -321,6 +353,9 @@ impl Writer {
             };
             let record = eyrie_archive::codec::decode_record(&bytes).ok();
             let record = record.filter(|record| is_displacing || is_guest(&record.writer) && !is_guest(&self.me));
+            if record.as_ref().is_some_and(|record| self.catalog.needs_history_for(&record.what)) {
+                self.load_history().await?;
+            }
             let Some(record) = record.filter(|_| self.catalog.follow(bytes.to_vec())) else {
                 let error = taken_over(&self.bucket, &self.me, &name).await;
                 return Err(self.stop_writing(error));

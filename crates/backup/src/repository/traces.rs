@@ -7,24 +7,39 @@ use futures::TryStreamExt;
 
 use super::catalog;
 use super::pin::PinFile;
-use crate::{ErrorKind, Result};
+use crate::{Error, ErrorKind, Result};
 
 /// Whether the archive has a backup, or a trace of one.
 ///
 /// # Errors
 /// It can't be read.
 pub async fn has_backup(archive: &Bucket, pin: &PinFile) -> Result<bool> {
-    match catalog::read(archive, None).await {
+    match catalog::read_recent(archive, None).await {
         // Lost records may have named backups.
         Ok(reading) => Ok(!reading.catalog.fulls().is_empty() || !reading.damage.is_empty()),
         // The catalog may be lost, or its volume not mounted.
         Err(error) if error.kind == ErrorKind::NoArchive => {
             let is_pinned = pin.read().is_ok_and(|link| link.is_some());
-            match archive.list(names::FULL).try_next().await {
-                Err(error) if error.kind == storage::ErrorKind::NotFound => Ok(is_pinned),
-                first => Ok(is_pinned || first?.is_some()),
-            }
+            Ok(is_pinned || has_snapshot_file(archive).await?)
         }
         Err(error) => Err(error),
+    }
+}
+
+/// Refuses a place for a new archive that has the files of another one: its retention would delete them.
+pub(crate) async fn check_unused(archive: &Bucket) -> Result<()> {
+    if !has_snapshot_file(archive).await? {
+        return Ok(());
+    }
+    let cause = format!("{archive} has full snapshots, but no catalog");
+    Err(Error::new(ErrorKind::CatalogDamaged, cause).advise(
+        "put the folder catalog/ back; or run `eyrie backup rebuild`; or choose an empty place for a new archive",
+    ))
+}
+
+async fn has_snapshot_file(archive: &Bucket) -> Result<bool> {
+    match archive.list(names::FULL).try_next().await {
+        Err(error) if error.kind == storage::ErrorKind::NotFound => Ok(false),
+        first => Ok(first?.is_some()),
     }
 }

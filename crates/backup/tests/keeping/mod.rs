@@ -7,6 +7,7 @@ mod fast_milvus;
 mod holds;
 mod index;
 mod large_index;
+mod old_age;
 mod outages;
 mod pack_upkeep;
 mod packs;

@@ -32,7 +32,7 @@ impl Check {
             Err(error) => return print_error(self.output, &error, REFUSED),
         };
         // with the pin, an archive whose newest records were removed is not taken for a healthy one
-        let reading = match catalog::read(&bucket, config.pin(&bucket).read().ok().flatten()).await {
+        let reading = match catalog::read_recent(&bucket, config.pin(&bucket).read().ok().flatten()).await {
             Ok(reading) => reading,
             Err(error) => return print_error(self.output, &error, REFUSED),
         };

@@ -44,7 +44,7 @@ impl List {
             Ok(opened) => opened,
             Err(error) => return refused(&error),
         };
-        let reading = match catalog::read(&bucket, None).await {
+        let reading = match catalog::read_recent(&bucket, None).await {
             Ok(reading) => reading,
             Err(error) => return failed(&error),
         };

@@ -18,6 +18,7 @@ mod migrate;
 mod objects;
 mod open;
 mod protection;
+mod rebuild;
 mod restore;
 mod settings;
 mod show;
@@ -127,6 +128,8 @@ enum Command {
     Drill(Box<drill::Drill>),
     /// Move the archive to the newest format, which needs fewer requests; earlier releases then refuse it
     Migrate(migrate::Migrate),
+    /// Build a lost catalog from the archive's other files
+    Rebuild(rebuild::Rebuild),
     /// Create a key pair; taking backups needs only the public key
     Keygen(Keygen),
 }
@@ -173,6 +176,7 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
             Command::Hold(hold) => hold.run().await,
             Command::Release(release) => release.run().await,
             Command::Migrate(migrate) => migrate.run().await,
+            Command::Rebuild(rebuild) => rebuild.run().await,
             Command::Forget(forget) => forget.run().await,
             Command::Ls(ls) => ls.run().await,
             Command::Get(get) => get.run().await,

@@ -371,7 +371,7 @@ pub(super) fn pinned(config: &Config, archive: &Bucket) -> Option<Link> {
 /// timeline, so that the members of one cluster can be restored one by one, and the new cluster cannot be confused with
 /// the old one.
 async fn new_token(archive: &Bucket) -> Result<String> {
-    let catalog = catalog::read(archive, None).await?.catalog;
+    let catalog = catalog::read_recent(archive, None).await?.catalog;
     Ok(format!("eyrie-{}-{}", catalog.archive(), catalog.current().id.0.saturating_add(1)))
 }
 

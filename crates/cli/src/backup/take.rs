@@ -143,7 +143,7 @@ impl Writing {
                 progress::json(&value);
             }
             Output::Text => {
-                if let Ok(reading) = catalog::read(archive, None).await {
+                if let Ok(reading) = catalog::read_recent(archive, None).await {
                     let verdict = protection::read(archive, &reading.catalog).await;
                     eprint!("{}", protection::details(&verdict, catalog::now()));
                 }

@@ -106,7 +106,8 @@ impl Catalog {
         let Some((line, full)) = self.full(full) else { return Vec::new() };
         let tail = line.chain(full).take_while(|piece| piece.segment.first <= up_to);
         let tail = tail.map(|piece| piece.segment.stored.path.clone());
-        std::iter::once(full.taken.stored.path.clone()).chain(tail).collect()
+        let history = self.history_files_in(line.id, &(full.taken.revision..=up_to));
+        std::iter::once(full.taken.stored.path.clone()).chain(tail).chain(history).collect()
     }
 
     fn full_mut(&mut self, seq: Seq) -> Option<&mut Full> {

@@ -28,12 +28,13 @@ use crate::objects::milvus::referenced_after;
 use crate::objects::tracker::{History, Known, ObjectTracker};
 use crate::objects::{IndexReads, Mirror, misplaced, rebuild};
 use crate::repository::catalog::{self, OpenOptions, Writer};
+use crate::repository::traces;
 use crate::source::{ChangeStream, ResumePoint};
 use crate::{Error, ErrorKind, Result};
 
 impl<'a> Run<'a> {
     pub(super) async fn begin(backup: &'a BackupJob, until: Until, options: &OpenOptions) -> Result<Self> {
-        match catalog::read(&backup.archive, options.pinned()).await {
+        match catalog::read_recent(&backup.archive, options.pinned()).await {
             Ok(reading) => {
                 check_encryption(backup, &reading.catalog)?;
                 let timeline = reading.catalog.current();
@@ -52,6 +53,7 @@ impl<'a> Run<'a> {
                 }
             }
             Err(error) if error.kind == ErrorKind::NoArchive && !options.must_exist => {
+                traces::check_unused(&backup.archive).await?;
                 Self::with_full(backup, until, options).await
             }
             Err(error) => Err(error),

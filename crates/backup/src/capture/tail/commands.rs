@@ -303,6 +303,7 @@ impl Run<'_> {
         pending: &BTreeSet<PackId>,
     ) -> Result<(Prepared, Option<Expired>)> {
         survey.catch_up(&self.backup.archive, self.writer.catalog()).await?;
+        self.writer.load_history().await?;
         let now = expire::trusted_time(&self.writer).await?;
         let catalog = with_readers(&self.backup.archive, self.writer.catalog(), now).await?;
         let prepared = survey.confirm(&catalog, now, &|entry: &Entry| {

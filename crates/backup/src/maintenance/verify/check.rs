@@ -55,7 +55,7 @@ pub(super) async fn catalogue(
     pin: Option<Link>,
     seen: &mut Findings,
 ) -> Vec<Damage> {
-    let records = catalog.own_files().filter(|name| names::record_seq(name.as_str()).is_some());
+    let records = catalog.own_files().filter(|name| names::checkpoint_seq(name.as_str()).is_none());
     let reads = records.map(|name| async move { (read_file(bucket, &name, RECORD_BYTES_MAX as u64).await, name) });
     let mut reads = futures::stream::iter(reads).buffer_unordered(bucket.parallel());
     let mut files: BTreeMap<StoredPath, Vec<u8>> = BTreeMap::new();

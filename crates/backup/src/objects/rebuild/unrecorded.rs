@@ -21,16 +21,17 @@ pub(super) async fn read(bucket: &Bucket, catalog: &Catalog, index: &Index) -> R
     let mut unnamed: Vec<StoredPath> = listed.filter(|path| has_lines(path) && !catalog.names(&whole(path))).collect();
     unnamed.sort();
 
-    let mut files = Vec::new();
+    let (mut files, mut so_far) = (Vec::new(), index.clone());
     for path in unnamed {
         if !is_record_lost(bucket, catalog, &path).await? {
             continue;
         }
-        let lines = match additions(bucket, index, &path).await {
+        let lines = match additions(bucket, (index, &so_far), &path).await {
             Err(error) if is_damage(&error) => continue,
             lines => lines?,
         };
         if !lines.is_empty() {
+            so_far.take(lines.clone());
             files.push((path, lines));
         }
     }
@@ -53,7 +54,7 @@ async fn is_record_lost(bucket: &Bucket, catalog: &Catalog, path: &StoredPath) -
 }
 
 /// Lines that end a use are left out: they would be applied too late, and might end a later one.
-async fn additions(bucket: &Bucket, index: &Index, path: &StoredPath) -> Result<Vec<Line>> {
+async fn additions(bucket: &Bucket, index: (&Index, &Index), path: &StoredPath) -> Result<Vec<Line>> {
     let file = bucket.read_stream(path.as_str(), ByteRange::ALL).await?.bytes.map_err(Error::from);
     let content = open(file, Encoding::of(path), &Identities::default(), u64::MAX).await?;
     let mut lines = Vec::new();
@@ -71,7 +72,8 @@ async fn additions(bucket: &Bucket, index: &Index, path: &StoredPath) -> Result<
     Ok(additions)
 }
 
-fn addition(index: &Index, line: Line) -> Option<Line> {
+/// `so_far` also has the objects of earlier files without a record, which a later timeline may use.
+fn addition((index, so_far): (&Index, &Index), line: Line) -> Option<Line> {
     let has = |entry: &Entry, range: &ReferencedRange| {
         entry.uses.iter().any(|one| one.meets(range.timeline, range.from, range.from))
     };
@@ -83,8 +85,8 @@ fn addition(index: &Index, line: Line) -> Option<Line> {
         },
         Line::Used { source, timeline, from } => {
             let range = ReferencedRange { timeline, from, to: None };
-            let newest = index.get(source.as_str())?;
-            let is_known = index.versions(&source).any(|entry| has(&entry, &range));
+            let newest = so_far.get(source.as_str())?;
+            let is_known = so_far.versions(&source).any(|entry| has(&entry, &range));
             (!is_known).then(|| Line::Mirrored(Entry { uses: vec![range], ..newest }))
         }
         Line::Released { .. } | Line::Removed { .. } => None,

@@ -57,7 +57,7 @@ impl Fence {
 }
 
 /// A new writer ID for a guest.
-pub(super) fn guest_id() -> WriterId {
+pub(crate) fn guest_id() -> WriterId {
     WriterId::new(format!("{}{GUEST_SUFFIX}", ids::writer_id())).expect("the suffix has letters and a colon")
 }
 

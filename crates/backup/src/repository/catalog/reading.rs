@@ -4,10 +4,14 @@
 //! its revisions would look complete.
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Damage, Link, Load, Reading, Record, Seq, Step, StoredPath, codec, names};
-use eyrie_object_storage::bucket::{Bucket, ByteRange, Entry, Listed};
+use eyrie_archive::catalog::HistoryFiles;
+use eyrie_archive::{
+    Catalog, Damage, Link, Load, PointInTime, Reading, Record, Seq, Step, StoredPath, TimelineId, codec, names,
+};
+use eyrie_object_storage::bucket::{Bucket, ByteRange, Entry};
 use futures::{StreamExt, TryStreamExt};
 
+use super::listing;
 use crate::limits::CATALOG_READS;
 use crate::repository::pin::PinFile;
 use crate::{Error, ErrorKind, Result};
@@ -21,13 +25,71 @@ const COPIES: &str = "holes/";
 /// The bucket failed, or there is no readable record. Partial damage is reported in the [`Reading`].
 #[boxed]
 pub async fn read(bucket: &Bucket, pin: Option<Link>) -> Result<Reading> {
-    let listed = list_records(bucket).await?;
-    let mut load = Load::new(listed.iter().map(String::as_str), pin);
-    let reading = complete_load(bucket, &mut load).await?;
-    if reading.damage.is_empty() {
-        return Ok(reading);
-    }
+    read_from_newest(bucket, pin, true).await
+}
 
+/// Like [`read`], with a bounded number of requests: old segments and row files may be left as summaries. Ranges and
+/// verdicts are the same, but their files can't be read.
+///
+/// # Errors
+/// As [`read`].
+#[boxed]
+pub async fn read_recent(bucket: &Bucket, pin: Option<Link>) -> Result<Reading> {
+    read_from_newest(bucket, pin, false).await
+}
+
+/// Reads as much of the catalog as a restore of this point in time needs.
+///
+/// # Errors
+/// As [`read`].
+#[boxed]
+pub async fn read_for(
+    bucket: &Bucket,
+    pin: Option<Link>,
+    at: PointInTime,
+    timeline: Option<TimelineId>,
+) -> Result<Reading> {
+    let reading = read_recent(bucket, pin).await?;
+    if reading.catalog.needs_history_at(at, timeline) { read(bucket, pin).await } else { Ok(reading) }
+}
+
+/// Reads the history files that a catalog has not loaded.
+pub(crate) async fn load_history(bucket: &Bucket, catalog: &mut Catalog) -> Result<()> {
+    let mut files = HistoryFiles::new();
+    for file in catalog.unloaded_history().cloned().collect::<Vec<_>>() {
+        let content = read_file(bucket, &file.path, file.len).await?;
+        files.insert(file.path, content);
+    }
+    // unusable ones count as damaged
+    catalog.load_history(&files);
+    Ok(())
+}
+
+async fn read_from_newest(bucket: &Bucket, pin: Option<Link>, wants_history: bool) -> Result<Reading> {
+    let mut listing = listing::list_newest(bucket).await?;
+    let mut load = Load::new(listing.names.iter().map(String::as_str), pin);
+    load = if wants_history { load } else { load.without_history() };
+    let reading = match complete_load(bucket, &mut load).await {
+        Ok(reading) if reading.damage.is_empty() => return Ok(reading),
+        Err(error) if !listing.is_partial || matches!(error.kind, ErrorKind::Storage(_)) => return Err(error),
+        outcome => outcome,
+    };
+
+    // only all records and the whole history tell what is damaged
+    let is_complete = |reading: &Reading| wants_history || reading.catalog.history_files().next().is_none();
+    if let Some(reading) = reading.ok().filter(|reading| !listing.is_partial && is_complete(reading)) {
+        return add_copies(bucket, load, reading).await;
+    }
+    if listing.is_partial {
+        listing = listing::list_all(bucket).await?;
+    }
+    let mut load = Load::new(listing.names.iter().map(String::as_str), pin);
+    let reading = complete_load(bucket, &mut load).await?;
+    add_copies(bucket, load, reading).await
+}
+
+/// Replaces lost records by their second copies.
+async fn add_copies(bucket: &Bucket, mut load: Load, reading: Reading) -> Result<Reading> {
     let is_lost = |seq: &Seq| {
         reading.damage.iter().any(|damage| match damage {
             Damage::Missing { from, to } => (from..=to).contains(&seq),
@@ -41,21 +103,6 @@ pub async fn read(bucket: &Bucket, pin: Option<Link>) -> Result<Reading> {
         load.give(&name, read_file(bucket, &copy_name(*seq), load.len_max(&name)).await?);
     }
     if copies.is_empty() { Ok(reading) } else { complete_load(bucket, &mut load).await }
-}
-
-/// Includes links, so that a record that can't be read does not count as never written.
-async fn list_records(bucket: &Bucket) -> Result<Vec<String>> {
-    let names = bucket.list_all(names::CATALOG).map_ok(|listed| match listed {
-        Listed::Object(entry) => entry.key,
-        Listed::Unsupported { name, .. } => name,
-    });
-    match names.try_collect().await {
-        Err(error) if error.is_not_found() => Ok(Vec::new()),
-        Err(error) if error.is_missing_bucket() => Err(Error::from(error).advise(
-            "check the archive's address; for a new archive, create its bucket first with the tools of its provider",
-        )),
-        listed => Ok(listed?),
-    }
 }
 
 async fn complete_load(bucket: &Bucket, load: &mut Load) -> Result<Reading> {
@@ -142,7 +189,7 @@ pub async fn read_newer(bucket: &Bucket, known: &Reading) -> Result<Option<Readi
 
 pub(super) fn unreadable(bucket: &Bucket, cause: &eyrie_archive::Error) -> Error {
     let error = Error::from(cause.clone()).context(format!("the archive in {bucket} cannot be used"));
-    if error.kind == ErrorKind::CatalogDamaged {
+    if cause.kind == eyrie_archive::ErrorKind::CatalogDamaged {
         return error.advise(
             "run `eyrie backup verify` to see the damage; to continue despite it, run `eyrie backup take \
              --accept-damage`; intact data stays usable",
@@ -152,8 +199,8 @@ pub(super) fn unreadable(bucket: &Bucket, cause: &eyrie_archive::Error) -> Error
         return error;
     }
     error.advise(format!(
-        "check the address; if the archive was really deleted, remove {} from the folder `pins` in `state` (by default \
-         ~/.local/state/eyrie) to start a new one",
+        "check the address; if only its catalog is lost, run `eyrie backup rebuild`; if the archive was really \
+         deleted, remove {} from the folder `pins` in `state` (by default ~/.local/state/eyrie) to start a new one",
         PinFile::name(bucket)
     ))
 }

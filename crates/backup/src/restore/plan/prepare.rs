@@ -143,7 +143,7 @@ async fn prepare_with(
     }
 
     reporter.step("reading the catalog");
-    let reading = catalog::read(archive, request.pin).await?;
+    let reading = catalog::read_for(archive, request.pin, request.at, request.timeline).await?;
     let catalog = &reading.catalog;
     let ChosenPoint { point, mut warnings } = point::choose(archive, identities, catalog, &request)
         .await

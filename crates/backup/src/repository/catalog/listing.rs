@@ -1,0 +1,80 @@
+//! Lists the records, or only the newest ones.
+//!
+//! Stores list names from the lowest, a thousand per request, and a year has up to 31 million records. But their numbers
+//! have a fixed width, so the highest is found digit by digit: which is the highest prefix that any name has? No gap
+//! among the records misleads this search.
+
+use eyrie_archive::names;
+use eyrie_object_storage::bucket::{Bucket, Listed};
+use futures::{StreamExt, TryStreamExt};
+
+use crate::limits::RECORDS_LISTED_MAX;
+use crate::{Error, Result};
+
+/// The leading digits of all records for centuries.
+const FIRST_DIGITS: &str = "00";
+/// The digits that are searched. One listing has all names with these.
+const SEARCHED_DIGITS: usize = 7;
+
+/// Names below `catalog/`.
+pub(super) struct Listing {
+    pub(super) names: Vec<String>,
+    /// Whether older records were left out.
+    pub(super) is_partial: bool,
+}
+
+/// Lists all records.
+pub(super) async fn list_all(bucket: &Bucket) -> Result<Listing> {
+    Ok(Listing { names: list(bucket, names::CATALOG, usize::MAX).await?, is_partial: false })
+}
+
+/// Lists at least the newest record, with at most 74 requests.
+pub(super) async fn list_newest(bucket: &Bucket) -> Result<Listing> {
+    if !lists_by_prefix(bucket) {
+        return list_all(bucket).await;
+    }
+    let names = list(bucket, names::CATALOG, RECORDS_LISTED_MAX).await?;
+    if names.len() < RECORDS_LISTED_MAX {
+        return Ok(Listing { names, is_partial: false });
+    }
+
+    let mut prefix = format!("{}{FIRST_DIGITS}", names::CATALOG);
+    for _ in 0..SEARCHED_DIGITS {
+        let digit = find_highest_digit(bucket, &prefix).await?;
+        prefix.push(digit);
+    }
+    let mut names = list(bucket, &prefix, usize::MAX).await?;
+    names.retain(|name| names::record_seq(name).is_some());
+    // a file that is no record has misled the search
+    if names.is_empty() { list_all(bucket).await } else { Ok(Listing { names, is_partial: true }) }
+}
+
+/// The highest digit that follows `prefix` in any name; 0 if there is no other.
+async fn find_highest_digit(bucket: &Bucket, prefix: &str) -> Result<char> {
+    for digit in ('1'..='9').rev() {
+        if !list(bucket, &format!("{prefix}{digit}"), 1).await?.is_empty() {
+            return Ok(digit);
+        }
+    }
+    Ok('0')
+}
+
+/// Includes links, so that a record that can't be read does not count as never written.
+async fn list(bucket: &Bucket, prefix: &str, limit: usize) -> Result<Vec<String>> {
+    let names = bucket.list_all(prefix).take(limit).map_ok(|listed| match listed {
+        Listed::Object(entry) => entry.key,
+        Listed::Unsupported { name, .. } => name,
+    });
+    match names.try_collect().await {
+        Err(error) if error.is_not_found() => Ok(Vec::new()),
+        Err(error) if error.is_missing_bucket() => Err(Error::from(error).advise(
+            "check the archive's address; for a new archive, create its bucket first with the tools of its provider",
+        )),
+        listed => Ok(listed?),
+    }
+}
+
+/// Whether the store itself selects names by a prefix. A folder would be read completely for each one.
+fn lists_by_prefix(bucket: &Bucket) -> bool {
+    !bucket.to_string().starts_with("file:")
+}

@@ -1,0 +1,109 @@
+//! `rebuild`: builds a lost catalog from the archive's other files.
+
+use std::path::PathBuf;
+
+use eyrie_archive::{Catalog, Timeline};
+use eyrie_backup::Result;
+use eyrie_backup::maintenance::lost_catalog::{self, CatalogPlan};
+use eyrie_backup::progress::Reporter;
+use eyrie_backup::repository::catalog::{self, OpenOptions};
+use eyrie_backup::wording::plural;
+use serde_json::json;
+
+use super::settings::{Settings, identities};
+use super::{DONE, FAILED, Output, ended};
+use crate::output::out;
+use crate::progress;
+
+#[derive(clap::Args)]
+#[command(after_help = "\
+Common tasks:
+  See what the files have:   eyrie backup rebuild --config eyrie.yaml --identity backup.key --dry-run
+
+It reads every snapshot and the whole change log, and neither replaces nor deletes a file. If a copy of the folders
+catalog/ and checkpoint/ exists, or a replica, prefer that: it knows more.
+
+Exit code: 0 rebuilt, 1 failed (run the command again) or damaged files were left out, 2 nothing was done.")]
+pub(super) struct Rebuild {
+    #[command(flatten)]
+    settings: Settings,
+    /// File with a private key, if the archive is encrypted; may be repeated
+    #[arg(long, value_name = "FILE")]
+    identity: Vec<PathBuf>,
+    /// Show what the files have, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Output format
+    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    output: Output,
+}
+
+impl Rebuild {
+    pub(super) async fn run(self) -> i32 {
+        let plan = match self.rebuild().await {
+            Ok(plan) => plan,
+            Err(error) => return ended(self.output, &error),
+        };
+        match self.output {
+            Output::Json => progress::json(&json!({
+                "event": if self.dry_run { "plan" } else { "rebuilt" }, "timelines": plan.catalog.spans(),
+                "objects": (!self.dry_run).then(|| plan.catalog.totals()), "damaged": plan.damaged,
+                "unused_row_files": plan.unused_row_files,
+            })),
+            Output::Text => out(&(self.describe_contents(&plan) + &self.describe_limits(&plan))),
+        }
+        if plan.damaged.is_empty() { DONE } else { FAILED }
+    }
+
+    async fn rebuild(&self) -> Result<CatalogPlan> {
+        let (config, archive) = self.settings.reader(identities(&self.identity)?)?;
+        let options = OpenOptions { pin: Some(config.pin(&archive.bucket)), ..OpenOptions::default() };
+        let mut plan = lost_catalog::prepare(&archive, &config, &options).await?;
+        if !self.dry_run {
+            lost_catalog::write(&archive, &plan, &options, &Reporter::none()).await?;
+            plan.catalog = catalog::read(&archive.bucket, None).await?.catalog;
+        }
+        Ok(plan)
+    }
+
+    fn describe_contents(&self, plan: &CatalogPlan) -> String {
+        let mut page = if self.dry_run { "The files have:\n" } else { "The catalog is rebuilt. It has:\n" }.to_owned();
+        page.extend(plan.catalog.timelines().map(|line| describe_timeline(&plan.catalog, line)));
+        if !self.dry_run {
+            page += &format!("  {}\n", plural(plan.catalog.totals().objects, "object"));
+        }
+        page.extend(plan.damaged.iter().map(|damage| format!("  DAMAGE, left out: {damage}\n")));
+        page
+    }
+
+    fn describe_limits(&self, plan: &CatalogPlan) -> String {
+        let mut page = "The files do not tell:\n  the changes of up to ten minutes before the backup last ran, which \
+                        may have been only in records\n"
+            .to_owned();
+        if plan.catalog.timelines().any(|line| line.source.objects) {
+            page += "  whether all objects of a revision were copied: restore with --partial, which names each missing \
+                     one\n";
+        }
+        page += if plan.has_checkpoint { "  holds after the last checkpoint\n" } else { "  holds\n" };
+        if plan.unused_row_files > 0 {
+            let files = plural(plan.unused_row_files, "file");
+            page += &format!("  how far {files} of the row log are complete: no restore uses them\n");
+        }
+
+        let advisor = self.settings.advisor(None);
+        if self.dry_run {
+            return page + "Nothing was changed. To write the catalog, run the same command without --dry-run.\n";
+        }
+        page + &format!(
+            "Retention deletes the files that the catalog does not name. Next: run {}, set the holds again, and start the \
+             backup; it begins a new timeline.\n",
+            advisor.command("verify --read-data")
+        )
+    }
+}
+
+fn describe_timeline(catalog: &Catalog, line: &Timeline) -> String {
+    let runs: Vec<String> = catalog.runs(line).iter().map(|run| format!("{} to {}", run.from, run.to)).collect();
+    let snapshots = plural(line.fulls.len() as u64, "full snapshot");
+    format!("  timeline {}: {snapshots}; the metadata of the revisions {}\n", line.id, runs.join(", "))
+}

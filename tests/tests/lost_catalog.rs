@@ -1,0 +1,92 @@
+//! `backup rebuild`: a lost catalog is built from the other files.
+
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+use eyrie_tests::files::files;
+use eyrie_tests::small_milvus::{SmallMilvus, log_name};
+
+use crate::holds::SHORT_RETENTION;
+use crate::replicas::{keygen, restore};
+
+#[test]
+fn a_rebuilt_catalog_restores_every_timeline_and_is_continued() -> Result<()> {
+    let mut milvus = SmallMilvus::start()?;
+    let recipients = format!("recipients: [{}]", keygen(&milvus)?);
+    milvus.configure(&recipients)?;
+    let first = back_up(&milvus, 1)?;
+    milvus.flush(2)?;
+    let between = milvus.store.revision()?;
+    back_up(&milvus, 3)?;
+    milvus.backup_ok("restore --identity key --metadata-only --data-dir second")?;
+    milvus.start_store_on("second")?;
+    back_up(&milvus, 4)?;
+    ensure!(milvus.backup("rebuild --identity key")?.text.contains("has a catalog"));
+
+    fs::remove_dir_all(milvus.path("archive/catalog"))?;
+    let left = files(&milvus.path("archive"))?;
+    ensure!(milvus.backup("take")?.text.contains("eyrie backup rebuild"));
+    fs::remove_dir_all(milvus.path("state"))?;
+    ensure!(milvus.backup("take")?.text.contains("has full snapshots, but no catalog"));
+    let without_key = milvus.backup("rebuild")?;
+    ensure!(without_key.code == 2 && without_key.text.contains("--identity"), "{without_key:?}");
+    milvus.backup_ok("rebuild --identity key --dry-run")?;
+    ensure!(files(&milvus.path("archive"))? == left, "the archive was changed");
+
+    let said = milvus.backup_ok("rebuild --identity key")?;
+    ensure!(said.contains("timeline 2") && said.contains("8 objects"), "{said}");
+    let now = files(&milvus.path("archive"))?;
+    ensure!(left.iter().all(|(name, content)| now.get(name) == Some(content)), "a file was replaced");
+    ensure!(milvus.backup("check")?.code == 1, "nothing says that all objects were copied");
+
+    restore(&milvus, &format!("--identity key --partial --timeline 1 --at {first}"), &[1])?;
+    restore(&milvus, &format!("--identity key --partial --timeline 1 --at {between}"), &[1, 2])?;
+    restore(&milvus, "--identity key --partial --at latest", &[1, 2, 3, 4])?;
+
+    // timeline 2 keeps the objects that timeline 1 has copied
+    milvus.backup("verify --read-data")?;
+    milvus.backup_ok("forget --timeline 1")?;
+    milvus.configure(&format!("{recipients}\n{SHORT_RETENTION}"))?;
+    std::thread::sleep(std::time::Duration::from_millis(1200));
+    milvus.backup_ok("expire")?;
+    restore(&milvus, "--identity key --partial --at latest", &[1, 2, 3, 4])?;
+
+    back_up(&milvus, 5)?;
+    milvus.backup_ok("verify --read-data")?;
+    restore(&milvus, "--identity key --at latest", &[1, 2, 3, 4, 5])
+}
+
+#[test]
+fn a_rebuild_leaves_out_damage_and_hides_no_missing_object() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    let first = back_up(&milvus, 1)?;
+    milvus.flush(2)?;
+    back_up(&milvus, 3)?;
+    fs::remove_dir_all(milvus.path("archive/catalog"))?;
+    for name in files(&milvus.path("archive/tail"))?.keys() {
+        fs::write(milvus.path("archive/tail").join(name), "damaged")?;
+    }
+    let objects = files(&milvus.path("archive/objects"))?;
+    let lost = objects.keys().find(|name| name.contains(&log_name(3, 1000))).context("the object")?;
+    fs::remove_file(milvus.path("archive/objects").join(lost))?;
+
+    let rebuilt = milvus.backup("rebuild")?;
+    ensure!(rebuilt.code == 1 && rebuilt.text.contains("DAMAGE, left out: tail/"), "{rebuilt:?}");
+    ensure!(milvus.backup(&format!("restore --partial --at {} --data-dir a --to-bucket ./b", first + 1))?.code == 2);
+    restore(&milvus, &format!("--partial --at {first}"), &[1])?;
+    let partial = milvus.backup("restore --partial --at latest --data-dir c --to-bucket ./d")?;
+    ensure!(partial.text.contains(&log_name(3, 1000)), "{partial:?}");
+
+    // as after an interruption
+    fs::remove_file(milvus.path("archive/catalog/000000000001.json"))?;
+    milvus.backup_ok("rebuild")?;
+    ensure!(milvus.path("archive/catalog/000000000001.json").exists());
+    Ok(())
+}
+
+/// Returns the revision.
+fn back_up(milvus: &SmallMilvus, segment: u64) -> Result<i64> {
+    milvus.flush(segment)?;
+    milvus.backup_ok("take")?;
+    milvus.store.revision()
+}
