@@ -159,17 +159,12 @@ impl Site for ComposeSite {
     }
 
     fn install(&self, files: &AgentFiles) -> Result<()> {
-        let is_active = !matches!(self.state()?, AgentState::Absent | AgentState::Stopped);
         folder::write_files(&self.beside(FOLDER), files)?;
-        folder::write(&self.beside(AGENT_FILE), &to_yaml(&self.agent_file()))?;
-        if is_active {
-            self.compose().run(&["up", "--detach", "--no-deps", "--force-recreate", AGENT_NAME])?;
-        }
-        Ok(())
+        folder::write(&self.beside(AGENT_FILE), &to_yaml(&self.agent_file()))
     }
 
     fn start(&self) -> Result<()> {
-        self.compose().run(&["up", "--detach", "--no-deps", AGENT_NAME]).map(drop)
+        self.compose().run(&["up", "--detach", "--no-deps", "--force-recreate", AGENT_NAME]).map(drop)
     }
 
     fn eyrie(&self) -> Tool {

@@ -136,6 +136,9 @@ impl Site for HostSite {
     }
 
     fn start(&self) -> Result<()> {
+        if self.find_process().is_some() {
+            return Ok(());
+        }
         let path = self.folder.join(LOG);
         let open = || {
             File::options()

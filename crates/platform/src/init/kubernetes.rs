@@ -10,7 +10,7 @@ use super::{AgentFiles, AgentState, CONTAINER_STATE, Choices, Layout, Milvus, Si
 use crate::json::{fields, text};
 use crate::kubernetes::{Kubectl, ReleaseName, discover};
 use crate::limits::{AGENT_LOG_LINES, CHECK_POD_POLL, CHECK_POD_START_LIMIT, REQUEST_TIMEOUT_FLAG};
-use crate::{AGENT_CONFIG, AGENT_LABEL, Error, ErrorKind, Output, Result, Tool};
+use crate::{AGENT_CONFIG, AGENT_LABEL, AGENT_NAME, Error, ErrorKind, Output, Result, Tool};
 
 /// A Milvus in Kubernetes.
 pub struct KubernetesSite {
@@ -56,6 +56,10 @@ impl KubernetesSite {
 
     fn deployment(&self) -> String {
         format!("deployment/{}", self.manifests.name)
+    }
+
+    fn pod_selector(&self) -> String {
+        format!("app.kubernetes.io/name={AGENT_NAME},{AGENT_LABEL}={}", self.release)
     }
 
     fn wait_for_pod(&self, name: &str) -> Result<()> {
@@ -124,7 +128,7 @@ impl Site for KubernetesSite {
         let status = &deployment["status"];
         let is_current =
             status["observedGeneration"] == deployment["metadata"]["generation"] && status["updatedReplicas"] == 1;
-        let mut pods = self.kubectl.list("pods", &format!("{AGENT_LABEL}={}", self.release))?;
+        let mut pods = self.kubectl.list("pods", &self.pod_selector())?;
         // evicted pods stay until they are deleted
         pods.retain(|pod| !matches!(text(&pod["status"]["phase"]), "Failed" | "Succeeded"));
         Ok(match pods.as_slice() {
@@ -153,7 +157,12 @@ impl Site for KubernetesSite {
     }
 
     fn start(&self) -> Result<()> {
-        self.kubectl.tool().run(&["scale", &self.deployment(), "--replicas=1", REQUEST_TIMEOUT_FLAG]).map(drop)
+        let tool = self.kubectl.tool();
+        if self.state()? == AgentState::Stopped {
+            return tool.run(&["scale", &self.deployment(), "--replicas=1", REQUEST_TIMEOUT_FLAG]).map(drop);
+        }
+        tool.run(&["delete", "pods", "--selector", &self.pod_selector(), "--wait=false", REQUEST_TIMEOUT_FLAG])
+            .map(drop)
     }
 
     fn eyrie(&self) -> Tool {

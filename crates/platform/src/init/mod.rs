@@ -129,13 +129,13 @@ pub trait Site {
     /// It cannot be started.
     fn run_temporary(&self, args: &[&str], stdin: &[u8]) -> Result<Output>;
 
-    /// Installs the agent, or replaces it. A new one does not run before [`Site::start`].
+    /// Installs the agent, or replaces its files. They take effect with [`Site::start`].
     ///
     /// # Errors
-    /// The platform refuses.
+    /// The platform refuses. With [`ErrorKind::Unsupported`], nothing was changed.
     fn install(&self, files: &AgentFiles) -> Result<()>;
 
-    /// Starts the installed agent.
+    /// Starts the installed agent. A container that exists is replaced, so that it does not wait for its next attempt.
     ///
     /// # Errors
     /// The platform refuses.

@@ -25,9 +25,14 @@ use super::{DONE, FAILED, failed, refused};
 use crate::output::{file_content, line};
 
 const NOT_INSTALLED: &str = "No agent was installed or changed";
+const INCOMPLETE: &str =
+    "The installation is incomplete, and MILVUS IS NOT PROTECTED YET; the same command continues it";
 
 #[derive(clap::Args)]
 #[command(group = clap::ArgGroup::new("milvus").required(true).args(["kubernetes", "compose", "from", "inside"]))]
+#[command(
+    override_usage = "eyrie backup init [OPTIONS] --archive <ADDRESS> <--kubernetes <NAMESPACE/RELEASE>|--compose <FILE>|--from <FILE>>"
+)]
 #[command(after_help = "\
 An archive at s3:// is on the server of --archive-config; else on that of AWS_ENDPOINT_URL, AWS_REGION,
 AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; else on Milvus's own, which does not survive the loss of that server.
@@ -193,7 +198,10 @@ impl Init {
 fn apply(prepared: &Prepared) -> Result<i32> {
     let Prepared { site, plan, files, findings, .. } = prepared;
     if plan.installs {
-        site.install(files)?;
+        match site.install(files) {
+            Err(error) if error.kind == ErrorKind::Unsupported => return Ok(refused(&error.safe(NOT_INSTALLED))),
+            installed => installed.map_err(|error| error.safe(INCOMPLETE))?,
+        }
     }
     if plan.awaits_recovery {
         line(
@@ -204,10 +212,10 @@ fn apply(prepared: &Prepared) -> Result<i32> {
         return Ok(FAILED);
     }
     if plan.starts {
-        site.start()?;
+        site.start().map_err(|error| error.safe(INCOMPLETE))?;
     }
 
-    let outcome = verify::verify(site.as_ref(), files)?;
+    let outcome = verify::verify(site.as_ref(), files, plan.starts)?;
     line(&format!("\n{}", outcome.headline));
     let queue = site.milvus().queue_obstacle.as_deref().unwrap_or("`milvus.queue` is not set");
     let queue = (!outcome.archives_queue).then(|| {

@@ -29,7 +29,9 @@ pub(super) struct Plan {
 pub(super) fn decide(situation: &Situation, findings: &Findings) -> Result<Plan> {
     let is_active = !matches!(situation.state, AgentState::Absent | AgentState::Stopped);
     let installs = situation.state == AgentState::Absent || !situation.keeps_files;
-    let plan = Plan { installs, starts: !is_active, awaits_recovery: false };
+    // its cause may be gone, since the checks have passed
+    let was_failing = matches!(situation.state, AgentState::Failing(_)) || findings.is_created;
+    let plan = Plan { installs, starts: installs || !is_active || was_failing, awaits_recovery: false };
     if is_active && situation.is_same_archive {
         return Ok(plan);
     }

@@ -17,6 +17,8 @@ const STALL_LIMIT: Duration = Duration::from_secs(300);
 const ALARM_LIMIT: Duration = Duration::from_secs(90);
 /// Pause between two queries; each starts several programs.
 const POLL: Duration = Duration::from_secs(3);
+/// Time between two lines of progress; a first copy can take hours.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
 const NOT_PROTECTED: &str = "The agent is installed, but MILVUS IS NOT PROTECTED YET";
 
@@ -27,12 +29,13 @@ pub(super) struct Outcome {
     pub(super) warnings: Vec<String>,
 }
 
-pub(super) fn verify(site: &dyn Site, files: &AgentFiles) -> Result<Outcome> {
+/// An earlier drill counts only for an agent that was running already, and not for one that `is_new`.
+pub(super) fn verify(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Result<Outcome> {
     let (status, verdict) = wait_for_point(site, files)?;
     line(&indent("Backup", verdict.trim_start_matches("OK\n")));
 
     let has_key = files.secrets.contains_key(IDENTITY);
-    let was_tested = status["last_drill"]["ok"] == true;
+    let was_tested = !is_new && status["last_drill"]["ok"] == true;
     let status = if was_tested {
         line("Drill     the last one succeeded");
         status
@@ -66,7 +69,7 @@ pub(super) fn verify(site: &dyn Site, files: &AgentFiles) -> Result<Outcome> {
 fn wait_for_point(site: &dyn Site, files: &AgentFiles) -> Result<(Value, String)> {
     let config = site.layout().config.to_string_lossy();
     let (mut progress_at, mut objects_left, mut shown) = (Instant::now(), u64::MAX, String::new());
-    let mut alarm_at = None;
+    let (mut alarm_at, mut shown_at): (Option<Instant>, Option<Instant>) = (None, None);
     loop {
         let mut status = Value::Null;
         let pending = match site.state()? {
@@ -98,7 +101,8 @@ fn wait_for_point(site: &dyn Site, files: &AgentFiles) -> Result<(Value, String)
             let causes: Vec<String> = std::iter::once(pending).chain(alarms(&status)).collect();
             return Err(unprotected(site, &format!("the backup makes no progress: {}", causes.join("; "))));
         }
-        if pending != shown {
+        if pending != shown && shown_at.is_none_or(|at| at.elapsed() > PROGRESS_INTERVAL) {
+            shown_at = Some(Instant::now());
             line(&format!("Waiting   {pending}"));
             shown = pending;
         }
