@@ -61,6 +61,11 @@ backup:
         access-key: !file /etc/eyrie-secrets/milvus-access-key
         secret-key: !file /etc/eyrie-secrets/milvus-secret-key
       root-path: file
+      {{- with dig "milvusVolume" dict .Values.backup }}
+      {{- if .claim }}
+      queue: {type: rocksmq, path: {{ .mountPath }}/rdb_data}
+      {{- end }}
+      {{- end }}
     archive:
       url: s3://backups/milvus
       region: eu-central-1
@@ -71,6 +76,16 @@ backup:
       listen: 0.0.0.0:9180
   # A Secret with the agent's tls.crt, tls.key and ca.crt, mounted at /etc/eyrie-tls/client. Empty: store.tls.clientSecret.
   tlsSecret: ""
+  # The volume of a standalone Milvus in this namespace, for `milvus.queue` with rocksmq (docs/rows.md), and for local storage.
+  # It is mounted read-only, so the agent runs on the node of Milvus's pod.
+  milvusVolume:
+    # Its claim, such as my-release-milvus. Empty: nothing is mounted.
+    claim: ""
+    # As in Milvus's pod.
+    mountPath: /var/lib/milvus
+    subPath: ""
+    # The labels of Milvus's pod. With several Milvus in the namespace, add app.kubernetes.io/instance.
+    podLabels: {app.kubernetes.io/name: milvus, component: standalone}
   # Variables, as store.env.
   env: {}
   # A secret that exists; each key of it is a file in /etc/eyrie-secrets. Empty: one is made of `secrets`.

@@ -133,6 +133,21 @@ fn values_replace_variables_and_keep_their_digits() -> Result<()> {
 }
 
 #[test]
+fn the_agent_reads_the_queue_on_the_volume_of_milvus() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let objects = render(dir.path(), &json!({ "backup": { "enabled": true, "milvusVolume": { "claim": "m" } } }))?;
+    valid(&dir.path().join("objects.yaml"))?;
+
+    let spec = serde_json::to_string(&stateful_set(&objects, "my-eyrie-backup")?["template"]["spec"])?;
+    for expected in [r#"{"claimName":"m","readOnly":true}"#, r#""mountPath":"/var/lib/milvus""#, "podAffinity"] {
+        ensure!(spec.contains(expected), "no {expected} in {spec}");
+    }
+    let config = objects.iter().find_map(|object| object["data"]["eyrie.yaml"].as_str()).context("eyrie.yaml")?;
+    ensure!(config.contains("queue: {type: rocksmq, path: /var/lib/milvus/rdb_data}"), "{config}");
+    Ok(())
+}
+
+#[test]
 fn objects_and_pods_are_labeled_with_the_version() -> Result<()> {
     const LABEL: &str = "app.kubernetes.io/version";
     let dir = tempfile::tempdir()?;

@@ -4,6 +4,7 @@
 {{- $of := dict "root" . "component" "backup" }}
 {{- $config := tpl $backup.config . }}
 {{- $tlsSecret := include "eyrie.agentTlsSecret" . }}
+{{- $milvus := $backup.milvusVolume | default dict }}
 {{- $isStopped := or $backup.stopped (include "eyrie.isStoppedByHand" (dict "root" . "name" $name)) }}
 {{- if not $backup.existingSecret }}
 apiVersion: v1
@@ -83,6 +84,15 @@ spec:
       {{- end }}
       securityContext:
         {{- include "eyrie.podSecurity" 65532 | nindent 8 }}
+      {{- if $milvus.claim }}
+      # Most volumes can be mounted on only one node at a time.
+      affinity:
+        podAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{ required "backup.milvusVolume.podLabels is missing" $milvus.podLabels | toJson }}
+      {{- end }}
       {{- with $backup.nodeSelector }}
       nodeSelector:
         {{- toYaml . | nindent 8 }}
@@ -118,6 +128,12 @@ spec:
             - {name: state, mountPath: /var/lib/eyrie}
             - {name: scratch, mountPath: /var/cache/eyrie}
             - {name: tmp, mountPath: /tmp}
+            {{- if $milvus.claim }}
+            - name: milvus
+              mountPath: {{ required "backup.milvusVolume.mountPath is missing" $milvus.mountPath | quote }}
+              subPath: {{ $milvus.subPath | default "" | quote }}
+              readOnly: true
+            {{- end }}
             {{- if $tlsSecret }}
             - {name: client-tls, mountPath: /etc/eyrie-tls/client, readOnly: true}
             {{- end }}
@@ -130,6 +146,11 @@ spec:
           emptyDir: {sizeLimit: {{ $backup.scratchSize | quote }}}
         - name: tmp
           emptyDir: {}
+        {{- with $milvus.claim }}
+        # Without readOnly here, the kubelet would give Milvus's files to the agent's group.
+        - name: milvus
+          persistentVolumeClaim: {claimName: {{ . | quote }}, readOnly: true}
+        {{- end }}
         {{- with $tlsSecret }}
         - name: client-tls
           secret: {secretName: {{ . }}, defaultMode: 0440}
