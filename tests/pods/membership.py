@@ -6,13 +6,12 @@ Runs within `cluster exec`. After each step, every member must be a voter and ha
 import base64
 import http.client
 import json
-import subprocess
 import sys
 import threading
 import time
-from pathlib import Path
 
-CHART = str(Path(__file__).resolve().parents[2] / "deploy/helm/eyrie")
+import kube
+
 NAMESPACE, NAME = "membership", "eyrie"
 STEP_LIMIT_SECS = 400
 WRITE_PAUSE_SECS = 0.1
@@ -20,7 +19,7 @@ WRITES_MAX = 30_000
 
 
 def run(program, *arguments):
-    return subprocess.run([program, "--namespace", NAMESPACE, *arguments], check=True, stdout=subprocess.PIPE, text=True).stdout
+    return kube.run(program, "--namespace", NAMESPACE, *arguments)
 
 
 def get(kind, *arguments):
@@ -108,7 +107,7 @@ def verify(step, count, writer):
 
 def scale(count):
     values = ["--set", f"store.members={count}", "--set", "store.resources=null"]
-    run("helm", "upgrade", "--install", "--create-namespace", NAME, CHART, *values)
+    run("helm", "upgrade", "--install", "--create-namespace", NAME, kube.CHART, *values)
 
 
 def delete_volume(number):

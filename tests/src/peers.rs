@@ -185,6 +185,12 @@ pub fn api_server() -> Result<PathBuf> {
     conda_program("kube-apiserver", API_SERVER_PACKAGE, "EYRIE_KUBE_APISERVER")
 }
 
+/// A folder with the programs of a Kubernetes node, Podman and Compose. Only long tests need it, so [`fetch_all`] leaves
+/// it out.
+pub fn pods() -> Result<PathBuf> {
+    once("pods", |dir| run(Command::new(source_dir().join("pods/fetch")).arg(dir)))
+}
+
 /// The program `rust-client`, built from `tests/rust-client` on the published crate `etcd-client`.
 pub fn rust_client() -> Result<PathBuf> {
     let _lock = lock("rust-client")?;

@@ -41,6 +41,7 @@ spec:
       containers:
         - name: etcd
           image: {{ .Values.etcd.image }}
+          imagePullPolicy: IfNotPresent
           securityContext: {runAsNonRoot: true, runAsUser: 1001}
           env:
             - {name: MY_POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}

@@ -1,0 +1,117 @@
+//! `eyrie backup init --from`, for a real Milvus with an embedded etcd and local storage.
+
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use eyrie_tests::binaries::Program;
+use eyrie_tests::milvus::{Milvus, Storage};
+use eyrie_tests::place::{Place, wait_until};
+use eyrie_tests::store::bounded;
+use rustix::process::{Pid, Signal, kill_process};
+
+const LIMIT: Duration = Duration::from_secs(240);
+const INIT: &str = "init --from milvus/configs/milvus.yaml --archive archive";
+const READ: &str = "--config eyrie-backup/eyrie.yaml --identity eyrie-backup.key";
+
+/// The working directory of `init`. The agent that was started there is killed with it.
+struct Machine {
+    place: Place,
+    dir: tempfile::TempDir,
+}
+
+impl Machine {
+    /// Runs `eyrie backup`, which must end with `code` and print `expected`.
+    fn backup(&self, line: &str, code: i32, expected: &str) -> Result<String> {
+        let mut command = self.place.command(&Program::under_test()?.serve[0]);
+        command.arg("backup").args(line.split(' ')).current_dir(self.dir.path());
+        let output = bounded(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()), LIMIT)?;
+        let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
+        ensure!(
+            output.status.code() == Some(code) && printed.contains(expected),
+            "{line}: {}\n{printed}",
+            output.status
+        );
+        Ok(printed)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// The processes whose working directory is the agent's folder.
+    fn agents(&self) -> Vec<Pid> {
+        let is_agent =
+            |process: &Path| process.join("cwd").read_link().is_ok_and(|cwd| cwd == self.path("eyrie-backup"));
+        let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+        let agents = processes.filter(|process| is_agent(&process.path()));
+        agents.filter_map(|process| Pid::from_raw(process.file_name().to_str()?.parse().ok()?)).collect()
+    }
+
+    fn stop_agents(&self, signal: Signal) -> bool {
+        for agent in self.agents() {
+            let _ = kill_process(agent, signal);
+        }
+        wait_until(LIMIT, || self.agents().is_empty())
+    }
+}
+
+impl Drop for Machine {
+    fn drop(&mut self) {
+        self.stop_agents(Signal::KILL);
+    }
+}
+
+#[test]
+fn one_command_protects_a_real_milvus_with_an_embedded_etcd() -> Result<()> {
+    let machine = Machine { place: Place::apart()?, dir: tempfile::tempdir()? };
+    let data = format!("ETCD_DATA_DIR={}", machine.path("milvus/etcd").display());
+    let variables = ["ETCD_USE_EMBED=true", data.as_str()];
+    let milvus =
+        Milvus::start_tuned(&machine.path("milvus"), &machine.place, "127.0.0.1:2379", Storage::Folder, &variables)?;
+    milvus.session("small", "birds")?;
+
+    refuse_wrong_settings(&machine)?;
+    let printed = machine.backup(INIT, 0, "Milvus is protected")?;
+    for expected in ["The drill succeeded", "on the same disk", "eyrie-backup.key"] {
+        ensure!(printed.contains(expected), "no `{expected}` in\n{printed}");
+    }
+    machine.backup("drill --config eyrie-backup/eyrie.yaml", 1, "this data is encrypted")?;
+
+    let installed = || -> Result<_> {
+        let config = machine.path("eyrie-backup/eyrie.yaml").metadata()?.modified()?;
+        Ok((machine.agents(), config, std::fs::read(machine.path("eyrie-backup.key"))?))
+    };
+    let before = installed()?;
+    machine.backup(INIT, 0, "the last one succeeded")?;
+    ensure!(before.0.len() == 1 && installed()? == before, "the second run has changed something");
+
+    milvus.python("milvus_session.py", &["unflushed", "birds"])?;
+    let has_rows = || machine.backup(&format!("history {READ}"), 0, "20 rows inserted");
+    wait_until(LIMIT, || has_rows().is_ok());
+    has_rows()?;
+
+    ensure!(machine.stop_agents(Signal::TERM), "the agent does not end");
+    // until its parent has noticed that, it counts as the archive's writer, for a minute at most
+    let process = PathBuf::from(format!("/proc/{}", before.0[0].as_raw_nonzero()));
+    wait_until(Duration::from_secs(70), || !process.exists());
+    machine.backup(INIT, 2, "--continue-archive")?;
+    machine.backup(&format!("{INIT} --continue-archive"), 0, "Milvus is protected").map(drop)
+}
+
+fn refuse_wrong_settings(machine: &Machine) -> Result<()> {
+    let user = machine.path("milvus/configs/user.yaml");
+    let no_queue = format!("rocksmq: {{path: {}}}", machine.path("nowhere").display());
+    for (settings, expected) in
+        [("etcd: {rootPath: other}", "no Milvus at the root path"), (no_queue.as_str(), "--no-queue")]
+    {
+        std::fs::write(&user, settings)?;
+        machine.backup(INIT, 2, expected)?;
+    }
+    std::fs::remove_file(user)?;
+
+    machine.backup("init --from milvus/configs/milvus.yaml --archive milvus/objects/archive", 2, "overlaps")?;
+    ensure!(std::fs::read_dir(machine.dir.path())?.count() == 1, "a refused run has left files");
+    Ok(())
+}
