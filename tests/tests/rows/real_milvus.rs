@@ -69,6 +69,29 @@ fn kafka_returns_every_acknowledged_row_after_kills_of_agent_milvus_and_store() 
     write_lose_and_restore(Queue::Kafka, true)
 }
 
+#[test]
+#[ignore = "it waits for a minute and a half"]
+fn an_idle_milvus_costs_three_files_a_minute_and_its_next_writes_are_restored() -> Result<()> {
+    let mut deployment = Deployment::start(Queue::RocksMq)?;
+    let count = |folder: &str| -> Result<usize> {
+        let listed = deployment.machine.run(&format!("find /var/lib/archive/{folder} -type f"))?;
+        Ok(listed.lines().count())
+    };
+    std::thread::sleep(Duration::from_secs(35));
+    let (files, segments) = (count("")?, count("tail")?);
+    std::thread::sleep(Duration::from_secs(60));
+    let (files, merges) = (count("")? - files, count("tail")? - segments);
+    println!("{files} files in a minute; {}", deployment.check()?);
+    // a merge, every ten minutes, has a file and a record
+    ensure!(merges <= 1 && (1..=3).contains(&(files - 2 * merges)), "{files} files, {merges} of them in tail/");
+
+    let writer = deployment.start_writer()?;
+    std::thread::sleep(Duration::from_secs(6));
+    let ended_ms = deployment.lose_everything(writer)?;
+    ensure!(deployment.restore_and_compare(ended_ms)?.operations > 0);
+    Ok(())
+}
+
 fn write_lose_and_restore(queue: Queue, has_kills: bool) -> Result<()> {
     let (writing, times) = if is_long() { (Duration::from_secs(180), 20) } else { (Duration::from_secs(16), 1) };
     let mut deployment = Deployment::start(queue)?;
