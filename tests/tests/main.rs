@@ -48,6 +48,7 @@ mod milvus;
 mod orderly_restart;
 mod other_sites;
 mod outputs;
+mod pack_upkeep;
 mod pods;
 mod released;
 mod released_interface;

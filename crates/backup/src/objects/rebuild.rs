@@ -12,6 +12,7 @@
 //! file count as incomplete. The next run checks the newest of them again.
 
 mod adopt;
+mod moved;
 mod record;
 mod unrecorded;
 
@@ -124,6 +125,7 @@ pub async fn read(bucket: &Bucket, catalog: &Catalog, from: Option<&Bucket>, key
     if !lost_additions.is_empty() {
         reading.assume_later_uses(catalog);
     }
+    moved::follow_moves(&mut reading.index, &candidates);
     // files that no lost record can have named are orphans
     if !reading.dependent.is_empty() {
         candidates.retain(|content, _| !removed.contains(content) && entry_of(&reading.index, content).is_none());

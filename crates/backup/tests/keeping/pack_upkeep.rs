@@ -196,6 +196,24 @@ async fn a_replaced_pack_stays_while_it_may_be_read() {
 }
 
 #[tokio::test]
+async fn moved_objects_are_found_after_the_index_file_of_their_move_is_lost() {
+    let (sample, [_, sparse, _]) = aged().await;
+    let bucket = &sample.bucket;
+    let at_once = Policy { min_age: Period::hours(0), superseded: Period::hours(0), ..short_policy() };
+    run_expiry(bucket, &short_policy()).await.unwrap();
+    let moves = read(bucket).await.pieces().last().unwrap().1.stored.path.clone();
+    run_expiry(bucket, &at_once).await.unwrap();
+    assert!(bucket.stat(&sparse).await.unwrap().is_none());
+
+    bucket.delete(moves.as_str()).await.unwrap();
+    let keys = eyrie_object_storage::crypto::Identities::default();
+    eyrie_backup::maintenance::repair::index(bucket, &OpenOptions::default(), None, &keys, &Reporter::none())
+        .await
+        .unwrap();
+    assert_intact(bucket).await;
+}
+
+#[tokio::test]
 async fn a_damaged_or_pending_pack_is_not_replaced() {
     let (sample, [_, sparse, _]) = aged().await;
     flip(&sample.bucket, &sparse, 5).await;

@@ -3,6 +3,7 @@
 use eyrie_archive::retention::{Decision, PlannedItem, RetainedItem};
 use eyrie_backup::maintenance::expire::{self, ExpiryResult, Prepared};
 use eyrie_backup::repository::catalog::{self, OpenOptions};
+use eyrie_backup::wording::plural;
 use eyrie_backup::{Error, ErrorKind};
 use eyrie_text::byte_size;
 use serde_json::json;
@@ -123,8 +124,11 @@ impl Expire {
             page += &format!("{} orphaned files of interrupted runs\n", prepared.orphans);
         }
         if prepared.repacked.packs > 0 {
-            let (packs, objects) = (prepared.repacked.packs, prepared.repacked.objects);
-            page += &format!("move {objects} objects out of {packs} mostly unused packs, which a later run deletes\n");
+            let packs = plural(prepared.repacked.packs, "mostly unused pack");
+            page += &format!(
+                "move {} out of {packs}, which a later run deletes\n",
+                plural(prepared.repacked.objects, "object")
+            );
         }
         for seq in &prepared.unswept {
             page += &format!("the expiry of record {seq} was interrupted: its files are deleted now\n");

@@ -137,7 +137,7 @@ impl Verify {
                 let advisor = self.settings.advisor(reading.as_ref().map(|reading| &reading.catalog));
                 let has_copies = self.settings.other_copies(&config.archive).is_ok_and(|copies| !copies.is_empty());
                 let repair = match self.finish_shards {
-                    Some(_) => "run this command again with --repair in place of --read-data and --finish-shards",
+                    Some(_) => "run this command again with --repair in place of --finish-shards",
                     None => "run this command again with --repair",
                 };
                 let conclusion = conclusion(report, (!self.repair).then_some(repair), has_copies, &advisor);

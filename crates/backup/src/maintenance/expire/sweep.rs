@@ -174,8 +174,8 @@ pub(super) fn unknown(path: StoredPath) -> Stored {
     Stored { path, len: 0, sha256: Sha256([0; 32]), locked_until_ms: None }
 }
 
-/// Deletes files with one request where the store can, or else in parallel. A locked file is not an error; a store that denies everything or does not respond ends
-/// the run.
+/// Deletes files with one request where the store can, or else in parallel. A locked file is not an error; a store
+/// that denies everything or does not respond ends the run.
 ///
 /// # Errors
 /// Another writer has taken over, or that can't be checked.

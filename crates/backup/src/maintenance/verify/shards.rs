@@ -32,6 +32,8 @@ pub async fn verify_shard(
     pin: Option<Link>,
     reporter: &Reporter,
 ) -> Result<(Report, bool)> {
+    // nothing is written to an address without an archive
+    catalog::read(bucket, pin).await?;
     // an earlier result must not stand in for a run that fails; it also shows at once whether results can be written
     bucket.put(&name(shard), "{}").await?;
 

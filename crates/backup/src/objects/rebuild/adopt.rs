@@ -37,9 +37,9 @@ pub(super) type Candidates = PagedMap<Content, Vec<Candidate>>;
 /// A file, or a part of a pack.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Candidate {
-    path: StoredPath,
+    pub(super) path: StoredPath,
     /// What the pack's table of contents says of it.
-    listed: Option<Entry>,
+    pub(super) listed: Option<Entry>,
 }
 
 /// What is needed to adopt files.
