@@ -15,8 +15,11 @@ pub const CREATE_BYTES_MAX: usize = 64 << 20;
 pub const PART_BYTES: usize = 8 << 20;
 /// Most parts per object (S3's limit).
 pub const PARTS_MAX: u64 = 10_000;
-/// Parts of one object that are uploaded concurrently. Each streamed write holds up to two more parts in memory.
+/// Parts of one object that are uploaded concurrently, at most.
 pub const PARTS_AT_ONCE: usize = 2;
+/// Parts that all writes of a process to S3 have in memory beyond one each: enough for one write at full speed. With
+/// more writes, one sends while another reads.
+pub const SPARE_PARTS: usize = 2;
 /// Largest object that S3 copies in one call, in bytes.
 pub const SERVER_COPY_BYTES_MAX: u64 = 5 << 30;
 /// Part size of a server-side copy of a larger object, in bytes.
@@ -24,7 +27,7 @@ pub const SERVER_COPY_PART_BYTES: u64 = 1 << 30;
 /// From this size on, bytes are hashed on a blocking thread: about 50 µs of work, several times the cost of the
 /// handover.
 pub const HASHED_APART_BYTES: usize = 128 << 10;
-/// Bytes per file read, and per block of decrypted data.
+/// Bytes per file read.
 pub const BUFFER_BYTES: usize = 1 << 20;
 /// Buffers of that size that are kept for reuse: as many as copies usually run concurrently.
 pub const POOLED_BUFFERS: usize = 32;
@@ -73,16 +76,18 @@ pub const CREDENTIALS_PAUSE: Duration = Duration::from_secs(10);
 pub const RESPONSE_BYTES_MAX: usize = 8 << 20;
 /// Default number of concurrent calls: enough to hide the latency of a remote store.
 pub const PARALLEL: usize = 16;
-/// Most concurrent calls, to limit sockets and memory. Each may hold two parts.
+/// Most concurrent calls, to limit sockets and memory. Each may hold a part.
 pub const PARALLEL_MAX: usize = 256;
-/// Stored bytes per encryption step.
-pub const SEAL_BLOCK_BYTES: usize = 1 << 20;
+/// Plain bytes per step of encryption or decryption: they stay in the processor's cache between hash and cipher.
+pub const SEAL_BLOCK_BYTES: usize = 256 << 10;
 /// Blocks that are buffered between the threads that decrypt one file.
-pub const SEAL_BLOCKS_AHEAD: usize = 2;
+pub const SEAL_BLOCKS_AHEAD: usize = 1;
 /// Bytes at the start of a file that are compressed to see whether compression pays off.
 pub const SEAL_SAMPLE_BYTES: usize = 64 << 10;
 /// Longest header of an encrypted file, in bytes: enough for about 500 recipients.
 pub const SEAL_HEADER_BYTES_MAX: u64 = 128 << 10;
+/// How long key rings are not read again, although no key matches a file.
+pub const KEY_RINGS_KEPT_FOR: Duration = Duration::from_secs(10);
 /// zstd's default: compresses metadata to a seventh, at several hundred MB/s.
 pub const ZSTD_LEVEL: i32 = 3;
 /// Largest accepted zstd window (16 MiB). This program writes 2 MiB windows. The limit bounds memory for foreign files.

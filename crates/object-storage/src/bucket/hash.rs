@@ -54,9 +54,15 @@ pub(super) struct Hasher {
 enum State {
     Sha256(sha2::Sha256),
     Blake3(Box<blake3::Hasher>),
+    None,
 }
 
 impl Hasher {
+    /// Computes only length and checksum; the hash is zeros.
+    pub(super) fn without_hash() -> Self {
+        Self { state: State::None, len: 0, crc32c: 0, blocks: None }
+    }
+
     pub(super) fn update(&mut self, bytes: &[u8]) {
         self.len += bytes.len() as u64;
         self.crc32c = crc32c_append(self.crc32c, bytes);
@@ -64,6 +70,7 @@ impl Hasher {
         match &mut self.state {
             State::Sha256(hasher) => hasher.update(bytes),
             State::Blake3(hasher) => drop(hasher.update(bytes)),
+            State::None => {}
         }
     }
 
@@ -71,6 +78,7 @@ impl Hasher {
         let hash = match self.state {
             State::Sha256(hasher) => hasher.finalize().into(),
             State::Blake3(hasher) => hasher.finalize().into(),
+            State::None => [0; 32],
         };
         Written { len: self.len, hash, crc32c: self.crc32c, blocks: self.blocks.map(BlockHasher::finish) }
     }

@@ -14,7 +14,7 @@ use super::key::Key;
 use super::object_store::{ByteRange, Conditional, Parts};
 use super::retry::{Budget, within};
 use crate::ids;
-use crate::limits::{CREATE_BYTES_MAX, HASHED_APART_BYTES, PARTS_AT_ONCE, PARTS_MAX};
+use crate::limits::{BUFFER_BYTES, CREATE_BYTES_MAX, HASHED_APART_BYTES, PARTS_AT_ONCE, PARTS_MAX};
 use crate::{Error, ErrorKind, Result};
 
 /// Object for testing whether a store enforces conditional writes. It is kept, so that no delete permission is needed.
@@ -182,6 +182,26 @@ impl Bucket {
         S: Stream<Item = Result<Bytes, E>> + Send,
         E: From<Error>,
     {
+        self.write_with(key, stream, expected, hash.hasher()).await
+    }
+
+    /// Like [`Bucket::write_stream`] without a hash, for a stream of `len` bytes that checks its own content.
+    ///
+    /// # Errors
+    /// See [`Bucket::write_stream`].
+    pub async fn write_unhashed<S, E>(&self, key: &str, stream: S, len: u64) -> Result<(), E>
+    where
+        S: Stream<Item = Result<Bytes, E>> + Send,
+        E: From<Error>,
+    {
+        self.write_with(key, stream, Some(len), Hasher::without_hash()).await.map(drop)
+    }
+
+    async fn write_with<S, E>(&self, key: &str, stream: S, expected: Option<u64>, hash: Hasher) -> Result<Written, E>
+    where
+        S: Stream<Item = Result<Bytes, E>> + Send,
+        E: From<Error>,
+    {
         let full = self.key(key, Action::Write)?;
         let mut stream = std::pin::pin!(stream);
         let mut writer = StreamWriter::new(self, key, full, expected, hash);
@@ -258,12 +278,12 @@ struct StreamWriter<'a> {
 }
 
 impl<'a> StreamWriter<'a> {
-    fn new(bucket: &'a Bucket, shown: &'a str, key: Key, expected: Option<u64>, hash: Hash) -> Self {
+    fn new(bucket: &'a Bucket, shown: &'a str, key: Key, expected: Option<u64>, hash: Hasher) -> Self {
         let part_len = part_len(bucket.shared.body.part_len(), expected);
         let room = expected.map_or(0, |len| part_len.min(usize::try_from(len).unwrap_or(part_len)));
         // Untouched pages of this allocation use no memory.
         let gathered = BytesMut::with_capacity(room);
-        Self { bucket, shown, key, expected, part_len, gathered, parts: None, hash: hash.hasher(), len: 0 }
+        Self { bucket, shown, key, expected, part_len, gathered, parts: None, hash, len: 0 }
     }
 
     #[boxed]
@@ -280,6 +300,10 @@ impl<'a> StreamWriter<'a> {
                 continue;
             }
             let piece = bytes.split_to(bytes.len().min(self.part_len - self.gathered.len()));
+            if self.len > BUFFER_BYTES as u64 && self.gathered.len() + piece.len() > self.gathered.capacity() {
+                // Takes back the buffer of a part that was sent. Growing step by step would copy each part again.
+                self.gathered.reserve(self.part_len - self.gathered.len());
+            }
             self.gathered.extend_from_slice(&piece);
             if self.gathered.len() == self.part_len {
                 let part = self.gathered.split().freeze();

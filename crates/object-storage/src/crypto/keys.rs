@@ -4,9 +4,13 @@ use std::fmt;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+use std::sync::Arc;
 
 use age::secrecy::ExposeSecret;
+use age::{DecryptError, Identity};
+use age_core::format::{FileKey, Stanza};
 
+use super::rings::Rings;
 use crate::bucket::SecretSource;
 use crate::{Error, ErrorKind, Result};
 
@@ -93,16 +97,17 @@ impl Recipients {
         self.0.iter().map(ToString::to_string).collect()
     }
 
-    /// Creates an encryptor for all recipients.
-    pub(super) fn encryptor(&self) -> Result<age::Encryptor> {
-        age::Encryptor::with_recipients(self.0.iter().map(|recipient| &recipient.0 as &dyn age::Recipient))
-            .map_err(|error| Error::new(ErrorKind::Encryption, format!("encryption failed: {error}")))
+    pub(super) fn each(&self) -> impl Iterator<Item = &dyn age::Recipient> {
+        self.0.iter().map(|recipient| &recipient.0 as &dyn age::Recipient)
     }
 }
 
 /// Private keys. Data can be decrypted if any of them matches. They are never printed.
 #[derive(Clone, Default)]
-pub struct Identities(Vec<age::x25519::Identity>);
+pub struct Identities {
+    pub(super) given: Vec<age::x25519::Identity>,
+    pub(super) rings: Option<Arc<Rings>>,
+}
 
 impl Identities {
     /// Parses the text of identity files: lines with `AGE-SECRET-KEY-1…`, comments and empty lines.
@@ -121,7 +126,7 @@ impl Identities {
         }
         match all.is_empty() {
             true => Err(invalid_identity("no private key found")),
-            false => Ok(Self(all)),
+            false => Ok(Self { given: all, rings: None }),
         }
     }
 
@@ -133,34 +138,36 @@ impl Identities {
         let mut all = Self::default();
         for source in sources {
             let text = source.resolve().map_err(|error| invalid_identity(error.cause))?;
-            all.0.extend(Self::parse(text.reveal()).map_err(|error| error.context(source))?.0);
+            all.given.extend(Self::parse(text.reveal()).map_err(|error| error.context(source))?.given);
         }
         Ok(all)
     }
 
     /// Number of private keys.
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.given.len()
     }
 
     /// Whether there are no private keys.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.given.is_empty()
     }
 
     /// The matching public keys.
     pub fn recipients(&self) -> Vec<Recipient> {
-        self.0.iter().map(|identity| Recipient(identity.to_public())).collect()
+        self.given.iter().map(|identity| Recipient(identity.to_public())).collect()
     }
 
-    pub(super) fn each(&self) -> impl Iterator<Item = &dyn age::Identity> {
-        self.0.iter().map(|identity| identity as &dyn age::Identity)
+    /// Tries the given keys, then those of the rings that are loaded.
+    pub(super) fn unwrap_stanza(&self, stanza: &Stanza) -> Option<Result<FileKey, DecryptError>> {
+        let given = self.given.iter().find_map(|key| key.unwrap_stanza(stanza));
+        given.or_else(|| self.rings.as_ref()?.keys().iter().find_map(|key| key.unwrap_stanza(stanza)))
     }
 }
 
 impl fmt::Debug for Identities {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Identities({} of ***)", self.0.len())
+        write!(f, "Identities({} of ***)", self.given.len())
     }
 }
 

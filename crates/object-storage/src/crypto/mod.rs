@@ -13,6 +13,7 @@ mod keys;
 mod open;
 mod payload;
 mod range;
+mod rings;
 mod write;
 
 pub use eyrie_archive::names::Encoding;
@@ -20,6 +21,7 @@ pub use eyrie_archive::names::Encoding;
 pub use self::keys::{Identities, Recipient, Recipients, keygen};
 pub use self::open::open;
 pub use self::range::{ChunkKey, ChunkLayout};
+pub use self::rings::ring_file;
 pub use self::write::{Compress, Sealed, seal};
 
 #[cfg(test)]

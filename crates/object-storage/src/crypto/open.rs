@@ -7,14 +7,14 @@ use age::DecryptError;
 use bytes::{Buf, Bytes};
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
-use tokio::sync::{mpsc, oneshot};
+use ring::aead::LessSafeKey;
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use zstd::stream::raw::DParameter;
 
-use super::payload::Payload;
+use super::payload::{self, Payload};
 use super::{Encoding, Identities};
-use crate::buffer_pool;
-use crate::limits::{BUFFER_BYTES, SEAL_BLOCKS_AHEAD, ZSTD_WINDOW_LOG_MAX};
+use crate::limits::{SEAL_BLOCK_BYTES, SEAL_BLOCKS_AHEAD, ZSTD_WINDOW_LOG_MAX};
 use crate::{Error, ErrorKind, Result};
 
 /// Decrypts and decompresses a stream to at most `limit` bytes.
@@ -41,7 +41,6 @@ where
     }
     let (stored_sender, stored_blocks) = mpsc::channel(SEAL_BLOCKS_AHEAD);
     let (plain_sender, plain_blocks) = mpsc::channel(SEAL_BLOCKS_AHEAD);
-    let (opened_sender, opened) = oneshot::channel();
     tokio::spawn(async move {
         let mut stored = stored.boxed();
         while let Some(block) = stored.next().await {
@@ -51,51 +50,52 @@ where
             }
         }
     });
-    let keys = keys.clone();
-    tokio::task::spawn_blocking(move || decode(stored_blocks, encoding, &keys, limit, opened_sender, &plain_sender));
-    match opened.await {
-        Ok(Ok(())) => Ok(ReceiverStream::new(plain_blocks).boxed()),
-        Ok(Err(error)) => Err(error),
-        Err(_) => Err(failed("the decryption thread stopped").into()),
-    }
-}
 
-/// Decodes the stream on one blocking thread: first reports whether a key matches, then sends the blocks.
-fn decode<E: From<Error> + Send + 'static>(
-    stored: mpsc::Receiver<Result<Bytes, E>>,
-    encoding: Encoding,
-    keys: &Identities,
-    limit: u64,
-    opened: oneshot::Sender<Result<(), E>>,
-    blocks: &mpsc::Sender<Result<Bytes, E>>,
-) {
     let source_error = Arc::new(Mutex::new(None));
-    let stored = StoredReader { blocks: stored, current: Bytes::new(), error: source_error.clone() };
+    let stored = StoredReader { blocks: stored_blocks, current: Bytes::new(), error: source_error.clone() };
     // An error of the stored stream explains more than the decoding error that results from it.
-    let cause = |error: Error| {
+    let cause = move |error: Error| {
         source_error.lock().unwrap_or_else(PoisonError::into_inner).take().unwrap_or_else(|| E::from(error))
     };
-    let plain = match decoder(stored, encoding, keys) {
-        Ok(plain) => plain,
-        Err(error) => {
-            let _ = opened.send(Err(cause(error)));
-            return;
-        }
+    let outer: Box<dyn Read + Send> = if encoding.age {
+        let (stored, key) = unlock(stored, keys).await.map_err(&cause)?;
+        Box::new(Payload::new(stored, key))
+    } else {
+        Box::new(stored)
     };
-    if opened.send(Ok(())).is_err() {
-        return;
-    }
-    if let Err(error) = send_blocks(plain, limit, blocks) {
-        let _ = blocks.blocking_send(Err(cause(error)));
+
+    tokio::task::spawn_blocking(move || {
+        let sent = decompressed(outer, encoding).and_then(|plain| send_blocks(plain, limit, &plain_sender));
+        if let Err(error) = sent {
+            let _ = plain_sender.blocking_send(Err(cause(error)));
+        }
+    });
+    Ok(ReceiverStream::new(plain_blocks).boxed())
+}
+
+/// Reads the header, and returns the key of the chunks. Loads the key rings if no key matches.
+async fn unlock<E: Send + 'static>(
+    mut stored: StoredReader<E>,
+    keys: &Identities,
+) -> Result<(StoredReader<E>, LessSafeKey)> {
+    let (given, copy) = (keys.len(), keys.clone());
+    let attempt = tokio::task::spawn_blocking(move || {
+        let header = payload::read_header(&mut stored).map_err(|error| of_age(&error.into(), given))?;
+        let key = payload::unlock(&header, &copy).map_err(|error| of_age(&error, given));
+        Ok::<_, Error>((stored, header, key))
+    });
+    let (stored, header, key) = attempt.await.map_err(failed)??;
+
+    match key {
+        Err(error) if error.kind == ErrorKind::NoMatchingKey => {
+            keys.load_rings().await?;
+            Ok((stored, payload::unlock(&header, keys).map_err(|error| of_age(&error, given))?))
+        }
+        key => Ok((stored, key?)),
     }
 }
 
-/// Returns a reader of the plain bytes. Checks the key.
-fn decoder<E: Send + 'static>(stored: StoredReader<E>, encoding: Encoding, keys: &Identities) -> Result<Box<dyn Read>> {
-    let outer: Box<dyn Read> = match encoding.age {
-        true => Box::new(Payload::open(stored, keys).map_err(|error| of_age(&error, keys.len()))?),
-        false => Box::new(stored),
-    };
+fn decompressed(outer: Box<dyn Read + Send>, encoding: Encoding) -> Result<Box<dyn Read + Send>> {
     if !encoding.zstd {
         return Ok(outer);
     }
@@ -108,13 +108,18 @@ fn decoder<E: Send + 'static>(stored: StoredReader<E>, encoding: Encoding, keys:
 fn send_blocks<E>(mut plain: impl Read, limit: u64, blocks: &mpsc::Sender<Result<Bytes, E>>) -> Result<()> {
     let mut total = 0;
     loop {
-        let block = buffer_pool::read(BUFFER_BYTES, |into, _| plain.read(into)).map_err(damaged)?;
+        // one byte beyond the limit shows that the data is too long
+        let room = (limit - total).saturating_add(1).min(SEAL_BLOCK_BYTES as u64);
+        let mut block = Vec::with_capacity(room as usize);
+        plain.by_ref().take(room).read_to_end(&mut block).map_err(damaged)?;
+        block.shrink_to_fit();
+
         total += block.len() as u64;
         if total > limit {
             let what = format!("decrypted data is larger than the {limit} bytes recorded in the catalog");
             return Err(Error::new(ErrorKind::Undecodable, what));
         }
-        if block.is_empty() || blocks.blocking_send(Ok(block)).is_err() {
+        if block.is_empty() || blocks.blocking_send(Ok(block.into())).is_err() {
             return Ok(());
         }
     }

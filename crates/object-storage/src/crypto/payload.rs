@@ -1,25 +1,91 @@
-//! Decrypts the payload of an age file.
+//! Encrypts and decrypts the payload of an age file.
 //!
-//! The `age` crate parses and authenticates the header. The chunks after it are opened with the ChaCha20-Poly1305 of
-//! `ring`, since the crate's own reader is slower than a fast network. The tests compare both.
+//! The `age` crate writes, parses and authenticates the header. The chunks after it go through the ChaCha20-Poly1305 of
+//! `ring`, since the crate's own is slower than a fast network. The tests compare both.
 
 use std::cell::Cell;
+use std::collections::HashSet;
 use std::io::{self, BufRead, Read};
 use std::ops::Range;
 
 use age::secrecy::ExposeSecret;
-use age::{DecryptError, Decryptor, Identity};
+use age::{DecryptError, Decryptor, EncryptError, Encryptor, Identity};
 use age_core::format::{FileKey, Stanza};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce};
 use ring::hkdf::{HKDF_SHA256, Salt};
 
-use super::Identities;
+use super::write::failed;
+use super::{Identities, Recipients};
 use crate::limits::SEAL_HEADER_BYTES_MAX;
 
-/// A chunk with its tag. Only the last one may be shorter.
-const CHUNK_LEN: usize = (64 << 10) + 16;
+/// The plain bytes of a chunk. Only the last one may be shorter.
+const PLAIN_LEN: usize = 64 << 10;
+const TAG_LEN: usize = 16;
+/// A chunk with its tag.
+const CHUNK_LEN: usize = PLAIN_LEN + TAG_LEN;
 /// The random bytes between header and chunks.
 const SALT_LEN: usize = 16;
+
+/// An age file that is being written. Each chunk is encrypted in the place where it is returned.
+pub(super) struct Chunks {
+    key: LessSafeKey,
+    /// The number of the open chunk.
+    number: u64,
+    /// Stored bytes, followed by the plain bytes of the open chunk.
+    bytes: Vec<u8>,
+    /// Where the open chunk begins.
+    start: usize,
+}
+
+impl Chunks {
+    /// Begins a file with a new random key.
+    pub(super) fn begin(to: &Recipients) -> crate::Result<Self> {
+        let recorder = RecipientsRecorder { to, file_key: Cell::new(None) };
+        let encryptor = Encryptor::with_recipients(std::iter::once(&recorder as &dyn age::Recipient));
+        let mut header = Vec::new();
+        drop(encryptor.map_err(failed)?.wrap_output(&mut header).map_err(failed)?);
+
+        let key = recorder.file_key.take().and_then(|file_key| payload_key(&file_key, &header));
+        Ok(Self { key: key.ok_or_else(|| failed("no key was made"))?, number: 0, start: header.len(), bytes: header })
+    }
+
+    /// Appends plain bytes.
+    pub(super) fn push(&mut self, mut plain: &[u8]) {
+        while !plain.is_empty() {
+            // only a further byte shows that a full chunk is not the last one
+            if self.bytes.len() - self.start == PLAIN_LEN {
+                self.encrypt(false);
+            }
+            let (now, later) = plain.split_at(plain.len().min(PLAIN_LEN - (self.bytes.len() - self.start)));
+            self.bytes.extend_from_slice(now);
+            plain = later;
+        }
+    }
+
+    /// Makes room for this many plain bytes.
+    pub(super) fn reserve(&mut self, len: usize) {
+        self.bytes.reserve_exact(len + (len / PLAIN_LEN + 2) * TAG_LEN);
+    }
+
+    /// Removes the bytes that are ready to be stored.
+    pub(super) fn take(&mut self) -> Vec<u8> {
+        let open = self.bytes.split_off(std::mem::take(&mut self.start));
+        std::mem::replace(&mut self.bytes, open)
+    }
+
+    /// Ends the file, and returns the rest of it.
+    pub(super) fn finish(mut self) -> Vec<u8> {
+        self.encrypt(true);
+        self.bytes
+    }
+
+    fn encrypt(&mut self, is_last: bool) {
+        let chunk = &mut self.bytes[self.start..];
+        let tag = self.key.seal_in_place_separate_tag(nonce(self.number, is_last), Aad::empty(), chunk);
+        self.bytes.extend_from_slice(tag.expect("a chunk is far below the cipher's limit").as_ref());
+        (self.number, self.start) = (self.number + 1, self.bytes.len());
+    }
+}
 
 /// The plain bytes of an age file. It ends only after an authentic last chunk; after an error, drop it.
 pub(super) struct Payload<R> {
@@ -36,14 +102,12 @@ impl<R: BufRead> Payload<R> {
     /// Reads the header, and checks that it is authentic and that one of `keys` opens it.
     pub(super) fn open(mut stored: R, keys: &Identities) -> Result<Self, DecryptError> {
         let header = read_header(&mut stored)?;
-        let recorder = FileKeyRecorder { keys, file_key: Cell::new(None) };
-        Decryptor::new_buffered(&header[..])?.decrypt(std::iter::once(&recorder as &dyn Identity))?;
-        let file_key = recorder.file_key.take().ok_or(DecryptError::NoMatchingKeys)?;
-        let salt = header.last_chunk::<SALT_LEN>().ok_or(DecryptError::InvalidHeader)?;
-        let secret = Salt::new(HKDF_SHA256, salt).extract(file_key.expose_secret());
-        let key = secret.expand(&[b"payload"], &CHACHA20_POLY1305).map_err(|_| DecryptError::KeyDecryptionFailed)?;
-        let chunk = Vec::with_capacity(CHUNK_LEN);
-        Ok(Self { stored, key: LessSafeKey::new(key.into()), next: Some(0), chunk, unread: 0..0 })
+        Ok(Self::new(stored, unlock(&header, keys)?))
+    }
+
+    /// Reads the chunks that follow a header.
+    pub(super) fn new(stored: R, key: LessSafeKey) -> Self {
+        Self { stored, key, next: Some(0), chunk: Vec::with_capacity(CHUNK_LEN), unread: 0..0 }
     }
 
     /// The key of the chunks.
@@ -63,10 +127,7 @@ impl<R: BufRead> Payload<R> {
             self.chunk.extend_from_slice(&available[..len]);
             self.stored.consume(len);
         };
-        let mut nonce = [0; 12];
-        nonce[3..11].copy_from_slice(&number.to_be_bytes());
-        nonce[11] = u8::from(is_last);
-        let plain = self.key.open_in_place(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut self.chunk);
+        let plain = self.key.open_in_place(nonce(number, is_last), Aad::empty(), &mut self.chunk);
         match plain.map(|plain| plain.len()) {
             Err(_) if is_last => Err(invalid("the file is truncated, or its last chunk is not authentic")),
             Err(_) => Err(invalid(format!("chunk {number} is not authentic"))),
@@ -90,8 +151,28 @@ impl<R: BufRead> Read for Payload<R> {
     }
 }
 
+/// Checks that a header is authentic and that one of `keys` opens it. Returns the key of the chunks.
+pub(super) fn unlock(header: &[u8], keys: &Identities) -> Result<LessSafeKey, DecryptError> {
+    let recorder = FileKeyRecorder { keys, file_key: Cell::new(None) };
+    Decryptor::new_buffered(header)?.decrypt(std::iter::once(&recorder as &dyn Identity))?;
+    let file_key = recorder.file_key.take().ok_or(DecryptError::NoMatchingKeys)?;
+    payload_key(&file_key, header).ok_or(DecryptError::InvalidHeader)
+}
+
+fn payload_key(file_key: &FileKey, header: &[u8]) -> Option<LessSafeKey> {
+    let secret = Salt::new(HKDF_SHA256, header.last_chunk::<SALT_LEN>()?).extract(file_key.expose_secret());
+    Some(LessSafeKey::new(secret.expand(&[b"payload"], &CHACHA20_POLY1305).ok()?.into()))
+}
+
+fn nonce(number: u64, is_last: bool) -> Nonce {
+    let mut nonce = [0; 12];
+    nonce[3..11].copy_from_slice(&number.to_be_bytes());
+    nonce[11] = u8::from(is_last);
+    Nonce::assume_unique_for_key(nonce)
+}
+
 /// Reads everything before the first chunk: the header's lines, of which the last begins with `---`, and the salt.
-fn read_header(stored: impl BufRead) -> io::Result<Vec<u8>> {
+pub(super) fn read_header(stored: impl BufRead) -> io::Result<Vec<u8>> {
     let (mut stored, mut header) = (stored.take(SEAL_HEADER_BYTES_MAX), Vec::new());
     let mut line = 0;
     while stored.read_until(b'\n', &mut header)? > 0 && !header[line..].starts_with(b"---") {
@@ -116,9 +197,30 @@ struct FileKeyRecorder<'a> {
 
 impl Identity for FileKeyRecorder<'_> {
     fn unwrap_stanza(&self, stanza: &Stanza) -> Option<Result<FileKey, DecryptError>> {
-        let found = self.keys.each().find_map(|key| key.unwrap_stanza(stanza))?;
-        Some(found.inspect(|key| self.file_key.set(Some(FileKey::init_with_mut(|copy| *copy = *key.expose_secret())))))
+        Some(self.keys.unwrap_stanza(stanza)?.inspect(|key| self.file_key.set(Some(copy_of(key)))))
     }
+}
+
+/// Encrypts the file key for each recipient, and keeps a copy of it.
+struct RecipientsRecorder<'a> {
+    to: &'a Recipients,
+    file_key: Cell<Option<FileKey>>,
+}
+
+impl age::Recipient for RecipientsRecorder<'_> {
+    fn wrap_file_key(&self, file_key: &FileKey) -> Result<(Vec<Stanza>, HashSet<String>), EncryptError> {
+        self.file_key.set(Some(copy_of(file_key)));
+        let mut stanzas = Vec::new();
+        for recipient in self.to.each() {
+            // X25519 recipients have no labels
+            stanzas.extend(recipient.wrap_file_key(file_key)?.0);
+        }
+        if stanzas.is_empty() { Err(EncryptError::MissingRecipients) } else { Ok((stanzas, HashSet::new())) }
+    }
+}
+
+fn copy_of(key: &FileKey) -> FileKey {
+    FileKey::init_with_mut(|copy| *copy = *key.expose_secret())
 }
 
 #[cfg(test)]
@@ -126,6 +228,25 @@ mod tests {
     use super::*;
 
     const FULL: usize = 64 << 10;
+
+    #[test]
+    fn the_age_crate_opens_every_length_however_it_was_written() {
+        let identity = age::x25519::Identity::generate();
+        let to = Recipients::parse([identity.to_public().to_string().as_str()]).unwrap();
+        for len in [0, 1, FULL - 1, FULL, FULL + 1, 2 * FULL, 5 * FULL + 7] {
+            let plain: Vec<u8> = (0..len).map(|at| (at % 251) as u8).collect();
+            for step in [1_000, FULL, 3 * FULL + 1] {
+                let (mut chunks, mut file) = (Chunks::begin(&to).unwrap(), Vec::new());
+                for piece in plain.chunks(step) {
+                    chunks.push(piece);
+                    file.extend(chunks.take());
+                }
+                file.extend(chunks.finish());
+                assert!(age::decrypt(&identity, &file).unwrap() == plain, "{len} in steps of {step}");
+            }
+        }
+        assert!(Chunks::begin(&Recipients::none()).is_err());
+    }
 
     /// Chunks with valid tags in any arrangement, as only the holder of a file key could write them.
     #[test]

@@ -1,13 +1,15 @@
 //! Tests of intact and damaged encrypted files.
 
 use std::os::unix::fs::PermissionsExt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt};
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use proptest::prelude::*;
 use sha2::Digest;
 
-use super::{Compress, Encoding, Identities, Recipients, keygen, open, seal};
+use super::{Compress, Encoding, Identities, Recipients, keygen, open, ring_file, seal};
 use crate::limits::SEAL_HEADER_BYTES_MAX;
 use crate::{Error, ErrorKind, Result};
 
@@ -89,6 +91,34 @@ async fn each_recipient_opens_and_nobody_else() {
     for (keys, cause) in [(&stranger.private, "none of the 1 given keys"), (&Identities::default(), "no private key")] {
         let error = opened(&stored, wrap, keys, 100).await.unwrap_err();
         assert!(error.kind == ErrorKind::NoMatchingKey && error.cause.contains(cause), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn rings_are_read_once_when_no_key_matches_and_open_each_other() {
+    let (first, second, third, stranger) = (key(), key(), key(), key());
+    let ring = |old: &Key, new: &Key| ring_file(&old.private.seal_ring(&old.public.texts(), &new.public).unwrap());
+    let rings = vec![ring(&first, &second).unwrap(), Bytes::from("damaged"), ring(&second, &third).unwrap()];
+    let loads = Arc::new(AtomicU32::new(0));
+    let with_rings = |key: &Key| {
+        let (rings, loads) = (rings.clone(), loads.clone());
+        key.private.with_rings(move || {
+            loads.fetch_add(1, Relaxed);
+            futures::future::ok(rings.clone()).boxed()
+        })
+    };
+
+    let keys = with_rings(&third);
+    for (to, expected_loads) in [(&third, 0), (&first, 1), (&second, 1)] {
+        let (encoding, stored) = sealed(b"secret", &to.public, Compress::Never).await;
+        assert_eq!(opened(&stored, encoding, &keys, 100).await.unwrap(), b"secret");
+        assert_eq!(loads.load(Relaxed), expected_loads);
+    }
+
+    let (encoding, stored) = sealed(b"secret", &second.public, Compress::Never).await;
+    for other in [&first, &stranger] {
+        let error = opened(&stored, encoding, &with_rings(other), 100).await.unwrap_err();
+        assert_eq!(error.kind, ErrorKind::NoMatchingKey);
     }
 }
 

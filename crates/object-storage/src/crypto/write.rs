@@ -3,15 +3,14 @@
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use age::stream::StreamWriter;
 use bytes::{Bytes, BytesMut};
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use sha2::Digest;
-use zstd::stream::write::Encoder;
 
+use super::payload::Chunks;
 use super::{Encoding, Recipients};
-use crate::limits::{SEAL_BLOCK_BYTES, SEAL_SAMPLE_BYTES, ZSTD_LEVEL};
+use crate::limits::{HASHED_APART_BYTES, SEAL_BLOCK_BYTES, SEAL_SAMPLE_BYTES, ZSTD_LEVEL};
 use crate::{Error, ErrorKind, Result};
 
 /// When to compress.
@@ -51,7 +50,7 @@ where
     S: Stream<Item = Result<Bytes, E>> + Send + 'static,
     E: From<Error> + Send + 'static,
 {
-    let mut plain = plain.boxed();
+    let mut plain = plain.fuse().boxed();
     let mut sample = BytesMut::new();
     while sample.len() < SEAL_SAMPLE_BYTES {
         match plain.next().await {
@@ -60,11 +59,10 @@ where
         }
     }
     let encoding = Encoding { zstd: compress == Compress::IfItPays && pays(&sample), age: !to.is_empty() };
-    let spill = Spill::default();
-    let layers = Layers::new(encoding, to, spill.clone())?;
+    let encoder = Some(Encoder { layers: Layers::new(encoding, to)?, hash: sha2::Sha256::new(), len: 0 });
     let digest = Arc::new(Mutex::new(None));
     let plain = futures::stream::iter([Ok(sample.freeze())]).chain(plain).boxed();
-    let state = State { plain, layers: Some(layers), spill, hash: sha2::Sha256::new(), len: 0, digest: digest.clone() };
+    let state = State { plain, encoder, digest: digest.clone() };
     let bytes = futures::stream::try_unfold(state, State::step).boxed();
     Ok(Sealed { encoding, bytes, plain: digest })
 }
@@ -78,10 +76,7 @@ fn pays(sample: &[u8]) -> bool {
 struct State<E> {
     plain: BoxStream<'static, Result<Bytes, E>>,
     /// `None` after the last block.
-    layers: Option<Layers>,
-    spill: Spill,
-    hash: sha2::Sha256,
-    len: u64,
+    encoder: Option<Encoder>,
     /// Length and SHA-256 of the plain bytes, once all were read.
     digest: Arc<Mutex<Option<(u64, [u8; 32])>>>,
 }
@@ -89,124 +84,130 @@ struct State<E> {
 impl<E: From<Error> + Send + 'static> State<E> {
     /// Returns the next bytes to store.
     async fn step(mut self) -> Result<Option<(Bytes, Self)>, E> {
-        while let Some(mut layers) = self.layers.take() {
-            match self.plain.next().await {
-                Some(piece) => {
-                    let piece = piece?;
-                    self.len += piece.len() as u64;
-                    let mut hash = std::mem::take(&mut self.hash);
-                    // Encryption runs on a blocking thread, so that it does not delay other async tasks.
-                    let worked = tokio::task::spawn_blocking(move || {
-                        hash.update(&piece);
-                        layers.write_all(&piece).map(|()| (layers, hash))
-                    });
-                    let (layers, hash) = done(worked.await)?;
-                    (self.layers, self.hash) = (Some(layers), hash);
-                }
-                None => {
-                    done(tokio::task::spawn_blocking(move || layers.finish()).await)?;
-                    let sha256 = std::mem::take(&mut self.hash).finalize().into();
-                    *self.digest.lock().unwrap_or_else(PoisonError::into_inner) = Some((self.len, sha256));
-                }
+        while let Some(mut encoder) = self.encoder.take() {
+            let (mut block, mut len) = (Vec::new(), 0);
+            while len < SEAL_BLOCK_BYTES
+                && let Some(piece) = self.plain.next().await.transpose()?
+            {
+                len += piece.len();
+                block.push(piece);
             }
-            if self.layers.is_none() || self.spill.len() >= SEAL_BLOCK_BYTES {
-                break;
+
+            // allocated here, because each blocking thread would keep free memory of its own
+            if let Layers::Plain(Output::Age(chunks)) = &mut encoder.layers {
+                chunks.reserve(len);
+            }
+            if len >= HASHED_APART_BYTES {
+                // on a blocking thread, so that it does not delay other async tasks
+                let work = tokio::task::spawn_blocking(move || encoder.push(&block).map(|()| encoder));
+                encoder = work.await.map_err(failed)?.map_err(failed)?;
+            } else {
+                encoder.push(&block).map_err(failed)?;
+            }
+
+            let stored = if len >= SEAL_BLOCK_BYTES {
+                self.encoder.insert(encoder).layers.output().take()
+            } else {
+                let rest = encoder.layers.finish().map_err(failed)?;
+                let digest = (encoder.len, encoder.hash.finalize().into());
+                *self.digest.lock().unwrap_or_else(PoisonError::into_inner) = Some(digest);
+                rest
+            };
+            if !stored.is_empty() {
+                return Ok(Some((stored.into(), self)));
             }
         }
-        let stored = self.spill.take();
-        Ok((!stored.is_empty()).then_some((stored, self)))
+        Ok(None)
     }
 }
 
-fn done<T, E: From<Error>>(worked: Result<io::Result<T>, tokio::task::JoinError>) -> Result<T, E> {
-    Ok(worked.map_err(failed)?.map_err(failed)?)
-}
-
-fn failed(why: impl std::fmt::Display) -> Error {
+pub(super) fn failed(why: impl std::fmt::Display) -> Error {
     Error::new(ErrorKind::Encryption, format!("encryption failed: {why}"))
 }
 
-/// Output of the layers that has not been read yet.
-#[derive(Clone, Default)]
-struct Spill(Arc<Mutex<Vec<u8>>>);
-
-impl Spill {
-    fn take(&self) -> Bytes {
-        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner)).into()
-    }
-
-    fn len(&self) -> usize {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).len()
-    }
+/// Hashes and encodes plain bytes.
+struct Encoder {
+    layers: Layers,
+    hash: sha2::Sha256,
+    len: u64,
 }
 
-impl Write for Spill {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
+impl Encoder {
+    fn push(&mut self, block: &[Bytes]) -> io::Result<()> {
+        for piece in block {
+            self.len += piece.len() as u64;
+            self.hash.update(piece);
+            match &mut self.layers {
+                Layers::Plain(output) => output.write_all(piece)?,
+                Layers::Zstd(encoder) => encoder.write_all(piece)?,
+            }
+        }
         Ok(())
     }
 }
 
-/// The writers zstd and age, both optional, on top of the output buffer.
+/// The output, with or without zstd before it.
 enum Layers {
-    Plain(Outer),
-    Zstd(Box<Encoder<'static, Outer>>),
-}
-
-enum Outer {
-    Open(Spill),
-    Age(Box<StreamWriter<Spill>>),
+    Plain(Output),
+    Zstd(Box<zstd::stream::write::Encoder<'static, Output>>),
 }
 
 impl Layers {
-    fn new(encoding: Encoding, to: &Recipients, spill: Spill) -> Result<Self> {
-        let outer = match encoding.age {
-            true => Outer::Age(Box::new(to.encryptor()?.wrap_output(spill).map_err(failed)?)),
-            false => Outer::Open(spill),
-        };
+    fn new(encoding: Encoding, to: &Recipients) -> Result<Self> {
+        let output = if encoding.age { Output::Age(Box::new(Chunks::begin(to)?)) } else { Output::Clear(Vec::new()) };
         if !encoding.zstd {
-            return Ok(Self::Plain(outer));
+            return Ok(Self::Plain(output));
         }
-        let mut encoder = Encoder::new(outer, ZSTD_LEVEL).map_err(failed)?;
+        let mut encoder = zstd::stream::write::Encoder::new(output, ZSTD_LEVEL).map_err(failed)?;
         encoder.include_checksum(true).map_err(failed)?;
         Ok(Self::Zstd(Box::new(encoder)))
     }
 
-    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+    fn output(&mut self) -> &mut Output {
         match self {
-            Self::Plain(outer) => outer.write_all(bytes),
-            Self::Zstd(encoder) => encoder.write_all(bytes),
+            Self::Plain(output) => output,
+            Self::Zstd(encoder) => encoder.get_mut(),
         }
     }
 
-    fn finish(self) -> io::Result<()> {
-        let outer = match self {
-            Self::Plain(outer) => outer,
+    /// Ends the file, and returns the rest of it.
+    fn finish(self) -> io::Result<Vec<u8>> {
+        let output = match self {
+            Self::Plain(output) => output,
             Self::Zstd(encoder) => encoder.finish()?,
         };
-        match outer {
-            Outer::Open(_) => Ok(()),
-            Outer::Age(writer) => writer.finish().map(|_| ()),
+        Ok(match output {
+            Output::Clear(bytes) => bytes,
+            Output::Age(chunks) => chunks.finish(),
+        })
+    }
+}
+
+/// The bytes to store that have not been read yet.
+enum Output {
+    Clear(Vec<u8>),
+    Age(Box<Chunks>),
+}
+
+impl Output {
+    fn take(&mut self) -> Vec<u8> {
+        match self {
+            Self::Clear(bytes) => std::mem::take(bytes),
+            Self::Age(chunks) => chunks.take(),
         }
     }
 }
 
-impl Write for Outer {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+impl Write for Output {
+    fn write(&mut self, more: &[u8]) -> io::Result<usize> {
         match self {
-            Self::Open(spill) => spill.write(bytes),
-            Self::Age(writer) => writer.write(bytes),
+            Self::Clear(bytes) => bytes.extend_from_slice(more),
+            Self::Age(chunks) => chunks.push(more),
         }
+        Ok(more.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        match self {
-            Self::Open(spill) => spill.flush(),
-            Self::Age(writer) => writer.flush(),
-        }
+        Ok(())
     }
 }

@@ -10,7 +10,7 @@ const COMPLETION_MARKER: &str = "meta/backup_meta.json";
 /// Kinds of records that only a running backup writes.
 const DATA_KINDS: [&str; 4] = ["full_taken", "tail_cut", "objects_mirrored", "rows_cut"];
 /// The folders of archives and logical backups, with everything that their records name.
-const FOLDERS: [&str; 12] = [
+const FOLDERS: [&str; 13] = [
     CATALOG,
     "checkpoint/",
     "full/",
@@ -19,6 +19,7 @@ const FOLDERS: [&str; 12] = [
     "index/",
     "objects/",
     "packs/",
+    "keys/",
     "meta/",
     "binlogs/",
     "bundle/",

@@ -42,10 +42,10 @@ pub(crate) async fn replace(
 ) -> Result<()> {
     let to = &to.with_any_name();
     let mut attempt = 1;
-    let written = loop {
+    loop {
         let file = download::open_object(archive, entry).await?;
         let written = match download::object_stream(file, entry, identities).await {
-            Ok(content) => to.write_stream(name, content, Some(entry.len)).await,
+            Ok(content) => to.write_unhashed(name, content, entry.len).await,
             Err(error) => Err(error),
         };
         match written {
@@ -57,8 +57,8 @@ pub(crate) async fn replace(
             }
             written => break written?,
         }
-    };
-    confirm(to, name, written.len).await
+    }
+    confirm(to, name, entry.len).await
 }
 
 /// Checks that the bucket has an object that was written.

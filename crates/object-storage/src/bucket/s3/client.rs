@@ -1,5 +1,6 @@
 //! Addresses, signs and sends single requests. A request is repeated only with refreshed credentials or another region.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use bytes::Bytes;
@@ -69,6 +70,10 @@ struct Shared {
     /// The configured region, until the store names another one.
     region: RwLock<String>,
     identity: Identity,
+    /// Whether a response came from MinIO.
+    is_minio: AtomicBool,
+    /// Whether it has accepted a part without confirming its CRC-32C.
+    ignores_crc: AtomicBool,
 }
 
 impl Client {
@@ -82,7 +87,18 @@ impl Client {
         let (place, region) = BucketAddress::of(config, bucket, |name| std::env::var(name).ok());
         let identity = Identity::of(config, &http)?;
         let region = RwLock::new(region.unwrap_or_else(|| "us-east-1".into()));
-        Ok(Self(Arc::new(Shared { http, place, region, identity })))
+        let (is_minio, ignores_crc) = (AtomicBool::new(false), AtomicBool::new(false));
+        Ok(Self(Arc::new(Shared { http, place, region, identity, is_minio, ignores_crc })))
+    }
+
+    /// Whether parts are sent with a CRC-32C. Only MinIO is known to check one that the upload has not announced.
+    pub(super) fn checks_crc(&self) -> bool {
+        self.0.is_minio.load(Relaxed) && !self.0.ignores_crc.load(Relaxed)
+    }
+
+    /// Sends all further parts with their MD5.
+    pub(super) fn stop_sending_crc(&self) {
+        self.0.ignores_crc.store(true, Relaxed);
     }
 
     /// The server, for messages and comparisons.
@@ -118,6 +134,9 @@ impl Client {
             let region = self.region();
             let response = self.exchange(call, &region, &credential).await?;
             if response.status().is_success() {
+                if response.headers().get("server").is_some_and(|name| name == "MinIO") {
+                    self.0.is_minio.store(true, Relaxed);
+                }
                 return Ok(response);
             }
             let refusal = self.refusal(response).await?;

@@ -7,10 +7,14 @@ use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use md5::{Digest, Md5};
 use percent_encoding::percent_decode_str;
 use quick_xml::escape::escape;
+
+const CRC_HEADER: &str = "x-amz-checksum-crc32c";
 
 /// How the server treats `If-None-Match: *`.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
@@ -25,12 +29,24 @@ pub(in crate::bucket) enum Conditions {
     NotImplemented,
 }
 
+/// How a server that calls itself MinIO treats a CRC-32C.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::bucket) enum Crc {
+    Checked,
+    Ignored,
+    Rejected,
+}
+
 /// Behavior of the server.
 #[derive(Default)]
 pub(in crate::bucket) struct Quirks {
     pub(in crate::bucket) conditions: Conditions,
     /// Rejects writes without a checksum, like a bucket with Object Lock.
     pub(in crate::bucket) wants_checksum: bool,
+    /// Set if the server calls itself MinIO.
+    pub(in crate::bucket) minio: Option<Crc>,
+    /// Number of following parts that arrive with a changed byte.
+    pub(in crate::bucket) damaged_parts: u32,
     /// The only valid session token.
     pub(in crate::bucket) token: Option<String>,
     /// Number of following requests to throttle.
@@ -94,7 +110,15 @@ impl StandIn {
 async fn respond(State(server): State<StandIn>, request: Request) -> Response {
     let (parts, body) = request.into_parts();
     let body = to_bytes(body, usize::MAX).await.unwrap();
-    server.store().respond(&parts.method, &parts.uri, &parts.headers, body)
+    let mut store = server.store();
+    let mut response = store.respond(&parts.method, &parts.uri, &parts.headers, body);
+    if store.ways.minio.is_some() {
+        response.headers_mut().insert("server", "MinIO".parse().unwrap());
+    }
+    if let Some(sum) = parts.headers.get(CRC_HEADER).filter(|_| store.ways.minio == Some(Crc::Checked)) {
+        response.headers_mut().insert(CRC_HEADER, sum.clone());
+    }
+    response
 }
 
 fn error(status: u16, code: &str, message: &str) -> Response {
@@ -205,6 +229,18 @@ impl Store {
                     Conditions::NotImplemented => return error(501, "NotImplemented", "a header is not implemented"),
                     _ => {}
                 }
+            }
+            if query.contains_key("uploadId") && self.ways.damaged_parts > 0 {
+                self.ways.damaged_parts -= 1;
+                body = [&[!body[0]][..], &body[1..]].concat().into();
+            }
+            match (header(CRC_HEADER), self.ways.minio) {
+                (Some(_), None) => panic!("only MinIO gets a CRC"),
+                (Some(_), Some(Crc::Rejected)) => return error(501, "NotImplemented", "a header is not implemented"),
+                (Some(sum), Some(Crc::Checked)) if sum != STANDARD.encode(crc32c::crc32c(&body).to_be_bytes()) => {
+                    return error(400, "XAmzContentChecksumMismatch", "the body is not what was sent");
+                }
+                _ => {}
             }
             let sum = header("content-md5");
             if self.ways.wants_checksum && sum.is_none() {

@@ -12,7 +12,7 @@ use reqsign_core::StaticEnv;
 
 use super::S3;
 use super::identity::Machine;
-use super::stand_in::{Conditions, Quirks, StandIn};
+use super::stand_in::{Conditions, Crc, Quirks, StandIn};
 use crate::bucket::http::local_client;
 use crate::bucket::object_store::{CopySource, ObjectStore};
 use crate::bucket::{
@@ -105,6 +105,19 @@ async fn a_bucket_with_object_lock_gets_a_checksum_with_each_part() {
     let body = write_large(&bucket, "large").await.unwrap();
     assert!(bucket.read("large").await.unwrap() == body);
     bucket.put("small", "x").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_part_that_is_damaged_on_its_way_to_minio_is_sent_again() {
+    for crc in [Crc::Checked, Crc::Ignored, Crc::Rejected] {
+        let (server, bucket) = start(Quirks { minio: Some(crc), damaged_parts: 1, ..Quirks::default() }).await;
+        let body = write_large(&bucket, "large").await.unwrap();
+        assert!(bucket.read("large").await.unwrap() == body);
+
+        let before = server.requests();
+        write_large(&bucket, "again").await.unwrap();
+        assert_eq!(server.requests() - before, if crc == Crc::Rejected { 8 } else { 5 });
+    }
 }
 
 #[tokio::test]

@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use md5::{Digest, Md5};
 use quick_xml::escape::escape;
-use reqwest::Method;
+use reqwest::{Method, Response};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::client::{Call, Client, Failure};
@@ -15,10 +18,16 @@ use super::response::{stat, value};
 use super::store::content_md5;
 use crate::ErrorKind;
 use crate::bucket::error::StoreError;
+use crate::bucket::hash::crc32c_append;
 use crate::bucket::key::Key;
 use crate::bucket::object_store::Parts;
 use crate::bucket::retry::Attempts;
-use crate::limits::{PARTS_AT_ONCE, SLOWEST_SERVER_COPY_BYTES_PER_SEC};
+use crate::limits::{PARTS_AT_ONCE, SLOWEST_SERVER_COPY_BYTES_PER_SEC, SPARE_PARTS};
+
+const CRC_HEADER: &str = "x-amz-checksum-crc32c";
+
+/// Permits to read the next part while one is being sent. No upload waits for one, so none delays another.
+static SPARE: Semaphore = Semaphore::const_new(SPARE_PARTS);
 
 pub(super) struct Upload {
     client: Client,
@@ -141,20 +150,32 @@ fn sum_of(mark: &str) -> Option<u128> {
     u128::from_str_radix(digits, 16).ok().filter(|_| digits.len() == 32)
 }
 
-async fn send(
-    client: &Client,
-    key: &str,
-    id: &str,
-    number: usize,
-    part: Bytes,
-    sum: String,
-) -> Result<String, StoreError> {
+/// Sends a part with a checksum that the store checks. A CRC-32C is used where it can be: an MD5 takes more time than
+/// encryption and SHA-256 together.
+async fn send(client: &Client, key: &str, id: &str, number: usize, part: Bytes) -> Result<String, StoreError> {
     let number = number.to_string();
     let mut call = Call::new(Method::PUT, key);
     call.query = vec![("partNumber", &*number), ("uploadId", id)];
-    call.headers = vec![("content-md5", sum)];
     call.body = part;
-    let response = client.send(&call).await?;
+
+    if client.checks_crc() {
+        let sum = STANDARD.encode(crc32c_append(0, &call.body).to_be_bytes());
+        call.headers = vec![(CRC_HEADER, sum.clone())];
+        match client.send(&call).await {
+            Ok(response) if response.headers().get(CRC_HEADER).is_some_and(|checked| checked == sum.as_str()) => {
+                return entity_tag(&response);
+            }
+            Ok(_) => client.stop_sending_crc(),
+            Err(Failure::Refused(refusal)) if matches!(refusal.status, 400 | 501) => {}
+            Err(failure) => return Err(failure.into()),
+        }
+    }
+
+    call.headers = vec![("content-md5", content_md5(&call.body).await?)];
+    entity_tag(&client.send(&call).await?)
+}
+
+fn entity_tag(response: &Response) -> Result<String, StoreError> {
     let mark = response.headers().get("etag").and_then(|mark| mark.to_str().ok()).map(str::to_owned);
     mark.ok_or_else(|| StoreError::transient("the store did not confirm a part with its ETag"))
 }
@@ -168,11 +189,17 @@ impl Parts for Upload {
             self.begun += 1;
             let (client, key, id, number) = (self.client.clone(), self.key.clone(), self.id.clone(), self.begun);
             let attempts = self.attempts.sending(part.len());
+            let spare = SPARE.try_acquire().ok();
+            let has_spare = spare.is_some();
             self.sending.spawn(async move {
-                let sum = content_md5(&part).await?;
-                let sent = attempts.run(|| send(&client, key.as_str(), &id, number, part.clone(), sum.clone()));
+                let _spare = spare;
+                let sent = attempts.run(|| send(&client, key.as_str(), &id, number, part.clone()));
                 Ok((number, sent.await?))
             });
+
+            while !has_spare && !self.sending.is_empty() {
+                self.wait().await?;
+            }
             Ok(())
         }
         .boxed()
