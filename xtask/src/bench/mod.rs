@@ -22,6 +22,7 @@ mod scale;
 mod sides;
 mod take;
 mod trace;
+mod transfer;
 mod turns;
 mod usage;
 mod wire;
@@ -60,6 +61,7 @@ cargo xtask bench [options]
   rpo --help      instead: how far a backup's tail is behind, and what it costs
   scale --help    instead: a member, a backup and a restore with millions of keys
   take --help     instead: backups of a Milvus with many objects, beside another build
+  transfer --help instead: backup and restore of large and small objects on MinIO, beside rclone and restic
   trace --help    instead: every system call and wait of one put
 Upstream's binaries come from <target>/peers/etcd or ETCD_PEERS_DIR. EYRIE_BIN names another binary to stand in
 Eyrie's place; without it, `cargo build --release -p eyrie` makes it.";
@@ -98,6 +100,7 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
             "scale" => return scale::main(rest),
             "take" => return take::main(rest),
             "logical" => return logical::main(rest),
+            "transfer" => return transfer::main(rest),
             "trace" => return trace::main(rest),
             _ => {}
         }

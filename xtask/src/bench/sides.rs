@@ -365,7 +365,7 @@ fn signal(process: u32, signal: Signal) -> Result<()> {
 
 /// Makes the child exit with this process, even if this process is killed.
 #[allow(unsafe_code)]
-fn end_with_us(command: &mut Command) {
+pub(super) fn end_with_us(command: &mut Command) {
     let ask = || Ok(rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?);
     // SAFETY: between fork and exec only one system call is made; nothing is allocated and no lock is taken.
     unsafe { command.pre_exec(ask) };

@@ -1,0 +1,329 @@
+//! `cargo xtask bench transfer`: backs up and restores large and small objects on a real MinIO, beside rclone and restic.
+//!
+//! In each round, rclone copies the objects within the MinIO through the client. That is the work of a backup and of a
+//! restore, so its time counts for both.
+
+use std::fs;
+use std::io::Read;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+
+use super::ports::free_address;
+use super::report::median;
+use super::sides::end_with_us;
+use super::take::message;
+use super::usage::{self, Usage};
+use super::{load, wire};
+use crate::shell;
+
+const USAGE: &str = "\
+cargo xtask bench transfer [options]
+  --rounds N      rounds (2)
+  --large N       objects of 64 MiB; 0: none (16)
+  --small N       objects of 10 kB; 0: none (10000)
+  --dir DIR       the data lies in its folder `transfer` (<target>/bench)
+minio, rclone and restic must be on the PATH (`micromamba create -p DIR -c conda-forge minio-server rclone restic` puts them
+into DIR/bin); EYRIE_MINIO names another minio. EYRIE_BIN names another binary; without it, `cargo build --release -p eyrie`
+makes it.";
+
+const LARGE_BYTES: u64 = 64 << 20;
+const SMALL_BYTES: u64 = 10_000;
+const LOGS_PER_SEGMENT: u64 = 500;
+/// MinIO's user and password, and restic's password.
+const CREDENTIAL: &str = "benchbench";
+/// Time for a server to start.
+const START_MAX: Duration = Duration::from_secs(120);
+
+/// One way to back up the objects.
+struct Case {
+    name: &'static str,
+    is_encrypted: bool,
+    /// Whether both buckets have the same endpoint, so that MinIO copies the objects.
+    is_inside_server: bool,
+    /// The lowest ratios of rclone's time to Eyrie's, for backup and restore.
+    targets: [f64; 2],
+}
+
+const LARGE: [Case; 3] = [
+    Case { name: "64 MiB", is_encrypted: false, is_inside_server: false, targets: [1.1, 1.1] },
+    Case { name: "64 MiB, inside the server", is_encrypted: false, is_inside_server: true, targets: [1.4, 1.4] },
+    Case { name: "64 MiB, encrypted", is_encrypted: true, is_inside_server: false, targets: [0.9, 0.9] },
+];
+const SMALL: [Case; 1] = [Case { name: "10 kB", is_encrypted: false, is_inside_server: false, targets: [4.0, 2.5] }];
+
+struct Options {
+    rounds: usize,
+    large: u64,
+    small: u64,
+    dir: PathBuf,
+}
+
+/// The programs and the MinIO of a run.
+struct Bench {
+    eyrie: PathBuf,
+    dir: PathBuf,
+    minio: SocketAddr,
+    recipient: String,
+}
+
+/// The objects of a stopped Milvus, and its metadata in a store.
+struct Objects {
+    count: u64,
+    bytes: u64,
+    store: SocketAddr,
+}
+
+/// A server that is killed on drop.
+struct Server(Child);
+
+/// `cargo xtask bench transfer`.
+///
+/// # Errors
+/// If a side can't be run, or a restore lacks objects. Missed targets are not errors.
+pub(crate) fn main(args: &[String]) -> Result<()> {
+    let Some(options) = parse(args)? else {
+        println!("{USAGE}");
+        return Ok(());
+    };
+    for tool in ["rclone", "restic"] {
+        let version = shell::output(tool, &["version"]).with_context(|| format!("{tool} is needed\n\n{USAGE}"))?;
+        println!("{}", version.lines().next().unwrap_or_default());
+    }
+    let eyrie = std::path::absolute(super::eyrie_binary()?)?;
+    let dir = std::path::absolute(options.dir.join("transfer"))?;
+    let _ = fs::remove_dir_all(&dir);
+    fs::create_dir_all(&dir)?;
+
+    let created = Command::new(&eyrie).args(["backup", "keygen", "key"]).current_dir(&dir).output()?;
+    let recipient = String::from_utf8(created.stdout)?.lines().next().context("keygen printed no key")?.to_owned();
+    let bench = Bench { eyrie, dir, minio: free_address()?, recipient };
+    let minio = bench.start_minio()?;
+
+    let mut table = String::new();
+    for (count, bytes, cases) in [(options.large, LARGE_BYTES, &LARGE[..]), (options.small, SMALL_BYTES, &SMALL[..])] {
+        if count > 0 {
+            let (_store, objects) = bench.prepare(count, bytes)?;
+            table += &bench.measure(&objects, cases, options.rounds)?;
+        }
+    }
+    drop(minio);
+    fs::remove_dir_all(&bench.dir)?;
+
+    println!("{}. Medians of {} rounds; memory is the largest resident set.\n", super::machine()?, options.rounds);
+    println!("| objects | | rclone | time | rclone by it | target | memory |\n|---|---|---|---|---|---|---|\n{table}");
+    println!("restic reads from a local folder and restores to one, so MinIO does less work for it.");
+    Ok(())
+}
+
+fn parse(args: &[String]) -> Result<Option<Options>> {
+    let mut options = Options { rounds: 2, large: 16, small: 10_000, dir: shell::target_dir().join("bench") };
+    let mut args = args.iter();
+    while let Some(arg) = args.next() {
+        let mut value = || args.next().with_context(|| format!("bench transfer: {arg} needs a value\n\n{USAGE}"));
+        match arg.as_str() {
+            "--rounds" => options.rounds = value()?.parse().context("--rounds takes a number")?,
+            "--large" => options.large = value()?.parse().context("--large takes a number")?,
+            "--small" => options.small = value()?.parse().context("--small takes a number")?,
+            "--dir" => options.dir = PathBuf::from(value()?),
+            "--help" | "-h" => return Ok(None),
+            other => bail!("bench transfer: unknown argument {other}\n\n{USAGE}"),
+        }
+    }
+    ensure!(options.rounds > 0, "bench transfer: at least 1 round");
+    Ok(Some(options))
+}
+
+impl Bench {
+    fn start_minio(&self) -> Result<Server> {
+        let mut command = self.command(std::env::var_os("EYRIE_MINIO").unwrap_or_else(|| "minio".into()));
+        command.args(["server", "minio", "--certs-dir", "certs", "--address", &self.minio.to_string()]);
+        command.envs([("MINIO_ROOT_USER", CREDENTIAL), ("MINIO_ROOT_PASSWORD", CREDENTIAL)]);
+        command.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")]);
+        let server = Server::start(&mut command, &self.dir.join("minio.log"))?;
+        retry(|| self.run("rclone", "mkdir minio:bench").map(drop))?;
+        Ok(server)
+    }
+
+    /// Writes incompressible objects into a folder and into MinIO, and their segments into a new store.
+    fn prepare(&self, count: u64, bytes: u64) -> Result<(Server, Objects)> {
+        let (store, peer) = (free_address()?, free_address()?);
+        let mut command = self.command(&self.eyrie);
+        command.args([
+            "serve",
+            "--data-dir",
+            &format!("store-{bytes}"),
+            "--listen-peer-urls",
+            &format!("http://{peer}"),
+        ]);
+        command.args(["--listen-client-urls", &format!("http://{store}")]);
+        command.args(["--advertise-client-urls", &format!("http://{store}")]);
+        let server = Server::start(&mut command, &self.dir.join("store.log"))?;
+
+        let put = |key: &str, value: &[u8]| {
+            let mut request = Vec::new();
+            wire::put(&mut request, format!("by-dev/meta/{key}").as_bytes(), value);
+            load::ask(store, wire::PUT, &request, Duration::from_secs(30)).map(drop)
+        };
+        retry(|| put("session/version", b"2.6.22"))?;
+        let schema = message(&[], &[(1, b"birds")]);
+        put("root-coord/database/collection-info/1/1", &message(&[(1, 1), (15, 1)], &[(2, &schema)]))?;
+
+        let random = fs::File::open("/dev/urandom")?;
+        for segment in 1..=count.div_ceil(LOGS_PER_SEGMENT) {
+            let folder = self.dir.join(format!("source-{bytes}/files/insert_log/1/2/{segment}/100"));
+            fs::create_dir_all(&folder)?;
+            let mut logs = message(&[(1, 100)], &[]);
+            for log in (segment - 1) * LOGS_PER_SEGMENT + 1..=count.min(segment * LOGS_PER_SEGMENT) {
+                std::io::copy(&mut (&random).take(bytes), &mut fs::File::create(folder.join(log.to_string()))?)?;
+                wire::field_bytes(&mut logs, 2, &message(&[(1, 10), (6, log)], &[]));
+            }
+            put(&format!("datacoord-meta/binlog/1/2/{segment}/100"), &logs)?;
+            let numbers = [(1, segment), (2, 1), (3, 2), (5, 10), (6, 4)];
+            put(&format!("datacoord-meta/s/1/2/{segment}"), &message(&numbers, &[(4, b"by-dev-rootcoord-dml_0_1v0")]))?;
+        }
+        self.run("rclone", &format!("copy --transfers 16 source-{bytes} minio:bench/source-{bytes}"))?;
+        Ok((server, Objects { count, bytes, store }))
+    }
+
+    /// Returns the rows of the table.
+    fn measure(&self, objects: &Objects, cases: &[Case], rounds: usize) -> Result<String> {
+        let (mut rclone, mut restic, mut eyrie) = (Vec::new(), Vec::new(), vec![Vec::new(); cases.len()]);
+        for round in 1..=rounds {
+            let name = format!("{}-{round}", objects.bytes);
+            let source = format!("minio:bench/source-{}", objects.bytes);
+            let copy = format!("copy --transfers 16 --checkers 16 --disable copy {source} minio:bench/rclone-{name}");
+            rclone.push(self.run("rclone", &copy)?.seconds);
+            self.free(objects, &format!("rclone-{name}"))?;
+
+            for (number, (case, results)) in cases.iter().zip(&mut eyrie).enumerate() {
+                results.push(self.run_eyrie(objects, case, &format!("eyrie-{name}-{number}"))?);
+            }
+            if cases.iter().any(|case| case.is_encrypted) {
+                restic.push(self.run_restic(objects, &format!("restic-{name}"))?);
+            }
+            eprintln!("{} objects: round {round} of {rounds}", objects.count);
+        }
+
+        let (rclone, count) = (median(&rclone), objects.count);
+        let own = cases.iter().zip(&eyrie);
+        let mut table: String = own
+            .map(|(case, results)| rows(&format!("{count} of {}", case.name), rclone, results, Some(case)))
+            .collect();
+        if !restic.is_empty() {
+            table += &rows("the same with restic", rclone, &restic, None);
+        }
+        Ok(table)
+    }
+
+    fn run_eyrie(&self, objects: &Objects, case: &Case, name: &str) -> Result<[Usage; 2]> {
+        // under another name, the archive's server counts as another one
+        let archive_host = if case.is_inside_server { "127.0.0.1" } else { "localhost" };
+        let config = format!(
+            "source: {{endpoints: ['http://{}']}}\n\
+             milvus: {{bucket: {{url: 's3://bench/source-{}', endpoint: 'http://{}'}}, root-path: files}}\n\
+             archive: {{url: 's3://bench/{name}/archive', endpoint: 'http://{archive_host}:{}'}}\n\
+             state: '{}'\nrecipients: [{}]\n",
+            objects.store,
+            objects.bytes,
+            self.minio,
+            self.minio.port(),
+            self.dir.join("state").display(),
+            if case.is_encrypted { self.recipient.as_str() } else { "" },
+        );
+        fs::write(self.dir.join("eyrie.yaml"), config)?;
+
+        let take = self.run(&self.eyrie, "backup take --config eyrie.yaml")?;
+        let target = format!("--data-dir {name} --to-bucket s3://bench/{name}/restored");
+        let restore = self.run(&self.eyrie, &format!("backup restore --config eyrie.yaml --identity key {target}"))?;
+
+        let mut size = self.command("rclone");
+        let size = size.args(["size", "--json", &format!("minio:bench/{name}/restored/files/insert_log")]).output()?;
+        let size: serde_json::Value = serde_json::from_slice(&size.stdout)?;
+        ensure!(size["count"] == objects.count && size["bytes"] == objects.count * objects.bytes, "restored: {size}");
+        self.free(objects, name)?;
+        Ok([take, restore])
+    }
+
+    fn run_restic(&self, objects: &Objects, name: &str) -> Result<[Usage; 2]> {
+        let flags = format!("--no-cache -o s3.connections=16 --repo s3:http://{}/bench/{name}", self.minio);
+        self.run("restic", &format!("{flags} init"))?;
+        let take = self.run("restic", &format!("{flags} backup source-{}", objects.bytes))?;
+        let restore = self.run("restic", &format!("{flags} restore latest --target {name}"))?;
+
+        fs::remove_dir_all(self.dir.join(name))?;
+        self.free(objects, name)?;
+        Ok([take, restore])
+    }
+
+    /// Deletes copies of large objects. Small ones take little space and much time.
+    fn free(&self, objects: &Objects, prefix: &str) -> Result<()> {
+        if objects.bytes == LARGE_BYTES {
+            self.run("rclone", &format!("delete minio:bench/{prefix}"))?;
+        }
+        Ok(())
+    }
+
+    fn run(&self, program: impl AsRef<Path>, words: &str) -> Result<Usage> {
+        usage::of(self.command(program).args(words.split(' ')), &self.dir.join("command.log"))
+    }
+
+    /// A command that knows this MinIO, and nothing of the user's settings.
+    fn command(&self, program: impl AsRef<Path>) -> Command {
+        let mut command = Command::new(program.as_ref());
+        command.current_dir(&self.dir).env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
+        command.env("HOME", &self.dir).env("RESTIC_PASSWORD", CREDENTIAL);
+        command.envs([("AWS_ACCESS_KEY_ID", CREDENTIAL), ("AWS_SECRET_ACCESS_KEY", CREDENTIAL)]);
+        command.envs([("AWS_REGION", "us-east-1"), ("AWS_EC2_METADATA_DISABLED", "true")]);
+
+        let endpoint = format!("http://{}", self.minio);
+        for (name, value) in [("TYPE", "s3"), ("PROVIDER", "Minio"), ("ENV_AUTH", "true"), ("ENDPOINT", &endpoint)] {
+            command.env(format!("RCLONE_CONFIG_MINIO_{name}"), value);
+        }
+        command
+    }
+}
+
+impl Server {
+    fn start(command: &mut Command, log: &Path) -> Result<Self> {
+        let log = fs::File::create(log)?;
+        end_with_us(command);
+        let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn();
+        child.map(Self).with_context(|| format!("start {}\n\n{USAGE}", command.get_program().display()))
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Repeats a request until its server has started.
+fn retry(request: impl Fn() -> Result<()>) -> Result<()> {
+    let began = Instant::now();
+    loop {
+        match request() {
+            Err(_) if began.elapsed() < START_MAX => std::thread::sleep(Duration::from_millis(100)),
+            done => return done,
+        }
+    }
+}
+
+/// The rows for backup and restore.
+fn rows(name: &str, rclone: f64, rounds: &[[Usage; 2]], case: Option<&Case>) -> String {
+    let row = |(step, verb): (usize, &str)| {
+        let seconds = median(&rounds.iter().map(|round| round[step].seconds).collect::<Vec<_>>());
+        let memory = rounds.iter().map(|round| round[step].memory).fold(0.0, f64::max) / 1e6;
+        let ratio = rclone / seconds;
+        let target = case.map(|case| case.targets[step]);
+        let target = target.map(|least| format!("≥ {least}: {}", if ratio >= least { "met" } else { "missed" }));
+        let target = target.unwrap_or_default();
+        format!("| {name} | {verb} | {rclone:.2} s | {seconds:.2} s | {ratio:.2} | {target} | {memory:.0} MB |\n")
+    };
+    ["take", "restore"].into_iter().enumerate().map(row).collect()
+}
