@@ -107,6 +107,7 @@ json     backup verify --config {dir}/eyrie.yaml
 json     backup heal --config {dir}/eyrie.yaml
 json     backup usage --config {dir}/eyrie.yaml
 json     backup copy --config {dir}/eyrie.yaml --to {dir}/replica
+json     backup keys list --config {dir}/eyrie.yaml
 json     backup hold first --config {dir}/eyrie.yaml
 json     backup ls --config {dir}/eyrie.yaml --at first
 json     backup release first --config {dir}/eyrie.yaml
@@ -140,9 +141,17 @@ json     milvus-backup delete -n first
 goes-on  milvus-backup server -p 8081
 ";
 
-/// Commands that other tests run, for they need more than one Milvus (`salvage.rs`), a known history (`holds.rs`) or
-/// leave an agent running (`init.rs`).
-const ELSEWHERE: [&str; 4] = ["backup init", "milvus-backup salvage restore", "backup forget", "backup get"];
+/// Commands that other tests run, for they need more than one Milvus (`salvage.rs`), a known history (`holds.rs`,
+/// `keys.rs`) or leave an agent running (`init.rs`).
+const ELSEWHERE: [&str; 7] = [
+    "backup init",
+    "backup keys add",
+    "backup keys remove",
+    "backup keys rotate",
+    "milvus-backup salvage restore",
+    "backup forget",
+    "backup get",
+];
 
 #[test]
 fn every_command_works_with_real_arguments() -> Verdict {

@@ -147,7 +147,7 @@ fn snapshots(milvus: &SmallMilvus) -> Result<usize> {
     Ok(files(&milvus.path("archive/full"))?.len())
 }
 
-fn assert_refused(milvus: &SmallMilvus, line: &str, why: &str) -> Result<()> {
+pub(crate) fn assert_refused(milvus: &SmallMilvus, line: &str, why: &str) -> Result<()> {
     let outcome = milvus.backup(line)?;
     assert!(outcome.code == 2 && outcome.text.contains(why), "`{line}`: {outcome:?}");
     Ok(())

@@ -36,6 +36,7 @@ mod host_names;
 mod immutable;
 mod init;
 mod input_files;
+mod keys;
 mod leases;
 mod lifecycle;
 mod logical;

@@ -1,7 +1,7 @@
 //! Which private keys a point in time needs, and what of it is not encrypted.
 //!
 //! A file is encrypted once, for the recipients of its time. After a change of recipients, a point in time needs the
-//! earlier keys for as long as it uses earlier objects.
+//! earlier keys for as long as it uses earlier objects, or a key that has them through a [ring](crate::keys).
 
 use std::fmt;
 
@@ -132,6 +132,7 @@ impl Catalog {
             Some(index) => self.add_keys_of_index(&mut keys, index, line, revision),
             None => self.add_possible_keys(&mut keys),
         }
+        self.key_state.widen(&mut keys.recipients);
         keys
     }
 

@@ -27,7 +27,7 @@ pub enum ErrorKind {
     NotRestorable,
     /// The archive lacks objects that the point in time needs.
     ObjectsMissing,
-    /// The target of a restore or of a copy has other content, or a label or a file is in use.
+    /// The target of a restore or of a copy has other content, a label or a file is in use, or keys can't be changed.
     Occupied,
     /// A retention policy is not valid.
     InvalidPolicy,

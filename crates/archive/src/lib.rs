@@ -18,6 +18,7 @@ pub mod holds;
 pub mod ids;
 pub mod index;
 pub mod installations;
+pub mod keys;
 pub mod limits;
 pub mod load;
 pub mod loss;

@@ -24,6 +24,7 @@ pub use self::milvus::{Collection, CollectionPeak, MilvusSummary, QueueWindow, U
 pub use self::rows::{ChannelMark, RowFile, RowLogStart, RowMark, RowRange, RowStop, RowsCut, RowsMerged, RowsStopped};
 use crate::holds::{Held, Released};
 use crate::ids::{ArchiveId, Revision, Seq, Sha256, SourcePath, StoredPath, TimelineId, UnixMillis, WriterId};
+use crate::keys::KeysChanged;
 
 /// One record of the catalog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,6 +100,8 @@ pub enum RecordBody {
     Held(Held),
     /// That hold has ended.
     Released(Released),
+    /// A key ring was added, or keys were removed.
+    KeysChanged(KeysChanged),
     /// A snapshot chain was verified, successfully or not.
     Verified(Verified),
     /// A restore drill was run, successfully or not.
@@ -141,6 +144,7 @@ impl RecordBody {
         "copied",
         "held",
         "released",
+        "keys_changed",
         "verified",
         "drilled",
         "expired",

@@ -266,6 +266,8 @@ pub(crate) const MOVES_CHECKED_EVERY: Duration = Duration::from_secs(10);
 pub const OPEN_READS_INDEX_MAX: u64 = 30_000;
 /// Objects that `open` then looks up at its start, to confirm the root path and the private key.
 pub(crate) const OPEN_SAMPLED_OBJECTS: usize = 3;
+/// Largest file of a key ring that is read: a ring must fit into a record.
+pub const KEY_FILE_LEN_MAX: u64 = 1 << 20;
 /// Bytes to read before a remaining time is estimated from their rate.
 pub const RATE_BYTES_MIN: u64 = 1 << 20;
 /// Time limit for the store of a drill to respond.

@@ -200,6 +200,7 @@ impl Catalog {
             RecordBody::HoleHealed(healed) => line.holes.get(&healed.hole).map(drop).ok_or(Fault::Unknown(healed.hole)),
             RecordBody::Copied(copied) => self.check_copied(copied),
             RecordBody::Held(_) | RecordBody::Released(_) => Ok(()),
+            RecordBody::KeysChanged(changed) => self.check_keys_changed(changed),
             RecordBody::Verified(verified) => self.check_verified(verified),
             RecordBody::Drilled(drilled) => self.full(drilled.full).map(drop).ok_or(Fault::Unknown(drilled.full)),
             RecordBody::Expired(expired) => self.check_expiry(expired),
@@ -232,6 +233,9 @@ impl Catalog {
             expected if took.fence != expected => Err(Fault::WrongFence { found: took.fence, expected }),
             _ if took.was != self.writer => {
                 Err(Fault::NotTheWriter { found: took.was.clone(), writer: self.writer.clone() })
+            }
+            _ if self.key_state.find_exposure(&took.sealed_to).is_some() => {
+                Err(Fault::InvalidValues("a removed key could read the files for these recipients"))
             }
             _ => Ok(()),
         }

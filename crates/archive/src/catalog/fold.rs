@@ -12,6 +12,7 @@ use super::{
 use crate::{
     encryption::KeyPeriod,
     ids::{LivedMillis, Revision, Seq, StoredPath, TimelineId, UnixMillis},
+    keys::{KeyState, KeysChanged},
     merge::MergedRange,
     names::{self, CATALOG, CHECKPOINT, OBJECTS, PACKS},
     record::{DeletionDone, Expired, IndexMerged, Link, ObjectsMirrored, Record, RecordBody, Segment, Source, Stored},
@@ -41,6 +42,7 @@ impl Catalog {
             fence: 1,
             sealed_to: opened.sealed_to.clone(),
             earlier_keys: Vec::new(),
+            key_state: KeyState::default(),
             current: first.id,
             timelines: BTreeMap::from([(first.id, first)]),
             pieces: BTreeMap::new(),
@@ -126,6 +128,7 @@ impl Catalog {
             RecordBody::Copied(copied) => self.fold_copied(seq, copied),
             RecordBody::Held(held) => self.add_hold(*held, at_ms),
             RecordBody::Released(released) => _ = self.holds.remove(&released.label),
+            RecordBody::KeysChanged(changed) => self.change_keys(seq, changed),
             RecordBody::Verified(verified) => self.verified(seq, at_ms, verified),
             RecordBody::Drilled(drilled) => self.drilled(seq, at_ms, drilled),
             RecordBody::Expired(expired) => self.expire(seq, expired),
@@ -176,6 +179,13 @@ impl Catalog {
 
     fn line(&mut self) -> &mut Timeline {
         self.timelines.get_mut(&self.current).expect("the current timeline always exists")
+    }
+
+    fn change_keys(&mut self, seq: Seq, changed: &KeysChanged) {
+        self.key_state = self.key_state.with(&changed.keys);
+        if self.key_state.find_exposure(&self.sealed_to).is_some() {
+            self.change_recipients(seq, &changed.sealed_to);
+        }
     }
 
     fn change_recipients(&mut self, seq: Seq, recipients: &[String]) {

@@ -42,6 +42,7 @@ use crate::{
     holds::{Hold, Label},
     ids::{ArchiveId, LivedMillis, Seq, Sha256, StoredPath, TimelineId, UnixMillis, WriterId},
     index::ReferencedRange,
+    keys::KeyState,
     limits::{CHECKPOINT_EVERY, FORMAT, SILENCE_MAX},
     merge::MergedRange,
     names,
@@ -70,6 +71,8 @@ pub struct Catalog {
     /// The recipients before each change of them, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) earlier_keys: Vec<KeyPeriod>,
+    #[serde(default, skip_serializing_if = "KeyState::is_empty")]
+    pub(crate) key_state: KeyState,
     pub(crate) current: TimelineId,
     pub(crate) timelines: BTreeMap<TimelineId, Timeline>,
     /// Index files and removal lists, in the order in which they apply.

@@ -11,6 +11,7 @@ use crate::{
     encryption::KeyPeriod,
     holds::{Hold, Label},
     ids::{ArchiveId, LivedMillis, Seq, StoredPath, TimelineId, UnixMillis},
+    keys::KeyState,
     rows::{RowLog, RowLogFile},
 };
 
@@ -122,6 +123,8 @@ pub enum CopiedItem {
     },
     /// The recipients of the files before this item.
     Keys(KeyPeriod),
+    /// Key rings and removed keys of the origin.
+    KeyState(KeyState),
     /// A hold of the origin.
     Hold(Hold),
     /// The end of one.

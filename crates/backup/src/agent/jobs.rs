@@ -207,6 +207,9 @@ async fn verify(backup: &BackupJob, tail: &TailHandle, check_depth: CheckDepth) 
     if report.is_index_damaged() {
         tail.rebuild_index().await;
     }
+    if report.has_damaged_key_files {
+        crate::maintenance::keys::repair(&backup.archive, pin).await.map_err(|error| error.to_string())?;
+    }
     let damaged = report.damaged_objects();
     if !damaged.is_empty() {
         tail.repair(damaged).await;

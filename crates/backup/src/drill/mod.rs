@@ -103,6 +103,7 @@ pub async fn drill(
     reporter: &Reporter,
 ) -> Result<DrillReport> {
     let began = Instant::now();
+    let identities = &crate::repository::key_rings::attach(identities, archive);
     let catalog = catalog::read(archive, request.pin).await?.catalog;
     let scratch = Scratch::make(&request.scratch, "eyrie-drill-")?;
     let lease = Cell::new(None);

@@ -80,6 +80,8 @@ pub async fn prepare(
     let (source, milvus) = live::connect(config).await?;
     reporter.step("reading the archive's object index");
     let archived = ArchivedFiles::read(config).await?;
+    let with_rings = archived.as_ref().map(|files| crate::repository::key_rings::attach(identities, &files.bucket));
+    let identities = with_rings.as_ref().unwrap_or(identities);
     reporter.step("checking the bucket");
     let checked = live::examine(&source, &milvus, archived.as_ref()).await?;
 

@@ -91,6 +91,7 @@ pub async fn read_or_rebuild(
 /// The bucket failed, or [`ErrorKind::IndexDamaged`] if the index can't be rebuilt with these private keys.
 #[boxed]
 pub async fn read(bucket: &Bucket, catalog: &Catalog, from: Option<&Bucket>, keys: &Identities) -> Result<Reading> {
+    let keys = &crate::repository::key_rings::attach(keys, bucket);
     let mut reading = Reading::default();
     let mut removed = PagedSet::new();
     let mut lost_files = Vec::new();

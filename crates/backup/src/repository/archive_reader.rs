@@ -29,6 +29,7 @@ use crate::change::{Event, RevisionChanges};
 use crate::config::Config;
 use crate::limits::TAIL_FETCHES;
 use crate::repository::download;
+use crate::repository::key_rings;
 use crate::repository::point_in_time;
 use crate::repository::segment::Segment;
 use crate::source::{self, Source};
@@ -61,9 +62,11 @@ impl ArchiveReader {
     ///
     /// # Errors
     /// Its settings are invalid.
-    pub fn open(config: &Config, identities: Identities) -> Result<Self> {
+    pub fn open(config: &Config, mut identities: Identities) -> Result<Self> {
         let scratch = config.temp_dir();
-        Ok(Self { bucket: Bucket::open(&config.archive)?, identities, scratch })
+        let bucket = Bucket::open(&config.archive)?;
+        identities = key_rings::attach(&identities, &bucket);
+        Ok(Self { bucket, identities, scratch })
     }
 
     /// The recovery point of the metadata at a point in time. It ends at a revision.
@@ -291,9 +294,13 @@ pub async fn keys_at(
     identities: &Identities,
     scratch: &Path,
 ) -> Result<KeySpace> {
-    ArchiveReader { bucket: bucket.clone(), identities: identities.clone(), scratch: scratch.to_owned() }
-        .keys(point)
-        .await
+    ArchiveReader {
+        bucket: bucket.clone(),
+        identities: key_rings::attach(identities, bucket),
+        scratch: scratch.to_owned(),
+    }
+    .keys(point)
+    .await
 }
 
 fn is_wanted(stop: &EndBound, revised: &RevisionChanges) -> bool {

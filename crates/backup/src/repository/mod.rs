@@ -5,6 +5,7 @@ pub(crate) mod blocks;
 pub mod catalog;
 pub mod download;
 pub mod index;
+pub mod key_rings;
 pub(crate) mod neighbors;
 pub mod pack;
 pub mod pin;

@@ -13,6 +13,7 @@ mod heal;
 mod history;
 mod hold;
 mod init;
+mod keys;
 mod list;
 mod migrate;
 mod objects;
@@ -130,6 +131,8 @@ enum Command {
     Migrate(migrate::Migrate),
     /// Build a lost catalog from the archive's other files
     Rebuild(rebuild::Rebuild),
+    /// List, add, remove or rotate the keys that can read the archive
+    Keys(Box<keys::Keys>),
     /// Create a key pair; taking backups needs only the public key
     Keygen(Keygen),
 }
@@ -148,6 +151,10 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         Ok(arguments) => arguments,
         Err(code) => return code,
     };
+    if matches!(arguments.command, Command::Take(_) | Command::Tail(_) | Command::Restore(_)) {
+        crate::memory::use_small_pages();
+        crate::memory::release_early();
+    }
     let mut runtime = match arguments.command {
         // these serve many objects at once
         Command::Open(_) | Command::Drill(_) => tokio::runtime::Builder::new_multi_thread(),
@@ -183,6 +190,7 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
             Command::Restore(restore) => restore.run().await,
             Command::Export(export) => export.run().await,
             Command::Drill(drill) => drill.run().await,
+            Command::Keys(keys) => keys.run().await,
             Command::Keygen(keygen) => keygen.run(),
         }
     })

@@ -196,6 +196,10 @@ impl Verify {
         repairs.error = rebuilt.err().map(|error| error.to_string());
 
         let mut report = job.verify().await?;
+        if report.has_damaged_key_files {
+            eyrie_backup::maintenance::keys::repair(job.bucket, job.opening.pinned()).await?;
+            report = job.verify().await?;
+        }
         self.repair_from_copies(job, &mut report, repairs).await?;
         repairs.packs = repair_pack_contents(job.bucket, &report).await?;
         if repairs.packs > 0 {
@@ -398,6 +402,7 @@ fn conclusion(report: &Report, repair: Option<&str>, has_copies: bool, advisor: 
     let is_repairable = report.is_index_damaged()
         || !report.damaged_objects().is_empty()
         || !report.damaged_packs().is_empty()
+        || report.has_damaged_key_files
         || (has_copies && report.damaged_files > 0);
     let next = if is_repairable && let Some(repair) = repair {
         repair.into()

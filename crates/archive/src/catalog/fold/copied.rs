@@ -147,6 +147,7 @@ impl Catalog {
                 outages.into_iter().for_each(|outage| line.set_outage(outage));
             }
             CopiedItem::Keys(period) => self.earlier_keys.push(KeyPeriod { until: seq, ..period }),
+            CopiedItem::KeyState(keys) => self.key_state = self.key_state.with(&keys),
             CopiedItem::Hold(hold) => _ = self.holds.insert(hold.held.label, hold),
             CopiedItem::Released(label) => _ = self.holds.remove(&label),
             CopiedItem::Index(piece) => {

@@ -24,6 +24,7 @@ use super::run::{Run, RunSummary, Until};
 use super::source_timeout::UnresponsiveSource;
 use crate::capture::snapshot::{BackupJob, FullSnapshot, MilvusBucket};
 use crate::limits::{MODIFIED_MARGIN, PACK_FROM_DEFAULT, RESTORED_REVISION_JUMP};
+use crate::maintenance::keys;
 use crate::objects::milvus::referenced_after;
 use crate::objects::tracker::{History, Known, ObjectTracker};
 use crate::objects::{IndexReads, Mirror, misplaced, rebuild};
@@ -37,6 +38,7 @@ impl<'a> Run<'a> {
         match catalog::read_recent(&backup.archive, options.pinned()).await {
             Ok(reading) => {
                 check_encryption(backup, &reading.catalog)?;
+                keys::check_recipients(&backup.archive, &reading.catalog, &backup.seal_to, &backup.reporter).await?;
                 let timeline = reading.catalog.current();
                 let meant = backup.milvus.as_ref().is_none_or(|milvus| milvus.continues(&timeline.source, &[]));
                 let same = timeline.source.objects == backup.milvus.is_some() && meant;

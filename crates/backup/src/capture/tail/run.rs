@@ -119,6 +119,7 @@ impl BackupJob {
             run = Run::begin(self, until, options) => run?,
             () = &mut *stop => return Ok(RunSummary::default()),
         };
+        crate::maintenance::keys::reconcile(&mut run.writer).await?;
         if let Some(newest) = run.writer.catalog().current().newest_revision() {
             self.reporter.report(Event::Begun { revision: eyrie_state::Revision(newest.0) });
             run.report_state();

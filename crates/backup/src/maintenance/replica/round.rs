@@ -21,6 +21,7 @@ use super::transfer::{Transfer, transfer_all};
 use crate::objects::rebuild;
 use crate::repository::catalog::{self, Writer};
 use crate::repository::index::{read_index, store_sorted};
+use crate::repository::key_rings;
 use crate::{Error, ErrorKind, Result, progress};
 
 /// What a copier knows about objects between its rounds.
@@ -212,6 +213,7 @@ impl Round<'_> {
 
     async fn record(&mut self, metadata: MetadataPlan, objects: ObjectChanges) -> Result<()> {
         let mut items = self.store_index(&objects).await?.into_iter().collect::<Vec<_>>();
+        items.extend(self.store_keys().await?);
         items.extend(metadata.items);
         items.extend(metadata.files.items().chain(objects.files.items()));
         for record in replica::round_records(self.catalog, self.writer.catalog(), items) {
@@ -229,6 +231,15 @@ impl Round<'_> {
         let describe = |path| format!("{path}: it is damaged in the origin, and the replica has only a part of it");
         self.report.lacking.extend(metadata.lacking.iter().map(describe));
         Ok(())
+    }
+
+    /// Writes the files of new key rings from the origin's catalog, which has their content.
+    async fn store_keys(&self) -> Result<Vec<CopiedItem>> {
+        let additions = self.catalog.key_state().additions_to(self.writer.catalog().key_state());
+        for keys in &additions {
+            key_rings::store(self.writer.bucket(), keys).await?;
+        }
+        Ok(additions.into_iter().map(CopiedItem::KeyState).collect())
     }
 
     async fn store_index(&self, objects: &ObjectChanges) -> Result<Option<CopiedItem>> {

@@ -36,7 +36,7 @@ const WRITER_CHANGES_MAX: u32 = 8;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Request {
-    /// Append the records of `verify`, `drill`, `hold`, `release` and `forget`, or of the deletions for `expire`.
+    /// Append the records of `verify`, `drill`, `hold`, `release`, `keys` and `forget`, or of the deletions for `expire`.
     Record(Vec<RecordBody>),
     /// Apply this retention policy.
     Expire(Policy),
@@ -96,6 +96,7 @@ fn still_applies(catalog: &Catalog, record: &RecordBody) -> Result<bool> {
         RecordBody::Held(held) => catalog.check_hold(*held).map_err(rejected),
         RecordBody::Released(_) => Ok(true),
         RecordBody::Migrated(migrated) => Ok(catalog.format() < migrated.format),
+        RecordBody::KeysChanged(changed) => super::keys::check_not_in_use(catalog, changed).map(|()| true),
         RecordBody::Expired(forgotten) if forgotten.objects.is_none() => {
             check_forget(catalog, forgotten).map(|()| true).map_err(rejected)
         }

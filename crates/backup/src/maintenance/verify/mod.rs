@@ -34,6 +34,7 @@ use crate::objects::rebuild;
 use crate::progress::Reporter;
 use crate::repository::catalog::{self, Writer};
 use crate::repository::index::dependent_revisions;
+use crate::repository::key_rings;
 
 /// How thoroughly to check.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -136,6 +137,7 @@ async fn verify_state(
 
     report.add_damage(&catalog, damage);
     report.add_files(&catalog, &plan, &seen);
+    report.add_key_files(key_rings::find_damage(bucket, &catalog).await);
     report.took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
 
     let is_index_known = seen.index_is_whole && report.notes.is_empty();

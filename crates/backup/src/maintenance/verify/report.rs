@@ -55,6 +55,9 @@ pub struct Report {
     pub incomplete: Vec<IncompleteRange>,
     /// Whether the archive is a replica.
     pub is_replica: bool,
+    /// Whether files of key rings are among the findings of the catalog.
+    #[serde(skip)]
+    pub has_damaged_key_files: bool,
     /// All damaged files but objects and packs.
     #[serde(skip)]
     wrong: Vec<StoredPath>,
@@ -141,6 +144,7 @@ impl Report {
             newest: None,
             restorable: None,
             incomplete: Vec::new(),
+            has_damaged_key_files: false,
             wrong: Vec::new(),
             wrong_objects: PagedList::new(),
             wrong_packs: Vec::new(),
@@ -241,6 +245,22 @@ impl Report {
                 CatalogFinding { what: one.to_string(), means: means.into() }
             })
             .collect();
+    }
+
+    pub(super) fn add_key_files(&mut self, findings: Vec<(String, crate::Result<&str>)>) {
+        for (name, finding) in findings {
+            match finding {
+                Ok(what) => {
+                    let means = "nothing is lost, since the catalog has this key ring too".into();
+                    self.catalog.push(CatalogFinding { what: format!("{name}: {what}"), means });
+                    self.has_damaged_key_files = true;
+                }
+                Err(error) => {
+                    self.unseen.push(format!("{name}: {}", error.what()));
+                    self.unseen_files += 1;
+                }
+            }
+        }
     }
 
     pub(super) fn add_files(&mut self, catalog: &Catalog, plan: &VerifyPlan, seen: &Findings) {

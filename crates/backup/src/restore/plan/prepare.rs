@@ -15,7 +15,7 @@ use super::objects::ObjectTarget;
 use super::planner::Planner;
 use super::point::{self, ChosenPoint};
 use super::{MovedFiles, PlannedObjects, RestorePlan, login, metadata, private_keys};
-use crate::repository::catalog;
+use crate::repository::{catalog, key_rings};
 use crate::restore::execute::is_damage;
 use crate::restore::findings::{ObjectFindings, Owners};
 use crate::restore::live_keys::LiveKeys;
@@ -136,6 +136,7 @@ async fn prepare_with(
     reporter: &Reporter,
 ) -> Result<PreparedRestore> {
     let began = Instant::now();
+    let identities = &key_rings::attach(identities, archive);
     if request.shard.is_some() {
         restrict_to_shard(&mut request)?;
     } else if let Some(to) = &request.metadata {

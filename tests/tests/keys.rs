@@ -1,0 +1,189 @@
+//! Recipients are added, removed and rotated without a new copy of any file.
+
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use eyrie_tests::files::files;
+use eyrie_tests::place::wait_until;
+use eyrie_tests::small_milvus::{SmallMilvus, log_name};
+use serde_json::Value;
+
+use crate::holds::{SHORT_RETENTION, assert_refused};
+use crate::replicas::{Agent, agent_settings, restore};
+
+#[test]
+fn the_rotated_key_reads_everything_and_the_old_one_nothing_new() -> Result<()> {
+    let (milvus, old, new) = with_backup()?;
+    milvus.backup_ok("copy --to ./replica")?;
+    let objects = files(&milvus.path("archive/objects"))?;
+    let rotate = format!("keys rotate --from {old} --to {new}");
+    assert_refused(&milvus, &rotate, "add --identity FILE")?;
+    assert_refused(&milvus, &format!("{rotate} --identity new"), "add --identity FILE")?;
+    assert_refused(&milvus, &format!("keys remove {old}"), "no recipient would be left")?;
+
+    let output = milvus.backup_ok(&format!("{rotate} --identity old"))?;
+    assert!(output.contains("still reads") && output.contains("can now extract the private key"), "{output}");
+    assert!(files(&milvus.path("archive/objects"))? == objects);
+    milvus.flush(2)?;
+    assert_refused(&milvus, "take", "was removed from this archive")?;
+    assert_refused(&milvus, &format!("keys add {old} --identity new"), "both removed and a recipient")?;
+
+    milvus.configure(&format!("recipients: [{new}]\n{SHORT_RETENTION}"))?;
+    let taken = milvus.backup_ok("take")?;
+    assert!(taken.contains(&format!("needs the private key of {new}.")), "{taken}");
+    milvus.backup_ok("verify --read-data")?;
+    milvus.backup_ok("expire")?;
+    milvus.backup_ok("verify")?;
+    restore(&milvus, "--identity new", &[1, 2])?;
+    milvus.backup_ok("drill --identity new")?;
+    assert_refused(&milvus, "restore --identity old --data-dir none --to-bucket ./none", &new)?;
+    fs::remove_file(milvus.path("bucket").join(log_name(1, 1000)))?;
+    milvus.backup_ok("heal --identity new")?;
+
+    milvus.backup_ok("copy --to ./replica")?;
+    fs::remove_dir_all(milvus.path("archive"))?;
+    restore(&milvus, "--archive ./replica --identity new", &[1, 2])?;
+    milvus.backup_ok("verify --archive ./replica")?;
+    assert_refused(&milvus, &format!("take --archive ./replica --recipient {old}"), "was removed")
+}
+
+#[test]
+fn age_opens_a_file_in_two_steps_after_two_rotations() -> Result<()> {
+    let (milvus, old, new) = with_backup()?;
+    let third = keygen(&milvus, "third")?;
+    milvus.backup_ok(&format!("keys rotate --from {old} --to {new} --identity old"))?;
+    milvus.backup_ok(&format!("keys rotate --from {new} --to {third} --identity new"))?;
+    let listed: Value = serde_json::from_str(&milvus.backup("keys list -w json")?.stdout)?;
+    let ring = listed["rings"][1]["file"].as_str().context("a second ring")?;
+    fs::remove_dir_all(milvus.path("archive/catalog"))?;
+
+    let name = log_name(1, 1000);
+    let script = format!(
+        "age -d -i third archive/{ring} > earlier && age -d -i earlier archive/objects/{name}*.age | zstd -dcf"
+    );
+    let output = Command::new("sh").args(["-c", &script]).current_dir(milvus.path("")).output()?;
+    assert!(output.stdout == fs::read(milvus.path("bucket").join(name))?, "{output:?}");
+    Ok(())
+}
+
+#[test]
+fn a_key_that_knows_a_recipient_is_only_removed_together_with_it() -> Result<()> {
+    let (milvus, old, new) = with_backup()?;
+    milvus.backup_ok(&format!("keys add {new} --identity old"))?;
+    milvus.backup_ok(&format!("get {} --to saved --identity new", log_name(1, 1000)))?;
+    assert!(milvus.backup_ok("take")?.contains("is not in `recipients`, but can read this backup"));
+    assert_refused(&milvus, &format!("keys remove {new}"), "could still read new files")?;
+
+    let third = keygen(&milvus, "third")?;
+    milvus.backup_ok(&format!("keys rotate --from {new} --from {old} --to {third} --identity old"))?;
+    restore(&milvus, "--identity third", &[1])
+}
+
+#[test]
+fn no_key_counts_as_removed_while_the_agent_encrypts_for_it() -> Result<()> {
+    let (milvus, old, new) = with_backup()?;
+    let start_agent = |recipient: &str| -> Result<Agent> {
+        milvus.configure(&format!("recipients: [{recipient}]\n{}", agent_settings()?.1))?;
+        let records = || fs::read_dir(milvus.path("archive/catalog")).map_or(0, Iterator::count);
+        let before = records();
+        let agent = Agent::start(&milvus)?;
+        assert!(wait_until(Duration::from_secs(90), || records() > before));
+        Ok(agent)
+    };
+    let rotate = format!("keys rotate --from {old} --to {new} --identity old");
+
+    let agent = start_agent(&old)?;
+    let outcome = milvus.backup(&rotate)?;
+    assert!(outcome.code == 1 && outcome.text.contains("no key is removed yet"), "{outcome:?}");
+    assert!(!milvus.backup_ok("keys list")?.contains("removed"));
+    restore(&milvus, "--identity new", &[1])?;
+    drop(agent);
+
+    let _agent = start_agent(&new)?;
+    assert!(milvus.backup_ok(&rotate)?.contains("removed: cannot read new files"));
+    assert_eq!(files(&milvus.path("archive/keys"))?.len(), 3);
+    Ok(())
+}
+
+#[test]
+fn catalog_and_key_files_stand_in_for_each_other() -> Result<()> {
+    let (milvus, old, new) = with_backup()?;
+    let before = files(&milvus.path("archive/catalog"))?;
+    milvus.backup_ok(&format!("keys rotate --from {old} --to {new} --identity old"))?;
+    let key_files = files(&milvus.path("archive/keys"))?;
+
+    fs::remove_dir_all(milvus.path("archive/keys"))?;
+    restore(&milvus, "--identity new", &[1])?;
+    let outcome = milvus.backup("verify")?;
+    assert!(outcome.code == 1 && outcome.text.contains("--repair"), "{outcome:?}");
+    milvus.backup_ok("verify --repair")?;
+    assert!(files(&milvus.path("archive/keys"))? == key_files);
+
+    // as after a kill before the records, or a rebuild of the catalog
+    for name in files(&milvus.path("archive/catalog"))?.keys().filter(|name| !before.contains_key(*name)) {
+        fs::remove_file(milvus.path("archive/catalog").join(name))?;
+    }
+    let pins = files(&milvus.path(""))?;
+    for pin in pins.keys().filter(|name| name.contains("pins/")) {
+        fs::remove_file(milvus.path(pin))?;
+    }
+    restore(&milvus, "--identity new", &[1])?;
+    restore(&milvus, "--identity old", &[1])?;
+    assert_refused(&milvus, "take", "was removed from this archive")?;
+    milvus.backup_ok(&format!("take --recipient {new}"))?;
+    milvus.backup_ok("copy --to ./replica")?;
+    assert!(files(&milvus.path("replica/keys"))? == key_files);
+    Ok(())
+}
+
+#[test]
+fn a_removal_says_which_files_the_remaining_key_cannot_read() -> Result<()> {
+    let (milvus, old, new) = with_backup()?;
+    milvus.configure(&format!("recipients: [{new}]"))?;
+    milvus.backup_ok("take")?;
+
+    let outcome = milvus.backup(&format!("keys remove {old}"))?;
+    assert!(
+        outcome.code == 1 && outcome.text.contains(&format!("{new} cannot read the files for {old}")),
+        "{outcome:?}"
+    );
+    milvus.backup_ok(&format!("keys add {new} --identity old"))?;
+    restore(&milvus, "--identity new", &[1])
+}
+
+#[test]
+fn an_archive_of_format_1_is_rotated_after_its_migration() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    let (old, new) = (keygen(&milvus, "old")?, keygen(&milvus, "new")?);
+    let (file, archive) = (milvus.path("eyrie.yaml"), milvus.path("archive").display().to_string());
+    fs::write(&file, fs::read_to_string(&file)?.replace(&archive, &format!("{{url: {archive}, format: 1}}")))?;
+    milvus.flush(1)?;
+    milvus.backup_ok(&format!("take --recipient {old}"))?;
+    milvus.configure("")?;
+    milvus.backup_ok("copy --to ./replica")?;
+
+    let rotate = format!("keys rotate --from {old} --to {new} --identity old");
+    assert_refused(&milvus, &rotate, "eyrie backup migrate")?;
+    milvus.backup_ok("migrate")?;
+    milvus.backup_ok(&rotate)?;
+    milvus.backup_ok("copy --to ./replica")?;
+    assert_refused(&milvus, &format!("{rotate} --archive ./replica"), "is a replica")?;
+    restore(&milvus, "--archive ./replica --identity new", &[1])
+}
+
+/// A backup of one segment for the key in the file `old`. Returns its recipient, and that of the file `new`.
+fn with_backup() -> Result<(SmallMilvus, String, String)> {
+    let milvus = SmallMilvus::start()?;
+    let (old, new) = (keygen(&milvus, "old")?, keygen(&milvus, "new")?);
+    milvus.configure(&format!("recipients: [{old}]"))?;
+    milvus.flush(1)?;
+    milvus.backup_ok("take")?;
+    Ok((milvus, old, new))
+}
+
+fn keygen(milvus: &SmallMilvus, file: &str) -> Result<String> {
+    let output = milvus.eyrie.run(&["keygen", &milvus.path(file).display().to_string()])?;
+    Ok(output.lines().next().context("a recipient")?.to_owned())
+}
