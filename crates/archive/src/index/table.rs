@@ -9,8 +9,8 @@ use crate::names;
 /// The complete index. It needs little memory at any size, and is quick if paths are looked up in their order.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Index {
-    /// The versions of each path, oldest first. Few paths have more than one.
-    paths: PagedMap<SourcePath, Vec<Entry>>,
+    /// The versions of each path, oldest first. Few paths have more than one, and a `Vec` would have room for four.
+    paths: PagedMap<SourcePath, Box<[Entry]>>,
     len: usize,
 }
 
@@ -37,7 +37,7 @@ impl Index {
 
     /// All versions of an object, oldest first.
     pub fn versions(&self, source: &SourcePath) -> std::vec::IntoIter<Entry> {
-        self.paths.get(source).unwrap_or_default().into_iter()
+        self.paths.get(source).unwrap_or_default().into_vec().into_iter()
     }
 
     /// All versions of all objects, sorted by path, oldest version first.
@@ -53,7 +53,7 @@ impl Index {
 
     /// Each path with its versions, oldest first.
     pub fn paths(&self) -> impl Iterator<Item = (SourcePath, Vec<Entry>)> + Send {
-        self.paths.iter()
+        self.paths.iter().map(|(source, versions)| (source, versions.into_vec()))
     }
 
     /// Number of entries, counting each version.
@@ -98,15 +98,17 @@ impl Index {
         let source = line.source().clone();
         let Some(versions) = self.paths.get_mut(&source) else {
             if let Line::Mirrored(entry) = line {
-                self.paths.insert(source, vec![entry]);
+                self.paths.insert(source, Box::new([entry]));
                 self.len += 1;
             }
             return;
         };
 
-        self.len -= versions.len();
-        apply_line(versions, line);
-        self.len += versions.len();
+        let mut changed = std::mem::take(versions).into_vec();
+        self.len -= changed.len();
+        apply_line(&mut changed, line);
+        self.len += changed.len();
+        *versions = changed.into_boxed_slice();
         if versions.is_empty() {
             self.paths.remove(&source);
         }
