@@ -57,6 +57,11 @@ impl Catalog {
         self.pieces.len() > INDEX_PIECES_MAX
     }
 
+    /// Whether the index was rebuilt since it was last merged as a whole. A referenced object may then lack its use.
+    pub fn is_index_rebuilt(&self) -> bool {
+        self.is_index_rebuilt
+    }
+
     /// The record of the oldest index file to merge with all later ones; `None` for the whole index.
     ///
     /// A file is written again only when the later ones together have reached its size. So each line is written a few

@@ -441,6 +441,9 @@ pub struct IndexMerged {
     /// Only in format 2: index files of records before this one stay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<Seq>,
+    /// Whether it was rebuilt after damage, so that the uses of its objects are assumed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_rebuilt: bool,
     /// It replaces all index files and removals of records up to and including this one.
     pub up_to: Seq,
     /// Number of objects that it adds to the index.

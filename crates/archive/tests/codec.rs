@@ -177,7 +177,15 @@ fn objects() -> impl Strategy<Value = RecordBody> {
             }
         ),
         (stored(), any::<(u64, u64, u64, u64)>()).prop_map(|(piece, (up_to, objects, bytes, stored_bytes))| {
-            RecordBody::IndexMerged(IndexMerged { piece, from: None, up_to: Seq(up_to), objects, bytes, stored_bytes })
+            RecordBody::IndexMerged(IndexMerged {
+                is_rebuilt: false,
+                piece,
+                from: None,
+                up_to: Seq(up_to),
+                objects,
+                bytes,
+                stored_bytes,
+            })
         }),
         (revision(), option::of(revision()), words(), vec(source_path(), 0..3), any::<u64>()).prop_map(
             |(from, to, cause, objects, count)| RecordBody::HoleFound(HoleFound {

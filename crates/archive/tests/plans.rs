@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use eyrie_archive::{
-    Entry, Error, ErrorKind, Index, Line, LivedMillis, PointInTime, ReferencedRange, RestoreRequest, Revision, Scope,
-    SourcePath, StoredPath, TimelineId,
+    Entry, Index, Line, LivedMillis, PointInTime, ReferencedRange, RestoreRequest, Revision, Scope, SourcePath,
+    StoredPath, TimelineId,
     index::{decode_piece, encode_piece},
     limits::PLANNED_COPIES_LISTED_MAX,
     names,

@@ -46,6 +46,8 @@ impl Catalog {
             current: first.id,
             timelines: BTreeMap::from([(first.id, first)]),
             pieces: BTreeMap::new(),
+            is_index_rebuilt: false,
+            last_repack: None,
             superseded: BTreeMap::new(),
             unswept: BTreeMap::new(),
             damaged: BTreeMap::new(),
@@ -254,6 +256,7 @@ impl Catalog {
     fn merge_index(&mut self, seq: Seq, merged: &IndexMerged) {
         let is_replaced = |of: &Seq| merged.from.is_none_or(|from| *of >= from) && *of <= merged.up_to;
         let before: Vec<(Seq, Piece)> = self.pieces.extract_if(.., |of, _| is_replaced(of)).collect();
+        self.is_index_rebuilt = merged.is_rebuilt || self.is_index_rebuilt && merged.from.is_some();
         let range = merged.from.map(|from| MergedRange::of(from, &before));
         self.supersede(seq, before.into_iter().map(|(_, piece)| piece.stored).collect());
         let (objects, bytes, stored_bytes) = (merged.objects, merged.bytes, merged.stored_bytes);

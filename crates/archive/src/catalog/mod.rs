@@ -77,6 +77,12 @@ pub struct Catalog {
     pub(crate) timelines: BTreeMap<TimelineId, Timeline>,
     /// Index files and removal lists, in the order in which they apply.
     pub(crate) pieces: BTreeMap<Seq, Piece>,
+    /// Whether the oldest of them was rebuilt after damage.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_index_rebuilt: bool,
+    /// The newest record that has moved objects to other packs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) last_repack: Option<Seq>,
     /// Files replaced by merges, by merge record.
     pub(crate) superseded: BTreeMap<Seq, Superseded>,
     /// Files expired by retention that may not be deleted yet, by expiry record.

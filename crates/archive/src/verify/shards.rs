@@ -93,6 +93,8 @@ impl ShardResult {
             Some("it has read a newer state than the archive has now")
         } else if now.since(self.began_ms) > SHARD_AGE_MAX_MS {
             Some("it began more than a week ago")
+        } else if catalog.last_repack > Some(self.head.seq) {
+            Some("retention has since moved objects to other packs, which may belong to other shards")
         } else if catalog.verifications().iter().any(is_later) {
             Some("it began before the last verification of all data was recorded")
         } else {

@@ -200,6 +200,7 @@ impl RandomHistory {
             let piece = self.piece(lines);
             let (bytes, stored_bytes) = (7 * objects, 1000 * objects);
             self.archive.write(RecordBody::IndexMerged(IndexMerged {
+                is_rebuilt: false,
                 piece,
                 from: None,
                 up_to,

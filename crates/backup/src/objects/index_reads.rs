@@ -152,6 +152,10 @@ impl Mirror {
             return Err(Error::new(ErrorKind::Internal, "the object index cannot be read, so no object is copied"));
         }
 
+        if catalog.is_index_rebuilt() {
+            self.tracker.doubt_index();
+        }
+
         let is_due = Instant::now() >= reads.whole_due_at || reads.has_repairs() || self.tracker.needs_whole_index();
         if is_due && reads.whole.is_empty() && reads.failed_at.is_none() && !self.tracker.is_comparing() {
             reads.whole.spawn(read_whole(self.copier.to.clone(), catalog.clone(), reads.basis));

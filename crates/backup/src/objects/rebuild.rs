@@ -12,14 +12,14 @@
 //! file count as incomplete. The next run checks the newest of them again.
 
 mod adopt;
-mod moved;
+mod packs;
 mod record;
 mod unrecorded;
 
 use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::names::{self, Version};
+use eyrie_archive::names::{self, PackId, Version};
 use eyrie_archive::retention::{ByUse, Kept};
 use eyrie_archive::{
     Catalog, Entry, Index, Line, ReferencedRange, References, Revision, Seq, SourcePath, StoredPath, record::Stored,
@@ -52,6 +52,14 @@ pub struct Reading {
     pub unconfirmed: BTreeSet<SourcePath>,
     /// Objects that the catalog counts, but that are not stored.
     missing: u64,
+    /// Entries whose packs do not exist.
+    without_pack: u64,
+    /// The packs that intact index files name.
+    known_packs: BTreeSet<PackId>,
+    /// Whether objects were taken from packs. If a merged file is lost, these include objects that had expired.
+    has_adopted_packed: bool,
+    /// Whether such objects make it impossible to tell if others are missing.
+    is_count_inconclusive: bool,
     /// The revisions that may need the objects of the lost files.
     dependent: Vec<ReferencedRange>,
     /// Expiries whose list of removals is lost. Their files that are not deleted yet are in the index again.
@@ -118,7 +126,7 @@ pub async fn read(bucket: &Bucket, catalog: &Catalog, from: Option<&Bucket>, key
     for seq in lost_additions.iter().copied().chain(catalog.lost_records()) {
         reading.dependent.extend(dependent_revisions(bucket, catalog, seq).await?);
     }
-    let mut candidates = adopt::list(bucket).await?;
+    let candidates = adopt::list(bucket).await?;
     let is_list_lost = lost_files.iter().any(|(_, piece)| piece.removes || piece.removed().objects > 0);
     if is_list_lost {
         reading.leave_out_expired(catalog, &candidates);
@@ -126,9 +134,10 @@ pub async fn read(bucket: &Bucket, catalog: &Catalog, from: Option<&Bucket>, key
     if !lost_additions.is_empty() {
         reading.assume_later_uses(catalog);
     }
-    moved::follow_moves(&mut reading.index, &candidates);
+    reading.follow_moves(&candidates);
     // files that no lost record can have named are orphans
     if !reading.dependent.is_empty() {
+        let mut candidates = packs::leave_out_known(candidates, &reading.known_packs);
         candidates.retain(|content, _| !removed.contains(content) && entry_of(&reading.index, content).is_none());
         let adoption = Adoption { bucket, catalog, from, keys, lost_files: &lost_additions };
         adoption.run(candidates, &mut reading).await?;
@@ -137,6 +146,7 @@ pub async fn read(bucket: &Bucket, catalog: &Catalog, from: Option<&Bucket>, key
     if !lost_additions.is_empty() {
         reading.count_missing(catalog, unrecorded, is_list_lost);
     }
+    reading.missing += reading.without_pack;
     Ok(reading)
 }
 
@@ -168,6 +178,9 @@ impl Reading {
         if self.missing > 0 {
             text += &format!("; missing: {}", self.missing);
         }
+        if self.is_count_inconclusive {
+            text += "; some of them had expired, so it cannot be told whether others are missing";
+        }
         if !self.unconfirmed.is_empty() {
             text += &format!("; with a content that cannot be confirmed: {}", self.unconfirmed.len());
         }
@@ -182,8 +195,12 @@ impl Reading {
         stored: &Stored,
         removed: &mut PagedSet<Content>,
     ) -> Result<Option<String>> {
+        let mut packs = BTreeSet::new();
         let mut apply = |lines: Vec<Line>| {
             for line in &lines {
+                if let Line::Mirrored(entry) = line {
+                    packs.extend(names::packed_at(&entry.stored.path).map(|at| at.pack));
+                }
                 match line {
                     Line::Removed { source, stored } => {
                         let version = stored.as_ref().and_then(|stored| names::object_version(&stored.path));
@@ -224,6 +241,9 @@ impl Reading {
             }
             let of_file = |what| if file == *stored { what } else { format!("its part {}: {what}", file.path) };
             first_damage = first_damage.or(outcome.err().map(of_file));
+        }
+        if first_damage.is_none() {
+            self.known_packs.append(&mut packs);
         }
         Ok(first_damage)
     }
@@ -273,6 +293,8 @@ impl Reading {
         let totals = catalog.totals();
         let objects = self.index.len() as u64;
         self.missing = (totals.objects + unrecorded).saturating_sub(objects);
+
+        self.is_count_inconclusive = self.has_adopted_packed && objects > totals.objects + unrecorded;
 
         // an orphan may have taken the place of a missing object
         let is_comparable = objects == totals.objects && unrecorded == 0 && !is_list_lost;

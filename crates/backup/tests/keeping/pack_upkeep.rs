@@ -339,7 +339,15 @@ async fn a_replica_follows_a_merge_of_index_files_that_it_has_read_in_part() {
     let places: Vec<_> = origin.catalog.pieces().map(|(seq, _)| seq).collect();
     let newer = read_index(&origin.bucket, &origin.catalog).await.unwrap().into_lines().skip(2);
     let piece = store_sorted(&origin.bucket, &origin.catalog, newer).await.unwrap();
-    let merged = IndexMerged { piece, from: Some(places[2]), up_to: places[3], objects: 2, bytes: 0, stored_bytes: 0 };
+    let merged = IndexMerged {
+        is_rebuilt: false,
+        piece,
+        from: Some(places[2]),
+        up_to: places[3],
+        objects: 2,
+        bytes: 0,
+        stored_bytes: 0,
+    };
     origin.write(RecordBody::IndexMerged(merged)).await;
     run(&mut copier).await;
     assert_eq!(assert_intact(&replica).await.objects, 4);
@@ -422,6 +430,7 @@ async fn merge_in_parts(sample: &mut Sample) -> (String, eyrie_archive::Seq) {
 
     let totals = sample.catalog.totals();
     let merged = IndexMerged {
+        is_rebuilt: false,
         piece,
         from: None,
         up_to,

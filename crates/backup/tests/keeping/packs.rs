@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
-use eyrie_archive::{Entry, Index, Revision, names};
+use eyrie_archive::record::ObjectsMirrored;
+use eyrie_archive::{Entry, Index, Line, RecordBody, Revision, names};
 use eyrie_backup::objects::tracker::{History, Known, ObjectTracker};
 use eyrie_backup::objects::{Mirror, read_index, rebuild, repair};
 use eyrie_backup::progress::Reporter;
 use eyrie_backup::repository::catalog::{OpenOptions, Writer};
 use eyrie_backup::repository::download;
+use eyrie_backup::repository::index::store_sorted;
+use eyrie_backup::repository::pack::PackWriter;
 use eyrie_milvus::proto::{Binlog, FieldBinlog, SegmentInfo};
 use eyrie_milvus::{ObjectRoot, References, Roots};
 use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
@@ -183,4 +186,75 @@ async fn a_damaged_object_in_a_pack_is_not_adopted_and_can_be_repaired() {
     let repaired = repair::objects(&mut scene.writer, &scene.milvus, 2, &[victim.source.to_string()]).await.unwrap();
     assert_eq!(repaired.copied, 1);
     scene.must_read_all(&Identities::default()).await;
+}
+
+impl Scene {
+    /// Records an index file, as retention does when it moves objects.
+    async fn record(&mut self, lines: Vec<Line>) {
+        let piece = store_sorted(self.writer.bucket(), self.writer.catalog(), lines.into_iter()).await.unwrap();
+        let record =
+            ObjectsMirrored { piece, objects: 0, bytes: 0, stored_bytes: 0, mirrored_to: None, repaired: Vec::new() };
+        self.writer.append(RecordBody::ObjectsMirrored(record)).await.unwrap();
+    }
+
+    /// Expires the first object, and merges the index, which then has no trace of it.
+    async fn forget_first_object(&mut self) {
+        let (bucket, keys) = (self.writer.bucket().clone(), Identities::default());
+        let mut reading = rebuild::read(&bucket, self.writer.catalog(), None, &keys).await.unwrap();
+        let source = self.entries().await.remove(0).source;
+        reading.index.take([Line::Removed { source, stored: None }]);
+        let merged = reading.merged(&bucket, self.writer.catalog()).await.unwrap();
+        merged.record(&mut self.writer, &Reporter::none()).await.unwrap();
+    }
+
+    async fn lose_newest_index_file_and_rebuild(&mut self) {
+        let lost = self.writer.catalog().pieces().last().unwrap().1.stored.path.to_string();
+        self.writer.bucket().delete(&lost).await.unwrap();
+        rebuild::read_or_rebuild(&mut self.writer, None, &Identities::default(), &Reporter::none()).await.unwrap();
+        assert!(self.writer.catalog().is_index_rebuilt());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_does_not_bring_back_an_expired_object_from_a_known_pack() {
+    let mut scene = Scene::new(OBJECTS, Recipients::none()).await;
+    assert!(scene.copy(2000).await);
+    scene.forget_first_object().await;
+    scene.record(Vec::new()).await;
+
+    scene.lose_newest_index_file_and_rebuild().await;
+    assert_eq!(scene.entries().await.len() as i64, OBJECTS - 1);
+    assert!(scene.writer.catalog().current().holes.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn expired_objects_in_packs_cannot_hide_missing_ones() {
+    let mut scene = Scene::new(OBJECTS, Recipients::none()).await;
+    assert!(scene.copy(2000).await);
+    scene.forget_first_object().await;
+
+    scene.lose_newest_index_file_and_rebuild().await;
+    let causes: Vec<&str> = scene.writer.catalog().current().holes.values().map(|hole| &*hole.found.cause).collect();
+    assert!(causes.iter().any(|cause| cause.contains("cannot be told")), "{causes:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn moved_objects_are_found_again_after_the_index_file_of_their_move_is_lost() {
+    let mut scene = Scene::new(OBJECTS, Recipients::none()).await;
+    assert!(scene.copy(2000).await);
+    let (archive, old_packs) = (scene.writer.bucket().clone(), scene.files(names::PACKS).await);
+    let mut pack = PackWriter::default();
+    let moved = |entry: Entry| pack.add(&entry, content(entry.source.as_str()).as_bytes()).unwrap();
+    let lines =
+        scene.entries().await.into_iter().map(moved).map(|entry| Line::Mirrored(Entry { uses: Vec::new(), ..entry }));
+    let lines = lines.collect();
+    pack.store(&archive).await.unwrap();
+    scene.record(lines).await;
+    for pack in old_packs {
+        archive.delete(&pack).await.unwrap();
+    }
+
+    scene.lose_newest_index_file_and_rebuild().await;
+    scene.must_read_all(&Identities::default()).await;
+    assert!(scene.writer.catalog().current().holes.is_empty());
 }

@@ -19,7 +19,7 @@ use eyrie_milvus::object::is_written_again;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
 use eyrie_object_storage::crypto::{Identities, open};
-use eyrie_paged::{PagedList, PagedMap};
+use eyrie_paged::{PagedList, PagedMap, PagedSet};
 use futures::{Stream, StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 use sha2::Digest;
@@ -104,6 +104,12 @@ impl Adoption<'_> {
 
         let mut unknown = PagedList::new();
         let mut is_encrypted = false;
+        let with_versions: PagedSet<SourcePath> = candidates
+            .keys()
+            .filter_map(|(source, version)| {
+                (version.is_some() || reading.index.get(source.as_str()).is_some()).then_some(source)
+            })
+            .collect();
         let mut candidates = candidates.into_iter().peekable();
         while let Some((content, files)) = candidates.next() {
             if let Some(entry) =
@@ -134,6 +140,7 @@ impl Adoption<'_> {
                 Judgement::Unusable(source) => drop(reading.unconfirmed.insert(source)),
             }
         }
+        with_versions.iter().for_each(|source| end_superseded_uses(&mut reading.index, &source));
         Ok(())
     }
 
@@ -191,10 +198,17 @@ impl Adoption<'_> {
     }
 
     fn add_with(&self, mut entry: Entry, uses: Vec<ReferencedRange>, reading: &mut Reading) {
+        reading.has_adopted_packed |= names::packed_at(&entry.stored.path).is_some();
         entry.uses = uses;
         entry.lived_ms = self.catalog.lived_at(now());
         reading.index.take(vec![Line::Mirrored(entry)]);
         reading.found += 1;
+    }
+
+    /// Whether the lost lines may include removals.
+    fn is_merged_file_lost(&self) -> bool {
+        let mut pieces = self.catalog.pieces().enumerate();
+        pieces.any(|(at, (seq, piece))| (at == 0 || piece.merged.is_some()) && self.lost_files.contains(&seq))
     }
 
     /// What is left of the index files that a lost merged file has replaced.
@@ -240,6 +254,10 @@ impl Adoption<'_> {
                 None => Judgement::Unconfirmed(first),
             });
         }
+        // A later version in a pack may have expired before its name was archived anew, under a lower version.
+        let may_be_expired =
+            !is_replaced && first.version().is_some() && names::packed_at(&first.stored.path).is_some();
+        let is_confirmed = is_confirmed && !(may_be_expired && self.is_merged_file_lost());
         Ok(if is_confirmed { Judgement::Confirmed(first) } else { Judgement::Unconfirmed(first) })
     }
 
@@ -277,6 +295,21 @@ impl Adoption<'_> {
             Err(error) => Err(error),
         }
     }
+}
+
+/// Removes the assumed uses of a version that begin when a later version is in use already: a restore would take the
+/// version whose use began last.
+fn end_superseded_uses(index: &mut Index, source: &SourcePath) {
+    let mut versions: Vec<Entry> = index.versions(source).collect();
+    for at in 1..versions.len() {
+        let (earlier, later) = versions.split_at_mut(at);
+        let is_superseded = |range: &ReferencedRange| {
+            later[0].uses.iter().any(|next| next.timeline == range.timeline && next.from <= range.from)
+        };
+        earlier.iter_mut().for_each(|entry| entry.uses.retain(|range| !is_superseded(range)));
+    }
+    let removal = Line::Removed { source: source.clone(), stored: None };
+    index.take(std::iter::once(removal).chain(versions.into_iter().map(Line::Mirrored)));
 }
 
 /// The entry of a file, without its age and uses.

@@ -59,7 +59,7 @@ pub async fn merge_newest(bucket: &Bucket, catalog: &Catalog) -> Result<Option<R
     let piece = store_sorted(bucket, catalog, by_path.values().flatten()).await?;
     let Totals { objects, bytes, stored_bytes } = added;
     Ok(Some(Rebuilt {
-        merged: IndexMerged { piece, from: Some(from), up_to, objects, bytes, stored_bytes },
+        merged: IndexMerged { piece, from: Some(from), up_to, is_rebuilt: false, objects, bytes, stored_bytes },
         replaces,
         timeline: catalog.current().id,
         lost_lists: Vec::new(),
@@ -99,7 +99,15 @@ impl Reading {
         let piece = store_sorted(bucket, catalog, lines.map(Line::Mirrored)).await?;
 
         Ok(Rebuilt {
-            merged: IndexMerged { piece, from: None, up_to, objects, bytes, stored_bytes },
+            merged: IndexMerged {
+                piece,
+                from: None,
+                up_to,
+                is_rebuilt: description.is_some(),
+                objects,
+                bytes,
+                stored_bytes,
+            },
             replaces: catalog.pieces().map(|(_, piece)| piece.stored.path.clone()).collect(),
             timeline,
             lost_lists: self.lost_lists,
@@ -113,6 +121,9 @@ impl Reading {
     /// Why the dependent revisions are incomplete; `None` if they are not.
     fn cause(&self) -> Option<String> {
         let problem = match (self.missing, self.unconfirmed.len()) {
+            (0, 0) if self.is_count_inconclusive => {
+                "it cannot be told whether objects that it listed are missing".into()
+            }
             (0, 0) => return None,
             (0, 1) => "the content of 1 of its objects cannot be confirmed".into(),
             (0, count) => format!("the content of {count} of its objects cannot be confirmed"),

@@ -19,6 +19,8 @@ pub(super) struct Partial {
     pub(super) loaded: PagedSet<String>,
     /// A document or a folder is referenced, whose files can be any.
     pub(super) is_whole_needed: bool,
+    /// The index was rebuilt: revisions from this one on wait for the comparison.
+    doubted_from: Option<Revision>,
     comparison: Option<Comparison>,
 }
 
@@ -40,7 +42,8 @@ impl ObjectTracker {
         let line = catalog.current();
         let is_settled = line.mirrored_to == Some(at)
             && line.holes.values().all(|hole| hole.found.to.is_some() && hole.found.objects.is_empty())
-            && catalog.damaged().next().is_none();
+            && catalog.damaged().next().is_none()
+            && !catalog.is_index_rebuilt();
         let has_folder = |one: &References| {
             let first = ObjectName::AnalyzeStats(TaskId(i64::MIN), i64::MIN);
             one.iter_from(&first).next().is_some_and(|object| object.name.is_folder())
@@ -77,6 +80,15 @@ impl ObjectTracker {
     /// Whether nothing may be copied until it knows the whole index.
     pub fn needs_whole_index(&self) -> bool {
         self.partial.as_ref().is_some_and(|partial| partial.is_whole_needed)
+    }
+
+    /// The index was rebuilt, and no longer vouches for the references. No further revision is complete
+    /// before the comparison.
+    pub fn doubt_index(&mut self) {
+        let from = self.now.next();
+        let Some(partial) = self.partial.as_mut().filter(|partial| partial.doubted_from.is_none()) else { return };
+        (partial.doubted_from, partial.is_whole_needed) = (Some(from), true);
+        self.hold(from);
     }
 
     /// Whether it has the whole index, and [`ObjectTracker::compare_some`] has work.
@@ -128,6 +140,9 @@ impl ObjectTracker {
             Some(comparison) => self.release_others(comparison, &mut partial.loaded, count),
             None => false,
         };
+        if let Some(from) = partial.doubted_from.filter(|_| is_done) {
+            self.release(from);
+        }
         self.partial = (!is_done).then_some(partial);
     }
 

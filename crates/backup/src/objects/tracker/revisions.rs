@@ -2,7 +2,7 @@
 //! a tracker that has not read the whole index can look up the objects in question.
 
 use eyrie_archive::Revision;
-use eyrie_milvus::ObjectName;
+use eyrie_milvus::{LossImpact, ObjectName};
 
 use super::ObjectTracker;
 use crate::change::RevisionChanges;
@@ -65,8 +65,12 @@ impl ObjectTracker {
 
         // how much an object is needed depends on other keys of the same revision, so it is evaluated last
         for (at, name) in read.again {
-            if let Some(object) = self.milvus[at].get(&name) {
+            let Some(object) = self.milvus[at].get(&name) else { continue };
+            let is_known = self.open.contains_key(&object.path) || self.is_marked_used(&object.path);
+            if is_known {
                 self.compare_again(at, object, revision);
+            } else if object.need == LossImpact::Required {
+                self.open_up(at, object, revision);
             }
         }
         for (at, name) in read.added {
