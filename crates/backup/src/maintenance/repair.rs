@@ -63,7 +63,21 @@ pub async fn index(
     Err(Error::new(ErrorKind::Internal, "the object index kept changing while it was rebuilt"))
 }
 
-/// Copies damaged objects again from Milvus's bucket `from`, if that has their recorded content.
+/// The catalog's recipients are used for new copies, and whoever can write to the bucket can change them.
+fn check_recipients(of_catalog: &[String], configured: &[String]) -> Result<()> {
+    let is_configured = !of_catalog.is_empty() && of_catalog.iter().all(|key| configured.contains(key));
+    if configured.is_empty() || is_configured {
+        return Ok(());
+    }
+    let cause = "no object was repaired, because the archive's catalog names other recipients than the configuration";
+    Err(Error::new(ErrorKind::Config, cause).advise(
+        "check `eyrie backup keys list`. If the configuration is right, take a backup, which records its recipients; \
+         then repair again",
+    ))
+}
+
+/// Copies damaged objects again from Milvus's bucket `from`, if that has their recorded content. `configured` are the
+/// recipients of the configuration.
 ///
 /// # Errors
 /// The archive or Milvus's bucket failed.
@@ -74,6 +88,7 @@ pub async fn objects(
     from: &Bucket,
     parallel: usize,
     damaged: &[String],
+    configured: &[String],
 ) -> Result<Repaired> {
     let request = Request::Repair(damaged.to_vec());
     let before = catalog::read(bucket, options.pinned()).await?.catalog.head().seq;
@@ -82,6 +97,7 @@ pub async fn objects(
         let Route::Direct(mut writer) = requests::route(bucket, options, &request).await? else {
             return await_repairs(bucket, from, before, damaged).await;
         };
+        check_recipients(writer.catalog().sealed_to(), configured)?;
         let outcome = repair::objects(&mut writer, from, parallel, damaged).await;
         if let Some(outcome) = attempts.finish(&mut writer, outcome) {
             return outcome;
@@ -127,4 +143,18 @@ async fn without_content(bucket: &Bucket, from: &Bucket, objects: &[String]) -> 
     });
     let results: Vec<Option<String>> = futures::stream::iter(checks).buffered(from.parallel()).try_collect().await?;
     Ok(results.into_iter().flatten().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::check_recipients;
+
+    #[test]
+    fn objects_are_repaired_only_for_configured_recipients() {
+        let keys = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
+        let cases = [("a", "a b", true), ("a", "", true), ("", "", true), ("a x", "a", false), ("", "a", false)];
+        for (of_catalog, configured, is_allowed) in cases {
+            assert_eq!(check_recipients(&keys(of_catalog), &keys(configured)).is_ok(), is_allowed, "{of_catalog}");
+        }
+    }
 }

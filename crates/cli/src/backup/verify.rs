@@ -15,6 +15,7 @@ use eyrie_backup::repository::catalog::{self, OpenOptions};
 use eyrie_backup::wording::plural;
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::Recipients;
 use eyrie_text::byte_size;
 use serde_json::json;
 
@@ -217,7 +218,10 @@ impl Verify {
 
         // the catalog then says which versions are damaged
         let repaired = match requests::record(job.bucket, &job.opening, report.records()).await {
-            Ok(()) => repair::objects(job.bucket, &job.opening, &milvus.bucket, milvus.parallel, &damaged).await,
+            Ok(()) => {
+                let recipients = Recipients::parse(job.config.recipients.iter().map(String::as_str))?.texts();
+                repair::objects(job.bucket, &job.opening, &milvus.bucket, milvus.parallel, &damaged, &recipients).await
+            }
             Err(error) => Err(error),
         };
         match repaired {

@@ -23,6 +23,7 @@ use crate::limits::WRITER_QUIET;
 use crate::progress::Reporter;
 use crate::repository::archive_reader::ArchiveReader;
 use crate::repository::catalog::{self, OpenOptions, guest_id, is_dead, now};
+use crate::repository::key_rings;
 use crate::{Error, ErrorKind, Result};
 
 /// No cluster has this ID.
@@ -74,7 +75,7 @@ pub async fn prepare(archive: &ArchiveReader, config: &Config, options: &OpenOpt
     let checkpoint = read_newest_checkpoint(bucket).await?;
     let new_id = || ArchiveId::new(ids::random_hex(16)).expect("hex digits are a valid archive id");
     let keys = archive.identities.recipients().into_iter().filter(|_| found.is_encrypted);
-    let remains = Remains {
+    let mut remains = Remains {
         archive: checkpoint.as_ref().map_or_else(new_id, |state| state.archive().clone()),
         last_record,
         sealed_to: keys.map(|key| key.to_string()).collect(),
@@ -84,6 +85,12 @@ pub async fn prepare(archive: &ArchiveReader, config: &Config, options: &OpenOpt
         row_files: list_paths(bucket, names::ROWS).await?,
         checkpoint,
     };
+    let rings = key_rings::read_state(bucket, &Catalog::rebuild(&remains, guest_id(), now())?).await?;
+    let is_removed = |key: &String| rings.find_exposure(std::slice::from_ref(key)).is_some();
+    if !remains.sealed_to.iter().all(is_removed) {
+        remains.sealed_to.retain(|key| !is_removed(key));
+    }
+
     let catalog = Catalog::rebuild(&remains, guest_id(), now())?;
     let unused_row_files = remains.row_files.iter().filter(|path| !catalog.names(path)).count() as u64;
     let has_checkpoint = remains.checkpoint.is_some();
@@ -121,7 +128,11 @@ pub async fn write(
     // last, since without the checkpoint it would describe an empty archive
     let first = catalog.draft_first_record()?;
     bucket.create(first.name().as_str(), first.bytes().to_vec()).await?;
-    repair::index(bucket, options, None, &archive.identities, reporter).await
+    repair::index(bucket, options, None, &archive.identities, reporter).await?;
+
+    // replicas get their key rings from the catalog
+    let reading = catalog::read(bucket, options.pinned()).await?;
+    super::keys::reconcile(&mut catalog::Writer::visit(bucket, reading, options).await?).await
 }
 
 /// The highest record number that any name has.

@@ -58,7 +58,18 @@ impl KeyFlags {
             given => given,
         };
         let has_file = given.as_ref().is_some_and(|keys| keys.identity.is_some());
+        let mut known = configured(&installed.config);
+        known.extend(given.iter().chain(&of_agent).flat_map(|keys| keys.recipients.clone()));
         let keys = combine(given, of_agent, fixed)?;
+
+        // whoever can write to the archive can change the recipients in its catalog
+        if let Some(unknown) = keys.recipients.iter().find(|key| !known.contains(key)) {
+            return Err(invalid(
+                format!("this archive is encrypted for {unknown}, which you have not named"),
+                "name the file with its private key in --identity. Or, if they are all yours, name each public key of \
+                 the archive in --recipient",
+            ));
+        }
         let advice = self.advise(&keys, has_file);
         Ok((keys, advice))
     }
@@ -152,8 +163,10 @@ mod tests {
         let made = choose(&first, &nothing, &[]).unwrap();
         assert!(made.identity.is_some() && choose(&first, &nothing, &[]).unwrap().identity == made.identity);
 
-        let without_file = choose(&second, &nothing, &made.recipients).unwrap();
-        assert!(without_file.recipients == made.recipients && without_file.identity.is_none());
+        assert!(choose(&second, &nothing, &made.recipients).is_err(), "only the catalog names this key");
+        let with_another = [made.recipients.clone(), vec!["age1other".to_owned()]].concat();
+        assert!(choose(&first, &nothing, &with_another).is_err());
+        assert!(choose(&first, &nothing, &made.recipients).unwrap().identity == made.identity);
         assert!(!second.file().exists());
 
         choose(&second, &nothing, &[]).unwrap();
