@@ -164,6 +164,17 @@ fn binlogs_that_are_newer_than_the_row_log_are_not_used() -> Result<()> {
     let (plan, found) = export(&queue, "consistent", "")?;
     ensure!(plan.contains("is used instead of") && !plan.contains("WARNING"), "{plan}");
     ensure!(found["100"] == json!(["int64", 1]) && found["-1"].is_null(), "{found}");
+
+    // a full restore steps back too, unless it leaves out the row log
+    let restore = "restore --dry-run --data-dir new --to-bucket ./new-bucket";
+    let to_queue = format!("{restore} --to-queue rocksmq://{}", queue.milvus.path("new-queue").display());
+    let plan = queue.milvus.backup_ok(&to_queue)?;
+    let earlier = plan.split(" is used instead of").next().and_then(|text| text.rsplit(' ').next()).unwrap_or_default();
+    ensure!(plan.contains(&format!("Restore of revision {earlier} ")) && !plan.contains("WARNING"), "{plan}");
+    let refusal = queue.milvus.backup(&format!("{to_queue} --shard 1/2"))?.text;
+    ensure!(refusal.contains(&format!("--at {earlier}`")), "{refusal}");
+    let plan = queue.milvus.backup_ok(&format!("{restore} --empty-queue"))?;
+    ensure!(!plan.contains("is used instead of"), "{plan}");
     Ok(())
 }
 

@@ -1,10 +1,10 @@
 //! What differs between two key spaces.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use eyrie_milvus::history::{Deployments, MilvusEvent};
 use eyrie_milvus::{Layout, LossImpact, ObjectRoot, References, find_root};
+use eyrie_paged::PagedMap;
 use eyrie_text::{byte_size, printable};
 use serde::Serialize;
 
@@ -106,8 +106,8 @@ impl KeyDifferences {
 }
 
 /// The size of each needed object.
-fn objects(space: &KeySpace, is_wanted: impl Fn(&str) -> bool) -> BTreeMap<String, u64> {
-    let mut all = BTreeMap::new();
+fn objects(space: &KeySpace, is_wanted: impl Fn(&str) -> bool) -> PagedMap<String, u64> {
+    let mut all = PagedMap::new();
     for layout in Layout::detect(space.iter()).into_iter().filter(|layout| is_wanted(&layout.roots.root)) {
         let references = References::of(layout.roots, ObjectRoot::bucket(""), space.iter());
         let needed = references.iter().filter(|one| matches!(one.need, LossImpact::Required | LossImpact::Rebuilt));
@@ -116,8 +116,8 @@ fn objects(space: &KeySpace, is_wanted: impl Fn(&str) -> bool) -> BTreeMap<Strin
     all
 }
 
-fn only_in(one: &BTreeMap<String, u64>, other: &BTreeMap<String, u64>) -> (u64, u64) {
-    let only = one.iter().filter(|(path, _)| !other.contains_key(*path));
+fn only_in(one: &PagedMap<String, u64>, other: &PagedMap<String, u64>) -> (u64, u64) {
+    let only = one.iter().filter(|(path, _)| !other.contains_key(path));
     only.fold((0, 0), |(count, bytes), (_, len)| (count + 1, len.saturating_add(bytes)))
 }
 

@@ -119,7 +119,7 @@ impl Copying<'_> {
         let (entry, to) = (&object.entry, self.target.bucket);
         let name = self.target.name(&entry.source);
         if let Some(file) = moved.get(&entry.source) {
-            return objects::write_moved(archive, identities, file, to, &name).await;
+            return objects::write_moved(archive, identities, (file, &entry.stored), to, &name).await;
         }
         if entry.len > RESTORED_AT_ONCE_LEN_MAX && names::packed_at(&entry.stored.path).is_none() {
             return match action {

@@ -2,6 +2,7 @@
 //! whose name is free is copied within the store, then verified, and deleted if its hash is wrong.
 
 use eyrie_archive::names::{self, Encoding};
+use eyrie_archive::record::Stored;
 use eyrie_archive::{Entry, Sha256};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, CopyCheck};
@@ -82,15 +83,16 @@ async fn copy_plain(archive: &Bucket, entry: &Entry, to: &Bucket, name: &str) ->
     Err(Error::damaged(&entry.stored.path, "checksum mismatch; the copy was deleted"))
 }
 
-/// Writes a file of a Milvus snapshot with its new paths.
+/// Writes a file of a Milvus snapshot with its new paths. `stored` is its current place in the archive.
 pub(super) async fn write_moved(
     archive: &Bucket,
     identities: &Identities,
-    file: &MovedFile,
+    (file, stored): (&MovedFile, &Stored),
     to: &Bucket,
     name: &str,
 ) -> Result<()> {
-    let archived = download::object(archive, identities, &file.archived).await?;
+    let entry = Entry { stored: stored.clone(), ..file.archived.clone() };
+    let archived = download::object(archive, identities, &entry).await?;
     let Some(restored) = file.restored(&archived) else {
         let cause = format!("{name} does not match the restore plan");
         return Err(Error::new(ErrorKind::Unverified, cause).advise("run the same command again"));

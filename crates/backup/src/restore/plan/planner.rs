@@ -61,8 +61,7 @@ impl<'p> Planner<'p> {
     /// Makes the plan.
     pub(super) async fn plan(mut self, read: Metadata, reporter: &Reporter, began: Instant) -> Result<PreparedRestore> {
         let Self { archive, request, point, .. } = self;
-        let source_digest = read.keys.digest().clone();
-        let at_ms = UnixMillis(read.at_ms);
+        let (source_digest, at_ms) = (read.keys.digest().clone(), UnixMillis(read.at_ms));
         let mut rpo = self.measure_rpo(&read.keys, at_ms);
 
         let Selection { found, left_out, removals, moved, mut objects, is_unchecked } =
@@ -70,7 +69,6 @@ impl<'p> Planner<'p> {
         let mut step_context = self.step_context(&found);
         let rows = self.plan_rows((&read.keys, at_ms), &found, objects.target.as_ref(), &step_context).await?;
         let (keys, mut changes) = self.change_keys(read.keys, removals, &found, &mut objects, rows.as_ref())?;
-        keys.check_pairs()?;
         if let Some(rows) = &rows {
             rows::deduct_replayed(rows, &mut changes, &mut rpo);
             step_context.queue_steps =
@@ -84,7 +82,6 @@ impl<'p> Planner<'p> {
         self.note_clocks(&changes);
         self.warnings.extend(objects.findings.warning());
 
-        let bytes_to_copy = objects.plan.as_ref().map_or(0, |plan| plan.copy_bytes);
         let plan = RestorePlan {
             archive: self.catalog.archive().to_string(),
             from: archive.to_string(),
@@ -98,9 +95,7 @@ impl<'p> Planner<'p> {
             final_revision: Revision(final_revision),
             metadata: request.metadata.as_ref().map(MetadataTarget::names).unwrap_or_default(),
             objects: objects.plan,
-            rows: rows.as_ref().and_then(|rows| {
-                Some(rows.describe(&found.iter().find(|one| one.layout.roots.root == rows.root)?.catalog))
-            }),
+            rows: rows.as_ref().and_then(|rows| rows::describe(rows, &found)),
             milvus: found.iter().map(|found| Description::of(&found.layout, &found.catalog)).collect(),
             left_out,
             changes,
@@ -109,7 +104,7 @@ impl<'p> Planner<'p> {
             not_restored,
             notes: [objects.steps.notes.clone(), self.notes].concat(),
             read_bytes: read.stored_bytes,
-            objects_secs: estimated_secs(bytes_to_copy, read.stored_bytes, began),
+            objects_secs: estimated_secs(objects.steps.object_bytes, read.stored_bytes, began),
             steps: objects.steps,
         };
         Ok(PreparedRestore {
@@ -202,13 +197,14 @@ impl<'p> Planner<'p> {
         rows: Option<&PreparedRows>,
     ) -> Result<(LiveKeys, Vec<TransformReport>)> {
         let Some(changes) = self.request.changes.as_ref().filter(|_| self.request.metadata.is_some()) else {
-            return Ok((keys, Vec::new()));
+            return keys.check_pairs().map(|()| (keys, Vec::new()));
         };
         let keys_to_remove = std::mem::take(&mut objects.keys_to_remove);
         let roots = objects.target.as_ref().and_then(|target| target.from.clone().zip(target.at.clone()));
         let typed = &self.request.invocation.command_line;
         let shared = SharedChanges { changes, objects: roots, used_log_id: revisions::used_log_id(self.catalog), rows };
         let (edits, reports) = milvus::edits(&keys, removals, found, keys_to_remove, shared, typed)?;
+        keys.check_pairs()?;
         Ok((keys.edit(edits)?, reports))
     }
 

@@ -13,7 +13,7 @@ use crate::repository::catalog;
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::next_steps::StepContext;
 use crate::restore::request::ObjectsTarget;
-use crate::restore::rows::{PreparedRows, QueueTarget, RowPlanner, RowSource};
+use crate::restore::rows::{PreparedRows, QueueTarget, RowPlanner, RowSource, RowsPlan};
 
 impl Planner<'_> {
     /// The revision at the end of the row log, if `latest` is a few seconds ahead of it and the log is to be replayed.
@@ -80,6 +80,11 @@ impl Planner<'_> {
         }
         planner.plan(keys, &mut self.warnings).await
     }
+}
+
+/// The replay as the plan shows it.
+pub(super) fn describe(rows: &PreparedRows, found: &[MilvusInstance]) -> Option<RowsPlan> {
+    Some(rows.describe(&found.iter().find(|one| one.layout.roots.root == rows.root)?.catalog))
 }
 
 /// Removes what the replay brings back from the losses.
