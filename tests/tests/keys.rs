@@ -139,6 +139,18 @@ fn catalog_and_key_files_stand_in_for_each_other() -> Result<()> {
 }
 
 #[test]
+fn a_copy_of_a_rebuilt_catalog_has_the_key_rings() -> Result<()> {
+    let (milvus, old, new) = with_backup()?;
+    milvus.backup_ok(&format!("keys rotate --from {old} --to {new} --identity old"))?;
+    fs::remove_dir_all(milvus.path("archive/catalog"))?;
+
+    milvus.backup_ok("rebuild --identity old --identity new")?;
+    milvus.backup_ok("copy --to ./replica")?;
+    assert!(files(&milvus.path("replica/keys"))? == files(&milvus.path("archive/keys"))?);
+    Ok(())
+}
+
+#[test]
 fn a_removal_says_which_files_the_remaining_key_cannot_read() -> Result<()> {
     let (milvus, old, new) = with_backup()?;
     milvus.configure(&format!("recipients: [{new}]"))?;

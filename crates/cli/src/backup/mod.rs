@@ -151,7 +151,15 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         Ok(arguments) => arguments,
         Err(code) => return code,
     };
-    if matches!(arguments.command, Command::Take(_) | Command::Tail(_) | Command::Restore(_)) {
+    if matches!(
+        arguments.command,
+        Command::Take(_)
+            | Command::Tail(_)
+            | Command::Restore(_)
+            | Command::Verify(_)
+            | Command::Expire(_)
+            | Command::Copy(_)
+    ) {
         crate::memory::use_small_pages();
         crate::memory::release_early();
     }
