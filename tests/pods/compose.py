@@ -103,5 +103,6 @@ def test(name, services, archive, warning):
     passed(name)
 
 
-test("three-services", THREE_SERVICES, "s3://backups/milvus", "on the same server")
-test("embedded", ONE_SERVICE, HOME / "archive", "on the same disk")
+if __name__ == "__main__":
+    test("three-services", THREE_SERVICES, "s3://backups/milvus", "on the same server")
+    test("embedded", ONE_SERVICE, HOME / "archive", "on the same disk")

@@ -142,9 +142,10 @@ goes-on  milvus-backup server -p 8081
 ";
 
 /// Commands that other tests run, for they need more than one Milvus (`salvage.rs`), a known history (`holds.rs`,
-/// `keys.rs`) or leave an agent running (`init.rs`).
-const ELSEWHERE: [&str; 7] = [
+/// `keys.rs`) or an agent that keeps running (`init.rs`, `pods.rs`).
+const ELSEWHERE: [&str; 8] = [
     "backup init",
+    "backup recover",
     "backup keys add",
     "backup keys remove",
     "backup keys rotate",

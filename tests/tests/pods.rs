@@ -33,6 +33,26 @@ fn init_protects_a_milvus_in_compose() -> Result<()> {
     run_script(command.arg("compose").arg(&Program::under_test()?.serve[0]), "compose.py")
 }
 
+#[test]
+#[ignore = "needs root, and takes minutes"]
+fn recover_restores_a_milvus_on_etcd_in_pods() -> Result<()> {
+    run_in_cluster("recover.py")
+}
+
+#[test]
+#[ignore = "needs root, and takes minutes"]
+fn recover_restores_a_milvus_on_eyrie_in_pods() -> Result<()> {
+    run_in_cluster("recover_eyrie.py")
+}
+
+#[test]
+#[ignore = "needs root and Docker's client, and takes minutes"]
+fn recover_restores_a_milvus_in_compose() -> Result<()> {
+    let state = tempfile::tempdir()?;
+    let mut command = cluster(state.path())?;
+    run_script(command.arg("compose").arg(&Program::under_test()?.serve[0]), "recover_compose.py")
+}
+
 /// Everything in the cluster ends with this process.
 struct Node(Child);
 

@@ -22,7 +22,7 @@ const BACKUP: Layers = Layers { source: "crates/backup/src", order: BACKUP_ORDER
 
 const BACKUP_ORDER: &[&[&str]] = &[
     &["lib"],
-    &["agent"],
+    &["agent", "recovery"],
     &["collection", "drill", "open", "heal"],
     &["restore", "history", "live"],
     &["flush"],

@@ -5,7 +5,7 @@
 //! Each folder uses only those below it:
 //!
 //! ```text
-//! agent
+//! agent  recovery
 //! collection  drill  open  heal
 //! restore  history  live
 //! flush
@@ -34,6 +34,7 @@ pub mod objects;
 pub mod open;
 mod ports;
 pub mod progress;
+pub mod recovery;
 pub mod repository;
 pub mod restore;
 mod scratch;

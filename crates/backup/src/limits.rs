@@ -436,3 +436,12 @@ pub(crate) const OBJECTS_COMPARED_AT_ONCE: usize = 2000;
 
 /// Revisions that wait in memory for an index that can't be read. The next run reads them from the source again.
 pub(crate) const REVISIONS_BEHIND_MAX: usize = 100_000;
+
+/// Time in which the store must serve a read when a recovery examines it: several elections.
+pub(crate) const RECOVERY_STORE_LIMIT: Duration = Duration::from_secs(20);
+/// Time limit of one attempt to check a collection, the store or the archive in a recovery.
+pub(crate) const RECOVERY_CALL_LIMIT: Duration = Duration::from_secs(120);
+/// Pause between two such attempts. Each may read the catalog.
+pub(crate) const RECOVERY_POLL: Duration = Duration::from_secs(2);
+/// How long a recovery reports lost messages of the queue. After a day, a rollback would lose more than it restores.
+pub(crate) const RECOVERY_QUEUE_LOSS_MS: u64 = 24 * 3600 * 1000;

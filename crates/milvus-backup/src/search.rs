@@ -10,6 +10,7 @@ use eyrie_object_storage::bucket::Secret;
 use serde::Serialize;
 
 use crate::config::{MilvusSettings, Tls};
+use crate::milvus::Version;
 use crate::restore::{TTL, count, count_loaded};
 use crate::{Error, ErrorKind, Milvus, Result};
 
@@ -37,7 +38,16 @@ pub async fn connect(address: SocketAddr, login: Option<(String, Secret)>) -> Re
     let ((user, password), (ca, server_name, identity, rest, management)) = (login.unzip(), Default::default());
     let (address, port, tls) = (address.ip().to_string(), address.port(), Tls::Disabled);
     let settings = MilvusSettings { address, port, user, password, tls, ca, server_name, identity, rest, management };
-    let milvus = Milvus::connect(&settings).await?;
+    connect_ready(&settings).await
+}
+
+/// Connects, and lists the collections.
+///
+/// # Errors
+/// Milvus is not ready.
+#[boxed]
+pub async fn connect_ready(settings: &MilvusSettings) -> Result<Milvus> {
+    let milvus = Milvus::connect(settings).await?;
     milvus.show_collections(pb::ShowCollectionsRequest::default()).await?;
     Ok(milvus)
 }
@@ -69,6 +79,25 @@ pub async fn load_and_search(milvus: &Milvus, name: &CollectionName) -> Result<S
         release(milvus, name).await?;
         milvus.load_collection(load).await?;
     }
+    let rows =
+        count_loaded(milvus, name).await?.ok_or_else(|| Error::new(ErrorKind::Unavailable, "it is not loaded"))?;
+    Ok(Searched { collection, rows, loaded: true, results: search_vectors(milvus, name).await?, rows_expire })
+}
+
+/// Counts the rows of a collection, and searches it if Milvus is meant to load it. Loads and releases nothing.
+///
+/// # Errors
+/// It is not loaded yet, or Milvus failed.
+#[boxed]
+pub async fn count_and_search(milvus: &Milvus, name: &CollectionName, is_loaded: bool) -> Result<Searched> {
+    let rows_expire = milvus.collection(name).await?.properties.iter().any(|one| one.key == TTL && one.value != "0");
+    let collection = name.to_string();
+    // Queries can count since 2.3.
+    if !is_loaded || milvus.version() < Version(2, 3, 0) {
+        let results = if is_loaded { search_vectors(milvus, name).await? } else { None };
+        return Ok(Searched { collection, rows: count(milvus, name).await?, loaded: false, results, rows_expire });
+    }
+
     let rows =
         count_loaded(milvus, name).await?.ok_or_else(|| Error::new(ErrorKind::Unavailable, "it is not loaded"))?;
     Ok(Searched { collection, rows, loaded: true, results: search_vectors(milvus, name).await?, rows_expire })

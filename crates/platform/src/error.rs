@@ -41,6 +41,12 @@ impl Error {
         Self { next: Some(next.into()), ..self }
     }
 
+    /// Sets the next step, unless there is one.
+    #[must_use]
+    pub fn or_advise(self, next: &str) -> Self {
+        Self { next: self.next.or_else(|| Some(next.to_owned())), ..self }
+    }
+
     /// Sets what is still safe.
     #[must_use]
     pub fn safe(self, safe: impl Into<String>) -> Self {

@@ -24,3 +24,10 @@ pub(crate) fn innermost_mount<'a>(mounts: &'a Value, field: &str, path: &str) ->
         items(mounts).iter().filter(|mount| mount[field].is_string() && path.starts_with(text(&mount[field])));
     containing.max_by_key(|mount| text(&mount[field]).len())
 }
+
+/// Removes fields from an object.
+pub(crate) fn remove_fields(object: &mut Value, names: &[&str]) {
+    if let Some(fields) = object.as_object_mut() {
+        fields.retain(|name, _| !names.contains(&name.as_str()));
+    }
+}

@@ -12,6 +12,7 @@ pub mod init;
 mod json;
 pub mod kubernetes;
 pub mod limits;
+pub mod recover;
 pub mod settings;
 mod tool;
 

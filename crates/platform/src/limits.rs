@@ -1,5 +1,7 @@
 //! Sizes and time limits, with their reasons.
 
+use std::time::Duration;
+
 /// Time limit of one request to the API server. Without one, `kubectl` waits for ever for a server that hangs.
 pub const REQUEST_TIMEOUT_FLAG: &str = "--request-timeout=60s";
 /// Lines at the end of a tool's error output that a message repeats. The cause is in the last ones.
@@ -14,3 +16,25 @@ pub const CHECK_POD_LIFE_SECS: u32 = 900;
 pub const CHECK_POD_POLL: std::time::Duration = std::time::Duration::from_secs(2);
 /// Lines at the end of the agent's log that are shown when it does not work.
 pub const AGENT_LOG_LINES: usize = 6;
+/// First pause between two polls: short steps end soon.
+pub const POLL_FIRST: Duration = Duration::from_millis(500);
+/// Longest pause between two polls. Each one starts `kubectl`.
+pub const POLL_MAX: Duration = Duration::from_secs(3);
+/// Time that Milvus gets to stop. It often hangs then, and a kill loses no acknowledged write.
+pub const MILVUS_STOP_GRACE: Duration = Duration::from_secs(15);
+/// Time in which the agent archives Milvus's last writes, which takes it two seconds, before it is stopped.
+pub const AGENT_CATCH_UP: Duration = Duration::from_secs(5);
+/// Time in which a worker must start and get its order, including the pull of its image and the attachment of volumes.
+pub const WORKER_START_LIMIT: Duration = Duration::from_secs(600);
+/// Time after which Kubernetes deletes a finished Job that an interrupted command has left.
+pub const JOB_KEPT_SECS: u64 = 3600;
+/// Lines at the end of a worker's log that are searched for its reply.
+pub const LOG_TAIL_FLAG: &str = "--tail=50";
+/// Age up to which a plan is continued although Milvus still runs: the command was interrupted in its first step.
+pub const PLAN_VALID_SECS: u64 = 900;
+/// Collections that a plan lists, so that it fits on a screen.
+pub const COLLECTIONS_SHOWN_MAX: usize = 20;
+/// Time after which the user is told why a worker has not started. Most pods start sooner.
+pub const WAIT_REPORTED_AFTER: Duration = Duration::from_secs(20);
+/// Time in which a running backup archives a revision. It collects the changes of an idle Milvus for 30 seconds.
+pub const ARCHIVED_WITHIN: Duration = Duration::from_secs(60);

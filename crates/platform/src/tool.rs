@@ -1,7 +1,7 @@
 //! Runs the user's programs, without a shell.
 
 use std::ffi::OsString;
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
@@ -83,6 +83,14 @@ impl Tool {
     /// # Errors
     /// It cannot be started.
     pub fn output(&self, args: &[&str], stdin: &[u8]) -> Result<Output> {
+        self.stream(args, stdin, |_| {})
+    }
+
+    /// Like [`Self::output`], and passes each line of standard error to `show` as it arrives.
+    ///
+    /// # Errors
+    /// It cannot be started.
+    pub fn stream(&self, args: &[&str], stdin: &[u8], mut show: impl FnMut(&str) + Send) -> Result<Output> {
         let cannot_run = |error: std::io::Error| {
             Error::new(ErrorKind::Tool, format!("cannot run {}: {error}", self.program))
                 .advise(format!("install {}, or add its folder to PATH", self.program))
@@ -91,19 +99,24 @@ impl Tool {
         command.args(&self.leading).args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(cannot_run)?;
 
-        let pipe = child.stdin.take();
+        let input = child.stdin.take();
+        let lines = child.stderr.take().map(|pipe| BufReader::new(pipe).split(b'\n'));
+        let mut stderr = String::new();
         let ended = std::thread::scope(|scope| {
             // A program that ends without reading its input reports that by its exit code.
-            scope.spawn(move || pipe.map(|mut pipe| pipe.write_all(stdin)));
+            scope.spawn(move || input.map(|mut pipe| pipe.write_all(stdin)));
+            scope.spawn(|| {
+                for line in lines.into_iter().flatten().map_while(Result::ok) {
+                    let line = String::from_utf8_lossy(&line);
+                    show(line.trim_end());
+                    stderr.extend([&*line, "\n"]);
+                }
+            });
             child.wait_with_output()
         });
         let ended = ended.map_err(cannot_run)?;
 
-        Ok(Output {
-            code: ended.status.code(),
-            stdout: String::from_utf8_lossy(&ended.stdout).into_owned(),
-            stderr: String::from_utf8_lossy(&ended.stderr).into_owned(),
-        })
+        Ok(Output { code: ended.status.code(), stdout: String::from_utf8_lossy(&ended.stdout).into_owned(), stderr })
     }
 
     /// The call as a user would type it.

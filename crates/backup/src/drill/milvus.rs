@@ -154,7 +154,7 @@ async fn check(
 }
 
 /// Checks a sample of the primary keys whose last message is an insert, and of those whose last one is a delete.
-async fn compare_keys(
+pub(crate) async fn compare_keys(
     milvus: &Milvus,
     name: &CollectionName,
     replayed: &Replayed,

@@ -25,6 +25,7 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 
+pub(crate) use self::milvus::compare_keys;
 pub use self::milvus::{MilvusCommand, MilvusReport};
 use self::objects::NeededObjects;
 pub use self::report::{CommandReport, DrillReport};

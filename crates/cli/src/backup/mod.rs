@@ -20,6 +20,7 @@ mod objects;
 mod open;
 mod protection;
 mod rebuild;
+mod recover;
 mod restore;
 mod settings;
 mod show;
@@ -52,6 +53,7 @@ const REFUSED: i32 = 2;
     after_help = "\
 Common tasks:
   Protect a running Milvus:      eyrie backup init --kubernetes milvus/my-release --archive s3://backups/milvus
+  Recover after a loss:          eyrie backup recover --kubernetes milvus/my-release --identity eyrie-backup.key
   List what can be restored:     eyrie backup list --config eyrie.yaml
   Show the contents:             eyrie backup show --config eyrie.yaml
   Find out what happened:        eyrie backup history --config eyrie.yaml
@@ -123,6 +125,10 @@ enum Command {
     /// Restore to a point in time: metadata to data directories or a snapshot file, objects to a bucket; or one
     /// collection into a running Milvus
     Restore(Box<restore::Restore>),
+    /// Find out what a Milvus in Kubernetes or Compose has lost, restore it there, and check the result
+    Recover(Box<recover::Recover>),
+    #[command(hide = true)]
+    RecoverWorker(Box<recover::worker::RecoverWorker>),
     /// Write the collections of a point in time as a backup in the format of milvus-backup
     Export(Box<export::Export>),
     /// Test a restore in a temporary directory and report RPO and RTO
@@ -196,6 +202,8 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
             Command::Ls(ls) => ls.run().await,
             Command::Get(get) => get.run().await,
             Command::Restore(restore) => restore.run().await,
+            Command::Recover(recover) => recover.run(),
+            Command::RecoverWorker(worker) => worker.run().await,
             Command::Export(export) => export.run().await,
             Command::Drill(drill) => drill.run().await,
             Command::Keys(keys) => keys.run().await,

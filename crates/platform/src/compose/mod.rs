@@ -1,6 +1,7 @@
 //! A Milvus in a Compose project, also one container with an embedded etcd.
 
 mod discover;
+mod site;
 #[cfg(test)]
 mod tests;
 
@@ -9,6 +10,7 @@ use std::path::PathBuf;
 
 pub use discover::{discover, project_of};
 use serde_json::Value;
+pub use site::ComposeSite;
 
 use crate::Tool;
 use crate::json::{fields, innermost_mount, items, text};

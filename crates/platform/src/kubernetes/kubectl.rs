@@ -65,6 +65,14 @@ impl Kubectl {
         let args = ["apply", "--filename=-", REQUEST_TIMEOUT_FLAG];
         self.tool.run_with_input(&args, object.to_string().as_bytes()).map(drop)
     }
+
+    /// Sends an object with `create` or `replace`, and returns it as it was stored.
+    pub(crate) fn submit(&self, verb: &str, object: &Value) -> Result<Value> {
+        let args = [verb, "--filename=-", "--output=json", REQUEST_TIMEOUT_FLAG];
+        serde_json::from_str(&self.tool.run_with_input(&args, object.to_string().as_bytes())?).map_err(|error| {
+            Error::new(ErrorKind::Tool, format!("`{}` did not print JSON: {error}", self.tool.command_line(&args)))
+        })
+    }
 }
 
 impl Objects for Kubectl {

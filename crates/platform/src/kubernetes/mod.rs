@@ -1,15 +1,20 @@
 //! A Milvus in Kubernetes, from its Helm chart or its operator.
 
 mod discover;
+mod job;
 mod kubectl;
+mod layout;
+mod site;
 #[cfg(test)]
 mod tests;
+mod worker;
 mod workload;
 
 use std::str::FromStr;
 
 pub use discover::{Objects, discover};
 pub use kubectl::Kubectl;
+pub use site::KubernetesSite;
 pub use workload::{Mount, Workload};
 
 use crate::limits::NAME_BYTES_MAX;

@@ -1,0 +1,146 @@
+//! Replaces the content of a data directory, which may be a mount point.
+//!
+//! ```text
+//! restore into DIR/.eyrie-recover ─▶ old entries to DIR/before-recover.partial ─▶ rename that ─▶ new entries to DIR
+//! ```
+//! After an interruption, all steps are repeated. Only the staging folder is ever deleted.
+
+use std::ffi::OsString;
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use eyrie_disk::atomic;
+use eyrie_disk::datadir::{DataDir, Kind};
+
+use crate::{Error, Result};
+
+const STAGING: &str = ".eyrie-recover";
+/// The beginning of the names of folders with earlier content.
+const KEPT_PREFIX: &str = "before-recover";
+
+/// Whether a directory has a store, also a damaged one. One that cannot be read counts as a store.
+pub fn has_store(data_dir: &Path) -> bool {
+    match DataDir::inspect(data_dir) {
+        Ok(Kind::Absent | Kind::Empty | Kind::Unfinished | Kind::UnfinishedRestore | Kind::Foreign { .. }) => false,
+        // etcd creates its database before it knows whether it may start
+        Ok(Kind::Etcd) => match names_in(&data_dir.join("member/wal")) {
+            Ok(names) => !names.is_empty(),
+            Err(error) => error.kind() != io::ErrorKind::NotFound,
+        },
+        _ => true,
+    }
+}
+
+/// A data directory whose new content is being written.
+pub(super) struct Staging {
+    data_dir: PathBuf,
+}
+
+impl Staging {
+    /// Creates the directory if it is missing, and an empty staging folder in it.
+    pub(super) fn begin(data_dir: &Path) -> Result<Self> {
+        let staging = data_dir.join(STAGING);
+        let begin = || {
+            create_like_parent(data_dir)?;
+            if staging.exists() {
+                std::fs::remove_dir_all(&staging)?;
+            }
+            atomic::create_dir(&staging)
+        };
+        begin().map_err(|cause| Error::local("create", &staging, cause))?;
+        Ok(Self { data_dir: data_dir.to_owned() })
+    }
+
+    /// Where the new store must be written.
+    pub(super) fn path(&self) -> PathBuf {
+        self.data_dir.join(STAGING).join("store")
+    }
+
+    /// Puts the new store in place. Returns the folders with earlier content whose names have this label.
+    pub(super) fn install(self, label: &str) -> Result<Vec<PathBuf>> {
+        let install = || {
+            give_to(&self.path(), &std::fs::metadata(&self.data_dir)?)?;
+            self.move_old_aside(label)?;
+            for name in names_in(&self.path())? {
+                std::fs::rename(self.path().join(&name), self.data_dir.join(&name))?;
+            }
+            atomic::sync_dir(&self.data_dir)?;
+            std::fs::remove_dir_all(self.data_dir.join(STAGING))?;
+            labelled_in(&self.data_dir, label)
+        };
+        install().map_err(|cause| Error::local("replace the content of", &self.data_dir, cause))
+    }
+
+    fn move_old_aside(&self, label: &str) -> io::Result<()> {
+        let partial = self.data_dir.join(format!("{KEPT_PREFIX}.partial"));
+        let stays = |name: &OsString| {
+            name == STAGING || name == "lost+found" || name.as_encoded_bytes().starts_with(KEPT_PREFIX.as_bytes())
+        };
+        let mut old = names_in(&self.data_dir)?;
+        old.retain(|name| !stays(name));
+
+        // A server that was started after an interruption has written these names again.
+        if old.iter().any(|name| partial.join(name).exists()) {
+            atomic::rename(&partial, &self.data_dir.join(unused_label(&[&self.data_dir], label)))?;
+        }
+        for name in &old {
+            atomic::create_dir(&partial)?;
+            std::fs::rename(self.data_dir.join(name), partial.join(name))?;
+        }
+        if partial.exists() {
+            atomic::sync_dir(&partial)?;
+            atomic::rename(&partial, &self.data_dir.join(unused_label(&[&self.data_dir], label)))?;
+        }
+        Ok(())
+    }
+}
+
+/// `label`, or with a number if a name in one of these folders ends with it.
+pub(super) fn unused_label(folders: &[&Path], label: &str) -> String {
+    let names: Vec<OsString> = folders.iter().flat_map(|folder| names_in(folder).unwrap_or_default()).collect();
+    let mut candidate = label.to_owned();
+    for number in 2.. {
+        if !names.iter().any(|name| name.as_encoded_bytes().ends_with(candidate.as_bytes())) {
+            break;
+        }
+        candidate = format!("{label}-{number}");
+    }
+    candidate
+}
+
+/// The entries of a folder whose names have this label, sorted.
+pub(super) fn labelled_in(folder: &Path, label: &str) -> io::Result<Vec<PathBuf>> {
+    let names = names_in(folder)?.into_iter().filter(|name| name.to_string_lossy().contains(label));
+    Ok(names.map(|name| folder.join(name)).collect())
+}
+
+fn names_in(folder: &Path) -> io::Result<Vec<OsString>> {
+    let mut names: Vec<OsString> =
+        std::fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<_>>()?;
+    names.sort();
+    Ok(names)
+}
+
+/// Creates a private folder and its missing parents, for the owner of the nearest one that exists.
+fn create_like_parent(folder: &Path) -> io::Result<()> {
+    if folder.exists() {
+        return Ok(());
+    }
+    let parent = atomic::parent_of(folder);
+    create_like_parent(parent)?;
+    std::fs::DirBuilder::new().mode(0o700).create(folder)?;
+    give_to(folder, &std::fs::metadata(parent)?)?;
+    atomic::sync_dir(parent)
+}
+
+/// If this process is root, gives a tree to the owner of another file.
+fn give_to(path: &Path, model: &std::fs::Metadata) -> io::Result<()> {
+    if !rustix::process::geteuid().is_root() || model.uid() == 0 {
+        return Ok(());
+    }
+    if std::fs::symlink_metadata(path)?.is_dir() {
+        names_in(path)?.iter().try_for_each(|name| give_to(&path.join(name), model))?;
+    }
+    std::os::unix::fs::lchown(path, Some(model.uid()), Some(model.gid()))
+}

@@ -1,0 +1,227 @@
+//! Restores one point in time in parts: objects and queue once, and each member by itself.
+
+use std::path::{Path, PathBuf};
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::{PointInTime, TimelineId};
+use eyrie_message_queue::{Queue, QueueConfig};
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::Identities;
+use eyrie_object_storage::progress::Reporter;
+
+use super::data_dir::{Staging, labelled_in, unused_label};
+use super::live::open_bucket;
+use crate::config::Config;
+use crate::limits::BUMP_REVISION;
+use crate::maintenance::readers::ReaderLease;
+use crate::restore::{
+    Changes, ClusterTarget, Invocation, MetadataTarget, ObjectMode, ObjectsTarget, PreparedRestore, QueueTarget,
+    Request, RestorePlan, prepare,
+};
+use crate::scratch::Scratch;
+use crate::{Error, ErrorKind, Result};
+
+/// A point in time. As long as the archive does not change, every part gets the same metadata.
+#[derive(Debug)]
+pub struct RecoveredPoint<'a> {
+    /// The agent's configuration.
+    pub config: &'a Config,
+    /// The private keys.
+    pub identities: &'a Identities,
+    /// The point in time.
+    pub at: PointInTime,
+    /// Its timeline.
+    pub timeline: Option<TimelineId>,
+    /// Accepts that the archive lacks objects.
+    pub is_partial: bool,
+    /// Milvus replays its present queue.
+    pub keeps_queue: bool,
+    /// The folder of Milvus's queue, if that is a rocksmq on a volume.
+    pub rocksmq: Option<PathBuf>,
+    /// The user's command.
+    pub invocation: Invocation,
+    /// Receives the progress.
+    pub reporter: &'a Reporter,
+}
+
+/// What a part of a restore has done.
+#[derive(Debug)]
+pub struct Replaced {
+    /// The plan of the metadata.
+    pub plan: RestorePlan,
+    /// The objects that were copied.
+    pub objects_copied: u64,
+    /// Where the previous files are now.
+    pub moved: Vec<PathBuf>,
+    /// What the user must know.
+    pub warnings: Vec<String>,
+}
+
+/// What a restore does with Milvus's bucket.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BucketUse {
+    Ignore,
+    Check,
+    Fill,
+}
+
+impl RecoveredPoint<'_> {
+    /// Plans the metadata. Reads only the archive.
+    ///
+    /// # Errors
+    /// The point in time cannot be restored.
+    #[boxed(?Send)]
+    pub async fn plan(&self) -> Result<RestorePlan> {
+        let scratch = self.scratch()?;
+        let prepared = self.prepare(&scratch, None, BucketUse::Ignore, self.private_queue(&scratch)).await?;
+        Ok(prepared.plan().clone())
+    }
+
+    /// Whether Milvus's bucket has all objects of a plan.
+    ///
+    /// # Errors
+    /// The queue cannot be kept, or a temporary file has failed.
+    #[boxed(?Send)]
+    pub async fn has_objects(&self, plan: &RestorePlan) -> Result<bool> {
+        let scratch = self.scratch()?;
+        if self.keeps_queue {
+            self.prepare(&scratch, None, BucketUse::Ignore, self.real_queue()).await?;
+        }
+        Ok(self.prepare_checked(&scratch, plan, self.private_queue(&scratch)).await.is_some())
+    }
+
+    /// Moves a rocksmq aside, restores the missing objects, and rebuilds the queue.
+    ///
+    /// # Errors
+    /// The archive, the bucket or the queue has failed.
+    #[boxed(?Send)]
+    pub async fn restore_data(&self, label: &str) -> Result<Replaced> {
+        let scratch = self.scratch()?;
+        let plan =
+            self.prepare(&scratch, None, BucketUse::Ignore, self.unwritten_queue(&scratch)).await?.plan().clone();
+        let moved = self.move_queue_aside(label).await?;
+
+        // Filling a bucket reads every object that it has, so an intact one is only checked.
+        let prepared = match self.prepare_checked(&scratch, &plan, self.real_queue()).await {
+            Some(checked) => checked,
+            None => self.prepare(&scratch, None, BucketUse::Fill, self.real_queue()).await?,
+        };
+        let archive = Bucket::open(&self.config.archive)?;
+        let lease = ReaderLease::acquire(&archive, &[(plan.timeline, plan.revision)], self.reporter).await;
+        let report = prepared.run(self.reporter).await;
+        lease.release().await;
+
+        let report = report?;
+        Ok(Replaced { plan, objects_copied: report.objects_copied, moved, warnings: report.warnings.clone() })
+    }
+
+    /// Replaces the data directory of the one member that `cluster` writes.
+    ///
+    /// # Errors
+    /// The archive or the directory has failed.
+    #[boxed(?Send)]
+    pub async fn restore_member(&self, mut cluster: ClusterTarget, label: &str) -> Result<Replaced> {
+        let [member] = &mut cluster.write[..] else {
+            return Err(Error::new(ErrorKind::Internal, "a worker restores exactly one member"));
+        };
+        let staging = Staging::begin(&member.data_dir)?;
+        member.data_dir = staging.path();
+
+        let scratch = self.scratch()?;
+        let prepared = self.prepare(&scratch, Some(cluster), BucketUse::Ignore, self.unwritten_queue(&scratch)).await?;
+        let plan = prepared.plan().clone();
+        drop(prepared.without_copies().run(self.reporter).await?);
+
+        Ok(Replaced { plan, objects_copied: 0, moved: staging.install(label)?, warnings: Vec::new() })
+    }
+
+    /// The restore that copies nothing, if the bucket has all objects and the metadata is that of `plan`.
+    async fn prepare_checked(
+        &self,
+        scratch: &Scratch,
+        plan: &RestorePlan,
+        queue: QueueTarget,
+    ) -> Option<PreparedRestore> {
+        let checked = self.prepare(scratch, None, BucketUse::Check, queue).await.ok()?;
+        let is_equal =
+            checked.plan().revision == plan.revision && checked.plan().restored_digest == plan.restored_digest;
+        is_equal.then_some(checked)
+    }
+
+    /// Without `cluster`, the metadata goes to a temporary file.
+    async fn prepare(
+        &self,
+        scratch: &Scratch,
+        cluster: Option<ClusterTarget>,
+        bucket_use: BucketUse,
+        queue: QueueTarget,
+    ) -> Result<PreparedRestore> {
+        let archive = Bucket::open(&self.config.archive)?;
+        let milvus = open_bucket(self.config)?;
+        let bucket = if bucket_use == BucketUse::Ignore { Bucket::memory() } else { milvus.bucket };
+        let root = Some(milvus.objects_at);
+        let target =
+            ObjectsTarget { bucket, at: root.clone(), from: root, into_existing: bucket_use == BucketUse::Fill };
+
+        let request = Request {
+            at: self.at,
+            timeline: self.timeline,
+            metadata: Some(
+                cluster.map_or_else(|| MetadataTarget::Snapshot(scratch.path().join("db")), MetadataTarget::Members),
+            ),
+            objects: if bucket_use == BucketUse::Check {
+                ObjectMode::Check(target)
+            } else {
+                ObjectMode::Restore(target)
+            },
+            changes: Some(Changes { keep_queue: self.keeps_queue, queue, ..Changes::default() }),
+            bump_revision: BUMP_REVISION,
+            partial: self.is_partial && bucket_use != BucketUse::Check,
+            scratch: scratch.path().to_owned(),
+            pin: self.config.pin(&archive).read().ok().flatten(),
+            disable_auth: false,
+            shard: None,
+            invocation: self.invocation.clone(),
+        };
+        prepare(&archive, self.identities, request, self.reporter).await
+    }
+
+    /// Milvus's queue, if it can be rebuilt.
+    pub fn queue(&self) -> Option<QueueConfig> {
+        let configured = self.config.milvus.as_ref().and_then(|section| section.queue.clone());
+        let kafka = configured.filter(|queue| matches!(queue, QueueConfig::Kafka(_)));
+        self.rocksmq.clone().map(|path| QueueConfig::RocksMq { path }).or(kafka)
+    }
+
+    fn real_queue(&self) -> QueueTarget {
+        match self.queue() {
+            None => QueueTarget::Empty,
+            Some(queue) if self.keeps_queue => QueueTarget::Configured(queue),
+            Some(queue) => QueueTarget::Named(queue),
+        }
+    }
+
+    /// A queue that gives the same rows as the real one, and leaves it alone.
+    fn private_queue(&self, scratch: &Scratch) -> QueueTarget {
+        let is_rebuilt = self.queue().is_some() && !self.keeps_queue;
+        if is_rebuilt { QueueTarget::Private(scratch.path().join("queue")) } else { QueueTarget::Empty }
+    }
+
+    /// A queue that gives the same keys as the real one. Kafka's topics are only compared once they are filled.
+    fn unwritten_queue(&self, scratch: &Scratch) -> QueueTarget {
+        if self.rocksmq.is_some() || self.keeps_queue { self.private_queue(scratch) } else { self.real_queue() }
+    }
+
+    /// Returns the folders that this attempt and earlier ones have moved.
+    async fn move_queue_aside(&self, label: &str) -> Result<Vec<PathBuf>> {
+        let Some(path) = self.rocksmq.as_deref().filter(|_| !self.keeps_queue) else { return Ok(Vec::new()) };
+        let folders = [path.parent().unwrap_or(Path::new("/")), path];
+        let queue = Queue::new(&QueueConfig::RocksMq { path: path.to_owned() }, None)?;
+        queue.move_aside(&unused_label(&folders, label)).await?;
+        Ok(folders.iter().flat_map(|folder| labelled_in(folder, label).unwrap_or_default()).collect())
+    }
+
+    fn scratch(&self) -> Result<Scratch> {
+        Scratch::make(&self.config.temp_dir(), "eyrie-recover-")
+    }
+}

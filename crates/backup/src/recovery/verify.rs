@@ -1,0 +1,153 @@
+//! Checks a Milvus that serves clients. Nothing is loaded or released.
+
+use std::time::{Duration, Instant};
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::Revision;
+use eyrie_milvus::Description;
+use eyrie_milvus::catalog::CollectionState;
+use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus::wal::Replayed;
+use eyrie_milvus_backup::Milvus;
+use eyrie_milvus_backup::search::{self, Searched};
+
+use super::live::{connect, read_catalog};
+use crate::config::Config;
+use crate::limits::{RECOVERY_CALL_LIMIT, RECOVERY_POLL};
+use crate::restore::{ReplayedCollection, RestorePlan};
+
+/// A collection with the rows that it must have.
+#[derive(Debug, Clone)]
+pub struct Expected {
+    /// Its ID in Milvus.
+    pub id: i64,
+    /// Its name.
+    pub name: CollectionName,
+    /// Its rows, before `deletes`.
+    pub rows: u64,
+    /// The deletes. Each removes one row or none.
+    pub deletes: u64,
+    is_loaded: bool,
+    replayed: Replayed,
+}
+
+impl Expected {
+    /// The collections after a restore.
+    pub fn of_plan(plan: &RestorePlan) -> Vec<Self> {
+        let replayed = plan.rows.as_ref().map(|rows| &rows.collections[..]).unwrap_or_default();
+        plan.milvus.iter().flat_map(|milvus| Self::all_of(milvus, replayed)).collect()
+    }
+
+    /// The collections of a Milvus after it has replayed these messages.
+    pub(super) fn all_of(milvus: &Description, replayed: &[ReplayedCollection]) -> Vec<Self> {
+        let mut all = Vec::new();
+        for database in &milvus.databases {
+            let existing =
+                database.collections.iter().filter(|one| one.state == CollectionState::Created && !one.name.is_empty());
+            for collection in existing {
+                let replayed =
+                    replayed.iter().find(|one| one.id == collection.id).map(|one| one.rows.clone()).unwrap_or_default();
+                all.push(Self {
+                    id: collection.id.0,
+                    name: CollectionName { database: database.name.clone(), name: collection.name.clone() },
+                    rows: collection.rows.unsigned_abs().saturating_add(replayed.inserts),
+                    deletes: collection.deletes.unsigned_abs().saturating_add(replayed.deletes),
+                    is_loaded: collection.loaded,
+                    replayed,
+                });
+            }
+        }
+        all
+    }
+
+    /// More rows are no fault: clients write as soon as Milvus runs.
+    async fn check(&self, milvus: &Milvus) -> Result<Searched, String> {
+        let searched =
+            search::count_and_search(milvus, &self.name, self.is_loaded).await.map_err(|error| error.what)?;
+        // without queries, only flushed rows are counted
+        let inserted = if searched.loaded { self.rows } else { self.rows - self.replayed.inserts };
+        let least = inserted.saturating_sub(self.deletes);
+        if searched.rows < least && !searched.rows_expire {
+            return Err(format!("Milvus counts {} rows, but it must have at least {least}", searched.rows));
+        }
+        if searched.rows > 0 && searched.results == Some(0) {
+            return Err(format!("a search in its {} rows has no result", searched.rows));
+        }
+        if searched.loaded {
+            crate::drill::compare_keys(milvus, &self.name, &self.replayed, searched.rows_expire).await?;
+        }
+        Ok(searched)
+    }
+}
+
+/// Counts and searches each collection, until it passes or `limit` is over. Each gets at least one attempt.
+///
+/// # Errors
+/// Why Milvus does not respond.
+#[boxed(?Send)]
+pub async fn check_collections(
+    config: &Config,
+    collections: &[Expected],
+    limit: Duration,
+) -> Result<Vec<Result<Searched, String>>, String> {
+    let began = Instant::now();
+    let section = config.milvus.as_ref().ok_or("the agent's configuration has no section `milvus`")?;
+    let settings = section.connection().map_err(|error| error.what())?;
+    let milvus =
+        retry(began, limit, async || search::connect_ready(&settings).await.map_err(|error| error.what)).await?;
+
+    let mut results = Vec::new();
+    for collection in collections {
+        results.push(retry(began, limit, async || collection.check(&milvus).await).await);
+    }
+    Ok(results)
+}
+
+/// Waits until the store serves this revision or a later one.
+///
+/// # Errors
+/// Why it does not.
+#[boxed(?Send)]
+pub async fn await_store(config: &Config, revision: Revision, limit: Duration) -> Result<(), String> {
+    let read = async || {
+        let source = connect(config).await.map_err(|error| error.what())?;
+        source.pairs_now(b"eyrie/no-such-key", drop).await.map_err(|error| error.what())
+    };
+    let found = retry(Instant::now(), limit, read).await?;
+    if found.0 < revision.0 {
+        return Err(format!("it is at revision {}, but was restored with {revision}, so it uses other data", found.0));
+    }
+    Ok(())
+}
+
+/// Waits until the current timeline can be restored at this revision or a later one; with `needs_rows`, also until its
+/// row log is current.
+///
+/// # Errors
+/// Why it cannot.
+#[boxed(?Send)]
+pub async fn await_backup(
+    config: &Config,
+    revision: Revision,
+    needs_rows: bool,
+    limit: Duration,
+) -> Result<(), String> {
+    let check = async || {
+        let protection = read_catalog(config).await.map_err(|error| error.what())?.protection();
+        if protection.restorable.as_ref().is_none_or(|point| point.revision < revision) {
+            return Err(format!("the archive has no complete point in time at revision {revision} or later"));
+        }
+        protection.row_log_problem().filter(|_| needs_rows).map_or(Ok(()), Err)
+    };
+    retry(Instant::now(), limit, check).await
+}
+
+async fn retry<T>(began: Instant, limit: Duration, attempt: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
+    loop {
+        let result = tokio::time::timeout(RECOVERY_CALL_LIMIT, attempt()).await;
+        match result.unwrap_or_else(|_| Err(format!("no response within {} s", RECOVERY_CALL_LIMIT.as_secs()))) {
+            Err(_) if began.elapsed() < limit => tokio::time::sleep(RECOVERY_POLL).await,
+            result => return result,
+        }
+    }
+}

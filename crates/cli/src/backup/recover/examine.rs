@@ -1,0 +1,151 @@
+//! The first task of a worker: collects the findings, from which `recover` decides what is lost.
+
+use std::time::Duration;
+
+use eyrie_archive::PointInTime;
+use eyrie_backup::live::BucketVerdict;
+use eyrie_backup::recovery::{self, ArchiveState, BucketState, Expected, LiveStore};
+use eyrie_backup::{ErrorKind, Result};
+use eyrie_object_storage::bucket::BucketUrl;
+use eyrie_platform::limits::ARCHIVED_WITHIN;
+use eyrie_platform::recover::task::{Archive, Collection, Damage, Findings, Live, Loss, Point, Preview};
+
+use super::worker::{Worker, failure, own_warnings};
+
+impl Worker {
+    pub(super) async fn examine(&self, point: &Point) -> Result<Findings> {
+        let store = match LiveStore::read(&self.config, &self.order.root).await {
+            // A store that rejects the agent may be intact.
+            Err(error) if error.kind != ErrorKind::SourceUnavailable && point.at.is_none() => return Err(error),
+            store => store,
+        };
+        let state = ArchiveState::read(&self.config).await?;
+        let live = match store {
+            Ok(store) => Ok(self.examine_live(&store, &state, point).await?),
+            Err(error) => Err(error.what()),
+        };
+
+        let is_needed =
+            point.at.is_some() || !live.as_ref().is_ok_and(|live| !live.collections.is_empty() && !live.lacks_queue);
+        let preview =
+            if is_needed { Some(self.preview(point, &state).await.map_err(|error| failure(&error))) } else { None };
+        Ok(Findings { live, archive: self.describe_archive(state), preview })
+    }
+
+    async fn examine_live(&self, store: &LiveStore, state: &ArchiveState, point: &Point) -> Result<Live> {
+        let collections = store.collections();
+        let is_known = collections.iter().any(|one| state.collection_ids.contains(&one.id));
+        let has_other_collections = !collections.is_empty() && !state.collection_ids.is_empty() && !is_known;
+        let mut live = Live {
+            collections: collections.iter().map(collection).collect(),
+            roots: store.roots.clone(),
+            is_running: store.is_milvus_running(),
+            has_other_collections,
+            ..Live::default()
+        };
+
+        let checked = match live.is_running {
+            true => recovery::check_collections(&self.config, &collections, Duration::ZERO).await,
+            false => Err("none of its processes runs".to_owned()),
+        };
+        live.problem = checked.as_ref().err().cloned();
+        for (collection, result) in live.collections.iter_mut().zip(checked.unwrap_or_default()) {
+            match result {
+                Ok(searched) if searched.loaded => (collection.rows, collection.deletes) = (searched.rows, 0),
+                Ok(_) => {}
+                Err(why) => live.problem = Some(format!("{}: {why}", collection.name)),
+            }
+        }
+        if collections.is_empty() {
+            return Ok(live);
+        }
+
+        if point.at.is_none() {
+            self.examine_bucket(&mut live).await;
+            if let Some(queue) = self.point(point)?.queue() {
+                match store.has_queue(&queue).await {
+                    Ok(has_queue) => live.lacks_queue = !has_queue,
+                    Err(error) => live.unchecked.push(format!("the message queue cannot be read: {}", error.what())),
+                }
+            }
+        }
+        if live.damage.is_none() || live.lacks_queue {
+            self.examine_backup(store, &mut live).await;
+        }
+        Ok(live)
+    }
+
+    /// Only a running backup notices a queue that was replaced.
+    async fn examine_backup(&self, store: &LiveStore, live: &mut Live) {
+        let mut archived = recovery::await_backup(&self.config, store.revision(), false, ARCHIVED_WITHIN).await;
+        live.is_archived = archived.is_ok() && !live.has_other_collections;
+        if archived.is_ok() {
+            archived = recovery::await_backup(&self.config, store.revision(), true, Duration::ZERO).await;
+        }
+        live.unchecked.extend(archived.err().map(|why| format!("the backup is not current: {why}")));
+    }
+
+    async fn examine_bucket(&self, live: &mut Live) {
+        match BucketState::read(&self.config).await {
+            Ok(BucketState::Missing) => {
+                live.damage =
+                    Some(Damage { lines: vec!["Milvus's bucket does not exist.".into()], lacks_copies: false });
+            }
+            Ok(BucketState::Checked(report)) if report.verdict == BucketVerdict::Damaged => {
+                let lacks_copies = report.files().any(|file| file.archived == Some(false));
+                live.damage =
+                    Some(Damage { lines: report.damaged.iter().map(ToString::to_string).collect(), lacks_copies });
+            }
+            Ok(BucketState::Checked(report)) => live.unchecked.extend(report.unchecked),
+            Err(error) => live.unchecked.push(format!("Milvus's bucket cannot be read: {}", error.what())),
+        }
+    }
+
+    async fn preview(&self, point: &Point, state: &ArchiveState) -> Result<Preview> {
+        let mut recovered = self.point(point)?;
+        recovered.invocation.accepts_loss = state.loss.is_none();
+        if matches!(recovered.at, PointInTime::Latest | PointInTime::Revision(_)) {
+            recovered.timeline = recovered.timeline.or(Some(state.last_used));
+        }
+
+        let plan = recovered.plan().await?;
+        let restored_roots = plan.milvus.iter().map(|milvus| milvus.root.clone());
+        Ok(Preview {
+            timeline: plan.timeline.0,
+            revision: plan.revision.0,
+            time: plan.at_ms.to_string(),
+            rows_until: plan.rows.as_ref().map(|rows| rows.until_ms.to_string()),
+            collections: Expected::of_plan(&plan).iter().map(collection).collect(),
+            roots: restored_roots.chain(plan.left_out.iter().map(|other| other.root.clone())).collect(),
+            object_count: plan.objects.as_ref().map_or(0, |objects| objects.wanted),
+            object_bytes: plan.objects.as_ref().map_or(0, |objects| objects.copy_bytes),
+            has_objects: recovered.has_objects(&plan).await?,
+            warnings: own_warnings(&plan.warnings),
+            lost: plan.not_restored,
+        })
+    }
+
+    fn describe_archive(&self, state: ArchiveState) -> Archive {
+        let timeline = state.current.0;
+        // `latest` of an earlier timeline has all its rows; a revision has only those before the next one.
+        let loss = state.loss.map(|loss| Loss {
+            what: loss.to_string(),
+            timeline: loss.timeline.0,
+            at: if loss.timeline == state.current { loss.revision.to_string() } else { "latest".to_owned() },
+        });
+        Archive {
+            timeline,
+            collection_count: state.collection_count,
+            folder: match &self.config.archive.url {
+                BucketUrl::File(path) => Some(path.display().to_string()),
+                _ => None,
+            },
+            loss,
+            queue_loss: state.queue_loss.map(|(until_ms, what)| Loss { what, timeline, at: until_ms.to_string() }),
+        }
+    }
+}
+
+fn collection(expected: &Expected) -> Collection {
+    Collection { id: expected.id, name: expected.name.to_string(), rows: expected.rows, deletes: expected.deletes }
+}

@@ -1,0 +1,219 @@
+//! `recover`: finds out what a Milvus in Kubernetes or Compose has lost, and restores it there.
+
+mod examine;
+pub(super) mod worker;
+
+use std::io::IsTerminal;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use eyrie_archive::{Period, PointInTime};
+use eyrie_backup::repository::catalog;
+use eyrie_backup::repository::point_in_time::parse_at_or_label;
+use eyrie_object_storage::bucket::SecretSource;
+use eyrie_platform::compose::{Compose, ComposeSite};
+use eyrie_platform::kubernetes::{Kubectl, KubernetesSite, ReleaseName};
+use eyrie_platform::recover::task::StoreFormat;
+use eyrie_platform::recover::{Choice, Journal, Options, Prepared, Recovery, Site};
+use eyrie_platform::settings::Secret;
+use eyrie_platform::{Error, ErrorKind, Result};
+use serde_json::json;
+
+use super::settings::identities;
+use super::{DONE, FAILED, Output, REFUSED, print_error};
+use crate::output::out;
+use crate::progress;
+
+#[derive(clap::Args)]
+#[command(after_help = "\
+Common tasks (docs/recover.md has more):
+  Something is lost:       eyrie backup recover --kubernetes milvus/my-release --identity eyrie-backup.key
+  The same for Compose:    eyrie backup recover --compose docker-compose.yml --identity eyrie-backup.key
+  Only show the plan:      … --dry-run
+  Roll all of Milvus back: … --at 10:42:06
+
+It needs the agent that `eyrie backup init` installs, and uses your kubectl or docker.
+
+Exit code: 0 recovered and checked, or nothing is lost; 1 unfinished (run the same command again to continue), or a check
+has failed; 2 nothing was changed.")]
+#[command(group = clap::ArgGroup::new("site").required(true).args(["kubernetes", "compose"]))]
+#[allow(clippy::struct_excessive_bools, reason = "they are flags")]
+pub(super) struct Recover {
+    /// Milvus's Helm release, or its resource of Milvus's operator
+    #[arg(long, value_name = "NAMESPACE/RELEASE")]
+    kubernetes: Option<ReleaseName>,
+    /// Context of kubectl [default: the current one]
+    #[arg(long, value_name = "NAME", conflicts_with = "compose")]
+    context: Option<String>,
+    /// Milvus's Compose file; may be repeated
+    #[arg(long, value_name = "FILE")]
+    compose: Vec<PathBuf>,
+    /// File with a private key, if the archive is encrypted; may be repeated
+    #[arg(long, value_name = "FILE")]
+    identity: Vec<PathBuf>,
+    /// Roll back to this point in time, also if nothing is lost: latest, a revision, a hold's label, or a time such as
+    /// 10:42:06, '15m ago' or 2026-11-22T12:04:05Z [default: the last one before the loss]
+    #[arg(long, value_name = "MOMENT")]
+    at: Option<String>,
+    /// Its timeline, if there are several
+    #[arg(long, value_name = "N")]
+    timeline: Option<u32>,
+    /// Continue even if the archive lacks objects; their collections cannot be loaded
+    #[arg(long)]
+    partial: bool,
+    /// Keep the message queue and its unflushed rows (only if it is intact, and the backup ran until the store was lost)
+    #[arg(long)]
+    keep_queue: bool,
+    /// Continue after you have emptied Kafka, Pulsar or Woodpecker as the command has asked
+    #[arg(long, conflicts_with = "keep_queue")]
+    queue_is_empty: bool,
+    /// Which server the store is [default: judged by its image]
+    #[arg(long, value_name = "SERVER", value_parser = ["eyrie", "etcd"])]
+    store: Option<String>,
+    /// Give up an unfinished recovery, and examine Milvus again
+    #[arg(long)]
+    start_over: bool,
+    /// How long to wait for each stop, for the store, for the collections and for the backup
+    #[arg(long, value_name = "PERIOD", default_value = "30m")]
+    timeout: Period,
+    /// Do not ask
+    #[arg(long, short = 'y')]
+    yes: bool,
+    /// Print the plan, and change nothing
+    #[arg(long, short = 'n', conflicts_with = "yes")]
+    dry_run: bool,
+    /// Output format
+    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    output: Output,
+}
+
+impl Recover {
+    pub(super) fn run(&self) -> i32 {
+        self.recover().unwrap_or_else(|error| print_error(self.output, &error, REFUSED))
+    }
+
+    /// An error means that this command has changed nothing.
+    fn recover(&self) -> Result<i32> {
+        let options = self.options()?;
+        let mut site: Box<dyn Site> = match &self.kubernetes {
+            Some(release) => {
+                let kubectl = Kubectl::new(&release.namespace, self.context.as_deref());
+                Box::new(KubernetesSite::open(kubectl, &release.name, options.timeout)?)
+            }
+            None => Box::new(ComposeSite::open(Compose::new(&self.compose))?),
+        };
+        let output = self.output;
+        let show = move |line: &str| match output {
+            Output::Json => progress::json(&json!({"event": "said", "words": line.trim()})),
+            Output::Text => eprintln!("{line}"),
+        };
+        let mut recovery = Recovery { site: site.as_mut(), options: &options, progress: &show };
+
+        let journal = match recovery.prepare()? {
+            Prepared::Plan(journal) => *journal,
+            Prepared::Intact(count) => {
+                if !self.dry_run {
+                    recovery.site.delete_journal()?;
+                }
+                let collections = eyrie_text::plural(count as u64, "collection");
+                let text = format!("Nothing is lost: Milvus serves {collections}, and its bucket has their files.\n");
+                self.print(&json!({"event": "intact", "collections": count}), &text);
+                return Ok(DONE);
+            }
+        };
+        self.print(&json!({"event": "plan", "plan": journal}), &format!("{journal}\n"));
+        if self.dry_run {
+            self.print_text("Nothing was changed.\n");
+            return Ok(DONE);
+        }
+        self.confirm()?;
+        Ok(self.execute(&mut recovery, journal))
+    }
+
+    fn execute(&self, recovery: &mut Recovery<'_>, journal: Journal) -> i32 {
+        let report = match recovery.execute(journal) {
+            Ok(report) => report,
+            Err(error) => {
+                let safe = "The recovery is unfinished, and Milvus may be stopped. No data was deleted";
+                return print_error(self.output, &error.safe(safe).or_advise("run the same command again"), FAILED);
+            }
+        };
+        self.print(&json!({"event": "done", "done": report}), &format!("\n{report}"));
+        match recovery.site.delete_journal() {
+            Ok(()) if report.ok => DONE,
+            Ok(()) => FAILED,
+            Err(error) => print_error(self.output, &error.or_advise("run the same command again"), FAILED),
+        }
+    }
+
+    fn confirm(&self) -> Result<()> {
+        if self.yes {
+            return Ok(());
+        }
+        let refuse = |cause: &str| {
+            Err(Error::new(ErrorKind::Failed, cause).safe("Nothing was changed").advise("to run this plan, add --yes"))
+        };
+        if self.output == Output::Json || !std::io::stdin().is_terminal() {
+            return refuse("the plan needs a confirmation, and this is no terminal");
+        }
+
+        eprintln!("Type yes to run this plan:");
+        let mut typed = String::new();
+        match std::io::stdin().read_line(&mut typed) {
+            Ok(_) if typed.trim().eq_ignore_ascii_case("yes") => Ok(()),
+            _ => refuse("the plan was not confirmed"),
+        }
+    }
+
+    fn options(&self) -> Result<Options> {
+        let invalid = |cause: String| Error::new(ErrorKind::Unsupported, cause);
+        let absolute_at = match self.at.as_deref().map(parse_at_or_label).transpose().map_err(invalid)? {
+            Some(PointInTime::Time(at_ms)) => Some(at_ms.to_string()),
+            _ => self.at.clone(),
+        };
+        identities(&self.identity).map_err(|error| invalid(error.what()).advise(error.next_step()))?;
+        let mut keys = String::new();
+        for file in &self.identity {
+            let secret = SecretSource::File(file.clone()).resolve().map_err(|error| invalid(error.cause))?;
+            keys.extend([secret.reveal(), "\n"]);
+        }
+
+        let path = |path: &PathBuf| path.display().to_string();
+        let flags = (self.kubernetes.iter().map(|release| ("--kubernetes", release.to_string())))
+            .chain(self.context.iter().map(|context| ("--context", context.clone())))
+            .chain(self.compose.iter().map(|file| ("--compose", path(file))))
+            .chain(self.identity.iter().map(|file| ("--identity", path(file))));
+        Ok(Options {
+            choice: Choice {
+                at: self.at.clone(),
+                timeline: self.timeline,
+                is_partial: self.partial,
+                keeps_queue: self.keep_queue,
+                format: self
+                    .store
+                    .as_deref()
+                    .map(|name| if name == "etcd" { StoreFormat::Etcd } else { StoreFormat::Eyrie }),
+            },
+            absolute_at,
+            is_queue_empty: self.queue_is_empty,
+            starts_over: self.start_over,
+            timeout: Duration::from_millis(self.timeout.millis()),
+            keys: Secret::new(&keys),
+            flags: flags.flat_map(|(flag, value)| [flag.to_owned(), value]).collect(),
+            now_secs: catalog::now().0.unsigned_abs() / 1000,
+        })
+    }
+
+    fn print(&self, event: &serde_json::Value, text: &str) {
+        self.print_text(text);
+        if self.output == Output::Json {
+            progress::json(event);
+        }
+    }
+
+    fn print_text(&self, text: &str) {
+        if self.output == Output::Text {
+            out(text);
+        }
+    }
+}

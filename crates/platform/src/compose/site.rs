@@ -1,0 +1,314 @@
+//! Stops and starts the services of a project, and keeps the journal of its recovery beside its file.
+
+use std::fs::{File, OpenOptions};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+
+use super::{Compose, Project, Service, discover};
+use crate::json::{fields, items, remove_fields, text};
+use crate::limits::{AGENT_CATCH_UP, MILVUS_STOP_GRACE};
+use crate::recover::task::{Member, Order, RECEIVED, Reply, StoreFormat, WORKER_COMMAND};
+use crate::recover::{
+    Access, Journal, Layout, Part, Progress, QueueLayout, Replicas, Site, StoreLayout, StoreProcess, cluster_of,
+};
+use crate::settings::{Queue, Storage};
+use crate::{Error, ErrorKind, Result, Tool};
+
+const JOURNAL_FILE: &str = "eyrie-recovery.json";
+const WORKER_SERVICE: &str = "eyrie-recover";
+/// The label of workers. Its value is the name of the project.
+const RECOVERY_LABEL: &str = "io.eyrie.recovery-of";
+
+/// A Compose project, with its backup agent.
+#[derive(Debug)]
+pub struct ComposeSite {
+    compose: Compose,
+    project: Project,
+    agent: Service,
+    layout: Layout,
+    /// The entry of `volumes` of each member.
+    member_mounts: Vec<Value>,
+    /// The folder of the first file.
+    folder: PathBuf,
+    /// Keeps other commands out, as long as it is open.
+    _lock: File,
+}
+
+impl ComposeSite {
+    /// Finds the project's Milvus.
+    ///
+    /// # Errors
+    /// Milvus or its agent is not in the project, or another command works on it.
+    pub fn open(compose: Compose) -> Result<Self> {
+        let project = discover(&compose)?;
+        let first = compose.files().first().cloned().unwrap_or_default();
+        let Some(agent) = project.agent.clone() else {
+            let file = eyrie_text::shell_word(first.as_os_str().as_encoded_bytes());
+            return Err(Error::new(
+                ErrorKind::NotFound,
+                "this project has no backup agent, whose settings name the archive",
+            )
+            .advise(format!("run `eyrie backup init --compose {file} --archive ADDRESS` with the existing archive")));
+        };
+
+        let folder = first.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new(".")).to_owned();
+        let lock = File::open(&folder).map_err(|error| local("open", &folder, &error))?;
+        if matches!(lock.try_lock(), Err(std::fs::TryLockError::WouldBlock)) {
+            return Err(Error::new(ErrorKind::Failed, "another `eyrie backup recover` works on this project")
+                .advise("let it finish"));
+        }
+
+        let front = &project.milvus[0];
+        let host = if front.definition["network_mode"] == "host" { "127.0.0.1" } else { front.name.as_str() };
+        let store = read_store(&project, &agent);
+        let member_mounts = store.as_ref().map(|(_, mounts)| mounts.clone()).unwrap_or_default();
+        let layout = Layout {
+            name: project.name.clone(),
+            root: project.settings.etcd.root_path.clone(),
+            address: Some(format!("{host}:{}", project.settings.port)),
+            store: store.map(|(store, _)| store),
+            is_embedded: project.settings.etcd.embedded_dir.is_some(),
+            queue: match &project.settings.queue {
+                Queue::Rocksmq { path } if persistent_mount(front, path).is_some() => {
+                    QueueLayout::Rocksmq(path.clone())
+                }
+                _ => QueueLayout::external(&project.settings),
+            },
+            replicas: Replicas::new(),
+            status_command: compose.tool().command_line(&["logs", "--tail=20"]),
+        };
+        Ok(Self { compose, project, agent, layout, member_mounts, folder, _lock: lock })
+    }
+
+    fn names(&self, part: Part) -> Vec<&str> {
+        let services = match part {
+            Part::Milvus => &self.project.milvus[..],
+            Part::Agent => self.project.agent.as_slice(),
+            Part::Store => &self.project.store[..],
+        };
+        services.iter().map(|service| service.name.as_str()).collect()
+    }
+
+    /// Runs a command of Compose on some services. With none, Compose would apply it to all.
+    fn run_on(&self, command: &[&str], services: &[&str]) -> Result<String> {
+        if services.is_empty() {
+            return Ok(String::new());
+        }
+        self.compose.tool().run(&[command, &["--"], services].concat())
+    }
+
+    /// Starts what Milvus depends on except the store, such as `MinIO`.
+    fn start_dependencies(&self) -> Result<()> {
+        let own = [Part::Milvus, Part::Agent, Part::Store].map(|part| self.names(part)).concat();
+        let all = self.project.milvus.iter().flat_map(|service| fields(&service.definition["depends_on"]));
+        let others: Vec<&str> = all.map(|(name, _)| name.as_str()).filter(|name| !own.contains(name)).collect();
+        self.run_on(&["up", "--detach", "--no-deps", "--no-recreate"], &others).map(drop)
+    }
+
+    /// The agent's service with another command, and with the volumes that a task needs.
+    fn worker_service(&self, access: Access) -> Value {
+        let mut added: Vec<Value> = match access {
+            Access::Archive => Vec::new(),
+            Access::ReadMilvus | Access::WriteMilvus => milvus_mounts(&self.project),
+            Access::ReadMember(index) | Access::WriteMember(index) => {
+                let mut mount = self.member_mounts[index].clone();
+                mount["target"] = StoreLayout::MOUNT.into();
+                vec![mount]
+            }
+        };
+        for mount in &mut added {
+            mount["read_only"] = matches!(access, Access::ReadMilvus | Access::ReadMember(_)).into();
+        }
+
+        let mut service = self.agent.definition.clone();
+        remove_fields(
+            &mut service,
+            &["container_name", "ports", "restart", "healthcheck", "depends_on", "profiles", "command"],
+        );
+        if !matches!(access, Access::Archive | Access::ReadMilvus) {
+            // Root can read the agent's secrets, and give new files to the owner of their folder.
+            remove_fields(&mut service, &["cap_drop"]);
+            service["user"] = "0:0".into();
+        }
+        let kept =
+            items(&service["volumes"]).iter().filter(|mount| !added.iter().any(|new| new["target"] == mount["target"]));
+        service["volumes"] = kept.chain(&added).cloned().collect();
+        service["entrypoint"] = json!(WORKER_COMMAND[..1]);
+        service["command"] = json!(WORKER_COMMAND[1..]);
+        service["labels"] = json!({RECOVERY_LABEL: self.project.name});
+        service
+    }
+}
+
+impl Site for ComposeSite {
+    fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    fn read_journal(&mut self) -> Result<Option<Journal>> {
+        let path = self.folder.join(JOURNAL_FILE);
+        match std::fs::read(&path) {
+            Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|error| {
+                local("read the unfinished recovery in", &path, &error)
+                    .advise("use the release of eyrie that began it; or delete that file, and add --at latest")
+            }),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(local("read", &path, &error)),
+        }
+    }
+
+    fn write_journal(&mut self, journal: &Journal) -> Result<()> {
+        write_atomically(&self.folder, JOURNAL_FILE, &json!(journal))
+    }
+
+    fn delete_journal(&mut self) -> Result<()> {
+        let path = self.folder.join(JOURNAL_FILE);
+        match std::fs::remove_file(&path) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(local("delete", &path, &error)),
+            _ => Ok(()),
+        }
+    }
+
+    fn is_started(&self, part: Part) -> Result<bool> {
+        Ok(!self.run_on(&["ps", "--quiet"], &self.names(part))?.trim().is_empty())
+    }
+
+    fn stop(&mut self, part: Part) -> Result<()> {
+        let grace = format!("--timeout={}", MILVUS_STOP_GRACE.as_secs());
+        if part == Part::Agent && self.is_started(part)? {
+            std::thread::sleep(AGENT_CATCH_UP);
+        }
+        let command = if part == Part::Milvus { vec!["stop", grace.as_str()] } else { vec!["stop"] };
+        self.run_on(&command, &self.names(part)).map(drop)
+    }
+
+    fn start(&mut self, part: Part, _replicas: &Replicas) -> Result<()> {
+        if part == Part::Agent && self.is_started(part)? {
+            // Its mounts may be those of folders that were deleted.
+            self.run_on(&["stop"], &self.names(part))?;
+        }
+        self.run_on(&["up", "--detach", "--no-deps"], &self.names(part)).map(drop)
+    }
+
+    fn end_workers(&mut self) -> Result<()> {
+        let docker = Tool::new("docker");
+        let filter = format!("--filter=label={RECOVERY_LABEL}={}", self.project.name);
+        let list = || docker.run(&["ps", "--all", "--quiet", &filter]);
+        for container in list()?.split_whitespace() {
+            // A worker that has just ended removes itself.
+            if let Err(error) = docker.run(&["rm", "--force", container])
+                && list()?.contains(container)
+            {
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    fn has_volume(&self, member: usize) -> Result<bool> {
+        // Compose creates what is missing, and the folder may be on the host of a remote engine.
+        Ok(member < self.member_mounts.len())
+    }
+
+    fn run_worker(&mut self, access: Access, _: Option<&str>, order: &Order, progress: Progress<'_>) -> Result<Reply> {
+        if access == Access::WriteMilvus {
+            self.start_dependencies()?;
+        }
+        let name = format!(".{WORKER_SERVICE}.json");
+        let path = self.folder.join(&name);
+        write_atomically(&self.folder, &name, &json!({"services": {WORKER_SERVICE: self.worker_service(access)}}))?;
+
+        let tool = self.compose.tool().clone().with([Path::new("--file"), &path]);
+        let args = ["run", "--rm", "--no-TTY", "--no-deps", WORKER_SERVICE];
+        let mut has_order = false;
+        let show = |line: &str| {
+            if has_order {
+                progress(&format!("  {line}"));
+            }
+            has_order |= line == RECEIVED;
+        };
+        let output = tool.stream(&args, format!("{}\n", json!(order)).as_bytes(), show);
+        let _ = std::fs::remove_file(&path);
+
+        let output = output?;
+        Reply::find(&output.stdout).ok_or_else(|| {
+            Error::new(ErrorKind::Failed, format!("the worker has no result: {}", output.error_summary()))
+                .advise("check that the agent's image has this release of eyrie; then run this command again")
+        })
+    }
+}
+
+/// The members with their entries of `volumes`, or why their data cannot be replaced.
+fn read_store(project: &Project, agent: &Service) -> Result<(StoreLayout, Vec<Value>), String> {
+    let mut format = StoreFormat::Etcd;
+    let mut found: Vec<(Member, &Service)> = Vec::new();
+    if let Some(data_dir) = &project.settings.etcd.embedded_dir {
+        found.push((Member::embedded(data_dir), &project.milvus[0]));
+    }
+    for service in &project.store {
+        let image = text(&service.definition["image"]).to_owned();
+        let process = StoreProcess { image, command: service.command(), variables: service.variables() };
+        if process.listed_count() > project.store.len() {
+            return Err("Milvus's etcd.endpoints does not name all of its members".to_owned());
+        }
+        format = process.format(text(&agent.definition["image"]));
+        found.push((process.member(format)?, service));
+    }
+    if found.is_empty() {
+        return Err("it is not a service of this project".to_owned());
+    }
+
+    let mounts = found.iter().map(|(member, service)| persistent_mount(service, &member.data_dir).cloned());
+    let mounts: Vec<Value> =
+        mounts.collect::<Option<_>>().ok_or("its data directory is on no named volume or folder of the host")?;
+    let members: Vec<Member> = found.into_iter().map(|(member, _)| member).collect();
+    cluster_of(&members)?;
+    let mount_paths = mounts.iter().map(|mount| text(&mount["target"]).to_owned()).collect();
+    Ok((StoreLayout { members, mount_paths, format }, mounts))
+}
+
+/// The mounts of Milvus that have its queue and its objects.
+fn milvus_mounts(project: &Project) -> Vec<Value> {
+    let mut paths = Vec::new();
+    if let Queue::Rocksmq { path } = &project.settings.queue {
+        paths.extend([path.clone(), format!("{}_meta_kv", path.trim_end_matches('/'))]);
+    }
+    if let Storage::Local { path } = &project.settings.storage {
+        paths.push(path.clone());
+    }
+
+    let mut mounts: Vec<Value> = Vec::new();
+    for mount in paths.iter().filter_map(|path| persistent_mount(&project.milvus[0], path)) {
+        if !mounts.contains(mount) {
+            mounts.push(mount.clone());
+        }
+    }
+    mounts
+}
+
+/// A mount that another container can have, too.
+fn persistent_mount<'a>(service: &'a Service, path: &str) -> Option<&'a Value> {
+    service.mount_of(path).filter(|mount| mount["source"].is_string())
+}
+
+/// Writes a file that only its owner can read: the agent's service may have secrets.
+fn write_atomically(folder: &Path, name: &str, content: &Value) -> Result<()> {
+    let path = folder.join(name);
+    let temporary = folder.join(format!("{name}.tmp"));
+    let write = || {
+        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+        file.write_all(content.to_string().as_bytes())?;
+        file.sync_all()?;
+        std::fs::rename(&temporary, &path)?;
+        File::open(folder)?.sync_all()
+    };
+    write().map_err(|error: std::io::Error| local("write", &path, &error))
+}
+
+fn local(doing: &str, path: &Path, cause: &dyn std::fmt::Display) -> Error {
+    Error::new(ErrorKind::Failed, format!("cannot {doing} {}: {cause}", path.display()))
+        .advise("check the permissions of that folder")
+}

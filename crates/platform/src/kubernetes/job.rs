@@ -1,0 +1,136 @@
+//! The Job of a worker: the agent's pod with another command, and with the volumes that its task needs.
+
+use serde_json::{Value, json};
+
+use super::{Mount, Workload};
+use crate::json::{fields, items, remove_fields, text};
+use crate::limits::JOB_KEPT_SECS;
+use crate::recover::task::WORKER_COMMAND;
+
+/// The label of workers and of the journal. Its value is the name of Milvus's release.
+pub(super) const RECOVERY_LABEL: &str = "eyrie.io/recovery-of";
+/// The name of a worker's container.
+pub(super) const CONTAINER: &str = "worker";
+
+/// The specification of a worker's pod.
+pub(super) struct WorkerPod {
+    spec: Value,
+    metadata: Value,
+}
+
+impl WorkerPod {
+    /// The agent's pod, on any node. Its claims stay if `keeps_claim` accepts their name and their volume's name;
+    /// the others become empty folders.
+    pub(super) fn of_agent(agent: &Workload, keeps_claim: impl Fn(&str, &str) -> bool) -> Self {
+        let mut container = agent.container().clone();
+        remove_fields(
+            &mut container,
+            &["args", "ports", "lifecycle", "livenessProbe", "readinessProbe", "startupProbe"],
+        );
+        container["name"] = CONTAINER.into();
+        container["command"] = json!(WORKER_COMMAND);
+        // The order, with the private key, arrives by `kubectl attach`.
+        container["stdin"] = true.into();
+        container["stdinOnce"] = true.into();
+
+        let templates = items(&agent.object["spec"]["volumeClaimTemplates"]).iter().map(|template| {
+            let name = text(&template["metadata"]["name"]);
+            json!({"name": name, "persistentVolumeClaim": {"claimName": format!("{name}-{}-0", agent.name)}})
+        });
+        let adapt = |mut volume: Value| {
+            if volume["secret"].is_object() {
+                // The worker may run as the user of Milvus or of the store.
+                volume["secret"]["defaultMode"] = 0o444.into();
+            }
+            match claim_of(&volume) {
+                Some(claim) if !keeps_claim(claim, text(&volume["name"])) => {
+                    json!({"name": volume["name"], "emptyDir": {}})
+                }
+                _ => volume,
+            }
+        };
+
+        let mut spec = agent.pod().clone();
+        spec["volumes"] = items(&agent.pod()["volumes"]).iter().cloned().chain(templates).map(adapt).collect();
+        remove_fields(&mut spec, &["affinity", "topologySpreadConstraints", "nodeName"]);
+        spec["containers"] = json!([container]);
+        spec["restartPolicy"] = "Never".into();
+        // A worker can be killed at any time.
+        spec["terminationGracePeriodSeconds"] = 1.into();
+
+        // The agent's Service and controller must not select it.
+        let template = &agent.object["spec"]["template"]["metadata"];
+        let selector = &agent.object["spec"]["selector"]["matchLabels"];
+        let labels = fields(&template["labels"]).filter(|(name, _)| selector[name.as_str()].is_null());
+        let labels: serde_json::Map<_, _> = labels.map(|(name, value)| (name.clone(), value.clone())).collect();
+        Self { spec, metadata: json!({"labels": labels, "annotations": template["annotations"]}) }
+    }
+
+    /// Mounts a volume of another workload at `path`, in place of what is there.
+    pub(super) fn mount(&mut self, source: &Mount, path: &str, is_writable: bool) {
+        let Some(mut volume) = source.volume.clone() else { return };
+        let mut volumes = items(&self.spec["volumes"]).to_vec();
+        // A pod that names one claim twice does not start.
+        let same = volumes.iter().position(|other| claim_of(other).is_some() && claim_of(other) == claim_of(&volume));
+        volume["name"] = match same {
+            Some(at) => volumes.remove(at)["name"].clone(),
+            None => format!("recovered-{}", volumes.len()).into(),
+        };
+        if claim_of(&volume).is_some() {
+            volume["persistentVolumeClaim"]["readOnly"] = (!is_writable).into();
+        }
+
+        let mut mount = source.mount.clone();
+        mount["name"] = volume["name"].clone();
+        mount["mountPath"] = path.into();
+        mount["readOnly"] = (!is_writable).into();
+        let container = &mut self.spec["containers"][0];
+        let others = items(&container["volumeMounts"]).iter().filter(|other| other["mountPath"] != path);
+        container["volumeMounts"] = others.cloned().chain([mount]).collect();
+        volumes.push(volume);
+        self.spec["volumes"] = volumes.into();
+    }
+
+    /// Runs as the user of another workload and on its nodes, so that it can use that one's files.
+    pub(super) fn act_as(&mut self, owner: &Workload) {
+        for field in ["securityContext", "nodeSelector", "tolerations"] {
+            self.spec[field] = owner.pod()[field].clone();
+        }
+        self.spec["containers"][0]["securityContext"] = owner.container()["securityContext"].clone();
+        self.spec["affinity"] = json!({"nodeAffinity": owner.pod()["affinity"]["nodeAffinity"]});
+    }
+
+    /// Goes to the node of a pod that uses one of its claims, since most volumes can be attached to one node only.
+    pub(super) fn join_holders(&mut self, pods: &[Value]) {
+        let claims: Vec<&str> = items(&self.spec["volumes"]).iter().filter_map(claim_of).collect();
+        let is_holder = |pod: &&Value| {
+            pod["status"]["phase"] == "Running"
+                && items(&pod["spec"]["volumes"]).iter().filter_map(claim_of).any(|claim| claims.contains(&claim))
+        };
+        let Some(node) = pods.iter().filter(is_holder).find_map(|pod| pod["spec"]["nodeName"].as_str()) else { return };
+
+        let term = json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]});
+        self.spec["affinity"] =
+            json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}});
+    }
+
+    /// The Job that runs this pod once.
+    pub(super) fn into_job(mut self, release: &str) -> Value {
+        self.metadata["labels"][RECOVERY_LABEL] = release.into();
+        json!({
+            "apiVersion": "batch/v1",
+            "kind": "Job",
+            "metadata": {"generateName": "eyrie-recover-", "labels": {RECOVERY_LABEL: release}},
+            "spec": {
+                "backoffLimit": 0,
+                "ttlSecondsAfterFinished": JOB_KEPT_SECS,
+                "template": {"metadata": self.metadata, "spec": self.spec},
+            },
+        })
+    }
+}
+
+/// The name of a volume's claim, if it has one.
+pub(super) fn claim_of(volume: &Value) -> Option<&str> {
+    volume["persistentVolumeClaim"]["claimName"].as_str()
+}

@@ -1,0 +1,142 @@
+//! The members, volumes and sizes of a release, as a recovery needs them.
+
+use serde_json::{Value, json};
+
+use super::job::claim_of;
+use super::workload::expand;
+use super::{Mount, Objects, Release, Workload};
+use crate::json::{items, text};
+use crate::recover::task::{Member, StoreFormat};
+use crate::recover::{QueueLayout, Replicas, StoreLayout, StoreProcess, cluster_of};
+use crate::settings::{Mode, Queue, Storage};
+
+/// The volume of a member.
+#[derive(Debug, Clone)]
+pub(super) struct MemberVolume {
+    pub(super) mount: Mount,
+    /// The claim that its `StatefulSet` would create.
+    pub(super) new_claim: Option<Value>,
+}
+
+/// The members with their volumes, or why their data cannot be replaced. `size` is that before the recovery.
+pub(super) fn read_store(
+    objects: &impl Objects,
+    release: &Release,
+    size: Option<u32>,
+) -> Result<(StoreLayout, Vec<MemberVolume>), String> {
+    let mut members = Vec::new();
+    let mut volumes = Vec::new();
+    let mut format = StoreFormat::Etcd;
+
+    if let Some(data_dir) = &release.settings.etcd.embedded_dir {
+        let mount = persistent_mount(&release.milvus[0], data_dir).ok_or("its data directory is on no volume")?;
+        members.push(Member::embedded(data_dir));
+        volumes.push(MemberVolume { mount, new_claim: None });
+    } else {
+        let set = release.store.as_ref().ok_or("it is not a StatefulSet in Milvus's namespace")?;
+        if set.object["spec"]["persistentVolumeClaimRetentionPolicy"]["whenScaled"] == "Delete" {
+            return Err("stopping it would delete its claims (persistentVolumeClaimRetentionPolicy)".to_owned());
+        }
+        let first = read_process(objects, set, 0)?;
+        format = first.format(release.agent.as_ref().map_or("", |agent| text(&agent.container()["image"])));
+        let count = match size.unwrap_or(set.replicas) {
+            0 => first.listed_count().max(1),
+            count => count as usize,
+        };
+        for ordinal in 0..count {
+            let member = read_process(objects, set, ordinal)?.member(format)?;
+            volumes.push(
+                member_volume(set, ordinal, &member.data_dir).ok_or("its data is not on a claim of its StatefulSet")?,
+            );
+            members.push(member);
+        }
+    }
+
+    cluster_of(&members)?;
+    let mount_paths = volumes.iter().map(|volume| text(&volume.mount.mount["mountPath"]).to_owned()).collect();
+    Ok((StoreLayout { members, mount_paths, format }, volumes))
+}
+
+/// The mounts of Milvus that have its queue and its objects.
+pub(super) fn milvus_mounts(release: &Release) -> Vec<Mount> {
+    let mut paths = Vec::new();
+    if let Queue::Rocksmq { path } = &release.settings.queue {
+        paths.extend([path.clone(), format!("{}_meta_kv", path.trim_end_matches('/'))]);
+    }
+    if let Storage::Local { path } = &release.settings.storage {
+        paths.push(path.clone());
+    }
+
+    let mut mounts: Vec<Mount> = Vec::new();
+    for mount in paths.iter().filter_map(|path| persistent_mount(&release.milvus[0], path)) {
+        if !mounts.iter().any(|known| known.mount == mount.mount) {
+            mounts.push(mount);
+        }
+    }
+    mounts
+}
+
+pub(super) fn queue_layout(release: &Release) -> QueueLayout {
+    match &release.settings.queue {
+        Queue::Rocksmq { path } if persistent_mount(&release.milvus[0], path).is_some() => {
+            QueueLayout::Rocksmq(path.clone())
+        }
+        Queue::Rocksmq { .. } => QueueLayout::Temporary,
+        _ => QueueLayout::external(&release.settings),
+    }
+}
+
+/// The sizes with which the workloads are started. A part that the user has stopped gets the smallest that works.
+pub(super) fn replicas(release: &Release, member_count: usize) -> Replicas {
+    let is_stopped = release.milvus.iter().all(|workload| workload.replicas == 0);
+    let size = |(at, workload): (usize, &Workload)| {
+        // The operator knows the sizes of its other Deployments, some of which must stay empty.
+        let is_needed = at == 0 || (release.settings.mode == Mode::Cluster && !release.is_operated);
+        (key_of(workload), if is_stopped { u32::from(is_needed) } else { workload.replicas })
+    };
+
+    let mut replicas: Replicas = release.milvus.iter().enumerate().map(size).collect();
+    replicas.extend(release.agent.iter().map(|agent| (key_of(agent), agent.replicas.max(1))));
+    replicas.extend(
+        release.store.iter().map(|set| (key_of(set), u32::try_from(member_count).unwrap_or(1).max(set.replicas))),
+    );
+    replicas
+}
+
+/// A workload as `kubectl` names it.
+pub(super) fn key_of(workload: &Workload) -> String {
+    format!("{}/{}", workload.kind.to_lowercase(), workload.name)
+}
+
+fn persistent_mount(workload: &Workload, path: &str) -> Option<Mount> {
+    let is_persistent =
+        |volume: &Value| claim_of(volume).is_some() || !volume["hostPath"].is_null() || !volume["nfs"].is_null();
+    workload.mount_of(path).filter(|mount| mount.volume.as_ref().is_some_and(is_persistent))
+}
+
+fn read_process(objects: &impl Objects, set: &Workload, ordinal: usize) -> Result<StoreProcess, String> {
+    let variables =
+        set.variables(objects, &format!("{}-{ordinal}", set.name)).map_err(|error| error.cause().to_owned())?;
+    let command = set.command().into_iter().map(|word| expand(word, &variables)).collect();
+    Ok(StoreProcess { image: text(&set.container()["image"]).to_owned(), command, variables })
+}
+
+fn member_volume(set: &Workload, ordinal: usize, data_dir: &str) -> Option<MemberVolume> {
+    let mount = set.mount_of(data_dir)?.mount;
+    let templates = items(&set.object["spec"]["volumeClaimTemplates"]);
+    let template = templates.iter().find(|template| template["metadata"]["name"] == mount["name"])?;
+    if !mount["subPathExpr"].is_null() {
+        return None;
+    }
+
+    let name = format!("{}-{}-{ordinal}", text(&mount["name"]), set.name);
+    let mut labels = template["metadata"]["labels"].as_object().cloned().unwrap_or_default();
+    labels.extend(set.object["spec"]["selector"]["matchLabels"].as_object().cloned().unwrap_or_default());
+    let metadata = json!({"name": name, "labels": labels, "annotations": template["metadata"]["annotations"]});
+    Some(MemberVolume {
+        mount: Mount { mount, volume: Some(json!({"persistentVolumeClaim": {"claimName": name}})) },
+        new_claim: Some(
+            json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": template["spec"]}),
+        ),
+    })
+}

@@ -1,0 +1,272 @@
+//! Stops and starts the parts of a release, and keeps the journal of its recovery in a `ConfigMap`.
+
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use super::job::{RECOVERY_LABEL, WorkerPod, claim_of};
+use super::layout::{self, MemberVolume, key_of};
+use super::{Kubectl, Mount, Release, Workload, discover, worker};
+use crate::json::{fields, text};
+use crate::limits::{AGENT_CATCH_UP, MILVUS_STOP_GRACE, REQUEST_TIMEOUT_FLAG};
+use crate::recover::task::{Order, Reply};
+use crate::recover::{Access, Journal, Layout, Part, Progress, Replicas, Site, StoreLayout, wait_until};
+use crate::{Error, ErrorKind, Result};
+
+/// While a `Milvus` resource has this annotation, its operator changes nothing.
+const PAUSE_ANNOTATION: &str = "milvus.io/pause-reconcile";
+
+/// A release in Kubernetes, with its backup agent.
+#[derive(Debug)]
+pub struct KubernetesSite {
+    kubectl: Kubectl,
+    release: Release,
+    agent: Workload,
+    layout: Layout,
+    member_volumes: Vec<MemberVolume>,
+    milvus_mounts: Vec<Mount>,
+    /// The journal's `ConfigMap` as it was last read or written.
+    journal_map: Option<Value>,
+    timeout: Duration,
+}
+
+impl KubernetesSite {
+    /// Finds the release. `timeout` limits each wait.
+    ///
+    /// # Errors
+    /// Milvus or its agent is not installed.
+    pub fn open(kubectl: Kubectl, name: &str, timeout: Duration) -> Result<Self> {
+        let release = discover(&kubectl, name)?;
+        let full_name = format!("{}/{name}", kubectl.namespace());
+        let Some(agent) = release.agent.clone() else {
+            let cause = format!("{full_name} has no backup agent, whose settings name the archive");
+            return Err(Error::new(ErrorKind::NotFound, cause).advise(format!(
+                "run `eyrie backup init --kubernetes {full_name} --archive ADDRESS` with the existing archive"
+            )));
+        };
+
+        let journal_map = kubectl.get("configmap", &journal_name(name))?;
+        let journal = journal_map.as_ref().map(parse_journal).transpose()?;
+        let size = release.store.as_ref().and_then(|set| journal.as_ref()?.replicas.get(&key_of(set)).copied());
+        let store = layout::read_store(&kubectl, &release, size);
+        let member_volumes = store.as_ref().map(|(_, volumes)| volumes.clone()).unwrap_or_default();
+
+        let layout = Layout {
+            name: full_name,
+            root: release.settings.etcd.root_path.clone(),
+            address: release.service.as_ref().map(|service| format!("{service}:{}", release.settings.port)),
+            store: store.map(|(store, _)| store),
+            is_embedded: release.settings.etcd.embedded_dir.is_some(),
+            queue: layout::queue_layout(&release),
+            replicas: layout::replicas(&release, member_volumes.len()),
+            status_command: kubectl.tool().command_line(&["get", "pods"]),
+        };
+        let milvus_mounts = layout::milvus_mounts(&release);
+        Ok(Self { kubectl, release, agent, layout, member_volumes, milvus_mounts, journal_map, timeout })
+    }
+
+    fn workloads(&self, part: Part) -> &[Workload] {
+        match part {
+            Part::Milvus => &self.release.milvus,
+            Part::Agent => self.release.agent.as_slice(),
+            Part::Store => self.release.store.as_slice(),
+        }
+    }
+
+    /// The names of the pods of a part that may still have processes.
+    fn pods_of(&self, part: Part) -> Result<Vec<String>> {
+        let is_of_part = |pod: &&Value| {
+            let has_labels = |workload: &Workload| {
+                let mut selector = fields(&workload.object["spec"]["selector"]["matchLabels"]).peekable();
+                selector.peek().is_some() && selector.all(|(name, value)| pod["metadata"]["labels"][name] == *value)
+            };
+            self.workloads(part).iter().any(has_labels)
+                && !matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed")
+        };
+        let pods = self.kubectl.list("pods", "")?;
+        Ok(pods.iter().filter(is_of_part).map(|pod| text(&pod["metadata"]["name"]).to_owned()).collect())
+    }
+
+    fn scale(&self, workload: &Workload, replicas: u32) -> Result<()> {
+        let args = ["scale", &key_of(workload), &format!("--replicas={replicas}"), REQUEST_TIMEOUT_FLAG];
+        self.kubectl.tool().run(&args).map(drop)
+    }
+
+    fn annotate_operated(&self, part: Part, annotation: &str) -> Result<()> {
+        if part != Part::Milvus || !self.release.is_operated {
+            return Ok(());
+        }
+        let args =
+            ["annotate", "--overwrite", "milvuses.milvus.io", &self.release.name, annotation, REQUEST_TIMEOUT_FLAG];
+        self.kubectl.tool().run(&args).map(drop)
+    }
+
+    /// The claims that a new pod can use.
+    fn usable_claims(&self) -> Result<Vec<String>> {
+        let claims = self.kubectl.list("persistentvolumeclaims", "")?;
+        let usable = claims.iter().filter(|claim| claim["metadata"]["deletionTimestamp"].is_null());
+        Ok(usable.map(|claim| text(&claim["metadata"]["name"]).to_owned()).collect())
+    }
+
+    /// Creates the claim of a member if it was deleted, as its `StatefulSet` would.
+    fn ensure_claim(&self, volume: &MemberVolume) -> Result<()> {
+        let Some(claim) = &volume.new_claim else { return Ok(()) };
+        let name = text(&claim["metadata"]["name"]);
+        let exists = wait_until(self.timeout, || {
+            Ok(match self.kubectl.get("persistentvolumeclaim", name)? {
+                Some(found) if !found["metadata"]["deletionTimestamp"].is_null() => {
+                    Err(format!("the claim {name} is still being deleted"))
+                }
+                found => Ok(found.is_some()),
+            })
+        })?;
+        if exists { Ok(()) } else { self.kubectl.submit("create", claim).map(drop) }
+    }
+
+    fn worker_pod(&self, access: Access, archive_folder: Option<&str>) -> Result<WorkerPod> {
+        let claims = self.usable_claims()?;
+        let mut of_milvus = self.milvus_mounts.iter().filter_map(|mount| claim_of(mount.volume.as_ref()?));
+        if let Some(missing) = of_milvus.find(|claim| !claims.iter().any(|usable| usable == claim)) {
+            return Err(Error::new(ErrorKind::NotFound, format!("Milvus's claim {missing} was deleted"))
+                .advise("create it again, for example with `helm upgrade`, and run this command again"));
+        }
+
+        // Other claims may be bound to another zone than the volume that the worker needs.
+        let of_archive = archive_folder.and_then(|folder| self.agent.mount_of(folder));
+        let mut pod = WorkerPod::of_agent(&self.agent, |claim, volume| {
+            let is_archive = of_archive.as_ref().is_some_and(|archive| archive.mount["name"] == volume);
+            is_archive || (access == Access::ReadMilvus && claims.iter().any(|usable| usable == claim))
+        });
+        match access {
+            Access::Archive => {}
+            Access::ReadMilvus | Access::WriteMilvus => {
+                let is_writable = access == Access::WriteMilvus;
+                for mount in &self.milvus_mounts {
+                    pod.mount(mount, text(&mount.mount["mountPath"]), is_writable);
+                }
+                if is_writable && !self.milvus_mounts.is_empty() {
+                    pod.act_as(&self.release.milvus[0]);
+                }
+            }
+            Access::ReadMember(index) | Access::WriteMember(index) => {
+                pod.mount(&self.member_volumes[index].mount, StoreLayout::MOUNT, access == Access::WriteMember(index));
+                pod.act_as(self.release.store.as_ref().unwrap_or(&self.release.milvus[0]));
+            }
+        }
+        pod.join_holders(&self.kubectl.list("pods", "")?);
+        Ok(pod)
+    }
+}
+
+impl Site for KubernetesSite {
+    fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    fn read_journal(&mut self) -> Result<Option<Journal>> {
+        self.journal_map.as_ref().map(parse_journal).transpose()
+    }
+
+    fn write_journal(&mut self, journal: &Journal) -> Result<()> {
+        let name = &self.release.name;
+        let mut map = json!({
+            "apiVersion": "v1",
+            "kind": "ConfigMap",
+            "metadata": {"name": journal_name(name), "labels": {RECOVERY_LABEL: name}},
+            "data": {"journal.json": json!(journal).to_string()},
+        });
+        // Both requests fail if another command has written the journal meanwhile.
+        let written = match &self.journal_map {
+            None => self.kubectl.submit("create", &map),
+            Some(known) => {
+                map["metadata"]["resourceVersion"] = known["metadata"]["resourceVersion"].clone();
+                self.kubectl.submit("replace", &map)
+            }
+        };
+        let advice = "if another `eyrie backup recover` runs, let it finish; otherwise run this command again";
+        self.journal_map = Some(written.map_err(|error| error.advise(advice))?);
+        Ok(())
+    }
+
+    fn delete_journal(&mut self) -> Result<()> {
+        if self.journal_map.take().is_none() {
+            return Ok(());
+        }
+        let name = journal_name(&self.release.name);
+        self.kubectl.tool().run(&["delete", "configmap", &name, "--ignore-not-found", REQUEST_TIMEOUT_FLAG]).map(drop)
+    }
+
+    fn is_started(&self, part: Part) -> Result<bool> {
+        let keys: Vec<String> = self.workloads(part).iter().map(key_of).collect();
+        let all = self.kubectl.list("deployments,statefulsets", "")?.into_iter().map(Workload::new);
+        Ok(all.into_iter().any(|workload| workload.replicas > 0 && keys.contains(&key_of(&workload))))
+    }
+
+    fn stop(&mut self, part: Part) -> Result<()> {
+        if part == Part::Agent && self.is_started(part)? {
+            std::thread::sleep(AGENT_CATCH_UP);
+        }
+        self.annotate_operated(part, &format!("{PAUSE_ANNOTATION}=true"))?;
+        for workload in self.workloads(part) {
+            self.scale(workload, 0)?;
+        }
+
+        let began = Instant::now();
+        let stopped = wait_until(self.timeout, || {
+            let pods = self.pods_of(part)?;
+            if part == Part::Milvus && !pods.is_empty() && began.elapsed() > MILVUS_STOP_GRACE {
+                let mut args = vec!["delete", "pods", "--grace-period=1", "--wait=false", "--ignore-not-found"];
+                args.extend(pods.iter().map(String::as_str));
+                self.kubectl.tool().run(&args)?;
+            }
+            Ok(if pods.is_empty() { Ok(()) } else { Err(format!("these pods still exist: {}", pods.join(", "))) })
+        });
+        stopped.map_err(|error| error.advise("if their node is lost, delete that node; then run this command again"))
+    }
+
+    fn start(&mut self, part: Part, replicas: &Replicas) -> Result<()> {
+        for workload in self.workloads(part) {
+            self.scale(workload, replicas.get(&key_of(workload)).copied().unwrap_or(1))?;
+        }
+        self.annotate_operated(part, &format!("{PAUSE_ANNOTATION}-"))
+    }
+
+    fn end_workers(&mut self) -> Result<()> {
+        worker::end_all(&self.kubectl, &format!("{RECOVERY_LABEL}={}", self.release.name), self.timeout)
+    }
+
+    fn has_volume(&self, member: usize) -> Result<bool> {
+        let Some(name) = self.member_volumes[member].mount.volume.as_ref().and_then(claim_of) else { return Ok(true) };
+        let Some(claim) = self.kubectl.get("persistentvolumeclaim", name)? else { return Ok(false) };
+        Ok(claim["status"]["phase"] == "Bound" && claim["metadata"]["deletionTimestamp"].is_null())
+    }
+
+    fn run_worker(
+        &mut self,
+        access: Access,
+        archive_folder: Option<&str>,
+        order: &Order,
+        progress: Progress<'_>,
+    ) -> Result<Reply> {
+        if let Access::WriteMember(index) = access {
+            self.ensure_claim(&self.member_volumes[index])?;
+        }
+        let job = self.worker_pod(access, archive_folder)?.into_job(&self.release.name);
+        worker::run(&self.kubectl, &job, order, progress)
+    }
+}
+
+fn journal_name(release: &str) -> String {
+    format!("eyrie-recovery-of-{release}")
+}
+
+fn parse_journal(map: &Value) -> Result<Journal> {
+    serde_json::from_str(text(&map["data"]["journal.json"])).map_err(|error| {
+        let name = text(&map["metadata"]["name"]);
+        Error::new(
+            ErrorKind::Unsupported,
+            format!("cannot read the unfinished recovery in the ConfigMap {name}: {error}"),
+        )
+        .advise("use the release of eyrie that began it; or delete that ConfigMap, and add --at latest")
+    })
+}

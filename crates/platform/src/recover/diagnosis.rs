@@ -1,0 +1,190 @@
+//! Decides what is lost. Where rolling back could lose newer data, the user decides with `--at`.
+
+use eyrie_text::{plural, printable};
+
+use super::task::{Findings, Live, Loss, Preview};
+use super::{Layout, Options, QueueLayout};
+use crate::{Error, ErrorKind, Result};
+
+/// What a recovery must do.
+#[derive(Debug, Clone)]
+pub(super) enum Diagnosis {
+    /// Nothing is lost.
+    Intact,
+    /// Only objects are lost, and the archive has them.
+    Objects(Vec<String>),
+    /// Metadata, objects and queue must come from one point in time, for this reason.
+    Restore(String, Preview),
+}
+
+/// The findings, with what else a diagnosis depends on.
+pub(super) struct Case<'a> {
+    pub(super) findings: &'a Findings,
+    pub(super) layout: &'a Layout,
+    pub(super) options: &'a Options,
+    /// The members that have a data directory; counted only if the store does not respond.
+    pub(super) members_with_data: usize,
+    /// An unfinished restore has changed data, and Milvus has not run since.
+    pub(super) is_half_restored: bool,
+}
+
+impl Case<'_> {
+    /// # Errors
+    /// The user must decide, or a recovery is not possible.
+    pub(super) fn diagnose(&self) -> Result<Diagnosis> {
+        if self.is_half_restored {
+            return self.restore("an unfinished recovery has changed Milvus's data".to_owned());
+        }
+        match (&self.findings.live, &self.options.choice.at) {
+            (Err(why), Some(_)) => self.restore(format!("the store does not respond ({why})")),
+            (Ok(_), Some(_)) => self.restore("--at asks for a rollback".to_owned()),
+            (Err(why), None) => self.diagnose_silent_store(why),
+            (Ok(live), None) => self.diagnose_serving_store(live),
+        }
+    }
+
+    fn diagnose_silent_store(&self, why: &str) -> Result<Diagnosis> {
+        let store = self.layout.store.as_ref().map_err(|cause| {
+            unsupported_store(cause).safe(format!("It does not respond ({why}). Nothing was changed"))
+        })?;
+        let count = format!("{} of {}", self.members_with_data, plural(store.members.len() as u64, "data directory"));
+        if self.members_with_data * 2 <= store.members.len() {
+            return self.restore(format!("the store does not respond, and there is data in {count}"));
+        }
+
+        Err(refusal(format!(
+            "the store does not respond ({why}), but there is data in {count}, so nothing may be lost"
+        ))
+        .advise(format!(
+            "start it, or see why it does not run: `{}`. If its data is damaged, run {}",
+            self.layout.status_command,
+            self.options.command(&["--at", "latest"])
+        )))
+    }
+
+    fn diagnose_serving_store(&self, live: &Live) -> Result<Diagnosis> {
+        let archive = &self.findings.archive;
+        let latest = self.options.command(&["--at", "latest"]);
+        if live.collections.is_empty() && archive.collection_count > 0 {
+            let had = plural(archive.collection_count, "collection");
+            return self.restore(format!("the store has no collection, and the archive has {had}"));
+        }
+        if live.has_other_collections && archive.loss.is_none() {
+            return Err(refusal("the store has collections, but none of those in the archive")
+                .advise(format!("if it was emptied and Milvus has been used since, replace them: {latest}")));
+        }
+
+        if live.lacks_queue {
+            return self.diagnose_lost_queue(live);
+        }
+        if let Some(damage) = &live.damage {
+            if !damage.lacks_copies {
+                return Ok(Diagnosis::Objects(damage.lines.clone()));
+            }
+            let cause =
+                format!("Milvus's bucket lacks files, and the archive lacks some of them: {}", damage.lines.join(" "));
+            return Err(refusal(cause).advise(format!(
+                "to go back to the newest complete point in time, run {latest}; to give up only these files, run `eyrie \
+                 backup heal` in the agent's container"
+            )));
+        }
+        self.confirm_intact(live).map(|()| Diagnosis::Intact)
+    }
+
+    fn diagnose_lost_queue(&self, live: &Live) -> Result<Diagnosis> {
+        let has_row_log = matches!(&self.findings.preview, Some(Ok(preview)) if preview.rows_until.is_some());
+        if !live.is_running && live.is_archived && has_row_log {
+            return self.restore("the message queue is lost, and the archive has its messages".to_owned());
+        }
+        if let Some(Err(failure)) = &self.findings.preview {
+            let cause = format!("the message queue is lost, and the archive cannot be restored: {}", failure.what);
+            return Err(refusal(cause).advise(failure.next.clone()));
+        }
+
+        let earlier = match &self.findings.archive.queue_loss {
+            Some(loss) => self.command_before(loss),
+            None => self.options.command(&["--at", "latest"]),
+        };
+        Err(refusal(
+            "the message queue is lost, with the writes that Milvus had not flushed; a rollback could lose later ones",
+        )
+        .advise(format!("to see what the archive has, and then to roll back, run {earlier}")))
+    }
+
+    /// "Nothing is lost" needs every check to pass.
+    fn confirm_intact(&self, live: &Live) -> Result<()> {
+        let archive = &self.findings.archive;
+        if let Some(loss) = &archive.loss {
+            return Err(refusal(format!("the store works, but has lost data: {}", loss.what)).advise(format!(
+                "to roll all of Milvus back, run {}; to take back single collections, see `eyrie backup restore --help`",
+                self.command_before(loss)
+            )));
+        }
+        if let Some(loss) = &archive.queue_loss {
+            let cause =
+                format!("the store and the bucket work, but the queue lost messages after {}: {}", loss.at, loss.what);
+            return Err(refusal(cause).advise(format!(
+                "check the rows that were written shortly before; to get them back, and undo all later writes, run {}",
+                self.command_before(loss)
+            )));
+        }
+
+        let problem = live.problem.iter().map(|problem| format!("Milvus does not work: {problem}"));
+        let doubts: Vec<String> = problem.chain(live.unchecked.iter().cloned()).collect();
+        if doubts.is_empty() {
+            return Ok(());
+        }
+        let status = &self.layout.status_command;
+        Err(refusal(format!("no loss was found, but {}", doubts.join("; ")))
+            .advise(format!("start what is stopped, or see why it fails: `{status}`; then run this command again")))
+    }
+
+    /// Checks that a restore is possible, and harms no other Milvus.
+    fn restore(&self, reason: String) -> Result<Diagnosis> {
+        let because = |error: Error| error.safe(format!("A restore is needed, because {reason}. Nothing was changed"));
+        self.layout.store.as_ref().map_err(|cause| because(unsupported_store(cause)))?;
+        let preview = match &self.findings.preview {
+            Some(Ok(preview)) => preview,
+            Some(Err(failure)) => return Err(because(failure.clone().into())),
+            None => return Err(because(refusal("the archive was not read").advise("add --at latest"))),
+        };
+
+        let live = self.findings.live.as_ref().ok();
+        let mut roots = preview.roots.iter().chain(live.into_iter().flat_map(|live| &live.roots));
+        if let Some(other) = roots.find(|root| **root != self.layout.root) {
+            let cause =
+                format!("it also serves the Milvus at the root path {}, which would keep running", printable(other));
+            return Err(because(unsupported_store(&cause)));
+        }
+        if preview.roots.is_empty() {
+            return Err(
+                refusal("this point in time has no Milvus").advise("choose another one with --timeline and --at")
+            );
+        }
+
+        if self.options.choice.keeps_queue {
+            let goes_back = self.options.choice.at.as_ref().is_some_and(|at| at != "latest");
+            let has_run = !self.is_half_restored && live.is_some_and(|live| live.roots.contains(&self.layout.root));
+            if goes_back || has_run || self.layout.queue == QueueLayout::Temporary {
+                return Err(refusal(
+                    "the queue cannot be kept: it is newer than this point in time, or ends with Milvus's pod",
+                )
+                .advise("leave out --keep-queue"));
+            }
+        }
+        Ok(Diagnosis::Restore(reason, preview.clone()))
+    }
+
+    fn command_before(&self, loss: &Loss) -> String {
+        self.options.command(&["--timeline", &loss.timeline.to_string(), "--at", &loss.at])
+    }
+}
+
+fn refusal(cause: impl Into<String>) -> Error {
+    Error::new(ErrorKind::Unsupported, cause).safe("Nothing was changed")
+}
+
+pub(super) fn unsupported_store(cause: &str) -> Error {
+    refusal(format!("this command cannot replace the data of Milvus's store: {cause}"))
+        .advise("restore it by hand, as in docs/runbooks/etcd-lost.md")
+}

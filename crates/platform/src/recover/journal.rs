@@ -1,0 +1,194 @@
+//! The plan of a recovery, and how far it has come.
+
+use serde::{Deserialize, Serialize};
+
+use super::diagnosis::{Case, Diagnosis};
+use super::task::{Point, Restored, StoreFormat};
+use super::{Choice, Layout, Options, Part, QueueLayout, Replicas, report};
+use crate::limits::PLAN_VALID_SECS;
+use crate::{Error, ErrorKind, Result};
+
+/// A recovery that has begun. It has no secrets.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Journal {
+    /// When it was planned, in seconds since the Unix epoch.
+    pub began_secs: u64,
+    /// The user's flags.
+    pub choice: Choice,
+    /// What is restored; none if only objects are copied.
+    pub point: Option<Point>,
+    /// The store's server.
+    pub format: Option<StoreFormat>,
+    /// The archive's folder, if it is not in a bucket.
+    pub archive_folder: Option<String>,
+    /// The timeline that has the state before the recovery, if that is worth going back to.
+    pub undo_timeline: Option<u32>,
+    /// What is lost and what is restored, in lines for the user.
+    pub summary: Vec<String>,
+    /// What is not restored.
+    pub lost: Vec<String>,
+    /// What the user must know.
+    pub warnings: Vec<String>,
+    /// The sizes of the workloads before the recovery.
+    pub replicas: Replicas,
+    /// All steps, in order.
+    pub steps: Vec<Step>,
+    /// The number of completed steps.
+    pub done: usize,
+    /// The number of commands that have worked on it.
+    pub runs: u32,
+    /// The metadata that every member must get.
+    pub restored: Option<Restored>,
+    /// The objects that were copied.
+    pub objects_copied: u64,
+    /// Where previous files are kept.
+    pub moved: Vec<String>,
+}
+
+/// A step that can be repeated.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Step {
+    /// Stops a part.
+    Stop(Part),
+    /// Ends the command, unless the user has emptied the queue by this imperative sentence.
+    AwaitEmptyQueue(String),
+    /// Copies the objects that the store needs.
+    Heal,
+    /// Restores objects and queue, and fixes the revision for the members.
+    RestoreData,
+    /// Replaces the data of the member with this name.
+    RestoreMember(String),
+    /// Starts a part.
+    Start(Part),
+    /// Waits until the store serves the restored data.
+    AwaitStore,
+    /// Checks rows, searches and the backup.
+    Verify,
+}
+
+impl Journal {
+    /// Plans the steps for a diagnosis; none if nothing is lost. `replicas` are the sizes to start with.
+    pub(super) fn plan(case: &Case<'_>, diagnosis: &Diagnosis, replicas: Replicas) -> Option<Self> {
+        let Case { findings, layout, options, .. } = case;
+        let mut journal = Self {
+            began_secs: options.now_secs,
+            choice: options.choice.clone(),
+            point: None,
+            format: options.choice.format.or(layout.store.as_ref().ok().map(|store| store.format)),
+            archive_folder: findings.archive.folder.clone(),
+            undo_timeline: None,
+            summary: Vec::new(),
+            lost: Vec::new(),
+            warnings: Vec::new(),
+            replicas,
+            steps: Vec::new(),
+            done: 0,
+            runs: 0,
+            restored: None,
+            objects_copied: 0,
+            moved: Vec::new(),
+        };
+
+        match diagnosis {
+            Diagnosis::Intact => return None,
+            Diagnosis::Objects(lines) => {
+                journal.summary = report::summarize_damage(lines);
+                journal.steps = healing_steps(layout);
+                let losses = [&findings.archive.loss, &findings.archive.queue_loss].into_iter().flatten();
+                journal
+                    .warnings
+                    .extend(losses.map(|loss| format!("this does not undo an earlier loss: {}", loss.what)));
+            }
+            Diagnosis::Restore(reason, preview) => {
+                let has_data = findings.live.as_ref().is_ok_and(|live| live.is_archived && !live.lacks_queue);
+                journal.point = Some(Point { timeline: Some(preview.timeline), ..requested_point(layout, options) });
+                journal.undo_timeline = (has_data && !case.is_half_restored).then_some(findings.archive.timeline);
+                journal.summary = report::summarize_restore(case, reason, preview, journal.format);
+                journal.lost = report::list_losses(case, preview);
+                journal.warnings = report::list_warnings(case, preview);
+                journal.steps = restoring_steps(layout, &options.choice);
+            }
+        }
+        Some(journal)
+    }
+
+    /// A name for what this recovery moves aside, and for the cluster that it founds.
+    pub(super) fn label(&self) -> String {
+        format!("before-recover-{}", self.began_secs)
+    }
+
+    /// Whether a step has been reached, so that it may be partly done.
+    pub(super) fn has_reached(&self, step: &Step) -> bool {
+        self.steps.iter().take(self.done + 1).any(|reached| reached == step)
+    }
+
+    /// Whether data may have been replaced, and Milvus has not been started on it.
+    pub(super) fn is_half_restored(&self) -> bool {
+        self.has_reached(&Step::RestoreData) && !self.has_reached(&Step::Start(Part::Milvus))
+    }
+
+    /// Checks that a command may continue this recovery.
+    pub(super) fn check_continuable(&self, options: &Options, is_milvus_started: bool) -> Result<()> {
+        let refuse = |cause: &str| {
+            Err(Error::new(ErrorKind::Unsupported, format!("a recovery is unfinished, and {cause}"))
+                .advise("to give it up, and to examine Milvus again, add --start-over"))
+        };
+        if options.choice != self.choice && options.choice != Choice::default() {
+            return refuse(&format!("it was begun with other flags; {} continues it", options.command(&[])));
+        }
+
+        // Milvus may have accepted writes that the plan knows nothing of.
+        let was_stopped = self.steps.iter().take(self.done).any(|step| *step == Step::Stop(Part::Milvus));
+        let is_outdated = was_stopped || options.now_secs.saturating_sub(self.began_secs) > PLAN_VALID_SECS;
+        if is_milvus_started && is_outdated && !self.has_reached(&Step::Start(Part::Milvus)) {
+            return refuse("Milvus has been running since it was planned");
+        }
+        Ok(())
+    }
+}
+
+/// The point in time that the flags name.
+pub(super) fn requested_point(layout: &Layout, options: &Options) -> Point {
+    Point {
+        at: options.absolute_at.clone(),
+        timeline: options.choice.timeline,
+        is_partial: options.choice.is_partial,
+        keeps_queue: options.choice.keeps_queue,
+        rocksmq: match &layout.queue {
+            QueueLayout::Rocksmq(path) => Some(path.clone()),
+            QueueLayout::Temporary | QueueLayout::External(_) => None,
+        },
+    }
+}
+
+fn healing_steps(layout: &Layout) -> Vec<Step> {
+    // The store must run, and so must a queue that would end with Milvus's pod.
+    let mut steps = match (layout.is_embedded, &layout.queue) {
+        (_, QueueLayout::Temporary) => vec![Step::Heal],
+        (true, _) => vec![Step::Heal, Step::Stop(Part::Milvus)],
+        (false, _) => vec![Step::Stop(Part::Milvus), Step::Heal],
+    };
+    steps.extend([Step::Start(Part::Milvus), Step::Start(Part::Agent), Step::Verify]);
+    steps
+}
+
+fn restoring_steps(layout: &Layout, choice: &Choice) -> Vec<Step> {
+    let mut steps = vec![Step::Stop(Part::Milvus), Step::Stop(Part::Agent)];
+    if let QueueLayout::External(instruction) = &layout.queue
+        && !choice.keeps_queue
+    {
+        steps.push(Step::AwaitEmptyQueue(instruction.clone()));
+    }
+    steps.extend((!layout.is_embedded).then_some(Step::Stop(Part::Store)));
+
+    steps.push(Step::RestoreData);
+    let members = layout.store.iter().flat_map(|store| &store.members);
+    steps.extend(members.map(|member| Step::RestoreMember(member.name.clone())));
+
+    if !layout.is_embedded {
+        steps.extend([Step::Start(Part::Store), Step::AwaitStore]);
+    }
+    steps.extend([Step::Start(Part::Milvus), Step::Start(Part::Agent), Step::Verify]);
+    steps
+}

@@ -1,0 +1,76 @@
+//! Recovers a Milvus where it runs.
+//!
+//! ```text
+//! worker: examine ─▶ diagnosis ─▶ journal with the steps ─▶ stop ─▶ workers: restore ─▶ start ─▶ worker: verify
+//! ```
+//! A *worker* is a container like the backup agent's that executes one [`Task`]. Only workers read the archive and
+//! write data. The [`Journal`] counts the completed steps, and each step can be repeated, so a recovery continues
+//! after any interruption. `diagnosis`, `journal`, `member` and `report` are free of I/O; `run` drives a [`Site`].
+
+mod diagnosis;
+mod journal;
+mod member;
+mod report;
+mod run;
+mod site;
+pub mod task;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+pub use journal::{Journal, Step};
+pub(crate) use member::{StoreProcess, cluster_of};
+pub use report::Report;
+pub use run::{Prepared, Recovery};
+use serde::{Deserialize, Serialize};
+pub(crate) use site::wait_until;
+pub use site::{Access, Layout, Part, Progress, QueueLayout, Replicas, Site, StoreLayout};
+pub use task::Task;
+
+use self::task::StoreFormat;
+use crate::settings::Secret;
+
+/// What the user has asked for.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// The flags that a continued recovery must not change.
+    pub choice: Choice,
+    /// `choice.at`, with a relative or local time replaced by an absolute one.
+    pub absolute_at: Option<String>,
+    /// The user has emptied a queue that a recovery cannot move aside.
+    pub is_queue_empty: bool,
+    /// Gives up an unfinished recovery, and plans a new one.
+    pub starts_over: bool,
+    /// The limit of each wait.
+    pub timeout: Duration,
+    /// The text of the private keys.
+    pub keys: Secret,
+    /// The flags that name Milvus and the keys, for commands in messages.
+    pub flags: Vec<String>,
+    /// The time, in seconds since the Unix epoch.
+    pub now_secs: u64,
+}
+
+/// What is restored, and how.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Choice {
+    /// The point in time, as it was typed. With it, also a healthy Milvus is rolled back.
+    pub at: Option<String>,
+    /// Its timeline.
+    pub timeline: Option<u32>,
+    /// Accepts that the archive lacks objects.
+    pub is_partial: bool,
+    /// Milvus replays its present queue.
+    pub keeps_queue: bool,
+    /// The store's server, if its image does not show it.
+    pub format: Option<StoreFormat>,
+}
+
+impl Options {
+    /// This command with other flags for the choice, in backticks.
+    fn command(&self, more: &[&str]) -> String {
+        let words = self.flags.iter().map(String::as_str).chain(more.iter().copied());
+        format!("`eyrie backup recover {}`", words.map(eyrie_text::shell_word).collect::<Vec<_>>().join(" "))
+    }
+}

@@ -1,0 +1,211 @@
+//! The plan and the report, in sentences.
+
+use std::fmt;
+
+use eyrie_text::{byte_size, plural, printable};
+use serde::Serialize;
+
+use super::diagnosis::Case;
+use super::task::{Collection, Preview, Restored, StoreFormat, Verified};
+use super::{Journal, Options, Part, QueueLayout, Step};
+use crate::limits::COLLECTIONS_SHOWN_MAX;
+
+/// The result of a recovery that has started Milvus.
+#[derive(Debug, Clone, Serialize)]
+pub struct Report {
+    /// Whether all checks have passed.
+    pub ok: bool,
+    /// The restored metadata; none if only objects were copied.
+    pub restored: Option<Restored>,
+    /// The objects that the last attempt has copied.
+    pub objects_copied: u64,
+    /// The checks.
+    #[serde(flatten)]
+    pub checks: Verified,
+    /// What is not restored.
+    pub lost: Vec<String>,
+    /// What the user must know.
+    pub warnings: Vec<String>,
+    /// Where previous files are kept.
+    pub moved: Vec<String>,
+    /// How to undo the recovery; none if it has only added files.
+    pub undo: Option<String>,
+}
+
+impl Report {
+    pub(super) fn new(journal: Journal, checks: Verified, options: &Options) -> Self {
+        let undo = match journal.undo_timeline {
+            Some(timeline) => Some(options.command(&["--timeline", &timeline.to_string(), "--at", "latest"])),
+            None if journal.moved.is_empty() => None,
+            None => {
+                Some("stop Milvus, the agent and the store, and put these files back in place of the new ones".into())
+            }
+        };
+        let Journal { restored, objects_copied, lost, warnings, moved, .. } = journal;
+        Self { ok: checks.failed.is_empty(), restored, objects_copied, checks, lost, warnings, moved, undo }
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write_warnings(f, &self.warnings)?;
+        f.write_str(if self.ok { "Recovered: " } else { "NOT VERIFIED. Milvus was started after this restore: " })?;
+        // An interrupted attempt may have copied objects too, so their number is only in JSON.
+        match &self.restored {
+            Some(Restored { revision, time, rows_until, .. }) => {
+                let rows = rows_until.as_ref().map(|until| format!(", and all writes up to {until}"));
+                writeln!(f, "revision {revision} ({time}){}.", rows.unwrap_or_default())?;
+            }
+            None => writeln!(f, "the missing objects.")?,
+        }
+
+        write_list(f, "Failed checks:", &self.checks.failed)?;
+        write_list(f, "Checked:", &self.checks.passed)?;
+        write_list(f, "Not restored:", &self.lost)?;
+        write_list(f, "Previous files, to be deleted when you no longer need them:", &self.moved)?;
+        self.undo.iter().try_for_each(|undo| writeln!(f, "\nTo undo: {undo}."))?;
+        if !self.ok {
+            writeln!(
+                f,
+                "\nNext: read the logs of Milvus and of the agent. Without --at, this command examines Milvus again."
+            )?;
+        }
+        Ok(())
+    }
+}
+
+/// Formats as the plan.
+impl fmt::Display for Journal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write_warnings(f, &self.warnings)?;
+        if self.runs > 0 {
+            writeln!(f, "This recovery is unfinished.")?;
+        }
+        self.summary.iter().try_for_each(|line| writeln!(f, "{line}"))?;
+        write_list(f, "Not restored:", &self.lost)?;
+
+        let line = |(at, step)| format!("{}. {step}{}", at + 1, if at < self.done { " (done)" } else { "" });
+        write_list(f, "Steps:", &self.steps.iter().enumerate().map(line).collect::<Vec<_>>())
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = |part: &Part| match part {
+            Part::Milvus => "Milvus",
+            Part::Agent => "the backup agent",
+            Part::Store => "the store",
+        };
+        match self {
+            Self::Stop(part) => write!(f, "stop {}", name(part)),
+            Self::Start(part) => write!(f, "start {}", name(part)),
+            Self::AwaitEmptyQueue(instruction) => write!(f, "wait for you to {instruction}"),
+            Self::Heal => f.write_str("copy the missing objects from the archive"),
+            Self::RestoreData => f.write_str("restore missing objects, and prepare the message queue"),
+            Self::RestoreMember(name) => write!(f, "restore the member {name}, and move its present data aside"),
+            Self::AwaitStore => f.write_str("check that the store serves the restored data"),
+            Self::Verify => f.write_str("count the rows, search, and check that the backup continues"),
+        }
+    }
+}
+
+pub(super) fn summarize_damage(lines: &[String]) -> Vec<String> {
+    let mut summary = vec!["Lost: objects. The metadata and the message queue stay as they are.".to_owned()];
+    summary.extend(shorten(lines.iter().map(|line| format!("  {line}")).collect()));
+    summary
+}
+
+pub(super) fn summarize_restore(
+    case: &Case<'_>,
+    reason: &str,
+    preview: &Preview,
+    format: Option<StoreFormat>,
+) -> Vec<String> {
+    let needed = format!("{} ({})", plural(preview.object_count, "object"), byte_size(preview.object_bytes));
+    let objects = if preview.has_objects {
+        format!("the bucket has all {needed}")
+    } else {
+        format!("the bucket lacks some or all of {needed}; they come from the archive")
+    };
+    let queue = match (&case.layout.queue, &preview.rows_until) {
+        _ if case.options.choice.keeps_queue => "kept; Milvus replays it".to_owned(),
+        (QueueLayout::Rocksmq(_), Some(until)) => format!("moved aside, and rebuilt with all writes up to {until}"),
+        (_, Some(until)) => format!("rebuilt with all writes up to {until}"),
+        (QueueLayout::Rocksmq(_), None) => "moved aside; Milvus gets an empty one".to_owned(),
+        (_, None) => "Milvus gets an empty one".to_owned(),
+    };
+    let members = case.layout.store.as_ref().map_or(0, |store| store.members.len() as u64);
+
+    let mut summary = vec![
+        format!("{} is restored, because {reason}.", case.layout.name),
+        format!("  point in time  {}, revision {} of timeline {}", preview.time, preview.revision, preview.timeline),
+        format!("  store          {} of {}", plural(members, "member"), format.unwrap_or(StoreFormat::Etcd)),
+        format!("  objects        {objects}"),
+        format!("  message queue  {queue}"),
+    ];
+    let line =
+        |collection: &Collection| format!("  collection     {}: {}", printable(&collection.name), rows(collection));
+    summary.extend(shorten(preview.collections.iter().map(line).collect()));
+    summary
+}
+
+/// What the restored Milvus lacks, compared with the one before the loss, and with the running one.
+pub(super) fn list_losses(case: &Case<'_>, preview: &Preview) -> Vec<String> {
+    let mut lost = match &preview.rows_until {
+        Some(until) => vec![format!("inserts and deletes after {until}")],
+        None if case.options.choice.keeps_queue => vec![format!("changes of collections after {}", preview.time)],
+        None => vec![format!("all changes after {}, and earlier writes that Milvus had not flushed", preview.time)],
+    };
+    lost.extend(preview.lost.iter().cloned());
+
+    let compare = |now: &Collection| match preview.collections.iter().find(|then| then.id == now.id) {
+        Some(then) if then.rows.saturating_sub(then.deletes) >= now.rows.saturating_sub(now.deletes) => None,
+        Some(then) => Some(format!("{} has {} now, and goes back to {}", printable(&now.name), rows(now), rows(then))),
+        None => Some(format!("{} with its {} did not exist then", printable(&now.name), rows(now))),
+    };
+    let live = case.findings.live.iter().flat_map(|live| &live.collections);
+    lost.extend(shorten(live.filter_map(compare).collect()));
+    lost
+}
+
+pub(super) fn list_warnings(case: &Case<'_>, preview: &Preview) -> Vec<String> {
+    let mut warnings = preview.warnings.clone();
+    if case.findings.live.as_ref().is_ok_and(|live| !live.is_archived && !live.collections.is_empty()) {
+        warnings.push(
+            "the archive does not have the present state of Milvus. It is kept only in the files that are moved aside, and \
+             only until Milvus deletes the objects that it no longer knows"
+                .to_owned(),
+        );
+    }
+    if case.members_with_data > 0 {
+        warnings.push("a member still has data, which may be newer than the archive's. It is moved aside".to_owned());
+    }
+    warnings
+}
+
+fn rows(collection: &Collection) -> String {
+    match collection.deletes {
+        0 => plural(collection.rows, "row"),
+        deletes => format!("{} before {}", plural(collection.rows, "row"), plural(deletes, "delete")),
+    }
+}
+
+fn shorten(mut lines: Vec<String>) -> Vec<String> {
+    if lines.len() > COLLECTIONS_SHOWN_MAX {
+        let more = lines.split_off(COLLECTIONS_SHOWN_MAX).len();
+        lines.push(format!("  and {more} more"));
+    }
+    lines
+}
+
+fn write_warnings(f: &mut fmt::Formatter<'_>, warnings: &[String]) -> fmt::Result {
+    warnings.iter().try_for_each(|warning| writeln!(f, "WARNING: {}.\n", warning.trim_end_matches('.')))
+}
+
+fn write_list(f: &mut fmt::Formatter<'_>, title: &str, lines: &[String]) -> fmt::Result {
+    if lines.is_empty() {
+        return Ok(());
+    }
+    writeln!(f, "\n{title}")?;
+    lines.iter().try_for_each(|line| writeln!(f, "  {line}"))
+}

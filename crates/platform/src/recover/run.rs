@@ -1,0 +1,226 @@
+//! Examines a site, and executes the steps of a journal on it.
+
+use serde::de::DeserializeOwned;
+
+use super::diagnosis::{Case, unsupported_store};
+use super::journal::requested_point;
+use super::task::{Findings, Order, PROTOCOL, Point, Task, Verified, Written};
+use super::{Access, Journal, Options, Part, Progress, Report, Site, Step, StoreLayout, cluster_of};
+use crate::{Error, ErrorKind, Result};
+
+/// One command's work on a Milvus.
+pub struct Recovery<'a> {
+    /// Where Milvus runs.
+    pub site: &'a mut dyn Site,
+    /// The user's flags.
+    pub options: &'a Options,
+    /// Receives each step, and the log of the workers.
+    pub progress: Progress<'a>,
+}
+
+/// The result of the examination.
+#[derive(Debug)]
+pub enum Prepared {
+    /// Nothing is lost, and Milvus serves this many collections.
+    Intact(usize),
+    /// A new recovery, or an unfinished one.
+    Plan(Box<Journal>),
+}
+
+impl Recovery<'_> {
+    /// Finds out what is lost, or finds an unfinished recovery. Changes nothing of Milvus.
+    ///
+    /// # Errors
+    /// The user must decide, or the recovery is not possible.
+    pub fn prepare(&mut self) -> Result<Prepared> {
+        let unfinished = self.site.read_journal()?;
+        let is_milvus_started = self.site.is_started(Part::Milvus)?;
+        if let Some(journal) = &unfinished
+            && !self.options.starts_over
+        {
+            journal.check_continuable(self.options, is_milvus_started)?;
+            return Ok(Prepared::Plan(Box::new(journal.clone())));
+        }
+
+        (self.progress)("examining the store, the bucket, the queue and the archive");
+        let is_half_restored = !is_milvus_started && unfinished.as_ref().is_some_and(Journal::is_half_restored);
+        let mut options = self.options.clone();
+        if let Some(point) = unfinished.as_ref().and_then(|journal| journal.point.as_ref())
+            && is_half_restored
+            && options.absolute_at.is_none()
+        {
+            options.absolute_at = point.at.clone().or(Some("latest".to_owned()));
+            options.choice.timeline = options.choice.timeline.or(point.timeline);
+        }
+        let point = requested_point(self.site.layout(), &options);
+        let findings: Findings = self.ask(Access::ReadMilvus, None, Task::Examine(point))?;
+        let is_doubtful = findings.live.is_err() && options.absolute_at.is_none();
+        let members_with_data = if is_doubtful { self.count_members_with_data()? } else { 0 };
+
+        let layout = self.site.layout();
+        let case = Case { findings: &findings, layout, options: &options, members_with_data, is_half_restored };
+        let replicas = unfinished.map_or_else(|| layout.replicas.clone(), |journal| journal.replicas);
+        Ok(match Journal::plan(&case, &case.diagnose()?, replicas) {
+            Some(journal) => Prepared::Plan(Box::new(Journal { choice: self.options.choice.clone(), ..journal })),
+            None => Prepared::Intact(findings.live.map_or(0, |live| live.collections.len())),
+        })
+    }
+
+    /// Executes the remaining steps. The journal stays until [`Site::delete_journal`], so that the report is not lost.
+    ///
+    /// # Errors
+    /// A step has failed; the same command repeats it.
+    pub fn execute(&mut self, mut journal: Journal) -> Result<Report> {
+        journal.runs += 1;
+        self.site.write_journal(&journal)?;
+        self.site.end_workers()?;
+        self.stop_again(&journal)?;
+
+        loop {
+            let step = journal.steps.get(journal.done).cloned().unwrap_or(Step::Verify);
+            (self.progress)(&format!("step {} of {}: {step}", journal.done + 1, journal.steps.len()));
+            match &step {
+                Step::Stop(part) => self.site.stop(*part)?,
+                Step::Start(part) => self.site.start(*part, &journal.replicas)?,
+                Step::AwaitEmptyQueue(instruction) => self.check_queue_empty(instruction)?,
+                Step::Heal => self.write_data(&mut journal, Task::Heal)?,
+                Step::RestoreData => {
+                    let task = Task::RestoreData { point: point_of(&journal)?, label: journal.label() };
+                    self.write_data(&mut journal, task)?;
+                }
+                Step::RestoreMember(name) => self.restore_member(&mut journal, name)?,
+                Step::AwaitStore => self.await_store(&journal)?,
+                Step::Verify => {
+                    let task = Task::Verify(journal.point.clone());
+                    let checks: Verified = self.ask(Access::Archive, journal.archive_folder.as_deref(), task)?;
+                    return Ok(Report::new(journal, checks, self.options));
+                }
+            }
+            journal.done += 1;
+            self.site.write_journal(&journal)?;
+        }
+    }
+
+    /// Stops what must be stopped now, since another tool may have started it between two commands.
+    fn stop_again(&mut self, journal: &Journal) -> Result<()> {
+        for step in journal.steps.iter().take(journal.done) {
+            if let Step::Stop(part) = step
+                && !journal.has_reached(&Step::Start(*part))
+                && self.site.is_started(*part)?
+            {
+                self.site.stop(*part)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_queue_empty(&self, instruction: &str) -> Result<()> {
+        if self.options.is_queue_empty {
+            return Ok(());
+        }
+        let cause = "Milvus is stopped now, and needs an empty message queue, which this command cannot move aside";
+        Err(Error::new(ErrorKind::Failed, cause)
+            .advise(format!("{instruction}; then run {}", self.options.command(&["--queue-is-empty"]))))
+    }
+
+    fn count_members_with_data(&mut self) -> Result<usize> {
+        let Ok(store) = self.site.layout().store.clone() else { return Ok(0) };
+        let mut count = 0;
+        for (index, member) in store.members.iter().enumerate() {
+            (self.progress)(&format!("looking for the data of the member {}", member.name));
+            let task = Task::InspectMember { data_dir: store.member_in_worker(index).data_dir };
+            count +=
+                usize::from(self.site.has_volume(index)? && self.ask::<bool>(Access::ReadMember(index), None, task)?);
+        }
+        Ok(count)
+    }
+
+    fn write_data(&mut self, journal: &mut Journal, task: Task) -> Result<()> {
+        self.check_stopped(journal)?;
+        let written: Written = self.ask(Access::WriteMilvus, journal.archive_folder.as_deref(), task)?;
+
+        journal.restored = written.metadata;
+        journal.objects_copied = written.objects_copied;
+        journal.moved.extend(written.moved.iter().map(|path| format!("Milvus: {path}")));
+        for warning in written.warnings {
+            if !journal.warnings.contains(&warning) {
+                journal.warnings.push(warning);
+            }
+        }
+        Ok(())
+    }
+
+    fn restore_member(&mut self, journal: &mut Journal, name: &str) -> Result<()> {
+        self.check_stopped(journal)?;
+        let store: StoreLayout = self.site.layout().store.clone().map_err(|cause| unsupported_store(&cause))?;
+        let planned = journal.steps.iter().filter(|step| matches!(step, Step::RestoreMember(_))).count();
+        let index = store.members.iter().position(|member| member.name == name);
+        let Some(index) = index.filter(|_| planned == store.members.len()) else {
+            return Err(self.outdated("the members of the store have changed"));
+        };
+
+        let task = Task::RestoreMember {
+            point: point_of(journal)?,
+            label: journal.label(),
+            member: store.member_in_worker(index),
+            cluster: cluster_of(&store.members).map_err(|cause| unsupported_store(&cause))?,
+            format: journal.format.unwrap_or(store.format),
+        };
+        let written: Written = self.ask(Access::WriteMember(index), journal.archive_folder.as_deref(), task)?;
+        if written.metadata != journal.restored {
+            return Err(self.outdated("the archive has changed, so the members would get different data"));
+        }
+        journal.moved.extend(written.moved.iter().map(|path| format!("{name}: {}", store.path_in_member(index, path))));
+        Ok(())
+    }
+
+    fn await_store(&mut self, journal: &Journal) -> Result<()> {
+        let revision = journal.restored.as_ref().map_or(i64::MAX, |restored| restored.final_revision);
+        self.ask::<()>(Access::Archive, None, Task::AwaitStore { revision }).map_err(|error| {
+            let next = format!(
+                "see why with `{}`, and run this command again. If the store is not {}, run {}",
+                self.site.layout().status_command,
+                journal.format.map(|format| format.to_string()).unwrap_or_default(),
+                self.options.command(&["--start-over", "--store", "SERVER"])
+            );
+            error.advise(next)
+        })
+    }
+
+    /// Data is written only while nothing runs that was stopped for it.
+    fn check_stopped(&self, journal: &Journal) -> Result<()> {
+        for step in journal.steps.iter().take(journal.done) {
+            if let Step::Stop(part) = step
+                && self.site.is_started(*part)?
+            {
+                return Err(Error::new(ErrorKind::Failed, format!("another program has undone the step \"{step}\""))
+                    .advise("pause Helm, Argo CD, Flux or whatever manages it, and run this command again"));
+            }
+        }
+        Ok(())
+    }
+
+    fn outdated(&self, cause: &str) -> Error {
+        Error::new(ErrorKind::Failed, cause).advise(format!("run {}", self.options.command(&["--start-over"])))
+    }
+
+    fn ask<T: DeserializeOwned>(&mut self, access: Access, archive_folder: Option<&str>, task: Task) -> Result<T> {
+        let layout = self.site.layout();
+        let needs_keys = !matches!(task, Task::InspectMember { .. } | Task::AwaitStore { .. } | Task::Verify(None));
+        let order = Order {
+            protocol: PROTOCOL,
+            keys: if needs_keys { self.options.keys.expose().to_owned() } else { String::new() },
+            flags: self.options.flags.clone(),
+            root: layout.root.clone(),
+            address: layout.address.clone(),
+            timeout_secs: self.options.timeout.as_secs(),
+            task,
+        };
+        self.site.run_worker(access, archive_folder, &order, self.progress)?.parse()
+    }
+}
+
+fn point_of(journal: &Journal) -> Result<Point> {
+    let missing = || Error::new(ErrorKind::Failed, "the journal names no point in time").advise("add --start-over");
+    journal.point.clone().ok_or_else(missing)
+}

@@ -1,0 +1,301 @@
+//! What a worker is asked to do, and what it replies. Both are one line of JSON.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::{Error, ErrorKind, Result};
+
+/// The version of these messages. A worker refuses any other.
+pub const PROTOCOL: u32 = 1;
+/// The command of a worker. It reads an [`Order`] from its standard input.
+pub const WORKER_COMMAND: [&str; 5] = ["eyrie", "backup", "recover-worker", "--config", crate::AGENT_CONFIG];
+/// The line that a worker logs when it has its order.
+pub const RECEIVED: &str = "the worker has its order";
+
+/// The input of a worker. It has private keys, and is never stored.
+#[derive(Serialize, Deserialize)]
+pub struct Order {
+    /// [`PROTOCOL`].
+    pub protocol: u32,
+    /// The text of the private keys; empty if there are none.
+    pub keys: String,
+    /// The flags of the user's command, for advice.
+    pub flags: Vec<String>,
+    /// Milvus's `etcd.rootPath`.
+    pub root: String,
+    /// Milvus's API, if the agent's configuration does not name it.
+    pub address: Option<String>,
+    /// The limit of each wait.
+    pub timeout_secs: u64,
+    /// What to do.
+    pub task: Task,
+}
+
+/// The work of one worker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Task {
+    /// Reads store, bucket, queue and archive. Replies with [`Findings`].
+    Examine(Point),
+    /// Replies whether a data directory has a store.
+    InspectMember {
+        /// The directory.
+        data_dir: String,
+    },
+    /// Copies the objects that the running store needs. Replies with [`Written`].
+    Heal,
+    /// Restores objects and queue. Replies with [`Written`].
+    RestoreData {
+        /// What is restored.
+        point: Point,
+        /// A part of the names of what is moved aside.
+        label: String,
+    },
+    /// Replaces the content of a data directory. Replies with [`Written`].
+    RestoreMember {
+        /// What is restored.
+        point: Point,
+        /// A part of the names of what is moved aside, and the cluster's token.
+        label: String,
+        /// The member, with its directory as the worker sees it.
+        member: Member,
+        /// All members, as in `--initial-cluster`.
+        cluster: String,
+        /// The server that will start on it.
+        format: StoreFormat,
+    },
+    /// Waits until the store serves this revision or a later one.
+    AwaitStore {
+        /// The revision of the restored store.
+        revision: i64,
+    },
+    /// Counts and searches each collection, and waits for the backup. Replies with [`Verified`].
+    Verify(Option<Point>),
+}
+
+/// A point in time, and what happens to the queue.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Point {
+    /// `latest`, a revision, an absolute time or a label. None: the last point before the loss.
+    pub at: Option<String>,
+    /// Its timeline.
+    pub timeline: Option<u32>,
+    /// Accepts that the archive lacks objects.
+    pub is_partial: bool,
+    /// Milvus replays its present queue.
+    pub keeps_queue: bool,
+    /// The folder of Milvus's queue, if that is a rocksmq on a volume.
+    pub rocksmq: Option<String>,
+}
+
+/// A member of the store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    /// Its name.
+    pub name: String,
+    /// Its peer URLs, separated by commas.
+    pub peer_urls: String,
+    /// Its data directory.
+    pub data_dir: String,
+}
+
+/// The server of the store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StoreFormat {
+    /// Eyrie.
+    Eyrie,
+    /// etcd, also the one inside Milvus.
+    Etcd,
+}
+
+/// The state of a Milvus and of its archive.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Findings {
+    /// What the store has, or why it cannot be read.
+    pub live: Result<Live, String>,
+    /// What the archive has.
+    pub archive: Archive,
+    /// What a restore would give; none if nothing suggests one.
+    pub preview: Option<Result<Preview, Failure>>,
+}
+
+/// Milvus according to its running store.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Live {
+    /// Its collections.
+    pub collections: Vec<Collection>,
+    /// The root paths of all instances in the store.
+    pub roots: Vec<String>,
+    /// Whether a process of this Milvus has a session.
+    pub is_running: bool,
+    /// Whether the archive has this state.
+    pub is_archived: bool,
+    /// It has collections, and none of those in the archive.
+    pub has_other_collections: bool,
+    /// Why Milvus does not serve all collections.
+    pub problem: Option<String>,
+    /// The damage of the bucket, if there is any.
+    pub damage: Option<Damage>,
+    /// The queue lacks the messages at Milvus's checkpoints.
+    pub lacks_queue: bool,
+    /// The checks that were not possible, each with its cause.
+    pub unchecked: Vec<String>,
+}
+
+/// Files that the metadata needs, and the bucket lacks.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Damage {
+    /// One sentence for each collection.
+    pub lines: Vec<String>,
+    /// Whether the archive lacks some of them, too.
+    pub lacks_copies: bool,
+}
+
+/// A collection with its rows.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Collection {
+    /// Its ID in Milvus.
+    pub id: i64,
+    /// `database.name`.
+    pub name: String,
+    /// Its rows, before `deletes`.
+    pub rows: u64,
+    /// Deletes that `rows` does not reflect.
+    pub deletes: u64,
+}
+
+/// The archive.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Archive {
+    /// The current timeline.
+    pub timeline: u32,
+    /// The collections at the end of the newest timeline that has had any.
+    pub collection_count: u64,
+    /// Its folder, if it is not in a bucket.
+    pub folder: Option<String>,
+    /// A large loss of collections.
+    pub loss: Option<Loss>,
+    /// A recent loss of messages in the queue.
+    pub queue_loss: Option<Loss>,
+}
+
+/// A loss that the archive has recorded.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Loss {
+    /// What was lost.
+    pub what: String,
+    /// The timeline before it.
+    pub timeline: u32,
+    /// The value of `--at` for the last point before it.
+    pub at: String,
+}
+
+/// What a restore would give.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Preview {
+    /// The timeline.
+    pub timeline: u32,
+    /// The revision.
+    pub revision: i64,
+    /// Its time.
+    pub time: String,
+    /// The time up to which all writes are restored, if the archive has a row log.
+    pub rows_until: Option<String>,
+    /// The collections.
+    pub collections: Vec<Collection>,
+    /// The root paths of all instances in it.
+    pub roots: Vec<String>,
+    /// The objects that it needs.
+    pub object_count: u64,
+    /// Their size.
+    pub object_bytes: u64,
+    /// Whether the bucket has all of them.
+    pub has_objects: bool,
+    /// What is not restored.
+    pub lost: Vec<String>,
+    /// What the user must know.
+    pub warnings: Vec<String>,
+}
+
+/// What a worker has written.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Written {
+    /// What was restored; none after [`Task::Heal`].
+    pub metadata: Option<Restored>,
+    /// Objects that were copied.
+    pub objects_copied: u64,
+    /// Where the previous files are now.
+    pub moved: Vec<String>,
+    /// What the user must know.
+    pub warnings: Vec<String>,
+}
+
+/// Identifies restored metadata. It must be equal for all members.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restored {
+    /// The restored revision.
+    pub revision: i64,
+    /// Its time.
+    pub time: String,
+    /// The time up to which all writes are restored, if the archive has a row log.
+    pub rows_until: Option<String>,
+    /// The revision at which the store begins.
+    pub final_revision: i64,
+    /// The hash of its keys.
+    pub digest: String,
+}
+
+/// The result of the checks after the start.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verified {
+    /// One line for each check that has passed.
+    pub passed: Vec<String>,
+    /// One line for each that has not.
+    pub failed: Vec<String>,
+}
+
+/// Why a task has failed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failure {
+    /// The cause.
+    pub what: String,
+    /// The next step.
+    pub next: String,
+}
+
+/// The last line of a worker's output.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Reply {
+    /// The result of the task.
+    pub eyrie_recover: Result<serde_json::Value, Failure>,
+}
+
+impl Reply {
+    /// Finds the reply in a worker's output.
+    pub fn find(output: &str) -> Option<Self> {
+        output.lines().rev().find_map(|line| serde_json::from_str(line).ok())
+    }
+
+    pub(super) fn parse<T: DeserializeOwned>(self) -> Result<T> {
+        serde_json::from_value(self.eyrie_recover?).map_err(|error| {
+            Error::new(ErrorKind::Unsupported, format!("cannot read the reply of a worker: {error}"))
+                .advise("use the same release of eyrie here and in the agent's image")
+        })
+    }
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        Self::new(ErrorKind::Failed, failure.what).advise(failure.next)
+    }
+}
+
+impl std::fmt::Display for StoreFormat {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Eyrie => "Eyrie",
+            Self::Etcd => "etcd",
+        })
+    }
+}

@@ -1,0 +1,328 @@
+//! Recoveries of a simulated site, which checks the order of stops and writes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::json;
+
+use super::task::{
+    Archive, Collection, Damage, Findings, Live, Loss, Member, Order, Preview, Reply, Restored, Verified, Written,
+};
+use super::*;
+use crate::{Error, ErrorKind, Result};
+
+const ALL_PARTS: [Part; 3] = [Part::Milvus, Part::Agent, Part::Store];
+
+struct FakeSite {
+    layout: Layout,
+    findings: Findings,
+    members_with_data: usize,
+    journal: Option<Journal>,
+    started: BTreeSet<Part>,
+    /// The revision that a restore gives now.
+    revision: i64,
+    /// What was written, in order.
+    written: Vec<String>,
+    /// The command is killed after this many changes.
+    changes_left: usize,
+}
+
+impl FakeSite {
+    fn new(live: Result<Live, String>) -> Self {
+        let member =
+            |at| Member { name: format!("m{at}"), peer_urls: format!("http://m{at}:2380"), data_dir: "/v/d".into() };
+        let store = StoreLayout {
+            members: (0..3).map(member).collect(),
+            mount_paths: vec!["/v".into(); 3],
+            format: StoreFormat::Etcd,
+        };
+        let preview = Preview {
+            timeline: 1,
+            collections: vec![birds(10)],
+            roots: vec!["by-dev".into()],
+            rows_until: Some("noon".into()),
+            ..Preview::default()
+        };
+        let archive = Archive { timeline: 1, collection_count: 1, ..Archive::default() };
+        let layout = Layout {
+            name: "ns/r".into(),
+            root: "by-dev".into(),
+            address: None,
+            store: Ok(store),
+            is_embedded: false,
+            queue: QueueLayout::Rocksmq("/q".into()),
+            replicas: Replicas::new(),
+            status_command: "status".into(),
+        };
+        let findings = Findings { live, archive, preview: Some(Ok(preview)) };
+        let started = ALL_PARTS.into();
+        Self {
+            layout,
+            findings,
+            members_with_data: 0,
+            journal: None,
+            started,
+            revision: 7,
+            written: Vec::new(),
+            changes_left: usize::MAX,
+        }
+    }
+
+    fn survive(&mut self) -> Result<()> {
+        self.changes_left = self.changes_left.checked_sub(1).ok_or(Error::new(ErrorKind::Tool, "killed"))?;
+        Ok(())
+    }
+
+    fn recover(&mut self, options: &Options) -> Result<Option<Report>> {
+        let mut recovery = Recovery { site: self, options, progress: &|_| {} };
+        let Prepared::Plan(journal) = recovery.prepare()? else { return Ok(None) };
+        let report = recovery.execute(*journal)?;
+        self.delete_journal()?;
+        Ok(Some(report))
+    }
+
+    /// The message of a refusal that has changed nothing.
+    fn refusal(mut self, options: &Options) -> String {
+        let message = self.recover(options).unwrap_err().to_string();
+        assert!(self.journal.is_none() && self.written.is_empty() && self.started.len() == 3, "{message}");
+        message
+    }
+
+    fn restore(&mut self, name: &str) -> Written {
+        assert!(self.started.is_empty(), "{name} is written while {:?} runs", self.started);
+        self.written.push(name.to_owned());
+        let metadata = Some(Restored { revision: self.revision, ..Restored::default() });
+        Written { metadata, moved: vec![format!("{}/d/old", StoreLayout::MOUNT)], ..Written::default() }
+    }
+}
+
+impl Site for FakeSite {
+    fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    fn read_journal(&mut self) -> Result<Option<Journal>> {
+        Ok(self.journal.clone())
+    }
+
+    fn write_journal(&mut self, journal: &Journal) -> Result<()> {
+        self.journal = serde_json::from_value(json!(journal)).unwrap();
+        self.survive()
+    }
+
+    fn delete_journal(&mut self) -> Result<()> {
+        self.journal = None;
+        Ok(())
+    }
+
+    fn is_started(&self, part: Part) -> Result<bool> {
+        Ok(self.started.contains(&part))
+    }
+
+    fn stop(&mut self, part: Part) -> Result<()> {
+        self.started.remove(&part);
+        self.survive()
+    }
+
+    fn start(&mut self, part: Part, _: &Replicas) -> Result<()> {
+        assert!(part == Part::Store || self.started.contains(&Part::Store), "{part:?} starts before the store");
+        self.started.insert(part);
+        self.survive()
+    }
+
+    fn end_workers(&mut self) -> Result<()> {
+        self.survive()
+    }
+
+    fn has_volume(&self, _: usize) -> Result<bool> {
+        Ok(true)
+    }
+
+    fn run_worker(&mut self, access: Access, _: Option<&str>, order: &Order, _: Progress<'_>) -> Result<Reply> {
+        let reply = match &order.task {
+            Task::Examine(_) => json!(self.findings),
+            Task::InspectMember { .. } => {
+                json!(matches!(access, Access::ReadMember(at) if at < self.members_with_data))
+            }
+            Task::Heal => {
+                self.written.push("objects".into());
+                json!(Written::default())
+            }
+            Task::RestoreData { .. } => json!(self.restore("data")),
+            Task::RestoreMember { member, .. } => json!(self.restore(&member.name)),
+            Task::AwaitStore { .. } => json!(null),
+            Task::Verify(_) => json!(Verified::default()),
+        };
+        self.survive()?;
+        Ok(Reply { eyrie_recover: Ok(reply) })
+    }
+}
+
+fn birds(rows: u64) -> Collection {
+    Collection { id: 1, name: "default.birds".into(), rows, deletes: 0 }
+}
+
+fn healthy() -> Live {
+    Live {
+        collections: vec![birds(25)],
+        roots: vec!["by-dev".into()],
+        is_running: true,
+        is_archived: true,
+        ..Live::default()
+    }
+}
+
+fn options(at: Option<&str>) -> Options {
+    Options {
+        choice: Choice { at: at.map(Into::into), ..Choice::default() },
+        absolute_at: at.map(Into::into),
+        is_queue_empty: false,
+        starts_over: false,
+        timeout: Duration::ZERO,
+        keys: Secret::new("AGE-SECRET-KEY-1CANARY"),
+        flags: vec!["--kubernetes".into(), "ns/r".into()],
+        now_secs: 1000,
+    }
+}
+
+/// A recovery of an emptied store that was killed after this many changes.
+fn killed_after(changes: usize) -> FakeSite {
+    let mut site = FakeSite { changes_left: changes, ..FakeSite::new(Ok(Live::default())) };
+    site.recover(&options(None)).unwrap_err();
+    FakeSite { changes_left: usize::MAX, ..site }
+}
+
+#[test]
+fn a_recovery_that_is_killed_after_any_change_continues() {
+    let mut whole = FakeSite::new(Ok(Live::default()));
+    let report = whole.recover(&options(None)).unwrap().unwrap();
+    assert_eq!(whole.written, ["data", "m0", "m1", "m2"]);
+    assert!(report.moved.contains(&"m2: /v/d/old".to_owned()), "{report}");
+
+    for changes in 0..usize::MAX - whole.changes_left {
+        let mut site = killed_after(changes);
+        assert!(!json!(site.journal).to_string().contains("CANARY"));
+        site.recover(&options(None)).unwrap().unwrap();
+
+        site.written.dedup();
+        assert_eq!(site.written, whole.written, "killed after {changes}");
+        assert!(site.journal.is_none() && site.started.len() == 3);
+    }
+}
+
+#[test]
+fn a_healthy_milvus_is_rolled_back_only_with_at() {
+    let mut site = FakeSite::new(Ok(healthy()));
+    assert!(site.recover(&options(None)).unwrap().is_none());
+    assert!(site.written.is_empty());
+
+    let report = site.recover(&options(Some("7"))).unwrap().unwrap().to_string();
+    assert!(report.contains("default.birds has 25 rows now, and goes back to 10 rows"), "{report}");
+    assert!(report.contains("To undo: `eyrie backup recover --kubernetes ns/r --timeline 1 --at latest`"), "{report}");
+}
+
+#[test]
+fn a_silent_store_is_replaced_only_if_its_majority_has_no_data() {
+    let site = |members_with_data| FakeSite { members_with_data, ..FakeSite::new(Err("no response".into())) };
+    assert!(site(2).refusal(&options(None)).contains("data in 2 of 3 data directories"));
+    assert!(site(2).recover(&options(Some("latest"))).unwrap().is_some());
+    assert!(site(1).recover(&options(None)).unwrap().unwrap().warnings[0].contains("a member still has data"));
+}
+
+#[test]
+fn lost_objects_are_copied_without_a_rollback() {
+    let damaged = |lacks_copies| {
+        FakeSite::new(Ok(Live { damage: Some(Damage { lines: Vec::new(), lacks_copies }), ..healthy() }))
+    };
+    let mut site = damaged(false);
+    site.recover(&options(None)).unwrap();
+    assert_eq!(site.written, ["objects"]);
+    assert!(damaged(true).refusal(&options(None)).contains("--at latest"));
+}
+
+#[test]
+fn a_lost_queue_is_rebuilt_only_if_no_later_write_can_be_lost() {
+    let lost = Live { lacks_queue: true, is_running: false, ..healthy() };
+    assert!(FakeSite::new(Ok(lost.clone())).recover(&options(None)).unwrap().is_some());
+    for live in [Live { is_running: true, ..lost.clone() }, Live { is_archived: false, ..lost }] {
+        assert!(FakeSite::new(Ok(live)).refusal(&options(None)).contains("the message queue is lost"));
+    }
+}
+
+#[test]
+fn any_doubt_prevents_the_verdict_that_nothing_is_lost() {
+    let doubts = [
+        Live { problem: Some("it is not loaded".into()), ..healthy() },
+        Live { unchecked: vec!["the bucket cannot be read".into()], ..healthy() },
+        Live { has_other_collections: true, ..healthy() },
+    ];
+    for live in doubts {
+        FakeSite::new(Ok(live)).refusal(&options(None));
+    }
+
+    let loss = Some(Loss { what: "collections".into(), timeline: 1, at: "42".into() });
+    for archive in
+        [Archive { loss: loss.clone(), ..Archive::default() }, Archive { queue_loss: loss, ..Archive::default() }]
+    {
+        let mut site = FakeSite::new(Ok(healthy()));
+        site.findings.archive = archive;
+        assert!(site.refusal(&options(None)).contains("--timeline 1 --at 42"));
+    }
+}
+
+#[test]
+fn a_store_that_serves_another_milvus_is_not_replaced() {
+    let site = FakeSite::new(Ok(Live { roots: vec!["by-dev".into(), "other".into()], ..healthy() }));
+    assert!(site.refusal(&options(Some("latest"))).contains("root path other"));
+}
+
+#[test]
+fn an_unfinished_recovery_stops_if_its_plan_is_outdated() {
+    let mut site = killed_after(11);
+    assert_eq!(site.written, ["data", "m0"]);
+    assert!(site.recover(&options(Some("5"))).unwrap_err().to_string().contains("other flags"));
+
+    site.started.insert(Part::Milvus);
+    assert!(site.recover(&options(None)).unwrap_err().to_string().contains("Milvus has been running"));
+
+    site.started = [Part::Agent].into();
+    site.revision += 1;
+    assert!(site.recover(&options(None)).unwrap_err().to_string().contains("the archive has changed"));
+
+    // the stopped store has data now, which must not count as intact
+    site.findings.live = Err("no response".into());
+    site.members_with_data = 3;
+    site.written.clear();
+    site.recover(&Options { starts_over: true, ..options(None) }).unwrap();
+    assert_eq!(site.written, ["data", "m0", "m1", "m2"]);
+}
+
+#[test]
+fn an_external_queue_must_be_emptied_while_milvus_is_stopped() {
+    let mut site = FakeSite::new(Ok(Live::default()));
+    site.layout.queue = QueueLayout::External("delete the topics".into());
+    assert!(site.recover(&options(None)).unwrap_err().to_string().contains("delete the topics; then run"));
+    assert!(site.written.is_empty() && !site.started.contains(&Part::Milvus));
+    assert!(site.recover(&Options { is_queue_empty: true, ..options(None) }).unwrap().is_some());
+}
+
+#[test]
+fn members_are_read_from_flags_and_variables() {
+    let process = |command: &str, variables: &[(&str, &str)]| StoreProcess {
+        image: "quay.io/coreos/etcd:v3.5.18".into(),
+        command: vec![command.to_owned()],
+        variables: variables.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect::<BTreeMap<_, _>>(),
+    };
+    let of_compose = process("etcd -advertise-client-urls=http://etcd:2379 --data-dir /etcd", &[]);
+    assert_eq!(of_compose.format("eyrie"), StoreFormat::Etcd);
+    assert_eq!(of_compose.member(StoreFormat::Etcd), Ok(Member::embedded("/etcd")));
+
+    let variables =
+        [("ETCD_NAME", "b"), ("ETCD_DATA_DIR", "/d"), ("ETCD_INITIAL_CLUSTER", "a=http://a:1,b=http://b:1")];
+    let listed = process("etcd --initial-cluster-state=new", &variables);
+    assert_eq!(listed.member(StoreFormat::Etcd).unwrap().peer_urls, "http://b:1");
+    assert_eq!(listed.listed_count(), 2);
+
+    for command in ["etcd --name ${HOSTNAME} --data-dir /d", "etcd --config-file /f", "etcd"] {
+        assert!(process(command, &[]).member(StoreFormat::Etcd).is_err(), "{command}");
+    }
+}

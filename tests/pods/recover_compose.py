@@ -1,0 +1,98 @@
+"""`eyrie backup recover --compose` with the real Compose and real containers, all in the network `host`.
+
+Runs within `cluster compose`: recover_compose.py [three-services|embedded]
+"""
+
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from compose import EYRIE, HOME, ONE_SERVICE, THREE_SERVICES, USER, is_milvus_healthy, write_project
+from kube import HERE, passed, run, wait_until
+
+COMPOSE = ["docker", "compose", "-f", "docker-compose.yml", "-f", "eyrie-compose.yaml"]
+RECOVER = [EYRIE, "backup", "recover", "--compose", "docker-compose.yml", "--identity", "eyrie-backup.key", "--timeout", "4m", "--yes"]
+
+
+def session(what):
+    python = Path(os.environ["PODS_PEERS"], "milvus/bin/python")
+    return run(python, "-B", "-W", "ignore", HERE / "../python/milvus_session.py", "127.0.0.1:19530", what, "birds")
+
+
+class Project:
+    """A Milvus with flushed and unflushed rows, all of which are archived."""
+
+    def __init__(self, name, services):
+        self.folder = write_project(name, services)
+        variables = {"HOME": str(HOME), "DOCKER_HOST": os.environ["DOCKER_HOST"], "PATH": os.path.dirname(shutil.which("docker"))}
+        self.as_user = dict(user=USER, group=USER, extra_groups=[], cwd=self.folder, env=variables)
+        self.run(*COMPOSE[:4], "up", "--detach")
+        wait_until("Milvus is healthy", is_milvus_healthy)
+        session("small")
+        self.run(EYRIE, "backup", "init", "--compose", "docker-compose.yml", "--archive", HOME / f"{name}-archive")
+        session("unflushed")
+        self.digest = session("digest")
+
+        now = time.time()
+        check = [*COMPOSE, "exec", "-T", "eyrie-agent", "eyrie", "backup", "check", "--config", "/etc/eyrie/eyrie.yaml", "-w", "json"]
+        wait_until("the rows are archived", lambda: json.loads(self.run(*check))["rows_rpo_ms"] / 1000 + 2 < time.time() - now)
+
+    def run(self, *command, **options):
+        return run(*command, **self.as_user, **options)
+
+    def empty(self, volume):
+        for entry in (self.folder / "volumes" / volume).iterdir():
+            run("rm", "-r", entry)
+
+    def kill_recover_in(self, words):
+        command = subprocess.Popen(RECOVER, stderr=subprocess.PIPE, text=True, start_new_session=True, **self.as_user)
+        for line in command.stderr:
+            print(line, end="", flush=True)
+            if re.match(rf"step .*: {words}", line):
+                time.sleep(2)
+                os.killpg(command.pid, signal.SIGKILL)
+        assert command.wait() == -signal.SIGKILL
+
+    def recover(self, says):
+        printed = self.run(*RECOVER, says=says)
+        print(printed, flush=True)
+        assert "Recovered: " in printed and session("digest") == self.digest
+        assert not list(self.folder.glob("*eyrie-recover*"))
+
+
+def test_three_services():
+    project = Project("three-services", THREE_SERVICES)
+    project.run(*COMPOSE, "down")
+    project.run(*RECOVER, code=2, says="nothing may be lost")
+
+    for volume in ["etcd", "minio", "milvus"]:
+        project.empty(volume)
+    project.kill_recover_in("restore the member")
+    project.recover(says="This recovery is unfinished")
+    project.run(*COMPOSE, "down")
+
+
+def test_embedded():
+    project = Project("embedded", ONE_SERVICE)
+    project.empty("milvus/data")
+    project.recover(says="Lost: objects")
+
+    # The container starts again on an empty volume.
+    project.run(*COMPOSE, "stop")
+    project.empty("milvus")
+    project.run(*COMPOSE, "start")
+    wait_until("Milvus is healthy", is_milvus_healthy)
+    project.recover(says="the store has no collection")
+    project.run(*COMPOSE, "down")
+
+
+TESTS = {"three-services": test_three_services, "embedded": test_embedded}
+for test in sys.argv[1:] or TESTS:
+    TESTS[test]()
+    passed(test)
