@@ -30,8 +30,11 @@ pub const WORKER_START_LIMIT: Duration = Duration::from_secs(600);
 pub const JOB_KEPT_SECS: u64 = 3600;
 /// Lines at the end of a worker's log that are searched for its reply.
 pub const LOG_TAIL_FLAG: &str = "--tail=50";
-/// Age up to which a plan is continued although Milvus still runs: the command was interrupted in its first step.
+/// Age up to which a plan is continued that has not replaced data yet. Milvus may have been started and stopped meanwhile.
 pub const PLAN_VALID_SECS: u64 = 900;
+
+/// Time after the start of its last command for which any other recovery is continued. A restore may take hours.
+pub const JOURNAL_VALID_SECS: u64 = 24 * 3600;
 /// Collections that a plan lists, so that it fits on a screen.
 pub const COLLECTIONS_SHOWN_MAX: usize = 20;
 /// Time after which the user is told why a worker has not started. Most pods start sooner.

@@ -1,6 +1,7 @@
 //! A Milvus in a Compose project, also one container with an embedded etcd.
 
 mod discover;
+mod mounts;
 mod site;
 #[cfg(test)]
 mod tests;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use super::{Compose, Project, Service, discover};
+use super::{Compose, Project, Service, discover, mounts};
 use crate::json::{fields, items, remove_fields, text};
 use crate::limits::{AGENT_CATCH_UP, MILVUS_STOP_GRACE};
 use crate::recover::task::{Member, Order, RECEIVED, Reply, StoreFormat, WORKER_COMMAND};
@@ -60,6 +60,8 @@ impl ComposeSite {
             return Err(Error::new(ErrorKind::Failed, "another `eyrie backup recover` works on this project")
                 .advise("let it finish"));
         }
+
+        project.store.iter().chain(&project.milvus).try_for_each(|service| mounts::check(&compose, service))?;
 
         let front = &project.milvus[0];
         let host = if front.definition["network_mode"] == "host" { "127.0.0.1" } else { front.name.as_str() };

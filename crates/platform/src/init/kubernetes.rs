@@ -153,7 +153,16 @@ impl Site for KubernetesSite {
 
     fn install(&self, files: &AgentFiles) -> Result<()> {
         let replicas = u32::from(!matches!(self.state()?, AgentState::Absent | AgentState::Stopped));
-        self.manifests.agent(files, replicas).iter().try_for_each(|object| self.kubectl.apply(object))
+        for object in &self.manifests.agent(files, replicas) {
+            if object["kind"] != "Secret" {
+                self.kubectl.apply(object)?;
+                continue;
+            }
+            // `apply` would copy it into an annotation, and quote it in an error
+            let exists = self.kubectl.get("secret", object["metadata"]["name"].as_str().unwrap_or_default())?.is_some();
+            self.kubectl.submit(if exists { "replace" } else { "create" }, object)?;
+        }
+        Ok(())
     }
 
     fn start(&self) -> Result<()> {

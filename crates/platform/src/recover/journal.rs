@@ -1,11 +1,12 @@
 //! The plan of a recovery, and how far it has come.
 
+use eyrie_text::printable;
 use serde::{Deserialize, Serialize};
 
 use super::diagnosis::{Case, Diagnosis};
 use super::task::{Point, Restored, StoreFormat};
 use super::{Choice, Layout, Options, Part, QueueLayout, Replicas, report};
-use crate::limits::PLAN_VALID_SECS;
+use crate::limits::{JOURNAL_VALID_SECS, PLAN_VALID_SECS};
 use crate::{Error, ErrorKind, Result};
 
 /// A recovery that has begun. It has no secrets.
@@ -13,6 +14,12 @@ use crate::{Error, ErrorKind, Result};
 pub struct Journal {
     /// When it was planned, in seconds since the Unix epoch.
     pub began_secs: u64,
+    /// When the last command began to work on it.
+    pub continued_secs: u64,
+    /// The name of the Milvus.
+    pub site: String,
+    /// Whether a command has ended with the request to empty the queue.
+    pub has_paused: bool,
     /// The user's flags.
     pub choice: Choice,
     /// What is restored; none if only objects are copied.
@@ -73,6 +80,9 @@ impl Journal {
         let Case { findings, layout, options, .. } = case;
         let mut journal = Self {
             began_secs: options.now_secs,
+            continued_secs: options.now_secs,
+            site: layout.name.clone(),
+            has_paused: false,
             choice: options.choice.clone(),
             point: None,
             format: options.choice.format.or(layout.store.as_ref().ok().map(|store| store.format)),
@@ -128,21 +138,51 @@ impl Journal {
         self.has_reached(&Step::RestoreData) && !self.has_reached(&Step::Start(Part::Milvus))
     }
 
+    /// Whether it was interrupted in its first step, so that Milvus may have gone on as if nothing had happened.
+    pub(super) fn is_only_planned(&self) -> bool {
+        self.done == 0 && self.point.is_some()
+    }
+
+    /// Whether it was given up long ago, so that nothing is known of what has happened since.
+    pub(super) fn is_abandoned(&self, options: &Options) -> bool {
+        options.now_secs.saturating_sub(self.continued_secs) > JOURNAL_VALID_SECS
+    }
+
+    /// Refuses the journal of another Compose project in the same folder.
+    pub(super) fn check_site(&self, layout: &Layout) -> Result<()> {
+        if self.site == layout.name {
+            return Ok(());
+        }
+        let cause = format!(
+            "a recovery of {} is unfinished here, and this is {}",
+            printable(&self.site),
+            printable(&layout.name)
+        );
+        Err(Error::new(ErrorKind::Unsupported, cause)
+            .advise("finish that one first, or move its eyrie-recovery.json aside"))
+    }
+
     /// Checks that a command may continue this recovery.
     pub(super) fn check_continuable(&self, options: &Options, is_milvus_started: bool) -> Result<()> {
         let refuse = |cause: &str| {
             Err(Error::new(ErrorKind::Unsupported, format!("a recovery is unfinished, and {cause}"))
                 .advise("to give it up, and to examine Milvus again, add --start-over"))
         };
-        if options.choice != self.choice && options.choice != Choice::default() {
-            return refuse(&format!("it was begun with other flags; {} continues it", options.command(&[])));
+        // until data is replaced, a rollback must be asked for each time
+        let has_written = self.has_reached(&Step::RestoreData) || self.has_reached(&Step::Heal);
+        if options.choice != self.choice && (options.choice != Choice::default() || !has_written) {
+            return refuse("it was begun with other flags; repeat the command that began it");
         }
 
         // Milvus may have accepted writes that the plan knows nothing of.
         let was_stopped = self.steps.iter().take(self.done).any(|step| *step == Step::Stop(Part::Milvus));
-        let is_outdated = was_stopped || options.now_secs.saturating_sub(self.began_secs) > PLAN_VALID_SECS;
-        if is_milvus_started && is_outdated && !self.has_reached(&Step::Start(Part::Milvus)) {
+        if is_milvus_started && was_stopped && !self.has_reached(&Step::Start(Part::Milvus)) {
             return refuse("Milvus has been running since it was planned");
+        }
+        let is_awaited = self.has_paused && options.is_queue_empty;
+        let is_old_plan = options.now_secs.saturating_sub(self.continued_secs) > PLAN_VALID_SECS;
+        if self.is_abandoned(options) || is_old_plan && !has_written && !is_awaited {
+            return refuse("its plan is old: Milvus may have run since");
         }
         Ok(())
     }

@@ -35,15 +35,18 @@ impl Recovery<'_> {
     pub fn prepare(&mut self) -> Result<Prepared> {
         let unfinished = self.site.read_journal()?;
         let is_milvus_started = self.site.is_started(Part::Milvus)?;
+        unfinished.iter().try_for_each(|journal| journal.check_site(self.site.layout()))?;
         if let Some(journal) = &unfinished
             && !self.options.starts_over
+            && !journal.is_only_planned()
         {
             journal.check_continuable(self.options, is_milvus_started)?;
             return Ok(Prepared::Plan(Box::new(journal.clone())));
         }
 
         (self.progress)("examining the store, the bucket, the queue and the archive");
-        let is_half_restored = !is_milvus_started && unfinished.as_ref().is_some_and(Journal::is_half_restored);
+        let is_interrupted = |journal: &Journal| journal.is_half_restored() && !journal.is_abandoned(self.options);
+        let is_half_restored = !is_milvus_started && unfinished.as_ref().is_some_and(is_interrupted);
         let mut options = self.options.clone();
         if let Some(point) = unfinished.as_ref().and_then(|journal| journal.point.as_ref())
             && is_half_restored
@@ -59,11 +62,19 @@ impl Recovery<'_> {
 
         let layout = self.site.layout();
         let case = Case { findings: &findings, layout, options: &options, members_with_data, is_half_restored };
-        let replicas = unfinished.map_or_else(|| layout.replicas.clone(), |journal| journal.replicas);
-        Ok(match Journal::plan(&case, &case.diagnose()?, replicas) {
-            Some(journal) => Prepared::Plan(Box::new(Journal { choice: self.options.choice.clone(), ..journal })),
-            None => Prepared::Intact(findings.live.map_or(0, |live| live.collections.len())),
-        })
+        let replicas = unfinished.as_ref().map_or(&layout.replicas, |journal| &journal.replicas).clone();
+        let Some(mut journal) = Journal::plan(&case, &case.diagnose()?, replicas) else {
+            return Ok(Prepared::Intact(findings.live.map_or(0, |live| live.collections.len())));
+        };
+
+        journal.choice = self.options.choice.clone();
+        if let Some(earlier) = unfinished.filter(|_| is_half_restored) {
+            // the first attempt has moved the original data aside
+            journal.undo_timeline = earlier.undo_timeline;
+            journal.moved =
+                earlier.moved.iter().map(|path| format!("{path} (from before the first attempt)")).collect();
+        }
+        Ok(Prepared::Plan(Box::new(journal)))
     }
 
     /// Executes the remaining steps. The journal stays until [`Site::delete_journal`], so that the report is not lost.
@@ -72,6 +83,7 @@ impl Recovery<'_> {
     /// A step has failed; the same command repeats it.
     pub fn execute(&mut self, mut journal: Journal) -> Result<Report> {
         journal.runs += 1;
+        journal.continued_secs = self.options.now_secs;
         self.site.write_journal(&journal)?;
         self.site.end_workers()?;
         self.stop_again(&journal)?;
@@ -82,7 +94,7 @@ impl Recovery<'_> {
             match &step {
                 Step::Stop(part) => self.site.stop(*part)?,
                 Step::Start(part) => self.site.start(*part, &journal.replicas)?,
-                Step::AwaitEmptyQueue(instruction) => self.check_queue_empty(instruction)?,
+                Step::AwaitEmptyQueue(instruction) => self.check_queue_empty(&mut journal, instruction)?,
                 Step::Heal => self.write_data(&mut journal, Task::Heal)?,
                 Step::RestoreData => {
                     let task = Task::RestoreData { point: point_of(&journal)?, label: journal.label() };
@@ -114,10 +126,14 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    fn check_queue_empty(&self, instruction: &str) -> Result<()> {
-        if self.options.is_queue_empty {
+    fn check_queue_empty(&mut self, journal: &mut Journal, instruction: &str) -> Result<()> {
+        // before the pause, Milvus could still write to the queue
+        if self.options.is_queue_empty && journal.has_paused {
             return Ok(());
         }
+        journal.has_paused = true;
+        self.site.write_journal(journal)?;
+
         let cause = "Milvus is stopped now, and needs an empty message queue, which this command cannot move aside";
         Err(Error::new(ErrorKind::Failed, cause)
             .advise(format!("{instruction}; then run {}", self.options.command(&["--queue-is-empty"]))))

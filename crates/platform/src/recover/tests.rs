@@ -296,11 +296,52 @@ fn an_unfinished_recovery_stops_if_its_plan_is_outdated() {
     assert_eq!(site.written, ["data", "m0", "m1", "m2"]);
 }
 
+/// A rollback of a healthy Milvus that was killed after this many changes.
+fn rollback_killed_after(changes: usize) -> FakeSite {
+    let mut site = FakeSite { changes_left: changes, ..FakeSite::new(Ok(healthy())) };
+    site.recover(&options(Some("7"))).unwrap_err();
+    FakeSite { changes_left: usize::MAX, ..site }
+}
+
+#[test]
+fn an_interrupted_rollback_is_not_continued_by_accident() {
+    let mut site = rollback_killed_after(1);
+    assert!(site.recover(&options(None)).unwrap().is_none());
+
+    let mut site = rollback_killed_after(4);
+    assert!(site.recover(&options(None)).unwrap_err().to_string().contains("other flags"));
+    let later = Options { now_secs: 2000, ..options(Some("7")) };
+    assert!(site.recover(&later).unwrap_err().to_string().contains("its plan is old"));
+    site.layout.name = "other".into();
+    let over = Options { starts_over: true, ..options(Some("7")) };
+    assert!(site.recover(&over).unwrap_err().to_string().contains("a recovery of ns/r is unfinished"));
+    assert!(site.written.is_empty());
+}
+
+#[test]
+fn no_step_of_an_abandoned_recovery_is_continued() {
+    for changes in 4..24 {
+        let mut site = rollback_killed_after(changes);
+        let next_month = Options { now_secs: 3_000_000, ..options(Some("7")) };
+        assert!(site.recover(&next_month).unwrap_err().to_string().contains("its plan is old"), "{changes}");
+    }
+}
+
+#[test]
+fn a_second_attempt_keeps_the_way_back_of_the_first() {
+    let mut site = rollback_killed_after(13);
+    site.findings.live = Err("no response".into());
+    let report = site.recover(&Options { starts_over: true, ..options(None) }).unwrap().unwrap().to_string();
+    assert!(report.contains("m0: /v/d/old (from before the first attempt)"), "{report}");
+    assert!(report.contains("--timeline 1 --at latest"), "{report}");
+}
+
 #[test]
 fn an_external_queue_must_be_emptied_while_milvus_is_stopped() {
     let mut site = FakeSite::new(Ok(Live::default()));
     site.layout.queue = QueueLayout::External("delete the topics".into());
-    assert!(site.recover(&options(None)).unwrap_err().to_string().contains("delete the topics; then run"));
+    let too_early = Options { is_queue_empty: true, ..options(None) };
+    assert!(site.recover(&too_early).unwrap_err().to_string().contains("delete the topics; then run"));
     assert!(site.written.is_empty() && !site.started.contains(&Part::Milvus));
     assert!(site.recover(&Options { is_queue_empty: true, ..options(None) }).unwrap().is_some());
 }
