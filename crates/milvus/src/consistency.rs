@@ -236,7 +236,7 @@ impl KeysToRemove {
     pub fn of(references: &References, len_of: impl Fn(&str) -> Option<u64>) -> KeysToRemove {
         let mut keys = KeysToRemove::default();
         for object in references.iter().filter(|one| !matches!(one.need, LossImpact::Required | LossImpact::Rebuilt)) {
-            if !len_of(&object.path).is_some_and(|len| object.size.is_none_or(|size| size == len)) {
+            if len_of(&object.path).is_none_or(|len| object.size.is_some_and(|size| size != len)) {
                 keys.add(&object);
             }
         }

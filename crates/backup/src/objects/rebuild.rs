@@ -278,7 +278,7 @@ impl Reading {
             let missing: BTreeSet<&SourcePath> = line.missing_objects().collect();
             let is_earlier = |entry: &Entry| entry.uses.iter().any(|one| one.timeline < range.timeline);
             let is_assumed = |entry: &Entry| {
-                self.index.versions(&entry.source).filter(is_earlier).last().as_ref() == Some(entry)
+                self.index.versions(&entry.source).rfind(is_earlier).as_ref() == Some(entry)
                     && entry.uses.iter().all(|one| one.timeline != range.timeline)
                     && !missing.contains(&entry.source)
             };

@@ -56,7 +56,9 @@ impl Opened {
                     compared = compare(&archive, request, &path) => Some(compared),
                 }
             });
-            drop(compared.map(|compared| sender.send(compared)));
+            if let Some(compared) = compared {
+                drop(sender.send(compared));
+            }
         };
         let failed =
             |cause: &dyn std::fmt::Display| Error::new(ErrorKind::Internal, format!("a thread failed: {cause}"));

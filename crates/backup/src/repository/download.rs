@@ -176,3 +176,9 @@ pub(crate) async fn joined<E>(stream: impl Stream<Item = Result<Bytes, E>>) -> R
     });
     Ok(joined.await?.freeze())
 }
+
+/// Whether reading a file of the archive failed because it is missing or damaged.
+pub(crate) fn is_damage(error: &Error) -> bool {
+    use eyrie_object_storage::ErrorKind::{NotFound, Undecodable};
+    matches!(error.kind, crate::ErrorKind::Damaged | crate::ErrorKind::Storage(NotFound | Undecodable))
+}

@@ -8,9 +8,9 @@ use eyrie_object_storage::bucket::Bucket;
 use tokio::sync::Mutex;
 
 use super::catalog;
+use super::download::is_damage;
 use super::index::Lookup;
 use crate::limits::{MOVES_CHECKED_EVERY, MOVES_FOLLOWED_MAX};
-use crate::restore::is_damage;
 use crate::{ErrorKind, Result};
 
 /// The object index, which is read only as far as needed, and again when it is outdated.

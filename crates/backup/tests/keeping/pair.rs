@@ -206,7 +206,6 @@ impl World {
             self.other_history(&mut writer).await;
         }
         let line = writer.catalog().current().clone();
-        let index = read_index(&self.lying, writer.catalog()).await.unwrap();
         let oldest = line.fulls.values().map(|full| full.taken.revision).min();
         let head = line.tail_head.filter(|head| head.0 >= self.milvus.compacted);
         let unwatched = |from: Revision, to: Revision| {
@@ -252,6 +251,12 @@ impl World {
                 (revision, [0; 32])
             }
         };
+        let history = if Some(base) == mirrored { History::Continuous } else { History::AfterGap };
+        let mirror = self.start_mirror(&writer, base, history).await;
+        Some(Running { writer, mirror, followed: base.0, heard: Vec::new(), previous })
+    }
+
+    async fn start_mirror(&mut self, writer: &Writer, base: Revision, history: History) -> Mirror {
         let mut references = self.references();
         for event in self.milvus.keys_at(base.0) {
             apply(&mut references, &event);
@@ -262,8 +267,9 @@ impl World {
             self.seen.resumed += 1;
             ObjectTracker::resume(references, writer.catalog(), base)
         } else {
+            let index = read_index(&self.lying, writer.catalog()).await.unwrap();
             let mut ledger = ObjectTracker::new(references, Known::of(&index, writer.catalog()));
-            ledger.begin(base, if Some(base) == mirrored { History::Continuous } else { History::AfterGap });
+            ledger.begin(base, history);
             ledger
         };
         let mut mirror = Mirror::new(ledger, self.milvus.bucket.clone(), self.lying.clone(), Recipients::none(), 4);
@@ -271,7 +277,7 @@ impl World {
         if let Some(reads) = reads {
             mirror.read_index_later(reads);
         }
-        Some(Running { writer, mirror, followed: base.0, heard: Vec::new(), previous })
+        mirror
     }
 
     /// The source now has another history: uncopied objects are missing from the old timeline.

@@ -1,6 +1,6 @@
 //! Finds objects in the index without reading all of it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, btree_map};
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::index::{PartList, apply_line};
@@ -75,9 +75,8 @@ impl Lookup {
     /// Reads the index files without parts, and the `needed` parts of the others.
     async fn fetch(&self, fetched: &mut Fetched, needed: &(dyn Fn(&PartList) -> Vec<Stored> + Sync)) -> Result<()> {
         for (position, file) in self.files.iter().enumerate() {
-            if !fetched.lists.contains_key(&position) {
-                let list = read_part_list(&self.bucket, file).await?;
-                fetched.lists.insert(position, list);
+            if let btree_map::Entry::Vacant(unread) = fetched.lists.entry(position) {
+                unread.insert(read_part_list(&self.bucket, file).await?);
             }
             let files = match &fetched.lists[&position] {
                 Some(list) => needed(list),

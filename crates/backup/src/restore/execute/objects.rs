@@ -10,14 +10,9 @@ use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::limits::COPY_ATTEMPTS;
 
 use crate::repository::download;
+pub(crate) use crate::repository::download::is_damage;
 use crate::restore::plan::MovedFile;
 use crate::{Error, ErrorKind, Result};
-
-/// Whether reading a file of the archive failed because it is missing or damaged.
-pub(crate) fn is_damage(error: &Error) -> bool {
-    use storage::ErrorKind::{NotFound, Undecodable};
-    matches!(error.kind, ErrorKind::Damaged | ErrorKind::Storage(NotFound | Undecodable))
-}
 
 /// Copies one object to a name that is free.
 pub(crate) async fn copy(

@@ -234,24 +234,8 @@ impl Store {
                 self.ways.damaged_parts -= 1;
                 body = [&[!body[0]][..], &body[1..]].concat().into();
             }
-            match (header(CRC_HEADER), self.ways.minio) {
-                (Some(_), None) => panic!("only MinIO gets a CRC"),
-                (Some(_), Some(Crc::Rejected)) => return error(501, "NotImplemented", "a header is not implemented"),
-                (Some(sum), Some(Crc::Checked)) if sum != STANDARD.encode(crc32c::crc32c(&body).to_be_bytes()) => {
-                    return error(400, "XAmzContentChecksumMismatch", "the body is not what was sent");
-                }
-                _ => {}
-            }
-            let sum = header("content-md5");
-            if self.ways.wants_checksum && sum.is_none() {
-                return error(
-                    400,
-                    "InvalidRequest",
-                    "Content-MD5 is required for requests with Object Lock parameters",
-                );
-            }
-            if sum.is_some_and(|sum| sum != crate::bucket::s3::tests::base64_md5(&body)) {
-                return error(400, "BadDigest", "the body is not what was sent");
+            if let Some(refusal) = self.check_sums(header, &body) {
+                return refusal;
             }
         }
         let etag = format!("\"{}\"", hex(Md5::digest(&body).into()));
@@ -265,6 +249,30 @@ impl Store {
         let result = if query.contains_key("uploadId") { "CopyPartResult" } else { "CopyObjectResult" };
         let text = source.map(|_| format!("<{result}><ETag>{}</ETag></{result}>", escape(&etag))).unwrap_or_default();
         ([("etag", etag)], text).into_response()
+    }
+
+    /// The refusal of a body whose checksums are missing or wrong.
+    fn check_sums(&self, header: &dyn Fn(&str) -> Option<String>, body: &Bytes) -> Option<Response> {
+        match (header(CRC_HEADER), self.ways.minio) {
+            (Some(_), None) => panic!("only MinIO gets a CRC"),
+            (Some(_), Some(Crc::Rejected)) => return Some(error(501, "NotImplemented", "a header is not implemented")),
+            (Some(sum), Some(Crc::Checked)) if sum != STANDARD.encode(crc32c::crc32c(body).to_be_bytes()) => {
+                return Some(error(400, "XAmzContentChecksumMismatch", "the body is not what was sent"));
+            }
+            _ => {}
+        }
+        let sum = header("content-md5");
+        if self.ways.wants_checksum && sum.is_none() {
+            return Some(error(
+                400,
+                "InvalidRequest",
+                "Content-MD5 is required for requests with Object Lock parameters",
+            ));
+        }
+        if sum.is_some_and(|sum| sum != crate::bucket::s3::tests::base64_md5(body)) {
+            return Some(error(400, "BadDigest", "the body is not what was sent"));
+        }
+        None
     }
 
     fn upload(&mut self, path: &str, query: &BTreeMap<String, String>) -> Response {
