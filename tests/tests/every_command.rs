@@ -112,7 +112,6 @@ json     backup hold first --config {dir}/eyrie.yaml
 json     backup ls --config {dir}/eyrie.yaml --at first
 json     backup release first --config {dir}/eyrie.yaml
 json     backup migrate --config {dir}/eyrie.yaml
-fails    backup rebuild --config {dir}/eyrie.yaml
 json     backup expire --config {dir}/eyrie.yaml
 json     backup restore --config {dir}/eyrie.yaml --at latest --data-dir {dir}/back --to-bucket {dir}/objects-back
 json     backup export --config {dir}/eyrie.yaml --to {dir}/exported --name all
@@ -142,8 +141,9 @@ goes-on  milvus-backup server -p 8081
 ";
 
 /// Commands that other tests run, for they need more than one Milvus (`salvage.rs`), a known history (`holds.rs`,
-/// `keys.rs`) or an agent that keeps running (`init.rs`, `pods.rs`).
-const ELSEWHERE: [&str; 8] = [
+/// `keys.rs`), a lost catalog (`keys.rs`) or an agent that keeps running (`init.rs`, `pods.rs`).
+const ELSEWHERE: [&str; 9] = [
+    "backup rebuild",
     "backup init",
     "backup recover",
     "backup keys add",

@@ -111,7 +111,10 @@ impl ErrorKind {
             Self::HistoryCompacted | Self::HistoryIncomplete | Self::HistoryReplaced => {
                 "take a new full snapshot: eyrie backup take"
             }
-            Self::NoArchive => "check the address; `eyrie backup take` creates a new archive",
+            Self::NoArchive => {
+                "check the address; `eyrie backup take` creates a new archive. If the folder full/ is there and only catalog/ is \
+                 lost, run `eyrie backup rebuild`"
+            }
             Self::ArchiveVanished => "check the address",
             Self::ArchiveNewer => "use that newer version of eyrie",
             Self::CatalogDamaged => {

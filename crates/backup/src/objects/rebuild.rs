@@ -141,6 +141,10 @@ pub async fn read(bucket: &Bucket, catalog: &Catalog, from: Option<&Bucket>, key
         candidates.retain(|content, _| !removed.contains(content) && entry_of(&reading.index, content).is_none());
         let adoption = Adoption { bucket, catalog, from, keys, lost_files: &lost_additions };
         adoption.run(candidates, &mut reading).await?;
+        // only now can the uses in such files be added to objects that have moved to another pack
+        for (_, lines) in unrecorded::read(bucket, catalog, &reading.index).await? {
+            reading.index.take(lines);
+        }
     }
 
     if !lost_additions.is_empty() {
