@@ -445,3 +445,9 @@ pub(crate) const RECOVERY_CALL_LIMIT: Duration = Duration::from_secs(120);
 pub(crate) const RECOVERY_POLL: Duration = Duration::from_secs(2);
 /// How long a recovery reports lost messages of the queue. After a day, a rollback would lose more than it restores.
 pub(crate) const RECOVERY_QUEUE_LOSS_MS: u64 = 24 * 3600 * 1000;
+
+/// Attempts at a listing of the catalog that breaks off.
+pub(crate) const LISTING_ATTEMPTS: u32 = 4;
+
+/// It is only begun again within this time, so that an unreachable store is not waited for several times.
+pub(crate) const LISTING_RETRIED_WITHIN: Duration = Duration::from_secs(1);

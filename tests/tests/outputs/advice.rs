@@ -24,6 +24,9 @@ const FLAGS_OF: [(&str, &[&str]); 7] = [
     ("crates/cli/src/backup/", &["backup", "serve"]),
 ];
 
+/// `backup init` passes it to itself, so its help does not name it.
+const HIDDEN_FLAG: &str = "--inside";
+
 /// A command ends with its quotation, its sentence or its line.
 static COMMAND: LazyLock<Regex> =
     LazyLock::new(|| pattern(r#"(?:^|[\s`"'(])(?:eyrie|\{program\}) ([a-z].*?)(?:[`"|;)\n]|[,.:]\s|  | #| '|&&|$)"#));
@@ -51,7 +54,8 @@ fn proposed_commands_and_flags_exist() -> Verdict {
             commands += 1;
             faults.extend(check_command(&surface, &command[1]).map(|why| format!("{file}: `{}`: {why}", &command[1])));
         }
-        faults.extend(unknown_flags(&surface, &file, &text).into_iter().map(|flag| format!("{file}: no flag {flag}")));
+        let unknown = unknown_flags(&surface, &file, &text).into_iter().filter(|flag| *flag != HIDDEN_FLAG);
+        faults.extend(unknown.map(|flag| format!("{file}: no flag {flag}")));
     }
 
     assert!(commands >= COMMANDS_MIN, "only {commands} commands were found");

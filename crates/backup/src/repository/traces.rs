@@ -3,7 +3,7 @@
 use eyrie_archive::names;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
-use futures::TryStreamExt;
+use futures::StreamExt;
 
 use super::catalog;
 use super::pin::PinFile;
@@ -38,8 +38,8 @@ pub(crate) async fn check_unused(archive: &Bucket) -> Result<()> {
 }
 
 async fn has_snapshot_file(archive: &Bucket) -> Result<bool> {
-    match archive.list(names::FULL).try_next().await {
+    match catalog::collect_listing(|| archive.list(names::FULL).take(1)).await {
         Err(error) if error.kind == storage::ErrorKind::NotFound => Ok(false),
-        first => Ok(first?.is_some()),
+        first => Ok(!first?.is_empty()),
     }
 }

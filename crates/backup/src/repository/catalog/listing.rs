@@ -5,10 +5,12 @@
 //! among the records misleads this search.
 
 use eyrie_archive::names;
+use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, Listed};
-use futures::{StreamExt, TryStreamExt};
+use futures::{Stream, StreamExt, TryStreamExt};
+use tokio::time::Instant;
 
-use crate::limits::RECORDS_LISTED_MAX;
+use crate::limits::{LISTING_ATTEMPTS, LISTING_RETRIED_WITHIN, RECORDS_LISTED_MAX};
 use crate::{Error, Result};
 
 /// The leading digits of all records for centuries.
@@ -61,11 +63,11 @@ async fn find_highest_digit(bucket: &Bucket, prefix: &str) -> Result<char> {
 
 /// Includes links, so that a record that can't be read does not count as never written.
 async fn list(bucket: &Bucket, prefix: &str, limit: usize) -> Result<Vec<String>> {
-    let names = bucket.list_all(prefix).take(limit).map_ok(|listed| match listed {
+    let name = |listed| match listed {
         Listed::Object(entry) => entry.key,
         Listed::Unsupported { name, .. } => name,
-    });
-    match names.try_collect().await {
+    };
+    match collect(|| bucket.list_all(prefix).take(limit).map_ok(name)).await {
         Err(error) if error.is_not_found() => Ok(Vec::new()),
         Err(error) if error.is_missing_bucket() => Err(Error::from(error).advise(
             "check the archive's address; for a new archive, create its bucket first with the tools of its provider",
@@ -77,4 +79,20 @@ async fn list(bucket: &Bucket, prefix: &str, limit: usize) -> Result<Vec<String>
 /// Whether the store itself selects names by a prefix. A folder would be read completely for each one.
 fn lists_by_prefix(bucket: &Bucket) -> bool {
     !bucket.to_string().starts_with("file:")
+}
+
+/// Reads a listing, and begins again if it breaks off at once. A store that is slow to fail has had its retries.
+pub(crate) async fn collect<T, S>(listing: impl Fn() -> S) -> Result<Vec<T>, storage::Error>
+where
+    S: Stream<Item = Result<T, storage::Error>>,
+{
+    let began = Instant::now();
+    for _ in 1..LISTING_ATTEMPTS {
+        match listing().try_collect().await {
+            Err(error) if error.kind == storage::ErrorKind::Unavailable && began.elapsed() < LISTING_RETRIED_WITHIN => {
+            }
+            outcome => return outcome,
+        }
+    }
+    listing().try_collect().await
 }

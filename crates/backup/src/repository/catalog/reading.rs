@@ -150,7 +150,7 @@ pub(crate) async fn read_record(bucket: &Bucket, seq: Seq) -> Result<Option<Reco
 
 /// The files in a folder of the archive. A directory that does not exist yet is empty.
 pub(crate) async fn list(bucket: &Bucket, folder: &str) -> Result<Vec<Entry>> {
-    match bucket.list(folder).try_collect().await {
+    match listing::collect(|| bucket.list(folder)).await {
         Err(error) if error.is_not_found() => Ok(Vec::new()),
         listed => Ok(listed?),
     }
