@@ -6,7 +6,7 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedSet;
 
 use crate::Result;
-use crate::repository::index::{Lookup, is_damage, read_index, read_lines, unusable_index};
+use crate::repository::index::{Lookup, of_index, read_index, read_lines};
 
 /// Applies the index files after record `as_of`. Returns the paths that may have changed; `None` if the whole index was
 /// merged since, and is read again.
@@ -33,8 +33,7 @@ pub(super) async fn apply_changes(
                 index.take(lines);
             }
         };
-        let outcome = read_lines(bucket, &stored, &mut apply).await;
-        outcome.map_err(|error| if is_damage(&error) { unusable_index(error.what()) } else { error })?;
+        read_lines(bucket, &stored, &mut apply).await.map_err(of_index)?;
     }
 
     if repeats_lines {

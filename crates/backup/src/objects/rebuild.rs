@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::names::{self, PackId, Version};
+use eyrie_archive::packs::pack_of;
 use eyrie_archive::retention::{ByUse, Kept};
 use eyrie_archive::{
     Catalog, Entry, Index, Line, ReferencedRange, References, Revision, Seq, SourcePath, StoredPath, record::Stored,
@@ -203,7 +204,7 @@ impl Reading {
         let mut apply = |lines: Vec<Line>| {
             for line in &lines {
                 if let Line::Mirrored(entry) = line {
-                    packs.extend(names::packed_at(&entry.stored.path).map(|at| at.pack));
+                    packs.extend(pack_of(&entry.stored));
                 }
                 match line {
                     Line::Removed { source, stored } => {

@@ -43,7 +43,7 @@ pub(crate) async fn apply_file(bucket: &Bucket, stored: &Stored, index: &mut Ind
 }
 
 /// Says of a missing or damaged index file that it makes the index unusable.
-fn of_index(error: Error) -> Error {
+pub(crate) fn of_index(error: Error) -> Error {
     if is_damage(&error) { unusable_index(error.what()) } else { error }
 }
 

@@ -11,7 +11,6 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use eyrie_archive::catalog::Piece;
 use eyrie_archive::names::{self, Encoding};
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Catalog, Entry, Index, Line, ReferencedRange, Seq, Sha256, SourcePath, StoredPath};
@@ -205,19 +204,16 @@ impl Adoption<'_> {
         reading.found += 1;
     }
 
-    /// Whether the lost lines may include removals.
-    fn is_merged_file_lost(&self) -> bool {
-        let mut pieces = self.catalog.pieces().enumerate();
-        pieces.any(|(at, (seq, piece))| (at == 0 || piece.merged.is_some()) && self.lost_files.contains(&seq))
+    /// The place of the oldest lost index file that a merge may have made. Its lines may include removals.
+    fn lost_merged_file(&self) -> Option<Seq> {
+        let merged = self.catalog.pieces().enumerate().filter(|(at, (_, piece))| *at == 0 || piece.merged.is_some());
+        merged.map(|(_, (seq, _))| seq).find(|seq| self.lost_files.contains(seq))
     }
 
     /// What is left of the index files that a lost merged file has replaced.
     async fn index_before_merge(&self) -> Result<Index> {
         let mut index = Index::new();
-        let is_merged = |at: usize, piece: &Piece| at == 0 || piece.merged.is_some();
-        let mut pieces = self.catalog.pieces().enumerate();
-        let oldest = pieces.find(|(at, (seq, piece))| is_merged(*at, piece) && self.lost_files.contains(seq));
-        let Some(up_to) = oldest.map(|(_, (seq, _))| seq) else { return Ok(index) };
+        let Some(up_to) = self.lost_merged_file() else { return Ok(index) };
 
         let replaced = self.catalog.superseded().filter(|(by, _)| *by > up_to).flat_map(|(_, old)| &old.files);
         let files: Vec<&Stored> = replaced.filter(|file| file.path.as_str().starts_with(names::INDEX)).collect();
@@ -257,7 +253,7 @@ impl Adoption<'_> {
         // A later version in a pack may have expired before its name was archived anew, under a lower version.
         let may_be_expired =
             !is_replaced && first.version().is_some() && names::packed_at(&first.stored.path).is_some();
-        let is_confirmed = is_confirmed && !(may_be_expired && self.is_merged_file_lost());
+        let is_confirmed = is_confirmed && !(may_be_expired && self.lost_merged_file().is_some());
         Ok(if is_confirmed { Judgement::Confirmed(first) } else { Judgement::Unconfirmed(first) })
     }
 
