@@ -9,12 +9,13 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::catalog::{Catalog, CollectionState, Segment};
+use crate::catalog::{Catalog, CollectionState};
 use crate::ids::{BuildId, CollectionId, SegmentPath};
 use crate::key::LogKind;
 use crate::limits::FINDINGS_NAMED_MAX;
 use crate::object::{FOLDERS, ObjectClass, ObjectName, ObjectRoot};
 use crate::references::{LossImpact, ObjectRef, References};
+use crate::segment::Segment;
 use crate::value::{SegmentLevel, SegmentState};
 
 /// Result of the consistency check.
@@ -138,7 +139,7 @@ impl ConsistencyCheck {
     /// Checks the references against `present`, which maps the paths of existing objects to their sizes in bytes.
     pub fn check(references: &References, catalog: &Catalog, present: &BTreeMap<String, u64>) -> ConsistencyCheck {
         let mut found = ConsistencyCheck::default();
-        for (path, segment) in &catalog.segments {
+        for (path, segment) in catalog.segments.iter() {
             let sum = found.collection(catalog, path.collection);
             sum.rows += segment.visible_rows();
             sum.segments += u64::from(segment.is_live());
@@ -217,8 +218,8 @@ impl ConsistencyCheck {
                 self.doubts.push(Inconsistency::Unfinished(catalog.name_of(*id), collection.state));
             }
         }
-        for (path, segment) in &catalog.segments {
-            if let Some(doubt) = inconsistency_of(*path, segment) {
+        for (path, segment) in catalog.segments.iter() {
+            if let Some(doubt) = inconsistency_of(path, &segment) {
                 self.doubts.push(doubt);
             }
         }

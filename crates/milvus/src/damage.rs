@@ -148,7 +148,7 @@ impl Instance {
 
     fn damaged_segment(&self, path: Option<SegmentPath>, files: Vec<DamagedFile>) -> DamagedSegment {
         let segment = path.and_then(|path| self.catalog.segments.get(&path));
-        let segment = segment.filter(|segment| segment.has_key && segment.state != SegmentState::Dropped);
+        let segment = segment.as_ref().filter(|segment| segment.has_key && segment.state != SegmentState::Dropped);
         let only_deletes = segment.filter(|segment| segment.level == SegmentLevel::L0);
         DamagedSegment {
             id: path.map(|path| path.segment),

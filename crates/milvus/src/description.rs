@@ -6,7 +6,7 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::catalog::{Catalog, CollectionState, DEFAULT_DATABASE};
-use crate::ids::{CollectionId, DatabaseId, SegmentPath};
+use crate::ids::{CollectionId, DatabaseId};
 use crate::layout::{Generation, Layout};
 use crate::queue::QueueKind;
 use crate::release::Release;
@@ -202,10 +202,8 @@ fn needs(catalog: &Catalog) -> Vec<String> {
 impl CollectionDescription {
     fn of(id: CollectionId, catalog: &Catalog) -> CollectionDescription {
         let collection = &catalog.collections[&id];
-        let first = SegmentPath { collection: id, ..SegmentPath::MIN };
-        let segments = catalog.segments.range(first..).take_while(|(path, _)| path.collection == id);
         let (mut counts, mut rows, mut deletes, mut log_bytes) = (SegmentCounts::default(), 0, 0, 0);
-        for (_, segment) in segments {
+        for (_, segment) in catalog.segments.of(id) {
             counts.live += u64::from(segment.is_live());
             let growing = matches!(segment.state, SegmentState::Growing | SegmentState::Sealed);
             counts.growing += u64::from(segment.is_live() && growing && segment.level != SegmentLevel::L0);

@@ -55,8 +55,8 @@ impl Instance {
 
     /// Whether Milvus needs an object. Segments outlive their dropped collection or partition for some time.
     pub fn needs(&self, object: &ObjectRef) -> bool {
-        let segment = object.segment.and_then(|path| self.catalog.segments.get(&path));
-        let is_of_snapshot = segment.is_some_and(|segment| segment.state == SegmentState::Dropped);
+        let state = object.segment.and_then(|path| self.catalog.segments.state_of(&path));
+        let is_of_snapshot = state == Some(SegmentState::Dropped);
         object.need == LossImpact::Required && (is_of_snapshot || !self.is_owner_dropped(object))
     }
 

@@ -42,6 +42,7 @@ pub mod remedy;
 pub mod restore_names;
 pub mod roots;
 pub mod salvage;
+pub mod segment;
 pub mod time;
 pub mod transform;
 pub mod usage;

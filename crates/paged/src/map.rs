@@ -89,8 +89,13 @@ impl<K: Item + Ord, V: Item> PagedMap<K, V> {
     where
         V: Default,
     {
+        self.get_or_insert_with(key, V::default)
+    }
+
+    /// The same with the value that `create` returns.
+    pub fn get_or_insert_with(&mut self, key: K, create: impl FnOnce() -> V) -> &mut V {
         if !self.contains_key(&key) {
-            self.insert(key.clone(), V::default());
+            self.insert(key.clone(), create());
         }
         self.get_mut(&key).expect("the key was just inserted")
     }

@@ -209,7 +209,7 @@ impl Inventory {
         let mut details: Vec<_> =
             changed.map(|(what, old, new)| format!("from {} to {} {what}", grouped(old), grouped(new))).collect();
         let with_rows = |of: &Self| -> Vec<SegmentPath> {
-            of.segments.of(id).filter(|(_, segment)| segment.visible_rows() > 0).map(|(path, _)| *path).collect()
+            of.segments.of(id).filter(|(_, segment)| segment.visible_rows() > 0).map(|(path, _)| path).collect()
         };
         if details.is_empty() && with_rows(self) != with_rows(other) {
             details.push(format!("still {} rows, but in other segments", grouped(new.rows)));

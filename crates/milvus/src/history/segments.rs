@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::catalog::Segment;
 use crate::ids::{CollectionId, PartitionId, SegmentId, SegmentPath};
 use crate::key::Key;
+use crate::segment::{Segment, SegmentTable};
 use crate::value::{SegmentLevel, SegmentState, Value};
 
 /// All segments that have a key or logs.
 #[derive(Debug, Default)]
-pub(super) struct Segments(BTreeMap<SegmentPath, Segment>);
+pub(super) struct Segments(SegmentTable);
 
 /// Totals of live segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub(super) struct RowChanges {
 impl Segments {
     /// Applies the new value of a segment's key or of a key with its logs.
     pub(super) fn set(&mut self, path: SegmentPath, key: &Key, value: Option<Value>) {
-        let segment = self.0.entry(path).or_insert_with(Segment::leftover);
+        let segment = self.0.get_or_leftover(path);
         match (key, value) {
             (Key::Logs(kind, _, field), value) => {
                 segment.logs.entry(*kind).or_default().remove(field);
@@ -66,21 +66,20 @@ impl Segments {
     }
 
     /// The live segments of a collection.
-    pub(super) fn of(&self, collection: CollectionId) -> impl Iterator<Item = (&SegmentPath, &Segment)> {
-        let all = self.0.range(SegmentPath { collection, ..SegmentPath::MIN }..);
-        all.take_while(move |(path, _)| path.collection == collection).filter(|(_, segment)| segment.is_live())
+    pub(super) fn of(&self, collection: CollectionId) -> impl Iterator<Item = (SegmentPath, Segment)> {
+        self.0.of(collection).filter(|(_, segment)| segment.is_live())
     }
 
     /// The totals of a collection, or of one of its partitions.
     pub(super) fn totals(&self, collection: CollectionId, partition: Option<PartitionId>) -> Totals {
         let wanted = self.of(collection).filter(|(path, _)| partition.is_none_or(|id| id == path.partition));
-        wanted.fold(Totals::default(), |sum, (_, segment)| sum.plus(segment))
+        wanted.fold(Totals::default(), |sum, (_, segment)| sum.plus(&segment))
     }
 
     /// The totals of one segment.
     pub(super) fn totals_of(&self, path: &SegmentPath) -> Totals {
         match self.0.get(path) {
-            Some(segment) if segment.is_live() => Totals::default().plus(segment),
+            Some(segment) if segment.is_live() => Totals::default().plus(&segment),
             Some(segment) if segment.has_key && segment.state == SegmentState::Dropped => {
                 Totals { is_dropped: true, ..Totals::default() }
             }
@@ -94,9 +93,10 @@ impl Segments {
         for (path, old) in before {
             let (new, changes) = (self.totals_of(path), all.entry(path.collection).or_default());
             let segment = self.0.get(path);
-            let inputs = segment.map_or(&[][..], |segment| &segment.compacted_from);
+            let inputs = segment.as_ref().map_or(&[][..], |segment| &segment.compacted_from);
             if new.segments == 0 {
-                changes.moved_deletes |= old.deletes > 0 && segment.is_some_and(|one| one.level == SegmentLevel::L0);
+                changes.moved_deletes |=
+                    old.deletes > 0 && segment.as_ref().is_some_and(|one| one.level == SegmentLevel::L0);
                 if old.rows > 0 && !self.was_compacted(path) {
                     changes.dropped.push((*path, old.rows));
                 }

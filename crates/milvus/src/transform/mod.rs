@@ -131,12 +131,12 @@ impl Transform {
             let of_queue = queue::is_in_queue_alone(segment) && options.queue != Queue::Kept;
             segment.is_live() && (unfinished || of_queue) && !options.replayed.contains(path)
         });
-        let ends: BTreeSet<SegmentPath> = ends.map(|(path, _)| *path).collect();
+        let ends: BTreeSet<SegmentPath> = ends.map(|(path, _)| path).collect();
         let orphans = catalog
             .segments
             .iter()
             .filter(|(path, segment)| options.queue != Queue::Kept && queue::is_open(segment) && !ends.contains(path));
-        let orphans = orphans.map(|(path, _)| *path).collect();
+        let orphans = orphans.map(|(path, _)| path).collect();
 
         let open = catalog.compactions.iter().filter(|(_, task)| is_compaction_without_result(task.state));
         let report = TransformReport::new(layout, catalog, &options);

@@ -6,9 +6,10 @@
 
 use super::ChangeReason;
 use crate::Error;
-use crate::catalog::{Segment, is_finished_broadcast};
+use crate::catalog::is_finished_broadcast;
 use crate::key::{Key, LogKind};
 use crate::queue::QueueKind;
+use crate::segment::Segment;
 use crate::value::{SegmentLevel, SegmentState};
 use crate::wire::edit_bytes;
 
