@@ -4,7 +4,6 @@
 //! revision and keys require random access to the pages, and a slow bucket would keep the server's read transaction
 //! open, which makes its database file grow. Memory use is limited to one message of the stream.
 
-use std::collections::HashSet;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{Seek, Write};
@@ -253,26 +252,18 @@ impl Scratch {
             eyrie_disk::ErrorKind::StorageVersion => unsupported(&member.endpoint, &fault),
             _ => damaged(fault.to_string()),
         })?;
-        let mut live: HashSet<[u8; 16]> = HashSet::new();
         let (mut revision, mut last, mut milvus) = (Revision(1), None, RootFinder::default());
         history(&database, |revised| {
             revision = revised.revision;
             for event in &revised.events {
-                let mut name = [0; 16];
-                name.copy_from_slice(&Sha256::digest(event.key())[..16]);
-                match event.value() {
-                    Some(_) => live.insert(name),
-                    None => live.remove(&name),
-                };
                 milvus.see(event.key());
             }
             last = Some(revised);
         })
         .map_err(|fault| damaged(fault.to_string()))?;
-        let digest = database.hash_kv(0).map_err(|fault: eyrie_disk::Error| damaged(fault.to_string()))?;
+        let (key_count, digest) = super::count_and_hash(&database).map_err(|fault| damaged(fault.to_string()))?;
         let file = self.file.try_clone().map_err(|cause| failed("reopen", self.path.display(), cause))?;
         let revision = Revision(revision.0.max(digest.revision));
-        let key_count = live.len() as u64;
         Ok(DownloadedSnapshot { file, database, member, len, sha256, revision, key_count, digest, last, milvus })
     }
 }

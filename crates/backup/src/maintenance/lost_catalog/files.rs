@@ -92,17 +92,15 @@ async fn read_full(
     let (len, sha256) = archive.bucket.sha256(path.as_str()).await?;
     let invalid = |fault: eyrie_disk::Error| invalid_database(path, &fault);
 
-    let (mut keys, mut roots, mut last) = (BTreeSet::new(), RootFinder::default(), None);
+    let (mut roots, mut last) = (RootFinder::default(), None);
     source::history(&database, |changes| {
         for event in &changes.events {
-            let name = Sha256::of(event.key()).0;
-            _ = if event.value().is_some() { keys.insert(name) } else { keys.remove(&name) };
             roots.see(event.key());
         }
         last = Some(changes);
     })
     .map_err(invalid)?;
-    let digest = database.hash_kv(0).map_err(invalid)?;
+    let (keys, digest) = source::count_and_hash(&database).map_err(invalid)?;
     if last.as_ref().map_or(1, |last| last.revision.0).max(digest.revision) != revision.0 {
         return Err(Error::new(ErrorKind::Damaged, "it has another revision than its name"));
     }
@@ -113,7 +111,7 @@ async fn read_full(
         taken_at_ms: since_epoch.and_then(|time| i64::try_from(time.as_millis()).ok()).map_or_else(now, UnixMillis),
         compact_revision: Revision(digest.compact_revision.max(0)),
         raft_term: 0,
-        keys: keys.len() as u64,
+        keys,
         // the history may have keys of a Milvus that is gone
         milvus_roots: (roots.count() == 0).then(Vec::new),
         end: last.filter(|last| !last.events.is_empty()).map(|last| sha(source::digest(&last))),

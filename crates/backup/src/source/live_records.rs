@@ -1,0 +1,79 @@
+//! Counts and hashes the live keys of a snapshot file, without holding its keys in memory.
+
+use eyrie_disk::snapshot::{HashKv, SnapshotFile};
+use eyrie_paged::Sorter;
+use eyrie_state::record;
+use sha2::{Digest, Sha256};
+
+/// The first half of a key's SHA-256. It is as good as the key, and shorter.
+type KeyName = (u64, u64);
+
+/// The number of a record in the file, and what it does.
+type Numbered = (usize, Effect);
+
+#[derive(Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+enum Effect {
+    Put,
+    Delete,
+    /// Has no key, and only raises the revision.
+    Bump,
+}
+
+/// The records that are the last of their key, and do not delete it.
+#[derive(Default)]
+struct LiveRecords {
+    /// One bit for each record.
+    bits: Vec<u64>,
+    key_count: u64,
+}
+
+/// The number of live keys in a snapshot file, and its `HashKV` at its last revision.
+///
+/// # Errors
+/// A record is invalid.
+pub fn count_and_hash(file: &SnapshotFile) -> Result<(u64, HashKv), eyrie_disk::Error> {
+    let (mut by_key, mut count) = (Sorter::<KeyName, Numbered>::default(), 0);
+    file.history::<eyrie_disk::Error>(|_, is_tombstone, bytes| {
+        let effect = match (is_tombstone, bytes.is_empty()) {
+            (true, _) => Effect::Delete,
+            (false, true) => Effect::Bump,
+            (false, false) => Effect::Put,
+        };
+        by_key.push(name_of(&bytes[record::view(bytes).unwrap_or_default().key]), (count, effect));
+        count += 1;
+        Ok(())
+    })?;
+    let live: LiveRecords = by_key.finish();
+
+    let mut numbers = 0..;
+    let hash = file.hash_kv_of(|_, _| numbers.next().is_some_and(|number| live.contains(number)))?;
+    Ok((live.key_count, hash))
+}
+
+fn name_of(key: &[u8]) -> KeyName {
+    let hash = Sha256::digest(key);
+    let (words, _) = hash.as_chunks::<8>();
+    (u64::from_le_bytes(words[0]), u64::from_le_bytes(words[1]))
+}
+
+impl LiveRecords {
+    fn contains(&self, number: usize) -> bool {
+        self.bits.get(number / 64).is_some_and(|bits| bits & (1 << (number % 64)) != 0)
+    }
+}
+
+impl FromIterator<(KeyName, Numbered)> for LiveRecords {
+    /// Takes records that are sorted by key, and by number within each key.
+    fn from_iter<I: IntoIterator<Item = (KeyName, Numbered)>>(records: I) -> Self {
+        let (mut live, mut records) = (Self::default(), records.into_iter().peekable());
+        while let Some((name, (number, effect))) = records.next() {
+            let is_last = records.peek().is_none_or(|(next, _)| *next != name);
+            if is_last && effect != Effect::Delete {
+                live.bits.resize(live.bits.len().max(number / 64 + 1), 0);
+                live.bits[number / 64] |= 1 << (number % 64);
+                live.key_count += u64::from(effect == Effect::Put);
+            }
+        }
+        live
+    }
+}
