@@ -136,13 +136,7 @@ impl fmt::Debug for Sha256 {
 impl From<Sha256> for String {
     fn from(hash: Sha256) -> Self {
         // An index has millions of hashes, and `format!` would take most of the time of writing it.
-        const DIGITS: &[u8; 16] = b"0123456789abcdef";
-        let mut text = String::with_capacity(2 * hash.0.len());
-        for byte in hash.0 {
-            text.push(char::from(DIGITS[usize::from(byte >> 4)]));
-            text.push(char::from(DIGITS[usize::from(byte & 0xf)]));
-        }
-        text
+        hex_simd::encode_to_string(hash.0, hex_simd::AsciiCase::Lower)
     }
 }
 
@@ -150,19 +144,10 @@ impl std::str::FromStr for Sha256 {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let bad = || Error::invalid_text("a sha256", &shorten(text), "not 64 lower-case hex digits");
-        let digit = |byte: u8| match byte {
-            b'0'..=b'9' => Ok(byte - b'0'),
-            b'a'..=b'f' => Ok(byte - b'a' + 10),
-            _ => Err(bad()),
-        };
-        let text = text.as_bytes();
-        if text.len() != 64 {
-            return Err(bad());
-        }
         let mut hash = [0; 32];
-        for (byte, pair) in hash.iter_mut().zip(text.chunks_exact(2)) {
-            *byte = digit(pair[0])? << 4 | digit(pair[1])?;
+        let has_form = text.len() == 2 * hash.len() && !has_byte(text, |byte| byte.is_ascii_uppercase());
+        if !has_form || hex_simd::decode(text.as_bytes(), hex_simd::Out::from_slice(&mut hash)).is_err() {
+            return Err(Error::invalid_text("a sha256", &shorten(text), "not 64 lower-case hex digits"));
         }
         Ok(Self(hash))
     }
@@ -181,7 +166,7 @@ macro_rules! text {
     ($(#[$doc:meta])* $name:ident, $what:literal, $check:ident) => {
         $(#[$doc])*
         #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-        #[serde(try_from = "String", into = "String")]
+        #[serde(try_from = "String")]
         pub struct $name(String);
         impl $name {
             /// Validates the text.
@@ -253,7 +238,8 @@ fn check_word(text: &str) -> Result<(), &'static str> {
 
 fn check_stored(text: &str) -> Result<(), &'static str> {
     check_source(text)?;
-    if !text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.=%+,@/".contains(&byte)) {
+    let is_mark = |byte| matches!(byte, b'-' | b'_' | b'.' | b'=' | b'%' | b'+' | b',' | b'@' | b'/');
+    if has_byte(text, |byte| !byte.is_ascii_alphanumeric() && !is_mark(byte)) {
         return Err("only letters, digits and -_.=%+,@/ are allowed");
     }
     Ok(())
@@ -263,13 +249,19 @@ fn check_source(text: &str) -> Result<(), &'static str> {
     if text.is_empty() || text.len() > PATH_BYTES_MAX {
         return Err("it must have 1 to 1024 bytes");
     }
-    if text.contains(|c: char| c.is_control() || c == '\\') {
+    let is_forbidden = |byte: u8| byte.is_ascii_control() || byte == b'\\';
+    if has_byte(text, is_forbidden) || !text.is_ascii() && text.contains(char::is_control) {
         return Err("control characters and backslashes are not allowed");
     }
-    if text.split('/').any(|part| part.is_empty() || part == "." || part == "..") {
+    if text.as_bytes().split(|byte| *byte == b'/').any(|part| matches!(part, b"" | b"." | b"..")) {
         return Err("empty parts, . and .. are not allowed, nor a slash at the start or end");
     }
     Ok(())
+}
+
+/// Like `any`, but without an early end, so that the compiler can test many bytes at once.
+fn has_byte(text: &str, is_wanted: impl Fn(u8) -> bool) -> bool {
+    text.bytes().fold(false, |has, byte| has | is_wanted(byte))
 }
 
 /// Truncates a text to 80 characters for error messages.

@@ -72,7 +72,7 @@ pub(super) const RULES: &[Rule] = &[
     },
     Rule {
         package: "eyrie-archive",
-        may_use: &["base64", "eyrie-paged", "eyrie-text", "serde", "serde_json", "sha2", "thiserror"],
+        may_use: &["base64", "eyrie-paged", "eyrie-text", "hex-simd", "serde", "serde_json", "sha2", "thiserror"],
         tools: &["proptest"],
         reason: "the backup catalog is pure: no network, clock, ciphers or file contents",
     },
