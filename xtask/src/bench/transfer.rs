@@ -32,6 +32,7 @@ makes it.";
 
 const LARGE_BYTES: u64 = 64 << 20;
 const SMALL_BYTES: u64 = 10_000;
+const TOUCHED_BYTES_MAX: usize = 2 << 30;
 const LOGS_PER_SEGMENT: u64 = 500;
 /// MinIO's user and password, and restic's password.
 const CREDENTIAL: &str = "benchbench";
@@ -196,7 +197,7 @@ impl Bench {
             let name = format!("{}-{round}", objects.bytes);
             let source = format!("minio:bench/source-{}", objects.bytes);
             let copy = format!("copy --transfers 16 --checkers 16 --disable copy {source} minio:bench/rclone-{name}");
-            rclone.push(self.run("rclone", &copy)?.seconds);
+            rclone.push(self.time(objects, "rclone", &copy)?.seconds);
             self.free(objects, &format!("rclone-{name}"))?;
 
             for (number, (case, results)) in cases.iter().zip(&mut eyrie).enumerate() {
@@ -236,9 +237,10 @@ impl Bench {
         );
         fs::write(self.dir.join("eyrie.yaml"), config)?;
 
-        let take = self.run(&self.eyrie, "backup take --config eyrie.yaml")?;
+        let take = self.time(objects, &self.eyrie, "backup take --config eyrie.yaml")?;
         let target = format!("--data-dir {name} --to-bucket s3://bench/{name}/restored");
-        let restore = self.run(&self.eyrie, &format!("backup restore --config eyrie.yaml --identity key {target}"))?;
+        let restore =
+            self.time(objects, &self.eyrie, &format!("backup restore --config eyrie.yaml --identity key {target}"))?;
 
         let mut size = self.command("rclone");
         let size = size.args(["size", "--json", &format!("minio:bench/{name}/restored/files/insert_log")]).output()?;
@@ -251,8 +253,8 @@ impl Bench {
     fn run_restic(&self, objects: &Objects, name: &str) -> Result<[Usage; 2]> {
         let flags = format!("--no-cache -o s3.connections=16 --repo s3:http://{}/bench/{name}", self.minio);
         self.run("restic", &format!("{flags} init"))?;
-        let take = self.run("restic", &format!("{flags} backup source-{}", objects.bytes))?;
-        let restore = self.run("restic", &format!("{flags} restore latest --target {name}"))?;
+        let take = self.time(objects, "restic", &format!("{flags} backup source-{}", objects.bytes))?;
+        let restore = self.time(objects, "restic", &format!("{flags} restore latest --target {name}"))?;
 
         fs::remove_dir_all(self.dir.join(name))?;
         self.free(objects, name)?;
@@ -265,6 +267,16 @@ impl Bench {
             self.run("rclone", &format!("delete minio:bench/{prefix}"))?;
         }
         Ok(())
+    }
+
+    /// Times a copy of the objects. A virtual machine may have to fetch memory from its host, which would slow down
+    /// whichever side is the first to fill the page cache. So that memory is touched before.
+    fn time(&self, objects: &Objects, program: impl AsRef<Path>, words: &str) -> Result<Usage> {
+        let len = usize::try_from(objects.count * objects.bytes)?.min(TOUCHED_BYTES_MAX);
+        let mut touch = self.command("dd");
+        touch.args(["if=/dev/zero", "of=/dev/null", "count=1", "iflag=fullblock", &format!("bs={}", len + len / 2)]);
+        ensure!(touch.output()?.status.success(), "dd has failed");
+        self.run(program, words)
     }
 
     fn run(&self, program: impl AsRef<Path>, words: &str) -> Result<Usage> {
