@@ -1,7 +1,7 @@
 //! Reads folders and pages of the documentation.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
@@ -14,7 +14,13 @@ pub fn commands(page: &str) -> Vec<String> {
 
 /// All files below a folder, by their path in it.
 pub fn files(folder: &Path) -> Result<BTreeMap<String, Vec<u8>>> {
-    let mut all = BTreeMap::new();
+    let with_content = |path: PathBuf| Ok((path.strip_prefix(folder)?.display().to_string(), std::fs::read(&path)?));
+    paths_below(folder)?.into_iter().map(with_content).collect()
+}
+
+/// The paths of all files below a folder.
+pub fn paths_below(folder: &Path) -> Result<Vec<PathBuf>> {
+    let mut all = Vec::new();
     let mut open = vec![folder.to_path_buf()];
     while let Some(dir) = open.pop() {
         for entry in std::fs::read_dir(&dir)? {
@@ -22,7 +28,7 @@ pub fn files(folder: &Path) -> Result<BTreeMap<String, Vec<u8>>> {
             if path.is_dir() {
                 open.push(path);
             } else {
-                all.insert(path.strip_prefix(folder)?.display().to_string(), std::fs::read(&path)?);
+                all.push(path);
             }
         }
     }

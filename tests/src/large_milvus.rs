@@ -5,13 +5,14 @@
 use std::collections::HashMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use anyhow::Result;
 use eyrie_api::pb;
 
-use crate::caller::put_op;
+use crate::caller::{Caller, put_op};
 use crate::small_milvus::{FLUSHED, Message, collection};
 use crate::store::Store;
 
@@ -33,6 +34,7 @@ pub struct LargeMilvus {
     pub endpoint: String,
     /// For each object, whether the bucket `restored` has it.
     restored: Arc<[AtomicBool]>,
+    requests: Arc<AtomicU64>,
 }
 
 struct Request {
@@ -44,27 +46,43 @@ struct Request {
 }
 
 impl LargeMilvus {
-    /// Writes the keys of about this many objects to the store, and starts the server.
+    /// Writes the keys of about this many objects to the store, and starts the server. The objects of the last
+    /// segment have no keys until [`LargeMilvus::flush`].
     pub fn start(store: &Store, objects: u64) -> Result<Self> {
         let segments = objects.div_ceil(LOGS_PER_SEGMENT);
         let caller = store.caller()?;
         caller.put("by-dev/meta/session/version", b"2.6.22")?;
-        for first in (0..segments).step_by(SEGMENTS_AT_ONCE as usize) {
-            let pairs = (first..segments.min(first + SEGMENTS_AT_ONCE)).flat_map(keys_of);
-            let success = pairs.map(|(key, value)| put_op(&format!("by-dev/meta/{key}"), &value)).collect();
-            caller.txn(pb::TxnRequest { success, ..Default::default() })?;
+        for first in (0..segments - 1).step_by(SEGMENTS_AT_ONCE as usize) {
+            put_segments(&caller, first..(segments - 1).min(first + SEGMENTS_AT_ONCE))?;
         }
+
+        // as in the store of a real Milvus; the hash of a compacted snapshot takes more work
+        let revision = caller.status()?.header.map_or(0, |header| header.revision);
+        let compaction = pb::CompactionRequest { revision, physical: false };
+        caller.call(|channel| async { pb::kv_client::KvClient::new(channel).compact(compaction).await })?;
 
         let restored: Arc<[AtomicBool]> = (0..segments * LOGS_PER_SEGMENT).map(|_| AtomicBool::new(false)).collect();
         let listener = TcpListener::bind("127.0.0.1:0")?;
-        let milvus = Self { endpoint: format!("http://{}", listener.local_addr()?), restored: restored.clone() };
+        let (endpoint, requests) = (format!("http://{}", listener.local_addr()?), Arc::<AtomicU64>::default());
+        let milvus = Self { endpoint, restored: restored.clone(), requests: requests.clone() };
         std::thread::spawn(move || {
             for connection in listener.incoming().flatten() {
-                let restored = restored.clone();
-                std::thread::spawn(move || serve(&connection, &restored));
+                let (restored, requests) = (restored.clone(), requests.clone());
+                std::thread::spawn(move || serve(&connection, &restored, &requests));
             }
         });
         Ok(milvus)
+    }
+
+    /// Writes the keys of the last segment.
+    pub fn flush(&self, store: &Store) -> Result<()> {
+        let segments = self.objects() as u64 / LOGS_PER_SEGMENT;
+        put_segments(&store.caller()?, segments - 1..segments)
+    }
+
+    /// The number of requests to both buckets so far.
+    pub fn requests(&self) -> u64 {
+        self.requests.load(Relaxed)
     }
 
     /// The number of objects.
@@ -76,6 +94,12 @@ impl LargeMilvus {
     pub fn restored(&self) -> usize {
         self.restored.iter().filter(|is_there| is_there.load(Relaxed)).count()
     }
+}
+
+fn put_segments(caller: &Caller, segments: Range<u64>) -> Result<()> {
+    let pairs = segments.flat_map(keys_of);
+    let success = pairs.map(|(key, value)| put_op(&format!("by-dev/meta/{key}"), &value)).collect();
+    caller.txn(pb::TxnRequest { success, ..Default::default() }).map(drop)
 }
 
 /// The IDs of a segment's collection, its partition and itself.
@@ -119,10 +143,11 @@ fn content_of(number: usize) -> Vec<u8> {
     format!("{number:0OBJECT_LEN$}").into_bytes()
 }
 
-fn serve(mut connection: &TcpStream, restored: &[AtomicBool]) -> io::Result<()> {
+fn serve(mut connection: &TcpStream, restored: &[AtomicBool], requests: &AtomicU64) -> io::Result<()> {
     connection.set_nodelay(true)?;
     let mut reader = BufReader::new(connection);
     while let Some(request) = read_request(&mut reader)? {
+        requests.fetch_add(1, Relaxed);
         let (status, body) = respond(&request, restored);
         let headers = "ETag: \"e\"\r\nLast-Modified: Mon, 01 Jan 2024 00:00:00 GMT";
         let mut response =

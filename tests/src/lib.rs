@@ -46,6 +46,7 @@ pub mod container;
 pub mod conversation;
 pub mod etcd_files;
 pub mod faults;
+pub mod file_traffic;
 pub mod files;
 pub mod history;
 pub mod large_milvus;

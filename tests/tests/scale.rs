@@ -1,5 +1,5 @@
-//! The backup of a Milvus with many objects needs little memory. `EYRIE_OBJECTS` sets their number; the test prints the
-//! time and the memory of each command. Use a release build for millions.
+//! The backup of a Milvus with many objects needs little memory and few requests. `EYRIE_OBJECTS` sets their number; the
+//! test prints what each command took. Use a release build for millions.
 
 use std::fs::File;
 use std::path::Path;
@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::backup::Backup;
 use eyrie_tests::binaries::Program;
+use eyrie_tests::file_traffic::{Amount, FileTraffic};
 use eyrie_tests::large_milvus::LargeMilvus;
 use eyrie_tests::place::{Place, wait_until};
 use eyrie_tests::ports;
@@ -20,9 +21,17 @@ use serde_json::Value;
 const OBJECTS_DEFAULT: u64 = 10_000;
 const MEGABYTES_MAX: u64 = 400;
 const TOKEN: &str = "token-of-the-test";
+/// The folders of the archive, but for the snapshots of the metadata, whose size is that of the store.
+const COUNTED_FOLDERS: [&str; 5] = ["catalog", "index", "packs", "objects", "tail"];
+/// What a start may read of them: the records since a checkpoint, and some parts of the index.
+const START_READS_MAX: Amount = Amount { files: 600, bytes: 40_000_000 };
+/// What the 50 objects of a flush may add to them, with a checkpoint.
+const FLUSH_WRITES_MAX: Amount = Amount { files: 70, bytes: 300_000 };
+/// What a daily check may request of Milvus's bucket, beyond one listing of it.
+const REQUESTS_BESIDE_LISTING: u64 = 200;
 
 #[test]
-fn memory_is_bounded_at_any_number_of_objects() -> Verdict {
+fn memory_and_requests_are_bounded_at_any_number_of_objects() -> Verdict {
     let objects = std::env::var("EYRIE_OBJECTS").ok().and_then(|count| count.parse().ok()).unwrap_or(OBJECTS_DEFAULT);
     let dir = tempfile::tempdir()?;
     let store = Setup::new(&Program::under_test()?, dir.path())?.start()?;
@@ -31,24 +40,45 @@ fn memory_is_bounded_at_any_number_of_objects() -> Verdict {
 
     scene.measure("take")?;
     assert!(std::fs::read_dir(dir.path().join("archive/packs"))?.count() > 0);
-    for command in ["list", "verify", "verify --read-data", "expire"] {
+    milvus.flush(&store)?;
+    let again = scene.measure("take")?;
+    scene.limit("writes of the second take", again.written, FLUSH_WRITES_MAX);
+    let list = scene.measure("list")?;
+    scene.limit("reads of list", list.read, START_READS_MAX);
+    scene.measure_open()?;
+    scene.measure_agent()?;
+
+    for command in ["verify", "verify --read-data", "expire"] {
         scene.measure(command)?;
     }
     scene.measure("restore --data-dir restored --to-bucket s3://restored")?;
     assert_eq!(milvus.restored(), milvus.objects());
-    scene.measure_agent()?;
 
-    assert!(scene.too_large.is_empty(), "more than {MEGABYTES_MAX} MB: {:?}", scene.too_large);
+    assert!(scene.excesses.is_empty(), "beyond their limits: {:#?}", scene.excesses);
     Ok(())
 }
 
 struct Scene<'a> {
     dir: &'a Path,
     eyrie: Backup,
-    objects: usize,
+    milvus: &'a LargeMilvus,
     agent_port: u16,
     console_port: u16,
-    too_large: Vec<String>,
+    excesses: Vec<String>,
+}
+
+/// The counters when a step began.
+struct Began {
+    at: Instant,
+    requests: u64,
+    archive: FileTraffic,
+}
+
+/// What a step did with the archive, and how many requests it sent to Milvus's bucket.
+struct Cost {
+    read: Amount,
+    written: Amount,
+    requests: u64,
 }
 
 /// A process that is killed on drop.
@@ -70,7 +100,7 @@ impl Running {
 }
 
 impl<'a> Scene<'a> {
-    fn new(dir: &'a Path, store: &str, milvus: &LargeMilvus) -> Result<Self> {
+    fn new(dir: &'a Path, store: &str, milvus: &'a LargeMilvus) -> Result<Self> {
         let mut eyrie = Backup::new(dir, &Place::Host);
         let settings = [
             ("AWS_ENDPOINT_URL", milvus.endpoint.as_str()),
@@ -91,14 +121,15 @@ console: {{ listen: \"127.0.0.1:{console_port}\", admin-token: !env TOKEN }}
 "
         );
         std::fs::write(dir.join("eyrie.yaml"), config)?;
-        Ok(Self { dir, eyrie, objects: milvus.objects(), agent_port, console_port, too_large: Vec::new() })
+        Ok(Self { dir, eyrie, milvus, agent_port, console_port, excesses: Vec::new() })
     }
 
     /// Runs a command of `eyrie backup` to its end.
-    fn measure(&mut self, line: &str) -> Result<()> {
+    fn measure(&mut self, line: &str) -> Result<Cost> {
         let words: Vec<&str> = line.split_whitespace().collect();
+        let began = self.begin()?;
         let mut running = self.spawn(self.eyrie.command(&words)?)?;
-        let (start, mut megabytes, mut status) = (Instant::now(), 0, None);
+        let (mut megabytes, mut status) = (0, None);
         wait_until(self.time_limit(), || {
             megabytes = running.peak_megabytes().unwrap_or(megabytes);
             status = running.0.try_wait().ok().flatten();
@@ -106,31 +137,53 @@ console: {{ listen: \"127.0.0.1:{console_port}\", admin-token: !env TOKEN }}
         });
 
         ensure!(status.is_some_and(|status| status.success()), "`{line}` ended with {status:?}:\n{}", self.output());
-        self.report(line, start, megabytes);
+        self.report(line, &began, megabytes)
+    }
+
+    /// Runs `open` until it serves.
+    fn measure_open(&mut self) -> Result<()> {
+        let addresses = [ports::free()?, ports::free()?].map(|port| format!("127.0.0.1:{port}"));
+        let began = self.begin()?;
+        let words = ["open", "--listen-etcd", &addresses[0], "--listen-s3", &addresses[1]];
+        let running = self.spawn(self.eyrie.command(&words)?)?;
+        let has_ended = || running.peak_megabytes().is_none();
+        let serves = || std::fs::read_to_string(self.dir.join("output")).is_ok_and(|text| text.contains(" is open."));
+        wait_until(self.time_limit(), || has_ended() || serves());
+
+        let megabytes = running.peak_megabytes().filter(|_| serves());
+        drop(running);
+        let megabytes = megabytes.with_context(|| format!("`open` does not serve:\n{}", self.output()))?;
+        let cost = self.print("open", &began, megabytes)?;
+        self.limit("reads of open", cost.read, START_READS_MAX);
         Ok(())
     }
 
-    /// Runs the agent through its jobs and the pages of its console. Each figure is its peak so far.
+    /// Runs the agent through its jobs and the pages of its console. Each figure of memory is its peak so far.
     fn measure_agent(&mut self) -> Result<()> {
+        let began = self.begin()?;
         let agent = self.spawn(self.eyrie.agent(&[])?)?;
-        let start = Instant::now();
+        let peak = || agent.peak_megabytes().context("the agent has ended");
         self.wait_for_status(|status| status["running"] == true)?;
-        self.report("agent: start", start, agent.peak_megabytes().context("the agent has ended")?);
+        let start = self.report("agent: start", &began, peak()?)?;
+        self.limit("reads of the agent's start", start.read, START_READS_MAX);
 
         for job in ["full", "reconcile", "verify", "expire", "bucket"] {
-            let start = Instant::now();
+            let began = self.begin()?;
             let last_run = |status: &Value| status["jobs"][job]["last_run_ms"].as_i64();
             let before = last_run(&self.wait_for_status(Value::is_object)?);
             self.request(self.console_port, "POST", &format!("/api/v1/jobs/{job}/run"))?;
             let status = self.wait_for_status(|status| last_run(status) > before)?;
 
             ensure!(status["jobs"][job]["result"] == "ok", "{job}: {}\n{}", status["jobs"][job], self.output());
-            self.report(&format!("agent: {job}"), start, agent.peak_megabytes().context("the agent has ended")?);
+            let requests = self.report(&format!("agent: {job}"), &began, peak()?)?.requests;
+            if requests > self.milvus.objects() as u64 / 1000 + REQUESTS_BESIDE_LISTING {
+                self.excesses.push(format!("{job}: {requests} requests"));
+            }
         }
         for page in ["overview", "timeline", "point", "collections"] {
-            let start = Instant::now();
+            let began = self.begin()?;
             self.request(self.console_port, "GET", &format!("/api/v1/{page}"))?;
-            self.report(&format!("console: {page}"), start, agent.peak_megabytes().context("the agent has ended")?);
+            self.report(&format!("console: {page}"), &began, peak()?)?;
         }
         Ok(())
     }
@@ -170,13 +223,35 @@ console: {{ listen: \"127.0.0.1:{console_port}\", admin-token: !env TOKEN }}
 
     /// Only ends a command that hangs.
     fn time_limit(&self) -> Duration {
-        Duration::from_secs(240) + Duration::from_millis(self.objects as u64)
+        Duration::from_secs(240) + Duration::from_millis(self.milvus.objects() as u64)
     }
 
-    fn report(&mut self, what: &str, start: Instant, megabytes: u64) {
-        println!("{} objects, {what}: {:.1} s, {megabytes} MB", self.objects, start.elapsed().as_secs_f64());
+    fn begin(&self) -> Result<Began> {
+        let archive = FileTraffic::begin(&self.dir.join("archive"))?;
+        Ok(Began { at: Instant::now(), requests: self.milvus.requests(), archive })
+    }
+
+    /// Prints what a step took, and notes too much memory.
+    fn report(&mut self, what: &str, began: &Began, megabytes: u64) -> Result<Cost> {
         if megabytes > MEGABYTES_MAX {
-            self.too_large.push(what.to_owned());
+            self.excesses.push(format!("{what}: {megabytes} MB"));
+        }
+        self.print(what, began, megabytes)
+    }
+
+    fn print(&self, what: &str, began: &Began, megabytes: u64) -> Result<Cost> {
+        let (objects, seconds) = (self.milvus.objects(), began.at.elapsed().as_secs_f64());
+        let requests = self.milvus.requests() - began.requests;
+        let (read, written) = began.archive.read_and_written(&COUNTED_FOLDERS)?;
+        println!(
+            "{objects} objects, {what}: {seconds:.1} s, {megabytes} MB, {requests} requests; read {read}, wrote {written}"
+        );
+        Ok(Cost { read, written, requests })
+    }
+
+    fn limit(&mut self, what: &str, amount: Amount, max: Amount) {
+        if amount.files > max.files || amount.bytes > max.bytes {
+            self.excesses.push(format!("{what}: {amount}"));
         }
     }
 }
