@@ -170,7 +170,7 @@ fn damage_behind_the_newest_checkpoint_shows_when_all_is_looked_at() {
     archive.cut(31, 40);
     let looked = |archive: &Archive| {
         let files = archive.files.iter().map(|(name, bytes)| (StoredPath::new(name.as_str()).unwrap(), bytes.clone()));
-        archive.catalog.inspect(&files.collect(), None)
+        archive.catalog.inspect(archive.catalog.records_from(), &files.collect(), None)
     };
     assert_eq!(looked(&archive), []);
     let own: Vec<String> = archive.catalog.own_files().map(|name| name.to_string()).collect();

@@ -451,3 +451,9 @@ pub(crate) const LISTING_ATTEMPTS: u32 = 4;
 
 /// It is only begun again within this time, so that an unreachable store is not waited for several times.
 pub(crate) const LISTING_RETRIED_WITHIN: Duration = Duration::from_secs(1);
+
+/// Records that a verification holds in memory. It always reads the newest of them: four checkpoints' worth.
+pub(crate) const RECORDS_AT_ONCE: usize = 2048;
+
+/// A reader whose pin is further behind than this many records follows the checkpoints back to it.
+pub(crate) const PIN_BEHIND_MAX: u64 = 1024;

@@ -62,5 +62,5 @@ pub(crate) const KEYS_PER_PAGE: usize = 64;
 /// End times of the newest log files that a replay keeps. It needs one, but must skip those that stand for "unknown".
 pub(crate) const LOG_ENDS_KEPT: usize = 100_000;
 
-/// Segments in one page of their table. Each takes about a kilobyte, and up to 64 pages are in memory.
+/// Segments in one page of their table. Each takes about a kilobyte, and up to 32 pages are in memory.
 pub(crate) const SEGMENTS_PER_PAGE: usize = 128;

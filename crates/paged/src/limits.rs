@@ -5,9 +5,9 @@ use std::sync::LazyLock;
 /// Entries per page. Each page costs about 200 bytes of memory wherever it is, and a miss decodes a whole page.
 pub(crate) const PAGE_LEN: usize = 256;
 
-/// Pages of one table that stay in memory: about 12 MB with the largest entries, and enough for dozens of places at
+/// Pages of one table that stay in memory: about 6 MB with the largest entries, and enough for two dozen places at
 /// which a table grows at once.
-const RESIDENT_PAGES: usize = 64;
+const RESIDENT_PAGES: usize = 32;
 
 /// The same in tests, so that tables of a few entries use the file.
 const RESIDENT_PAGES_IN_TESTS: usize = 2;

@@ -22,7 +22,7 @@ impl<K, V> PagedMap<K, V> {
         Self::with_page_len(PAGE_LEN)
     }
 
-    /// Creates an empty map for values that are large: 64 pages of this many entries stay in memory.
+    /// Creates an empty map for values that are large: 32 pages of this many entries stay in memory.
     pub fn with_page_len(page_len: usize) -> Self {
         Self::with_shape(Shape::of(page_len))
     }

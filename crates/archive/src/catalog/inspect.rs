@@ -1,7 +1,9 @@
 //! Inspects all stored records and checkpoints, including those before the newest checkpoint, which normal reads skip.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
+use super::replay::{decode_all, distrust, note_missing};
 use super::{Catalog, Damage, Start};
 use crate::{
     Error, ErrorKind, codec,
@@ -20,15 +22,15 @@ impl Catalog {
         records.chain(checkpoints).chain(history)
     }
 
-    /// Returns all damage in the records and checkpoints, given the contents of the existing files.
-    pub fn inspect(&self, files: &BTreeMap<StoredPath, Vec<u8>>, pin: Option<Link>) -> Vec<Damage> {
+    /// Returns all damage in the first record, and in the records and checkpoints from `start` on, given the contents of
+    /// the existing files. `start` is [`Catalog::records_from`] or a later checkpoint.
+    pub fn inspect(&self, start: Seq, files: &BTreeMap<StoredPath, Vec<u8>>, pin: Option<Link>) -> Vec<Damage> {
         let records: BTreeMap<Seq, &[u8]> = files
             .iter()
             .filter_map(|(name, bytes)| Some((names::record_seq(name.as_str())?, bytes.as_slice())))
             .filter(|(seq, _)| *seq <= self.head.seq)
             .collect();
         let mut damage = self.check_first(&records);
-        let start = self.records_from;
         let file = files.get(&names::checkpoint(start));
         let begin = match file {
             Some(file) if start > Seq::FIRST => Start::Checkpoint { seq: start, file },
@@ -70,6 +72,29 @@ impl Catalog {
         });
         all.sort_by_key(Damage::place);
         all
+    }
+
+    /// Returns the damage in a range of records before the start of [`Catalog::inspect`], given the existing ones. Its last
+    /// record authenticates the others, so it must be checked with the next range, too.
+    pub fn inspect_range(&self, range: RangeInclusive<Seq>, records: &BTreeMap<Seq, &[u8]>) -> Vec<Damage> {
+        let (first, last) = range.into_inner();
+        let mut damage = Vec::new();
+        let mut good = match decode_all(records, &mut damage) {
+            Ok(good) => good,
+            Err(error) => return vec![Damage::Changed { seq: first, what: error.to_string() }],
+        };
+        distrust(&mut good, last, None, &mut damage);
+
+        let mut expected = first;
+        for (seq, (record, _)) in good {
+            note_missing(expected, seq, &mut damage);
+            expected = seq.next();
+            if record.archive != self.archive {
+                damage.push(Damage::Foreign { seq, found: record.archive, archive: self.archive.clone() });
+            }
+        }
+        note_missing(expected, last.next(), &mut damage);
+        damage
     }
 
     /// Checks the first record. It is kept forever so that an archive is never created twice, but reads that start at a

@@ -201,7 +201,7 @@ impl Damage {
 type Good = BTreeMap<Seq, (Record, Sha256)>;
 
 /// Decodes all records; keeps the valid ones that are stored under the right name.
-fn decode_all(files: &BTreeMap<Seq, &[u8]>, damage: &mut Vec<Damage>) -> Result<Good, Error> {
+pub(super) fn decode_all(files: &BTreeMap<Seq, &[u8]>, damage: &mut Vec<Damage>) -> Result<Good, Error> {
     let mut good = Good::new();
     for (&seq, bytes) in files {
         match codec::decode_record(bytes) {
@@ -227,7 +227,7 @@ fn no_archive(pin: Option<Link>) -> Error {
 }
 
 /// Removes the records that do not match the hash in a trusted later record, and compares with the pin.
-fn distrust(good: &mut Good, head: Seq, pin: Option<Link>, damage: &mut Vec<Damage>) {
+pub(super) fn distrust(good: &mut Good, head: Seq, pin: Option<Link>, damage: &mut Vec<Damage>) {
     if let Some(pin) = pin {
         if head < pin.seq {
             damage.push(Damage::RolledBack { head, pinned: pin.seq });
@@ -335,7 +335,7 @@ fn missing_behind(from: Seq, first: Seq, files: &BTreeMap<Seq, &[u8]>, kept: Seq
 }
 
 /// Reports the missing records in `from..to` for which no other damage was reported.
-fn note_missing(from: Seq, to: Seq, damage: &mut Vec<Damage>) {
+pub(super) fn note_missing(from: Seq, to: Seq, damage: &mut Vec<Damage>) {
     let named: BTreeSet<Seq> = damage.iter().map(Damage::place).filter(|place| (from..to).contains(place)).collect();
     let mut next = from;
     for stop in named.into_iter().chain([to]) {

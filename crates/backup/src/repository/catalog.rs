@@ -9,6 +9,7 @@
 
 mod activity;
 mod listing;
+mod old_pin;
 mod reading;
 
 use std::time::Instant;

@@ -12,9 +12,11 @@ use eyrie_archive::record::{
 };
 use eyrie_archive::rows::RowVerdict;
 use eyrie_archive::{
-    ArchiveId, Catalog, Damage, PointInTime, Reading, RecordBody, Revision, Seq, Sha256, StoredPath, TimelineId,
+    ArchiveId, Catalog, Damage, Link, PointInTime, Reading, RecordBody, Revision, Seq, Sha256, StoredPath, TimelineId,
     UnixMillis, WriterId,
 };
+use eyrie_backup::maintenance::verify::{self, CheckDepth};
+use eyrie_backup::progress::Reporter;
 use eyrie_backup::repository::catalog::{self, OpenOptions, Writer, now};
 use eyrie_object_storage::bucket::faults::FaultInjector;
 use eyrie_object_storage::bucket::{Action, Bucket};
@@ -74,6 +76,61 @@ async fn readers_of_an_old_archive_make_a_bounded_number_of_requests() {
 }
 
 #[tokio::test]
+async fn an_old_pin_costs_a_request_for_each_checkpoint_and_still_reveals_another_history() {
+    let mut archive = Aging::open(20).await;
+    archive.age_to(3).await;
+    let pin = archive.catalog.head();
+    archive.age_to(20).await;
+
+    let (counted, calls) = FaultInjector::over(&archive.bucket);
+    let reading = catalog::read_recent(&counted, Some(pin)).await.unwrap();
+    assert_eq!((reading.damage, reading.catalog.head()), (Vec::new(), archive.catalog.head()));
+    let reads = calls.log().iter().filter(|call| call.action == Action::Read).count() as u64;
+    assert!(reads < 2 * CHECKPOINT_EVERY + 50 && archive.catalog.head().seq.0 - pin.seq.0 > 4 * reads, "{reads}");
+
+    let damage = async |pin| catalog::read_recent(&archive.bucket, Some(pin)).await.unwrap().damage;
+    let other = Link { sha256: Sha256::of(b"another history"), ..pin };
+    assert_eq!(damage(other).await, [Damage::Rewritten { seq: pin.seq }]);
+    for seq in [pin.seq.next(), archive.catalog.checkpoints()[4].0] {
+        let (name, bucket) = (names::record(seq), &archive.bucket);
+        let bytes = bucket.read_max(name.as_str(), 1 << 20).await.unwrap();
+        bucket.delete(name.as_str()).await.unwrap();
+        assert_eq!(damage(pin).await, [Damage::Missing { from: seq, to: seq }]);
+        bucket.put(name.as_str(), bytes).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_daily_verification_lists_old_records_and_a_complete_one_reads_them() {
+    let days = if std::env::var_os("EYRIE_LONG").is_some() { 365 } else { 24 };
+    let mut archive = Aging::open(days).await;
+    archive.age_to(days).await;
+    let (counted, calls) = FaultInjector::over(&archive.bucket);
+    let find_damage = async |check_depth| -> Vec<String> {
+        let options = verify::Options { check_depth, ..verify::Options::default() };
+        let report = verify::verify(&counted, &options, &Reporter::none()).await.unwrap();
+        report.catalog.into_iter().map(|finding| finding.what).collect()
+    };
+
+    assert_eq!(find_damage(CheckDepth::Structure).await, [""; 0]);
+    let is_record = |key: &str| names::record_seq(key).is_some();
+    let reads = calls.log().iter().filter(|call| call.action == Action::Read && is_record(&call.key)).count();
+    println!("{days} days: {} records, {reads} reads of them", archive.catalog.head().seq);
+    assert!(reads < 3700, "{reads}");
+
+    // 2049 is the last record of one portion, and the first of the next
+    let (changed, lost, checkpoint) = (Seq(2049), Seq(4200), archive.catalog.checkpoints()[1].0);
+    for name in [names::record(changed), names::checkpoint(checkpoint)] {
+        archive.bucket.put(name.as_str(), "other bytes").await.unwrap();
+    }
+    archive.bucket.delete(names::record(lost).as_str()).await.unwrap();
+    assert_eq!(find_damage(CheckDepth::Structure).await, [Damage::Missing { from: lost, to: lost }.to_string()]);
+    let all = find_damage(CheckDepth::Data).await;
+    let is_named = |seq: Seq| all.iter().any(|what| what.contains(&format!(" {seq} ")));
+    assert!(all.len() == 3 && [changed, lost, checkpoint].into_iter().all(is_named), "{all:?}");
+}
+
+#[tokio::test]
 async fn history_files_follow_damage_and_retention() {
     let mut archive = Aging::open(10).await;
     let whole = archive.age_without_history(10).await;
@@ -108,7 +165,7 @@ async fn history_files_follow_damage_and_retention() {
     assert_eq!((after.current().tail.len(), after.current().rows.files().count()), (1435, 1435));
     let files =
         contents(bucket).await.into_iter().map(|(name, bytes)| (StoredPath::new(name).unwrap(), bytes.to_vec()));
-    assert_eq!(after.inspect(&files.collect(), None), []);
+    assert_eq!(after.inspect(after.records_from(), &files.collect(), None), []);
 
     // a retired file is deleted with the last checkpoint that needs it
     let records_before = writer.catalog().checkpoint().map(|link| link.seq);
@@ -260,10 +317,6 @@ impl Aging {
         self.catalog.unload_history();
         let (name, bytes) = self.catalog.checkpoint_file();
         let record = self.catalog.checkpoint_record(&bytes);
-        if let Some(older) = self.catalog.checkpoint() {
-            // only to save memory
-            self.bucket.delete(names::checkpoint(older.seq).as_str()).await.unwrap();
-        }
         self.bucket.put(name.as_str(), bytes).await.unwrap();
         self.write(record).await;
     }

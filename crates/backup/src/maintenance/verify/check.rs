@@ -1,13 +1,9 @@
 //! Checks each file: whether it exists, with the recorded length and content.
 
-use std::collections::BTreeMap;
-
 use eyrie_archive::packs::{each_pack, pack_of};
-use eyrie_archive::record::{Checkpoint, Stored};
+use eyrie_archive::record::Stored;
 use eyrie_archive::verify::{Check, Listing, VerifyPlan};
-use eyrie_archive::{
-    Catalog, Damage, Index, Link, RecordBody, Sha256, StoredPath, codec, limits::RECORD_BYTES_MAX, names,
-};
+use eyrie_archive::{Catalog, Index, Sha256, names};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
 use futures::{StreamExt, TryStreamExt};
@@ -17,14 +13,9 @@ use super::findings::Findings;
 use super::packs::check_pack;
 use crate::limits::PACKS_READ_AT_ONCE;
 use crate::progress::{Event, Reporter};
-use crate::repository::catalog::read_file;
 use crate::repository::download;
 use crate::repository::index::{is_damage, read_lines};
 use crate::{Error, ErrorKind, Result};
-
-/// Bytes of checkpoints that are held in memory. Further ones are only hashed: an archive that never expires has
-/// hundreds.
-const CHECKPOINTS_IN_MEMORY_MAX: u64 = 128 << 20;
 
 /// The result of a check.
 #[derive(Clone)]
@@ -46,50 +37,6 @@ impl CheckResult {
             Self::Well | Self::Nothing(_) => None,
         }
     }
-}
-
-/// Reads every record and checkpoint, and returns the damage.
-pub(super) async fn catalogue(
-    bucket: &Bucket,
-    catalog: &Catalog,
-    pin: Option<Link>,
-    seen: &mut Findings,
-) -> Vec<Damage> {
-    let records = catalog.own_files().filter(|name| names::checkpoint_seq(name.as_str()).is_none());
-    let reads = records.map(|name| async move { (read_file(bucket, &name, RECORD_BYTES_MAX as u64).await, name) });
-    let mut reads = futures::stream::iter(reads).buffer_unordered(bucket.parallel());
-    let mut files: BTreeMap<StoredPath, Vec<u8>> = BTreeMap::new();
-    while let Some((content, name)) = reads.next().await {
-        seen.keep(name, content, &mut files);
-    }
-
-    let mut room = CHECKPOINTS_IN_MEMORY_MAX;
-    let mut streamed = Vec::new();
-    for seq in catalog.checkpoints().iter().map(|(seq, _)| *seq) {
-        let record = files.get(&names::record(seq)).and_then(|bytes| codec::decode_record(bytes).ok());
-        let Some(RecordBody::Checkpoint(Checkpoint { stored, .. })) = record.map(|record| record.what) else {
-            continue;
-        };
-        // the records are applied to the oldest one
-        if stored.len <= room || seq == catalog.records_from() {
-            room = room.saturating_sub(stored.len);
-            let content = read_file(bucket, &stored.path, stored.len).await;
-            seen.keep(stored.path, content, &mut files);
-        } else {
-            streamed.push((seq, read(bucket, &stored).await, stored));
-        }
-    }
-
-    // Unreadable records would count as missing.
-    let mut damage = if seen.unseen.is_empty() { catalog.inspect(&files, pin) } else { Vec::new() };
-    for (seq, result, stored) in streamed {
-        damage.retain(|one| !matches!(one, Damage::Checkpoint { seq: of, .. } if *of == seq));
-        match result {
-            CheckResult::Nothing(_) => seen.take(&stored, result),
-            _ => damage.extend(result.into_damage(&stored).map(|what| Damage::Checkpoint { seq, what })),
-        }
-    }
-    damage
 }
 
 /// Reads the index from its readable files.
@@ -168,7 +115,7 @@ async fn ask(bucket: &Bucket, stored: &Stored) -> CheckResult {
     }
 }
 
-async fn read(bucket: &Bucket, stored: &Stored) -> CheckResult {
+pub(super) async fn read(bucket: &Bucket, stored: &Stored) -> CheckResult {
     let opened = match pack_of(stored) {
         Some(_) => download::open_stored(bucket, stored).await,
         None => bucket.read_stream(stored.path.as_str(), ByteRange::ALL).await.map_err(Error::from),

@@ -12,6 +12,7 @@ mod check;
 mod findings;
 mod listing;
 mod packs;
+mod records;
 mod report;
 pub mod shards;
 
@@ -25,6 +26,7 @@ use eyrie_object_storage::bucket::Bucket;
 
 pub(crate) use self::check::find_damage;
 use self::findings::Findings;
+use self::records::{OlderRecords, RecordCheck};
 use self::report::CheckedState;
 pub use self::report::{CatalogFinding, Finding, IncompleteRange, Report};
 use super::compute;
@@ -101,7 +103,10 @@ async fn verify_state(
     let began = Instant::now();
     let Reading { catalog, mut damage } = catalog::read(bucket, options.pin).await?;
     let mut seen = Findings::default();
-    for one in check::catalogue(bucket, &catalog, options.pin, &mut seen).await {
+    let reads_all =
+        coverage.as_ref().map_or(options.check_depth == CheckDepth::Data, |of| !matches!(of, Coverage::Shard(_)));
+    let older = if reads_all { OlderRecords::Read } else { OlderRecords::Listed };
+    for one in (RecordCheck { bucket, catalog: &catalog, seen: &mut seen }).run(options.pin, older).await? {
         if !damage.contains(&one) {
             damage.push(one);
         }

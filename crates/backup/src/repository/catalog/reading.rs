@@ -11,8 +11,8 @@ use eyrie_archive::{
 use eyrie_object_storage::bucket::{Bucket, ByteRange, Entry};
 use futures::{StreamExt, TryStreamExt};
 
-use super::listing;
-use crate::limits::CATALOG_READS;
+use super::{listing, old_pin};
+use crate::limits::{CATALOG_READS, PIN_BEHIND_MAX};
 use crate::repository::pin::PinFile;
 use crate::{Error, ErrorKind, Result};
 
@@ -67,8 +67,21 @@ pub(crate) async fn load_history(bucket: &Bucket, catalog: &mut Catalog) -> Resu
 
 async fn read_from_newest(bucket: &Bucket, pin: Option<Link>, wants_history: bool) -> Result<Reading> {
     let mut listing = listing::list_newest(bucket).await?;
-    let mut load = Load::new(listing.names.iter().map(String::as_str), pin);
-    load = if wants_history { load } else { load.without_history() };
+    let begin = |pin| {
+        let load = Load::new(listing.names.iter().map(String::as_str), pin);
+        if wants_history { load } else { load.without_history() }
+    };
+    let newest = listing.names.iter().filter_map(|name| names::record_seq(name)).max();
+    if let Some(pin) =
+        pin.filter(|pin| newest.is_some_and(|newest| newest.0.saturating_sub(pin.seq.0) > PIN_BEHIND_MAX))
+        && let Ok(reading) = complete_load(bucket, &mut begin(None)).await
+        && reading.damage.is_empty()
+        && old_pin::continues(bucket, &reading.catalog, pin).await?
+    {
+        return Ok(reading);
+    }
+
+    let mut load = begin(pin);
     let reading = match complete_load(bucket, &mut load).await {
         Ok(reading) if reading.damage.is_empty() => return Ok(reading),
         Err(error) if !listing.is_partial || matches!(error.kind, ErrorKind::Storage(_)) => return Err(error),
