@@ -70,6 +70,7 @@ mod secure_cluster;
 mod self_repair;
 mod slow_log;
 mod snapshots;
+mod take_shards;
 mod time_travel;
 mod tls;
 mod tokens;

@@ -25,12 +25,14 @@ pub mod loss;
 pub mod merge;
 pub mod names;
 pub mod packs;
+pub mod receipts;
 pub mod record;
 pub mod replica;
 pub mod resolve;
 pub mod restore;
 pub mod retention;
 pub mod rows;
+mod shard;
 pub mod spans;
 pub mod verdict;
 pub mod verify;
@@ -48,6 +50,7 @@ pub use self::{
     record::{Link, Record, RecordBody},
     resolve::{EndBound, PointInTime, RecoveryPoint, RestoreRequest, Scope},
     retention::{ExpirePlan, Period, Policy, References},
+    shard::Shard,
     spans::{Cause, MissingData, RecoverableRanges, RevisionPoint, RevisionRange, Span, UnrecoverableRange},
     verdict::{Completeness, Protection, Verdict},
 };

@@ -40,8 +40,11 @@ pub const REPACKED_OBJECTS_MAX: usize = 200_000;
 /// Bytes that an object takes at most in a pack's compressed table of contents, apart from its name.
 pub const PACK_LINE_BYTES: u64 = 160;
 
-/// Shards of one verification; its final step takes two requests for each.
+/// Shards of one command; its final step takes a few requests for each.
 pub const SHARDS_MAX: u32 = 10_000;
+
+/// What an object counts beside its size when objects are divided among shards: the bytes that its requests take.
+pub const SHARD_WEIGHT_OF_OBJECT: u64 = 256 << 10;
 
 /// Milliseconds after which the result of a shard no longer says that its files are intact.
 pub const SHARD_AGE_MAX_MS: u64 = 7 * 24 * 3600 * 1000;

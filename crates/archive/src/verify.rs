@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     coverage::Coverage,
     plan::{Chain, Listing, VerifyPlan, verify_plan},
-    shards::{Shard, ShardResult, ShardsDone},
+    shards::{ShardResult, ShardsDone},
 };
 use crate::{
     catalog::{Catalog, Timeline},

@@ -250,10 +250,6 @@ pub(crate) const PACK_READ_OBJECTS_MAX: usize = 4096;
 pub(crate) const CHECKED_BY_LISTING_MIN: u64 = 100;
 /// Names in a listing that cost as much as one request for an object.
 pub(crate) const LISTED_PER_REQUEST: u64 = 100;
-/// Most shards of a restore. Each leaves a receipt, which the last step reads.
-pub(crate) const RESTORE_SHARDS_MAX: u32 = 10_000;
-/// What an object counts beside its size when objects are divided among shards: the bytes that its requests take.
-pub(crate) const SHARD_WEIGHT_OF_OBJECT: u64 = 256 << 10;
 /// Documents whose contents are in memory at once while a restore is planned.
 pub(crate) const DOCUMENTS_AT_ONCE: usize = 256;
 /// Milvus's keys are read in blocks of this size, and this many of them stay in memory.
@@ -423,6 +419,21 @@ pub(crate) const PACKED_LEN_MAX: u64 = 512 << 10;
 
 /// Packs that are uploaded at once. Each is in memory meanwhile.
 pub(crate) const PACKS_AT_ONCE: usize = 2;
+
+/// Copies from which a shard writes a receipt, and a backup records those that it has adopted. A pack may add as many.
+pub(crate) const RECEIPT_COPIES: usize = 4096;
+
+/// Longest time between the receipts of a shard: the work that it repeats after it was killed.
+pub(crate) const RECEIPT_AGE_MAX: Duration = Duration::from_secs(60);
+
+/// Maximum size in bytes of a receipt: twice that of a full one with the longest names.
+pub(crate) const RECEIPT_LEN_MAX: usize = 64 << 20;
+
+/// Receipts that are read at once. Each takes some megabytes of memory.
+pub(crate) const RECEIPTS_READ_AT_ONCE: usize = 4;
+
+/// Incomplete shards that a message names.
+pub(crate) const SHARDS_NAMED_MAX: usize = 20;
 
 /// Default of `milvus.pack-from`: more objects than one flush of a collection writes.
 pub(crate) const PACK_FROM_DEFAULT: usize = 100;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Listing, Part, Shard, ShardsDone};
+use super::{Listing, Part, ShardsDone, shards::shard_of};
 use crate::{
     catalog::Catalog,
     ids::Seq,
@@ -11,6 +11,7 @@ use crate::{
     names::PackId,
     packs::pack_of,
     record::{Depth, Stored},
+    shard::Shard,
 };
 
 /// How thoroughly to verify.
@@ -46,7 +47,7 @@ impl Coverage {
     /// Whether the file is checked at all.
     pub(super) fn includes(&self, stored: &Stored) -> bool {
         match self {
-            Self::Shard(shard) => shard.has(stored),
+            Self::Shard(shard) => shard_of(stored, shard.count) == *shard,
             _ => true,
         }
     }

@@ -1,28 +1,18 @@
 //! Divides the reading of all files among processes, and decides whether their results make one verification.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
     catalog::Catalog,
-    ids::{ArchiveId, Revision, Seq, Sha256, StoredPath, UnixMillis},
-    limits::{SHARD_AGE_MAX_MS, SHARDS_MAX},
+    ids::{ArchiveId, Revision, Seq, StoredPath, UnixMillis},
+    limits::SHARD_AGE_MAX_MS,
     names,
     packs::pack_of,
     record::{Depth, Link, Stored, Verified},
+    shard::Shard,
 };
-
-/// One of several shares of an archive's files.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Shard {
-    /// From 1 to `count`.
-    pub number: u32,
-    /// Number of all shards.
-    pub count: u32,
-}
 
 /// What a shard has read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,30 +45,6 @@ pub struct ShardsDone {
     damaged: BTreeSet<StoredPath>,
     /// Shards with too much damage to name it.
     damaged_shards: BTreeSet<u32>,
-}
-
-impl Shard {
-    pub(super) fn has(self, stored: &Stored) -> bool {
-        number_of(stored, self.count) == self.number
-    }
-}
-
-impl FromStr for Shard {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let parse =
-            |(number, count): (&str, &str)| Some(Self { number: number.parse().ok()?, count: count.parse().ok()? });
-        let is_valid = |shard: &Self| (1..=shard.count).contains(&shard.number) && shard.count <= SHARDS_MAX;
-        let shard = text.split_once('/').and_then(parse).filter(is_valid);
-        shard.ok_or_else(|| format!("expected I/N such as 1/4, with I from 1 to N, and N at most {SHARDS_MAX}"))
-    }
-}
-
-impl fmt::Display for Shard {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.number, self.count)
-    }
 }
 
 impl ShardResult {
@@ -138,13 +104,12 @@ impl ShardsDone {
                 || pack_of(stored).is_some_and(|pack| self.damaged.contains(&names::pack(pack)))
         };
         (!self.damaged.is_empty() && is_named())
-            || (!self.damaged_shards.is_empty() && self.damaged_shards.contains(&number_of(stored, self.count)))
+            || (!self.damaged_shards.is_empty() && self.damaged_shards.contains(&shard_of(stored, self.count).number))
     }
 }
 
 /// All objects of a pack are in one shard.
-fn number_of(stored: &Stored, count: u32) -> u32 {
+pub(super) fn shard_of(stored: &Stored, count: u32) -> Shard {
     let pack = pack_of(stored).map(names::pack);
-    let [a, b, c, d, ..] = Sha256::of(pack.as_ref().unwrap_or(&stored.path).as_str().as_bytes()).0;
-    u32::from_be_bytes([a, b, c, d]) % count + 1
+    Shard::of_key(pack.as_ref().unwrap_or(&stored.path).as_str().as_bytes(), count)
 }

@@ -34,6 +34,11 @@ pub(super) struct Copied {
 }
 
 impl Copied {
+    /// The object of an index entry.
+    pub(super) fn of(Entry { source, len, sha256, crc32c, blocks, stored, .. }: Entry) -> Self {
+        Self { source, len, sha256, crc32c, blocks, stored }
+    }
+
     /// The same object in another place.
     pub(super) fn stored_as(self, stored: Stored) -> Self {
         Self { stored, ..self }

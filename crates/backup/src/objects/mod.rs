@@ -16,6 +16,7 @@ mod recording;
 pub mod repair;
 mod repairing;
 mod retention;
+pub mod shards;
 pub mod tracker;
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
@@ -36,6 +37,7 @@ use self::copy::{Copied, Copier, CopyFault, CopyResult};
 pub use self::index_reads::IndexReads;
 use self::milvus::MilvusBucket;
 use self::packing::Packing;
+use self::shards::adoption::{Adoptable, Adoption, AdoptionSummary};
 use self::tracker::{Miss, ObjectTracker, Recheck, Retry};
 use crate::change::RevisionChanges;
 use crate::limits::{COPY_RETRY_PAUSE, PIECE_AGE, RECHECK_EVERY_MIN, RECHECK_PER_OBJECT, RECONCILE_EVERY};
@@ -52,6 +54,9 @@ pub struct Mirror {
     packing: Packing,
     /// Set until the tracker knows the whole index.
     reads: Option<IndexReads>,
+    /// Set while the copies of shards are adopted.
+    adoption: Option<Adoption>,
+    adopted: Option<AdoptionSummary>,
     /// Copied and not recorded yet; several for a directory.
     done: Vec<(String, Vec<Copied>)>,
     done_since: Option<Instant>,
@@ -94,6 +99,8 @@ enum Finished {
     Pack(PackId, Vec<Copied>, Result<(), CopyFault>),
     /// The objects that were written at the source since some time.
     Listing(Result<PagedSet<String>>),
+    Receipts(Result<Box<Adoptable>>),
+    ReceiptsRemoved,
 }
 
 impl std::fmt::Debug for Mirror {
@@ -114,6 +121,8 @@ impl Mirror {
             parallel,
             packing: Packing::default(),
             reads: None,
+            adoption: None,
+            adopted: None,
             done: Vec::new(),
             done_since: None,
             documents: Vec::new(),
@@ -201,6 +210,7 @@ impl Mirror {
         self.jobs = JoinSet::new();
         self.packing.reset();
         self.reads = None;
+        self.adoption = None;
         self.later.clear();
         self.done.clear();
         self.documents.clear();
@@ -242,7 +252,7 @@ impl Mirror {
         let small = self.packing.choose(self.tracker.waiting());
         let copying = self.jobs.len() - self.packing.storing_count();
         let room = if self.packing.is_congested() { 0 } else { self.parallel.saturating_sub(copying) };
-        for wanted in self.tracker.take(room) {
+        for wanted in self.take_unadopted(room) {
             if self.is_blocked(&wanted.path) {
                 self.later(wanted.path);
                 continue;
@@ -351,6 +361,8 @@ impl Mirror {
             }
             Finished::Copy(_, Err(CopyFault::Permanent(error))) => return Err(error),
             Finished::Repair(path, outcome) => self.take_in_repair(&path, outcome),
+            Finished::Receipts(outcome) => self.take_in_receipts(outcome)?,
+            Finished::ReceiptsRemoved => self.adoption = None,
             Finished::Listing(paths) => {
                 if let Err(error) = &paths {
                     let what =

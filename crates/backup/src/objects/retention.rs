@@ -15,7 +15,7 @@ impl Mirror {
     pub fn pending_packs(&self) -> BTreeSet<PackId> {
         let of_paths = self.done.iter().chain(&self.documents).flat_map(|(_, copies)| copies);
         let others = self.wrong_size.iter().map(|(one, ..)| one).chain(self.repaired.iter().map(|(_, one)| one));
-        of_paths.chain(others).filter_map(|one| pack_of(&one.stored)).collect()
+        of_paths.chain(others).filter_map(|one| pack_of(&one.stored)).chain(self.adoptable_packs()).collect()
     }
 
     /// Retention has moved an object to another pack.

@@ -22,8 +22,7 @@ use eyrie_object_storage::ids;
 use eyrie_object_storage::time::TimeMs;
 
 pub use self::activity::Fence;
-use self::activity::check_inactive;
-pub(crate) use self::activity::{guest_id, is_dead, is_guest};
+pub(crate) use self::activity::{check_inactive, guest_id, is_dead, is_guest};
 pub(crate) use self::listing::collect as collect_listing;
 pub(crate) use self::reading::load_history;
 use self::reading::unreadable;

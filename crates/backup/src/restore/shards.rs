@@ -7,28 +7,17 @@
 //! A receipt has a digest of the names, the archived hashes, and the entity tags and times in the listing. So it
 //! matches only the same contents, and only while none of them was written again.
 
-use std::fmt;
-use std::str::FromStr;
-
+pub use eyrie_archive::Shard;
 use eyrie_archive::{Entry, SourcePath};
 use eyrie_object_storage::bucket::Bucket;
 use futures::{StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
 use super::plan::ExistingObject;
-use crate::limits::{RESTORE_SHARDS_MAX, SHARD_WEIGHT_OF_OBJECT};
 use crate::{Error, Result};
 
 /// How the name of a receipt begins, below Milvus's root path.
 const RECEIPT: &str = "eyrie-restore-shard-";
-
-/// One of several shares of the objects, written `I/N` with `I` from 1 to `N`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct Shard {
-    number: u32,
-    count: u32,
-}
 
 /// What a shard has verified.
 #[derive(Debug, Serialize, Deserialize)]
@@ -42,67 +31,6 @@ pub(super) struct Receipt {
 /// The ranges of names whose objects shards have verified, sorted.
 #[derive(Debug, Default)]
 pub(super) struct VerifiedRanges(Vec<(SourcePath, SourcePath)>);
-
-impl Shard {
-    /// Selects its items, a range of about equal work. `items` returns all in the same order, with their sizes.
-    pub(super) fn select<T, I>(self, items: impl Fn() -> I) -> impl Iterator<Item = T>
-    where
-        I: Iterator<Item = (T, u64)>,
-    {
-        let weight = |len: u64| u128::from(len) + u128::from(SHARD_WEIGHT_OF_OBJECT);
-        let total: u128 = items().map(|(_, len)| weight(len)).sum();
-
-        let mut before = 0;
-        let numbered = items().map(move |(item, len)| {
-            let number = 1 + (before + weight(len) / 2) * u128::from(self.count) / total;
-            before += weight(len);
-            (item, number)
-        });
-        let own = u128::from(self.number);
-        numbered
-            .skip_while(move |(_, number)| *number < own)
-            .map_while(move |(item, number)| (number == own).then_some(item))
-    }
-
-    /// The number of all shards.
-    pub fn count(self) -> u32 {
-        self.count
-    }
-}
-
-impl FromStr for Shard {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let numbers = text.split_once('/').and_then(|(number, count)| number.parse().ok().zip(count.parse().ok()));
-        match numbers {
-            Some((number, count)) if (1..=count).contains(&number) && count <= RESTORE_SHARDS_MAX => {
-                Ok(Self { number, count })
-            }
-            _ => Err(format!("use I/N with I from 1 to N, such as 2/8; N is at most {RESTORE_SHARDS_MAX}")),
-        }
-    }
-}
-
-impl TryFrom<String> for Shard {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        text.parse()
-    }
-}
-
-impl From<Shard> for String {
-    fn from(shard: Shard) -> Self {
-        shard.to_string()
-    }
-}
-
-impl fmt::Display for Shard {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.number, self.count)
-    }
-}
 
 impl Receipt {
     /// The receipt for these objects, sorted by name. `None` if the bucket would not show that one is written again.
@@ -169,30 +97,4 @@ pub(super) async fn remove_receipts(bucket: &Bucket, names: &[String]) -> Option
     let removals = futures::stream::iter(names).map(|name| bucket.delete(name)).buffer_unordered(bucket.parallel());
     let error = Error::from(removals.try_collect::<()>().await.err()?);
     Some(format!("the files {RECEIPT}*.json in {bucket} are no longer needed; delete them: {}", error.what()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn shards_have_each_item_once_and_about_equal_work() {
-        let lens: Vec<u64> = (0..1000).map(|at| if at < 100 { 10 << 20 } else { at }).collect();
-        let share = |number, count| Shard { number, count }.select(|| lens.iter().copied().enumerate());
-        for count in [1, 2, 7, 5000] {
-            assert!((1..=count).flat_map(|number| share(number, count)).eq(0..lens.len()), "{count} shards");
-        }
-
-        let work = |number| share(number, 4).map(|at| lens[at] + SHARD_WEIGHT_OF_OBJECT).sum::<u64>();
-        assert!((2..=4).all(|number| work(number).abs_diff(work(1)) < work(1) / 10));
-        assert_eq!(Shard { number: 1, count: 2 }.select(std::iter::empty::<((), u64)>).count(), 0);
-    }
-
-    #[test]
-    fn shards_are_numbered_from_one() {
-        assert_eq!("2/8".parse(), Ok(Shard { number: 2, count: 8 }));
-        for text in ["", "1", "0/2", "3/2", "1/0", "-1/2", "1/2/3", "1/10001"] {
-            assert!(text.parse::<Shard>().is_err(), "{text}");
-        }
-    }
 }

@@ -1,7 +1,7 @@
 //! A verification in shards reads every file once, and records nothing unless all shards belong together.
 
+use eyrie_archive::Shard;
 use eyrie_archive::record::Depth;
-use eyrie_archive::verify::Shard;
 use eyrie_archive::{Revision, names};
 use eyrie_backup::maintenance::requests;
 use eyrie_backup::maintenance::verify::shards::{finish, verify_shard};

@@ -2,13 +2,14 @@
 
 use std::future::Future;
 
-use eyrie_archive::Verdict;
+use eyrie_archive::{Shard, Verdict};
 use eyrie_backup::ErrorKind;
 use eyrie_backup::capture::snapshot::BackupJob;
 use eyrie_backup::capture::tail::resume;
 use eyrie_backup::capture::tail::run::{RunSummary, Until};
 use eyrie_backup::config::Config;
 use eyrie_backup::flush::{self, FlushReport};
+use eyrie_backup::objects::shards::ShardSummary;
 use eyrie_backup::repository::catalog::{self, OpenOptions};
 use eyrie_backup::wording::plural;
 use eyrie_object_storage::bucket::Bucket;
@@ -49,6 +50,10 @@ pub(super) struct Take {
     /// Milvus's address for --flush, instead of `milvus.address`
     #[arg(long, value_name = "HOST:PORT", requires = "flush")]
     milvus_address: Option<String>,
+    /// For a first backup on several machines: copy only share I of N of the objects. Afterwards, run `take` once
+    /// without this flag
+    #[arg(long, value_name = "I/N", conflicts_with_all = ["flush", "take_over", "accept_damage"])]
+    shard: Option<Shard>,
 }
 
 #[derive(clap::Args)]
@@ -62,6 +67,7 @@ pub(super) struct Tail {
 enum Mode {
     Take,
     TakeAndFlush,
+    TakeShard(Shard),
     Tail,
 }
 
@@ -74,7 +80,12 @@ impl Take {
         if let (Some(milvus), Some(address)) = (&mut config.milvus, self.milvus_address) {
             milvus.address = Some(address);
         }
-        self.writing.run(config, if self.flush { Mode::TakeAndFlush } else { Mode::Take }).await
+        let mode = match self.shard {
+            Some(shard) => Mode::TakeShard(shard),
+            None if self.flush => Mode::TakeAndFlush,
+            None => Mode::Take,
+        };
+        self.writing.run(config, mode).await
     }
 }
 
@@ -97,7 +108,7 @@ impl Writing {
         let kept = config.milvus.is_some();
         let progress = match mode {
             Mode::Tail => Progress::log(self.output),
-            Mode::Take | Mode::TakeAndFlush => Progress::status(self.output),
+            Mode::Take | Mode::TakeAndFlush | Mode::TakeShard(_) => Progress::status(self.output),
         };
         if mode == Mode::Tail && config.milvus.as_ref().is_some_and(|milvus| milvus.max_unflushed.is_some()) {
             progress.line("Warning: `milvus.max-unflushed` has no effect on `backup tail`; run `eyrie agent` instead");
@@ -115,6 +126,11 @@ impl Writing {
             Mode::Tail => resume::follow(backup, options, stop).await.map(|done| (done, None)),
             Mode::Take => backup.run(Until::CaughtUp, &options, stop).await.map(|done| (done, None)),
             Mode::TakeAndFlush => flush::take(&backup, &options, stop).await.map(|(done, flush)| (done, Some(flush))),
+            Mode::TakeShard(shard) => {
+                let done = backup.run_shard(shard, &options, stop).await;
+                progress.finish();
+                return self.print_shard(shard, done);
+            }
         };
         progress.finish();
 
@@ -130,6 +146,28 @@ impl Writing {
             Err(error) if matches!(error.kind, ErrorKind::Config | ErrorKind::UnsupportedLayout) => refused(&error),
             Err(error) => failed(&error),
         }
+    }
+
+    /// Returns the exit code.
+    fn print_shard(&self, shard: Shard, done: eyrie_backup::Result<ShardSummary>) -> i32 {
+        use ErrorKind::{Config, Request, UnsupportedLayout, WriterActive};
+        let done = match done {
+            Ok(done) => done,
+            Err(error) if matches!(error.kind, Config | Request | UnsupportedLayout | WriterActive) => {
+                return refused(&error);
+            }
+            Err(error) => return failed(&error),
+        };
+        match self.output {
+            Output::Json => {
+                let mut value = serde_json::to_value(done).unwrap_or_default();
+                value["event"] = "shard_taken".into();
+                value["shard"] = shard.to_string().into();
+                progress::json(&value);
+            }
+            Output::Text => eprintln!("{}", describe_shard(shard, &done, &self.settings.advisor(None))),
+        }
+        if done.complete { DONE } else { FAILED }
     }
 
     async fn print_result(&self, done: &RunSummary, flush: Option<&FlushReport>, kept: bool, archive: &Bucket) {
@@ -156,6 +194,23 @@ impl Writing {
     }
 }
 
+fn describe_shard(shard: Shard, done: &ShardSummary, advisor: &protection::Advisor) -> String {
+    let mut work = format!("{} copied ({})", plural(done.objects, "object"), byte_size(done.bytes));
+    if done.copied_before > 0 {
+        work += &format!(", {} by earlier runs", done.copied_before);
+    }
+    if done.not_found > 0 {
+        work += &format!(", {} not found in Milvus's bucket and left to the final step", done.not_found);
+    }
+    if !done.complete {
+        return format!("Shard {shard} was stopped: {work}.\n  Next: run this command again; it continues there.");
+    }
+    format!(
+        "Shard {shard} is complete: {work}. Nothing can be restored yet.\n  Next: when all shards have ended, run {}.",
+        advisor.command("take")
+    )
+}
+
 fn describe_flush(flush: &FlushReport) -> String {
     match &flush.problem {
         None => format!(
@@ -172,7 +227,8 @@ fn describe_flush(flush: &FlushReport) -> String {
 /// What a run has archived, and the verdict on it.
 fn describe(done: &RunSummary, kept: bool, advisor: &protection::Advisor) -> String {
     let objects = if kept {
-        format!("{} objects copied ({})", done.objects, byte_size(done.bytes))
+        let adopted = done.shards.as_ref().map(|shards| format!(" and {} adopted from shards", shards.objects));
+        format!("{} objects copied ({}){}", done.objects, byte_size(done.bytes), adopted.unwrap_or_default())
     } else {
         "no objects (no Milvus bucket is configured)".into()
     };

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
+use eyrie_archive::Shard;
 use eyrie_archive::limits::SHARDS_MAX;
-use eyrie_archive::verify::Shard;
 use eyrie_backup::capture::snapshot::MilvusBucket;
 use eyrie_backup::config::Config;
 use eyrie_backup::maintenance::repair_from::{repair_from, repair_pack_contents};

@@ -24,10 +24,10 @@ use super::run::{Run, RunSummary, Until};
 use super::source_timeout::UnresponsiveSource;
 use crate::capture::snapshot::{BackupJob, FullSnapshot, MilvusBucket};
 use crate::limits::{MODIFIED_MARGIN, PACK_FROM_DEFAULT, RESTORED_REVISION_JUMP};
-use crate::maintenance::keys;
+use crate::maintenance::{expire, keys};
 use crate::objects::milvus::referenced_after;
 use crate::objects::tracker::{History, Known, ObjectTracker};
-use crate::objects::{IndexReads, Mirror, misplaced, rebuild};
+use crate::objects::{IndexReads, Mirror, misplaced, rebuild, shards};
 use crate::repository::catalog::{self, OpenOptions, Writer};
 use crate::repository::traces;
 use crate::source::{ChangeStream, ResumePoint};
@@ -56,6 +56,7 @@ impl<'a> Run<'a> {
             }
             Err(error) if error.kind == ErrorKind::NoArchive && !options.must_exist => {
                 traces::check_unused(&backup.archive).await?;
+                check_encryption_of_shards(backup).await?;
                 Self::with_full(backup, until, options).await
             }
             Err(error) => Err(error),
@@ -189,7 +190,7 @@ impl<'a> Run<'a> {
             tracker.resume_after_gap(|path, since| state.written_at.get(path).is_some_and(|at| at <= since));
         }
         self.start_mirror(tracker, milvus, (state.history == History::AfterGap).then_some(last_complete), roots);
-        Ok(())
+        self.adopt_from_shards(milvus).await
     }
 
     /// Continues from a full snapshot: the first one of a timeline, or the first one after a gap. `new_timeline` is
@@ -230,6 +231,7 @@ impl<'a> Run<'a> {
                 tracker.inherit_all_but(&anew);
             }
             self.start_mirror(tracker, milvus, modified_since, &full.milvus.roots);
+            self.adopt_from_shards(milvus).await?;
         }
 
         (self.is_source_known, self.is_state_unknown) = (true, false);
@@ -337,6 +339,29 @@ impl<'a> Run<'a> {
         mirror.report_others(milvus, roots, &backup.reporter);
         mirror
     }
+
+    /// Lets a mirror that has just started use what shards have copied for the first backup.
+    async fn adopt_from_shards(&mut self, milvus: &MilvusBucket) -> Result<()> {
+        let (backup, catalog) = (self.backup, self.writer.catalog());
+        let files = shards::pending_receipts(&backup.archive, catalog).await?;
+        let Some(mirror) = self.mirror.as_mut().filter(|_| !files.is_empty()) else { return Ok(()) };
+
+        let effect = "the copies of the shards are not adopted, and this backup copies all objects itself";
+        if !catalog.is_format_2() {
+            backup.reporter.warn(format!("{effect}: the archive has format 1"));
+        } else if catalog.unswept().any(|(_, pending)| pending.objects.is_some())
+            || expire::marker::may_still_delete(&backup.archive).await?
+        {
+            backup.reporter.warn(format!("{effect}: an `expire` that has not ended may still delete them"));
+        } else {
+            // a run that continues an earlier one begins at an older revision than the shards have seen
+            let newest = backup.source.fit_members().await?.into_iter().map(|member| Revision(member.revision.0)).max();
+            let until = newest.unwrap_or_default().max(mirror.tracker().tracked_to());
+            let (prefix, may_delete) = (milvus.objects_at.prefix(), !backup.config.append_only);
+            mirror.adopt_from_shards(files, prefix, until, catalog.clone(), may_delete, backup.reporter.clone());
+        }
+        Ok(())
+    }
 }
 
 /// Why a timeline begins when a Milvus appears, or when the settings select another one.
@@ -363,7 +388,7 @@ fn resume_unchanged_absences(tracker: &mut ObjectTracker, full: &FullSnapshot) -
 }
 
 /// Refuses to write in clear into an encrypted archive, unless that is allowed.
-fn check_encryption(backup: &BackupJob, catalog: &Catalog) -> Result<()> {
+pub(in crate::capture) fn check_encryption(backup: &BackupJob, catalog: &Catalog) -> Result<()> {
     let recipients = catalog.sealed_to();
     if recipients.is_empty() || !backup.seal_to.is_empty() || backup.config.allow_unencrypted {
         return Ok(());
@@ -377,8 +402,16 @@ fn check_encryption(backup: &BackupJob, catalog: &Catalog) -> Result<()> {
     )))
 }
 
+/// The same for the copies of shards, which no record describes yet.
+pub(in crate::capture) async fn check_encryption_of_shards(backup: &BackupJob) -> Result<()> {
+    if backup.config.allow_unencrypted {
+        return Ok(());
+    }
+    shards::check_encryption(&backup.archive, &backup.seal_to).await
+}
+
 /// Takes the first full snapshot of a timeline. Detects wrong settings before anything is written.
-async fn first_full(backup: &BackupJob) -> Result<FullSnapshot> {
+pub(in crate::capture) async fn first_full(backup: &BackupJob) -> Result<FullSnapshot> {
     let full = backup.read_full().await?;
     if let Some(milvus) = &backup.milvus {
         misplaced::check(milvus, &full.milvus).await?;

@@ -1,7 +1,7 @@
 //! The tail: archives the changes between two full snapshots as immutable change-log segments.
 
 pub mod batcher;
-mod begin;
+pub(super) mod begin;
 pub(crate) mod collections;
 pub mod commands;
 mod fulls;

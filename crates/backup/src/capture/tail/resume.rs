@@ -105,6 +105,7 @@ impl RunSummary {
             holes: self.holes + later.holes,
             verdict: later.verdict.or(self.verdict),
             row_log_problem: later.row_log_problem,
+            shards: later.shards.or(self.shards),
         }
     }
 }

@@ -36,6 +36,7 @@ use super::source_timeout::UnresponsiveSource;
 use crate::capture::snapshot::{BackupJob, FullSnapshot};
 use crate::limits::{COPY_FAILURES_MAX, FULL_RETRY_AFTER, PROGRESS_RECORD_EVERY, TAIL_WAITING_MAX, TICK};
 use crate::objects::Mirror;
+use crate::objects::shards::AdoptionSummary;
 use crate::progress::Event;
 use crate::repository::catalog::{OpenOptions, Writer};
 use crate::source::{self, ChangeStream, SourceEvent};
@@ -75,6 +76,9 @@ pub struct RunSummary {
     /// Why the row log does not protect the newest writes, although a queue is configured.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub row_log_problem: Option<String>,
+    /// What was adopted from shards, beside the objects copied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shards: Option<AdoptionSummary>,
 }
 
 impl BackupJob {
@@ -351,9 +355,10 @@ impl Run<'_> {
         if head < goal || self.full_wanted || self.full.is_some() || self.full_stored.is_some() {
             return false;
         }
-        self.mirror
-            .as_ref()
-            .is_none_or(|mirror| timeline.mirrored_to >= Some(goal) && !mirror.is_retrying() && self.has_rows_of(goal))
+        self.mirror.as_ref().is_none_or(|mirror| {
+            let is_busy = mirror.is_retrying() || mirror.is_adopting();
+            timeline.mirrored_to >= Some(goal) && !is_busy && self.has_rows_of(goal)
+        })
     }
 
     /// Records that the archive is up to date, if the source just confirmed it and nothing is pending: immediately when
@@ -459,6 +464,7 @@ impl Run<'_> {
         if let Some(mirror) = &self.mirror {
             let count = mirror.count();
             (self.done.objects, self.done.bytes, self.done.holes) = (count.objects, count.bytes, count.holes);
+            self.done.shards = mirror.adopted();
         }
         Ok(self.done)
     }

@@ -11,6 +11,7 @@ use futures::StreamExt;
 use super::modified_at;
 use crate::Result;
 use crate::maintenance::compute;
+use crate::objects::shards::pending_receipts;
 
 /// Minimum age of an orphan, whatever the policy says: a silent backup may be about to record a large upload.
 const ORPHAN_AGE_MIN_MS: u64 = 3600 * 1000;
@@ -23,10 +24,10 @@ pub(super) async fn find_orphans(
     policy: &Policy,
     now: UnixMillis,
 ) -> Result<PagedList<StoredPath>> {
-    // while something is missing, a file that no record names may be its only copy
+    // while something is missing, a file that no record names may be its only copy; those of shards await a record
     let has_holes = catalog.timelines().any(|line| !line.holes.is_empty());
     let mut folders = vec![names::FULL, names::TAIL, names::ROWS, names::INDEX, names::CHECKPOINT];
-    if !has_holes && catalog.damaged().next().is_none() {
+    if !has_holes && catalog.damaged().next().is_none() && pending_receipts(bucket, catalog).await?.is_empty() {
         folders.extend([names::OBJECTS, names::PACKS]);
     }
 

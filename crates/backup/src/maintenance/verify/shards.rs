@@ -7,8 +7,8 @@
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::limits::RECORD_BYTES_MAX;
-use eyrie_archive::verify::{Coverage, Shard, ShardResult, ShardsDone};
-use eyrie_archive::{Catalog, Link, Sha256, names};
+use eyrie_archive::verify::{Coverage, ShardResult, ShardsDone};
+use eyrie_archive::{Catalog, Link, Sha256, Shard, names};
 use eyrie_object_storage::bucket::Bucket;
 
 use super::{CheckDepth, Options, Report, verify_state};

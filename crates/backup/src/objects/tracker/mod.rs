@@ -38,6 +38,7 @@ pub use self::known::{Basis, Content, Known};
 pub use self::missing::Recheck;
 use self::partial::{Partial, is_replaced_log};
 use self::pending::{CopyPriority, PendingObject, State, Trust};
+pub(crate) use self::recorded::RecordedFiles;
 pub use self::revisions::ReadRevision;
 
 /// The state of all objects while a source is watched.

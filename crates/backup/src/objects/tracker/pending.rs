@@ -118,6 +118,26 @@ impl ObjectTracker {
         wanted
     }
 
+    /// The object that [`ObjectTracker::take`] would return next.
+    pub(crate) fn next_waiting(&self) -> Option<String> {
+        self.queue.first().map(|(.., path)| path)
+    }
+
+    /// Accepts an existing copy of `len` bytes for a waiting object that the index does not have. It then counts as
+    /// [copied](ObjectTracker::copied).
+    pub(crate) fn take_as_copied(&mut self, path: &str, len: u64) -> bool {
+        let Some(open) = self.open.get_mut(path) else { return false };
+        let is_accepted = open.state == State::Waiting
+            && !open.name.is_document()
+            && open.len.is_none_or(|expected| expected == len)
+            && !self.recorded.contains_key(path);
+        if is_accepted {
+            open.state = State::Copied;
+            self.queue.remove(&open.turn(path));
+        }
+        is_accepted
+    }
+
     /// The object is in the archive's bucket, but not recorded yet.
     pub fn copied(&mut self, path: &str) {
         if let Some(open) = self.open.get_mut(path) {

@@ -1,9 +1,30 @@
 //! Objects that are recorded in the archive's index, and pending updates of their index entries.
 
-use eyrie_archive::Revision;
+use std::collections::BTreeSet;
 
+use eyrie_archive::Revision;
+use eyrie_archive::names::{self, PackId};
+use eyrie_paged::PagedMap;
+
+use super::known::Recorded;
 use super::{Content, IndexUpdate, ObjectTracker};
 use crate::limits::PIECE_OBJECTS_MAX;
+
+/// The objects that the index had at some time, for another thread.
+pub(crate) struct RecordedFiles(PagedMap<String, Recorded>);
+
+impl RecordedFiles {
+    pub(crate) fn holds(&self, file: &str) -> bool {
+        self.0.contains_key(file)
+    }
+
+    /// The packs with the newest version of any of them.
+    pub(crate) fn packs(&self) -> BTreeSet<PackId> {
+        let mut packs = BTreeSet::new();
+        packs.extend(self.0.values().filter_map(|known| Some(names::packed_at(&known.content?.stored)?.pack)));
+        packs
+    }
+}
 
 impl ObjectTracker {
     /// The object is recorded durably, as referenced up to `until`; `files` is the content of a directory.
@@ -63,6 +84,11 @@ impl ObjectTracker {
     /// Whether the index has this file.
     pub fn holds(&self, file: &str) -> bool {
         self.recorded.contains_key(file)
+    }
+
+    /// The objects that the index has now.
+    pub(crate) fn recorded_files(&self) -> RecordedFiles {
+        RecordedFiles(self.recorded.clone())
     }
 
     /// Whether the current timeline references any recorded object, as far as known.

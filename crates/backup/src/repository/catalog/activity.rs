@@ -68,7 +68,7 @@ pub(crate) fn is_guest(writer: &WriterId) -> bool {
 
 /// Fails if another writer is active. This is only a courtesy: the conditional write is what guarantees a single
 /// writer.
-pub(super) fn check_inactive(catalog: &Catalog) -> Result<()> {
+pub(crate) fn check_inactive(catalog: &Catalog) -> Result<()> {
     let now = now();
     let quiet = now.since(catalog.head_at_ms());
     let by = catalog.writer();

@@ -181,7 +181,7 @@ impl Comparison<'_> {
             return Ok(VerifiedRanges::default());
         }
         let mut receipts = Receipt::read_all(self.target.bucket, &listing.receipts).await?;
-        let Some(count) = receipts.iter().map(|receipt| receipt.shard.count()).max() else {
+        let Some(count) = receipts.iter().map(|receipt| receipt.shard.count).max() else {
             return Ok(VerifiedRanges::default());
         };
 
@@ -198,7 +198,7 @@ impl Comparison<'_> {
             })
         });
 
-        let complete = receipts.iter().filter(|receipt| receipt.shard.count() == count).count();
+        let complete = receipts.iter().filter(|receipt| receipt.shard.count == count).count();
         notes.push(format!(
             "{complete} of {count} shards are complete, and their objects were not written since. Only other objects \
              are read or copied"

@@ -1,0 +1,35 @@
+//! Selects the objects of one shard. Shards read different revisions, so an object's shard depends only on its name.
+
+use eyrie_archive::Shard;
+use eyrie_milvus::object::is_written_again;
+use eyrie_milvus::{LossImpact, ObjectName, ObjectRef, References};
+use eyrie_paged::{PagedMap, Sorter};
+
+/// An object of a share: its size according to the metadata, and whether a restore needs it.
+pub(super) type Member = (Option<u64>, bool);
+
+/// The objects of a shard that never change, by path. The files that only a document lists are left to the backup.
+pub(super) fn select(shard: Shard, milvus: &[References]) -> PagedMap<String, Member> {
+    let mut share: Sorter<String, Member> = Sorter::default();
+    for references in milvus {
+        for object in references.iter().filter(|object| shard_of(object, shard.count) == shard) {
+            if is_immutable(&object.name, &object.path) {
+                share.push(object.path, (object.size, object.need == LossImpact::Required));
+            }
+        }
+    }
+    share.finish()
+}
+
+/// The objects of a segment are in one shard, and so mostly in one pack: they expire together.
+fn shard_of(object: &ObjectRef, count: u32) -> Shard {
+    match object.name.segment().or(object.segment) {
+        Some(path) => Shard::of_key(path.segment.to_string().as_bytes(), count),
+        None => Shard::of_key(object.path.as_bytes(), count),
+    }
+}
+
+/// All other objects are left to the backup, which follows their keys.
+fn is_immutable(name: &ObjectName, path: &str) -> bool {
+    !(name.is_document() || name.is_folder() || is_written_again(path))
+}
