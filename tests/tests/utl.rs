@@ -69,6 +69,22 @@ fn every_kept_difference_has_its_reason_in_the_docs() -> Verdict {
 }
 
 #[test]
+fn etcdctl_restores_into_a_folder_of_the_members_name() -> Verdict {
+    let dir = tempfile::tempdir()?;
+    for program in [Program::upstream()?, Program::under_test()?] {
+        snapshot_of(&program, dir.path(), program.name)?;
+        let folder = dir.path().join(program.name);
+        let mut restore = Command::new(&program.ctl[0]);
+        restore.args(&program.ctl[1..]).args(["snapshot", "restore", "saved.db"]).current_dir(&folder);
+
+        let output = restore.output()?;
+        assert!(output.status.success(), "{}: {}", program.name, String::from_utf8_lossy(&output.stderr));
+        assert!(folder.join("default.etcd").is_dir(), "{}", program.name);
+    }
+    Ok(())
+}
+
+#[test]
 fn every_command_and_flag_works() -> Verdict {
     Ok(all_flags()?)
 }

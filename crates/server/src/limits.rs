@@ -117,7 +117,7 @@ pub(crate) const RELEASE_MEMORY_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) const GRACE: Duration = Duration::from_secs(5);
 /// How long clients may take after that to receive the error that the member has stopped.
 pub(crate) const LAST_RESPONSES: Duration = Duration::from_secs(1);
-/// Log entries kept on disk behind the tables: as many as are kept in memory for followers that are behind.
+/// Log entries kept on disk behind the tables, for followers that are behind.
 pub(crate) const LOG_ENTRIES_KEPT_MAX: u64 = 4_000;
 /// Cache of table pages; all others are only in the system's page cache.
 pub(crate) const TABLE_CACHE_BYTES: usize = 16 << 20;

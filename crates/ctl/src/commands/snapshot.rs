@@ -169,7 +169,8 @@ pub(crate) async fn restore(context: Context) -> CommandResult {
     }
     let mut words: Vec<OsString> = vec!["snapshot".into(), "restore".into()];
     for flag in context.path.command().flags {
-        if context.parsed.changed(flag.name) {
+        // only `etcdutl` requires a data directory; an empty one stands for `NAME.etcd`
+        if context.parsed.changed(flag.name) || flag.name == "data-dir" {
             let mut word = format!("--{}=", flag.name).into_bytes();
             word.extend(context.parsed.bytes(flag.name));
             words.push(OsString::from_vec(word));
