@@ -29,13 +29,15 @@ use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_paged::{PagedList, PagedSet};
+use futures::{StreamExt, TryStreamExt};
 
 use self::adopt::{Adoption, Candidates};
 pub use self::record::{Rebuilt, merge_newest};
-use crate::limits::INDEX_READS;
+use crate::limits::{INDEX_PARTS_AT_ONCE, INDEX_READS};
 use crate::progress::Reporter;
 use crate::repository::catalog::Writer;
-use crate::repository::index::{dependent_revisions, files_with_lines, is_damage, read_lines};
+use crate::repository::download;
+use crate::repository::index::{decode_lines, dependent_revisions, files_with_lines, is_damage, unusable_index};
 use crate::{ErrorKind, Result};
 
 /// An object index, and what had to be reconstructed.
@@ -112,7 +114,8 @@ pub async fn read(bucket: &Bucket, catalog: &Catalog, from: Option<&Bucket>, key
     }
 
     let recorded = reading.index.len();
-    for (path, lines) in unrecorded::read(bucket, catalog, &reading.index).await? {
+    let without_record = unrecorded::find(bucket, catalog).await?;
+    for (path, lines) in unrecorded::read(bucket, &without_record, &reading.index).await? {
         reading.damaged.push((path, "its catalog record is lost".into()));
         reading.index.take(lines);
     }
@@ -143,7 +146,7 @@ pub async fn read(bucket: &Bucket, catalog: &Catalog, from: Option<&Bucket>, key
         let adoption = Adoption { bucket, catalog, from, keys, lost_files: &lost_additions };
         adoption.run(candidates, &mut reading).await?;
         // only now can the uses in such files be added to objects that have moved to another pack
-        for (_, lines) in unrecorded::read(bucket, catalog, &reading.index).await? {
+        for (_, lines) in unrecorded::read(bucket, &without_record, &reading.index).await? {
             reading.index.take(lines);
         }
     }
@@ -164,7 +167,8 @@ pub async fn find_omission(bucket: &Bucket, catalog: &Catalog, index: &Index) ->
     if let Some(seq) = catalog.lost_records().next() {
         return Ok(Some(format!("catalog record {seq} is lost, so the object index may lack objects")));
     }
-    let files = unrecorded::read(bucket, catalog, index).await?;
+    let without_record = unrecorded::find(bucket, catalog).await?;
+    let files = unrecorded::read(bucket, &without_record, index).await?;
     Ok(files.first().map(|(path, _)| format!("the record of {path} is lost, so the object index lacks its objects")))
 }
 
@@ -192,8 +196,8 @@ impl Reading {
         Some(text + ". To see what can be restored: eyrie backup list")
     }
 
-    /// Applies an index file, or returns what is wrong with it. Damage counts only if it is seen twice. `removed` has
-    /// the expired objects that were not copied again; their files may still exist.
+    /// Applies an index file, or returns what is wrong with it. `removed` has the expired objects that were not copied
+    /// again; their files may still exist.
     async fn apply_file(
         &mut self,
         bucket: &Bucket,
@@ -224,28 +228,28 @@ impl Reading {
             self.index.take(lines);
         };
 
-        let mut files = Err(String::new());
-        for _ in 0..INDEX_READS {
-            if files.is_err() {
-                files = damage_in(files_with_lines(bucket, stored).await)?;
-            }
-        }
-        let files = match files {
+        let files = match read_or_find_damage(|| files_with_lines(bucket, stored)).await? {
             Ok(files) => files,
             Err(damage) => return Ok(Some(damage)),
         };
+        let download = |file: Stored| async move {
+            let content = read_or_find_damage(|| download::plain_stream(bucket, &file)).await;
+            content.map(|content| (file, content))
+        };
+        let mut downloads = futures::stream::iter(files).map(download).buffered(INDEX_PARTS_AT_ONCE);
 
         // the other parts of a file with a damaged one still count
         let mut first_damage = None;
-        for file in files {
-            let mut outcome = Err(String::new());
-            for _ in 0..INDEX_READS {
-                if outcome.is_err() {
-                    outcome = damage_in(read_lines(bucket, &file, &mut apply).await)?;
+        while let Some((file, content)) = downloads.try_next().await? {
+            match content {
+                // an invalid file with the recorded hash is a bug of its writer, not damage to repair
+                Ok(content) => {
+                    let outcome = decode_lines(content, &mut apply).await;
+                    outcome.map_err(|error| unusable_index(format!("{}: {}", file.path, error.what())))?;
                 }
+                Err(what) if file == *stored => first_damage = Some(what),
+                Err(what) => _ = first_damage.get_or_insert_with(|| format!("its part {}: {what}", file.path)),
             }
-            let of_file = |what| if file == *stored { what } else { format!("its part {}: {what}", file.path) };
-            first_damage = first_damage.or(outcome.err().map(of_file));
         }
         if first_damage.is_none() {
             self.known_packs.append(&mut packs);
@@ -309,17 +313,18 @@ impl Reading {
     }
 }
 
-/// Tells the damage of an index file from other errors.
-fn damage_in<T>(outcome: Result<T>) -> Result<Result<T, String>> {
-    match outcome {
-        Ok(value) => Ok(Ok(value)),
-        Err(error) => match error.kind {
-            ErrorKind::Storage(storage::ErrorKind::NotFound) => Ok(Err("it is missing".into())),
-            // an invalid file with the recorded hash is a bug of its writer, not damage to repair
-            kind if kind != ErrorKind::IndexDamaged && is_damage(&error) => Ok(Err(error.cause)),
-            _ => Err(error),
-        },
+/// Reads a file of the index. The inner error is its damage, which counts only if every read sees it.
+async fn read_or_find_damage<T, F: Future<Output = Result<T>>>(read: impl Fn() -> F) -> Result<Result<T, String>> {
+    let mut damage = String::new();
+    for _ in 0..INDEX_READS {
+        damage = match read().await {
+            Ok(value) => return Ok(Ok(value)),
+            Err(error) if error.kind == ErrorKind::Storage(storage::ErrorKind::NotFound) => "it is missing".into(),
+            Err(error) if error.kind != ErrorKind::IndexDamaged && is_damage(&error) => error.cause,
+            Err(error) => return Err(error),
+        };
     }
+    Ok(Err(damage))
 }
 
 fn entry_of(index: &Index, (source, version): &Content) -> Option<Entry> {

@@ -188,7 +188,7 @@ async fn an_object_that_was_stored_again_survives_the_sweep_that_comes_late() {
 /// Records that the object of the first day is mirrored and needed from now on.
 async fn index_line(bucket: &Bucket, catalog: &Catalog) -> RecordBody {
     use eyrie_archive::record::ObjectsMirrored;
-    use eyrie_archive::{Entry, Line, ReferencedRange, SourcePath, index::encode_piece};
+    use eyrie_archive::{Line, ReferencedRange, SourcePath, index::encode_piece};
     let source = SourcePath::new("files/day-00").unwrap();
     let text = "the object files/day-00";
     let name = |wrap| names::object(&source.clone(), wrap);
@@ -196,17 +196,8 @@ async fn index_line(bucket: &Bucket, catalog: &Catalog) -> RecordBody {
     let packed = eyrie_backup::repository::upload::bytes(bucket, &nobody, name, text.into()).await.unwrap();
     let line = catalog.current();
     let uses = vec![ReferencedRange { timeline: line.id, from: line.newest_revision().unwrap(), to: None }];
-    let (len, sha256) = (text.len() as u64, Sha256::of(text.as_bytes()));
-    let entry = Entry {
-        source,
-        len,
-        sha256,
-        crc32c: None,
-        blocks: None,
-        stored: packed.stored,
-        lived_ms: catalog.lived_at(now()),
-        uses,
-    };
+    let len = packed.plain.len;
+    let entry = super::sample::entry(source, packed.plain, packed.stored, catalog.lived_at(now()), uses);
     let piece = encode_piece(&[Line::Mirrored(entry)]);
     let name = |wrap| names::index(Seq(999), "late", wrap);
     let piece = eyrie_backup::repository::upload::bytes(bucket, &nobody, name, piece.into()).await.unwrap().stored;

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use eyrie_archive::names::{self, Encoding};
-use eyrie_archive::record::{Expired, IndexMerged, ObjectsMirrored, Stored};
+use eyrie_archive::record::{Expired, IndexMerged, ObjectsMirrored, Plain, Stored};
 use eyrie_archive::retention::{self, plan_repack};
 use eyrie_archive::{
-    Completeness, Entry, Line, Period, Policy, RecordBody, ReferencedRange, Revision, Sha256, SourcePath, TimelineId,
+    Completeness, Line, Period, Policy, RecordBody, ReferencedRange, Revision, Sha256, SourcePath, TimelineId,
     UnixMillis, index, packs,
 };
 use eyrie_backup::capture::tail::commands;
@@ -26,7 +26,7 @@ use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::mirror::mirror;
 
 use super::replica::{add_day, assert_intact, copier, days, read, run, short_policy, state};
-use super::sample::{HOUR, Sample, contents, copy_of, hasty, now};
+use super::sample::{HOUR, Sample, contents, copy_of, entry, hasty, now};
 use crate::common::{Etcd, Segment, backup};
 
 /// Length of each packed object.
@@ -391,16 +391,7 @@ async fn add_pack(sample: &mut Sample, objects: &[(&str, i64, Option<i64>)]) -> 
         let path = names::object(&source, Encoding::default()).unwrap();
         let stored = Stored { path, len, sha256, locked_until_ms: None };
         let uses = vec![ReferencedRange { timeline: TimelineId(1), from: Revision(*from), to: to.map(Revision) }];
-        let entry = Entry {
-            source,
-            len,
-            sha256,
-            crc32c: None,
-            blocks: None,
-            stored,
-            lived_ms: sample.catalog.lived_at(sample.now),
-            uses,
-        };
+        let entry = entry(source, Plain { len, sha256 }, stored, sample.catalog.lived_at(sample.now), uses);
         lines.push(Line::Mirrored(pack.add(&entry, &content).unwrap()));
     }
     let name = names::pack(pack.id()).to_string();

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use eyrie_archive::index::encode_piece;
 use eyrie_archive::record::{
-    Depth, Expired, FullTaken, ObjectsMirrored, ObjectsRemoved, Opened, Segment, Source, Stored, TailCut, Verified,
+    Depth, Expired, FullTaken, ObjectsMirrored, ObjectsRemoved, Opened, Plain, Segment, Source, Stored, TailCut,
+    Verified,
 };
 use eyrie_archive::retention::ObjectPlan;
 use eyrie_archive::{
-    ArchiveId, Catalog, Entry, Line, Link, RecordBody, ReferencedRange, Revision, Seq, SourcePath, TimelineId,
-    UnixMillis, WriterId, names,
+    ArchiveId, Catalog, Entry, Line, Link, LivedMillis, RecordBody, ReferencedRange, Revision, Seq, SourcePath,
+    TimelineId, UnixMillis, WriterId, names,
 };
 use eyrie_backup::repository::upload;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, RetryConfig};
@@ -23,6 +24,17 @@ pub(crate) const HOUR: i64 = 3_600_000;
 /// The system time.
 pub(crate) fn now() -> UnixMillis {
     UnixMillis(i64::try_from(TimeMs::now().0).unwrap())
+}
+
+/// The index entry of an object with the content `plain`.
+pub(crate) fn entry(
+    source: SourcePath,
+    plain: Plain,
+    stored: Stored,
+    lived_ms: LivedMillis,
+    uses: Vec<ReferencedRange>,
+) -> Entry {
+    Entry { source, len: plain.len, sha256: plain.sha256, crc32c: None, blocks: None, stored, lived_ms, uses }
 }
 
 /// An in-memory bucket with short pauses between retries.
@@ -179,18 +191,8 @@ impl Sample {
             let path = |wrap| names::object(&source.clone(), wrap);
             let packed = self.store(format!("{text} {name}"), path).await;
             let uses = vec![ReferencedRange { timeline, from: Revision(*from), to: to.map(Revision) }];
-            let (len, sha256) = (packed.plain.len, packed.plain.sha256);
-            bytes += len;
-            lines.push(Line::Mirrored(Entry {
-                source,
-                len,
-                sha256,
-                crc32c: None,
-                blocks: None,
-                stored: packed.stored,
-                lived_ms,
-                uses,
-            }));
+            bytes += packed.plain.len;
+            lines.push(Line::Mirrored(entry(source, packed.plain, packed.stored, lived_ms, uses)));
         }
         let piece = self.store_piece(encode_piece(&lines)).await;
         let (objects, stored_bytes) = (lines.len() as u64, bytes);

@@ -12,27 +12,35 @@ use crate::repository::download;
 use crate::repository::index::{decode_lines, is_damage};
 use crate::{Error, Result};
 
-/// The index files without a record, each with the lines that add an object or a use to `index`. Files without such
-/// lines are left out, and so are those of interrupted writers.
-pub(super) async fn read(bucket: &Bucket, catalog: &Catalog, index: &Index) -> Result<Vec<(StoredPath, Vec<Line>)>> {
+/// The index files and parts whose records are lost, in their order. Those of interrupted writers are left out.
+pub(super) async fn find(bucket: &Bucket, catalog: &Catalog) -> Result<Vec<StoredPath>> {
     let listed = list(bucket, names::INDEX).await?.into_iter().filter_map(|entry| StoredPath::new(entry.key).ok());
     let has_lines = |path: &StoredPath| names::index_parts_folder(path).is_none();
     let whole = |path: &StoredPath| names::index_list_of(path.as_str()).unwrap_or_else(|| path.clone());
     let mut unnamed: Vec<StoredPath> = listed.filter(|path| has_lines(path) && !catalog.names(&whole(path))).collect();
     unnamed.sort();
 
-    let (mut files, mut so_far) = (Vec::new(), index.clone());
+    let mut paths = Vec::new();
     for path in unnamed {
-        if !is_record_lost(bucket, catalog, &path).await? {
-            continue;
+        if is_record_lost(bucket, catalog, &path).await? {
+            paths.push(path);
         }
-        let lines = match additions(bucket, (index, &so_far), &path).await {
+    }
+    Ok(paths)
+}
+
+/// Each of these files with its lines that add an object or a use to `index`. Files without such lines are left out.
+pub(super) async fn read(bucket: &Bucket, paths: &[StoredPath], index: &Index) -> Result<Vec<(StoredPath, Vec<Line>)>> {
+    let mut files = Vec::new();
+    let mut so_far = index.clone();
+    for path in paths {
+        let lines = match additions(bucket, (index, &so_far), path).await {
             Err(error) if is_damage(&error) => continue,
             lines => lines?,
         };
         if !lines.is_empty() {
             so_far.take(lines.clone());
-            files.push((path, lines));
+            files.push((path.clone(), lines));
         }
     }
     Ok(files)
