@@ -1,5 +1,6 @@
 //! Archives in a real MinIO: Object Lock, storage class, server-side encryption, and an agent that can't delete.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use crate::holds::{SHORT_RETENTION, snapshot_with};
 use crate::replicas::{Agent, agent_settings, restore, status};
 
 const NO_DELETE: &str = r#"{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Resource": ["arn:aws:s3:::*"],
-    "Action": ["s3:ListBucket", "s3:GetObject", "s3:PutObject", "s3:AbortMultipartUpload"]}]}"#;
+    "Action": ["s3:ListBucket", "s3:GetObject", "s3:PutObject", "s3:AbortMultipartUpload",
+    "s3:PutObjectRetention"]}]}"#;
 
 #[test]
 fn every_file_is_locked_and_encrypted_and_large_ones_have_the_storage_class() -> Result<()> {
@@ -98,6 +100,82 @@ fn an_agent_without_permission_to_delete_backs_up_and_copies_while_another_host_
         restore(&milvus, &format!("--at latest {flags}"), &[1, 2, 3, 4])?;
     }
     ensure!(!log().contains("AccessDenied"), "{}", log());
+    Ok(())
+}
+
+#[test]
+fn locks_are_extended_and_an_archive_returns_from_behind_delete_markers() -> Result<()> {
+    let (milvus, minio) = start()?;
+    minio.request("PUT", "near", &["-H", "x-amz-bucket-object-lock-enabled: true"])?;
+    let token = restricted_credentials(&milvus, &minio)?;
+    let agent = agent_settings()?.1.replace("agent: {", "agent: {reconcile: '*/2 * * * * *', ");
+    let configure_as = |user: &str, mode: &str, days: u32| {
+        let lock = format!(
+            "{}, object-lock: {{mode: {mode}, days: {days}}}",
+            if user == "agent" { token.as_str() } else { "" }
+        );
+        let more = format!("append-only: true\n{agent}\n{SHORT_RETENTION}");
+        configure(&milvus, &bucket(&milvus, &minio, "near", user, &lock), &more)
+    };
+    configure_as("agent", "compliance", 1)?;
+    for segment in [1, 2] {
+        snapshot_with(&milvus, segment)?;
+    }
+    milvus.backup_ok("verify --read-data")?;
+    let first_locks = lock_ends(&minio)?;
+    ensure!(milvus.backup_ok("show")?.contains("older files may be unprotected"));
+
+    // with another length, every file is due
+    configure_as("agent", "compliance", 3)?;
+    let running = Agent::start(&milvus)?;
+    let is_extended =
+        wait_until(Duration::from_secs(90), || minio.request("GET", "near/locks/extended.json", &[]).is_ok());
+    ensure!(is_extended, "{}", fs::read_to_string(milvus.path("agent.log"))?);
+    configure_as("root", "compliance", 3)?;
+    let expired = milvus.backup_ok("expire")?;
+    ensure!(expired.contains("Extended the locks of 0 files") && snapshots(&minio, "near")? == 1, "{expired}");
+    drop(running);
+    let last_day = first_locks.values().max().context("a file")?;
+    let extended = lock_ends(&minio)?;
+    ensure!(extended.values().all(|day| day > last_day), "{last_day}: {extended:?}");
+    ensure!(milvus.backup_ok("show")?.contains("No lock ends before"));
+
+    // a longer lock stays, and one in compliance mode can't be changed
+    configure_as("root", "compliance", 2)?;
+    milvus.backup_ok("expire")?;
+    configure_as("root", "governance", 5)?;
+    let refused = milvus.backup("expire")?;
+    ensure!(refused.code == 1 && refused.text.contains("refuses to change the locks"), "{refused:?}");
+
+    for name in minio.etags("near")?.keys() {
+        minio.request("DELETE", &format!("near/{}", name.replace('%', "%25")), &[])?;
+    }
+    ensure!(milvus.backup("verify")?.code != 0);
+    remove_delete_markers(&minio)?;
+    milvus.backup_ok("verify --read-data")?;
+    restore(&milvus, "--at latest", &[1, 2])
+}
+
+/// The day on which the lock of each lasting file in the bucket `near` ends.
+fn lock_ends(minio: &Minio) -> Result<BTreeMap<String, String>> {
+    let mut names = minio.etags("near")?;
+    names.retain(|name, _| !name.starts_with("requests/") && !name.starts_with(".eyrie"));
+    let end = |name: String| -> Result<_> {
+        let headers = minio.request("HEAD", &format!("near/{}", name.replace('%', "%25")), &["-I"])?;
+        Ok((name, field(&headers, "(?i)retain-until-date: ([0-9-]+)")?))
+    };
+    names.into_keys().map(end).collect()
+}
+
+/// As in docs/buckets.md.
+fn remove_delete_markers(minio: &Minio) -> Result<()> {
+    let versions = minio.request("GET", "near?versions=", &[])?;
+    for marker in Regex::new("<DeleteMarker>.*?</DeleteMarker>")?.find_iter(&versions).map(|marker| marker.as_str()) {
+        if marker.contains("<IsLatest>true") {
+            let name = field(marker, "<Key>(.*?)<")?.replace('%', "%25");
+            minio.request("DELETE", &format!("near/{name}?versionId={}", field(marker, "<VersionId>(.*?)<")?), &[])?;
+        }
+    }
     Ok(())
 }
 

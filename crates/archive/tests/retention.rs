@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use eyrie_archive::{
     Entry, LivedMillis, RecordBody, Revision, SourcePath, TimelineId, UnixMillis, names,
     record::DeletionDone,
-    retention::{Decision, KeepReason, Kept, Listed, Period, Policy, RetainedItem, Rule, plan},
+    retention::{Decision, KeepReason, Kept, Listed, LockPass, Period, Policy, RetainedItem, Rule, plan},
 };
 
 use crate::common;
@@ -227,4 +227,38 @@ fn what_the_store_refuses_to_delete_is_tried_again() {
     // A full snapshot with an object lock in its record is not deleted.
     let (oldest, newest) = (archive.catalog.fulls()[0].1.seq, archive.catalog.fulls().last().unwrap().1.seq);
     assert!(oldest < newest);
+}
+
+#[test]
+fn no_lock_ends_in_years_of_irregular_passes_and_few_are_extended() {
+    const HOUR: i64 = 3600 * 1000;
+    const LOCK: i64 = 30 * 24 * HOUR;
+    let pass_at =
+        |at| LockPass { address: "s3://a".into(), mode: "COMPLIANCE".into(), days: 30, at_ms: UnixMillis(at) };
+    let mut last = pass_at(0);
+    // each with the time of its write, and the end of its lock
+    let mut files: Vec<(i64, i64)> = Vec::new();
+    let mut requests = 0;
+
+    for number in 0..400 {
+        // up to 14 days after the last one
+        let pass = pass_at(last.at_ms.0 + (1 + number * 37 % 336) * HOUR);
+        let written = last.at_ms.0 + number * 1000;
+        files.push((written, written + LOCK));
+        assert!(pass.continues(&last) && !last.continues(&pass));
+        for (written, end) in &mut files {
+            assert!(*end > pass.at_ms.0, "a lock has ended before pass {number}");
+            if pass.extends(&last, UnixMillis(*written)) {
+                *end = pass.at_ms.0 + LOCK;
+                requests += 1;
+            }
+            assert!(*end >= pass.locked_until().0, "pass {number} claims too much");
+        }
+        last = pass;
+    }
+
+    let half_locks: i64 = files.iter().map(|(written, _)| (last.at_ms.0 - written) / (LOCK / 2)).sum();
+    assert_eq!(requests, half_locks);
+    assert!(!LockPass { days: 31, ..last.clone() }.continues(&last));
+    assert!(!pass_at(23 * HOUR).is_due(&pass_at(0)) && pass_at(24 * HOUR).is_due(&pass_at(0)));
 }

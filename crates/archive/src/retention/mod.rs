@@ -15,6 +15,7 @@
 mod ages;
 mod decision;
 mod forget;
+mod locks;
 mod objects;
 mod orphans;
 mod plan;
@@ -27,6 +28,7 @@ mod rows;
 pub use self::{
     decision::{Decision, DeleteReason, KeepReason},
     forget::{ForgetPlan, check_forget, plan_forget},
+    locks::LockPass,
     objects::{ByUse, Kept, Listed, ObjectPlan, References, plan_objects},
     orphans::orphans,
     plan::{ExpirePlan, PlannedItem, RetainedItem, plan, plan_superseded},

@@ -20,6 +20,7 @@ use crate::config::AgentSection;
 use crate::config::When;
 use crate::drill::{self, DrillRequest};
 use crate::maintenance::expire::{ExpiryResult, Survey};
+use crate::maintenance::locks;
 use crate::maintenance::repair_from::repair_pack_contents;
 use crate::maintenance::verify::{self, CheckDepth, Options, Report};
 
@@ -31,7 +32,7 @@ const POSTPONE_AFTER: Duration = Duration::from_secs(10);
 pub enum Job {
     /// Takes a full snapshot.
     Full,
-    /// Checks that all files exist, and copies missing objects again if the source still has them.
+    /// Checks that all files exist, copies missing objects again if the source still has them, and extends locks.
     Reconcile,
     /// Reads a sample of the objects.
     Verify,
@@ -161,7 +162,7 @@ pub(super) async fn run(
     let percent = f64::from(backup.config.agent.sample_percent);
     match job {
         Job::Full => full(tail, &agent.status).await,
-        Job::Reconcile => verify(backup, tail, CheckDepth::Structure).await,
+        Job::Reconcile => reconcile(backup, tail, &reporter).await,
         Job::Verify => verify(backup, tail, CheckDepth::Sample { percent, seed }).await,
         Job::VerifyData => verify(backup, tail, CheckDepth::Data).await,
         Job::Expire => expire(backup, tail).await,
@@ -194,6 +195,16 @@ async fn full(tail: &TailHandle, status: &Status) -> Result<JobReport, String> {
         if !state.running {
             return Err(state.trouble.unwrap_or_else(|| "continuous backup has stopped".into()));
         }
+    }
+}
+
+/// Locks are extended whatever the verification finds, and damage is reported whatever happens to them.
+async fn reconcile(backup: &BackupJob, tail: &TailHandle, reporter: &Reporter) -> Result<JobReport, String> {
+    let verified = verify(backup, tail, CheckDepth::Structure).await;
+    let extended = locks::extend_if_due(&backup.archive, backup.config.archive.object_lock, reporter).await;
+    match (verified?, extended) {
+        (report, Err(error)) if report.result().0 == JobResult::Ok => Err(error.to_string()),
+        (report, _) => Ok(report),
     }
 }
 

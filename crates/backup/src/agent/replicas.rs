@@ -18,6 +18,7 @@ use super::jobs::{Job, first_damage};
 use super::status::Status;
 use super::{Stopped, state_file};
 use crate::config::{Config, ReplicaSection};
+use crate::maintenance::locks;
 use crate::maintenance::repair_from::repair_pack_contents;
 use crate::maintenance::replica::{Copier, CopyReport};
 use crate::maintenance::verify::{self, CheckDepth, Options};
@@ -215,7 +216,13 @@ impl ReplicaKeeper {
     async fn run_job(&self, job: Job, copier: &Mutex<Copier>) -> Result<(), String> {
         let percent = f64::from(self.config.agent.sample_percent);
         match job {
-            Job::Reconcile => self.verify(CheckDepth::Structure, copier).await,
+            Job::Reconcile => {
+                let verified = self.verify(CheckDepth::Structure, copier).await;
+                let bucket = copier.lock().await.bucket().clone();
+                let extended =
+                    locks::extend_if_due(&bucket, self.section.archive.object_lock, &CopyReporter::none()).await;
+                verified.and(extended.map_err(|error| error.to_string()))
+            }
             Job::Verify => self.verify(CheckDepth::Sample { percent, seed: Now::read().wall.0 }, copier).await,
             Job::VerifyData => self.verify(CheckDepth::Data, copier).await,
             _ => {

@@ -4,6 +4,7 @@ pub mod expire;
 pub mod forget;
 mod index_changes;
 pub mod keys;
+pub mod locks;
 pub mod lost_catalog;
 pub mod migrate;
 mod packs;

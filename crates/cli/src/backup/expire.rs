@@ -1,10 +1,13 @@
-//! `expire`: deletes data according to the retention policy and shows the reasons.
+//! `expire`: deletes data according to the retention policy and shows the reasons. Extends the locks of what stays.
 
 use eyrie_archive::retention::{Decision, PlannedItem, RetainedItem};
 use eyrie_backup::maintenance::expire::{self, ExpiryResult, Prepared};
+use eyrie_backup::maintenance::locks;
 use eyrie_backup::repository::catalog::{self, OpenOptions};
 use eyrie_backup::wording::plural;
 use eyrie_backup::{Error, ErrorKind};
+use eyrie_object_storage::bucket::{Bucket, ObjectLock};
+use eyrie_object_storage::progress::Reporter;
 use eyrie_text::byte_size;
 use serde_json::json;
 
@@ -58,11 +61,33 @@ impl Expire {
         let reporter = progress::backup::reporter(&progress);
         let outcome = expire::run(&bucket, &options, &config.retention, &reporter).await;
         progress.finish();
-        match outcome {
+        let code = match outcome {
             Ok(outcome) => self.done(&outcome),
             Err(error) if has_done_nothing(&error) => refused(&error),
             Err(error) => failed(&error),
+        };
+
+        // after the deletions, so that expired files are not locked again
+        match config.archive.object_lock {
+            Some(lock) => self.extend_locks(&bucket, lock).await.max(code),
+            None => code,
         }
+    }
+
+    async fn extend_locks(&self, bucket: &Bucket, lock: ObjectLock) -> i32 {
+        let extended = match locks::extend(bucket, lock, &Reporter::none()).await {
+            Ok(extended) => extended,
+            Err(error) => return failed(&error),
+        };
+        match self.output {
+            Output::Json => progress::json(&json!({"event": "locks_extended", "outcome": extended})),
+            Output::Text => out(&format!(
+                "Extended the locks of {}. No lock ends before {}.\n",
+                plural(extended.files, "file"),
+                extended.locked_until_ms
+            )),
+        }
+        DONE
     }
 
     fn plan(&self, prepared: &Prepared) -> i32 {
@@ -153,7 +178,7 @@ fn line(item: &PlannedItem) -> String {
         RetainedItem::Rows { range, from_ms, to_ms } => {
             format!("row log from {from_ms} to {to_ms} of timeline {}", range.timeline)
         }
-        RetainedItem::Superseded { by, files } => format!("{files} files replaced by record {by}"),
+        RetainedItem::Superseded { by, files } => format!("{} replaced by record {by}", plural(*files as u64, "file")),
         RetainedItem::Records { before } => format!("records before {before}"),
     };
     match &item.decision {

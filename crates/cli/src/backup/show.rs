@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use eyrie_archive::rows::RowVerdict;
-use eyrie_archive::{Archived, Installation, PointInTime, RestoreRequest, Revision, Scope, Timeline};
+use eyrie_archive::{Archived, Catalog, Installation, PointInTime, RestoreRequest, Revision, Scope, Timeline, Verdict};
 use eyrie_backup::Error;
 use eyrie_backup::repository::archive_reader::{Description, KeySpace};
 use eyrie_backup::repository::{archive_reader, catalog};
@@ -12,6 +12,7 @@ use eyrie_object_storage::time::TimeMs;
 use eyrie_text::byte_size;
 use serde_json::json;
 
+use super::locks::LockState;
 use super::settings::{Settings, identities};
 use super::{DONE, Output, cost, failed, protection, refused};
 use crate::output::out;
@@ -52,6 +53,10 @@ impl Show {
             Ok(space) => space,
             Err(error) => return failed(&error),
         };
+        let locks = match LockState::read(&bucket, config.archive.object_lock).await {
+            Ok(locks) => locks,
+            Err(error) => return failed(&error),
+        };
         let described = space.describe();
         let line = reading.catalog.timeline(point.timeline).unwrap_or_else(|| reading.catalog.current());
         let installed = Installed::of(&space, line);
@@ -66,38 +71,52 @@ impl Show {
                     "not_understood": not.into_iter().filter_map(Result::err).collect::<Vec<_>>(),
                     "installations": installed.all, "other_keys": installed.other_keys,
                     "notes": point.notes, "verdict": verdict, "cost": cost::machine(&reading.catalog),
+                    "object_lock": locks,
                 });
                 out(&format!("{value}\n"));
             }
             Output::Text => {
-                let totals = reading.catalog.totals();
-                let mut page = format!(
-                    "Revision {}: {} keys; {} objects in the mirror ({})\n",
-                    space.revision,
-                    space.pairs.len(),
-                    totals.objects,
-                    byte_size(totals.bytes)
-                );
-                page += &format!("It {verdict}.\nIt {}.\n", verdict.keys);
-                if described.is_empty() {
-                    page += "No Milvus was found in these keys.\n";
-                }
-                for (milvus, one) in described.iter().zip(&installed.all) {
-                    page += &match milvus {
-                        Ok(milvus) => words(milvus, verdict.rows == Some(RowVerdict::Archived)),
-                        Err(why) => format!("\nUnsupported Milvus metadata: {why}\n"),
-                    };
-                    page += &format!("  in this archive: {}\n", archived_text(line, &one.installation));
-                }
-                if installed.other_keys > 0 && !described.is_empty() {
-                    page += &format!("\n{} keys of other programs\n", installed.other_keys);
-                }
+                let mut page = contents_text(&reading.catalog, line, &space, &verdict, &described, &installed);
                 point.notes.iter().for_each(|note| page += &format!("\n{note}\n"));
+                page.extend(locks.as_ref().map(LockState::text));
                 out(&(page + &cost::text(&reading.catalog)));
             }
         }
         DONE
     }
+}
+
+fn contents_text(
+    catalog: &Catalog,
+    line: &Timeline,
+    space: &KeySpace,
+    verdict: &Verdict,
+    described: &[Result<Description, String>],
+    installed: &Installed,
+) -> String {
+    let totals = catalog.totals();
+    let mut page = format!(
+        "Revision {}: {} keys; {} objects in the mirror ({})\n",
+        space.revision,
+        space.pairs.len(),
+        totals.objects,
+        byte_size(totals.bytes)
+    );
+    page += &format!("It {verdict}.\nIt {}.\n", verdict.keys);
+    if described.is_empty() {
+        page += "No Milvus was found in these keys.\n";
+    }
+    for (milvus, one) in described.iter().zip(&installed.all) {
+        page += &match milvus {
+            Ok(milvus) => words(milvus, verdict.rows == Some(RowVerdict::Archived)),
+            Err(why) => format!("\nUnsupported Milvus metadata: {why}\n"),
+        };
+        page += &format!("  in this archive: {}\n", archived_text(line, &one.installation));
+    }
+    if installed.other_keys > 0 && !described.is_empty() {
+        page += &format!("\n{} keys of other programs\n", installed.other_keys);
+    }
+    page
 }
 
 /// All Milvus installations in the keys, and what the archive has of each.

@@ -24,6 +24,8 @@ pub enum Action {
     Delete,
     /// Copying an object within the store.
     Copy,
+    /// Extending the lock of an object.
+    Lock,
 }
 
 impl fmt::Display for Action {
@@ -37,6 +39,7 @@ impl fmt::Display for Action {
             Self::List => "list",
             Self::Delete => "delete",
             Self::Copy => "copy",
+            Self::Lock => "lock",
         })
     }
 }

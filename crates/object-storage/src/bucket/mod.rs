@@ -273,6 +273,16 @@ impl Bucket {
         self.attempts(Action::Delete, key, || self.shared.body.delete(&full)).await
     }
 
+    /// Locks an existing object for at least the days of `lock` from now.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Locked`] if it has a shorter lock in another mode, and any error of the store.
+    #[boxed]
+    pub async fn extend_lock(&self, key: &str, lock: ObjectLock) -> Result<()> {
+        let full = self.key(key, Action::Lock)?;
+        self.attempts(Action::Lock, key, || self.shared.body.extend_lock(&full, lock)).await
+    }
+
     /// Lists the objects whose names start with `prefix`, without the folder markers that some consoles create, and
     /// without [the files of file managers](Entry::is_desktop_file).
     ///

@@ -12,6 +12,7 @@ use futures::stream::BoxStream;
 
 use super::error::StoreError;
 use super::key::Key;
+use super::write_settings::ObjectLock;
 use crate::ErrorKind;
 use crate::limits::PART_BYTES;
 
@@ -185,6 +186,10 @@ pub(crate) trait ObjectStore: Send + Sync + 'static {
     /// Deletes objects with one request. Returns `false` if the store can't do this, or any of them may remain.
     fn delete_batch<'a>(&'a self, _keys: &'a [Key]) -> StoreFuture<'a, bool> {
         Box::pin(async { Ok(false) })
+    }
+    /// Locks an existing object for at least the days of `lock` from now.
+    fn extend_lock<'a>(&'a self, _key: &'a Key, _lock: ObjectLock) -> StoreFuture<'a, ()> {
+        Box::pin(async { Err(StoreError::permanent(ErrorKind::Config, "Object Lock is supported only for S3")) })
     }
     /// Copies an object within the store. Returns `false` if the store can't copy from this source.
     fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> BoxFuture<'a, Result<bool, StoreError>>;

@@ -1,5 +1,6 @@
 //! How S3 stores new objects: Object Lock, storage class and server-side encryption.
 
+use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 
 use super::{BucketConfig, BucketUrl};
@@ -52,6 +53,24 @@ pub(super) struct WriteSettings {
     kms_key: Option<String>,
 }
 
+impl ObjectLock {
+    /// The end of a lock that is set at `now`.
+    pub(super) fn end(self, now: TimeMs) -> DateTime<Utc> {
+        let end_ms = i64::try_from(now.0).unwrap_or_default() + i64::from(self.days) * DAY_MS;
+        DateTime::from_timestamp_millis(end_ms).unwrap_or_default()
+    }
+}
+
+impl LockMode {
+    /// Its name in S3's API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Governance => "GOVERNANCE",
+            Self::Compliance => "COMPLIANCE",
+        }
+    }
+}
+
 impl WriteSettings {
     pub(super) fn of(config: &BucketConfig) -> Self {
         Self {
@@ -85,12 +104,9 @@ impl WriteSettings {
     /// The headers of a request that creates an object of `len` bytes; `None` for one that is uploaded in parts.
     pub(super) fn headers(&self, len: Option<u64>, now: TimeMs) -> Vec<(&'static str, String)> {
         let mut headers = Vec::new();
-        if let Some(ObjectLock { mode, days }) = self.lock {
-            let mode = if mode == LockMode::Compliance { "COMPLIANCE" } else { "GOVERNANCE" };
-            let until_ms = i64::try_from(now.0).unwrap_or_default() + i64::from(days) * DAY_MS;
-            let until = chrono::DateTime::from_timestamp_millis(until_ms).unwrap_or_default();
-            headers.push(("x-amz-object-lock-mode", mode.into()));
-            headers.push(("x-amz-object-lock-retain-until-date", until.format("%Y-%m-%dT%H:%M:%SZ").to_string()));
+        if let Some(lock) = self.lock {
+            headers.push(("x-amz-object-lock-mode", lock.mode.as_str().into()));
+            headers.push(("x-amz-object-lock-retain-until-date", lock_date(lock.end(now))));
         }
         if len.is_none_or(|len| len >= STORAGE_CLASS_BYTES_MIN) {
             headers.extend(self.storage_class.clone().map(|class| ("x-amz-storage-class", class)));
@@ -102,6 +118,11 @@ impl WriteSettings {
         headers.extend(self.kms_key.clone().map(|key| ("x-amz-server-side-encryption-aws-kms-key-id", key)));
         headers
     }
+}
+
+/// The end of a lock, as S3 takes it.
+pub(super) fn lock_date(end: DateTime<Utc>) -> String {
+    end.format("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@
 mod client;
 mod delete;
 mod identity;
+mod lock;
 mod place;
 mod response;
 #[cfg(test)]

@@ -25,7 +25,7 @@ use crate::bucket::object_store::{
     UnfinishedUpload, empty,
 };
 use crate::bucket::retry::Attempts;
-use crate::bucket::write_settings::WriteSettings;
+use crate::bucket::write_settings::{ObjectLock, WriteSettings};
 use crate::limits::{HASHED_APART_BYTES, SERVER_COPY_BYTES_MAX, SERVER_COPY_PART_BYTES};
 use crate::time::TimeMs;
 
@@ -250,6 +250,10 @@ impl ObjectStore for S3 {
 
     fn delete_batch<'a>(&'a self, keys: &'a [Key]) -> StoreFuture<'a, bool> {
         super::delete::delete_batch(&self.client, keys).boxed()
+    }
+
+    fn extend_lock<'a>(&'a self, key: &'a Key, lock: ObjectLock) -> StoreFuture<'a, ()> {
+        super::lock::extend_lock(&self.client, key, lock).boxed()
     }
 
     fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> StoreFuture<'a, bool> {

@@ -1,0 +1,39 @@
+//! How long Object Lock protects the archive, for `show`.
+
+use eyrie_archive::UnixMillis;
+use eyrie_backup::Result;
+use eyrie_backup::maintenance::locks::read_last_pass;
+use eyrie_backup::repository::catalog::now;
+use eyrie_backup::wording::plural;
+use eyrie_object_storage::bucket::{Bucket, ObjectLock};
+use serde::Serialize;
+
+/// The setting, and what is known to be locked.
+#[derive(Serialize)]
+pub(super) struct LockState {
+    #[serde(flatten)]
+    lock: ObjectLock,
+    /// No lock ends before this time; `None` before the locks were extended with this setting.
+    locked_until_ms: Option<UnixMillis>,
+}
+
+impl LockState {
+    /// `None` without the setting `object-lock`.
+    pub(super) async fn read(bucket: &Bucket, lock: Option<ObjectLock>) -> Result<Option<Self>> {
+        let Some(lock) = lock else { return Ok(None) };
+        let locked_until_ms = read_last_pass(bucket, lock).await?.map(|pass| pass.locked_until());
+        Ok(Some(Self { lock, locked_until_ms }))
+    }
+
+    pub(super) fn text(&self) -> String {
+        let next = "Next: run the agent, or `eyrie backup expire` every day";
+        let state = match self.locked_until_ms {
+            Some(until) if until > now() => format!("No lock ends before {until}"),
+            Some(until) => {
+                format!("Warning: locks were not extended in time, and may have ended since {until}. {next}")
+            }
+            None => format!("No lock was extended with this setting yet, so older files may be unprotected. {next}"),
+        };
+        format!("\nObject Lock: new files are locked for {}. {state}.\n", plural(u64::from(self.lock.days), "day"))
+    }
+}
