@@ -1,5 +1,7 @@
 //! Replicas of an archive, with real processes: `backup copy`, the agent, and the loss of the first site.
 
+mod kills;
+
 use std::fs;
 use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
@@ -8,7 +10,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::backup::value;
 use eyrie_tests::files::files;
-use eyrie_tests::load::Rng;
 use eyrie_tests::place::wait_until;
 use eyrie_tests::ports;
 use eyrie_tests::small_milvus::{SmallMilvus, log_name};
@@ -122,45 +123,6 @@ fn a_silent_replica_raises_an_alarm_and_delays_no_other() -> Result<()> {
     restore(&milvus, "--replica near --at latest", &[1])
 }
 
-#[test]
-fn killed_at_random_instants_the_replica_verifies_and_restores_what_it_lists() -> Result<()> {
-    let kills = if std::env::var_os("EYRIE_LONG").is_some() { 200 } else { 6 };
-    let mut rng = Rng::from_env();
-    let milvus = SmallMilvus::start()?;
-    configure_agent(&milvus, "")?;
-    let mut segments = vec![(1, flush(&milvus, 1)?)];
-    milvus.backup_ok("take")?;
-    milvus.backup_ok("copy")?;
-    let records = || fs::read_dir(milvus.path("replica/catalog")).map_or(0, Iterator::count);
-
-    for _ in 0..kills {
-        let agent = Agent::start(&milvus)?;
-        for _ in 0..=rng.below(3) {
-            let segment = segments.len() as u64 + 1;
-            segments.push((segment, flush(&milvus, segment)?));
-        }
-        // the instant is random within a round, or soon after one
-        let goal = records() + 1 + rng.below(4) as usize;
-        let began = std::time::Instant::now();
-        while records() < goal {
-            ensure!(began.elapsed() < TIMEOUT, "{}", fs::read_to_string(milvus.path("agent.log"))?);
-            std::thread::sleep(Duration::from_millis(2));
-        }
-        std::thread::sleep(Duration::from_micros(rng.below(8000)));
-        drop(agent);
-
-        milvus.backup_ok("verify --read-data --replica near")?;
-        let listed: Value = serde_json::from_str(&milvus.backup("list -w json --replica near")?.stdout)?;
-        let newest = listed["protection"]["restorable"]["revision"].as_i64().context("a restorable revision")?;
-        let earlier = segments[0].1 + rng.below((newest - segments[0].1 + 1) as u64) as i64;
-        for revision in [newest, earlier] {
-            let needed: Vec<u64> = segments.iter().filter(|(_, at)| *at <= revision).map(|(id, _)| *id).collect();
-            restore(&milvus, &format!("--replica near --at {revision}"), &needed)?;
-        }
-    }
-    Ok(())
-}
-
 /// An agent; killed on drop.
 pub(crate) struct Agent(Child);
 
@@ -200,11 +162,6 @@ fn get(port: u16, page: &str) -> String {
 
 pub(crate) fn status(port: u16) -> Value {
     serde_json::from_str(&get(port, "status")).unwrap_or_default()
-}
-
-fn flush(milvus: &SmallMilvus, segment: u64) -> Result<i64> {
-    milvus.flush(segment)?;
-    milvus.store.revision()
 }
 
 /// Writes the file `key`, and returns its recipient.
