@@ -121,8 +121,8 @@ fn the_verification_that_expire_advises_lets_it_delete() -> Result<()> {
     let text = milvus.backup_ok("expire")?;
     assert_eq!(files(&milvus, "full/0001")?.len(), 2);
     let advice = text.lines().find_map(|line| line.split_once("Next: eyrie backup ")).with_context(|| text.clone())?.1;
-    assert_eq!(advice, "verify --sample 5%");
-    milvus.backup_ok(advice)?;
+    assert_eq!(advice, "verify --sample 5% --config eyrie.yaml");
+    milvus.backup_ok("verify --sample 5%")?;
 
     let has_deleted =
         || milvus.backup_ok("expire").is_ok() && files(&milvus, "full/0001").is_ok_and(|all| all.len() == 1);

@@ -24,15 +24,7 @@ fn an_append_only_agent_repacks_without_a_key_and_another_process_deletes() -> R
     let recipient = keygen(&milvus)?;
     let pack =
         take_a_pack(&milvus, &format!("recipients: [{recipient}]\nappend-only: true\n{agent}\n{SHORT_RETENTION}"))?;
-    for segment in 1..=3 {
-        for key in [format!("s/1/2/{segment}"), format!("binlog/1/2/{segment}/100")] {
-            milvus.store.etcdctl_ok(&["del", &format!("by-dev/meta/datacoord-meta/{key}")])?;
-        }
-    }
-    // after a gap, they count as used up to the first snapshot
-    snapshot_with(&milvus, 5)?;
-    snapshot_with(&milvus, 7)?;
-    milvus.backup_ok("verify --read-data")?;
+    leave_a_quarter_in_use(&milvus)?;
 
     let _agent = Agent::start(&milvus)?;
     milvus.flush(6)?;
@@ -47,6 +39,29 @@ fn an_append_only_agent_repacks_without_a_key_and_another_process_deletes() -> R
     ensure!(!milvus.path(&pack).exists(), "{expired}");
     milvus.backup_ok("verify --read-data")?;
     restore(&milvus, "--identity key --at latest", &[4, 5, 6, 7])
+}
+
+#[test]
+fn a_rebuilt_catalog_knows_the_uses_of_repacked_objects() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    let pack = take_a_pack(&milvus, SHORT_RETENTION)?;
+    leave_a_quarter_in_use(&milvus)?;
+    std::thread::sleep(PAUSE);
+    milvus.backup_ok("expire")?;
+    std::thread::sleep(PAUSE);
+    let expired = milvus.backup_ok("expire")?;
+    ensure!(!milvus.path(&pack).exists(), "{expired}");
+
+    fs::remove_dir_all(milvus.path("archive/catalog"))?;
+    milvus.backup_ok("rebuild")?;
+    let verified = milvus.backup("verify --read-data")?.text;
+    ensure!(verified.contains("The files that were checked are intact") && !verified.contains("DAMAGE"), "{verified}");
+    restore(&milvus, "--partial --at latest", &[4, 5, 7])?;
+
+    let taken = milvus.backup_ok("take")?;
+    ensure!(taken.contains("new timeline: the catalog was rebuilt"), "{taken}");
+    ensure!(expired.contains("merged or repacked"), "{expired}");
+    Ok(())
 }
 
 #[test]
@@ -65,12 +80,14 @@ fn shards_find_a_flipped_byte_in_a_pack_and_a_replica_heals_it() -> Result<()> {
     let first = milvus.backup("verify --read-data --shard 1/2")?;
     let early = milvus.backup("verify --read-data --finish-shards 2")?;
     ensure!(early.code == 2 && early.text.contains("shard 2/2: it has not been run"), "{}", early.text);
+    ensure!(early.text.contains("`eyrie backup verify --read-data --shard I/2 --config eyrie.yaml`"), "{}", early.text);
     let second = milvus.backup("verify --read-data --shard 2/2")?;
     ensure!(first.code + second.code == 1, "{}{}", first.text, second.text);
 
     let last = milvus.backup("verify --read-data --finish-shards 2")?;
     ensure!(last.code == 1 && last.text.matches("DAMAGE:").count() == 1, "{}", last.text);
-    assert_eq!(milvus.backup("verify --read-data --finish-shards 2")?.code, 2);
+    let again = milvus.backup("verify --read-data --finish-shards 2")?;
+    ensure!(again.code == 2 && again.text.contains("there is nothing to finish"), "{}", again.text);
 
     milvus.backup_ok("verify --read-data --repair --from ./replica")?;
     ensure!(fs::read(&pack)? == good);
@@ -91,6 +108,11 @@ fn a_hold_of_a_point_that_a_replica_has_expired_raises_an_alarm() -> Result<()> 
     std::thread::sleep(PAUSE);
     milvus.backup_ok("expire --replica near")?;
     milvus.backup_ok(&format!("hold late --at {revision}"))?;
+    let copied = milvus.backup("copy")?;
+    ensure!(
+        copied.code == 1 && copied.text.contains("release late") && !copied.text.contains("--repair"),
+        "{copied:?}"
+    );
 
     let _agent = Agent::start(&milvus)?;
     let log = || fs::read_to_string(milvus.path("agent.log")).unwrap_or_default();
@@ -98,6 +120,19 @@ fn a_hold_of_a_point_that_a_replica_has_expired_raises_an_alarm() -> Result<()> 
     milvus.backup_ok("release late")?;
     ensure!(wait_until(TIMEOUT, || status(port)["replicas"][0]["has_alarm"] == false), "{}", log());
     Ok(())
+}
+
+/// Drops the segments 1 to 3, and verifies snapshots with the new segments 5 and 7.
+fn leave_a_quarter_in_use(milvus: &SmallMilvus) -> Result<()> {
+    for segment in 1..=3 {
+        for key in [format!("s/1/2/{segment}"), format!("binlog/1/2/{segment}/100")] {
+            milvus.store.etcdctl_ok(&["del", &format!("by-dev/meta/datacoord-meta/{key}")])?;
+        }
+    }
+    // after a gap, they count as used up to the first snapshot
+    snapshot_with(milvus, 5)?;
+    snapshot_with(milvus, 7)?;
+    milvus.backup_ok("verify --read-data").map(drop)
 }
 
 /// Backs up the segments 1 to 4 in one pack, and returns its file.

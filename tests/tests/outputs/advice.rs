@@ -1,4 +1,4 @@
-//! Every command and flag that a message or a page proposes exists.
+//! Every command and flag that a message or a page proposes exists, and is about the archive that the user has named.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 use anyhow::Result;
 use eyrie_tests::binaries::{Program, source_dir};
 use eyrie_tests::files::files;
+use eyrie_tests::small_milvus::SmallMilvus;
 use eyrie_tests::surface::{self, Surface};
 use eyrie_tests::verdict::Verdict;
 use regex::Regex;
@@ -64,6 +65,30 @@ fn proposed_commands_and_flags_exist() -> Verdict {
         assert!(check_command(&surface, wrong).is_some(), "`{wrong}` is accepted");
     }
     Ok(())
+}
+
+#[test]
+fn proposed_commands_have_the_flags_that_were_typed() -> Verdict {
+    let milvus = SmallMilvus::start()?;
+    milvus.configure(&format!("replicas: [{{name: far, archive: {}}}]", milvus.path("replica").display()))?;
+    let expect = |line: &str, advice: &str| -> Result<()> {
+        let text = milvus.backup(line)?.text;
+        anyhow::ensure!(text.contains(advice), "`{line}` does not say {advice}:\n{text}");
+        Ok(())
+    };
+    expect("list --archive=./other", "`eyrie backup rebuild --archive ./other --config eyrie.yaml`")?;
+    expect("migrate -w json", "`eyrie backup take --config eyrie.yaml` creates")?;
+    expect("list --replica far", "`eyrie backup rebuild --replica far --config eyrie.yaml`")?;
+    // it would make an archive of the replica
+    expect("list --replica far", "`eyrie backup take` creates")?;
+
+    let data = "run `eyrie backup verify`";
+    milvus.flush(1)?;
+    milvus.backup_ok("take")?;
+    milvus.store.etcdctl_ok(&["put", data, "1"])?;
+    milvus.backup_ok("take")?;
+    expect("expire", "Next: eyrie backup verify --sample 5% --config eyrie.yaml\n")?;
+    Ok(expect("history --prefix run", data)?)
 }
 
 /// Why a command line, without the program's name, would be rejected.

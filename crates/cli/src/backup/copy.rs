@@ -122,12 +122,22 @@ impl CopyArchive {
             verdict.newest.iter().map(|newest| format!("Its newest revision, {}, {newest}.\n", newest.revision)),
         );
         page += &protection::details(&verdict, catalog::now());
-        if !is_ok {
-            let repair = self.settings.advisor(None).command("verify --read-data --repair");
+        let advisor = self.settings.advisor(None);
+        if damaged > 0 || report.unusable.len() > report.lost_holds.len() {
             page += &format!(
-                "The archive lacks an intact copy of files that the replica needs. Next: run {repair}, then this \
-                 command again.\n"
+                "The archive lacks an intact copy of files that the replica needs. Next: run {}, then this command \
+                 again.\n",
+                advisor.command("verify --read-data --repair")
             );
+        } else {
+            page.extend(report.lost_holds.iter().map(|label| {
+                format!(
+                    "The point of the hold {label} expired before the hold reached this replica, and is not copied \
+                     again. Next: for a second copy of it, copy to a new, empty replica. If it is no longer needed, \
+                     run {}.\n",
+                    advisor.command(&format!("release {label}"))
+                )
+            }));
         }
         out(&page);
         if is_ok { DONE } else { FAILED }

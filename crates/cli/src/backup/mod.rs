@@ -15,6 +15,7 @@ mod hold;
 mod init;
 mod keys;
 mod list;
+mod locks;
 mod migrate;
 mod objects;
 mod open;
@@ -152,8 +153,7 @@ struct Keygen {
 
 /// Runs the command and returns the exit code.
 pub(crate) fn run(args: Vec<OsString>) -> i32 {
-    let args = std::iter::once(OsString::from("eyrie backup")).chain(args);
-    let arguments = match crate::arguments::parse::<Arguments>(args) {
+    let arguments = match parse(&args) {
         Ok(arguments) => arguments,
         Err(code) => return code,
     };
@@ -212,6 +212,17 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
     })
 }
 
+/// Parses the command line, and notes its flags for advice. The error is the exit code.
+fn parse(args: &[OsString]) -> Result<Arguments, i32> {
+    let line = std::iter::once(OsString::from("eyrie backup")).chain(args.iter().cloned());
+    let arguments = crate::arguments::parse::<Arguments>(line)?;
+    // these have other flags, or run where the user does not type
+    if !matches!(arguments.command, Command::Init(_) | Command::Recover(_) | Command::RecoverWorker(_)) {
+        crate::advice::remember(args);
+    }
+    Ok(arguments)
+}
+
 impl Keygen {
     fn run(&self) -> i32 {
         let created = eyrie_object_storage::time::TimeMs::now().to_string();
@@ -267,7 +278,10 @@ fn ended(output: Output, error: &Error) -> i32 {
 fn print_error(output: Output, error: &dyn std::fmt::Display, code: i32) -> i32 {
     let event = if code == REFUSED { "refused" } else { "failed" };
     match output {
-        Output::Json => crate::progress::json(&serde_json::json!({"event": event, "error": error.to_string()})),
+        Output::Json => {
+            let error = crate::advice::complete(&error.to_string());
+            crate::progress::json(&serde_json::json!({"event": event, "error": error}));
+        }
         Output::Text => eprintln!("Error: {error}"),
     }
     code

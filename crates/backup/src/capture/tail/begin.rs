@@ -260,7 +260,9 @@ impl<'a> Run<'a> {
             || has_lower_term
             || contradicts(timeline, full);
 
-        if is_other {
+        if self.writer.catalog().is_rebuilt() {
+            Some("the catalog was rebuilt; the earlier timelines stay as they are")
+        } else if is_other {
             Some("the source is another one, or was restored")
         } else if timeline.source.objects != source.objects {
             Some("objects are kept, or not any more")

@@ -14,10 +14,11 @@ pub(crate) mod transfer;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
+use eyrie_archive::holds::Label;
 use eyrie_archive::limits::RECORD_BYTES_MAX;
 use eyrie_archive::record::Opened;
 use eyrie_archive::replica::{self, Unusable};
-use eyrie_archive::{Catalog, Damage, Link, Policy, Reading, RecordBody, names};
+use eyrie_archive::{Catalog, Cause, Damage, Link, Policy, Reading, RecordBody, names};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use serde::Serialize;
@@ -49,6 +50,9 @@ pub struct CopyReport {
     /// the replica lacks.
     #[serde(skip)]
     pub lacking: Vec<String>,
+    /// The holds whose points the replica can't restore. Each has an entry in `lacking`.
+    #[serde(skip)]
+    pub lost_holds: Vec<Label>,
 }
 
 /// Keeps one replica up to date. Between rounds, it remembers both catalogs and both object indexes, so
@@ -113,7 +117,10 @@ impl Copier {
         for _ in 0..ATTEMPTS_MAX {
             match self.attempt(&mut report, reporter).await {
                 Ok(true) => {
-                    report.lacking.extend(self.catalog().into_iter().flat_map(describe_lost_holds));
+                    for (label, description) in self.catalog().into_iter().flat_map(find_lost_holds) {
+                        report.lost_holds.push(label);
+                        report.lacking.push(description);
+                    }
                     report.unusable.extend(report.lacking.iter().cloned());
                     return Ok(report);
                 }
@@ -208,7 +215,7 @@ impl Copier {
             None => match catalog::read(&self.replica, self.options.pinned()).await {
                 Err(error) if error.kind == ErrorKind::NoArchive => self.create(origin).await?,
                 reading => {
-                    let reading = reading?;
+                    let reading = reading.map_err(about_replica)?;
                     self.check_lineage(origin, &reading.catalog).await?;
                     self.visit(reading).await?
                 }
@@ -240,10 +247,10 @@ impl Copier {
         }
 
         Writer::visit(&self.replica, reading, &self.options).await.map_err(|error| match error.kind {
-            ErrorKind::CatalogDamaged => error.advise(
-                "run `eyrie backup verify` on the replica to see the damage; to continue despite it, run `eyrie backup \
-                 copy --accept-damage`",
-            ),
+            ErrorKind::CatalogDamaged => about_replica(error.advise(
+                "to continue despite the damage, run `eyrie backup copy` with --accept-damage; to see it, run `eyrie \
+                 backup verify`",
+            )),
             ErrorKind::WriterActive => error.advise("make sure that no backup uses the replica as its archive"),
             _ => error,
         })
@@ -287,16 +294,32 @@ impl Copier {
     }
 }
 
+/// A copy works on two archives, and the commands in advice would otherwise mean the origin.
+fn about_replica(error: Error) -> Error {
+    if !error.next_step().contains("`eyrie backup ") {
+        return error;
+    }
+    let next =
+        format!("{}. To run a command on the replica, use --replica NAME or --archive ADDRESS", error.next_step());
+    error.advise(next)
+}
+
 fn no_replica() -> Error {
     Error::new(ErrorKind::Request, "it holds an archive that is not a replica")
         .advise("choose an empty bucket or folder for the replica")
 }
 
 /// A replica does not copy again what its own retention has deleted.
-fn describe_lost_holds(replica: &Catalog) -> Vec<String> {
+fn find_lost_holds(replica: &Catalog) -> Vec<(Label, String)> {
     let lost = replica.holds().filter_map(|hold| {
         let verdict = replica.verdict(replica.timeline(hold.held.timeline)?, hold.held.revision);
-        verdict.lost.is_some().then(|| format!("in the replica, the hold {} {verdict}", hold.held.label))
+        let label = hold.held.label;
+        let description = match verdict.lost.as_ref()? {
+            // a snapshot that has expired without a change log leaves no trace, like a lost record
+            Cause::Expired | Cause::RecordsLost => format!("the replica no longer has the point of the hold {label}"),
+            Cause::Gap { .. } | Cause::Damaged { .. } => format!("in the replica, the hold {label} {verdict}"),
+        };
+        Some((label, description))
     });
     lost.collect()
 }

@@ -15,9 +15,9 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_paged::{PagedList, PagedSet, Sorter};
 use futures::{StreamExt, TryStreamExt};
 
-use super::CopyReport;
 use super::cached_index::{CachedIndex, index_files};
 use super::transfer::{Transfer, transfer_all};
+use super::{CopyReport, about_replica};
 use crate::objects::rebuild;
 use crate::repository::catalog::{self, Writer};
 use crate::repository::index::{read_index, store_sorted};
@@ -106,7 +106,7 @@ impl Round<'_> {
         };
         if is_damaged {
             let rebuilt = rebuild::read_or_rebuild(self.writer, None, &Identities::default(), &silent).await;
-            rebuilt.map_err(|error| error.context("the replica"))?;
+            rebuilt.map_err(|error| about_replica(error.context("the replica")))?;
             self.reporter.warn(format!("the object index of the replica in {bucket} was damaged, and was rebuilt"));
             self.objects.own.refresh(&bucket, self.writer.catalog()).await?;
         }

@@ -7,6 +7,7 @@
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::limits::RECORD_BYTES_MAX;
+use eyrie_archive::record::Depth;
 use eyrie_archive::verify::{Coverage, ShardResult, ShardsDone};
 use eyrie_archive::{Catalog, Link, Sha256, Shard, names};
 use eyrie_object_storage::bucket::Bucket;
@@ -19,6 +20,9 @@ use crate::{Error, ErrorKind, Result};
 
 /// Shards that the error of the final step names.
 const FAULTS_SHOWN: usize = 10;
+/// Replaces a result that was recorded, and can't be deleted.
+const WITHDRAWN: &str = "null";
+const NOT_RUN: &str = "it has not been run";
 
 /// Reads the files of one shard, and stores the result for [`finish`]. Also returns whether it was stored: it is not
 /// if any file could not be checked, or the object index is damaged.
@@ -73,18 +77,11 @@ pub async fn finish(bucket: &Bucket, count: u32, pin: Option<Link>, reporter: &R
     for shard in (1..=count).map(|number| Shard { number, count }) {
         match read_result(bucket, &catalog, shard).await? {
             Ok(result) => results.push(result),
-            Err(why) => faults.push(format!("shard {shard}: {why}")),
+            Err(why) => faults.push((shard, why)),
         }
     }
 
-    let Some(done) = ShardsDone::of(&results) else {
-        let shown = faults[..faults.len().min(FAULTS_SHOWN)].join("; ");
-        let cause =
-            format!("nothing was verified, because {} of {count} shards are not complete: {shown}", faults.len());
-        let next =
-            format!("run `eyrie backup verify --read-data --shard I/{count}` for these, then this command again");
-        return Err(Error::new(ErrorKind::Request, cause).advise(next));
-    };
+    let Some(done) = ShardsDone::of(&results) else { return Err(incomplete(&catalog, count, &faults)) };
     let options = Options { check_depth: CheckDepth::Data, pin: Some(catalog.head()), ..Options::default() };
     let shard_bytes = done.bytes;
     let mut report = verify_state(bucket, &options, Some(Coverage::AfterShards(done)), reporter).await?;
@@ -92,12 +89,38 @@ pub async fn finish(bucket: &Bucket, count: u32, pin: Option<Link>, reporter: &R
     Ok(report)
 }
 
+/// Why the final step can't run. Without any result, it has probably run already.
+fn incomplete(catalog: &Catalog, count: u32, faults: &[(Shard, &str)]) -> Error {
+    let command = format!("`eyrie backup verify --read-data --shard I/{count}`");
+    let has_no_result = faults.iter().filter(|(_, why)| *why == NOT_RUN).count() == count as usize;
+    let last = catalog.verifications().iter().rfind(|past| past.what.depth == Depth::Data);
+    if has_no_result && let Some(last) = last {
+        let cause = format!(
+            "there is nothing to finish: none of {count} shards has been run since the last verification of all \
+             data was recorded, at {}",
+            last.at_ms
+        );
+        return Error::new(ErrorKind::Request, cause).advise(format!(
+            "`eyrie backup list` shows what can be restored. To verify again, run {command} for each I, then this command"
+        ));
+    }
+
+    let shown: Vec<String> =
+        faults.iter().take(FAULTS_SHOWN).map(|(shard, why)| format!("shard {shard}: {why}")).collect();
+    let cause = format!(
+        "nothing was verified, because {} of {count} shards are not complete: {}",
+        faults.len(),
+        shown.join("; ")
+    );
+    Error::new(ErrorKind::Request, cause).advise(format!("run {command} for these, then this command again"))
+}
+
 /// Withdraws the results after they were recorded, so that no later verification counts them again.
 #[boxed]
 pub async fn remove_results(bucket: &Bucket, count: u32) {
     for name in (1..=count).map(|number| name(Shard { number, count })) {
         if bucket.delete(&name).await.is_err() {
-            let _ = bucket.put(&name, "{}").await;
+            let _ = bucket.put(&name, WITHDRAWN).await;
         }
     }
 }
@@ -105,7 +128,8 @@ pub async fn remove_results(bucket: &Bucket, count: u32) {
 /// The result of a shard, or why it has none that counts.
 async fn read_result(bucket: &Bucket, catalog: &Catalog, shard: Shard) -> Result<Result<ShardResult, &'static str>> {
     let bytes = match bucket.read(&name(shard)).await {
-        Err(error) if error.is_not_found() => return Ok(Err("it has not been run")),
+        Err(error) if error.is_not_found() => return Ok(Err(NOT_RUN)),
+        Ok(bytes) if bytes == WITHDRAWN => return Ok(Err(NOT_RUN)),
         read => read?,
     };
     let Ok(result) = serde_json::from_slice::<ShardResult>(&bytes) else {
