@@ -1,5 +1,6 @@
 """What the tests in pods and containers share."""
 
+import json
 import subprocess
 import sys
 import time
@@ -7,7 +8,8 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 CHART = str(HERE.parents[1] / "deploy/helm/eyrie")
-COMMAND_LIMIT_SECS = 600
+COMMAND_LIMIT_SECS = 1200
+CHECK = ["eyrie", "backup", "check", "--config", "/etc/eyrie/eyrie.yaml", "-w", "json"]
 
 
 def run(*command, code=0, says="", **options):
@@ -20,12 +22,25 @@ def run(*command, code=0, says="", **options):
     return ended.stdout
 
 
-def wait_until(what, condition, limit_secs=120):
+def wait_until(what, condition, limit_secs=300):
     end = time.monotonic() + limit_secs
     while not condition():
         if time.monotonic() > end:
             sys.exit(f"not within {limit_secs} s: {what}")
         time.sleep(2)
+
+
+def await_archived(check):
+    """Waits until the archive has all that was written so far. `check` returns the output of CHECK."""
+    now = time.time()
+
+    def is_archived():
+        asked_at = time.time()
+        status = json.loads(check())
+        ages = [status.get("rows_rpo_ms"), status.get("metadata_rpo_ms")]
+        return None not in ages and asked_at - max(ages) / 1000 > now + 1
+
+    wait_until("the archive is current", is_archived)
 
 
 def passed(what):

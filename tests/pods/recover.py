@@ -3,24 +3,24 @@
 Runs within `cluster exec`: recover.py [etcd|eyrie [SCENE…]]. With scenes, the namespace is kept for the next run.
 """
 
-import json
 import os
 import re
 import signal
 import subprocess
 import sys
+import tempfile
 import time
 from datetime import datetime, timezone
 from pathlib import Path
 
-from kube import CHART, HERE, passed, run, wait_until
+from kube import CHART, CHECK, HERE, await_archived, passed, run, wait_until
 
 STORE = sys.argv[1] if len(sys.argv) > 1 else "etcd"
 NAMESPACE = f"recover-{STORE}"
 TAG = os.environ.get("PODS_TAG", "latest")
 EYRIE = Path(os.environ["PODS_STATE"], "programs", TAG)
 KEY = Path(os.environ["PODS_STATE"], f"{NAMESPACE}.key")
-RECOVER = [EYRIE, "backup", "recover", "--kubernetes", f"{NAMESPACE}/r", "--identity", KEY, "--timeout", "4m"]
+RECOVER = [EYRIE, "backup", "recover", "--kubernetes", f"{NAMESPACE}/r", "--identity", KEY, "--timeout", "8m"]
 MILVUS, AGENT = "deployment/r-milvus-standalone", "deployment/r-eyrie-agent"
 MEMBERS = [f"{'r-etcd' if STORE == 'etcd' else 'store-eyrie'}-{number}" for number in range(3)]
 
@@ -42,13 +42,7 @@ def recover(*flags, **options):
 def archived_digest():
     """The rows and search results, once the archive has them."""
     digest = session("digest")
-    now = time.time()
-
-    def is_archived():
-        status = json.loads(kubectl("exec", AGENT, "--", "eyrie", "backup", "check", "--config", "/etc/eyrie/eyrie.yaml", "-w", "json"))
-        return max(status["rows_rpo_ms"], status["metadata_rpo_ms"]) / 1000 + 2 < time.time() - now
-
-    wait_until("the archive is current", is_archived)
+    await_archived(lambda: kubectl("exec", AGENT, "--", *CHECK, code=(0, 1)))
     return digest
 
 
@@ -57,6 +51,11 @@ def check_recovered(printed, digest):
     assert session("digest") == digest
     left = kubectl("get", "configmaps,secrets,jobs,pods", "-o", "json")
     assert "eyrie-recovery-of" not in left and KEY.read_text().split()[-1] not in left
+
+
+def first_binlog(prefix, *text):
+    address = kubectl("get", "service/r-minio", "-o", "jsonpath={.spec.clusterIP}")
+    return run(Path(os.environ["PODS_PEERS"], "milvus/bin/python"), "-B", HERE / "first_binlog.py", f"{address}:9000", prefix, *text)
 
 
 def lose_store():
@@ -101,20 +100,44 @@ def healthy():
 def store():
     digest = archived_digest()
     lose_store()
+    first_binlog("file/insert_log/", "not the archive's")
     kubectl("rollout", "status", f"statefulset/{MEMBERS[0][:-2]}")
     run(*RECOVER[:5], "--yes", code=2, says="--identity")
     recover(code=2, says="add --yes")
     printed = recover("--yes")
     check_recovered(printed, digest)
     kubectl("exec", MEMBERS[2], "--", "ls", re.search(f"{MEMBERS[2]}: (.*)", printed)[1])
+    kept = re.search("objects that differed from the archive's: s3://milvus-bucket/(.*)", printed)[1]
+    assert "not the archive's" in first_binlog(kept)
 
 
 def bucket():
+    """On etcd with several workers; on Eyrie, `everything` has them."""
     digest = archived_digest()
     lose_bucket()
-    printed = recover("--yes", says="Lost: objects")
-    assert "member" not in printed, printed
+    printed = recover_with_workers() if STORE == "etcd" else recover("--yes")
+    assert "Lost: objects" in printed and "member" not in printed, printed
     check_recovered(printed, digest)
+
+
+def recover_with_workers():
+    with tempfile.TemporaryFile("w+") as seen:
+        watch = ["kubectl", "--namespace", NAMESPACE, "get", "--watch", "-o", "json"]
+        watches = [subprocess.Popen([*watch, kind], stdout=seen) for kind in ["jobs", "pods"]]
+        ended = subprocess.run([*RECOVER, "--yes", "--workers", "3"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        for one in watches:
+            one.kill()
+        seen.seek(0)
+        objects = seen.read()
+    print(ended.stdout, flush=True)
+
+    shares = re.findall(r"worker \d: +copied (\d+) object", ended.stdout)
+    assert ended.returncode == 0 and len(shares) == 3 and sum(map(int, shares)) > 0
+    assert '"completionMode": "Indexed"' in objects and '"batch.kubernetes.io/job-completion-index": "2"' in objects
+    assert "AGE-SECRET" not in objects + ended.stdout
+    # The node's logs, those of the containers, and all that the API server has ever stored.
+    run("grep", "-rl", KEY.read_text().split()[-1], "logs", "var-log", "etcd", cwd=os.environ["PODS_STATE"], code=1)
+    return ended.stdout
 
 
 def queue():
@@ -145,9 +168,9 @@ def everything():
     kubectl("scale", f"statefulset/{MEMBERS[0][:-2]}", "--replicas=0")
     kubectl("delete", "pvc", *[f"data-{member}" for member in MEMBERS])
 
-    killed_in = 0
+    killed_in, flags = 0, ["--yes", "--workers", "2" if STORE == "eyrie" else "1"]
     while True:
-        command = subprocess.Popen([*RECOVER, "--yes"], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, start_new_session=True)
+        command = subprocess.Popen([*RECOVER, *flags], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, start_new_session=True)
         lines = []
         for line in command.stderr:
             lines.append(line)
@@ -157,14 +180,14 @@ def everything():
         else:
             sys.exit(f"it has ended with {command.wait()}: {''.join(lines)}")
         # A worker needs some seconds to begin.
-        time.sleep(3 if step[3] in ("restore", "check", "count") else 0.1)
+        time.sleep(3 if step[3] in ("copy", "restore", "check", "count") else 0.1)
         os.killpg(command.pid, signal.SIGKILL)
         command.wait()
         killed_in = int(step[1])
         print(f"killed in {step[0]}", flush=True)
         if step[1] == step[2]:
             break
-    check_recovered(recover("--yes", says="This recovery is unfinished"), digest)
+    check_recovered(recover(*flags, says="This recovery is unfinished"), digest)
 
 
 ALL = [install, healthy, store, bucket, queue, rollback, everything]

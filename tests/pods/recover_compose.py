@@ -14,10 +14,10 @@ import time
 from pathlib import Path
 
 from compose import EYRIE, HOME, ONE_SERVICE, THREE_SERVICES, USER, is_milvus_healthy, write_project
-from kube import HERE, passed, run, wait_until
+from kube import CHECK, HERE, await_archived, passed, run, wait_until
 
 COMPOSE = ["docker", "compose", "-f", "docker-compose.yml", "-f", "eyrie-compose.yaml"]
-RECOVER = [EYRIE, "backup", "recover", "--compose", "docker-compose.yml", "--identity", "eyrie-backup.key", "--timeout", "4m", "--yes"]
+RECOVER = [EYRIE, "backup", "recover", "--compose", "docker-compose.yml", "--identity", "eyrie-backup.key", "--timeout", "8m", "--yes"]
 
 
 def session(what):
@@ -38,10 +38,7 @@ class Project:
         self.run(EYRIE, "backup", "init", "--compose", "docker-compose.yml", "--archive", HOME / f"{name}-archive")
         session("unflushed")
         self.digest = session("digest")
-
-        now = time.time()
-        check = [*COMPOSE, "exec", "-T", "eyrie-agent", "eyrie", "backup", "check", "--config", "/etc/eyrie/eyrie.yaml", "-w", "json"]
-        wait_until("the rows are archived", lambda: json.loads(self.run(*check))["rows_rpo_ms"] / 1000 + 2 < time.time() - now)
+        await_archived(lambda: self.run(*COMPOSE, "exec", "-T", "eyrie-agent", *CHECK, code=(0, 1)))
 
     def run(self, *command, **options):
         return run(*command, **self.as_user, **options)
@@ -59,29 +56,48 @@ class Project:
                 os.killpg(command.pid, signal.SIGKILL)
         assert command.wait() == -signal.SIGKILL
 
+    def check_journal_is_refused(self, field, value, says):
+        journal = self.folder / "eyrie-recovery.json"
+        original = journal.read_text()
+        journal.write_text(json.dumps(json.loads(original) | {field: value}))
+        self.run(*RECOVER, code=2, says=says)
+        journal.write_text(original)
+
     def recover(self, says):
         printed = self.run(*RECOVER, says=says)
         print(printed, flush=True)
         assert "Recovered: " in printed and session("digest") == self.digest
         assert not list(self.folder.glob("*eyrie-recover*"))
+        return printed
 
 
 def test_three_services():
     project = Project("three-services", THREE_SERVICES)
+    project.run(*RECOVER, "--workers", "2", code=2, says="only one machine")
+    moved = project.folder / "moved.yml"
+    moved.write_text((project.folder / "docker-compose.yml").read_text().replace("./volumes/etcd", "./elsewhere/etcd"))
+    project.run(*RECOVER[:4], moved.name, *RECOVER[5:], code=2, says="but these files name")
+
     project.run(*COMPOSE, "down")
     project.run(*RECOVER, code=2, says="nothing may be lost")
 
     for volume in ["etcd", "minio", "milvus"]:
         project.empty(volume)
     project.kill_recover_in("restore the member")
+    project.check_journal_is_refused("site", "another", says="a recovery of another is unfinished")
+    project.check_journal_is_refused("continued_secs", 1, says="its plan is old")
     project.recover(says="This recovery is unfinished")
     project.run(*COMPOSE, "down")
 
 
 def test_embedded():
     project = Project("embedded", ONE_SERVICE)
-    project.empty("milvus/data")
-    project.recover(says="Lost: objects")
+    objects = project.folder / "volumes/milvus/data"
+    damaged = next(file for file in objects.glob("insert_log/**/*") if file.is_file())
+    damaged.write_text("not the archive's")
+    run("rm", "-r", objects / "stats_log", objects / "index_files")
+    kept = re.search("objects that differed from the archive's: .*/(eyrie-replaced/.*)", project.recover(says="Lost: objects"))[1]
+    assert (objects / kept / damaged.relative_to(objects)).read_text() == "not the archive's"
 
     # The container starts again on an empty volume.
     project.run(*COMPOSE, "stop")

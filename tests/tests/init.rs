@@ -77,7 +77,7 @@ fn one_command_protects_a_real_milvus_with_an_embedded_etcd() -> Result<()> {
     for expected in ["The drill succeeded", "on the same disk", "eyrie-backup.key"] {
         ensure!(printed.contains(expected), "no `{expected}` in\n{printed}");
     }
-    machine.backup("drill --config eyrie-backup/eyrie.yaml", 1, "this data is encrypted")?;
+    machine.backup("drill --config eyrie-backup/eyrie.yaml", 2, "this data is encrypted")?;
 
     let installed = || -> Result<_> {
         let config = machine.path("eyrie-backup/eyrie.yaml").metadata()?.modified()?;

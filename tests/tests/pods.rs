@@ -11,7 +11,7 @@ use eyrie_tests::place::wait_until;
 use eyrie_tests::store::bounded;
 
 const START_LIMIT: Duration = Duration::from_secs(600);
-const SCRIPT_LIMIT: Duration = Duration::from_secs(1800);
+const SCRIPT_LIMIT: Duration = Duration::from_secs(3600);
 
 #[test]
 #[ignore = "needs root, and takes minutes"]
@@ -43,6 +43,12 @@ fn recover_restores_a_milvus_on_etcd_in_pods() -> Result<()> {
 #[ignore = "needs root, and takes minutes"]
 fn recover_restores_a_milvus_on_eyrie_in_pods() -> Result<()> {
     run_in_cluster("recover_eyrie.py")
+}
+
+#[test]
+#[ignore = "needs root, and takes minutes"]
+fn recover_restores_into_a_new_namespace() -> Result<()> {
+    run_in_cluster("recover_beside.py")
 }
 
 #[test]

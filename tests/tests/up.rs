@@ -82,6 +82,23 @@ fn up_remembers_the_settings_of_its_bucket() -> Result<()> {
 }
 
 #[test]
+fn up_reads_the_configuration_of_milvus() -> Result<()> {
+    let machine = Machine::new()?;
+    let (objects, milvus, file) =
+        (machine.path("objects"), machine.path("milvus.yaml"), machine.path("eyrie-data/eyrie.yaml"));
+    std::fs::create_dir(&objects)?;
+    std::fs::write(&milvus, format!("common: {{storageType: local}}\nlocalStorage: {{path: {}}}", objects.display()))?;
+    machine.up("", &[])?.stop()?;
+
+    let config = format!("{}milvus: {{config: {}, queue: null}}\n", std::fs::read_to_string(&file)?, milvus.display());
+    std::fs::write(&file, &config)?;
+    let up = machine.up("", &[])?;
+    ensure!(up.greeting.contains(&objects.display().to_string()), "{}", up.greeting);
+    ensure!(std::fs::read_to_string(&file)? == config, "the file was changed");
+    up.stop()
+}
+
+#[test]
 fn up_starts_the_store_when_the_settings_of_the_backup_are_wrong() -> Result<()> {
     let machine = Machine::new()?;
     let serves_without_backup = |flags: &str| {

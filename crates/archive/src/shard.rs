@@ -25,6 +25,11 @@ impl Shard {
         Self { number: u32::from_be_bytes([a, b, c, d]) % count + 1, count }
     }
 
+    /// Whether this key is one of its own.
+    pub fn has_key(self, key: &[u8]) -> bool {
+        Self::of_key(key, self.count) == self
+    }
+
     /// Selects its items, a range of about equal work. `items` returns all in the same order, with their sizes.
     pub fn select<T, I>(self, items: impl Fn() -> I) -> impl Iterator<Item = T>
     where

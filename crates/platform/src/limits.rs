@@ -41,3 +41,5 @@ pub const COLLECTIONS_SHOWN_MAX: usize = 20;
 pub const WAIT_REPORTED_AFTER: Duration = Duration::from_secs(20);
 /// Time in which a running backup archives a revision. It collects the changes of an idle Milvus for 30 seconds.
 pub const ARCHIVED_WITHIN: Duration = Duration::from_secs(60);
+/// Maximum of `recover --workers`. Each worker has a `kubectl` process on the user's machine, and reads all metadata.
+pub const WORKERS_MAX: u32 = 64;

@@ -3,6 +3,10 @@ etcd:
   replicaCount: 1
   # Or eyrie:latest.
   image: milvusdb/etcd:3.5.1
+minio:
+  # Default: the MinIO of this release.
+  address: ""
+  rootPath: file
 # With etcd.enabled=false. For example [store-eyrie-client:2379].
 externalEtcd:
   endpoints: []

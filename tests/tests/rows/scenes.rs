@@ -208,7 +208,8 @@ fn damage_is_refused_and_the_next_backup_reads_the_queue_again() -> Result<()> {
     ensure!(refused.code != 0 && refused.text.contains("--partial"), "{}", refused.text);
     ensure!(!queue.milvus.path("partial-data").exists() && !queue.milvus.path("partial-queue").exists());
     let partial = queue.milvus.backup(&format!("{restore} --partial"))?;
-    ensure!(partial.text.contains("the row log ends at"), "{}", partial.text);
+    let end = partial.text.split_once("the row log ends at ").and_then(|(_, rest)| rest.split_once(" ("));
+    ensure!(end.is_some_and(|(end, _)| partial.text.contains(&format!("up to {end}"))), "{}", partial.text);
     ensure!(queue.read_writes("partial-queue")? == [first.as_str()]);
 
     ensure!(queue.milvus.backup("verify --read-data")?.code == 1);

@@ -235,9 +235,9 @@ impl Drill<'_> {
             Err(_) if is_latest => self.catalog.fulls().last().map(|(_, full)| (full.seq, full.taken.revision)),
             Err(_) => None,
         };
-        let has_no_key = self.identities.is_empty() && !self.catalog.sealed_to().is_empty();
+        report.lacks_key = self.identities.is_empty() && !self.catalog.sealed_to().is_empty();
         if let Some((full, revision)) = attempt
-            && !has_no_key
+            && !report.lacks_key
         {
             report.full = Some(full);
             report.revision = Some(revision);

@@ -17,6 +17,9 @@ pub struct DrillReport {
     pub ok: bool,
     /// Problems found.
     pub wrong: Vec<String>,
+    /// Whether nothing was tested, because the archive is encrypted and no private key was given.
+    #[serde(skip)]
+    pub lacks_key: bool,
     /// The restored revision.
     pub revision: Option<Revision>,
     /// Its time.
@@ -133,7 +136,12 @@ impl fmt::Display for DrillReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let secs = |ms: Option<u64>| ms.map_or("-".into(), |ms| format!("{:.1} s", ms as f64 / 1000.0));
         write_warnings(f, &self.warnings)?;
-        writeln!(f, "{}", if self.ok { "The drill succeeded." } else { "THE DRILL FAILED." })?;
+        let verdict = match (self.ok, self.lacks_key) {
+            (true, _) => "The drill succeeded.",
+            (false, true) => "NOTHING WAS TESTED.",
+            (false, false) => "THE DRILL FAILED.",
+        };
+        writeln!(f, "{verdict}")?;
         self.wrong.iter().try_for_each(|wrong| writeln!(f, "  {wrong}"))?;
         if let (Some(revision), Some(at)) = (self.revision, self.at_ms) {
             writeln!(f, "  restored: revision {revision} ({at}), {} bytes of metadata read", self.metadata_bytes)?;

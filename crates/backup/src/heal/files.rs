@@ -23,7 +23,7 @@ use crate::objects::milvus::MilvusBucket;
 use crate::restore::{is_damage, replace_object};
 
 /// The folder below Milvus's root path that keeps overwritten files. Milvus never looks there.
-const REPLACED: &str = "eyrie-replaced";
+pub(crate) const REPLACED: &str = "eyrie-replaced";
 
 /// Copies files from the archive.
 pub(super) struct Copier<'a> {

@@ -21,6 +21,7 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::time::TimeMs;
 
 use self::copies::{CopyFinder, FoundCopies, NoCopy};
+pub(crate) use self::files::REPLACED;
 use self::keys::KeyChange;
 pub use self::plan::{HealPlan, PlannedCopy, PlannedLoss, Remedy};
 pub use self::report::HealReport;
@@ -113,6 +114,12 @@ impl PreparedHeal {
         &self.plan
     }
 
+    /// Copies only the planned files with these paths, while other processes copy the others. Returns their number.
+    pub(crate) async fn copy_only(&self, is_own: impl Fn(&str) -> bool, reporter: &Reporter) -> Result<u64> {
+        let own: Vec<PlannedCopy> = self.plan.copies.iter().filter(|copy| is_own(&copy.path)).cloned().collect();
+        Ok(self.copy(&own, reporter).await?.files)
+    }
+
     /// Executes the plan, and checks the bucket again. Dropping the future is safe: a file becomes visible only
     /// complete and verified.
     ///
@@ -125,18 +132,7 @@ impl PreparedHeal {
             return Err(keys::milvus_runs());
         }
 
-        let copied = match &self.archived {
-            Some(archived) => {
-                let copier = files::Copier {
-                    config: &self.config,
-                    identities: &self.identities,
-                    archived,
-                    milvus: &self.milvus,
-                };
-                copier.copy_all(&self.plan.copies, &self.copies, reporter).await?
-            }
-            None => files::Copied::default(),
-        };
+        let copied = self.copy(&self.plan.copies, reporter).await?;
         for path in copied.damaged {
             self.copies.insert(path, Err(NoCopy::Damaged));
         }
@@ -169,6 +165,13 @@ impl PreparedHeal {
             warnings,
             after,
         })
+    }
+
+    async fn copy(&self, planned: &[PlannedCopy], reporter: &Reporter) -> Result<files::Copied> {
+        let Some(archived) = &self.archived else { return Ok(files::Copied::default()) };
+        let copier =
+            files::Copier { config: &self.config, identities: &self.identities, archived, milvus: &self.milvus };
+        copier.copy_all(planned, &self.copies, reporter).await
     }
 
     /// Saves and changes the keys, if there are any. Returns the file.

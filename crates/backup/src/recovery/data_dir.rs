@@ -144,3 +144,34 @@ fn give_to(path: &Path, model: &std::fs::Metadata) -> io::Result<()> {
     }
     std::os::unix::fs::lchown(path, Some(model.uid()), Some(model.gid()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn replace(data_dir: &Path, content: &str) -> Vec<PathBuf> {
+        let staging = Staging::begin(data_dir).unwrap();
+        std::fs::create_dir(staging.path()).unwrap();
+        std::fs::write(staging.path().join("a"), content).unwrap();
+        staging.install("before-recover-7").unwrap()
+    }
+
+    #[test]
+    fn a_repeated_replacement_keeps_every_earlier_content() {
+        let dir = tempfile::tempdir().unwrap();
+        let data_dir = dir.path().join("volume/data");
+        assert!(replace(&data_dir, "first").is_empty());
+        replace(&data_dir, "second");
+
+        // interrupted while moving, and then a server was started
+        std::fs::create_dir(data_dir.join("before-recover.partial")).unwrap();
+        std::fs::rename(data_dir.join("a"), data_dir.join("before-recover.partial/a")).unwrap();
+        std::fs::write(data_dir.join("a"), "third").unwrap();
+        let kept = replace(&data_dir, "fourth");
+
+        let read = |folder: &PathBuf| std::fs::read_to_string(folder.join("a")).unwrap();
+        assert_eq!(kept.iter().map(read).collect::<Vec<_>>(), ["first", "second", "third"]);
+        assert_eq!(read(&data_dir), "fourth");
+        assert_eq!(names_in(&data_dir).unwrap().len(), 4);
+    }
+}

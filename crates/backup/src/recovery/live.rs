@@ -11,15 +11,17 @@ use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use futures::TryStreamExt;
 
-use super::Expected;
+use super::{Expected, replaced};
 use crate::capture::rows::Probe;
 use crate::config::Config;
-use crate::heal::{self, HealReport, HealRequest};
-use crate::limits::{RECOVERY_QUEUE_LOSS_MS, RECOVERY_STORE_LIMIT};
+use crate::heal::{self, HealReport, HealRequest, PreparedHeal};
+use crate::limits::{RECOVERY_POLL, RECOVERY_QUEUE_LOSS_MS, RECOVERY_STORE_LIMIT};
 use crate::live::{self, BucketReport};
+use crate::maintenance::requests::is_backup_running;
 use crate::objects::milvus::MilvusBucket;
 use crate::repository::archive_reader::KeySpace;
 use crate::repository::catalog;
+use crate::restore::Shard;
 use crate::source::Source;
 use crate::{Error, ErrorKind, Result};
 
@@ -57,6 +59,8 @@ pub struct ArchiveState {
     pub loss: Option<SourceLoss>,
     /// The end of a row log whose queue has recently lost messages, and the cause.
     pub queue_loss: Option<(UnixMillis, String)>,
+    /// Whether an agent has written within the last minute.
+    pub was_just_written: bool,
 }
 
 impl LiveStore {
@@ -169,21 +173,89 @@ impl ArchiveState {
             collection_ids: summary.map(|summary| summary.ids).unwrap_or_default(),
             loss: if config.retention.keep_before_loss { catalog.source_loss() } else { None },
             queue_loss: ends.next(),
+            was_just_written: is_backup_running(&catalog),
         })
     }
 }
 
-/// Creates Milvus's bucket if it is missing, and copies the files that the running store needs.
+/// Watches the archive until an agent writes to it, and returns that agent; or until the last one counts as stopped.
+///
+/// # Errors
+/// The archive cannot be read.
+#[boxed]
+pub async fn find_writer(config: &Config) -> Result<Option<String>> {
+    let first = read_catalog(config).await?.head();
+    loop {
+        tokio::time::sleep(RECOVERY_POLL).await;
+        let catalog = read_catalog(config).await?;
+        if !is_backup_running(&catalog) {
+            return Ok(None);
+        }
+        if catalog.head() != first {
+            return Ok(Some(catalog.writer().to_string()));
+        }
+    }
+}
+
+/// Whether Milvus's bucket has a file with rows below its root path.
+///
+/// # Errors
+/// It cannot be read.
+#[boxed]
+pub async fn has_rows(config: &Config) -> Result<bool> {
+    let milvus = open_bucket(config)?;
+    has_any(&milvus, &format!("{}insert_log/", milvus.objects_at.prefix())).await
+}
+
+/// Creates Milvus's bucket if it is missing, and copies the files that the running store needs. Also returns the folder
+/// with the previous content of replaced files, if there are any.
 ///
 /// # Errors
 /// The store, the bucket or the archive has failed, or a private key is missing.
 #[boxed]
-pub async fn heal_bucket(config: &Config, identities: &Identities, reporter: &Reporter) -> Result<HealReport> {
+pub async fn heal_bucket(
+    config: &Config,
+    identities: &Identities,
+    label: &str,
+    reporter: &Reporter,
+) -> Result<(HealReport, Option<String>)> {
+    let report = prepare_heal(config, identities, (label, None), reporter).await?.run(reporter).await?;
+    Ok((report, replaced::find(&open_bucket(config)?, label).await?))
+}
+
+/// Copies one share of the files that [`heal_bucket`] would. Returns their number.
+///
+/// # Errors
+/// As [`heal_bucket`].
+#[boxed]
+pub async fn heal_share(
+    config: &Config,
+    identities: &Identities,
+    label: &str,
+    share: Shard,
+    reporter: &Reporter,
+) -> Result<u64> {
+    let prepared = prepare_heal(config, identities, (label, Some(share)), reporter).await?;
+    prepared.copy_only(|path| share.has_key(path.as_bytes()), reporter).await
+}
+
+/// Plans the copies, and keeps the content of the files of this share that they replace.
+async fn prepare_heal(
+    config: &Config,
+    identities: &Identities,
+    (label, share): (&str, Option<Shard>),
+    reporter: &Reporter,
+) -> Result<PreparedHeal> {
     let milvus = open_bucket(config)?;
     if is_missing(&milvus).await? {
         milvus.bucket.create_bucket().await?;
     }
-    heal::prepare(config, identities, HealRequest::default(), reporter).await?.run(reporter).await
+    let prepared = heal::prepare(config, identities, HealRequest::default(), reporter).await?;
+
+    let own = prepared.plan().copies.iter().filter(|copy| share.is_none_or(|share| share.has_key(copy.path.as_bytes())));
+    let names: Vec<String> = own.filter(|copy| copy.replaces).map(|copy| copy.path.clone()).collect();
+    replaced::keep(&milvus, label, names.into_iter()).await?;
+    Ok(prepared)
 }
 
 /// The last time of which a row log has all writes.
@@ -217,6 +289,14 @@ pub(super) fn open_bucket(config: &Config) -> Result<MilvusBucket> {
             .advise("add the section `milvus` to it"));
     };
     MilvusBucket::open(section)
+}
+
+/// Whether the bucket exists, and has an object whose name begins with `prefix`.
+pub(super) async fn has_any(milvus: &MilvusBucket, prefix: &str) -> Result<bool> {
+    match milvus.bucket.list(prefix).try_next().await {
+        Err(error) if error.is_missing_bucket() || error.is_not_found() => Ok(false),
+        first => Ok(first?.is_some()),
+    }
 }
 
 async fn is_missing(milvus: &MilvusBucket) -> Result<bool> {

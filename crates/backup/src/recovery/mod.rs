@@ -4,6 +4,7 @@
 //! live      what the store, the bucket, the queue and the archive have now
 //! point     one point in time: its preview, its objects and queue, and each member
 //! data_dir  replaces the content of a data directory, and keeps the old one
+//! replaced  keeps the content of objects that are replaced
 //! verify    rows, searches and the backup after the start
 //! ```
 //! Whoever calls these has stopped what must not run. Each function can be repeated after an interruption.
@@ -11,9 +12,10 @@
 mod data_dir;
 mod live;
 mod point;
+mod replaced;
 mod verify;
 
 pub use self::data_dir::has_store;
-pub use self::live::{ArchiveState, BucketState, LiveStore, heal_bucket};
+pub use self::live::{ArchiveState, BucketState, LiveStore, find_writer, has_rows, heal_bucket, heal_share};
 pub use self::point::{RecoveredPoint, Replaced};
 pub use self::verify::{Expected, await_backup, await_store, check_collections};

@@ -1,6 +1,7 @@
 //! Restores one point in time in parts: objects and queue once, and each member by itself.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::{PointInTime, TimelineId};
@@ -11,12 +12,14 @@ use eyrie_object_storage::progress::Reporter;
 
 use super::data_dir::{Staging, labelled_in, unused_label};
 use super::live::open_bucket;
+use super::replaced;
+use super::verify::await_time;
 use crate::config::Config;
 use crate::limits::BUMP_REVISION;
 use crate::maintenance::readers::ReaderLease;
 use crate::restore::{
     Changes, ClusterTarget, Invocation, MetadataTarget, ObjectMode, ObjectsTarget, PreparedRestore, QueueTarget,
-    Request, RestorePlan, prepare,
+    Request, RestorePlan, RestoreReport, Shard, prepare,
 };
 use crate::scratch::Scratch;
 use crate::{Error, ErrorKind, Result};
@@ -38,6 +41,8 @@ pub struct RecoveredPoint<'a> {
     pub keeps_queue: bool,
     /// The folder of Milvus's queue, if that is a rocksmq on a volume.
     pub rocksmq: Option<PathBuf>,
+    /// Milvus will run beside the one that was archived.
+    pub is_beside: bool,
     /// The user's command.
     pub invocation: Invocation,
     /// Receives the progress.
@@ -53,6 +58,8 @@ pub struct Replaced {
     pub objects_copied: u64,
     /// Where the previous files are now.
     pub moved: Vec<PathBuf>,
+    /// The folder in Milvus's bucket with the previous content of replaced objects, if there are any.
+    pub kept_objects: Option<String>,
     /// What the user must know.
     pub warnings: Vec<String>,
 }
@@ -63,6 +70,7 @@ enum BucketUse {
     Ignore,
     Check,
     Fill,
+    FillShare(Shard),
 }
 
 impl RecoveredPoint<'_> {
@@ -75,6 +83,24 @@ impl RecoveredPoint<'_> {
         let scratch = self.scratch()?;
         let prepared = self.prepare(&scratch, None, BucketUse::Ignore, self.private_queue(&scratch)).await?;
         Ok(prepared.plan().clone())
+    }
+
+    /// Replaces `latest` in an archive that still grows by the time at the end of its plan, so that all parts get the same
+    /// data. Waits up to `limit` for the archive to pass that time. Returns the new plan; none if nothing was changed.
+    #[boxed(?Send)]
+    pub async fn fix_time(&mut self, latest: &RestorePlan, limit: Duration) -> Option<RestorePlan> {
+        let time = latest.rows.as_ref().map_or(latest.at_ms, |rows| rows.until_ms.max(latest.at_ms));
+        if await_time(self.config, latest.timeline, (time, latest.rows.is_some()), limit).await.is_err() {
+            // The row log may have stopped. If the metadata has, too, `latest` stays the same.
+            await_time(self.config, latest.timeline, (time, false), Duration::ZERO).await.ok()?;
+        }
+
+        self.at = PointInTime::Time(time);
+        let fixed = self.plan().await.ok();
+        if fixed.is_none() {
+            self.at = PointInTime::Latest;
+        }
+        fixed
     }
 
     /// Whether Milvus's bucket has all objects of a plan.
@@ -90,29 +116,46 @@ impl RecoveredPoint<'_> {
         Ok(self.prepare_checked(&scratch, plan, self.private_queue(&scratch)).await.is_some())
     }
 
-    /// Moves a rocksmq aside, restores the missing objects, and rebuilds the queue.
+    /// Restores one share of the objects, and leaves a receipt. Returns the number of copies.
+    ///
+    /// # Errors
+    /// The archive or the bucket has failed, or the point in time is not fixed.
+    #[boxed(?Send)]
+    pub async fn restore_share(&self, share: Shard, label: &str) -> Result<u64> {
+        let scratch = self.scratch()?;
+        let prepared = self.prepare(&scratch, None, BucketUse::FillShare(share), QueueTarget::Empty).await?;
+        Ok(self.write(prepared, label).await?.objects_copied)
+    }
+
+    /// Moves a rocksmq aside, restores the missing objects, and rebuilds the queue. With `follows_shares`, it uses the
+    /// receipts of [`Self::restore_share`].
     ///
     /// # Errors
     /// The archive, the bucket or the queue has failed.
     #[boxed(?Send)]
-    pub async fn restore_data(&self, label: &str) -> Result<Replaced> {
+    pub async fn restore_data(&self, label: &str, follows_shares: bool) -> Result<Replaced> {
         let scratch = self.scratch()?;
         let plan =
             self.prepare(&scratch, None, BucketUse::Ignore, self.unwritten_queue(&scratch)).await?.plan().clone();
         let moved = self.move_queue_aside(label).await?;
 
-        // Filling a bucket reads every object that it has, so an intact one is only checked.
-        let prepared = match self.prepare_checked(&scratch, &plan, self.real_queue()).await {
+        // Filling a bucket reads every object without a receipt, and checking it every one that was written recently.
+        let checked =
+            if follows_shares { None } else { self.prepare_checked(&scratch, &plan, self.real_queue()).await };
+        let prepared = match checked {
             Some(checked) => checked,
             None => self.prepare(&scratch, None, BucketUse::Fill, self.real_queue()).await?,
         };
-        let archive = Bucket::open(&self.config.archive)?;
-        let lease = ReaderLease::acquire(&archive, &[(plan.timeline, plan.revision)], self.reporter).await;
-        let report = prepared.run(self.reporter).await;
-        lease.release().await;
+        let report = self.write(prepared, label).await?;
 
-        let report = report?;
-        Ok(Replaced { plan, objects_copied: report.objects_copied, moved, warnings: report.warnings.clone() })
+        let kept_objects = replaced::find(&open_bucket(self.config)?, label).await?;
+        Ok(Replaced {
+            plan,
+            objects_copied: report.objects_copied,
+            moved,
+            kept_objects,
+            warnings: report.warnings.clone(),
+        })
     }
 
     /// Replaces the data directory of the one member that `cluster` writes.
@@ -132,7 +175,27 @@ impl RecoveredPoint<'_> {
         let plan = prepared.plan().clone();
         drop(prepared.without_copies().run(self.reporter).await?);
 
-        Ok(Replaced { plan, objects_copied: 0, moved: staging.install(label)?, warnings: Vec::new() })
+        Ok(Replaced {
+            plan,
+            objects_copied: 0,
+            moved: staging.install(label)?,
+            kept_objects: None,
+            warnings: Vec::new(),
+        })
+    }
+
+    /// Keeps the objects that a restore replaces, and runs it. A lease holds its point in time against retention.
+    async fn write(&self, prepared: PreparedRestore, label: &str) -> Result<RestoreReport> {
+        let (archive, milvus) = (Bucket::open(&self.config.archive)?, open_bucket(self.config)?);
+        let point = (prepared.plan().timeline, prepared.plan().revision);
+        let lease = ReaderLease::acquire(&archive, &[point], self.reporter).await;
+        let kept = replaced::keep(&milvus, label, prepared.replaced_names()).await;
+        let report = match kept {
+            Ok(()) => prepared.run(self.reporter).await,
+            Err(error) => Err(error),
+        };
+        lease.release().await;
+        report
     }
 
     /// The restore that copies nothing, if the bucket has all objects and the metadata is that of `plan`.
@@ -160,8 +223,9 @@ impl RecoveredPoint<'_> {
         let milvus = open_bucket(self.config)?;
         let bucket = if bucket_use == BucketUse::Ignore { Bucket::memory() } else { milvus.bucket };
         let root = Some(milvus.objects_at);
-        let target =
-            ObjectsTarget { bucket, at: root.clone(), from: root, into_existing: bucket_use == BucketUse::Fill };
+        let shard = if let BucketUse::FillShare(share) = bucket_use { Some(share) } else { None };
+        let into_existing = bucket_use == BucketUse::Fill || shard.is_some();
+        let target = ObjectsTarget { bucket, at: root.clone(), from: root, into_existing };
 
         let request = Request {
             at: self.at,
@@ -174,13 +238,18 @@ impl RecoveredPoint<'_> {
             } else {
                 ObjectMode::Restore(target)
             },
-            changes: Some(Changes { keep_queue: self.keeps_queue, queue, ..Changes::default() }),
+            changes: Some(Changes {
+                keep_queue: self.keeps_queue,
+                beside_source: self.is_beside,
+                queue,
+                ..Changes::default()
+            }),
             bump_revision: BUMP_REVISION,
             partial: self.is_partial && bucket_use != BucketUse::Check,
             scratch: scratch.path().to_owned(),
             pin: self.config.pin(&archive).read().ok().flatten(),
             disable_auth: false,
-            shard: None,
+            shard,
             invocation: self.invocation.clone(),
         };
         prepare(&archive, self.identities, request, self.reporter).await

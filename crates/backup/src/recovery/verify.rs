@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::Revision;
+use eyrie_archive::{Revision, TimelineId, UnixMillis};
 use eyrie_milvus::Description;
 use eyrie_milvus::catalog::CollectionState;
 use eyrie_milvus::logical::CollectionName;
@@ -138,6 +138,24 @@ pub async fn await_backup(
             return Err(format!("the archive has no complete point in time at revision {revision} or later"));
         }
         protection.row_log_problem().filter(|_| needs_rows).map_or(Ok(()), Err)
+    };
+    retry(Instant::now(), limit, check).await
+}
+
+/// Waits until the running backup of this timeline has all metadata up to a later time than this one; with
+/// `needs_rows`, also all rows.
+pub(super) async fn await_time(
+    config: &Config,
+    timeline: TimelineId,
+    (time, needs_rows): (UnixMillis, bool),
+    limit: Duration,
+) -> Result<(), String> {
+    let check = async || {
+        let catalog = read_catalog(config).await.map_err(|error| error.what())?;
+        let protection = catalog.protection();
+        let has_rows = !needs_rows || protection.replayed_until_ms() > Some(time);
+        let has_passed = catalog.current().id == timeline && protection.metadata_until_ms > Some(time) && has_rows;
+        if has_passed { Ok(()) } else { Err(format!("the archive ends before {time}")) }
     };
     retry(Instant::now(), limit, check).await
 }

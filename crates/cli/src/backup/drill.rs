@@ -98,7 +98,11 @@ impl Drill {
             false => drill::record(&bucket, &report).await.map_err(|error| error.to_string()),
         };
         self.print_result(&report, recorded.err());
-        if report.ok { DONE } else { FAILED }
+        match (report.ok, report.lacks_key) {
+            (true, _) => DONE,
+            (false, true) => REFUSED,
+            (false, false) => FAILED,
+        }
     }
 
     fn open(&self) -> Result<(Bucket, Identities, DrillRequest)> {

@@ -53,7 +53,7 @@ impl Settings {
         let (data, file) = (std::path::absolute(&options.data)?, options.data.join(FILE));
         let (mut old, mut earlier) = (Value::Null, None);
         if file.exists() {
-            earlier = Some(Config::read(&file)?);
+            earlier = Some(crate::config::read(&file)?);
             old = serde_yaml_ng::from_str(&eyrie_text::read(&file)?)?;
         }
         let (mut new, within) = (old.clone(), |name: &str| Value::from(data.join(name).to_string_lossy()));
@@ -82,7 +82,7 @@ impl Settings {
         }
 
         let text = format!("{HEADER}{}", serde_yaml_ng::to_string(&new)?);
-        let mut config = Config::parse(&text)?;
+        let mut config = crate::config::parse(&text)?;
         let address = config.console.address().ip();
         config.console.listen = options.console_port.map(|port| (address, port).into()).or(config.console.listen);
         if new["agent"]["listen"].is_null() {

@@ -12,7 +12,8 @@ use crate::json::{fields, items, remove_fields, text};
 use crate::limits::{AGENT_CATCH_UP, MILVUS_STOP_GRACE};
 use crate::recover::task::{Member, Order, RECEIVED, Reply, StoreFormat, WORKER_COMMAND};
 use crate::recover::{
-    Access, Journal, Layout, Part, Progress, QueueLayout, Replicas, Site, StoreLayout, StoreProcess, cluster_of,
+    Access, Journal, Layout, Neighbor, Part, Progress, QueueLayout, Replicas, Site, StoreLayout, StoreProcess,
+    cluster_of,
 };
 use crate::settings::{Queue, Storage};
 use crate::{Error, ErrorKind, Result, Tool};
@@ -21,6 +22,7 @@ const JOURNAL_FILE: &str = "eyrie-recovery.json";
 const WORKER_SERVICE: &str = "eyrie-recover";
 /// The label of workers. Its value is the name of the project.
 const RECOVERY_LABEL: &str = "io.eyrie.recovery-of";
+const ONE_MACHINE: &str = "a Compose project has only one machine";
 
 /// A Compose project, with its backup agent.
 #[derive(Debug)]
@@ -80,6 +82,7 @@ impl ComposeSite {
                 _ => QueueLayout::external(&project.settings),
             },
             replicas: Replicas::new(),
+            one_worker_because: Some(ONE_MACHINE),
             status_command: compose.tool().command_line(&["logs", "--tail=20"]),
         };
         Ok(Self { compose, project, agent, layout, member_mounts, folder, _lock: lock })
@@ -213,6 +216,14 @@ impl Site for ComposeSite {
     fn has_volume(&self, member: usize) -> Result<bool> {
         // Compose creates what is missing, and the folder may be on the host of a remote engine.
         Ok(member < self.member_mounts.len())
+    }
+
+    fn neighbors(&self, _named: Option<&str>) -> Result<Vec<Neighbor>> {
+        Ok(Vec::new())
+    }
+
+    fn run_workers(&mut self, _: &[Order], _: Progress<'_>) -> Result<Vec<Reply>> {
+        Err(Error::new(ErrorKind::Unsupported, ONE_MACHINE).advise("add --start-over, and leave out --workers"))
     }
 
     fn run_worker(&mut self, access: Access, _: Option<&str>, order: &Order, progress: Progress<'_>) -> Result<Reply> {

@@ -114,14 +114,27 @@ impl WorkerPod {
             json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}});
     }
 
-    /// The Job that runs this pod once.
-    pub(super) fn into_job(mut self, release: &str) -> Value {
+    /// The Job that runs `count` such pods at the same time, each once. Several ones have an index.
+    pub(super) fn into_job(mut self, release: &str, count: usize) -> Value {
         self.metadata["labels"][RECOVERY_LABEL] = release.into();
+        if count > 1 {
+            // Each node has a network of its own.
+            let selector = json!({"matchLabels": {RECOVERY_LABEL: release}});
+            self.spec["topologySpreadConstraints"] = json!([{
+                "maxSkew": 1,
+                "topologyKey": "kubernetes.io/hostname",
+                "whenUnsatisfiable": "ScheduleAnyway",
+                "labelSelector": selector,
+            }]);
+        }
         json!({
             "apiVersion": "batch/v1",
             "kind": "Job",
             "metadata": {"generateName": "eyrie-recover-", "labels": {RECOVERY_LABEL: release}},
             "spec": {
+                "completionMode": if count > 1 { "Indexed" } else { "NonIndexed" },
+                "completions": count,
+                "parallelism": count,
                 "backoffLimit": 0,
                 "ttlSecondsAfterFinished": JOB_KEPT_SECS,
                 "template": {"metadata": self.metadata, "spec": self.spec},

@@ -12,14 +12,20 @@ use crate::{Error, ErrorKind, Result, Tool};
 pub struct Kubectl {
     tool: Tool,
     namespace: String,
+    context: Option<String>,
 }
 
 impl Kubectl {
     /// Uses this context of the user's configuration, or else the current one.
     pub fn new(namespace: &str, context: Option<&str>) -> Self {
-        let context = context.map(|context| format!("--context={context}"));
-        let tool = Tool::new("kubectl").with(context).with([format!("--namespace={namespace}")]);
-        Self { tool, namespace: namespace.to_owned() }
+        let flag = context.map(|context| format!("--context={context}"));
+        let tool = Tool::new("kubectl").with(flag).with([format!("--namespace={namespace}")]);
+        Self { tool, namespace: namespace.to_owned(), context: context.map(str::to_owned) }
+    }
+
+    /// Another namespace of the same cluster.
+    pub(super) fn in_namespace(&self, namespace: &str) -> Self {
+        Self::new(namespace, self.context.as_deref())
     }
 
     /// The namespace.

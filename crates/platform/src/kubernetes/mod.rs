@@ -4,6 +4,7 @@ mod discover;
 mod job;
 mod kubectl;
 mod layout;
+mod neighbors;
 mod site;
 #[cfg(test)]
 mod tests;

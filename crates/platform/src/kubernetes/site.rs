@@ -6,11 +6,12 @@ use serde_json::{Value, json};
 
 use super::job::{RECOVERY_LABEL, WorkerPod, claim_of};
 use super::layout::{self, MemberVolume, key_of};
-use super::{Kubectl, Mount, Release, Workload, discover, worker};
+use super::{Kubectl, Mount, Release, Workload, discover, neighbors, worker};
 use crate::json::{fields, text};
 use crate::limits::{AGENT_CATCH_UP, MILVUS_STOP_GRACE, REQUEST_TIMEOUT_FLAG};
 use crate::recover::task::{Order, Reply};
-use crate::recover::{Access, Journal, Layout, Part, Progress, Replicas, Site, StoreLayout, wait_until};
+use crate::recover::{Access, Journal, Layout, Neighbor, Part, Progress, Replicas, Site, StoreLayout, wait_until};
+use crate::settings::Storage;
 use crate::{Error, ErrorKind, Result};
 
 /// While a `Milvus` resource has this annotation, its operator changes nothing.
@@ -59,6 +60,8 @@ impl KubernetesSite {
             is_embedded: release.settings.etcd.embedded_dir.is_some(),
             queue: layout::queue_layout(&release),
             replicas: layout::replicas(&release, member_volumes.len()),
+            one_worker_because: matches!(release.settings.storage, Storage::Local { .. })
+                .then_some("Milvus has them on a volume, which one node has"),
             status_command: kubectl.tool().command_line(&["get", "pods"]),
         };
         let milvus_mounts = layout::milvus_mounts(&release);
@@ -241,6 +244,15 @@ impl Site for KubernetesSite {
         Ok(claim["status"]["phase"] == "Bound" && claim["metadata"]["deletionTimestamp"].is_null())
     }
 
+    fn neighbors(&self, named: Option<&str>) -> Result<Vec<Neighbor>> {
+        neighbors::find(&self.kubectl, &self.release, named)
+    }
+
+    fn run_workers(&mut self, orders: &[Order], progress: Progress<'_>) -> Result<Vec<Reply>> {
+        let job = self.worker_pod(Access::Archive, None)?.into_job(&self.release.name, orders.len());
+        worker::run(&self.kubectl, &job, orders, progress)
+    }
+
     fn run_worker(
         &mut self,
         access: Access,
@@ -251,8 +263,8 @@ impl Site for KubernetesSite {
         if let Access::WriteMember(index) = access {
             self.ensure_claim(&self.member_volumes[index])?;
         }
-        let job = self.worker_pod(access, archive_folder)?.into_job(&self.release.name);
-        worker::run(&self.kubectl, &job, order, progress)
+        let job = self.worker_pod(access, archive_folder)?.into_job(&self.release.name, 1);
+        Ok(worker::run(&self.kubectl, &job, std::slice::from_ref(order), progress)?.remove(0))
     }
 }
 

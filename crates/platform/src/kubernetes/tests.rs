@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::settings::{Mode, Storage};
+use crate::settings::{Mode, Queue, Storage};
 
 struct Namespace(Vec<Value>);
 
@@ -105,4 +105,39 @@ fn names_cannot_become_flags_or_selectors() {
         assert!(text.parse::<ReleaseName>().is_err(), "{text}");
     }
     assert_eq!("ns/my-release".parse::<ReleaseName>().unwrap().to_string(), "ns/my-release");
+}
+
+#[test]
+fn what_two_releases_share_is_found_under_any_name_of_a_service() {
+    let endpoint = "r-etcd-0.r-etcd-headless.ns.svc.cluster.local:2379";
+    let old = discover(&namespace(endpoint, vec![deployment("standalone", &chart_container())]), "r").unwrap();
+    let shared = |old: &Release, namespace: &str, change: &dyn Fn(&mut Release)| {
+        let mut new = old.clone();
+        change(&mut new);
+        let placed = neighbors::Placed { namespace, release: &new };
+        neighbors::compare(placed, neighbors::Placed { namespace: "ns", release: old }).shared
+    };
+    assert!(shared(&old, "new", &|_| {}).is_empty());
+    assert_eq!(shared(&old, "ns", &|_| {}), ["the bucket mine with the root path file", "the etcd r-etcd"]);
+
+    for (host, root, is_shared) in [
+        ("r-minio.ns", "file", true),
+        ("R-minio.ns.svc.cluster.local", "file/copy/", true),
+        ("r-minio.ns.svc", "", true),
+        ("r-minio.ns", "files", false),
+    ] {
+        let found = shared(&old, "new", &|new| {
+            let Storage::Bucket(bucket) = &mut new.settings.storage else { panic!() };
+            (bucket.endpoint, bucket.root_path) = (format!("http://{host}:9000"), root.to_owned());
+        });
+        assert_eq!(!found.is_empty(), is_shared, "{host} {root}");
+    }
+
+    let external = |new: &mut Release| (new.store, new.settings.etcd.endpoints) = (None, vec!["r-etcd.ns:2379".into()]);
+    assert_eq!(shared(&old, "new", &external), ["the etcd r-etcd.ns"]);
+
+    let mut on_kafka = old.clone();
+    on_kafka.settings.queue = Queue::Kafka { brokers: vec!["kafka.example.com:9092".into()] };
+    let other_prefix = |new: &mut Release| new.settings.topic_prefix = "new".into();
+    assert_eq!(shared(&on_kafka, "new", &other_prefix), ["the topics on kafka.example.com"]);
 }

@@ -1,5 +1,7 @@
-//! Runs the Job of a worker, and hands it its order through its standard input.
+//! Runs a Job of workers, and hands each its order through its standard input.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -12,15 +14,31 @@ use crate::recover::task::{Order, RECEIVED, Reply};
 use crate::recover::{Progress, wait_until};
 use crate::{Error, ErrorKind, Result};
 
-/// Runs a Job to its end, and deletes it.
-pub(super) fn run(kubectl: &Kubectl, job: &Value, order: &Order, progress: Progress<'_>) -> Result<Reply> {
+/// The annotation with the index of a pod in its Job, from 0.
+const INDEX_ANNOTATION: &str = "batch.kubernetes.io/job-completion-index";
+
+/// Runs a Job with one pod for each order to its end, and deletes it. Returns one reply for each order.
+pub(super) fn run(kubectl: &Kubectl, job: &Value, orders: &[Order], progress: Progress<'_>) -> Result<Vec<Reply>> {
     let created = kubectl.submit("create", job)?;
     let name = text(&created["metadata"]["name"]);
-    let reply = await_pod(kubectl, name, progress).and_then(|pod| converse(kubectl, &pod, order, progress));
+    let (sender, receiver) = mpsc::sync_channel(orders.len());
 
-    // If this fails, the Job is deleted by the next command, or when it has expired.
-    let _ = kubectl.tool().run(&["delete", "job", name, "--wait=false", REQUEST_TIMEOUT_FLAG]);
-    reply
+    std::thread::scope(|scope| {
+        let begin = |index: usize, pod: String| {
+            let sender = sender.clone();
+            scope.spawn(move || {
+                let prefix = if orders.len() > 1 { format!("  worker {}:", index + 1) } else { String::new() };
+                let show = |line: &str| progress(&format!("{prefix}{line}"));
+                let _ = sender.send((index, converse(kubectl, &pod, &orders[index], &show)));
+            });
+        };
+        let workers = Workers { kubectl, job: name, receiver, begun: BTreeSet::new(), replies: BTreeMap::new() };
+        let replies = workers.collect(orders.len(), begin, progress);
+
+        // This ends the other workers after a failure. If it fails, the next command deletes the Job, or it expires.
+        let _ = kubectl.tool().run(&["delete", "job", name, "--wait=false", REQUEST_TIMEOUT_FLAG]);
+        replies
+    })
 }
 
 /// Deletes the Jobs with these labels, and waits until their pods are gone.
@@ -35,37 +53,77 @@ pub(super) fn end_all(kubectl: &Kubectl, selector: &str, timeout: Duration) -> R
     })
 }
 
-/// Waits until the worker's container has started, and returns the name of its pod.
-fn await_pod(kubectl: &Kubectl, job: &str, progress: Progress<'_>) -> Result<String> {
-    let began = Instant::now();
-    let mut reported = String::new();
-    let started = wait_until(WORKER_START_LIMIT, || {
-        let pods = kubectl.list("pods", &format!("job-name={job}"))?;
-        let pod = pods.first().unwrap_or(&Value::Null);
-        let state = state_of(pod);
-        if state["running"].is_object() || state["terminated"].is_object() {
-            return Ok(Ok(text(&pod["metadata"]["name"]).to_owned()));
-        }
+/// The pods of one Job, by their index.
+struct Workers<'a> {
+    kubectl: &'a Kubectl,
+    job: &'a str,
+    receiver: mpsc::Receiver<(usize, Result<Reply>)>,
+    /// Those that are being given their order, or have it.
+    begun: BTreeSet<usize>,
+    replies: BTreeMap<usize, Reply>,
+}
 
-        let conditions =
-            items(&pod["status"]["conditions"]).iter().filter(|condition| condition["type"] == "PodScheduled");
-        let mut causes = conditions
-            .map(|condition| &condition["message"])
-            .chain([&state["waiting"]["message"], &state["waiting"]["reason"]]);
-        let cause = causes.find_map(Value::as_str).unwrap_or("it has no pod");
-        let missing = format!("the Job {job} has not started: {cause}");
-        if began.elapsed() > WAIT_REPORTED_AFTER && missing != reported {
-            progress(&format!("  {missing}"));
-            reported.clone_from(&missing);
+impl Workers<'_> {
+    /// Calls `begin` with the index and the name of each pod once it runs, and waits for all replies.
+    fn collect(mut self, count: usize, begin: impl Fn(usize, String), progress: Progress<'_>) -> Result<Vec<Reply>> {
+        let mut waiting_since = Instant::now();
+        let mut reported = String::new();
+        wait_until(Duration::MAX, || {
+            for (index, reply) in self.receiver.try_iter() {
+                self.replies.insert(index, reply?);
+            }
+            let Some(cause) = self.begin_started(count, &begin)? else { return Ok(Ok(())) };
+
+            // A full cluster has room for the next pod only when another one ends.
+            if self.replies.len() < self.begun.len() {
+                waiting_since = Instant::now();
+            }
+            let missing = format!("the Job {} has not started: {cause}", self.job);
+            if waiting_since.elapsed() > WORKER_START_LIMIT {
+                return Err(self.not_started(&missing));
+            }
+            if waiting_since.elapsed() > WAIT_REPORTED_AFTER && missing != reported {
+                progress(&format!("  {missing}"));
+                reported.clone_from(&missing);
+            }
+            Ok(Err(missing))
+        })?;
+
+        for (index, reply) in self.receiver.iter().take(count - self.replies.len()) {
+            self.replies.insert(index, reply?);
         }
-        Ok(Err(missing))
-    });
-    started.map_err(|error| {
-        let events = kubectl.tool().command_line(&["get", "events"]);
-        error.advise(format!(
+        Ok(self.replies.into_values().collect())
+    }
+
+    /// Returns why a pod has not started; none if all have.
+    fn begin_started(&mut self, count: usize, begin: &impl Fn(usize, String)) -> Result<Option<String>> {
+        let mut cause = "it has no pod".to_owned();
+        for pod in &self.kubectl.list("pods", &format!("job-name={}", self.job))? {
+            let index: usize = text(&pod["metadata"]["annotations"][INDEX_ANNOTATION]).parse().unwrap_or(0);
+            let state = state_of(pod);
+            if state["running"].is_object() || state["terminated"].is_object() {
+                if index < count && self.begun.insert(index) {
+                    begin(index, text(&pod["metadata"]["name"]).to_owned());
+                }
+                continue;
+            }
+
+            let conditions =
+                items(&pod["status"]["conditions"]).iter().filter(|condition| condition["type"] == "PodScheduled");
+            let mut causes = conditions
+                .map(|condition| &condition["message"])
+                .chain([&state["waiting"]["message"], &state["waiting"]["reason"]]);
+            causes.find_map(Value::as_str).unwrap_or("its pod is being created").clone_into(&mut cause);
+        }
+        Ok((self.begun.len() < count).then_some(cause))
+    }
+
+    fn not_started(&self, missing: &str) -> Error {
+        let events = self.kubectl.tool().command_line(&["get", "events"]);
+        Error::new(ErrorKind::Timeout, format!("after {} s, {missing}", WORKER_START_LIMIT.as_secs())).advise(format!(
             "see why with `{events}`. Delete the claim of a member whose volume is lost. Then run this command again"
         ))
-    })
+    }
 }
 
 /// Sends the order, and returns the reply. The worker goes on if the connection breaks; its log then has the reply.

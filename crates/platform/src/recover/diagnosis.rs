@@ -35,12 +35,29 @@ impl Case<'_> {
         if self.is_half_restored {
             return self.restore("an unfinished recovery has changed Milvus's data".to_owned());
         }
+        if let Some(old) = &self.options.choice.beside {
+            return self.diagnose_copy(old);
+        }
         match (&self.findings.live, &self.options.choice.at) {
             (Err(why), Some(_)) => self.restore(format!("the store does not respond ({why})")),
             (Ok(_), Some(_)) => self.restore("--at asks for a rollback".to_owned()),
             (Err(why), None) => self.diagnose_silent_store(why),
             (Ok(live), None) => self.diagnose_serving_store(live),
         }
+    }
+
+    /// Whatever their addresses are, a store or a bucket with data may be that of the old Milvus.
+    fn diagnose_copy(&self, old: &str) -> Result<Diagnosis> {
+        let name = &self.layout.name;
+        let used = match &self.findings.live {
+            Ok(live) if !live.collections.is_empty() => "its store has collections",
+            _ if self.findings.is_bucket_used => "its bucket has rows below its root path",
+            _ => return self.restore(format!("--beside asks for a copy of {old}")),
+        };
+        Err(refusal(format!("--beside needs a new and empty Milvus, but {name} is not: {used}")).advise(format!(
+            "if these may be the data of {old}, stop {name} NOW. Install it again with an empty bucket and an empty \
+             etcd, and run `eyrie backup init` for it with --replace"
+        )))
     }
 
     fn diagnose_silent_store(&self, why: &str) -> Result<Diagnosis> {
@@ -149,6 +166,18 @@ impl Case<'_> {
             None => return Err(because(refusal("the archive was not read").advise("add --at latest"))),
         };
 
+        if let [archived] = &preview.roots[..]
+            && *archived != self.layout.root
+        {
+            let (archived, own) = (printable(archived), printable(&self.layout.root));
+            return Err(refusal(format!(
+                "the archive has the Milvus at the root path {archived}, and this one uses {own}"
+            ))
+            .advise(format!(
+                "if that is the right archive, set etcd.rootPath to {archived} in Milvus and in the agent"
+            )));
+        }
+
         let live = self.findings.live.as_ref().ok();
         let mut roots = preview.roots.iter().chain(live.into_iter().flat_map(|live| &live.roots));
         if let Some(other) = roots.find(|root| **root != self.layout.root) {
@@ -180,7 +209,7 @@ impl Case<'_> {
     }
 }
 
-fn refusal(cause: impl Into<String>) -> Error {
+pub(super) fn refusal(cause: impl Into<String>) -> Error {
     Error::new(ErrorKind::Unsupported, cause).safe("Nothing was changed")
 }
 

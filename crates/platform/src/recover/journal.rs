@@ -60,6 +60,13 @@ pub enum Step {
     Stop(Part),
     /// Ends the command, unless the user has emptied the queue by this imperative sentence.
     AwaitEmptyQueue(String),
+    /// Lets several workers copy the objects. The next step completes their work.
+    CopyShares {
+        /// Their number.
+        workers: u32,
+        /// The revision that needs the objects; none for the running store.
+        revision: Option<i64>,
+    },
     /// Copies the objects that the store needs.
     Heal,
     /// Restores objects and queue, and fixes the revision for the members.
@@ -105,6 +112,7 @@ impl Journal {
             Diagnosis::Objects(lines) => {
                 journal.summary = report::summarize_damage(lines);
                 journal.steps = healing_steps(layout);
+                journal.share_copying(&Step::Heal, None);
                 let losses = [&findings.archive.loss, &findings.archive.queue_loss].into_iter().flatten();
                 journal
                     .warnings
@@ -112,15 +120,27 @@ impl Journal {
             }
             Diagnosis::Restore(reason, preview) => {
                 let has_data = findings.live.as_ref().is_ok_and(|live| live.is_archived && !live.lacks_queue);
-                journal.point = Some(Point { timeline: Some(preview.timeline), ..requested_point(layout, options) });
+                let at = preview.fixed_at.clone().or_else(|| options.absolute_at.clone());
+                journal.point =
+                    Some(Point { at, timeline: Some(preview.timeline), ..requested_point(layout, options) });
                 journal.undo_timeline = (has_data && !case.is_half_restored).then_some(findings.archive.timeline);
                 journal.summary = report::summarize_restore(case, reason, preview, journal.format);
                 journal.lost = report::list_losses(case, preview);
                 journal.warnings = report::list_warnings(case, preview);
                 journal.steps = restoring_steps(layout, &options.choice);
+                if !preview.has_objects {
+                    journal.share_copying(&Step::RestoreData, Some(preview.revision));
+                }
             }
         }
         Some(journal)
+    }
+
+    /// Adds the step of several workers before `last`, if the user has asked for them.
+    fn share_copying(&mut self, last: &Step, revision: Option<i64>) {
+        if let (Some(workers), Some(at)) = (self.choice.workers, self.steps.iter().position(|step| step == last)) {
+            self.steps.insert(at, Step::CopyShares { workers, revision });
+        }
     }
 
     /// A name for what this recovery moves aside, and for the cluster that it founds.
@@ -133,9 +153,15 @@ impl Journal {
         self.steps.iter().take(self.done + 1).any(|reached| reached == step)
     }
 
+    /// Whether a step that writes data has been reached.
+    fn has_written(&self) -> bool {
+        let mut reached = self.steps.iter().take(self.done + 1);
+        reached.any(|step| matches!(step, Step::CopyShares { .. } | Step::Heal | Step::RestoreData))
+    }
+
     /// Whether data may have been replaced, and Milvus has not been started on it.
     pub(super) fn is_half_restored(&self) -> bool {
-        self.has_reached(&Step::RestoreData) && !self.has_reached(&Step::Start(Part::Milvus))
+        self.point.is_some() && self.has_written() && !self.has_reached(&Step::Start(Part::Milvus))
     }
 
     /// Whether it was interrupted in its first step, so that Milvus may have gone on as if nothing had happened.
@@ -169,7 +195,7 @@ impl Journal {
                 .advise("to give it up, and to examine Milvus again, add --start-over"))
         };
         // until data is replaced, a rollback must be asked for each time
-        let has_written = self.has_reached(&Step::RestoreData) || self.has_reached(&Step::Heal);
+        let has_written = self.has_written();
         if options.choice != self.choice && (options.choice != Choice::default() || !has_written) {
             return refuse("it was begun with other flags; repeat the command that began it");
         }
@@ -199,6 +225,7 @@ pub(super) fn requested_point(layout: &Layout, options: &Options) -> Point {
             QueueLayout::Rocksmq(path) => Some(path.clone()),
             QueueLayout::Temporary | QueueLayout::External(_) => None,
         },
+        is_beside: options.choice.beside.is_some(),
     }
 }
 
@@ -229,6 +256,8 @@ fn restoring_steps(layout: &Layout, choice: &Choice) -> Vec<Step> {
     if !layout.is_embedded {
         steps.extend([Step::Start(Part::Store), Step::AwaitStore]);
     }
-    steps.extend([Step::Start(Part::Milvus), Step::Start(Part::Agent), Step::Verify]);
+    steps.push(Step::Start(Part::Milvus));
+    steps.extend(choice.beside.is_none().then_some(Step::Start(Part::Agent)));
+    steps.push(Step::Verify);
     steps
 }

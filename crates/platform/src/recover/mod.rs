@@ -5,11 +5,12 @@
 //! ```
 //! A *worker* is a container like the backup agent's that executes one [`Task`]. Only workers read the archive and
 //! write data. The [`Journal`] counts the completed steps, and each step can be repeated, so a recovery continues
-//! after any interruption. `diagnosis`, `journal`, `member` and `report` are free of I/O; `run` drives a [`Site`].
+//! after any interruption. Only `run` has I/O; it drives a [`Site`].
 
 mod diagnosis;
 mod journal;
 mod member;
+mod neighbors;
 mod report;
 mod run;
 mod site;
@@ -21,6 +22,7 @@ use std::time::Duration;
 
 pub use journal::{Journal, Step};
 pub(crate) use member::{StoreProcess, cluster_of};
+pub use neighbors::Neighbor;
 pub use report::Report;
 pub use run::{Prepared, Recovery};
 use serde::{Deserialize, Serialize};
@@ -65,6 +67,10 @@ pub struct Choice {
     pub keeps_queue: bool,
     /// The store's server, if its image does not show it.
     pub format: Option<StoreFormat>,
+    /// The number of workers that copy the objects, if there are several.
+    pub workers: Option<u32>,
+    /// The Milvus that keeps the archive, while this one becomes a copy.
+    pub beside: Option<String>,
 }
 
 impl Options {

@@ -36,6 +36,7 @@ impl Report {
     pub(super) fn new(journal: Journal, checks: Verified, options: &Options) -> Self {
         let undo = match journal.undo_timeline {
             Some(timeline) => Some(options.command(&["--timeline", &timeline.to_string(), "--at", "latest"])),
+            None if journal.choice.beside.is_some() => Some(format!("uninstall {}", journal.site)),
             None if journal.moved.is_empty() => None,
             None => {
                 Some("stop Milvus, the agent and the store, and put these files back in place of the new ones".into())
@@ -100,11 +101,12 @@ impl fmt::Display for Step {
             Self::Stop(part) => write!(f, "stop {}", name(part)),
             Self::Start(part) => write!(f, "start {}", name(part)),
             Self::AwaitEmptyQueue(instruction) => write!(f, "wait for you to {instruction}"),
+            Self::CopyShares { workers, .. } => write!(f, "copy objects with {workers} workers"),
             Self::Heal => f.write_str("copy the missing objects from the archive"),
             Self::RestoreData => f.write_str("restore missing objects, and prepare the message queue"),
             Self::RestoreMember(name) => write!(f, "restore the member {name}, and move its present data aside"),
             Self::AwaitStore => f.write_str("check that the store serves the restored data"),
-            Self::Verify => f.write_str("count the rows, search, and check that the backup continues"),
+            Self::Verify => f.write_str("count the rows, search, and check the backup if its agent was started"),
         }
     }
 }
@@ -179,6 +181,19 @@ pub(super) fn list_warnings(case: &Case<'_>, preview: &Preview) -> Vec<String> {
     }
     if case.members_with_data > 0 {
         warnings.push("a member still has data, which may be newer than the archive's. It is moved aside".to_owned());
+    }
+
+    let (Some(old), name) = (&case.options.choice.beside, &case.layout.name) else { return warnings };
+    warnings.push(format!(
+        "{name} has NO BACKUP: the archive stays that of {old}, so its own agent stays stopped. To protect it, run `eyrie \
+         backup init` for it with another --archive and --replace; or stop the agent of {old} for good, and run `init` \
+         with this archive and --continue-archive"
+    ));
+    if matches!(case.layout.queue, QueueLayout::External(_)) {
+        warnings.push(format!(
+            "the queues of {name} and {old} were compared only by their addresses. Before you empty one, make sure that it \
+             is not that of {old}"
+        ));
     }
     warnings
 }

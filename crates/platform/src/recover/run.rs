@@ -2,10 +2,10 @@
 
 use serde::de::DeserializeOwned;
 
-use super::diagnosis::{Case, unsupported_store};
+use super::diagnosis::{Case, refusal, unsupported_store};
 use super::journal::requested_point;
 use super::task::{Findings, Order, PROTOCOL, Point, Task, Verified, Written};
-use super::{Access, Journal, Options, Part, Progress, Report, Site, Step, StoreLayout, cluster_of};
+use super::{Access, Journal, Options, Part, Progress, Report, Site, Step, StoreLayout, cluster_of, neighbors};
 use crate::{Error, ErrorKind, Result};
 
 /// One command's work on a Milvus.
@@ -44,6 +44,10 @@ impl Recovery<'_> {
             return Ok(Prepared::Plan(Box::new(journal.clone())));
         }
 
+        let found = self.site.neighbors(self.options.choice.beside.as_deref())?;
+        neighbors::check(&self.site.layout().name, &found, self.options)?;
+        self.check_workers(self.site.layout().one_worker_because)?;
+
         (self.progress)("examining the store, the bucket, the queue and the archive");
         let is_interrupted = |journal: &Journal| journal.is_half_restored() && !journal.is_abandoned(self.options);
         let is_half_restored = !is_milvus_started && unfinished.as_ref().is_some_and(is_interrupted);
@@ -57,6 +61,8 @@ impl Recovery<'_> {
         }
         let point = requested_point(self.site.layout(), &options);
         let findings: Findings = self.ask(Access::ReadMilvus, None, Task::Examine(point))?;
+        self.check_workers(findings.archive.folder.as_ref().map(|_| "the archive is a folder, which one node has"))?;
+        self.check_writer(&findings)?;
         let is_doubtful = findings.live.is_err() && options.absolute_at.is_none();
         let members_with_data = if is_doubtful { self.count_members_with_data()? } else { 0 };
 
@@ -95,9 +101,14 @@ impl Recovery<'_> {
                 Step::Stop(part) => self.site.stop(*part)?,
                 Step::Start(part) => self.site.start(*part, &journal.replicas)?,
                 Step::AwaitEmptyQueue(instruction) => self.check_queue_empty(&mut journal, instruction)?,
-                Step::Heal => self.write_data(&mut journal, Task::Heal)?,
+                Step::CopyShares { workers, revision } => self.copy_shares(&mut journal, *workers, *revision)?,
+                Step::Heal => {
+                    let task = Task::Heal { label: journal.label() };
+                    self.write_data(&mut journal, task)?;
+                }
                 Step::RestoreData => {
-                    let task = Task::RestoreData { point: point_of(&journal)?, label: journal.label() };
+                    let follows_shares = journal.steps.iter().any(|step| matches!(step, Step::CopyShares { .. }));
+                    let task = Task::RestoreData { point: point_of(&journal)?, label: journal.label(), follows_shares };
                     self.write_data(&mut journal, task)?;
                 }
                 Step::RestoreMember(name) => self.restore_member(&mut journal, name)?,
@@ -111,6 +122,26 @@ impl Recovery<'_> {
             journal.done += 1;
             self.site.write_journal(&journal)?;
         }
+    }
+
+    fn check_workers(&self, obstacle: Option<&str>) -> Result<()> {
+        match (self.options.choice.workers, obstacle) {
+            (Some(_), Some(why)) => Err(refusal(format!("several workers cannot copy the objects: {why}"))
+                .advise("leave out --workers; one worker copies many objects at a time")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses an archive that grows although this Milvus's agent is stopped: the last step would start a second one.
+    fn check_writer(&mut self, findings: &Findings) -> Result<()> {
+        let starts_agent = self.options.choice.beside.is_none();
+        if !findings.archive.was_just_written || !starts_agent || self.site.is_started(Part::Agent)? {
+            return Ok(());
+        }
+        (self.progress)("checking for up to a minute that no other agent writes to the archive");
+        let writer: Option<String> =
+            self.ask(Access::Archive, findings.archive.folder.as_deref(), Task::WatchArchive)?;
+        writer.map_or(Ok(()), |writer| Err(neighbors::unknown_writer(&writer)))
     }
 
     /// Stops what must be stopped now, since another tool may have started it between two commands.
@@ -136,7 +167,7 @@ impl Recovery<'_> {
 
         let cause = "Milvus is stopped now, and needs an empty message queue, which this command cannot move aside";
         Err(Error::new(ErrorKind::Failed, cause)
-            .advise(format!("{instruction}; then run {}", self.options.command(&["--queue-is-empty"]))))
+            .advise(format!("{instruction}; then run this command again with --queue-is-empty")))
     }
 
     fn count_members_with_data(&mut self) -> Result<usize> {
@@ -151,13 +182,29 @@ impl Recovery<'_> {
         Ok(count)
     }
 
+    fn copy_shares(&mut self, journal: &mut Journal, count: u32, revision: Option<i64>) -> Result<()> {
+        self.check_stopped(journal)?;
+        // Each worker must see the same objects, so `latest` won't do.
+        let point = journal.point.clone().map(|point| Point { at: revision.map(|at| at.to_string()), ..point });
+        let task = |number| Task::CopyShare { point: point.clone(), label: journal.label(), number, count };
+        let orders: Vec<Order> = (1..=count).map(|number| self.order(task(number))).collect();
+
+        for reply in self.site.run_workers(&orders, self.progress)? {
+            journal.objects_copied += reply.parse::<Written>()?.objects_copied;
+        }
+        Ok(())
+    }
+
     fn write_data(&mut self, journal: &mut Journal, task: Task) -> Result<()> {
         self.check_stopped(journal)?;
         let written: Written = self.ask(Access::WriteMilvus, journal.archive_folder.as_deref(), task)?;
 
         journal.restored = written.metadata;
-        journal.objects_copied = written.objects_copied;
+        journal.objects_copied += written.objects_copied;
         journal.moved.extend(written.moved.iter().map(|path| format!("Milvus: {path}")));
+        journal
+            .moved
+            .extend(written.kept_objects.map(|folder| format!("objects that differed from the archive's: {folder}")));
         for warning in written.warnings {
             if !journal.warnings.contains(&warning) {
                 journal.warnings.push(warning);
@@ -217,13 +264,23 @@ impl Recovery<'_> {
     }
 
     fn outdated(&self, cause: &str) -> Error {
-        Error::new(ErrorKind::Failed, cause).advise(format!("run {}", self.options.command(&["--start-over"])))
+        // The agent of the old Milvus goes on writing.
+        let at = if self.options.choice.beside.is_some() { ", and with a past time in --at" } else { "" };
+        Error::new(ErrorKind::Failed, cause).advise(format!("run this command again with --start-over{at}"))
     }
 
     fn ask<T: DeserializeOwned>(&mut self, access: Access, archive_folder: Option<&str>, task: Task) -> Result<T> {
+        let order = self.order(task);
+        self.site.run_worker(access, archive_folder, &order, self.progress)?.parse()
+    }
+
+    fn order(&self, task: Task) -> Order {
         let layout = self.site.layout();
-        let needs_keys = !matches!(task, Task::InspectMember { .. } | Task::AwaitStore { .. } | Task::Verify(None));
-        let order = Order {
+        let needs_keys = !matches!(
+            task,
+            Task::InspectMember { .. } | Task::WatchArchive | Task::AwaitStore { .. } | Task::Verify(None)
+        );
+        Order {
             protocol: PROTOCOL,
             keys: if needs_keys { self.options.keys.expose().to_owned() } else { String::new() },
             flags: self.options.flags.clone(),
@@ -231,8 +288,7 @@ impl Recovery<'_> {
             address: layout.address.clone(),
             timeout_secs: self.options.timeout.as_secs(),
             task,
-        };
-        self.site.run_worker(access, archive_folder, &order, self.progress)?.parse()
+        }
     }
 }
 

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::Journal;
 use super::task::{Member, Order, Reply, StoreFormat};
+use super::{Journal, Neighbor};
 use crate::limits::{POLL_FIRST, POLL_MAX};
 use crate::{Error, ErrorKind, Result};
 
@@ -69,6 +69,18 @@ pub trait Site {
     /// The platform does not respond.
     fn has_volume(&self, member: usize) -> Result<bool>;
 
+    /// The Milvus with this name, and those others whose agents are known to have the same archive.
+    ///
+    /// # Errors
+    /// The named one is not found.
+    fn neighbors(&self, named: Option<&str>) -> Result<Vec<Neighbor>>;
+
+    /// Runs one worker for each order, at the same time and with [`Access::Archive`]. The replies are in that order.
+    ///
+    /// # Errors
+    /// As [`Site::run_worker`], or see [`Layout::one_worker_because`].
+    fn run_workers(&mut self, orders: &[Order], progress: Progress<'_>) -> Result<Vec<Reply>>;
+
     /// Runs a worker to its end. It can read `archive_folder`.
     ///
     /// # Errors
@@ -126,6 +138,8 @@ pub struct Layout {
     pub queue: QueueLayout,
     /// The sizes of the workloads now; for a stopped part, the sizes that it needs.
     pub replicas: Replicas,
+    /// Why several workers cannot copy the objects; none if they can.
+    pub one_worker_because: Option<&'static str>,
     /// The command that shows why Milvus or the store does not run.
     pub status_command: String,
 }

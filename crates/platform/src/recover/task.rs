@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Error, ErrorKind, Result};
 
 /// The version of these messages. A worker refuses any other.
-pub const PROTOCOL: u32 = 1;
+pub const PROTOCOL: u32 = 2;
 /// The command of a worker. It reads an [`Order`] from its standard input.
 pub const WORKER_COMMAND: [&str; 5] = ["eyrie", "backup", "recover-worker", "--config", crate::AGENT_CONFIG];
 /// The line that a worker logs when it has its order.
@@ -42,14 +42,32 @@ pub enum Task {
         /// The directory.
         data_dir: String,
     },
+    /// Replies with the name of the agent that is writing to the archive, or with null once none can be.
+    WatchArchive,
     /// Copies the objects that the running store needs. Replies with [`Written`].
-    Heal,
+    Heal {
+        /// A part of the names of what is moved aside.
+        label: String,
+    },
+    /// Copies a share of the objects. Replies with [`Written`].
+    CopyShare {
+        /// The point in time that needs them, with its revision; none for the running store.
+        point: Option<Point>,
+        /// A part of the names of what is moved aside.
+        label: String,
+        /// The share, from 1 to `count`.
+        number: u32,
+        /// The number of shares.
+        count: u32,
+    },
     /// Restores objects and queue. Replies with [`Written`].
     RestoreData {
         /// What is restored.
         point: Point,
         /// A part of the names of what is moved aside.
         label: String,
+        /// Whether [`Task::CopyShare`] has left receipts, so that its objects need not be read.
+        follows_shares: bool,
     },
     /// Replaces the content of a data directory. Replies with [`Written`].
     RestoreMember {
@@ -86,6 +104,8 @@ pub struct Point {
     pub keeps_queue: bool,
     /// The folder of Milvus's queue, if that is a rocksmq on a volume.
     pub rocksmq: Option<String>,
+    /// The archive stays that of another Milvus, which may be running.
+    pub is_beside: bool,
 }
 
 /// A member of the store.
@@ -118,6 +138,8 @@ pub struct Findings {
     pub archive: Archive,
     /// What a restore would give; none if nothing suggests one.
     pub preview: Option<Result<Preview, Failure>>,
+    /// Whether Milvus's bucket has rows; examined only for [`Point::is_beside`].
+    pub is_bucket_used: bool,
 }
 
 /// Milvus according to its running store.
@@ -174,6 +196,8 @@ pub struct Archive {
     pub collection_count: u64,
     /// Its folder, if it is not in a bucket.
     pub folder: Option<String>,
+    /// Whether an agent has written to it within the last minute.
+    pub was_just_written: bool,
     /// A large loss of collections.
     pub loss: Option<Loss>,
     /// A recent loss of messages in the queue.
@@ -198,6 +222,8 @@ pub struct Preview {
     pub timeline: u32,
     /// The revision.
     pub revision: i64,
+    /// The time that replaces `latest`, if the archive goes on growing.
+    pub fixed_at: Option<String>,
     /// Its time.
     pub time: String,
     /// The time up to which all writes are restored, if the archive has a row log.
@@ -227,6 +253,8 @@ pub struct Written {
     pub objects_copied: u64,
     /// Where the previous files are now.
     pub moved: Vec<String>,
+    /// The folder in Milvus's bucket with the previous content of replaced objects, if there are any.
+    pub kept_objects: Option<String>,
     /// What the user must know.
     pub warnings: Vec<String>,
 }

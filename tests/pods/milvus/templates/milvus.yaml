@@ -18,13 +18,13 @@ data:
     metastore:
       type: etcd
     minio:
-      address: {{ $release }}-minio
+      address: {{ .Values.minio.address | default (printf "%s-minio" $release) }}
       port: 9000
       accessKeyID: minioadmin
       secretAccessKey: minioadmin
       useSSL: false
       bucketName: milvus-bucket
-      rootPath: file
+      rootPath: {{ .Values.minio.rootPath }}
       useIAM: false
       useVirtualHost: false
     mq:

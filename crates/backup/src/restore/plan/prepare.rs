@@ -14,7 +14,7 @@ use super::metadata::Metadata;
 use super::objects::ObjectTarget;
 use super::planner::Planner;
 use super::point::{self, ChosenPoint};
-use super::{MovedFiles, PlannedObjects, RestorePlan, login, metadata, private_keys};
+use super::{MovedFiles, ObjectAction, PlannedObjects, RestorePlan, login, metadata, private_keys};
 use crate::repository::{catalog, key_rings};
 use crate::restore::execute::is_damage;
 use crate::restore::findings::{ObjectFindings, Owners};
@@ -62,6 +62,12 @@ impl PreparedRestore {
     pub fn wanted(&self) -> impl Iterator<Item = Entry> + use<> {
         let moved = self.moved.clone();
         self.objects.clone().into_iter().map(move |(_, object)| moved.archived(object.entry))
+    }
+
+    /// The names in the target bucket whose present content is replaced.
+    pub(crate) fn replaced_names(&self) -> impl Iterator<Item = String> {
+        let replaced = self.objects.values().filter(|object| object.action == ObjectAction::Replace);
+        replaced.filter_map(|object| Some(ObjectTarget::of_resolved(self.target.as_ref()?).name(&object.entry.source)))
     }
 
     /// The record of the full snapshot.

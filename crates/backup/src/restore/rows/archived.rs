@@ -131,7 +131,8 @@ impl RowSource<'_> {
         let is_complete = reach.complete_ms >= wanted_ms || reach.gap.is_none() && reach.log.mark.until_ms >= wanted_ms;
         let until_ms = if is_complete { wanted_ms } else { until_ms.unwrap_or(checkpoint_ms).min(wanted_ms) };
         let is_overtaken = stored_ms > reach.complete_ms && self.revision > reach.log.mark.revision;
-        warnings.extend(self.describe_end(&reach, wanted_ms, is_overtaken).filter(|_| !is_complete));
+        let until_ms = UnixMillis(until_ms.0.saturating_sub_unsigned(skew_ms.unwrap_or(0)));
+        warnings.extend(self.describe_end(&reach, (until_ms, wanted_ms), is_overtaken).filter(|_| !is_complete));
         Ok(Some(ArchivedRows {
             positions,
             replay,
@@ -139,7 +140,7 @@ impl RowSource<'_> {
             kind: kind_of(&reach.log.start.queue)?,
             is_streaming: reach.log.start.is_streaming,
             cut_ms: reach.complete_ms,
-            until_ms: UnixMillis(until_ms.0.saturating_sub_unsigned(skew_ms.unwrap_or(0))),
+            until_ms,
             unread,
             consistent_revision: Some(reach.log.mark.revision)
                 .filter(|_| is_overtaken && is_recent(&reach) && !self.promises_more()),
@@ -199,7 +200,12 @@ impl RowSource<'_> {
     }
 
     /// The warning about a log that ends before the wanted time; `None` for the end of a log that is current.
-    fn describe_end(&self, reach: &RowReach<'_>, wanted_ms: UnixMillis, is_overtaken: bool) -> Option<String> {
+    fn describe_end(
+        &self,
+        reach: &RowReach<'_>,
+        (until_ms, wanted_ms): (UnixMillis, UnixMillis),
+        is_overtaken: bool,
+    ) -> Option<String> {
         let is_current = wanted_ms == END && self.at_ms.since(reach.log.mark.until_ms) <= ROWS_CURRENT_MS;
         let cause = reach.gap.clone().or_else(|| self.gap());
         if is_current && !is_overtaken && cause.is_none() {
@@ -208,9 +214,8 @@ impl RowSource<'_> {
 
         let cause = cause.map(|gap| format!(" ({gap})")).unwrap_or_default();
         Some(format!(
-            "the row log ends at {}{cause}. Later writes are restored only as far as Milvus had flushed them, so an \
-             upsert may lack its delete or its insert",
-            reach.complete_ms
+            "the row log ends at {until_ms}{cause}. Later writes are restored only as far as Milvus had flushed them, so an \
+             upsert may lack its delete or its insert"
         ))
     }
 

@@ -206,8 +206,8 @@ fn apply(prepared: &Prepared) -> Result<i32> {
     if plan.awaits_recovery {
         line(
             "\nNOT PROTECTED: the archive has backups, and this Milvus has no collections. The agent is installed, but stopped.\n  \
-             Next: to restore these backups, run `eyrie backup recover`. To continue the archive with this empty Milvus, add \
-             --continue-archive. For another Milvus, name another archive and add --replace.",
+             Next: to restore these backups, run `eyrie backup recover`; with --beside, if their Milvus still exists. To \
+             continue the archive with this empty Milvus, add --continue-archive. For another Milvus, name another archive and add --replace.",
         );
         return Ok(FAILED);
     }

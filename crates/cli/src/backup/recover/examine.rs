@@ -29,7 +29,8 @@ impl Worker {
             point.at.is_some() || !live.as_ref().is_ok_and(|live| !live.collections.is_empty() && !live.lacks_queue);
         let preview =
             if is_needed { Some(self.preview(point, &state).await.map_err(|error| failure(&error))) } else { None };
-        Ok(Findings { live, archive: self.describe_archive(state), preview })
+        let is_bucket_used = point.is_beside && recovery::has_rows(&self.config).await?;
+        Ok(Findings { live, archive: self.describe_archive(state), preview, is_bucket_used })
     }
 
     async fn examine_live(&self, store: &LiveStore, state: &ArchiveState, point: &Point) -> Result<Live> {
@@ -56,7 +57,7 @@ impl Worker {
                 Err(why) => live.problem = Some(format!("{}: {why}", collection.name)),
             }
         }
-        if collections.is_empty() {
+        if collections.is_empty() || point.is_beside {
             return Ok(live);
         }
 
@@ -108,11 +109,21 @@ impl Worker {
             recovered.timeline = recovered.timeline.or(Some(state.last_used));
         }
 
-        let plan = recovered.plan().await?;
+        let (mut plan, mut fixed_at) = (recovered.plan().await?, None);
+        let is_growing = point.is_beside && state.was_just_written && plan.timeline == state.current;
+        if is_growing
+            && recovered.at == PointInTime::Latest
+            && let Some(fixed) = recovered.fix_time(&plan, ARCHIVED_WITHIN).await
+            && let PointInTime::Time(time) = recovered.at
+        {
+            (plan, fixed_at) = (fixed, Some(time.to_string()));
+        }
+
         let restored_roots = plan.milvus.iter().map(|milvus| milvus.root.clone());
         Ok(Preview {
             timeline: plan.timeline.0,
             revision: plan.revision.0,
+            fixed_at,
             time: plan.at_ms.to_string(),
             rows_until: plan.rows.as_ref().map(|rows| rows.until_ms.to_string()),
             collections: Expected::of_plan(&plan).iter().map(collection).collect(),
@@ -140,6 +151,7 @@ impl Worker {
                 BucketUrl::File(path) => Some(path.display().to_string()),
                 _ => None,
             },
+            was_just_written: state.was_just_written,
             loss,
             queue_loss: state.queue_loss.map(|(until_ms, what)| Loss { what, timeline, at: until_ms.to_string() }),
         }

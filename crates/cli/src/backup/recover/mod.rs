@@ -13,6 +13,7 @@ use eyrie_backup::repository::point_in_time::parse_at_or_label;
 use eyrie_object_storage::bucket::SecretSource;
 use eyrie_platform::compose::{Compose, ComposeSite};
 use eyrie_platform::kubernetes::{Kubectl, KubernetesSite, ReleaseName};
+use eyrie_platform::limits::WORKERS_MAX;
 use eyrie_platform::recover::task::StoreFormat;
 use eyrie_platform::recover::{Choice, Journal, Options, Prepared, Recovery, Site};
 use eyrie_platform::settings::Secret;
@@ -31,6 +32,7 @@ Common tasks (docs/recover.md has more):
   The same for Compose:    eyrie backup recover --compose docker-compose.yml --identity eyrie-backup.key
   Only show the plan:      … --dry-run
   Roll all of Milvus back: … --at 10:42:06
+  Into a new namespace:    eyrie backup recover --kubernetes new/my-release --beside milvus/my-release --identity …
 
 It needs the agent that `eyrie backup init` installs, and uses your kubectl or docker.
 
@@ -58,6 +60,12 @@ pub(super) struct Recover {
     /// Its timeline, if there are several
     #[arg(long, value_name = "N")]
     timeline: Option<u32>,
+    /// Restore into a new, empty release, and leave this one with its agent and its archive as it is
+    #[arg(long, value_name = "NAMESPACE/RELEASE", conflicts_with_all = ["compose", "keep_queue"])]
+    beside: Option<ReleaseName>,
+    /// Copy the objects with this many pods at a time; only in Kubernetes
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=i64::from(WORKERS_MAX)))]
+    workers: u32,
     /// Continue even if the archive lacks objects; their collections cannot be loaded
     #[arg(long)]
     partial: bool,
@@ -189,6 +197,8 @@ impl Recover {
                 timeline: self.timeline,
                 is_partial: self.partial,
                 keeps_queue: self.keep_queue,
+                workers: (self.workers > 1).then_some(self.workers),
+                beside: self.beside.as_ref().map(ToString::to_string),
                 format: self
                     .store
                     .as_deref()

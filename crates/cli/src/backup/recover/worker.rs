@@ -7,7 +7,7 @@ use eyrie_archive::{PointInTime, Revision, TimelineId};
 use eyrie_backup::config::Config;
 use eyrie_backup::recovery::{self, Expected, LiveStore, RecoveredPoint, Replaced};
 use eyrie_backup::repository::point_in_time::parse_at_or_label;
-use eyrie_backup::restore::{ClusterTarget, CommandLine, Invocation, MemberTarget};
+use eyrie_backup::restore::{ClusterTarget, CommandLine, Invocation, MemberTarget, Shard};
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_disk::datadir::DataDirFormat;
 use eyrie_object_storage::crypto::Identities;
@@ -64,8 +64,20 @@ impl Worker {
         Ok(match &self.order.task {
             Task::Examine(point) => json!(self.examine(point).await?),
             Task::InspectMember { data_dir } => json!(recovery::has_store(Path::new(data_dir))),
-            Task::Heal => json!(self.heal().await?),
-            Task::RestoreData { point, label } => json!(written(self.point(point)?.restore_data(label).await?)),
+            Task::WatchArchive => json!(recovery::find_writer(&self.config).await?),
+            Task::Heal { label } => json!(self.heal(label).await?),
+            Task::CopyShare { point, label, number, count } => {
+                let share: Shard = format!("{number}/{count}").parse().map_err(|cause: String| invalid(cause))?;
+                let objects_copied = match point {
+                    Some(point) => self.point(point)?.restore_share(share, label).await?,
+                    None => recovery::heal_share(&self.config, &self.identities, label, share, &self.reporter).await?,
+                };
+                eprintln!("copied {}", plural(objects_copied, "object"));
+                json!(Written { objects_copied, ..Written::default() })
+            }
+            Task::RestoreData { point, label, follows_shares } => {
+                json!(written(self.point(point)?.restore_data(label, *follows_shares).await?))
+            }
             Task::RestoreMember { point, label, member, cluster, format } => {
                 let target = cluster_target(member, cluster, label, *format)?;
                 json!(written(self.point(point)?.restore_member(target, label).await?))
@@ -92,19 +104,21 @@ impl Worker {
             is_partial: point.is_partial,
             keeps_queue: point.keeps_queue,
             rocksmq: point.rocksmq.as_ref().map(PathBuf::from),
+            is_beside: point.is_beside,
             invocation: Invocation { accepts_loss: true, ..Invocation::new(&self.config, command_line) },
             reporter: &self.reporter,
         })
     }
 
-    async fn heal(&self) -> Result<Written> {
-        let report = recovery::heal_bucket(&self.config, &self.identities, &self.reporter).await?;
+    async fn heal(&self, label: &str) -> Result<Written> {
+        let (report, kept_objects) =
+            recovery::heal_bucket(&self.config, &self.identities, label, &self.reporter).await?;
         if !report.healed {
             let cause = format!("the archive cannot repair Milvus's bucket: {}", report.lines().join(" "));
             return Err(Error::new(ErrorKind::ObjectsMissing, cause)
                 .advise("to go back to the newest complete point in time, add --start-over --at latest"));
         }
-        Ok(Written { objects_copied: report.files_copied, ..Written::default() })
+        Ok(Written { objects_copied: report.files_copied, kept_objects, ..Written::default() })
     }
 
     async fn verify(&self, point: Option<&Point>) -> Result<Verified> {
@@ -142,6 +156,9 @@ impl Worker {
             }
         }
 
+        if point.is_some_and(|point| point.is_beside) {
+            return Ok(verified);
+        }
         let revision = LiveStore::read(&self.config, &self.order.root).await?.revision();
         match recovery::await_backup(&self.config, revision, true, self.timeout()).await {
             Ok(()) => verified.passed.push(format!("the backup continues, and has revision {revision}")),
@@ -197,7 +214,7 @@ fn cluster_target(member: &Member, cluster: &str, token: &str, format: StoreForm
 }
 
 fn written(replaced: Replaced) -> Written {
-    let Replaced { plan, objects_copied, moved, warnings } = replaced;
+    let Replaced { plan, objects_copied, moved, kept_objects, warnings } = replaced;
     Written {
         metadata: Some(Restored {
             revision: plan.revision.0,
@@ -208,6 +225,7 @@ fn written(replaced: Replaced) -> Written {
         }),
         objects_copied,
         moved: moved.iter().map(|path| path.display().to_string()).collect(),
+        kept_objects,
         warnings: own_warnings(&warnings),
     }
 }

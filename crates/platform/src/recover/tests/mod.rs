@@ -10,6 +10,9 @@ use super::task::{
 use super::*;
 use crate::{Error, ErrorKind, Result};
 
+mod beside;
+mod workers;
+
 const ALL_PARTS: [Part; 3] = [Part::Milvus, Part::Agent, Part::Store];
 
 struct FakeSite {
@@ -24,6 +27,11 @@ struct FakeSite {
     written: Vec<String>,
     /// The command is killed after this many changes.
     changes_left: usize,
+    neighbors: Vec<Neighbor>,
+    /// The agent of another Milvus that writes to the archive.
+    other_writer: Option<String>,
+    /// The tasks of all workers, in order.
+    tasks: Vec<Task>,
 }
 
 impl FakeSite {
@@ -51,9 +59,10 @@ impl FakeSite {
             is_embedded: false,
             queue: QueueLayout::Rocksmq("/q".into()),
             replicas: Replicas::new(),
+            one_worker_because: None,
             status_command: "status".into(),
         };
-        let findings = Findings { live, archive, preview: Some(Ok(preview)) };
+        let findings = Findings { live, archive, preview: Some(Ok(preview)), is_bucket_used: false };
         let started = ALL_PARTS.into();
         Self {
             layout,
@@ -64,6 +73,9 @@ impl FakeSite {
             revision: 7,
             written: Vec::new(),
             changes_left: usize::MAX,
+            neighbors: Vec::new(),
+            other_writer: None,
+            tasks: Vec::new(),
         }
     }
 
@@ -82,8 +94,9 @@ impl FakeSite {
 
     /// The message of a refusal that has changed nothing.
     fn refusal(mut self, options: &Options) -> String {
+        let started = self.started.clone();
         let message = self.recover(options).unwrap_err().to_string();
-        assert!(self.journal.is_none() && self.written.is_empty() && self.started.len() == 3, "{message}");
+        assert!(self.journal.is_none() && self.written.is_empty() && self.started == started, "{message}");
         message
     }
 
@@ -137,15 +150,30 @@ impl Site for FakeSite {
         Ok(true)
     }
 
+    fn neighbors(&self, _: Option<&str>) -> Result<Vec<Neighbor>> {
+        Ok(self.neighbors.clone())
+    }
+
+    fn run_workers(&mut self, orders: &[Order], progress: Progress<'_>) -> Result<Vec<Reply>> {
+        orders.iter().map(|order| self.run_worker(Access::Archive, None, order, progress)).collect()
+    }
+
     fn run_worker(&mut self, access: Access, _: Option<&str>, order: &Order, _: Progress<'_>) -> Result<Reply> {
+        self.tasks.push(order.task.clone());
         let reply = match &order.task {
             Task::Examine(_) => json!(self.findings),
             Task::InspectMember { .. } => {
                 json!(matches!(access, Access::ReadMember(at) if at < self.members_with_data))
             }
-            Task::Heal => {
+            Task::WatchArchive => json!(self.other_writer),
+            Task::CopyShare { number, count, .. } => {
+                assert!(!self.started.contains(&Part::Milvus), "objects are copied while Milvus runs");
+                self.written.push(format!("{number}/{count}"));
+                json!(Written { objects_copied: 10, ..Written::default() })
+            }
+            Task::Heal { label } => {
                 self.written.push("objects".into());
-                json!(Written::default())
+                json!(Written { kept_objects: Some(label.clone()), ..Written::default() })
             }
             Task::RestoreData { .. } => json!(self.restore("data")),
             Task::RestoreMember { member, .. } => json!(self.restore(&member.name)),
@@ -234,8 +262,9 @@ fn lost_objects_are_copied_without_a_rollback() {
         FakeSite::new(Ok(Live { damage: Some(Damage { lines: Vec::new(), lacks_copies }), ..healthy() }))
     };
     let mut site = damaged(false);
-    site.recover(&options(None)).unwrap();
+    let report = site.recover(&options(None)).unwrap().unwrap().to_string();
     assert_eq!(site.written, ["objects"]);
+    assert!(report.contains("objects that differed from the archive's: before-recover-1000"), "{report}");
     assert!(damaged(true).refusal(&options(None)).contains("--at latest"));
 }
 

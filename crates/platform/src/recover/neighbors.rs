@@ -1,0 +1,67 @@
+//! Keeps a recovery from harming another Milvus that has the same archive, such as the old one beside a new namespace.
+
+use eyrie_text::printable;
+
+use super::Options;
+use super::diagnosis::refusal;
+use crate::{Error, Result};
+
+/// Another Milvus: the one of `--beside`, or one whose agent has the same archive.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Neighbor {
+    /// Its namespace and release.
+    pub name: String,
+    /// Whether it runs, or is meant to.
+    pub is_started: bool,
+    /// The command that stops its agent, if that is started.
+    pub stop_agent: Option<String>,
+    /// What both use, such as "the bucket b with the root path files".
+    pub shared: Vec<String>,
+    /// The prefix of its topics, if this Milvus has another one.
+    pub other_topic_prefix: Option<String>,
+}
+
+/// Refuses to restore into what a neighbor uses, and to start a second agent on its archive.
+pub(super) fn check(own: &str, neighbors: &[Neighbor], options: &Options) -> Result<()> {
+    let beside = options.choice.beside.as_deref();
+    if beside == Some(own) {
+        return Err(refusal("--beside names the Milvus that would be restored")
+            .advise("name the new release in --kubernetes, and the old one in --beside"));
+    }
+
+    for neighbor in neighbors {
+        let (name, is_named) = (printable(&neighbor.name), beside == Some(neighbor.name.as_str()));
+        if !neighbor.shared.is_empty() && (is_named || neighbor.is_started) {
+            let shared = printable(neighbor.shared.join(", and "));
+            return Err(refusal(format!("{own} and {name} both use {shared}, so each would destroy the other's data"))
+                .advise("stop the newer of the two NOW. Install it again with a bucket, an etcd and a queue of its own, and \
+                 run `eyrie backup init` for it with --replace"));
+        }
+        if let Some(prefix) = neighbor.other_topic_prefix.as_ref().filter(|_| is_named) {
+            return Err(refusal(format!("the collections of {name} name topics that {own} would not use"))
+                .advise(format!("set msgChannel.chanNamePrefix.cluster of {own} to {}", printable(prefix))));
+        }
+    }
+
+    let writer = neighbors.iter().find_map(|neighbor| Some((&neighbor.name, neighbor.stop_agent.as_ref()?)));
+    match writer {
+        Some((name, stop)) if beside.is_none() => {
+            Err(refusal(format!("the agent of {} uses this archive, and only one agent may", printable(name))).advise(
+                format!(
+                    "to restore a second Milvus and leave that one as it is, run {}. To move the backup here, run \
+                     `{stop}`, and this command again",
+                    options.command(&["--beside", name])
+                ),
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The refusal for an archive that grows while this Milvus's agent is stopped.
+pub(super) fn unknown_writer(writer: &str) -> Error {
+    refusal(format!("another agent, {}, is writing to this archive, and only one agent may", printable(writer))).advise(
+        "to move the backup here, stop that agent for good. To restore a second Milvus in the same Kubernetes, name the \
+         first one with --beside NAMESPACE/RELEASE",
+    )
+}

@@ -1,0 +1,56 @@
+//! Several workers for the objects.
+
+use super::*;
+
+fn with_workers() -> Options {
+    let mut options = options(None);
+    options.choice.workers = Some(2);
+    options
+}
+
+#[test]
+fn workers_copy_one_revision_and_are_repeated_after_a_kill() {
+    let new_site = |changes_left| {
+        let mut site = FakeSite { changes_left, ..FakeSite::new(Ok(Live::default())) };
+        site.findings.preview.as_mut().unwrap().as_mut().unwrap().revision = 7;
+        site
+    };
+    let mut whole = new_site(usize::MAX);
+    assert_eq!(whole.recover(&with_workers()).unwrap().unwrap().objects_copied, 20);
+    assert_eq!(whole.written, ["1/2", "2/2", "data", "m0", "m1", "m2"]);
+    let Task::CopyShare { point: Some(point), .. } = &whole.tasks[1] else { panic!("{:?}", whole.tasks) };
+    assert_eq!((point.at.as_deref(), point.timeline), (Some("7"), Some(1)));
+    assert!(matches!(whole.tasks[3], Task::RestoreData { follows_shares: true, .. }));
+
+    for changes in 0..usize::MAX - whole.changes_left {
+        let mut site = new_site(changes);
+        site.recover(&with_workers()).unwrap_err();
+        site.changes_left = usize::MAX;
+        assert_eq!(site.recover(&with_workers()).unwrap().unwrap().objects_copied, 20, "killed after {changes}");
+        assert!(whole.written.iter().all(|part| site.written.contains(part)) && site.started.len() == 3);
+    }
+}
+
+#[test]
+fn workers_fill_a_lost_bucket_and_leave_an_intact_one() {
+    let mut site = FakeSite::new(Ok(Live { damage: Some(Damage::default()), ..healthy() }));
+    site.recover(&with_workers()).unwrap();
+    assert_eq!(site.written, ["1/2", "2/2", "objects"]);
+    assert!(matches!(site.tasks[1], Task::CopyShare { point: None, .. }));
+
+    let mut site = FakeSite::new(Ok(Live::default()));
+    site.findings.preview.as_mut().unwrap().as_mut().unwrap().has_objects = true;
+    site.recover(&with_workers()).unwrap();
+    assert_eq!(site.written, ["data", "m0", "m1", "m2"]);
+}
+
+#[test]
+fn workers_are_refused_where_one_machine_has_the_files() {
+    let mut site = FakeSite::new(Ok(Live::default()));
+    site.layout.one_worker_because = Some("one machine");
+    assert!(site.refusal(&with_workers()).contains("leave out --workers"));
+
+    let mut site = FakeSite::new(Ok(Live::default()));
+    site.findings.archive.folder = Some("/archive".into());
+    assert!(site.refusal(&with_workers()).contains("the archive is a folder"));
+}
