@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use eyrie_archive::limits::INDEX_PIECES_MAX;
 use eyrie_archive::{PointInTime, RestoreRequest, Revision, Scope, TimelineId};
 use eyrie_backup::capture::snapshot::{BackupJob, MilvusBucket};
 use eyrie_backup::repository::catalog;
@@ -322,5 +323,18 @@ async fn a_snapshot_with_a_file_that_is_not_understood_loses_its_key_and_no_file
         assert!(back.contains_key(&format!("{root}/insert_log/100/101/200/_data/b.parquet")));
         let file = dir.path().join(format!("{root}.db"));
         assert_eq!(live_pairs(&file).contains_key(SNAPSHOT), is_there, "{root}");
+    }
+}
+
+#[tokio::test]
+async fn a_series_of_short_backups_completes_the_merges_of_the_index() {
+    let mut etcd = Etcd::start().await;
+    let (milvus, archive) = (Bucket::memory(), Bucket::memory());
+    for version in 1..=INDEX_PIECES_MAX as u32 + 2 {
+        write(&milvus, version, &[&version.to_string()]).await;
+        commit(&mut etcd, version).await;
+        take(&of_bucket(&etcd, &milvus, &archive).await).await.unwrap();
+
+        assert!(!must_be_whole(&archive).await.index_merge_due(), "after backup {version}");
     }
 }

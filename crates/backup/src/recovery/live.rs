@@ -252,7 +252,8 @@ async fn prepare_heal(
     }
     let prepared = heal::prepare(config, identities, HealRequest::default(), reporter).await?;
 
-    let own = prepared.plan().copies.iter().filter(|copy| share.is_none_or(|share| share.has_key(copy.path.as_bytes())));
+    let own =
+        prepared.plan().copies.iter().filter(|copy| share.is_none_or(|share| share.has_key(copy.path.as_bytes())));
     let names: Vec<String> = own.filter(|copy| copy.replaces).map(|copy| copy.path.clone()).collect();
     replaced::keep(&milvus, label, names.into_iter()).await?;
     Ok(prepared)

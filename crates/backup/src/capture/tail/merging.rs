@@ -75,6 +75,9 @@ pub(super) struct Merges {
     failed_at: Option<Instant>,
     /// When an index was recorded that has lost objects.
     incomplete_since: Option<Instant>,
+    /// The number of merges that have ended, and that number when the run first reached its goal.
+    ended: u64,
+    ended_at_goal: Option<u64>,
 }
 
 impl Recent {
@@ -154,6 +157,17 @@ impl Run<'_> {
         }
     }
 
+    /// Whether a run that has reached its goal must wait for a merge. Otherwise, each of a series of short runs would
+    /// begin the same merge of a large index, and none would complete it. It waits for one merge only.
+    pub(super) fn awaits_merge(&mut self) -> bool {
+        let has_waited = *self.merges.ended_at_goal.get_or_insert(self.merges.ended) < self.merges.ended;
+        if has_waited || self.unresponsive.too_long(Instant::now()).is_some() {
+            return false;
+        }
+        self.merge_if_due();
+        self.merges.under_way.is_some()
+    }
+
     /// The inline segments that no merge will replace. `take` would not wait for their files.
     fn find_leftovers(&mut self, rests: bool) -> Option<Leftovers> {
         if self.merges.is_tidy || rests || self.goal.is_some() {
@@ -182,6 +196,7 @@ impl Run<'_> {
     /// Records which files the merged one replaces. A failed merge only costs storage space.
     pub(super) async fn take_in_merge(&mut self, ended: Result<Merged>) -> Result<()> {
         let Some(merging) = self.merges.under_way.take() else { return Ok(()) };
+        self.merges.ended += 1;
         let recorded = match ended {
             Ok(Merged::Index(rebuilt)) => {
                 self.record_index(*rebuilt).await.map(|is_recorded| self.merges.index_wanted |= !is_recorded)

@@ -229,11 +229,12 @@ impl Run<'_> {
             self.step().await?;
             if until == Until::CaughtUp {
                 if self.is_at_goal() && commands.as_deref().is_none_or(CommandReceiver::is_closed) {
-                    if commands.take().is_none() {
+                    if commands.take().is_some() {
+                        // the sender of the commands has seen later revisions than that of the full snapshot
+                        self.goal = self.goal.max(Some(self.collections.revision));
+                    } else if !self.awaits_merge() {
                         return Ok(Ended::Reached);
                     }
-                    // the sender of the commands has seen later revisions than that of the full snapshot
-                    self.goal = self.goal.max(Some(self.collections.revision));
                 }
                 self.give_up_silent_source().await?;
             }
