@@ -20,6 +20,9 @@ const POLL: Duration = Duration::from_secs(3);
 /// Time between two lines of progress; a first copy can take hours.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
+/// The state of the alarms that are about the source's health, and not about its backup.
+const SOURCE_ALARM: &str = "cluster_critical";
+
 const NOT_PROTECTED: &str = "The agent is installed, but MILVUS IS NOT PROTECTED YET";
 
 pub(super) struct Outcome {
@@ -56,9 +59,13 @@ pub(super) fn verify(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Resul
     if status["protection"]["row_log"]["is_unverified"] == true {
         warnings.push("a restore does not replay the queue of this Milvus release by default (docs/rows.md)".into());
     }
-    let is_healthy = status["healthy"] == true;
+    let has_ill_source = status["running"] == true && is_only_the_source_critical(&status);
+    let is_healthy = status["healthy"] == true || has_ill_source;
     let headline = match (is_healthy, was_tested || has_key) {
         (false, _) => "NOT PROTECTED: the agent has a critical alarm.",
+        (true, true) if has_ill_source => {
+            "The backup is running, and a restore was tested. But MILVUS'S ETCD HAS A CRITICAL PROBLEM:"
+        }
         (true, true) => "Milvus is protected: the backup is running, and a restore was tested.",
         (true, false) => "Milvus is backed up, but NO RESTORE WAS TESTED.",
     };
@@ -130,13 +137,19 @@ fn find_pending(status: &Value) -> Option<String> {
     }
 }
 
-/// Whether there is a critical alarm that a long first copy does not explain.
+/// Whether the backup has a critical alarm that a long first copy does not explain.
 fn has_lasting_alarm(status: &Value) -> bool {
-    let is_lasting = |alarm: &Value| {
-        let is_of_start = matches!(alarm["state"].as_str(), Some("stopped" | "never_backed_up" | "behind"));
-        alarm["level"] == "critical" && !is_of_start
-    };
-    status["alarms"].as_array().is_some_and(|alarms| alarms.iter().any(is_lasting))
+    critical_states(status).any(|state| !matches!(state, "stopped" | "never_backed_up" | "behind" | SOURCE_ALARM))
+}
+
+/// Whether there are critical alarms, and all are about the source, such as its slow disk.
+fn is_only_the_source_critical(status: &Value) -> bool {
+    critical_states(status).next().is_some() && critical_states(status).all(|state| state == SOURCE_ALARM)
+}
+
+fn critical_states(status: &Value) -> impl Iterator<Item = &str> {
+    let alarms = status["alarms"].as_array().into_iter().flatten();
+    alarms.filter(|alarm| alarm["level"] == "critical").map(|alarm| alarm["state"].as_str().unwrap_or_default())
 }
 
 fn drill(site: &dyn Site) -> Result<()> {
@@ -158,7 +171,8 @@ fn wait_for_drill_result(site: &dyn Site, files: &AgentFiles) -> Result<Value> {
     let deadline = Instant::now() + ALARM_LIMIT;
     loop {
         let status = inside::status(site, files)?;
-        if (status["last_drill"]["ok"] == true && status["healthy"] == true) || Instant::now() > deadline {
+        let is_sound = status["healthy"] == true || is_only_the_source_critical(&status);
+        if (status["last_drill"]["ok"] == true && is_sound) || Instant::now() > deadline {
             return Ok(status);
         }
         std::thread::sleep(POLL);
@@ -187,6 +201,19 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_problem_of_the_source_is_not_one_of_the_backup() {
+        let with = |states: &[&str]| {
+            let alarms: Vec<Value> = states.iter().map(|state| json!({"level": "critical", "state": state})).collect();
+            let status = json!({ "alarms": alarms });
+            (is_only_the_source_critical(&status), has_lasting_alarm(&status))
+        };
+        assert_eq!(with(&[]), (false, false));
+        assert_eq!(with(&["cluster_critical"]), (true, false));
+        assert_eq!(with(&["cluster_critical", "behind"]), (false, false));
+        assert_eq!(with(&["cluster_critical", "drill_failed"]), (false, true));
+    }
 
     #[test]
     fn only_a_running_backup_with_objects_and_rows_ends_the_wait() {
