@@ -22,8 +22,8 @@ impl Catalog {
         records.chain(checkpoints).chain(history)
     }
 
-    /// Returns all damage in the first record, and in the records and checkpoints from `start` on, given the contents of
-    /// the existing files. `start` is [`Catalog::records_from`] or a later checkpoint.
+    /// Returns all damage in the first record, and in the records from `start` on, given the contents of the existing
+    /// files. `start` is [`Catalog::records_from`] or a later checkpoint. The files of other checkpoints may be left out.
     pub fn inspect(&self, start: Seq, files: &BTreeMap<StoredPath, Vec<u8>>, pin: Option<Link>) -> Vec<Damage> {
         let records: BTreeMap<Seq, &[u8]> = files
             .iter()
@@ -57,7 +57,7 @@ impl Catalog {
             }
         };
         damage.extend(self.checkpoints.iter().filter_map(|(seq, _)| {
-            let what = check_checkpoint(*seq, &records, files)?;
+            let what = check_checkpoint(*seq, &records, files, *seq == start)?;
             Some(Damage::Checkpoint { seq: *seq, what })
         }));
         if damage.is_empty() && !whole {
@@ -116,11 +116,16 @@ impl Catalog {
 }
 
 /// Checks the file of a checkpoint whose record can be decoded.
-fn check_checkpoint(seq: Seq, records: &BTreeMap<Seq, &[u8]>, files: &BTreeMap<StoredPath, Vec<u8>>) -> Option<String> {
+fn check_checkpoint(
+    seq: Seq,
+    records: &BTreeMap<Seq, &[u8]>,
+    files: &BTreeMap<StoredPath, Vec<u8>>,
+    is_needed: bool,
+) -> Option<String> {
     let Ok(record) = codec::decode_record(records.get(&seq)?) else { return None };
     let RecordBody::Checkpoint(said) = record.what else { return Some("the record is not a checkpoint record".into()) };
     match files.get(&said.stored.path) {
-        None => Some("the checkpoint file is missing".into()),
+        None => is_needed.then(|| "the checkpoint file is missing".into()),
         Some(file) if file.len() as u64 != said.stored.len || Sha256::of(file) != said.stored.sha256 => {
             Some("the checkpoint file does not match the size and hash in the record".into())
         }

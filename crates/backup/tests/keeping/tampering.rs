@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use eyrie_archive::record::Depth;
-use eyrie_archive::{Link, MissingData, Revision, RevisionRange};
+use eyrie_archive::{Catalog, Link, MissingData, Revision, RevisionRange};
 use eyrie_backup::maintenance::verify::{CheckDepth, Options, Report, record, verify};
 use eyrie_backup::progress::Reporter;
 use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
@@ -68,6 +68,20 @@ async fn a_whole_archive_is_well_and_recorded_as_that() {
     let data = look(&sample.bucket, CheckDepth::Data).await.unwrap();
     let shallow = look(&sample.bucket, CheckDepth::Sample { percent: 0.0, seed: 1 }).await.unwrap();
     assert!(data.bytes > shallow.bytes && shallow.bytes > 0);
+}
+
+#[tokio::test]
+async fn a_checkpoint_that_contradicts_the_earlier_records_is_named() {
+    let mut sample = archive().await;
+    let mut state = serde_json::to_value(&sample.catalog).unwrap();
+    assert!(state["verifications"].as_array_mut().unwrap().pop().is_some());
+    let (name, bytes) = serde_json::from_value::<Catalog>(state).unwrap().checkpoint_file();
+    let record = sample.catalog.checkpoint_record(&bytes);
+    sample.bucket.put(name.as_str(), bytes).await.unwrap();
+    sample.write(record).await;
+
+    let report = look(&sample.bucket, CheckDepth::Structure).await.unwrap();
+    assert!(report.catalog.iter().any(|one| one.what.contains("does not match the earlier records")), "{report:#?}");
 }
 
 #[tokio::test]

@@ -100,11 +100,10 @@ impl RecordCheck<'_> {
         damage
     }
 
-    /// Hashes the checkpoints of these records, and replaces what `damage` says about them.
+    /// Hashes the checkpoints of these records.
     async fn check_checkpoints(&mut self, range: RangeInclusive<Seq>, files: &Files, damage: &mut Vec<Damage>) {
         for seq in self.checkpoints_in(range) {
             let Some(file) = find_checkpoint_file(files, seq) else { continue };
-            damage.retain(|one| !matches!(one, Damage::Checkpoint { seq: of, .. } if *of == seq));
             match read(self.bucket, &file).await {
                 unseen @ CheckResult::Nothing(_) => self.seen.take(&file, unseen),
                 result => damage.extend(result.into_damage(&file).map(|what| Damage::Checkpoint { seq, what })),
