@@ -57,6 +57,19 @@ fn take_copies_no_object_again_after_parallel_shards() -> Result<()> {
 }
 
 #[test]
+fn the_copy_of_a_shard_is_adopted_after_milvus_has_lost_the_object() -> Result<()> {
+    let milvus = flushed_milvus()?;
+    configure(&milvus, 2, "")?;
+    milvus.backup_ok("take --shard 1/1")?;
+    let (object, aside) = (milvus.path("bucket").join(log_name(3, 1000)), milvus.path("aside"));
+    fs::rename(&object, &aside)?;
+
+    assert_eq!(done(&milvus, "take")?["shards"]["objects"], 24);
+    fs::rename(&aside, &object)?;
+    restore(&milvus, "--at latest", &SEGMENTS.collect::<Vec<_>>())
+}
+
+#[test]
 fn a_killed_shard_continues_and_take_does_the_work_of_a_missing_one() -> Result<()> {
     let milvus = flushed_milvus()?;
     configure(&milvus, 2, "")?;

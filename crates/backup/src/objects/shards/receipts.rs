@@ -126,15 +126,16 @@ pub(super) async fn confirm(
 }
 
 impl Confirmed {
-    /// `copies` are sorted by path, each with the time of its receipt. Those of deleted objects are left out.
+    /// `copies` are sorted by path, each with the time of its receipt. A copy of an object that Milvus's bucket no
+    /// longer has is usable: if the metadata still needs that object, it is the only one left.
     fn compare(&mut self, copies: PagedList<(String, (ShardCopy, Option<u64>))>, source: &Listing, stored: &Listing) {
         let mut copies = copies.into_iter().peekable();
         while let Some((path, first)) = copies.next() {
             let others = std::iter::from_fn(|| copies.next_if(|(next, _)| *next == path).map(|(_, copy)| copy));
             let mut all: Vec<_> = std::iter::once(first).chain(others).collect();
-            let Some(object) = source.get(&path) else { continue };
 
-            all.retain(|(copy, _)| copy.is_current(&object));
+            let object = source.get(&path);
+            all.retain(|(copy, _)| object.as_ref().is_none_or(|object| copy.is_current(object)));
             if all.is_empty() {
                 self.outdated_copies += 1;
                 continue;
