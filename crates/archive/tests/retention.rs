@@ -244,10 +244,11 @@ fn no_lock_ends_in_years_of_irregular_passes_and_few_are_extended() {
         // up to 14 days after the last one
         let pass = pass_at(last.at_ms.0 + (1 + number * 37 % 336) * HOUR);
         let written = last.at_ms.0 + number * 1000;
-        files.push((written, written + LOCK));
+        // its writer sets no lock
+        files.push((written, i64::MIN));
         assert!(pass.continues(&last) && !last.continues(&pass));
         for (written, end) in &mut files {
-            assert!(*end > pass.at_ms.0, "a lock has ended before pass {number}");
+            assert!(*end == i64::MIN || *end > pass.at_ms.0, "a lock has ended before pass {number}");
             if pass.extends(&last, UnixMillis(*written)) {
                 *end = pass.at_ms.0 + LOCK;
                 requests += 1;
@@ -258,7 +259,7 @@ fn no_lock_ends_in_years_of_irregular_passes_and_few_are_extended() {
     }
 
     let half_locks: i64 = files.iter().map(|(written, _)| (last.at_ms.0 - written) / (LOCK / 2)).sum();
-    assert_eq!(requests, half_locks);
+    assert!((half_locks..=half_locks + 400).contains(&requests), "{requests} requests");
     assert!(!LockPass { days: 31, ..last.clone() }.continues(&last));
     assert!(!pass_at(23 * HOUR).is_due(&pass_at(0)) && pass_at(24 * HOUR).is_due(&pass_at(0)));
 }

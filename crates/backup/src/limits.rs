@@ -44,6 +44,8 @@ pub const TAIL_RETRY_FIRST: Duration = Duration::from_secs(2);
 pub const TAIL_RETRY_MAX: Duration = Duration::from_secs(30);
 /// Interval at which a standby agent checks whether the archive has an active writer.
 pub const STANDBY_EVERY: Duration = Duration::from_secs(10);
+/// Interval at which the agent checks whether locks must be extended. That costs two requests.
+pub const LOCKS_CHECKED_EVERY: Duration = Duration::from_secs(3600);
 /// Plain size of a merged change-log segment, which is built in memory.
 pub const TAIL_MERGE_LEN: u64 = 16 << 20;
 /// A change-log segment of this plain size is not merged.
@@ -454,8 +456,9 @@ pub(crate) const RECOVERY_STORE_LIMIT: Duration = Duration::from_secs(20);
 pub(crate) const RECOVERY_CALL_LIMIT: Duration = Duration::from_secs(120);
 /// Pause between two such attempts. Each may read the catalog.
 pub(crate) const RECOVERY_POLL: Duration = Duration::from_secs(2);
-/// How long a recovery reports lost messages of the queue. After a day, a rollback would lose more than it restores.
-pub(crate) const RECOVERY_QUEUE_LOSS_MS: u64 = 24 * 3600 * 1000;
+/// How long a recovery reports lost messages of the queue, and a store that has gone back. After a day, a rollback would
+/// lose more than it restores.
+pub(crate) const RECOVERY_LOSS_MS: u64 = 24 * 3600 * 1000;
 
 /// Attempts at a listing of the catalog that breaks off.
 pub(crate) const LISTING_ATTEMPTS: u32 = 4;

@@ -77,7 +77,7 @@ pub fn check_forget(catalog: &Catalog, expired: &Expired) -> Result<(), Error> {
     } else if !reasons.is_empty() {
         (
             "a hold or a running restore needs these files",
-            "release the hold, or wait for the restore; `eyrie backup list` shows the holds",
+            "release the hold, or wait for the restore; `eyrie backup list` shows the holds. A restore that was killed counts for another hour",
         )
     } else {
         return Ok(());

@@ -1,13 +1,16 @@
 //! Decides which files need their Object Lock extended, from their age alone.
 //!
-//! A file is locked again whenever its age passes a multiple of half the lock's length. So no request is needed to
-//! learn when a lock ends, and the time of the last complete pass is the only state.
+//! A file is locked by the first pass after it was written, since its writer may have lacked the setting, and again
+//! whenever its age passes a multiple of half the lock's length. So no request is needed to learn when a lock ends, and
+//! the time of the last complete pass is the only state.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ids::UnixMillis;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
+/// A file that is this much older than a pass may not have been complete then; also covers the store's clock.
+const UPLOAD_MS: u64 = 15 * 60 * 1000;
 /// Scheduled passes during the length of a lock. Each lists the archive.
 const PASSES_PER_LOCK: u64 = 30;
 
@@ -38,7 +41,7 @@ impl LockPass {
     /// Whether this pass must lock a file again, after `last`, which it continues.
     pub fn extends(&self, last: &Self, written_ms: UnixMillis) -> bool {
         let halves = |pass: &Self| pass.at_ms.since(written_ms) / (self.lock_ms() / 2).max(1);
-        halves(self) > halves(last)
+        last.at_ms.since(written_ms) < UPLOAD_MS || halves(self) > halves(last)
     }
 
     /// No lock ends before this time, once the pass is complete.

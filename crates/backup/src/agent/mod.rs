@@ -20,6 +20,7 @@ mod flushes;
 mod http;
 mod job_history;
 mod jobs;
+mod lock_keeper;
 mod metrics;
 mod monitor;
 mod notify;
@@ -171,10 +172,12 @@ impl Agent {
             reporter: reporter.clone(),
         };
         let reporter = notifying(reporter, notices.clone());
-        let supervisor = Supervisor { config, options, reporter, agent, notices, stopped };
+        let supervisor =
+            Supervisor { config: config.clone(), options, reporter: reporter.clone(), agent, notices, stopped };
         let outcome = tokio::select! {
             outcome = supervisor.run(history) => outcome,
             never = watch.run() => match never {},
+            never = lock_keeper::keep_locks(&config, &reporter) => match never {},
         };
 
         server.abort();
