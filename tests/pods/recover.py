@@ -3,6 +3,7 @@
 Runs within `cluster exec`: recover.py [etcd|eyrie [SCENE…]]. With scenes, the namespace is kept for the next run.
 """
 
+import json
 import os
 import re
 import signal
@@ -58,6 +59,14 @@ def first_binlog(prefix, *text):
     return run(Path(os.environ["PODS_PEERS"], "milvus/bin/python"), "-B", HERE / "first_binlog.py", f"{address}:9000", prefix, *text)
 
 
+def agent_config():
+    return json.loads(kubectl("get", "configmap/r-eyrie-agent", "-o", "json"))["data"]["eyrie.yaml"]
+
+
+def set_agent_config(text):
+    kubectl("patch", "configmap/r-eyrie-agent", "--patch", json.dumps({"data": {"eyrie.yaml": text}}))
+
+
 def lose_store():
     kubectl("delete", "pvc", "--wait=false", *[f"data-{member}" for member in MEMBERS])
     kubectl("delete", "pods", "--grace-period=1", *MEMBERS)
@@ -95,6 +104,11 @@ def healthy():
     before = kubectl("get", "pods", "-l", "!job-name", "-o", "name")
     recover("--yes", says="Nothing is lost")
     assert kubectl("get", "pods", "-l", "!job-name", "-o", "name") == before
+
+    config = agent_config()
+    set_agent_config(config.replace("s3://milvus-bucket", "s3://former-bucket"))
+    recover("--yes", code=2, says="does NOT back up the data of this Milvus")
+    set_agent_config(config)
 
 
 def store():
@@ -190,7 +204,26 @@ def everything():
     check_recovered(recover(*flags, says="This recovery is unfinished"), digest)
 
 
-ALL = [install, healthy, store, bucket, queue, rollback, everything]
+def chart_agent():
+    """With the agent of Eyrie's chart, empty members found no store, and wait for the recovery."""
+    digest = archived_digest()
+    kubectl("delete", AGENT)
+    values = {
+        "enabled": True,
+        "milvusRelease": "r",
+        "config": agent_config(),
+        "existingSecret": "r-eyrie-agent",
+        "milvusVolume": {"claim": "r-milvus"},
+        "resources": None,
+    }
+    run("helm", "upgrade", "store", CHART, "-n", NAMESPACE, "--reuse-values", "--wait", "-f", "-", input=json.dumps({"backup": values}))
+    await_archived(lambda: kubectl("exec", "statefulset/store-eyrie-backup", "--", *CHECK, code=(0, 1)))
+
+    lose_store()
+    check_recovered(recover("--yes", says="there is data in 0 of 3"), digest)
+
+
+ALL = [install, healthy, store, bucket, queue, rollback, everything, *([chart_agent] if STORE == "eyrie" else [])]
 for scene in [globals()[name] for name in sys.argv[2:]] or ALL:
     scene()
     passed(f"{STORE}: {scene.__name__}")

@@ -64,7 +64,8 @@ class Project:
         journal.write_text(original)
 
     def recover(self, says):
-        printed = self.run(*RECOVER, says=says)
+        """Without --identity: the agent has the key."""
+        printed = self.run(*RECOVER[:5], *RECOVER[7:], says=says)
         print(printed, flush=True)
         assert "Recovered: " in printed and session("digest") == self.digest
         assert not list(self.folder.glob("*eyrie-recover*"))

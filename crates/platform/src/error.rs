@@ -58,6 +58,11 @@ impl Error {
         &self.what
     }
 
+    /// The next step alone; empty if there is none.
+    pub fn next_step(&self) -> &str {
+        self.next.as_deref().unwrap_or_default()
+    }
+
     fn message(&self) -> String {
         match &self.next {
             Some(next) => eyrie_text::error_message(&self.what, &self.safe, next),

@@ -15,7 +15,7 @@ use super::{Expected, replaced};
 use crate::capture::rows::Probe;
 use crate::config::Config;
 use crate::heal::{self, HealReport, HealRequest, PreparedHeal};
-use crate::limits::{RECOVERY_POLL, RECOVERY_QUEUE_LOSS_MS, RECOVERY_STORE_LIMIT};
+use crate::limits::{RECOVERY_LOSS_MS, RECOVERY_POLL, RECOVERY_STORE_LIMIT};
 use crate::live::{self, BucketReport};
 use crate::maintenance::requests::is_backup_running;
 use crate::objects::milvus::MilvusBucket;
@@ -59,6 +59,10 @@ pub struct ArchiveState {
     pub loss: Option<SourceLoss>,
     /// The end of a row log whose queue has recently lost messages, and the cause.
     pub queue_loss: Option<(UnixMillis, String)>,
+    /// The newest revision of the current timeline.
+    pub newest_revision: Option<Revision>,
+    /// The timeline before the current one, and the cause, if the store has recently got other data without a restore.
+    pub replaced: Option<(TimelineId, String)>,
     /// Whether an agent has written within the last minute.
     pub was_just_written: bool,
 }
@@ -158,15 +162,16 @@ impl ArchiveState {
         let summary = at_end(last_used);
 
         let now = catalog::now();
-        let lost_logs = catalog
-            .current()
-            .rows
-            .logs
-            .iter()
-            .rev()
-            .filter(|log| now.since(log.mark.until_ms) < RECOVERY_QUEUE_LOSS_MS);
+        let lost_logs =
+            catalog.current().rows.logs.iter().rev().filter(|log| now.since(log.mark.until_ms) < RECOVERY_LOSS_MS);
         let mut ends = lost_logs.filter_map(|log| Some((end_of(log), log.lost.clone()?)));
+
+        let current = catalog.current();
+        let is_replaced = current.parent.is_none() && now.since(current.began_at_ms) < RECOVERY_LOSS_MS;
+        let earlier = catalog.timelines().rev().skip(1).find(was_used).filter(|_| is_replaced);
         Ok(Self {
+            newest_revision: current.newest_revision(),
+            replaced: earlier.map(|line| (line.id, current.why.clone())),
             current: catalog.current().id,
             last_used: last_used.id,
             collection_count: summary.as_ref().map_or(0, |summary| summary.collections),

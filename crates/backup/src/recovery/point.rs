@@ -26,6 +26,7 @@ use crate::{Error, ErrorKind, Result};
 
 /// A point in time. As long as the archive does not change, every part gets the same metadata.
 #[derive(Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct RecoveredPoint<'a> {
     /// The agent's configuration.
     pub config: &'a Config,
@@ -43,6 +44,8 @@ pub struct RecoveredPoint<'a> {
     pub rocksmq: Option<PathBuf>,
     /// Milvus will run beside the one that was archived.
     pub is_beside: bool,
+    /// Milvus's bucket has all objects, so the archive need not.
+    pub is_in_bucket: bool,
     /// The user's command.
     pub invocation: Invocation,
     /// Receives the progress.
@@ -67,14 +70,17 @@ pub struct Replaced {
 /// What a restore does with Milvus's bucket.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum BucketUse {
+    /// Plans as if it were empty, unless only it has the objects.
     Ignore,
+    /// Needs no object, neither there nor in the archive.
+    Skip,
     Check,
     Fill,
     FillShare(Shard),
 }
 
 impl RecoveredPoint<'_> {
-    /// Plans the metadata. Reads only the archive.
+    /// Plans the metadata. Reads only the archive, unless only the bucket has the objects.
     ///
     /// # Errors
     /// The point in time cannot be restored.
@@ -83,6 +89,17 @@ impl RecoveredPoint<'_> {
         let scratch = self.scratch()?;
         let prepared = self.prepare(&scratch, None, BucketUse::Ignore, self.private_queue(&scratch)).await?;
         Ok(prepared.plan().clone())
+    }
+
+    /// Plans the metadata once Milvus has run on it, and so may have changed the bucket.
+    ///
+    /// # Errors
+    /// The point in time cannot be restored.
+    #[boxed(?Send)]
+    pub async fn plan_afterwards(&self) -> Result<RestorePlan> {
+        let scratch = self.scratch()?;
+        let bucket_use = if self.is_in_bucket { BucketUse::Skip } else { BucketUse::Ignore };
+        Ok(self.prepare(&scratch, None, bucket_use, self.private_queue(&scratch)).await?.plan().clone())
     }
 
     /// Replaces `latest` in an archive that still grows by the time at the end of its plan, so that all parts get the same
@@ -103,17 +120,28 @@ impl RecoveredPoint<'_> {
         fixed
     }
 
-    /// Whether Milvus's bucket has all objects of a plan.
+    /// The plan with the objects in Milvus's bucket; none if that lacks some. It may be of a later revision than
+    /// [`Self::plan`], since the archive gets objects after their metadata.
     ///
     /// # Errors
-    /// The queue cannot be kept, or a temporary file has failed.
+    /// A temporary file has failed.
     #[boxed(?Send)]
-    pub async fn has_objects(&self, plan: &RestorePlan) -> Result<bool> {
+    pub async fn plan_with_bucket(&self) -> Result<Option<RestorePlan>> {
         let scratch = self.scratch()?;
+        let checked = self.prepare(&scratch, None, BucketUse::Check, self.private_queue(&scratch)).await;
+        Ok(checked.ok().map(|prepared| prepared.plan().clone()))
+    }
+
+    /// Checks that Milvus's queue fits, if it is to be kept.
+    ///
+    /// # Errors
+    /// It does not.
+    #[boxed(?Send)]
+    pub async fn check_kept_queue(&self) -> Result<()> {
         if self.keeps_queue {
-            self.prepare(&scratch, None, BucketUse::Ignore, self.real_queue()).await?;
+            self.prepare(&self.scratch()?, None, BucketUse::Ignore, self.real_queue()).await?;
         }
-        Ok(self.prepare_checked(&scratch, plan, self.private_queue(&scratch)).await.is_some())
+        Ok(())
     }
 
     /// Restores one share of the objects, and leaves a receipt. Returns the number of copies.
@@ -219,6 +247,8 @@ impl RecoveredPoint<'_> {
         bucket_use: BucketUse,
         queue: QueueTarget,
     ) -> Result<PreparedRestore> {
+        let is_checked = self.is_in_bucket && bucket_use != BucketUse::Skip;
+        let bucket_use = if is_checked { BucketUse::Check } else { bucket_use };
         let archive = Bucket::open(&self.config.archive)?;
         let milvus = open_bucket(self.config)?;
         let bucket = if bucket_use == BucketUse::Ignore { Bucket::memory() } else { milvus.bucket };
@@ -233,10 +263,10 @@ impl RecoveredPoint<'_> {
             metadata: Some(
                 cluster.map_or_else(|| MetadataTarget::Snapshot(scratch.path().join("db")), MetadataTarget::Members),
             ),
-            objects: if bucket_use == BucketUse::Check {
-                ObjectMode::Check(target)
-            } else {
-                ObjectMode::Restore(target)
+            objects: match bucket_use {
+                BucketUse::Skip => ObjectMode::Skip,
+                BucketUse::Check => ObjectMode::Check(target),
+                _ => ObjectMode::Restore(target),
             },
             changes: Some(Changes {
                 keep_queue: self.keeps_queue,

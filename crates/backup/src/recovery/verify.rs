@@ -93,8 +93,15 @@ pub async fn check_collections(
     let began = Instant::now();
     let section = config.milvus.as_ref().ok_or("the agent's configuration has no section `milvus`")?;
     let settings = section.connection().map_err(|error| error.what())?;
-    let milvus =
-        retry(began, limit, async || search::connect_ready(&settings).await.map_err(|error| error.what)).await?;
+    let connect = async || match search::connect_ready(&settings).await {
+        Err(error) if error.kind == eyrie_milvus_backup::ErrorKind::Denied => Ok(Err(format!(
+            "its rows cannot be checked without a login ({}): set `milvus.user` and `milvus.password` in the agent's \
+             eyrie.yaml",
+            error.what
+        ))),
+        connected => connected.map(Ok).map_err(|error| format!("Milvus does not respond: {}", error.what)),
+    };
+    let milvus = retry(began, limit, connect).await??;
 
     let mut results = Vec::new();
     for collection in collections {

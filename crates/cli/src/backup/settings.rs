@@ -105,6 +105,11 @@ impl Settings {
         self.milvus_root.as_deref()
     }
 
+    /// The configuration file.
+    pub(super) fn config_file(&self) -> Option<&PathBuf> {
+        self.config.as_ref()
+    }
+
     /// The configuration and the archive's bucket.
     pub(super) fn archive(&self) -> Result<(Config, Bucket)> {
         let config = self.config()?;
@@ -213,6 +218,17 @@ impl Settings {
             return Err(missing("--etcd URL"));
         }
         Ok(config)
+    }
+
+    /// The configuration, for commands that back up the source.
+    pub(super) fn for_backup(&self) -> Result<Config> {
+        if self.replica.is_some() {
+            return Err(invalid("a backup would turn this replica into an archive of its own, for good").advise(
+                "leave out --replica. If the archive is lost, make the replica the `archive` in the configuration, and \
+                 remove it from `replicas`",
+            ));
+        }
+        self.with_source()
     }
 }
 

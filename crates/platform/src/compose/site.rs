@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use super::{Compose, Project, Service, discover, mounts};
+use crate::init::Locations;
 use crate::json::{fields, items, remove_fields, text};
 use crate::limits::{AGENT_CATCH_UP, MILVUS_STOP_GRACE};
 use crate::recover::task::{Member, Order, RECEIVED, Reply, StoreFormat, WORKER_COMMAND};
@@ -72,6 +73,7 @@ impl ComposeSite {
         let layout = Layout {
             name: project.name.clone(),
             root: project.settings.etcd.root_path.clone(),
+            locations: Locations::of(&project.settings),
             address: Some(format!("{host}:{}", project.settings.port)),
             store: store.map(|(store, _)| store),
             is_embedded: project.settings.etcd.embedded_dir.is_some(),

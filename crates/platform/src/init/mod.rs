@@ -10,6 +10,7 @@ pub mod config;
 mod folder;
 mod host;
 mod kubernetes;
+mod locations;
 mod manifests;
 #[cfg(test)]
 mod tests;
@@ -20,6 +21,7 @@ use std::path::PathBuf;
 pub use compose::ComposeSite;
 pub use host::HostSite;
 pub use kubernetes::KubernetesSite;
+pub use locations::Locations;
 
 use crate::settings::{MilvusSettings, Queue, Storage};
 use crate::{Error, ErrorKind, Output, Result, Tool};

@@ -43,6 +43,13 @@ pub(super) fn read_store(
             0 => first.listed_count().max(1),
             count => count as usize,
         };
+        if count < first.listed_count() {
+            // the other volumes may have newer data, and would serve it again later
+            return Err(format!(
+                "it is scaled to {count}, but its initial cluster has {} members. Scale it back, or correct that list",
+                first.listed_count()
+            ));
+        }
         for ordinal in 0..count {
             let member = read_process(objects, set, ordinal)?.member(format)?;
             volumes.push(

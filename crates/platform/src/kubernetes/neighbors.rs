@@ -21,19 +21,26 @@ pub(super) struct Placed<'a> {
 /// The release that the user has named, and those of the others that the user may read.
 pub(super) fn find(kubectl: &Kubectl, release: &Release, named: Option<&str>) -> Result<Vec<Neighbor>> {
     let own = Placed { namespace: kubectl.namespace(), release };
+    let archive = release.agent.as_ref().and_then(|agent| archive_of(kubectl, agent));
     let mut neighbors = Vec::new();
     if let Some(named) = named {
         let name: ReleaseName = named.parse().map_err(|cause: String| Error::new(ErrorKind::Unsupported, cause))?;
-        let other = discover(&kubectl.in_namespace(&name.namespace), &name.name).map_err(|error| match error.kind {
+        let there = kubectl.in_namespace(&name.namespace);
+        let other = discover(&there, &name.name).map_err(|error| match error.kind {
             ErrorKind::NotFound => error.advise("correct --beside; or leave it out, if the old Milvus is gone"),
             _ => error,
         })?;
-        neighbors.push(compare(own, Placed { namespace: &name.namespace, release: &other }));
+        let theirs = other.agent.as_ref().map(|agent| archives_of(&there, agent)).unwrap_or_default();
+        let is_foreign = archive.as_ref().is_some_and(|archive| !theirs.contains(archive));
+        let other_archive = theirs.first().filter(|_| is_foreign).map(|(url, server)| match server {
+            Some(server) => format!("{url} on {server}"),
+            None => url.clone(),
+        });
+        neighbors
+            .push(Neighbor { other_archive, ..compare(own, Placed { namespace: &name.namespace, release: &other }) });
     }
 
-    let Some(archive) = release.agent.as_ref().and_then(|agent| archive_of(kubectl, agent)) else {
-        return Ok(neighbors);
-    };
+    let Some(archive) = archive else { return Ok(neighbors) };
     for agent in list_agents(kubectl) {
         let (namespace, name) = (text(&agent.object["metadata"]["namespace"]), agent.label(AGENT_LABEL));
         let there = kubectl.in_namespace(namespace);
@@ -61,6 +68,7 @@ pub(super) fn compare(own: Placed<'_>, other: Placed<'_>) -> Neighbor {
         name: format!("{}/{}", other.namespace, other.release.name),
         is_started: other.release.milvus.iter().any(|workload| workload.replicas > 0),
         stop_agent: None,
+        other_archive: None,
         shared: shared.into_iter().flatten().collect(),
         other_topic_prefix: (*prefix != own.release.settings.topic_prefix).then(|| prefix.clone()),
     }
@@ -74,14 +82,30 @@ fn list_agents(kubectl: &Kubectl) -> Vec<Workload> {
     items(&kubectl.tool().json(&args).unwrap_or_default()["items"]).iter().cloned().map(Workload::new).collect()
 }
 
-/// The address and the server of an agent's archive, if that is in a bucket.
-fn archive_of(objects: &impl Objects, agent: &Workload) -> Option<(String, Option<String>)> {
-    let file = agent.mounted_files(objects, &["eyrie.yaml"]).ok()?.remove("eyrie.yaml")?;
-    let config: serde_yaml_ng::Value = serde_yaml_ng::from_str(&file).ok()?;
-    let archive = &config["archive"];
+/// The address and the server of a bucket.
+type Place = (String, Option<String>);
+
+/// The archive of an agent, if that is in a bucket.
+fn archive_of(objects: &impl Objects, agent: &Workload) -> Option<Place> {
+    place_of(&config_of(objects, agent)?["archive"], objects.namespace())
+}
+
+/// The same, followed by its replicas.
+fn archives_of(objects: &impl Objects, agent: &Workload) -> Vec<Place> {
+    let config = config_of(objects, agent).unwrap_or_default();
+    let replicas = config["replicas"].as_sequence().into_iter().flatten();
+    let all = std::iter::once(&config).chain(replicas);
+    all.filter_map(|section| place_of(&section["archive"], objects.namespace())).collect()
+}
+
+fn config_of(objects: &impl Objects, agent: &Workload) -> Option<serde_yaml_ng::Value> {
+    serde_yaml_ng::from_str(&agent.mounted_files(objects, &["eyrie.yaml"]).ok()?.remove("eyrie.yaml")?).ok()
+}
+
+fn place_of(bucket: &serde_yaml_ng::Value, namespace: &str) -> Option<Place> {
     let url =
-        archive.as_str().or(archive["url"].as_str()).filter(|url| url.contains("://") && !url.starts_with("file"))?;
-    let server = archive["endpoint"].as_str().map(|endpoint| server_of(endpoint, objects.namespace()));
+        bucket.as_str().or(bucket["url"].as_str()).filter(|url| url.contains("://") && !url.starts_with("file"))?;
+    let server = bucket["endpoint"].as_str().map(|endpoint| server_of(endpoint, namespace));
     Some((url.trim_end_matches('/').to_owned(), server))
 }
 

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::job::{RECOVERY_LABEL, WorkerPod, claim_of};
 use super::layout::{self, MemberVolume, key_of};
 use super::{Kubectl, Mount, Release, Workload, discover, neighbors, worker};
+use crate::init::Locations;
 use crate::json::{fields, text};
 use crate::limits::{AGENT_CATCH_UP, MILVUS_STOP_GRACE, REQUEST_TIMEOUT_FLAG};
 use crate::recover::task::{Order, Reply};
@@ -48,18 +49,25 @@ impl KubernetesSite {
 
         let journal_map = kubectl.get("configmap", &journal_name(name))?;
         let journal = journal_map.as_ref().map(parse_journal).transpose()?;
-        let size = release.store.as_ref().and_then(|set| journal.as_ref()?.replicas.get(&key_of(set)).copied());
-        let store = layout::read_store(&kubectl, &release, size);
+        // what runs may have been scaled since the journal was written
+        let size_before = |workload: &Workload| {
+            journal.as_ref().filter(|_| workload.replicas == 0)?.replicas.get(&key_of(workload)).copied()
+        };
+        let store = layout::read_store(&kubectl, &release, release.store.as_ref().and_then(size_before));
         let member_volumes = store.as_ref().map(|(_, volumes)| volumes.clone()).unwrap_or_default();
+        let mut replicas = layout::replicas(&release, member_volumes.len());
+        let workloads = release.milvus.iter().chain(&release.store).chain(&release.agent);
+        replicas.extend(workloads.filter_map(|workload| Some((key_of(workload), size_before(workload)?))));
 
         let layout = Layout {
             name: full_name,
             root: release.settings.etcd.root_path.clone(),
+            locations: Locations::of(&release.settings),
             address: release.service.as_ref().map(|service| format!("{service}:{}", release.settings.port)),
             store: store.map(|(store, _)| store),
             is_embedded: release.settings.etcd.embedded_dir.is_some(),
             queue: layout::queue_layout(&release),
-            replicas: layout::replicas(&release, member_volumes.len()),
+            replicas,
             one_worker_because: matches!(release.settings.storage, Storage::Local { .. })
                 .then_some("Milvus has them on a volume, which one node has"),
             status_command: kubectl.tool().command_line(&["get", "pods"]),

@@ -55,8 +55,8 @@ impl Case<'_> {
             _ => return self.restore(format!("--beside asks for a copy of {old}")),
         };
         Err(refusal(format!("--beside needs a new and empty Milvus, but {name} is not: {used}")).advise(format!(
-            "if these may be the data of {old}, stop {name} NOW. Install it again with an empty bucket and an empty \
-             etcd, and run `eyrie backup init` for it with --replace"
+            "if this command has restored it before, keep it. If it may use the bucket or the etcd of {old}, stop {name} \
+             NOW. Install it again with empty ones, and run `eyrie backup init` for it with --replace"
         )))
     }
 
@@ -136,6 +136,15 @@ impl Case<'_> {
                 "to roll all of Milvus back, run {}; to take back single collections, see `eyrie backup restore --help`",
                 self.command_before(loss)
             )));
+        }
+        if let Some(loss) = &archive.setback {
+            return Err(refusal(format!("the store works, but has got older or other data: {}", loss.what)).advise(
+                format!(
+                    "unless that was intended, stop Milvus NOW, since it deletes the files that it no longer knows; to get \
+                     the former data back, and undo all later writes, run {}",
+                    self.command_before(loss)
+                ),
+            ));
         }
         if let Some(loss) = &archive.queue_loss {
             let cause =

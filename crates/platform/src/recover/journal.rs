@@ -12,7 +12,7 @@ use crate::{Error, ErrorKind, Result};
 /// A recovery that has begun. It has no secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Journal {
-    /// When it was planned, in seconds since the Unix epoch.
+    /// When its first attempt was planned, in seconds since the Unix epoch.
     pub began_secs: u64,
     /// When the last command began to work on it.
     pub continued_secs: u64,
@@ -82,8 +82,8 @@ pub enum Step {
 }
 
 impl Journal {
-    /// Plans the steps for a diagnosis; none if nothing is lost. `replicas` are the sizes to start with.
-    pub(super) fn plan(case: &Case<'_>, diagnosis: &Diagnosis, replicas: Replicas) -> Option<Self> {
+    /// Plans the steps for a diagnosis; none if nothing is lost.
+    pub(super) fn plan(case: &Case<'_>, diagnosis: &Diagnosis) -> Option<Self> {
         let Case { findings, layout, options, .. } = case;
         let mut journal = Self {
             began_secs: options.now_secs,
@@ -98,7 +98,7 @@ impl Journal {
             summary: Vec::new(),
             lost: Vec::new(),
             warnings: Vec::new(),
-            replicas,
+            replicas: layout.replicas.clone(),
             steps: Vec::new(),
             done: 0,
             runs: 0,
@@ -113,7 +113,8 @@ impl Journal {
                 journal.summary = report::summarize_damage(lines);
                 journal.steps = healing_steps(layout);
                 journal.share_copying(&Step::Heal, None);
-                let losses = [&findings.archive.loss, &findings.archive.queue_loss].into_iter().flatten();
+                let archive = &findings.archive;
+                let losses = [&archive.loss, &archive.setback, &archive.queue_loss].into_iter().flatten();
                 journal
                     .warnings
                     .extend(losses.map(|loss| format!("this does not undo an earlier loss: {}", loss.what)));
@@ -121,8 +122,8 @@ impl Journal {
             Diagnosis::Restore(reason, preview) => {
                 let has_data = findings.live.as_ref().is_ok_and(|live| live.is_archived && !live.lacks_queue);
                 let at = preview.fixed_at.clone().or_else(|| options.absolute_at.clone());
-                journal.point =
-                    Some(Point { at, timeline: Some(preview.timeline), ..requested_point(layout, options) });
+                let (timeline, is_in_bucket) = (Some(preview.timeline), preview.is_in_bucket);
+                journal.point = Some(Point { at, timeline, is_in_bucket, ..requested_point(layout, options) });
                 journal.undo_timeline = (has_data && !case.is_half_restored).then_some(findings.archive.timeline);
                 journal.summary = report::summarize_restore(case, reason, preview, journal.format);
                 journal.lost = report::list_losses(case, preview);
@@ -226,16 +227,15 @@ pub(super) fn requested_point(layout: &Layout, options: &Options) -> Point {
             QueueLayout::Temporary | QueueLayout::External(_) => None,
         },
         is_beside: options.choice.beside.is_some(),
+        is_in_bucket: false,
     }
 }
 
 fn healing_steps(layout: &Layout) -> Vec<Step> {
-    // The store must run, and so must a queue that would end with Milvus's pod.
-    let mut steps = match (layout.is_embedded, &layout.queue) {
-        (_, QueueLayout::Temporary) => vec![Step::Heal],
-        (true, _) => vec![Step::Heal, Step::Stop(Part::Milvus)],
-        (false, _) => vec![Step::Stop(Part::Milvus), Step::Heal],
-    };
+    // Milvus's memory may have the last copy of the rows, so it is restarted only after the files are back; and not at
+    // all if its queue would end with its pod.
+    let mut steps = vec![Step::Heal];
+    steps.extend((layout.queue != QueueLayout::Temporary).then_some(Step::Stop(Part::Milvus)));
     steps.extend([Step::Start(Part::Milvus), Step::Start(Part::Agent), Step::Verify]);
     steps
 }

@@ -76,7 +76,15 @@ pub struct Choice {
 impl Options {
     /// This command with other flags for the choice, in backticks.
     fn command(&self, more: &[&str]) -> String {
-        let words = self.flags.iter().map(String::as_str).chain(more.iter().copied());
+        let words = self.flags_beside(more).into_iter().chain(more.iter().map(ToString::to_string));
         format!("`eyrie backup recover {}`", words.map(eyrie_text::shell_word).collect::<Vec<_>>().join(" "))
+    }
+
+    /// The flags that any other command for this Milvus needs, unless they are among `more`.
+    fn flags_beside(&self, more: &[&str]) -> Vec<String> {
+        let store = self.choice.format.map(|format| ("--store", format.to_string().to_lowercase()));
+        let chosen = self.choice.beside.clone().map(|old| ("--beside", old)).into_iter().chain(store);
+        let kept = chosen.filter(|(flag, _)| !more.contains(flag)).flat_map(|(flag, value)| [flag.to_owned(), value]);
+        self.flags.iter().cloned().chain(kept).collect()
     }
 }

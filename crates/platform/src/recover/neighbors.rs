@@ -17,6 +17,8 @@ pub struct Neighbor {
     pub stop_agent: Option<String>,
     /// What both use, such as "the bucket b with the root path files".
     pub shared: Vec<String>,
+    /// The address of its agent's archive, if this Milvus's agent has neither that nor one of its replicas.
+    pub other_archive: Option<String>,
     /// The prefix of its topics, if this Milvus has another one.
     pub other_topic_prefix: Option<String>,
 }
@@ -36,6 +38,12 @@ pub(super) fn check(own: &str, neighbors: &[Neighbor], options: &Options) -> Res
             return Err(refusal(format!("{own} and {name} both use {shared}, so each would destroy the other's data"))
                 .advise("stop the newer of the two NOW. Install it again with a bucket, an etcd and a queue of its own, and \
                  run `eyrie backup init` for it with --replace"));
+        }
+        if let Some(archive) = &neighbor.other_archive {
+            let cause =
+                format!("the archive of {name} is {}, and the agent of {own} names another one", printable(archive));
+            return Err(refusal(cause)
+                .advise("correct --beside; or run `eyrie backup init` with that archive, its server and --replace"));
         }
         if let Some(prefix) = neighbor.other_topic_prefix.as_ref().filter(|_| is_named) {
             return Err(refusal(format!("the collections of {name} name topics that {own} would not use"))

@@ -38,9 +38,11 @@ impl Report {
             Some(timeline) => Some(options.command(&["--timeline", &timeline.to_string(), "--at", "latest"])),
             None if journal.choice.beside.is_some() => Some(format!("uninstall {}", journal.site)),
             None if journal.moved.is_empty() => None,
-            None => {
-                Some("stop Milvus, the agent and the store, and put these files back in place of the new ones".into())
-            }
+            None => Some(
+                "stop Milvus, the agent and the store, and put these files back in place of the new ones; after several \
+                 attempts, those whose names have no further number"
+                    .into(),
+            ),
         };
         let Journal { restored, objects_copied, lost, warnings, moved, .. } = journal;
         Self { ok: checks.failed.is_empty(), restored, objects_copied, checks, lost, warnings, moved, undo }
@@ -124,7 +126,9 @@ pub(super) fn summarize_restore(
     format: Option<StoreFormat>,
 ) -> Vec<String> {
     let needed = format!("{} ({})", plural(preview.object_count, "object"), byte_size(preview.object_bytes));
-    let objects = if preview.has_objects {
+    let objects = if preview.is_in_bucket {
+        "the bucket has all of them; the archive lacks some, and gets them afterwards".to_owned()
+    } else if preview.has_objects {
         format!("the bucket has all {needed}")
     } else {
         format!("the bucket lacks some or all of {needed}; they come from the archive")
@@ -178,6 +182,12 @@ pub(super) fn list_warnings(case: &Case<'_>, preview: &Preview) -> Vec<String> {
              only until Milvus deletes the objects that it no longer knows"
                 .to_owned(),
         );
+    }
+    if let Some(loss) = case.findings.archive.setback.as_ref().filter(|loss| loss.timeline < preview.timeline) {
+        warnings.push(format!(
+            "this point in time is from after the store got older or other data ({}). The former data is in --timeline {}",
+            loss.what, loss.timeline
+        ));
     }
     if case.members_with_data > 0 {
         warnings.push("a member still has data, which may be newer than the archive's. It is moved aside".to_owned());

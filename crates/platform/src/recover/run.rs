@@ -68,8 +68,7 @@ impl Recovery<'_> {
 
         let layout = self.site.layout();
         let case = Case { findings: &findings, layout, options: &options, members_with_data, is_half_restored };
-        let replicas = unfinished.as_ref().map_or(&layout.replicas, |journal| &journal.replicas).clone();
-        let Some(mut journal) = Journal::plan(&case, &case.diagnose()?, replicas) else {
+        let Some(mut journal) = Journal::plan(&case, &case.diagnose()?) else {
             return Ok(Prepared::Intact(findings.live.map_or(0, |live| live.collections.len())));
         };
 
@@ -77,8 +76,7 @@ impl Recovery<'_> {
         if let Some(earlier) = unfinished.filter(|_| is_half_restored) {
             // the first attempt has moved the original data aside
             journal.undo_timeline = earlier.undo_timeline;
-            journal.moved =
-                earlier.moved.iter().map(|path| format!("{path} (from before the first attempt)")).collect();
+            journal.began_secs = earlier.began_secs;
         }
         Ok(Prepared::Plan(Box::new(journal)))
     }
@@ -283,8 +281,9 @@ impl Recovery<'_> {
         Order {
             protocol: PROTOCOL,
             keys: if needs_keys { self.options.keys.expose().to_owned() } else { String::new() },
-            flags: self.options.flags.clone(),
+            flags: self.options.flags_beside(&[]),
             root: layout.root.clone(),
+            locations: layout.locations.clone(),
             address: layout.address.clone(),
             timeout_secs: self.options.timeout.as_secs(),
             task,

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::task::{Member, Order, Reply, StoreFormat};
 use super::{Journal, Neighbor};
+use crate::init::Locations;
 use crate::limits::{POLL_FIRST, POLL_MAX};
 use crate::{Error, ErrorKind, Result};
 
@@ -128,6 +129,8 @@ pub struct Layout {
     pub name: String,
     /// Milvus's `etcd.rootPath`.
     pub root: String,
+    /// Where Milvus has its data.
+    pub locations: Locations,
     /// Milvus's API, as a worker reaches it.
     pub address: Option<String>,
     /// The store, or why a recovery cannot replace its data.
@@ -136,7 +139,7 @@ pub struct Layout {
     pub is_embedded: bool,
     /// The queue.
     pub queue: QueueLayout,
-    /// The sizes of the workloads now; for a stopped part, the sizes that it needs.
+    /// The sizes of the workloads now; for a stopped one, the size before an unfinished recovery, or that it needs.
     pub replicas: Replicas,
     /// Why several workers cannot copy the objects; none if they can.
     pub one_worker_because: Option<&'static str>,
@@ -188,9 +191,12 @@ impl QueueLayout {
     pub(crate) fn external(settings: &crate::settings::MilvusSettings) -> Self {
         use crate::settings::Queue;
         let prefix = &settings.topic_prefix;
+        // the prefix alone may also begin that of another Milvus
+        let topics =
+            format!("whose names begin with {prefix}-rootcoord-, {prefix}-datacoord- or {prefix}-replicate-msg");
         Self::External(match &settings.queue {
-            Queue::Kafka { .. } => format!("delete the topics in Kafka whose names begin with {prefix}-"),
-            Queue::Pulsar { .. } => format!("delete the topics in Pulsar whose names begin with {prefix}-"),
+            Queue::Kafka { .. } => format!("delete the topics in Kafka {topics}"),
+            Queue::Pulsar { .. } => format!("delete the topics in Pulsar {topics}"),
             Queue::Woodpecker => "move away the folder wp below Milvus's root path in its bucket".to_owned(),
             Queue::Rocksmq { .. } => "remove Milvus's container, which has the queue".to_owned(),
             Queue::Other(kind) => format!("empty Milvus's {kind}"),

@@ -3,10 +3,11 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::init::Locations;
 use crate::{Error, ErrorKind, Result};
 
 /// The version of these messages. A worker refuses any other.
-pub const PROTOCOL: u32 = 2;
+pub const PROTOCOL: u32 = 3;
 /// The command of a worker. It reads an [`Order`] from its standard input.
 pub const WORKER_COMMAND: [&str; 5] = ["eyrie", "backup", "recover-worker", "--config", crate::AGENT_CONFIG];
 /// The line that a worker logs when it has its order.
@@ -23,6 +24,8 @@ pub struct Order {
     pub flags: Vec<String>,
     /// Milvus's `etcd.rootPath`.
     pub root: String,
+    /// What the agent's configuration must name.
+    pub locations: Locations,
     /// Milvus's API, if the agent's configuration does not name it.
     pub address: Option<String>,
     /// The limit of each wait.
@@ -93,6 +96,7 @@ pub enum Task {
 
 /// A point in time, and what happens to the queue.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Point {
     /// `latest`, a revision, an absolute time or a label. None: the last point before the loss.
     pub at: Option<String>,
@@ -106,6 +110,8 @@ pub struct Point {
     pub rocksmq: Option<String>,
     /// The archive stays that of another Milvus, which may be running.
     pub is_beside: bool,
+    /// Milvus's bucket has all its objects, and the archive does not.
+    pub is_in_bucket: bool,
 }
 
 /// A member of the store.
@@ -200,6 +206,8 @@ pub struct Archive {
     pub was_just_written: bool,
     /// A large loss of collections.
     pub loss: Option<Loss>,
+    /// The store has recently got older or other data, without a restore.
+    pub setback: Option<Loss>,
     /// A recent loss of messages in the queue.
     pub queue_loss: Option<Loss>,
 }
@@ -238,6 +246,8 @@ pub struct Preview {
     pub object_bytes: u64,
     /// Whether the bucket has all of them.
     pub has_objects: bool,
+    /// Whether only the bucket does; their number and size are then unknown.
+    pub is_in_bucket: bool,
     /// What is not restored.
     pub lost: Vec<String>,
     /// What the user must know.

@@ -51,6 +51,9 @@ metadata:
   name: {{ $name }}
   labels:
     {{- include "eyrie.labels" $of | nindent 4 }}
+    {{- with $backup.milvusRelease }}
+    eyrie.io/backup-of: {{ . | quote }}
+    {{- end }}
   {{- if $backup.stopped }}
   annotations:
     eyrie/stopped: "true"

@@ -129,11 +129,15 @@ async fn run_checks(config: &Config, request: &Request) -> Result<Findings> {
     let is_missing = read_archive(&archive, &mut findings).await?;
 
     let root = milvus.root.as_deref().unwrap_or("by-dev").trim_end_matches('/');
-    let counted = count_collections(config, root).await.map_err(|error| {
-        error
-            .context("Milvus's etcd cannot be read")
-            .advise("check that it runs, and that the address above is its own")
-    })?;
+    let counted = match count_collections(config, root).await {
+        // members that have lost their data may wait for the recovery
+        Err(error) if error.kind == ErrorKind::SourceUnavailable && findings.has_backups => None,
+        counted => counted.map_err(|error| {
+            error
+                .context("Milvus's etcd cannot be read")
+                .advise("check that it runs, and that the address above is its own")
+        })?,
+    };
     findings.collections = counted.unwrap_or(0);
     // After a loss, Milvus's parts may be missing, and the agent is installed for the recovery.
     if findings.has_backups && findings.collections == 0 {

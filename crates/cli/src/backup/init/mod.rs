@@ -12,7 +12,9 @@ use std::path::PathBuf;
 
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
 use eyrie_platform::init::config::{Archive, Keys, agent_files};
-use eyrie_platform::init::{AgentFiles, AgentState, Choices, ComposeSite, HostSite, KubernetesSite, Milvus, Site};
+use eyrie_platform::init::{
+    AgentFiles, AgentState, Choices, ComposeSite, HostSite, KubernetesSite, Locations, Milvus, Site,
+};
 use eyrie_platform::kubernetes::ReleaseName;
 use eyrie_platform::settings::{Queue, Storage};
 use eyrie_platform::{Error, ErrorKind, Result};
@@ -139,6 +141,9 @@ impl Init {
         if keeps_files && !is_same_archive {
             return Err(archive::another_is_installed(&installed.config));
         }
+        if keeps_files {
+            Locations::of(&site.milvus().settings).check(&installed.config)?;
+        }
 
         let draft = if keeps_files { installed.clone() } else { write(&Keys::default()) };
         let findings = inside::check(site.as_ref(), &draft, keeps_files && state == AgentState::Running)?;
@@ -205,7 +210,7 @@ fn apply(prepared: &Prepared) -> Result<i32> {
     }
     if plan.awaits_recovery {
         line(
-            "\nNOT PROTECTED: the archive has backups, and this Milvus has no collections. The agent is installed, but stopped.\n  \
+            "\nNOT PROTECTED: the archive has backups, and this Milvus has no collections, or its etcd does not respond. The agent is installed, but stopped.\n  \
              Next: to restore these backups, run `eyrie backup recover`; with --beside, if their Milvus still exists. To \
              continue the archive with this empty Milvus, add --continue-archive. For another Milvus, name another archive and add --replace.",
         );
@@ -224,7 +229,14 @@ fn apply(prepared: &Prepared) -> Result<i32> {
              docs/backup.md shows how to limit that"
         )
     });
-    for warning in findings.warnings.iter().chain(&queue).chain(&outcome.warnings) {
+    let has_login = serde_yaml_ng::from_str(&files.config)
+        .is_ok_and(|config: serde_yaml_ng::Value| config["milvus"]["user"].is_string());
+    let login = (site.milvus().settings.requires_login && !has_login).then(|| {
+        "Milvus requires a login. Set `milvus.user` and `milvus.password` in the agent's eyrie.yaml, or `eyrie backup \
+         recover` cannot check the rows"
+            .to_owned()
+    });
+    for warning in findings.warnings.iter().chain(&queue).chain(&login).chain(&outcome.warnings) {
         line(&format!("Warning: {warning}."));
     }
 

@@ -91,6 +91,11 @@ fn wait_for_point(site: &dyn Site, files: &AgentFiles) -> Result<(Value, String)
             AgentState::Failing(why) => return Err(unprotected(site, &format!("the agent does not run: {why}"))),
             AgentState::Absent | AgentState::Stopped => return Err(unprotected(site, "the agent has ended")),
         };
+        if critical_states(&status).any(|state| state == "source_emptied") {
+            return Err(Error::new(ErrorKind::Failed, alarms(&status).join("; "))
+                .safe("The archive keeps what was lost")
+                .advise("to restore Milvus, run `eyrie backup recover` with the same --kubernetes or --compose"));
+        }
         let pending = match pending {
             Some(pending) => pending,
             // the archive itself must confirm what the agent says
@@ -180,7 +185,12 @@ fn wait_for_drill_result(site: &dyn Site, files: &AgentFiles) -> Result<Value> {
 }
 
 fn alarms(status: &Value) -> Vec<String> {
-    let text = |value: &Value| value.as_str().unwrap_or_default().trim_end_matches('.').to_owned();
+    let text = |value: &Value| {
+        let text = value.as_str().unwrap_or_default();
+        // a last sentence with a colon introduces a command, which the status does not have
+        let whole = text.rsplit_once(". ").filter(|_| text.ends_with(':')).map_or(text, |(before, _)| before);
+        whole.trim_end_matches('.').to_owned()
+    };
     let alarms = status["alarms"].as_array().into_iter().flatten();
     alarms.map(|alarm| format!("{}. {}", text(&alarm["sentence"]), text(&alarm["advice"]))).collect()
 }

@@ -14,23 +14,28 @@ use super::worker::{Worker, failure, own_warnings};
 
 impl Worker {
     pub(super) async fn examine(&self, point: &Point) -> Result<Findings> {
+        // In this order, a store that is behind the archive has gone back.
+        let state = ArchiveState::read(&self.config).await?;
         let store = match LiveStore::read(&self.config, &self.order.root).await {
             // A store that rejects the agent may be intact.
             Err(error) if error.kind != ErrorKind::SourceUnavailable && point.at.is_none() => return Err(error),
             store => store,
         };
-        let state = ArchiveState::read(&self.config).await?;
-        let live = match store {
+        let setback = find_setback(store.as_ref().ok(), &state).filter(|_| !point.is_beside);
+        let mut live = match store {
             Ok(store) => Ok(self.examine_live(&store, &state, point).await?),
             Err(error) => Err(error.what()),
         };
+        if let Ok(live) = &mut live {
+            live.is_archived &= setback.as_ref().is_none_or(|loss| loss.timeline != state.current.0);
+        }
 
         let is_needed =
             point.at.is_some() || !live.as_ref().is_ok_and(|live| !live.collections.is_empty() && !live.lacks_queue);
         let preview =
             if is_needed { Some(self.preview(point, &state).await.map_err(|error| failure(&error))) } else { None };
         let is_bucket_used = point.is_beside && recovery::has_rows(&self.config).await?;
-        Ok(Findings { live, archive: self.describe_archive(state), preview, is_bucket_used })
+        Ok(Findings { live, archive: self.describe_archive(state, setback), preview, is_bucket_used })
     }
 
     async fn examine_live(&self, store: &LiveStore, state: &ArchiveState, point: &Point) -> Result<Live> {
@@ -109,7 +114,20 @@ impl Worker {
             recovered.timeline = recovered.timeline.or(Some(state.last_used));
         }
 
-        let (mut plan, mut fixed_at) = (recovered.plan().await?, None);
+        // In this order, an archive that grows meanwhile does not look as if it lacked objects.
+        let with_bucket = recovered.plan_with_bucket().await?;
+        let archived = recovered.plan().await;
+        let has_objects = with_bucket.is_some();
+        // the workers of the members have no folder of Milvus
+        let is_folder =
+            self.config.milvus.as_ref().is_some_and(|milvus| matches!(milvus.bucket.url, BucketUrl::File(_)));
+        let newer = with_bucket.filter(|plan| {
+            !is_folder && !point.is_beside && archived.as_ref().ok().is_none_or(|other| other.revision < plan.revision)
+        });
+        recovered.is_in_bucket = newer.is_some();
+        recovered.check_kept_queue().await?;
+
+        let (mut plan, mut fixed_at) = (newer.map_or(archived, Ok)?, None);
         let is_growing = point.is_beside && state.was_just_written && plan.timeline == state.current;
         if is_growing
             && recovered.at == PointInTime::Latest
@@ -130,13 +148,14 @@ impl Worker {
             roots: restored_roots.chain(plan.left_out.iter().map(|other| other.root.clone())).collect(),
             object_count: plan.objects.as_ref().map_or(0, |objects| objects.wanted),
             object_bytes: plan.objects.as_ref().map_or(0, |objects| objects.copy_bytes),
-            has_objects: recovered.has_objects(&plan).await?,
+            has_objects,
+            is_in_bucket: recovered.is_in_bucket,
             warnings: own_warnings(&plan.warnings),
             lost: plan.not_restored,
         })
     }
 
-    fn describe_archive(&self, state: ArchiveState) -> Archive {
+    fn describe_archive(&self, state: ArchiveState, setback: Option<Loss>) -> Archive {
         let timeline = state.current.0;
         // `latest` of an earlier timeline has all its rows; a revision has only those before the next one.
         let loss = state.loss.map(|loss| Loss {
@@ -153,9 +172,21 @@ impl Worker {
             },
             was_just_written: state.was_just_written,
             loss,
+            setback,
             queue_loss: state.queue_loss.map(|(until_ms, what)| Loss { what, timeline, at: until_ms.to_string() }),
         }
     }
+}
+
+/// Whether the store has other data than it had, such as those of an older snapshot of its volume.
+fn find_setback(store: Option<&LiveStore>, state: &ArchiveState) -> Option<Loss> {
+    let (timeline, what) = match (store.map(LiveStore::revision), state.newest_revision) {
+        (Some(now), Some(archived)) if now < archived => {
+            (state.current, format!("it is at revision {now}, and the archive has revision {archived}"))
+        }
+        _ => state.replaced.clone()?,
+    };
+    Some(Loss { what, timeline: timeline.0, at: "latest".to_owned() })
 }
 
 fn collection(expected: &Expected) -> Collection {

@@ -51,10 +51,19 @@ impl RecoverWorker {
         eprintln!("{RECEIVED}");
 
         let mut config = self.settings.config()?;
+        let text = self.settings.config_file().and_then(|file| std::fs::read_to_string(file).ok()).unwrap_or_default();
+        order
+            .locations
+            .check(&text)
+            .map_err(|error| invalid(error.cause().to_owned()).advise(error.next_step().to_owned()))?;
         if let Some(section) = &mut config.milvus {
             section.address = section.address.take().or_else(|| order.address.clone());
         }
-        let identities = if order.keys.is_empty() { Identities::default() } else { Identities::parse(&order.keys)? };
+        let identities = match order.keys.is_empty() {
+            // without a readable key, the task says which one it needs
+            true => Identities::load(config.agent.drill_identity.as_ref()).unwrap_or_default(),
+            false => Identities::parse(&order.keys)?,
+        };
         Ok(Worker { config, identities, order, reporter: Progress::new("recover", Output::Text).reporter() })
     }
 }
@@ -105,6 +114,7 @@ impl Worker {
             keeps_queue: point.keeps_queue,
             rocksmq: point.rocksmq.as_ref().map(PathBuf::from),
             is_beside: point.is_beside,
+            is_in_bucket: point.is_in_bucket,
             invocation: Invocation { accepts_loss: true, ..Invocation::new(&self.config, command_line) },
             reporter: &self.reporter,
         })
@@ -125,7 +135,7 @@ impl Worker {
         let mut verified = Verified::default();
         let mut collections = match point {
             Some(point) => {
-                let plan = self.point(point)?.plan().await?;
+                let plan = self.point(point)?.plan_afterwards().await?;
                 verified.failed.extend(
                     plan.not_restored.iter().filter(|line| point.is_partial && line.contains(" lacks ")).cloned(),
                 );
@@ -151,7 +161,7 @@ impl Worker {
                 }
             }
             Err(why) => {
-                verified.failed.push(format!("Milvus does not respond: {why}"));
+                verified.failed.push(why);
                 return Ok(verified);
             }
         }

@@ -43,6 +43,14 @@ fn a_copy_has_one_point_in_time_and_never_starts_its_agent() {
 }
 
 #[test]
+fn advice_keeps_the_old_milvus_and_the_server_of_the_store() {
+    let mut options = beside();
+    options.choice.format = Some(StoreFormat::Etcd);
+    assert!(options.command(&["--start-over"]).ends_with("--beside old/r --store etcd --start-over`"));
+    assert!(options.command(&["--store", "SERVER"]).ends_with("--beside old/r --store SERVER`"));
+}
+
+#[test]
 fn no_second_agent_is_started_on_an_archive() {
     assert!(new_site(vec![old()]).refusal(&options(None)).contains("--kubernetes ns/r --beside old/r`"));
     assert!(new_site(Vec::new()).refusal(&options(Some("latest"))).contains("another agent, pod-1,"));
@@ -73,9 +81,12 @@ fn nothing_that_another_milvus_uses_is_written() {
 }
 
 #[test]
-fn a_copy_needs_the_root_path_and_the_topics_of_the_old_milvus() {
+fn a_copy_needs_the_archive_the_root_path_and_the_topics_of_the_old_milvus() {
     let other_topics = Neighbor { other_topic_prefix: Some("birds".into()), ..old() };
     assert!(new_site(vec![other_topics]).refusal(&beside()).contains("cluster of ns/r to birds"));
+
+    let other_archive = Neighbor { other_archive: Some("s3://theirs".into()), ..old() };
+    assert!(new_site(vec![other_archive]).refusal(&beside()).contains("the archive of old/r is s3://theirs"));
 
     let mut site = new_site(vec![old()]);
     site.layout.root = "new".into();

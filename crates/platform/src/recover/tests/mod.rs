@@ -59,6 +59,7 @@ impl FakeSite {
             is_embedded: false,
             queue: QueueLayout::Rocksmq("/q".into()),
             replicas: Replicas::new(),
+            locations: crate::init::Locations::default(),
             one_worker_because: None,
             status_command: "status".into(),
         };
@@ -166,12 +167,13 @@ impl Site for FakeSite {
                 json!(matches!(access, Access::ReadMember(at) if at < self.members_with_data))
             }
             Task::WatchArchive => json!(self.other_writer),
-            Task::CopyShare { number, count, .. } => {
-                assert!(!self.started.contains(&Part::Milvus), "objects are copied while Milvus runs");
+            Task::CopyShare { point, number, count, .. } => {
+                assert_eq!(self.started.contains(&Part::Milvus), point.is_none());
                 self.written.push(format!("{number}/{count}"));
                 json!(Written { objects_copied: 10, ..Written::default() })
             }
             Task::Heal { label } => {
+                assert!(self.started.contains(&Part::Milvus), "Milvus was stopped before its files are back");
                 self.written.push("objects".into());
                 json!(Written { kept_objects: Some(label.clone()), ..Written::default() })
             }
@@ -360,8 +362,15 @@ fn no_step_of_an_abandoned_recovery_is_continued() {
 fn a_second_attempt_keeps_the_way_back_of_the_first() {
     let mut site = rollback_killed_after(13);
     site.findings.live = Err("no response".into());
-    let report = site.recover(&Options { starts_over: true, ..options(None) }).unwrap().unwrap().to_string();
-    assert!(report.contains("m0: /v/d/old (from before the first attempt)"), "{report}");
+    let later = Options { starts_over: true, now_secs: 1060, ..options(None) };
+    let report = site.recover(&later).unwrap().unwrap().to_string();
+
+    // workers name all that was moved aside under their label
+    for task in &site.tasks {
+        if let Task::RestoreData { label, .. } | Task::RestoreMember { label, .. } = task {
+            assert_eq!(label, "before-recover-1000");
+        }
+    }
     assert!(report.contains("--timeline 1 --at latest"), "{report}");
 }
 
@@ -395,4 +404,24 @@ fn members_are_read_from_flags_and_variables() {
     for command in ["etcd --name ${HOSTNAME} --data-dir /d", "etcd --config-file /f", "etcd"] {
         assert!(process(command, &[]).member(StoreFormat::Etcd).is_err(), "{command}");
     }
+}
+
+#[test]
+fn a_store_with_older_data_is_not_called_intact() {
+    let mut site = FakeSite::new(Ok(healthy()));
+    site.findings.archive.setback = Some(Loss { what: "it went back".into(), timeline: 4, at: "latest".into() });
+    assert!(site.refusal(&options(None)).contains("--timeline 4 --at latest`"));
+}
+
+#[test]
+fn all_parts_use_the_bucket_if_only_it_has_the_objects() {
+    let mut site = FakeSite::new(Ok(Live::default()));
+    site.findings.preview.as_mut().unwrap().as_mut().unwrap().is_in_bucket = true;
+    site.recover(&options(None)).unwrap().unwrap();
+
+    let points = site.tasks.iter().filter_map(|task| match task {
+        Task::RestoreData { point, .. } | Task::RestoreMember { point, .. } | Task::Verify(Some(point)) => Some(point),
+        _ => None,
+    });
+    assert_eq!(points.filter(|point| point.is_in_bucket).count(), 5);
 }
