@@ -89,6 +89,11 @@ fn shards_find_a_flipped_byte_in_a_pack_and_a_replica_heals_it() -> Result<()> {
     let again = milvus.backup("verify --read-data --finish-shards 2")?;
     ensure!(again.code == 2 && again.text.contains("there is nothing to finish"), "{}", again.text);
 
+    // a replica records nothing, and yet its results count only once
+    let on_replica = |flags: &str| milvus.backup(&format!("verify --archive ./replica --read-data {flags}"));
+    ensure!(on_replica("--shard 1/1")?.code == 0 && on_replica("--finish-shards 1")?.code == 0);
+    ensure!(on_replica("--finish-shards 1")?.code == 2);
+
     milvus.backup_ok("verify --read-data --repair --from ./replica")?;
     ensure!(fs::read(&pack)? == good);
     restore(&milvus, "--at latest", &[1, 2, 3, 4])

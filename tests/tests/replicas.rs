@@ -42,7 +42,8 @@ fn the_backup_continues_on_the_replica_after_the_first_site_is_lost() -> Result<
 
     milvus.start_store_on("restored")?;
     milvus.flush(3)?;
-    milvus.backup_ok("take --replica far")?;
+    ensure!(milvus.backup("take --replica far")?.text.contains("archive of its own"));
+    milvus.backup_ok("take --archive ./replica")?;
     milvus.backup_ok("verify --read-data --replica far")?;
     restore(&milvus, "--replica far --identity key --at latest", &[1, 2, 3])?;
     restore(&milvus, &format!("--replica far --identity key --timeline 1 --at {copied}"), &[1, 2])?;

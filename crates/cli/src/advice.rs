@@ -32,6 +32,7 @@ struct TypedCommand {
     verb: String,
     /// The flags to repeat, each after a space, and quoted for a shell.
     flags: String,
+    /// Whether the archive is another than that of the configuration, and so probably a replica.
     is_on_replica: bool,
 }
 
@@ -64,6 +65,7 @@ impl TypedCommand {
                 typed.is_on_replica |= name == "--replica";
             }
         }
+        typed.is_on_replica |= typed.flags.contains(" --config ") && typed.flags.contains(" --archive ");
         typed
     }
 
@@ -74,7 +76,9 @@ impl TypedCommand {
             let (command, following) = after.split_at(command_len(after, before.ends_with('`')));
             completed.extend([before, PROGRAM, command]);
             if self.needs_flags(command) {
-                completed += &self.flags;
+                let must_record =
+                    self.is_on_replica && command.starts_with("verify --sample") && !command.contains("--record");
+                completed.extend([if must_record { " --record" } else { "" }, &self.flags]);
             }
             rest = following;
         }
@@ -82,14 +86,15 @@ impl TypedCommand {
     }
 
     fn needs_flags(&self, command: &str) -> bool {
-        let names_archive = command.contains("--config") || command.contains("--archive");
+        let is_complete = command.split([' ', '=']).any(|word| SHARED_FLAGS.contains(&word) && word != "--replica");
         let verb = command.split(' ').next().unwrap_or_default();
         let is_on_same_archive = match verb {
             // a backup would turn the replica into an archive of its own
             "take" | "tail" => !self.is_on_replica || ["take", "tail"].contains(&self.verb.as_str()),
-            _ => VERBS.contains(&verb),
+            // a copy has two archives
+            _ => VERBS.contains(&verb) && self.verb != "copy",
         };
-        is_on_same_archive && !names_archive
+        is_on_same_archive && !is_complete
     }
 }
 

@@ -88,6 +88,8 @@ fn proposed_commands_have_the_flags_that_were_typed() -> Verdict {
     milvus.store.etcdctl_ok(&["put", data, "1"])?;
     milvus.backup_ok("take")?;
     expect("expire", "Next: eyrie backup verify --sample 5% --config eyrie.yaml\n")?;
+    milvus.backup_ok("copy")?;
+    expect("expire --replica far", "verify --sample 5% --record --replica far")?;
     Ok(expect("history --prefix run", data)?)
 }
 

@@ -56,11 +56,16 @@ impl ReaderLease {
         lease
     }
 
-    /// Ends the leases. One that can't be removed ends within an hour.
+    /// Ends the leases. One that can't be removed is emptied; if that fails too, it ends within an hour.
     #[boxed]
     pub async fn release(mut self) {
         self.renewal.shutdown().await;
-        let removals = futures::future::join_all(self.names.iter().map(|name| self.bucket.delete(name)));
+        let bucket = &self.bucket;
+        let removals = futures::future::join_all(self.names.iter().map(|name| async move {
+            if bucket.delete(name).await.is_err() {
+                let _ = bucket.put(name, Vec::new()).await;
+            }
+        }));
         let _ = tokio::time::timeout(WAIT_LIMIT, removals).await;
     }
 
@@ -90,7 +95,7 @@ pub(crate) async fn with_readers<'a>(
     catalog: &'a Catalog,
     now: UnixMillis,
 ) -> Result<Cow<'a, Catalog>> {
-    let leases = catalog::list(bucket, FOLDER).await?.into_iter();
+    let leases = catalog::list(bucket, FOLDER).await?.into_iter().filter(|lease| lease.stat.len > 0);
     let current = leases.filter(|lease| modified_at(&lease.stat).is_none_or(|at| now.since(at) < LEASE_MS));
     let points: Vec<_> = current.filter_map(|lease| point_of(&lease.key)).collect();
     Ok(catalog.with_readers(&points))

@@ -80,6 +80,9 @@ impl Outcome<'_> {
         let other_queue = self.plan.rows.as_ref().filter(|_| is_other_queue);
         steps.extend(other_queue.map(|rows| format!("in eyrie.yaml, `milvus.queue` must name {}", rows.queue)));
         steps.push(match self.typed().has("--config") {
+            true if self.typed().has("--replica") => {
+                "continue the backup as before; if its archive is lost, first make this replica the archive (docs/replicas.md)".into()
+            }
             true => format!("continue the backup, which begins a new timeline: {}", self.typed().other("tail", &[])),
             false => "continue the backup with its previous command; it begins a new timeline".into(),
         });

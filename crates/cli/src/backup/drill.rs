@@ -107,7 +107,11 @@ impl Drill {
 
     fn open(&self) -> Result<(Bucket, Identities, DrillRequest)> {
         let (config, bucket) = self.settings.archive()?;
-        let identities = self.moment.identities()?;
+        let mut identities = self.moment.identities()?;
+        if identities.is_empty() {
+            // only the agent's host has this file
+            identities = Identities::load(config.agent.drill_identity.as_ref()).unwrap_or_default();
+        }
         let program = std::env::current_exe()
             .map_err(|error| invalid(format!("cannot determine the path of this program: {error}")))?;
         let scratch = self.scratch.clone().unwrap_or_else(|| config.temp_dir());

@@ -156,7 +156,7 @@ impl Expire {
             );
         }
         for seq in &prepared.unswept {
-            page += &format!("the expiry of record {seq} was interrupted: its files are deleted now\n");
+            page += &format!("delete the files that an earlier expiry has left (record {seq})\n");
         }
         page
     }

@@ -73,7 +73,7 @@ enum Mode {
 
 impl Take {
     pub(super) async fn run(self) -> i32 {
-        let mut config = match self.writing.settings.with_source() {
+        let mut config = match self.writing.settings.for_backup() {
             Ok(config) => config,
             Err(why) => return refused(&why),
         };
@@ -91,7 +91,7 @@ impl Take {
 
 impl Tail {
     pub(super) async fn run(self) -> i32 {
-        match self.writing.settings.with_source() {
+        match self.writing.settings.for_backup() {
             Ok(config) => self.writing.run(config, Mode::Tail).await,
             Err(why) => refused(&why),
         }

@@ -119,14 +119,16 @@ impl Verify {
 
     async fn record_and_print(&self, job: &Job<'_>, report: &Report, repairs: &Repairs) -> i32 {
         let Job { config, bucket, .. } = *job;
+        let is_kept_unchanged = report.is_replica && !self.record && !self.repair;
         let recorded = if self.no_record {
             Err("nothing was to be recorded".into())
-        } else if report.is_replica && !self.record && !self.repair {
+        } else if is_kept_unchanged {
             Err("a replica is changed only with --record".into())
         } else {
             job.record(report).await
         };
-        if let (Some(count), Ok(())) = (self.finish_shards, &recorded) {
+        // results that stay would count again in the next run, also if no shard has run
+        if let Some(count) = self.finish_shards.filter(|_| recorded.is_ok() || self.no_record || is_kept_unchanged) {
             shards::remove_results(bucket, count).await;
         }
 
@@ -143,6 +145,9 @@ impl Verify {
                 };
                 let conclusion = conclusion(report, (!self.repair).then_some(repair), has_copies, &advisor);
                 out(&format!("{}{}{}{conclusion}\n", repair_text(repairs), text(bucket, report), verdict(report)));
+                if self.repair && job.options.check_depth == CheckDepth::Structure {
+                    out("Only names and lengths were checked. To find and repair wrong contents, add --read-data.\n");
+                }
                 if let Err(why) = &recorded {
                     out(&format!("Result not recorded in the catalog: {why}\n"));
                 }

@@ -205,15 +205,15 @@ pub(super) fn unreadable(bucket: &Bucket, cause: &eyrie_archive::Error) -> Error
     if cause.kind == eyrie_archive::ErrorKind::CatalogDamaged {
         return error.advise(
             "run `eyrie backup verify` to see the damage; to continue despite it, run `eyrie backup take \
-             --accept-damage`; intact data stays usable",
+             --accept-damage`, or for a replica `eyrie backup copy` with that flag; intact data stays usable",
         );
     }
     if error.kind != ErrorKind::ArchiveVanished {
         return error;
     }
     error.advise(format!(
-        "check the address; if only its catalog is lost, run `eyrie backup rebuild`; if the archive was really \
-         deleted, remove {} from the folder `pins` in `state` (by default ~/.local/state/eyrie) to start a new one",
+        "check the address; in a bucket with versions or Object Lock, undelete the archive (docs/buckets.md); if only \
+         its catalog is lost, run `eyrie backup rebuild`; if the archive was really deleted, remove {} from the folder `pins` in `state` (by default ~/.local/state/eyrie) to start a new one",
         PinFile::name(bucket)
     ))
 }
