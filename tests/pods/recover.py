@@ -127,11 +127,14 @@ def store():
 
 def bucket():
     """On etcd with several workers; on Eyrie, `everything` has them."""
+    session("thin")
     digest = archived_digest()
+    recover("--yes", says="Nothing is lost")
     lose_bucket()
     printed = recover_with_workers() if STORE == "etcd" else recover("--yes")
     assert "Lost: objects" in printed and "member" not in printed, printed
     check_recovered(printed, digest)
+    session("refill")
 
 
 def recover_with_workers():

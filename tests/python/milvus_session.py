@@ -1,6 +1,6 @@
 """A small life on a real Milvus: one collection, filled, indexed and searched.
 
-usage: milvus_session.py HOST:PORT create|small|more|unflushed|compact|alter|drop|digest NAME
+usage: milvus_session.py HOST:PORT create|small|more|unflushed|thin|refill|compact|alter|drop|digest NAME
        milvus_session.py HOST:PORT state any
 
 Every row is a function of its primary key, so any run can tell whether any row is right. `digest` prints one line of JSON: equal
@@ -68,6 +68,11 @@ def unflushed(name):
     collection = Collection(name)
     insert(collection, 1_000_000, 20)
     wait_for_rows(collection, rows(collection))
+
+
+def thin(name):
+    """Deletes that are in the message queue alone, for now."""
+    Collection(name).delete(f"id in {list(range(100, 200))}")
 
 
 def compact(name):
@@ -175,13 +180,17 @@ def main():
         more(name)
     elif what == "unflushed":
         unflushed(name)
+    elif what == "thin":
+        thin(name)
+    elif what == "refill":
+        insert(Collection(name), 100, 100)
     elif what == "compact":
         compact(name)
     elif what == "alter":
         alter(name)
     elif what == "drop":
         utility.drop_collection(name, timeout=PATIENCE)
-    if what in ("state", "drop", "unflushed", "compact", "alter"):
+    if what in ("state", "drop", "unflushed", "thin", "refill", "compact", "alter"):
         print(json.dumps(state() if what == "state" else {"wrong": 0}))
     else:
         print(json.dumps(digest(name)))

@@ -82,6 +82,24 @@ fn a_key_that_knows_a_recipient_is_only_removed_together_with_it() -> Result<()>
 }
 
 #[test]
+fn a_damaged_header_is_not_taken_for_a_wrong_key() -> Result<()> {
+    let (milvus, ..) = with_backup()?;
+    let objects = milvus.path("archive/objects");
+    let (name, mut content) = files(&objects)?.into_iter().next().context("an object")?;
+    // a character of the sender's public key
+    let at = content.windows(7).position(|part| part == b"X25519 ").context("a recipient")? + 10;
+    content[at] = if content[at] == b'A' { b'B' } else { b'A' };
+    fs::write(objects.join(name), content)?;
+
+    let line = "restore --identity old --data-dir restored --to-bucket ./objects";
+    let refused = milvus.backup(line)?.text;
+    assert!(refused.contains("checksum mismatch") && !refused.contains("other keys"), "{refused}");
+    milvus.backup(&format!("{line} --partial"))?;
+    assert!(milvus.path("restored").exists());
+    Ok(())
+}
+
+#[test]
 fn no_key_counts_as_removed_while_the_agent_encrypts_for_it() -> Result<()> {
     let (milvus, old, new) = with_backup()?;
     let start_agent = |recipient: &str| -> Result<Agent> {

@@ -95,7 +95,9 @@ impl LiveStore {
     pub fn collections(&self) -> Vec<Expected> {
         let Some(layout) = &self.layout else { return Vec::new() };
         let catalog = eyrie_milvus::Catalog::read(&layout.roots, self.keys.iter());
-        Expected::all_of(&Description::of(layout, &catalog), &[])
+        let mut all = Expected::all_of(&Description::of(layout, &catalog), &[]);
+        all.iter_mut().for_each(|collection| collection.lacks_deletes = true);
+        all
     }
 
     /// Whether a queue has the messages at Milvus's checkpoints. Those of the streaming service are not checked.

@@ -63,6 +63,8 @@ pub struct Replaced {
     pub moved: Vec<PathBuf>,
     /// The folder in Milvus's bucket with the previous content of replaced objects, if there are any.
     pub kept_objects: Option<String>,
+    /// What is not restored; with what turned out to be damaged when it was copied.
+    pub lost: Vec<String>,
     /// What the user must know.
     pub warnings: Vec<String>,
 }
@@ -182,6 +184,7 @@ impl RecoveredPoint<'_> {
             objects_copied: report.objects_copied,
             moved,
             kept_objects,
+            lost: report.not_restored.clone(),
             warnings: report.warnings.clone(),
         })
     }
@@ -208,6 +211,7 @@ impl RecoveredPoint<'_> {
             objects_copied: 0,
             moved: staging.install(label)?,
             kept_objects: None,
+            lost: Vec::new(),
             warnings: Vec::new(),
         })
     }

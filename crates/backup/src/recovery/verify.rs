@@ -1,5 +1,6 @@
 //! Checks a Milvus that serves clients. Nothing is loaded or released.
 
+use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
@@ -10,6 +11,7 @@ use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus::wal::Replayed;
 use eyrie_milvus_backup::Milvus;
 use eyrie_milvus_backup::search::{self, Searched};
+use eyrie_object_storage::progress::Reporter;
 
 use super::live::{connect, read_catalog};
 use crate::config::Config;
@@ -27,6 +29,8 @@ pub struct Expected {
     pub rows: u64,
     /// The deletes. Each removes one row or none.
     pub deletes: u64,
+    /// Whether Milvus may have further deletes in its queue.
+    pub(super) lacks_deletes: bool,
     is_loaded: bool,
     replayed: Replayed,
 }
@@ -52,6 +56,7 @@ impl Expected {
                     name: CollectionName { database: database.name.clone(), name: collection.name.clone() },
                     rows: collection.rows.unsigned_abs().saturating_add(replayed.inserts),
                     deletes: collection.deletes.unsigned_abs().saturating_add(replayed.deletes),
+                    lacks_deletes: false,
                     is_loaded: collection.loaded,
                     replayed,
                 });
@@ -67,7 +72,8 @@ impl Expected {
         // without queries, only flushed rows are counted
         let inserted = if searched.loaded { self.rows } else { self.rows - self.replayed.inserts };
         let least = inserted.saturating_sub(self.deletes);
-        if searched.rows < least && !searched.rows_expire {
+        let may_have_fewer = searched.rows_expire || (self.lacks_deletes && searched.loaded);
+        if searched.rows < least && !may_have_fewer {
             return Err(format!("Milvus counts {} rows, but it must have at least {least}", searched.rows));
         }
         if searched.rows > 0 && searched.results == Some(0) {
@@ -89,6 +95,7 @@ pub async fn check_collections(
     config: &Config,
     collections: &[Expected],
     limit: Duration,
+    reporter: &Reporter,
 ) -> Result<Vec<Result<Searched, String>>, String> {
     let began = Instant::now();
     let section = config.milvus.as_ref().ok_or("the agent's configuration has no section `milvus`")?;
@@ -105,7 +112,13 @@ pub async fn check_collections(
 
     let mut results = Vec::new();
     for collection in collections {
-        results.push(retry(began, limit, async || collection.check(&milvus).await).await);
+        let shown = RefCell::new(String::new());
+        let show = |why: &String| {
+            if !limit.is_zero() && shown.replace(why.clone()) != *why {
+                reporter.info(format!("waiting for {}: {why}", collection.name));
+            }
+        };
+        results.push(retry(began, limit, async || collection.check(&milvus).await.inspect_err(show)).await);
     }
     Ok(results)
 }

@@ -1,5 +1,8 @@
 //! Downloads files and objects from the archive, and verifies them against their records.
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+
 use async_recursion::async_recursion as boxed;
 use bytes::{Bytes, BytesMut};
 use eyrie_archive::names::{self, Encoding};
@@ -7,7 +10,7 @@ use eyrie_archive::record::Stored;
 use eyrie_archive::{Entry, Sha256};
 use eyrie_object_storage::bucket::{Bucket, ByteRange, Reading};
 use eyrie_object_storage::crypto::{Identities, open};
-use futures::stream::BoxStream;
+use futures::stream::{BoxStream, poll_fn};
 use futures::{Stream, StreamExt, TryStreamExt};
 use sha2::Digest;
 
@@ -99,10 +102,48 @@ pub(crate) async fn decoded(
 ) -> Result<BoxStream<'static, Result<Bytes>>> {
     let (stored, encoding) = (reading.bytes.map_err(Error::from), Encoding::of(&entry.stored.path));
     if encoding == Encoding::default() {
-        Ok(stored.boxed())
-    } else {
-        open(stored, encoding, identities, entry.len).await
+        return Ok(stored.boxed());
     }
+
+    let shared = Arc::new(Mutex::new(Rewindable { head: Some(Vec::new()), rest: stored.boxed() }));
+    let polled = shared.clone();
+    let opened =
+        open(poll_fn(move |context| Rewindable::lock(&polled).poll(context)), encoding, identities, entry.len).await;
+    let head = Rewindable::lock(&shared).head.take().unwrap_or_default();
+
+    // a damaged header looks like one for other keys
+    if !identities.is_empty() && opened.as_ref().is_err_and(is_for_other_keys) {
+        let rest = std::mem::replace(&mut Rewindable::lock(&shared).rest, futures::stream::empty().boxed());
+        let all = futures::stream::iter(head).map(Ok).chain(rest).boxed();
+        let check = Check::Hash(entry.stored.sha256, sha2::Sha256::new());
+        verified(all, entry.stored.path.to_string(), check).try_for_each(|_| std::future::ready(Ok(()))).await?;
+    }
+    opened
+}
+
+/// A stream that keeps what was read of it, as long as `head` is set.
+struct Rewindable {
+    head: Option<Vec<Bytes>>,
+    rest: BoxStream<'static, Result<Bytes>>,
+}
+
+impl Rewindable {
+    fn lock(shared: &Mutex<Self>) -> MutexGuard<'_, Self> {
+        shared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes>>> {
+        let polled = self.rest.poll_next_unpin(context);
+        if let (Some(head), Poll::Ready(Some(Ok(chunk)))) = (&mut self.head, &polled) {
+            head.push(chunk.clone());
+        }
+        polled
+    }
+}
+
+/// Whether none of the private keys fits the header of a file.
+pub(crate) fn is_for_other_keys(error: &Error) -> bool {
+    error.kind == crate::ErrorKind::Storage(eyrie_object_storage::ErrorKind::NoMatchingKey)
 }
 
 /// What an object's content is compared with, and what was computed so far.

@@ -13,7 +13,7 @@ use eyrie_object_storage::crypto::Identities;
 use serde_json::json;
 
 use super::restore::{invocation, pinned};
-use super::settings::{Moment, Settings, other_bucket};
+use super::settings::{Moment, Settings, or_those_of_agent, other_bucket};
 use super::{DONE, FAILED, Output, REFUSED, invalid, print_error, stop_signal};
 use crate::output::out;
 use crate::progress::{self, Progress};
@@ -107,11 +107,7 @@ impl Drill {
 
     fn open(&self) -> Result<(Bucket, Identities, DrillRequest)> {
         let (config, bucket) = self.settings.archive()?;
-        let mut identities = self.moment.identities()?;
-        if identities.is_empty() {
-            // only the agent's host has this file
-            identities = Identities::load(config.agent.drill_identity.as_ref()).unwrap_or_default();
-        }
+        let identities = or_those_of_agent(self.moment.identities()?, &config);
         let program = std::env::current_exe()
             .map_err(|error| invalid(format!("cannot determine the path of this program: {error}")))?;
         let scratch = self.scratch.clone().unwrap_or_else(|| config.temp_dir());

@@ -99,6 +99,11 @@ pub(super) fn identities(files: &[PathBuf]) -> Result<Identities> {
     Ok(Identities::load(&files)?)
 }
 
+/// The given keys; without any, that of `agent.drill-identity`, if this is the agent's host.
+pub(super) fn or_those_of_agent(given: Identities, config: &Config) -> Identities {
+    if given.is_empty() { Identities::load(config.agent.drill_identity.as_ref()).unwrap_or(given) } else { given }
+}
+
 impl Settings {
     /// The Milvus root path given on the command line.
     pub(super) fn milvus_root(&self) -> Option<&str> {

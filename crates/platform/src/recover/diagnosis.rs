@@ -4,7 +4,7 @@ use eyrie_text::{plural, printable};
 
 use super::task::{Findings, Live, Loss, Preview};
 use super::{Layout, Options, QueueLayout};
-use crate::{Error, ErrorKind, Result};
+use crate::{AGENT_CONFIG, Error, ErrorKind, Result};
 
 /// What a recovery must do.
 #[derive(Debug, Clone)]
@@ -99,10 +99,11 @@ impl Case<'_> {
                 return Ok(Diagnosis::Objects(damage.lines.clone()));
             }
             let cause =
-                format!("Milvus's bucket lacks files, and the archive lacks some of them: {}", damage.lines.join(" "));
+                format!("Milvus's bucket lacks files, and the archive lacks some of them: {}", damage.lines.join(". "));
             return Err(refusal(cause).advise(format!(
-                "to go back to the newest complete point in time, run {latest}; to give up only these files, run `eyrie \
-                 backup heal` in the agent's container"
+                "to go back to the newest complete point in time, run {latest}; to give up the segments of these files \
+                 instead, run `eyrie backup heal --config {AGENT_CONFIG}` in the agent's container. With --dry-run, both \
+                 show what is lost"
             )));
         }
         self.confirm_intact(live).map(|()| Diagnosis::Intact)

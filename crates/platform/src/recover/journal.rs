@@ -32,9 +32,13 @@ pub struct Journal {
     pub undo_timeline: Option<u32>,
     /// What is lost and what is restored, in lines for the user.
     pub summary: Vec<String>,
-    /// What is not restored.
+    /// What the archive does not restore: as planned, and then as it turned out.
     pub lost: Vec<String>,
-    /// What the user must know.
+    /// Its warnings, likewise.
+    pub restore_warnings: Vec<String>,
+    /// What the running Milvus has, and loses.
+    pub undone: Vec<String>,
+    /// What else the user must know.
     pub warnings: Vec<String>,
     /// The sizes of the workloads before the recovery.
     pub replicas: Replicas,
@@ -97,6 +101,8 @@ impl Journal {
             undo_timeline: None,
             summary: Vec::new(),
             lost: Vec::new(),
+            restore_warnings: Vec::new(),
+            undone: Vec::new(),
             warnings: Vec::new(),
             replicas: layout.replicas.clone(),
             steps: Vec::new(),
@@ -126,7 +132,10 @@ impl Journal {
                 journal.point = Some(Point { at, timeline, is_in_bucket, ..requested_point(layout, options) });
                 journal.undo_timeline = (has_data && !case.is_half_restored).then_some(findings.archive.timeline);
                 journal.summary = report::summarize_restore(case, reason, preview, journal.format);
-                journal.lost = report::list_losses(case, preview);
+                journal.lost =
+                    report::list_losses(&options.choice, (&preview.time, preview.rows_until.as_deref()), &preview.lost);
+                journal.restore_warnings.clone_from(&preview.warnings);
+                journal.undone = report::list_undone(case, preview);
                 journal.warnings = report::list_warnings(case, preview);
                 journal.steps = restoring_steps(layout, &options.choice);
                 if !preview.has_objects {

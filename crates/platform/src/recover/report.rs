@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::diagnosis::Case;
 use super::task::{Collection, Preview, Restored, StoreFormat, Verified};
-use super::{Journal, Options, Part, QueueLayout, Step};
+use super::{Choice, Journal, Options, Part, QueueLayout, Step};
 use crate::limits::COLLECTIONS_SHOWN_MAX;
 
 /// The result of a recovery that has started Milvus.
@@ -44,7 +44,8 @@ impl Report {
                     .into(),
             ),
         };
-        let Journal { restored, objects_copied, lost, warnings, moved, .. } = journal;
+        let (lost, warnings) = journal.losses_and_warnings();
+        let Journal { restored, objects_copied, moved, .. } = journal;
         Self { ok: checks.failed.is_empty(), restored, objects_copied, checks, lost, warnings, moved, undo }
     }
 }
@@ -77,15 +78,22 @@ impl fmt::Display for Report {
     }
 }
 
+impl Journal {
+    fn losses_and_warnings(&self) -> (Vec<String>, Vec<String>) {
+        ([&self.lost[..], &self.undone].concat(), [&self.restore_warnings[..], &self.warnings].concat())
+    }
+}
+
 /// Formats as the plan.
 impl fmt::Display for Journal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_warnings(f, &self.warnings)?;
+        let (lost, warnings) = self.losses_and_warnings();
+        write_warnings(f, &warnings)?;
         if self.runs > 0 {
             writeln!(f, "This recovery is unfinished.")?;
         }
         self.summary.iter().try_for_each(|line| writeln!(f, "{line}"))?;
-        write_list(f, "Not restored:", &self.lost)?;
+        write_list(f, "Not restored:", &lost)?;
 
         let line = |(at, step)| format!("{}. {step}{}", at + 1, if at < self.done { " (done)" } else { "" });
         write_list(f, "Steps:", &self.steps.iter().enumerate().map(line).collect::<Vec<_>>())
@@ -155,27 +163,29 @@ pub(super) fn summarize_restore(
     summary
 }
 
-/// What the restored Milvus lacks, compared with the one before the loss, and with the running one.
-pub(super) fn list_losses(case: &Case<'_>, preview: &Preview) -> Vec<String> {
-    let mut lost = match &preview.rows_until {
-        Some(until) => vec![format!("inserts and deletes after {until}")],
-        None if case.options.choice.keeps_queue => vec![format!("changes of collections after {}", preview.time)],
-        None => vec![format!("all changes after {}, and earlier writes that Milvus had not flushed", preview.time)],
+/// What a Milvus lacks that is restored to these times of its metadata and its rows, with what the archive says.
+pub(super) fn list_losses(choice: &Choice, (time, rows_until): (&str, Option<&str>), lost: &[String]) -> Vec<String> {
+    let later = match rows_until {
+        Some(until) => format!("inserts and deletes after {until}"),
+        None if choice.keeps_queue => format!("changes of collections after {time}"),
+        None => format!("all changes after {time}, and earlier writes that Milvus had not flushed"),
     };
-    lost.extend(preview.lost.iter().cloned());
+    [&[later], lost].concat()
+}
 
+/// What the restored Milvus lacks, compared with the running one.
+pub(super) fn list_undone(case: &Case<'_>, preview: &Preview) -> Vec<String> {
     let compare = |now: &Collection| match preview.collections.iter().find(|then| then.id == now.id) {
         Some(then) if then.rows.saturating_sub(then.deletes) >= now.rows.saturating_sub(now.deletes) => None,
         Some(then) => Some(format!("{} has {} now, and goes back to {}", printable(&now.name), rows(now), rows(then))),
         None => Some(format!("{} with its {} did not exist then", printable(&now.name), rows(now))),
     };
     let live = case.findings.live.iter().flat_map(|live| &live.collections);
-    lost.extend(shorten(live.filter_map(compare).collect()));
-    lost
+    shorten(live.filter_map(compare).collect())
 }
 
 pub(super) fn list_warnings(case: &Case<'_>, preview: &Preview) -> Vec<String> {
-    let mut warnings = preview.warnings.clone();
+    let mut warnings = Vec::new();
     if case.findings.live.as_ref().is_ok_and(|live| !live.is_archived && !live.collections.is_empty()) {
         warnings.push(
             "the archive does not have the present state of Milvus. It is kept only in the files that are moved aside, and \

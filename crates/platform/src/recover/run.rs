@@ -4,8 +4,8 @@ use serde::de::DeserializeOwned;
 
 use super::diagnosis::{Case, refusal, unsupported_store};
 use super::journal::requested_point;
-use super::task::{Findings, Order, PROTOCOL, Point, Task, Verified, Written};
-use super::{Access, Journal, Options, Part, Progress, Report, Site, Step, StoreLayout, cluster_of, neighbors};
+use super::task::{Findings, Order, PROTOCOL, Point, Restored, Task, Verified, Written};
+use super::{Access, Journal, Options, Part, Progress, Report, Site, Step, StoreLayout, cluster_of, neighbors, report};
 use crate::{Error, ErrorKind, Result};
 
 /// One command's work on a Milvus.
@@ -113,7 +113,7 @@ impl Recovery<'_> {
                 Step::AwaitStore => self.await_store(&journal)?,
                 Step::Verify => {
                     let task = Task::Verify(journal.point.clone());
-                    let checks: Verified = self.ask(Access::Archive, journal.archive_folder.as_deref(), task)?;
+                    let checks: Verified = self.ask(Access::ReadMilvus, journal.archive_folder.as_deref(), task)?;
                     return Ok(Report::new(journal, checks, self.options));
                 }
             }
@@ -203,10 +203,10 @@ impl Recovery<'_> {
         journal
             .moved
             .extend(written.kept_objects.map(|folder| format!("objects that differed from the archive's: {folder}")));
-        for warning in written.warnings {
-            if !journal.warnings.contains(&warning) {
-                journal.warnings.push(warning);
-            }
+        if let Some(Restored { time, rows_until, .. }) = &journal.restored {
+            // the archive may have grown until the agent was stopped
+            journal.lost = report::list_losses(&journal.choice, (time, rows_until.as_deref()), &written.lost);
+            journal.restore_warnings = written.warnings;
         }
         Ok(())
     }

@@ -265,6 +265,8 @@ pub struct Written {
     pub moved: Vec<String>,
     /// The folder in Milvus's bucket with the previous content of replaced objects, if there are any.
     pub kept_objects: Option<String>,
+    /// What is not restored.
+    pub lost: Vec<String>,
     /// What the user must know.
     pub warnings: Vec<String>,
 }

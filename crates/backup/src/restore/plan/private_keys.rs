@@ -10,6 +10,7 @@ use eyrie_paged::PagedList;
 use futures::{StreamExt, TryStreamExt};
 
 use crate::limits::ENCRYPTED_SAMPLE;
+use crate::repository::download;
 use crate::restore::execute::is_damage;
 use crate::{Error, ErrorKind, Result};
 
@@ -25,7 +26,14 @@ pub(super) async fn check(
     let sample: PagedList<Entry> = entries.filter(|entry| Encoding::of(&entry.stored.path).age).step_by(step).collect();
 
     let checks = sample.into_iter().map(|entry| async move {
-        match check_header(archive, identities, &entry).await {
+        let checked = match check_header(archive, identities, &entry).await {
+            // only the whole file shows whether its header is damaged
+            Err(error) if has_all_keys && download::is_for_other_keys(&error) => {
+                download::check_object(archive, identities, &entry, true).await
+            }
+            checked => checked,
+        };
+        match checked {
             // the copy reports damage
             Err(error) if is_damage(&error) => Ok(()),
             checked => checked,

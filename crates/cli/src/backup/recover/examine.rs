@@ -51,7 +51,7 @@ impl Worker {
         };
 
         let checked = match live.is_running {
-            true => recovery::check_collections(&self.config, &collections, Duration::ZERO).await,
+            true => recovery::check_collections(&self.config, &collections, Duration::ZERO, &self.reporter).await,
             false => Err("none of its processes runs".to_owned()),
         };
         live.problem = checked.as_ref().err().cloned();

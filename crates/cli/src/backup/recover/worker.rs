@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use eyrie_archive::{PointInTime, Revision, TimelineId};
 use eyrie_backup::config::Config;
-use eyrie_backup::recovery::{self, Expected, LiveStore, RecoveredPoint, Replaced};
+use eyrie_backup::recovery::{self, BucketState, Expected, LiveStore, RecoveredPoint, Replaced};
 use eyrie_backup::repository::point_in_time::parse_at_or_label;
 use eyrie_backup::restore::{ClusterTarget, CommandLine, Invocation, MemberTarget, Shard};
 use eyrie_backup::{Error, ErrorKind, Result};
@@ -19,7 +19,7 @@ use eyrie_platform::recover::task::{
 use eyrie_text::{plural, printable};
 use serde_json::{Value, json};
 
-use crate::backup::settings::Settings;
+use crate::backup::settings::{Settings, or_those_of_agent};
 use crate::backup::{DONE, Output, invalid};
 use crate::progress::{self, Progress};
 use crate::utl::cluster::Bootstrap;
@@ -35,7 +35,7 @@ pub(super) struct Worker {
     pub(super) config: Config,
     identities: Identities,
     pub(super) order: Order,
-    reporter: Reporter,
+    pub(super) reporter: Reporter,
 }
 
 impl RecoverWorker {
@@ -59,11 +59,8 @@ impl RecoverWorker {
         if let Some(section) = &mut config.milvus {
             section.address = section.address.take().or_else(|| order.address.clone());
         }
-        let identities = match order.keys.is_empty() {
-            // without a readable key, the task says which one it needs
-            true => Identities::load(config.agent.drill_identity.as_ref()).unwrap_or_default(),
-            false => Identities::parse(&order.keys)?,
-        };
+        let given = if order.keys.is_empty() { Identities::default() } else { Identities::parse(&order.keys)? };
+        let identities = or_those_of_agent(given, &config);
         Ok(Worker { config, identities, order, reporter: Progress::new("recover", Output::Text).reporter() })
     }
 }
@@ -132,6 +129,9 @@ impl Worker {
     }
 
     async fn verify(&self, point: Option<&Point>) -> Result<Verified> {
+        // An embedded store starts with Milvus.
+        let _ = recovery::await_store(&self.config, Revision(0), self.timeout()).await;
+
         let mut verified = Verified::default();
         let mut collections = match point {
             Some(point) => {
@@ -141,16 +141,17 @@ impl Worker {
                 );
                 Expected::of_plan(&plan)
             }
-            None => {
-                // An embedded store starts with Milvus.
-                let _ = recovery::await_store(&self.config, Revision(0), self.timeout()).await;
-                LiveStore::read(&self.config, &self.order.root).await?.collections()
-            }
+            None => LiveStore::read(&self.config, &self.order.root).await?.collections(),
         };
-        // Those that lack objects never load.
-        collections.retain(|one| !verified.failed.iter().any(|line| line.starts_with(&format!("{} lacks ", one.name))));
+        verified.failed.extend(self.find_damage().await);
 
-        match recovery::check_collections(&self.config, &collections, self.timeout()).await {
+        // Those that lack objects never load.
+        let lacks_objects = |line: &String, one: &Expected| {
+            [" lacks ", " cannot load"].iter().any(|words| line.starts_with(&format!("{}{words}", one.name)))
+        };
+        collections.retain(|one| !verified.failed.iter().any(|line| lacks_objects(line, one)));
+
+        match recovery::check_collections(&self.config, &collections, self.timeout(), &self.reporter).await {
             Ok(results) => {
                 for (collection, result) in collections.iter().zip(results) {
                     let name = printable(collection.name.to_string());
@@ -175,6 +176,15 @@ impl Worker {
             Err(why) => verified.failed.push(format!("the backup does not continue: {why}")),
         }
         Ok(verified)
+    }
+
+    /// Milvus counts the rows of a collection that is not loaded without looking at its files.
+    async fn find_damage(&self) -> Vec<String> {
+        match BucketState::read(&self.config).await {
+            Ok(BucketState::Checked(report)) => report.damaged.iter().map(ToString::to_string).collect(),
+            Ok(BucketState::Missing) => vec!["Milvus's bucket does not exist".to_owned()],
+            Err(error) => vec![format!("Milvus's bucket cannot be checked: {}", error.what())],
+        }
     }
 
     fn timeout(&self) -> Duration {
@@ -224,7 +234,7 @@ fn cluster_target(member: &Member, cluster: &str, token: &str, format: StoreForm
 }
 
 fn written(replaced: Replaced) -> Written {
-    let Replaced { plan, objects_copied, moved, kept_objects, warnings } = replaced;
+    let Replaced { plan, objects_copied, moved, kept_objects, lost, warnings } = replaced;
     Written {
         metadata: Some(Restored {
             revision: plan.revision.0,
@@ -236,6 +246,7 @@ fn written(replaced: Replaced) -> Written {
         objects_copied,
         moved: moved.iter().map(|path| path.display().to_string()).collect(),
         kept_objects,
+        lost,
         warnings: own_warnings(&warnings),
     }
 }
@@ -245,7 +256,8 @@ fn describe(expected: &Expected, searched: &eyrie_milvus_backup::search::Searche
         0 => expected.rows.to_string(),
         deletes => format!("{} to {}", expected.rows.saturating_sub(deletes), expected.rows),
     };
-    let newer = if searched.rows > expected.rows { ", and unflushed or later writes" } else { "" };
+    let is_known = (expected.rows.saturating_sub(expected.deletes)..=expected.rows).contains(&searched.rows);
+    let newer = if is_known { "" } else { ", and unflushed or later writes" };
     let search = match searched.results {
         Some(count) => format!("a search has {}", plural(count as u64, "result")),
         None if searched.loaded => "it has no dense vectors to search".to_owned(),
