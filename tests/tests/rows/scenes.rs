@@ -163,7 +163,8 @@ fn messages_that_were_dropped_unread_are_a_gap_until_milvus_has_flushed() -> Res
     queue.save_checkpoint()?;
     let insert = queue.insert(2)?;
     queue.take_ok()?;
-    ensure!(check(&queue)?["ok"] == true);
+    let checked = check(&queue)?;
+    ensure!(checked["ok"] == true && checked["queue_loss"]["after_ms"].is_number(), "{checked}");
     queue.milvus.backup_ok(&format!("restore {}", queue.targets("new")))?;
     ensure!(queue.read_writes("new-queue")? == [insert]);
     let list = queue.milvus.backup_ok("list")?;

@@ -61,7 +61,7 @@ pub struct ArchiveState {
     pub queue_loss: Option<(UnixMillis, String)>,
     /// The newest revision of the current timeline.
     pub newest_revision: Option<Revision>,
-    /// The timeline before the current one, and the cause, if the store has recently got other data without a restore.
+    /// The timeline before the current one, and the cause, if the store has recently gone back to a lower revision.
     pub replaced: Option<(TimelineId, String)>,
     /// Whether an agent has written within the last minute.
     pub was_just_written: bool,
@@ -163,14 +163,12 @@ impl ArchiveState {
         let last_used = catalog.timelines().rev().find(was_used).unwrap_or_else(|| catalog.current());
         let summary = at_end(last_used);
 
-        let now = catalog::now();
-        let lost_logs =
-            catalog.current().rows.logs.iter().rev().filter(|log| now.since(log.mark.until_ms) < RECOVERY_LOSS_MS);
-        let mut ends = lost_logs.filter_map(|log| Some((end_of(log), log.lost.clone()?)));
-
+        // a restore by Eyrie raises the revision above all archived ones
         let current = catalog.current();
-        let is_replaced = current.parent.is_none() && now.since(current.began_at_ms) < RECOVERY_LOSS_MS;
-        let earlier = catalog.timelines().rev().skip(1).find(was_used).filter(|_| is_replaced);
+        let first = current.fulls.values().next().map(|full| full.taken.revision);
+        let is_recent = catalog::now().since(current.began_at_ms) < RECOVERY_LOSS_MS;
+        let earlier = catalog.timelines().rev().skip(1).find(was_used);
+        let earlier = earlier.filter(|line| is_recent && first < line.newest_revision());
         Ok(Self {
             newest_revision: current.newest_revision(),
             replaced: earlier.map(|line| (line.id, current.why.clone())),
@@ -179,10 +177,18 @@ impl ArchiveState {
             collection_count: summary.as_ref().map_or(0, |summary| summary.collections),
             collection_ids: summary.map(|summary| summary.ids).unwrap_or_default(),
             loss: if config.retention.keep_before_loss { catalog.source_loss() } else { None },
-            queue_loss: ends.next(),
+            queue_loss: find_queue_loss(&catalog),
             was_just_written: is_backup_running(&catalog),
         })
     }
+}
+
+/// The end of a row log whose queue has lost messages within the last day, and the cause.
+pub fn find_queue_loss(catalog: &Catalog) -> Option<(UnixMillis, String)> {
+    let now = catalog::now();
+    let mut recent =
+        catalog.current().rows.logs.iter().rev().filter(|log| now.since(log.mark.until_ms) < RECOVERY_LOSS_MS);
+    recent.find_map(|log| Some((end_of(log), log.lost.clone()?)))
 }
 
 /// Watches the archive until an agent writes to it, and returns that agent; or until the last one counts as stopped.

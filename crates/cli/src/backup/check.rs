@@ -40,12 +40,22 @@ impl Check {
         let now = catalog::now();
         let verdict = protection::read(&bucket, &reading.catalog).await;
         let problems = self.find_problems(&config, &reading, &verdict, now);
-        let text = protection::text(&verdict, now, &self.settings.advisor(Some(&reading.catalog)));
+        let mut text = protection::text(&verdict, now, &self.settings.advisor(Some(&reading.catalog)));
+        let queue_loss = eyrie_backup::recovery::find_queue_loss(&reading.catalog);
+        if let Some((until, cause)) = &queue_loss {
+            text += &format!(
+                "Warning: the message queue lost messages after {until}: {cause}.\n  Next: check that Milvus has the rows that \
+                 were written around that time. A restore with --at {until} has all writes up to it, and no later ones.\n"
+            );
+        }
         match self.output {
             Output::Json => {
                 let mut value = protection::machine(&verdict, now);
                 value["ok"] = problems.is_empty().into();
                 value["problems"] = json!(problems);
+                if let Some((until, cause)) = queue_loss {
+                    value["queue_loss"] = json!({"after_ms": until, "cause": cause});
+                }
                 out(&format!("{value}\n"));
             }
             Output::Text if problems.is_empty() => out(&format!("OK\n{text}")),

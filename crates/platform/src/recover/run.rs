@@ -278,10 +278,13 @@ impl Recovery<'_> {
             task,
             Task::InspectMember { .. } | Task::WatchArchive | Task::AwaitStore { .. } | Task::Verify(None)
         );
+        // other flags, such as --partial, need a new plan
+        let mut flags = self.options.flags_beside(&[]);
+        flags.extend((!matches!(task, Task::Examine(_))).then(|| "--start-over".to_owned()));
         Order {
             protocol: PROTOCOL,
             keys: if needs_keys { self.options.keys.expose().to_owned() } else { String::new() },
-            flags: self.options.flags_beside(&[]),
+            flags,
             root: layout.root.clone(),
             locations: layout.locations.clone(),
             address: layout.address.clone(),

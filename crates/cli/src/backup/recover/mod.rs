@@ -124,7 +124,11 @@ impl Recover {
                     recovery.site.delete_journal()?;
                 }
                 let collections = eyrie_text::plural(count as u64, "collection");
-                let text = format!("Nothing is lost: Milvus serves {collections}, and its bucket has their files.\n");
+                let text = format!(
+                    "Nothing is lost: Milvus serves {collections}, and its bucket has their files.\n\
+                     What a client has dropped or deleted does not count. To get it back, see docs/restore-collection.md, \
+                     or roll all of Milvus back with --at.\n"
+                );
                 self.print(&json!({"event": "intact", "collections": count}), &text);
                 return Ok(DONE);
             }
