@@ -125,14 +125,8 @@ fn locks_are_extended_and_an_archive_returns_from_behind_delete_markers() -> Res
     let first_locks = lock_ends(&minio)?;
     ensure!(milvus.backup_ok("show")?.contains("older files may be unprotected"));
 
-    // with another length, every file is due, also for an agent whose source is down
+    // with another length, every file is due
     configure_as("agent", "compliance", 3)?;
-    let config = fs::read_to_string(milvus.path("eyrie.yaml"))?;
-    let nobody = format!("127.0.0.1:{}", eyrie_tests::ports::free()?);
-    fs::write(
-        milvus.path("eyrie.yaml"),
-        config.replace(milvus.store.endpoint().trim_start_matches("http://"), &nobody),
-    )?;
     let running = Agent::start(&milvus)?;
     let is_extended =
         wait_until(Duration::from_secs(90), || minio.request("GET", "near/locks/extended.json", &[]).is_ok());
@@ -160,6 +154,28 @@ fn locks_are_extended_and_an_archive_returns_from_behind_delete_markers() -> Res
     remove_delete_markers(&minio)?;
     milvus.backup_ok("verify --read-data")?;
     restore(&milvus, "--at latest", &[1, 2])
+}
+
+#[test]
+fn an_agent_extends_locks_while_its_source_is_down() -> Result<()> {
+    let (milvus, minio) = start()?;
+    minio.request("PUT", "near", &["-H", "x-amz-bucket-object-lock-enabled: true"])?;
+    let agent = agent_settings()?.1;
+    configure(&milvus, &bucket(&milvus, &minio, "near", "root", ""), &agent)?;
+    snapshot_with(&milvus, 1)?;
+
+    let lock = ", object-lock: {mode: compliance, days: 3}";
+    configure(&milvus, &bucket(&milvus, &minio, "near", "root", lock), &agent)?;
+    let config = fs::read_to_string(milvus.path("eyrie.yaml"))?;
+    let (source, nobody) = (milvus.store.endpoint(), format!("127.0.0.1:{}", eyrie_tests::ports::free()?));
+    ensure!(config.contains(source.trim_start_matches("http://")));
+    fs::write(milvus.path("eyrie.yaml"), config.replace(source.trim_start_matches("http://"), &nobody))?;
+
+    let _running = Agent::start(&milvus)?;
+    let is_extended =
+        wait_until(Duration::from_secs(90), || minio.request("GET", "near/locks/extended.json", &[]).is_ok());
+    ensure!(is_extended, "{}", fs::read_to_string(milvus.path("agent.log"))?);
+    lock_ends(&minio).map(drop)
 }
 
 /// The day on which the lock of each lasting file in the bucket `near` ends.
