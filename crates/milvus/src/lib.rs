@@ -17,53 +17,34 @@
 //!
 //! This crate is pure: it does no I/O, reads no clock and never deletes anything.
 
-pub mod binlog;
-pub mod catalog;
-pub mod census;
-pub mod consistency;
-pub mod damage;
-pub mod description;
-mod documents;
-pub mod downgrade;
+mod data;
 mod error;
-pub mod history;
 pub mod ids;
-pub mod instance;
-pub mod key;
-pub mod layout;
 mod limits;
-pub mod logical;
-pub mod object;
-pub mod queue;
-pub mod readable;
-pub mod references;
+mod metadata;
 pub mod release;
-pub mod remedy;
 pub mod restore_names;
-pub mod roots;
-pub mod salvage;
-pub mod segment;
 pub mod time;
-pub mod transform;
-pub mod usage;
-pub mod value;
-pub mod wal;
-mod wire;
 
-pub use catalog::Catalog;
-pub use consistency::{ConsistencyCheck, Verdict};
-pub use description::Description;
-pub use documents::SnapshotPart;
+pub use data::documents::SnapshotPart;
+pub use data::object::{ObjectClass, ObjectName, ObjectRoot};
+pub use data::{binlog, logical, object, salvage, wal};
 pub use error::{Error, ErrorKind};
-pub use key::{Key, LogKind, UnknownKey};
-pub use layout::{Generation, Layout, RootFinder, UnsupportedLayout};
-pub use object::{ObjectClass, ObjectName, ObjectRoot};
-pub use queue::QueueKind;
-pub use references::{Change, LossImpact, ObjectRef, References};
+pub use metadata::catalog::Catalog;
+pub use metadata::consistency::{ConsistencyCheck, Verdict};
+pub use metadata::description::Description;
+pub use metadata::key::{Key, LogKind, UnknownKey};
+pub use metadata::layout::{Generation, Layout, RootFinder, UnsupportedLayout};
+pub use metadata::queue::QueueKind;
+pub use metadata::references::{Change, LossImpact, ObjectRef, References};
+pub use metadata::roots::{Roots, clean_root, find_root};
+pub use metadata::transform::{Transform, TransformReport};
+pub use metadata::value::{BadValue, Value};
+pub use metadata::{
+    catalog, census, consistency, damage, description, downgrade, history, instance, key, layout, queue, readable,
+    references, remedy, roots, segment, transform, usage, value,
+};
 pub use release::Release;
-pub use roots::{Roots, clean_root, find_root};
-pub use transform::{Transform, TransformReport};
-pub use value::{BadValue, Value};
 
 /// Protobuf messages of metadata values, limited to the fields that a backup reads.
 #[allow(missing_docs, reason = "generated; proto/meta.proto says what they are")]

@@ -1,0 +1,8 @@
+//! What Milvus keeps outside of etcd: the objects in its bucket, the messages in its queue, and its logical backups.
+
+pub mod binlog;
+pub(crate) mod documents;
+pub mod logical;
+pub mod object;
+pub mod salvage;
+pub mod wal;

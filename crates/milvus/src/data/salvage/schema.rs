@@ -1,0 +1,349 @@
+//! Reconstructs the schema of a collection whose metadata was lost.
+//!
+//! The logs contain the ID and type of each field, the size of vectors and, if there are statistics, which field is the
+//! primary key. Everything else is guessed. Guesses are marked in a YAML file for the user to correct, which is checked
+//! against the logs before it is used.
+
+mod check;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+
+use serde::{Deserialize, Serialize};
+
+use crate::data::binlog::Physical;
+use crate::data::logical::meta::{CollectionSchema, FieldSchema, KeyValue};
+use crate::limits::TEXT_LEN_MAX;
+
+/// The ID of the first user field; lower IDs are system fields.
+pub const FIELD_FIRST: i64 = 100;
+/// The system field with row IDs.
+pub const ROW_ID_FIELD: i64 = 0;
+/// The system field with timestamps.
+pub const TIME_FIELD: i64 = 1;
+/// Milvus's name of the dynamic field.
+const DYNAMIC_NAME: &str = "$meta";
+/// Data types with Milvus's numbers and names.
+const TYPES: [(i32, &str); 17] = [
+    (1, "Bool"),
+    (2, "Int8"),
+    (3, "Int16"),
+    (4, "Int32"),
+    (5, "Int64"),
+    (10, "Float"),
+    (11, "Double"),
+    (20, "String"),
+    (21, "VarChar"),
+    (22, "Array"),
+    (23, "JSON"),
+    (100, "BinaryVector"),
+    (101, "FloatVector"),
+    (102, "Float16Vector"),
+    (103, "BFloat16Vector"),
+    (104, "SparseFloatVector"),
+    (105, "Int8Vector"),
+];
+const INT64: i32 = 5;
+const VARCHAR: i32 = 21;
+const ARRAY: i32 = 22;
+const JSON: i32 = 23;
+const SPARSE: i32 = 104;
+
+/// Milvus's name of a data type.
+pub fn type_name(data_type: i32) -> String {
+    let known = TYPES.iter().find(|(number, _)| *number == data_type);
+    known.map_or_else(|| format!("type {data_type}"), |(_, name)| (*name).to_owned())
+}
+
+fn type_number(name: &str) -> Option<i32> {
+    TYPES.iter().find(|(_, known)| known.eq_ignore_ascii_case(name)).map(|(number, _)| *number)
+}
+
+/// Properties of a field, as found in the logs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ObservedField {
+    /// Milvus's number of the data type.
+    pub data_type: i32,
+    /// Physical type of the values.
+    pub physical: Option<Physical>,
+}
+
+impl ObservedField {
+    /// The dimension, if this is a vector.
+    pub fn dim(&self) -> Option<u64> {
+        let Some(Physical::Fixed(width)) = self.physical else { return None };
+        let width = width as u64;
+        match self.data_type {
+            100 => Some(width * 8),
+            101 => Some(width / 4),
+            102 | 103 => Some(width / 2),
+            105 => Some(width),
+            _ => None,
+        }
+    }
+}
+
+/// Properties of a collection, as found in the logs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ObservedSchema {
+    /// The collection ID in the bucket.
+    pub collection: i64,
+    /// The fields by ID, without system fields.
+    pub fields: BTreeMap<i64, ObservedField>,
+    /// The field with statistics, which is the primary key.
+    pub key: Option<i64>,
+    /// Whether the primary keys equal the generated row IDs, if this was checked.
+    pub keys_are_row_ids: Option<bool>,
+    /// The partition IDs.
+    pub partitions: BTreeSet<i64>,
+    /// Length of the longest string key in bytes.
+    pub key_len_max: Option<usize>,
+}
+
+impl ObservedSchema {
+    /// The most likely primary key: the field with statistics, else the only field with a suitable type.
+    pub fn likely_key(&self) -> Option<i64> {
+        let could = |field: &ObservedField| matches!(field.data_type, INT64 | VARCHAR);
+        self.key.or_else(|| self.fields.iter().find(|(_, field)| could(field)).map(|(id, _)| *id))
+    }
+}
+
+/// The schema file that the user edits.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Schema {
+    /// The collection ID in the bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub collection: Option<i64>,
+    /// The description.
+    #[serde(default)]
+    pub description: String,
+    /// Number of shards of the new collection.
+    #[serde(default = "one")]
+    pub shards: i32,
+    /// Number of partitions, for a collection with a partition key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub num_partitions: Option<i64>,
+    /// The partitions with their IDs in the bucket.
+    #[serde(default)]
+    pub partitions: Vec<Partition>,
+    /// The fields.
+    pub fields: Vec<Field>,
+}
+
+fn one() -> i32 {
+    1
+}
+
+/// A partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Partition {
+    /// The ID in the bucket.
+    pub id: i64,
+    /// The new name.
+    pub name: String,
+}
+
+/// A field.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Field {
+    /// The field ID, which is part of log paths.
+    pub id: i64,
+    /// The new name.
+    pub name: String,
+    /// Milvus's name of the data type.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// The description.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub description: String,
+    /// Whether this is the primary key.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub primary_key: bool,
+    /// Whether Milvus generates the primary key.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub auto_id: bool,
+    /// Whether this is the partition key.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub partition_key: bool,
+    /// Whether this is the dynamic field.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub dynamic: bool,
+    /// Dimension of a vector.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dim: Option<u64>,
+    /// Maximum length of a string in bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_length: Option<u64>,
+    /// Maximum number of elements of an array.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_capacity: Option<u64>,
+    /// Element type of an array.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub element_type: Option<String>,
+}
+
+fn is_false(truth: &bool) -> bool {
+    !*truth
+}
+
+impl Schema {
+    /// Guesses the schema from the logs.
+    pub fn guess(seen: &ObservedSchema) -> Schema {
+        let key = seen.likely_key();
+        let last = seen.fields.keys().next_back().copied();
+        let fields = seen.fields.iter().map(|(id, field)| {
+            let dynamic = field.data_type == JSON && Some(*id) == last;
+            let text = matches!(field.data_type, 20 | VARCHAR);
+            Field {
+                id: *id,
+                name: if dynamic { DYNAMIC_NAME.into() } else { format!("field_{id}") },
+                kind: type_name(field.data_type),
+                primary_key: Some(*id) == key,
+                auto_id: Some(*id) == key && seen.keys_are_row_ids == Some(true),
+                dynamic,
+                dim: field.dim(),
+                max_length: text.then_some(TEXT_LEN_MAX),
+                max_capacity: (field.data_type == ARRAY).then_some(4096),
+                ..Field::default()
+            }
+        });
+        let only = seen.partitions.len() == 1;
+        let partitions = seen.partitions.iter().map(|id| {
+            // Milvus allocates consecutive IDs for a collection and its first partitions.
+            let name = if only || *id == seen.collection + 1 { "_default".into() } else { format!("partition_{id}") };
+            Partition { id: *id, name }
+        });
+        let (fields, partitions) = (fields.collect(), partitions.collect());
+        Schema { collection: Some(seen.collection), shards: 1, fields, partitions, ..Schema::default() }
+    }
+
+    /// Formats the guessed schema as YAML, with comments on how certain each line is.
+    pub fn page(seen: &ObservedSchema) -> String {
+        let guess = Schema::guess(seen);
+        let mut page = format!(
+            "# Schema of collection {}, read from its binlogs. Lines marked GUESS are not in the bucket: correct them,\n\
+             # then: milvus-backup salvage restore --collection {0} --schema THIS_FILE --to NAME --dry-run\n\
+             collection: {0}\ndescription: \"\"           # GUESS\nshards: 1                 # GUESS: any number from 1 to 64\n\
+             partitions:               # the ids are certain, the names are a GUESS\n",
+            seen.collection
+        );
+        for Partition { id, name } in &guess.partitions {
+            let _ = writeln!(page, "  - {{ id: {id}, name: {name} }}");
+        }
+        page += "# For a collection with a partition key, mark its field with `partition_key: true`, set the number of partitions\n\
+                 # (num_partitions: 64), and name them _default_0, _default_1 and so on, in the order of their ids.\nfields:\n";
+        for field in &guess.fields {
+            field_lines(&mut page, seen, field);
+        }
+        page
+    }
+
+    /// ID of the primary key. [`Schema::problems`] reports whether there is exactly one.
+    pub fn key(&self) -> Option<i64> {
+        self.fields.iter().find(|field| field.primary_key).map(|field| field.id)
+    }
+
+    /// The new name of a partition.
+    pub fn partition(&self, id: i64) -> Option<&str> {
+        self.partitions.iter().find(|partition| partition.id == id).map(|partition| partition.name.as_str())
+    }
+
+    /// Converts the schema for the creation of a collection called `name`.
+    pub fn for_milvus(&self, name: &str) -> CollectionSchema {
+        let pair = |key: &str, value: Option<u64>| value.map(|v| KeyValue { key: key.into(), value: v.to_string() });
+        let fields = self.fields.iter().filter(|field| !field.dynamic).map(|field| FieldSchema {
+            field_id: field.id,
+            name: field.name.clone(),
+            description: field.description.clone(),
+            is_primary_key: field.primary_key,
+            auto_id: field.auto_id,
+            is_partition_key: field.partition_key,
+            data_type: type_number(&field.kind).unwrap_or_default(),
+            element_type: field.element_type.as_deref().and_then(type_number).unwrap_or_default(),
+            type_params: [
+                pair("dim", field.dim),
+                pair("max_length", field.max_length),
+                pair("max_capacity", field.max_capacity),
+            ]
+            .into_iter()
+            .flatten()
+            .collect(),
+            ..FieldSchema::default()
+        });
+        CollectionSchema {
+            name: name.to_owned(),
+            description: self.description.clone(),
+            auto_id: self.fields.iter().any(|field| field.auto_id),
+            fields: fields.collect(),
+            enable_dynamic_field: self.fields.iter().any(|field| field.dynamic),
+            ..CollectionSchema::default()
+        }
+    }
+}
+
+fn field_lines(page: &mut String, seen: &ObservedSchema, field: &Field) {
+    let _ = writeln!(page, "  - id: {}", field.id);
+    let _ = match field.dynamic {
+        true => writeln!(
+            page,
+            "    name: {}           # GUESS: the last field is JSON; give a name and drop `dynamic` if it was yours\n    dynamic: true",
+            field.name
+        ),
+        false => writeln!(page, "    name: {}       # GUESS", field.name),
+    };
+    let _ = writeln!(page, "    type: {}           # certain", field.kind);
+    if field.primary_key {
+        let how = match (seen.key, seen.key_len_max) {
+            (Some(_), Some(longest)) => format!("certain: it has statistics; its longest value has {longest} bytes"),
+            (Some(_), None) => "certain: it has statistics".into(),
+            (None, _) => "GUESS: there are no statistics; it is the first that can be one".into(),
+        };
+        let _ = writeln!(page, "    primary_key: true     # {how}");
+        if field.auto_id {
+            *page += "    auto_id: true         # GUESS: its values are the row ids that Milvus gave\n";
+        }
+    }
+    if let Some(dim) = field.dim {
+        let _ = writeln!(page, "    dim: {dim}               # certain");
+    }
+    if let Some(len) = field.max_length {
+        let _ = writeln!(page, "    max_length: {len}     # GUESS: the most that there is");
+    }
+    if let Some(most) = field.max_capacity {
+        let _ = writeln!(page, "    max_capacity: {most}   # GUESS: the most that there is");
+        *page += "    element_type: FILL_IN # not in the bucket: Bool, Int8 … Int64, Float, Double or VarChar (with max_length)\n";
+    }
+}
+
+/// Converts the schema in a backup's meta files, as returned by milvus-backup's `get`, with the partition IDs.
+pub fn of_backup(schema: &CollectionSchema, partitions: Vec<Partition>) -> Schema {
+    let number = |field: &FieldSchema, key: &str| {
+        field.type_params.iter().find(|pair| pair.key == key).and_then(|pair| pair.value.parse().ok())
+    };
+    let fields = schema.fields.iter().map(|field| Field {
+        id: field.field_id,
+        name: field.name.clone(),
+        kind: type_name(field.data_type),
+        description: field.description.clone(),
+        primary_key: field.is_primary_key,
+        auto_id: field.auto_id,
+        partition_key: field.is_partition_key,
+        dynamic: field.is_dynamic,
+        dim: number(field, "dim"),
+        max_length: number(field, "max_length"),
+        max_capacity: number(field, "max_capacity"),
+        element_type: (field.element_type != 0).then(|| type_name(field.element_type)),
+    });
+    let mut fields: Vec<Field> = fields.collect();
+    // Milvus 2.3 omits the dynamic field from the schema; it is always the last field.
+    if schema.enable_dynamic_field && !fields.iter().any(|field| field.dynamic) {
+        let id = fields.iter().map(|field| field.id).max().unwrap_or(FIELD_FIRST - 1) + 1;
+        fields.push(Field { id, name: DYNAMIC_NAME.into(), kind: type_name(JSON), dynamic: true, ..Field::default() });
+    }
+    let by_key = fields.iter().any(|field| field.partition_key);
+    let num_partitions = by_key.then_some(partitions.len() as i64);
+    Schema { collection: None, description: schema.description.clone(), shards: 1, num_partitions, partitions, fields }
+}

@@ -1,0 +1,137 @@
+//! Reads the time, the kind and the extent of a message, without decoding its columns.
+//!
+//! Field numbers are those of `common.proto` and `msg.proto` in milvus-proto v3.0.0; the properties are those of
+//! `streaming/util/message/properties.go` in Milvus 2.6.
+
+use std::collections::BTreeMap;
+
+use prost::encoding::{bytes, uint64};
+
+use crate::ids::{CollectionId, HybridTs, PartitionId, SegmentId, SegmentPath};
+use crate::metadata::wire::{fields, read_bytes, read_number, read_packed};
+
+const BASE: u32 = 1;
+const TYPE_OF_BASE: u32 = 1;
+const ID_OF_BASE: u32 = 2;
+const TIME_OF_BASE: u32 = 3;
+const COLLECTION: u32 = 7;
+const PARTITION: u32 = 8;
+const SEGMENT_OF_INSERT: u32 = 9;
+const TIMES: u32 = 10;
+const COUNT_OF_DELETE: u32 = 11;
+const COUNT_OF_INSERT: u32 = 14;
+
+const INSERT: u64 = 400;
+const DELETE: u64 = 401;
+const TICK: u64 = 1200;
+/// The ID in the tick that ends a rebuilt channel: "eyrie". Milvus does not read it.
+const ID_OF_CLOSING_TICK: u64 = 0x65_79_72_69_65;
+
+/// Properties of the streaming service, whose numbers are in base 36, and its types.
+const VERSION: &str = "_v";
+const STREAMING_TYPE: &str = "_t";
+const STREAMING_TIME: &str = "_tt";
+const STREAMING_TICK: u64 = 1;
+const STREAMING_INSERT: u64 = 2;
+const STREAMING_DELETE: u64 = 3;
+
+/// A message of the queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogMessage<'m> {
+    /// Its time; 0 if it is unreadable. All messages of one request have the same.
+    pub time: HybridTs,
+    /// What it does.
+    pub body: Body,
+    /// The encoded request.
+    pub payload: &'m [u8],
+}
+
+/// What a message does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Body {
+    /// It promises that nothing older follows in its channel.
+    Tick,
+    /// It inserts rows into a segment.
+    Insert(Rows),
+    /// It deletes older rows by their primary keys. An upsert is a delete and an insert with the same time.
+    Delete(Rows),
+    /// Anything else, such as the creation of a collection. The keys have the same change.
+    Other,
+    /// It is not a message of Milvus.
+    Unreadable,
+}
+
+/// The rows of an insert or delete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rows {
+    /// Where they are. A delete has no segment, and the partition -1 if it applies to all.
+    pub path: SegmentPath,
+    /// Their number.
+    pub count: u64,
+}
+
+impl<'m> LogMessage<'m> {
+    /// Reads a message of any release.
+    pub fn decode(properties: &BTreeMap<String, String>, payload: &'m [u8]) -> Self {
+        let (time, body) = match properties.contains_key(VERSION) {
+            true => of_streaming(properties, payload),
+            false => of_request(payload),
+        };
+        Self { time: HybridTs(time), body, payload }
+    }
+
+    /// The payload of the tick with which a restore ends a channel (Milvus 2.2 to 2.5).
+    pub fn encode_closing_tick(time: HybridTs) -> Vec<u8> {
+        let (mut base, mut payload) = (Vec::new(), Vec::new());
+        for (field, value) in [(TYPE_OF_BASE, TICK), (ID_OF_BASE, ID_OF_CLOSING_TICK), (TIME_OF_BASE, time.0)] {
+            uint64::encode(field, &value, &mut base);
+        }
+        bytes::encode(BASE, &base, &mut payload);
+        payload
+    }
+
+    /// Whether it is such a tick.
+    pub fn is_closing_tick(&self) -> bool {
+        self.body == Body::Tick && self.payload == Self::encode_closing_tick(self.time)
+    }
+}
+
+fn of_request(payload: &[u8]) -> (u64, Body) {
+    let base = read_bytes(payload, BASE).next().filter(|_| fields(payload).all(|field| field.is_ok()));
+    let Some(base) = base else { return (0, Body::Unreadable) };
+    let time = read_number(base, TIME_OF_BASE);
+
+    // Milvus orders rows by their own times
+    let time_of_rows = || read_packed(payload, TIMES).max().unwrap_or(time);
+    match read_number(base, TYPE_OF_BASE) {
+        TICK => (time, Body::Tick),
+        INSERT => (time_of_rows(), Body::Insert(rows(payload, COUNT_OF_INSERT))),
+        DELETE => (time_of_rows(), Body::Delete(rows(payload, COUNT_OF_DELETE))),
+        _ => (time, Body::Other),
+    }
+}
+
+fn of_streaming(properties: &BTreeMap<String, String>, payload: &[u8]) -> (u64, Body) {
+    let number = |name: &str| u64::from_str_radix(properties.get(name)?, 36).ok();
+    let Some(time) = number(STREAMING_TIME) else { return (0, Body::Unreadable) };
+
+    // the payload of an encrypted collection can't be parsed
+    let is_request = || fields(payload).all(|field| field.is_ok());
+    match number(STREAMING_TYPE) {
+        Some(STREAMING_TICK) => (time, Body::Tick),
+        Some(STREAMING_INSERT) if is_request() => (time, Body::Insert(rows(payload, COUNT_OF_INSERT))),
+        Some(STREAMING_DELETE) if is_request() => (time, Body::Delete(rows(payload, COUNT_OF_DELETE))),
+        _ => (time, Body::Other),
+    }
+}
+
+fn rows(payload: &[u8], count_field: u32) -> Rows {
+    let id = |field| read_number(payload, field).cast_signed();
+    let segment = SegmentId(if count_field == COUNT_OF_INSERT { id(SEGMENT_OF_INSERT) } else { 0 });
+    let count = match read_number(payload, count_field) {
+        0 => read_packed(payload, TIMES).count() as u64,
+        count => count,
+    };
+    let path = SegmentPath { collection: CollectionId(id(COLLECTION)), partition: PartitionId(id(PARTITION)), segment };
+    Rows { path, count }
+}

@@ -1,0 +1,207 @@
+//! Selects the messages that bring the keys and binlogs of one revision to a later time (Milvus 2.2 to 2.5).
+//!
+//! Messages are cut by time, never by position. All parts of a request have the same time, so an upsert, or an insert
+//! into several shards, is replayed completely or not at all. Changes of collections are not replayed: the keys decide.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use prost::Message;
+use serde::Serialize;
+
+use super::positions::DROPPED_STATES;
+use super::{Body, KeySample, LogMessage, Rows, Shard};
+use crate::ids::{CollectionId, HybridTs, PartitionId, SegmentPath};
+use crate::limits::LOG_ENDS_KEPT;
+use crate::metadata::key::{Key, LogKind};
+use crate::metadata::roots::Roots;
+use crate::metadata::value::{SegmentState, TOMBSTONE};
+use crate::metadata::wire::{read_number, set_number};
+use crate::proto;
+
+/// Field numbers of a segment's capacity in rows, and of the time after which it may be flushed.
+const CAPACITY_OF_SEGMENT: u32 = 7;
+const EXPIRY_OF_SEGMENT: u32 = 8;
+/// Protobuf number of the segment state "growing".
+const GROWING: i32 = 2;
+
+/// What one revision lacks.
+#[derive(Clone, Debug, Default)]
+pub struct Replay {
+    /// The shards that get messages, by physical channel and collection.
+    shards: BTreeMap<String, BTreeMap<CollectionId, Shard>>,
+    partitions: BTreeSet<(CollectionId, PartitionId)>,
+    /// For each known segment, the time up to which its rows are in binlogs.
+    stored_until: BTreeMap<SegmentPath, HybridTs>,
+    capacities: BTreeMap<CollectionId, u64>,
+    primary_keys: BTreeMap<CollectionId, proto::FieldSchema>,
+    /// The times of the newest row and the newest delete in each of the newest log files.
+    log_ends: BTreeSet<HybridTs>,
+    /// Later messages are left out.
+    until_ms: u64,
+
+    replayed: BTreeMap<CollectionId, Replayed>,
+    /// The segments that get rows: their virtual channel, the number of rows, and the newest time.
+    written: BTreeMap<SegmentPath, (String, u64, HybridTs)>,
+}
+
+/// The messages of one collection.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Replayed {
+    /// Rows that are inserted.
+    pub inserts: u64,
+    /// Primary keys that are deleted. Milvus may have flushed some of these deletes already.
+    pub deletes: u64,
+    /// What these messages prove of single rows.
+    #[serde(skip)]
+    pub sample: KeySample,
+}
+
+impl Replay {
+    /// Reads the keys of the Milvus at `roots`. Only `shards` get messages.
+    pub fn new<B: AsRef<[u8]>>(roots: &Roots, pairs: impl IntoIterator<Item = (B, B)>, shards: Vec<Shard>) -> Self {
+        let mut replay = Self::default();
+        for shard in shards {
+            replay.shards.entry(shard.physical.clone()).or_default().insert(shard.collection, shard);
+        }
+        for (raw, value) in pairs.into_iter().filter(|(_, value)| value.as_ref() != TOMBSTONE) {
+            let (raw, value) = (raw.as_ref(), value.as_ref());
+            if let Ok(key) = Key::parse(roots, raw) {
+                replay.read_key(&key, value);
+            }
+        }
+        replay
+    }
+
+    /// Leaves out messages after this millisecond.
+    pub fn end_at(&mut self, until_ms: u64) {
+        self.until_ms = until_ms;
+    }
+
+    /// The time of the newest write that binlogs have. Times after Milvus's clock stand for "unknown".
+    pub fn newest_stored_ms(&self, clock_ms: u64) -> u64 {
+        self.log_ends.iter().rev().map(|end| end.unix_ms()).find(|end_ms| *end_ms <= clock_ms).unwrap_or(0)
+    }
+
+    /// Whether a message of this physical channel is replayed.
+    pub fn accepts(&self, physical: &str, message: &LogMessage<'_>) -> bool {
+        let is_stored = |rows: Rows| self.stored_until.get(&rows.path).is_some_and(|until| message.time <= *until);
+        self.follows_checkpoint(physical, message) && !matches!(message.body, Body::Insert(rows) if is_stored(rows))
+    }
+
+    /// Adds any message to the sample of keys. The insert of an upsert may be in binlogs, while its delete is replayed.
+    pub fn sample(&mut self, physical: &str, message: &LogMessage<'_>) {
+        let (Body::Insert(rows) | Body::Delete(rows)) = message.body else { return };
+        let field = self.primary_keys.get(&rows.path.collection);
+        if let Some(field) = field.filter(|_| self.follows_checkpoint(physical, message)) {
+            self.replayed.entry(rows.path.collection).or_default().sample.observe(field, message);
+        }
+    }
+
+    /// Whether the keys have the partition of a segment.
+    pub fn has_partition(&self, path: &SegmentPath) -> bool {
+        self.partitions.contains(&(path.collection, path.partition))
+    }
+
+    /// Counts an accepted message.
+    pub fn count(&mut self, physical: &str, message: &LogMessage<'_>) {
+        let (Body::Insert(rows) | Body::Delete(rows)) = message.body else { return };
+        let Some(shard) = self.shards.get(physical).and_then(|shards| shards.get(&rows.path.collection)) else {
+            return;
+        };
+
+        let replayed = self.replayed.entry(rows.path.collection).or_default();
+        if matches!(message.body, Body::Delete(_)) {
+            replayed.deletes = replayed.deletes.saturating_add(rows.count);
+            return;
+        }
+
+        replayed.inserts = replayed.inserts.saturating_add(rows.count);
+        let (_, count, newest) =
+            self.written.entry(rows.path).or_insert_with(|| (shard.channel.clone(), 0, message.time));
+        (*count, *newest) = (count.saturating_add(rows.count), message.time.max(*newest));
+    }
+
+    /// The counted messages, by collection.
+    pub fn replayed(&self) -> &BTreeMap<CollectionId, Replayed> {
+        &self.replayed
+    }
+
+    /// The segments that the counted messages fill.
+    pub fn written_segments(&self) -> BTreeSet<SegmentPath> {
+        self.written.keys().copied().collect()
+    }
+
+    /// Keys and values for those of them that Milvus began after the revision. Without its key, the rows of a segment
+    /// are found by queries, but never flushed.
+    pub fn new_segments(&self) -> Vec<(Key, Vec<u8>)> {
+        let new = self.written.iter().filter(|(path, _)| !self.stored_until.contains_key(path));
+        new.filter_map(|(path, (channel, rows, newest))| {
+            let info = proto::SegmentInfo {
+                id: path.segment.0,
+                collection_id: path.collection.0,
+                partition_id: path.partition.0,
+                insert_channel: channel.clone(),
+                state: GROWING,
+                ..proto::SegmentInfo::default()
+            };
+            let capacity = self.capacities.get(&path.collection).map_or(*rows, |usual| *usual.max(rows));
+            let value = set_number(&info.encode_to_vec(), CAPACITY_OF_SEGMENT, capacity).ok()?;
+            Some((Key::Segment(*path), set_number(&value, EXPIRY_OF_SEGMENT, newest.0).ok()?))
+        })
+        .collect()
+    }
+
+    fn follows_checkpoint(&self, physical: &str, message: &LogMessage<'_>) -> bool {
+        let Some(shards) = self.shards.get(physical).filter(|_| message.time.unix_ms() <= self.until_ms) else {
+            return false;
+        };
+        let is_later =
+            |rows: &Rows| shards.get(&rows.path.collection).is_some_and(|shard| message.time > shard.checkpoint);
+
+        match &message.body {
+            Body::Tick => shards.values().any(|shard| message.time >= shard.checkpoint),
+            Body::Insert(rows) => is_later(rows) && self.has_partition(&rows.path),
+            Body::Delete(rows) => is_later(rows) && (rows.path.partition.0 <= 0 || self.has_partition(&rows.path)),
+            Body::Other | Body::Unreadable => false,
+        }
+    }
+
+    fn read_key(&mut self, key: &Key, value: &[u8]) {
+        match key {
+            Key::Collection(_, id) => {
+                // old releases keep partitions and fields in this value
+                let info = proto::CollectionInfo::decode(value).unwrap_or_default();
+                self.partitions.extend(info.partition_ids.into_iter().map(|partition| (*id, PartitionId(partition))));
+                let field = info.schema.into_iter().flat_map(|schema| schema.fields).find(|field| field.is_primary_key);
+                self.primary_keys.extend(field.map(|field| (*id, field)));
+            }
+            Key::Partition(collection, id) => {
+                let info = proto::PartitionInfo::decode(value).ok();
+                let live = info.filter(|info| !DROPPED_STATES.contains(&info.state));
+                self.partitions.extend(live.map(|_| (*collection, *id)));
+            }
+            Key::Field(collection, _) => {
+                let field = proto::FieldSchema::decode(value).ok().filter(|field| field.is_primary_key);
+                self.primary_keys.extend(field.map(|field| (*collection, field)));
+            }
+            Key::Segment(path) => {
+                let info = proto::SegmentInfo::decode(value).unwrap_or_default();
+                let is_open =
+                    matches!(SegmentState::from_number(info.state), SegmentState::Growing | SegmentState::Sealed);
+                let until = if is_open { info.dml_position.map_or(0, |position| position.timestamp) } else { u64::MAX };
+                self.stored_until.insert(*path, HybridTs(until));
+
+                let capacity = self.capacities.entry(path.collection).or_default();
+                *capacity = read_number(value, CAPACITY_OF_SEGMENT).max(*capacity);
+            }
+            Key::Logs(LogKind::Insert | LogKind::Delta, ..) => {
+                let logs = proto::FieldBinlog::decode(value).unwrap_or_default().binlogs;
+                self.log_ends.extend(logs.iter().map(|log| HybridTs(log.timestamp_to)));
+                while self.log_ends.len() > LOG_ENDS_KEPT {
+                    self.log_ends.pop_first();
+                }
+            }
+            _ => {}
+        }
+    }
+}

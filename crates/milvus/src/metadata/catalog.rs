@@ -1,0 +1,302 @@
+//! The decoded metadata of one deployment, for summaries, reports and transforms.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use crate::data::documents::foreign_folder;
+use crate::ids::{CollectionId, DatabaseId, FieldId, HybridTs, IndexId, PartitionId, SegmentId, TaskId};
+use crate::metadata::key::Key;
+use crate::metadata::queue::{QueueEvidence, QueueKind};
+use crate::metadata::references::UnparsedKey;
+use crate::metadata::roots::Roots;
+use crate::metadata::segment::SegmentTable;
+use crate::metadata::value::{SNAPSHOT_COMMITTED, Value};
+use crate::metadata::wire::read_number;
+use crate::proto;
+
+/// The ID of the default database, which may have no key.
+pub const DEFAULT_DATABASE: DatabaseId = DatabaseId(1);
+
+/// The metadata of one deployment at one revision.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Catalog {
+    /// Database names by ID.
+    pub databases: BTreeMap<DatabaseId, String>,
+    /// Databases with encrypted objects. Reading them requires Milvus's cipher plug-in and its key management service.
+    pub encrypted: BTreeSet<DatabaseId>,
+    /// Number of complete snapshots of collections.
+    pub snapshots: u64,
+    /// Number of file resources uploaded by users for analyzers.
+    pub file_resources: u64,
+    /// Collections.
+    pub collections: BTreeMap<CollectionId, Collection>,
+    /// Segments, including dropped ones.
+    pub segments: SegmentTable,
+    /// For each channel, the position up to which its data is in object storage.
+    pub checkpoints: BTreeMap<String, Checkpoint>,
+    /// What the keys say about the message queue.
+    pub queue_evidence: QueueEvidence,
+    /// Imports in progress.
+    pub imports: BTreeMap<TaskId, Import>,
+    /// Compaction tasks by plan ID.
+    pub compactions: BTreeMap<TaskId, proto::CompactionTask>,
+    /// Schema changes in progress (2.6).
+    pub broadcasts: BTreeSet<String>,
+    /// Users.
+    pub users: BTreeSet<String>,
+    /// Roles.
+    pub roles: BTreeSet<String>,
+    /// The upper bound of all timestamps allocated so far, in milliseconds since the Unix epoch. Milvus saves it in
+    /// advance.
+    pub clock_ms: Option<u64>,
+    /// Keys and values that could not be parsed.
+    pub unparsed_keys: Vec<UnparsedKey>,
+}
+
+/// A collection.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct Collection {
+    /// The database; `None` in values older than databases.
+    pub database: Option<DatabaseId>,
+    /// The name.
+    pub name: String,
+    /// The state.
+    pub state: CollectionState,
+    /// Time of creation.
+    pub created: HybridTs,
+    /// The virtual channels, one per shard.
+    pub channels: Vec<String>,
+    /// Field names by ID.
+    pub fields: BTreeMap<FieldId, String>,
+    /// Partition names by ID.
+    pub partitions: BTreeMap<PartitionId, String>,
+    /// The aliases.
+    pub aliases: BTreeSet<String>,
+    /// The indexes, without deleted ones.
+    pub indexes: BTreeMap<IndexId, Index>,
+    /// Whether the collection is loaded.
+    pub loaded: bool,
+    /// Time to live of its rows in seconds, if set.
+    pub ttl_secs: Option<u64>,
+    /// The source of an external collection, without credentials.
+    pub external: Option<String>,
+}
+
+/// State of a collection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CollectionState {
+    /// Available.
+    #[default]
+    Created,
+    /// Being created.
+    Creating,
+    /// Being dropped.
+    Dropping,
+    /// Dropped.
+    Dropped,
+}
+
+/// An index of a collection.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Index {
+    /// The name.
+    pub name: String,
+    /// The ID of the indexed field.
+    pub field: i64,
+    /// The index type, as set by the user.
+    pub kind: String,
+}
+
+/// The position up to which a channel's data is in object storage and in the metadata.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Checkpoint {
+    /// The timestamp of that position.
+    pub at: HybridTs,
+    /// The encoded queue position.
+    pub position: Vec<u8>,
+}
+
+/// An import in progress.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Import {
+    /// The name of the target collection.
+    pub collection: String,
+    /// The source files.
+    pub files: Vec<String>,
+    /// The target segments.
+    pub segments: BTreeSet<SegmentId>,
+}
+
+impl Catalog {
+    /// Decodes the keys of the deployment at `roots` and ignores all others.
+    pub fn read<B: AsRef<[u8]>>(roots: &Roots, pairs: impl IntoIterator<Item = (B, B)>) -> Catalog {
+        let mut catalog = Catalog::default();
+        let mut jobs = Vec::new();
+        let mut tasks = Vec::new();
+        for (raw, value) in pairs {
+            let (raw, value) = (raw.as_ref(), value.as_ref());
+            let inside = std::str::from_utf8(raw).is_ok_and(|key| roots.split(key).is_some());
+            let key = match Key::parse(roots, raw) {
+                Ok(key) => key,
+                Err(unknown) if inside => {
+                    catalog.unparsed_keys.push(unknown.into());
+                    continue;
+                }
+                Err(_) => continue,
+            };
+            let decoded = Value::decode(&key, value);
+            if let Ok(decoded) = &decoded {
+                catalog.queue_evidence.observe(roots, &key, decoded);
+            }
+            match decoded {
+                Ok(_) if is_finished_broadcast(&key, value) => {}
+                Ok(Value::ImportJob(job)) => jobs.push(job),
+                Ok(Value::ImportTask(task)) => tasks.push(task),
+                Ok(value) => catalog.take(key, value),
+                Err(bad) => catalog.unparsed_keys.push(bad.into()),
+            }
+        }
+        catalog.take_imports(jobs, tasks);
+        catalog
+    }
+
+    /// The kind of the message queue, or `None` if no key shows it.
+    pub fn queue(&self) -> Option<QueueKind> {
+        self.queue_evidence.queue()
+    }
+
+    /// A collection's name with its database, for messages.
+    pub fn name_of(&self, collection: CollectionId) -> String {
+        let Some(found) = self.collections.get(&collection) else { return format!("collection {collection}") };
+        let database = found.database.filter(|db| db.0 != 0).unwrap_or(DEFAULT_DATABASE);
+        match self.databases.get(&database) {
+            Some(name) => format!("{name}.{}", found.name),
+            None if database == DEFAULT_DATABASE => format!("default.{}", found.name),
+            None => format!("database {database}.{}", found.name),
+        }
+    }
+
+    /// The collection of a virtual channel.
+    pub fn collection_of_channel(&self, channel: &str) -> Option<CollectionId> {
+        let owner = self.collections.iter().find(|(_, c)| c.channels.iter().any(|name| name == channel));
+        owner.map(|(id, _)| *id)
+    }
+
+    fn take(&mut self, key: Key, value: Value) {
+        match (key, value) {
+            (Key::Database(id), Value::Database(db)) => {
+                let is_encrypted = |one: &proto::KeyValuePair| one.key == "cipher.ezID" && !one.value.is_empty();
+                if db.properties.iter().any(is_encrypted) {
+                    self.encrypted.insert(id);
+                }
+                self.databases.insert(id, db.name);
+            }
+            (Key::Collection(database, id), Value::Collection(info)) => self.take_collection(database, id, info),
+            (Key::Partition(collection, id), Value::Partition(partition)) => {
+                self.collection(collection).partitions.insert(id, partition.partition_name);
+            }
+            (Key::Field(collection, id), Value::Field(field)) => {
+                self.collection(collection).fields.insert(id, field.name);
+            }
+            (Key::Alias(_, name), Value::Alias(alias)) => {
+                self.collection(CollectionId(alias.collection_id)).aliases.insert(name);
+            }
+            (Key::User(name), _) => {
+                self.users.insert(name);
+            }
+            (Key::Role(name), _) => {
+                self.roles.insert(name);
+            }
+            (Key::FieldIndex(collection, id), Value::FieldIndex(index)) if !index.deleted => {
+                self.collection(collection).indexes.insert(id, index_of(index));
+            }
+            (Key::Snapshot(..), Value::Snapshot(snapshot)) if snapshot.state == SNAPSHOT_COMMITTED => {
+                self.snapshots += 1
+            }
+            (Key::FileResource(_), Value::FileResource(_)) => self.file_resources += 1,
+            (Key::CollectionLoad(id), _) => self.collection(id).loaded = true,
+            (Key::Segment(path), Value::Segment(segment)) => self.segments.get_or_leftover(path).take(*segment),
+            (Key::Logs(kind, path, field), Value::Logs(logs)) => {
+                self.segments.get_or_leftover(path).add(kind, field, &logs);
+            }
+            (Key::ChannelCheckpoint(channel), Value::Position(position)) => {
+                let checkpoint = Checkpoint { at: HybridTs(position.timestamp), position: position.msg_id };
+                self.checkpoints.insert(channel, checkpoint);
+            }
+            (Key::CompactionTask(_, _, plan), Value::CompactionTask(task)) => {
+                self.compactions.insert(plan, task);
+            }
+            (Key::BroadcastTask(id), _) => {
+                self.broadcasts.insert(id);
+            }
+            (Key::Clock(name), Value::Clock(nanoseconds)) if name == "gid/timestamp" => {
+                self.clock_ms = Some(nanoseconds / 1_000_000);
+            }
+            _ => {}
+        }
+    }
+
+    fn take_collection(&mut self, database: Option<DatabaseId>, id: CollectionId, info: proto::CollectionInfo) {
+        let collection = self.collection(id);
+        collection.database = database;
+        collection.name = info.schema.as_ref().map(|schema| schema.name.clone()).unwrap_or_default();
+        collection.state = match info.state {
+            1 => CollectionState::Creating,
+            2 => CollectionState::Dropping,
+            3 => CollectionState::Dropped,
+            _ => CollectionState::Created,
+        };
+        collection.created = HybridTs(info.create_time);
+        let source = info.schema.as_ref().map(|schema| schema.external_source.as_str()).filter(|at| !at.is_empty());
+        collection.external = source.map(|at| foreign_folder(at).unwrap_or_else(|| at.to_owned()));
+        collection.channels = info.virtual_channel_names;
+        let ttl = info.properties.iter().find(|property| property.key == "collection.ttl.seconds");
+        collection.ttl_secs = ttl.and_then(|property| property.value.parse().ok()).filter(|secs| *secs > 0);
+        for field in info.schema.into_iter().flat_map(|schema| schema.fields) {
+            collection.fields.entry(FieldId(field.field_id)).or_insert(field.name);
+        }
+        for (id, name) in info.partition_ids.into_iter().zip(info.partition_names) {
+            collection.partitions.entry(PartitionId(id)).or_insert(name);
+        }
+    }
+
+    fn take_imports(&mut self, jobs: Vec<proto::ImportJob>, tasks: Vec<proto::ImportTask>) {
+        for job in jobs.into_iter().filter(|job| is_import_open(job.state)) {
+            let files = job.files.into_iter().flat_map(|file| file.paths).collect();
+            let import = Import { collection: job.collection_name, files, segments: BTreeSet::new() };
+            self.imports.insert(TaskId(job.job_id), import);
+        }
+        for task in tasks {
+            if let Some(import) = self.imports.get_mut(&TaskId(task.job_id)) {
+                import.segments.extend(task.segment_ids.into_iter().chain(task.sorted_segment_ids).map(SegmentId));
+            }
+        }
+    }
+
+    fn collection(&mut self, id: CollectionId) -> &mut Collection {
+        self.collections.entry(id).or_default()
+    }
+}
+
+/// Whether an import job in this state is still in progress: neither failed nor completed.
+pub(crate) fn is_import_open(state: i32) -> bool {
+    const FAILED: i32 = 4;
+    const COMPLETED: i32 = 5;
+    !matches!(state, FAILED | COMPLETED)
+}
+
+/// Whether this is a schema change that is complete. Milvus keeps those for a while, to recognize repetitions.
+pub(crate) fn is_finished_broadcast(key: &Key, value: &[u8]) -> bool {
+    const STATE_OF_TASK: u32 = 2;
+    const DONE: u64 = 2;
+    const TOMBSTONE: u64 = 5;
+    matches!(key, Key::BroadcastTask(_)) && matches!(read_number(value, STATE_OF_TASK), DONE | TOMBSTONE)
+}
+
+fn index_of(index: proto::FieldIndex) -> Index {
+    let info = index.index_info.unwrap_or_default();
+    let kind = info.index_params.iter().find(|pair| pair.key == "index_type");
+    Index { name: info.index_name, field: info.field_id, kind: kind.map(|pair| pair.value.clone()).unwrap_or_default() }
+}

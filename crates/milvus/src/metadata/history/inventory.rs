@@ -1,0 +1,255 @@
+//! The items and segments of one deployment, and the events between two of its states.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::item::{Item, ItemId};
+use super::segments::{RowChanges, Segments, Totals};
+use super::{Action, KeyChange, MilvusEvent, Subject, grouped};
+use crate::ids::{CollectionId, DatabaseId, SegmentPath};
+use crate::limits::DROP_STEPS_MS;
+use crate::metadata::catalog::DEFAULT_DATABASE;
+use crate::metadata::key::Key;
+use crate::metadata::roots::Roots;
+use crate::metadata::value::Value;
+
+/// One deployment at one revision.
+#[derive(Debug)]
+pub(super) struct Inventory {
+    pub(super) roots: Roots,
+    pub(super) items: BTreeMap<ItemId, Item>,
+    pub(super) segments: Segments,
+    /// Describes role and object by the ID of a grantee. Entries stay, since privileges may be deleted after them.
+    grantees: BTreeMap<String, String>,
+    drops: BTreeMap<CollectionId, PossibleDrop>,
+}
+
+/// Milvus 2.6 releases a collection and drops its indexes and segments before it marks the collection as dropped.
+#[derive(Clone, Copy, Debug)]
+struct PossibleDrop {
+    first_revision: i64,
+    at_ms: i64,
+    /// The rows of the segments that were dropped since then.
+    rows: i64,
+}
+
+/// The earlier state of everything that a revision changes.
+#[derive(Default)]
+struct Before {
+    items: BTreeMap<ItemId, Option<Item>>,
+    segments: BTreeMap<SegmentPath, Totals>,
+}
+
+impl Inventory {
+    pub(super) fn new(roots: Roots) -> Self {
+        let (items, segments, grantees, drops) = Default::default();
+        Self { roots, items, segments, grantees, drops }
+    }
+
+    pub(super) fn is_at(&self, roots: &Roots) -> bool {
+        (&self.roots.root, &self.roots.meta) == (&roots.root, &roots.meta)
+    }
+
+    pub(super) fn load(&mut self, change: KeyChange<'_>) {
+        self.set(change, &mut Before::default());
+    }
+
+    pub(super) fn apply(&mut self, revision: i64, at_ms: i64, changes: &[KeyChange<'_>]) -> Vec<MilvusEvent> {
+        let mut before = Before::default();
+        changes.iter().for_each(|change| self.set(*change, &mut before));
+        let is_new = |id| matches!(before.items.get(&ItemId::Collection(id)), Some(None));
+        let mut events = Vec::new();
+        for (id, old) in &before.items {
+            if id.parent().is_none_or(|parent| self.collection(parent).is_some() && !is_new(parent)) {
+                events.extend(self.compare(id, old.as_ref(), self));
+            }
+        }
+        for (collection, changes) in self.segments.changes(&before.segments) {
+            events.extend(self.row_events(collection, &changes));
+        }
+        events.iter_mut().for_each(|event| self.follow_drop(event, revision, at_ms));
+        events
+    }
+
+    pub(super) fn differences(&self, new: &Self) -> Vec<MilvusEvent> {
+        let is_in_both = |id| self.collection(id).is_some() && new.collection(id).is_some();
+        let mut events = Vec::new();
+        for id in self.items.keys().chain(new.items.keys()).collect::<BTreeSet<_>>() {
+            if id.parent().is_none_or(is_in_both) {
+                events.extend(self.compare(id, self.items.get(id), new));
+            }
+            if let ItemId::Collection(id) = *id
+                && is_in_both(id)
+            {
+                events.extend(self.row_difference(id, new));
+            }
+        }
+        events
+    }
+
+    pub(super) fn collection(&self, id: CollectionId) -> Option<&Item> {
+        self.items.get(&ItemId::Collection(id))
+    }
+
+    pub(super) fn database_name(&self, id: DatabaseId) -> String {
+        match self.items.get(&ItemId::Database(id)) {
+            Some(database) => database.name.clone(),
+            None if id == DEFAULT_DATABASE => "default".into(),
+            None => id.to_string(),
+        }
+    }
+
+    /// Describes a field or an index.
+    pub(super) fn describe(&self, item: &Item) -> String {
+        match item.collection.zip(item.field).and_then(|(of, field)| self.items.get(&ItemId::Field(of, field))) {
+            Some(field) => format!("on `{}`: {}", field.name, item.description()),
+            None => item.description(),
+        }
+    }
+
+    /// Ignores keys of other programs, and values that can't be decoded.
+    fn set(&mut self, (key, raw): KeyChange<'_>, before: &mut Before) {
+        let Ok(key) = Key::parse(&self.roots, key) else { return };
+        let decode = || raw.map(|raw| Value::decode(&key, raw)).transpose();
+        if let Key::Segment(path) | Key::Logs(_, path, _) = key {
+            let Ok(value) = decode() else { return };
+            before.segments.entry(path).or_insert_with(|| self.segments.totals_of(&path));
+            self.segments.set(path, &key, value);
+        } else if let (Key::Grantee(role, kind, object), Some(id)) = (&key, raw) {
+            let text = format!(" on {kind} `{object}` for role `{role}`");
+            self.grantees.insert(String::from_utf8_lossy(id).into_owned(), text);
+        } else if let Some(id) = ItemId::of(&key) {
+            let Ok(value) = decode() else { return };
+            let old = self.items.get(&id).cloned();
+            match value.zip(raw).and_then(|(value, raw)| Item::read(&id, &key, value, raw)) {
+                Some(item) => drop(self.items.insert(id.clone(), item)),
+                // a collection that moves to another database gets its new key before it loses the old one
+                None if old.as_ref().is_some_and(|old| old.key != key) => {}
+                None => drop(self.items.remove(&id)),
+            }
+            before.items.entry(id).or_insert(old);
+        }
+    }
+
+    /// The event between an item as it was, and as it is in `new`.
+    fn compare(&self, id: &ItemId, old: Option<&Item>, new: &Self) -> Option<MilvusEvent> {
+        let is_load = matches!(id, ItemId::Load(_));
+        match (old, new.items.get(id)) {
+            (None, None) => None,
+            (None, Some(item)) => {
+                Some(new.item_event(id, item, if is_load { Action::Loaded } else { Action::Created }))
+            }
+            (Some(item), None) => {
+                Some(self.item_event(id, item, if is_load { Action::Released } else { Action::Dropped }))
+            }
+            (Some(old), Some(item)) => {
+                let mut details = old.alterations(item);
+                if old.database() != item.database() {
+                    details.push(format!("moved from database `{}`", self.database_name(old.database())));
+                }
+                if let Some(was) = old.collection.filter(|_| old.collection != item.collection) {
+                    let name = self.collection(was).map_or_else(|| was.to_string(), |was| was.name.clone());
+                    details.push(format!("was an alias of `{name}`"));
+                }
+                let detail = Some(details.join("; ")).filter(|detail| !detail.is_empty())?;
+                Some(MilvusEvent { detail, rows: None, ..new.item_event(id, item, Action::Altered) })
+            }
+        }
+    }
+
+    fn item_event(&self, id: &ItemId, item: &Item, action: Action) -> MilvusEvent {
+        let collection = match id {
+            ItemId::Collection(_) => Some(item),
+            _ => item.collection.and_then(|id| self.collection(id)),
+        };
+        let mut event = self.event(id.subject(), action, collection);
+        if id.subject() != Subject::Collection {
+            event.name.clone_from(&item.name);
+        }
+        let rows = |collection, partition| {
+            Some(self.segments.totals(collection, partition).rows).filter(|rows| *rows > 0 || action == Action::Dropped)
+        };
+        match id {
+            ItemId::Collection(id) => event.rows = rows(*id, None),
+            ItemId::Partition(collection, id) => event.rows = rows(*collection, Some(*id)),
+            ItemId::Field(..) | ItemId::Index(..) => event.detail = self.describe(item),
+            ItemId::Privilege(grantee, _) => event.name += self.grantees.get(grantee).map_or("", String::as_str),
+            _ => {}
+        }
+        event
+    }
+
+    fn row_events(&self, id: CollectionId, changes: &RowChanges) -> Vec<MilvusEvent> {
+        let Some(collection) = self.collection(id) else { return Vec::new() };
+        // the event of a dropped partition has its rows already
+        let has_partition = |path: &SegmentPath| self.items.contains_key(&ItemId::Partition(id, path.partition));
+        let dropped = changes.dropped.iter().filter(|(path, _)| has_partition(path)).map(|(_, rows)| *rows);
+        let inputs = match changes.inputs.len() {
+            1 => "from 1 segment".to_owned(),
+            count => format!("from {count} segments"),
+        };
+        let all = [
+            (Action::Flushed, changes.flushed, String::new()),
+            (Action::Restored, changes.restored, "a dropped segment is live again".to_owned()),
+            (Action::Deleted, changes.deleted, String::new()),
+            (Action::Compacted, changes.compacted, inputs),
+            (Action::Dropped, dropped.fold(0, i64::saturating_add), String::new()),
+        ];
+        let event = |(action, rows, detail)| MilvusEvent {
+            rows: Some(rows),
+            detail,
+            ..self.event(Subject::Rows, action, Some(collection))
+        };
+        all.into_iter().filter(|(_, rows, _)| *rows > 0).map(event).collect()
+    }
+
+    fn row_difference(&self, id: CollectionId, other: &Self) -> Option<MilvusEvent> {
+        let (old, new) = (self.segments.totals(id, None), other.segments.totals(id, None));
+        let counts = [("rows", old.rows, new.rows), ("deletes", old.deletes, new.deletes)];
+        let changed = counts.into_iter().filter(|(_, old, new)| old != new);
+        let mut details: Vec<_> =
+            changed.map(|(what, old, new)| format!("from {} to {} {what}", grouped(old), grouped(new))).collect();
+        let with_rows = |of: &Self| -> Vec<SegmentPath> {
+            of.segments.of(id).filter(|(_, segment)| segment.visible_rows() > 0).map(|(path, _)| path).collect()
+        };
+        if details.is_empty() && with_rows(self) != with_rows(other) {
+            details.push(format!("still {} rows, but in other segments", grouped(new.rows)));
+        }
+        (!details.is_empty()).then(|| MilvusEvent {
+            rows: Some(new.rows.saturating_sub(old.rows)),
+            detail: details.join(", "),
+            ..other.event(Subject::Rows, Action::Changed, other.collection(id))
+        })
+    }
+
+    pub(super) fn event(&self, kind: Subject, action: Action, collection: Option<&Item>) -> MilvusEvent {
+        MilvusEvent {
+            root: self.roots.root.clone(),
+            kind,
+            action,
+            name: collection.map(|item| item.name.clone()).unwrap_or_default(),
+            database: collection.map(|item| self.database_name(item.database())),
+            collection: collection.map(|item| item.name.clone()),
+            collection_id: collection.and_then(|item| item.collection),
+            rows: None,
+            detail: String::new(),
+            first_revision: None,
+        }
+    }
+
+    /// Remembers the steps that may lead to the drop of a collection, and adds them to the drop's event.
+    fn follow_drop(&mut self, event: &mut MilvusEvent, revision: i64, at_ms: i64) {
+        let Some(id) = event.collection_id else { return };
+        let begun = self.drops.remove(&id).filter(|begun| at_ms.saturating_sub(begun.at_ms) <= DROP_STEPS_MS);
+        let mut steps = begun.unwrap_or(PossibleDrop { first_revision: revision, at_ms, rows: 0 });
+        steps.rows = steps.rows.saturating_add(event.rows.unwrap_or(0));
+        match (event.kind, event.action) {
+            (Subject::Collection, Action::Dropped) => {
+                (event.first_revision, event.rows) = (Some(steps.first_revision), Some(steps.rows));
+            }
+            (_, Action::Released) | (Subject::Index | Subject::Rows, Action::Dropped) => {
+                self.drops.insert(id, steps);
+            }
+            _ => {}
+        }
+    }
+}

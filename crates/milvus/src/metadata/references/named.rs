@@ -1,0 +1,151 @@
+//! The objects referenced by a single value: of a segment, its logs, an index or a snapshot.
+
+use crate::data::object::{
+    Document, IndexBuild, Listed, ObjectName, ObjectRoot, StatsBuild, is_full_stats_path, is_safe_path,
+};
+use crate::ids::{BuildId, FieldId, LogId, SegmentPath};
+use crate::metadata::key::LogKind;
+use crate::metadata::value::INDEX_FINISHED;
+use crate::proto;
+
+pub(super) type Named = Result<Vec<(ObjectName, Option<u64>)>, String>;
+
+/// Objects referenced by a segment's own value: logs in old values, text and JSON indexes, and the manifest of storage
+/// version 3.
+pub(super) fn of_segment(path: SegmentPath, segment: &proto::SegmentInfo, at: &ObjectRoot) -> Named {
+    let mut named = Vec::new();
+    let families = [
+        (LogKind::Insert, &segment.binlogs),
+        (LogKind::Stats, &segment.statslogs),
+        (LogKind::Delta, &segment.deltalogs),
+        (LogKind::Bm25, &segment.bm25statslogs),
+    ];
+    for (kind, family) in families {
+        for logs in family {
+            named.extend(of_logs(kind, path, logs, at)?);
+        }
+    }
+    let manifest = manifest(&segment.manifest_path, at)?;
+    // With a manifest, text and JSON index files without a folder are in the segment's folder.
+    let own = |index: &str, field: i64, file: &str| match &manifest {
+        Some(ObjectName::Document(_, path)) => {
+            let folder = path.rsplit_once("/_metadata/").map(|(folder, _)| folder).unwrap_or_default();
+            let path = safe(&format!("{folder}/_stats/{index}.{field}/{file}"))?;
+            Ok(ObjectName::Listed(Listed::Statistics, path))
+        }
+        _ => Err(format!("`{file}` has no folder")),
+    };
+    for (field, text) in &segment.text_stats_logs {
+        let (build, version) = (BuildId(text.build_id), text.version);
+        let build = StatsBuild { segment: path, field: FieldId(*field), build, version };
+        for file in &text.files {
+            match (is_full_stats_path(file), &manifest) {
+                (true, _) => named.push((written(file, at)?, None)),
+                (false, None) => named.push((ObjectName::TextIndex(build, safe(file)?), None)),
+                (false, Some(_)) => named.push((own("text_index", *field, file)?, None)),
+            }
+        }
+    }
+    for (field, json) in &segment.json_key_stats {
+        let (build, version) = (BuildId(json.build_id), json.version);
+        let build = StatsBuild { segment: path, field: FieldId(*field), build, version };
+        // Data format 1 uses the same paths as the original one.
+        let format = (json.data_format > 1).then_some(json.data_format);
+        for file in &json.files {
+            match (is_full_stats_path(file), &manifest) {
+                (true, _) => named.push((written(file, at)?, None)),
+                (false, None) => named.push((ObjectName::JsonStats(format, build, safe(file)?), None)),
+                (false, Some(_)) => named.push((own("json_stats", *field, file)?, None)),
+            }
+        }
+    }
+    named.extend(manifest.map(|manifest| (manifest, None)));
+    Ok(named)
+}
+
+/// The log objects of one field, named by log ID or, in values older than Milvus 2.2, by path.
+pub(super) fn of_logs(kind: LogKind, path: SegmentPath, logs: &proto::FieldBinlog, at: &ObjectRoot) -> Named {
+    let field = if kind == LogKind::Delta { FieldId(0) } else { FieldId(logs.field_id) };
+    let one = |log: &proto::Binlog| {
+        let size = u64::try_from(log.log_size).ok().filter(|size| *size > 0 && is_length(kind, logs, log));
+        let name = match (log.log_path.as_str(), log.log_id) {
+            ("", 0) => return Err("a log has neither an ID nor a path".to_owned()),
+            ("", id) => ObjectName::Log(kind, path, field, LogId(id)),
+            (full, _) => written(full, at)?,
+        };
+        Ok((name, size))
+    };
+    logs.binlogs.iter().map(one).collect()
+}
+
+/// Whether `log_size` is known to be the size of the object.
+///
+/// For flushed insert logs, Milvus 2.3 stores the size in memory there; for compacted ones, the object's size. Newer
+/// releases store the size in memory separately; if both are equal, the object's size was unknown. For column groups
+/// (storage version 2) the meaning varies between releases.
+fn is_length(kind: LogKind, logs: &proto::FieldBinlog, log: &proto::Binlog) -> bool {
+    match log.memory_size {
+        0 => kind != LogKind::Insert,
+        in_memory => in_memory != log.log_size && logs.child_fields.is_empty(),
+    }
+}
+
+pub(super) fn of_index(path: SegmentPath, build: BuildId, index: &proto::SegmentIndex) -> Named {
+    if index.state != INDEX_FINISHED {
+        return Ok(Vec::new());
+    }
+    let collection_first = match index.index_store_path_version {
+        0 => false,
+        1 => true,
+        other => return Err(format!("index path version {other} is not supported")),
+    };
+    let build = IndexBuild { segment: path, build, version: index.index_version, collection_first };
+    index.index_file_keys.iter().map(|file| Ok((ObjectName::IndexFile(build, safe(file)?), None))).collect()
+}
+
+/// The metadata file of a complete snapshot, which lists its other files.
+pub(super) fn of_snapshot(snapshot: &proto::SnapshotInfo, at: &ObjectRoot) -> Named {
+    match written(&snapshot.location, at)? {
+        ObjectName::AsWritten(file) => Ok(vec![(ObjectName::Document(Document::Snapshot, file), None)]),
+        _ => Err(format!("`{}` is not a snapshot file", snapshot.location)),
+    }
+}
+
+/// The manifest named in a segment's value, or `None` if the segment has no manifest or no rows yet.
+pub(crate) fn manifest(json: &str, at: &ObjectRoot) -> Result<Option<ObjectName>, String> {
+    #[derive(serde::Deserialize)]
+    struct Manifest {
+        base_path: String,
+        #[serde(default = "first")]
+        ver: i64,
+    }
+    fn first() -> i64 {
+        1
+    }
+    if json.is_empty() {
+        return Ok(None);
+    }
+    let Manifest { base_path, ver } = serde_json::from_str(json).map_err(|e| format!("manifest path: {e}"))?;
+    if ver <= 0 {
+        return Ok(None);
+    }
+    let path = format!("{}/_metadata/manifest-{ver}.avro", base_path.trim_end_matches('/'));
+    // With local storage, Milvus writes new segments below `minio.rootPath`, which is then a folder below the local
+    // root.
+    let path =
+        if at.is_folder() && !path.starts_with('/') { safe(&path)? } else { written(&path, at)?.path(at).into() };
+    Ok(Some(ObjectName::Document(Document::Manifest, path)))
+}
+
+/// Converts a path written by Milvus to an object, relative to the bucket or folder.
+pub(crate) fn written(path: &str, at: &ObjectRoot) -> Result<ObjectName, String> {
+    let below = at.strip(path);
+    let relative = if at.is_folder() { below } else { Some(path.trim_start_matches('/')) };
+    let relative = relative.ok_or_else(|| format!("`{path}` is not under the root path of the objects"))?;
+    let relative = safe(relative)?;
+    Ok(below.and_then(ObjectName::parse_log).unwrap_or(ObjectName::AsWritten(relative)))
+}
+
+pub(crate) fn safe(name: &str) -> Result<Box<str>, String> {
+    if is_safe_path(name) { Ok(name.into()) } else { Err(format!("`{}` is not a valid path", name.escape_debug())) }
+}

@@ -1,0 +1,138 @@
+//! Reads the values of keys: the objects that they reference, and the state on which other keys' objects depend.
+
+use super::named::{of_index, of_logs, of_segment, of_snapshot, written};
+use super::{InFolder, References, Wanted};
+use crate::data::object::{ObjectName, is_safe_path};
+use crate::ids::{IndexId, SegmentPath};
+use crate::metadata::key::Key;
+use crate::metadata::value::{BadValue, SNAPSHOT_COMMITTED, SegmentState, Value, bad};
+
+/// Supported storage versions of segments.
+const STORAGE_VERSIONS: std::ops::RangeInclusive<i64> = 0..=3;
+
+impl References {
+    /// The objects referenced by a value; also records the state on which other keys' objects depend.
+    pub(super) fn read(&mut self, key: &Key, value: &[u8]) -> Result<Vec<(ObjectName, Option<u64>)>, BadValue> {
+        if !names_objects(key) {
+            return Ok(Vec::new());
+        }
+        let decoded = Value::decode(key, value)?;
+        let at = &self.objects_at;
+        match (key, decoded) {
+            (Key::Segment(path), Value::Segment(segment)) => {
+                if !STORAGE_VERSIONS.contains(&segment.storage_version) {
+                    return Err(bad(
+                        key,
+                        value,
+                        format!("storage version {} is not supported", segment.storage_version),
+                    ));
+                }
+                let named = of_segment(*path, &segment, at).map_err(|why| bad(key, value, why))?;
+                self.segments.insert(*path, SegmentState::from_number(segment.state));
+                let in_folder = if segment.storage_version < 3 { InFolder::Rows } else { InFolder::All };
+                match named.iter().any(|(name, _)| name.is_document()) {
+                    true => self.manifests.insert(*path, in_folder),
+                    false => self.manifests.remove(path),
+                };
+                self.count_json(*path, segment.json_key_stats.values().map(|json| json.data_format).max());
+                Ok(named)
+            }
+            (Key::Logs(kind, path, field), Value::Logs(logs)) => {
+                if logs.field_id != field.0 && !logs.binlogs.is_empty() {
+                    return Err(bad(key, value, format!("the value is for field {}", logs.field_id)));
+                }
+                of_logs(*kind, *path, &logs, at).map_err(|why| bad(key, value, why))
+            }
+            (Key::SegmentIndex(path, build), Value::SegmentIndex(index)) => {
+                let named = of_index(*path, *build, &index).map_err(|why| bad(key, value, why))?;
+                self.builds.insert((*path, *build), (IndexId(index.index_id), wanted(!index.deleted)));
+                Ok(named)
+            }
+            (Key::FieldIndex(collection, index), Value::FieldIndex(field_index)) => {
+                self.indexes.insert((*collection, *index), wanted(!field_index.deleted));
+                Ok(Vec::new())
+            }
+            (Key::PartitionStats(c, p, channel, version), _) => {
+                let channel = is_safe_path(channel).then_some(channel.as_str());
+                let channel =
+                    channel.ok_or_else(|| bad(key, value, "the channel name is not a valid path component".into()))?;
+                Ok(vec![(ObjectName::PartitionStats(*c, *p, channel.into(), *version), None)])
+            }
+            (Key::Snapshot(collection, id), Value::Snapshot(snapshot)) => {
+                if snapshot.state != SNAPSHOT_COMMITTED {
+                    self.snapshots.remove(&(*collection, *id));
+                    return Ok(Vec::new());
+                }
+                let named = of_snapshot(&snapshot, at).map_err(|why| bad(key, value, why))?;
+                self.snapshots.entry((*collection, *id)).or_default();
+                Ok(named)
+            }
+            (Key::FileResource(_), Value::FileResource(file)) => {
+                let name = written(&file.path, at).map_err(|why| bad(key, value, why))?;
+                Ok(vec![(name, None)])
+            }
+            (Key::AnalyzeTask(id), Value::AnalyzeTask(task)) => {
+                Ok(vec![(ObjectName::AnalyzeStats(*id, task.version), None)])
+            }
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    /// Removes the state on which other keys' objects depend.
+    pub(super) fn forget(&mut self, key: &Key) {
+        match key {
+            Key::Segment(path) => {
+                self.segments.remove(path);
+                self.manifests.remove(path);
+                self.count_json(*path, None);
+            }
+            Key::Snapshot(collection, id) => {
+                self.snapshots.remove(&(*collection, *id));
+            }
+            Key::SegmentIndex(path, build) => {
+                self.builds.remove(&(*path, *build));
+            }
+            Key::FieldIndex(collection, index) => {
+                self.indexes.remove(&(*collection, *index));
+            }
+            _ => {}
+        }
+    }
+
+    /// Updates the newest format of a segment's JSON indexes.
+    fn count_json(&mut self, segment: SegmentPath, format: Option<i64>) {
+        let before = match format {
+            Some(format) => self.json_format_of.insert(segment, format),
+            None => self.json_format_of.remove(&segment),
+        };
+        if let Some(before) = before
+            && let Some(count) = self.json_formats.get_mut(&before)
+        {
+            *count -= 1;
+            if *count == 0 {
+                self.json_formats.remove(&before);
+            }
+        }
+        if let Some(format) = format {
+            *self.json_formats.entry(format).or_default() += 1;
+        }
+    }
+}
+
+fn wanted(yes: bool) -> Wanted {
+    if yes { Wanted::Yes } else { Wanted::No }
+}
+
+fn names_objects(key: &Key) -> bool {
+    matches!(
+        key,
+        Key::Segment(_)
+            | Key::Logs(..)
+            | Key::SegmentIndex(..)
+            | Key::FieldIndex(..)
+            | Key::PartitionStats(..)
+            | Key::AnalyzeTask(_)
+            | Key::Snapshot(..)
+            | Key::FileResource(_)
+    )
+}

@@ -1,0 +1,191 @@
+//! The segments of a deployment, each with the totals of its logs.
+
+use std::collections::BTreeMap;
+
+use eyrie_paged::PagedMap;
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{CollectionId, FieldId, SegmentId, SegmentPath};
+use crate::limits::SEGMENTS_PER_PAGE;
+use crate::metadata::key::LogKind;
+use crate::metadata::value::{SegmentLevel, SegmentState};
+use crate::proto;
+
+/// Segments by their path. Of very many, most are in a temporary file.
+#[derive(Clone, Debug, PartialEq)]
+pub struct SegmentTable(PagedMap<SegmentPath, Segment>);
+
+/// A segment with its logs.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Segment {
+    /// The state.
+    pub state: SegmentState,
+    /// The level.
+    pub level: SegmentLevel,
+    /// Number of rows according to the segment's key.
+    pub rows: i64,
+    /// The virtual channel of its rows.
+    pub channel: String,
+    /// The storage version: 0 and 1 use one file per field, 2 one per column group, 3 a folder with a manifest.
+    pub storage_version: i64,
+    /// Whether a manifest lists its files.
+    pub has_manifest: bool,
+    /// The segments from which it was compacted.
+    pub compacted_from: Vec<SegmentId>,
+    /// Whether it was created by compaction.
+    pub by_compaction: bool,
+    /// Whether a compaction replaced it.
+    pub compacted: bool,
+    /// Whether queries can see it: it is not fake, importing or invisible.
+    pub visible: bool,
+    /// Whether the segment's key exists. Logs without it are leftovers.
+    pub has_key: bool,
+    /// Totals of its logs by kind and field.
+    pub logs: BTreeMap<LogKind, BTreeMap<FieldId, LogsSum>>,
+}
+
+/// Totals of the logs of one field.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogsSum {
+    /// Number of files.
+    pub files: u64,
+    /// Number of rows or deletes.
+    pub entries: i64,
+    /// Size in bytes, according to the metadata.
+    pub bytes: i64,
+}
+
+impl Default for SegmentTable {
+    fn default() -> Self {
+        Self(PagedMap::with_page_len(SEGMENTS_PER_PAGE))
+    }
+}
+
+impl SegmentTable {
+    /// Whether there is no segment.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// A copy of a segment.
+    pub fn get(&self, path: &SegmentPath) -> Option<Segment> {
+        self.0.get(path)
+    }
+
+    /// The state of a segment.
+    pub fn state_of(&self, path: &SegmentPath) -> Option<SegmentState> {
+        self.0.read(path, |segment| segment.state)
+    }
+
+    /// Copies of all segments, in the order of their paths.
+    pub fn iter(&self) -> impl Iterator<Item = (SegmentPath, Segment)> {
+        self.0.iter()
+    }
+
+    /// The same without the paths.
+    pub fn values(&self) -> impl Iterator<Item = Segment> {
+        self.0.values()
+    }
+
+    /// Copies of the segments of one collection.
+    pub fn of(&self, collection: CollectionId) -> impl Iterator<Item = (SegmentPath, Segment)> {
+        let from_first = self.0.iter_from(&SegmentPath { collection, ..SegmentPath::MIN });
+        from_first.take_while(move |(path, _)| path.collection == collection)
+    }
+
+    /// A segment, to change it. An unknown one is added without a key and without logs.
+    pub(crate) fn get_or_leftover(&mut self, path: SegmentPath) -> &mut Segment {
+        self.0.get_or_insert_with(path, Segment::leftover)
+    }
+
+    pub(crate) fn remove(&mut self, path: &SegmentPath) {
+        self.0.remove(path);
+    }
+}
+
+impl Segment {
+    /// Rows visible to queries, including deleted ones.
+    pub fn visible_rows(&self) -> i64 {
+        let rows_state = matches!(self.state, SegmentState::Flushed | SegmentState::Flushing);
+        match self.state {
+            _ if !self.visible || self.level == SegmentLevel::L0 => 0,
+            // Unflushed rows are in object storage only as far as there are logs; the others are in the queue.
+            SegmentState::Growing | SegmentState::Sealed => self.logged_rows(),
+            _ if rows_state => self.rows,
+            _ => 0,
+        }
+    }
+
+    /// Number of rows in the insert logs, taken from the field with the most, since all fields have the same rows.
+    pub fn logged_rows(&self) -> i64 {
+        let logs = self.logs.get(&LogKind::Insert);
+        logs.and_then(|fields| fields.values().map(|sum| sum.entries).max()).unwrap_or(0)
+    }
+
+    /// Size of the logs in bytes, according to the metadata.
+    pub fn log_bytes(&self) -> u64 {
+        let sums = self.logs.values().flat_map(BTreeMap::values);
+        sums.map(|sum| u64::try_from(sum.bytes).unwrap_or(0)).fold(0, u64::saturating_add)
+    }
+
+    /// Whether the segment is in use: neither dropped nor incomplete.
+    pub fn is_live(&self) -> bool {
+        self.has_key && !matches!(self.state, SegmentState::Dropped | SegmentState::Unknown)
+    }
+
+    /// Number of entries in its delete logs.
+    pub fn deletes(&self) -> i64 {
+        let sums = self.logs.get(&LogKind::Delta).into_iter().flat_map(BTreeMap::values);
+        sums.map(|sum| sum.entries).fold(0, i64::saturating_add)
+    }
+
+    /// Takes the value of its key.
+    pub(crate) fn take(&mut self, info: proto::SegmentInfo) {
+        self.has_key = true;
+        self.state = SegmentState::from_number(info.state);
+        self.level = SegmentLevel::from_number(info.level);
+        self.rows = info.num_of_rows;
+        self.channel = info.insert_channel;
+        self.storage_version = info.storage_version;
+        self.has_manifest = !info.manifest_path.is_empty();
+        self.compacted_from = info.compaction_from.into_iter().map(SegmentId).collect();
+        self.by_compaction = info.created_by_compaction;
+        self.compacted = info.compacted;
+        self.visible = !info.is_fake && !info.is_importing && !info.is_invisible;
+        let families = [
+            (LogKind::Insert, info.binlogs),
+            (LogKind::Stats, info.statslogs),
+            (LogKind::Delta, info.deltalogs),
+            (LogKind::Bm25, info.bm25statslogs),
+        ];
+        for (kind, family) in families {
+            family.iter().for_each(|logs| self.add(kind, FieldId(logs.field_id), logs));
+        }
+    }
+
+    fn leftover() -> Segment {
+        Segment {
+            state: SegmentState::Unknown,
+            level: SegmentLevel::Legacy,
+            rows: 0,
+            channel: String::new(),
+            storage_version: 0,
+            has_manifest: false,
+            compacted_from: Vec::new(),
+            by_compaction: false,
+            compacted: false,
+            visible: false,
+            has_key: false,
+            logs: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn add(&mut self, kind: LogKind, field: FieldId, logs: &proto::FieldBinlog) {
+        let sum = self.logs.entry(kind).or_default().entry(field).or_default();
+        for log in &logs.binlogs {
+            sum.files += 1;
+            sum.entries = sum.entries.saturating_add(log.entries_num);
+            sum.bytes = sum.bytes.saturating_add(log.log_size);
+        }
+    }
+}

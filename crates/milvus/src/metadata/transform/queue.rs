@@ -1,0 +1,91 @@
+//! Adapts metadata to an empty message queue: removes queue state and resets positions.
+//!
+//! A consumer starts at the channel's checkpoint, else at the segments' positions, else at the collection's start
+//! position. All three are reset, but keep their timestamps: data up to the checkpoint still counts as persisted, and
+//! consumption starts with new messages.
+
+use super::ChangeReason;
+use crate::Error;
+use crate::metadata::catalog::is_finished_broadcast;
+use crate::metadata::key::{Key, LogKind};
+use crate::metadata::queue::QueueKind;
+use crate::metadata::segment::Segment;
+use crate::metadata::value::{SegmentLevel, SegmentState};
+use crate::metadata::wire::edit_bytes;
+
+/// Field paths of message IDs.
+const ID_OF_POSITION: [u32; 1] = [2];
+const IDS_OF_SEGMENT: [&[u32]; 2] = [&[9, 2], &[10, 2]];
+const IDS_OF_COLLECTION: [u32; 2] = [11, 2];
+const ID_OF_WATCH: [u32; 3] = [1, 3, 2];
+
+/// Woodpecker's key with the last log ID, in decimal.
+const LOG_COUNTER: &str = "logidgen";
+/// Woodpecker's keys that stay without its logs. It starts only with all four or none, and with none it gives new logs
+/// the IDs of the old ones.
+const WOODPECKER_IDENTITY: [&str; 4] = ["instance", "version", LOG_COUNTER, "quorumidgen"];
+
+/// The reason to drop a key when the queue is empty, if any.
+pub(super) fn why_dropped(key: &Key, value: &[u8]) -> Option<ChangeReason> {
+    match key {
+        Key::Woodpecker(rest) if WOODPECKER_IDENTITY.contains(&rest.as_str()) => None,
+        Key::BroadcastTask(_) if is_finished_broadcast(key, value) => Some(ChangeReason::StreamingLog),
+        Key::Wal(..) => Some(ChangeReason::StreamingLog),
+        Key::BroadcastTask(_) => Some(ChangeReason::Broadcast),
+        Key::LoadTarget(_) => Some(ChangeReason::LoadTarget),
+        Key::Woodpecker(_) => Some(ChangeReason::StreamingLog),
+        _ => None,
+    }
+}
+
+/// Sets the positions in a value to the start of an empty queue. `None` if the value has no positions.
+pub(super) fn reset(key: &Key, value: &[u8], kind: QueueKind) -> Result<Option<Vec<u8>>, Error> {
+    let mut to_start = |id: &[u8]| (!id.is_empty() && id != kind.start()).then(|| kind.start().to_vec());
+    match key {
+        Key::ChannelCheckpoint(_) => edit_bytes(value, &ID_OF_POSITION, &mut to_start),
+        Key::ChannelWatch(..) => edit_bytes(value, &ID_OF_WATCH, &mut to_start),
+        Key::Collection(..) => edit_bytes(value, &IDS_OF_COLLECTION, &mut to_start),
+        Key::History(of, _) if matches!(**of, Key::Collection(..)) => {
+            edit_bytes(value, &IDS_OF_COLLECTION, &mut to_start)
+        }
+        Key::Segment(_) => {
+            let mut new: Option<Vec<u8>> = None;
+            for path in IDS_OF_SEGMENT {
+                new = edit_bytes(new.as_deref().unwrap_or(value), path, &mut to_start)?.or(new);
+            }
+            Ok(new)
+        }
+        _ => Ok(None),
+    }
+}
+
+/// Raises Woodpecker's counter of logs to `least`. `None` for other keys, and if it is high enough.
+///
+/// A log's ID is its folder in the bucket. Woodpecker takes a block that exists there as written, so a new log in the
+/// folder of an old one loses acknowledged writes.
+pub(super) fn raise_log_counter(key: &Key, value: &[u8], least: u64) -> Option<Vec<u8>> {
+    if !matches!(key, Key::Woodpecker(rest) if rest == LOG_COUNTER) {
+        return None;
+    }
+    let last: u64 = std::str::from_utf8(value).ok()?.parse().ok()?;
+    (last < least).then(|| least.to_string().into_bytes())
+}
+
+/// Whether a segment is not flushed yet.
+pub(super) fn is_open(segment: &Segment) -> bool {
+    matches!(segment.state, SegmentState::Growing | SegmentState::Sealed)
+}
+
+/// Whether all rows of a segment are only in the queue: it is growing and has no logs in object storage.
+pub(super) fn is_in_queue_alone(segment: &Segment) -> bool {
+    let logs = segment.logs.get(&LogKind::Insert);
+    let stored = logs.is_some_and(|fields| fields.values().any(|sum| sum.files > 0));
+    is_open(segment) && segment.level != SegmentLevel::L0 && segment.storage_version < 3 && !stored
+}
+
+/// Whether a Woodpecker key is bound to a running process and must not be restored.
+pub(super) fn is_woodpecker_lease(below: &str) -> bool {
+    // A lock is `logs/<name>/lock/<lease>`.
+    let lock = below.strip_prefix("logs/").is_some_and(|log| log.split('/').nth(1) == Some("lock"));
+    lock || below.starts_with("logstores/") || below.starts_with("readers/")
+}

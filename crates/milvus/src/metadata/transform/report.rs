@@ -1,0 +1,248 @@
+//! Report of the changes made by a restore.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::Serialize;
+
+use super::{Options, Queue};
+use crate::ids::{CollectionId, TaskId};
+use crate::limits::FINDINGS_NAMED_MAX;
+use crate::metadata::catalog::{Catalog, CollectionState, Import};
+use crate::metadata::key::Key;
+use crate::metadata::layout::Layout;
+use crate::time::utc;
+
+/// Why a key was dropped or changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ChangeReason {
+    /// A session of a stopped process. Without its lease it would never expire.
+    Session,
+    /// A setting that names the source's storage, queue or ports.
+    Connection,
+    /// Replication to or from another cluster, which knows nothing of the restore.
+    Replication,
+    /// Its objects are missing and not required.
+    ObjectsGone,
+    /// An interrupted import.
+    Import,
+    /// A compaction without a result; Milvus schedules it again.
+    Compaction,
+    /// An interrupted job: snapshot, snapshot restore, export, or refresh of an external collection.
+    SnapshotWork,
+    /// A snapshot whose files are not restored, or still contain the old location of the objects.
+    SnapshotFiles,
+    /// A snapshot, which the older target release does not support.
+    SnapshotUnknown,
+    /// The last started release. A much older release refuses to start if this key exists.
+    NewerRelease,
+    /// State of the streaming service's WAL, which is lost.
+    StreamingLog,
+    /// A schema change in progress, which was in the lost queue.
+    Broadcast,
+    /// Load targets with positions in the lost queue; Milvus recomputes them.
+    LoadTarget,
+    /// A position in the lost queue, reset to the start of the empty one.
+    QueueStart,
+    /// A segment without data in object storage, marked as dropped.
+    SegmentEnds,
+    /// A growing segment whose streaming node has lost its state; Milvus flushes it at startup.
+    SegmentFlush,
+    /// Woodpecker's counter of logs, raised above the IDs in use.
+    LogCounter,
+    /// The key moved to another `etcd.rootPath`.
+    MovedRoot,
+    /// An object path, changed to the new location.
+    MovedObjects,
+}
+
+/// The time range in which rows and deletes of one channel were only in the message queue.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct LostWindow {
+    /// The virtual channel.
+    pub channel: String,
+    /// The collection with its database.
+    pub collection: String,
+    /// Its ID.
+    #[serde(skip)]
+    pub collection_id: CollectionId,
+    /// Everything up to this time is restored, in milliseconds since the Unix epoch.
+    pub from_ms: u64,
+    /// An upper bound of the last write before the restored point in time, in milliseconds since the Unix epoch; up to
+    /// three seconds too late.
+    pub until_ms: Option<u64>,
+}
+
+/// Changes made to the metadata, and the data lost by them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct TransformReport {
+    /// The original `etcd.rootPath`.
+    pub from_root: String,
+    /// The new `etcd.rootPath`, if it changed.
+    pub to_root: Option<String>,
+    /// Number of dropped and changed keys by reason.
+    pub counts: BTreeMap<ChangeReason, u64>,
+    /// Whether the queue is kept. It must then match the restored point in time.
+    pub queue_kept: bool,
+    /// Data lost with the queue.
+    pub lost: Vec<LostWindow>,
+    /// Interrupted imports; their data is not restored.
+    pub imports: BTreeMap<TaskId, Import>,
+    /// Schema changes in progress, lost with the queue.
+    pub broadcasts: BTreeSet<String>,
+    /// Keys whose values contain the old `etcd.rootPath` and need a manual check.
+    pub values_with_root: Vec<String>,
+    /// The latest timestamp that Milvus may have allocated. The clock of the new machine must be later.
+    pub clock_ms: Option<u64>,
+    /// Time to live in seconds of collections whose rows expire, counted from the time of the write.
+    pub expiring: BTreeMap<String, u64>,
+}
+
+impl ChangeReason {
+    /// Description of the reason for users.
+    pub fn words(self) -> &'static str {
+        match self {
+            ChangeReason::Connection => "settings of the source's storage, queue or ports were omitted",
+            ChangeReason::Session => "sessions of stopped processes were omitted",
+            ChangeReason::Replication => {
+                "keys of the replication between clusters were omitted or changed: this Milvus neither feeds a standby nor follows a primary, and accepts writes. An earlier standby may have later rows; for a new one, set up replication again"
+            }
+            ChangeReason::ObjectsGone => {
+                "keys of dropped segments and deleted indexes with missing objects were omitted"
+            }
+            ChangeReason::Import => "keys of interrupted imports were omitted",
+            ChangeReason::Compaction => "unfinished compactions were omitted; Milvus starts them again",
+            ChangeReason::SnapshotWork => {
+                "keys of unfinished snapshots, exports and refreshes were omitted; start them again"
+            }
+            ChangeReason::SnapshotFiles => {
+                "snapshots were omitted: some of their files are not valid at the new location. The collections are complete; create new snapshots"
+            }
+            ChangeReason::SnapshotUnknown => "snapshots were omitted: the older Milvus does not support them",
+            ChangeReason::NewerRelease => {
+                "key with the newer release was omitted: the older Milvus may not start with it"
+            }
+            ChangeReason::StreamingLog => "keys of the lost streaming log were omitted",
+            ChangeReason::Broadcast => "unfinished schema changes in the lost queue were omitted",
+            ChangeReason::LoadTarget => "load targets were omitted; Milvus computes them again",
+            ChangeReason::QueueStart => {
+                "values with positions in the lost queue now point to the start of an empty queue"
+            }
+            ChangeReason::SegmentEnds => {
+                "segments without data in the object storage, or of unfinished imports, are now marked as dropped"
+            }
+            ChangeReason::SegmentFlush => "growing segments keep their stored rows; Milvus flushes them when it starts",
+            ChangeReason::LogCounter => "counter of Woodpecker was raised, so that new logs get new folders in wp/",
+            ChangeReason::MovedRoot => "keys were moved to the new root path",
+            ChangeReason::MovedObjects => "values with object paths now point to the new location",
+        }
+    }
+}
+
+impl TransformReport {
+    pub(super) fn new(layout: &Layout, catalog: &Catalog, options: &Options) -> TransformReport {
+        let lost = if options.queue == Queue::Kept { Vec::new() } else { lost_windows(catalog) };
+        let broadcasts = if options.queue == Queue::Kept { BTreeSet::new() } else { catalog.broadcasts.clone() };
+        let ttl = catalog.collections.iter().filter_map(|(id, c)| Some((catalog.name_of(*id), c.ttl_secs?)));
+        TransformReport {
+            from_root: layout.roots.root.clone(),
+            to_root: options.to_root.clone(),
+            counts: BTreeMap::new(),
+            queue_kept: options.queue == Queue::Kept,
+            lost,
+            imports: catalog.imports.clone(),
+            broadcasts,
+            values_with_root: Vec::new(),
+            clock_ms: catalog.clock_ms,
+            expiring: ttl.collect(),
+        }
+    }
+
+    /// The longest window of each collection.
+    pub fn lost_by_collection(&self) -> impl Iterator<Item = &LostWindow> {
+        let collections = self.lost.chunk_by(|one, next| one.collection_id == next.collection_id);
+        collections.filter_map(|windows| windows.iter().min_by_key(|window| window.from_ms))
+    }
+
+    pub(super) fn count(&mut self, why: ChangeReason) {
+        *self.counts.entry(why).or_default() += 1;
+    }
+
+    /// Records a value that contains the old root as a folder. No known class of values does.
+    pub(super) fn note_root_in_value(&mut self, key: &Key, value: &[u8], root: &str) {
+        let folder = format!("{root}/");
+        let holds = !root.is_empty() && value.windows(folder.len()).any(|part| part == folder.as_bytes());
+        if holds && self.values_with_root.len() < FINDINGS_NAMED_MAX {
+            self.values_with_root.push(key.to_string());
+        }
+    }
+}
+
+/// The data that each channel had only in the queue.
+fn lost_windows(catalog: &Catalog) -> Vec<LostWindow> {
+    let there = |state| !matches!(state, CollectionState::Dropping | CollectionState::Dropped);
+    let mut lost = Vec::new();
+    for (id, collection) in catalog.collections.iter().filter(|(_, c)| there(c.state)) {
+        for channel in &collection.channels {
+            // Without a checkpoint, no data was persisted since the collection was created.
+            let from = catalog.checkpoints.get(channel).map_or(collection.created, |checkpoint| checkpoint.at);
+            lost.push(LostWindow {
+                channel: channel.clone(),
+                collection: catalog.name_of(*id),
+                collection_id: *id,
+                from_ms: from.unix_ms(),
+                until_ms: catalog.clock_ms,
+            });
+        }
+    }
+    lost
+}
+
+impl fmt::Display for TransformReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(to) = &self.to_root {
+            writeln!(f, "moved from `{}` to `{to}`", self.from_root)?;
+        }
+        for (why, count) in &self.counts {
+            writeln!(f, "{count} {}", why.words())?;
+        }
+        for (job, import) in &self.imports {
+            let files = import.files.join(", ");
+            writeln!(f, "import {job} into {} was interrupted; import these files again: {files}", import.collection)?;
+        }
+        for task in &self.broadcasts {
+            writeln!(f, "schema change {task} was in progress: check whether it must be repeated")?;
+        }
+        self.lost_by_collection().try_for_each(|window| writeln!(f, "{window}"))?;
+        if self.queue_kept {
+            writeln!(
+                f,
+                "the message queue is kept: it must be from the same point in time as the metadata. Data that a newer queue replays is lost at the next restart"
+            )?;
+        }
+        for key in &self.values_with_root {
+            writeln!(f, "the value of {key} contains the old root path: check this value")?;
+        }
+        for (collection, secs) in &self.expiring {
+            writeln!(
+                f,
+                "rows of {collection} expire {secs} s after they were written: older rows are deleted soon after the start"
+            )?;
+        }
+        match self.clock_ms {
+            Some(ms) => writeln!(f, "the clock of Milvus's machine must be later than {}", utc(ms)),
+            None => Ok(()),
+        }
+    }
+}
+
+impl fmt::Display for LostWindow {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: data written after {}", self.collection, utc(self.from_ms))?;
+        if let Some(until) = self.until_ms {
+            write!(f, " and before {}", utc(until))?;
+        }
+        f.write_str(" was only in the message queue")
+    }
+}
