@@ -4,9 +4,9 @@ use async_recursion::async_recursion as boxed;
 use eyrie_object_storage::bucket::{Bucket, RateLimiter};
 
 use super::config::Settings;
-use super::milvus::Milvus;
-use super::store::Store;
 use crate::Result;
+use crate::client::milvus::Milvus;
+use crate::repository::store::Store;
 
 /// Connections to Milvus, its object storage and the backup storage.
 #[derive(Debug, Clone)]

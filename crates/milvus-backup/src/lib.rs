@@ -12,37 +12,17 @@
 //! A backup is complete once `meta/backup_meta.json` exists, which is written last. Success is reported only after row
 //! counts were compared: Milvus reports an import without any rows as completed.
 
-pub mod archived;
-pub mod check;
-mod checksums;
 pub mod client;
 mod clients;
-mod compression;
+mod commands;
 pub mod config;
-pub mod copy;
-pub mod create;
 mod error;
-mod exported;
-mod external;
-mod gc;
-mod http;
 pub mod limits;
-mod lock;
-mod milvus;
-pub mod object_roots;
-mod rbac;
-mod rest;
-pub mod restore;
-pub mod salvage;
-pub mod scheduled;
-mod schema;
-mod sealing;
-pub mod search;
-pub mod secondary;
+mod repository;
 pub mod server;
-pub mod store;
-pub mod verify;
 
+pub use client::milvus::{Milvus, Version};
 pub use clients::Clients;
+pub use commands::{archived, check, copy, create, restore, salvage, scheduled, secondary, verify};
 pub use error::{Error, ErrorKind, Result};
-pub use milvus::{Milvus, Version};
+pub use repository::{object_roots, store};

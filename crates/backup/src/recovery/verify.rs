@@ -10,7 +10,7 @@ use eyrie_milvus::catalog::CollectionState;
 use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus::wal::Replayed;
 use eyrie_milvus_backup::Milvus;
-use eyrie_milvus_backup::search::{self, Searched};
+use eyrie_milvus_backup::client::search::{self, Searched};
 use eyrie_object_storage::progress::Reporter;
 
 use super::live::{connect, read_catalog};

@@ -5,7 +5,7 @@ use eyrie_api::milvus as pb;
 use eyrie_milvus::ids::{CollectionId, HybridTs};
 use eyrie_milvus::logical::CollectionName;
 
-use crate::restore::{count, count_loaded};
+use crate::commands::restore::{count, count_loaded};
 use crate::{Milvus, Result};
 
 /// The rows of a loaded collection.

@@ -1,3 +1,10 @@
-//! Calls of Milvus's API for other crates.
+//! Calls of Milvus's API.
 
 pub mod flush;
+pub(crate) mod gc;
+pub(crate) mod http;
+pub(crate) mod milvus;
+pub(crate) mod rbac;
+pub(crate) mod rest;
+pub(crate) mod schema;
+pub mod search;

@@ -32,9 +32,10 @@ use futures::future::BoxFuture;
 use serde_json::{Value, json};
 
 use self::tasks::{TaskKind, Tasks};
+use super::Clients;
 use super::config::Settings;
-use super::store::{State as BackupState, Store};
-use super::{Clients, check, create, restore};
+use crate::commands::{check, create, restore};
+use crate::repository::store::{State as BackupState, Store};
 use crate::{Error, ErrorKind, Result};
 
 /// The OpenAPI description of this API.

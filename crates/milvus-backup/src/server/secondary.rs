@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::tasks::TaskKind;
 use super::{App, Shared, answer, wire};
-use crate::secondary::{self, Options};
+use crate::commands::secondary::{self, Options};
 use crate::{Clients, Error, ErrorKind, Result};
 
 #[derive(Debug, Default, Deserialize)]

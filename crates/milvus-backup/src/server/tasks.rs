@@ -21,8 +21,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, oneshot, watch};
 
-use super::super::lock::{LockGuard, LockRecord};
 use crate::limits::TASKS_KEPT;
+use crate::repository::lock::{LockGuard, LockRecord};
 use crate::{Error, ErrorKind, Result};
 
 /// Folder in the backup storage; not a valid name of a backup.

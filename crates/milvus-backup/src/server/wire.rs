@@ -9,8 +9,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::super::config::Settings;
-use super::super::create::{self, Format, Strategy};
-use super::super::restore::{self, Changes, Single, Without};
+use crate::commands::create::{self, Format, Strategy};
+use crate::commands::restore::{self, Changes, Single, Without};
 use crate::{Error, ErrorKind, Result};
 
 /// A request to create a backup.

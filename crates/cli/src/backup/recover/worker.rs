@@ -251,7 +251,7 @@ fn written(replaced: Replaced) -> Written {
     }
 }
 
-fn describe(expected: &Expected, searched: &eyrie_milvus_backup::search::Searched) -> String {
+fn describe(expected: &Expected, searched: &eyrie_milvus_backup::client::search::Searched) -> String {
     let known = match expected.deletes {
         0 => expected.rows.to_string(),
         deletes => format!("{} to {}", expected.rows.saturating_sub(deletes), expected.rows),

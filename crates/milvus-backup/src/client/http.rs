@@ -1,0 +1,37 @@
+//! HTTP client for Milvus's REST and management APIs.
+
+use std::path::Path;
+use std::time::Duration;
+
+use eyrie_api::client::Tls;
+
+use crate::limits::MILVUS_DIAL_LIMIT;
+
+/// Creates a client with `limit` as the default request timeout. It trusts the system's CA certificates and the
+/// certificates in the file `ca`, including a self-signed server certificate.
+pub(crate) fn client(ca: Option<&String>, limit: Duration) -> Result<reqwest::Client, String> {
+    // Fails if a provider is already installed, which is fine: the process uses only this one.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let trust = Tls::trusting(ca.map(Path::new))?;
+    let builder = reqwest::Client::builder().tls_backend_preconfigured(trust);
+    builder.connect_timeout(MILVUS_DIAL_LIMIT).timeout(limit).build().map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use eyrie_object_storage::bucket::{cause, self_signed};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_self_signed_milvus_is_trusted_by_its_certificate_and_else_the_cause_is_reported() {
+        let dir = tempfile::tempdir().unwrap();
+        let (address, certificate) = self_signed(dir.path()).await;
+        let certificate = certificate.to_str().unwrap().to_owned();
+        let answer = client(Some(&certificate), MILVUS_DIAL_LIMIT).unwrap().get(&address).send().await.unwrap();
+        assert_eq!(answer.text().await.unwrap(), "birds");
+        let error = client(None, MILVUS_DIAL_LIMIT).unwrap().get(&address).send().await.unwrap_err();
+        let why = cause(error);
+        assert!(why.contains("certificate") && !why.contains(&address), "{why}");
+    }
+}

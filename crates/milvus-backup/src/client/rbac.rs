@@ -1,0 +1,165 @@
+//! Users, roles and grants.
+//!
+//! Milvus 2.4.11 and newer export everything at once, including password hashes. Older versions return roles and grants
+//! one by one and no passwords: users are listed by name, and get their roles back after they were created again.
+
+use std::collections::BTreeSet;
+
+use eyrie_api::milvus as pb;
+use eyrie_milvus::logical::meta::{Grant, Named, RbacMeta, UserInfo};
+use eyrie_object_storage::progress::Reporter;
+
+use super::milvus::{Milvus, Version};
+use super::schema;
+use crate::{Error, ErrorKind, Result};
+
+/// First version that exports everything at once.
+const AT_ONCE: Version = Version(2, 4, 11);
+
+/// Reads all users, roles and grants; warns about what Milvus does not return.
+///
+///
+/// # Errors
+/// Milvus is unreachable, or the user lacks permissions.
+pub(crate) async fn read(milvus: &Milvus, reporter: &Reporter) -> Result<RbacMeta> {
+    if milvus.version() >= AT_ONCE {
+        let answer = milvus.backup_rbac(pb::BackupRbacRequest {}).await?;
+        return Ok(answer.rbac_meta.map(schema::rbac).unwrap_or_default());
+    }
+    let rbac = one_by_one(milvus).await?;
+    let others = rbac.users.iter().filter(|user| user.user != "root").count();
+    if others > 0 {
+        reporter.warn(format!(
+            "Milvus {} does not return passwords: {others} users are backed up with their roles, but without passwords",
+            milvus.version()
+        ));
+    }
+    Ok(rbac)
+}
+
+async fn one_by_one(milvus: &Milvus) -> Result<RbacMeta> {
+    let users = milvus.list_cred_users(pb::ListCredUsersRequest {}).await?.usernames;
+    let all = pb::SelectRoleRequest { role: None, include_user_info: true };
+    let results = milvus.select_role(all).await?.results;
+    let databases = milvus.list_databases(pb::ListDatabasesRequest {}).await;
+    let databases = match databases {
+        Ok(answer) => answer.db_names,
+        Err(failure) if failure.kind == ErrorKind::Unsupported => vec![String::new()],
+        Err(failure) => return Err(failure),
+    };
+    let mut rbac = RbacMeta::default();
+    for role in results.iter().filter_map(|result| result.role.clone()) {
+        for database in &databases {
+            let entity = pb::GrantEntity { role: Some(role.clone()), db_name: database.clone(), ..Default::default() };
+            let asked = pb::SelectGrantRequest { entity: Some(entity) };
+            for found in milvus.select_grant(asked).await?.entities.into_iter().map(schema::grant) {
+                if !rbac.grants.contains(&found) {
+                    rbac.grants.push(found);
+                }
+            }
+        }
+        rbac.roles.push(Named { name: role.name });
+    }
+    rbac.users = users
+        .into_iter()
+        .map(|user| {
+            let has = |result: &&pb::RoleResult| result.users.iter().any(|other| other.name == user);
+            let roles = results.iter().filter(has).filter_map(|result| result.role.clone());
+            UserInfo {
+                roles: roles.map(|role| Named { name: role.name }).collect(),
+                user: user.clone(),
+                ..UserInfo::default()
+            }
+        })
+        .collect();
+    Ok(rbac)
+}
+
+/// Adds what is missing, and warns about what can't be added.
+///
+///
+/// # Errors
+/// Milvus is unreachable or rejects the request.
+pub(crate) async fn restore(milvus: &Milvus, wanted: &RbacMeta, reporter: &Reporter) -> Result<()> {
+    let there = match milvus.version() >= AT_ONCE {
+        true => {
+            let answer = milvus.backup_rbac(pb::BackupRbacRequest {}).await?;
+            answer.rbac_meta.map(schema::rbac).unwrap_or_default()
+        }
+        false => one_by_one(milvus).await?,
+    };
+    let mut missing = RbacMeta { users: wanted.users.clone(), ..missing(wanted, &there) };
+    let known: BTreeSet<&str> = there.users.iter().map(|user| user.user.as_str()).collect();
+    let (mut old, new): (Vec<UserInfo>, Vec<UserInfo>) =
+        missing.users.into_iter().partition(|user| known.contains(user.user.as_str()));
+    let (hashed, lost): (Vec<UserInfo>, Vec<UserInfo>) =
+        new.into_iter().partition(|user| !user.password.is_empty() && milvus.version() >= AT_ONCE);
+    missing.users = hashed;
+    if !lost.is_empty() {
+        let names: Vec<&str> = lost.iter().map(|user| user.user.as_str()).collect();
+        reporter.warn(format!(
+            "users not created, because the backup has no password that this Milvus accepts: {}. Create them with new \
+             passwords, then restore again with --rbac to assign their roles",
+            names.join(", ")
+        ));
+    }
+    reporter.info(format!(
+        "adding {} users, {} roles and {} grants; existing ones are kept",
+        missing.users.len(),
+        missing.roles.len(),
+        missing.grants.len()
+    ));
+    if milvus.version() >= AT_ONCE {
+        let rbac_meta = Some(schema::rbac_back(&missing));
+        milvus.restore_rbac(pb::RestoreRbacRequest { rbac_meta }).await?;
+    } else {
+        // Milvus records the grantor; without authentication it rejects grants with an unclear error.
+        if !milvus.has_login() && !missing.grants.is_empty() {
+            let what = format!(
+                "Milvus {} accepts grants only from an authenticated user; nothing was changed",
+                milvus.version()
+            );
+            let next = "set milvus.user and milvus.password, even if this Milvus does not require them";
+            return Err(Error::new(ErrorKind::Request, what).advise(next));
+        }
+        for role in &missing.roles {
+            let entity = Some(pb::RoleEntity { name: role.name.clone() });
+            let made = milvus.create_role(pb::CreateRoleRequest { entity }).await;
+            made.map_err(|failure| failure.context(format!("role {}", role.name)))?;
+        }
+        for grant in &missing.grants {
+            let request = pb::OperatePrivilegeRequest { entity: Some(schema::grant_back(grant)), r#type: 0 };
+            let granted = milvus.operate_privilege(request).await;
+            granted.map_err(|failure| failure.context(format!("grant on {}", grant.object_name)))?;
+        }
+    }
+    // Existing users keep their settings and get missing roles.
+    for user in &mut old {
+        let has = there.users.iter().find(|other| other.user == user.user);
+        user.roles.retain(|role| !has.is_some_and(|has| has.roles.contains(role)));
+        for role in &user.roles {
+            let (username, role_name) = (user.user.clone(), role.name.clone());
+            let given: std::result::Result<_, Error> =
+                milvus.operate_user_role(pb::OperateUserRoleRequest { username, role_name, r#type: 0 }).await;
+            given.map_err(|failure| failure.context(format!("role {} of {}", role.name, user.user)))?;
+        }
+    }
+    Ok(())
+}
+
+/// The part of `wanted` that is not in `there`.
+pub(crate) fn missing(wanted: &RbacMeta, there: &RbacMeta) -> RbacMeta {
+    let mut missing = wanted.clone();
+    missing.users.retain(|user| !there.users.iter().any(|other| other.user == user.user));
+    missing.roles.retain(|role| !there.roles.contains(role));
+    missing.grants.retain(|grant| !there.grants.iter().any(|other| is_same(grant, other)));
+    missing.privilege_groups.retain(|group| !there.privilege_groups.iter().any(|o| o.group_name == group.group_name));
+    missing
+}
+
+/// Whether two grants are equal, ignoring the grantor.
+fn is_same(one: &Grant, other: &Grant) -> bool {
+    let privilege = |grant: &Grant| grant.grantor.as_ref().and_then(|grantor| grantor.privilege.clone());
+    (&one.role, &one.object, &one.object_name, &one.db_name, privilege(one))
+        == (&other.role, &other.object, &other.object_name, &other.db_name, privilege(other))
+}

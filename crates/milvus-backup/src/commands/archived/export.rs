@@ -1,0 +1,111 @@
+//! Writes a backup whose binlogs the caller copies.
+
+use std::collections::BTreeMap;
+
+use async_recursion::async_recursion as boxed;
+use eyrie_milvus::logical::manifest::{FailedCollection, MANIFEST_VERSION, Object};
+use eyrie_milvus::logical::meta::{BackupInfo, STATE_SUCCESS};
+use eyrie_milvus::logical::meta_files::BACKUP;
+use eyrie_milvus::logical::{BackupName, Manifest, MetaFiles};
+use eyrie_object_storage::bucket::{Bucket, BucketConfig};
+use eyrie_object_storage::time::TimeMs;
+
+use futures::TryStreamExt;
+
+use crate::Result;
+use crate::commands::create::random_id;
+use crate::config::StorageSettings;
+use crate::repository::checksums::{HASH, hex};
+use crate::repository::lock::LockGuard;
+use crate::repository::store::Store;
+
+/// Exists while an export is incomplete, and allows the next one to change the folder.
+const MARKER: &str = "eyrie/exporting";
+
+/// A locked backup that is not complete yet.
+pub struct BackupWriter {
+    name: BackupName,
+    folder: Bucket,
+    lock: LockGuard,
+}
+
+impl BackupWriter {
+    /// Whether the folder of backups at `root` has one with this name, complete or not. An interrupted export does
+    /// not count.
+    ///
+    /// # Errors
+    /// The storage failed.
+    #[boxed]
+    pub async fn exists(root: &BucketConfig, name: &BackupName) -> Result<bool> {
+        let store = open(root)?;
+        if store.exists(name).await? {
+            return Ok(true);
+        }
+
+        let files = match store.folder(name)?.list("").map_ok(|file| file.key).try_collect::<Vec<_>>().await {
+            Err(error) if error.is_not_found() => return Ok(false),
+            listed => listed?,
+        };
+        Ok(files.iter().any(|file| !file.starts_with("eyrie/")) && files.iter().all(|file| file != MARKER))
+    }
+
+    /// Locks the name.
+    ///
+    /// # Errors
+    /// A complete backup has it, another run holds the lock, or the storage failed.
+    #[boxed]
+    pub async fn begin(root: &BucketConfig, name: &BackupName) -> Result<Self> {
+        let store = open(root)?;
+        let (folder, lock) = (store.folder(name)?, store.claim(name).await?);
+        folder.put(MARKER, Vec::new()).await?;
+        Ok(Self { name: name.clone(), folder, lock })
+    }
+
+    /// The folder of the backup.
+    pub fn folder(&self) -> &Bucket {
+        &self.folder
+    }
+
+    /// Writes metadata and manifest, and last the marker that completes the backup. `objects` are its binlogs.
+    ///
+    /// # Errors
+    /// The storage failed.
+    #[boxed]
+    pub async fn finish(
+        self,
+        info: BackupInfo,
+        objects: BTreeMap<String, Object>,
+        failed: Vec<FailedCollection>,
+    ) -> Result<()> {
+        let size = info.collection_backups.iter().map(|collection| collection.size).sum();
+        let name = self.name.to_string();
+        let files = MetaFiles::of(&BackupInfo { id: random_id(), state_code: STATE_SUCCESS, name, size, ..info });
+
+        let mut meta = BTreeMap::new();
+        for (file, bytes) in files.files() {
+            let blake3 = Some(hex(&HASH.of(bytes)));
+            meta.insert(file.to_owned(), Object { len: bytes.len() as u64, blake3, ..Object::default() });
+            if file != BACKUP {
+                self.folder.put(&format!("meta/{file}"), bytes.to_vec()).await?;
+            }
+        }
+        let manifest = Manifest {
+            version: MANIFEST_VERSION,
+            tool: eyrie_text::build::name(),
+            finished_at_ms: TimeMs::now().0,
+            sealed_to: Vec::new(),
+            failed,
+            meta,
+            objects,
+        };
+        self.folder.put("eyrie/manifest.json", manifest.to_bytes()).await?;
+        self.folder.put(&format!("meta/{BACKUP}"), files.backup.clone()).await?;
+        self.folder.delete(MARKER).await?;
+        Ok(self.lock.give_back().await?)
+    }
+}
+
+fn open(root: &BucketConfig) -> Result<Store> {
+    let settings = StorageSettings::of_bucket(root, "", None)?;
+    Ok(Store::over(settings.open()?, settings))
+}

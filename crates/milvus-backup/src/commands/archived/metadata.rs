@@ -1,0 +1,332 @@
+//! Derives the metadata of a logical backup from Milvus's keys. Does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use eyrie_api::milvus as pb;
+use eyrie_api::milvus_log::FieldIndex;
+use eyrie_milvus::catalog::DEFAULT_DATABASE;
+use eyrie_milvus::ids::{CollectionId, DatabaseId, PartitionId};
+use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus::logical::meta::{
+    ALL_PARTITIONS, CollectionBackup, CollectionSchema, DatabaseBackup, IndexInfo, KeyValue, PartitionBackup,
+};
+use eyrie_milvus::logical::stored_segments::{STORAGE_WITH_MANIFEST, StoredSegments};
+use eyrie_milvus::value::TOMBSTONE;
+use eyrie_milvus::{Key, Roots, Value, proto};
+use prost::Message;
+
+use crate::client::schema;
+use crate::{Error, ErrorKind, Result};
+
+/// The state of a collection, partition or alias that is neither being created nor dropped.
+const CREATED: i32 = 0;
+/// Fields with lower IDs are Milvus's own.
+const USER_FIELD_MIN: i64 = 100;
+/// The property of a database whose binlogs are encrypted by Milvus.
+const ENCRYPTION_ZONE: &str = "cipher.ezID";
+
+/// The keys of one Milvus, by collection.
+#[derive(Debug, Default)]
+pub struct StoredMetadata<'k> {
+    databases: BTreeMap<DatabaseId, proto::DatabaseInfo>,
+    /// The live collections.
+    names: BTreeMap<CollectionId, (DatabaseId, String)>,
+    keys: BTreeMap<CollectionId, Vec<(Key, &'k [u8])>>,
+}
+
+/// A collection at one revision. Its binlogs have no paths and sizes yet.
+#[derive(Debug, Clone, Default)]
+pub struct ArchivedCollection {
+    /// Its metadata.
+    pub backup: CollectionBackup,
+    /// Its database.
+    pub database: DatabaseBackup,
+    /// The number of replicas with which it was loaded.
+    pub replicas: i32,
+    /// The partition of each segment that is left out because its rows are in other segments.
+    pub compacted: Vec<PartitionId>,
+}
+
+/// The value of a collection's key, with every field of its schema.
+#[derive(Clone, PartialEq, Message)]
+struct StoredSchema {
+    #[prost(message, optional, tag = "2")]
+    schema: Option<pb::CollectionSchema>,
+}
+
+/// The decoded keys of one collection.
+#[derive(Default)]
+struct Parts {
+    info: proto::CollectionInfo,
+    schema: pb::CollectionSchema,
+    partitions: BTreeMap<i64, String>,
+    indexes: Vec<FieldIndex>,
+    aliases: BTreeSet<String>,
+    /// `None` if it is not loaded.
+    replicas: Option<i32>,
+    loaded_partitions: BTreeSet<i64>,
+    segments: StoredSegments,
+}
+
+impl<'k> StoredMetadata<'k> {
+    /// Sorts the keys of the Milvus at `roots`, and ignores all others.
+    pub fn read(roots: &Roots, pairs: impl Iterator<Item = (&'k [u8], &'k [u8])>) -> Self {
+        let mut metadata = Self::default();
+        for (key, value) in pairs.filter(|(_, value)| *value != TOMBSTONE) {
+            if let Ok(key) = Key::parse(roots, key)
+                && let Some(owner) = metadata.take_owner(&key, value)
+            {
+                metadata.keys.entry(owner).or_default().push((key, value));
+            }
+        }
+        metadata
+    }
+
+    /// The live collections.
+    pub fn collections(&self) -> impl Iterator<Item = (CollectionId, CollectionName)> {
+        let named =
+            |(database, name): &(DatabaseId, String)| CollectionName::new(&self.database(*database).db_name, name);
+        self.names.iter().map(move |(id, name)| (*id, named(name)))
+    }
+
+    /// The ID of a collection's live partition.
+    pub fn partition_id(&self, collection: CollectionId, name: &str) -> Option<i64> {
+        let partitions = self.parts(collection).ok()?.partitions;
+        partitions.into_iter().find_map(|(id, found)| (found == name).then_some(id))
+    }
+
+    /// Describes a live collection.
+    ///
+    /// # Errors
+    /// One of its values is invalid, or Milvus cannot import its rows.
+    pub fn describe(&self, id: CollectionId) -> Result<ArchivedCollection> {
+        let (database, name) = self.names.get(&id).cloned().unwrap_or((DEFAULT_DATABASE, String::new()));
+        let database = self.database(database);
+        let mut parts = self.parts(id)?;
+        let is_external = !parts.schema.external_source.is_empty();
+        let schema = user_schema(std::mem::take(&mut parts.schema));
+        let index_infos = parts.take_indexes(&schema);
+        let selected = parts.segments.select();
+
+        let mut backup = CollectionBackup {
+            collection_id: id.0,
+            db_name: database.db_name.clone(),
+            db_id: database.db_id,
+            collection_name: name,
+            shards_num: parts.info.shards_num,
+            consistency_level: parts.info.consistency_level,
+            has_index: !index_infos.is_empty(),
+            index_infos,
+            load_state: load_state(parts.replicas.is_some()),
+            partition_backups: parts.partition_backups(id),
+            properties: pairs(&parts.info.properties),
+            created_timestamp: parts.info.create_time,
+            virtual_channel_names: parts.info.virtual_channel_names,
+            physical_channel_names: parts.info.physical_channel_names,
+            aliases: parts.aliases.into_iter().collect(),
+            schema: Some(schema),
+            ..CollectionBackup::default()
+        };
+        for segment in selected.segments {
+            // the segments of a dropped partition stay live for a while
+            match backup.partition_backups.iter_mut().find(|one| one.partition_id == segment.partition_id) {
+                Some(partition) => partition.segment_backups.push(segment),
+                None if segment.partition_id == ALL_PARTITIONS => backup.l0_segments.push(segment),
+                None => {}
+            }
+        }
+
+        let replicas = parts.replicas.unwrap_or(1).max(1);
+        let collection = ArchivedCollection { backup, database, replicas, compacted: selected.compacted };
+        collection.check_importable(is_external).map(|()| collection)
+    }
+
+    /// Records the names in a key, and returns the collection that needs it.
+    fn take_owner(&mut self, key: &Key, value: &[u8]) -> Option<CollectionId> {
+        match key {
+            Key::Database(id) => {
+                self.databases.insert(*id, proto::DatabaseInfo::decode(value).ok()?);
+                None
+            }
+            Key::Collection(database, id) => {
+                let info = proto::CollectionInfo::decode(value).ok().filter(|info| info.state == CREATED)?;
+                let database = database.filter(|database| database.0 != 0).unwrap_or(DEFAULT_DATABASE);
+                self.names.insert(*id, (database, info.schema?.name));
+                Some(*id)
+            }
+            Key::Alias(..) => proto::AliasInfo::decode(value).ok().map(|alias| CollectionId(alias.collection_id)),
+            Key::Segment(path) | Key::Logs(_, path, _) => Some(path.collection),
+            Key::Partition(id, _)
+            | Key::Field(id, _)
+            | Key::StructField(id, _)
+            | Key::Function(id, _)
+            | Key::FieldIndex(id, _)
+            | Key::CollectionLoad(id)
+            | Key::PartitionLoad(id, _) => Some(*id),
+            _ => None,
+        }
+    }
+
+    fn database(&self, id: DatabaseId) -> DatabaseBackup {
+        let (db_name, properties) = match self.databases.get(&id) {
+            Some(info) => (info.name.clone(), pairs(&info.properties)),
+            None if id == DEFAULT_DATABASE => ("default".to_owned(), Vec::new()),
+            None => (format!("database_{id}"), Vec::new()),
+        };
+        DatabaseBackup { db_name, db_id: id.0, properties, ..DatabaseBackup::default() }
+    }
+
+    fn parts(&self, id: CollectionId) -> Result<Parts> {
+        let mut parts = Parts::default();
+        for (key, value) in self.keys.get(&id).into_iter().flatten() {
+            parts.take(key, value).map_err(|why| {
+                Error::new(ErrorKind::Damaged, format!("cannot read the value of {key}: {why}"))
+                    .advise("choose another point in time, or use a newer version of eyrie")
+            })?;
+        }
+        Ok(parts)
+    }
+}
+
+impl Parts {
+    fn take(&mut self, key: &Key, value: &[u8]) -> Result<(), Box<dyn std::error::Error>> {
+        match (key, Value::decode(key, value)?) {
+            (_, Value::Collection(info)) => {
+                let mut schema = StoredSchema::decode(value)?.schema.unwrap_or_default();
+                schema.fields.append(&mut self.schema.fields);
+                schema.functions.append(&mut self.schema.functions);
+                schema.struct_array_fields.append(&mut self.schema.struct_array_fields);
+                self.partitions.extend(info.partition_ids.iter().copied().zip(info.partition_names.iter().cloned()));
+                self.schema = schema;
+                self.info = info;
+            }
+            (Key::Field(..), _) => self.schema.fields.push(Message::decode(value)?),
+            (Key::StructField(..), _) => self.schema.struct_array_fields.push(Message::decode(value)?),
+            (Key::Function(..), _) => self.schema.functions.push(Message::decode(value)?),
+            (Key::FieldIndex(..), _) => self.indexes.push(Message::decode(value)?),
+            (Key::Partition(_, id), Value::Partition(partition)) if partition.state == CREATED => {
+                self.partitions.insert(id.0, partition.partition_name);
+            }
+            (Key::Alias(_, name), Value::Alias(alias)) if alias.state == CREATED => {
+                self.aliases.insert(name.clone());
+            }
+            (_, Value::CollectionLoad(load)) => self.replicas = Some(load.replica_number),
+            (Key::PartitionLoad(_, id), _) => {
+                self.loaded_partitions.insert(id.0);
+            }
+            (_, value) => self.segments.add(key, value),
+        }
+        Ok(())
+    }
+
+    fn take_indexes(&mut self, schema: &CollectionSchema) -> Vec<IndexInfo> {
+        let live = self.indexes.drain(..).filter(|index| !index.deleted).filter_map(|index| index.index_info);
+        let described = live.map(|index| {
+            // Milvus adds defaults to the parameters, some of which it refuses in a request
+            let params = if index.user_index_params.is_empty() { index.index_params } else { index.user_index_params };
+            let params: BTreeMap<String, String> = params.into_iter().map(|pair| (pair.key, pair.value)).collect();
+            IndexInfo {
+                field_name: field_name(schema, index.field_id),
+                index_name: index.index_name,
+                index_type: params.get("index_type").cloned().unwrap_or_default(),
+                params,
+                ..IndexInfo::default()
+            }
+        });
+        described.collect()
+    }
+
+    fn partition_backups(&self, collection: CollectionId) -> Vec<PartitionBackup> {
+        let is_loaded = |id| self.loaded_partitions.is_empty() || self.loaded_partitions.contains(id);
+        let partitions = self.partitions.iter().map(|(id, name)| PartitionBackup {
+            partition_id: *id,
+            partition_name: name.clone(),
+            collection_id: collection.0,
+            load_state: load_state(self.replicas.is_some() && is_loaded(id)),
+            ..PartitionBackup::default()
+        });
+        partitions.collect()
+    }
+}
+
+impl ArchivedCollection {
+    /// Its name.
+    pub fn name(&self) -> CollectionName {
+        CollectionName::new(&self.backup.db_name, &self.backup.collection_name)
+    }
+
+    /// Removes all other partitions.
+    ///
+    /// # Errors
+    /// It has no such partition, or a partition key.
+    pub fn keep_partition(&mut self, name: &str) -> Result<()> {
+        let collection = self.name();
+        if self.backup.schema.iter().flat_map(|schema| &schema.fields).any(|field| field.is_partition_key) {
+            let what = format!("{collection} has a partition key, so Milvus manages its partitions");
+            return Err(Error::new(ErrorKind::Request, what).advise("select the whole collection"));
+        }
+        let partitions = &mut self.backup.partition_backups;
+        let Some(mut partition) = partitions.iter().find(|one| one.partition_name == name).cloned() else {
+            let names: Vec<&str> = partitions.iter().map(|one| one.partition_name.as_str()).collect();
+            let what = format!("{collection} has no partition {name} at this point in time, only {}", names.join(", "));
+            return Err(Error::new(ErrorKind::NotFound, what)
+                .advise("check the name, or choose a point in time before its drop"));
+        };
+
+        // In an existing collection, these deletes must not reach the other partitions.
+        partition.segment_backups.append(&mut self.backup.l0_segments);
+        self.compacted.retain(|id| id.0 == partition.partition_id);
+        self.backup.load_state.clone_from(&partition.load_state);
+        self.backup.partition_backups = vec![partition];
+        Ok(())
+    }
+
+    fn check_importable(&self, is_external: bool) -> Result<()> {
+        let is_encrypted = |pair: &KeyValue| pair.key == ENCRYPTION_ZONE && !pair.value.is_empty();
+        let why = if is_external {
+            "it is an external collection, whose rows are not stored in Milvus"
+        } else if self.database.properties.iter().any(is_encrypted) {
+            "Milvus encrypts the binlogs of its database"
+        } else if self.backup.segments().any(|segment| segment.storage_version >= STORAGE_WITH_MANIFEST) {
+            "it has segments of storage version 3"
+        } else {
+            return Ok(());
+        };
+        Err(Error::new(ErrorKind::Unsupported, format!("Milvus cannot import {} from the archive: {why}", self.name()))
+            .advise("copy it from a second Milvus, as docs/runbooks/collection-dropped.md describes"))
+    }
+}
+
+/// The schema as Milvus's API returns it: without system fields, and with the plain names of fields in structs.
+fn user_schema(mut stored: pb::CollectionSchema) -> CollectionSchema {
+    stored.enable_dynamic_field |= stored.fields.iter().any(|field| field.is_dynamic);
+    stored.fields.retain(|field| field.field_id >= USER_FIELD_MIN && !field.is_dynamic);
+    stored.fields.sort_by_key(|field| field.field_id);
+    stored.fields.dedup_by_key(|field| field.field_id);
+    stored.functions.sort_by_key(|function| function.id);
+    stored.struct_array_fields.sort_by_key(|array| array.field_id);
+    for field in stored.struct_array_fields.iter_mut().flat_map(|array| &mut array.fields) {
+        if let Some((_, plain)) = field.name.strip_suffix(']').and_then(|name| name.split_once('[')) {
+            field.name = plain.to_owned();
+        }
+    }
+    schema::schema(stored)
+}
+
+/// The name by which an index names a field. Only the dynamic field is not in the schema.
+fn field_name(schema: &CollectionSchema, id: i64) -> String {
+    let plain = schema.fields.iter().map(|field| (field.field_id, field.name.clone()));
+    let nested = schema
+        .struct_array_fields
+        .iter()
+        .flat_map(|array| array.fields.iter().map(|field| (field.field_id, format!("{}[{}]", array.name, field.name))));
+    plain.chain(nested).find(|(found, _)| *found == id).map_or_else(|| "$meta".to_owned(), |(_, name)| name)
+}
+
+fn load_state(is_loaded: bool) -> String {
+    if is_loaded { "Loaded" } else { "NotLoad" }.to_owned()
+}
+
+fn pairs(pairs: &[proto::KeyValuePair]) -> Vec<KeyValue> {
+    pairs.iter().map(|pair| KeyValue { key: pair.key.clone(), value: pair.value.clone() }).collect()
+}

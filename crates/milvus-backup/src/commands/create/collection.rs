@@ -1,0 +1,227 @@
+//! Backup of one collection: metadata and segments.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use eyrie_api::milvus as pb;
+use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus::logical::manifest::Object;
+use eyrie_milvus::logical::meta::{ALL_PARTITIONS, CollectionBackup, IndexInfo, PartitionBackup};
+
+use super::segments::Copied;
+use super::{Run, Strategy};
+use crate::client::schema;
+use crate::limits::{MILVUS_POLL, SEGMENT_ATTEMPTS};
+use crate::{Error, ErrorKind, Result};
+
+/// A collection that was backed up.
+pub(super) struct CopiedCollection {
+    pub(super) backup: CollectionBackup,
+    /// Its objects, by key relative to the backup folder.
+    pub(super) objects: BTreeMap<String, Object>,
+    /// Number and bytes of copied objects.
+    pub(super) copied: (u64, u64),
+    /// Objects that an earlier run had copied.
+    pub(super) kept: u64,
+    /// Objects referenced in another backup.
+    pub(super) held: u64,
+}
+
+/// State of a segment whose rows are in object storage.
+const FLUSHED: i32 = 4;
+/// States that a segment soon leaves: its flush is being completed, or compaction replaced it.
+const PASSING: [i32; 2] = [5, 6];
+/// Level of a segment that contains only deletes.
+const LEVEL_ZERO: i32 = 1;
+
+impl Run<'_> {
+    /// Backs up one collection.
+    pub(super) async fn collection(&self, name: &CollectionName) -> Result<CopiedCollection> {
+        self.reporter.step(format!("{name}: reading metadata"));
+        let mut backup = self.describe(name).await?;
+        if self.options.strategy == Strategy::MetaOnly {
+            backup.partition_backups.iter_mut().for_each(|partition| partition.collection_id = backup.collection_id);
+            return Ok(CopiedCollection { backup, objects: BTreeMap::new(), copied: (0, 0), kept: 0, held: 0 });
+        }
+        if self.options.strategy != Strategy::SkipFlush {
+            self.reporter.step(format!("{name}: flushing"));
+            let before = backup.clone();
+            let (flushed, ()) = tokio::join!(self.flush(name, &mut backup), self.head_start(name, &before));
+            flushed?;
+        }
+        if self.is_export {
+            return self.export(name, backup).await;
+        }
+        let mut attempt = 1;
+        loop {
+            self.reporter.step(format!("{name}: copying"));
+            match self.data(name, &mut backup).await {
+                // Compaction and garbage collection removed a segment: its replacement has the same rows.
+                Err(failure) if failure.kind == ErrorKind::NotFound && attempt < SEGMENT_ATTEMPTS => {
+                    self.reporter.info(format!("{name}: {}; listing its segments again", failure.line()));
+                    tokio::time::sleep(MILVUS_POLL * attempt).await;
+                    attempt += 1;
+                }
+                Err(failure) => return Err(failure),
+                Ok(copied) => {
+                    let Copied { objects, copied, kept, held } = copied;
+                    return Ok(CopiedCollection { backup, objects, copied, kept, held });
+                }
+            }
+        }
+    }
+
+    /// Reads everything except the rows.
+    async fn describe(&self, name: &CollectionName) -> Result<CollectionBackup> {
+        let (db_name, collection_name) = (name.database.clone(), name.name.clone());
+        let described = self.milvus.collection(name).await?;
+        let nothing = || {
+            Error::new(ErrorKind::Refused, format!("Milvus returned no schema for {name}"))
+                .advise("run the same command again")
+        };
+        let schema = described.schema.ok_or_else(nothing)?;
+        if !schema.external_source.is_empty() {
+            let what = format!("{name} is an external collection: its rows are not stored in Milvus");
+            return Err(Error::new(ErrorKind::Unsupported, what).advise("exclude it with --filter"));
+        }
+        let indexes = self.milvus.indexes(&db_name, &collection_name).await?;
+        let schema = schema::schema(schema);
+        let index_infos: Vec<IndexInfo> = indexes.into_iter().map(|index| self.index(index, &schema)).collect();
+        Ok(CollectionBackup {
+            collection_id: described.collection_id,
+            db_name,
+            collection_name,
+            schema: Some(schema),
+            shards_num: described.shards_num,
+            consistency_level: described.consistency_level,
+            has_index: !index_infos.is_empty(),
+            index_infos,
+            load_state: self.load_state(name, &[]).await?,
+            partition_backups: self.partitions(name).await?,
+            properties: schema::pairs(described.properties),
+            db_id: described.db_id,
+            created_timestamp: described.created_timestamp,
+            virtual_channel_names: described.virtual_channel_names,
+            physical_channel_names: described.physical_channel_names,
+            aliases: described.aliases,
+            ..CollectionBackup::default()
+        })
+    }
+
+    fn index(&self, index: pb::IndexDescription, schema: &eyrie_milvus::logical::meta::CollectionSchema) -> IndexInfo {
+        let params: BTreeMap<String, String> = index.params.into_iter().map(|pair| (pair.key, pair.value)).collect();
+        let field_id = schema.fields.iter().find(|field| field.name == index.field_name).map(|field| field.field_id);
+        let mut info = IndexInfo {
+            field_name: index.field_name,
+            index_name: index.index_name,
+            index_type: params.get("index_type").cloned().unwrap_or_default(),
+            params,
+            ..IndexInfo::default()
+        };
+        if self.options.index_extra {
+            info.index_id = index.index_id;
+            info.field_id = field_id.unwrap_or_default();
+            (info.min_index_version, info.max_index_version) = (index.min_index_version, index.max_index_version);
+        }
+        info
+    }
+
+    async fn load_state(&self, name: &CollectionName, partitions: &[String]) -> Result<String> {
+        let request = pb::GetLoadStateRequest {
+            db_name: name.database.clone(),
+            collection_name: name.name.clone(),
+            partition_names: partitions.to_vec(),
+        };
+        Ok(match self.milvus.get_load_state(request).await?.state {
+            3 => "Loaded",
+            2 => "Loading",
+            _ => "NotLoad",
+        }
+        .to_owned())
+    }
+
+    async fn partitions(&self, name: &CollectionName) -> Result<Vec<PartitionBackup>> {
+        let request = pb::ShowPartitionsRequest {
+            db_name: name.database.clone(),
+            collection_name: name.name.clone(),
+            collection_id: 0,
+        };
+        let shown = self.milvus.show_partitions(request).await?;
+        let mut partitions = Vec::new();
+        for (partition_name, partition_id) in shown.partition_names.into_iter().zip(shown.partition_ids) {
+            let load_state = self.load_state(name, std::slice::from_ref(&partition_name)).await?;
+            partitions.push(PartitionBackup { partition_id, partition_name, load_state, ..PartitionBackup::default() });
+        }
+        Ok(partitions)
+    }
+
+    /// Copies existing binlogs while Milvus flushes. Errors are ignored: the listing after the flush covers what is
+    /// missing.
+    async fn head_start(&self, name: &CollectionName, before: &CollectionBackup) {
+        if self.is_export {
+            return;
+        }
+        if let Ok(flushed) = self.flushed_segments(name).await {
+            let _ = self.segments(name, before, &flushed).await;
+        }
+    }
+
+    /// Segments whose rows are in object storage, according to Milvus.
+    ///
+    /// Milvus may report a flush as complete before its segments have that state. So this waits for segments in a
+    /// [`PASSING`] state; later ones have only later rows.
+    async fn flushed_segments(&self, name: &CollectionName) -> Result<Vec<pb::PersistentSegmentInfo>> {
+        let mut infos = self.listed_segments(name).await?;
+        let passing = |info: &pb::PersistentSegmentInfo| PASSING.contains(&info.state);
+        let awaited: BTreeSet<i64> = infos.iter().filter(|info| passing(info)).map(|info| info.segment_id).collect();
+        if !awaited.is_empty() {
+            let left = || async {
+                let infos = self.listed_segments(name).await?;
+                Ok(!infos.iter().any(|info| passing(info) && awaited.contains(&info.segment_id)))
+            };
+            self.until_flushed(&name.to_string(), left).await?;
+            infos = self.listed_segments(name).await?;
+        }
+        Ok(infos.into_iter().filter(|info| info.state == FLUSHED).collect())
+    }
+
+    async fn listed_segments(&self, name: &CollectionName) -> Result<Vec<pb::PersistentSegmentInfo>> {
+        let request =
+            pb::GetPersistentSegmentInfoRequest { db_name: name.database.clone(), collection_name: name.name.clone() };
+        Ok(self.milvus.get_persistent_segment_info(request).await?.infos)
+    }
+
+    /// Lists the segments, copies their binlogs and adds them to the metadata.
+    async fn data(&self, name: &CollectionName, backup: &mut CollectionBackup) -> Result<Copied> {
+        let flushed = self.flushed_segments(name).await?;
+        // List partitions after segments: a segment whose partition is missing was dropped with it.
+        backup.partition_backups = self.partitions(name).await?;
+        let (segments, copied) = self.segments(name, backup, &flushed).await?;
+        for partition in &mut backup.partition_backups {
+            partition.collection_id = backup.collection_id;
+        }
+        backup.l0_segments.clear();
+        for segment in segments {
+            if segment.partition_id == ALL_PARTITIONS {
+                backup.l0_segments.push(segment);
+                continue;
+            }
+            let wanted = segment.partition_id;
+            let partition = backup.partition_backups.iter_mut().find(|partition| partition.partition_id == wanted);
+            if let Some(partition) = partition {
+                partition.segment_backups.push(segment);
+            }
+        }
+        for partition in &mut backup.partition_backups {
+            partition.segment_backups.sort_by_key(|segment| segment.segment_id);
+            partition.size = partition.segment_backups.iter().map(|segment| segment.size).sum();
+        }
+        let l0: i64 = backup.l0_segments.iter().map(|segment| segment.size).sum();
+        backup.size = l0 + backup.partition_backups.iter().map(|partition| partition.size).sum::<i64>();
+        Ok(copied)
+    }
+}
+
+/// Whether a segment contains only deletes.
+pub(super) fn is_l0(info: &pb::PersistentSegmentInfo) -> bool {
+    info.level == LEVEL_ZERO
+}

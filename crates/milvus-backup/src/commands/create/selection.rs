@@ -1,0 +1,65 @@
+//! Selects the databases and collections to back up.
+
+use eyrie_api::milvus as pb;
+use eyrie_milvus::logical::{CollectionName, Filter};
+
+use crate::client::milvus::{Milvus, Version};
+use crate::{Error, ErrorKind, Result};
+
+/// Selected databases, selected collections and, separately, external collections, whose rows are not in Milvus.
+pub(super) async fn wanted(
+    milvus: &Milvus,
+    filter: &Filter,
+) -> Result<(Vec<String>, Vec<CollectionName>, Vec<CollectionName>)> {
+    let databases = match milvus.list_databases(pb::ListDatabasesRequest {}).await {
+        Ok(answer) => answer.db_names,
+        // Before 2.2.9 there was a single database without a name.
+        Err(failure) if failure.kind == ErrorKind::Unsupported => vec!["default".to_owned()],
+        Err(failure) => return Err(failure),
+    };
+    let unknown: Vec<&str> = filter.databases().filter(|name| !databases.iter().any(|known| known == name)).collect();
+    if !unknown.is_empty() {
+        let what = format!("Milvus has no database {}; it has {}", unknown.join(", "), databases.join(", "));
+        return Err(
+            Error::new(ErrorKind::NotFound, what).advise("check the names, or omit --filter to back up everything")
+        );
+    }
+    let mut collections = Vec::new();
+    let databases: Vec<String> = databases.into_iter().filter(|database| filter.has_database(database)).collect();
+    for database in &databases {
+        let shown = milvus.show_collections(pb::ShowCollectionsRequest { db_name: database.clone() }).await?;
+        let names = shown.collection_names.iter().map(|name| CollectionName::new(database, name));
+        collections.extend(names.filter(|name| filter.has(name)));
+    }
+    let missing: Vec<String> =
+        filter.named().filter(|name| !collections.contains(name)).map(|name| name.to_string()).collect();
+    if !missing.is_empty() {
+        let what = format!("Milvus has no collection {}", missing.join(", "));
+        return Err(
+            Error::new(ErrorKind::NotFound, what).advise("check the names, or omit --filter to back up everything")
+        );
+    }
+    collections.sort();
+    let mut external = Vec::new();
+    if milvus.version() >= EXTERNAL_COLLECTIONS {
+        for name in &collections {
+            if is_external(milvus, name).await? {
+                external.push(name.clone());
+            }
+        }
+        collections.retain(|name| !external.contains(name));
+    }
+    Ok((databases, collections, external))
+}
+
+/// First version with external collections.
+const EXTERNAL_COLLECTIONS: Version = Version(3, 0, 0);
+
+async fn is_external(milvus: &Milvus, name: &CollectionName) -> Result<bool> {
+    match milvus.collection(name).await {
+        Ok(described) => Ok(described.schema.is_some_and(|schema| !schema.external_source.is_empty())),
+        // Dropped since it was listed; the backup of the collection reports it.
+        Err(failure) if failure.kind == ErrorKind::NotFound => Ok(false),
+        Err(failure) => Err(failure),
+    }
+}

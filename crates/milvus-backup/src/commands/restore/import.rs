@@ -1,0 +1,143 @@
+//! Runs one import in Milvus.
+
+use eyrie_api::milvus as pb;
+use tokio::time::Instant;
+
+use super::plan::Item;
+use super::{Origin, Run};
+use crate::client::milvus::Version;
+use crate::limits::{IMPORT_SILENCE_MAX, MILVUS_POLL};
+use crate::repository::journal::Journal;
+use crate::{Error, ErrorKind, Result};
+
+/// First version with imports over REST, which apply deletes by timestamp.
+pub(super) const REST_IMPORTS: Version = Version(2, 4, 0);
+/// Import states that mean failure.
+const FAILED: [i32; 2] = [1, 7];
+const COMPLETED: i32 = 6;
+
+/// An import request.
+#[derive(Debug, Default)]
+pub(super) struct Import<'i> {
+    /// Target partition; empty for deletes that apply to all partitions.
+    pub(super) partition: &'i str,
+    /// For each segment, the folder of its insert logs and, if any, of its delta logs.
+    pub(super) files: Vec<Vec<String>>,
+    /// Segment ids.
+    pub(super) segments: Vec<i64>,
+    /// Whether these are L0 deletes.
+    pub(super) is_l0: bool,
+    /// Storage version of the binlogs.
+    pub(super) storage_version: i64,
+    /// Skip rows and deletes after this hybrid timestamp.
+    pub(super) until: Option<u64>,
+}
+
+/// State of an import.
+pub(super) struct Imported {
+    pub(super) done: bool,
+    pub(super) failed: Option<String>,
+    pub(super) rows: u64,
+    /// A value that changes as the import progresses.
+    pub(super) progress: String,
+}
+
+impl Run<'_> {
+    /// Starts an import and waits until it completes; returns the number of imported rows.
+    pub(super) async fn run_import(&self, item: &Item, journal: &Journal, import: &Import<'_>) -> Result<u64> {
+        journal.hand(&import.segments, None, None).await?;
+        let begun = match self.milvus.version() >= REST_IMPORTS {
+            true => self.start_by_rest(item, import).await,
+            false => self.start(item, import).await,
+        };
+        let task = match begun {
+            Ok(task) => task,
+            Err(failure) => {
+                // Milvus rejected the import, so nothing was started. Without a response, that is unknown.
+                if failure.kind != ErrorKind::Unavailable {
+                    journal.take_back(&import.segments).await?;
+                }
+                return Err(failure);
+            }
+        };
+        journal.hand(&import.segments, Some(&task), None).await?;
+        self.wait_for(item, journal, &task, &import.segments).await
+    }
+
+    /// Waits until an import completes; returns the number of imported rows.
+    pub(super) async fn wait_for(&self, item: &Item, journal: &Journal, task: &str, segments: &[i64]) -> Result<u64> {
+        let (mut last, mut since) = (String::new(), Instant::now());
+        loop {
+            let state = match self.milvus.version() >= REST_IMPORTS {
+                true => self.state_by_rest(item, task).await?,
+                false => self.state(task).await?,
+            };
+            if let Some(why) = state.failed {
+                journal.take_back(segments).await?;
+                let what = format!("Milvus failed to import {}: {why}", named(segments));
+                return Err(Error::new(ErrorKind::Refused, what).advise(self.then("fix the reported cause")));
+            }
+            if state.done {
+                return Ok(state.rows);
+            }
+            if state.progress != last {
+                (last, since) = (state.progress, Instant::now());
+            }
+            if since.elapsed() > IMPORT_SILENCE_MAX {
+                let what = format!("the import of {} is not making progress ({last})", named(segments));
+                return Err(Error::new(ErrorKind::Unavailable, what).advise(self.then("check Milvus's data nodes")));
+            }
+            tokio::time::sleep(MILVUS_POLL).await;
+        }
+    }
+
+    /// Advice after a failure: restores of a backup can be resumed, salvaged rows can't.
+    pub(super) fn then(&self, first: &str) -> String {
+        match self.origin {
+            Origin::Backup(..) => format!("{first}, then run the same restore again to resume it"),
+            Origin::Folders => first.to_owned(),
+        }
+    }
+
+    async fn start(&self, item: &Item, import: &Import<'_>) -> Result<String> {
+        let pair = |key: &str, value: String| pb::KeyValuePair { key: key.into(), value };
+        // The old API takes milliseconds, and always two paths.
+        let until = import.until.map(|until| pair("end_ts", (until >> 18).to_string()));
+        let mut files = import.files.first().cloned().unwrap_or_default();
+        files.resize(2, String::new());
+        let request = pb::ImportRequest {
+            db_name: item.target.database.clone(),
+            collection_name: item.target.name.clone(),
+            partition_name: import.partition.to_owned(),
+            files,
+            options: [pair("backup", "true".to_owned())].into_iter().chain(until).collect(),
+            ..pb::ImportRequest::default()
+        };
+        let tasks = self.milvus.import(request).await?.tasks;
+        let none = || Error::new(ErrorKind::Refused, "Milvus did not start the import and gave no reason");
+        tasks.first().map(ToString::to_string).ok_or_else(none)
+    }
+
+    async fn state(&self, task: &str) -> Result<Imported> {
+        let state =
+            self.milvus.get_import_state(pb::GetImportStateRequest { task: task.parse().unwrap_or_default() }).await?;
+        let info = |key: &str| state.infos.iter().find(|pair| pair.key == key).map(|pair| pair.value.clone());
+        let failed =
+            FAILED.contains(&state.state).then(|| info("failed_reason").unwrap_or_else(|| "no reason given".into()));
+        Ok(Imported {
+            done: state.state == COMPLETED,
+            failed,
+            rows: u64::try_from(state.row_count).unwrap_or_default(),
+            progress: format!("state {} {}", state.state, info("progress_percent").unwrap_or_default()),
+        })
+    }
+}
+
+/// Describes segments in messages: one by its id, several by the first id.
+pub(super) fn named(segments: &[i64]) -> String {
+    match segments {
+        [one] => format!("segment {one}"),
+        [first, rest @ ..] => format!("segment {first} and {} others", rest.len()),
+        [] => "nothing".to_owned(),
+    }
+}

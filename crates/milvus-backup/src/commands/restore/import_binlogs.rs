@@ -1,0 +1,108 @@
+//! Imports binlogs that are not part of a backup, at paths known to the caller.
+
+use eyrie_api::milvus as pb;
+use eyrie_object_storage::progress::Reporter;
+
+use super::counts::count;
+use super::import::Import;
+use super::{Item, Options, Origin, Run};
+use crate::clients::Clients;
+use crate::config::Settings;
+use crate::repository::journal::Journal;
+use crate::{Error, ErrorKind, Result};
+
+/// A collection that is created and filled from folders of binlogs.
+pub(crate) struct Filling<'r> {
+    run: Run<'r>,
+    item: &'r Item,
+    journal: Journal,
+}
+
+impl<'r> Filling<'r> {
+    pub(crate) fn new(
+        clients: &'r Clients,
+        settings: &'r Settings,
+        options: &'r Options,
+        item: &'r Item,
+        reporter: &'r Reporter,
+    ) -> Filling<'r> {
+        let run = Run::new(clients, settings, options, Origin::Folders, clients.storage.clone(), reporter);
+        Filling { run, item, journal: Journal::of_nothing(&clients.storage) }
+    }
+
+    /// Checks that the collection name is free.
+    ///
+    ///
+    /// # Errors
+    /// The name is taken, or Milvus is unreachable.
+    pub(crate) async fn free(&self) -> Result<()> {
+        let target = &self.item.target;
+        if !self.databases().await?.contains(&target.database) {
+            return Ok(());
+        }
+        let request = pb::ShowCollectionsRequest { db_name: target.database.clone() };
+        if self.run.milvus.show_collections(request).await?.collection_names.contains(&target.name) {
+            let what = format!("Milvus already has a collection {target}; nothing was changed");
+            return Err(Error::new(ErrorKind::Exists, what)
+                .advise("choose another name with --to, or drop that collection first"));
+        }
+        Ok(())
+    }
+
+    async fn databases(&self) -> Result<Vec<String>> {
+        match self.run.milvus.list_databases(pb::ListDatabasesRequest {}).await {
+            Ok(answer) => Ok(answer.db_names),
+            Err(failure) if failure.kind == ErrorKind::Unsupported => Ok(vec!["default".to_owned()]),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Creates the collection and, if missing, its database and partitions.
+    ///
+    ///
+    /// # Errors
+    /// Milvus rejected the request, or created a different schema.
+    pub(crate) async fn create(&self) -> Result<()> {
+        let database = &self.item.target.database;
+        if !self.databases().await?.contains(database) {
+            let request = pb::CreateDatabaseRequest { db_name: database.clone(), ..Default::default() };
+            self.run.milvus.create_database(request).await?;
+        }
+        let none = || Error::new(ErrorKind::Request, "no schema was given").advise("specify it with --schema");
+        self.run.create(self.item, self.item.collection.schema.as_ref().ok_or_else(none)?).await?;
+        self.run.partitions(self.item).await
+    }
+
+    /// Imports one folder of insert logs, given as Milvus addresses it; returns the number of imported rows.
+    ///
+    ///
+    /// # Errors
+    /// Milvus can't read or import the folder.
+    pub(crate) async fn import(&self, partition: &str, folder: &str, segment: i64) -> Result<u64> {
+        let _turn = self.run.imports.acquire().await;
+        let import =
+            Import { partition, files: vec![vec![folder.to_owned()]], segments: vec![segment], ..Import::default() };
+        self.run.run_import(self.item, &self.journal, &import).await
+    }
+
+    /// Milvus's row count of the collection.
+    ///
+    ///
+    /// # Errors
+    /// Milvus is unreachable.
+    pub(crate) async fn count(&self) -> Result<u64> {
+        count(self.run.milvus, &self.item.target).await
+    }
+
+    /// The id of the collection and its persisted segments.
+    ///
+    ///
+    /// # Errors
+    /// Milvus is unreachable.
+    pub(crate) async fn segments(&self) -> Result<(i64, Vec<pb::PersistentSegmentInfo>)> {
+        let id = self.run.milvus.collection(&self.item.target).await?.collection_id;
+        let (db_name, collection_name) = (self.item.target.database.clone(), self.item.target.name.clone());
+        let request = pb::GetPersistentSegmentInfoRequest { db_name, collection_name };
+        Ok((id, self.run.milvus.get_persistent_segment_info(request).await?.infos))
+    }
+}

@@ -1,0 +1,120 @@
+//! Provides a backup's segments to a caller that runs the imports itself: paths for Milvus and expected row counts.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use eyrie_milvus::logical::meta::SegmentBackup;
+use eyrie_milvus::logical::{BackupName, layout};
+use eyrie_object_storage::ids;
+use eyrie_object_storage::progress::Reporter;
+use serde_json::{Value, json};
+
+use super::counts::{count, rows_expire};
+use super::integrity::Folders;
+use super::{Item, Options, Origin, Run, TEMPORARY, integrity, known};
+use crate::Result;
+use crate::clients::Clients;
+use crate::config::Settings;
+use crate::repository::journal::{Head, Journal};
+use crate::repository::store::Backup;
+
+/// Segments of a backup, ready to be imported.
+pub(crate) struct ImportSource<'r> {
+    run: Run<'r>,
+}
+
+impl<'r> ImportSource<'r> {
+    /// Checks that all binlogs exist.
+    ///
+    ///
+    /// # Errors
+    /// Binlogs are missing or have the wrong length, or this Milvus can't import them.
+    pub(crate) async fn new(
+        clients: &'r Clients,
+        settings: &'r Settings,
+        name: &'r BackupName,
+        backup: &'r Backup,
+        items: &[Item],
+        reporter: &'r Reporter,
+    ) -> Result<ImportSource<'r>> {
+        static OPTIONS: std::sync::LazyLock<Options> = std::sync::LazyLock::new(Options::default);
+        let Clients { milvus, storage, store } = clients;
+        let manifest = backup.manifest.as_ref();
+        let folders = integrity::check_binlogs(store, name, backup, items, reporter).await?;
+        known::check(milvus, items)?;
+        let mut journals = BTreeMap::new();
+        for item in items {
+            let journal = Journal::of_nothing(storage);
+            let temporary = format!("{TEMPORARY}{}", ids::random_hex(6));
+            journal.begin(Head::new(milvus.place(), &item.target, temporary, String::new())).await?;
+            journals.insert(item.target.clone(), journal);
+        }
+        let origin = Origin::Backup(name, manifest);
+        let mut run = Run { journals, ..Run::new(clients, settings, &OPTIONS, origin, store.folder(name)?, reporter) };
+        run.in_place &= folders == Folders::OnlyBinlogs;
+        Ok(ImportSource { run })
+    }
+
+    /// The folders of a segment as Milvus addresses them: insert logs and delta logs, or only delta logs. Copies them
+    /// to Milvus's storage first if Milvus can't read them in place.
+    ///
+    ///
+    /// # Errors
+    /// They can't be copied.
+    pub(crate) async fn folders(&self, item: &Item, segment: &SegmentBackup) -> Result<Vec<String>> {
+        if segment.is_l0 {
+            self.run.stage(item, segment).await?;
+            return Ok(vec![self.run.path(item, None, &layout::delta_folder(segment, item.grouping))]);
+        }
+        let folders = self.run.as_it_is(item, segment).await?;
+        Ok(folders.into_iter().filter(|folder| !folder.is_empty()).collect())
+    }
+
+    /// The number of rows that an import of a segment adds, without rows after the item's time limit.
+    ///
+    ///
+    /// # Errors
+    /// A binlog can't be read.
+    pub(crate) async fn rows(&self, item: &Item, segment: &SegmentBackup) -> Result<RangeInclusive<u64>> {
+        Ok(self.run.share(item, segment).await?.rows())
+    }
+
+    /// Whether Milvus imports L0 deletes. If not, [`ImportSource::folders`] merges them into the delta logs of each segment
+    /// that they may apply to.
+    pub(crate) fn takes_deletes_alone(&self) -> bool {
+        !self.run.merges_deletes()
+    }
+
+    /// The state of an import, from Milvus's REST API.
+    ///
+    ///
+    /// # Errors
+    /// Milvus is unreachable or does not know the import.
+    pub(crate) async fn job(&self, item: &Item, job: i64) -> Result<Value> {
+        self.run.ask("describe", &json!({ "dbName": item.target.database, "jobId": job.to_string() })).await
+    }
+
+    /// Milvus's row count of a collection, or `None` if it does not match the imported rows. It may be lower if
+    /// compaction can remove rows: those with L0 deletes, and expired ones.
+    ///
+    ///
+    /// # Errors
+    /// Milvus is unreachable.
+    pub(crate) async fn counted(&self, item: &Item, imported: u64) -> Result<Option<u64>> {
+        let rows = count(self.run.milvus, &item.target).await?;
+        let may_shrink = rows_expire(item) || item.l0_segments().next().is_some();
+        Ok((rows == imported || may_shrink && rows < imported).then_some(rows))
+    }
+
+    /// Deletes the copies in Milvus's storage.
+    ///
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub(crate) async fn clean(&self, items: &[Item]) -> Result<()> {
+        for item in items {
+            self.run.unstage(item).await?;
+        }
+        Ok(())
+    }
+}

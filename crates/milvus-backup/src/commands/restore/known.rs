@@ -1,0 +1,51 @@
+//! Known problems of specific Milvus versions, reported before anything is changed.
+
+use eyrie_milvus::logical::meta::SegmentBackup;
+
+use super::plan::Item;
+use crate::client::milvus::{Milvus, Version};
+use crate::{Error, ErrorKind, Result};
+
+/// First version that reads binlogs with column groups.
+const COLUMN_GROUPS: Version = Version(2, 6, 0);
+/// Before this version, an import may fail while deletes are compacted.
+const IMPORTS_BESIDE_COMPACTION: Version = Version(2, 6, 12);
+
+/// Checks whether this Milvus can import the segments; returns warnings about known problems.
+///
+///
+/// # Errors
+/// It can't. Nothing was changed.
+pub(super) fn check(milvus: &Milvus, items: &[Item]) -> Result<Vec<String>> {
+    let version = milvus.version();
+    let mut segments = items.iter().flat_map(|item| item.collection.segments().map(move |segment| (item, segment)));
+    let unread = |segment: &SegmentBackup| {
+        segment.storage_version > 2 || segment.storage_version == 2 && !segment.is_l0 && version < COLUMN_GROUPS
+    };
+    if let Some((item, segment)) = segments.find(|(_, segment)| unread(segment)) {
+        let (id, source, form) = (segment.segment_id, &item.source, segment.storage_version);
+        let what = format!(
+            "segment {id} of {source} has storage version {form}, which Milvus {} cannot import; nothing was changed",
+            milvus.version_text()
+        );
+        let next = match form {
+            2 => "restore into Milvus 2.6 or newer, or restore only the other collections with --filter",
+            _ => {
+                "take the backup again with --format snapshot (Milvus 3.0.1 or newer), or restore only the other \
+                 collections"
+            }
+        };
+        return Err(Error::new(ErrorKind::Unsupported, what).advise(next));
+    }
+    let mut known = Vec::new();
+    let imports = items.iter().any(|item| item.segments().next().is_some());
+    if imports && (COLUMN_GROUPS..IMPORTS_BESIDE_COMPACTION).contains(&version) {
+        known.push(format!(
+            "Milvus {} has a bug: an import fails with \"parsing \\\"meta\\\"\" or \"too many input paths\" if \
+             deletes are compacted meanwhile. If that happens, run the same restore again, or upgrade Milvus to \
+             {IMPORTS_BESIDE_COMPACTION}",
+            milvus.version_text()
+        ));
+    }
+    Ok(known)
+}

@@ -1,0 +1,388 @@
+//! `restore`: restores collections of a backup into a running Milvus.
+//!
+//! ```text
+//! read metadata ─▶ plan: target names, existing collections ─▶ check the binlogs against metadata and schema
+//!               ─▶ for each: create, partitions, indexes ─▶ import segments ─▶ compare row counts ─▶ load, aliases
+//! ```
+//!
+//! A journal stored with the backup records the progress, so that the same command resumes an interrupted restore.
+//!
+//! Nothing is changed before the plan was validated. A restore succeeds only if Milvus's row count equals the rows in
+//! the binlogs minus deleted rows.
+
+mod aliases;
+mod changes;
+mod collection;
+mod counts;
+mod deletes;
+mod export;
+mod import;
+pub(crate) mod import_binlogs;
+mod import_source;
+mod indexes;
+mod integrity;
+mod known;
+pub mod plan;
+mod rest;
+mod row_selection;
+mod rows;
+pub mod staged;
+mod trial;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use async_recursion::async_recursion as boxed;
+use eyrie_api::milvus as pb;
+use eyrie_milvus::logical::meta::DatabaseBackup;
+use eyrie_milvus::logical::{BackupName, CollectionName, Manifest};
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::Identities;
+use eyrie_object_storage::progress::Reporter;
+use futures::StreamExt;
+use tokio::sync::Semaphore;
+
+pub use self::changes::{Changes, Single, Without};
+pub(crate) use self::counts::{TTL, count, count_loaded};
+pub(crate) use self::import_source::ImportSource;
+use self::integrity::Folders;
+pub use self::plan::{Action, Item, Options};
+pub(crate) use self::rest::imported_rows;
+pub(crate) use self::rows::{in_words, sum};
+use self::trial::Trial;
+use crate::client::milvus::{Milvus, Version};
+use crate::client::rbac;
+use crate::client::rest::Rest;
+use crate::client::schema;
+use crate::clients::Clients;
+use crate::config::Settings;
+use crate::limits::RESTORE_LOGS_READ;
+use crate::repository::journal;
+use crate::repository::journal::Journal;
+pub use crate::repository::journal::Unfinished;
+pub(crate) use crate::repository::journal::{forget_all, unfinished};
+use crate::repository::store::{Backup, Store};
+use crate::{Error, ErrorKind, Result};
+
+/// Prefix of temporary folders in Milvus's storage.
+pub(crate) const TEMPORARY: &str = "restore-temp-";
+
+/// Result of a restore.
+#[derive(Debug, Clone, Default)]
+pub struct Restored {
+    /// Restored collections, with their number of rows.
+    pub done: Vec<(CollectionName, u64)>,
+    /// Failed collections.
+    pub failed: Vec<(CollectionName, Error)>,
+}
+
+/// State shared by all collections of a run.
+struct Run<'r> {
+    milvus: &'r Milvus,
+    /// Origin of the binlogs.
+    origin: Origin<'r>,
+    /// The backup folder.
+    source: Bucket,
+    store: &'r Store,
+    /// Milvus's object storage.
+    storage: Bucket,
+    settings: &'r Settings,
+    options: &'r Options,
+    /// Private keys, if the backup is encrypted.
+    keys: Option<Identities>,
+    /// Whether Milvus can read the binlogs in place.
+    in_place: bool,
+    /// Journals, by target collection.
+    journals: BTreeMap<CollectionName, Journal>,
+    imports: Arc<Semaphore>,
+    /// Limits the number of binlogs in memory.
+    reading: Arc<Semaphore>,
+    /// REST client for imports in 2.4 and newer.
+    rest: Rest,
+    /// Number of rows of exported collections, as far as it is known.
+    exported_rows: BTreeMap<CollectionName, export::ExportedRows>,
+    reporter: &'r Reporter,
+}
+
+/// Origin of the binlogs.
+enum Origin<'r> {
+    /// A backup, with its manifest if Eyrie wrote it. The manifest shows which binlogs are in another backup.
+    Backup(&'r BackupName, Option<&'r Manifest>),
+    /// Folders at paths known to the caller.
+    Folders,
+}
+
+impl<'r> Run<'r> {
+    /// Prepares a run for binlogs in `source`, without changing anything.
+    fn new(
+        clients: &'r Clients,
+        settings: &'r Settings,
+        options: &'r Options,
+        origin: Origin<'r>,
+        source: Bucket,
+        reporter: &'r Reporter,
+    ) -> Run<'r> {
+        let Clients { milvus, storage, store } = clients;
+        let (is_sealed, in_place) = match origin {
+            Origin::Backup(_, Some(manifest)) if manifest.is_sealed() => (true, false),
+            Origin::Backup(..) => (false, settings.backup.is_one_with(&settings.storage)),
+            Origin::Folders => (false, true),
+        };
+        Run {
+            milvus,
+            origin,
+            source,
+            store,
+            storage: storage.clone(),
+            settings,
+            options,
+            keys: is_sealed.then(|| store.keys().clone()),
+            in_place,
+            journals: BTreeMap::new(),
+            imports: Arc::new(Semaphore::new(settings.concurrency.import_jobs)),
+            reading: Arc::new(Semaphore::new(RESTORE_LOGS_READ)),
+            rest: Rest::new(&settings.milvus),
+            exported_rows: BTreeMap::new(),
+            reporter,
+        }
+    }
+}
+
+/// Plans [`restore`]: reads from Milvus what exists, and changes nothing.
+///
+///
+/// # Errors
+/// The errors of [`restore`] that can be detected in advance.
+#[boxed]
+pub async fn plan(clients: &Clients, settings: &Settings, name: &BackupName, options: &Options) -> Result<Vec<Item>> {
+    let backup = clients.store.read(name).await?;
+    let folder = clients.store.folder(name)?;
+    export::check(&clients.milvus, settings, &backup.info, options)?;
+    let items = decided(&clients.milvus, &folder, plan::items(&backup.info, options)?, options).await?.0;
+    if !options.meta_only {
+        integrity::check_binlogs(&clients.store, name, &backup, &items, &Reporter::none()).await?;
+        known::check(&clients.milvus, &items)?;
+    }
+    Ok(items)
+}
+
+/// Restores a backup.
+///
+///
+/// # Errors
+/// Nothing was changed: the backup is missing or corrupt, Milvus is unreachable, or names are taken. Later failures of
+/// single collections are in [`Restored::failed`].
+#[boxed(?Send)]
+pub async fn restore(
+    clients: &Clients,
+    settings: &Settings,
+    name: &BackupName,
+    options: &Options,
+    reporter: &Reporter,
+) -> Result<Restored> {
+    let Clients { milvus, store, .. } = clients;
+    let backup = store.read(name).await?;
+    let source = store.folder(name)?;
+    export::check(milvus, settings, &backup.info, options)?;
+    let (items, journals) = decided(milvus, &source, plan::items(&backup.info, options)?, options).await?;
+    let mut folders = Folders::OnlyBinlogs;
+    if !options.meta_only {
+        reporter.step("checking that all binlogs of the backup exist");
+        folders = integrity::check_binlogs(store, name, &backup, &items, reporter).await?;
+        known::check(milvus, &items)?.into_iter().for_each(|fault| reporter.warn(fault));
+        integrity::check_replacements(store, name, &backup, &items, reporter).await?;
+        Trial { clients, settings, name, backup: &backup, folders }.check(&items, reporter).await?;
+    }
+    let exported_rows = export::complete(&source, &items, reporter).await?;
+    if options.rbac {
+        let meta = backup.info.rbac_meta.as_ref();
+        let none = || {
+            let what = format!("the backup {name} has no users and roles");
+            Error::new(ErrorKind::NotFound, what).advise("restore without --rbac, or take a backup with --rbac")
+        };
+        rbac::restore(milvus, meta.ok_or_else(none)?, reporter).await?;
+    }
+    databases(milvus, &backup, &items).await?;
+    let origin = Origin::Backup(name, backup.manifest.as_ref());
+    let mut run = Run { journals, exported_rows, ..Run::new(clients, settings, options, origin, source, reporter) };
+    run.in_place &= folders == Folders::OnlyBinlogs;
+    for item in &items {
+        let bytes = u64::try_from(item.collection.size).unwrap_or_default();
+        reporter.found(item.segments().count() as u64, if options.meta_only { 0 } else { bytes });
+    }
+    let (run, items) = (&run, &items);
+    let all = futures::stream::iter(0..items.len()).map(|n| async move {
+        let item: &Item = &items[n];
+        (item.target.clone(), run.collection(item).await)
+    });
+    let all: Vec<_> = all.buffered(settings.concurrency.restore_collections).collect().await;
+    let mut restored = Restored::default();
+    for (target, result) in all {
+        match result {
+            Ok(rows) => restored.done.push((target, rows)),
+            Err(failure) => {
+                reporter.warn(format!("{target} was NOT restored: {failure}"));
+                restored.failed.push((target, failure));
+            }
+        }
+    }
+    // If a collection failed, keep the journals: they let the next run skip completed collections.
+    if restored.failed.is_empty() && !options.keep_journal {
+        for journal in run.journals.values() {
+            journal.forget().await?;
+        }
+    }
+    Ok(restored)
+}
+
+/// Determines the action for each collection, from what exists and from the journals.
+async fn decided(
+    milvus: &Milvus,
+    folder: &Bucket,
+    mut items: Vec<Item>,
+    options: &Options,
+) -> Result<(Vec<Item>, BTreeMap<CollectionName, Journal>)> {
+    let databases = databases_of(milvus).await?;
+    let (mut taken, mut missing, mut journals) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let mut shown: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let known = journal::known(folder).await?;
+    for item in &mut items {
+        let CollectionName { database, name } = &item.target;
+        if databases.contains(database) && !shown.contains_key(database) {
+            let request = pb::ShowCollectionsRequest { db_name: database.clone() };
+            shown.insert(database.clone(), milvus.show_collections(request).await?.collection_names);
+        }
+        let there = shown.get(database).is_some_and(|names| names.contains(name));
+        let journal = Journal::read(folder, &known, milvus.place(), &item.target).await?;
+        if let Some(writer) = journal.worker().await? {
+            let what = format!("{} is being restored by {writer}; nothing was changed", item.target);
+            return Err(Error::new(ErrorKind::Exists, what));
+        }
+        let earlier = match there {
+            true if item.as_exported.is_some() => export::begun(milvus, &item.target, &journal, options).await?,
+            true => begun(milvus, &item.target, &journal, options).await?,
+            false => Begun::Nothing,
+        };
+        item.action = match (there, options.skip_create_collection, options.drop_exist_collection) {
+            (true, false, true) => Action::DropAndCreate,
+            (true, ..) if earlier == Begun::Whole => Action::Keep,
+            (true, true, _) => Action::Fill,
+            (true, false, false) if earlier == Begun::Part => Action::GoOn,
+            (false, false, _) => Action::Create,
+            (true, false, false) => {
+                let left = journal.head().map(|head| match head.wrong {
+                    Some(why) => format!(" (left by a failed restore: {why})"),
+                    None => " (possibly left by an interrupted restore)".to_owned(),
+                });
+                taken.push(format!("{}{}", item.target, left.unwrap_or_default()));
+                Action::Create
+            }
+            (false, true, _) => {
+                missing.push(item.target.to_string());
+                Action::Create
+            }
+        };
+        journals.insert(item.target.clone(), journal);
+    }
+    if !taken.is_empty() {
+        return Err(are_taken(&taken));
+    }
+    if !missing.is_empty() {
+        let what = format!(
+            "Milvus has no collection {}, and --skip_create_collection is set; nothing was changed",
+            missing.join(", ")
+        );
+        return Err(Error::new(ErrorKind::NotFound, what).advise("create them first, or omit --skip_create_collection"));
+    }
+    Ok((items, journals))
+}
+
+/// Checks that the target names can be used with these options, before anything is copied.
+///
+///
+/// # Errors
+/// Names are taken, or missing although existing collections are to be filled.
+pub(crate) async fn free(milvus: &Milvus, targets: &[CollectionName], options: &Options) -> Result<()> {
+    if options.drop_exist_collection || options.skip_create_collection {
+        return Ok(());
+    }
+    let mut shown: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let databases = databases_of(milvus).await?;
+    let mut taken = Vec::new();
+    for CollectionName { database, name } in targets.iter().filter(|target| databases.contains(&target.database)) {
+        if !shown.contains_key(database.as_str()) {
+            let request = pb::ShowCollectionsRequest { db_name: database.clone() };
+            shown.insert(database, milvus.show_collections(request).await?.collection_names);
+        }
+        if shown[database.as_str()].contains(name) {
+            taken.push(format!("{database}.{name}"));
+        }
+    }
+    if taken.is_empty() { Ok(()) } else { Err(are_taken(&taken)) }
+}
+
+fn are_taken(taken: &[String]) -> Error {
+    Error::new(ErrorKind::Exists, format!("Milvus already has {}; nothing was changed", taken.join(", "))).advise(
+        "add a suffix with -s or choose other names with --rename, replace the collections with \
+         --drop_exist_collection, or add the rows to them with --skip_create_collection",
+    )
+}
+
+/// Before 2.2.9 there was a single database without a name.
+async fn databases_of(milvus: &Milvus) -> Result<Vec<String>> {
+    match milvus.list_databases(pb::ListDatabasesRequest {}).await {
+        Ok(answer) => Ok(answer.db_names),
+        Err(failure) if failure.kind == ErrorKind::Unsupported => Ok(vec!["default".to_owned()]),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Progress of an earlier run of this restore on an existing collection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Begun {
+    /// None: the collection existed before, was recreated since, or can't be resumed.
+    Nothing,
+    /// The earlier run created the collection but did not complete it.
+    Part,
+    /// The earlier run completed it.
+    Whole,
+}
+
+async fn begun(milvus: &Milvus, target: &CollectionName, journal: &Journal, options: &Options) -> Result<Begun> {
+    let Some(head) = journal.head().filter(|head| head.wrong.is_none()) else { return Ok(Begun::Nothing) };
+    let id = milvus.collection(target).await?.collection_id;
+    // Interrupted after creating the collection but before recording its id: an empty collection can be filled in any
+    // case.
+    let unknown = head.collection_id == 0 && count(milvus, target).await? == 0;
+    Ok(match head.rows {
+        Some(_) if head.collection_id == id && head.wanted == options.wanted() => Begun::Whole,
+        _ if head.collection_id == id || unknown => Begun::Part,
+        _ => Begun::Nothing,
+    })
+}
+
+/// Creates missing databases.
+async fn databases(milvus: &Milvus, backup: &Backup, items: &[Item]) -> Result<()> {
+    let there = match milvus.list_databases(pb::ListDatabasesRequest {}).await {
+        Ok(answer) => answer.db_names,
+        Err(failure) if failure.kind == ErrorKind::Unsupported => return Ok(()),
+        Err(failure) => return Err(failure),
+    };
+    let mut wanted: Vec<(&str, &str)> =
+        items.iter().map(|item| (item.target.database.as_str(), item.source.database.as_str())).collect();
+    wanted.sort_unstable();
+    wanted.dedup_by_key(|(target, _)| *target);
+    for (target, source) in wanted.into_iter().filter(|(target, _)| !there.iter().any(|name| name == target)) {
+        let of = |database: &&DatabaseBackup| database.db_name == source;
+        let properties = match backup.info.database_backups.iter().find(of) {
+            Some(database) if milvus.version() >= Version(2, 4, 3) => schema::pairs_back(&database.properties),
+            _ => Vec::new(),
+        };
+        let request = pb::CreateDatabaseRequest { db_name: target.to_owned(), properties };
+        milvus
+            .create_database(request)
+            .await
+            .map_err(|failure| failure.context(format!("creating the database {target}")))?;
+    }
+    Ok(())
+}

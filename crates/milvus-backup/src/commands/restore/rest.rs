@@ -1,0 +1,63 @@
+//! Imports over REST, for Milvus 2.4 and newer.
+
+use serde_json::{Map, Value, json};
+
+use super::Run;
+use super::import::{Import, Imported};
+use super::plan::Item;
+use crate::client::rest::number;
+use crate::limits::MILVUS_CALL_LIMIT;
+use crate::{Error, ErrorKind, Result};
+
+impl Run<'_> {
+    pub(super) async fn start_by_rest(&self, item: &Item, import: &Import<'_>) -> Result<String> {
+        let mut options = Map::new();
+        let mut add = |key: &str, value: String| drop(options.insert(key.to_owned(), Value::String(value)));
+        add(if import.is_l0 { "l0_import" } else { "backup" }, "true".to_owned());
+        if import.storage_version > 0 {
+            add("storage_version", import.storage_version.to_string());
+        }
+        if let Some(until) = import.until {
+            add("end_ts", until.to_string());
+        }
+        if let Some(key) = &item.key {
+            add("ezk", key.clone());
+        }
+        let body = json!({
+            "dbName": item.target.database, "collectionName": item.target.name, "partitionName": import.partition,
+            "files": import.files, "options": options,
+        });
+        let data = self.ask("create", &body).await?;
+        let job = data["jobId"].as_str().map(str::to_owned).or_else(|| number(&data["jobId"]).map(|id| id.to_string()));
+        // Don't include the response in the error: it may repeat secrets of the request.
+        job.ok_or_else(|| Error::new(ErrorKind::Refused, "Milvus did not start the import and gave no reason"))
+    }
+
+    pub(super) async fn state_by_rest(&self, item: &Item, job: &str) -> Result<Imported> {
+        let data = self.ask("describe", &json!({ "dbName": item.target.database, "jobId": job })).await?;
+        let state = data["state"].as_str().unwrap_or_default();
+        let reason = || data["reason"].as_str().unwrap_or("no reason given").to_owned();
+        Ok(Imported {
+            done: state == "Completed",
+            failed: (state == "Failed").then(reason),
+            rows: imported_rows(&data),
+            progress: format!("{state} {} %", data["progress"]),
+        })
+    }
+
+    /// Calls the import API; returns the `data` of the response.
+    pub(super) async fn ask(&self, call: &str, body: &Value) -> Result<Value> {
+        let limit = if call == "create" { MILVUS_CALL_LIMIT * 10 } else { MILVUS_CALL_LIMIT };
+        let answer = self.rest.post(&format!("/v2/vectordb/jobs/import/{call}"), body, limit).await;
+        answer.map_err(|failure| match failure.kind {
+            ErrorKind::Refused => Error::new(failure.kind, failure.what).advise(self.then("fix the reported cause")),
+            _ => failure,
+        })
+    }
+}
+
+/// The number of imported rows that Milvus reports.
+pub(crate) fn imported_rows(data: &Value) -> u64 {
+    let rows = number(&data["importedRows"]).or_else(|| number(&data["totalRows"])).unwrap_or_default();
+    u64::try_from(rows).unwrap_or_default()
+}

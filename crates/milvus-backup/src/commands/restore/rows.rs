@@ -1,0 +1,170 @@
+//! Imports the rows of a collection, several segments at a time, and verifies the row counts.
+//!
+//! Milvus reports an import without any rows as completed, for example if it can't see the folder or the path is in
+//! another storage. The reported row count must therefore match the rows in the binlogs, minus deleted rows.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use eyrie_milvus::logical::layout;
+use eyrie_milvus::logical::meta::SegmentBackup;
+use futures::{StreamExt, TryStreamExt};
+
+use super::Run;
+use super::import::{Import, REST_IMPORTS, named};
+use super::plan::Item;
+use super::row_selection::RowSelection;
+use crate::client::milvus::Version;
+use crate::limits::{IMPORTS_WAITING, RESTORE_LOGS_READ};
+use crate::repository::journal::{Journal, SubmittedImport};
+use crate::{Error, ErrorKind, Result};
+
+/// First version that accepts L0 deletes of several segments in one import.
+const MANY_DELETES: Version = Version(2, 6, 5);
+
+/// Segments of one import.
+struct Batch<'i> {
+    partition: &'i str,
+    segments: Vec<&'i SegmentBackup>,
+    /// Journal entry of an earlier run, if any.
+    earlier: Option<SubmittedImport>,
+}
+
+impl Run<'_> {
+    /// Imports all segments with rows; returns the number of imported rows.
+    pub(super) async fn import_all(&self, item: &Item, journal: &Journal) -> Result<u64> {
+        let batches = futures::stream::iter(self.batches(item, journal));
+        let imported = batches.map(|batch| async move { self.import_batch(item, journal, &batch).await });
+        let imported: Vec<u64> = imported.buffer_unordered(IMPORTS_WAITING).try_collect().await?;
+        Ok(imported.into_iter().sum())
+    }
+
+    /// Groups segments into imports; those that an earlier run has started keep their grouping.
+    fn batches<'i>(&self, item: &'i Item, journal: &Journal) -> Vec<Batch<'i>> {
+        let mut left: BTreeMap<i64, (&'i str, &'i SegmentBackup)> =
+            item.segments().map(|(partition, segment)| (segment.segment_id, (partition, segment))).collect();
+        let mut batches = Vec::new();
+        for (first, handed) in journal.segments() {
+            let all = std::iter::once(first).chain(handed.with.iter().copied());
+            let taken: Vec<_> = all.filter_map(|id| left.remove(&id)).collect();
+            if let Some((partition, _)) = taken.first() {
+                let segments = taken.iter().map(|(_, segment)| *segment).collect();
+                batches.push(Batch { partition, segments, earlier: Some(handed) });
+            }
+        }
+        // An import has a single partition, storage version and time limit.
+        let mut alike: BTreeMap<_, Vec<&'i SegmentBackup>> = BTreeMap::new();
+        for (partition, segment) in left.into_values() {
+            let until = item.until(segment);
+            alike.entry((partition, segment.storage_version, until)).or_default().push(segment);
+        }
+        let at_once = if self.milvus.version() < REST_IMPORTS { 1 } else { self.settings.segments_per_import };
+        for ((partition, ..), segments) in alike {
+            let some = segments.chunks(at_once);
+            batches.extend(some.map(|some| Batch { partition, segments: some.to_vec(), earlier: None }));
+        }
+        batches
+    }
+
+    async fn import_batch(&self, item: &Item, journal: &Journal, batch: &Batch<'_>) -> Result<u64> {
+        let ids: Vec<i64> = batch.segments.iter().map(|segment| segment.segment_id).collect();
+        let bytes = batch.segments.iter().map(|segment| u64::try_from(segment.size).unwrap_or_default()).sum();
+        if let Some(rows) = batch.earlier.as_ref().and_then(|handed| handed.rows) {
+            self.reporter.done(ids.len() as u64, bytes);
+            return Ok(rows);
+        }
+        let shares = futures::stream::iter(&batch.segments).map(|segment| self.share(item, segment));
+        let shares: Vec<RowSelection> = shares.buffered(RESTORE_LOGS_READ).try_collect().await?;
+        let expected = sum(shares.iter().map(RowSelection::rows));
+        let rows = match &batch.earlier {
+            Some(SubmittedImport { task: Some(task), .. }) => self.wait_for(item, journal, task, &ids).await?,
+            Some(SubmittedImport { task: None, .. }) => return Err(unknown_import_error(item, &ids)),
+            // All rows are deleted: there is nothing to import.
+            None if expected == (0..=0) => 0,
+            None => {
+                let mut files = Vec::new();
+                for (segment, share) in batch.segments.iter().zip(&shares) {
+                    let paths = match share {
+                        _ if share.rows() == (0..=0) => continue,
+                        RowSelection::Rewritten(living) => self.rewritten(item, segment, living).await?,
+                        RowSelection::AllRows(_) | RowSelection::About(_) => self.as_it_is(item, segment).await?,
+                    };
+                    files.push(paths.into_iter().filter(|path| !path.is_empty()).collect());
+                }
+                let first = batch.segments.first();
+                let import = Import {
+                    partition: batch.partition,
+                    files,
+                    segments: ids.clone(),
+                    is_l0: false,
+                    storage_version: first.map(|segment| segment.storage_version).unwrap_or_default(),
+                    until: first.and_then(|segment| item.until(segment)),
+                };
+                let _turn = self.imports.acquire().await;
+                self.run_import(item, journal, &import).await?
+            }
+        };
+        if !expected.contains(&rows) {
+            let what = format!("Milvus imported {rows} rows of {} instead of {}", named(&ids), in_words(&expected));
+            journal.change(|head| head.wrong = Some(what.clone())).await?;
+            return Err(Error::new(ErrorKind::Damaged, what).advise(
+                "check that Milvus can read the backup storage: the same bucket, or for local storage the same folder \
+                 under the same path; then restore again with --drop_exist_collection",
+            ));
+        }
+        journal.hand(&ids, None, Some(rows)).await?;
+        self.reporter.done(ids.len() as u64, bytes);
+        Ok(rows)
+    }
+
+    /// Imports L0 deletes (Milvus 2.4 to 2.6). This is idempotent.
+    pub(super) async fn import_deletes(&self, item: &Item, journal: &Journal) -> Result<()> {
+        let mut alike: BTreeMap<_, Vec<&SegmentBackup>> = BTreeMap::new();
+        for (partition, segment) in item.l0_segments() {
+            if journal.segment(segment.segment_id).is_none_or(|handed| handed.rows.is_none()) {
+                let until = item.until(segment);
+                alike.entry((partition, segment.storage_version, until)).or_default().push(segment);
+            }
+        }
+        let at_once = if self.milvus.version() < MANY_DELETES { 1 } else { self.settings.segments_per_import };
+        for ((partition, storage_version, until), segments) in &alike {
+            for some in segments.chunks(at_once) {
+                let mut files = Vec::new();
+                for segment in some {
+                    self.stage(item, segment).await?;
+                    files.push(vec![self.path(item, None, &layout::delta_folder(segment, item.grouping))]);
+                }
+                let ids = some.iter().map(|segment| segment.segment_id).collect();
+                let (storage_version, until) = (*storage_version, *until);
+                let import = Import { partition, files, segments: ids, is_l0: true, storage_version, until };
+                self.run_import(item, journal, &import).await?;
+                journal.hand(&import.segments, None, Some(0)).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Formats an expected row count for messages.
+pub(crate) fn in_words(rows: &RangeInclusive<u64>) -> String {
+    let (least, most) = (rows.start(), rows.end());
+    if least == most { format!("{most}") } else { format!("{least} to {most}") }
+}
+
+/// The sum of row count ranges.
+pub(crate) fn sum(ranges: impl Iterator<Item = RangeInclusive<u64>>) -> RangeInclusive<u64> {
+    let (least, most) = ranges.fold((0, 0), |(least, most), range| (least + range.start(), most + range.end()));
+    least..=most
+}
+
+/// An earlier run was interrupted while it started this import, so its outcome is unknown.
+fn unknown_import_error(item: &Item, segments: &[i64]) -> Error {
+    let what = format!(
+        "an earlier restore of {} was interrupted while it started the import of {}; it is unknown whether the rows \
+         were imported",
+        item.target,
+        named(segments)
+    );
+    Error::new(ErrorKind::Exists, what)
+        .advise("restore again with --drop_exist_collection, which restores this collection from the beginning")
+}

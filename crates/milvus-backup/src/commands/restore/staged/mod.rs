@@ -1,0 +1,243 @@
+//! Restores one collection beside those in use, from binlogs that the caller stages in Milvus's storage.
+//!
+//! ```text
+//! stage ─▶ import into NAME_restoring_… ─▶ count, load, search ─▶ NAME becomes NAME_replaced_… ─▶ rename ─▶ aliases
+//!
+//! <Milvus's root>/restore-temp-archive/<target>/working.json     lock
+//!                                              /progress.json    see `progress`
+//!                                              /eyrie/restores/  journal of the imports
+//!                                              /binlogs/         as in a backup
+//! ```
+//!
+//! Only a verified collection ever has the target name, and only the temporary one is ever dropped. Milvus cannot
+//! rename a partition, so a partition is imported into its collection directly. The folder depends only on the target:
+//! the next restore to it resumes or removes what an interrupted one has left.
+
+mod import;
+mod progress;
+mod swap;
+mod verify;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use async_recursion::async_recursion as boxed;
+use eyrie_api::milvus as pb;
+use eyrie_milvus::logical::meta::BackupInfo;
+use eyrie_milvus::logical::{BackupName, CollectionName};
+use eyrie_milvus::restore_names::{HASH_LEN, RESTORING, target_of_temporary};
+use eyrie_object_storage::bucket::BucketConfig;
+use sha2::Digest;
+
+pub use self::import::{StagedOutcome, StagedRestore};
+pub use self::progress::TargetState;
+use self::progress::{Found, Progress};
+use super::counts::{count, is_loaded};
+use super::{Item, Options, databases, databases_of, known, plan};
+use crate::client::schema;
+use crate::commands::archived::ArchivedCollection;
+use crate::config::{MilvusSettings, Settings};
+use crate::limits::NAME_STEM_LEN_MAX;
+use crate::repository::checksums::hex;
+use crate::repository::store::Backup;
+use crate::{Clients, Error, ErrorKind, Result};
+
+/// The folder of all staged restores, below Milvus's root path.
+const FOLDER: &str = "restore-temp-archive";
+
+/// A Milvus and its storage.
+#[derive(Debug)]
+pub struct RunningMilvus {
+    clients: Clients,
+    settings: Settings,
+}
+
+/// A collection to restore, and where.
+#[derive(Debug, Clone)]
+pub struct StagedCollection {
+    /// Its metadata, with the sizes of its binlogs, and the aliases that it is to get.
+    pub source: ArchivedCollection,
+    /// Its name afterwards.
+    pub target: CollectionName,
+    /// Its only partition, if that is to be added to an existing collection.
+    pub partition: Option<String>,
+    /// Whether an existing collection may be replaced.
+    pub replace: bool,
+}
+
+impl RunningMilvus {
+    /// Connects. `root` is Milvus's root path in the bucket; `local_path` is where Milvus sees a local folder.
+    ///
+    /// # Errors
+    /// Milvus is unreachable, or a setting is invalid.
+    #[boxed]
+    pub async fn connect(
+        milvus: MilvusSettings,
+        bucket: &BucketConfig,
+        root: &str,
+        local_path: Option<&Path>,
+    ) -> Result<Self> {
+        let settings = Settings::for_staging(milvus, bucket, root, local_path, FOLDER)?;
+        Ok(Self { clients: Clients::open(&settings).await?, settings })
+    }
+
+    /// Host and port.
+    pub fn place(&self) -> &str {
+        self.clients.milvus.place()
+    }
+
+    /// The IDs of the collections of a database, by name; none if it does not exist.
+    ///
+    /// # Errors
+    /// Milvus failed.
+    #[boxed]
+    pub async fn collection_ids(&self, database: &str) -> Result<BTreeMap<String, i64>> {
+        let milvus = &self.clients.milvus;
+        if !databases_of(milvus).await?.iter().any(|name| name == database) {
+            return Ok(BTreeMap::new());
+        }
+        let shown = milvus.show_collections(pb::ShowCollectionsRequest { db_name: database.to_owned() }).await?;
+        Ok(shown.collection_names.into_iter().zip(shown.collection_ids).collect())
+    }
+
+    /// The ID of a partition of an existing collection.
+    ///
+    /// # Errors
+    /// Milvus failed.
+    #[boxed]
+    pub async fn partition_id(&self, collection: &CollectionName, partition: &str) -> Result<Option<i64>> {
+        let CollectionName { database: db_name, name: collection_name } = collection.clone();
+        let request = pb::ShowPartitionsRequest { db_name, collection_name, collection_id: 0 };
+        let shown = self.clients.milvus.show_partitions(request).await?;
+        let mut partitions = shown.partition_names.into_iter().zip(shown.partition_ids);
+        Ok(partitions.find_map(|(name, id)| (name == partition).then_some(id)))
+    }
+
+    /// The rows of an existing collection according to Milvus's statistics, and whether it is loaded.
+    ///
+    /// # Errors
+    /// Milvus failed.
+    #[boxed]
+    pub async fn rows_and_load(&self, collection: &CollectionName) -> Result<(u64, bool)> {
+        let milvus = &self.clients.milvus;
+        Ok((count(milvus, collection).await?, is_loaded(milvus, collection, &[]).await?))
+    }
+
+    /// Whether a collection has the target name, and no unfinished restore has put it there. Unlike
+    /// [`RunningMilvus::inspect`], this does not depend on the binlogs.
+    ///
+    /// # Errors
+    /// Milvus or its storage failed.
+    #[boxed]
+    pub async fn is_taken(&self, job: &StagedCollection) -> Result<bool> {
+        let Some(target_id) = self.find(job).await?.target_id else { return Ok(false) };
+        let progress = Progress::read(&self.clients.store.folder(&job.folder())?).await?;
+        Ok(progress.verified.is_none_or(|verified| verified.collection_id != target_id))
+    }
+
+    /// Finds out what the target name stands for, and returns warnings about this Milvus. Changes nothing.
+    ///
+    /// # Errors
+    /// This Milvus cannot take the collection under this name, or has failed.
+    #[boxed]
+    pub async fn inspect(&self, job: &StagedCollection) -> Result<(TargetState, Vec<String>)> {
+        let milvus = &self.clients.milvus;
+        let target = &job.target;
+        let warnings = known::check(milvus, &[job.item(target.clone())?])?;
+        let progress = Progress::read(&self.clients.store.folder(&job.folder())?).await?;
+        let found = self.find(job).await?;
+        let state = progress.state(job, &found);
+
+        if found.target_id.is_none()
+            && !self.collection_ids(&target.database).await?.is_empty()
+            && let Ok(owner) = milvus.collection(target).await
+        {
+            let what = format!("{target} is an alias of the collection {}", owner.collection_name);
+            return Err(Error::new(ErrorKind::Exists, what).advise("restore under another name, or drop the alias"));
+        }
+        // This also comes before the advice to drop an existing partition, which would be lost for nothing.
+        if matches!(state, TargetState::LacksPartition | TargetState::PartitionTaken)
+            && let Some(archived) = &job.source.backup.schema
+        {
+            let existing = schema::schema(milvus.collection(target).await?.schema.unwrap_or_default());
+            if let Some(difference) = schema::difference(archived, &existing) {
+                let what = format!("{target} has another schema in Milvus than at this point in time: {difference}");
+                let next = "restore the partition as a collection of its own, under another name";
+                return Err(Error::new(ErrorKind::Refused, what).advise(next));
+            }
+        }
+        Ok((state, warnings))
+    }
+
+    /// Creates the database of the target, unless it exists.
+    ///
+    /// # Errors
+    /// Milvus failed.
+    #[boxed]
+    pub async fn create_database(&self, job: &StagedCollection) -> Result<()> {
+        let backup = Backup { info: job.info(), manifest: None };
+        databases(&self.clients.milvus, &backup, &[job.item(job.target.clone())?]).await
+    }
+
+    async fn find(&self, job: &StagedCollection) -> Result<Found> {
+        let ids = self.collection_ids(&job.target.database).await?;
+        let target_id = ids.get(&job.target.name).copied();
+        let partition_id = match (&job.partition, target_id) {
+            (Some(partition), Some(_)) => self.partition_id(&job.target, partition).await?,
+            _ => None,
+        };
+        Ok(Found { target_id, temporary_id: ids.get(&job.temporary().name).copied(), partition_id })
+    }
+}
+
+impl StagedCollection {
+    /// The name of the collection until it is verified.
+    pub fn temporary(&self) -> CollectionName {
+        name_beside(&self.target, RESTORING, &self.target_hash()[..HASH_LEN])
+    }
+
+    /// Whether a collection's name is one of [`StagedCollection::temporary`].
+    pub fn is_temporary(name: &str) -> bool {
+        target_of_temporary(name).is_some()
+    }
+
+    fn folder(&self) -> BackupName {
+        BackupName::parse(&format!("to_{}", self.target_hash())).expect("letters, digits and an underscore")
+    }
+
+    fn target_hash(&self) -> String {
+        hash(format!("{} {}", self.target, self.partition.as_deref().unwrap_or_default()).as_bytes())
+    }
+
+    /// Identifies what is imported. Several revisions have the same content.
+    fn content_hash(&self) -> String {
+        let backup = &self.source.backup;
+        let partitions: Vec<_> = backup.partition_backups.iter().map(|one| &one.partition_name).collect();
+        let segments: Vec<_> = backup.segments().collect();
+        let content =
+            (backup.collection_id, &backup.schema, &backup.properties, &backup.index_infos, partitions, segments);
+        hash(&serde_json::to_vec(&content).unwrap_or_default())
+    }
+
+    fn info(&self) -> BackupInfo {
+        let collection_backups = vec![self.source.backup.clone()];
+        BackupInfo { collection_backups, database_backups: vec![self.source.database.clone()], ..BackupInfo::default() }
+    }
+
+    /// The collection as an item of a logical restore. It gets its aliases later.
+    fn item(&self, target: CollectionName) -> Result<Item> {
+        let mut item = plan::items(&self.info(), &Options::default())?.remove(0);
+        item.collection.aliases.clear();
+        Ok(Item { target, ..item })
+    }
+}
+
+/// A name in the database of `target` that begins with its name.
+pub(super) fn name_beside(target: &CollectionName, infix: &str, suffix: &str) -> CollectionName {
+    let stem: String = target.name.chars().take(NAME_STEM_LEN_MAX).collect();
+    CollectionName::new(&target.database, &format!("{stem}{infix}{suffix}"))
+}
+
+pub(super) fn hash(bytes: &[u8]) -> String {
+    hex(&sha2::Sha256::digest(bytes)[..8])
+}

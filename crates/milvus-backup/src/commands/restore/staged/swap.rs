@@ -1,0 +1,111 @@
+//! Gives the verified collection its name and its aliases. A collection that had the name is kept under another one.
+
+use std::collections::BTreeSet;
+
+use eyrie_api::milvus as pb;
+use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus::restore_names::{REPLACED, TIME_FORMAT};
+
+use super::import::{StagedRestore, taken_meanwhile};
+use super::name_beside;
+use super::progress::{Replaced, Verified};
+use crate::client::search::release;
+use crate::{ErrorKind, Result};
+
+/// The property that marks a replaced collection with its earlier name.
+const EARLIER_NAME: &str = "eyrie.replaced";
+
+impl StagedRestore<'_> {
+    /// Renames the temporary collection, and before that the existing one.
+    pub(super) async fn take_target_name(&mut self) -> Result<()> {
+        let (milvus, job) = (&self.milvus.clients.milvus, self.job);
+        let (target, temporary) = (&job.target, job.temporary());
+        self.reporter.step(format!("{target}: giving the verified collection its name"));
+        let Some(collection_id) = self.milvus.find(job).await?.target_id else {
+            return milvus.rename_collection(&temporary, &target.name).await;
+        };
+        if !job.replace {
+            return Err(taken_meanwhile(target));
+        }
+
+        let aside = name_beside(target, REPLACED, &chrono::Utc::now().format(TIME_FORMAT).to_string());
+        self.progress.replaced = Some(Replaced { collection_id, name: aside.name.clone() });
+        self.progress.write(&self.folder).await?;
+        milvus.rename_collection(target, &aside.name).await?;
+
+        let renamed = milvus.rename_collection(&temporary, &target.name).await;
+        if renamed.is_err() {
+            // Applications need the name. If this fails too, the message names both.
+            let _ = milvus.rename_collection(&aside, &target.name).await;
+        }
+        renamed
+    }
+
+    /// The present name of the replaced collection, if it still exists.
+    pub(super) async fn find_replaced(&self) -> Result<Option<CollectionName>> {
+        let Some(replaced) = &self.progress.replaced else { return Ok(None) };
+        let database = &self.job.target.database;
+        let ids = self.milvus.collection_ids(database).await?;
+        let name = ids.into_iter().find_map(|(name, id)| (id == replaced.collection_id).then_some(name));
+        Ok(name.map(|name| CollectionName::new(database, &name)))
+    }
+
+    /// Takes the aliases of the replaced collection, and its own unless they lead elsewhere. Returns all that it has.
+    pub(super) async fn move_aliases(
+        &self,
+        verified: &Verified,
+        replaced: Option<&CollectionName>,
+    ) -> Result<Vec<String>> {
+        let (milvus, target) = (&self.milvus.clients.milvus, &self.job.target);
+        let of_replaced = match replaced {
+            Some(replaced) => milvus.collection(replaced).await?.aliases,
+            None => Vec::new(),
+        };
+        for alias in of_replaced {
+            let CollectionName { database: db_name, name: collection_name } = target.clone();
+            milvus.alter_alias(pb::AlterAliasRequest { db_name, collection_name, alias }).await?;
+        }
+
+        let mut aliases = BTreeSet::new();
+        for alias in &self.job.source.backup.aliases {
+            match self.run().assign_alias(target, alias).await {
+                Err(failure) if failure.kind == ErrorKind::Refused => {
+                    self.reporter.warn(format!("the alias {alias} was not assigned to {target}: {}", failure.line()));
+                    continue;
+                }
+                assigned => assigned?,
+            }
+            let owner = milvus.collection(&CollectionName::new(&target.database, alias)).await?;
+            if owner.collection_id == verified.collection_id {
+                aliases.insert(alias.clone());
+            } else {
+                let owner = owner.schema.unwrap_or_default().name;
+                self.reporter.warn(format!("the alias {alias} still leads to {owner}, not to {target}"));
+            }
+        }
+        aliases.extend(milvus.collection(target).await?.aliases);
+        Ok(aliases.into_iter().collect())
+    }
+
+    /// Marks the replaced collection, and frees its memory.
+    pub(super) async fn release_replaced(&self, replaced: &CollectionName) -> Result<()> {
+        let milvus = &self.milvus.clients.milvus;
+        let described = milvus.collection(replaced).await?;
+
+        // A proxy that was searched during the renaming may have cached the old collection under the target name. A
+        // change of that collection removes it from the cache. Old releases replace all properties.
+        let mut properties = described.properties;
+        properties.retain(|pair| {
+            pair.key != EARLIER_NAME && milvus.version() < crate::commands::restore::import::REST_IMPORTS
+        });
+        properties.push(pb::KeyValuePair { key: EARLIER_NAME.into(), value: self.job.target.name.clone() });
+        let CollectionName { database: db_name, name: collection_name } = replaced.clone();
+        let collection_id = described.collection_id;
+        let request =
+            pb::AlterCollectionRequest { db_name, collection_name, collection_id, properties, delete_keys: Vec::new() };
+        if let Err(failure) = milvus.alter_collection(request).await {
+            self.reporter.warn(format!("cannot mark {replaced} as replaced: {}", failure.line()));
+        }
+        release(milvus, replaced).await
+    }
+}

@@ -1,0 +1,257 @@
+//! `salvage`: recovers rows from Milvus's bucket after its metadata was lost.
+//!
+//! ```text
+//! list     list binlogs ─▶ header and footer of each ─▶ scan keys, timestamps and deletes ─▶ verdict on each segment
+//! restore  the same ─▶ check the schema ─▶ plan ─▶ create the collection ─▶ import complete segments in place, and
+//!          selected rows of others as rewritten binlogs ─▶ compare row counts and keys with the selection
+//! ```
+//!
+//! `eyrie_milvus::salvage` documents which results are certain and which are heuristic. The source bucket is never
+//! written to; rewritten binlogs go to `salvage-temp-…` in the storage of the target Milvus.
+
+mod file;
+mod file_footers;
+mod key_scan;
+mod restore_rows;
+mod source;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use async_recursion::async_recursion as boxed;
+use eyrie_milvus::ids::{SegmentId, SegmentPath};
+use eyrie_milvus::salvage::schema::{ObservedField, ObservedSchema};
+use eyrie_milvus::salvage::{KeyChecksum, PrimaryKey, Rows, SegmentOrder};
+use eyrie_object_storage::progress::Reporter;
+
+pub use self::file::read_schema;
+pub use self::restore_rows::{ImportMethod, RecoveryReport, SalvagePlan, Step, Wanted, plan, restore_collection};
+pub use self::source::Source;
+use crate::limits::KEY_SCAN_LEN_MAX;
+use crate::{Error, ErrorKind, Result};
+
+/// Partition id of deletes that apply to all partitions.
+const ALL_PARTITIONS: i64 = -1;
+
+/// Selects what to scan.
+#[derive(Debug, Clone, Default)]
+pub struct Pick {
+    /// Only this collection.
+    pub collection: Option<i64>,
+    /// Only rows of these segments; deletes of all segments apply.
+    pub segments: Option<BTreeSet<i64>>,
+    /// Field id of the primary key, if the user specified it.
+    pub key: Option<i64>,
+    /// Memory limit per pass in bytes; default [`KEY_SCAN_LEN_MAX`].
+    pub memory: Option<u64>,
+}
+
+/// What a bucket contains of one collection.
+#[derive(Debug, Clone)]
+pub struct FoundCollection {
+    /// Schema information from its binlogs.
+    pub seen: ObservedSchema,
+    /// Segments, ordered by path.
+    pub segments: Vec<FoundSegment>,
+    /// Unreadable delta logs: rows that they deleted may reappear.
+    pub bad_deletes: Vec<String>,
+    /// Number of objects with names that Milvus does not use.
+    pub foreign: u64,
+    memory: u64,
+    /// Scan results, needed to select rows later.
+    counted: Vec<Counted>,
+}
+
+/// A segment.
+#[derive(Debug, Clone)]
+pub struct FoundSegment {
+    /// Path of the segment.
+    pub path: SegmentPath,
+    /// Number of rows, including deleted ones.
+    pub rows: u64,
+    /// Number of live rows without duplicates.
+    pub alive: u64,
+    /// Number of live rows that are taken from this segment.
+    pub own: u64,
+    /// Number of deleted rows.
+    pub deleted: u64,
+    /// Number of duplicate rows within the segment.
+    pub doubles: u64,
+    /// Number of rows taken from this segment that no other segment has.
+    pub alone: u64,
+    /// Smallest and largest key.
+    pub keys: Option<(PrimaryKey, PrimaryKey)>,
+    /// Hybrid timestamps of the first and last row.
+    pub times: Option<(u64, u64)>,
+    /// Number of deletes.
+    pub deletes: u64,
+    /// Size of the binlogs in bytes.
+    pub len: u64,
+    /// Whether an index was built for it.
+    pub indexed: bool,
+    /// Verdict.
+    pub verdict: Verdict,
+    pub(crate) logs: Logs,
+}
+
+/// State of a segment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    /// All live rows are taken from it.
+    Live,
+    /// Some live rows are taken from these segments, the others from it.
+    Partly(Vec<SegmentId>),
+    /// All live rows are taken from these segments: it was compacted.
+    LeftBehind(Vec<SegmentId>),
+    /// All rows were deleted.
+    Emptied,
+    /// Contains only deletes.
+    Deletes,
+    /// Corrupt or incomplete, for these reasons.
+    Damaged(Vec<String>),
+    /// Not selected.
+    NotChosen,
+}
+
+impl Verdict {
+    /// Short name.
+    pub fn word(&self) -> &'static str {
+        match self {
+            Verdict::Live => "live",
+            Verdict::Partly(_) => "partly",
+            Verdict::LeftBehind(_) => "left behind",
+            Verdict::Emptied => "emptied",
+            Verdict::Deletes => "deletes",
+            Verdict::Damaged(_) => "DAMAGED",
+            Verdict::NotChosen => "not chosen",
+        }
+    }
+}
+
+/// Binlogs of one segment, with their lengths.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Logs {
+    /// Insert logs by field and id.
+    inserts: BTreeMap<i64, BTreeMap<i64, u64>>,
+    deltas: BTreeMap<i64, u64>,
+    /// Field types.
+    fields: BTreeMap<i64, ObservedField>,
+    /// Row counts: the nth binlog of every field has the same rows.
+    batches: Vec<u64>,
+}
+
+/// Segments of one partition in scan order, and which rows to take from each.
+#[derive(Debug, Clone)]
+struct Counted {
+    partition: i64,
+    segments: Vec<SegmentPath>,
+    slices: u64,
+    choice: SegmentOrder,
+}
+
+impl FoundCollection {
+    /// Number of live rows without duplicates.
+    pub fn rows(&self) -> u64 {
+        self.segments.iter().map(|segment| segment.own).sum()
+    }
+
+    /// Damaged segments, with the reasons.
+    pub fn damaged(&self) -> impl Iterator<Item = (&FoundSegment, &[String])> {
+        self.segments.iter().filter_map(|segment| match &segment.verdict {
+            Verdict::Damaged(why) => Some((segment, why.as_slice())),
+            _ => None,
+        })
+    }
+
+    fn segment(&self, path: &SegmentPath) -> Option<&FoundSegment> {
+        let at = self.segments.binary_search_by_key(path, |segment| segment.path).ok()?;
+        self.segments.get(at)
+    }
+
+    fn segment_mut(&mut self, path: &SegmentPath) -> Option<&mut FoundSegment> {
+        let at = self.segments.binary_search_by_key(path, |segment| segment.path).ok()?;
+        self.segments.get_mut(at)
+    }
+}
+
+/// Scans a bucket: the selected collection, or all that have binlogs.
+///
+///
+/// # Errors
+/// The storage failed, or rows are distributed in a way that compaction can't produce. Unreadable data is reported in
+/// [`FoundCollection`].
+#[boxed(?Send)]
+pub async fn look(source: &Source, pick: &Pick, reporter: &Reporter) -> Result<Vec<FoundCollection>> {
+    let collections = match pick.collection {
+        Some(collection) => vec![collection],
+        None => source.collections().await?,
+    };
+    let indexed = source.indexed().await?;
+    let mut all = Vec::new();
+    for collection in collections {
+        if let Some(mut found) = inspect_collection(source, collection, pick, reporter).await? {
+            for segment in &mut found.segments {
+                segment.indexed = indexed.contains(&(segment.path.partition.0, segment.path.segment.0));
+            }
+            all.push(found);
+        }
+    }
+    Ok(all)
+}
+
+async fn inspect_collection(
+    source: &Source,
+    collection: i64,
+    pick: &Pick,
+    reporter: &Reporter,
+) -> Result<Option<FoundCollection>> {
+    reporter.step(format!("collection {collection}: listing binlogs"));
+    let (logs, foreign) = source.logs(collection).await?;
+    if logs.is_empty() {
+        return Ok(None);
+    }
+    reporter.step(format!(
+        "collection {collection}: reading headers and footers of the binlogs of {} segments",
+        logs.len()
+    ));
+    let mut segments = file_footers::read(source, logs, reporter).await?;
+    let mut seen = file_footers::agree(collection, &mut segments);
+    seen.key = source.key_field(collection).await?;
+    let key = pick.key.or_else(|| seen.likely_key());
+    if let Some(key) = key {
+        reporter.step(format!("collection {collection}: reading keys, timestamps and deletes"));
+        key_scan::detect_generated_keys(source, key, &mut seen, &segments).await?;
+    }
+    let memory = pick.memory.unwrap_or(KEY_SCAN_LEN_MAX).max(1);
+    let mut found = FoundCollection { seen, segments, bad_deletes: Vec::new(), foreign, memory, counted: Vec::new() };
+    if let Some(chosen) = &pick.segments {
+        for segment in &mut found.segments {
+            let deletes_only = segment.verdict == Verdict::Deletes;
+            if !chosen.contains(&segment.path.segment.0) && !deletes_only {
+                segment.verdict = Verdict::NotChosen;
+            }
+        }
+    }
+    key_scan::count(source, key, &mut found, reporter).await?;
+    Ok(Some(found))
+}
+
+impl FoundSegment {
+    /// Whether its rows are scanned.
+    fn is_counted(&self) -> bool {
+        !self.logs.inserts.is_empty() && !matches!(self.verdict, Verdict::Damaged(_) | Verdict::NotChosen)
+    }
+}
+
+impl FoundCollection {
+    /// Selected rows of segments from which only a part is taken, and the checksum of all selected keys.
+    async fn taken(&mut self, source: &Source, key: i64) -> Result<(BTreeMap<SegmentPath, Rows>, KeyChecksum)> {
+        key_scan::taken(source, key, self).await
+    }
+}
+
+/// A requested collection has no rows.
+fn nothing(collection: i64, source: &Source) -> Error {
+    let what = format!("there are no binlogs of collection {collection} in {source}");
+    Error::new(ErrorKind::NotFound, what)
+        .advise("run salvage list to see the existing collections; check --bucket and --root-path")
+}

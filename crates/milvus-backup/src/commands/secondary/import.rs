@@ -1,0 +1,222 @@
+//! Imports rows and deletes: started by WAL messages, monitored over REST, then committed.
+//!
+//! ```text
+//! import message ─▶ Milvus: Pending … Uncommitted ─▶ commit message ─▶ Committing ─▶ Completed
+//! ```
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use eyrie_milvus::logical::meta::{ALL_PARTITIONS, CollectionBackup, SegmentBackup};
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::Run;
+use super::backup::Flushed;
+use super::ddl::{Import, Source};
+use super::stream::{Sent, unique_id};
+use crate::commands::restore::{Item, imported_rows, in_words, sum};
+use crate::limits::{IMPORT_SILENCE_MAX, MILVUS_POLL, SECONDARY_SEGMENTS_PER_IMPORT};
+use crate::{Error, ErrorKind, Result};
+
+/// Segments of one import.
+pub(super) struct Batch<'b> {
+    partition: i64,
+    /// Time limit for rows and deletes.
+    until: u64,
+    storage_version: i64,
+    /// Whether the segments contain only deletes.
+    deletes: bool,
+    pub(super) segments: Vec<&'b SegmentBackup>,
+}
+
+/// The imports of a collection, in steps that must run in order: rows and then, where Milvus can import L0 deletes,
+/// those of single partitions and those for all partitions.
+///
+///
+/// # Errors
+/// As [`Flushed::time`].
+pub(super) fn steps<'b>(
+    collection: &'b CollectionBackup,
+    flushed: &Flushed,
+    deletes_alone: bool,
+) -> Result<Vec<Vec<Batch<'b>>>> {
+    let in_partitions = || collection.partition_backups.iter().flat_map(|partition| &partition.segment_backups);
+    let rows = batches(collection, flushed, in_partitions().filter(|segment| !segment.is_l0))?;
+    if !deletes_alone {
+        return Ok(vec![rows]);
+    }
+    Ok(vec![
+        rows,
+        batches(collection, flushed, in_partitions().filter(|segment| segment.is_l0))?,
+        batches(collection, flushed, collection.l0_segments.iter())?,
+    ])
+}
+
+fn batches<'b>(
+    collection: &CollectionBackup,
+    flushed: &Flushed,
+    segments: impl Iterator<Item = &'b SegmentBackup>,
+) -> Result<Vec<Batch<'b>>> {
+    let mut alike: BTreeMap<(i64, u64, i64), Vec<&SegmentBackup>> = BTreeMap::new();
+    for segment in segments {
+        let partition = if segment.partition_id < 0 { ALL_PARTITIONS } else { segment.partition_id };
+        let key = (partition, flushed.time(collection, segment)?, segment.storage_version);
+        alike.entry(key).or_default().push(segment);
+    }
+    let batches = alike.iter().flat_map(|((partition, until, storage_version), segments)| {
+        segments.chunks(SECONDARY_SEGMENTS_PER_IMPORT).map(|segments| Batch {
+            partition: *partition,
+            until: *until,
+            storage_version: *storage_version,
+            deletes: segments.iter().any(|segment| segment.is_l0),
+            segments: segments.to_vec(),
+        })
+    });
+    Ok(batches.collect())
+}
+
+impl Batch<'_> {
+    fn options(&self) -> BTreeMap<String, String> {
+        let kind = if self.deletes { "l0_import" } else { "backup" };
+        let options = [
+            (kind, "true".to_owned()),
+            ("auto_commit", "false".to_owned()),
+            ("skip_disk_quota_check", "true".to_owned()),
+            ("end_ts", self.until.to_string()),
+            ("storage_version", self.storage_version.to_string()),
+        ];
+        options.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+    }
+
+    fn bytes(&self) -> u64 {
+        self.segments.iter().map(|segment| u64::try_from(segment.size).unwrap_or_default()).sum()
+    }
+}
+
+/// State of an import in Milvus.
+enum State {
+    /// Milvus has no such import, not yet or no longer.
+    Unknown,
+    /// In progress, with a value that changes as it progresses.
+    Working(String),
+    /// Complete but invisible until the commit.
+    Uncommitted,
+    /// Committed, with this number of rows.
+    Completed(u64),
+}
+
+impl Run<'_> {
+    /// Imports a batch; returns the number of imported rows.
+    pub(super) async fn import(&self, source: &Source<'_>, item: &Item, batch: &Batch<'_>) -> Result<u64> {
+        let expected = match batch.deletes {
+            true => 0..=0,
+            false => self.expected(item, batch).await?,
+        };
+        let _turn = self.imports.acquire().await;
+        let mut files = Vec::new();
+        for segment in &batch.segments {
+            files.push(self.segments.folders(item, segment).await?);
+        }
+        let job = unique_id() as i64;
+        let import = Import { job, partition: batch.partition, options: batch.options(), files };
+        let sent = self.stream.send(|tick| source.import(tick, &import))?;
+        let rows = self.finish(source, item, job, &sent).await?;
+        if !batch.deletes && !expected.contains(&rows) {
+            let wanted = in_words(&expected);
+            let what = format!("Milvus imported {rows} rows instead of {wanted} in import {job} of {}", item.target);
+            let next = "check that Milvus can read the backup storage, and verify the backup";
+            return Err(Error::new(ErrorKind::Damaged, what).advise(next));
+        }
+        self.reporter.done(batch.segments.len() as u64, batch.bytes());
+        Ok(if batch.deletes { 0 } else { rows })
+    }
+
+    async fn expected(&self, item: &Item, batch: &Batch<'_>) -> Result<RangeInclusive<u64>> {
+        let mut rows = Vec::new();
+        for segment in &batch.segments {
+            rows.push(self.segments.rows(item, segment).await?);
+        }
+        Ok(sum(rows.into_iter()))
+    }
+
+    /// Waits for an import, commits it and waits for the commit; returns the number of imported rows.
+    async fn finish(&self, source: &Source<'_>, item: &Item, job: i64, sent: &Sent) -> Result<u64> {
+        let (mut last, mut since) = (String::new(), Instant::now());
+        let (mut unknown_since, mut committed) = (None, None);
+        loop {
+            let confirmed = self.stream.has_confirmed(committed.as_ref().unwrap_or(sent))?;
+            let state = match self.state(item, job).await {
+                Ok(state) => state,
+                // Milvus may be restarting: the import continues afterwards.
+                Err(failure) if failure.kind == ErrorKind::Unavailable => State::Working(failure.line()),
+                Err(failure) => return Err(failure),
+            };
+            if !matches!(state, State::Unknown) {
+                unknown_since = None;
+            }
+            let progress = match state {
+                State::Completed(rows) => return Ok(rows),
+                State::Uncommitted if committed.is_none() => {
+                    committed = Some(self.stream.send(|_| Ok(source.commit_import(job)))?);
+                    "committed".to_owned()
+                }
+                State::Uncommitted => "waiting for the commit".to_owned(),
+                State::Working(progress) => progress,
+                State::Unknown => {
+                    // Milvus knows the import once it has applied the message, so time without a confirmation does not
+                    // count.
+                    let unknown = unknown_since.filter(|_| confirmed).unwrap_or_else(Instant::now);
+                    unknown_since = Some(unknown);
+                    if unknown.elapsed() >= self.options.applied() {
+                        return Err(self.lost(item, job));
+                    }
+                    "unknown".to_owned()
+                }
+            };
+            if progress != last {
+                (last, since) = (progress, Instant::now());
+            }
+            if since.elapsed() > IMPORT_SILENCE_MAX {
+                let what = format!("import {job} of {} is not making progress ({last})", item.target);
+                return Err(Error::new(ErrorKind::Unavailable, what).advise("check Milvus's data nodes"));
+            }
+            tokio::time::sleep(MILVUS_POLL).await;
+        }
+    }
+
+    async fn state(&self, item: &Item, job: i64) -> Result<State> {
+        let is_unknown = |why: &str| why.contains("import job does not exist");
+        let data: Value = match self.segments.job(item, job).await {
+            Ok(data) => data,
+            Err(failure) if is_unknown(&failure.what) => return Ok(State::Unknown),
+            Err(failure) => return Err(failure),
+        };
+        let state = data["state"].as_str().unwrap_or_default();
+        Ok(match state {
+            "" => State::Unknown,
+            "Uncommitted" => State::Uncommitted,
+            "Completed" => State::Completed(imported_rows(&data)),
+            "Failed" => {
+                let reason = data["reason"].as_str().unwrap_or("no reason given");
+                if is_unknown(reason) {
+                    return Ok(State::Unknown);
+                }
+                let what = format!("Milvus failed to import into {}: {reason}", item.target);
+                return Err(Error::new(ErrorKind::Refused, what));
+            }
+            _ => State::Working(format!("{state} {} %", data["progress"])),
+        })
+    }
+
+    fn lost(&self, item: &Item, job: i64) -> Error {
+        let what = format!(
+            "Milvus confirmed import {job} of {}, but has no record of it: either it never started, or its record \
+             expired",
+            item.target
+        );
+        let next = "search Milvus's log for the import's number, and raise dataCoord.import.taskRetention if it is \
+                    below 10800";
+        Error::new(ErrorKind::Refused, what).advise(next)
+    }
+}

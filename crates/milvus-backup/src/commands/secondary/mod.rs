@@ -1,0 +1,362 @@
+//! `restore secondary`: fills a new standby cluster from a backup, so that replication can resume from there.
+//!
+//! ```text
+//! check backup and target ─▶ replicate stream: databases ─▶ collections with the same ids, indexes, aliases ─▶ imports
+//!                         ─▶ load ─▶ users and roles ─▶ the source's FlushAll messages ─▶ all confirmed, rows counted
+//! ```
+//!
+//! A secondary accepts changes only from its source, so all messages are written as the source would have written them.
+//! The final FlushAll messages have the source's timestamps and message ids, and regular replication resumes after
+//! them.
+
+mod backup;
+mod ddl;
+mod import;
+mod message;
+mod stream;
+mod target;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use eyrie_api::milvus as pb;
+use eyrie_milvus::logical::is_load_wanted;
+use eyrie_milvus::logical::meta::{BackupInfo, DatabaseBackup};
+use eyrie_milvus::logical::{BackupName, CollectionName};
+use eyrie_object_storage::progress::Reporter;
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, TryStreamExt};
+use tokio::sync::Semaphore;
+
+use self::backup::Flushed;
+use self::ddl::Source;
+use self::stream::ReplicateStream;
+use self::target::{NEW_TARGET, applied};
+use super::restore::{ImportSource, Item, plan as restore_plan};
+use crate::client::milvus::Milvus;
+use crate::client::rbac;
+use crate::client::schema;
+use crate::clients::Clients;
+use crate::config::Settings;
+use crate::limits::{IMPORTS_WAITING, SECONDARY_TIMEOUT};
+use crate::{Error, ErrorKind, Result};
+
+/// Options of the restore.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// Id of the cluster that the backup was taken from.
+    pub source: String,
+    /// Id of the cluster to fill.
+    pub target: String,
+    /// How long to wait for the target's replicate configuration.
+    pub max_wait: Duration,
+}
+
+impl Options {
+    /// Creates options with the default timeout.
+    ///
+    ///
+    /// # Errors
+    /// An id is empty, or both are equal.
+    pub fn new(source: &str, target: &str) -> Result<Options> {
+        if source.is_empty() || target.is_empty() || source == target {
+            let what = "the source and the target need different cluster ids";
+            return Err(
+                Error::new(ErrorKind::Request, what).advise("use the cluster ids from the replicate configuration")
+            );
+        }
+        Ok(Options { source: source.to_owned(), target: target.to_owned(), max_wait: SECONDARY_TIMEOUT })
+    }
+
+    /// How long Milvus may take to apply confirmed messages.
+    fn applied(&self) -> Duration {
+        self.max_wait * 4
+    }
+}
+
+/// The planned restore.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StandbyPlan {
+    /// Databases to create.
+    pub databases: Vec<String>,
+    /// Collections to create and fill.
+    pub collections: Vec<Planned>,
+    /// Number of users in the backup; `None` if it was taken without them.
+    pub users: Option<usize>,
+    /// Warnings for the user.
+    pub warnings: Vec<String>,
+}
+
+/// A planned collection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Planned {
+    /// Name.
+    pub name: CollectionName,
+    /// Id, the same in source and target.
+    pub id: i64,
+    /// Number of rows, including deleted ones.
+    pub rows: i64,
+    /// Size of the binlogs in bytes.
+    pub bytes: i64,
+    /// Number of segments.
+    pub segments: usize,
+    /// Number of indexes.
+    pub indexes: usize,
+    /// Whether it is loaded afterwards.
+    pub load: bool,
+}
+
+/// Result of a restore.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Filled {
+    /// All collections, with Milvus's row counts.
+    pub collections: Vec<(CollectionName, u64)>,
+}
+
+/// Plans [`restore`]: checks backup and target without changing anything.
+///
+///
+/// # Errors
+/// The errors of [`restore`] that can be detected in advance.
+#[boxed]
+pub async fn plan(clients: &Clients, name: &BackupName, options: &Options) -> Result<StandbyPlan> {
+    let backup = clients.store.read(name).await?;
+    let flushed = backup::check(&backup)?;
+    target::check(&clients.milvus, &backup.info, options).await?;
+    let databases = missing_databases(&clients.milvus, &backup.info).await?;
+    Ok(StandbyPlan {
+        databases: databases.into_iter().map(|database| database.db_name.clone()).collect(),
+        collections: items(&backup.info, &flushed)?.iter().map(planned).collect(),
+        users: backup.info.rbac_meta.as_ref().map(|rbac| rbac.users.len()),
+        warnings: warnings(&backup.info),
+    })
+}
+
+/// Fills a new secondary. `stop` cancels the restore.
+///
+///
+/// # Errors
+/// Backup or target are unsuitable and nothing was changed, or the restore failed later and the target is unusable.
+pub async fn restore(
+    clients: &Clients,
+    settings: &Settings,
+    name: &BackupName,
+    options: &Options,
+    reporter: &Reporter,
+    stop: impl Future<Output = ()> + Send,
+) -> Result<Filled> {
+    restore_until(clients, settings, name, options, reporter, &mut stop.boxed()).await
+}
+
+#[boxed(?Send)]
+async fn restore_until(
+    clients: &Clients,
+    settings: &Settings,
+    name: &BackupName,
+    options: &Options,
+    reporter: &Reporter,
+    stop: &mut BoxFuture<'_, ()>,
+) -> Result<Filled> {
+    let backup = clients.store.read(name).await?;
+    let flushed = backup::check(&backup)?;
+    reporter.step("checking the target");
+    let channels = target::check(&clients.milvus, &backup.info, options).await?;
+    warnings(&backup.info).into_iter().for_each(|warning| reporter.warn(warning));
+    let items = items(&backup.info, &flushed)?;
+    reporter.step("checking that all binlogs of the backup exist");
+    let segments = ImportSource::new(clients, settings, name, &backup, &items, reporter).await?;
+    for item in &items {
+        reporter
+            .found(item.collection.segments().count() as u64, u64::try_from(item.collection.size).unwrap_or_default());
+    }
+    let run = Run {
+        milvus: &clients.milvus,
+        stream: ReplicateStream::open(&clients.milvus, &options.source, &channels, flushed.wal, reporter),
+        segments,
+        info: &backup.info,
+        flushed: &flushed,
+        options,
+        imports: Arc::new(Semaphore::new(settings.concurrency.import_jobs)),
+        collections_at_once: settings.concurrency.restore_collections,
+        reporter,
+    };
+    let filled = tokio::select! {
+        filled = run.fill(&items) => filled,
+        () = stop => {
+            let what = "the restore was stopped before it was complete";
+            Err(Error::new(ErrorKind::Refused, what).advise(NEW_TARGET))
+        }
+    };
+    // Nothing more is sent from here on.
+    let Run { stream, segments, .. } = run;
+    let begun = stream.has_begun();
+    drop(stream);
+    let cleaned = segments.clean(&items).await;
+    let filled = filled.map_err(|error| match !begun || error.next_step() == NEW_TARGET {
+        true => error,
+        false => {
+            let next = format!("{}; then {NEW_TARGET}", error.next_step());
+            error.advise(next)
+        }
+    })?;
+    if let Err(failure) = cleaned {
+        reporter.warn(format!("cannot delete the temporary copies in Milvus's storage: {}", failure.line()));
+    }
+    Ok(filled)
+}
+
+/// State shared by all collections of a run.
+struct Run<'r> {
+    milvus: &'r Milvus,
+    stream: ReplicateStream,
+    /// Binlogs that Milvus can read.
+    segments: ImportSource<'r>,
+    info: &'r BackupInfo,
+    flushed: &'r Flushed,
+    options: &'r Options,
+    imports: Arc<Semaphore>,
+    collections_at_once: usize,
+    reporter: &'r Reporter,
+}
+
+impl Run<'_> {
+    async fn fill(&self, items: &[Item]) -> Result<Filled> {
+        self.databases().await?;
+        let all = futures::stream::iter(0..items.len()).map(|n| async move {
+            let item = &items[n];
+            let rows = self.collection(item).await;
+            rows.map_err(|failure| failure.context(&item.target))
+        });
+        let rows: Vec<u64> = all.buffered(self.collections_at_once).try_collect().await?;
+        self.users().await?;
+        self.reporter.step("waiting until Milvus has confirmed all messages");
+        self.stream.forward(self.flushed.messages.clone())?;
+        self.stream.confirmed().await?;
+        let mut filled = Filled::default();
+        for (item, imported) in items.iter().zip(rows) {
+            let counted = self.counted(item, imported).await;
+            filled.collections.push((item.target.clone(), counted?));
+        }
+        Ok(filled)
+    }
+
+    /// Creates the databases and waits until they exist, since collections need them.
+    async fn databases(&self) -> Result<()> {
+        let missing = missing_databases(self.milvus, self.info).await?;
+        for database in &missing {
+            self.reporter.step(format!("creating the database {}", database.db_name));
+            self.stream.send(|_| Ok(ddl::create_database(&self.info.control_channel_name, database)))?;
+        }
+        if missing.is_empty() {
+            return Ok(());
+        }
+        self.stream.confirmed().await?;
+        applied(self.options.applied(), "new databases", async || {
+            Ok(missing_databases(self.milvus, self.info).await?.is_empty().then_some(()))
+        })
+        .await
+    }
+
+    /// Creates and fills one collection; returns the number of imported rows.
+    async fn collection(&self, item: &Item) -> Result<u64> {
+        let collection = &item.collection;
+        let source = Source {
+            control: &self.info.control_channel_name,
+            database_id: backup::database_id(self.info, collection),
+            collection,
+        };
+        self.reporter.step(format!("{}: creating the collection", item.target));
+        let sent = self.stream.send(|tick| source.create(tick))?;
+        self.stream.arrived(&sent).await?;
+        applied(self.options.applied(), "the new collection", async || self.is_there(item).await).await?;
+        for index in &collection.index_infos {
+            self.stream.send(|_| Ok(source.create_index(index)))?;
+        }
+        for alias in &collection.aliases {
+            self.stream.send(|_| Ok(source.create_alias(alias)))?;
+        }
+        self.reporter.step(format!("{}: importing", item.target));
+        let mut rows = 0;
+        for batches in &import::steps(collection, self.flushed, self.segments.takes_deletes_alone())? {
+            let imports = futures::stream::iter(0..batches.len()).map(|n| self.import(&source, item, &batches[n]));
+            rows += imports
+                .buffer_unordered(IMPORTS_WAITING)
+                .try_fold(0, |sum, rows| async move { Ok(sum + rows) })
+                .await?;
+        }
+        if rows == 0 && collection.rows() > 0 {
+            let what = format!("Milvus imported none of the {} rows in the backup", collection.rows());
+            return Err(Error::new(ErrorKind::Damaged, what).advise("check that Milvus can read the backup storage"));
+        }
+        if is_load_wanted(&collection.load_state) {
+            self.stream.send(|_| Ok(source.load()))?;
+        }
+        Ok(rows)
+    }
+
+    /// Whether the collection exists with the expected id.
+    async fn is_there(&self, item: &Item) -> Result<Option<()>> {
+        match self.milvus.collection(&item.target).await {
+            Ok(found) if found.collection_id == item.collection.collection_id => Ok(Some(())),
+            Ok(found) => {
+                let (id, wanted) = (found.collection_id, item.collection.collection_id);
+                Err(Error::new(ErrorKind::Refused, format!("the collection has the id {id} instead of {wanted}"))
+                    .advise(NEW_TARGET))
+            }
+            Err(failure) if failure.kind == ErrorKind::NotFound => Ok(None),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Adds missing users, roles and grants.
+    async fn users(&self) -> Result<()> {
+        let Some(wanted) = &self.info.rbac_meta else { return Ok(()) };
+        self.reporter.step("restoring users and roles");
+        let there = self.milvus.backup_rbac(pb::BackupRbacRequest {}).await?.rbac_meta;
+        let missing = rbac::missing(wanted, &there.map(schema::rbac).unwrap_or_default());
+        self.stream.send(|_| Ok(ddl::restore_rbac(&self.info.control_channel_name, &missing)))?;
+        Ok(())
+    }
+
+    /// Waits until Milvus's row count matches the imported rows.
+    async fn counted(&self, item: &Item, imported: u64) -> Result<u64> {
+        let what = format!("{imported} rows of {}", item.target);
+        applied(self.options.applied(), &what, async || {
+            self.is_there(item).await?;
+            self.segments.counted(item, imported).await
+        })
+        .await
+    }
+}
+
+/// All collections of a backup under their own names, limited to rows before the flush.
+fn items(info: &BackupInfo, flushed: &Flushed) -> Result<Vec<Item>> {
+    // Including users makes a backup without collections valid.
+    let options = restore_plan::Options { rbac: true, ..restore_plan::Options::default() };
+    let mut items = restore_plan::items(info, &options)?;
+    items.iter_mut().for_each(|item| item.ends = flushed.ends(&item.collection));
+    Ok(items)
+}
+
+async fn missing_databases<'b>(milvus: &Milvus, info: &'b BackupInfo) -> Result<Vec<&'b DatabaseBackup>> {
+    let there = milvus.list_databases(pb::ListDatabasesRequest {}).await?.db_names;
+    Ok(info.database_backups.iter().filter(|database| !there.contains(&database.db_name)).collect())
+}
+
+fn planned(item: &Item) -> Planned {
+    Planned {
+        name: item.target.clone(),
+        id: item.collection.collection_id,
+        rows: item.collection.rows(),
+        bytes: item.collection.size,
+        segments: item.collection.segments().count(),
+        indexes: item.collection.index_infos.len(),
+        load: is_load_wanted(&item.collection.load_state),
+    }
+}
+
+fn warnings(info: &BackupInfo) -> Vec<String> {
+    let none = "the backup has no users and roles, so none are restored (create --rbac includes them)";
+    info.rbac_meta.is_none().then(|| none.to_owned()).into_iter().collect()
+}

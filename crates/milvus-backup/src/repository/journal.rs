@@ -1,0 +1,364 @@
+//! Journal of a restore, stored with the backup, so that an interrupted restore can be resumed.
+//!
+//! ```text
+//! <name>/eyrie/restores/<target>/collection.json   the collection being filled; finally its number of rows
+//!                               /working.json      lock of the active restore
+//!                               /aliases.json      aliases of the collection that was dropped for it
+//!                               /<segment>.json    written before the import; then with its task; then with its rows
+//! ```
+//!
+//! Each segment is imported once: completed imports are skipped, running ones are awaited. If it is unknown whether
+//! Milvus received an import, the restore stops with an error. The journal is deleted when the complete restore has
+//! finished.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use eyrie_milvus::logical::CollectionName;
+use eyrie_object_storage as storage;
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::progress::Reporter;
+use eyrie_object_storage::time::TimeMs;
+use futures::{StreamExt, TryStreamExt};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use sha2::Digest;
+
+use crate::limits::META_LEN_MAX;
+use crate::repository::checksums::hex;
+use crate::repository::lock::{LockGuard, LockRecord, Unclaimed};
+use crate::{Error, ErrorKind, Result};
+
+/// Folder of all journals, relative to the backup folder.
+pub(crate) const FOLDER: &str = "eyrie/restores";
+const HEAD: &str = "collection.json";
+const ALIASES: &str = "aliases.json";
+const WORKING: &str = "working.json";
+
+/// Journal entry of a collection.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Head {
+    /// Host and port of Milvus.
+    pub(crate) milvus: String,
+    /// Name of the collection in Milvus.
+    pub(crate) target: String,
+    /// Collection id; 0 until Milvus has created it.
+    pub(crate) collection_id: i64,
+    /// Number of rows before the restore.
+    pub(crate) before: u64,
+    /// Folder of temporary copies in Milvus's storage, if Milvus can't read the backup in place.
+    pub(crate) temporary: String,
+    pub(crate) began_ms: u64,
+    /// Requested steps, to detect a restore that needs others.
+    #[serde(default)]
+    pub(crate) wanted: String,
+    /// Number of rows, once the collection is complete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) rows: Option<u64>,
+    /// An error that resuming can't fix.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) wrong: Option<String>,
+}
+
+/// Journal entry of an import of one or more segments.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SubmittedImport {
+    /// Milvus's task id; `None` if it is unknown whether the import was started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) task: Option<String>,
+    /// Number of imported rows, once completed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) rows: Option<u64>,
+    /// The other segments of the same import.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) with: Vec<i64>,
+}
+
+/// Journal of one collection in one Milvus.
+pub(crate) struct Journal {
+    bucket: Bucket,
+    head: Mutex<Option<Head>>,
+    segments: Mutex<BTreeMap<i64, SubmittedImport>>,
+    /// Aliases of the replaced collection. They outlast [`Journal::clear`]: Milvus no longer knows them.
+    aliases: Mutex<BTreeSet<String>>,
+    /// The backup storage is read-only: no journal is written.
+    silent: AtomicBool,
+}
+
+impl Journal {
+    /// Reads the journal of a restore to `target` in the Milvus at `milvus`, if it is in `known`.
+    ///
+    ///
+    /// # Errors
+    /// The storage failed.
+    pub(crate) async fn read(
+        folder: &Bucket,
+        known: &BTreeSet<String>,
+        milvus: &str,
+        target: &CollectionName,
+    ) -> Result<Journal> {
+        let word = hex(&sha2::Sha256::digest(format!("{milvus} {target}").as_bytes())[..8]);
+        let bucket = folder.below(&format!("{FOLDER}/{word}"))?;
+        let head: Option<Head> = if known.contains(&word) { read(&bucket, HEAD).await? } else { None };
+        let mut segments = BTreeMap::new();
+        if head.is_some() {
+            let keys: Vec<_> = bucket.list("").try_collect().await?;
+            let ids = keys.into_iter().filter_map(|entry| entry.key.strip_suffix(".json")?.parse::<i64>().ok());
+            let found = futures::stream::iter(ids).map(|id| {
+                let bucket = &bucket;
+                async move {
+                    let handed: SubmittedImport = read(bucket, &key(id)).await?.unwrap_or_default();
+                    Ok::<_, storage::Error>((id, handed))
+                }
+            });
+            segments = found.buffer_unordered(bucket.parallel()).try_collect().await?;
+        }
+        let aliases = if known.contains(&word) { read(&bucket, ALIASES).await? } else { None };
+        let aliases = Mutex::new(aliases.unwrap_or_default());
+        let (head, segments) = (Mutex::new(head), Mutex::new(segments));
+        Ok(Journal { bucket, head, segments, aliases, silent: AtomicBool::new(false) })
+    }
+
+    /// A journal that is not stored, for rows that are not part of a backup.
+    pub(crate) fn of_nothing(bucket: &Bucket) -> Journal {
+        let (head, segments) = (Mutex::default(), Mutex::default());
+        Journal { bucket: bucket.clone(), head, segments, aliases: Mutex::default(), silent: AtomicBool::new(true) }
+    }
+
+    /// Locks the collection for this run. Returns `None` if the backup storage is read-only.
+    ///
+    ///
+    /// # Errors
+    /// Another restore holds the lock, or the storage failed.
+    pub(crate) async fn claim(&self, target: &CollectionName, reporter: &Reporter) -> Result<Option<LockGuard>> {
+        let busy = |writer: &str| {
+            let what = format!("{target} is being restored by {writer}");
+            Error::new(ErrorKind::Exists, what)
+        };
+        match LockGuard::take(&self.bucket, WORKING, busy).await {
+            Ok(claim) => Ok(Some(claim)),
+            Err(Unclaimed::Store(error)) if error.kind == storage::ErrorKind::Denied => {
+                reporter.warn(format!(
+                    "cannot write to {}: if this restore is interrupted, it cannot be resumed and starts from the \
+                     beginning",
+                    self.bucket
+                ));
+                self.silent.store(true, Ordering::Relaxed);
+                Ok(None)
+            }
+            Err(why) => Err(why.into()),
+        }
+    }
+
+    /// The active restore of this collection, if any.
+    pub(crate) async fn worker(&self) -> Result<Option<String>> {
+        if self.head().is_none() {
+            return Ok(None);
+        }
+        let working = LockRecord::at(&self.bucket, WORKING).await?;
+        Ok(working.filter(LockRecord::is_alive).map(|working| working.writer))
+    }
+
+    /// The collection's entry.
+    pub(crate) fn head(&self) -> Option<Head> {
+        lock(&self.head).clone()
+    }
+
+    /// The entry of a segment's import.
+    pub(crate) fn segment(&self, id: i64) -> Option<SubmittedImport> {
+        let segments = lock(&self.segments);
+        segments.get(&id).or_else(|| segments.values().find(|handed| handed.with.contains(&id))).cloned()
+    }
+
+    /// All imports, by first segment id.
+    pub(crate) fn segments(&self) -> BTreeMap<i64, SubmittedImport> {
+        lock(&self.segments).clone()
+    }
+
+    /// The aliases of the collections that this restore has replaced, until the new one has them.
+    pub(crate) fn aliases(&self) -> BTreeSet<String> {
+        lock(&self.aliases).clone()
+    }
+
+    /// Replaces the recorded aliases.
+    pub(crate) async fn record_aliases(&self, aliases: BTreeSet<String>) -> Result<()> {
+        if aliases == self.aliases() {
+            return Ok(());
+        }
+        if !aliases.is_empty() {
+            self.write(ALIASES, &aliases).await?;
+        } else if !self.silent.load(Ordering::Relaxed) {
+            self.bucket.delete(ALIASES).await?;
+        }
+        *lock(&self.aliases) = aliases;
+        Ok(())
+    }
+
+    /// Records the collection, before it is created.
+    pub(crate) async fn begin(&self, head: Head) -> Result<()> {
+        self.write(HEAD, &head).await?;
+        *lock(&self.head) = Some(head);
+        Ok(())
+    }
+
+    /// Updates the collection's entry.
+    pub(crate) async fn change(&self, change: impl FnOnce(&mut Head)) -> Result<()> {
+        let Some(mut head) = self.head() else { return Ok(()) };
+        change(&mut head);
+        self.begin(head).await
+    }
+
+    /// Records the state of an import, under its first segment id.
+    pub(crate) async fn hand(&self, segments: &[i64], task: Option<&str>, rows: Option<u64>) -> Result<()> {
+        let Some((first, with)) = segments.split_first() else { return Ok(()) };
+        let handed = SubmittedImport { task: task.map(str::to_owned), rows, with: with.to_vec() };
+        self.write(&key(*first), &handed).await?;
+        lock(&self.segments).insert(*first, handed);
+        Ok(())
+    }
+
+    /// Removes the entry of a rejected import, so that it can be repeated.
+    pub(crate) async fn take_back(&self, segments: &[i64]) -> Result<()> {
+        let Some(id) = segments.first().copied() else { return Ok(()) };
+        if !self.silent.load(Ordering::Relaxed) {
+            self.bucket.delete(&key(id)).await?;
+        }
+        lock(&self.segments).remove(&id);
+        Ok(())
+    }
+
+    /// Deletes all entries but not the lock and the aliases, to start again.
+    pub(crate) async fn clear(&self) -> Result<()> {
+        *lock(&self.head) = None;
+        lock(&self.segments).clear();
+        if self.silent.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        // Delete the collection's entry last: leftover segment entries without it would be attributed to the next
+        // restore.
+        let entries: Vec<_> = self.bucket.list("").try_collect().await?;
+        for entry in entries.iter().filter(|entry| !is_claim(&entry.key) && entry.key != HEAD && entry.key != ALIASES) {
+            self.bucket.delete(&entry.key).await?;
+        }
+        Ok(self.bucket.delete(HEAD).await?)
+    }
+
+    /// Deletes the journal, including the lock. Aliases that no collection has got yet stay for the next run.
+    pub(crate) async fn forget(&self) -> Result<()> {
+        self.clear().await?;
+        if self.silent.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let entries: Vec<_> = self.bucket.list("").try_collect().await?;
+        for entry in entries.iter().filter(|entry| is_claim(&entry.key)) {
+            self.bucket.delete(&entry.key).await?;
+        }
+        Ok(())
+    }
+
+    async fn write<T: Serialize>(&self, key: &str, what: &T) -> Result<()> {
+        if self.silent.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        Ok(self.bucket.put(key, serde_json::to_vec(what).unwrap_or_default()).await?)
+    }
+}
+
+/// Folder names of all journals of a backup.
+///
+///
+/// # Errors
+/// The storage failed.
+pub(crate) async fn known(folder: &Bucket) -> Result<BTreeSet<String>> {
+    match folder.below(FOLDER)?.folders().await {
+        Ok(words) => Ok(words.into_iter().collect()),
+        Err(error) if error.is_not_found() => Ok(BTreeSet::new()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// A collection of an unfinished restore.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unfinished {
+    /// Name of the collection in Milvus.
+    pub target: String,
+    /// Host and port of Milvus.
+    pub milvus: String,
+    /// The active restore, if any.
+    pub worker: Option<String>,
+    /// Number of rows, if this collection is complete and others of the same restore are not.
+    pub rows: Option<u64>,
+}
+
+/// Lists the unfinished restores of a backup.
+///
+///
+/// # Errors
+/// The storage failed.
+pub(crate) async fn unfinished(folder: &Bucket) -> Result<Vec<Unfinished>> {
+    let mut found = Vec::new();
+    for word in known(folder).await? {
+        let bucket = folder.below(&format!("{FOLDER}/{word}"))?;
+        let Some(head) = read::<Head>(&bucket, HEAD).await? else { continue };
+        let working = LockRecord::at(&bucket, WORKING).await?;
+        let worker = working.filter(LockRecord::is_alive).map(|working| working.writer);
+        found.push(Unfinished { target: head.target, milvus: head.milvus, worker, rows: head.rows });
+    }
+    Ok(found)
+}
+
+/// Deletes all journals of a backup.
+///
+///
+/// # Errors
+/// The storage failed.
+pub(crate) async fn forget_all(folder: &Bucket) -> Result<()> {
+    for word in known(folder).await? {
+        let bucket = folder.below(&format!("{FOLDER}/{word}"))?;
+        let entries: Vec<_> = bucket.list("").try_collect().await?;
+        for entry in entries {
+            bucket.delete(&entry.key).await?;
+        }
+    }
+    Ok(())
+}
+
+impl Head {
+    /// The first entry of a journal.
+    pub(crate) fn new(milvus: &str, target: &CollectionName, temporary: String, wanted: String) -> Head {
+        Head {
+            milvus: milvus.to_owned(),
+            target: target.to_string(),
+            collection_id: 0,
+            before: 0,
+            temporary,
+            began_ms: TimeMs::now().0,
+            wanted,
+            rows: None,
+            wrong: None,
+        }
+    }
+}
+
+/// Reads an entry. Unreadable ones count as missing: the restore then reports the existing collection.
+async fn read<T: DeserializeOwned>(bucket: &Bucket, key: &str) -> storage::Result<Option<T>> {
+    match bucket.read_max(key, META_LEN_MAX).await {
+        Ok(bytes) => Ok(serde_json::from_slice(&bytes).ok()),
+        Err(error) if error.is_not_found() => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Whether an object belongs to the lock.
+fn is_claim(key: &str) -> bool {
+    key.starts_with("working")
+}
+
+fn key(segment: i64) -> String {
+    format!("{segment}.json")
+}
+
+fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
+    of.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,11 @@
+//! The files of logical backups in their bucket.
+
+pub(crate) mod checksums;
+pub(crate) mod compression;
+pub(crate) mod exported;
+pub(crate) mod external;
+pub(crate) mod journal;
+pub(crate) mod lock;
+pub mod object_roots;
+pub(crate) mod sealing;
+pub mod store;
