@@ -8,8 +8,8 @@ use eyrie_archive::{PointInTime, RestoreRequest, Scope};
 use eyrie_backup::objects::read_index;
 use eyrie_backup::repository::archive_reader;
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
 use eyrie_object_storage::crypto::Identities;
+use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use futures::StreamExt;
 
 use crate::common;

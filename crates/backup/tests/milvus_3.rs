@@ -10,10 +10,10 @@ use eyrie_backup::capture::snapshot::{BackupJob, MilvusBucket};
 use eyrie_backup::repository::catalog;
 use eyrie_backup::restore::{Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, prepare};
 use eyrie_milvus::proto::{Binlog, FieldBinlog, SegmentInfo, SnapshotInfo};
-use eyrie_object_storage::bucket::faults::FaultInjector;
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_object_storage::testing::faults::FaultInjector;
 use futures::TryStreamExt;
 use prost::Message;
 

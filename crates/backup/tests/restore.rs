@@ -14,10 +14,10 @@ use eyrie_backup::repository::catalog::OpenOptions;
 use eyrie_backup::restore::{Changes, Digester, MetadataTarget, ObjectMode, ObjectsTarget, Request, prepare};
 use eyrie_backup::{Error, ErrorKind};
 use eyrie_object_storage as storage;
-use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use futures::{StreamExt, TryStreamExt};
 use tokio::sync::oneshot;
 

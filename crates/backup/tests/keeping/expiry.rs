@@ -13,8 +13,8 @@ use eyrie_backup::maintenance::expire::{self, ExpiryResult, delete, expire, prep
 use eyrie_backup::maintenance::verify::{CheckDepth, Options, verify};
 use eyrie_backup::progress::Reporter;
 use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
-use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
 use eyrie_object_storage::bucket::{Action, Bucket, BucketConfig, BucketUrl};
+use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 
 use super::sample::{HOUR, Sample, contents, copy_of, now, stored_full};
 

@@ -14,8 +14,8 @@ use eyrie_backup::objects::{read_index, rebuild, repair};
 use eyrie_backup::progress::Reporter;
 use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
+use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 
 use super::sample::{HOUR, Sample, contents, copy_of};
 

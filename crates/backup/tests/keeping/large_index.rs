@@ -11,8 +11,8 @@ use eyrie_backup::objects::{IndexReads, Mirror, read_index, rebuild};
 use eyrie_backup::progress::Reporter;
 use eyrie_backup::repository::catalog::{OpenOptions, Writer};
 use eyrie_backup::repository::index::{Lookup, store_sorted};
-use eyrie_object_storage::bucket::faults::FaultInjector;
 use eyrie_object_storage::crypto::{Identities, Recipients};
+use eyrie_object_storage::testing::faults::FaultInjector;
 
 use super::packs::{logs_of, references_to};
 use super::sample::{Sample, contents, hasty};

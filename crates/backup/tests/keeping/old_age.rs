@@ -18,8 +18,8 @@ use eyrie_archive::{
 use eyrie_backup::maintenance::verify::{self, CheckDepth};
 use eyrie_backup::progress::Reporter;
 use eyrie_backup::repository::catalog::{self, OpenOptions, Writer, now};
-use eyrie_object_storage::bucket::faults::FaultInjector;
 use eyrie_object_storage::bucket::{Action, Bucket};
+use eyrie_object_storage::testing::faults::FaultInjector;
 
 use super::sample::contents;
 

@@ -21,9 +21,9 @@ use eyrie_backup::progress::Reporter;
 use eyrie_backup::repository::catalog::{OpenOptions, Writer};
 use eyrie_backup::repository::index::{read_index, store_sorted};
 use eyrie_backup::repository::pack::PackWriter;
-use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::mirror::mirror;
+use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 
 use super::replica::{add_day, assert_intact, copier, days, read, run, short_policy, state};
 use super::sample::{HOUR, Sample, contents, copy_of, entry, hasty, now};

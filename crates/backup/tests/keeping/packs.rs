@@ -13,9 +13,9 @@ use eyrie_backup::repository::index::store_sorted;
 use eyrie_backup::repository::pack::PackWriter;
 use eyrie_milvus::proto::{Binlog, FieldBinlog, SegmentInfo};
 use eyrie_milvus::{ObjectRoot, References, Roots};
-use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
+use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use prost::Message;
 
 use super::sample::{Sample, contents, hasty};

@@ -24,8 +24,8 @@ use eyrie_backup::repository::segment::Segment;
 use eyrie_backup::repository::{download, upload};
 use eyrie_milvus::{ObjectRoot, References, Roots};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::bucket::faults::FaultInjector;
 use eyrie_object_storage::crypto::Recipients;
+use eyrie_object_storage::testing::faults::FaultInjector;
 
 use super::fast_milvus::{Chance, Milvus};
 use super::sample::{HOUR, hasty, now, stored_full};

@@ -15,7 +15,7 @@ use eyrie_backup::repository::index::read_index;
 use eyrie_backup::repository::upload;
 use eyrie_backup::{ErrorKind, Result};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
+use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use futures::FutureExt;
 
 use super::sample::{HOUR, Sample, contents, copy_of, hasty};

@@ -7,8 +7,8 @@ use eyrie_backup::maintenance::requests;
 use eyrie_backup::maintenance::verify::shards::{finish, verify_shard};
 use eyrie_backup::progress::Reporter;
 use eyrie_backup::repository::catalog::OpenOptions;
-use eyrie_object_storage::bucket::faults::FaultInjector;
 use eyrie_object_storage::bucket::{Action, Bucket};
+use eyrie_object_storage::testing::faults::FaultInjector;
 
 use super::pack_upkeep::{aged, flip};
 use super::replica::{add_day, assert_intact};

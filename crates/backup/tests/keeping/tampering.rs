@@ -10,8 +10,8 @@ use eyrie_archive::{Catalog, Link, MissingData, Revision, RevisionRange};
 use eyrie_backup::maintenance::verify::{CheckDepth, Options, Report, record, verify};
 use eyrie_backup::progress::Reporter;
 use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
-use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
 use eyrie_object_storage::bucket::{Action, Bucket};
+use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use futures::FutureExt;
 
 use super::sample::{Sample, contents, copy_of};

@@ -7,8 +7,8 @@ use eyrie_backup::capture::tail::commands;
 use eyrie_backup::capture::tail::run::Until;
 use eyrie_backup::maintenance::expire::Survey;
 use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
-use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
 use eyrie_object_storage::bucket::{Action, Bucket};
+use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 
 use crate::common::{self, Etcd, Segment, backup, must_be_recoverable, must_be_whole, take, wait_for};
 

@@ -11,10 +11,10 @@ use eyrie_backup::repository::index::{read_index, store_sorted};
 use eyrie_backup::repository::pack::PackWriter;
 use eyrie_backup::restore::{Request, RestoreReport, prepare};
 use eyrie_milvus::proto::{Binlog, FieldBinlog, SegmentInfo};
-use eyrie_object_storage::bucket::faults::{Fault, FaultInjector};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use prost::Message;
 
 use crate::common::{Etcd, backup, must_be_whole, take};

@@ -14,9 +14,9 @@ use eyrie_backup::repository::archive_reader::ArchiveReader;
 use eyrie_backup::repository::catalog;
 use eyrie_backup::repository::index::read_index;
 use eyrie_backup::restore::{InstanceSelection, Invocation, ObjectRoot};
-use eyrie_object_storage::bucket::faults::FaultInjector;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, RetryConfig, SecretSource, crc32c_append};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_object_storage::testing::faults::FaultInjector;
 use futures::TryStreamExt;
 
 use super::many::{Archived, log_name, small};

@@ -6,8 +6,8 @@ use eyrie_milvus::logical::BackupName;
 use eyrie_milvus_backup::restore::{self, Action};
 use eyrie_milvus_backup::store::State;
 use eyrie_milvus_backup::{ErrorKind, Result};
-use eyrie_object_storage::bucket::faults::FaultInjector;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
+use eyrie_object_storage::testing::faults::FaultInjector;
 use futures::TryStreamExt;
 
 use crate::environment::{World, suffix, world, world_of};

@@ -7,9 +7,9 @@ use eyrie_milvus_backup::create::{self, Options};
 use eyrie_milvus_backup::restore;
 use eyrie_milvus_backup::store::{State, Store};
 use eyrie_milvus_backup::{Clients, Milvus, server, verify};
-use eyrie_object_storage::bucket::faults::FaultInjector;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::progress::Reporter;
+use eyrie_object_storage::testing::faults::FaultInjector;
 use futures::TryStreamExt;
 
 use crate::fake_milvus::FakeMilvus;

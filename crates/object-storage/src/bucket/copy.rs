@@ -7,11 +7,11 @@ use eyrie_archive::index::Blocks;
 use futures::TryStreamExt;
 
 use super::Bucket;
-use super::error::{Action, StoreError};
 use super::hash::Hash;
-use super::object_store::{ByteRange, CopySource, Stat};
 use super::write::Written;
 use crate::limits::{COPY_ATTEMPTS, SLOWEST_SERVER_COPY_BYTES_PER_SEC};
+use crate::object_store::{ByteRange, CopySource, Stat};
+use crate::store_error::{Action, StoreError};
 use crate::{Error, ErrorKind, Result};
 
 /// How a copy is compared with its source.
@@ -137,7 +137,7 @@ impl Bucket {
 
     /// Copies server-side. Returns `None` if the store can't do this.
     async fn copy_within_store(&self, source: &Bucket, from: &str, to: &str) -> Result<Option<(u64, Stat)>> {
-        if self.shared.body.store() == super::object_store::StoreId::Unique {
+        if self.shared.body.store() == crate::object_store::StoreId::Unique {
             return Ok(None);
         }
         let (from_key, to_key) = (source.key(from, Action::Copy)?, self.key(to, Action::Copy)?);

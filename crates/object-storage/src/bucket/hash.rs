@@ -24,7 +24,7 @@ impl Hash {
         hasher.finish().hash
     }
 
-    pub(super) fn hasher(self) -> Hasher {
+    pub(crate) fn hasher(self) -> Hasher {
         let state = match self {
             Self::Sha256 | Self::Sha256WithBlocks(_) => State::Sha256(sha2::Sha256::new()),
             Self::Blake3 => State::Blake3(Box::default()),
@@ -43,7 +43,7 @@ pub fn crc32c_append(sum: u32, bytes: &[u8]) -> u32 {
 
 /// Computes length, hash and checksum of a content.
 #[derive(Clone)]
-pub(super) struct Hasher {
+pub(crate) struct Hasher {
     state: State,
     len: u64,
     crc32c: u32,
@@ -59,11 +59,11 @@ enum State {
 
 impl Hasher {
     /// Computes only length and checksum; the hash is zeros.
-    pub(super) fn without_hash() -> Self {
+    pub(crate) fn without_hash() -> Self {
         Self { state: State::None, len: 0, crc32c: 0, blocks: None }
     }
 
-    pub(super) fn update(&mut self, bytes: &[u8]) {
+    pub(crate) fn update(&mut self, bytes: &[u8]) {
         self.len += bytes.len() as u64;
         self.crc32c = crc32c_append(self.crc32c, bytes);
         self.blocks.iter_mut().for_each(|blocks| blocks.update(bytes));
@@ -74,7 +74,7 @@ impl Hasher {
         }
     }
 
-    pub(super) fn finish(self) -> Written {
+    pub(crate) fn finish(self) -> Written {
         let hash = match self.state {
             State::Sha256(hasher) => hasher.finalize().into(),
             State::Blake3(hasher) => hasher.finalize().into(),

@@ -13,47 +13,16 @@
 //! - A listing may be stale.
 //! - Names are preserved byte for byte. New objects get names that every store supports, except for copies.
 
-mod azure;
-#[cfg(test)]
-mod azure_tests;
 mod blocks;
 mod claims;
-#[cfg(test)]
-mod cloud_tests;
-mod config;
-#[cfg(test)]
-mod conformance;
 mod copy;
 mod delete;
-mod error;
-#[cfg(any(test, feature = "test-util"))]
-pub mod faults;
-mod file;
-#[cfg(test)]
-mod gcs_tests;
-mod hash;
-mod http;
-mod key;
-mod memory;
+pub(crate) mod hash;
 mod missing;
-mod object_store;
 mod rate_limit;
 mod read;
-mod remote;
-mod remote_names;
-mod retry;
-mod s3;
-#[cfg(test)]
-mod s3_tests;
-mod secret;
-#[cfg(any(test, feature = "test-util"))]
-mod self_signed;
-#[cfg(test)]
-mod server_tests;
-mod url;
+pub(crate) mod retry;
 mod write;
-mod write_settings;
-mod xml;
 
 use std::fmt;
 use std::sync::Arc;
@@ -67,27 +36,27 @@ use futures::{StreamExt, TryStreamExt};
 use tokio::sync::OnceCell;
 
 pub use self::blocks::BlockHasher;
-pub use self::config::BucketConfig;
 pub use self::copy::{Copied, CopyCheck};
-pub use self::error::Action;
-use self::error::StoreError;
 pub use self::hash::{Hash, crc32c_append};
-pub use self::http::cause;
-pub use self::key::Key;
-use self::memory::Memory;
-pub use self::object_store::{ByteRange, Entry, Listed, Stat, UnfinishedUpload};
-use self::object_store::{ObjectStore, StoreId};
 pub use self::rate_limit::RateLimiter;
 pub use self::read::Reading;
 pub use self::retry::RetryConfig;
 use self::retry::{Attempts, Budget, within};
-pub use self::secret::{Secret, SecretSource};
-#[cfg(any(test, feature = "test-util"))]
-pub use self::self_signed::self_signed;
-pub use self::url::BucketUrl;
 pub use self::write::{Created, Written};
-pub use self::write_settings::{LockMode, ObjectLock, ServerSideEncryption};
-use crate::{Error, ErrorKind, Result, limits};
+pub use crate::backends::http::cause;
+use crate::backends::memory::Memory;
+pub use crate::config::BucketConfig;
+pub use crate::key::Key;
+pub use crate::object_store::{ByteRange, Entry, Listed, Stat, UnfinishedUpload};
+use crate::object_store::{ObjectStore, StoreId};
+pub use crate::secret::{Secret, SecretSource};
+pub use crate::store_error::Action;
+use crate::store_error::StoreError;
+#[cfg(any(test, feature = "test-util"))]
+pub use crate::testing::self_signed::self_signed;
+pub use crate::url::BucketUrl;
+pub use crate::write_settings::{LockMode, ObjectLock, ServerSideEncryption};
+use crate::{Error, ErrorKind, Result, key, limits};
 
 /// The bytes of an object as a stream of chunks.
 pub type ByteStream = BoxStream<'static, Result<Bytes>>;
@@ -95,15 +64,15 @@ pub type ByteStream = BoxStream<'static, Result<Bytes>>;
 /// A bucket, or a prefix in one. Clones share connections and the rate limit.
 #[derive(Clone)]
 pub struct Bucket {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
     /// Empty, or ends in `/`.
     prefix: String,
     /// Whether objects may be written under names that not every store supports.
     any_name: bool,
 }
 
-struct Shared {
-    body: Arc<dyn ObjectStore>,
+pub(crate) struct Shared {
+    pub(crate) body: Arc<dyn ObjectStore>,
     /// The address without prefix and secrets, for messages.
     place: String,
     retry: RetryConfig,
@@ -150,7 +119,7 @@ impl Bucket {
     }
 
     /// Creates a bucket on top of `body`.
-    fn over(body: Arc<dyn ObjectStore>, place: String, config: &BucketConfig) -> Self {
+    pub(crate) fn over(body: Arc<dyn ObjectStore>, place: String, config: &BucketConfig) -> Self {
         let pace = config.bytes_per_sec.map(RateLimiter::new);
         let timeout = Duration::from_secs(config.timeout_secs.max(1));
         let parallel = config.parallel.clamp(1, limits::PARALLEL_MAX);
@@ -211,7 +180,7 @@ impl Bucket {
 
     /// Returns this bucket on top of another store.
     #[cfg(any(test, feature = "test-util"))]
-    fn with_body(&self, body: Arc<dyn ObjectStore>) -> Self {
+    pub(crate) fn with_body(&self, body: Arc<dyn ObjectStore>) -> Self {
         self.changed(|shared| {
             shared.body = body;
             shared.conditional = OnceCell::new();

@@ -6,11 +6,11 @@ use async_recursion::async_recursion as boxed;
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt};
 
-use super::error::{Action, StoreError};
-use super::key::Key;
-use super::object_store::{ByteRange, ObjectReader, Stat};
 use super::retry::{Budget, within};
 use super::{Bucket, ByteStream};
+use crate::key::Key;
+use crate::object_store::{ByteRange, ObjectReader, Stat};
+use crate::store_error::{Action, StoreError};
 use crate::{ErrorKind, Result};
 
 /// An open object.

@@ -11,9 +11,9 @@ use eyrie_api::backoff::Backoff;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::config::BucketConfig;
-use super::error::StoreError;
+use crate::config::BucketConfig;
 use crate::limits;
+use crate::store_error::StoreError;
 
 /// Retry limits of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,13 +45,13 @@ impl RetryConfig {
     pub const NONE: Self = Self { attempts: 1, total_secs: 60, pause_first_millis: 1, pause_max_millis: 1 };
 
     /// The first and the longest pause.
-    pub(super) fn pauses(&self) -> (Duration, Duration) {
+    pub(crate) fn pauses(&self) -> (Duration, Duration) {
         let millis = |millis: u64| Duration::from_millis(millis.max(1));
         (millis(self.pause_first_millis), millis(self.pause_max_millis))
     }
 
     /// The pauses of one call, without jitter.
-    pub(super) fn backoff(&self) -> Backoff {
+    pub(crate) fn backoff(&self) -> Backoff {
         let (first, longest) = self.pauses();
         Backoff::new(first, longest)
     }

@@ -5,9 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 
-use super::faults::{Fault, FaultInjector};
 use super::{Action, Bucket, BucketConfig, BucketUrl, CopyCheck, Created, Listed, RetryConfig};
 use crate::limits::PART_BYTES;
+use crate::testing::faults::{Fault, FaultInjector};
 use crate::{Error, ErrorKind};
 
 /// An in-memory bucket with short retry pauses.
@@ -20,9 +20,9 @@ fn hasty(attempts: u32) -> Bucket {
 #[tokio::test]
 async fn memory_is_a_bucket() {
     let bucket = Bucket::memory();
-    super::conformance::run(&bucket).await;
-    super::conformance::names_are_kept_byte_for_byte(&bucket).await;
-    super::conformance::dots_and_control_characters_are_names(&bucket).await;
+    crate::testing::conformance::run(&bucket).await;
+    crate::testing::conformance::names_are_kept_byte_for_byte(&bucket).await;
+    crate::testing::conformance::dots_and_control_characters_are_names(&bucket).await;
 }
 
 #[tokio::test]
@@ -46,7 +46,7 @@ async fn markers_of_folders_are_no_objects_but_content_under_such_a_name_is() {
 #[tokio::test]
 async fn a_quiet_fault_bucket_is_a_bucket() {
     let (bucket, faults) = FaultInjector::over(&Bucket::memory());
-    super::conformance::run(&bucket).await;
+    crate::testing::conformance::run(&bucket).await;
     assert!(faults.calls() > 100);
 }
 

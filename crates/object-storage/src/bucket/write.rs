@@ -8,13 +8,13 @@ use eyrie_archive::index::Blocks;
 use futures::{Stream, StreamExt, TryStreamExt};
 
 use super::Bucket;
-use super::error::{Action, StoreError};
 use super::hash::{Hash, Hasher};
-use super::key::Key;
-use super::object_store::{ByteRange, Conditional, Parts};
 use super::retry::{Budget, within};
 use crate::ids;
+use crate::key::Key;
 use crate::limits::{BUFFER_BYTES, CREATE_BYTES_MAX, HASHED_APART_BYTES, PARTS_AT_ONCE, PARTS_MAX};
+use crate::object_store::{ByteRange, Conditional, Parts};
+use crate::store_error::{Action, StoreError};
 use crate::{Error, ErrorKind, Result};
 
 /// Object for testing whether a store enforces conditional writes. It is kept, so that no delete permission is needed.

@@ -7,9 +7,9 @@ use std::sync::Mutex;
 use tempfile::TempDir;
 
 use super::{Event, Options, Report, mirror};
-use crate::bucket::faults::FaultInjector;
 use crate::bucket::{Action, Bucket};
 use crate::progress::{self, Reporter};
+use crate::testing::faults::FaultInjector;
 
 fn record(number: u64) -> String {
     format!("catalog/{number:012}.json")

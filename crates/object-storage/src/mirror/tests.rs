@@ -10,9 +10,9 @@ use proptest::prelude::*;
 
 use super::{Event, MirrorPlan, Options, Report, Round, SkipReason, differs, mirror, plan, watch};
 use crate::ErrorKind;
-use crate::bucket::faults::{Fault, FaultInjector};
 use crate::bucket::{Action, Bucket, BucketConfig, BucketUrl, Entry, RetryConfig, Stat};
 use crate::progress::{self, Reporter};
+use crate::testing::faults::{Fault, FaultInjector};
 
 fn hasty() -> Bucket {
     let retry = RetryConfig { attempts: 4, total_secs: 60, pause_first_millis: 1, pause_max_millis: 2 };

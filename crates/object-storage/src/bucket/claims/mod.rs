@@ -24,12 +24,12 @@ use futures::TryStreamExt;
 use tokio::time::Instant;
 
 use self::protocol::{Claimant, Others, Response, Step};
-use super::error::{Action, StoreError};
-use super::key::Key;
-use super::object_store::Listed;
 use super::{Bucket, Created};
 use crate::ids;
+use crate::key::Key;
 use crate::limits::{CLAIM_DEAD_AFTER, CLAIM_POLL, CLAIM_TIMEOUT, CLAIM_WORK_MAX, LISTING_LAG_MAX};
+use crate::object_store::Listed;
+use crate::store_error::{Action, StoreError};
 use crate::time::TimeMs;
 use crate::{ErrorKind, Result};
 

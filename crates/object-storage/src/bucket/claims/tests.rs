@@ -9,13 +9,14 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 
 use crate::ErrorKind;
-use crate::bucket::error::StoreError;
-use crate::bucket::faults::{Fault, FaultInjector};
-use crate::bucket::key::Key;
-use crate::bucket::memory::Memory;
-use crate::bucket::object_store::{ByteRange, Conditional, CopySource, Listed, ObjectReader, ObjectStore, Parts, Stat};
-use crate::bucket::{Action, Bucket, Created, conformance};
+use crate::backends::memory::Memory;
+use crate::bucket::{Action, Bucket, Created};
+use crate::key::Key;
 use crate::limits::CLAIM_DEAD_AFTER;
+use crate::object_store::{ByteRange, Conditional, CopySource, Listed, ObjectReader, ObjectStore, Parts, Stat};
+use crate::store_error::StoreError;
+use crate::testing::conformance;
+use crate::testing::faults::{Fault, FaultInjector};
 
 type StoreFuture<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 

@@ -1,0 +1,256 @@
+//! A local folder as an object store.
+//!
+//! Paths are opened component by component below the root, without following symbolic links. So nothing outside the
+//! root is accessed, even if folders are concurrently replaced by links. Writes go to a temporary file, which is synced
+//! and renamed, followed by a sync of its folder. Create-if-absent renames without replacing.
+//!
+//! A folder supports fewer names than an object store ([`no_path`]): not both `a` and `a/b`, and on some file systems
+//! not both `c` and `C`. Unsupported names are an error and never refer to another object.
+
+mod direct;
+mod safe_open;
+mod spelling;
+mod walk;
+
+use std::fs::File;
+use std::io::Write;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{FutureExt, Stream, StreamExt};
+use rustix::fs::FileType;
+
+use self::safe_open::{ParentDir, errno_fault};
+use crate::key::{Key, no_path};
+use crate::limits::BUFFER_BYTES;
+use crate::object_store::{
+    ByteRange, Conditional, CopySource, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreFuture,
+};
+use crate::store_error::StoreError;
+use crate::{ErrorKind, buffer_pool};
+
+/// A folder. It is created by the first write.
+pub(crate) struct Folder {
+    root: Arc<PathBuf>,
+    bypass_cache: bool,
+}
+
+impl Folder {
+    pub(crate) fn new(root: &Path, bypass_cache: bool) -> Self {
+        Self { root: Arc::new(root.to_owned()), bypass_cache }
+    }
+
+    /// Runs `work` on a thread that may block.
+    fn blocking<'a, T: Send + 'static>(
+        &'a self,
+        key: &Key,
+        work: impl FnOnce(&Path, &Key) -> Result<T, StoreError> + Send + 'static,
+    ) -> StoreFuture<'a, T> {
+        if let Some(why) = no_path(key.as_str()) {
+            return std::future::ready(Err(StoreError::permanent(
+                ErrorKind::Config,
+                format!("a folder cannot store this name: {why}"),
+            )))
+            .boxed();
+        }
+        let (root, key) = (self.root.clone(), key.clone());
+        // Nothing happens before the first poll, as in the other stores.
+        async move { blocking(move || work(&root, &key)).await }.boxed()
+    }
+}
+
+/// Starts `work` at once, on a thread that may block.
+fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> impl Future<Output = Result<T, StoreError>> {
+    tokio::task::spawn_blocking(work).map(|joined| {
+        joined.unwrap_or_else(|error| {
+            let cause = format!("internal error: a file I/O task failed: {error}");
+            Err(StoreError::permanent(ErrorKind::Unavailable, cause))
+        })
+    })
+}
+
+impl ObjectStore for Folder {
+    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> StoreFuture<'a, ObjectReader> {
+        let bypass_cache = self.bypass_cache;
+        self.blocking(key, move |root, key| {
+            let (file, stat) = ParentDir::find(root, key)?.open()?;
+            let span = range.within(stat.len);
+            if bypass_cache && stat.len > BUFFER_BYTES as u64 {
+                direct::bypass_cache(&file, stat.len);
+            }
+            // Opening also reads the first chunk, which is all there is for most objects.
+            let first = read_piece(&file, span.clone())?;
+            let rest = read_pieces(file, span.start + first.len() as u64..span.end);
+            let first = futures::stream::iter((!first.is_empty()).then_some(Ok(first)));
+            Ok(ObjectReader { stat, bytes: first.chain(rest).boxed() })
+        })
+    }
+
+    fn stat<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stat>> {
+        self.blocking(key, |root, key| match ParentDir::find(root, key).and_then(|parent_dir| parent_dir.stat()) {
+            Ok(stat) => Ok(Some(stat)),
+            Err(fault) if fault.kind == ErrorKind::NotFound => Ok(None),
+            Err(fault) => Err(fault),
+        })
+    }
+
+    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, ()> {
+        self.blocking(key, move |root, key| {
+            let mut temporary = ParentDir::make(root, key)?.temporary()?;
+            temporary.write(&bytes)?;
+            temporary.replace()
+        })
+    }
+
+    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, bool> {
+        self.blocking(key, move |root, key| {
+            let parent_dir = ParentDir::make(root, key)?;
+            if parent_dir.is_taken()? {
+                return Ok(false);
+            }
+            let mut temporary = parent_dir.temporary()?;
+            temporary.write(&bytes)?;
+            temporary.take_free_name()
+        })
+    }
+
+    fn write<'a>(&'a self, key: &'a Key, _part: usize) -> StoreFuture<'a, Box<dyn Parts>> {
+        self.blocking(key, |root, key| {
+            let temporary = ParentDir::make(root, key)?.temporary()?;
+            Ok(Box::new(FileParts { temporary: Some(temporary) }) as Box<dyn Parts>)
+        })
+    }
+
+    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, BoxStream<'static, Result<Listed, StoreError>>> {
+        let (root, prefix) = (self.root.clone(), prefix.to_owned());
+        async move { walk::list(root, prefix).await }.boxed()
+    }
+
+    fn delete<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, ()> {
+        self.blocking(key, |root, key| match ParentDir::find(root, key) {
+            Ok(parent_dir) => parent_dir.remove(root, key),
+            Err(fault) if fault.kind == ErrorKind::NotFound => Ok(()),
+            Err(fault) => Err(fault),
+        })
+    }
+
+    fn copy<'a>(&'a self, _from: CopySource<'a>, _key: &'a Key) -> StoreFuture<'a, bool> {
+        async move { Ok(false) }.boxed()
+    }
+
+    fn conditional(&self) -> Conditional {
+        Conditional::Guaranteed
+    }
+
+    fn cannot_hold(&self, key: &Key) -> Option<&'static str> {
+        no_path(key.as_str())
+    }
+
+    fn is_tree(&self) -> bool {
+        true
+    }
+
+    fn part_len(&self) -> usize {
+        BUFFER_BYTES
+    }
+}
+
+/// The chunks of a span, or fewer at the end of the file. Each is read while the caller works on the one before.
+fn read_pieces(file: File, span: Range<u64>) -> impl Stream<Item = Result<Bytes, StoreError>> {
+    let begin = |file: File, span: Range<u64>| {
+        let has_more = !span.is_empty();
+        has_more.then(|| blocking(move || Ok((read_piece(&file, span.clone())?, file, span))))
+    };
+    futures::stream::try_unfold(begin(file, span), move |reading| async move {
+        let Some(reading) = reading else { return Ok(None) };
+        let (piece, file, span) = reading.await?;
+        let rest = span.start + piece.len() as u64..span.end;
+        Ok((!piece.is_empty()).then(|| (piece, begin(file, rest))))
+    })
+}
+
+/// Reads the next chunk, at most [`BUFFER_BYTES`]. Empty at the end of the file.
+fn read_piece(file: &File, span: Range<u64>) -> Result<Bytes, StoreError> {
+    let len = (span.end - span.start).min(BUFFER_BYTES as u64) as usize;
+    buffer_pool::read(len, |into, done| direct::read_at(file, into, span.start + done as u64))
+        .map_err(|error| io_fault(&error))
+}
+
+/// Converts file metadata. Returns `None` for anything but a regular file.
+fn stat_of(stat: &rustix::fs::Stat) -> Option<Stat> {
+    if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
+        return None;
+    }
+    let modified = u64::try_from(stat.st_mtime)
+        .ok()
+        .map(|secs| SystemTime::UNIX_EPOCH + Duration::new(secs, u32::try_from(stat.st_mtime_nsec).unwrap_or(0)));
+    let len = u64::try_from(stat.st_size).unwrap_or(0);
+    let etag = format!("\"{:x}-{:x}.{:x}-{len:x}\"", stat.st_ino, stat.st_mtime, stat.st_mtime_nsec);
+    Some(Stat { len, etag: Some(etag), modified })
+}
+
+fn io_fault(error: &std::io::Error) -> StoreError {
+    match rustix::io::Errno::from_io_error(error) {
+        Some(errno) => errno_fault(errno),
+        None => StoreError::permanent(ErrorKind::Unavailable, error.to_string()),
+    }
+}
+
+/// A multipart upload: a temporary file that is removed on drop unless it was renamed.
+struct FileParts {
+    temporary: Option<safe_open::Temporary>,
+}
+
+impl FileParts {
+    fn over() -> StoreError {
+        StoreError::permanent(ErrorKind::Unavailable, "an earlier part of this write failed")
+    }
+}
+
+impl Parts for FileParts {
+    fn push(&mut self, part: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
+        async move {
+            let mut temporary = self.temporary.take().ok_or_else(Self::over)?;
+            self.temporary = Some(blocking(move || temporary.write(&part).map(|()| temporary)).await?);
+            Ok(())
+        }
+        .boxed()
+    }
+
+    fn finish(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
+        async move {
+            let temporary = self.temporary.take().ok_or_else(Self::over)?;
+            blocking(move || temporary.replace()).await
+        }
+        .boxed()
+    }
+
+    fn abort(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
+        async move {
+            let temporary = self.temporary.take();
+            blocking(move || {
+                drop(temporary);
+                Ok(())
+            })
+            .await
+        }
+        .boxed()
+    }
+}
+
+impl safe_open::Temporary {
+    /// Appends bytes.
+    fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
+        self.file.write_all(bytes).map_err(|error| io_fault(&error))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,484 @@
+//! GCS and Azure through `opendal`.
+//!
+//! Single calls are attempted once; [`crate::bucket::Bucket`] retries them. Only parts of large objects and listing pages,
+//! which the caller can't repeat, are retried here.
+
+use std::time::Duration;
+
+use base64::Engine;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt};
+use opendal::layers::RetryLayer;
+use opendal::options::{ListOptions, WriteOptions};
+use opendal::{HttpTransporter, Metadata, OperationContext, Operator, Writer, services};
+use opendal_http_transport_reqwest::ReqwestTransport;
+
+use super::azure::SharedKey;
+use super::http::{chain, client};
+use super::remote_names::{Cloud, ExactNames, passed, passed_prefix, true_name};
+use super::s3::no_address;
+use crate::ErrorKind;
+use crate::bucket::{BucketUrl, RetryConfig};
+use crate::config::BucketConfig;
+use crate::key::Key;
+use crate::limits::PARTS_AT_ONCE;
+use crate::object_store::{
+    ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreFuture, StoreId,
+    empty,
+};
+use crate::store_error::StoreError;
+
+/// A GCS bucket or an Azure container.
+pub(crate) struct Remote {
+    /// For calls without retries.
+    once: Operator,
+    /// For parts and listing pages, with retries.
+    again: Operator,
+    store: StoreId,
+}
+
+impl Remote {
+    /// Creates the client without sending a request.
+    ///
+    /// # Errors
+    /// A description of the invalid setting or secret.
+    pub(crate) fn new(config: &BucketConfig) -> Result<Self, String> {
+        let sender = ReqwestTransport::new(client(config, reqwest::redirect::Policy::default())?);
+        let built = match &config.url {
+            BucketUrl::Gcs { bucket, .. } => gcs(config, bucket)?,
+            BucketUrl::Azure { bucket, .. } => azure(config, bucket)?,
+            _ => return Err("internal error: wrong client for this address".into()),
+        };
+        let transport = HttpTransporter::new(ExactNames { sender, cloud: built.cloud });
+        let once = built.operator.with_context(OperationContext::new().with_http_transport(transport));
+        Ok(Self { again: once.clone().layer(retries(&config.retry)), once, store: built.store })
+    }
+}
+
+/// Converts `total-secs` to a number of attempts, because the library limits attempts, not time.
+fn retries(retry: &RetryConfig) -> RetryLayer {
+    let (mut backoff, limit) = (retry.backoff(), Duration::from_secs(retry.total_secs));
+    let (mut times, mut total) = (0, Duration::ZERO);
+    while total < limit && times < 1000 {
+        total += backoff.next_pause();
+        times += 1;
+    }
+    let times = if retry.attempts == 1 { 0 } else { times };
+    let (first, longest) = retry.pauses();
+    RetryLayer::new().with_max_times(times).with_jitter().with_min_delay(first).with_max_delay(longest)
+}
+
+struct Built {
+    operator: Operator,
+    store: StoreId,
+    cloud: Cloud,
+}
+
+fn gcs(config: &BucketConfig, bucket: &str) -> Result<Built, String> {
+    if config.access_key.is_some() || config.session_token.is_some() {
+        return Err(
+            "for gs://, set `secret-key` to the service account's JSON; `access-key` and `session-token` are not supported".into()
+        );
+    }
+    let mut builder = services::Gcs::default().bucket(bucket);
+    if let Some(endpoint) = &config.endpoint {
+        builder = builder.endpoint(endpoint);
+    }
+    if let Some(source) = &config.secret_key {
+        let account = source.resolve().map_err(|error| error.cause)?;
+        if !is_google_account(account.reveal()) {
+            return Err(format!("`secret-key` ({source}) is not a Google service account key (JSON)"));
+        }
+        // The library ignores invalid accounts and would use other credentials found on this machine.
+        let account = base64::engine::general_purpose::STANDARD.encode(account.reveal());
+        builder = builder.credential(&account).disable_config_load().disable_vm_metadata();
+    } else if config.endpoint.as_deref().is_some_and(|endpoint| endpoint.starts_with("http://")) {
+        // An emulator: it needs no credentials, and tokens must not be sent unencrypted.
+        builder = builder.skip_signature();
+    }
+    let endpoint = config.endpoint.clone().unwrap_or_default();
+    let store = StoreId::Other { scheme: "gs", endpoint, bucket: bucket.to_owned() };
+    Ok(Built { operator: operator(builder)?, store, cloud: Cloud::Google })
+}
+
+/// Whether the text is a Google credentials file: a JSON object with a type.
+fn is_google_account(text: &str) -> bool {
+    serde_json::from_str::<serde_json::Value>(text).is_ok_and(|account| account["type"].is_string())
+}
+
+fn azure(config: &BucketConfig, bucket: &str) -> Result<Built, String> {
+    if config.session_token.is_some() {
+        return Err("for az://, set `access-key` to the storage account and `secret-key` to its key; `session-token` is not supported".into());
+    }
+    let env = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let mut builder = services::Azblob::default().container(bucket);
+    let account = match &config.access_key {
+        Some(source) => Some(source.resolve().map_err(|error| error.cause)?.reveal().to_owned()),
+        None => env("AZURE_STORAGE_ACCOUNT_NAME").or_else(|| env("AZURE_STORAGE_ACCOUNT")),
+    };
+    let key = match &config.secret_key {
+        Some(source) => Some(source.resolve().map_err(|error| error.cause)?.reveal().to_owned()),
+        None => env("AZURE_STORAGE_ACCOUNT_KEY").or_else(|| env("AZURE_STORAGE_KEY")),
+    };
+    let endpoint =
+        config.endpoint.clone().or_else(|| account.as_ref().map(|a| format!("https://{a}.blob.core.windows.net")));
+    let endpoint = endpoint
+        .ok_or("az:// needs the storage account: set `access-key`, `endpoint` or AZURE_STORAGE_ACCOUNT_NAME")?;
+    builder = builder.endpoint(&endpoint);
+    if let Some(account) = account {
+        builder = builder.account_name(&account);
+    }
+    let mut signing = None;
+    if let Some(key) = key {
+        builder = builder.account_key(&key);
+        signing = Some(SharedKey::new(&key)?);
+    }
+    let store = StoreId::Other { scheme: "az", endpoint, bucket: bucket.to_owned() };
+    Ok(Built { operator: operator(builder)?, store, cloud: Cloud::Azure(signing) })
+}
+
+fn operator(builder: impl opendal::Builder) -> Result<Operator, String> {
+    Operator::new(builder).map_err(|error| ErrorMessage::of(&error).text)
+}
+
+/// The name in the form that the library accepts.
+fn path(key: &Key) -> Result<std::borrow::Cow<'_, str>, StoreError> {
+    match no_address(key.as_str()) {
+        Some(why) => Err(StoreError::permanent(ErrorKind::Config, why)),
+        None => Ok(passed(key.as_str())),
+    }
+}
+
+impl ObjectStore for Remote {
+    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> StoreFuture<'a, ObjectReader> {
+        async move {
+            let reader = self.once.reader(&path(key)?).await.map_err(|error| fault(&error))?;
+            let asked = match range.end {
+                Some(end) => (range.start..end).into(),
+                None => opendal::BytesRange::from(range.start..),
+            };
+            if range.end.is_some_and(|end| end <= range.start) {
+                return empty(self, key).await;
+            }
+            let mut stream = reader.into_bytes_stream(asked).await.map_err(|error| fault(&error))?;
+            match stream.metadata().await {
+                Ok(metadata) => {
+                    let bytes = stream.map(|piece| piece.map_err(|error| StoreError::transient(chain(&error)))).boxed();
+                    Ok(ObjectReader { stat: stat_of(&metadata), bytes })
+                }
+                Err(error) if is_behind_the_end(&error) => empty(self, key).await,
+                Err(error) => Err(fault(&error)),
+            }
+        }
+        .boxed()
+    }
+
+    fn stat<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stat>> {
+        async move {
+            match self.once.stat(&path(key)?).await {
+                Ok(metadata) => Ok(Some(stat_of(&metadata))),
+                Err(error) if error.kind() == opendal::ErrorKind::NotFound => Ok(None),
+                Err(error) => Err(fault(&error)),
+            }
+        }
+        .boxed()
+    }
+
+    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, ()> {
+        async move { self.once.write(&path(key)?, bytes).await.map(|_| ()).map_err(|error| fault(&error)) }.boxed()
+    }
+
+    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, bool> {
+        async move {
+            let options = WriteOptions { if_not_exists: true, ..WriteOptions::default() };
+            match self.once.write_options(&path(key)?, bytes, options).await {
+                Ok(_) => Ok(true),
+                Err(error)
+                    if matches!(
+                        error.kind(),
+                        opendal::ErrorKind::ConditionNotMatch | opendal::ErrorKind::AlreadyExists
+                    ) =>
+                {
+                    Ok(false)
+                }
+                Err(error) => Err(create_fault(&error)),
+            }
+        }
+        .boxed()
+    }
+
+    fn write<'a>(&'a self, key: &'a Key, _part: usize) -> StoreFuture<'a, Box<dyn Parts>> {
+        async move {
+            // Without a chunk size, each push is one part.
+            let options = WriteOptions { concurrent: PARTS_AT_ONCE, ..WriteOptions::default() };
+            let writer = self.again.writer_options(&path(key)?, options).await.map_err(|error| fault(&error))?;
+            Ok(Box::new(RemoteParts { writer }) as Box<dyn Parts>)
+        }
+        .boxed()
+    }
+
+    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, BoxStream<'static, Result<Listed, StoreError>>> {
+        async move {
+            let options = ListOptions { recursive: true, ..ListOptions::default() };
+            let lister =
+                self.again.lister_options(&passed_prefix(prefix), options).await.map_err(|error| fault(&error))?;
+            let listed = lister.filter_map(async |entry| match entry {
+                // Common prefixes, not objects.
+                Ok(entry) if !entry.metadata().is_file() => None,
+                Ok(entry) => {
+                    let stat = stat_of(entry.metadata());
+                    Some(Ok(Listed::Object(Entry { key: true_name(entry.path()).into_owned(), stat })))
+                }
+                Err(error) => Some(Err(fault(&error))),
+            });
+            Ok(listed.boxed())
+        }
+        .boxed()
+    }
+
+    fn folders<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Option<Vec<String>>> {
+        async move {
+            let mut lister = self
+                .again
+                .lister_options(&passed_prefix(prefix), ListOptions::default())
+                .await
+                .map_err(|error| fault(&error))?;
+            let mut folders = Vec::new();
+            while let Some(entry) = lister.next().await {
+                let entry = entry.map_err(|error| fault(&error))?;
+                let name = entry.path().strip_prefix(prefix).and_then(|rest| rest.strip_suffix('/'));
+                folders.extend(name.filter(|name| !name.is_empty() && !name.contains('/')).map(str::to_owned));
+            }
+            Ok(Some(folders))
+        }
+        .boxed()
+    }
+
+    fn delete<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, ()> {
+        async move { self.once.delete(&path(key)?).await.map_err(|error| fault(&error)) }.boxed()
+    }
+
+    fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> StoreFuture<'a, bool> {
+        async move {
+            if from.body.store() != self.store {
+                return Ok(false);
+            }
+            match self.once.copy(&path(from.key)?, &path(key)?).await {
+                Ok(_) => Ok(true),
+                Err(error) if error.kind() == opendal::ErrorKind::Unsupported => Ok(false),
+                // A copy may need more permissions than reading and writing: the caller streams it instead.
+                Err(error) if fault(&error).kind == ErrorKind::Denied => Ok(false),
+                Err(error) => Err(fault(&error)),
+            }
+        }
+        .boxed()
+    }
+
+    fn cannot_hold(&self, key: &Key) -> Option<&'static str> {
+        no_address(key.as_str())
+    }
+
+    fn conditional(&self) -> Conditional {
+        Conditional::NeedsProbe
+    }
+
+    fn store(&self) -> StoreId {
+        self.store.clone()
+    }
+}
+
+struct RemoteParts {
+    writer: Writer,
+}
+
+impl Parts for RemoteParts {
+    fn push(&mut self, part: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
+        async move { self.writer.write(part).await.map_err(|error| fault(&error)) }.boxed()
+    }
+
+    fn finish(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
+        async move { self.writer.close().await.map(|_| ()).map_err(|error| fault(&error)) }.boxed()
+    }
+
+    fn abort(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
+        async move { self.writer.abort().await.map_err(|error| fault(&error)) }.boxed()
+    }
+}
+
+fn stat_of(metadata: &Metadata) -> Stat {
+    Stat {
+        len: metadata.content_length(),
+        etag: metadata.etag().map(str::to_owned),
+        modified: metadata.last_modified().map(Into::into),
+    }
+}
+
+/// Replaces the library's message when a request could not be signed.
+const NO_CREDENTIALS: &str =
+    "no credentials found in the configuration, in the environment, or as an identity of this machine";
+
+/// Whether a range started at or after the object's end. The library has no error kind for Azure's response, and
+/// Azurite reports a range that ends before it starts.
+fn is_behind_the_end(error: &opendal::Error) -> bool {
+    let says = |words: &str| error.message().contains(words);
+    error.kind() == opendal::ErrorKind::RangeNotSatisfied || says("InvalidRange") || says("end is less than start")
+}
+
+/// Classifies an error by the store's code, else by its status. Message text is not used where it may contain names.
+fn fault(error: &opendal::Error) -> StoreError {
+    let ErrorMessage { code, text } = ErrorMessage::of(error);
+    if text == NO_CREDENTIALS {
+        // The credentials service may have failed temporarily.
+        return StoreError { passing: true, ..StoreError::permanent(ErrorKind::Denied, text) };
+    }
+    if let Some(kind) = kind_of(&code, &text) {
+        return StoreError::permanent(kind, text);
+    }
+    let busy = |text: String| StoreError { retry_after: Some(Duration::ZERO), ..StoreError::transient(text) };
+    let kind = match error.kind() {
+        opendal::ErrorKind::NotFound => ErrorKind::NotFound,
+        opendal::ErrorKind::PermissionDenied => ErrorKind::Denied,
+        opendal::ErrorKind::RateLimited => return busy(text),
+        opendal::ErrorKind::Unexpected if code == "ServerBusy" => return busy(text),
+        opendal::ErrorKind::Conflict => return StoreError::transient(text),
+        opendal::ErrorKind::RangeNotSatisfied => ErrorKind::Damaged,
+        opendal::ErrorKind::ConditionNotMatch | opendal::ErrorKind::AlreadyExists => ErrorKind::Conflict,
+        opendal::ErrorKind::Unexpected => {
+            return StoreError { passing: error.is_temporary(), ..StoreError::permanent(ErrorKind::Unavailable, text) };
+        }
+        _ => ErrorKind::Config,
+    };
+    StoreError::permanent(kind, text)
+}
+
+/// Classifies the error of a conditional write, including missing support for conditions.
+fn create_fault(error: &opendal::Error) -> StoreError {
+    match error.kind() {
+        opendal::ErrorKind::Unsupported => {
+            StoreError::permanent(ErrorKind::Unconditional, ErrorMessage::of(error).text)
+        }
+        _ => fault(error),
+    }
+}
+
+/// Classifies Azure's codes and GCS's reasons. Only the start of the text is compared, where no names can occur.
+fn kind_of(code: &str, text: &str) -> Option<ErrorKind> {
+    let code_has = |words: &[&str]| words.iter().any(|word| code.to_ascii_lowercase().contains(word));
+    match code {
+        "ContainerNotFound" | "ContainerDisabled" => Some(ErrorKind::Config),
+        "AuthenticationFailed"
+        | "AuthorizationFailure"
+        | "AuthorizationPermissionMismatch"
+        | "InvalidAuthenticationInfo" => Some(ErrorKind::Denied),
+        "quotaExceeded" => Some(ErrorKind::Full),
+        // BlobImmutableDueToPolicy, retentionPolicyNotMet, objectUnderActiveHold
+        _ if code_has(&["immutable", "retention", "hold"]) => Some(ErrorKind::Locked),
+        _ if text.starts_with("The specified bucket does not exist") => Some(ErrorKind::Config),
+        _ => None,
+    }
+}
+
+/// The store's error code and message, extracted from the library's error.
+struct ErrorMessage {
+    code: String,
+    text: String,
+}
+
+impl ErrorMessage {
+    fn of(error: &opendal::Error) -> Self {
+        let message = error.message();
+        // The library prints the store's error with `Debug`, which escapes quotes within quotes.
+        let quoted = |field: &str| {
+            let (_, rest) = message.split_once(&format!("{field}: \""))?;
+            rest.split_once('"').map(|(value, _)| value.trim_end_matches('\\')).filter(|value| !value.is_empty())
+        };
+        let code = quoted("code").or_else(|| quoted("reason")).unwrap_or_default().to_owned();
+        match (code.is_empty(), quoted("message")) {
+            (false, Some(text)) => return Self { text: format!("{text} ({code})"), code },
+            (true, Some(text)) => return Self { text: text.to_owned(), code },
+            (false, None) => return Self { text: code.clone(), code },
+            (true, None) => {}
+        }
+        let mut text = match message.trim() {
+            "" => error.kind().to_string(),
+            message => message.chars().take(300).collect(),
+        };
+        if let Some(source) = std::error::Error::source(error) {
+            text = format!("{text}: {}", chain(source));
+        }
+        // The text may be in the message or in its source, depending on the call.
+        if text.contains("failed to load signing credential") {
+            return Self { code, text: NO_CREDENTIALS.to_owned() };
+        }
+        match server_of(&error.to_string()) {
+            Some(server) => Self { code, text: format!("{server}: {text}") },
+            None => Self { code, text },
+        }
+    }
+}
+
+/// The server of a request without a response. The bucket's address does not contain it if the endpoint is a setting.
+fn server_of(error: &str) -> Option<&str> {
+    let (_, url) = error.split_once(" url: ")?;
+    let host = url.find("://")? + 3;
+    let end = url[host..].find(['/', '?', ',', ' ']).map_or(url.len(), |end| host + end);
+    Some(&url[..end])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fault_of(kind: opendal::ErrorKind, message: &str) -> StoreError {
+        fault(&opendal::Error::new(kind, message))
+    }
+
+    #[test]
+    fn codes_give_the_kind_and_names_do_not() {
+        let azure = |code: &str| format!("AzblobError {{ code: \"{code}\", message: \"no\" }}");
+        let google = |reason: &str, message: &str| {
+            format!(
+                "GcsErrorResponse {{ error: GcsError {{ code: 403, message: {message:?}, errors: [GcsErrorDetail {{ reason: \"{reason}\" }}] }} }}"
+            )
+        };
+        let denied = opendal::ErrorKind::PermissionDenied;
+        for (kind, message, expected) in [
+            (opendal::ErrorKind::Unexpected, azure("BlobImmutableDueToPolicy"), ErrorKind::Locked),
+            (opendal::ErrorKind::NotFound, azure("ContainerNotFound"), ErrorKind::Config),
+            (opendal::ErrorKind::NotFound, azure("BlobNotFound"), ErrorKind::NotFound),
+            (denied, azure("AuthenticationFailed"), ErrorKind::Denied),
+            (denied, google("retentionPolicyNotMet", "Object 'a/b' is subject to retention"), ErrorKind::Locked),
+            (denied, google("forbidden", "no storage.objects.get to retention/legal hold"), ErrorKind::Denied),
+            (
+                opendal::ErrorKind::NotFound,
+                google("notFound", "The specified bucket does not exist."),
+                ErrorKind::Config,
+            ),
+            (opendal::ErrorKind::NotFound, "No such object: worm-retention/ExpiredToken".into(), ErrorKind::NotFound),
+            (opendal::ErrorKind::NotFound, google("notFound", "No such object: reason: \"hold\""), ErrorKind::NotFound),
+        ] {
+            assert_eq!(fault_of(kind, &message).kind, expected, "{message}");
+        }
+        assert_eq!(fault_of(denied, &azure("BlobNotFound")).cause, "no (BlobNotFound)");
+        assert!(fault_of(opendal::ErrorKind::RateLimited, "slow").retry_after.is_some());
+    }
+
+    #[test]
+    fn a_server_that_is_away_is_named_and_missing_credentials_are_too() {
+        let away = opendal::Error::new(opendal::ErrorKind::Unexpected, "send http request")
+            .with_context("url", "http://db.example:9000/bucket?X-Amz-Signature=secret")
+            .set_source(std::io::Error::other("connection refused"));
+        assert_eq!(fault(&away).cause, "http://db.example:9000: send http request: connection refused");
+        let nobody = opendal::Error::new(opendal::ErrorKind::Unexpected, "signing http request")
+            .set_source(std::io::Error::other("failed to load signing credential"));
+        assert_eq!((fault(&nobody).kind, &*fault(&nobody).cause), (ErrorKind::Denied, NO_CREDENTIALS));
+    }
+
+    #[test]
+    fn parts_and_pages_are_tried_for_as_long_as_calls_are() {
+        let layer = format!("{:?}", retries(&RetryConfig::default()));
+        assert!(layer.contains("18") || layer.contains("19"), "{layer}");
+    }
+}

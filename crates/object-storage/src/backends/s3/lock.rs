@@ -1,0 +1,54 @@
+//! Extends the Object Lock retention of an existing object.
+
+use bytes::Bytes;
+use chrono::{DateTime, Utc};
+use reqwest::Method;
+
+use super::client::{Call, Client};
+use super::store::content_md5;
+use crate::ErrorKind;
+use crate::backends::xml;
+use crate::key::Key;
+use crate::store_error::StoreError;
+use crate::time::TimeMs;
+use crate::write_settings::{ObjectLock, lock_date};
+
+/// Locks the current version as a new one would be. A lock that lasts longer stays.
+pub(super) async fn extend_lock(client: &Client, key: &Key, lock: ObjectLock) -> Result<(), StoreError> {
+    let until = lock.end(TimeMs::now());
+    let mut call = Call::new(Method::PUT, key.as_str());
+    call.query = vec![("retention", "")];
+    call.body = Bytes::from(format!(
+        "<Retention xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Mode>{}</Mode>\
+         <RetainUntilDate>{}</RetainUntilDate></Retention>",
+        lock.mode.as_str(),
+        lock_date(until)
+    ));
+    call.headers = vec![("content-md5", content_md5(&call.body).await?)];
+
+    let fault = match client.text(&call).await {
+        Ok(_) => return Ok(()),
+        Err(failure) => StoreError::from(failure),
+    };
+    // stores refuse to shorten a lock
+    let may_last_longer = matches!(fault.kind, ErrorKind::Locked | ErrorKind::Denied);
+    if may_last_longer && read_end(client, key).await.is_some_and(|end| end.timestamp() >= until.timestamp()) {
+        return Ok(());
+    }
+    Err(fault)
+}
+
+/// The end of the present lock; `None` if there is none, or it can't be read.
+async fn read_end(client: &Client, key: &Key) -> Option<DateTime<Utc>> {
+    let mut call = Call::new(Method::GET, key.as_str());
+    call.query = vec![("retention", "")];
+    let response = client.text(&call).await.ok()?;
+
+    let mut end = None;
+    let parsed = xml::read(&response, "Retention", |element| {
+        if element.name == "RetainUntilDate" {
+            end = DateTime::parse_from_rfc3339(&element.text).ok();
+        }
+    });
+    parsed.ok().and(end).map(|end| end.to_utc())
+}

@@ -1,0 +1,336 @@
+//! Implements [`ObjectStore`] for S3.
+
+use std::collections::VecDeque;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use futures::stream::{BoxStream, try_unfold};
+use futures::{FutureExt, StreamExt, TryStreamExt};
+use md5::{Digest, Md5};
+use percent_encoding::utf8_percent_encode;
+use reqwest::Method;
+
+use super::client::{Call, Client, Failure};
+use super::place::no_address;
+use super::response::{Page, stat};
+use super::upload::Upload;
+use crate::ErrorKind;
+use crate::backends::http::{PATH, broken};
+use crate::bucket::BucketConfig;
+use crate::bucket::retry::Attempts;
+use crate::key::Key;
+use crate::limits::{HASHED_APART_BYTES, SERVER_COPY_BYTES_MAX, SERVER_COPY_PART_BYTES};
+use crate::object_store::{
+    ByteRange, Conditional, CopySource, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreFuture, StoreId,
+    UnfinishedUpload, empty,
+};
+use crate::store_error::{StoreError, lacks_conditions};
+use crate::time::TimeMs;
+use crate::write_settings::{ObjectLock, WriteSettings};
+
+/// A bucket at an S3 endpoint.
+pub(crate) struct S3 {
+    client: Client,
+    store: StoreId,
+    settings: WriteSettings,
+    /// Retry settings for parts and listing pages, which the caller can't repeat.
+    attempts: Attempts,
+    /// Objects larger than this are copied in parts of `copy_part` bytes.
+    copy_whole_max: u64,
+    copy_part: u64,
+}
+
+impl S3 {
+    /// Creates the store without sending a request.
+    ///
+    /// # Errors
+    /// A description of the invalid setting or secret.
+    pub(crate) fn new(config: &BucketConfig, bucket: &str) -> Result<Self, String> {
+        let client = Client::new(config, bucket)?;
+        let store =
+            StoreId::S3 { endpoint: client.server(), bucket: bucket.to_owned(), access_key: client.identity()? };
+        let attempts = Attempts::of(config);
+        let (copy_whole_max, copy_part) = (SERVER_COPY_BYTES_MAX, SERVER_COPY_PART_BYTES);
+        Ok(Self { client, store, settings: WriteSettings::of(config), attempts, copy_whole_max, copy_part })
+    }
+
+    /// Sets smaller limits, to test multipart copies with small objects.
+    #[cfg(test)]
+    pub(crate) fn with_copies_in_parts(self, copy_whole_max: u64, copy_part: u64) -> Self {
+        Self { copy_whole_max, copy_part, ..self }
+    }
+
+    async fn put_with(&self, key: &Key, bytes: Bytes, more: Option<(&'static str, String)>) -> Result<(), Failure> {
+        let mut call = Call::new(Method::PUT, key.as_str());
+        call.headers = vec![("content-md5", content_md5(&bytes).await?)];
+        call.headers.extend(more);
+        call.headers.extend(self.settings.headers(Some(bytes.len() as u64), TimeMs::now()));
+        call.body = bytes;
+        self.client.text(&call).await.map(drop)
+    }
+
+    async fn begin_upload(&self, key: &Key) -> Result<Upload, StoreError> {
+        Upload::begin(&self.client, key, self.settings.headers(None, TimeMs::now()), self.attempts).await
+    }
+
+    async fn copy_whole(&self, from: &CopySource<'_>, source: String, key: &Key) -> Result<(), StoreError> {
+        let mut call = Call::new(Method::PUT, key.as_str());
+        call.headers = copy_headers(source, from.stat);
+        call.headers.extend(self.settings.headers(Some(from.stat.len), TimeMs::now()));
+        Ok(self.client.text(&call).await.map(drop)?)
+    }
+
+    async fn copy_in_parts(&self, from: &CopySource<'_>, source: String, key: &Key) -> Result<(), StoreError> {
+        let mut upload = self.begin_upload(key).await?;
+        let mut start = 0;
+        while start < from.stat.len {
+            let end = (start + self.copy_part).min(from.stat.len);
+            let mut headers = copy_headers(source.clone(), from.stat);
+            headers.push(("x-amz-copy-source-range", format!("bytes={start}-{}", end - 1)));
+            if let Err(fault) = upload.copy_part(headers, end - start).await {
+                // Remaining parts are invisible, and the bucket's lifecycle rule removes them.
+                let _ = upload.abort().await;
+                return Err(fault);
+            }
+            start = end;
+        }
+        upload.finish().await
+    }
+}
+
+/// Headers for a copy that fails if the source has changed.
+fn copy_headers(source: String, stat: &Stat) -> Vec<(&'static str, String)> {
+    let etag = stat.etag.clone().map(|etag| ("x-amz-copy-source-if-match", etag));
+    [("x-amz-copy-source", source)].into_iter().chain(etag).collect()
+}
+
+/// The value of the Content-MD5 header. Stores verify uploads with it, and buckets with Object Lock require it.
+pub(super) async fn content_md5(bytes: &Bytes) -> Result<String, StoreError> {
+    let sum = |bytes: &[u8]| STANDARD.encode(Md5::digest(bytes));
+    if bytes.len() < HASHED_APART_BYTES {
+        return Ok(sum(bytes));
+    }
+    let bytes = bytes.clone();
+    let apart = tokio::task::spawn_blocking(move || sum(&bytes));
+    apart.await.map_err(|error| {
+        StoreError::permanent(ErrorKind::Unavailable, format!("internal error: the hashing task failed: {error}"))
+    })
+}
+
+impl ObjectStore for S3 {
+    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> StoreFuture<'a, ObjectReader> {
+        async move {
+            if range.end.is_some_and(|end| end <= range.start) {
+                return empty(self, key).await;
+            }
+            let mut call = Call::new(Method::GET, key.as_str());
+            if range != ByteRange::ALL {
+                let end = range.end.map(|end| (end - 1).to_string()).unwrap_or_default();
+                call.headers = vec![("range", format!("bytes={}-{end}", range.start))];
+            }
+            let response = match self.client.send(&call).await {
+                Err(Failure::Refused(refusal)) if refusal.status == 416 => return empty(self, key).await,
+                response => response?,
+            };
+            let (stat, server) = (stat(response.headers())?, self.client.server());
+            if response.status().as_u16() != 206 && range.within(stat.len) != (0..stat.len) {
+                return Err(StoreError::permanent(ErrorKind::Config, "the store does not support range requests"));
+            }
+            let bytes = response.bytes_stream().map_err(move |error| broken(&server, error));
+            Ok(ObjectReader { stat, bytes: bytes.try_filter(|piece| std::future::ready(!piece.is_empty())).boxed() })
+        }
+        .boxed()
+    }
+
+    fn stat<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stat>> {
+        async move {
+            match self.client.send(&Call::new(Method::HEAD, key.as_str())).await {
+                Ok(response) => stat(response.headers()).map(Some),
+                Err(Failure::Refused(refusal)) if refusal.status == 404 => Ok(None),
+                Err(Failure::Refused(refusal)) if refusal.code.is_empty() && refusal.status < 500 => {
+                    // Only the response to a GET contains the reason.
+                    let mut call = Call::new(Method::GET, key.as_str());
+                    call.headers = vec![("range", "bytes=0-0".into())];
+                    match self.client.send(&call).await {
+                        Ok(response) => stat(response.headers()).map(Some),
+                        Err(failure) => Err(failure.into()),
+                    }
+                }
+                Err(failure) => Err(failure.into()),
+            }
+        }
+        .boxed()
+    }
+
+    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, ()> {
+        async move { Ok(self.put_with(key, bytes, None).await?) }.boxed()
+    }
+
+    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, bool> {
+        async move {
+            match self.put_with(key, bytes, Some(("if-none-match", "*".into()))).await {
+                Ok(()) => Ok(true),
+                Err(Failure::Refused(refusal)) if refusal.status == 412 => Ok(false),
+                Err(Failure::Refused(refusal)) if lacks_conditions(refusal.status, &refusal.code, &refusal.message) => {
+                    Err(StoreError::permanent(ErrorKind::Unconditional, refusal.fault().cause))
+                }
+                Err(failure) => Err(failure.into()),
+            }
+        }
+        .boxed()
+    }
+
+    fn write<'a>(&'a self, key: &'a Key, _part: usize) -> StoreFuture<'a, Box<dyn Parts>> {
+        async move {
+            let upload = self.begin_upload(key).await?;
+            Ok(Box::new(upload) as Box<dyn Parts>)
+        }
+        .boxed()
+    }
+
+    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, BoxStream<'static, Result<Listed, StoreError>>> {
+        async move {
+            let mut first = page(&self.client, prefix, false, None).await?;
+            let (client, prefix, attempts) = (self.client.clone(), prefix.to_owned(), self.attempts);
+            let objects = |page: &mut Page| std::mem::take(&mut page.objects).into_iter().collect::<VecDeque<_>>();
+            let state = (objects(&mut first), first.next);
+            let listed = try_unfold(state, move |(mut waiting, mut next)| {
+                let (client, prefix) = (client.clone(), prefix.clone());
+                async move {
+                    loop {
+                        if let Some(entry) = waiting.pop_front() {
+                            return Ok(Some((Listed::Object(entry), (waiting, next))));
+                        }
+                        let Some(token) = next.take() else { return Ok(None) };
+                        let mut page = attempts.run(|| page(&client, &prefix, false, Some(&token))).await?;
+                        if page.next.as_ref() == Some(&token) {
+                            return Err(repeated_page());
+                        }
+                        (waiting, next) = (objects(&mut page), page.next);
+                    }
+                }
+            });
+            Ok(listed.boxed())
+        }
+        .boxed()
+    }
+
+    fn folders<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Option<Vec<String>>> {
+        async move {
+            let (mut folders, mut next) = (Vec::new(), None::<String>);
+            loop {
+                let page = self.attempts.run(|| page(&self.client, prefix, true, next.as_deref())).await?;
+                let names = page.folders.iter().filter_map(|name| name.strip_prefix(prefix)?.strip_suffix('/'));
+                folders.extend(names.filter(|name| !name.is_empty()).map(str::to_owned));
+                match page.next {
+                    Some(token) if next.as_ref() == Some(&token) => return Err(repeated_page()),
+                    Some(token) => next = Some(token),
+                    None => return Ok(Some(folders)),
+                }
+            }
+        }
+        .boxed()
+    }
+
+    fn unfinished_uploads<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Option<Vec<UnfinishedUpload>>> {
+        async move { super::unfinished::list(&self.client, prefix, self.attempts).await.map(Some) }.boxed()
+    }
+
+    fn delete<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, ()> {
+        async move {
+            match self.client.text(&Call::new(Method::DELETE, key.as_str())).await {
+                Ok(_) => Ok(()),
+                Err(Failure::Refused(refusal)) if refusal.code == "NoSuchKey" => Ok(()),
+                Err(failure) => Err(failure.into()),
+            }
+        }
+        .boxed()
+    }
+
+    fn delete_batch<'a>(&'a self, keys: &'a [Key]) -> StoreFuture<'a, bool> {
+        super::delete::delete_batch(&self.client, keys).boxed()
+    }
+
+    fn extend_lock<'a>(&'a self, key: &'a Key, lock: ObjectLock) -> StoreFuture<'a, ()> {
+        super::lock::extend_lock(&self.client, key, lock).boxed()
+    }
+
+    fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> StoreFuture<'a, bool> {
+        async move {
+            let StoreId::S3 { endpoint, bucket, access_key } = from.body.store() else { return Ok(false) };
+            match &self.store {
+                StoreId::S3 { endpoint: own, access_key: key, .. } if *own == endpoint && *key == access_key => {}
+                _ => return Ok(false),
+            }
+            if no_address(from.key.as_str()).is_some() {
+                return Ok(false);
+            }
+            let source = format!("/{bucket}/{}", utf8_percent_encode(from.key.as_str(), PATH));
+            let copied = match from.stat.len <= self.copy_whole_max {
+                true => self.copy_whole(&from, source, key).await,
+                false => self.copy_in_parts(&from, source, key).await,
+            };
+            match copied {
+                Ok(()) => Ok(true),
+                // A copy may need more permissions than reading and writing: the caller streams it instead.
+                Err(StoreError { kind: ErrorKind::Denied, .. }) => Ok(false),
+                Err(StoreError { kind: ErrorKind::Conflict, .. }) => {
+                    let cause = "the object was replaced while it was copied";
+                    Err(StoreError::permanent(ErrorKind::Damaged, cause))
+                }
+                Err(fault) => Err(fault),
+            }
+        }
+        .boxed()
+    }
+
+    fn create_bucket(&self) -> StoreFuture<'_, ()> {
+        async move {
+            let mut call = Call::new(Method::PUT, "");
+            let region = self.client.region();
+            // S3 rejects its default region as a constraint.
+            if region != "us-east-1" {
+                let constraint = format!("<LocationConstraint>{region}</LocationConstraint>");
+                call.body = format!("<CreateBucketConfiguration>{constraint}</CreateBucketConfiguration>").into();
+            }
+            match self.client.text(&call).await {
+                Err(Failure::Refused(refusal)) if refusal.code == "BucketAlreadyOwnedByYou" => Ok(()),
+                created => Ok(created.map(drop)?),
+            }
+        }
+        .boxed()
+    }
+
+    fn cannot_hold(&self, key: &Key) -> Option<&'static str> {
+        no_address(key.as_str())
+    }
+
+    fn conditional(&self) -> Conditional {
+        Conditional::NeedsProbe
+    }
+
+    fn store(&self) -> StoreId {
+        self.store.clone()
+    }
+}
+
+pub(super) fn repeated_page() -> StoreError {
+    StoreError::permanent(ErrorKind::Damaged, "the store's listing repeats the same page")
+}
+
+/// Requests one listing page. With `folders`, only items directly below the prefix are listed.
+async fn page(client: &Client, prefix: &str, folders: bool, token: Option<&str>) -> Result<Page, StoreError> {
+    let mut call = Call::new(Method::GET, "");
+    call.query = vec![("encoding-type", "url"), ("list-type", "2"), ("prefix", prefix)];
+    call.query.extend(folders.then_some(("delimiter", "/")));
+    call.query.extend(token.map(|token| ("continuation-token", token)));
+    let text = match client.text(&call).await {
+        // A proxy without a route, or a lost continuation: this does not mean that there are no objects.
+        Err(Failure::Refused(refusal)) if refusal.status == 404 && (refusal.code.is_empty() || token.is_some()) => {
+            return Err(StoreError::permanent(ErrorKind::Unavailable, refusal.fault().cause));
+        }
+        other => other?,
+    };
+    Page::read(&text).map_err(|error| StoreError::transient(format!("the store's listing cannot be read: {error}")))
+}

@@ -1,0 +1,227 @@
+//! Multipart uploads. The object becomes visible when the store completes the upload.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use md5::{Digest, Md5};
+use quick_xml::escape::escape;
+use reqwest::{Method, Response};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+
+use super::client::{Call, Client, Failure};
+use super::response::{stat, value};
+use super::store::content_md5;
+use crate::ErrorKind;
+use crate::bucket::hash::crc32c_append;
+use crate::bucket::retry::Attempts;
+use crate::key::Key;
+use crate::limits::{PARTS_AT_ONCE, SLOWEST_SERVER_COPY_BYTES_PER_SEC, SPARE_PARTS};
+use crate::object_store::Parts;
+use crate::store_error::StoreError;
+
+const CRC_HEADER: &str = "x-amz-checksum-crc32c";
+
+/// Permits to read the next part while one is being sent. No upload waits for one, so none delays another.
+static SPARE: Semaphore = Semaphore::const_new(SPARE_PARTS);
+
+pub(super) struct Upload {
+    client: Client,
+    key: Key,
+    id: String,
+    attempts: Attempts,
+    /// Uploads in flight, which return part number and entity tag.
+    sending: JoinSet<Result<(usize, String), StoreError>>,
+    /// Entity tags of completed parts.
+    arrived: BTreeMap<usize, String>,
+    begun: usize,
+}
+
+impl Upload {
+    pub(super) async fn begin(
+        client: &Client,
+        key: &Key,
+        headers: Vec<(&'static str, String)>,
+        attempts: Attempts,
+    ) -> Result<Self, StoreError> {
+        let mut call = Call::new(Method::POST, key.as_str());
+        call.query = vec![("uploads", "")];
+        call.headers = headers;
+        let text = client.text(&call).await?;
+        Ok(Self {
+            client: client.clone(),
+            key: key.clone(),
+            id: value(&text, "InitiateMultipartUploadResult", "UploadId")?,
+            attempts,
+            sending: JoinSet::new(),
+            arrived: BTreeMap::new(),
+            begun: 0,
+        })
+    }
+
+    /// Copies `len` bytes server-side as the next part. `headers` specify the source.
+    pub(super) async fn copy_part(&mut self, headers: Vec<(&'static str, String)>, len: u64) -> Result<(), StoreError> {
+        self.begun += 1;
+        let number = self.begun.to_string();
+        let mut call = Call::new(Method::PUT, self.key.as_str());
+        (call.query, call.headers) = (vec![("partNumber", &*number), ("uploadId", &self.id)], headers);
+        let attempts = self.attempts.waiting(10, len / SLOWEST_SERVER_COPY_BYTES_PER_SEC);
+        let copied = attempts.run(|| async {
+            let text = self.client.text(&call).await?;
+            value(&text, "CopyPartResult", "ETag")
+        });
+        let mark = copied.await?;
+        self.arrived.insert(self.begun, mark);
+        Ok(())
+    }
+
+    /// Waits for one of the parts in flight.
+    async fn wait(&mut self) -> Result<(), StoreError> {
+        match self.sending.join_next().await {
+            None => Ok(()),
+            Some(Ok(sent)) => {
+                let (number, mark) = sent?;
+                self.arrived.insert(number, mark);
+                Ok(())
+            }
+            Some(Err(error)) => Err(StoreError::permanent(
+                ErrorKind::Unavailable,
+                format!("internal error: an upload task failed: {error}"),
+            )),
+        }
+    }
+
+    /// Completes the upload.
+    async fn complete(&self) -> Result<(), StoreError> {
+        let part = |(number, mark): (&usize, &String)| {
+            format!("<Part><PartNumber>{number}</PartNumber><ETag>{}</ETag></Part>", escape(mark))
+        };
+        let parts: String = self.arrived.iter().map(part).collect();
+        let mut call = Call::new(Method::POST, self.key.as_str());
+        call.query = vec![("uploadId", &self.id)];
+        call.body = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>").into();
+        let attempts = self.attempts.waiting(10, 0);
+        let completed = attempts.run(|| async {
+            match self.client.text(&call).await {
+                // The response to an earlier attempt was lost, or the upload was aborted elsewhere.
+                Err(Failure::Refused(refusal)) if refusal.code == "NoSuchUpload" => {
+                    if self.is_there().await? {
+                        return Ok(());
+                    }
+                    let cause = "the store has lost the parts of this object";
+                    Err(StoreError::permanent(ErrorKind::Unavailable, cause))
+                }
+                done => done.map(drop).map_err(StoreError::from),
+            }
+        });
+        completed.await
+    }
+
+    /// Whether the object consists of these parts.
+    async fn is_there(&self) -> Result<bool, StoreError> {
+        let response = self.client.send(&Call::new(Method::HEAD, self.key.as_str())).await;
+        match response {
+            Ok(response) => Ok(stat(response.headers())?.etag.is_some_and(|mark| self.is_mark_of_all(&mark))),
+            Err(Failure::Refused(refusal)) if refusal.status == 404 => Ok(false),
+            Err(failure) => Err(failure.into()),
+        }
+    }
+
+    /// Whether the entity tag matches the parts: S3 uses the MD5 of their MD5s and their number. With other formats the
+    /// result is false.
+    fn is_mark_of_all(&self, mark: &str) -> bool {
+        let mut all = Md5::new();
+        for mark in self.arrived.values() {
+            let Some(sum) = sum_of(mark) else { return false };
+            all.update(sum.to_be_bytes());
+        }
+        let all = u128::from_be_bytes(all.finalize().into());
+        mark.trim_matches('"') == format!("{all:032x}-{}", self.arrived.len())
+    }
+}
+
+/// The MD5 in the entity tag of a part.
+fn sum_of(mark: &str) -> Option<u128> {
+    let digits = mark.trim_matches('"');
+    u128::from_str_radix(digits, 16).ok().filter(|_| digits.len() == 32)
+}
+
+/// Sends a part with a checksum that the store checks. A CRC-32C is used where it can be: an MD5 takes more time than
+/// encryption and SHA-256 together.
+async fn send(client: &Client, key: &str, id: &str, number: usize, part: Bytes) -> Result<String, StoreError> {
+    let number = number.to_string();
+    let mut call = Call::new(Method::PUT, key);
+    call.query = vec![("partNumber", &*number), ("uploadId", id)];
+    call.body = part;
+
+    if client.checks_crc() {
+        let sum = STANDARD.encode(crc32c_append(0, &call.body).to_be_bytes());
+        call.headers = vec![(CRC_HEADER, sum.clone())];
+        match client.send(&call).await {
+            Ok(response) if response.headers().get(CRC_HEADER).is_some_and(|checked| checked == sum.as_str()) => {
+                return entity_tag(&response);
+            }
+            Ok(_) => client.stop_sending_crc(),
+            Err(Failure::Refused(refusal)) if matches!(refusal.status, 400 | 501) => {}
+            Err(failure) => return Err(failure.into()),
+        }
+    }
+
+    call.headers = vec![("content-md5", content_md5(&call.body).await?)];
+    entity_tag(&client.send(&call).await?)
+}
+
+fn entity_tag(response: &Response) -> Result<String, StoreError> {
+    let mark = response.headers().get("etag").and_then(|mark| mark.to_str().ok()).map(str::to_owned);
+    mark.ok_or_else(|| StoreError::transient("the store did not confirm a part with its ETag"))
+}
+
+impl Parts for Upload {
+    fn push(&mut self, part: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
+        async move {
+            while self.sending.len() >= PARTS_AT_ONCE {
+                self.wait().await?;
+            }
+            self.begun += 1;
+            let (client, key, id, number) = (self.client.clone(), self.key.clone(), self.id.clone(), self.begun);
+            let attempts = self.attempts.sending(part.len());
+            let spare = SPARE.try_acquire().ok();
+            let has_spare = spare.is_some();
+            self.sending.spawn(async move {
+                let _spare = spare;
+                let sent = attempts.run(|| send(&client, key.as_str(), &id, number, part.clone()));
+                Ok((number, sent.await?))
+            });
+
+            while !has_spare && !self.sending.is_empty() {
+                self.wait().await?;
+            }
+            Ok(())
+        }
+        .boxed()
+    }
+
+    fn finish(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
+        async move {
+            while !self.sending.is_empty() {
+                self.wait().await?;
+            }
+            self.complete().await
+        }
+        .boxed()
+    }
+
+    fn abort(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
+        async move {
+            self.sending.shutdown().await;
+            let mut call = Call::new(Method::DELETE, self.key.as_str());
+            call.query = vec![("uploadId", &self.id)];
+            Ok(self.client.text(&call).await.map(drop)?)
+        }
+        .boxed()
+    }
+}

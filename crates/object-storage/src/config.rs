@@ -1,0 +1,277 @@
+//! Bucket configuration from YAML, or from an address and the environment.
+
+use std::path::PathBuf;
+use std::sync::{Arc, LazyLock, Mutex};
+
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::backends::file::Folder;
+use crate::backends::memory::Memory;
+use crate::backends::remote::Remote;
+use crate::backends::s3::S3;
+use crate::bucket::retry::RetryConfig;
+use crate::bucket::{Bucket, BucketUrl};
+use crate::limits;
+use crate::secret::SecretSource;
+use crate::store_error::{Action, StoreError};
+use crate::write_settings::{ObjectLock, ServerSideEncryption, WriteSettings};
+use crate::{ErrorKind, Result};
+
+/// Configuration of a bucket. Only the address is required; the rest has defaults or comes from the environment.
+///
+/// ```yaml
+/// url: s3://backups/milvus
+/// endpoint: https://minio.example:9000
+/// region: us-east-1
+/// access-key: !file /etc/eyrie/access-key
+/// secret-key: !env MINIO_SECRET_KEY
+/// ```
+/// A plain address is accepted in place of the mapping.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self", rename_all = "kebab-case", deny_unknown_fields)]
+pub struct BucketConfig {
+    /// Address of the bucket.
+    pub url: BucketUrl,
+    /// Endpoint of the store. Defaults to `AWS_ENDPOINT_URL`, then to the cloud provider's endpoint.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub endpoint: Option<String>,
+    /// Region. Defaults to `AWS_REGION`, then to `us-east-1`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    /// Whether the bucket is part of the path (`https://host/bucket`). Defaults to true if an endpoint is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path_style: Option<bool>,
+    /// Access key (S3) or account name (Azure).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub access_key: Option<SecretSource>,
+    /// Secret key (S3), account key (Azure) or service account JSON (GCS).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_key: Option<SecretSource>,
+    /// Session token of temporary credentials (S3).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session_token: Option<SecretSource>,
+    /// PEM file with CA certificates to trust in addition to the system's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_file: Option<PathBuf>,
+    /// Seconds without a response after which an attempt fails.
+    #[serde(default = "timeout_secs")]
+    pub timeout_secs: u64,
+    /// Retry limits of a call.
+    #[serde(default)]
+    pub retry: RetryConfig,
+    /// Maximum number of concurrent calls.
+    #[serde(default = "parallel")]
+    pub parallel: usize,
+    /// Maximum bytes per second, uploads and downloads combined.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes_per_sec: Option<u64>,
+    /// Maximum calls per second, not counting parts of large objects and listing pages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requests_per_sec: Option<u64>,
+    /// The Object Lock retention of each new object (S3).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub object_lock: Option<ObjectLock>,
+    /// The storage class of new objects that are not small (S3).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage_class: Option<String>,
+    /// The server-side encryption of new objects (S3).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server_side_encryption: Option<ServerSideEncryption>,
+    /// The key of `server-side-encryption: kms`; default: that of the store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kms_key: Option<String>,
+    /// The format in which an archive is created here; default: the newest. Only for the bucket of an archive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format: Option<u32>,
+    /// Large files of a folder are read without the page cache. For callers with a cache of their own; not a setting.
+    #[serde(skip)]
+    pub bypass_page_cache: bool,
+}
+
+impl Serialize for BucketConfig {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        Self::serialize(self, to)
+    }
+}
+
+impl<'de> Deserialize<'de> for BucketConfig {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        struct AddressOrSettings;
+        impl<'de> Visitor<'de> for AddressOrSettings {
+            type Value = BucketConfig;
+
+            fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str("an address such as s3://bucket/folder, or settings with `url: ADDRESS`")
+            }
+
+            fn visit_str<E: serde::de::Error>(self, address: &str) -> Result<BucketConfig, E> {
+                BucketUrl::parse(address).map(BucketConfig::new).map_err(|error| E::custom(error.cause))
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, settings: A) -> Result<BucketConfig, A::Error> {
+                BucketConfig::deserialize(MapAccessDeserializer::new(settings))
+            }
+        }
+        from.deserialize_any(AddressOrSettings)
+    }
+}
+
+fn timeout_secs() -> u64 {
+    limits::CALL_TIMEOUT.as_secs()
+}
+
+fn parallel() -> usize {
+    limits::PARALLEL
+}
+
+/// Named in-memory buckets of this process.
+static NAMED: LazyLock<Mutex<Vec<(String, Arc<Memory>)>>> = LazyLock::new(Mutex::default);
+
+impl Default for BucketConfig {
+    fn default() -> Self {
+        Self::new(BucketUrl::Memory { bucket: String::new(), prefix: String::new() })
+    }
+}
+
+impl BucketConfig {
+    /// Creates a configuration with default settings.
+    pub fn new(url: BucketUrl) -> Self {
+        Self {
+            url,
+            endpoint: None,
+            region: None,
+            path_style: None,
+            access_key: None,
+            secret_key: None,
+            session_token: None,
+            ca_file: None,
+            timeout_secs: timeout_secs(),
+            retry: RetryConfig::default(),
+            parallel: parallel(),
+            bytes_per_sec: None,
+            requests_per_sec: None,
+            object_lock: None,
+            storage_class: None,
+            server_side_encryption: None,
+            kms_key: None,
+            format: None,
+            bypass_page_cache: false,
+        }
+    }
+
+    /// Opens the bucket.
+    pub(crate) fn open(&self) -> Result<Bucket> {
+        let root = match &self.url {
+            BucketUrl::File(_) => self.url.to_string(),
+            url => url.to_string().trim_end_matches(url.prefix()).trim_end_matches('/').to_owned(),
+        };
+        let wrong =
+            |cause: String| StoreError::permanent(ErrorKind::Config, cause).at(&self.url.to_string(), Action::Open, "");
+        self.check().map_err(wrong)?;
+        let bucket = match &self.url {
+            BucketUrl::File(path) => Bucket::over(Arc::new(Folder::new(path, self.bypass_page_cache)), root, self),
+            BucketUrl::Memory { bucket, .. } => Bucket::over(memory_named(bucket), root, self),
+            BucketUrl::S3 { bucket, .. } => Bucket::over(Arc::new(S3::new(self, bucket).map_err(wrong)?), root, self),
+            BucketUrl::Gcs { .. } | BucketUrl::Azure { .. } => {
+                Bucket::over(Arc::new(Remote::new(self).map_err(wrong)?), root, self)
+            }
+        };
+        bucket.below(self.url.prefix())
+    }
+
+    fn check(&self) -> Result<(), String> {
+        let zero = [
+            ("timeout-secs", self.timeout_secs),
+            ("parallel", self.parallel as u64),
+            ("retry.attempts", self.retry.attempts.into()),
+            ("bytes-per-sec", self.bytes_per_sec.unwrap_or(1)),
+            ("requests-per-sec", self.requests_per_sec.unwrap_or(1)),
+        ];
+        if let Some((name, _)) = zero.iter().find(|(_, value)| *value == 0) {
+            return Err(format!("`{name}` is 0; it must be at least 1"));
+        }
+        if self.parallel > limits::PARALLEL_MAX {
+            return Err(format!("`parallel` is {}, more than {}", self.parallel, limits::PARALLEL_MAX));
+        }
+        WriteSettings::of(self).check(&self.url)?;
+        match &self.endpoint {
+            Some(endpoint) if !endpoint.starts_with("http://") && !endpoint.starts_with("https://") => {
+                Err("`endpoint` must begin with http:// or https://".into())
+            }
+            Some(endpoint) if endpoint.contains('@') => {
+                Err("`endpoint` must not contain secrets; set `access-key` and `secret-key`".into())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn memory_named(name: &str) -> Arc<Memory> {
+    if name.is_empty() {
+        return Arc::default();
+    }
+    let mut named = NAMED.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    if let Some((_, memory)) = named.iter().find(|(known, _)| known == name) {
+        return memory.clone();
+    }
+    let memory = Arc::<Memory>::default();
+    named.push((name.to_owned(), memory.clone()));
+    memory
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn yaml_reads_with_defaults_and_refuses_what_it_does_not_know() {
+        let text = "url: s3://b/p\nendpoint: http://127.0.0.1:9000\naccess-key: !file /a\nsecret-key: !env B\n";
+        let config: BucketConfig = serde_yaml_ng::from_str(text).unwrap();
+        assert_eq!(config.parallel, limits::PARALLEL);
+        assert_eq!(config.secret_key, Some(SecretSource::Env("B".into())));
+        assert!(serde_yaml_ng::from_str::<BucketConfig>("url: s3://b\nsecret-key: hunter2\n").is_err());
+        assert!(serde_yaml_ng::from_str::<BucketConfig>("url: s3://b\nbuket: x\n").is_err());
+        let back = serde_yaml_ng::to_string(&config).unwrap();
+        assert_eq!(serde_yaml_ng::from_str::<BucketConfig>(&back).unwrap(), config);
+    }
+
+    #[test]
+    fn the_documents_example_reads_and_shows_the_defaults() {
+        let page = include_str!("../../../docs/buckets.md");
+        let example = page.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
+        let config: BucketConfig = serde_yaml_ng::from_str(example).unwrap();
+        let plain = BucketConfig::new(config.url.clone());
+        assert_eq!(
+            (config.retry, config.parallel, config.timeout_secs),
+            (plain.retry, plain.parallel, plain.timeout_secs)
+        );
+    }
+
+    #[test]
+    fn settings_that_cannot_be_right_are_refused_before_any_call() {
+        let open = |change: fn(&mut BucketConfig)| {
+            let mut config = BucketConfig::new(BucketUrl::parse("s3://b").unwrap());
+            change(&mut config);
+            Bucket::open(&config).unwrap_err().to_string()
+        };
+        assert!(open(|c| c.timeout_secs = 0).contains("timeout-secs"));
+        assert!(open(|c| c.bytes_per_sec = Some(0)).contains("bytes-per-sec"));
+        assert!(open(|c| c.endpoint = Some("minio:9000".into())).contains("http://"));
+        let with_secret = open(|c| c.endpoint = Some("http://AK:canary@minio".into()));
+        assert!(!with_secret.contains("canary"), "{with_secret}");
+        assert!(open(|c| c.access_key = Some(SecretSource::Env("HOME".into()))).contains("set both"));
+    }
+
+    #[test]
+    fn a_named_bucket_in_memory_is_one() {
+        let open = |url: &str| Bucket::at(url).unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async {
+            open("memory:same").put("p/k", "v").await.unwrap();
+            assert_eq!(open("memory:same/p").read("k").await.unwrap(), "v");
+            assert!(open("memory:").stat("p/k").await.unwrap().is_none());
+        });
+    }
+}

@@ -1,0 +1,229 @@
+//! The interface that each store implements: single attempts, without retries or policy.
+//!
+//! An [`ObjectStore`] reports whether a failure is transient ([`StoreError`]). [`crate::bucket::Bucket`] retries, checks and
+//! limits.
+
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+
+use crate::ErrorKind;
+use crate::key::Key;
+use crate::limits::PART_BYTES;
+use crate::store_error::StoreError;
+use crate::write_settings::ObjectLock;
+
+/// Metadata of an object.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Stat {
+    /// Length in bytes.
+    pub len: u64,
+    /// The store's entity tag. Within one store, equal tags mean equal content.
+    pub etag: Option<String>,
+    /// Time of the last write by the store's clock.
+    pub modified: Option<SystemTime>,
+}
+
+/// An item of a listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Listed {
+    /// An object.
+    Object(Entry),
+    /// Something that is not an object and is ignored: a link, a device or an unsupported name.
+    Unsupported {
+        /// Its name, with unprintable parts replaced.
+        name: String,
+        /// Why it is not an object.
+        why: String,
+    },
+}
+
+/// An object in a listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Entry {
+    /// Name in the bucket, byte for byte.
+    pub key: String,
+    /// Metadata from the listing.
+    pub stat: Stat,
+}
+
+impl Entry {
+    /// Whether this is a folder marker: an empty object whose name ends in a slash, as some consoles create.
+    pub fn is_folder_marker(&self) -> bool {
+        self.stat.len == 0 && self.key.ends_with('/')
+    }
+
+    /// Whether a file manager has left this file, such as `.DS_Store`. Copies of a folder bring them into buckets, too.
+    pub fn is_desktop_file(&self) -> bool {
+        let name = self.key.rsplit('/').next().unwrap_or_default();
+        // macOS stores the attributes of `name` in `._name` on file systems that have none.
+        name.starts_with("._") || matches!(name, ".DS_Store" | ".directory" | "Thumbs.db" | "desktop.ini")
+    }
+}
+
+/// A multipart upload that was neither completed nor aborted. Its parts use space, but appear in no listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnfinishedUpload {
+    /// Name of the object that it would become.
+    pub key: String,
+    /// Total length of its parts in bytes.
+    pub len: u64,
+}
+
+/// The byte range `start..end` of an object. Without `end`, it extends to the last byte.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ByteRange {
+    /// Offset of the first byte.
+    pub start: u64,
+    /// Offset after the last byte.
+    pub end: Option<u64>,
+}
+
+impl ByteRange {
+    /// The complete object.
+    pub const ALL: Self = Self { start: 0, end: None };
+
+    /// Clamps the range to an object of `len` bytes.
+    pub(crate) fn within(self, len: u64) -> std::ops::Range<u64> {
+        let end = self.end.unwrap_or(len).min(len);
+        self.start.min(end)..end
+    }
+}
+
+impl From<std::ops::Range<u64>> for ByteRange {
+    fn from(range: std::ops::Range<u64>) -> Self {
+        Self { start: range.start, end: Some(range.end) }
+    }
+}
+
+impl From<std::ops::RangeFull> for ByteRange {
+    fn from(_: std::ops::RangeFull) -> Self {
+        Self::ALL
+    }
+}
+
+impl From<std::ops::RangeFrom<u64>> for ByteRange {
+    fn from(range: std::ops::RangeFrom<u64>) -> Self {
+        Self { start: range.start, end: None }
+    }
+}
+
+/// An open object: metadata of the complete object and the bytes of the requested range.
+pub(crate) struct ObjectReader {
+    pub(crate) stat: Stat,
+    pub(crate) bytes: BoxStream<'static, Result<Bytes, StoreError>>,
+}
+
+/// Opens an existing object with an empty range.
+pub(crate) async fn empty(body: &impl ObjectStore, key: &Key) -> Result<ObjectReader, StoreError> {
+    let stat =
+        body.stat(key).await?.ok_or_else(|| StoreError::permanent(ErrorKind::NotFound, "the object does not exist"))?;
+    Ok(ObjectReader { stat, bytes: futures::stream::empty().boxed() })
+}
+
+/// The result of one attempt.
+pub(crate) type StoreFuture<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
+
+/// Whether a store enforces create-if-absent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Conditional {
+    /// By design.
+    Guaranteed,
+    /// Must be tested.
+    NeedsProbe,
+}
+
+/// An object in another store, as the source of a server-side copy.
+pub(crate) struct CopySource<'a> {
+    pub(crate) body: &'a dyn ObjectStore,
+    pub(crate) key: &'a Key,
+    pub(crate) stat: &'a Stat,
+}
+
+/// Identifies a store, to decide whether it can copy objects between two buckets itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum StoreId {
+    /// Equal to no other store.
+    Unique,
+    /// A bucket at an S3 endpoint, with the access key in use.
+    S3 { endpoint: String, bucket: String, access_key: String },
+    /// A bucket or container of another provider.
+    Other { scheme: &'static str, endpoint: String, bucket: String },
+}
+
+/// A store. Names include the bucket's prefix.
+pub(crate) trait ObjectStore: Send + Sync + 'static {
+    /// Opens an object for reading. Fails with [`crate::bucket::ErrorKind::NotFound`] if it does not exist.
+    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> BoxFuture<'a, Result<ObjectReader, StoreError>>;
+    /// Returns an object's metadata, or `None` if it does not exist.
+    fn stat<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<Option<Stat>, StoreError>>;
+    /// Writes an object atomically and durably.
+    fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> BoxFuture<'a, Result<(), StoreError>>;
+    /// Writes an object unless the name exists. Returns `false` if it does.
+    fn create<'a>(&'a self, key: &'a Key, bytes: Bytes) -> BoxFuture<'a, Result<bool, StoreError>>;
+    /// Starts an object that is uploaded in parts of `part` bytes.
+    fn write<'a>(&'a self, key: &'a Key, part: usize) -> BoxFuture<'a, Result<Box<dyn Parts>, StoreError>>;
+    /// Lists names that start with `prefix`, which can be any text, byte for byte and in the store's order.
+    fn list<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> BoxFuture<'a, Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError>>;
+    /// Lists the folders directly under `prefix`, which is empty or ends in `/`. Returns `None` if the store can't do
+    /// this.
+    fn folders<'a>(&'a self, _prefix: &'a str) -> BoxFuture<'a, Result<Option<Vec<String>>, StoreError>> {
+        Box::pin(async { Ok(None) })
+    }
+    /// Lists the unfinished uploads of names that start with `prefix`, with retries. Returns `None` if the store can't
+    /// do this.
+    fn unfinished_uploads<'a>(&'a self, _prefix: &'a str) -> StoreFuture<'a, Option<Vec<UnfinishedUpload>>> {
+        Box::pin(async { Ok(None) })
+    }
+    /// Deletes an object. Succeeds if it does not exist.
+    fn delete<'a>(&'a self, key: &'a Key) -> BoxFuture<'a, Result<(), StoreError>>;
+    /// Deletes objects with one request. Returns `false` if the store can't do this, or any of them may remain.
+    fn delete_batch<'a>(&'a self, _keys: &'a [Key]) -> StoreFuture<'a, bool> {
+        Box::pin(async { Ok(false) })
+    }
+    /// Locks an existing object for at least the days of `lock` from now.
+    fn extend_lock<'a>(&'a self, _key: &'a Key, _lock: ObjectLock) -> StoreFuture<'a, ()> {
+        Box::pin(async { Err(StoreError::permanent(ErrorKind::Config, "Object Lock is supported only for S3")) })
+    }
+    /// Copies an object within the store. Returns `false` if the store can't copy from this source.
+    fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> BoxFuture<'a, Result<bool, StoreError>>;
+    /// Creates the bucket itself.
+    fn create_bucket(&self) -> StoreFuture<'_, ()> {
+        let cause = "the bucket does not exist, and only S3 buckets are created automatically";
+        Box::pin(async move { Err(StoreError::permanent(ErrorKind::Config, cause)) })
+    }
+    /// Returns why the store can't hold this name, if known. A write may reveal further restrictions.
+    fn cannot_hold(&self, _key: &Key) -> Option<&'static str> {
+        None
+    }
+    /// Whether names are file paths, so that `a` and `a/b` can't both exist.
+    fn is_tree(&self) -> bool {
+        false
+    }
+    /// Smallest part size in bytes that is worth a separate call.
+    fn part_len(&self) -> usize {
+        PART_BYTES
+    }
+    /// Whether [`ObjectStore::create`] enforces its condition.
+    fn conditional(&self) -> Conditional;
+    /// Identifies the store.
+    fn store(&self) -> StoreId {
+        StoreId::Unique
+    }
+}
+
+/// A multipart upload. The object becomes visible when [`Parts::finish`] succeeds.
+pub(crate) trait Parts: Send {
+    /// Uploads a part.
+    fn push(&mut self, part: Bytes) -> BoxFuture<'_, Result<(), StoreError>>;
+    /// Makes the object visible and durable.
+    fn finish(&mut self) -> BoxFuture<'_, Result<(), StoreError>>;
+    /// Deletes the uploaded parts.
+    fn abort(&mut self) -> BoxFuture<'_, Result<(), StoreError>>;
+}

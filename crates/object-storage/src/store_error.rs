@@ -1,0 +1,120 @@
+//! Errors of single attempts, before they become errors of this crate.
+
+use std::fmt;
+use std::time::Duration;
+
+use crate::error::{Error, ErrorKind};
+
+/// The operation that failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    /// Opening the bucket.
+    Open,
+    /// Reading an object.
+    Read,
+    /// Reading an object's metadata.
+    Stat,
+    /// Writing an object.
+    Write,
+    /// Creating an object that must not exist yet.
+    Create,
+    /// Listing names.
+    List,
+    /// Deleting an object.
+    Delete,
+    /// Copying an object within the store.
+    Copy,
+    /// Extending the lock of an object.
+    Lock,
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Open => "open",
+            Self::Read => "read",
+            Self::Stat => "stat",
+            Self::Write => "write",
+            Self::Create => "create",
+            Self::List => "list",
+            Self::Delete => "delete",
+            Self::Copy => "copy",
+            Self::Lock => "lock",
+        })
+    }
+}
+
+/// A failed attempt as reported by a store. [`Error`] adds the bucket, operation and object.
+#[derive(Debug, Clone)]
+pub(crate) struct StoreError {
+    pub(crate) kind: ErrorKind,
+    pub(crate) cause: String,
+    /// Whether another attempt may succeed.
+    pub(crate) passing: bool,
+    /// Minimum delay before the next attempt, as requested by the store.
+    pub(crate) retry_after: Option<Duration>,
+    /// Overrides the advice of `kind`.
+    pub(crate) advice: Option<&'static str>,
+}
+
+impl StoreError {
+    /// Creates an error that a retry would not resolve.
+    pub(crate) fn permanent(kind: ErrorKind, cause: impl Into<String>) -> Self {
+        Self { kind, cause: cause.into(), passing: false, retry_after: None, advice: None }
+    }
+
+    /// Creates an error that a retry may resolve.
+    pub(crate) fn transient(cause: impl Into<String>) -> Self {
+        Self { passing: true, ..Self::permanent(ErrorKind::Unavailable, cause) }
+    }
+
+    /// Sets specific advice.
+    pub(crate) fn advising(self, advice: &'static str) -> Self {
+        Self { advice: Some(advice), ..self }
+    }
+
+    /// Adds the bucket, operation and object.
+    pub(crate) fn at(self, bucket: &str, action: Action, key: &str) -> Error {
+        Error::new(self.kind, self.cause).of(action, bucket, key).advise(self.advice)
+    }
+}
+
+/// Whether a conditional write failed because the store does not support the condition. `status` is 0 if unknown.
+///
+/// MinIO before 2024 reports the object as missing, Alibaba OSS and Backblaze B2 report the header as not implemented,
+/// and others report an invalid argument.
+pub(crate) fn lacks_conditions(status: u16, code: &str, message: &str) -> bool {
+    let names_it = || message.to_ascii_lowercase().contains("if-none-match");
+    match code {
+        "NoSuchKey" | "NotImplemented" => true,
+        "InvalidArgument" | "InvalidRequest" | "UnsupportedHeader" => names_it(),
+        "" => status == 501,
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_store_without_conditions_is_distinguished_from_a_wrong_request() {
+        for (status, code, message) in [
+            (404, "NoSuchKey", "The specified key does not exist."),
+            (501, "NotImplemented", "A header you provided implies functionality that is not implemented"),
+            (501, "", ""),
+            (400, "InvalidArgument", "Unsupported header 'If-None-Match' for this API call"),
+        ] {
+            assert!(lacks_conditions(status, code, message), "{status} {code}");
+        }
+        for (status, code, message) in [
+            (404, "NoSuchBucket", "The specified bucket does not exist"),
+            (404, "", ""),
+            (400, "InvalidArgument", "Invalid storage class"),
+            (503, "SlowDown", "Please reduce your request rate."),
+            (403, "AccessDenied", "Access Denied"),
+        ] {
+            assert!(!lacks_conditions(status, code, message), "{status} {code}");
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! Injected faults for tests, and the tests that every store must pass.
+
+#[cfg(test)]
+pub(crate) mod azure_tests;
+#[cfg(test)]
+pub(crate) mod cloud_tests;
+#[cfg(test)]
+pub(crate) mod conformance;
+pub mod faults;
+#[cfg(test)]
+pub(crate) mod gcs_tests;
+#[cfg(test)]
+pub(crate) mod s3_tests;
+pub(crate) mod self_signed;
+#[cfg(test)]
+pub(crate) mod server_tests;

@@ -1,0 +1,84 @@
+//! Runs object servers as child processes, and tests common to all of them.
+
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use crate::bucket::{Bucket, SecretSource};
+use crate::mirror::{Options, mirror};
+use crate::progress::Reporter;
+
+/// Time for a server to start listening, long enough for a busy machine.
+const START_LIMIT: Duration = Duration::from_secs(120);
+
+/// A running server, stopped on drop.
+pub(crate) struct Server {
+    child: Child,
+    pub(crate) dir: tempfile::TempDir,
+    pub(crate) endpoint: String,
+}
+
+impl Server {
+    /// Starts a program from the peers folder with the arguments for a port and waits until it listens.
+    pub(crate) async fn start(program: &str, args: impl FnOnce(u16) -> Vec<String>) -> Server {
+        let program = peers().join(program);
+        let missing = "run `cargo run -p eyrie-tests --bin fetch-peers`";
+        assert!(program.exists(), "no server at {}: {missing}", program.display());
+        let port = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port();
+        let dir = tempfile::tempdir().unwrap();
+        let log = std::fs::File::create(dir.path().join("log")).unwrap();
+        let mut command = Command::new(program);
+        command.args(args(port)).current_dir(dir.path());
+        let child = command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
+        let mut server = Server { child, dir, endpoint: format!("http://127.0.0.1:{port}") };
+        let began = Instant::now();
+        while tokio::net::TcpStream::connect(("127.0.0.1", port)).await.is_err() {
+            let log = std::fs::read_to_string(server.dir.path().join("log")).unwrap_or_default();
+            assert!(server.child.try_wait().unwrap().is_none(), "the server ended:\n{log}");
+            assert!(began.elapsed() < START_LIMIT, "the server does not listen:\n{log}");
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        server
+    }
+
+    /// Writes a secret to a file.
+    pub(crate) fn secret(&self, name: &str, text: &str) -> SecretSource {
+        let path = self.dir.path().join(name);
+        std::fs::write(&path, format!("{text}\n")).unwrap();
+        SecretSource::File(path)
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Folder of the object servers.
+fn peers() -> PathBuf {
+    let beside = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/peers");
+    std::env::var_os("EYRIE_PEERS").map_or_else(beside, PathBuf::from)
+}
+
+/// Mirrors a folder to an empty bucket and back: all objects arrive, and none is copied twice.
+pub(crate) async fn a_folder_goes_there_and_back(server: &Server, there: &Bucket) {
+    let place = |name: &str| Bucket::at(server.dir.path().join(name).to_str().unwrap()).unwrap();
+    let (source, back) = (place("source"), place("back"));
+    for n in 0..40 {
+        source.put(&format!("d{}/o{n}", n % 3), format!("{n} ").repeat(n * 100)).await.unwrap();
+    }
+    // Servers report times in seconds. Objects that changed within the second of their copy would be copied again.
+    tokio::time::sleep(Duration::from_millis(1_100)).await;
+    let (_, report) = mirror(&source, there, &Options::default(), &Reporter::none()).await.unwrap();
+    assert!(report.copied == 40 && report.is_complete(), "{report:?}");
+    let (plan, _) = mirror(&source, there, &Options::default(), &Reporter::none()).await.unwrap();
+    assert!(plan.is_empty(), "{plan:?}");
+    mirror(there, &back, &Options::default(), &Reporter::none()).await.unwrap();
+    let (plan, _) =
+        mirror(&source, &back, &Options { checksum: true, dry_run: true, ..Options::default() }, &Reporter::none())
+            .await
+            .unwrap();
+    assert!(plan.is_empty() && plan.extra == 0, "{plan:?}");
+}

@@ -1,0 +1,144 @@
+//! How S3 stores new objects: Object Lock, storage class and server-side encryption.
+
+use chrono::{DateTime, Utc};
+use serde::{Deserialize, Serialize};
+
+use crate::bucket::{BucketConfig, BucketUrl};
+use crate::time::TimeMs;
+
+/// Smaller objects keep the default storage class: the cheaper classes bill them as if they had this size.
+const STORAGE_CLASS_BYTES_MIN: u64 = 128 << 10;
+/// Storage classes whose objects can't be read without a restore request.
+const OFFLINE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
+/// Longest lock. A lock in compliance mode can't be undone, so a longer one counts as a typing error.
+const LOCK_DAYS_MAX: u32 = 3660;
+const DAY_MS: i64 = 24 * 3600 * 1000;
+
+/// The retention that each new object gets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ObjectLock {
+    /// Who can end it early.
+    pub mode: LockMode,
+    /// Its length from the time of the write.
+    pub days: u32,
+}
+
+/// Who can end a lock early.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum LockMode {
+    /// Users with the permission `s3:BypassGovernanceRetention`.
+    Governance,
+    /// No user.
+    Compliance,
+}
+
+/// Who has the keys with which the store encrypts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ServerSideEncryption {
+    /// The store (SSE-S3).
+    S3,
+    /// A key management service (SSE-KMS).
+    Kms,
+}
+
+/// These settings of a bucket.
+#[derive(Debug, Clone)]
+pub(crate) struct WriteSettings {
+    lock: Option<ObjectLock>,
+    storage_class: Option<String>,
+    encryption: Option<ServerSideEncryption>,
+    kms_key: Option<String>,
+}
+
+impl ObjectLock {
+    /// The end of a lock that is set at `now`.
+    pub(crate) fn end(self, now: TimeMs) -> DateTime<Utc> {
+        let end_ms = i64::try_from(now.0).unwrap_or_default() + i64::from(self.days) * DAY_MS;
+        DateTime::from_timestamp_millis(end_ms).unwrap_or_default()
+    }
+}
+
+impl LockMode {
+    /// Its name in S3's API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Governance => "GOVERNANCE",
+            Self::Compliance => "COMPLIANCE",
+        }
+    }
+}
+
+impl WriteSettings {
+    pub(crate) fn of(config: &BucketConfig) -> Self {
+        Self {
+            lock: config.object_lock,
+            storage_class: config.storage_class.clone(),
+            encryption: config.server_side_encryption,
+            kms_key: config.kms_key.clone(),
+        }
+    }
+
+    /// A setting that another store would ignore is refused: its user relies on it.
+    pub(crate) fn check(&self, url: &BucketUrl) -> Result<(), String> {
+        let is_set = self.lock.is_some() || self.storage_class.is_some() || self.encryption.is_some();
+        if is_set && !matches!(url, BucketUrl::S3 { .. }) {
+            return Err("`object-lock`, `storage-class` and `server-side-encryption` are supported only for S3".into());
+        }
+        if self.kms_key.is_some() && self.encryption != Some(ServerSideEncryption::Kms) {
+            return Err("`kms-key` needs `server-side-encryption: kms`".into());
+        }
+        if self.lock.is_some_and(|lock| !(1..=LOCK_DAYS_MAX).contains(&lock.days)) {
+            return Err(format!("`object-lock.days` must be between 1 and {LOCK_DAYS_MAX}"));
+        }
+        match &self.storage_class {
+            Some(class) if OFFLINE_CLASSES.iter().any(|offline| offline.eq_ignore_ascii_case(class)) => {
+                Err(format!("objects of `storage-class: {class}` cannot be read at once; use GLACIER_IR"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The headers of a request that creates an object of `len` bytes; `None` for one that is uploaded in parts.
+    pub(crate) fn headers(&self, len: Option<u64>, now: TimeMs) -> Vec<(&'static str, String)> {
+        let mut headers = Vec::new();
+        if let Some(lock) = self.lock {
+            headers.push(("x-amz-object-lock-mode", lock.mode.as_str().into()));
+            headers.push(("x-amz-object-lock-retain-until-date", lock_date(lock.end(now))));
+        }
+        if len.is_none_or(|len| len >= STORAGE_CLASS_BYTES_MIN) {
+            headers.extend(self.storage_class.clone().map(|class| ("x-amz-storage-class", class)));
+        }
+        if let Some(encryption) = self.encryption {
+            let name = if encryption == ServerSideEncryption::Kms { "aws:kms" } else { "AES256" };
+            headers.push(("x-amz-server-side-encryption", name.into()));
+        }
+        headers.extend(self.kms_key.clone().map(|key| ("x-amz-server-side-encryption-aws-kms-key-id", key)));
+        headers
+    }
+}
+
+/// The end of a lock, as S3 takes it.
+pub(crate) fn lock_date(end: DateTime<Utc>) -> String {
+    end.format("%Y-%m-%dT%H:%M:%SZ").to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_that_would_not_work_are_refused() {
+        let none = WriteSettings { lock: None, storage_class: None, encryption: None, kms_key: None };
+        let lock = |days| WriteSettings { lock: Some(ObjectLock { mode: LockMode::Compliance, days }), ..none.clone() };
+        let (s3, folder) = ("s3://archive".parse().unwrap(), "/archive".parse().unwrap());
+
+        assert!(none.check(&folder).is_ok() && lock(30).check(&s3).is_ok());
+        assert!(lock(30).check(&folder).is_err());
+        assert!(lock(0).check(&s3).is_err() && lock(36500).check(&s3).is_err());
+        assert!(WriteSettings { kms_key: Some("key".into()), ..none.clone() }.check(&s3).is_err());
+        assert!(WriteSettings { storage_class: Some("glacier".into()), ..none.clone() }.check(&s3).is_err());
+    }
+}
