@@ -72,7 +72,7 @@ def refusals():
     install_milvus(NEW, *on_old_minio, "--set", "minio.rootPath=copy")
     kubectl(NEW, "delete", "pods", "-l", "component=standalone")
     # The agent's settings, which the workers use, still have the old root path.
-    run(*recover(NEW, *BESIDE), code=2, says="its bucket has rows")
+    run(*recover(NEW, *BESIDE), code=2, says="its `milvus.root-path` is file, and Milvus uses copy")
     init(NEW, "--replace", code=1, says="eyrie backup recover")
     run(*recover(NEW), code=2, says=f"--beside {OLD}/r")
 

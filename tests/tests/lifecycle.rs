@@ -13,3 +13,26 @@ fn late_statistics_complete_the_revisions_before_a_gap() -> Verdict {
     let history = "flush flush-without-object take insert compact-etcd return-objects take";
     Ok(Campaign::from_env()?.with_histories(history)?.run()?)
 }
+
+/// In the first history, a rebuilt index has a possible use of a damaged object. In the second, a lost record makes the
+/// origin doubt a revision.
+#[test]
+fn a_replica_keeps_its_complete_points_when_the_origin_forgets() -> Verdict {
+    let histories = [
+        "return-objects:72 compact-segments:67+ lose-object:106 flush-without-object:34 delete-rows:0 take:94 \
+         flush:115+ flush:103+ restore-latest:75 flush:7 create-collection:74 create-collection:22+ \
+         flush-without-object:18 return-objects:97 compact-segments:63 damage-object:23 return-objects:31 take:89 \
+         collect-garbage:67 restore:58 verify:103 insert:19+ return-objects:66 compact-segments:83+ \
+         damage-object:93 insert:65+ compact-etcd:60 damage-object:10 repair:96 flush:54 take:83 take:20 \
+         shorten-object:63 flush:41 compact-segments:25+ verify:48 take:13 restore:19 compact-segments:92 \
+         compact-segments:33+ lose-object:10 compact-etcd:70 damage-index:116 take:15",
+        "lose-object:53 return-objects:37 collect-garbage:28 insert:26 flush-without-object:116 \
+         flush-without-object:20 create-collection:8+ take:32 expire:76 return-objects:114 return-objects:19 \
+         take:40 flush-short-object:42 flush-without-object:4+ take:117 flush-without-object:74 damage-object:46 \
+         repair:28 return-objects:62 return-objects:80 flush:16 verify:103 create-collection:93+ take:22 take:77 \
+         take:52 insert:28 flush:29 damage-metadata:67 shorten-object:4 insert:10 insert:47 damage-index:58 \
+         flush-without-object:81 compact-segments:87 drop-collection:17 flush:7+ damage-record:54 repair:23 \
+         insert:114 insert:4+ take:36",
+    ];
+    Ok(Campaign::from_env()?.with_histories(&histories.join(";"))?.run()?)
+}

@@ -248,7 +248,9 @@ impl World {
         for point in checked_listing.points_with(Claim::Complete) {
             let claim = listing.claim_at(point);
             let is_expired = *has_expired && matches!(claim, None | Some(Claim::Expired | Claim::Lost));
-            let is_fine = claim == Some(Claim::Complete) || is_expired;
+            // the next writer rebuilds the index, and only then finds out what it cannot confirm
+            let is_doubted = claim == Some(Claim::Doubtful) && self.damage.affects_catalog_or_index();
+            let is_fine = claim == Some(Claim::Complete) || is_expired || is_doubted;
             require!(
                 is_fine,
                 "a complete point is now called lost",

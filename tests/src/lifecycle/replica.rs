@@ -27,7 +27,11 @@ impl World {
         self.refresh_listing()?;
         let copied = self.shell.run("backup copy --config eyrie.yaml --to ./replica")?;
         let is_intact = self.damage.is_without_trace();
-        require!(copied.code == 0 || !is_intact, "copy fails", "{}", copied.summary);
+        // the replica still lists a file that was damaged before it was copied, also after the archive has expired it
+        let lacks_file = copied.stdout.contains("lacks an intact copy") && !copied.stdout.contains("DAMAGE");
+        let has_old_damage = self.has_copied_damage && copied.code == 1 && lacks_file;
+        require!(copied.code == 0 || !is_intact || has_old_damage, "copy fails", "{}", copied.summary);
+        self.has_copied_damage |= copied.stdout.contains("DAMAGE");
 
         let listed = self.shell.run_unrecorded("backup list --config eyrie.yaml --archive ./replica -w json")?;
         let now = Listing::parse(&listed.stdout).unwrap_or_default();

@@ -74,6 +74,8 @@ pub(super) struct World {
     pub(super) held: Vec<Point>,
     /// The output of `list` on the replica, after the last copy.
     pub(super) replica: Listing,
+    /// Whether a copy has met a damaged file of the archive.
+    pub(super) has_copied_damage: bool,
 }
 
 impl Ports {
@@ -110,6 +112,7 @@ impl World {
             has_failed_drill: false,
             held: Vec::new(),
             replica: Listing::default(),
+            has_copied_damage: false,
         };
 
         world.shell.record(format!("mkdir bucket; printf {CONSOLE_TOKEN} > token; printf {PASSWORD} > password"));

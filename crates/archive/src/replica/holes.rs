@@ -5,7 +5,7 @@
 
 use crate::{
     catalog::{Catalog, Hole, Timeline},
-    ids::{Revision, Seq},
+    ids::{Revision, Seq, TimelineId},
     names::OBJECTS,
     record::{CopiedItem, HoleFound},
     spans::{Run, subtract},
@@ -45,7 +45,13 @@ impl Catalogs<'_> {
         let listed = self.listed_by_origin(theirs);
         let newest_before = self.before.timeline(line.id).and_then(Timeline::newest_revision).unwrap_or_default();
 
-        let mut wanted: Vec<Hole> = theirs.holes.values().filter(|hole| !is_of_index(hole)).cloned().collect();
+        let complete = complete_runs(self.before, line.id);
+        let narrow = |hole: &Hole| {
+            let narrowed = outside_of(hole, &complete);
+            let is_narrowed = narrowed.iter().any(|part| line.holes.values().any(|own| own.found == part.found));
+            if is_narrowed || has_forgotten(self.origin, theirs) { narrowed } else { vec![hole.clone()] }
+        };
+        let mut wanted: Vec<Hole> = theirs.holes.values().filter(|hole| !is_of_index(hole)).flat_map(narrow).collect();
         for own in line.holes.values() {
             let is_listed = listed.iter().any(|run| run.from <= range(own).to && range(own).from <= run.to);
             if is_of_index(own) {
@@ -58,7 +64,7 @@ impl Catalogs<'_> {
         }
         wanted.retain(|hole| range(hole).to >= oldest);
 
-        let explained = listed.into_iter().chain(self.complete_before(line)).chain(wanted.iter().map(range));
+        let explained = listed.into_iter().chain(complete).chain(wanted.iter().map(range));
         let unexplained = subtract(runs, explained);
         wanted.extend(unexplained.into_iter().map(|Run { from, to }| {
             let cause = NOT_COPIED.into();
@@ -76,12 +82,27 @@ impl Catalogs<'_> {
         let holes = theirs.holes.values().filter(|hole| is_of_index(hole)).map(range);
         subtract(self.origin.runs(theirs), damaged.chain(holes))
     }
+}
 
-    fn complete_before(&self, line: &Timeline) -> Vec<Run> {
-        let Some(line) = self.before.timeline(line.id) else { return Vec::new() };
-        let pending = Run { from: line.mirrored_to.unwrap_or_default().next(), to: Revision(i64::MAX) };
-        subtract(self.before.runs(line), line.holes.values().map(range).chain([pending]))
-    }
+/// The revisions of a timeline that lack no object, except for damaged files. `replica` must be without those.
+pub(super) fn complete_runs(replica: &Catalog, timeline: TimelineId) -> Vec<Run> {
+    let Some(line) = replica.timeline(timeline) else { return Vec::new() };
+    let pending = Run { from: line.mirrored_to.unwrap_or_default().next(), to: Revision(i64::MAX) };
+    subtract(replica.runs(line), line.holes.values().map(range).chain([pending]))
+}
+
+/// Whether the origin has lost records or index files. It may then doubt what it had confirmed for a replica.
+pub(super) fn has_forgotten(origin: &Catalog, line: &Timeline) -> bool {
+    origin.lost_records().next().is_some() || line.holes.values().any(is_of_index)
+}
+
+/// The parts of a hole outside of these revisions.
+fn outside_of(hole: &Hole, complete: &[Run]) -> Vec<Hole> {
+    let part = |Run { from, to }| {
+        let to = (to.0 < i64::MAX).then_some(to);
+        Hole { found: HoleFound { from, to, ..hole.found.clone() }, at_ms: hole.at_ms }
+    };
+    subtract(vec![range(hole)], complete.iter().copied()).into_iter().map(part).collect()
 }
 
 fn is_of_index(hole: &Hole) -> bool {

@@ -3,9 +3,12 @@
 //! A replica may keep a content of a path that the origin has expired, and whose name the origin has used again since.
 //! So versions are matched by content and by their revisions, and a new one may get another name than in the origin.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use eyrie_paged::{PagedList, PagedSet};
 
-use super::{CopyCollector, FileChanges, ObjectCopies, Unusable, describe_unusable, position};
+use super::holes::{complete_runs, has_forgotten};
+use super::{CopyCollector, FileChanges, ObjectCopies, Unusable, describe_unusable, ignoring_damage, position};
 use crate::{
     Error,
     catalog::{Catalog, Timeline, Totals},
@@ -14,6 +17,7 @@ use crate::{
     names::{self, Encoding, Version},
     record::{DamagedFile, Stored},
     retention::{ByUse, Kept, References},
+    spans::{Run, subtract},
 };
 
 /// The part of a round that follows from the two object indexes.
@@ -58,8 +62,11 @@ pub fn plan_objects(
     scope: ObjectScope<'_>,
 ) -> Result<ObjectChanges, Error> {
     let references = ByUse { current: origin.current };
+    let intact = ignoring_damage(replica);
     let mut planner = ObjectPlanner {
         replica,
+        complete: replica.timelines().map(|line| (line.id, complete_runs(&intact, line.id))).collect(),
+        forgotten: origin.timelines().filter(|line| has_forgotten(origin, line)).map(|line| line.id).collect(),
         references,
         scope,
         copies: CopyCollector::default(),
@@ -88,6 +95,10 @@ pub fn plan_objects(
 
 struct ObjectPlanner<'a> {
     replica: &'a Catalog,
+    /// The revisions that the replica has all objects of, or knows as damaged.
+    complete: BTreeMap<TimelineId, Vec<Run>>,
+    /// The timelines of which the origin may know less than the replica.
+    forgotten: BTreeSet<TimelineId>,
     references: ByUse,
     scope: ObjectScope<'a>,
     copies: CopyCollector,
@@ -132,7 +143,10 @@ impl ObjectPlanner<'_> {
     }
 
     fn add(&mut self, theirs: &Entry, version: Option<Version>) -> Result<Entry, Error> {
-        let entry = Entry { stored: renamed(theirs, version)?, uses: sorted(theirs.uses.clone()), ..theirs.clone() };
+        let is_unusable = self.scope.unusable.contains_key(&theirs.stored.path);
+        let limited = is_unusable.then(|| self.limit_to_incomplete(&theirs.uses, &[])).filter(|uses| !uses.is_empty());
+        let uses = limited.unwrap_or_else(|| theirs.uses.clone());
+        let entry = Entry { stored: renamed(theirs, version)?, uses: sorted(uses), ..theirs.clone() };
         let added = &mut self.changes.added;
         added.objects += 1;
         added.bytes += entry.len;
@@ -148,7 +162,11 @@ impl ObjectPlanner<'_> {
     /// The replica keeps its file, unless that is damaged.
     fn update(&mut self, own: &Entry, theirs: &Entry) -> Result<Entry, Error> {
         let uses = self.merge_uses(&own.uses, &theirs.uses);
-        if !self.replica.is_damaged(&own.stored.path) || self.scope.unusable.contains_key(&theirs.stored.path) {
+        if !self.replica.is_damaged(&own.stored.path) {
+            return Ok(Entry { uses, ..own.clone() });
+        }
+        if self.scope.unusable.contains_key(&theirs.stored.path) {
+            let uses = self.merge_uses(&own.uses, &self.limit_to_incomplete(&theirs.uses, &own.uses));
             return Ok(Entry { uses, ..own.clone() });
         }
 
@@ -174,6 +192,20 @@ impl ObjectPlanner<'_> {
         }
     }
 
+    /// The origin's uses of a damaged object, without the revisions that the replica has complete without it. A rebuilt
+    /// index has uses that are only possible.
+    fn limit_to_incomplete(&self, theirs: &[ReferencedRange], own: &[ReferencedRange]) -> Vec<ReferencedRange> {
+        let run = |one: &ReferencedRange| Run { from: one.from, to: one.to.unwrap_or(Revision(i64::MAX)) };
+        let limit = |one: &ReferencedRange| {
+            let timeline = one.timeline;
+            let complete = self.complete.get(&timeline).cloned().unwrap_or_default();
+            let needless = subtract(complete, own.iter().filter(|own| own.timeline == timeline).map(run));
+            let parts = subtract(vec![run(one)], needless.into_iter()).into_iter();
+            parts.map(move |Run { from, to }| ReferencedRange { timeline, from, to: (to.0 < i64::MAX).then_some(to) })
+        };
+        theirs.iter().flat_map(limit).collect()
+    }
+
     /// The origin's ranges, and those that only the replica knows. These end where the round begins, at the latest.
     fn merge_uses(&self, own: &[ReferencedRange], theirs: &[ReferencedRange]) -> Vec<ReferencedRange> {
         let is_known = |one: &ReferencedRange| {
@@ -184,7 +216,14 @@ impl ObjectPlanner<'_> {
             let newest = self.replica.timeline(one.timeline).and_then(Timeline::newest_revision);
             ReferencedRange { to: one.to.or(newest.max(Some(one.from))), ..*one }
         };
-        sorted(own.iter().filter(|one| !is_known(one)).map(closed).chain(theirs.iter().copied()).collect())
+        // an origin that has forgotten what it confirmed may end a use too early
+        let confirmed = |one: &ReferencedRange| {
+            let line = self.replica.timeline(one.timeline).filter(|line| self.forgotten.contains(&line.id))?;
+            let to = line.mirrored_to.filter(|to| one.to.is_none() && *to >= one.from)?;
+            Some(ReferencedRange { to: Some(to), ..*one }).filter(|confirmed| !is_known(confirmed))
+        };
+        let kept = own.iter().filter_map(|one| if is_known(one) { confirmed(one) } else { Some(closed(one)) });
+        sorted(kept.chain(theirs.iter().copied()).collect())
     }
 }
 

@@ -126,7 +126,8 @@ impl CopyArchive {
         if damaged > 0 || report.unusable.len() > report.lost_holds.len() {
             page += &format!(
                 "The archive lacks an intact copy of files that the replica needs. Next: run {}, then this command \
-                 again.\n",
+                 again. If the archive no longer has them either, this lasts until the replica's retention, or `forget` \
+                 on the replica, has removed the points in time that need them.\n",
                 advisor.command("verify --read-data --repair")
             );
         } else {
