@@ -93,7 +93,7 @@ pub(super) fn complete_runs(replica: &Catalog, timeline: TimelineId) -> Vec<Run>
 
 /// Whether the origin has lost records or index files. It may then doubt what it had confirmed for a replica.
 pub(super) fn has_forgotten(origin: &Catalog, line: &Timeline) -> bool {
-    origin.lost_records().next().is_some() || line.holes.values().any(is_of_index)
+    origin.is_index_rebuilt() || origin.lost_records().next().is_some() || line.holes.values().any(is_of_index)
 }
 
 /// The parts of a hole outside of these revisions.
