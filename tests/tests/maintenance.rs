@@ -394,7 +394,10 @@ fn files(milvus: &SmallMilvus, folder: &str) -> Result<Vec<PathBuf>> {
 
 fn newest_record(milvus: &SmallMilvus, text: &str) -> Result<PathBuf> {
     let has_text = |file: &PathBuf| fs::read_to_string(file).is_ok_and(|record| record.contains(text));
-    files(milvus, "catalog")?.into_iter().rev().find(has_text).with_context(|| format!("no record has {text}"))
+    // a temporary file is no record yet
+    let records =
+        files(milvus, "catalog")?.into_iter().filter(|file| file.extension().is_some_and(|end| end == "json"));
+    records.rev().find(has_text).with_context(|| format!("no record has {text}"))
 }
 
 fn wait_until(what: &str, condition: impl Fn() -> bool) -> Result<()> {

@@ -163,7 +163,9 @@ impl World {
             return Some("a page does not call the newest complete point recoverable");
         }
         let has_failed_job = pages.status["failures"].as_object().is_some_and(|failures| !failures.is_empty());
-        let may_alarm = has_failed_job || self.has_failed_drill || self.model.may_have_large_loss();
+        // earlier revisions stay doubtful after the index was rebuilt
+        let names_lost_index = self.damage.has_lost_index_file && pages.health.contains("index file was lost");
+        let may_alarm = has_failed_job || names_lost_index || self.has_failed_drill || self.model.may_have_large_loss();
         (!pages.is_healthy && !may_alarm).then_some("a complete backup is called unhealthy")
     }
 }
