@@ -107,8 +107,9 @@ pub(super) fn details(protection: &Protection, now: UnixMillis) -> String {
     }
     if let Some(loss) = &protection.loss {
         page += &format!(
-            "Warning: {loss}.\n  Next: to get that back, restore with --timeline {} --at {} (after `init`: run `eyrie backup \
-             recover`); if it was intended, set `keep-before-loss: false` in the section `retention`.\n",
+            "Warning: {loss}.\n  Next: to get that back, restore with --timeline {} --at {}; if it was intended, set \
+             `keep-before-loss: false` in the section `retention`. In Kubernetes or Compose, `eyrie backup recover` \
+             restores Milvus.\n",
             loss.timeline, loss.revision
         );
     }
