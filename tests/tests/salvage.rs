@@ -1,16 +1,18 @@
 //! Milvus's metadata is gone for good and only its bucket is left: a real Milvus wrote it, with deletes, upserts and a compaction
-//! whose inputs lie there still. Another Milvus that knows nothing gets every row back, once.
+//! whose inputs lie there still. Another Milvus that knows nothing gets every row back, once, also from
+//! the same rows in column groups.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::backup::milvus_backup;
-use eyrie_tests::binaries::Program;
+use eyrie_tests::binaries::{Program, source_dir};
 use eyrie_tests::milvus::{Milvus, Storage};
 use eyrie_tests::moto::Moto;
+use eyrie_tests::peers;
 use eyrie_tests::place::Place;
 use eyrie_tests::store::{Setup, Store, bounded};
 use eyrie_tests::verdict::Verdict;
@@ -18,15 +20,18 @@ use serde_json::{Value, json};
 
 const PATIENCE: Duration = Duration::from_secs(180);
 
+/// The rows, the name and the fields of each collection.
+const COLLECTIONS: [(u64, &str, &[&str]); 3] = [
+    (652, "numbers", &["id", "name", "truth", "tiny", "single", "double", "vector"]),
+    (297, "texts", &["key", "vector"]),
+    (100, "keyed", &["id", "flock", "vector"]),
+];
+
 /// Port of the S3 server.
 const S3_PORT: u16 = 19900;
 
 #[test]
-fn every_row_is_restored_once_when_only_the_bucket_is_left() -> Verdict {
-    Ok(from_a_folder()?)
-}
-
-fn from_a_folder() -> Result<()> {
+fn every_row_is_restored_once_when_only_the_bucket_is_left() -> Result<()> {
     let old = World::begin(&Place::apart()?, Storage::Folder)?;
     let before = filled(&old)?;
     let objects = old.dir.path().join("milvus/objects");
@@ -46,7 +51,37 @@ fn from_a_folder() -> Result<()> {
         }
     };
     ensure!(temporary.iter().all(leaves_nothing), "{temporary:?}");
-    Ok(())
+
+    salvage_column_groups(new, &before, &objects)
+}
+
+/// Converts the old bucket to storage version 2, and salvages it again into another new Milvus.
+fn salvage_column_groups(used: World, before: &Value, objects: &Path) -> Result<()> {
+    let bucket = format!("file://{}", objects.display());
+    let mut names = serde_json::Map::new();
+    for collection in list_collections(&used, &bucket)? {
+        let (_, _, fields) =
+            COLLECTIONS.iter().find(|(rows, ..)| collection["rows"] == *rows).context("a known one")?;
+        names.insert(collection["collection"].to_string(), json!([fields, &["$meta"][..]].concat()));
+    }
+    drop(used);
+
+    let mut regroup = Command::new(peers::milvus()?.join("bin/python"));
+    regroup.arg(source_dir().join("python/regroup_binlogs.py")).arg(objects).arg(Value::Object(names).to_string());
+    let output = bounded(regroup.stdout(Stdio::piped()).stderr(Stdio::piped()), PATIENCE)?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+    let new = World::begin(&Place::apart()?, Storage::Folder)?;
+    for collection in list_collections(&new, &bucket)? {
+        ensure!(["id", "key"].map(Value::from).contains(&collection["guess"]["fields"][0]["name"]), "{collection:#}");
+    }
+    salvaged(&new, before, &bucket)
+}
+
+fn list_collections(world: &World, bucket: &str) -> Result<Vec<Value>> {
+    let list = world.tool(&["salvage", "list", "--bucket", bucket, "-w", "json"])?;
+    let lines = list.lines().map(serde_json::from_str).collect::<std::result::Result<Vec<Value>, _>>()?;
+    Ok(lines.into_iter().filter(|line| line["event"] == "found").collect())
 }
 
 /// The same on S3, as the manual has it: the bucket is copied, and a Milvus with a bucket of its own takes the rows.
@@ -90,18 +125,11 @@ fn filled(old: &World) -> Result<Value> {
 
 /// What lies in a bucket is listed, refused with a wrong schema, and brought into a Milvus that knows nothing.
 fn salvaged(new: &World, before: &Value, bucket: &str) -> Result<()> {
-    let list = new.tool(&["salvage", "list", "--bucket", bucket, "-w", "json"])?;
     let page = new.tool(&["salvage", "list", "--bucket", bucket])?;
     ensure!(page.contains("652 live rows") && page.contains("by a compaction: all its living rows are in"), "{page}");
-    let found: Vec<Value> = list
-        .lines()
-        .map(serde_json::from_str)
-        .collect::<std::result::Result<Vec<Value>, _>>()?
-        .into_iter()
-        .filter(|line| line["event"] == "found")
-        .collect();
+    let found = list_collections(new, bucket)?;
     let of = |rows: u64| found.iter().find(|one| one["rows"] == rows).with_context(|| format!("{rows} in {found:#?}"));
-    let (numbers, texts, keyed) = (of(652)?, of(297)?, of(100)?);
+    let numbers = of(652)?;
     let with = |one: &Value, verdict: &str| -> Vec<Value> {
         let segments = one["segments"].as_array().cloned().unwrap_or_default();
         segments.into_iter().filter(|segment| segment["verdict"] == verdict).collect()
@@ -110,11 +138,8 @@ fn salvaged(new: &World, before: &Value, bucket: &str) -> Result<()> {
     ensure!(found.iter().all(|one| with(one, "DAMAGED").is_empty()), "{found:#?}");
     ensure!(numbers["key"] == json!({ "field": 100, "certain": true }), "{numbers:#}");
 
-    for (one, name, names) in [
-        (numbers, "numbers", &["id", "name", "truth", "tiny", "single", "double", "vector"][..]),
-        (texts, "texts", &["key", "vector"][..]),
-        (keyed, "keyed", &["id", "flock", "vector"][..]),
-    ] {
+    for (rows, name, names) in COLLECTIONS {
+        let one = of(rows)?;
         let mut schema = one["guess"].clone();
         for (field, name) in names.iter().enumerate() {
             schema["fields"][field]["name"] = json!(name);

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use eyrie_basics::hex;
+pub use eyrie_basics::{Revision, UnixMillis};
 use serde::{Deserialize, Serialize};
 
 use crate::Error;
@@ -28,7 +30,7 @@ macro_rules! plain {
     };
 }
 
-plain!(Seq, TimelineId, Revision);
+plain!(Seq, TimelineId);
 
 id!(
     /// Sequence number of a record in the catalog. The first is 1, and there are no gaps.
@@ -37,14 +39,6 @@ id!(
 id!(
     /// A timeline: a continuous revision history without a restore. The first is 1; each restore begins the next one.
     TimelineId(u32)
-);
-id!(
-    /// Revision of the source etcd.
-    Revision(i64)
-);
-id!(
-    /// Wall-clock time of one machine: milliseconds since the Unix epoch, UTC. Never used for ordering.
-    UnixMillis(i64)
 );
 id!(
     /// Age of the archive in milliseconds: the sum of the intervals between its records, each limited by
@@ -59,45 +53,6 @@ impl Seq {
     /// The next sequence number.
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1))
-    }
-}
-
-impl Revision {
-    /// The next revision.
-    pub fn next(self) -> Self {
-        Self(self.0.saturating_add(1))
-    }
-    /// The previous revision.
-    pub fn before(self) -> Self {
-        Self(self.0.saturating_sub(1))
-    }
-}
-
-impl UnixMillis {
-    /// Milliseconds since `earlier`; 0 if `earlier` is later.
-    pub fn since(self, earlier: Self) -> u64 {
-        u64::try_from(i128::from(self.0) - i128::from(earlier.0)).unwrap_or(0)
-    }
-}
-
-/// Formats as `2026-11-22T11:20:15.123Z`.
-impl fmt::Display for UnixMillis {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const DAY: i64 = 24 * 3600 * 1000;
-        let (days, rest) = (self.0.div_euclid(DAY), self.0.rem_euclid(DAY));
-        // Count days in eras of 400 years that begin on March 1, so that the leap day is the last day of its year.
-        let days = i128::from(days) + 719_468;
-        let (era, day) = (days.div_euclid(146_097), days.rem_euclid(146_097));
-        let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-        let day = day - (365 * year + year / 4 - year / 100);
-        let month = (5 * day + 2) / 153;
-        let day = day - (153 * month + 2) / 5 + 1;
-        let month = if month < 10 { month + 3 } else { month - 9 };
-        let year = era * 400 + year + i128::from(month <= 2);
-        let (hour, minute) = (rest / 3_600_000, rest / 60_000 % 60);
-        let (second, milli) = (rest / 1000 % 60, rest % 1000);
-        write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}")?;
-        if milli == 0 { f.write_str("Z") } else { write!(f, ".{milli:03}Z") }
     }
 }
 
@@ -135,8 +90,7 @@ impl fmt::Debug for Sha256 {
 
 impl From<Sha256> for String {
     fn from(hash: Sha256) -> Self {
-        // An index has millions of hashes, and `format!` would take most of the time of writing it.
-        hex_simd::encode_to_string(hash.0, hex_simd::AsciiCase::Lower)
+        hex(&hash.0)
     }
 }
 

@@ -1,8 +1,8 @@
 //! The changes of one revision: the unit of the change log, which is never split.
 
 use bytes::Bytes;
+use eyrie_basics::UnixMillis;
 use eyrie_milvus::census::Census;
-use eyrie_object_storage::time::TimeMs;
 use eyrie_state::{LeaseId, Revision};
 
 /// All changes of one revision, in order.
@@ -11,7 +11,7 @@ pub struct RevisionChanges {
     /// The revision.
     pub revision: Revision,
     /// When the backup received the revision; never earlier than the change itself.
-    pub received_at: TimeMs,
+    pub received_at: UnixMillis,
     /// Its changes; at least one.
     pub events: Vec<Event>,
 }

@@ -1,7 +1,7 @@
 //! Events of a backup and its maintenance, as values.
 
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::progress;
-use eyrie_object_storage::time::TimeMs;
 use eyrie_state::Revision;
 
 use crate::without_milvus::WithoutMilvus;
@@ -59,7 +59,7 @@ pub enum Event {
         /// The revision.
         revision: Revision,
         /// Time of the source's response.
-        at: TimeMs,
+        at: UnixMillis,
     },
     /// The object mirror made progress.
     Objects(Count),
@@ -94,7 +94,7 @@ pub enum Event {
         /// The latest recoverable revision.
         recoverable: Revision,
         /// When the first unrecoverable revision was received; `None` if all are recoverable.
-        since: Option<TimeMs>,
+        since: Option<UnixMillis>,
     },
     /// The source does not respond; the request is retried.
     Silent {

@@ -19,7 +19,7 @@ impl WithoutMilvus {
     pub(crate) fn of(timeline: TimelineId, revisions: &[RevisionChanges]) -> Option<Self> {
         let mut finder = RootFinder::default();
         revisions.iter().flat_map(|changes| &changes.events).for_each(|event| finder.see(event.key()));
-        let [first, last] = [revisions.first()?, revisions.last()?].map(|changes| Revision(changes.revision.0));
+        let [first, last] = [revisions.first()?, revisions.last()?].map(|changes| changes.revision);
         (finder.count() == 0).then_some(Self { timeline, first, last })
     }
 

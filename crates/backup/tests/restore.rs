@@ -101,7 +101,7 @@ async fn a_time_is_the_newest_revision_that_was_received_by_then() {
     let mut heard = Vec::new();
     for piece in catalog.current().tail.values() {
         let (segment, _) = archive_reader::change_log_segment(&archive, &piece.segment, &nobody).await.unwrap();
-        heard.extend(segment.revisions.iter().map(|revised| (revised.revision.0, revised.received_at.0.cast_signed())));
+        heard.extend(segment.revisions.iter().map(|revised| (revised.revision.0, revised.received_at.0)));
     }
     let inside_a_piece = heard.windows(2).filter(|two| two[0].1 < two[1].1).count();
     assert!(inside_a_piece > 15, "{heard:?}");

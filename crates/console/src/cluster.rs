@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
-use eyrie_object_storage::time::TimeMs;
+use eyrie_basics::UnixMillis;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -108,7 +108,7 @@ impl Cluster {
     }
 
     fn record(&self, before: &ClusterView, now: &ClusterView) {
-        let (mut found, at_ms) = (Vec::new(), TimeMs::now().0);
+        let (mut found, at_ms) = (Vec::new(), UnixMillis::now().unsigned());
         for member in &now.members {
             let earlier = before.members.iter().find(|earlier| earlier.endpoint == member.endpoint);
             found.extend(member.histograms.iter().filter_map(|(of, histogram)| {

@@ -5,8 +5,8 @@ use eyrie_backup::change::Event;
 use eyrie_backup::repository::archive_reader::ArchiveReader;
 use eyrie_backup::source::Source;
 use eyrie_backup::{Error, ErrorKind, Result};
+use eyrie_basics::UnixMillis;
 use eyrie_milvus::history::{Deployments, KeyChange};
-use eyrie_object_storage::time::TimeMs;
 use serde::Serialize;
 
 use crate::limits::RESPONSE_LIMIT;
@@ -54,7 +54,7 @@ impl Moment {
         match self {
             Self::Live(source) => {
                 let revision = source.pairs_now(prefix, |pair| visit((&pair.key, Some(&pair.value)))).await?;
-                Ok(ReadAt { revision: revision.0, at_ms: TimeMs::now().0 as i64, timeline: None })
+                Ok(ReadAt { revision: revision.0, at_ms: UnixMillis::now().0, timeline: None })
             }
             Self::Archived(reader, point) => {
                 let (revision, at_ms) = reader

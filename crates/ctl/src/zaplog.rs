@@ -6,6 +6,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use eyrie_api::client::FailedAttempt;
+use eyrie_basics::UnixMillis;
 
 use crate::go::json;
 use crate::screen::error_line;
@@ -66,7 +67,7 @@ fn write(object: json::Object, fields: &[(&str, &str)]) {
 
 fn head(logger: Logger, level: &str, caller: &str, message: &str) -> json::Object {
     let (ts, name) = match logger {
-        Logger::ClientDefault => (format!("\"{}\"", rfc3339()), "\"etcd-client\""),
+        Logger::ClientDefault => (format!("\"{}\"", UnixMillis::now().to_rfc3339_millis()), "\"etcd-client\""),
         Logger::Production => (seconds(), "\"client\""),
     };
     json::Object::new()
@@ -85,46 +86,7 @@ fn seconds() -> String {
     now().as_secs_f64().to_string()
 }
 
-fn rfc3339() -> String {
-    let now = now();
-    let (days, secs) = (now.as_secs() / 86_400, now.as_secs() % 86_400);
-    let (year, month, day) = civil_date(days as i64);
-    format!(
-        "{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}.{:03}Z",
-        secs / 3600,
-        secs / 60 % 60,
-        secs % 60,
-        now.subsec_millis()
-    )
-}
-
-/// Converts days since 1970-01-01 to a date (Howard Hinnant's `civil_from_days`).
-fn civil_date(days: i64) -> (i64, i64, i64) {
-    let shifted = days + 719_468;
-    let era = shifted.div_euclid(146_097);
-    let day_of_era = shifted.rem_euclid(146_097);
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_index = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_index + 2) / 5 + 1;
-    let month = if month_index < 10 { month_index + 3 } else { month_index - 9 };
-    let year = year_of_era + era * 400 + i64::from(month <= 2);
-    (year, month, day)
-}
-
 /// Quotes a string like zap, which unlike `encoding/json` does not escape `<`, `>` and `&`.
 fn zap_string(text: &str) -> String {
     json::string(text).replace("\\u003c", "<").replace("\\u003e", ">").replace("\\u0026", "&")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn dates_follow_the_calendar() {
-        assert_eq!(civil_date(0), (1970, 1, 1));
-        assert_eq!(civil_date(19_782), (2024, 2, 29));
-        assert_eq!(civil_date(20_779), (2026, 11, 22));
-    }
 }

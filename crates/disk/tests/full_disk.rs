@@ -5,6 +5,7 @@
 use std::{
     fs::{self, File},
     io::Write,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     process::Command,
     thread,
@@ -68,7 +69,11 @@ fn the_log_refuses_whole_appends_and_continues_later() {
     let dir = disk.path().join("wal");
     let mut wal = Wal::create(&dir, meta, &LogStart::default(), options).unwrap();
     // Wait until the next segment is preallocated, so that the file below uses all remaining space.
-    thread::sleep(Duration::from_millis(300));
+    let deadline = Instant::now() + Duration::from_secs(20);
+    while !fs::metadata(dir.join("next.tmp")).is_ok_and(|file| file.blocks() * 512 >= SEGMENT_BYTES_MIN * 2) {
+        assert!(Instant::now() < deadline, "the next segment is not preallocated");
+        thread::sleep(Duration::from_millis(5));
+    }
     let ballast = disk.fill();
     let mut index = 1;
     let refusal = loop {

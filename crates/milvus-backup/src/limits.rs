@@ -61,6 +61,11 @@ pub const META_LEN_MAX: u64 = 2 << 30;
 /// Maximum size of a binlog that is read to count its rows, in bytes: Milvus closes binlogs at 16 MB, compaction writes
 /// up to 64 MB.
 pub const LOG_LEN_MAX: u64 = 1 << 30;
+/// Approximate size of the parts of a column group that are fetched at once, and of the binlogs that are made from it.
+pub const COLUMN_PART_LEN: u64 = 32 << 20;
+/// Maximum number of rows of a binlog that is made from a column group. It limits the memory for repeated strings,
+/// whose size a footer does not tell.
+pub const COLUMN_PART_ROWS: u64 = 16_384;
 /// Bytes read from the start of a binlog for its descriptor, which takes a few hundred.
 pub const LOG_HEAD_LEN: u64 = 4 << 10;
 /// Bytes read from the end of a binlog for the Parquet footer: usually a few hundred, a few thousand with statistics of

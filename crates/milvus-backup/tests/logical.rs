@@ -480,8 +480,11 @@ async fn tasks_are_remembered_and_can_be_cancelled() {
     let (status, foreign) = ask(http.delete(format!("{at}/cancel?id={lost}"))).await;
     assert!(status == 404 && foreign["msg"].as_str().unwrap().contains("another server"), "{foreign}");
     ends.abort();
-    tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    let (_, seen) = get(&at, &lost).await;
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
+    let mut seen = get(&at, &lost).await.1;
+    while seen["data"]["state_code"] == 1 && std::time::Instant::now() < deadline {
+        seen = get(&at, &lost).await.1;
+    }
     assert_eq!(seen["data"]["state_code"], 3, "{seen}");
     assert!(seen["data"]["errorMessage"].as_str().unwrap().contains("the server stopped"), "{seen}");
     assert_eq!(get(&at, &id).await.1["data"]["state_code"], 1, "its own goes on");

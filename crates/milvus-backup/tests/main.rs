@@ -6,6 +6,7 @@ mod fake_milvus;
 mod for_standby;
 mod logical;
 mod salvage;
+mod salvage_groups;
 mod secondary;
 mod source_backup;
 mod standby;

@@ -20,20 +20,20 @@ use futures::TryStreamExt;
 
 use crate::fake_milvus::FakeMilvus;
 
-const COLLECTION: i64 = 500;
-const PARTITION: i64 = 501;
+pub(crate) const COLLECTION: i64 = 500;
+pub(crate) const PARTITION: i64 = 501;
 
 /// Key and timestamp of a row; all other fields are derived from them.
-type Row = (i64, u64);
+pub(crate) type Row = (i64, u64);
 
 /// A complete row: key (number or string), timestamp, vector, boolean, note.
-type Whole = (Vec<u8>, i64, Vec<u8>, u8, Vec<u8>);
+pub(crate) type Whole = (Vec<u8>, i64, Vec<u8>, u8, Vec<u8>);
 
 /// Generates segments, with numbers or strings as keys.
 #[derive(Clone)]
-struct Maker {
-    bucket: Bucket,
-    texts: bool,
+pub(crate) struct Maker {
+    pub(crate) bucket: Bucket,
+    pub(crate) texts: bool,
 }
 
 fn key_of(key: i64) -> Vec<u8> {
@@ -58,7 +58,7 @@ impl Maker {
     }
 
     /// Writes a segment; each slice of rows becomes one binlog per field.
-    async fn segment(&self, partition: i64, id: i64, batches: &[&[Row]], deletes: &[Row]) {
+    pub(crate) async fn segment(&self, partition: i64, id: i64, batches: &[&[Row]], deletes: &[Row]) {
         for (n, rows) in batches.iter().enumerate() {
             let numbers = |of: fn(&Row) -> i64| Values::Numbers(rows.iter().map(of).collect());
             let key = match self.texts {
@@ -99,15 +99,15 @@ impl Maker {
 }
 
 /// A bucket `files` of a lost Milvus, and a running Milvus on the same store or another one.
-struct World {
-    fake_milvus: FakeMilvus,
+pub(crate) struct World {
+    pub(crate) fake_milvus: FakeMilvus,
     settings: Settings,
-    clients: Clients,
+    pub(crate) clients: Clients,
     source: Source,
-    maker: Maker,
+    pub(crate) maker: Maker,
 }
 
-async fn world(elsewhere: bool) -> World {
+pub(crate) async fn world(elsewhere: bool) -> World {
     static NEXT: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
     let n = NEXT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
     let url = |what: &str| BucketUrl::parse(&format!("memory:salvage-{n}-{what}")).unwrap();
@@ -136,7 +136,7 @@ async fn world(elsewhere: bool) -> World {
 }
 
 impl World {
-    async fn found(&self) -> FoundCollection {
+    pub(crate) async fn found(&self) -> FoundCollection {
         self.found_by(&Pick::default()).await
     }
 
@@ -145,7 +145,7 @@ impl World {
     }
 
     /// All objects of the lost Milvus, by key.
-    async fn objects(&self) -> BTreeMap<String, Bytes> {
+    pub(crate) async fn objects(&self) -> BTreeMap<String, Bytes> {
         let mut objects = BTreeMap::new();
         let entries: Vec<_> = self.maker.bucket.list("").try_collect().await.unwrap();
         for entry in entries {
@@ -154,7 +154,7 @@ impl World {
         objects
     }
 
-    async fn wanted(&self) -> Wanted {
+    pub(crate) async fn wanted(&self) -> Wanted {
         Wanted {
             collection: COLLECTION,
             schema: Schema::guess(&self.found().await.seen),
@@ -165,14 +165,14 @@ impl World {
         }
     }
 
-    async fn restore(&self, wanted: &Wanted) -> Result<u64, Error> {
+    pub(crate) async fn restore(&self, wanted: &Wanted) -> Result<u64, Error> {
         let reporter = Reporter::none();
         let plan = plan(&self.source, &self.settings, wanted, &reporter).await?;
         Ok(restore_collection(&self.clients, &self.settings, &self.source, wanted, plan, &reporter).await?.rows)
     }
 
     /// The rows of the new collection, by partition.
-    async fn rows(&self) -> BTreeMap<String, Vec<Whole>> {
+    pub(crate) async fn rows(&self) -> BTreeMap<String, Vec<Whole>> {
         let (id, partitions, segments) = self.fake_milvus.stored("birds");
         let mut rows: BTreeMap<String, Vec<_>> = BTreeMap::new();
         for segment in segments {
@@ -185,7 +185,7 @@ impl World {
                 let mut all: Vec<Vec<u8>> = Vec::new();
                 for entry in logs {
                     let bytes = self.clients.storage.read(&entry.key).await.unwrap();
-                    match binlog::Log::read(&bytes).unwrap().values(&|_, _, _| None).unwrap() {
+                    match binlog::Log::read(&bytes).unwrap().values().unwrap() {
                         Values::Numbers(n) => all.extend(n.iter().map(|n| n.to_le_bytes().to_vec())),
                         Values::Texts(texts) => all.extend(texts),
                         Values::Fixed(width, bytes) => all.extend(bytes.chunks(width).map(<[u8]>::to_vec)),
@@ -205,7 +205,7 @@ impl World {
     }
 }
 
-fn rows_of(rows: &[Row], texts: bool) -> Vec<Whole> {
+pub(crate) fn rows_of(rows: &[Row], texts: bool) -> Vec<Whole> {
     let row = |row: &Row| {
         let key = if texts { key_of(row.0) } else { row.0.to_le_bytes().to_vec() };
         let note = format!("{{\"at\":{}}}", row.1).into_bytes();
@@ -216,17 +216,17 @@ fn rows_of(rows: &[Row], texts: bool) -> Vec<Whole> {
     all
 }
 
-fn segment(found: &FoundCollection, id: i64) -> &FoundSegment {
+pub(crate) fn segment(found: &FoundCollection, id: i64) -> &FoundSegment {
     found.segments.iter().find(|segment| segment.path.segment == SegmentId(id)).unwrap()
 }
 
-fn range(keys: std::ops::Range<i64>, at: u64) -> Vec<Row> {
+pub(crate) fn range(keys: std::ops::Range<i64>, at: u64) -> Vec<Row> {
     keys.map(|key| (key, at)).collect()
 }
 
 /// Two inputs of a compaction, its output with a lower id, a segment with an upsert, one with only deleted rows, one
 /// with a partial overlap, and L0 deletes. Returns the live rows.
-async fn history(maker: &Maker) -> Vec<Row> {
+pub(crate) async fn history(maker: &Maker) -> Vec<Row> {
     let (a, b) = (range(0..40, 10), range(40..60, 11));
     maker.segment(PARTITION, 700, &[&a[..25], &a[25..]], &[(3, 20), (4, 20)]).await;
     maker.segment(PARTITION, 701, &[&b], &[(41, 20)]).await;

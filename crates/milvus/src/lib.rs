@@ -24,7 +24,6 @@ mod limits;
 mod metadata;
 pub mod release;
 pub mod restore_names;
-pub mod time;
 
 pub use data::documents::SnapshotPart;
 pub use data::object::{ObjectClass, ObjectName, ObjectRoot};

@@ -21,13 +21,6 @@ pub(crate) const BACKUP_NAME_LEN_MAX: usize = 128;
 /// Maximum number of format violations listed.
 pub(crate) const BREACHES_NAMED_MAX: usize = 100;
 
-/// Maximum nesting depth of Parquet metadata. Files written by Milvus need six levels.
-pub(crate) const THRIFT_DEPTH_MAX: usize = 32;
-
-/// Maximum number of elements in Parquet metadata, which bounds memory for corrupt lists. A log of one column has about
-/// a hundred per row group.
-pub(crate) const THRIFT_ITEMS_MAX: usize = 1 << 20;
-
 /// Maximum number of rows of one log whose values are read into memory. Milvus seals a segment at 1 GB, which is a few
 /// million rows.
 pub(crate) const LOG_VALUES_MAX: u64 = 1 << 26;

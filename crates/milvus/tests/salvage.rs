@@ -212,7 +212,7 @@ mod schemas {
     use eyrie_milvus::salvage::schema::{ObservedField, ObservedSchema, Schema, of_backup};
 
     fn seen() -> ObservedSchema {
-        let field = |data_type, physical| ObservedField { data_type, physical: Some(physical) };
+        let field = |data_type, physical| ObservedField::certain(data_type, Some(physical));
         ObservedSchema {
             collection: 7,
             fields: BTreeMap::from([
@@ -224,6 +224,7 @@ mod schemas {
             keys_are_row_ids: None,
             partitions: BTreeSet::from([8, 12]),
             key_len_max: Some(30),
+            names: BTreeMap::new(),
         }
     }
 
@@ -289,10 +290,6 @@ mod schemas {
 mod logs {
     use eyrie_milvus::binlog::{Descriptor, Ends, EventKind, Log, Physical, Values, log, only};
 
-    fn never(_: i64, _: &[u8], _: usize) -> Option<Vec<u8>> {
-        None
-    }
-
     fn at() -> Descriptor {
         Descriptor { collection: 1, partition: 2, segment: 3, field: 4, from: 5, to: 6, data_type: 5 }
     }
@@ -329,7 +326,7 @@ mod logs {
             let bytes = log(&at(), EventKind::Insert, physical, &values).unwrap();
             let read = Log::read(&bytes).unwrap();
             assert_eq!(read.descriptor, at());
-            assert_eq!(read.values(&never).unwrap(), values, "{physical:?}");
+            assert_eq!(read.values().unwrap(), values, "{physical:?}");
             let ends = Ends::read(&bytes[..300.min(bytes.len())], &bytes[bytes.len() - 200..], bytes.len() as u64);
             let ends = ends.unwrap().unwrap();
             assert_eq!((ends.rows, ends.physical), (values.len() as u64, Some(physical)));
@@ -342,11 +339,11 @@ mod logs {
         let keep = |place: usize| place % 3 == 1;
         for (physical, values) in samples().into_iter().filter(|(_, values)| values.len() > 1) {
             let bytes = log(&at(), EventKind::Insert, physical, &values).unwrap();
-            let some = only(&bytes, &keep, &never).unwrap().unwrap();
+            let some = only(&bytes, &keep).unwrap().unwrap();
             let read = Log::read(&some).unwrap();
-            assert_eq!(read.values(&never).unwrap(), picked(values, &keep), "{physical:?}");
+            assert_eq!(read.values().unwrap(), picked(values, &keep), "{physical:?}");
             assert_eq!((read.descriptor, read.events[0].from, read.events[0].to), (at(), 5, 6));
-            assert_eq!(only(&bytes, &|_| false, &never).unwrap(), None);
+            assert_eq!(only(&bytes, &|_| false).unwrap(), None);
         }
     }
 
@@ -359,7 +356,7 @@ mod logs {
                 let mut broken = whole.clone();
                 broken[place] ^= mask;
                 let _ = Ends::read(&broken, &broken, broken.len() as u64);
-                let _ = only(&broken, &|place| place % 2 == 0, &never);
+                let _ = only(&broken, &|place| place % 2 == 0);
             }
         }
     }
@@ -370,7 +367,7 @@ mod logs {
         let bytes = log(&at(), EventKind::Insert, Physical::Int64, &values).unwrap();
         for len in 0..bytes.len() {
             let cut = &bytes[..len];
-            assert!(Log::read(cut).and_then(|log| log.values(&never)).is_err(), "{len}");
+            assert!(Log::read(cut).and_then(|log| log.values()).is_err(), "{len}");
             assert!(!matches!(Ends::read(cut, cut, len as u64), Ok(Some(_))), "{len}");
         }
     }

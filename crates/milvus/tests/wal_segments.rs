@@ -55,7 +55,7 @@ fn memory_is_bounded_with_one_segment_and_with_many() {
         let mut keep = |logs: Vec<NewLog>| {
             let logs = logs.iter().map(|log| Log::read(&log.bytes).unwrap());
             for log in logs.filter(|log| log.descriptor.field == 1) {
-                let Values::Numbers(numbers) = log.values(&|_, _, _| None).unwrap() else { panic!("not times") };
+                let Values::Numbers(numbers) = log.values().unwrap() else { panic!("not times") };
                 times.extend(numbers);
             }
             times.len() as u64

@@ -13,7 +13,7 @@ pub fn random_hex(bytes: usize) -> String {
     let mut random = vec![0; bytes];
     let read = std::fs::File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut random));
     read.expect("the system's random number generator is available");
-    random.iter().map(|byte| format!("{byte:02x}")).collect()
+    eyrie_basics::hex(&random)
 }
 
 /// Returns a new ID made of host name, process ID and a nonce, because process IDs are reused.

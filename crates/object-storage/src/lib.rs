@@ -18,7 +18,6 @@ mod secret;
 mod store_error;
 #[cfg(any(test, feature = "test-util"))]
 pub mod testing;
-pub mod time;
 mod url;
 mod write_settings;
 

@@ -1,10 +1,10 @@
 //! How S3 stores new objects: Object Lock, storage class and server-side encryption.
 
 use chrono::{DateTime, Utc};
+use eyrie_basics::UnixMillis;
 use serde::{Deserialize, Serialize};
 
 use crate::bucket::{BucketConfig, BucketUrl};
-use crate::time::TimeMs;
 
 /// Smaller objects keep the default storage class: the cheaper classes bill them as if they had this size.
 const STORAGE_CLASS_BYTES_MIN: u64 = 128 << 10;
@@ -55,8 +55,8 @@ pub(crate) struct WriteSettings {
 
 impl ObjectLock {
     /// The end of a lock that is set at `now`.
-    pub(crate) fn end(self, now: TimeMs) -> DateTime<Utc> {
-        let end_ms = i64::try_from(now.0).unwrap_or_default() + i64::from(self.days) * DAY_MS;
+    pub(crate) fn end(self, now: UnixMillis) -> DateTime<Utc> {
+        let end_ms = now.0 + i64::from(self.days) * DAY_MS;
         DateTime::from_timestamp_millis(end_ms).unwrap_or_default()
     }
 }
@@ -102,7 +102,7 @@ impl WriteSettings {
     }
 
     /// The headers of a request that creates an object of `len` bytes; `None` for one that is uploaded in parts.
-    pub(crate) fn headers(&self, len: Option<u64>, now: TimeMs) -> Vec<(&'static str, String)> {
+    pub(crate) fn headers(&self, len: Option<u64>, now: UnixMillis) -> Vec<(&'static str, String)> {
         let mut headers = Vec::new();
         if let Some(lock) = self.lock {
             headers.push(("x-amz-object-lock-mode", lock.mode.as_str().into()));

@@ -91,7 +91,7 @@ async fn eventually(holds: impl Fn() -> bool) {
     tokio::time::timeout(Duration::from_secs(30), waiting).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn ranges_are_exact_and_no_byte_of_a_damaged_object_is_sent() {
     for cache_len in [0, 10 * LEN] {
         let dir = tempfile::tempdir().unwrap();

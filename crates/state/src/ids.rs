@@ -1,5 +1,7 @@
 //! Newtypes for ids and counters, so that they cannot be confused.
 
+pub use eyrie_basics::Revision;
+
 /// Declares a newtype around an integer.
 macro_rules! id {
     ($(#[$doc:meta])* $name:ident($inner:ty)) => {
@@ -14,10 +16,6 @@ macro_rules! id {
     };
 }
 
-id!(
-    /// The store's revision. An empty store is at revision 1; every request that changes data adds one.
-    Revision(i64)
-);
 id!(
     /// Identifies a lease. 0 in a put means "no lease"; negative ids are valid.
     LeaseId(i64)

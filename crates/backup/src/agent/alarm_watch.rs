@@ -70,7 +70,7 @@ impl AlarmWatch {
         let waiting = due.into_iter().map(|job| WaitingJob {
             job,
             waited_ms: waiting_since.entry(job).or_insert_with(Instant::now).elapsed().as_millis() as u64,
-            period_ms: job.when(&self.section).period_ms(now.unix().0, self.section.time_zone).unwrap_or(u64::MAX),
+            period_ms: job.when(&self.section).period_ms(now.wall.0, self.section.time_zone).unwrap_or(u64::MAX),
         });
         JobQueue {
             running,

@@ -4,15 +4,14 @@ use std::sync::LazyLock;
 use std::time::Instant;
 
 use eyrie_archive::UnixMillis;
-use eyrie_object_storage::time::TimeMs;
 
-static START: LazyLock<(Instant, TimeMs)> = LazyLock::new(|| (Instant::now(), TimeMs::now()));
+static START: LazyLock<(Instant, UnixMillis)> = LazyLock::new(|| (Instant::now(), UnixMillis::now()));
 
 /// The present by both clocks.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Now {
     /// For times that are shown or stored.
-    pub(super) wall: TimeMs,
+    pub(super) wall: UnixMillis,
     /// For durations: the wall clock at its first use, plus the monotonic time since.
     pub(super) steady_ms: u64,
 }
@@ -20,12 +19,10 @@ pub(super) struct Now {
 impl Now {
     pub(super) fn read() -> Self {
         let (started, started_at) = *START;
-        Self { wall: TimeMs::now(), steady_ms: started_at.0.saturating_add(started.elapsed().as_millis() as u64) }
-    }
-
-    /// The wall clock as the catalog has it.
-    pub(super) fn unix(self) -> UnixMillis {
-        UnixMillis(i64::try_from(self.wall.0).unwrap_or(i64::MAX))
+        Self {
+            wall: UnixMillis::now(),
+            steady_ms: started_at.unsigned().saturating_add(started.elapsed().as_millis() as u64),
+        }
     }
 
     /// Milliseconds since an earlier value of `steady_ms`.

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Deref, Range};
 use std::time::{Duration, Instant};
 
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::progress;
-use eyrie_object_storage::time::TimeMs;
 use serde::Serialize;
 use tokio::sync::watch;
 
@@ -84,7 +84,7 @@ impl JobControl {
     /// Holds back the scheduled runs of a job.
     pub fn pause(&self, job: Job, time: Duration) {
         self.change(|jobs| {
-            let now = TimeMs::now().0;
+            let now = UnixMillis::now().unsigned();
             jobs.paused.insert(job, now..now.saturating_add(time.as_millis() as u64));
             jobs.log(false, &format!("{} was paused for {} min", job.name(), time.as_secs() / 60));
         });
@@ -114,7 +114,7 @@ impl JobControl {
     }
 
     /// Sets the schedule, and returns the job to run now: a requested one, or the one that has waited longest.
-    pub(super) fn next(&self, due_ms: BTreeMap<Job, u64>, now: TimeMs) -> Option<Job> {
+    pub(super) fn next(&self, due_ms: BTreeMap<Job, u64>, now: UnixMillis) -> Option<Job> {
         if self.now().due_ms != due_ms {
             self.change(|jobs| jobs.due_ms = due_ms);
         }
@@ -125,7 +125,7 @@ impl JobControl {
 
     /// Runs the work of a job; `None` if it was cancelled.
     pub(super) async fn run<T>(&self, job: Job, work: impl Future<Output = T>) -> Option<T> {
-        let (began_ms, step) = (TimeMs::now().0, "starting".to_owned());
+        let (began_ms, step) = (UnixMillis::now().unsigned(), "starting".to_owned());
         self.change(|jobs| {
             jobs.requested.remove(&job);
             jobs.advanced_at = Some(Instant::now());
@@ -145,7 +145,7 @@ impl JobControl {
     pub(super) fn ended(&self, result: &str) {
         self.change(|jobs| {
             if let Some(run) = &jobs.running {
-                let secs = TimeMs::now().0.saturating_sub(run.began_ms) as f64 / 1000.0;
+                let secs = UnixMillis::now().unsigned().saturating_sub(run.began_ms) as f64 / 1000.0;
                 jobs.log(false, &format!("{} ended after {secs:.1} s: {result}", run.job.name()));
             }
             jobs.running = None;
@@ -173,7 +173,7 @@ impl JobControl {
         };
         self.advance(|run| {
             if run.step != step {
-                (run.step, run.step_began_ms) = (step.to_owned(), TimeMs::now().0);
+                (run.step, run.step_began_ms) = (step.to_owned(), UnixMillis::now().unsigned());
             }
             (run.done, run.total, run.unit) = (done, total, unit);
         });
@@ -186,7 +186,7 @@ impl JobControl {
             progress::Event::Step(step) => control.advance(|run| {
                 run.step = step;
                 if run.done >= run.total {
-                    (run.done, run.total, run.step_began_ms) = (0, 0, TimeMs::now().0);
+                    (run.done, run.total, run.step_began_ms) = (0, 0, UnixMillis::now().unsigned());
                 }
             }),
             progress::Event::Found { bytes, .. } => control.advance(|run| run.total += bytes),
@@ -214,14 +214,14 @@ impl JobControl {
 
 impl Jobs {
     /// The end of a job's pause, in milliseconds since 1970.
-    pub fn paused_until(&self, job: Job, now: TimeMs) -> Option<u64> {
-        self.paused.get(&job).filter(|period| period.contains(&now.0)).map(|period| period.end)
+    pub fn paused_until(&self, job: Job, now: UnixMillis) -> Option<u64> {
+        self.paused.get(&job).filter(|period| period.contains(&now.unsigned())).map(|period| period.end)
     }
 
     /// The jobs that are due and not paused, with the time since which they are due.
-    pub(super) fn due(&self, now: TimeMs) -> impl Iterator<Item = (Job, u64)> {
+    pub(super) fn due(&self, now: UnixMillis) -> impl Iterator<Item = (Job, u64)> {
         let all = self.due_ms.iter().map(|(job, due_ms)| (*job, *due_ms));
-        all.filter(move |(job, due_ms)| *due_ms <= now.0 && self.paused_until(*job, now).is_none())
+        all.filter(move |(job, due_ms)| *due_ms <= now.unsigned() && self.paused_until(*job, now).is_none())
     }
 
     /// The time since any job started, advanced or ended.
@@ -234,7 +234,7 @@ impl Jobs {
             self.running.as_ref().map(|run| run.job.name()),
             eyrie_text::safe_text(text).chars().take(LOG_LINE_CHARS).collect(),
         );
-        self.log.push_back(LogLine { at_ms: TimeMs::now().0, job, warning, text });
+        self.log.push_back(LogLine { at_ms: UnixMillis::now().unsigned(), job, warning, text });
         if self.log.len() > LOG_LINES {
             self.log.pop_front();
         }
@@ -248,11 +248,11 @@ mod tests {
     #[test]
     fn a_pause_holds_back_the_schedule_but_no_request_and_ends_by_itself() {
         let control = JobControl::default();
-        let next = |later_ms| control.next([(Job::Expire, 0)].into(), TimeMs(TimeMs::now().0 + later_ms));
+        let next = |later_ms| control.next([(Job::Expire, 0)].into(), UnixMillis(UnixMillis::now().0 + later_ms));
         assert_eq!(next(0), Some(Job::Expire));
         control.pause(Job::Expire, Duration::from_secs(3600));
         assert_eq!((next(0), next(3_600_000)), (None, Some(Job::Expire)));
-        assert_eq!(control.next([(Job::Expire, 0)].into(), TimeMs(1)), Some(Job::Expire), "the clock was set back");
+        assert_eq!(control.next([(Job::Expire, 0)].into(), UnixMillis(1)), Some(Job::Expire), "the clock was set back");
         control.request(Job::Expire);
         assert_eq!(next(0), Some(Job::Expire));
     }

@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use eyrie_object_storage::time::TimeMs;
+use eyrie_basics::UnixMillis;
 use serde_json::Value;
 
 use super::clock::Now;
@@ -31,7 +31,7 @@ pub(super) fn router(pages: Pages) -> Router {
 }
 
 async fn metrics(State(pages): State<Pages>) -> Response {
-    let text = pages.status.metrics(TimeMs::now());
+    let text = pages.status.metrics(UnixMillis::now());
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
 }
 

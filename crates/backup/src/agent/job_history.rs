@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use eyrie_api::backoff::Backoff;
-use eyrie_object_storage::time::TimeMs;
+use eyrie_basics::UnixMillis;
 use serde::{Deserialize, Serialize};
 
 use super::bucket::BucketDamage;
@@ -67,9 +67,9 @@ pub struct JobState {
 impl JobState {
     /// The state after a run that ended `at` with this result.
     #[must_use]
-    pub fn after(&self, result: JobResult, detail: Option<String>, at: TimeMs) -> Self {
-        let last_success_ms = if result == JobResult::Ok { Some(at.0) } else { self.last_success_ms };
-        Self { result, last_run_ms: Some(at.0), last_success_ms, detail, is_retried: false, ..self.clone() }
+    pub fn after(&self, result: JobResult, detail: Option<String>, at: UnixMillis) -> Self {
+        let last_success_ms = if result == JobResult::Ok { Some(at.unsigned()) } else { self.last_success_ms };
+        Self { result, last_run_ms: Some(at.unsigned()), last_success_ms, detail, is_retried: false, ..self.clone() }
     }
 }
 
@@ -112,13 +112,13 @@ impl Written {
 impl JobHistory {
     /// Opens the history. Jobs that are not in it are scheduled from `now`, so a new agent does not start them all at
     /// once.
-    pub(super) fn open(path: PathBuf, now: TimeMs) -> Self {
+    pub(super) fn open(path: PathBuf, now: UnixMillis) -> Self {
         let mut written: Written = state_file::read(&path);
         if written.jobs.is_none() {
             written.jobs = Some(written.known_jobs());
         }
         for job in Job::ALL {
-            written.ran_at_ms.entry(job.name().into()).or_insert(now.0);
+            written.ran_at_ms.entry(job.name().into()).or_insert(now.unsigned());
         }
         let mut history = Self { path, written, failed: BTreeMap::new(), write_error: None };
         history.correct_future_times(now);
@@ -133,14 +133,14 @@ impl JobHistory {
 
     /// Moves times in the future, which a wrong clock has left, to `now`: no job must wait until they are reached.
     /// Returns whether there were any.
-    pub(super) fn correct_future_times(&mut self, now: TimeMs) -> bool {
+    pub(super) fn correct_future_times(&mut self, now: UnixMillis) -> bool {
         let results = self.written.jobs.iter_mut().flat_map(BTreeMap::values_mut);
         let times = results.flat_map(|job| job.last_run_ms.iter_mut().chain(&mut job.last_success_ms));
         let times = times.chain(self.written.ran_at_ms.values_mut()).chain(self.failed.values_mut().map(|(_, at)| at));
 
         let mut has_changed = false;
-        for time in times.filter(|time| **time > now.0) {
-            *time = now.0;
+        for time in times.filter(|time| **time > now.unsigned()) {
+            *time = now.unsigned();
             has_changed = true;
         }
         if has_changed {
@@ -160,11 +160,11 @@ impl JobHistory {
     }
 
     /// When each scheduled job is due, in milliseconds since 1970. A failed one waits for its retry.
-    pub(super) fn schedule(&self, section: &AgentSection, now: TimeMs) -> BTreeMap<Job, u64> {
+    pub(super) fn schedule(&self, section: &AgentSection, now: UnixMillis) -> BTreeMap<Job, u64> {
         let signed = |millis: u64| i64::try_from(millis).unwrap_or(i64::MAX);
         let due = |job: Job| {
             let last = self.written.ran_at_ms.get(job.name()).copied().unwrap_or_default();
-            let scheduled = job.when(section).due(signed(last), signed(now.0), section.time_zone)?;
+            let scheduled = job.when(section).due(signed(last), now.0, section.time_zone)?;
             let retry = self.failed.get(&job).map_or(0, |(times, at)| at.saturating_add(pause(*times)));
             let recheck = self.state(job).bucket_damage.map_or(u64::MAX, |_| last + DAMAGED_BUCKET_RECHECK_MS);
             Some((job, u64::try_from(scheduled).ok()?.min(recheck).max(retry)))
@@ -173,16 +173,16 @@ impl JobHistory {
     }
 
     /// Records a completed run that started at `began`; the job is next due at its first scheduled time after that.
-    pub(super) fn ended(&mut self, job: Job, began: TimeMs, state: JobState) {
+    pub(super) fn ended(&mut self, job: Job, began: UnixMillis, state: JobState) {
         self.failed.remove(&job);
-        self.written.ran_at_ms.insert(job.name().into(), began.0);
+        self.written.ran_at_ms.insert(job.name().into(), began.unsigned());
         self.remember(job, state);
     }
 
     /// Records a failed run; the job stays due and is retried after a pause.
-    pub(super) fn failed(&mut self, job: Job, now: TimeMs, state: JobState) {
+    pub(super) fn failed(&mut self, job: Job, now: UnixMillis, state: JobState) {
         let times = self.failed.get(&job).map_or(0, |(times, _)| *times);
-        self.failed.insert(job, (times + 1, now.0));
+        self.failed.insert(job, (times + 1, now.unsigned()));
         self.remember(job, state);
     }
 
@@ -217,14 +217,14 @@ mod tests {
     use crate::agent::JobControl;
 
     impl JobHistory {
-        fn due(&self, section: &AgentSection, now: TimeMs) -> Option<Job> {
+        fn due(&self, section: &AgentSection, now: UnixMillis) -> Option<Job> {
             JobControl::default().next(self.schedule(section, now), now)
         }
     }
     use crate::config::When;
 
     const HOUR: u64 = 3_600_000;
-    const BEGIN: TimeMs = TimeMs(1_795_305_600_000);
+    const BEGIN: UnixMillis = UnixMillis(1_795_305_600_000);
 
     fn only(text: &str) -> AgentSection {
         let when = || When::parse(text).unwrap();
@@ -249,27 +249,27 @@ mod tests {
         let history = JobHistory::open(path.clone(), BEGIN);
         assert_eq!(history.due(&section, BEGIN), None, "nothing is due at once");
         // the agent was down for five hours
-        let back = TimeMs(BEGIN.0 + 5 * HOUR + 1);
+        let back = UnixMillis::from_unsigned(BEGIN.unsigned() + 5 * HOUR + 1);
         let mut history = JobHistory::open(path.clone(), back);
         assert_eq!(history.due(&section, back), Some(Job::Full));
         history.failed(Job::Full, back, JobState::default());
-        assert_eq!(history.due(&section, TimeMs(back.0 + 59_000)), None);
-        assert_eq!(history.due(&section, TimeMs(back.0 + 60_000)), Some(Job::Full));
+        assert_eq!(history.due(&section, UnixMillis(back.0 + 59_000)), None);
+        assert_eq!(history.due(&section, UnixMillis(back.0 + 60_000)), Some(Job::Full));
         history.ended(Job::Full, back, JobState::default());
-        assert_eq!(JobHistory::open(path, back).due(&section, TimeMs(back.0 + 60_000)), None, "caught up once");
+        assert_eq!(JobHistory::open(path, back).due(&section, UnixMillis(back.0 + 60_000)), None, "caught up once");
     }
 
     #[test]
     fn jobs_run_on_schedule_after_the_clock_was_set_back() {
         let folder = tempfile::tempdir().unwrap();
         let section = AgentSection { full: When::parse("0 * * * *").unwrap(), ..only("never") };
-        let ahead = TimeMs(BEGIN.0 + 720 * HOUR);
+        let ahead = UnixMillis::from_unsigned(BEGIN.unsigned() + 720 * HOUR);
         let mut history = JobHistory::open(folder.path().join("diary.json"), ahead);
         history.failed(Job::Full, ahead, JobState::default());
 
         assert!(history.correct_future_times(BEGIN));
-        assert_eq!(history.due(&section, TimeMs(BEGIN.0 + HOUR - 1)), None);
-        assert_eq!(history.due(&section, TimeMs(BEGIN.0 + HOUR)), Some(Job::Full));
+        assert_eq!(history.due(&section, UnixMillis::from_unsigned(BEGIN.unsigned() + HOUR - 1)), None);
+        assert_eq!(history.due(&section, UnixMillis::from_unsigned(BEGIN.unsigned() + HOUR)), Some(Job::Full));
     }
 
     #[test]
@@ -281,8 +281,8 @@ mod tests {
         let damaged = JobState { bucket_damage: Some(BucketDamage::default()), ..JobState::default() };
         history.ended(Job::Bucket, BEGIN, damaged.clone());
 
-        let later = TimeMs(BEGIN.0 + DAMAGED_BUCKET_RECHECK_MS);
-        assert_eq!(history.due(&section, TimeMs(later.0 - 1)), None);
+        let later = UnixMillis::from_unsigned(BEGIN.unsigned() + DAMAGED_BUCKET_RECHECK_MS);
+        assert_eq!(history.due(&section, UnixMillis(later.0 - 1)), None);
         assert_eq!(history.due(&section, later), Some(Job::Bucket));
         history.failed(Job::Bucket, later, damaged.after(JobResult::Failed, None, later));
         assert!(JobHistory::open(path, later).state(Job::Bucket).bucket_damage.is_some());
@@ -295,7 +295,7 @@ mod tests {
         let mut history = JobHistory::open(folder.path().join("diary.json"), BEGIN);
         let mut ran = Vec::new();
         for hour in 1..=2 * Job::ALL.len() as u64 {
-            let now = TimeMs(BEGIN.0 + hour * HOUR);
+            let now = UnixMillis::from_unsigned(BEGIN.unsigned() + hour * HOUR);
             let job = history.due(&section, now).unwrap();
             history.ended(job, now, JobState::default());
             ran.push(job);
@@ -308,9 +308,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("diary.json");
         for restart in 0..5 {
-            let mut history = JobHistory::open(path.clone(), TimeMs(BEGIN.0 + restart * HOUR));
+            let mut history =
+                JobHistory::open(path.clone(), UnixMillis::from_unsigned(BEGIN.unsigned() + restart * HOUR));
             assert_eq!(history.state(Job::Drill), JobState::default(), "restart {restart}");
-            let at = TimeMs(BEGIN.0 + restart * HOUR + 1);
+            let at = UnixMillis::from_unsigned(BEGIN.unsigned() + restart * HOUR + 1);
             let state = history.state(Job::Verify).after(JobResult::Ok, None, at);
             history.ended(Job::Verify, at, state);
         }
@@ -321,7 +322,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("diary.json");
         let mut history = JobHistory::open(path.clone(), BEGIN);
-        let at = |hour| TimeMs(BEGIN.0 + hour * HOUR);
+        let at = |hour| UnixMillis::from_unsigned(BEGIN.unsigned() + hour * HOUR);
         let well = history.state(Job::Verify).after(JobResult::Ok, None, at(1));
         history.ended(Job::Verify, at(1), well.clone());
         let damaged = well.after(JobResult::Damaged, Some("one file is damaged".into()), at(2));
@@ -330,8 +331,11 @@ mod tests {
         history.failed(Job::Expire, at(3), failed);
         let history = JobHistory::open(path, at(4));
         let verify = history.state(Job::Verify);
-        assert_eq!((verify.result, verify.last_success_ms), (JobResult::Damaged, Some(at(1).0)));
-        assert_eq!((verify.last_run_ms, verify.detail.as_deref()), (Some(at(2).0), Some("one file is damaged")));
+        assert_eq!((verify.result, verify.last_success_ms), (JobResult::Damaged, Some(at(1).unsigned())));
+        assert_eq!(
+            (verify.last_run_ms, verify.detail.as_deref()),
+            (Some(at(2).unsigned()), Some("one file is damaged"))
+        );
         let expire = history.state(Job::Expire);
         assert_eq!((expire.last_success_ms, expire.detail.as_deref()), (None, Some("AccessDenied")));
     }
@@ -344,7 +348,7 @@ mod tests {
         let path = folder.path().join("diary.json");
         std::fs::write(&path, include_str!("fixtures/diary-0.1.0.json")).unwrap();
         let began = 1_795_305_600_000;
-        let now = TimeMs(began + 48 * HOUR);
+        let now = UnixMillis::from_unsigned(began + 48 * HOUR);
         let history = JobHistory::open(path.clone(), now);
         for job in [Job::Reconcile, Job::VerifyData, Job::Expire, Job::Drill, Job::Logical] {
             assert_eq!(history.state(job), JobState::default(), "{job:?}");

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use eyrie_archive::record::Drilled;
 use eyrie_archive::{RecordBody, names};
+use eyrie_basics::UnixMillis;
 use eyrie_milvus_backup::scheduled::{self, ScheduledRun};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_object_storage::time::TimeMs;
 
 use super::AgentHandle;
 use super::bucket::{self, BucketOutcome};
@@ -158,7 +158,7 @@ pub(super) async fn run(
     agent: &AgentHandle,
 ) -> Result<JobReport, String> {
     let reporter = agent.jobs.reporter(backup.reporter.clone());
-    let seed = TimeMs::now().0;
+    let seed = UnixMillis::now().unsigned();
     let percent = f64::from(backup.config.agent.sample_percent);
     match job {
         Job::Full => full(tail, &agent.status).await,

@@ -36,8 +36,8 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::listener::Listener;
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::time::TimeMs;
 use tokio::sync::watch;
 
 use self::alarm_watch::AlarmWatch;
@@ -122,7 +122,7 @@ impl Agent {
             .await
             .map_err(|cause| Error::new(ErrorKind::Config, cause).advise("set another address in `agent.listen`"))?;
 
-        let history = JobHistory::open(state_file::path(&config, "agent", &archive), TimeMs::now());
+        let history = JobHistory::open(state_file::path(&config, "agent", &archive), UnixMillis::now());
         let status = Status::new(&config, Phase::Starting);
         Job::ALL.into_iter().for_each(|job| status.set_job(job, history.state(job)));
         status.locked(history.locked_files());

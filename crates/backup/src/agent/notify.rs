@@ -8,9 +8,9 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::cause;
 use eyrie_object_storage::ids;
-use eyrie_object_storage::time::TimeMs;
 use futures::future::join_all;
 use serde::Serialize;
 use tokio::sync::mpsc;
@@ -63,7 +63,15 @@ pub(super) struct Notifications {
 
 impl Notice {
     fn new(event: &'static str, severity: Severity, text: String, archive: String) -> Self {
-        Self { event, severity, text, archive, host: ids::host().to_owned(), at_ms: TimeMs::now().0, alarm: None }
+        Self {
+            event,
+            severity,
+            text,
+            archive,
+            host: ids::host().to_owned(),
+            at_ms: UnixMillis::now().unsigned(),
+            alarm: None,
+        }
     }
 }
 

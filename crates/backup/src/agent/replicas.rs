@@ -183,15 +183,15 @@ impl ReplicaKeeper {
 
                 // retention deletes nothing before the first verification
                 let is_first = job == Job::Verify && facts.verified_at.is_none() && facts.is_restorable();
-                let last = succeeded_at.entry(job.name().into()).or_insert(now.unix().0);
-                *last = (*last).min(now.unix().0);
-                if job.when(agent).next(*last, agent.time_zone).is_none_or(|due| due > now.unix().0 && !is_first) {
+                let last = succeeded_at.entry(job.name().into()).or_insert(now.wall.0);
+                *last = (*last).min(now.wall.0);
+                if job.when(agent).next(*last, agent.time_zone).is_none_or(|due| due > now.wall.0 && !is_first) {
                     continue;
                 }
 
                 let outcome = self.run_job(job, copier).await;
                 if outcome.is_ok() {
-                    *last = now.unix().0;
+                    *last = now.wall.0;
                 } else {
                     failed_at.insert(job, Now::read().steady_ms);
                 }
@@ -223,7 +223,7 @@ impl ReplicaKeeper {
                     locks::extend_if_due(&bucket, self.section.archive.object_lock, &CopyReporter::none()).await;
                 verified.and(extended.map_err(|error| error.to_string()))
             }
-            Job::Verify => self.verify(CheckDepth::Sample { percent, seed: Now::read().wall.0 }, copier).await,
+            Job::Verify => self.verify(CheckDepth::Sample { percent, seed: Now::read().wall.unsigned() }, copier).await,
             Job::VerifyData => self.verify(CheckDepth::Data, copier).await,
             _ => {
                 let policy = self.section.retention.as_ref().unwrap_or(&self.config.retention);

@@ -3,8 +3,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use eyrie_basics::UnixMillis;
 use eyrie_milvus_backup::scheduled::ScheduledRun;
-use eyrie_object_storage::time::TimeMs;
 
 use super::alarms::Phase;
 use super::flushes::Flushes;
@@ -99,7 +99,7 @@ impl Supervisor {
         history.retry_now();
         loop {
             tokio::time::sleep(SCHEDULE_TICK).await;
-            let began = TimeMs::now();
+            let began = UnixMillis::now();
             let Some(job) = self.next_job(history, began) else { continue };
 
             match control.run(job, jobs::run(job, backup, handle, &self.agent)).await {
@@ -118,7 +118,7 @@ impl Supervisor {
     }
 
     /// Updates the schedule, and returns the job to start now.
-    fn next_job(&self, history: &mut JobHistory, now: TimeMs) -> Option<Job> {
+    fn next_job(&self, history: &mut JobHistory, now: UnixMillis) -> Option<Job> {
         if history.correct_future_times(now) {
             self.reporter.warn("the clock was set back; jobs run at their next scheduled times");
         }
@@ -136,12 +136,12 @@ impl Supervisor {
         if state.running { next } else { None }
     }
 
-    fn record_job(&self, job: Job, began: TimeMs, outcome: Result<JobReport, String>, history: &mut JobHistory) {
+    fn record_job(&self, job: Job, began: UnixMillis, outcome: Result<JobReport, String>, history: &mut JobHistory) {
         let before = self.agent.status.job(job);
         let state = match outcome {
             Ok(report) => {
                 let (result, detail) = report.result();
-                let mut state = before.after(result, detail, TimeMs::now());
+                let mut state = before.after(result, detail, UnixMillis::now());
                 if let JobReport::Bucket(outcome) = &report
                     && outcome.has_milvus
                 {
@@ -156,8 +156,9 @@ impl Supervisor {
             }
             Err(why) => {
                 self.reporter.warn(format!("{} failed: {why}", job.name()));
-                let state = JobState { is_retried: true, ..before.after(JobResult::Failed, Some(why), TimeMs::now()) };
-                history.failed(job, TimeMs::now(), state.clone());
+                let state =
+                    JobState { is_retried: true, ..before.after(JobResult::Failed, Some(why), UnixMillis::now()) };
+                history.failed(job, UnixMillis::now(), state.clone());
                 state
             }
         };

@@ -15,7 +15,6 @@ use eyrie_milvus::census::Census;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::ids;
-use eyrie_object_storage::time::TimeMs;
 
 use crate::config::Config;
 use crate::limits::SNAPSHOT_ATTEMPTS_MAX;
@@ -52,7 +51,7 @@ pub struct FullSnapshot {
     /// The comparison of the members.
     pub comparison: MemberComparison,
     /// When it was taken.
-    pub taken_at: TimeMs,
+    pub taken_at: UnixMillis,
     /// Digest of its last revision's changes, if it has any.
     pub end: Option<[u8; 32]>,
     /// The Milvus instances, with object references of those that are backed up.
@@ -132,7 +131,7 @@ impl BackupJob {
         let members = self.source.fit_members().await?;
         // a change between this request and the snapshot only causes one more snapshot
         let auth = self.source.auth_state().await.ok().flatten();
-        let taken_at = TimeMs::now();
+        let taken_at = UnixMillis::now();
         let downloaded = self
             .source
             .snapshot(&members[0], &mut |bytes, of| self.reporter.report(Event::FullReading { bytes, of }))
@@ -148,7 +147,7 @@ impl BackupJob {
     /// # Errors
     /// The bucket failed; no record references a partial upload.
     pub(crate) async fn store_full(&self, full: &FullSnapshot, timeline: TimelineId) -> Result<FullTaken> {
-        let revision = Revision(full.downloaded.revision.0);
+        let revision = full.downloaded.revision;
         let (nonce, of, reporter) = (ids::random_hex(4), full.downloaded.len, self.reporter.clone());
         let name = |wrap| names::full(timeline, revision, &nonce, wrap);
         let sent = move |bytes| reporter.report(Event::FullStoring { bytes, of });
@@ -164,7 +163,7 @@ impl BackupJob {
         });
         Ok(FullTaken {
             revision,
-            taken_at_ms: UnixMillis(i64::try_from(full.taken_at.0).unwrap_or(i64::MAX)),
+            taken_at_ms: full.taken_at,
             compact_revision: Revision(full.downloaded.digest.compact_revision.max(0)),
             raft_term: full.downloaded.member.term.0,
             keys: full.downloaded.key_count,

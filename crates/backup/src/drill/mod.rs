@@ -334,7 +334,7 @@ impl Drill<'_> {
 /// Digest of all keys that the store serves.
 async fn served(store: &Store, revision: Revision) -> Result<Option<Digest>> {
     let mut digester = restore::Digester::default();
-    let is_readable = store.source.pairs_at(eyrie_state::Revision(revision.0), |kv| {
+    let is_readable = store.source.pairs_at(revision, |kv| {
         digester.take(&kv.key, &kv.value, [kv.create_revision, kv.mod_revision, kv.version, kv.lease]);
     });
     Ok(is_readable.await?.then(|| digester.finish()))

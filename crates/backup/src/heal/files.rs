@@ -6,11 +6,11 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
 use std::path::{Path, PathBuf};
 
 use eyrie_archive::{Entry, Sha256};
+use eyrie_basics::UnixMillis;
 use eyrie_milvus::ObjectRef;
 use eyrie_object_storage::bucket::{BucketUrl, CopyCheck};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_object_storage::time::TimeMs;
 use futures::{StreamExt, TryStreamExt};
 
 use super::HealRequest;
@@ -100,7 +100,8 @@ impl Copier<'_> {
         }
         // at equal sizes, the archive's copy may be the damaged one
         if found_bytes == Some(entry.len) {
-            let kept = format!("{}{REPLACED}/{}/{}", self.milvus.objects_at.prefix(), TimeMs::now().0, copy.path);
+            let kept =
+                format!("{}{REPLACED}/{}/{}", self.milvus.objects_at.prefix(), UnixMillis::now().unsigned(), copy.path);
             bucket.copy_from(bucket, &copy.path, &kept, CopyCheck::Length).await?;
             reporter.info(format!("the present content of {} is kept as {kept}", copy.path));
         }

@@ -16,9 +16,9 @@ mod undo;
 use std::path::PathBuf;
 
 use async_recursion::async_recursion as boxed;
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_object_storage::time::TimeMs;
 
 use self::copies::{CopyFinder, FoundCopies, NoCopy};
 pub(crate) use self::files::REPLACED;
@@ -101,7 +101,7 @@ pub async fn prepare(
     let copies = finder.find(&damaged, &request).await?;
     let mut plan = HealPlan::of(&checked, &damaged, &copies, &request);
     plan.check_request(&request)?;
-    let changes = keys::plan_changes(&checked, &plan.losses, TimeMs::now().0)?;
+    let changes = keys::plan_changes(&checked, &plan.losses, UnixMillis::now().unsigned())?;
     plan.keys = changes.iter().map(|change| change.key.clone()).collect();
 
     let (config, identities) = (config.clone(), identities.clone());

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::{Revision, Sha256};
+use eyrie_basics::UnixMillis;
 use eyrie_disk::atomic;
 use eyrie_milvus::Key;
-use eyrie_object_storage::time::TimeMs;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{self, KeyChange};
@@ -120,7 +120,8 @@ impl UndoPlan {
 
 /// Writes a new undo file durably, and returns its path.
 pub(super) fn save(config: &Config, path: Option<&Path>, changes: &[KeyChange]) -> Result<PathBuf> {
-    let default = || state_folder(config.state.as_deref()).join(format!("heal/undo-{}.json", TimeMs::now().0));
+    let default =
+        || state_folder(config.state.as_deref()).join(format!("heal/undo-{}.json", UnixMillis::now().unsigned()));
     let path = path.map_or_else(default, Path::to_owned);
     let content = UndoFile { eyrie_heal: UNDO_FORMAT, sha256: hash(changes), keys: changes.to_vec() };
 

@@ -144,12 +144,12 @@ impl History {
             wanted.into_iter().map(|one| archive_reader::change_log_segment(&bucket, one, &identities)).collect();
         let mut fetched = futures::stream::iter(fetches).buffered(HISTORY_FETCHES);
         while let Some((segment, _)) = fetched.try_next().await? {
-            let received = segment.revisions.iter().map(|changes| changes.received_at.0.cast_signed());
+            let received = segment.revisions.iter().map(|changes| changes.received_at.0);
             self.read_rows(timeline, UnixMillis(received.max().unwrap_or_default())).await?;
             for changes in segment.revisions.iter().filter(|changes| changes.revision.0 > from.0) {
-                let at_ms = UnixMillis(i64::try_from(changes.received_at.0).unwrap_or(i64::MAX));
+                let at_ms = changes.received_at;
                 self.report_rows(timeline, at_ms, sink);
-                self.apply(timeline, at(Revision(changes.revision.0), at_ms), changes, sink);
+                self.apply(timeline, at(changes.revision, at_ms), changes, sink);
             }
         }
 

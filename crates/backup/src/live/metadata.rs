@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use bytes::Bytes;
-use eyrie_archive::Revision;
 use eyrie_disk::snapshot::SnapshotFile;
 use eyrie_milvus::instance::Instance;
 use eyrie_milvus::{Layout, ObjectRef, find_root};
@@ -98,7 +97,7 @@ pub(super) fn read_snapshot(path: &Path) -> Result<KeySpace> {
 
     let mut keys = KeySpace::default();
     let read = source::history(&file, |changes| {
-        keys.revision = Revision(changes.revision.0);
+        keys.revision = changes.revision;
         for event in changes.events {
             match event {
                 Event::Put { key, value, .. } => drop(keys.pairs.insert(key, value)),

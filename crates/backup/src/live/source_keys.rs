@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use eyrie_archive::Revision;
+use eyrie_basics::UnixMillis;
 use eyrie_paged::PagedMap;
 
 use crate::Result;
 use crate::repository::archive_reader::KeySpace;
-use crate::repository::catalog::now;
 use crate::source::Source;
 
 /// The keys of the source at one revision. Those that are no text are left out: they are not of a Milvus.
@@ -26,7 +26,7 @@ impl SourceKeys {
             }
         };
         let revision = source.pairs_now(b"", keep).await?;
-        Ok(Self { revision: Revision(revision.0), pairs })
+        Ok(Self { revision, pairs })
     }
 
     /// Keys and values, in key order.
@@ -37,6 +37,6 @@ impl SourceKeys {
     /// The same in memory.
     pub(super) fn into_key_space(self) -> KeySpace {
         let pairs = self.iter().map(|(key, value)| (Bytes::from(key), Bytes::from(value))).collect();
-        KeySpace { revision: self.revision, at_ms: now(), pairs }
+        KeySpace { revision: self.revision, at_ms: UnixMillis::now(), pairs }
     }
 }

@@ -3,6 +3,7 @@
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::retention::{ForgetPlan, plan_forget};
 use eyrie_archive::{Catalog, RecordBody, Revision, TimelineId};
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::Bucket;
 
 use super::expire::{self, Deleted};
@@ -10,7 +11,7 @@ use super::readers::with_readers;
 use super::requests::{self, Request, Route, append_results};
 use crate::Result;
 use crate::progress::Reporter;
-use crate::repository::catalog::{OpenOptions, now};
+use crate::repository::catalog::OpenOptions;
 
 /// Plans the deletion of a timeline, or of one of its revisions. Changes nothing.
 ///
@@ -23,7 +24,7 @@ pub async fn prepare(
     timeline: TimelineId,
     revision: Option<Revision>,
 ) -> Result<ForgetPlan> {
-    Ok(plan_forget(&*with_readers(bucket, catalog, now()).await?, timeline, revision)?)
+    Ok(plan_forget(&*with_readers(bucket, catalog, UnixMillis::now()).await?, timeline, revision)?)
 }
 
 /// Records the plan, and deletes its files. Returns `None` if a running backup has recorded it, and deletes them later.

@@ -17,7 +17,6 @@ use futures::{StreamExt, TryStreamExt};
 use serde::Serialize;
 
 use super::expire::modified_at;
-use crate::repository::catalog::now;
 use crate::wording::plural;
 use crate::{Error, ErrorKind, Result};
 
@@ -101,7 +100,7 @@ pub async fn extend(bucket: &Bucket, lock: ObjectLock, reporter: &Reporter) -> R
 }
 
 fn begin_pass(bucket: &Bucket, lock: ObjectLock) -> LockPass {
-    LockPass { address: bucket.to_string(), mode: lock.mode.as_str().into(), days: lock.days, at_ms: now() }
+    LockPass { address: bucket.to_string(), mode: lock.mode.as_str().into(), days: lock.days, at_ms: UnixMillis::now() }
 }
 
 /// The outcome for each file of the folder that is due.

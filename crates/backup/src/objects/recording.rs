@@ -5,6 +5,7 @@ use eyrie_archive::index::encode_piece;
 use eyrie_archive::limits::NAMED_MAX;
 use eyrie_archive::record::{ObjectsMirrored, Stored};
 use eyrie_archive::{Catalog, Line, RecordBody, ReferencedRange, Revision, SourcePath, TimelineId, names};
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_object_storage::ids;
 
@@ -12,7 +13,7 @@ use super::Mirror;
 use super::tracker::{Content, IndexUpdate, ObjectTracker};
 use crate::Result;
 use crate::limits::{PIECE_AGE, PIECE_OBJECTS_MAX};
-use crate::repository::catalog::{Writer, now};
+use crate::repository::catalog::Writer;
 use crate::repository::upload;
 
 impl Mirror {
@@ -86,7 +87,7 @@ impl Mirror {
             return Ok(None);
         }
         let timeline = writer.catalog().current().id;
-        let lived_ms = writer.catalog().lived_at(now());
+        let lived_ms = writer.catalog().lived_at(UnixMillis::now());
 
         let mut entries: Vec<_> = self.wrong_size.drain(..).collect();
         let mut recorded = Vec::new();

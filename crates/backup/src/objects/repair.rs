@@ -7,6 +7,7 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::limits::NAMED_MAX;
 use eyrie_archive::record::ObjectsMirrored;
 use eyrie_archive::{Entry, Line, RecordBody, StoredPath};
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use futures::StreamExt;
@@ -16,7 +17,7 @@ use super::read_index;
 use super::recording::store_lines;
 use super::tracker::Content;
 use crate::Result;
-use crate::repository::catalog::{Writer, now};
+use crate::repository::catalog::Writer;
 
 /// Result of a repair.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -72,7 +73,7 @@ async fn record(writer: &mut Writer, done: Vec<(StoredPath, Copied)>) -> Result<
     if done.is_empty() {
         return Ok(0);
     }
-    let lived_ms = writer.catalog().lived_at(now());
+    let lived_ms = writer.catalog().lived_at(UnixMillis::now());
     let (repaired, lines): (Vec<StoredPath>, Vec<Line>) =
         done.into_iter().map(|(damaged, one)| (damaged, Line::Mirrored(one.entry(lived_ms, Vec::new())))).unzip();
 

@@ -166,7 +166,7 @@ impl ArchiveState {
         // a restore by Eyrie raises the revision above all archived ones
         let current = catalog.current();
         let first = current.fulls.values().next().map(|full| full.taken.revision);
-        let is_recent = catalog::now().since(current.began_at_ms) < RECOVERY_LOSS_MS;
+        let is_recent = UnixMillis::now().since(current.began_at_ms) < RECOVERY_LOSS_MS;
         let earlier = catalog.timelines().rev().skip(1).find(was_used);
         let earlier = earlier.filter(|line| is_recent && first < line.newest_revision());
         Ok(Self {
@@ -185,7 +185,7 @@ impl ArchiveState {
 
 /// The end of a row log whose queue has lost messages within the last day, and the cause.
 pub fn find_queue_loss(catalog: &Catalog) -> Option<(UnixMillis, String)> {
-    let now = catalog::now();
+    let now = UnixMillis::now();
     let mut recent =
         catalog.current().rows.logs.iter().rev().filter(|log| now.since(log.mark.until_ms) < RECOVERY_LOSS_MS);
     recent.find_map(|log| Some((end_of(log), log.lost.clone()?)))

@@ -110,7 +110,7 @@ impl ArchiveReader {
         let mut last = (taken.revision, taken.taken_at_ms);
         tail(&self.bucket, point, &self.identities, |changes| {
             changes.events.iter().for_each(&mut *visit);
-            last = (Revision(changes.revision.0), UnixMillis(i64::try_from(changes.received_at.0).unwrap_or(i64::MAX)));
+            last = (changes.revision, changes.received_at);
             Ok(())
         })
         .await?;
@@ -151,7 +151,7 @@ impl KeySpace {
     pub async fn of_source(source: &Source) -> Result<Self> {
         let mut pairs = BTreeMap::new();
         let revision = source.pairs_now(b"", |kv| drop(pairs.insert(kv.key, kv.value))).await?;
-        Ok(Self { revision: Revision(revision.0), at_ms: crate::repository::catalog::now(), pairs })
+        Ok(Self { revision, at_ms: UnixMillis::now(), pairs })
     }
 
     /// Keys and values, in key order.
@@ -306,7 +306,7 @@ pub async fn keys_at(
 fn is_wanted(stop: &EndBound, revised: &RevisionChanges) -> bool {
     match stop {
         EndBound::Revision(last) => revised.revision.0 <= last.0,
-        EndBound::Time { at_ms, .. } => UnixMillis(i64::try_from(revised.received_at.0).unwrap_or(i64::MAX)) <= *at_ms,
+        EndBound::Time { at_ms, .. } => revised.received_at <= *at_ms,
     }
 }
 

@@ -19,7 +19,6 @@ use eyrie_archive::record::{Opened, WriterTookOver};
 use eyrie_archive::{ArchiveId, Catalog, Damage, Link, Reading, RecordBody, Sha256, StoredPath, UnixMillis, WriterId};
 use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
-use eyrie_object_storage::time::TimeMs;
 
 pub use self::activity::Fence;
 pub(crate) use self::activity::{check_inactive, guest_id, is_dead, is_guest};
@@ -180,7 +179,7 @@ impl Writer {
     async fn create(bucket: &Bucket, opened: &Opened, me: WriterId, options: &OpenOptions) -> Result<Self> {
         let archive = ArchiveId::new(ids::random_hex(16)).expect("hex digits are a valid archive id");
         let format = options.format.unwrap_or(eyrie_archive::limits::FORMAT);
-        let draft = Catalog::open_in_format(format, archive, me.clone(), now(), opened.clone())?;
+        let draft = Catalog::open_in_format(format, archive, me.clone(), UnixMillis::now(), opened.clone())?;
         match bucket.create(draft.name().as_str(), draft.bytes().to_vec()).await? {
             Created::New | Created::Same => {
                 let mut writer = Self::new(bucket, Catalog::begin(draft)?, me, options);
@@ -324,7 +323,7 @@ impl Writer {
         if self.catalog.needs_history_for(&what) {
             self.load_history().await?;
         }
-        let draft = self.catalog.draft(&self.me, now(), what)?;
+        let draft = self.catalog.draft(&self.me, UnixMillis::now(), what)?;
         if self.bucket.create(draft.name().as_str(), draft.bytes().to_vec()).await? == Created::Conflict {
             return Ok(false);
         }
@@ -409,11 +408,6 @@ async fn taken_over(bucket: &Bucket, me: &WriterId, name: &StoredPath) -> Error 
          recorded nothing since"
     );
     Error::new(ErrorKind::TakenOver, cause)
-}
-
-/// The time of this machine.
-pub fn now() -> UnixMillis {
-    UnixMillis(i64::try_from(TimeMs::now().0).unwrap_or(i64::MAX))
 }
 
 /// Converts a hash to the archive's type.

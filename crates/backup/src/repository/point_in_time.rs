@@ -80,13 +80,12 @@ pub(crate) async fn resolve(
 /// The highest revision that was received by `at_ms`; at least `first`, which was.
 fn newest_at(segment: &Segment, at_ms: UnixMillis, first: Revision) -> Revision {
     let existed = |received_at: u64| i64::try_from(received_at).is_ok_and(|received_at| received_at <= at_ms.0);
-    let newest = segment.revisions.iter().rev().find(|revised| existed(revised.received_at.0));
-    newest.map_or(first, |revised| Revision(revised.revision.0).max(first))
+    let newest = segment.revisions.iter().rev().find(|revised| existed(revised.received_at.unsigned()));
+    newest.map_or(first, |revised| revised.revision.max(first))
 }
 
 #[cfg(test)]
 mod tests {
-    use eyrie_object_storage::time::TimeMs;
 
     use super::*;
     use crate::change::{Event, RevisionChanges};
@@ -119,7 +118,7 @@ mod tests {
     fn the_newest_revision_counts_also_where_the_clock_went_back() {
         let revised = |(revision, received_at)| RevisionChanges {
             revision: eyrie_state::Revision(revision),
-            received_at: TimeMs(received_at),
+            received_at: UnixMillis::from_unsigned(received_at),
             events: vec![Event::Delete { key: "a".into() }],
         };
         let times = [(10, 100), (11, 200), (12, 150), (13, 300)];

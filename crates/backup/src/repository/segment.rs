@@ -1,7 +1,7 @@
 //! Encodes and decodes change-log segments. Format: `docs/format/tail.md`.
 
 use bytes::{Buf, Bytes};
-use eyrie_object_storage::time::TimeMs;
+use eyrie_basics::UnixMillis;
 use eyrie_state::{LeaseId, Revision};
 use sha2::{Digest, Sha256};
 
@@ -46,7 +46,7 @@ impl Segment {
             assert_eq!(revised.revision.0, expected, "revisions without a gap");
             assert!(!revised.events.is_empty(), "a revision has events");
             out.extend_from_slice(&revised.revision.0.to_le_bytes());
-            out.extend_from_slice(&revised.received_at.0.to_le_bytes());
+            out.extend_from_slice(&revised.received_at.unsigned().to_le_bytes());
             out.extend_from_slice(&len_u32(revised.events.len()));
             revised.events.iter().for_each(|event| put_event(&mut out, event));
         }
@@ -132,7 +132,8 @@ fn len_u32(len: usize) -> [u8; 4] {
 }
 
 fn take_revision(rest: &mut Bytes) -> Option<RevisionChanges> {
-    let (revision, received_at) = (Revision(rest.try_get_i64_le().ok()?), TimeMs(rest.try_get_u64_le().ok()?));
+    let (revision, received_at) =
+        (Revision(rest.try_get_i64_le().ok()?), UnixMillis::from_unsigned(rest.try_get_u64_le().ok()?));
     let count = rest.try_get_u32_le().ok()?;
     if count == 0 {
         return None;

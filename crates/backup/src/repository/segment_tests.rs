@@ -25,7 +25,7 @@ fn segment() -> impl Strategy<Value = Segment> {
             .zip(first..)
             .map(|((at, events), revision)| RevisionChanges {
                 revision: Revision(revision),
-                received_at: TimeMs(at),
+                received_at: UnixMillis::from_unsigned(at),
                 events,
             })
             .collect(),
@@ -85,7 +85,7 @@ fn version_1_is_frozen() {
         Event::Put { key: "k".into(), value: "v".into(), create_revision: Revision(2), version: 3, lease: LeaseId(4) };
     let revised = |revision, event: &Event| RevisionChanges {
         revision: Revision(revision),
-        received_at: TimeMs(1_700_000_000_000),
+        received_at: UnixMillis(1_700_000_000_000),
         events: vec![event.clone()],
     };
     let segment = Segment {
@@ -93,6 +93,6 @@ fn version_1_is_frozen() {
         revisions: vec![revised(5, &put), revised(6, &Event::Delete { key: "k".into() })],
     };
     let bytes = segment.encode();
-    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = eyrie_basics::hex(&bytes);
     assert_eq!(hex, include_str!("../../tests/fixtures/tail-v1.hex").trim());
 }

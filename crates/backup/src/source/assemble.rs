@@ -2,7 +2,7 @@
 
 use eyrie_api::mvccpb::event::EventType;
 use eyrie_api::mvccpb::{self};
-use eyrie_object_storage::time::TimeMs;
+use eyrie_basics::UnixMillis;
 use eyrie_state::{LeaseId, Revision};
 
 use crate::change::{Event, RevisionChanges};
@@ -44,7 +44,7 @@ impl Assembler {
         &mut self,
         events: Vec<mvccpb::Event>,
         fragment: bool,
-        received_at: TimeMs,
+        received_at: UnixMillis,
     ) -> Result<Completed, Missing> {
         let mut completed = Completed::default();
         for event in events {
@@ -110,7 +110,7 @@ mod tests {
     }
 
     fn received(assembler: &mut Assembler, events: Vec<mvccpb::Event>, fragment: bool) -> Vec<(i64, usize)> {
-        let completed = assembler.push(events, fragment, TimeMs(1)).unwrap();
+        let completed = assembler.push(events, fragment, UnixMillis(1)).unwrap();
         completed.revisions.iter().map(|revised| (revised.revision.0, revised.events.len())).collect()
     }
 
@@ -125,7 +125,7 @@ mod tests {
     #[test]
     fn old_revisions_are_passed_over_and_the_last_one_is_received_again() {
         let mut assembler = Assembler::new(Revision(4));
-        let completed = assembler.push(vec![put(3, "a"), put(4, "a"), put(5, "a")], false, TimeMs(1)).unwrap();
+        let completed = assembler.push(vec![put(3, "a"), put(4, "a"), put(5, "a")], false, UnixMillis(1)).unwrap();
         assert_eq!(completed.again.map(|revised| revised.revision), Some(Revision(4)));
         assert_eq!(completed.revisions.len(), 1);
     }
@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn a_revision_that_is_left_out_is_named() {
         let mut assembler = Assembler::new(Revision(4));
-        let missing = assembler.push(vec![put(5, "a"), put(7, "a")], false, TimeMs(1)).unwrap_err();
+        let missing = assembler.push(vec![put(5, "a"), put(7, "a")], false, UnixMillis(1)).unwrap_err();
         assert_eq!(missing, Missing { expected: Revision(6), got: Revision(7) });
     }
 }

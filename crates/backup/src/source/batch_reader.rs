@@ -17,7 +17,7 @@ use std::time::Duration;
 use eyrie_api::client::CallError;
 use eyrie_api::pb::watch_request::RequestUnion;
 use eyrie_api::pb::{WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse};
-use eyrie_object_storage::time::TimeMs;
+use eyrie_basics::UnixMillis;
 use eyrie_state::Revision;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
@@ -170,7 +170,7 @@ impl WatchTask {
             if response.canceled && (history_watches.is_open(id) || response.created) {
                 return Ok(false);
             }
-            match history_watches.take(id, response.events, response.fragment, TimeMs::now()) {
+            match history_watches.take(id, response.events, response.fragment, UnixMillis::now()) {
                 Ok(Taken::Full) if !stream.send(vec![cancel(id)]) => return Ok(false),
                 Ok(_) if history_watches.weight() <= BATCHED_READ_LEN_MAX => {}
                 Ok(_) | Err(_) => return Ok(false),

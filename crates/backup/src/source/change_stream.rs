@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_object_storage::time::TimeMs;
+use eyrie_basics::UnixMillis;
 use eyrie_state::{ClusterId, Revision};
 use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, oneshot};
@@ -58,7 +58,7 @@ pub enum SourceEvent {
         /// The store's revision, which is the last one received.
         revision: Revision,
         /// Time of the store's response.
-        at: TimeMs,
+        at: UnixMillis,
     },
     /// The connection was lost and is being retried.
     ConnectionLost(String),

@@ -9,7 +9,7 @@
 //! watch. Every range is checked for gaps, and the next one begins where it ends. Pure.
 
 use eyrie_api::mvccpb;
-use eyrie_object_storage::time::TimeMs;
+use eyrie_basics::UnixMillis;
 use eyrie_state::Revision;
 
 use super::assemble::{Assembler, Missing};
@@ -82,7 +82,7 @@ impl HistoricalWatches {
         id: i64,
         events: Vec<mvccpb::Event>,
         fragment: bool,
-        at: TimeMs,
+        at: UnixMillis,
     ) -> Result<Taken, Missing> {
         let open = self.at(id).filter(|place| !self.ranges[*place].is_full());
         let Some(range) = open.map(|place| &mut self.ranges[place]) else { return Ok(Taken::Nothing) };
@@ -166,12 +166,12 @@ mod tests {
     fn a_lane_that_leaves_out_a_revision_is_refused() {
         let mut ranges = HistoricalWatches::plan(Revision(10), Revision(31), 10, 9, 7).unwrap();
         assert_eq!(ranges.watches().collect::<Vec<_>>(), [(7, Revision(11)), (8, Revision(21))]);
-        assert_eq!(ranges.take(8, vec![event(21, 0), event(22, 0)], false, TimeMs(1)), Ok(Taken::More));
+        assert_eq!(ranges.take(8, vec![event(21, 0), event(22, 0)], false, UnixMillis(1)), Ok(Taken::More));
         let missing = Missing { expected: Revision(23), got: Revision(24) };
-        assert_eq!(ranges.take(8, vec![event(24, 0)], false, TimeMs(1)), Err(missing));
+        assert_eq!(ranges.take(8, vec![event(24, 0)], false, UnixMillis(1)), Err(missing));
         let missing = Missing { expected: Revision(11), got: Revision(12) };
-        assert_eq!(ranges.take(7, vec![event(12, 0)], false, TimeMs(1)), Err(missing));
-        assert_eq!(ranges.take(9, vec![event(31, 0)], false, TimeMs(1)), Ok(Taken::Nothing));
+        assert_eq!(ranges.take(7, vec![event(12, 0)], false, UnixMillis(1)), Err(missing));
+        assert_eq!(ranges.take(9, vec![event(31, 0)], false, UnixMillis(1)), Ok(Taken::Nothing));
         assert!(!ranges.are_full());
     }
 
@@ -205,12 +205,12 @@ mod tests {
                 let Some(at) = (!watches.is_empty()).then(|| index.index(watches.len())) else { break };
                 let (id, responses) = &mut watches[at];
                 let Some((events, fragment)) = responses.pop() else { watches.swap_remove(at); continue };
-                ranges.take(*id, events, fragment, TimeMs(1)).unwrap();
+                ranges.take(*id, events, fragment, UnixMillis(1)).unwrap();
             }
             // deliver the remaining responses
             for (id, responses) in &mut watches {
                 while let Some((events, fragment)) = responses.pop() {
-                    ranges.take(*id, events, fragment, TimeMs(1)).unwrap();
+                    ranges.take(*id, events, fragment, UnixMillis(1)).unwrap();
                 }
             }
             let received: Vec<(i64, usize)> =

@@ -15,10 +15,10 @@ use bytes::Bytes;
 use eyrie_api::client::CallError;
 use eyrie_api::pb::SnapshotRequest;
 use eyrie_api::pb::maintenance_client::MaintenanceClient;
+use eyrie_basics::UnixMillis;
 use eyrie_disk::snapshot::{HASH_LEN, HashKv, SnapshotFile};
 use eyrie_disk::storage_version;
 use eyrie_milvus::RootFinder;
-use eyrie_object_storage::time::TimeMs;
 use eyrie_state::record;
 use eyrie_state::{Position, Revision};
 use sha2::{Digest, Sha256};
@@ -139,7 +139,7 @@ pub fn history(file: &SnapshotFile, mut visit: impl FnMut(RevisionChanges)) -> R
         match &mut pending {
             Some(open) if open.revision == revision => open.events.extend(events),
             _ => {
-                let next = RevisionChanges { revision, received_at: TimeMs::default(), events };
+                let next = RevisionChanges { revision, received_at: UnixMillis::default(), events };
                 if let Some(complete) = pending.replace(next) {
                     visit(complete);
                 }

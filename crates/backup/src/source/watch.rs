@@ -26,7 +26,7 @@ use eyrie_api::pb::watch_request::RequestUnion;
 use eyrie_api::pb::{
     RangeRequest, RangeResponse, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
-use eyrie_object_storage::time::TimeMs;
+use eyrie_basics::UnixMillis;
 use eyrie_state::{ClusterId, Revision};
 use futures::FutureExt;
 use tokio::sync::{mpsc, oneshot};
@@ -265,7 +265,7 @@ impl WatchTask {
 
     /// Verifies a batch of responses and emits it.
     async fn take(&mut self, open: &mut Open, responses: Vec<WatchResponse>) -> Result<(), End> {
-        let at = TimeMs::now();
+        let at = UnixMillis::now();
         let mut batch = Batch::default();
         for response in responses {
             let store = Revision(response.header.as_ref().map_or(0, |header| header.revision));
@@ -298,7 +298,7 @@ impl WatchTask {
         open: &mut Open,
         response: WatchResponse,
         store: Revision,
-        at: TimeMs,
+        at: UnixMillis,
         batch: &mut Batch,
     ) -> Result<(), End> {
         let last = self.assembler.last();
@@ -338,7 +338,7 @@ impl WatchTask {
 
     /// Handles a progress notification. It does not prove that all events up to it were received: before etcd 3.5.8 it
     /// may arrive before them.
-    async fn progress(&mut self, open: &mut Open, store: Revision, at: TimeMs) -> Result<(), End> {
+    async fn progress(&mut self, open: &mut Open, store: Revision, at: UnixMillis) -> Result<(), End> {
         let last = self.handed;
         if !open.anchored {
             open.progress_before_anchor += 1;

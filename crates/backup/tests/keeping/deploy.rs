@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use eyrie_backup::agent::Status;
 use eyrie_backup::config::Config;
-use eyrie_object_storage::time::TimeMs;
+use eyrie_basics::UnixMillis;
 use serde::Deserialize;
 use serde_yaml_ng::Value;
 
@@ -25,7 +25,7 @@ fn documents(file: &str) -> Vec<Value> {
 
 /// The metrics that the agent exposes from its start, with their labels: `name` and `name{label="value"}`.
 fn shown() -> BTreeSet<String> {
-    let page = Status::default().metrics(TimeMs(0));
+    let page = Status::default().metrics(UnixMillis(0));
     let lines = page.lines().filter(|line| !line.starts_with('#'));
     let series: Vec<&str> = lines.filter_map(|line| line.rsplit_once(' ')).map(|(series, _)| series).collect();
     let names = series.iter().filter_map(|series| series.split('{').next());

@@ -12,7 +12,6 @@ use eyrie_archive::Sha256;
 use eyrie_backup::change::{Event, RevisionChanges};
 use eyrie_milvus::proto::{Binlog, FieldBinlog, SegmentInfo, SnapshotInfo};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::time::TimeMs;
 use prost::Message;
 
 use super::sample::now;
@@ -205,7 +204,7 @@ impl Milvus {
     fn change(&mut self, events: Vec<Event>) {
         self.revision += 1;
         let revision = eyrie_state::Revision(self.revision);
-        self.history.push(RevisionChanges { revision, received_at: TimeMs(u64::try_from(now().0).unwrap()), events });
+        self.history.push(RevisionChanges { revision, received_at: now(), events });
         let objects = self.state.objects().into_iter().map(|(path, content)| (path, Sha256::of(&content)));
         self.required.insert((self.line, self.revision), objects.collect());
         self.states.insert(self.revision, self.state.clone());

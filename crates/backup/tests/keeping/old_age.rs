@@ -17,7 +17,7 @@ use eyrie_archive::{
 };
 use eyrie_backup::maintenance::verify::{self, CheckDepth};
 use eyrie_backup::progress::Reporter;
-use eyrie_backup::repository::catalog::{self, OpenOptions, Writer, now};
+use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::FaultInjector;
 
@@ -217,7 +217,7 @@ async fn a_rebuild_selects_the_longest_log_and_has_rows_up_to_the_checkpoint() {
         checkpoint,
     };
 
-    let rebuilt = Catalog::rebuild(&remains, WriterId::new("guest").unwrap(), now()).unwrap();
+    let rebuilt = Catalog::rebuild(&remains, WriterId::new("guest").unwrap(), UnixMillis::now()).unwrap();
     assert_eq!((rebuilt.runs(rebuilt.current()), rebuilt.fulls().len()), (lost.runs(line), 7));
     let rows = |revision| rebuilt.verdict(rebuilt.current(), Revision(revision)).rows;
     assert_eq!(rows(1000), Some(RowVerdict::Archived));
@@ -227,7 +227,7 @@ async fn a_rebuild_selects_the_longest_log_and_has_rows_up_to_the_checkpoint() {
 impl Aging {
     /// It ends an hour ago if it gets `days` days.
     async fn open(days: i64) -> Self {
-        let at = UnixMillis(now().0 - (days * STEPS_PER_DAY + 6) * MERGE_SPAN_MS);
+        let at = UnixMillis(UnixMillis::now().0 - (days * STEPS_PER_DAY + 6) * MERGE_SPAN_MS);
         let (id, writer) = (ArchiveId::new("old").unwrap(), WriterId::new("agent").unwrap());
         let (draft, bucket) = (Catalog::open(id, writer, at, opened()).unwrap(), Bucket::memory());
         bucket.put(draft.name().as_str(), draft.bytes().to_vec()).await.unwrap();

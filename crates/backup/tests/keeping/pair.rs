@@ -370,7 +370,7 @@ impl World {
     async fn cut(&mut self, running: &mut Running) {
         let revisions = std::mem::take(&mut running.heard);
         let (Some(first), Some(last)) = (revisions.first(), revisions.last()) else { return };
-        let (first, last) = (Revision(first.revision.0), Revision(last.revision.0));
+        let (first, last) = (first.revision, last.revision);
         let events = revisions.iter().map(|one| one.events.len() as u64).sum();
         let bytes = Segment { previous: running.previous, revisions }.encode();
         let line = running.writer.catalog().current().id;

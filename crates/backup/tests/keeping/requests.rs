@@ -11,11 +11,11 @@ use eyrie_backup::limits::{FILES_AFTER_PAUSE, IDLE_AGE_MS};
 use eyrie_backup::maintenance::replica::Copier;
 use eyrie_backup::repository::archive_reader;
 use eyrie_backup::repository::catalog::{self, OpenOptions};
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::FaultInjector;
-use eyrie_object_storage::time::TimeMs;
 use eyrie_state::{LeaseId, Revision};
 use tokio::task::JoinHandle;
 
@@ -128,7 +128,11 @@ fn cuts(ticks: impl Iterator<Item = u64>, real_change_at: u64) -> Vec<u64> {
 fn change(key: &'static str, secs: u64) -> RevisionChanges {
     let put =
         Event::Put { key: key.into(), value: "1".into(), create_revision: Revision(1), version: 2, lease: LeaseId(0) };
-    RevisionChanges { revision: Revision(secs.cast_signed()), received_at: TimeMs(secs * 1000), events: vec![put] }
+    RevisionChanges {
+        revision: Revision(secs.cast_signed()),
+        received_at: UnixMillis::from_unsigned(secs * 1000),
+        events: vec![put],
+    }
 }
 
 type Tail = JoinHandle<eyrie_backup::Result<RunSummary>>;

@@ -16,14 +16,13 @@ use eyrie_archive::{
 use eyrie_backup::repository::upload;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, RetryConfig};
 use eyrie_object_storage::crypto::Recipients;
-use eyrie_object_storage::time::TimeMs;
 use futures::TryStreamExt;
 
 pub(crate) const HOUR: i64 = 3_600_000;
 
 /// The system time.
 pub(crate) fn now() -> UnixMillis {
-    UnixMillis(i64::try_from(TimeMs::now().0).unwrap())
+    UnixMillis::now()
 }
 
 /// The index entry of an object with the content `plain`.

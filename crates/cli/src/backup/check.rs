@@ -37,7 +37,7 @@ impl Check {
             Err(error) => return print_error(self.output, &error, REFUSED),
         };
 
-        let now = catalog::now();
+        let now = UnixMillis::now();
         let verdict = protection::read(&bucket, &reading.catalog).await;
         let problems = self.find_problems(&config, &reading, &verdict, now);
         let mut text = protection::text(&verdict, now, &self.settings.advisor(Some(&reading.catalog)));

@@ -4,9 +4,10 @@ use std::path::PathBuf;
 
 use eyrie_backup::config::Config;
 use eyrie_backup::maintenance::replica::{Copier, CopyReport};
-use eyrie_backup::repository::catalog::{self, OpenOptions};
+use eyrie_backup::repository::catalog::OpenOptions;
 use eyrie_backup::wording::plural;
 use eyrie_backup::{ErrorKind, Result};
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
 use eyrie_text::byte_size;
 use serde_json::json;
@@ -107,7 +108,7 @@ impl CopyArchive {
         if self.output == Output::Json {
             progress::json(&json!({
                 "event": "copied", "ok": is_ok, "replica": replica.to_string(), "copied": report,
-                "damaged_files": damaged, "protection": protection::machine(&verdict, catalog::now()),
+                "damaged_files": damaged, "protection": protection::machine(&verdict, UnixMillis::now()),
             }));
             return if is_ok { DONE } else { FAILED };
         }
@@ -121,7 +122,7 @@ impl CopyArchive {
         page.extend(
             verdict.newest.iter().map(|newest| format!("Its newest revision, {}, {newest}.\n", newest.revision)),
         );
-        page += &protection::details(&verdict, catalog::now());
+        page += &protection::details(&verdict, UnixMillis::now());
         let advisor = self.settings.advisor(None);
         if damaged > 0 || report.unusable.len() > report.lost_holds.len() {
             page += &format!(

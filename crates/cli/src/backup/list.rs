@@ -9,12 +9,12 @@ use eyrie_archive::{
 };
 use eyrie_backup::config::Config;
 use eyrie_backup::repository::{archive_reader, catalog};
+use eyrie_basics::UnixMillis;
 use eyrie_milvus::RootFinder;
 use eyrie_milvus_backup::scheduled::LogicalSection;
 use eyrie_milvus_backup::store::{Listed, Store};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
-use eyrie_object_storage::time::TimeMs;
 use eyrie_text::byte_size;
 use serde_json::json;
 
@@ -58,7 +58,7 @@ impl List {
         match self.output {
             Output::Json => {
                 let mut all = machine(&reading);
-                all["protection"] = protection::machine(&verdict, catalog::now());
+                all["protection"] = protection::machine(&verdict, UnixMillis::now());
                 all["holds"] = hold::machine(&reading.catalog);
                 all["outages"] = reading.catalog.timelines().flat_map(outages).collect();
                 all["installations"] = installed.iter().flat_map(of_timeline).collect();
@@ -75,7 +75,7 @@ impl List {
             Output::Text => {
                 let mut page = text(&bucket, &reading, &installed) + &hold::text(&reading.catalog);
                 let advisor = self.settings.advisor(Some(&reading.catalog));
-                page += &format!("\n{}", protection::text(&verdict, catalog::now(), &advisor));
+                page += &format!("\n{}", protection::text(&verdict, UnixMillis::now(), &advisor));
                 match &logical {
                     None => {}
                     Some(Ok((place, listed))) if listed.is_empty() => {
@@ -300,5 +300,5 @@ fn point(point: &RevisionPoint) -> String {
 }
 
 fn moment(unix_ms: i64) -> String {
-    TimeMs(u64::try_from(unix_ms).unwrap_or_default()).to_string()
+    UnixMillis(unix_ms.max(0)).to_readable()
 }

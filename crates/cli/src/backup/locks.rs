@@ -3,7 +3,6 @@
 use eyrie_archive::UnixMillis;
 use eyrie_backup::Result;
 use eyrie_backup::maintenance::locks::read_last_pass;
-use eyrie_backup::repository::catalog::now;
 use eyrie_backup::wording::plural;
 use eyrie_object_storage::bucket::{Bucket, ObjectLock};
 use serde::Serialize;
@@ -28,7 +27,7 @@ impl LockState {
     pub(super) fn text(&self) -> String {
         let next = "Next: run the agent, or `eyrie backup expire` every day";
         let state = match self.locked_until_ms {
-            Some(until) if until > now() => format!("No lock ends before {until}"),
+            Some(until) if until > UnixMillis::now() => format!("No lock ends before {until}"),
             Some(until) => {
                 format!("Warning: locks were not extended in time, and may have ended since {until}. {next}")
             }

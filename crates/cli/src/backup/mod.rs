@@ -225,7 +225,7 @@ fn parse(args: &[OsString]) -> Result<Arguments, i32> {
 
 impl Keygen {
     fn run(&self) -> i32 {
-        let created = eyrie_object_storage::time::TimeMs::now().to_string();
+        let created = eyrie_basics::UnixMillis::now().to_readable();
         match eyrie_object_storage::crypto::keygen(&self.file, &created) {
             Ok(recipient) => {
                 crate::output::out(&format!(

@@ -7,8 +7,8 @@ use eyrie_archive::{Archived, Catalog, Installation, PointInTime, RestoreRequest
 use eyrie_backup::Error;
 use eyrie_backup::repository::archive_reader::{Description, KeySpace};
 use eyrie_backup::repository::{archive_reader, catalog};
+use eyrie_basics::UnixMillis;
 use eyrie_milvus::Layout;
-use eyrie_object_storage::time::TimeMs;
 use eyrie_text::byte_size;
 use serde_json::json;
 
@@ -190,7 +190,7 @@ fn words(milvus: &Description, has_row_log: bool) -> String {
         } else {
             "may exist only in the message queue"
         };
-        page += &format!("  rows written after {} {place}\n", TimeMs(*oldest));
+        page += &format!("  rows written after {} {place}\n", UnixMillis::from_unsigned(*oldest).to_readable());
     }
     page
 }

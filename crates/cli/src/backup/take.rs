@@ -12,6 +12,7 @@ use eyrie_backup::flush::{self, FlushReport};
 use eyrie_backup::objects::shards::ShardSummary;
 use eyrie_backup::repository::catalog::{self, OpenOptions};
 use eyrie_backup::wording::plural;
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_text::byte_size;
 use tokio::signal::unix::{SignalKind, signal};
@@ -183,7 +184,7 @@ impl Writing {
             Output::Text => {
                 if let Ok(reading) = catalog::read_recent(archive, None).await {
                     let verdict = protection::read(archive, &reading.catalog).await;
-                    eprint!("{}", protection::details(&verdict, catalog::now()));
+                    eprint!("{}", protection::details(&verdict, UnixMillis::now()));
                 }
                 eprintln!("{}", describe(done, kept, &self.settings.advisor(None)));
                 if let Some(flush) = flush {

@@ -82,7 +82,7 @@ impl Verify {
             Ok(opened) => opened,
             Err(why) => return refused(&why),
         };
-        let seed = || self.seed.unwrap_or_else(|| eyrie_object_storage::time::TimeMs::now().0);
+        let seed = || self.seed.unwrap_or_else(|| eyrie_basics::UnixMillis::now().unsigned());
         let check_depth = match (self.read_data, self.sample) {
             (true, _) => CheckDepth::Data,
             (false, Some(percent)) => CheckDepth::Sample { percent, seed: seed() },

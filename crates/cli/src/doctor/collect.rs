@@ -10,6 +10,7 @@ use eyrie_api::client::{Address, CallError, Client, Config, Deadline, Page, Repe
 use eyrie_api::etcdserverpb::alarm_request::AlarmAction;
 use eyrie_api::etcdserverpb::{AlarmRequest, AlarmType, Member, MemberListRequest, StatusRequest};
 use eyrie_backup::config::{Config as BackupConfig, SourceSection};
+use eyrie_basics::UnixMillis;
 use eyrie_text::shell_word;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -164,7 +165,8 @@ async fn member(config: Config) -> ObservedMember {
     let has_leader = status.as_ref().is_ok_and(|status| status.leader != 0);
     let health = if has_leader { page(&endpoint, &tls, "/health", LIMIT).await.ok() } else { None };
     let certificate = got.as_ref().ok().and_then(|page| page.certificate.clone());
-    let date = got.as_ref().ok().and_then(|page| page.date.as_deref()).and_then(http_date);
+    let date = got.as_ref().ok().and_then(|page| page.date.as_deref()).and_then(UnixMillis::from_http_date);
+    let date = date.map(|date| date.0 / 1000);
     ObservedMember {
         endpoint: endpoint.typed().to_owned(),
         local,
@@ -311,33 +313,9 @@ fn now() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// Parses `Sun, 22 Nov 2026 12:02:33 GMT` to Unix seconds.
-fn http_date(text: &str) -> Option<i64> {
-    const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let words: Vec<&str> = text.split_whitespace().collect();
-    let [_, day, month, year, time, "GMT"] = words[..] else { return None };
-    let month = MONTHS.iter().position(|name| *name == month)? as i64 + 1;
-    let (day, year) = (day.parse::<i64>().ok()?, year.parse::<i64>().ok()?);
-    let parts = time.split(':').map(|part| part.parse::<i64>().ok()).collect::<Option<Vec<_>>>()?;
-    let [hours, minutes, secs] = parts[..] else { return None };
-    // Years start in March here, so that the leap day is the last day.
-    let year = if month <= 2 { year - 1 } else { year };
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    let days = year * 365 + year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400) + day_of_year - 719_468;
-    Some(((days * 24 + hours) * 60 + minutes) * 60 + secs)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn dates_of_http_are_read() {
-        assert_eq!(http_date("Thu, 01 Jan 1970 00:00:00 GMT"), Some(0));
-        assert_eq!(http_date("Sun, 22 Nov 2026 12:02:33 GMT"), Some(1_795_348_953));
-        assert_eq!(http_date("Thu, 29 Feb 2024 23:59:59 GMT"), Some(1_709_251_199));
-        assert_eq!(http_date("yesterday"), None);
-    }
 
     #[test]
     fn command_lines_of_stores_are_known() {

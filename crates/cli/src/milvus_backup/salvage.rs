@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use eyrie_basics::UnixMillis;
 use eyrie_milvus::ids::{HybridTs, SegmentId};
 use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus::salvage::PrimaryKey;
 use eyrie_milvus::salvage::schema::{Schema, type_name};
-use eyrie_milvus::time::utc;
 use eyrie_milvus_backup::salvage::{
     self, FoundCollection, FoundSegment, ImportMethod, Pick, SalvagePlan, Source, Verdict, Wanted,
 };
@@ -267,7 +267,7 @@ fn reason(segment: &FoundSegment) -> String {
 }
 
 fn moment(at: u64) -> String {
-    utc(HybridTs(at).unix_ms())
+    UnixMillis::from_unsigned(HybridTs(at).unix_ms()).to_rfc3339_millis()
 }
 
 fn machine(found: &FoundCollection) -> Value {

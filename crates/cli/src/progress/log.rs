@@ -2,7 +2,7 @@
 
 use std::io::IsTerminal;
 
-use eyrie_object_storage::time::TimeMs;
+use eyrie_basics::UnixMillis;
 use serde_json::Value;
 
 /// Prints a message of a daemon to standard error; with time and level, unless that is a terminal.
@@ -10,32 +10,27 @@ pub(crate) fn print(message: &str) {
     if std::io::stderr().is_terminal() {
         eprintln!("{message}");
     } else {
-        eprintln!("{}", line(message, TimeMs::now()));
+        eprintln!("{}", line(message, UnixMillis::now()));
     }
 }
 
 /// Adds `ts` and `level` to a JSON event.
-pub(super) fn stamp(event: &mut Value, now: TimeMs) {
+pub(super) fn stamp(event: &mut Value, now: UnixMillis) {
     let level = if matches!(event["event"].as_str(), Some("warned" | "failed")) { "warn" } else { "info" };
     if let Some(fields) = event.as_object_mut() {
         fields.entry("level").or_insert(level.into());
-        fields.entry("ts").or_insert(timestamp(now).into());
+        fields.entry("ts").or_insert(now.to_rfc3339_millis().into());
     }
 }
 
 /// A message on one line. Its level is that of its prefix.
-fn line(message: &str, now: TimeMs) -> String {
+fn line(message: &str, now: UnixMillis) -> String {
     let (level, text) = match message.split_once(": ") {
         Some(("Error", text)) => ("error", text),
         Some(("Warning", text)) => ("warn", text),
         _ => ("info", message),
     };
-    format!("{}\t{level}\t{}", timestamp(now), text.lines().map(str::trim).collect::<Vec<_>>().join(" "))
-}
-
-/// RFC 3339 in UTC, with milliseconds.
-fn timestamp(at: TimeMs) -> String {
-    format!("{}.{:03}Z", at.to_string().trim_end_matches(" UTC").replace(' ', "T"), at.0 % 1000)
+    format!("{}\t{level}\t{}", now.to_rfc3339_millis(), text.lines().map(str::trim).collect::<Vec<_>>().join(" "))
 }
 
 #[cfg(test)]
@@ -44,7 +39,7 @@ mod tests {
 
     #[test]
     fn a_message_is_one_line_with_time_and_level() {
-        let line = line("Warning: it failed.\n  Next: wait.", TimeMs(1_795_305_600_007));
+        let line = line("Warning: it failed.\n  Next: wait.", UnixMillis(1_795_305_600_007));
         assert_eq!(line, "2026-11-22T00:00:00.007Z\twarn\tit failed. Next: wait.");
     }
 }

@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::progress::{Event, Reporter};
-use eyrie_object_storage::time::TimeMs;
 use eyrie_text::{byte_size, safe_text};
 use indicatif::{HumanDuration, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
@@ -180,7 +180,7 @@ impl Progress {
         match self.display {
             Display::Json if self.is_log => {
                 let mut event = serde_json::to_value(event).unwrap_or_default();
-                log::stamp(&mut event, TimeMs::now());
+                log::stamp(&mut event, UnixMillis::now());
                 json(&event);
             }
             Display::Json => json(event),

@@ -20,9 +20,9 @@ use eyrie_archive::{Revision, Sha256, TimelineId};
 use eyrie_backup::agent::state_file;
 use eyrie_backup::config::Config;
 use eyrie_backup::{Error, ErrorKind, Result};
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_object_storage::time::TimeMs;
 use eyrie_text::safe_text;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
@@ -144,13 +144,13 @@ pub(crate) async fn plan(shared: &Arc<Shared>, request: ActionRequest) -> Result
 
 /// Starts a plan on a thread of its own. It goes on when its client has gone.
 pub(crate) fn start(shared: &Arc<Shared>, id: &str) -> Result<(), Refusal> {
-    let shown = shared.actions.change(|ledger| ledger.begin(id, Instant::now(), TimeMs::now().0))?;
+    let shown = shared.actions.change(|ledger| ledger.begin(id, Instant::now(), UnixMillis::now().unsigned()))?;
     let owner = shared.clone();
     let thread = std::thread::Builder::new().name("console-action".into()).stack_size(ACTION_STACK_LEN);
 
     if let Err(error) = thread.spawn(move || run_to_end(&owner, &shown)) {
         let outcome = Outcome::new(RunState::Refused, [format!("Nothing was changed: cannot start a thread: {error}")]);
-        shared.actions.change(|ledger| ledger.end(id, outcome, TimeMs::now().0));
+        shared.actions.change(|ledger| ledger.end(id, outcome, UnixMillis::now().unsigned()));
     }
     Ok(())
 }
@@ -173,7 +173,7 @@ fn run_to_end(shared: &Arc<Shared>, shown: &ShownPlan) {
         Err(error) => Outcome::new(RunState::Refused, [format!("Nothing was changed: {error}")]),
     };
 
-    actions.change(|ledger| ledger.end(&shown.id, outcome, TimeMs::now().0));
+    actions.change(|ledger| ledger.end(&shown.id, outcome, UnixMillis::now().unsigned()));
     actions.save(&shown.id);
 }
 

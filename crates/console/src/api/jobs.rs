@@ -6,7 +6,7 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use eyrie_backup::agent::{AgentHandle, Job, describe_schedule};
 use eyrie_backup::config::Config;
-use eyrie_object_storage::time::TimeMs;
+use eyrie_basics::UnixMillis;
 use serde_json::json;
 
 use super::{Call, Json, Problem, RouteResult};
@@ -14,7 +14,7 @@ use crate::actions::Refusal;
 use crate::limits::PAUSE_MINUTES;
 
 pub(super) async fn jobs(call: Call) -> RouteResult {
-    let (agent, now, section) = (agent(&call)?, TimeMs::now(), &call.shared.config.agent);
+    let (agent, now, section) = (agent(&call)?, UnixMillis::now(), &call.shared.config.agent);
     let late_jobs = agent.status.health().late_jobs;
     let (status, control) = (agent.status.now(), agent.jobs.now());
     let jobs = Job::ALL.map(|job| {

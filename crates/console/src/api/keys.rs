@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use eyrie_backup::history::{EntryContent, History, HistoryEntry, HistoryQuery, KeySelection};
 use eyrie_backup::repository::point_in_time::parse_at;
-use eyrie_milvus::readable::{Format, Readable, hex};
+use eyrie_basics::hex;
+use eyrie_milvus::readable::{Format, Readable};
 use eyrie_text::printable;
 use serde_json::{Value, json};
 

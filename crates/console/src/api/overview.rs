@@ -7,7 +7,7 @@ use axum::response::IntoResponse;
 use axum::response::sse::{Event, Sse};
 use eyrie_archive::record::Depth;
 use eyrie_archive::{Catalog, KeysNeeded};
-use eyrie_object_storage::time::TimeMs;
+use eyrie_basics::UnixMillis;
 use serde_json::{Value, json};
 
 use super::{Call, Json};
@@ -62,7 +62,7 @@ async fn describe(shared: &Shared, role: Role) -> Json {
     let known = shared.archive.known().await;
     let catalog = known.catalog();
     let health = shared.monitor.status.health();
-    let now_ms = TimeMs::now().0 as i64;
+    let now_ms = UnixMillis::now().0;
     let drill = catalog.and_then(|catalog| catalog.drills().last());
     let verdict = health.protection.as_ref();
     let restorable = verdict.and_then(|verdict| verdict.restorable.as_ref());

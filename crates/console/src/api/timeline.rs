@@ -4,8 +4,8 @@ use eyrie_archive::rows::RowVerdict;
 use eyrie_archive::{EndBound, MissingData, PointInTime, Timeline, Verdict};
 use eyrie_backup::agent::alarms::unflushed_collections;
 use eyrie_backup::history::Difference;
+use eyrie_basics::UnixMillis;
 use eyrie_milvus::history::Deployments;
-use eyrie_object_storage::time::TimeMs;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -25,7 +25,7 @@ struct Mark {
 
 pub(super) async fn timeline(call: Call) -> RouteResult {
     let (known, filter) = (call.shared.archive.known().await, filter(&call)?);
-    let to_ms = call.get("to_ms")?.unwrap_or(TimeMs::now().0 as i64);
+    let to_ms = call.get("to_ms")?.unwrap_or(UnixMillis::now().0);
     let from_ms = call.get("from_ms")?.or(known.ranges.first().map(|range| range.from_ms)).unwrap_or(0);
     let bins = Bins { from_ms, to_ms, count: call.get("bins")?.unwrap_or(BINS_MAX).clamp(1, BINS_MAX) };
     let timelines = || known.catalog().into_iter().flat_map(|catalog| catalog.timelines());

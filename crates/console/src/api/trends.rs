@@ -1,6 +1,6 @@
 //! RPO, stored size and growth over time.
 
-use eyrie_object_storage::time::TimeMs;
+use eyrie_basics::UnixMillis;
 use serde_json::json;
 
 use super::{Call, Json, RouteResult};
@@ -8,7 +8,7 @@ use crate::trends::Period;
 
 pub(super) async fn trends(call: Call) -> RouteResult {
     let trends = &call.shared.trends;
-    let now_ms = TimeMs::now().0 as i64;
+    let now_ms = UnixMillis::now().0;
     let history = trends.history.lock();
     let period: Period = call.choice("period")?.unwrap_or_else(|| history.default_period(now_ms));
     let (from_ms, to_ms) = period.bounds_ms(now_ms);

@@ -5,7 +5,7 @@ mod history;
 use std::path::PathBuf;
 
 use eyrie_backup::agent::state_file;
-use eyrie_object_storage::time::TimeMs;
+use eyrie_basics::UnixMillis;
 use parking_lot::Mutex;
 
 use self::history::Figures;
@@ -31,7 +31,7 @@ impl Trends {
     pub(crate) async fn follow(&self, shared: &Shared) {
         loop {
             tokio::time::sleep(TREND_SAMPLE_EVERY).await;
-            let now_ms = TimeMs::now().0 as i64;
+            let now_ms = UnixMillis::now().0;
             let is_due = self.history.lock().record(now_ms, measure(shared));
             if is_due {
                 self.save().await;

@@ -348,7 +348,7 @@ pub(crate) fn not_etcds(what: impl std::fmt::Display) -> Error {
 }
 
 fn record_fault(name: &[u8], what: &'static str) -> Error {
-    let name: String = name.iter().map(|b| format!("{b:02x}")).collect();
+    let name = eyrie_basics::hex(name);
     Error::new(ErrorKind::InvalidDatabase, format!("bucket key, record {name}: {what}"))
 }
 

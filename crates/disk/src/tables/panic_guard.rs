@@ -1,25 +1,16 @@
 //! Converts panics inside redb into errors: redb may panic on corrupt files.
 
-use std::{
-    cell::Cell,
-    panic::{self, AssertUnwindSafe},
-    path::Path,
-    sync::Once,
-};
+use std::path::Path;
+use std::sync::LazyLock;
 
+pub use eyrie_basics::EXIT_DAMAGED;
 use eyrie_state::TableFault;
 
 const ADVICE: &str = "Keep a copy of the data directory, then recover what is left into a new one (eyrie utl rescue DATA-DIR --to NEW), or restore a snapshot: eyrie utl snapshot restore SNAPSHOT --data-dir NEW";
 
-/// Exit code used if redb panics again while unwinding. Rust would then abort the process without a message.
-pub const EXIT_DAMAGED: i32 = 74;
-
-thread_local! {
-    static INSIDE: Cell<u32> = const { Cell::new(0) };
-    /// Panics raised and not caught yet.
-    static UNCAUGHT: Cell<u32> = const { Cell::new(0) };
-}
-static HOOK: Once = Once::new();
+static EXIT_MESSAGE: LazyLock<String> = LazyLock::new(|| {
+    format!("the tables are damaged: the table engine cannot continue, and this process stops. {ADVICE}")
+});
 
 /// Runs `work`, which calls redb, and converts its errors and panics into a fault that names `file`.
 pub(super) fn catch_storage_panic<T>(
@@ -31,27 +22,7 @@ pub(super) fn catch_storage_panic<T>(
 
 /// Runs `work` and returns the message of a panic instead of printing it.
 pub(super) fn silence_panic_hook<T>(work: impl FnOnce() -> T) -> Result<T, String> {
-    HOOK.call_once(|| {
-        let before = panic::take_hook();
-        panic::set_hook(Box::new(move |info| {
-            if INSIDE.get() == 0 {
-                return before(info);
-            }
-            UNCAUGHT.set(UNCAUGHT.get() + 1);
-            if UNCAUGHT.get() > 1 {
-                eprintln!("the tables are damaged: the table engine cannot continue, and this process stops. {ADVICE}");
-                std::process::exit(EXIT_DAMAGED);
-            }
-        }));
-    });
-    INSIDE.with(|n| n.set(n.get() + 1));
-    let result = panic::catch_unwind(AssertUnwindSafe(work));
-    INSIDE.with(|n| n.set(n.get() - 1));
-    UNCAUGHT.set(0);
-    result.map_err(|payload| {
-        let text = payload.downcast_ref::<&str>().map(ToString::to_string);
-        text.or_else(|| payload.downcast_ref::<String>().cloned()).unwrap_or_else(|| "the table engine stopped".into())
-    })
+    eyrie_basics::catch_panic(&EXIT_MESSAGE, work)
 }
 
 /// The error for a corrupt file, with advice.

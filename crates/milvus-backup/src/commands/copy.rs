@@ -8,6 +8,7 @@
 //! so the same command resumes after an interruption.
 
 use async_recursion::async_recursion as boxed;
+use eyrie_basics::hex;
 use eyrie_milvus::logical::{BackupName, CollectionName, Filter, Renames};
 use eyrie_object_storage::progress::Reporter;
 use sha2::Digest;
@@ -17,7 +18,6 @@ use super::restore::{self, Restored, count_loaded};
 use crate::client::milvus::Milvus;
 use crate::clients::Clients;
 use crate::config::Settings;
-use crate::repository::checksums::hex;
 use crate::repository::store::State;
 use crate::{Error, ErrorKind, Result};
 

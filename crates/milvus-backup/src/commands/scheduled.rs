@@ -7,9 +7,9 @@ use std::path::PathBuf;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::Period;
+use eyrie_basics::UnixMillis;
 use eyrie_milvus::logical::{BackupName, Filter};
 use eyrie_object_storage::progress::Reporter;
-use eyrie_object_storage::time::TimeMs;
 use serde::{Deserialize, Serialize};
 
 use super::create::{self, Format, Strategy};
@@ -73,7 +73,7 @@ impl LogicalSection {
         if self.keep_last == 0 {
             return Err("`logical.keep-last` is 0, but must be at least 1: the newest backup is never deleted".into());
         }
-        self.name_at(TimeMs(0)).map_err(|why| format!("`logical.prefix`: {}", why.what))?;
+        self.name_at(UnixMillis(0)).map_err(|why| format!("`logical.prefix`: {}", why.what))?;
         Filter::parse(&self.filter).map(drop).map_err(|why| format!("`logical.filter`: {why}"))
     }
 
@@ -92,8 +92,8 @@ impl LogicalSection {
     }
 
     /// A name like `regular_20261122_023000`.
-    fn name_at(&self, now: TimeMs) -> Result<BackupName> {
-        let at = i64::try_from(now.0).ok().and_then(chrono::DateTime::from_timestamp_millis).unwrap_or_default();
+    fn name_at(&self, now: UnixMillis) -> Result<BackupName> {
+        let at = now.date_time().unwrap_or_default();
         let name = BackupName::parse(&format!("{}_{}", self.prefix, at.format("%Y%m%d_%H%M%S")));
         name.map_err(|why| Error::new(ErrorKind::Request, why).advise("correct `logical.prefix`"))
     }
@@ -131,12 +131,12 @@ pub async fn run(section: &LogicalSection, reporter: &Reporter) -> Result<Schedu
     let (settings, warnings) = section.settings()?;
     warnings.into_iter().for_each(|warning| reporter.warn(warning));
     let clients = Clients::open(&settings).await?;
-    let now = TimeMs::now();
+    let now = UnixMillis::now();
     let wrong = |why: String| Error::new(ErrorKind::Request, why).advise("correct `logical.filter`");
     // If existing backups can't be read, take a full backup.
     let known = backups(&clients.store, section).await.unwrap_or_default();
     let whole = known.iter().filter(|one| one.counts && one.holders.is_empty()).map(|one| one.made_ms).max();
-    let fresh = whole.is_some_and(|made| now.0.saturating_sub(made) < section.whole_every.millis());
+    let fresh = whole.is_some_and(|made| now.unsigned().saturating_sub(made) < section.whole_every.millis());
     let options = create::Options {
         // Incremental backups require binlogs.
         format: if section.incremental { Format::Binlog } else { Format::Auto },
@@ -166,7 +166,7 @@ async fn delete_old(
     reporter: &Reporter,
 ) -> Result<()> {
     let known = backups(store, section).await?;
-    for name in expired(&known, section.keep_last, section.keep, TimeMs::now()) {
+    for name in expired(&known, section.keep_last, section.keep, UnixMillis::now()) {
         let keys = store.plan_delete(&name).await?;
         store.delete(&keys, reporter).await?;
         deleted.push(name);
@@ -210,7 +210,7 @@ async fn backups(store: &Store, section: &LogicalSection) -> Result<Vec<Known>> 
 /// The backups to delete, newest first: created by the schedule, complete, older than `keep`, not among the newest
 /// `keep_last` without missing collections, and not referenced by a backup that stays. Incomplete backups are left to
 /// the user.
-fn expired(known: &[Known], keep_last: usize, keep: Period, now: TimeMs) -> Vec<BackupName> {
+fn expired(known: &[Known], keep_last: usize, keep: Period, now: UnixMillis) -> Vec<BackupName> {
     let mut own: Vec<&Known> = known.iter().filter(|one| one.own && one.counts).collect();
     own.sort_by_key(|one| std::cmp::Reverse(one.made_ms));
     let mut last: BTreeSet<&BackupName> =
@@ -219,7 +219,7 @@ fn expired(known: &[Known], keep_last: usize, keep: Period, now: TimeMs) -> Vec<
     if last.is_empty() {
         last = own.iter().take(keep_last.max(1)).map(|one| &one.name).collect();
     }
-    let young = |one: &Known| now.0.saturating_sub(one.made_ms) < keep.millis();
+    let young = |one: &Known| now.unsigned().saturating_sub(one.made_ms) < keep.millis();
     let mut stays: BTreeSet<&BackupName> = known
         .iter()
         .filter(|one| !one.own || !one.counts || young(one) || last.contains(&one.name))
@@ -253,7 +253,7 @@ mod tests {
     }
 
     fn days(known: &[Known], keep_last: usize, keep: u64, now: u64) -> Vec<u64> {
-        let expired = expired(known, keep_last, Period::days(keep), TimeMs(now * DAY));
+        let expired = expired(known, keep_last, Period::days(keep), UnixMillis::from_unsigned(now * DAY));
         let day = |name: &BackupName| known.iter().find(|one| one.name == *name).unwrap().made_ms / DAY;
         expired.iter().map(day).collect()
     }
@@ -284,7 +284,7 @@ mod tests {
         let section: LogicalSection = serde_yaml_ng::from_str(text).unwrap();
         section.check().unwrap();
         let own = |name: &str| section.is_own(&BackupName::parse(name).unwrap());
-        let name = section.name_at(TimeMs(1_795_305_600_000)).unwrap();
+        let name = section.name_at(UnixMillis(1_795_305_600_000)).unwrap();
         assert!(section.is_own(&name), "{name}");
         for other in ["nightly", "nightly_", "nightly_before_upgrade", "nightly_20261122", "other_20261122_010203"] {
             assert!(!own(other), "{other}");

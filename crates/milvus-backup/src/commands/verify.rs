@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
+use eyrie_basics::hex;
 use eyrie_milvus::logical::manifest::Object;
 use eyrie_milvus::logical::meta::BackupInfo;
 use eyrie_milvus::logical::{BackupName, Grouping, Manifest, incomplete_segments, layout};
@@ -12,7 +13,7 @@ use futures::{StreamExt, TryStreamExt};
 use md5::{Digest, Md5};
 
 use crate::limits::META_LEN_MAX;
-use crate::repository::checksums::{self, HASH, hex};
+use crate::repository::checksums::{self, HASH};
 use crate::repository::exported::Exported;
 use crate::repository::sealing;
 use crate::repository::store::Store;

@@ -1,5 +1,6 @@
 //! Content hashes in manifests: BLAKE3 in new manifests, SHA-256 in older ones.
 
+use eyrie_basics::hex;
 use eyrie_milvus::logical::manifest::Object;
 use eyrie_object_storage::bucket::Hash;
 
@@ -15,9 +16,4 @@ pub(crate) fn listed(object: &Object) -> Option<(Hash, &str)> {
 /// Whether the bytes match the hash in the manifest.
 pub(crate) fn matches(object: &Object, bytes: &[u8]) -> bool {
     listed(object).is_some_and(|(hash, sum)| hex(&hash.of(bytes)) == sum)
-}
-
-/// Lowercase hex encoding.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -15,18 +15,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use eyrie_basics::UnixMillis;
+use eyrie_basics::hex;
 use eyrie_milvus::logical::CollectionName;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_object_storage::time::TimeMs;
 use futures::{StreamExt, TryStreamExt};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::Digest;
 
 use crate::limits::META_LEN_MAX;
-use crate::repository::checksums::hex;
 use crate::repository::lock::{LockGuard, LockRecord, Unclaimed};
 use crate::{Error, ErrorKind, Result};
 
@@ -333,7 +333,7 @@ impl Head {
             collection_id: 0,
             before: 0,
             temporary,
-            began_ms: TimeMs::now().0,
+            began_ms: UnixMillis::now().unsigned(),
             wanted,
             rows: None,
             wrong: None,

@@ -11,15 +11,15 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use eyrie_basics::UnixMillis;
+use eyrie_basics::hex;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
-use eyrie_object_storage::time::TimeMs;
 use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
 use sha2::Digest;
 
-use super::checksums::hex;
 use crate::Error;
 use crate::limits::{META_LEN_MAX, WORKING_DEAD_MAX, WORKING_EVERY};
 
@@ -76,7 +76,7 @@ impl LockGuard {
         taken: impl Fn(&str) -> Error,
     ) -> Result<LockGuard, Unclaimed> {
         bucket.try_conditions().await?;
-        let now = TimeMs::now().0;
+        let now = UnixMillis::now().unsigned();
         let working = LockRecord { writer: ids::writer_id().as_str().to_owned(), began_ms: now, beat_ms: now };
         // Register before the record becomes visible: a run of this process that is not registered counts as ended.
         let writer = ActiveRun::begin(&working.writer);
@@ -162,7 +162,7 @@ impl Drop for LockGuard {
 async fn heartbeat(bucket: Bucket, key: String, mut working: LockRecord) {
     loop {
         tokio::time::sleep(WORKING_EVERY).await;
-        working.beat_ms = TimeMs::now().0;
+        working.beat_ms = UnixMillis::now().unsigned();
         // Ignore errors: the lock becomes stale only after three missed heartbeats.
         let _ = bucket.put(&key, working.bytes()).await;
     }
@@ -214,7 +214,7 @@ impl LockRecord {
                 false => std::path::Path::new(&format!("/proc/{pid}")).exists(),
             };
         }
-        let silent = TimeMs::now().0.saturating_sub(self.beat_ms);
+        let silent = UnixMillis::now().unsigned().saturating_sub(self.beat_ms);
         u128::from(silent) < (WORKING_EVERY * 3).as_millis()
     }
 

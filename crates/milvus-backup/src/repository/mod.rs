@@ -1,7 +1,6 @@
 //! The files of logical backups in their bucket.
 
 pub(crate) mod checksums;
-pub(crate) mod compression;
 pub(crate) mod exported;
 pub(crate) mod external;
 pub(crate) mod journal;

@@ -4,13 +4,14 @@
 //! them.
 
 use bytes::{Bytes, BytesMut};
+use eyrie_basics::hex;
 use eyrie_milvus::logical::manifest::Object;
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
 use eyrie_object_storage::crypto::{Compress, Encoding, Identities, Recipients, open, seal};
 use eyrie_object_storage::limits::COPY_ATTEMPTS;
 use futures::{Stream, TryStreamExt};
 
-use super::checksums::{HASH, hex};
+use super::checksums::HASH;
 use crate::{Error, ErrorKind, Result};
 
 /// Encoding of each object; no compression, since binlogs are already compressed.

@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::{Event, Reporter};
-use eyrie_object_storage::time::TimeMs;
 use futures::{StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -110,7 +110,7 @@ impl Tasks {
             state_code: EXECUTING,
             server: self.server.clone(),
             error: String::new(),
-            start_time: TimeMs::now().0,
+            start_time: UnixMillis::now().unsigned(),
             end_time: 0,
             data: Value::Null,
         };
@@ -154,7 +154,7 @@ impl Tasks {
     async fn end(&self, id: &str, result: Result<Value>) {
         let mut tasks = self.tasks.lock().await;
         let Some(task) = tasks.get_mut(id).filter(|task| task.record.state_code == EXECUTING) else { return };
-        task.record.end_time = TimeMs::now().0;
+        task.record.end_time = UnixMillis::now().unsigned();
         match result {
             Ok(data) => (task.record.state_code, task.record.data) = (SUCCESS, data),
             Err(failure) => {
@@ -219,7 +219,7 @@ impl Tasks {
             record.error = "the server stopped before the task was complete; start it again: existing data is not \
                             copied again"
                 .into();
-            record.end_time = TimeMs::now().0;
+            record.end_time = UnixMillis::now().unsigned();
             self.bucket.put(key, bytes(&record)).await?;
             self.bucket.delete(&server_key(&record.server)).await?;
         }
@@ -272,7 +272,7 @@ impl Tasks {
                 let _ = stop.send(());
             }
             (task.record.state_code, task.record.error) = (FAILED, "the task was cancelled".into());
-            task.record.end_time = TimeMs::now().0;
+            task.record.end_time = UnixMillis::now().unsigned();
             self.bucket.put(&key(id), bytes(&task.record)).await?;
         }
         Ok(shown(&task.record, &task.progress))

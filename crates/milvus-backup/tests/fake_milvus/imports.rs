@@ -85,7 +85,7 @@ impl FakeMilvus {
         for key in keys {
             let bytes = self.bucket.read(&key).await.map_err(|e| e.to_string())?;
             let log = binlog::Log::read(&bytes).map_err(|e| e.to_string())?;
-            values.push(log.values(&|_, _, _| None).map_err(|e| e.to_string())?);
+            values.push(log.values().map_err(|e| e.to_string())?);
         }
         Ok(values)
     }

@@ -1,7 +1,6 @@
 //! Values of etcd keys in a form that people can read, without secrets.
 
-use std::fmt::Write;
-
+use eyrie_basics::hex;
 use serde::Serialize;
 
 use crate::metadata::key::Key;
@@ -57,14 +56,6 @@ impl Readable {
         }
         Self::of(key, value)
     }
-}
-
-/// Bytes as hexadecimal digits.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 /// Whether a text has a word that is used for secrets, or a URL with a login.

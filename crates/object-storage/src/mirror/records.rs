@@ -1,6 +1,7 @@
 //! Recognizes the files that make a backup valid, and that must therefore be copied after the files they name: the
 //! records of an archive, and the completion marker of a logical backup. Pure.
 
+use eyrie_basics::hex;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
@@ -62,7 +63,7 @@ impl Record {
     pub(super) fn parse(file: &[u8]) -> Option<Self> {
         let framed = str::from_utf8(file).ok()?.strip_prefix("{\"record\":")?.strip_suffix("\"}\n")?;
         let (text, recorded_hash) = framed.rsplit_once(",\"sha256\":\"")?;
-        let hash: String = Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect();
+        let hash = hex(&Sha256::digest(text));
         if hash != recorded_hash {
             return None;
         }

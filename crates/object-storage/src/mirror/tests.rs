@@ -233,8 +233,11 @@ async fn what_a_folder_cannot_hold_is_named_and_all_else_is_copied() {
     let long = "x".repeat(256);
     let source = named(&["/c", "a", "a/b", "a\0", "c", "notes/", "notes/1", "up/../../c", " c", &long]).await;
     source.with_any_name().put("marker/", "").await.unwrap();
-    // File times may lag by one tick of the system clock.
-    tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    // File times may lag by one tick of the system clock, and the copies must be newer than the source.
+    let written_at = std::time::SystemTime::now();
+    while tempfile::tempfile().unwrap().metadata().unwrap().modified().unwrap() <= written_at {
+        tokio::task::yield_now().await;
+    }
     let options = Options { remove: true, ..Options::default() };
     for again in [false, true] {
         let (plan, report) = run(&source, &target, &options).await;

@@ -73,6 +73,18 @@ impl Member {
         found.kvs.iter().map(|kv| String::from_utf8_lossy(&kv.key).into_owned()).collect()
     }
 
+    /// Waits until the store has this many keys: one for each caller in a queue.
+    async fn wait_for_keys(&self, count: usize) {
+        while self.keys().await.len() != count {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Makes a write and waits for it, so that callers in other tasks have had their turn.
+    async fn pass_one_write(&self) {
+        self.session().await;
+    }
+
     fn lock(&self, name: &'static str, lease: i64) -> tokio::task::JoinHandle<Result<Bytes, Status>> {
         let service = self.lock.clone();
         let request = LockRequest { name: name.into(), lease };
@@ -95,10 +107,6 @@ impl Member {
     }
 }
 
-async fn short_pause() {
-    tokio::time::sleep(Duration::from_millis(50)).await;
-}
-
 #[test]
 fn a_lock_is_granted_in_queue_order() {
     with_member(|member| async move {
@@ -108,13 +116,14 @@ fn a_lock_is_granted_in_queue_order() {
         // The owner can lock again.
         assert_eq!(member.lock("l", leases[0]).await.unwrap().unwrap(), first);
         let second = member.lock("l", leases[1]);
-        short_pause().await;
+        member.wait_for_keys(2).await;
         let third = member.lock("l", leases[2]);
-        short_pause().await;
+        member.wait_for_keys(3).await;
+        member.pass_one_write().await;
         assert!(!second.is_finished() && !third.is_finished());
         member.unlock(first).await;
         let second = second.await.unwrap().unwrap();
-        short_pause().await;
+        member.pass_one_write().await;
         assert!(!third.is_finished());
         // Revoking the lease releases its lock.
         let revoke = pb::LeaseRevokeRequest { id: leases[1] };
@@ -130,20 +139,18 @@ fn a_disconnected_caller_leaves_the_queue() {
     with_member(|member| async move {
         let first = member.lock("l", 0).await.unwrap().unwrap();
         let waiting = member.lock("l", 0);
-        short_pause().await;
-        assert_eq!(member.keys().await.len(), 2);
+        member.wait_for_keys(2).await;
         waiting.abort();
         let _ = waiting.await;
-        short_pause().await;
-        assert_eq!(member.keys().await.len(), 1);
+        member.wait_for_keys(1).await;
         member.unlock(first).await;
 
         let leading = member.campaign(0, "a").await.unwrap().unwrap();
         let waiting = member.campaign(0, "b");
-        short_pause().await;
+        member.wait_for_keys(2).await;
         waiting.abort();
         let _ = waiting.await;
-        short_pause().await;
+        member.wait_for_keys(1).await;
         assert_eq!(member.keys().await, [String::from_utf8_lossy(&leading.key).into_owned()]);
     });
 }
@@ -184,7 +191,8 @@ fn an_observer_receives_every_leader_and_value() {
         let proclaim = ProclaimRequest { leader: Some(first.clone()), value: "three".into() };
         member.election.proclaim(Request::new(proclaim)).await.unwrap();
         let next = member.campaign(0, "four");
-        short_pause().await;
+        member.wait_for_keys(2).await;
+        member.pass_one_write().await;
         assert!(!next.is_finished());
         member.election.resign(Request::new(ResignRequest { leader: Some(first) })).await.unwrap();
         next.await.unwrap().unwrap();

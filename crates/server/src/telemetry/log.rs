@@ -15,6 +15,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use eyrie_basics::UnixMillis;
 use parking_lot::Mutex;
 use serde::Serialize;
 
@@ -265,25 +266,7 @@ fn push_caller(text: &mut String, file: &str, line: u32) {
 
 /// Formats a time in UTC like etcd: `2006-01-02T15:04:05.000Z`.
 fn push_time(text: &mut String, millis: u64) {
-    use std::fmt::Write;
-    let (days, in_day) = (millis / 86_400_000, millis % 86_400_000);
-    let (year, month, day) = civil(days as i64);
-    let (hour, minute) = (in_day / 3_600_000, in_day / 60_000 % 60);
-    let (second, milli) = (in_day / 1000 % 60, in_day % 1000);
-    let _ = write!(text, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z");
-}
-
-/// Converts days since 1970-01-01 to year, month, day (Gregorian, valid for all days after year 0).
-pub fn civil(days: i64) -> (i64, i64, i64) {
-    let shifted = days + 719_468;
-    let era = shifted.div_euclid(146_097);
-    let day_of_era = shifted.rem_euclid(146_097);
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    (year_of_era + era * 400 + i64::from(month <= 2), month, day)
+    text.push_str(&UnixMillis::from_unsigned(millis).to_rfc3339_millis());
 }
 
 #[cfg(test)]
@@ -319,15 +302,6 @@ mod tests {
             &[("took", &field("1s")), ("n", &field(&3))],
         );
         assert_eq!(line, "1970-01-01T00:00:00.000Z\twarn\tcli/main.rs:7\tslow\t{\"took\": \"1s\", \"n\": 3}\n");
-    }
-
-    #[test]
-    fn dates_include_leap_days() {
-        assert_eq!(civil(0), (1970, 1, 1));
-        assert_eq!(civil(11_016), (2000, 2, 29));
-        assert_eq!(civil(11_017), (2000, 3, 1));
-        assert_eq!(civil(20_512), (2026, 2, 28));
-        assert_eq!(civil(20_513), (2026, 3, 1));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::fs::{DirBuilder, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use eyrie_disk::datadir::{DataDir, Kind};
 use rcgen::{
@@ -14,7 +14,6 @@ use rcgen::{
 };
 
 use crate::config::{Address, Config, TlsConfig, Url};
-use crate::telemetry::log::civil;
 use crate::tls::files;
 use crate::tls::server::Side;
 use crate::{log_info, log_warn};
@@ -81,10 +80,7 @@ fn make(cert: &Path, key: &Path, folder: &Path, urls: &[Url], years: u32) -> Res
     params.key_usages = vec![KeyUsagePurpose::KeyEncipherment, KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     let today = now_secs() / DAY_SECS;
-    let beginning_of = |day: u64| {
-        let (year, month, day) = civil(day as i64);
-        rcgen::date_time_ymd(year as i32, month as u8, day as u8)
-    };
+    let beginning_of = |day: u64| rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(day * DAY_SECS);
     params.not_before = beginning_of(today);
     // Limited, since certificates support no year after 9999.
     params.not_after = beginning_of(today + u64::from(years.min(1000)) * 365);

@@ -118,3 +118,10 @@ impl Source for Fake {
         pb::ResponseHeader { cluster_id: 10, member_id: 20, revision: revision.0, raft_term: 2 }
     }
 }
+
+/// Lets the other tasks of a single-threaded runtime do what they can without a timer or another thread.
+pub(crate) async fn run_other_tasks() {
+    for _ in 0..100 {
+        tokio::task::yield_now().await;
+    }
+}

@@ -10,12 +10,10 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::watch::fake::{Fake, put};
+use crate::watch::fake::{Fake, put, run_other_tasks};
 use crate::watch::stream::{WatchSettings, WatchStream};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// Long enough for a stream to do what it can.
-const PAUSE: Duration = Duration::from_millis(50);
 const NEVER: Duration = Duration::from_secs(600);
 
 struct Client {
@@ -86,7 +84,7 @@ async fn progress_is_not_older_than_events_from_history() {
     assert_eq!(client.summary().await, (1, 3, 2));
 
     client.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
-    tokio::time::sleep(PAUSE).await;
+    run_other_tasks().await;
     fake.hub.publish(newest, Vec::new());
 
     assert_eq!(client.summary().await, (-1, 3, 0));
@@ -98,12 +96,12 @@ async fn events_arrive_after_a_wakeup_for_a_canceled_watcher() {
     let mut client = Client::start(&fake, NEVER);
     client.create(key("a")).await;
     client.create(key("b")).await;
-    tokio::time::sleep(PAUSE).await;
+    run_other_tasks().await;
 
     client.send(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 0 }));
     fake.put("a", "1");
     assert!(client.receive().await.canceled);
-    tokio::time::sleep(PAUSE).await;
+    run_other_tasks().await;
     fake.put("b", "1");
 
     assert_eq!(client.summary().await, (1, 3, 1));

@@ -369,7 +369,7 @@ async fn streams_end_with_unavailable_when_the_hub_stops() {
     let count = |gauge: &std::sync::atomic::AtomicU64| gauge.load(std::sync::atomic::Ordering::Relaxed);
     assert_eq!((count(&stats.watchers), count(&stats.streams)), (2, 1));
     let stopped = tokio::spawn(async move { (client.stream.next().await, client.stream.next().await) });
-    tokio::time::sleep(Duration::from_millis(10)).await;
+    crate::watch::fake::run_other_tasks().await;
     fake.hub.stop();
     let (last, end) = stopped.await.unwrap();
     let status = last.unwrap().unwrap_err();

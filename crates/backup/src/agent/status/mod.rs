@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use eyrie_archive::record::Drilled;
 use eyrie_archive::{Completeness, Protection, Revision, Seq};
-use eyrie_object_storage::time::TimeMs;
+use eyrie_basics::UnixMillis;
 use serde::Serialize;
 
 pub(super) use self::observed::ArchiveCheck;
@@ -290,7 +290,7 @@ impl Status {
     }
 
     /// Encodes the metrics in Prometheus text format.
-    pub fn metrics(&self, wall: TimeMs) -> String {
+    pub fn metrics(&self, wall: UnixMillis) -> String {
         let now = Now { wall, ..Now::read() };
         let state = self.now();
         let metrics = &self.metrics;
@@ -346,7 +346,7 @@ impl State {
     }
 
     fn note_response(&mut self, now: Now) {
-        self.responded_at_ms = now.wall.0;
+        self.responded_at_ms = now.wall.unsigned();
         self.responded_steady_ms = Some(now.steady_ms);
         self.is_disconnected = false;
         self.trouble = None;

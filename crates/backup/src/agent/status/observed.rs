@@ -154,7 +154,7 @@ impl Status {
         };
 
         Facts {
-            now: now.unix(),
+            now: now.wall,
             lag_limit_ms: section.healthy_lag_secs.saturating_mul(1000),
             is_loss_accepted: self.is_loss_accepted,
             tail_kept_ms: self.tail_kept_ms,

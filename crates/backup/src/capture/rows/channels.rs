@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 
 use eyrie_archive::record::{ChannelMark, RowLogStart, RowMark};
 use eyrie_archive::{Catalog, Timeline};
+use eyrie_basics::UnixMillis;
 use eyrie_message_queue::compare_ids;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{LogMessage, LogPositions};
@@ -12,7 +13,6 @@ use super::identity::Probe;
 use super::state::{LogState, begin_channel, check_first};
 use super::{Failure, Follower};
 use crate::limits::ROWS_EARLIER_TIMELINES;
-use crate::repository::catalog::now;
 use crate::repository::rows::millis_of;
 use crate::{Error, ErrorKind};
 
@@ -67,7 +67,7 @@ impl Follower {
             self.check_beginning(channel).await?;
         }
 
-        let start = RowLogStart { began_ms: now(), from, queue: kind.setting().into(), is_streaming };
+        let start = RowLogStart { began_ms: UnixMillis::now(), from, queue: kind.setting().into(), is_streaming };
         self.log =
             Some(LogState::new(start, RowMark { revision: from.before(), channels, ..RowMark::default() }, kind));
         self.recorded = None;

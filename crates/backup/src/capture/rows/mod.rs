@@ -32,7 +32,6 @@ use crate::limits::{
     ROWS_BATCH_LEN, ROWS_CHANNELS_AT_ONCE, ROWS_CHECKPOINTS_EVERY, ROWS_CLOCK_LIMIT, ROWS_FAILING_MAX,
     ROWS_IDLE_MARK_EVERY, ROWS_PART_LEN, ROWS_READ_EVERY, ROWS_RETRY_PAUSE, ROWS_STALLED_MAX,
 };
-use crate::repository::catalog::now;
 use crate::repository::rows::{self, millis_of};
 use crate::{Error, ErrorKind, Result};
 
@@ -196,7 +195,7 @@ impl Follower {
     /// Reads Milvus's clock, and its channels if they may have changed. `None` while the source does not respond, which
     /// the tail reports.
     async fn read_source(&mut self) -> Option<Round> {
-        let began_ms = now();
+        let began_ms = UnixMillis::now();
         let needs = self.followed.borrow().needs;
         let is_outdated =
             |known: &Positions| needs > known.revisions.0 || known.read_at.elapsed() > ROWS_CHECKPOINTS_EVERY;

@@ -104,14 +104,14 @@ impl SegmentBatcher {
 
 #[cfg(test)]
 mod tests {
-    use eyrie_object_storage::time::TimeMs;
+    use eyrie_basics::UnixMillis;
 
     use super::*;
     use crate::change::Event;
 
     fn revised(revision: i64, len: usize) -> RevisionChanges {
         let events = vec![Event::Delete { key: vec![b'k'; len].into() }];
-        RevisionChanges { revision: Revision(revision), received_at: TimeMs(0), events }
+        RevisionChanges { revision: Revision(revision), received_at: UnixMillis(0), events }
     }
 
     fn numbers(piece: Vec<RevisionChanges>) -> Vec<i64> {

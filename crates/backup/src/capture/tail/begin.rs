@@ -75,7 +75,7 @@ impl<'a> Run<'a> {
 
     async fn begin_with(backup: &'a BackupJob, writer: Writer, until: Until, full: FullSnapshot) -> Result<Self> {
         let mut run = Self::new(backup, writer, backup.follow(anchor_of(&full)));
-        run.goal = (until == Until::CaughtUp).then_some(Revision(full.downloaded.revision.0));
+        run.goal = (until == Until::CaughtUp).then_some(full.downloaded.revision);
         run.finish_sweeps().await?;
         run.continue_from(full, None).await?;
         Ok(run)
@@ -139,7 +139,7 @@ impl<'a> Run<'a> {
 
         let base = state.as_ref().map_or(head, |state| state.revision);
         let digest = if base == head { end } else { None };
-        let anchor = ResumePoint { cluster, revision: eyrie_state::Revision(base.0), digest };
+        let anchor = ResumePoint { cluster, revision: base, digest };
         let mut run = Self::new(backup, writer, backup.follow(anchor));
         (run.skip_to, run.skip_end, run.previous) = (head, end, previous);
         run.finish_sweeps().await?;
@@ -153,7 +153,7 @@ impl<'a> Run<'a> {
             run.goal = Some(Revision(i64::MAX));
             run.full_wanted = true;
         } else {
-            let quiet = catalog::now().since(newest_full_at(run.writer.catalog().current()));
+            let quiet = UnixMillis::now().since(newest_full_at(run.writer.catalog().current()));
             run.full_at = Instant::now().checked_sub(Duration::from_millis(quiet)).unwrap_or(run.full_at);
         }
         backup
@@ -196,7 +196,7 @@ impl<'a> Run<'a> {
     /// Continues from a full snapshot: the first one of a timeline, or the first one after a gap. `new_timeline` is
     /// the reason for one, if the caller knows any.
     pub(super) async fn continue_from(&mut self, mut full: FullSnapshot, new_timeline: Option<String>) -> Result<()> {
-        let revision = Revision(full.downloaded.revision.0);
+        let revision = full.downloaded.revision;
         let last_complete = self.last_complete_at();
         // a restore raises the revision, so keys up to the newest archived one are those that it has brought
         let archived_to = self.writer.catalog().timelines().filter_map(Timeline::newest_revision).max();
@@ -249,7 +249,7 @@ impl<'a> Run<'a> {
     fn why_new_timeline(&self, full: &FullSnapshot) -> Option<&'static str> {
         let source = self.backup.described(full);
         let timeline = self.writer.catalog().current();
-        let revision = Revision(full.downloaded.revision.0);
+        let revision = full.downloaded.revision;
 
         // A restored store may have the same cluster ID. Its revision is then lower or far higher, or its term lower.
         let has_jumped = |had: Revision| had > revision || revision.0 - had.0 >= RESTORED_REVISION_JUMP;
@@ -294,7 +294,7 @@ impl<'a> Run<'a> {
 
     /// A time before which every write to Milvus's bucket is known to the archive.
     fn last_complete_at(&self) -> SystemTime {
-        let until = self.writer.catalog().protection().metadata_until_ms.unwrap_or_default().min(catalog::now());
+        let until = self.writer.catalog().protection().metadata_until_ms.unwrap_or_default().min(UnixMillis::now());
         let since_epoch = Duration::from_millis(until.since(UnixMillis(0)));
         SystemTime::UNIX_EPOCH + since_epoch.saturating_sub(MODIFIED_MARGIN)
     }
@@ -357,7 +357,7 @@ impl<'a> Run<'a> {
             backup.reporter.warn(format!("{effect}: an `expire` that has not ended may still delete them"));
         } else {
             // a run that continues an earlier one begins at an older revision than the shards have seen
-            let newest = backup.source.fit_members().await?.into_iter().map(|member| Revision(member.revision.0)).max();
+            let newest = backup.source.fit_members().await?.into_iter().map(|member| member.revision).max();
             let until = newest.unwrap_or_default().max(mirror.tracker().tracked_to());
             let (prefix, may_delete) = (milvus.objects_at.prefix(), !backup.config.append_only);
             mirror.adopt_from_shards(files, prefix, until, catalog.clone(), may_delete, backup.reporter.clone());
@@ -439,7 +439,7 @@ pub(super) fn known_end(timeline: &Timeline, head: Revision) -> (Option<[u8; 32]
 /// Whether the timeline has the revision of a full snapshot with another content. A compaction up to that revision may
 /// remove its deletions, so a snapshot without any of its changes can only be compared by the number of keys.
 fn contradicts(timeline: &Timeline, full: &FullSnapshot) -> bool {
-    let revision = Revision(full.downloaded.revision.0);
+    let revision = full.downloaded.revision;
     let has_other_end = known_end(timeline, revision).0.zip(full.end).is_some_and(|(known, end)| known != end);
     let mut same_revision = timeline.fulls.values().filter(|had| had.taken.revision == revision);
     has_other_end || same_revision.any(|had| had.taken.keys != full.downloaded.key_count)

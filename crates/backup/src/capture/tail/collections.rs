@@ -57,7 +57,7 @@ impl Collections {
             }
         }
 
-        self.revision = Revision(changes.revision.0);
+        self.revision = changes.revision;
         if changes.events.iter().any(|event| is_beyond_log(event.key())) {
             self.beyond_log_at = self.revision;
         }
@@ -93,7 +93,7 @@ impl Run<'_> {
         let tracked = mirror.tracker().references();
         let Some(new) = seen.iter().find(|roots| milvus.is_untracked(roots, tracked)) else { return };
 
-        let revision = Revision(changes.revision.0);
+        let revision = changes.revision;
         mirror.tracker().note_untracked(&new.root, revision);
         self.collections.appeared_at = Some(revision);
         self.full_wanted = true;

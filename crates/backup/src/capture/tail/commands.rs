@@ -11,6 +11,7 @@ use eyrie_archive::packs::pack_of;
 use eyrie_archive::record::Expired;
 use eyrie_archive::retention::plan_superseded;
 use eyrie_archive::{Entry, RecordBody, Seq};
+use eyrie_basics::UnixMillis;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
@@ -23,7 +24,6 @@ use crate::maintenance::requests;
 use crate::objects::Mirror;
 use crate::objects::rebuild::Rebuilt;
 use crate::progress::Reporter;
-use crate::repository::catalog::now;
 use crate::{Error, ErrorKind, Result};
 
 /// Longest interval at which a tail deletes the files that merges have replaced.
@@ -243,7 +243,7 @@ impl Run<'_> {
         *due_at = Instant::now() + interval;
 
         if self.pending_cleanups().is_empty()
-            && let Some(expired) = plan_superseded(self.writer.catalog(), policy, now())
+            && let Some(expired) = plan_superseded(self.writer.catalog(), policy, UnixMillis::now())
         {
             self.writer.append(RecordBody::Expired(expired)).await?;
         }

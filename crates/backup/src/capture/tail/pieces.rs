@@ -6,7 +6,6 @@ use std::time::Instant;
 use eyrie_archive::record::{CollectionPeak, Inline, MilvusSummary, Segment as SegmentRecord, TailCut};
 use eyrie_archive::{RecordBody, Revision, UnixMillis, names};
 use eyrie_object_storage::ids;
-use eyrie_object_storage::time::TimeMs;
 use tokio::task::JoinHandle;
 
 use super::inline::encode_or_upload;
@@ -25,8 +24,8 @@ pub(super) struct Storing {
     pub(super) task: JoinHandle<Result<(Packed, Option<Inline>)>>,
     first: Revision,
     last: Revision,
-    first_at: TimeMs,
-    last_at: TimeMs,
+    first_at: UnixMillis,
+    last_at: UnixMillis,
     events: u64,
     end: [u8; 32],
     revisions: Vec<RevisionChanges>,
@@ -39,7 +38,7 @@ impl Run<'_> {
     pub(super) fn store_piece(&mut self) {
         let revisions = self.batcher.next_segment();
         let (Some(first), Some(last)) = (revisions.first(), revisions.last()) else { return };
-        let (first_revision, last_revision) = (Revision(first.revision.0), Revision(last.revision.0));
+        let (first_revision, last_revision) = (first.revision, last.revision);
         let (first_at, last_at, end) = (first.received_at, last.received_at, source::digest(last));
         let events = revisions.iter().map(|revised| revised.events.len() as u64).sum();
         let (kept, previous) = (revisions.clone(), self.previous);
@@ -80,8 +79,8 @@ impl Run<'_> {
         let segment = SegmentRecord {
             first,
             last,
-            first_at_ms: millis(first_at),
-            last_at_ms: millis(last_at),
+            first_at_ms: first_at,
+            last_at_ms: last_at,
             events,
             end: Some(sha(piece.end)),
             followed_as: None,
@@ -91,7 +90,7 @@ impl Run<'_> {
         };
         let recorded = segment.clone();
         let mirrored_to = self.mirror.as_ref().and_then(|mirror| mirror.mirrored_to(self.writer.catalog(), Some(last)));
-        let up_to_date_ms = self.up_to_date.filter(|(revision, _)| *revision == last).map(|(_, at)| millis(at));
+        let up_to_date_ms = self.up_to_date.filter(|(revision, _)| *revision == last).map(|(_, at)| at);
         let rows = self.rows.renewal.take().map(Box::new);
         let cut = TailCut { segment, mirrored_to, up_to_date_ms, milvus, peaks, rows };
         self.writer.append(RecordBody::TailCut(cut)).await?;
@@ -101,14 +100,10 @@ impl Run<'_> {
         self.progress_at = Some(Instant::now());
         self.done.pieces += 1;
         self.done.events += events;
-        let lag_ms = TimeMs::now().0.saturating_sub(first_at.0);
-        let (first, last) = (eyrie_state::Revision(first.0), eyrie_state::Revision(last.0));
+        let lag_ms = UnixMillis::now().since(first_at);
+        let (first, last) = (first, last);
         self.backup.reporter.report(Event::TailCut { first, last, events, lag_ms, stored_len, without_milvus });
         self.report_recoverable();
         Ok(())
     }
-}
-
-pub(super) fn millis(at: TimeMs) -> UnixMillis {
-    UnixMillis(i64::try_from(at.0).unwrap_or(i64::MAX))
 }

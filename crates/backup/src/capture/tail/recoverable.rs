@@ -1,7 +1,6 @@
 //! Reports up to which revision the archive can be restored, objects included, and since when the rest is waiting.
 
 use eyrie_archive::{Catalog, Cause, Protection, Revision, UnixMillis};
-use eyrie_object_storage::time::TimeMs;
 
 use super::run::Run;
 use crate::progress::Event;
@@ -12,8 +11,8 @@ impl Run<'_> {
         let catalog = self.writer.catalog();
         let Some(newest) = catalog.current().newest_revision() else { return };
         let to = recoverable_to(catalog);
-        let since = waiting_since(catalog, to).map(|at| TimeMs(u64::try_from(at.0).unwrap_or_default()));
-        let (revision, recoverable) = (eyrie_state::Revision(newest.0), eyrie_state::Revision(to.0));
+        let since = waiting_since(catalog, to);
+        let (revision, recoverable) = (newest, to);
         self.reported_recoverable = to;
         self.backup.reporter.report(Event::Behind { revision, recoverable, since });
         if to > Revision(0) {
@@ -49,7 +48,7 @@ impl Run<'_> {
         let to = recoverable_to(self.writer.catalog());
         if to != self.reported_recoverable {
             self.reported_recoverable = to;
-            self.backup.reporter.report(Event::Recoverable { revision: eyrie_state::Revision(to.0) });
+            self.backup.reporter.report(Event::Recoverable { revision: to });
         }
     }
 }

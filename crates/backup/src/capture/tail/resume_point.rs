@@ -81,13 +81,13 @@ impl SourceState {
 
     async fn load(mut self, backup: &BackupJob) -> Result<Option<Self>> {
         let mut finder = RootFinder::default();
-        let revision = eyrie_state::Revision(self.revision.0);
+        let revision = self.revision;
         let visit = |event: Event, modified: eyrie_state::Revision| {
             finder.see(event.key());
             event.apply_to(&mut self.census);
             let added = self.references.iter_mut().flat_map(|references| apply(references, &event).added);
             for object in added.filter(|object| is_written_again(&object.path)) {
-                self.written_at.insert(object.path, Revision(modified.0));
+                self.written_at.insert(object.path, modified);
             }
         };
         let exists = backup.source.keys_at(revision, visit).await?;

@@ -16,8 +16,8 @@ use std::time::Instant;
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::record::{FullTaken, GapCause, GapFound, Progress};
 use eyrie_archive::{RecordBody, Revision, Seq, Verdict};
+use eyrie_basics::UnixMillis;
 use eyrie_milvus::ids::CollectionId;
-use eyrie_object_storage::time::TimeMs;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
@@ -29,7 +29,7 @@ use super::commands::{self, CommandReceiver, Sweeping};
 use super::inline::Streak;
 use super::logins::LoginWatch;
 use super::merging::{self, Merges};
-use super::pieces::{Storing, millis};
+use super::pieces::Storing;
 use super::requests::Requests;
 use super::rows::RowTasks;
 use super::source_timeout::UnresponsiveSource;
@@ -125,7 +125,7 @@ impl BackupJob {
         };
         crate::maintenance::keys::reconcile(&mut run.writer).await?;
         if let Some(newest) = run.writer.catalog().current().newest_revision() {
-            self.reporter.report(Event::Begun { revision: eyrie_state::Revision(newest.0) });
+            self.reporter.report(Event::Begun { revision: newest });
             run.report_state();
         }
         loop {
@@ -167,7 +167,7 @@ pub(super) struct Run<'a> {
     pub(super) skip_end: Option<[u8; 32]>,
     /// The hash of the preceding segment, which the next one references.
     pub(super) previous: [u8; 32],
-    pub(super) up_to_date: Option<(Revision, TimeMs)>,
+    pub(super) up_to_date: Option<(Revision, UnixMillis)>,
     pub(super) full_at: Instant,
     /// Set while the last attempt to take a full snapshot has failed.
     pub(super) full_failed_at: Option<Instant>,
@@ -319,7 +319,7 @@ impl Run<'_> {
             }
             SourceEvent::UpToDate { revision, at } => {
                 self.anchored = true;
-                self.up_to_date = Some((Revision(revision.0), at));
+                self.up_to_date = Some((revision, at));
                 self.backup.reporter.report(Event::UpToDate { revision, at });
             }
             SourceEvent::Revisions(revisions) => {
@@ -332,7 +332,7 @@ impl Run<'_> {
                 self.anchored |= revisions.last().is_some_and(|last| last.revision.0 >= self.skip_to.0);
                 let now = Instant::now();
                 for revised in revisions {
-                    let revision = Revision(revised.revision.0);
+                    let revision = revised.revision;
                     self.follow_collections(&revised);
                     if self.full.is_some() || self.full_stored.is_some() {
                         self.digests.insert(revision, source::digest(&revised));
@@ -376,7 +376,7 @@ impl Run<'_> {
             return Ok(());
         }
         self.progress_at = Some(Instant::now());
-        let up_to_date_ms = Some(millis(at));
+        let up_to_date_ms = Some(at);
         self.writer.append(RecordBody::Progress(Progress { revision, mirrored_to, up_to_date_ms })).await?;
         self.report_recoverable();
         Ok(())

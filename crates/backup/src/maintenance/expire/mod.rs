@@ -37,7 +37,7 @@ use super::readers::with_readers;
 use super::requests::{self, Attempts, Request, Route};
 use crate::objects::rebuild;
 use crate::progress::Reporter;
-use crate::repository::catalog::{OpenOptions, Writer, now};
+use crate::repository::catalog::{OpenOptions, Writer};
 use crate::repository::index::{read_index, store_sorted};
 use crate::{Error, ErrorKind, Result};
 
@@ -115,7 +115,7 @@ impl ExpiryResult {
 #[boxed]
 pub async fn prepare(bucket: &Bucket, catalog: &Catalog, policy: &Policy) -> Result<Prepared> {
     let index = complete_index(bucket, catalog).await?;
-    let mut prepared = prepare_at(bucket, catalog, &index, policy, now()).await?;
+    let mut prepared = prepare_at(bucket, catalog, &index, policy, UnixMillis::now()).await?;
     if let Ok(mut index) = index {
         index.take(prepared.object_plan.removals());
         for (_, entries) in each_pack(repack::select(bucket, catalog, &index, BTreeSet::new()).await?) {
@@ -170,7 +170,7 @@ fn with_repair_advice(problem: &str) -> String {
 pub(crate) async fn trusted_time(writer: &Writer) -> Result<UnixMillis> {
     let head = writer.bucket().stat(names::record(writer.catalog().head().seq).as_str()).await?;
     let stored_at = head.as_ref().and_then(modified_at);
-    Ok(stored_at.filter(|at| now().since(*at) > CLOCK_AHEAD_MAX_MS).unwrap_or_else(now))
+    Ok(stored_at.filter(|at| UnixMillis::now().since(*at) > CLOCK_AHEAD_MAX_MS).unwrap_or_else(UnixMillis::now))
 }
 
 pub(super) fn modified_at(stat: &Stat) -> Option<UnixMillis> {

@@ -13,13 +13,14 @@ use eyrie_archive::packs::each_pack;
 use eyrie_archive::record::{Repacked, Stored};
 use eyrie_archive::retention::plan_repack;
 use eyrie_archive::{Catalog, Entry, Index, Line, RecordBody, Sha256, SourcePath, StoredPath};
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::{PagedList, Sorter};
 use serde::{Deserialize, Serialize};
 
 use crate::maintenance::compute;
 use crate::maintenance::packs::{intact_bytes, read_pack};
-use crate::repository::catalog::{self, Writer, now};
+use crate::repository::catalog::{self, Writer};
 use crate::repository::index::store_sorted;
 use crate::repository::pack::PackWriter;
 use crate::{Error, ErrorKind, Result};
@@ -60,7 +61,7 @@ pub(super) async fn select(
         return Ok(PagedList::new());
     }
     let (catalog, index) = (catalog.clone(), index.clone());
-    compute(move || plan_repack(&catalog, &index, &lengths, &pending, now())).await
+    compute(move || plan_repack(&catalog, &index, &lengths, &pending, UnixMillis::now())).await
 }
 
 impl Moves {

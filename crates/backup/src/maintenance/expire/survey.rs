@@ -10,7 +10,7 @@ use eyrie_paged::PagedSet;
 use super::Prepared;
 use crate::maintenance::compute;
 use crate::maintenance::index_changes::apply_changes;
-use crate::repository::catalog::{self, now};
+use crate::repository::catalog::{self};
 use crate::repository::index::read_index;
 use crate::{Error, ErrorKind, Result};
 
@@ -60,7 +60,7 @@ impl Survey {
         }
 
         let index = read_index(bucket, &catalog).await?;
-        let plan = retention::plan(&catalog, &policy, now())?;
+        let plan = retention::plan(&catalog, &policy, UnixMillis::now())?;
         let references = ByUse { current: catalog.current().id };
         let as_of = catalog.head().seq;
         compute(move || {

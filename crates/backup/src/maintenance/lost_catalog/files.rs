@@ -19,7 +19,7 @@ use futures::{StreamExt, TryStreamExt};
 use crate::change::RevisionChanges;
 use crate::limits::{TAIL_FETCHES, UNPACK_LEN_MAX};
 use crate::repository::archive_reader::{ArchiveReader, create_temporary, invalid_database, nameless, temporary_fault};
-use crate::repository::catalog::{self, now, sha};
+use crate::repository::catalog::{self, sha};
 use crate::repository::download;
 use crate::repository::index::is_damage;
 use crate::repository::segment::Segment;
@@ -108,7 +108,9 @@ async fn read_full(
     let since_epoch = modified.and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok());
     Ok(FullTaken {
         revision,
-        taken_at_ms: since_epoch.and_then(|time| i64::try_from(time.as_millis()).ok()).map_or_else(now, UnixMillis),
+        taken_at_ms: since_epoch
+            .and_then(|time| i64::try_from(time.as_millis()).ok())
+            .map_or_else(UnixMillis::now, UnixMillis),
         compact_revision: Revision(digest.compact_revision.max(0)),
         raft_term: 0,
         keys,
@@ -152,8 +154,8 @@ async fn read_segment(
     let content = download::joined(open(file, Encoding::of(path), &archive.identities, UNPACK_LEN_MAX).await?).await?;
     let Segment { previous, revisions } = Segment::decode(&content)?;
 
-    let revision_of = |changes: &RevisionChanges| Revision(changes.revision.0);
-    let time_of = |changes: &RevisionChanges| UnixMillis(i64::try_from(changes.received_at.0).unwrap_or(i64::MAX));
+    let revision_of = |changes: &RevisionChanges| changes.revision;
+    let time_of = |changes: &RevisionChanges| changes.received_at;
     let ends = revisions.first().zip(revisions.last());
     let Some((oldest, newest)) = ends.filter(|(one, other)| (revision_of(one), revision_of(other)) == (first, last))
     else {

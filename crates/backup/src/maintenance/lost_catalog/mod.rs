@@ -14,6 +14,7 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::catalog::Remains;
 use eyrie_archive::record::Source;
 use eyrie_archive::{ArchiveId, Catalog, Seq, StoredPath, names};
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
 
@@ -22,7 +23,7 @@ use crate::config::Config;
 use crate::limits::WRITER_QUIET;
 use crate::progress::Reporter;
 use crate::repository::archive_reader::ArchiveReader;
-use crate::repository::catalog::{self, OpenOptions, guest_id, is_dead, now};
+use crate::repository::catalog::{self, OpenOptions, guest_id, is_dead};
 use crate::repository::key_rings;
 use crate::{Error, ErrorKind, Result};
 
@@ -85,13 +86,13 @@ pub async fn prepare(archive: &ArchiveReader, config: &Config, options: &OpenOpt
         row_files: list_paths(bucket, names::ROWS).await?,
         checkpoint,
     };
-    let rings = key_rings::read_state(bucket, &Catalog::rebuild(&remains, guest_id(), now())?).await?;
+    let rings = key_rings::read_state(bucket, &Catalog::rebuild(&remains, guest_id(), UnixMillis::now())?).await?;
     let is_removed = |key: &String| rings.find_exposure(std::slice::from_ref(key)).is_some();
     if !remains.sealed_to.iter().all(is_removed) {
         remains.sealed_to.retain(|key| !is_removed(key));
     }
 
-    let catalog = Catalog::rebuild(&remains, guest_id(), now())?;
+    let catalog = Catalog::rebuild(&remains, guest_id(), UnixMillis::now())?;
     let unused_row_files = remains.row_files.iter().filter(|path| !catalog.names(path)).count() as u64;
     let has_checkpoint = remains.checkpoint.is_some();
     Ok(CatalogPlan { catalog, damaged: found.damaged, unused_row_files, has_checkpoint, is_written: false })
@@ -115,7 +116,7 @@ pub async fn write(
             return Err(has_catalog(bucket));
         }
         let (name, state) = catalog.checkpoint_file();
-        let record = catalog.draft(catalog.writer(), now(), catalog.checkpoint_record(&state))?;
+        let record = catalog.draft(catalog.writer(), UnixMillis::now(), catalog.checkpoint_record(&state))?;
         for (name, bytes) in [(name, state), (record.name(), record.bytes().to_vec())] {
             if bucket.create(name.as_str(), bytes).await? == Created::Conflict {
                 return Err(Error::new(ErrorKind::TakenOver, format!("another process has just written {name}")));
@@ -146,7 +147,7 @@ async fn find_last_record(bucket: &Bucket) -> Result<Seq> {
         last = list_paths(bucket, folder).await?.iter().filter_map(number).fold(last, Ord::max);
     }
 
-    let is_recent = |at_ms| u128::from(now().since(at_ms)) < WRITER_QUIET.as_millis();
+    let is_recent = |at_ms| u128::from(UnixMillis::now().since(at_ms)) < WRITER_QUIET.as_millis();
     match catalog::read_record(bucket, last).await? {
         Some(record) if is_recent(record.at_ms) && !is_dead(&record.writer) => {
             let cause = format!("{} still writes to the archive, and has its catalog in memory", record.writer);

@@ -12,13 +12,14 @@ use std::time::{Duration, Instant};
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::retention::check_forget;
 use eyrie_archive::{Catalog, Policy, RecordBody, WriterId};
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::Bucket;
 use serde::{Deserialize, Serialize};
 
 use self::files::Delivery;
 use crate::limits::WRITER_QUIET;
 use crate::objects::rebuild::Rebuilt;
-use crate::repository::catalog::{self, OpenOptions, Writer, is_dead, is_guest, now};
+use crate::repository::catalog::{self, OpenOptions, Writer, is_dead, is_guest};
 use crate::{Error, ErrorKind, Result};
 
 /// Time for an active backup to accept a request: several of its polls.
@@ -165,12 +166,12 @@ pub fn is_backup_running(catalog: &Catalog) -> bool {
 }
 
 pub(crate) fn is_active(catalog: &Catalog) -> bool {
-    u128::from(now().since(catalog.head_at_ms())) < WRITER_QUIET.as_millis() && !is_dead(catalog.writer())
+    u128::from(UnixMillis::now().since(catalog.head_at_ms())) < WRITER_QUIET.as_millis() && !is_dead(catalog.writer())
 }
 
 fn no_response(catalog: &Catalog, delivery: &Delivery) -> Error {
     let writer = catalog.writer();
-    let silent_secs = now().since(catalog.head_at_ms()) / 1000;
+    let silent_secs = UnixMillis::now().since(catalog.head_at_ms()) / 1000;
     if matches!(delivery, Delivery::Interrupted) {
         let cause = format!("the archive's writer {writer} accepted the request, but stopped responding");
         return Error::new(ErrorKind::Internal, cause)

@@ -10,12 +10,13 @@ use eyrie_archive::limits::RECORD_BYTES_MAX;
 use eyrie_archive::record::Depth;
 use eyrie_archive::verify::{Coverage, ShardResult, ShardsDone};
 use eyrie_archive::{Catalog, Link, Sha256, Shard, names};
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::Bucket;
 
 use super::{CheckDepth, Options, Report, verify_state};
 use crate::limits::FINDINGS_LISTED_MAX;
 use crate::progress::Reporter;
-use crate::repository::catalog::{self, now};
+use crate::repository::catalog::{self};
 use crate::{Error, ErrorKind, Result};
 
 /// Shards that the error of the final step names.
@@ -41,7 +42,7 @@ pub async fn verify_shard(
     // an earlier result must not stand in for a run that fails; it also shows at once whether results can be written
     bucket.put(&name(shard), "{}").await?;
 
-    let began_ms = now();
+    let began_ms = UnixMillis::now();
     let options = Options { check_depth: CheckDepth::Data, pin, ..Options::default() };
     let mut report = verify_state(bucket, &options, Some(Coverage::Shard(shard)), reporter).await?;
     // one shard says nothing about a point in time
@@ -135,7 +136,7 @@ async fn read_result(bucket: &Bucket, catalog: &Catalog, shard: Shard) -> Result
     let Ok(result) = serde_json::from_slice::<ShardResult>(&bytes) else {
         return Ok(Err("it is running, or has failed"));
     };
-    if let Some(why) = result.find_fault(shard, catalog, now()) {
+    if let Some(why) = result.find_fault(shard, catalog, UnixMillis::now()) {
         return Ok(Err(why));
     }
 

@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use eyrie_archive::names::{self, Encoding};
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Catalog, Entry, Index, Line, ReferencedRange, Seq, Sha256, SourcePath, StoredPath};
+use eyrie_basics::UnixMillis;
 use eyrie_milvus::object::is_written_again;
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
@@ -25,7 +26,6 @@ use sha2::Digest;
 
 use super::{Content, Reading, entry_of};
 use crate::limits::OBJECT_LEN_MAX;
-use crate::repository::catalog::now;
 use crate::repository::index::{is_damage, read_lines, unusable_index};
 use crate::repository::{download, pack};
 use crate::{Error, ErrorKind, Result};
@@ -199,7 +199,7 @@ impl Adoption<'_> {
     fn add_with(&self, mut entry: Entry, uses: Vec<ReferencedRange>, reading: &mut Reading) {
         reading.has_adopted_packed |= names::packed_at(&entry.stored.path).is_some();
         entry.uses = uses;
-        entry.lived_ms = self.catalog.lived_at(now());
+        entry.lived_ms = self.catalog.lived_at(UnixMillis::now());
         reading.index.take(vec![Line::Mirrored(entry)]);
         reading.found += 1;
     }

@@ -31,7 +31,7 @@ impl ObjectTracker {
 
     /// Applies the next revision to the references. No outcome of a copy may be reported before it is tracked.
     pub fn read_revision(&mut self, revised: &RevisionChanges) -> ReadRevision {
-        let mut read = ReadRevision { revision: Revision(revised.revision.0), ..ReadRevision::default() };
+        let mut read = ReadRevision { revision: revised.revision, ..ReadRevision::default() };
         for event in &revised.events {
             for (at, references) in self.milvus.iter_mut().enumerate() {
                 let change = apply(references, event);

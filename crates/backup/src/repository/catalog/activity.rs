@@ -6,10 +6,11 @@
 use std::path::Path;
 
 use eyrie_archive::{Catalog, Seq, WriterId, codec, names};
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::ids;
 
-use super::{now, taken_over};
+use super::taken_over;
 use crate::limits::{CLOCKS_APART_SECS, WRITER_QUIET};
 use crate::{Error, ErrorKind, Result};
 
@@ -69,7 +70,7 @@ pub(crate) fn is_guest(writer: &WriterId) -> bool {
 /// Fails if another writer is active. This is only a courtesy: the conditional write is what guarantees a single
 /// writer.
 pub(crate) fn check_inactive(catalog: &Catalog) -> Result<()> {
-    let now = now();
+    let now = UnixMillis::now();
     let quiet = now.since(catalog.head_at_ms());
     let by = catalog.writer();
     if u128::from(quiet) >= WRITER_QUIET.as_millis() || is_dead(by) || is_guest(by) {
@@ -116,7 +117,7 @@ mod tests {
     fn a_writer_elsewhere_is_left_alone_for_a_minute_by_whatever_clock() {
         let check = |ago_secs: i64| {
             let source = Source { cluster: "00000000000000aa".into(), milvus_roots: Vec::new(), objects: false };
-            let at = UnixMillis(now().0 - ago_secs * 1000);
+            let at = UnixMillis(UnixMillis::now().0 - ago_secs * 1000);
             let (id, writer) = (ArchiveId::new("a").unwrap(), WriterId::new("elsewhere:1:a").unwrap());
             let draft = Catalog::open(id, writer, at, Opened { source, sealed_to: Vec::new(), program: None }).unwrap();
             check_inactive(&Catalog::begin(draft).unwrap()).map_err(|error| error.to_string())

@@ -98,7 +98,7 @@ impl Source for &Restored {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use eyrie_object_storage::time::TimeMs;
+    use eyrie_basics::UnixMillis;
     use eyrie_state::{LeaseId, Revision};
 
     use super::*;
@@ -110,8 +110,12 @@ mod tests {
         for (value, revision) in values.iter().zip(2..) {
             let (key, value) = (Bytes::from(format!("key-{revision}")), Bytes::from(*value));
             let event = Event::Put { key, value, create_revision: Revision(revision), version: 1, lease: LeaseId(0) };
-            keys.apply(&RevisionChanges { revision: Revision(revision), received_at: TimeMs(0), events: vec![event] })
-                .unwrap();
+            keys.apply(&RevisionChanges {
+                revision: Revision(revision),
+                received_at: UnixMillis(0),
+                events: vec![event],
+            })
+            .unwrap();
         }
         keys.live_keys().unwrap()
     }

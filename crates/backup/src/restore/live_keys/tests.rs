@@ -1,6 +1,6 @@
+use eyrie_basics::UnixMillis;
 use eyrie_disk::bbolt::Extent;
 use eyrie_disk::snapshot::{Export, Source};
-use eyrie_object_storage::time::TimeMs;
 use eyrie_state::record::{META_COMPACT_FINISHED, POSITION_KEY_LEN, revision_bytes};
 use eyrie_state::{Bucket, LogIndex, Revision, TableFault, Term};
 use proptest::prelude::*;
@@ -16,7 +16,7 @@ fn put(key: &str, value: &str, version: i64) -> Event {
 fn applied(revisions: Vec<Vec<Event>>) -> LiveKeys {
     let mut history = History::new(std::env::temp_dir());
     for (events, revision) in revisions.into_iter().zip(2..) {
-        history.apply(&RevisionChanges { revision: Revision(revision), received_at: TimeMs(0), events }).unwrap();
+        history.apply(&RevisionChanges { revision: Revision(revision), received_at: UnixMillis(0), events }).unwrap();
     }
     history.live_keys().unwrap()
 }

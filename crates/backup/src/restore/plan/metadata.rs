@@ -81,7 +81,7 @@ async fn read_all(
     .await??;
     let mut at_ms = taken.taken_at_ms.0;
     archive_reader::tail(archive, point, identities, |revised| {
-        at_ms = i64::try_from(revised.received_at.0).unwrap_or(i64::MAX);
+        at_ms = revised.received_at.0;
         history.apply(&revised)
     })
     .await?;

@@ -5,7 +5,6 @@ use eyrie_milvus::TransformReport;
 
 use super::objects::ObjectTarget;
 use super::planner::Planner;
-use crate::repository::catalog;
 use crate::restore::Rpo;
 use crate::restore::next_steps::{KEEP_QUEUE_CONDITION, StepContext};
 use crate::restore::request::ObjectMode;
@@ -56,7 +55,7 @@ impl Planner<'_> {
 
     pub(super) fn note_clocks(&mut self, changes: &[TransformReport]) {
         let clock = changes.iter().filter_map(|change| change.clock_ms).max().and_then(|ms| i64::try_from(ms).ok());
-        let now = catalog::now();
+        let now = UnixMillis::now();
         if let Some(clock) = clock.filter(|clock| *clock > now.0) {
             self.notes.push(format!(
                 "this machine's clock ({now}) is behind Milvus's ({}): Milvus may assign duplicate ids if it runs \

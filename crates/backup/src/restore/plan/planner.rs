@@ -20,7 +20,6 @@ use super::point::revision_of;
 use super::rpo::{self, Rpo};
 use super::{PreparedRestore, RestorePlan, downgrade, revisions, rows};
 use crate::limits::RATE_BYTES_MIN;
-use crate::repository::catalog;
 use crate::restore::live_keys::{Edit, LiveKeys};
 use crate::restore::next_steps::StepContext;
 use crate::restore::request::{InstanceSelection, ObjectMode, Request};
@@ -131,7 +130,8 @@ impl<'p> Planner<'p> {
 
     fn measure_rpo(&self, keys: &LiveKeys, at_ms: UnixMillis) -> Rpo {
         let (line, revision) = (self.timeline(), revision_of(self.point));
-        let mut rpo = Rpo::of(keys.pairs(), rpo::metadata_age_ms(self.catalog, line, revision, at_ms, catalog::now()));
+        let mut rpo =
+            Rpo::of(keys.pairs(), rpo::metadata_age_ms(self.catalog, line, revision, at_ms, UnixMillis::now()));
         rpo.adopt_verdict(self.catalog, line, revision);
         rpo
     }

@@ -2,9 +2,9 @@
 //! users, and the IDs of Woodpecker's logs.
 
 use eyrie_archive::Catalog;
+use eyrie_basics::UnixMillis;
 
 use crate::limits::{BUMP_REVISION, LOG_IDS_PER_TIMELINE};
-use crate::repository::catalog;
 use crate::restore::request::Request;
 use crate::restore::targets::MetadataTarget;
 use crate::{Error, ErrorKind, Result};
@@ -33,7 +33,7 @@ pub(super) fn auth_revision(catalog: &Catalog, request: &Request, own: u64) -> u
         // the members must agree
         Some(MetadataTarget::Members(to)) if to.initial_members.len() > 1 => raised,
         // also exceeds that of an earlier restore, of which the archive may know nothing
-        _ => raised.saturating_add_signed(catalog::now().0),
+        _ => raised.saturating_add_signed(UnixMillis::now().0),
     }
 }
 

@@ -9,7 +9,6 @@ use super::milvus::MilvusInstance;
 use super::planner::Planner;
 use super::point::revision_of;
 use crate::Result;
-use crate::repository::catalog;
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::next_steps::StepContext;
 use crate::restore::request::ObjectsTarget;
@@ -97,7 +96,7 @@ pub(super) fn deduct_replayed(rows: &PreparedRows, changes: &mut [TransformRepor
     let until_ms = rows.archived.until_ms;
     let is_later = rpo.queue_window.is_none_or(|window| window.after_ms <= until_ms);
     if changes.iter().all(|report| report.lost.is_empty()) && is_later {
-        rpo.rows_ms = rpo.rows_ms.map(|_| catalog::now().0.abs_diff(until_ms.0));
+        rpo.rows_ms = rpo.rows_ms.map(|_| UnixMillis::now().0.abs_diff(until_ms.0));
         (rpo.unflushed, rpo.queue_window) = (Vec::new(), None);
     }
 }

@@ -180,7 +180,7 @@ impl RowSource<'_> {
             Err(error) => return Err(error),
         };
         let received =
-            revisions.iter().find(|changes| changes.revision.0 == next.0).map(|changes| changes.received_at.0);
+            revisions.iter().find(|changes| changes.revision == next).map(|changes| changes.received_at.unsigned());
         // After an outage of the backup, a revision is received late. Milvus saves its clock before it passes it.
         let until_ms = received.into_iter().chain(self.clock_ms).min();
         let until_ms = until_ms.max(self.clock_ms.map(|clock_ms| clock_ms.saturating_sub(MILVUS_CLOCK_LEAD_MAX_MS)));

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use eyrie_basics::UnixMillis;
 use eyrie_message_queue::{Message, Queue, Rebuilt, compare_ids};
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::LogMessage;
@@ -12,7 +13,6 @@ use eyrie_object_storage::crypto::Identities;
 
 use super::{ArchivedRows, PreparedRows};
 use crate::capture::rows::earliest_id;
-use crate::repository::catalog;
 use crate::repository::rows::{PartReader, millis_of};
 use crate::{Error, ErrorKind, Result};
 
@@ -34,7 +34,7 @@ impl PreparedRows {
         if !self.moves_aside {
             return Ok(Vec::new());
         }
-        Ok(self.queue.move_aside(&format!("before-restore-{}", catalog::now().0 / 1000)).await?)
+        Ok(self.queue.move_aside(&format!("before-restore-{}", UnixMillis::now().0 / 1000)).await?)
     }
 
     /// Rebuilds the queue, and reads it back. After an interruption, it continues.

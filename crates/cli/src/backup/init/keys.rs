@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
-use eyrie_object_storage::time::TimeMs;
 use eyrie_platform::Result;
 use eyrie_platform::init::AgentFiles;
 use eyrie_platform::init::config::{IDENTITY, Keys};
@@ -79,7 +79,7 @@ impl KeyFlags {
     }
 
     fn generate(&self) -> Result<Keys> {
-        keygen(self.file(), &TimeMs::now().to_string())
+        keygen(self.file(), &UnixMillis::now().to_readable())
             .map_err(|error| invalid(error.cause, "name another file with --identity"))?;
         read_file(self.file())
     }

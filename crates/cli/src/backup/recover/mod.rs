@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use eyrie_archive::{Period, PointInTime};
-use eyrie_backup::repository::catalog;
 use eyrie_backup::repository::point_in_time::parse_at_or_label;
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::SecretSource;
 use eyrie_platform::compose::{Compose, ComposeSite};
 use eyrie_platform::kubernetes::{Kubectl, KubernetesSite, ReleaseName};
@@ -214,7 +214,7 @@ impl Recover {
             timeout: Duration::from_millis(self.timeout.millis()),
             keys: Secret::new(&keys),
             flags: flags.flat_map(|(flag, value)| [flag.to_owned(), value]).collect(),
-            now_secs: catalog::now().0.unsigned_abs() / 1000,
+            now_secs: UnixMillis::now().0.unsigned_abs() / 1000,
         })
     }
 

@@ -3,19 +3,20 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
+use eyrie_basics::UnixMillis;
+use eyrie_basics::hex;
 use eyrie_milvus::logical::manifest::{FailedCollection, MANIFEST_VERSION, Object};
 use eyrie_milvus::logical::meta::{BackupInfo, STATE_SUCCESS};
 use eyrie_milvus::logical::meta_files::BACKUP;
 use eyrie_milvus::logical::{BackupName, Manifest, MetaFiles};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
-use eyrie_object_storage::time::TimeMs;
 
 use futures::TryStreamExt;
 
 use crate::Result;
 use crate::commands::create::random_id;
 use crate::config::StorageSettings;
-use crate::repository::checksums::{HASH, hex};
+use crate::repository::checksums::HASH;
 use crate::repository::lock::LockGuard;
 use crate::repository::store::Store;
 
@@ -92,7 +93,7 @@ impl BackupWriter {
         let manifest = Manifest {
             version: MANIFEST_VERSION,
             tool: eyrie_text::build::name(),
-            finished_at_ms: TimeMs::now().0,
+            finished_at_ms: UnixMillis::now().unsigned(),
             sealed_to: Vec::new(),
             failed,
             meta,

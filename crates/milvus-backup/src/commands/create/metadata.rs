@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use eyrie_api::milvus as pb;
+use eyrie_basics::UnixMillis;
+use eyrie_basics::hex;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::logical::manifest::{FailedCollection, MANIFEST_VERSION, Object, SEALED_VERSION};
 use eyrie_milvus::logical::meta::{
@@ -12,14 +14,13 @@ use eyrie_milvus::logical::meta_files::{BACKUP, FULL, PARTITION, SEGMENT};
 use eyrie_milvus::logical::{Manifest, MetaFiles};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::ids;
-use eyrie_object_storage::time::TimeMs;
 use futures::TryStreamExt;
 
 use super::Run;
 use crate::Result;
 use crate::client::milvus::Version;
 use crate::client::{rbac, schema};
-use crate::repository::checksums::{HASH, hex};
+use crate::repository::checksums::HASH;
 use crate::repository::sealing;
 use crate::repository::store::ROWS;
 
@@ -47,7 +48,7 @@ impl Run<'_> {
             name: self.name.as_str().to_owned(),
             // Without a flush, use the current time.
             backup_timestamp: match done.iter().map(|collection| collection.backup_timestamp).max() {
-                None | Some(0) => HybridTs::from_unix_ms(TimeMs::now().0).0,
+                None | Some(0) => HybridTs::from_unix_ms(UnixMillis::now().unsigned()).0,
                 Some(flushed) => flushed,
             },
             size: done.iter().map(|collection| collection.size).sum(),
@@ -107,7 +108,7 @@ impl Run<'_> {
         let manifest = Manifest {
             version: if is_sealed { SEALED_VERSION } else { MANIFEST_VERSION },
             tool: eyrie_text::build::name(),
-            finished_at_ms: TimeMs::now().0,
+            finished_at_ms: UnixMillis::now().unsigned(),
             failed: if is_sealed { nameless(&failed) } else { failed },
             sealed_to,
             meta,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_api::milvus::PersistentSegmentInfo;
+use eyrie_basics::hex;
 use eyrie_milvus::binlog;
 use eyrie_milvus::ids::{FieldId, LogId};
 use eyrie_milvus::logical::manifest::Object;
@@ -17,7 +18,7 @@ use super::Run;
 use super::collection::is_l0;
 use super::listed::{Logs, Named};
 use crate::limits::LOG_LEN_MAX;
-use crate::repository::checksums::{HASH, hex};
+use crate::repository::checksums::HASH;
 use crate::repository::sealing;
 use crate::{Error, ErrorKind, Result};
 

@@ -25,12 +25,8 @@ use super::import::REST_IMPORTS;
 use super::plan::Item;
 use super::{Origin, Run};
 use crate::limits::LOG_LEN_MAX;
-use crate::repository::compression::inflate;
 use crate::repository::sealing;
 use crate::{Error, ErrorKind, Result};
-
-/// Magic bytes of plain Parquet files, which newer storage versions write.
-const PARQUET: &[u8] = b"PAR1";
 
 /// The rows of a segment to restore.
 pub(super) enum RowSelection {
@@ -127,13 +123,13 @@ impl Run<'_> {
         }
         let (mut deletes, mut living) = (Deletes::default(), LiveRows::default());
         for log in deltas {
-            if let Err(bad) = deletes.add_log(&self.log(log).await?, &inflate) {
+            if let Err(bad) = deletes.add_log(&self.log(log).await?) {
                 return Ok(Err(format!("{log}: {bad}")));
             }
         }
         for (key_log, time_log) in keys.iter().zip(&times) {
             let (keys, times) = futures::try_join!(self.log(key_log), self.log(time_log))?;
-            let values = |bytes: &Bytes| binlog::Log::read(bytes).and_then(|log| log.values(&inflate));
+            let values = |bytes: &Bytes| binlog::Log::read(bytes).and_then(|log| log.values());
             let added = values(&keys)
                 .and_then(|keys| values(&times).map(|times| (keys, times)))
                 .and_then(|(keys, times)| living.add_log(&deletes, keys, &times));
@@ -164,7 +160,7 @@ impl Run<'_> {
         let mut rows = 0;
         for log in logs {
             let bytes = self.log(log).await?;
-            let counted = match bytes.starts_with(PARQUET) {
+            let counted = match Parquet::is_start(&bytes) {
                 true => Parquet::read(&bytes).map(|parquet| parquet.rows),
                 false => binlog::Log::read(&bytes).and_then(|log| log.rows()),
             };
@@ -257,7 +253,7 @@ impl Run<'_> {
                 let _turn = self.reading.acquire().await;
                 let bytes = self.log(&log).await?;
                 let keep = |place: usize| living.rows.has(first + place as u64);
-                let rewritten = binlog::only(&bytes, &keep, &inflate).map_err(|bad| self.damaged(&log, &bad))?;
+                let rewritten = binlog::only(&bytes, &keep).map_err(|bad| self.damaged(&log, &bad))?;
                 if let Some(rewritten) = rewritten {
                     self.storage.put(&to, rewritten).await?;
                 }

@@ -3,28 +3,35 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_milvus::binlog::{self, Ends};
+use eyrie_milvus::binlog::{self, Ends, Parquet};
 use eyrie_milvus::ids::SegmentPath;
-use eyrie_milvus::salvage::schema::{FIELD_FIRST, ObservedField, ObservedSchema, ROW_ID_FIELD, TIME_FIELD, type_name};
-use eyrie_object_storage as storage;
+use eyrie_milvus::salvage::schema::{
+    FIELD_FIRST, ObservedField, ObservedSchema, ROW_ID_FIELD, TIME_FIELD, is_field_name, type_name,
+};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
 
+use super::column_group::GroupFile;
 use super::source::{Source, insert_key};
+use super::unread::{Read, Unread, read_log, read_range};
 use super::{ALL_PARTITIONS, FoundSegment, Logs, Verdict};
 use crate::Result;
-use crate::limits::{LOG_HEAD_LEN, LOG_LEN_MAX, LOG_TAIL_LEN, SALVAGE_READS};
+use crate::limits::{LOG_HEAD_LEN, LOG_TAIL_LEN, SALVAGE_READS};
 
 /// Concurrent reads per segment, as part of the total limit.
 const LOGS_AT_ONCE: usize = 8;
 /// Maximum number of reported faults per segment.
 const DAMAGE_NAMED: usize = 5;
-/// Magic bytes of plain Parquet files, which storage version 2 of Milvus writes.
-const PARQUET: &[u8] = b"PAR1";
 
-/// Header and footer of a binlog, or why it is corrupt.
-type Footer = std::result::Result<Ends, String>;
+/// What header and footer of an insert log say.
+struct Footer {
+    rows: u64,
+    /// Its one field, or the fields of a column group.
+    fields: Vec<(i64, ObservedField)>,
+    /// For a column group: the name of each field, and the size of its values in bytes.
+    columns: Vec<(i64, String, u64)>,
+}
 
 /// Reads header and footer of all insert logs and determines which segments are intact.
 pub(super) async fn read(
@@ -35,50 +42,44 @@ pub(super) async fn read(
     reporter.found(logs.len() as u64, 0);
     let segments = logs.into_iter().map(|(path, logs)| FoundSegment::named(path, logs));
     let read = futures::stream::iter(segments).map(|segment| async move {
-        let segment = if segment.logs.inserts.is_empty() { segment } else { whole(source, segment).await? };
+        let segment = if segment.logs.inserts.is_empty() { segment } else { check_segment(source, segment).await? };
         reporter.done(1, 0);
         Ok(segment)
     });
     read.buffered(SALVAGE_READS / LOGS_AT_ONCE).try_collect().await
 }
 
-async fn whole(source: &Source, mut segment: FoundSegment) -> Result<FoundSegment> {
+async fn check_segment(source: &Source, mut segment: FoundSegment) -> Result<FoundSegment> {
     let path = segment.path;
-    let all: Vec<(i64, i64, u64)> = segment
-        .logs
-        .inserts
-        .iter()
-        .flat_map(|(field, logs)| logs.iter().map(|(log, len)| (*field, *log, *len)))
-        .collect();
-    let read = futures::stream::iter(all).map(|(field, log, len)| async move {
-        let read = ends(source.bucket(), &insert_key(&path, field, log), len).await?;
-        let read = read.and_then(|ends| match ends.descriptor.field == field {
-            true => Ok(ends),
-            false => Err(format!("it belongs to field {}", ends.descriptor.field)),
-        });
-        Ok::<_, crate::Error>((field, log, read))
+    let folders = segment.logs.inserts.iter();
+    let files: Vec<(i64, i64, u64)> =
+        folders.flat_map(|(folder, logs)| logs.iter().map(|(log, len)| (*folder, *log, *len))).collect();
+    let footers = futures::stream::iter(files).map(|(folder, log, len)| async move {
+        (folder, read_footer(source.bucket(), &insert_key(&path, folder, log), folder, len).await)
     });
-    let read: Vec<(i64, i64, Footer)> = read.buffered(LOGS_AT_ONCE).try_collect().await?;
+    let footers: Vec<(i64, Read<Footer>)> = footers.buffered(LOGS_AT_ONCE).collect().await;
+
     let mut damage = Vec::new();
     let mut rows: BTreeMap<i64, Vec<u64>> = BTreeMap::new();
-    for (field, log, read) in read {
-        match read {
-            Ok(ends) => {
-                rows.entry(field).or_default().push(ends.rows);
-                let seen = ObservedField { data_type: ends.descriptor.data_type, physical: ends.physical };
-                let known = segment.logs.fields.entry(field).or_insert(seen);
-                if *known != seen {
-                    damage.push(format!("field {field} has different types in different binlogs"));
-                }
+    for (folder, footer) in footers {
+        match footer {
+            Ok(footer) => {
+                footer.fields.iter().for_each(|(field, _)| rows.entry(*field).or_default().push(footer.rows));
+                segment.logs.add_footer(folder, footer, &mut damage);
             }
-            Err(why) => damage.push(format!("{}: {why}", insert_key(&path, field, log))),
+            Err(Unread::Damage(why)) => damage.push(why),
+            Err(Unread::Store(error)) => return Err(error),
         }
     }
+    if segment.logs.is_grouped() && segment.logs.groups.len() != segment.logs.fields.len() {
+        damage.push("some of its files are column groups, and others are not".to_owned());
+    }
     for hidden in [ROW_ID_FIELD, TIME_FIELD] {
-        if !segment.logs.inserts.contains_key(&hidden) {
+        if segment.logs.of_field(hidden).is_none() {
             damage.push(format!("the binlogs of the hidden field {hidden} are missing"));
         }
     }
+
     let times = rows.get(&TIME_FIELD).cloned().unwrap_or_default();
     if damage.is_empty() {
         for (field, counts) in rows.iter().filter(|(_, counts)| **counts != times) {
@@ -103,42 +104,70 @@ async fn whole(source: &Source, mut segment: FoundSegment) -> Result<FoundSegmen
     Ok(segment)
 }
 
-/// Reads header and footer of one binlog; the inner error is the reason why it is corrupt.
-async fn ends(bucket: &Bucket, key: &str, len: u64) -> Result<Footer> {
-    match try_ends(bucket, key, len).await {
-        Ok(read) => Ok(read),
-        Err(error) if matches!(error.kind, storage::ErrorKind::NotFound | storage::ErrorKind::Damaged) => {
-            Ok(Err(error.cause))
+impl Logs {
+    /// Adds the fields of a file in `folder`, and reports where they contradict other files.
+    fn add_footer(&mut self, folder: i64, footer: Footer, damage: &mut Vec<String>) {
+        for (field, seen) in footer.fields {
+            if *self.fields.entry(field).or_insert(seen) != seen {
+                damage.push(format!("field {field} has different types in different binlogs"));
+            }
         }
-        Err(error) => Err(error.into()),
+        for (field, name, plain_len) in footer.columns {
+            if *self.groups.entry(field).or_insert(folder) != folder {
+                damage.push(format!("field {field} is in several column groups"));
+            }
+            let sum = self.plain_lens.entry(field).or_default();
+            *sum = sum.saturating_add(plain_len);
+            self.names.extend(is_field_name(&name).then_some((field, name)));
+        }
     }
 }
 
-async fn try_ends(bucket: &Bucket, key: &str, len: u64) -> storage::Result<Footer> {
-    if len > LOG_HEAD_LEN + LOG_TAIL_LEN {
-        let head = range(bucket, key, 0..LOG_HEAD_LEN).await?;
-        if head.starts_with(PARQUET) {
-            return Ok(Err(GROUPED.into()));
-        }
-        let tail = range(bucket, key, len - LOG_TAIL_LEN..len).await?;
-        match Ends::read(&head, &tail, len) {
-            Ok(Some(ends)) => return Ok(Ok(ends)),
-            Ok(None) => {}
-            Err(bad) => return Ok(Err(bad.to_string())),
-        }
+/// Reads header and footer of one insert log in `folder`.
+async fn read_footer(bucket: &Bucket, key: &str, folder: i64, len: u64) -> Read<Footer> {
+    let is_small = len <= LOG_HEAD_LEN + LOG_TAIL_LEN;
+    let head = if is_small { read_log(bucket, key).await? } else { read_range(bucket, key, 0..LOG_HEAD_LEN).await? };
+    if Parquet::is_start(&head) {
+        return describe_group(key, &GroupFile::open(bucket, key, len).await?);
     }
-    let bytes = bucket.read_max(key, LOG_LEN_MAX).await?;
-    if bytes.starts_with(PARQUET) {
-        return Ok(Err(GROUPED.into()));
+
+    let damage = |bad| Unread::damage(key, bad);
+    let mut ends = None;
+    if !is_small {
+        let tail = read_range(bucket, key, len - LOG_TAIL_LEN..len).await?;
+        ends = Ends::read(&head, &tail, len).map_err(damage)?;
     }
-    Ok(binlog::Log::read(&bytes).and_then(|log| Ends::of(&log)).map_err(|bad| bad.to_string()))
+    let ends = match ends {
+        Some(ends) => ends,
+        None => {
+            let bytes = if is_small { head } else { read_log(bucket, key).await? };
+            binlog::Log::read(&bytes).and_then(|log| Ends::of(&log)).map_err(damage)?
+        }
+    };
+
+    if ends.descriptor.field != folder {
+        return Err(Unread::damage(key, format!("it belongs to field {}", ends.descriptor.field)));
+    }
+    let fields = vec![(folder, ObservedField::certain(ends.descriptor.data_type, ends.physical))];
+    Ok(Footer { rows: ends.rows, fields, columns: Vec::new() })
 }
 
-const GROUPED: &str = "it contains a column group (storage version 2 of Milvus 2.6), which salvage does not support";
-
-async fn range(bucket: &Bucket, key: &str, range: std::ops::Range<u64>) -> storage::Result<Vec<u8>> {
-    let bytes: Vec<bytes::Bytes> = bucket.read_stream(key, range).await?.bytes.try_collect().await?;
-    Ok(bytes.concat())
+fn describe_group(key: &str, file: &GroupFile<'_>) -> Read<Footer> {
+    let mut footer = Footer { rows: file.parquet.rows, fields: Vec::new(), columns: Vec::new() };
+    for column in &file.parquet.columns {
+        let Some((field, seen)) = column.field.zip(ObservedField::of_column(column)) else {
+            return Err(Unread::damage(
+                key,
+                format!("its column {:?} has no field ID, or an unsupported type", column.name),
+            ));
+        };
+        if field < FIELD_FIRST && seen.physical != Some(binlog::Physical::Int64) {
+            return Err(Unread::damage(key, format!("the hidden field {field} is not an integer")));
+        }
+        footer.fields.push((field, seen));
+        footer.columns.push((field, column.name.clone(), file.plain_len(field)?));
+    }
+    Ok(footer)
 }
 
 /// Derives the field types from the majority of the segments and marks segments that differ as damaged.
@@ -150,8 +179,8 @@ pub(super) fn agree(collection: i64, segments: &mut [FoundSegment]) -> ObservedS
     for segment in segments.iter().filter(|segment| sound(segment) || !any) {
         for (field, seen) in segment.logs.fields.iter().filter(|(field, _)| **field >= FIELD_FIRST) {
             let of = votes.entry(*field).or_default();
-            match of.iter_mut().find(|(known, _)| known == seen) {
-                Some((_, rows)) => *rows += segment.rows,
+            match of.iter_mut().find_map(|vote| Some((vote.0.merge(*seen)?, vote))) {
+                Some((merged, vote)) => *vote = (merged, vote.1.saturating_add(segment.rows)),
                 None => of.push((*seen, segment.rows)),
             }
         }
@@ -167,7 +196,7 @@ pub(super) fn agree(collection: i64, segments: &mut [FoundSegment]) -> ObservedS
                 None => {
                     damage.push(format!("the binlogs of field {field} ({}) are missing", type_name(wanted.data_type)))
                 }
-                Some(seen) if seen != wanted => damage.push(format!(
+                Some(seen) if seen.merge(*wanted).is_none() => damage.push(format!(
                     "field {field} is {}{} here, but {}{} in most segments",
                     type_name(seen.data_type),
                     seen.dim().map_or(String::new(), |dim| format!(" of {dim}")),
@@ -182,7 +211,10 @@ pub(super) fn agree(collection: i64, segments: &mut [FoundSegment]) -> ObservedS
             segment.verdict = Verdict::Damaged(damage);
         }
     }
+
+    let names = segments.iter().flat_map(|segment| &segment.logs.names).filter(|(field, _)| fields.contains_key(field));
+    let names = names.map(|(field, name)| (*field, name.clone())).collect();
     let partitions = segments.iter().filter(|segment| !segment.logs.inserts.is_empty());
     let partitions = partitions.map(|segment| segment.path.partition.0).filter(|id| *id != ALL_PARTITIONS).collect();
-    ObservedSchema { collection, fields, partitions, ..ObservedSchema::default() }
+    ObservedSchema { collection, fields, names, partitions, ..ObservedSchema::default() }
 }

@@ -3,44 +3,27 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_milvus::binlog::{self, Values};
+use eyrie_milvus::binlog::{self, Parquet, Values};
 use eyrie_milvus::ids::SegmentPath;
 use eyrie_milvus::salvage::schema::{ObservedSchema, ROW_ID_FIELD, TIME_FIELD};
 use eyrie_milvus::salvage::{
-    KeyChecksum, KeyPartition, KeyScan, PrimaryKey, Rows, SegmentCounts, SegmentOrder, delete,
+    KeyChecksum, KeyPartition, KeyScan, PrimaryKey, Rows, SegmentCounts, SegmentOrder, read_deletes,
 };
-use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
-use futures::StreamExt;
+use futures::{StreamExt, TryStreamExt};
 
-use super::source::{Source, delta_key, insert_key};
+use super::column_group::GroupFile;
+use super::source::{Source, delta_key, insert_folder, insert_key};
+use super::unread::{Read, Unread, read_log, read_range};
 use super::{ALL_PARTITIONS, Counted, FoundCollection, FoundSegment, Verdict};
-use crate::limits::{LOG_LEN_MAX, SALVAGE_SEGMENTS_READ};
-use crate::repository::compression::inflate;
+use crate::limits::{LOG_HEAD_LEN, SALVAGE_SEGMENTS_READ};
 use crate::{Error, ErrorKind, Result};
 
 /// Memory per row or delete in a scan, in bytes, without string keys.
 const ROW_LEN: u64 = 48;
 /// Maximum expansion factor of string columns when they are decompressed.
 const TEXTS_GROW: u64 = 6;
-
-/// Why a binlog can't be read: corruption, which is reported, or a storage error, which aborts the scan.
-enum Unread {
-    Damage(String),
-    Store(Error),
-}
-
-impl From<storage::Error> for Unread {
-    fn from(error: storage::Error) -> Unread {
-        match error.kind {
-            storage::ErrorKind::NotFound | storage::ErrorKind::Damaged => Unread::Damage(error.cause),
-            _ => Unread::Store(error.into()),
-        }
-    }
-}
-
-type Read<T> = std::result::Result<T, Unread>;
 
 /// Keys and timestamps of a segment, in the order of its binlogs.
 struct Columns {
@@ -72,17 +55,13 @@ pub(super) async fn detect_generated_keys(
     seen: &mut ObservedSchema,
     segments: &[FoundSegment],
 ) -> Result<()> {
-    let sound = |segment: &&FoundSegment| segment.is_counted() && segment.logs.inserts.contains_key(&key);
+    let sound = |segment: &&FoundSegment| segment.is_counted() && segment.logs.of_field(key).is_some();
     let Some(segment) = segments.iter().find(sound) else { return Ok(()) };
-    let first = async |field: i64| -> Read<Option<Values>> {
-        let log = segment.logs.inserts.get(&field).and_then(|logs| logs.first_key_value());
-        let Some((log, _)) = log else { return Ok(None) };
-        values(source.bucket(), &insert_key(&segment.path, field, *log)).await.map(Some)
-    };
+    let first = async |field: i64| read_field(source.bucket(), segment, field, 0).await;
     let both = async { Ok((first(key).await?, first(ROW_ID_FIELD).await?)) };
     match both.await {
-        Ok((Some(keys), Some(ids))) => seen.keys_are_row_ids = Some(keys == ids),
-        Ok(_) | Err(Unread::Damage(_)) => {}
+        Ok((keys, ids)) => seen.keys_are_row_ids = Some(keys == ids),
+        Err(Unread::Damage(_)) => {}
         Err(Unread::Store(failure)) => return Err(failure),
     }
     Ok(())
@@ -193,8 +172,13 @@ fn slices(found: &FoundCollection, partition: i64, key: i64) -> u64 {
     let texts = found.seen.fields.get(&key).is_some_and(|field| field.data_type != 5);
     let rows: u64 = rows_of(found, partition)
         .map(|segment| {
-            let keys: u64 = segment.logs.inserts.get(&key).map_or(0, |logs| logs.values().sum());
-            segment.rows * ROW_LEN + if texts { keys * TEXTS_GROW } else { 0 }
+            let stored_len = || segment.logs.inserts.get(&key).map_or(0, |logs| logs.values().sum());
+            // The size of a column in a group comes from its footer, and so is limited by that of the segment.
+            let keys_len = match segment.logs.plain_lens.get(&key) {
+                Some(plain_len) => (*plain_len).min(segment.len * TEXTS_GROW) * 2,
+                None => stored_len() * TEXTS_GROW,
+            };
+            segment.rows * ROW_LEN + if texts { keys_len } else { 0 }
         })
         .sum();
     // A delete takes about 60 bytes in a binlog before compression.
@@ -216,28 +200,27 @@ async fn deletes(
     let mut counts: BTreeMap<SegmentPath, u64> = BTreeMap::new();
     let read = futures::stream::iter(logs).map(|(path, log)| async move {
         let key = delta_key(&path, log);
-        let read = values(source.bucket(), &key).await;
+        let bytes = read_log(source.bucket(), &key).await;
+        let read = bytes.and_then(|bytes| read_deletes(&bytes).map_err(|bad| Unread::damage(&key, bad)));
         (path, key, read)
     });
     let mut read = read.buffered(SALVAGE_SEGMENTS_READ);
     while let Some((path, key, read)) = read.next().await {
-        let mut bad = |why: String| {
-            let line = format!("{key}: {why}");
+        let mut bad = |line: String| {
             if first && !found.bad_deletes.contains(&line) {
                 found.bad_deletes.push(line);
             }
         };
         match read {
-            Ok(Values::Texts(lines)) => {
-                for line in &lines {
-                    match delete(line) {
-                        Some((key, at)) => key_scan.delete(&key, at),
-                        None => bad("it contains a delete in an unknown format".into()),
+            Ok(deletes) => {
+                for delete in &deletes {
+                    match delete {
+                        Some((key, at)) => key_scan.delete(key, *at),
+                        None => bad(format!("{key}: it contains a delete in an unknown format")),
                     }
                 }
-                *counts.entry(path).or_default() += lines.len() as u64;
+                *counts.entry(path).or_default() += deletes.len() as u64;
             }
-            Ok(_) => bad("it is not a delta log".into()),
             Err(Unread::Damage(why)) => bad(why),
             Err(Unread::Store(failure)) => return Err(failure),
         }
@@ -340,14 +323,14 @@ fn assign_verdicts(found: &mut FoundCollection, counted: &Counted) {
 
 /// Reads the keys and timestamps of a segment and checks that there are equally many.
 async fn columns(bucket: &Bucket, segment: &FoundSegment, key: i64) -> Read<Columns> {
-    let none = || Unread::Damage(format!("the binlogs of the primary key, field {key}, are missing"));
-    let key_logs = segment.logs.inserts.get(&key).ok_or_else(none)?;
-    let time_logs = segment.logs.inserts.get(&TIME_FIELD).ok_or_else(none)?;
+    if segment.logs.of_field(key).is_none() {
+        return Err(Unread::Damage(format!("the binlogs of the primary key, field {key}, are missing")));
+    }
+
     let mut columns = Columns { keys: Vec::new(), times: Vec::new() };
-    for (key_log, time_log) in key_logs.keys().zip(time_logs.keys()) {
-        let name = insert_key(&segment.path, key, *key_log);
-        let keys = values(bucket, &name).await?;
-        let times = values(bucket, &insert_key(&segment.path, TIME_FIELD, *time_log)).await?;
+    for batch in 0..segment.logs.batches.len() {
+        let keys = read_field(bucket, segment, key, batch).await?;
+        let times = read_field(bucket, segment, TIME_FIELD, batch).await?;
         match (&keys, times) {
             (Values::Numbers(_) | Values::Texts(_), Values::Numbers(times)) if keys.len() == times.len() => {
                 columns.times.extend(times);
@@ -355,7 +338,7 @@ async fn columns(bucket: &Bucket, segment: &FoundSegment, key: i64) -> Read<Colu
             }
             _ => {
                 return Err(Unread::Damage(format!(
-                    "{name}: keys and timestamps differ in number, or have unexpected types"
+                    "the keys in field {key} and the timestamps differ in number, or have unexpected types"
                 )));
             }
         }
@@ -367,25 +350,53 @@ async fn columns(bucket: &Bucket, segment: &FoundSegment, key: i64) -> Read<Colu
     }
 }
 
-/// Reads all values of one binlog.
-async fn values(bucket: &Bucket, key: &str) -> Read<Values> {
-    let bytes = bucket.read_max(key, LOG_LEN_MAX).await?;
-    let damage = |bad: eyrie_milvus::Error| Unread::Damage(format!("{key}: {bad}"));
-    binlog::Log::read(&bytes).and_then(|log| log.values(&inflate)).map_err(damage)
+/// Reads the values of a field in the nth binlog that has it.
+async fn read_field(bucket: &Bucket, segment: &FoundSegment, field: i64, batch: usize) -> Read<Values> {
+    let log = segment.logs.of_field(field).and_then(|(folder, logs)| Some((folder, logs.iter().nth(batch)?)));
+    let (folder, (log, len)) = log.ok_or_else(|| Unread::Damage(format!("a binlog of field {field} is missing")))?;
+    let key = insert_key(&segment.path, folder, *log);
+    match segment.logs.is_grouped() {
+        true => read_group_values(&GroupFile::open(bucket, &key, *len).await?, &key, field).await,
+        false => read_values(bucket, &key).await,
+    }
 }
 
-/// The checksum of all keys in the binlogs of one field of a segment.
+async fn read_values(bucket: &Bucket, key: &str) -> Read<Values> {
+    let bytes = read_log(bucket, key).await?;
+    binlog::Log::read(&bytes).and_then(|log| log.values()).map_err(|bad| Unread::damage(key, bad))
+}
+
+async fn read_group_values(file: &GroupFile<'_>, key: &str, field: i64) -> Read<Values> {
+    file.read(field, 0..file.parquet.rows).await?.without_nulls().map_err(|bad| Unread::damage(key, bad))
+}
+
+/// The checksum of all keys that a segment has in one field; `None` if a binlog cannot be read.
 pub(super) async fn keys_in(bucket: &Bucket, path: &SegmentPath, field: i64) -> Result<Option<KeyChecksum>> {
-    use futures::TryStreamExt;
-    let mut sum = KeyChecksum::default();
-    let logs: Vec<_> = bucket.list(&format!("{}{field}/", super::source::insert_folder(path))).try_collect().await?;
-    for entry in logs {
-        match values(bucket, &entry.key).await {
-            Ok(Values::Numbers(numbers)) => numbers.into_iter().for_each(|number| sum.add(&PrimaryKey::Number(number))),
-            Ok(Values::Texts(texts)) => texts.into_iter().for_each(|text| sum.add(&PrimaryKey::Text(text.into()))),
-            Ok(Values::Fixed(..)) | Err(Unread::Damage(_)) => return Ok(None),
-            Err(Unread::Store(failure)) => return Err(failure),
+    let logs: Vec<_> = bucket.list(&insert_folder(path)).try_collect().await?;
+    let Some(first) = logs.first() else { return Ok(Some(KeyChecksum::default())) };
+    let own_folder = format!("{}{field}/", insert_folder(path));
+
+    let add_keys = async {
+        let is_grouped = Parquet::is_start(&read_range(bucket, &first.key, 0..first.stat.len.min(LOG_HEAD_LEN)).await?);
+        let mut sum = KeyChecksum::default();
+        for entry in logs.iter().filter(|entry| is_grouped || entry.key.starts_with(&own_folder)) {
+            let values = if is_grouped {
+                let file = GroupFile::open(bucket, &entry.key, entry.stat.len).await?;
+                if file.find(field).is_err() {
+                    continue;
+                }
+                read_group_values(&file, &entry.key, field).await?
+            } else {
+                read_values(bucket, &entry.key).await?
+            };
+            let keys = PrimaryKey::from_values(values).ok_or_else(|| Unread::damage(&entry.key, "it has no keys"))?;
+            keys.iter().for_each(|key| sum.add(key));
         }
+        Ok(sum)
+    };
+    match add_keys.await {
+        Ok(sum) => Ok(Some(sum)),
+        Err(Unread::Damage(_)) => Ok(None),
+        Err(Unread::Store(failure)) => Err(failure),
     }
-    Ok(Some(sum))
 }

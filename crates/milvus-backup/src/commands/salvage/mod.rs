@@ -3,17 +3,20 @@
 //! ```text
 //! list     list binlogs ─▶ header and footer of each ─▶ scan keys, timestamps and deletes ─▶ verdict on each segment
 //! restore  the same ─▶ check the schema ─▶ plan ─▶ create the collection ─▶ import complete segments in place, and
-//!          selected rows of others as rewritten binlogs ─▶ compare row counts and keys with the selection
+//!          selected rows of others, and column groups, as new binlogs ─▶ compare row counts and keys with the selection
 //! ```
 //!
 //! `eyrie_milvus::salvage` documents which results are certain and which are heuristic. The source bucket is never
 //! written to; rewritten binlogs go to `salvage-temp-…` in the storage of the target Milvus.
 
+mod column_group;
 mod file;
 mod file_footers;
 mod key_scan;
 mod restore_rows;
+mod rewrite;
 mod source;
+mod unread;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -130,13 +133,30 @@ impl Verdict {
 /// Binlogs of one segment, with their lengths.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Logs {
-    /// Insert logs by field and id.
+    /// Insert logs by folder and id. A folder is a field, or a column group.
     inserts: BTreeMap<i64, BTreeMap<i64, u64>>,
     deltas: BTreeMap<i64, u64>,
     /// Field types.
     fields: BTreeMap<i64, ObservedField>,
     /// Row counts: the nth binlog of every field has the same rows.
     batches: Vec<u64>,
+    /// With column groups: the folder of each field, its name, and the size of its values in bytes.
+    groups: BTreeMap<i64, i64>,
+    names: BTreeMap<i64, String>,
+    plain_lens: BTreeMap<i64, u64>,
+}
+
+impl Logs {
+    /// Whether the segment has storage version 2.
+    fn is_grouped(&self) -> bool {
+        !self.groups.is_empty()
+    }
+
+    /// The folder with the values of a field, and its logs.
+    fn of_field(&self, field: i64) -> Option<(i64, &BTreeMap<i64, u64>)> {
+        let folder = if self.is_grouped() { *self.groups.get(&field)? } else { field };
+        Some((folder, self.inserts.get(&folder)?))
+    }
 }
 
 /// Segments of one partition in scan order, and which rows to take from each.

@@ -1,6 +1,7 @@
 //! `restore`: imports the live rows of one collection into a new one, without duplicates.
 //!
-//! If all rows of a segment are selected, it is imported in place or as a copy. Otherwise the selected rows are written
+//! If all rows of a segment are selected, it is imported in place or as a copy. Otherwise, and for column groups,
+//! the selected rows are written
 //! as new binlogs without delta logs, because Milvus's import drops every row whose key was ever deleted, even if it
 //! was written again. Each import must add exactly the selected rows. Finally, the keys in Milvus's storage are
 //! compared with the selected ones.
@@ -8,8 +9,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_recursion::async_recursion as boxed;
-use bytes::Bytes;
-use eyrie_milvus::binlog;
 use eyrie_milvus::ids::SegmentPath;
 use eyrie_milvus::logical::meta::{CollectionBackup, PartitionBackup};
 use eyrie_milvus::logical::{CollectionName, Grouping};
@@ -21,14 +20,14 @@ use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
 use tokio::time::Instant;
 
+use super::rewrite::Rewrite;
 use super::source::{Source, insert_folder, insert_key, path_of};
 use super::{ALL_PARTITIONS, FoundCollection, FoundSegment, Pick, key_scan, look, nothing};
 use crate::clients::Clients;
 use crate::commands::restore::import_binlogs::Filling;
 use crate::commands::restore::{Action, Item, Options};
 use crate::config::Settings;
-use crate::limits::{LOG_LEN_MAX, MILVUS_POLL, READ_BACK_LIMIT, SALVAGE_IMPORTS};
-use crate::repository::compression::inflate;
+use crate::limits::{MILVUS_POLL, READ_BACK_LIMIT, SALVAGE_IMPORTS};
 use crate::{Error, ErrorKind, Result};
 
 /// State of a persisted segment in Milvus.
@@ -137,7 +136,7 @@ pub async fn plan(source: &Source, settings: &Settings, wanted: &Wanted, reporte
         path: segment.path,
         partition: wanted.schema.partition(segment.path.partition.0).unwrap_or_default().to_owned(),
         rows: segment.own,
-        way: match (segment.own == segment.rows, in_place) {
+        way: match (segment.own == segment.rows && !segment.logs.is_grouped(), in_place) {
             (true, true) => ImportMethod::InPlace,
             (true, false) => ImportMethod::Copied,
             (false, _) => ImportMethod::Written(segment.rows),
@@ -217,6 +216,7 @@ pub async fn restore_collection(
             filling: &filling,
             some: &some,
             found: &plan.found,
+            schema: &wanted.schema,
             task,
             reporter,
         };
@@ -277,6 +277,7 @@ struct ImportContext<'r> {
     filling: &'r Filling<'r>,
     some: &'r BTreeMap<SegmentPath, Rows>,
     found: &'r FoundCollection,
+    schema: &'r Schema,
     task: String,
     reporter: &'r Reporter,
 }
@@ -291,8 +292,8 @@ impl ImportContext<'_> {
         let segment = self.found.segment(&step.path).ok_or_else(gone)?;
         let (folder, staged) = match step.way {
             ImportMethod::InPlace => (self.source.settings().for_milvus(&insert_folder(&step.path)), Vec::new()),
-            ImportMethod::Copied => (self.staged_folder(&step.path), self.copied(segment).await?),
-            ImportMethod::Written(_) => (self.staged_folder(&step.path), self.written(segment).await?),
+            ImportMethod::Copied => (self.staged_folder(&step.path), self.copy_logs(segment).await?),
+            ImportMethod::Written(_) => (self.staged_folder(&step.path), self.write_rows(segment).await?),
         };
         let rows = self.filling.import(&step.partition, &folder, id.0).await?;
         if rows != step.rows {
@@ -319,7 +320,7 @@ impl ImportContext<'_> {
     }
 
     /// Copies the binlogs of a segment to Milvus's storage.
-    async fn copied(&self, segment: &FoundSegment) -> Result<Vec<String>> {
+    async fn copy_logs(&self, segment: &FoundSegment) -> Result<Vec<String>> {
         let mut staged = Vec::new();
         for (field, logs) in &segment.logs.inserts {
             for log in logs.keys() {
@@ -332,34 +333,17 @@ impl ImportContext<'_> {
         Ok(staged)
     }
 
-    /// Writes the selected rows of a segment to Milvus's storage. The nth binlog of every field has the same rows.
-    async fn written(&self, segment: &FoundSegment) -> Result<Vec<String>> {
-        let none = || {
-            Error::new(ErrorKind::Damaged, format!("segment {} was not scanned", segment.path.segment))
-                .advise("run the same command again")
-        };
-        let rows = self.some.get(&segment.path).ok_or_else(none)?;
-        let mut staged = Vec::new();
-        for (field, logs) in &segment.logs.inserts {
-            let mut first = 0;
-            for (log, count) in logs.keys().zip(&segment.logs.batches) {
-                let key = insert_key(&segment.path, *field, *log);
-                let bytes = self.source.bucket().read_max(&key, LOG_LEN_MAX).await?;
-                let keep = |place: usize| rows.has(first + place as u64);
-                let written = binlog::only(&bytes, &keep, &inflate).map_err(|bad| {
-                    let next = "restore this object from another copy of the bucket, or exclude this segment with \
-                                --segments";
-                    Error::new(ErrorKind::Damaged, format!("{key}: {bad}")).advise(next)
-                })?;
-                if let Some(written) = written {
-                    let to = self.staged_key(&segment.path, *field, *log);
-                    self.clients.storage.put(&to, Bytes::from(written)).await?;
-                    staged.push(to);
-                }
-                first += count;
-            }
+    /// Writes the selected rows of a segment to Milvus's storage.
+    async fn write_rows(&self, segment: &FoundSegment) -> Result<Vec<String>> {
+        let rows = self.some.get(&segment.path);
+        if rows.is_none() && segment.own != segment.rows {
+            let what = format!("segment {} was not scanned", segment.path.segment);
+            return Err(Error::new(ErrorKind::Damaged, what).advise("run the same command again"));
         }
-        Ok(staged)
+        let source = self.source.bucket();
+        Rewrite { source, segment, rows, schema: self.schema, target: &self.clients.storage, folder: &self.task }
+            .run()
+            .await
     }
 }
 

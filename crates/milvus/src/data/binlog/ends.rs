@@ -38,7 +38,7 @@ impl Ends {
         }
         let tail = &tail[tail.len() - tail.len().min(usize::try_from(payload).unwrap_or(usize::MAX))..];
         let parquet = Parquet::of_tail(tail, payload)?;
-        Ok(parquet.map(|parquet| Ends { descriptor, rows: parquet.rows, physical: parquet.physical }))
+        Ok(parquet.map(|parquet| Ends { descriptor, rows: parquet.rows, physical: parquet.physical() }))
     }
 
     /// Reads the properties of a complete log.
@@ -50,7 +50,7 @@ impl Ends {
         for event in &log.events {
             let parquet = Parquet::read(event.payload)?;
             ends.rows = ends.rows.checked_add(parquet.rows).ok_or(Error::binlog("the row count is too large"))?;
-            ends.physical = parquet.physical;
+            ends.physical = parquet.physical();
         }
         Ok(ends)
     }

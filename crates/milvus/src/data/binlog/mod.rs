@@ -4,17 +4,20 @@
 //! magic 4 | descriptor event: IDs, timestamps, type, extras | data event: header 17, timestamps 16, Parquet file | …
 //! ```
 //!
+//! A file of storage version 2 is a [`Parquet`] file by itself, with a group of columns.
+//!
 //! All integers are little endian. All lengths are checked against the available bytes.
 
 mod ends;
-pub mod parquet;
-mod thrift;
+mod parquet;
+mod values;
 mod write;
 
 use crate::Error;
 
+pub use self::parquet::{Annotation, Chunk, ColumnType, Parquet};
 pub use ends::Ends;
-pub use parquet::{Inflate, Parquet, Physical, Values};
+pub use values::{Column, Physical, Values};
 pub use write::{log, nullable_log, only};
 
 /// The first four bytes.
@@ -113,14 +116,24 @@ impl<'b> Log<'b> {
     /// The values of all events, in order.
     ///
     /// # Errors
-    /// An event contains no valid Parquet file, or one with an unsupported type or encoding.
-    pub fn values(&self, inflate: Inflate<'_>) -> Result<Values, Error> {
-        let mut all: Option<Values> = None;
+    /// As [`Log::column`], or there are nulls.
+    pub fn values(&self) -> Result<Values, Error> {
+        self.column()?.without_nulls()
+    }
+
+    /// The rows of all events, in order.
+    ///
+    /// # Errors
+    /// An event contains no valid Parquet file with one column, or one with an unsupported type or encoding.
+    pub fn column(&self) -> Result<Column, Error> {
+        let mut all: Option<Column> = None;
         for event in &self.events {
-            let values = Parquet::read(event.payload)?.values(inflate)?;
+            let parquet = Parquet::read(event.payload)?;
+            parquet.physical().ok_or(parquet::UNSUPPORTED)?;
+            let column = parquet.read_column(0, event.payload)?;
             all = Some(match all {
-                None => values,
-                Some(all) => all.and(values)?,
+                None => column,
+                Some(all) => all.and(column)?,
             });
         }
         all.ok_or(Error::binlog("there are no rows"))

@@ -3,41 +3,59 @@
 //! The column's metadata is copied unchanged, so that every reader of the old log can read the new one. Values are
 //! written with plain encoding and without compression: vectors hardly compress, and no codec is needed.
 
-use super::parquet::{Inflate, Parquet, Physical, Values};
-use super::thrift::{self, Writer};
-use super::{Descriptor, EventKind, HEADER_LEN, Log, MAGIC, MAGIC_LEN, POST_HEADERS_LEN, TIMES_LEN};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parquet::basic::{ConvertedType, Repetition, Type as PhysicalType};
+use parquet::column::writer::ColumnWriter;
+use parquet::data_type::ByteArray;
+use parquet::errors::{ParquetError, Result as ParquetResult};
+use parquet::file::metadata::KeyValue;
+use parquet::file::properties::{EnabledStatistics, WriterProperties};
+use parquet::file::writer::SerializedFileWriter;
+use parquet::schema::types::{Type, TypePtr};
+
+use super::parquet::call_library;
+use super::{
+    Descriptor, EventKind, HEADER_LEN, Log, MAGIC, MAGIC_LEN, POST_HEADERS_LEN, Parquet, Physical, TIMES_LEN, Values,
+};
 use crate::Error;
 
-/// Approximate size of a page in bytes.
-const PAGE_LEN: usize = 1 << 20;
-/// Parquet's magic bytes at both ends of a file.
-const MARK: &[u8] = b"PAR1";
 const TOO_LONG: Error = Error::binlog("the data is too large for a binlog");
-/// Thrift type numbers.
-const I32: u8 = 5;
-const LIST: u8 = 9;
+const OTHER_TYPE: Error = Error::binlog("the type of the values differs from the column type");
 /// Parquet's converted types of Milvus's data types: Int8, Int16, String and VarChar. Milvus refuses such a column
 /// without it.
-const CONVERTED_TYPES: [(i32, i64); 4] = [(2, 15), (3, 16), (20, 0), (21, 0)];
+const CONVERTED_TYPES: [(i32, ConvertedType); 4] =
+    [(2, ConvertedType::INT_8), (3, ConvertedType::INT_16), (20, ConvertedType::UTF8), (21, ConvertedType::UTF8)];
 
 /// Creates a log with the rows of another log whose positions are kept, as one event. `None` if no row is kept.
 ///
 /// # Errors
-/// The log cannot be read completely, or contains nulls.
-pub fn only(bytes: &[u8], keep: &dyn Fn(usize) -> bool, inflate: Inflate<'_>) -> Result<Option<Vec<u8>>, Error> {
+/// The log cannot be read completely.
+pub fn only(bytes: &[u8], keep: &dyn Fn(usize) -> bool) -> Result<Option<Vec<u8>>, Error> {
     let log = Log::read(bytes)?;
     let first = log.events.first().ok_or(Error::binlog("there are no rows"))?;
-    let shape = Shape::of(&Parquet::read(first.payload)?)?;
-    let values = log.values(inflate)?.only(keep);
-    if values.is_empty() {
+    let column = log.column()?.only(keep);
+    if column.valid.is_empty() {
         return Ok(None);
     }
+
+    let parquet = Parquet::read(first.payload)?;
+    let original = parquet.metadata.file_metadata();
+    let is_optional = parquet.columns.iter().any(|column| column.is_optional);
+    if !is_optional && column.valid.contains(&false) {
+        return Err(OTHER_TYPE);
+    }
+    let schema = original.schema_descr().root_schema_ptr();
+    let valid = is_optional.then_some(&column.valid[..]);
+    let payload = encode(schema, original.key_value_metadata().cloned(), &column.values, valid)?;
+
     let descriptor_len = u32::from_le_bytes([bytes[13], bytes[14], bytes[15], bytes[16]]) as usize;
     let (head, event) = bytes.split_at(MAGIC_LEN + descriptor_len);
     let from = log.events.iter().map(|event| event.from).min().unwrap_or_default();
     let to = log.events.iter().map(|event| event.to).max().unwrap_or_default();
     let mut out = head.to_vec();
-    put_event(&mut out, &event[..8], first.kind, from, to, &parquet(&shape, &values)?)?;
+    put_event(&mut out, &event[..8], first.kind, from, to, &payload)?;
     Ok(Some(out))
 }
 
@@ -46,7 +64,8 @@ pub fn only(bytes: &[u8], keep: &dyn Fn(usize) -> bool, inflate: Inflate<'_>) ->
 /// # Errors
 /// The values do not match the physical type, or are too many for one log.
 pub fn log(at: &Descriptor, kind: EventKind, physical: Physical, values: &Values) -> Result<Vec<u8>, Error> {
-    wrap(at, kind, false, &parquet(&Shape::plain(physical, at.data_type, false), values)?)
+    let schema = make_schema(physical, at.data_type, Repetition::REQUIRED)?;
+    wrap(at, kind, false, &encode(schema, None, values, None)?)
 }
 
 /// Creates an insert log of a nullable field. `valid` says for each row whether it has one of `values`.
@@ -57,21 +76,8 @@ pub fn nullable_log(at: &Descriptor, physical: Physical, values: &Values, valid:
     if valid.iter().filter(|is_valid| **is_valid).count() != values.len() {
         return Err(Error::binlog("the numbers of values and of valid rows differ"));
     }
-
-    // The definition levels are one bit-packed run, and all rows are in one page.
-    let mut levels = run_header((valid.len().div_ceil(8) as u64) << 1 | 1);
-    levels.extend(valid.chunks(8).map(|bits| bits.iter().rev().fold(0u8, |byte, bit| byte << 1 | u8::from(*bit))));
-    let mut body = [&(levels.len() as u32).to_le_bytes()[..], &levels].concat();
-    let (required, mut start) = (Shape::plain(physical, at.data_type, false), 0);
-    while start < values.len() {
-        let (encoded, count) = page(&required, values, start)?;
-        body.extend(encoded);
-        start += count;
-    }
-
-    let mut out = MARK.to_vec();
-    put_page(&mut out, &body, valid.len())?;
-    wrap(at, EventKind::Insert, true, &with_footer(out, &Shape::plain(physical, at.data_type, true), valid.len())?)
+    let schema = make_schema(physical, at.data_type, Repetition::OPTIONAL)?;
+    wrap(at, EventKind::Insert, true, &encode(schema, None, values, Some(valid))?)
 }
 
 /// Puts a Parquet file into a log, as its only event.
@@ -95,191 +101,86 @@ fn wrap(at: &Descriptor, kind: EventKind, is_nullable: bool, payload: &[u8]) -> 
     Ok(out)
 }
 
-/// The metadata of a column.
-struct Shape {
-    physical: Physical,
-    optional: bool,
-    name: Vec<u8>,
-    /// Metadata fields that do not depend on the rows: ID, type and encoded value.
-    fields: Vec<(i16, u8, Vec<u8>)>,
-}
-
-impl Shape {
-    fn of(parquet: &Parquet<'_>) -> Result<Shape, Error> {
-        let physical = parquet.physical.ok_or(Error::binlog("the column type is not supported"))?;
-        let (description, _) = thrift::read(parquet.description)?;
-        let name = description.list(2).get(1).and_then(|leaf| leaf.bytes(4)).unwrap_or_default().to_vec();
-        let fields = thrift::fields(parquet.description)?.into_iter();
-        // Fields 3 and 4 describe the rows; 1, 2, 5, 6 and 7 are version, schema, key-value metadata, author and column
-        // order.
-        let fields = fields.filter(|(id, ..)| matches!(id, 1 | 2 | 5 | 6 | 7));
-        Ok(Shape {
-            physical,
-            optional: parquet.optional,
-            name,
-            fields: fields.map(|(id, kind, value)| (id, kind, value.to_vec())).collect(),
-        })
-    }
-
-    fn plain(physical: Physical, data_type: i32, optional: bool) -> Shape {
-        let mut version = Writer::default();
-        version.i32(1, 1);
-        let mut schema = Writer::default();
-        schema.structs(1, 2);
-        schema.enter();
-        schema.text(4, b"schema");
-        schema.i32(5, 1);
-        schema.end();
-        schema.enter();
-        schema.i32(1, physical.number());
-        if let Physical::Fixed(width) = physical {
-            schema.i32(2, width as i64);
-        }
-        schema.i32(3, i64::from(optional));
-        schema.text(4, b"val");
-        if let Some((_, converted)) = CONVERTED_TYPES.iter().find(|(of, _)| *of == data_type) {
-            schema.i32(6, *converted);
-        }
-        schema.end();
-        // Without the byte that contains the field ID.
-        let fields = vec![(1, I32, version.bytes[1..].to_vec()), (2, LIST, schema.bytes[1..].to_vec())];
-        Shape { physical, optional, name: b"val".to_vec(), fields }
-    }
-}
-
-fn parquet(shape: &Shape, values: &Values) -> Result<Vec<u8>, Error> {
-    let mut out = MARK.to_vec();
-    let mut start = 0;
-    while start < values.len() {
-        let (body, count) = page(shape, values, start)?;
-        put_page(&mut out, &body, count)?;
-        start += count;
-    }
-    with_footer(out, shape, values.len())
-}
-
-fn put_page(out: &mut Vec<u8>, body: &[u8], rows: usize) -> Result<(), Error> {
-    let len = i32::try_from(body.len()).map_err(|_| TOO_LONG)?;
-    let mut head = Writer::default();
-    head.i32(1, 0);
-    head.i32(2, i64::from(len));
-    head.i32(3, i64::from(len));
-    head.begin(5);
-    head.i32(1, rows as i64);
-    head.i32(2, 0);
-    head.i32(3, 3);
-    head.i32(4, 3);
-    head.end();
-    head.end();
-    out.extend(head.bytes);
-    out.extend(body);
-    Ok(())
-}
-
-/// Completes a Parquet file that has all its pages.
-fn with_footer(mut out: Vec<u8>, shape: &Shape, rows: usize) -> Result<Vec<u8>, Error> {
-    let (rows, len) = (rows as i64, (out.len() - MARK.len()) as i64);
-    let mut groups = Writer::default();
-    groups.structs(4, 1);
-    groups.enter();
-    groups.structs(1, 1);
-    groups.enter();
-    groups.i64(2, MARK.len() as i64);
-    groups.begin(3);
-    groups.i32(1, shape.physical.number());
-    groups.one_i32(2, 0);
-    groups.one_text(3, &shape.name);
-    groups.i32(4, 0);
-    groups.i64(5, rows);
-    groups.i64(6, len);
-    groups.i64(7, len);
-    groups.i64(9, MARK.len() as i64);
-    groups.end();
-    groups.end();
-    groups.i64(2, len);
-    groups.i64(3, rows);
-    groups.end();
-    let mut count = Writer::default();
-    count.i64(3, rows);
-    let mut fields = shape.fields.clone();
-    fields.push((3, 6, count.bytes[1..].to_vec()));
-    fields.push((4, LIST, groups.bytes[1..].to_vec()));
-    fields.sort_by_key(|(id, ..)| *id);
-    let mut description = Writer::default();
-    for (id, kind, value) in &fields {
-        description.raw(*id, *kind, value);
-    }
-    description.end();
-    let len = u32::try_from(description.bytes.len()).map_err(|_| TOO_LONG)?;
-    out.extend(description.bytes);
-    out.extend(len.to_le_bytes());
-    out.extend(MARK);
-    Ok(out)
-}
-
-/// Encodes one page that begins with value `start`, and returns the number of values in it.
-fn page(shape: &Shape, values: &Values, start: usize) -> Result<(Vec<u8>, usize), Error> {
-    let other = Error::binlog("the type of the values differs from the column type");
-    let mut body = Vec::new();
-    let count = match (shape.physical, values) {
-        (Physical::Bool, Values::Fixed(1, bytes)) => {
-            let bytes = &bytes[start..];
-            let bits = bytes.chunks(8).map(|bits| bits.iter().rev().fold(0u8, |byte, bit| byte << 1 | (bit & 1)));
-            body.extend(bits);
-            bytes.len()
-        }
-        (Physical::Int64, Values::Numbers(numbers)) => {
-            let numbers = &numbers[start..numbers.len().min(start + PAGE_LEN / 8)];
-            numbers.iter().for_each(|number| body.extend(number.to_le_bytes()));
-            numbers.len()
-        }
-        (Physical::Text, Values::Texts(texts)) => {
-            let mut count = 0;
-            for text in &texts[start..] {
-                let len = u32::try_from(text.len()).map_err(|_| Error::binlog("a string is too long"))?;
-                body.extend(len.to_le_bytes());
-                body.extend(text);
-                count += 1;
-                if body.len() >= PAGE_LEN {
-                    break;
-                }
-            }
-            count
-        }
-        (physical, Values::Fixed(width, bytes)) => {
-            let right = match physical {
-                Physical::Int32 | Physical::Float => 4,
-                Physical::Double => 8,
-                Physical::Fixed(width) => width,
-                Physical::Bool | Physical::Int64 | Physical::Text => return Err(other),
-            };
-            if right != *width {
-                return Err(other);
-            }
-            let count = (PAGE_LEN / width).max(1).min(values.len() - start);
-            body.extend(&bytes[start * width..(start + count) * width]);
-            count
-        }
-        _ => return Err(other),
+/// The schema of a Parquet file with the one column that Milvus expects.
+fn make_schema(physical: Physical, data_type: i32, repetition: Repetition) -> Result<TypePtr, Error> {
+    let (kind, width) = match physical {
+        Physical::Bool => (PhysicalType::BOOLEAN, -1),
+        Physical::Int32 => (PhysicalType::INT32, -1),
+        Physical::Int64 => (PhysicalType::INT64, -1),
+        Physical::Float => (PhysicalType::FLOAT, -1),
+        Physical::Double => (PhysicalType::DOUBLE, -1),
+        Physical::Text => (PhysicalType::BYTE_ARRAY, -1),
+        Physical::Fixed(width) => (PhysicalType::FIXED_LEN_BYTE_ARRAY, i32::try_from(width).map_err(|_| TOO_LONG)?),
     };
-    if shape.optional {
-        // A single run, since all values are present.
-        let mut run = run_header((count as u64) << 1);
-        run.push(1);
-        let len = (run.len() as u32).to_le_bytes();
-        body = [&len[..], &run, &body].concat();
-    }
-    Ok((body, count))
+    let converted = CONVERTED_TYPES.iter().find(|(number, _)| *number == data_type);
+    let converted = converted.map_or(ConvertedType::NONE, |(_, converted)| *converted);
+
+    call_library(OTHER_TYPE, || {
+        let column = Type::primitive_type_builder("val", kind).with_length(width).with_repetition(repetition);
+        let column = column.with_converted_type(converted).build()?;
+        Ok(Arc::new(Type::group_type_builder("schema").with_fields(vec![Arc::new(column)]).build()?))
+    })
 }
 
-fn run_header(mut head: u64) -> Vec<u8> {
-    let mut out = Vec::new();
-    while head >= 0x80 {
-        out.push(head as u8 | 0x80);
-        head >>= 7;
+/// Encodes a Parquet file with one column. `valid` is given if that is optional.
+fn encode(
+    schema: TypePtr,
+    metadata: Option<Vec<KeyValue>>,
+    values: &Values,
+    valid: Option<&[bool]>,
+) -> Result<Vec<u8>, Error> {
+    let properties = WriterProperties::builder()
+        .set_dictionary_enabled(false)
+        .set_statistics_enabled(EnabledStatistics::None)
+        .set_offset_index_disabled(true)
+        .set_key_value_metadata(metadata);
+    let levels: Option<Vec<i16>> = valid.map(|valid| valid.iter().copied().map(i16::from).collect());
+
+    call_library(OTHER_TYPE, || {
+        let mut file = SerializedFileWriter::new(Vec::new(), schema, Arc::new(properties.build()))?;
+        let mut row_group = file.next_row_group()?;
+        if let Some(mut column) = row_group.next_column()? {
+            write_values(column.untyped(), values, levels.as_deref())?;
+            column.close()?;
+        }
+        row_group.close()?;
+        file.into_inner()
+    })
+}
+
+fn write_values(writer: &mut ColumnWriter<'_>, values: &Values, levels: Option<&[i16]>) -> ParquetResult<usize> {
+    fn split<T, const WIDTH: usize>(bytes: &[u8], from_bytes: fn([u8; WIDTH]) -> T) -> Vec<T> {
+        bytes.as_chunks().0.iter().copied().map(from_bytes).collect()
     }
-    out.push(head as u8);
-    out
+
+    match (writer, values) {
+        (ColumnWriter::BoolColumnWriter(writer), Values::Fixed(1, bytes)) => {
+            writer.write_batch(&split(bytes, |[byte]| byte & 1 == 1), levels, None)
+        }
+        (ColumnWriter::Int32ColumnWriter(writer), Values::Fixed(4, bytes)) => {
+            writer.write_batch(&split(bytes, i32::from_le_bytes), levels, None)
+        }
+        (ColumnWriter::Int64ColumnWriter(writer), Values::Numbers(numbers)) => {
+            writer.write_batch(numbers, levels, None)
+        }
+        (ColumnWriter::FloatColumnWriter(writer), Values::Fixed(4, bytes)) => {
+            writer.write_batch(&split(bytes, f32::from_le_bytes), levels, None)
+        }
+        (ColumnWriter::DoubleColumnWriter(writer), Values::Fixed(8, bytes)) => {
+            writer.write_batch(&split(bytes, f64::from_le_bytes), levels, None)
+        }
+        (ColumnWriter::ByteArrayColumnWriter(writer), Values::Texts(texts)) => {
+            writer.write_batch(&texts.iter().cloned().map(ByteArray::from).collect::<Vec<_>>(), levels, None)
+        }
+        (ColumnWriter::FixedLenByteArrayColumnWriter(writer), Values::Fixed(width, bytes))
+            if writer.get_descriptor().type_length() as usize == *width =>
+        {
+            let bytes = Bytes::copy_from_slice(bytes);
+            let vectors = bytes.chunks_exact(*width).map(|vector| ByteArray::from(bytes.slice_ref(vector)).into());
+            writer.write_batch(&vectors.collect::<Vec<_>>(), levels, None)
+        }
+        _ => Err(ParquetError::General("the values have another type".into())),
+    }
 }
 
 fn put_header(out: &mut Vec<u8>, time: &[u8], kind: i8, len: usize) -> Result<(), Error> {
@@ -303,22 +204,4 @@ fn put_event(out: &mut Vec<u8>, time: &[u8], kind: EventKind, from: u64, to: u64
     out.extend(to.to_le_bytes());
     out.extend(payload);
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_column_with_room_for_nulls_keeps_it() {
-        let mut shape = Shape::plain(Physical::Text, 0, false);
-        shape.optional = true;
-        let values = Values::Texts(vec![b"a".to_vec(); 300]);
-        // The schema declares the column as required, so `optional` must be set to read the definition levels.
-        let bytes = parquet(&shape, &values).unwrap();
-        let mut read = Parquet::read(&bytes).unwrap();
-        assert!(read.values(&|_, _, _| None).is_err() || read.values(&|_, _, _| None).unwrap() != values);
-        read.optional = true;
-        assert_eq!(read.values(&|_, _, _| None).unwrap(), values);
-    }
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::Error;
-use crate::data::binlog::{Inflate, Log, Values};
+use crate::data::binlog::{Log, Values};
 use crate::data::salvage::{PrimaryKey, Rows, delete};
 
 /// The latest delete of each primary key in a segment's delta logs.
@@ -27,8 +27,8 @@ impl Deletes {
     ///
     /// # Errors
     /// The log is invalid or has an unsupported format. Some deletes may have been added.
-    pub fn add_log(&mut self, bytes: &[u8], inflate: Inflate<'_>) -> Result<(), Error> {
-        let Values::Texts(lines) = Log::read(bytes)?.values(inflate)? else {
+    pub fn add_log(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        let Values::Texts(lines) = Log::read(bytes)?.values()? else {
             return Err(Error::binlog("the file is not a delta log"));
         };
         for line in &lines {

@@ -16,7 +16,7 @@ mod rows;
 pub mod schema;
 mod segment_order;
 
-pub use deletes::delete;
+pub use deletes::{delete, read_deletes};
 pub use key::{KeyChecksum, PrimaryKey};
 pub use key_scan::{KeyPartition, KeyScan, SegmentCounts};
 pub use rows::Rows;

@@ -1,17 +1,18 @@
 //! Reconstructs the schema of a collection whose metadata was lost.
 //!
 //! The logs contain the ID and type of each field, the size of vectors and, if there are statistics, which field is the
-//! primary key. Everything else is guessed. Guesses are marked in a YAML file for the user to correct, which is checked
+//! primary key. Column groups contain the names, but only a part of the types. Everything else is guessed.
+//! Guesses are marked in a YAML file for the user to correct, which is checked
 //! against the logs before it is used.
 
 mod check;
+mod observed;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use serde::{Deserialize, Serialize};
 
-use crate::data::binlog::Physical;
+pub use self::observed::{ObservedField, ObservedSchema, check_values};
 use crate::data::logical::meta::{CollectionSchema, FieldSchema, KeyValue};
 use crate::limits::TEXT_LEN_MAX;
 
@@ -59,53 +60,9 @@ fn type_number(name: &str) -> Option<i32> {
     TYPES.iter().find(|(_, known)| known.eq_ignore_ascii_case(name)).map(|(number, _)| *number)
 }
 
-/// Properties of a field, as found in the logs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ObservedField {
-    /// Milvus's number of the data type.
-    pub data_type: i32,
-    /// Physical type of the values.
-    pub physical: Option<Physical>,
-}
-
-impl ObservedField {
-    /// The dimension, if this is a vector.
-    pub fn dim(&self) -> Option<u64> {
-        let Some(Physical::Fixed(width)) = self.physical else { return None };
-        let width = width as u64;
-        match self.data_type {
-            100 => Some(width * 8),
-            101 => Some(width / 4),
-            102 | 103 => Some(width / 2),
-            105 => Some(width),
-            _ => None,
-        }
-    }
-}
-
-/// Properties of a collection, as found in the logs.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ObservedSchema {
-    /// The collection ID in the bucket.
-    pub collection: i64,
-    /// The fields by ID, without system fields.
-    pub fields: BTreeMap<i64, ObservedField>,
-    /// The field with statistics, which is the primary key.
-    pub key: Option<i64>,
-    /// Whether the primary keys equal the generated row IDs, if this was checked.
-    pub keys_are_row_ids: Option<bool>,
-    /// The partition IDs.
-    pub partitions: BTreeSet<i64>,
-    /// Length of the longest string key in bytes.
-    pub key_len_max: Option<usize>,
-}
-
-impl ObservedSchema {
-    /// The most likely primary key: the field with statistics, else the only field with a suitable type.
-    pub fn likely_key(&self) -> Option<i64> {
-        let could = |field: &ObservedField| matches!(field.data_type, INT64 | VARCHAR);
-        self.key.or_else(|| self.fields.iter().find(|(_, field)| could(field)).map(|(id, _)| *id))
-    }
+/// Whether a column of a column group has the name of a field. Some releases name columns by their ID.
+pub fn is_field_name(name: &str) -> bool {
+    name == DYNAMIC_NAME || check::is_name(name)
 }
 
 /// The schema file that the user edits.
@@ -171,6 +128,9 @@ pub struct Field {
     /// Whether this is the dynamic field.
     #[serde(default, skip_serializing_if = "is_false")]
     pub dynamic: bool,
+    /// Whether rows may have no value.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub nullable: bool,
     /// Dimension of a vector.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dim: Option<u64>,
@@ -195,15 +155,18 @@ impl Schema {
         let key = seen.likely_key();
         let last = seen.fields.keys().next_back().copied();
         let fields = seen.fields.iter().map(|(id, field)| {
-            let dynamic = field.data_type == JSON && Some(*id) == last;
+            let name = seen.names.get(id);
+            let dynamic = name.map_or(field.data_type == JSON && Some(*id) == last, |name| name == DYNAMIC_NAME);
+            let guessed_name = || if dynamic { DYNAMIC_NAME.into() } else { format!("field_{id}") };
             let text = matches!(field.data_type, 20 | VARCHAR);
             Field {
                 id: *id,
-                name: if dynamic { DYNAMIC_NAME.into() } else { format!("field_{id}") },
+                name: name.cloned().unwrap_or_else(guessed_name),
                 kind: type_name(field.data_type),
                 primary_key: Some(*id) == key,
                 auto_id: Some(*id) == key && seen.keys_are_row_ids == Some(true),
                 dynamic,
+                nullable: field.is_nullable,
                 dim: field.dim(),
                 max_length: text.then_some(TEXT_LEN_MAX),
                 max_capacity: (field.data_type == ARRAY).then_some(4096),
@@ -246,6 +209,16 @@ impl Schema {
         self.fields.iter().find(|field| field.primary_key).map(|field| field.id)
     }
 
+    /// Milvus's number of a field's data type. System fields are integers.
+    pub fn data_type(&self, id: i64) -> i32 {
+        self.fields.iter().find(|field| field.id == id).and_then(|field| type_number(&field.kind)).unwrap_or(INT64)
+    }
+
+    /// Whether rows may have no value in a field.
+    pub fn is_nullable(&self, id: i64) -> bool {
+        self.fields.iter().any(|field| field.id == id && field.nullable)
+    }
+
     /// The new name of a partition.
     pub fn partition(&self, id: i64) -> Option<&str> {
         self.partitions.iter().find(|partition| partition.id == id).map(|partition| partition.name.as_str())
@@ -261,6 +234,7 @@ impl Schema {
             is_primary_key: field.primary_key,
             auto_id: field.auto_id,
             is_partition_key: field.partition_key,
+            nullable: field.nullable,
             data_type: type_number(&field.kind).unwrap_or_default(),
             element_type: field.element_type.as_deref().and_then(type_number).unwrap_or_default(),
             type_params: [
@@ -287,6 +261,10 @@ impl Schema {
 fn field_lines(page: &mut String, seen: &ObservedSchema, field: &Field) {
     let _ = writeln!(page, "  - id: {}", field.id);
     let _ = match field.dynamic {
+        is_dynamic if seen.names.contains_key(&field.id) => {
+            let dynamic = if is_dynamic { "\n    dynamic: true" } else { "" };
+            writeln!(page, "    name: \"{}\"       # certain{dynamic}", field.name)
+        }
         true => writeln!(
             page,
             "    name: {}           # GUESS: the last field is JSON; give a name and drop `dynamic` if it was yours\n    dynamic: true",
@@ -294,7 +272,19 @@ fn field_lines(page: &mut String, seen: &ObservedSchema, field: &Field) {
         ),
         false => writeln!(page, "    name: {}       # GUESS", field.name),
     };
-    let _ = writeln!(page, "    type: {}           # certain", field.kind);
+
+    let possible_types = seen.fields.get(&field.id).map(ObservedField::possible_types).unwrap_or_default();
+    let other_types: Vec<String> =
+        possible_types.into_iter().map(type_name).filter(|name| *name != field.kind).collect();
+    let (type_note, dim_note) = match other_types.is_empty() {
+        true => ("certain".to_owned(), "certain"),
+        false => (format!("GUESS: it may also be {}", other_types.join(", ")), "for this type"),
+    };
+    let _ = writeln!(page, "    type: {}           # {type_note}", field.kind);
+    if field.nullable {
+        *page += "    nullable: true        # certain\n";
+    }
+
     if field.primary_key {
         let how = match (seen.key, seen.key_len_max) {
             (Some(_), Some(longest)) => format!("certain: it has statistics; its longest value has {longest} bytes"),
@@ -307,7 +297,7 @@ fn field_lines(page: &mut String, seen: &ObservedSchema, field: &Field) {
         }
     }
     if let Some(dim) = field.dim {
-        let _ = writeln!(page, "    dim: {dim}               # certain");
+        let _ = writeln!(page, "    dim: {dim}               # {dim_note}");
     }
     if let Some(len) = field.max_length {
         let _ = writeln!(page, "    max_length: {len}     # GUESS: the most that there is");
@@ -332,6 +322,7 @@ pub fn of_backup(schema: &CollectionSchema, partitions: Vec<Partition>) -> Schem
         auto_id: field.auto_id,
         partition_key: field.is_partition_key,
         dynamic: field.is_dynamic,
+        nullable: field.nullable,
         dim: number(field, "dim"),
         max_length: number(field, "max_length"),
         max_capacity: number(field, "max_capacity"),

@@ -11,7 +11,6 @@ use crate::limits::FINDINGS_NAMED_MAX;
 use crate::metadata::catalog::{Catalog, CollectionState, Import};
 use crate::metadata::key::Key;
 use crate::metadata::layout::Layout;
-use crate::time::utc;
 
 /// Why a key was dropped or changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -245,4 +244,8 @@ impl fmt::Display for LostWindow {
         }
         f.write_str(" was only in the message queue")
     }
+}
+
+fn utc(unix_ms: u64) -> String {
+    eyrie_basics::UnixMillis::from_unsigned(unix_ms).to_rfc3339_millis()
 }

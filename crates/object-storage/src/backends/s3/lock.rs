@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
+use eyrie_basics::UnixMillis;
 use reqwest::Method;
 
 use super::client::{Call, Client};
@@ -10,12 +11,11 @@ use crate::ErrorKind;
 use crate::backends::xml;
 use crate::key::Key;
 use crate::store_error::StoreError;
-use crate::time::TimeMs;
 use crate::write_settings::{ObjectLock, lock_date};
 
 /// Locks the current version as a new one would be. A lock that lasts longer stays.
 pub(super) async fn extend_lock(client: &Client, key: &Key, lock: ObjectLock) -> Result<(), StoreError> {
-    let until = lock.end(TimeMs::now());
+    let until = lock.end(UnixMillis::now());
     let mut call = Call::new(Method::PUT, key.as_str());
     call.query = vec![("retention", "")];
     call.body = Bytes::from(format!(

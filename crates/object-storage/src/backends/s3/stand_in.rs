@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use eyrie_basics::hex;
 use md5::{Digest, Md5};
 use percent_encoding::percent_decode_str;
 use quick_xml::escape::escape;
@@ -127,10 +128,6 @@ fn error(status: u16, code: &str, message: &str) -> Response {
     (StatusCode::from_u16(status).unwrap(), text).into_response()
 }
 
-fn hex(sum: [u8; 16]) -> String {
-    format!("{:032x}", u128::from_be_bytes(sum))
-}
-
 fn decoded(text: &str) -> String {
     percent_decode_str(text).decode_utf8().unwrap().into_owned()
 }
@@ -238,7 +235,7 @@ impl Store {
                 return refusal;
             }
         }
-        let etag = format!("\"{}\"", hex(Md5::digest(&body).into()));
+        let etag = format!("\"{}\"", hex(&Md5::digest(&body)));
         match query.get("uploadId") {
             Some(id) => {
                 let number = query["partNumber"].parse().unwrap();
@@ -292,7 +289,7 @@ impl Store {
         };
         let mut all = Md5::new();
         parts.values().for_each(|part| all.update(Md5::digest(part)));
-        let etag = format!("\"{}-{}\"", hex(all.finalize().into()), parts.len());
+        let etag = format!("\"{}-{}\"", hex(&all.finalize()), parts.len());
         let body: Vec<u8> = parts.into_values().flatten().collect();
         self.objects.insert(path.to_owned(), (body.into(), etag.clone()));
         if self.ways.lost_completions > 0 {

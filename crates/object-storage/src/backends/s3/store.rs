@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use eyrie_basics::UnixMillis;
 use futures::stream::{BoxStream, try_unfold};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use md5::{Digest, Md5};
@@ -26,7 +27,6 @@ use crate::object_store::{
     UnfinishedUpload, empty,
 };
 use crate::store_error::{StoreError, lacks_conditions};
-use crate::time::TimeMs;
 use crate::write_settings::{ObjectLock, WriteSettings};
 
 /// A bucket at an S3 endpoint.
@@ -65,19 +65,19 @@ impl S3 {
         let mut call = Call::new(Method::PUT, key.as_str());
         call.headers = vec![("content-md5", content_md5(&bytes).await?)];
         call.headers.extend(more);
-        call.headers.extend(self.settings.headers(Some(bytes.len() as u64), TimeMs::now()));
+        call.headers.extend(self.settings.headers(Some(bytes.len() as u64), UnixMillis::now()));
         call.body = bytes;
         self.client.text(&call).await.map(drop)
     }
 
     async fn begin_upload(&self, key: &Key) -> Result<Upload, StoreError> {
-        Upload::begin(&self.client, key, self.settings.headers(None, TimeMs::now()), self.attempts).await
+        Upload::begin(&self.client, key, self.settings.headers(None, UnixMillis::now()), self.attempts).await
     }
 
     async fn copy_whole(&self, from: &CopySource<'_>, source: String, key: &Key) -> Result<(), StoreError> {
         let mut call = Call::new(Method::PUT, key.as_str());
         call.headers = copy_headers(source, from.stat);
-        call.headers.extend(self.settings.headers(Some(from.stat.len), TimeMs::now()));
+        call.headers.extend(self.settings.headers(Some(from.stat.len), UnixMillis::now()));
         Ok(self.client.text(&call).await.map(drop)?)
     }
 

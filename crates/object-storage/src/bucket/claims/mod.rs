@@ -20,6 +20,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use eyrie_archive::Sha256;
+use eyrie_basics::UnixMillis;
 use futures::TryStreamExt;
 use tokio::time::Instant;
 
@@ -30,7 +31,6 @@ use crate::key::Key;
 use crate::limits::{CLAIM_DEAD_AFTER, CLAIM_POLL, CLAIM_TIMEOUT, CLAIM_WORK_MAX, LISTING_LAG_MAX};
 use crate::object_store::Listed;
 use crate::store_error::{Action, StoreError};
-use crate::time::TimeMs;
 use crate::{ErrorKind, Result};
 
 /// Folder for claims, next to the claimed objects.
@@ -134,7 +134,7 @@ impl<'a> Claims<'a> {
 
     /// Writes a claim. The names sort by time, as far as the writers' clocks agree, but any order is correct.
     async fn claim(&mut self) -> Result<()> {
-        let name = format!("{:015}-{}", TimeMs::now().0, ids::random_hex(8));
+        let name = format!("{:015}-{}", UnixMillis::now().unsigned(), ids::random_hex(8));
         let (since, text) = (Instant::now(), Bytes::from(ids::writer_id().to_string()));
         let key = self.key(&name);
         let put = || self.bucket.shared.body.put(&key, text.clone());

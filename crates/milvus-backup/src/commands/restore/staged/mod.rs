@@ -23,6 +23,7 @@ use std::path::Path;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::milvus as pb;
+use eyrie_basics::hex;
 use eyrie_milvus::logical::meta::BackupInfo;
 use eyrie_milvus::logical::{BackupName, CollectionName};
 use eyrie_milvus::restore_names::{HASH_LEN, RESTORING, target_of_temporary};
@@ -38,7 +39,6 @@ use crate::client::schema;
 use crate::commands::archived::ArchivedCollection;
 use crate::config::{MilvusSettings, Settings};
 use crate::limits::NAME_STEM_LEN_MAX;
-use crate::repository::checksums::hex;
 use crate::repository::store::Backup;
 use crate::{Clients, Error, ErrorKind, Result};
 

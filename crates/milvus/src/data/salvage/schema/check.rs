@@ -48,13 +48,16 @@ impl Schema {
             match (type_number(&field.kind), seen.fields.get(id)) {
                 (None, _) => wrong.push(format!("field {name}: `{}` is not a Milvus type", field.kind)),
                 (_, None) => wrong.push(format!("field {name}: the bucket has no logs of a field {id}")),
-                (Some(number), Some(logs)) if number != logs.data_type => {
-                    let (said, found) = (&field.kind, type_name(logs.data_type));
+                (Some(number), Some(logs)) if !logs.possible_types().contains(&number) => {
+                    let said = &field.kind;
+                    let found = logs.possible_types().into_iter().map(type_name).collect::<Vec<_>>().join(" or ");
                     wrong.push(format!(
                         "field {name} is {said} in the schema, but {found} in the binlogs of field {id}"
                     ));
                 }
-                (Some(number), Some(logs)) => field.problems(number, logs, wrong),
+                (Some(number), Some(logs)) => {
+                    field.problems(number, &ObservedField { data_type: number, ..*logs }, wrong)
+                }
             }
         }
         for (id, logs) in &seen.fields {
@@ -176,7 +179,7 @@ impl Field {
     }
 }
 
-fn is_name(name: &str) -> bool {
+pub(super) fn is_name(name: &str) -> bool {
     let mut letters = name.chars();
     letters.next().is_some_and(|first| first.is_ascii_alphabetic() || first == '_')
         && letters.all(|letter| letter.is_ascii_alphanumeric() || letter == '_')

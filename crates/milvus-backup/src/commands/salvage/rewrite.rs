@@ -1,0 +1,144 @@
+//! Writes selected rows of a segment as binlogs with one field each, which every Milvus imports. The nth binlog of every
+//! field has the same rows.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use eyrie_milvus::binlog::{self, Column, Descriptor, EventKind, Physical, Values};
+use eyrie_milvus::salvage::Rows;
+use eyrie_milvus::salvage::schema::{Schema, TIME_FIELD, check_values, type_name};
+use eyrie_object_storage::bucket::Bucket;
+
+use super::FoundSegment;
+use super::column_group::GroupFile;
+use super::source::insert_key;
+use super::unread::{Read, Unread, read_log};
+use crate::{Error, ErrorKind, Result};
+
+/// The rewriting of one segment.
+pub(super) struct Rewrite<'r> {
+    pub(super) source: &'r Bucket,
+    pub(super) segment: &'r FoundSegment,
+    /// The selected rows; `None` for all.
+    pub(super) rows: Option<&'r Rows>,
+    pub(super) schema: &'r Schema,
+    /// Milvus's storage, and the folder in it for the new binlogs.
+    pub(super) target: &'r Bucket,
+    pub(super) folder: &'r str,
+}
+
+impl Rewrite<'_> {
+    /// Writes the binlogs, and returns their keys.
+    pub(super) async fn run(&self) -> Result<Vec<String>> {
+        let written = if self.segment.logs.is_grouped() { self.split_groups().await } else { self.filter_logs().await };
+        written.map_err(|unread| match unread {
+            Unread::Store(error) => error,
+            Unread::Damage(why) => Error::new(ErrorKind::Damaged, why)
+                .advise("restore this object from another copy of the bucket, or exclude this segment with --segments"),
+        })
+    }
+
+    async fn filter_logs(&self) -> Read<Vec<String>> {
+        let mut written = Vec::new();
+        for (field, logs) in &self.segment.logs.inserts {
+            let mut first_row = 0;
+            for (log, count) in logs.keys().zip(&self.segment.logs.batches) {
+                let key = insert_key(&self.segment.path, *field, *log);
+                let bytes = read_log(self.source, &key).await?;
+                let filtered = binlog::only(&bytes, &|row| self.is_selected(first_row + row as u64));
+                if let Some(filtered) = filtered.map_err(|bad| Unread::damage(&key, bad))? {
+                    written.push(self.put(*field, *log, filtered).await?);
+                }
+                first_row += count;
+            }
+        }
+        Ok(written)
+    }
+
+    async fn split_groups(&self) -> Read<Vec<String>> {
+        let logs = &self.segment.logs;
+        let mut written = Vec::new();
+        let mut first_row = 0;
+        for (batch, count) in logs.batches.iter().copied().enumerate() {
+            let mut files = BTreeMap::new();
+            for (group, files_of_group) in &logs.inserts {
+                if let Some((log, len)) = files_of_group.iter().nth(batch) {
+                    let key = insert_key(&self.segment.path, *group, *log);
+                    files.insert(*group, GroupFile::open(self.source, &key, *len).await?);
+                }
+            }
+            let fields: BTreeMap<i64, &GroupFile<'_>> =
+                logs.groups.iter().filter_map(|(field, group)| Some((*field, files.get(group)?))).collect();
+
+            let mut part_rows = count.max(1);
+            for (field, file) in &fields {
+                part_rows = part_rows.min(file.rows_per_part(*field)?);
+            }
+            for start in (0..count).step_by(part_rows as usize) {
+                written.extend(self.write_part(&fields, first_row, start..count.min(start + part_rows)).await?);
+            }
+            first_row += count;
+        }
+        Ok(written)
+    }
+
+    /// Writes one binlog for each field from `rows` of its file, which begins at `first_row` of the segment.
+    async fn write_part(
+        &self,
+        fields: &BTreeMap<i64, &GroupFile<'_>>,
+        first_row: u64,
+        rows: Range<u64>,
+    ) -> Read<Vec<String>> {
+        let offset = first_row + rows.start;
+        let keep = |row: usize| self.is_selected(offset + row as u64);
+        let times = fields[&TIME_FIELD].read(TIME_FIELD, rows.clone()).await?.only(&keep);
+        let Values::Numbers(times) = times.values else { return Ok(Vec::new()) };
+        let (Some(from), Some(to)) = (times.iter().min(), times.iter().max()) else { return Ok(Vec::new()) };
+
+        let mut written = Vec::new();
+        let path = self.segment.path;
+        for (field, file) in fields {
+            let descriptor = Descriptor {
+                collection: path.collection.0,
+                partition: path.partition.0,
+                segment: path.segment.0,
+                field: *field,
+                from: from.cast_unsigned(),
+                to: to.cast_unsigned(),
+                data_type: self.schema.data_type(*field),
+            };
+            let column = file.read(*field, rows.clone()).await?.only(&keep);
+            let log = self.encode(&descriptor, file.find(*field)?.1, column).map_err(Unread::Store)?;
+            written.push(self.put(*field, offset.cast_signed() + 1, log).await?);
+        }
+        Ok(written)
+    }
+
+    fn encode(&self, at: &Descriptor, physical: Physical, column: Column) -> Result<Vec<u8>> {
+        let refuse = |what: String, next| Err(Error::new(ErrorKind::Request, what).advise(next));
+        let field = format!("field {} of segment {}", at.field, at.segment);
+        if !check_values(at.data_type, &column.values) {
+            let what = format!("{field} has values that are not of the type {}", type_name(at.data_type));
+            return refuse(what, "correct its type in the schema: it is JSON, Array or SparseFloatVector");
+        }
+
+        if self.schema.is_nullable(at.field) {
+            return Ok(binlog::nullable_log(at, physical, &column.values, &column.valid)?);
+        }
+        match column.without_nulls() {
+            Ok(values) => Ok(binlog::log(at, EventKind::Insert, physical, &values)?),
+            Err(_) => refuse(format!("{field} has nulls"), "set `nullable: true` for it in the schema"),
+        }
+    }
+
+    fn is_selected(&self, row: u64) -> bool {
+        self.rows.is_none_or(|rows| rows.has(row))
+    }
+
+    async fn put(&self, field: i64, log: i64, bytes: Vec<u8>) -> Read<String> {
+        let key = format!("{}/{}", self.folder, insert_key(&self.segment.path, field, log));
+        self.target.put(&key, Bytes::from(bytes)).await.map_err(|error| Unread::Store(error.into()))?;
+        Ok(key)
+    }
+}

@@ -1,0 +1,125 @@
+//! What the logs say about a collection and its fields.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::de::IgnoredAny;
+
+use super::{ARRAY, DYNAMIC_NAME, INT64, JSON, SPARSE, VARCHAR};
+use crate::data::binlog::{Annotation, ColumnType, Physical, Values};
+
+const BINARY_VECTOR: i32 = 100;
+const FLOAT_VECTOR: i32 = 101;
+/// The data types of dense vectors, with the bits of one dimension.
+const ELEMENT_BITS: [(i32, u64); 5] = [(FLOAT_VECTOR, 32), (102, 16), (103, 16), (105, 8), (BINARY_VECTOR, 1)];
+/// The bytes of one element of a sparse vector: its index and its value.
+const SPARSE_ELEMENT_LEN: usize = 8;
+
+/// Properties of a field, as found in the logs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ObservedField {
+    /// Milvus's number of the data type.
+    pub data_type: i32,
+    /// Physical type of the values.
+    pub physical: Option<Physical>,
+    /// Whether other data types are stored in the same way, so that `data_type` is only the most likely one.
+    pub is_type_guessed: bool,
+    /// Whether a column group allows nulls in it.
+    pub is_nullable: bool,
+}
+
+impl ObservedField {
+    /// A field whose logs name its data type.
+    pub fn certain(data_type: i32, physical: Option<Physical>) -> ObservedField {
+        ObservedField { data_type, physical, is_type_guessed: false, is_nullable: false }
+    }
+
+    /// A field in a column group, which has only Parquet's type. `None` if that is not supported.
+    pub fn of_column(column: &ColumnType) -> Option<ObservedField> {
+        let (data_type, is_type_guessed) = match (column.physical?, column.annotation) {
+            (Physical::Bool, _) => (1, false),
+            (Physical::Int32, Annotation::Int8) => (2, false),
+            (Physical::Int32, Annotation::Int16) => (3, false),
+            (Physical::Int32, _) => (4, false),
+            (Physical::Int64, _) => (INT64, false),
+            (Physical::Float, _) => (10, false),
+            (Physical::Double, _) => (11, false),
+            (Physical::Text, Annotation::Text) => (VARCHAR, false),
+            (Physical::Text, _) => (JSON, column.name != DYNAMIC_NAME),
+            (Physical::Fixed(width), _) => (if width % 4 == 0 { FLOAT_VECTOR } else { BINARY_VECTOR }, true),
+        };
+        Some(ObservedField { data_type, physical: column.physical, is_type_guessed, is_nullable: column.is_optional })
+    }
+
+    /// The data types that the field may have.
+    pub fn possible_types(&self) -> Vec<i32> {
+        match self.physical {
+            Some(Physical::Text) if self.is_type_guessed => vec![JSON, ARRAY, SPARSE],
+            Some(Physical::Fixed(width)) if self.is_type_guessed => {
+                let fitting = ELEMENT_BITS.iter().filter(|(_, bits)| (width as u64 * 8).is_multiple_of(*bits));
+                fitting.map(|(data_type, _)| *data_type).collect()
+            }
+            _ => vec![self.data_type],
+        }
+    }
+
+    /// What both observations say about one field; `None` if they contradict each other.
+    pub fn merge(self, other: ObservedField) -> Option<ObservedField> {
+        let (better, worse) = if self.is_type_guessed { (other, self) } else { (self, other) };
+        let agree = self.physical == other.physical && worse.possible_types().contains(&better.data_type);
+        agree.then_some(ObservedField { is_nullable: self.is_nullable || other.is_nullable, ..better })
+    }
+
+    /// The dimension, if this is a vector.
+    pub fn dim(&self) -> Option<u64> {
+        let Some(Physical::Fixed(width)) = self.physical else { return None };
+        let (_, bits) = ELEMENT_BITS.iter().find(|(data_type, _)| *data_type == self.data_type)?;
+        Some(width as u64 * 8 / bits)
+    }
+}
+
+/// Properties of a collection, as found in the logs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ObservedSchema {
+    /// The collection ID in the bucket.
+    pub collection: i64,
+    /// The fields by ID, without system fields.
+    pub fields: BTreeMap<i64, ObservedField>,
+    /// The names of the fields that are in column groups.
+    pub names: BTreeMap<i64, String>,
+    /// The field with statistics, which is the primary key.
+    pub key: Option<i64>,
+    /// Whether the primary keys equal the generated row IDs, if this was checked.
+    pub keys_are_row_ids: Option<bool>,
+    /// The partition IDs.
+    pub partitions: BTreeSet<i64>,
+    /// Length of the longest string key in bytes.
+    pub key_len_max: Option<usize>,
+}
+
+impl ObservedSchema {
+    /// The most likely primary key: the field with statistics, else the only field with a suitable type.
+    pub fn likely_key(&self) -> Option<i64> {
+        let could = |field: &ObservedField| matches!(field.data_type, INT64 | VARCHAR);
+        self.key.or_else(|| self.fields.iter().find(|(_, field)| could(field)).map(|(id, _)| *id))
+    }
+}
+
+/// Whether byte strings can be values of this data type. Milvus would import those of another type without an error.
+pub fn check_values(data_type: i32, values: &Values) -> bool {
+    let Values::Texts(values) = values else { return true };
+    let is_json = |value: &[u8]| serde_json::from_slice::<IgnoredAny>(value).is_ok();
+    let fits = |value: &Vec<u8>| match data_type {
+        JSON => is_json(value),
+        ARRAY => is_array(value),
+        SPARSE => value.len().is_multiple_of(SPARSE_ELEMENT_LEN) && !is_json(value),
+        _ => true,
+    };
+    values.iter().filter(|value| !value.is_empty()).all(fits)
+}
+
+/// Whether the bytes are a protobuf message that consists of one embedded message, as Milvus's `ScalarField` does.
+fn is_array(value: &[u8]) -> bool {
+    const EMBEDDED: u8 = 2;
+    let Some((tag, mut rest)) = value.split_first() else { return false };
+    tag & 7 == EMBEDDED && prost::encoding::decode_varint(&mut rest).is_ok_and(|len| len == rest.len() as u64)
+}
