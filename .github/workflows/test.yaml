@@ -27,9 +27,13 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 20
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - name: Install the tools that the script expects
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup toolchain install stable --component clippy,rustfmt
           cargo install --locked cargo-nextest
       - run: ./scripts/test
+      - run: cargo xtask verify --no-tests --advisories

@@ -29,6 +29,9 @@ const MINIO_PACKAGE: &str = "minio-server=2025.01.20.14.49.07";
 const HELM_PACKAGE: &str = "kubernetes-helm=4.2.0";
 const API_SERVER_PACKAGE: &str = "kubernetes-server=1.34.3";
 
+/// The conda-forge package of the checker of licenses and sources. `xtask verify` looks for its folder.
+const CARGO_DENY_PACKAGE: &str = "cargo-deny=0.19.0";
+
 /// Microsoft's own emulator of Azure's blobs, a package of the npm registry. It checks signatures.
 const AZURITE_PACKAGE: &str = "azurite@3.35.0";
 /// Starts it in the working folder: the port, then `account:key`.
@@ -73,7 +76,7 @@ const BROWSER_PACKAGES: [&str; 6] = [
 /// Fetches all peers; what `scripts/test` runs before the tests, so that no test waits for a download.
 pub fn fetch_all() -> Result<()> {
     type Peer = (&'static str, fn() -> Result<PathBuf>);
-    let peers: [Peer; 13] = [
+    let peers: [Peer; 14] = [
         ("etcd 3.5.1", etcd),
         ("Milvus 2.3.5", milvus),
         ("Python client", python_client),
@@ -86,6 +89,7 @@ pub fn fetch_all() -> Result<()> {
         ("schemas of Kubernetes", kubernetes),
         ("Helm", helm),
         ("API server of Kubernetes", api_server),
+        ("cargo-deny", || conda_program("cargo-deny", CARGO_DENY_PACKAGE, "EYRIE_CARGO_DENY")),
         ("the earlier release of Eyrie", earlier_eyrie),
     ];
     for (name, fetch) in peers {

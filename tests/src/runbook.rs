@@ -1,4 +1,4 @@
-//! Follows the pages of `docs/runbooks` from their text, on a machine with a store and a continuous backup.
+//! Follows pages of the manual from their text, on a machine with a store and a continuous backup.
 //!
 //! A shell runs each block of commands as it is written. Only `/var/lib` is replaced, by a temporary folder. The machine
 //! is a network namespace, so the store has etcd's usual ports.
@@ -16,9 +16,9 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
 
 use crate::binaries::{Program, source_dir};
-use crate::peers;
 use crate::place::{Place, wait_until};
-use crate::store::bounded;
+use crate::store::{Setup, bounded};
+use crate::{peers, recorded_milvus};
 
 /// The store's address within the machine.
 pub const ENDPOINT: &str = "127.0.0.1:2379";
@@ -37,7 +37,12 @@ pub struct Runbook {
 impl Runbook {
     /// Reads a page, such as `etcd-lost.md`.
     pub fn read(name: &str) -> Result<Runbook> {
-        Ok(Runbook { text: std::fs::read_to_string(source_dir().join("../docs/runbooks").join(name))? })
+        Self::read_page(&format!("runbooks/{name}"))
+    }
+
+    /// Reads any page of the manual, such as `upgrade.md`.
+    pub fn read_page(name: &str) -> Result<Runbook> {
+        Ok(Runbook { text: std::fs::read_to_string(source_dir().join("../docs").join(name))? })
     }
 
     /// The first block of commands after these words.
@@ -140,9 +145,7 @@ impl Machine {
 
     /// Stops the backup and the store, and moves the data directory aside if it exists.
     pub fn stop_and_move_aside(&mut self, page: &Runbook) -> Result<()> {
-        for process in [self.backup.take(), self.store.take()].into_iter().flatten() {
-            process.stop()?;
-        }
+        self.stop()?;
         if self.path("eyrie-store/data").exists() {
             self.run(&page.block("move it aside")?)?;
         }
@@ -272,6 +275,28 @@ impl Machine {
         let file = File::create(&log)?;
         let child = self.shell(&command).process_group(0).stdout(file.try_clone()?).stderr(file).spawn()?;
         Ok(Process { child, log })
+    }
+
+    /// Makes another build the machine's `eyrie`. Running processes keep theirs.
+    pub fn replace_eyrie(&self, program: impl AsRef<std::path::Path>) -> Result<()> {
+        std::fs::remove_file(self.path("bin/eyrie"))?;
+        Ok(symlink(program, self.path("bin/eyrie"))?)
+    }
+
+    /// Stops the backup and the store, as a service manager does.
+    pub fn stop(&mut self) -> Result<()> {
+        [self.backup.take(), self.store.take()].into_iter().flatten().try_for_each(Process::stop)
+    }
+
+    /// Writes the recorded Milvus to a store of this program and to `objects`, then starts that store.
+    pub fn start_store_with_milvus(&mut self, program: &Program) -> Result<()> {
+        let setup = Setup::new(program, &self.path("eyrie-store"))?;
+        let mut store = Setup { place: self.place.clone(), ..setup }.start()?;
+        recorded_milvus::write(&store, &self.path("objects"))?;
+        store.stop()?;
+
+        let serve = if program.is_upstream() { "etcd" } else { "eyrie serve" };
+        self.start_store(&format!("{serve} --data-dir {DATA_DIR}"))
     }
 
     /// Installs a shell script as a program of this machine.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::Program;
+use eyrie_tests::caller::retry;
 use eyrie_tests::cluster::Cluster;
 use eyrie_tests::load::{self, Ledger, Rng, Wire};
 use eyrie_tests::place::wait_until;
@@ -287,8 +288,8 @@ fn remove() -> Result<()> {
     let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &QUICK)?;
     let gone = (cluster.leader()? + 1) % 3;
     let id = format!("{:x}", cluster.id(gone)?);
-    std::thread::sleep(Duration::from_secs(5));
-    cluster.etcdctl_ok((gone + 1) % 3, &["member", "remove", &id])?;
+    // It is refused until the members have been connected for some seconds.
+    retry(Duration::from_secs(30), || cluster.etcdctl_ok((gone + 1) % 3, &["member", "remove", &id]))?;
     cluster.members[gone].wait_end(Duration::from_secs(20))?;
     let said = "the member has been permanently removed from the cluster";
     ensure!(cluster.members[gone].log_tail(20).contains(said), "{}", cluster.members[gone].log_tail(20));

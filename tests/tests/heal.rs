@@ -219,10 +219,7 @@ fn a_check_that_was_not_possible_is_never_fine() -> Result<()> {
 fn a_healed_file_belongs_to_the_owner_of_milvus_s_folder() -> Result<()> {
     let milvus = archived_birds()?;
     std::fs::remove_dir_all(milvus.path("bucket/insert_log/1/2/3"))?;
-    // only root can do that, and only root has the problem
-    if chown(milvus.path("bucket"), Some(4711), None).is_err() {
-        return Ok(());
-    }
+    chown(milvus.path("bucket"), Some(4711), None).context("this test needs root, to give a folder to another user")?;
     let readable_by_all = std::fs::metadata(milvus.path("bucket/insert_log/1/2"))?.mode() & 0o004;
     milvus.backup_ok("heal")?;
     for path in [log_name(3, 1000), "insert_log/1/2/3".into()] {

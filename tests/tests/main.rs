@@ -43,6 +43,7 @@ mod logical;
 mod long_reads;
 mod lost_catalog;
 mod maintenance;
+mod manual;
 mod membership_faults;
 mod metrics;
 mod milvus;

@@ -188,7 +188,8 @@ fn write() -> Result<()> {
     ensure!(code == 0, "{code}\n{said}{told}");
     milvus.kill9()?;
     // its sessions end with their leases
-    std::thread::sleep(Duration::from_secs(10));
+    let has_no_lease = || store.etcdctl_ok(&["lease", "list"]).is_ok_and(|list| list.starts_with("found 0 leases"));
+    ensure!(eyrie_tests::place::wait_until(PATIENCE, has_no_lease), "Milvus's leases do not expire");
     let revision = store.revision()?;
     tail.wait("recoverable", |news| news["revision"].as_i64() >= Some(revision))?;
     tail.stop()?;

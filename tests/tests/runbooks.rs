@@ -6,9 +6,7 @@ use std::collections::BTreeMap;
 use anyhow::{Result, ensure};
 use eyrie_tests::binaries::Program;
 use eyrie_tests::files::files;
-use eyrie_tests::recorded_milvus;
 use eyrie_tests::runbook::{DATA_DIR, Machine, Queue, Runbook};
-use eyrie_tests::store::Setup;
 
 /// The keys that a restore keeps unchanged with any queue.
 const SCHEMAS: &str = "by-dev/meta/root-coord/fields/";
@@ -143,13 +141,7 @@ fn objects_lost_leads_to_all_lost_if_the_archive_lacks_an_object() -> Result<()>
 /// A machine with a recorded Milvus in a store of this program, and a running backup that has all of it.
 fn machine_with_backup(program: &Program) -> Result<Machine> {
     let mut machine = Machine::new("/var/lib/objects", "/var/lib/archive")?;
-    let setup = Setup::new(program, &machine.path("eyrie-store"))?;
-    let mut store = Setup { place: machine.place.clone(), ..setup }.start()?;
-    recorded_milvus::write(&store, &machine.path("objects"))?;
-    store.stop()?;
-
-    let serve = if program.is_upstream() { "etcd" } else { "eyrie serve" };
-    machine.start_store(&format!("{serve} --data-dir {DATA_DIR}"))?;
+    machine.start_store_with_milvus(program)?;
     machine.start_backup()?;
     Ok(machine)
 }

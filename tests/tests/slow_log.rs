@@ -111,17 +111,14 @@ fn slow(by: Duration, leads_on: bool) -> Result<()> {
 
 /// The write blocks one of the threads that serve clients. New connections must not go to that thread.
 fn hanging() -> Result<()> {
-    if std::thread::available_parallelism()?.get() < 2 {
-        println!("a member has one thread for clients here");
-        return Ok(());
-    }
+    ensure!(std::thread::available_parallelism()?.get() >= 2, "this test needs two cores, for two client threads");
     let dir = tempfile::tempdir()?;
     let store = Setup::new(&Program::under_test()?, dir.path())?.start()?;
     store.etcdctl_ok(&["put", "before", "value"])?;
     let slowed = Slowed::new(store.pid(), Duration::from_secs(8))?;
     std::thread::scope(|threads| -> Result<()> {
         let writing = threads.spawn(|| store.etcdctl_ok(&["put", "during", "value", "--command-timeout=30s"]));
-        std::thread::sleep(Duration::from_secs(1));
+        ensure!(wait_until(Duration::from_secs(20), || is_syncing(store.pid())), "the write does not reach the disk");
         for number in 0..6 {
             let read = store.etcdctl_ok(&["get", "before", "--print-value-only", "--command-timeout=2s"])?;
             ensure!(read.trim() == "value", "read {number}: {read}");
@@ -133,4 +130,12 @@ fn hanging() -> Result<()> {
     })?;
     ensure!(store.etcdctl_ok(&["get", "during", "--print-value-only"])?.trim() == "value");
     Ok(())
+}
+
+/// Whether a thread of the process is inside `fdatasync`.
+fn is_syncing(pid: u32) -> bool {
+    let number = if cfg!(target_arch = "x86_64") { "75 " } else { "83 " };
+    let mut threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    threads
+        .any(|thread| std::fs::read_to_string(thread.path().join("syscall")).is_ok_and(|call| call.starts_with(number)))
 }

@@ -14,7 +14,7 @@ mod verify;
 use std::process::ExitCode;
 
 const USAGE: &str = "\
-cargo xtask verify [--no-tests]   all checks: format, clippy, dependency rules, lengths, docs, tests; changes nothing
+cargo xtask verify [--no-tests]   all checks: format, clippy, dependency rules, licenses, lengths, docs, tests; changes nothing
 cargo xtask dependencies          only the dependency rules, between crates and within the server
 cargo xtask peers                 fetch the foreign programs that tests and benchmark stand beside
 cargo xtask bench [--help]        Eyrie beside upstream etcd, ratios printed

@@ -6,16 +6,18 @@ use anyhow::{Result, bail, ensure};
 
 use crate::{dependencies, layers, lengths, shell};
 
-/// `cargo xtask verify [--no-tests]`.
+/// `cargo xtask verify [--no-tests] [--advisories]`.
 ///
 /// # Errors
 /// If a check fails. The remaining ones are not run.
 pub(crate) fn main(args: &[String]) -> Result<()> {
     let mut tests = true;
+    let mut with_advisories = false;
     for arg in args {
         match arg.as_str() {
             "--no-tests" => tests = false,
-            other => bail!("verify: unknown argument {other}; it knows only --no-tests"),
+            "--advisories" => with_advisories = true,
+            other => bail!("verify: unknown argument {other}; it knows only --no-tests and --advisories"),
         }
     }
     shell::run("cargo", &["fmt", "--all", "--check"], &[])?;
@@ -23,6 +25,7 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     layers::check()?;
     lengths::check()?;
     check_test_modules()?;
+    check_licenses_and_sources(with_advisories)?;
     shell::run(
         "cargo",
         &["clippy", "--workspace", "--all-targets", "--all-features", "--locked", "--", "-D", "warnings"],
@@ -34,6 +37,22 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     }
     println!("verify: all checks passed{}", if tests { "" } else { " (tests not run)" });
     Ok(())
+}
+
+/// Runs `cargo deny` with `deny.toml`. The database of advisories is downloaded each time, so it is optional.
+fn check_licenses_and_sources(with_advisories: bool) -> Result<()> {
+    let fetched = shell::target_dir().join("peers/cargo-deny-0.19.0/cargo-deny");
+    let program = match std::env::var("EYRIE_CARGO_DENY") {
+        Ok(program) => program,
+        Err(_) if fetched.exists() => fetched.display().to_string(),
+        Err(_) => {
+            bail!("cargo-deny is missing: `cargo xtask peers` fetches it; or set EYRIE_CARGO_DENY to the program")
+        }
+    };
+
+    let mut args = vec!["--locked", "check", "licenses", "bans", "sources"];
+    args.extend(with_advisories.then_some("advisories"));
+    shell::run(&program, &args, &[])
 }
 
 /// A file of tests that `tests/main.rs` does not name would never run.

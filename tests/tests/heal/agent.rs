@@ -3,7 +3,7 @@
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use eyrie_tests::backup::value;
 use eyrie_tests::place::{Place, wait_until};
 use eyrie_tests::ports;
@@ -60,7 +60,7 @@ fn the_alarm_outlasts_a_store_that_has_lost_its_keys() -> Result<()> {
     // the second check from now on has begun after the deletion
     milvus.store.etcdctl_ok(&["del", "--prefix", "by-dev/"])?;
     let checks = || value(&agent.metrics(), CHECKS);
-    let before = checks().unwrap_or_default();
+    let before = checks().with_context(|| format!("the agent has no {CHECKS}"))?;
     agent.wait("the bucket is not checked", || checks().is_some_and(|now| now >= before + 2.0))?;
     ensure!(value(&agent.metrics(), ALARM) == Some(1.0), "a store without Milvus has ended the alarm");
 
