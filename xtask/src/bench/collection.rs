@@ -115,7 +115,8 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         options.rows, options.other_rows, options.rounds
     );
     println!("  Milvus's create, import and load  {import:7.2} s");
-    println!("  restore --collection              {restore:7.2} s   {:.2} times (target 1.30)", restore / import);
+    let verdict = super::judge(restore / import <= 1.3, "at most 1.3");
+    println!("  restore --collection              {restore:7.2} s   {:.2} times {verdict}", restore / import);
     Ok(())
 }
 

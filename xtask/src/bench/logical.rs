@@ -90,16 +90,17 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         options.parallel,
         options.rounds
     );
-    println!("  plain copy and sync      {plain:7.2} s");
-    println!(
-        "  create --strategy skip_flush {skipped:3.2} s   {:.2} times the plain copy (target 1.30)",
-        skipped / plain
-    );
-    println!("  create                   {whole:7.2} s   {:.2} times", whole / plain);
-    println!(
-        "  create --incremental     {more:7.2} s   {:.1} % of create, after 1 % new rows (target 10 %)",
-        more / whole * 100.0
-    );
+    println!("  plain copy and sync          {plain:7.2} s");
+    for (name, seconds) in [("create --strategy skip_flush", skipped), ("create", whole)] {
+        let ratio = seconds / plain;
+        println!(
+            "  {name:28} {seconds:7.2} s   {ratio:.2} times the copy {}",
+            super::judge(ratio <= 1.3, "at most 1.3")
+        );
+    }
+    let share = more / whole * 100.0;
+    let verdict = super::judge(share <= 10.0, "at most 10 %");
+    println!("  create --incremental         {more:7.2} s   {share:.1} % of create, after 1 % new rows {verdict}");
     Ok(())
 }
 

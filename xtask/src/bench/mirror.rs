@@ -94,10 +94,13 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     row("first run", &first);
     row("1 % new", &second);
     let share = median(&second[1]) / median(&first[1]) * 100.0;
+    let moved = median(&moved);
+    println!("first run {}", super::judge(median(&first[1]) <= median(&first[0]), "no slower than rclone"));
     println!(
-        "a run with 1 % new objects takes {share:.1} % of the first and moves {:.2} % of the bytes",
-        median(&moved)
+        "a run with 1 % new objects takes {share:.1} % of the first {}",
+        super::judge(share <= 5.0, "at most 5 %")
     );
+    println!("it moves {moved:.2} % of the bytes {}", super::judge(moved <= 1.2, "at most 1.2 %"));
     Ok(())
 }
 

@@ -13,6 +13,7 @@ mod logical;
 mod milvus;
 mod mirror;
 mod open;
+mod page;
 mod ports;
 mod report;
 mod rounds;
@@ -50,8 +51,9 @@ cargo xtask bench [options]
   --beside BINARY compare with another build of Eyrie instead of upstream; more than 3 % worse counts as missed
   --whole-rounds  with --beside: alternate after each round, as with upstream, instead of every 250 ms
   --dir DIR       where the data dirs lie, the same disk for both (<target>/bench)
-  --markdown --date YYYY-MM-DD
-                  write the results into docs/benchmarks.md
+  --brief         leave out the rows that only help to assess a run
+  --markdown      instead: run every benchmark of docs/benchmarks.md, and write the results there;
+                  with --resume after it, only those that have no results of this build
   collection --help
                   instead: one collection from the archive into a real Milvus, beside its own import
   mirror --help   instead: a folder to an S3 server, beside rclone
@@ -66,11 +68,6 @@ cargo xtask bench [options]
 Upstream's binaries come from <target>/peers/etcd or ETCD_PEERS_DIR. EYRIE_BIN names another binary to stand in
 Eyrie's place; without it, `cargo build --release -p eyrie` makes it.";
 
-/// The page with the results, and the markers around them.
-const PAGE: &str = "docs/benchmarks.md";
-const BEGIN: &str = "<!-- results: written by `cargo xtask bench --markdown` -->";
-const END: &str = "<!-- end of results -->";
-
 struct Options {
     rounds: usize,
     cases: Vec<String>,
@@ -81,8 +78,7 @@ struct Options {
     value_bytes: Option<usize>,
     beside: Option<PathBuf>,
     dir: PathBuf,
-    markdown: bool,
-    date: Option<String>,
+    is_brief: bool,
 }
 
 /// `cargo xtask bench`.
@@ -92,6 +88,7 @@ struct Options {
 pub(crate) fn main(args: &[String]) -> Result<()> {
     if let Some((first, rest)) = args.split_first() {
         match first.as_str() {
+            "--markdown" => return page::main(rest),
             "collection" => return collection::main(rest),
             "mirror" => return mirror::main(rest),
             "open" => return open::main(rest),
@@ -139,11 +136,8 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         };
     }
     let results = rounds::run(&bench, [&other, &eyrie], options.rounds, options.interleaved)?;
-    let text = conclusion(&options, &other, &eyrie, &results)?;
-    println!("\n{text}{}", results.table(true));
-    if options.markdown {
-        write_page(&(text + &results.table(false)))?;
-    }
+    let text = conclusion(&options, &other, &results)?;
+    println!("\n{text}{}", results.table(!options.is_brief));
     Ok(())
 }
 
@@ -158,8 +152,7 @@ fn parse(args: &[String]) -> Result<Option<Options>> {
         value_bytes: None,
         beside: None,
         dir: shell::target_dir().join("bench"),
-        markdown: false,
-        date: None,
+        is_brief: false,
     };
     let mut args = args.iter();
     while let Some(arg) = args.next() {
@@ -174,8 +167,7 @@ fn parse(args: &[String]) -> Result<Option<Options>> {
             "--quick" => options.quick = true,
             "--beside" => options.beside = Some(PathBuf::from(value()?)),
             "--dir" => options.dir = PathBuf::from(value()?),
-            "--markdown" => options.markdown = true,
-            "--date" => options.date = Some(value()?.clone()),
+            "--brief" => options.is_brief = true,
             "--help" | "-h" => return Ok(None),
             other => bail!("bench: unknown argument {other}\n\n{USAGE}"),
         }
@@ -189,13 +181,7 @@ fn parse(args: &[String]) -> Result<Option<Options>> {
     if options.keys == Some(0) || options.value_bytes.is_some_and(|bytes| bytes > cases::VALUE_BYTES) {
         bail!("bench: --keys must be at least 1, and --value at most {}", cases::VALUE_BYTES);
     }
-    if options.markdown && options.beside.is_some() {
-        bail!("bench: --markdown writes the comparison with upstream, so it excludes --beside");
-    }
     options.interleaved &= options.beside.is_some();
-    if options.markdown && options.date.is_none() {
-        bail!("bench: --markdown needs --date YYYY-MM-DD, which the page tells");
-    }
     Ok(Some(options))
 }
 
@@ -208,22 +194,22 @@ fn eyrie_binary() -> Result<PathBuf> {
 }
 
 /// Summarizes versions, machine and targets.
-fn conclusion(options: &Options, other: &Side, eyrie: &Side, results: &Results) -> Result<String> {
+fn conclusion(options: &Options, other: &Side, results: &Results) -> Result<String> {
     let (targets, missed) = results.missed();
     let version = other.version()?;
+    let order = if options.interleaved { "interleaved" } else { "alternating" };
+    let rounds = match options.rounds {
+        1 => "One round".to_owned(),
+        count => format!("Medians of {count} {order} rounds, with the lowest and highest"),
+    };
+
     let mut text = String::new();
-    if let Some(date) = &options.date {
-        writeln!(text, "Measured {date}.")?;
-    }
     writeln!(text, "{}.", machine()?)?;
     writeln!(
         text,
-        "Beside {}: {}. Eyrie: {}. Medians of {} {} rounds, with the lowest and highest.{}",
+        "Beside {} {}. {rounds}.{}",
         other.name,
-        version,
-        eyrie.version()?,
-        options.rounds,
-        if options.interleaved { "interleaved" } else { "alternating" },
+        version.replace("Version: ", ""),
         if options.quick { " A quick run: small amounts, not for comparison." } else { "" },
     )?;
     let responds_early = (0..5).any(|patch| version.ends_with(&format!(" 3.5.{patch}")));
@@ -253,12 +239,7 @@ fn machine() -> Result<String> {
     ))
 }
 
-fn write_page(text: &str) -> Result<()> {
-    let path = shell::root().join(PAGE);
-    let page = std::fs::read_to_string(&path).with_context(|| format!("read {PAGE}"))?;
-    let (head, rest) = page.split_once(BEGIN).with_context(|| format!("{PAGE} has no line {BEGIN}"))?;
-    let (_, tail) = rest.split_once(END).with_context(|| format!("{PAGE} has no line {END}"))?;
-    std::fs::write(&path, format!("{head}{BEGIN}\n\n{text}\n{END}{tail}")).with_context(|| format!("write {PAGE}"))?;
-    println!("written to {PAGE}");
-    Ok(())
+/// The words after a figure that has a target.
+fn judge(is_met: bool, target: &str) -> String {
+    format!("(target {target}: {})", if is_met { "met" } else { "MISSED" })
 }

@@ -126,7 +126,10 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     ratios.sort_by(f64::total_cmp);
     let (ratio, lowest, highest) = (median(&ratios), ratios[0], ratios[ratios.len() - 1]);
     println!("sequential reads, MB/s: bucket {direct:.0}, endpoint {served:.0}; {memory:.0} MB resident at most");
-    println!("  ratio within a round: {ratio:.2} ({lowest:.2}–{highest:.2})");
+    println!(
+        "  ratio within a round: {ratio:.2} ({lowest:.2}–{highest:.2}) {}",
+        super::judge(ratio >= 0.8, "at least 0.8")
+    );
     etcd.stop()?;
     Ok(fs::remove_dir_all(dir)?)
 }

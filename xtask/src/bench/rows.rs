@@ -120,7 +120,11 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         (ratio - 1.0) * 100.0,
         (ratio / rest - 1.0) * 100.0
     );
-    println!("  targets: p99 of 2 s at 10,000 rows/s, -5 % beyond the CPU time, 200 MB");
+    let p99 = of(&paced, |run| run.lags[run.lags.len() * 99 / 100]);
+    let megabytes = of(&beside, |run| run.megabytes);
+    println!("  p99 at {} rows/s {}", options.rate, super::judge(p99 <= 2.0, "at most 2 s"));
+    println!("  loss of throughput beyond the CPU time {}", super::judge(ratio / rest >= 0.95, "at most 5 %"));
+    println!("  memory at full speed {}", super::judge(megabytes < 200.0, "below 200 MB"));
     Ok(())
 }
 

@@ -122,6 +122,15 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     println!("  behind at {} puts/s: {:.2} s median, {:.2} s p99", options.rate, median(&medians), median(&p99s));
     compare("upstream at full speed", &costs);
     compare("upstream at half speed", &paced);
+
+    let rate_beside = |wanted: Beside| {
+        let mut sides = Beside::ALL.into_iter().zip(&costs);
+        sides.find(|(beside, _)| *beside == wanted).map_or(f64::NAN, |(_, costs)| medians_of(costs).rate)
+    };
+    let is_current = median(&medians) <= 2.0 && median(&p99s) <= 5.0;
+    let is_cheap = rate_beside(Beside::Tail) >= 0.95 * rate_beside(Beside::Nobody);
+    println!("  delay {}", super::judge(is_current, "at most 2 s, and 5 s for the p99"));
+    println!("  loss of throughput at full speed {}", super::judge(is_cheap, "at most 5 %"));
     Ok(())
 }
 

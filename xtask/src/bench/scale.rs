@@ -34,6 +34,10 @@ const PREFIXES: [&str; 4] = [
 const VALUE_BYTES: usize = 100;
 const PUTS_PER_TXN: u64 = 100;
 
+/// The rows that have a target at [`KEYS_WITH_TARGETS`], with the most seconds and megabytes.
+const TARGETS: [(&str, f64, f64); 2] = [("`serve`, restart", 3.0, 400.0), ("`backup restore`", 15.0, 300.0)];
+const KEYS_WITH_TARGETS: u64 = 5_000_000;
+
 struct Options {
     keys: Vec<u64>,
     rounds: usize,
@@ -51,7 +55,7 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         return Ok(());
     };
     let (binary, dir) = (super::eyrie_binary()?, options.dir.join("scale"));
-    println!("{}.\n\n| keys | | seconds | resident MB |\n|---|---|---|---|", super::machine()?);
+    println!("{}.\n\n| keys | | seconds | resident MB | |\n|---|---|---|---|---|", super::machine()?);
     for keys in &options.keys {
         let _ = fs::remove_dir_all(&dir);
         fs::create_dir_all(&dir)?;
@@ -87,7 +91,14 @@ fn measure(binary: &Path, dir: &Path, keys: u64, rounds: usize) -> Result<()> {
     let (data_dir, restored) = (dir.join("member"), dir.join("restored"));
     let row = |what: &str, rounds: &[Usage]| {
         let of = |figure: fn(&Usage) -> f64| median(&rounds.iter().map(figure).collect::<Vec<_>>());
-        println!("| {keys} | {what} | {:.1} | {:.0} |", of(|used| used.seconds), of(|used| used.memory) / 1e6);
+        let seconds = of(|used| used.seconds);
+        let megabytes = of(|used| used.memory) / 1e6;
+        let target = TARGETS.iter().find(|(name, ..)| *name == what && keys == KEYS_WITH_TARGETS);
+        let verdict = target.map(|(_, seconds_max, megabytes_max)| {
+            let is_met = seconds <= *seconds_max && megabytes <= *megabytes_max;
+            super::judge(is_met, &format!("at most {seconds_max} s and {megabytes_max} MB"))
+        });
+        println!("| {keys} | {what} | {seconds:.1} | {megabytes:.0} | {} |", verdict.unwrap_or_default());
     };
     let backup = |args: &[&str]| {
         let mut command = Command::new(binary);

@@ -1,0 +1,103 @@
+//! `cargo xtask bench --markdown`: runs every benchmark that `docs/benchmarks.md` names, and writes its output there.
+//!
+//! The page holds the commands, each in a comment before its results. It is saved after each one.
+
+use std::fs;
+use std::ops::Range;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, bail, ensure};
+
+use crate::shell;
+
+const PAGE: &str = "docs/benchmarks.md";
+/// Before and after the arguments in the comment that begins a block, and the comment that ends it.
+const BEGIN: &str = "<!-- written by: cargo xtask bench ";
+const BEGIN_CLOSE: &str = " -->\n";
+const END: &str = "<!-- end -->";
+
+/// The results of one command in the page.
+#[derive(Debug, PartialEq, Eq)]
+struct Block {
+    arguments: String,
+    /// Where the text between the two comments is.
+    results: Range<usize>,
+}
+
+pub(super) fn main(args: &[String]) -> Result<()> {
+    let is_resumed = match args {
+        [] => false,
+        [flag] if flag == "--resume" => true,
+        _ => bail!("bench: only --resume may follow --markdown; the page has the options of each benchmark"),
+    };
+    let path = shell::root().join(PAGE);
+    let read = || fs::read_to_string(&path).with_context(|| format!("read {PAGE}"));
+    let binary = std::path::absolute(super::eyrie_binary()?)?;
+    let version = shell::output(&binary.to_string_lossy(), &["--version"])?;
+    let build = version.lines().next().context("the program prints no version")?;
+
+    for number in 0..find_blocks(&read()?)?.len() {
+        let page = read()?;
+        let block = &find_blocks(&page)?[number];
+        let heading = format!("`cargo xtask bench {}`, with {build}:", block.arguments);
+        if is_resumed && page[block.results.clone()].contains(&heading) {
+            continue;
+        }
+
+        eprintln!("$ cargo xtask bench {}", block.arguments);
+        let mut command = Command::new(std::env::current_exe()?);
+        command.arg("bench").args(block.arguments.split(' ')).env("EYRIE_BIN", &binary).stderr(Stdio::inherit());
+        let output = command.output()?;
+        ensure!(output.status.success(), "it has failed. Next: fix that, then add --resume to continue there");
+
+        // Its text may have been edited meanwhile.
+        let mut page = read()?;
+        let results = find_blocks(&page)?.swap_remove(number).results;
+        page.replace_range(results, &format!("\n{heading}\n\n{}\n\n", to_markdown(&String::from_utf8(output.stdout)?)));
+        fs::write(&path, page).with_context(|| format!("write {PAGE}"))?;
+    }
+    println!("written to {PAGE}");
+    Ok(())
+}
+
+fn find_blocks(page: &str) -> Result<Vec<Block>> {
+    let read_block = |(at, _): (usize, &str)| {
+        let (arguments, rest) = page[at + BEGIN.len()..].split_once(BEGIN_CLOSE).context("a comment is not closed")?;
+        let len = rest.find(END).filter(|len| !rest[..*len].contains(BEGIN));
+        let len = len.with_context(|| format!("{PAGE} has no {END} after `{arguments}`"))?;
+        let start = page.len() - rest.len();
+        Ok(Block { arguments: arguments.to_owned(), results: start..start + len })
+    };
+    page.match_indices(BEGIN).map(read_block).collect()
+}
+
+/// Output with a table is Markdown already. Other output keeps its alignment.
+fn to_markdown(output: &str) -> String {
+    let output = output.trim_matches('\n');
+    if output.lines().any(|line| line.starts_with('|')) { output.to_owned() } else { format!("```text\n{output}\n```") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_block_is_the_text_between_its_comments() {
+        let page = format!("text\n{BEGIN}rows --rounds 3 -->\nfigures\n{END}\n{BEGIN}open -->\n{END}\n");
+        let blocks = find_blocks(&page).unwrap();
+        let texts: Vec<_> = blocks.iter().map(|block| (&*block.arguments, &page[block.results.clone()])).collect();
+        assert_eq!(texts, [("rows --rounds 3", "figures\n"), ("open", "")]);
+
+        assert!(find_blocks(&page.replacen(END, "", 1)).is_err(), "the next block would be overwritten");
+    }
+
+    #[test]
+    fn all_results_in_the_manual_are_of_one_build() {
+        let page = fs::read_to_string(shell::root().join(PAGE)).unwrap();
+        let build_of = |block: &Block| {
+            page[block.results.clone()].trim().lines().next()?.split_once("`, with ").map(|(_, build)| build)
+        };
+        let builds: Vec<_> = find_blocks(&page).unwrap().iter().map(build_of).collect();
+        assert!(builds[0].is_some() && builds.iter().all(|build| *build == builds[0]), "{builds:#?}");
+    }
+}
