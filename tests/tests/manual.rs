@@ -22,7 +22,9 @@ fn milvus_moves_from_etcd_to_eyrie_and_back() -> Result<()> {
     let hash = machine.run("eyrie ctl endpoint hashkv")?;
     let hash = hash.split(", ").nth(1).context("a hash")?.trim();
     assert!(saved.contains(&format!(", {hash}")), "{hash} is not in {saved}");
-    machine.run_expecting(&page.block("check that it has registered")?, "Milvus")?;
+    let (_, checked) = machine.try_run(&page.block("check that it has registered")?)?;
+    let expected = ["by-dev/meta/session/rootcoord", "Milvus 2.3.5 at `by-dev`", "3 members are recommended"];
+    assert!(expected.iter().all(|words| checked.contains(words)), "{checked}");
 
     let back = Runbook::read_page("migrate.md")?.block("## Back to etcd")?.replace("EYRIE", "127.0.0.1");
     let (restore, _) = back.split_once("--name …").context("the placeholders")?;
@@ -110,7 +112,7 @@ fn an_archive_is_made_verified_held_expired_and_rebuilt() -> Result<()> {
 
     machine.run("rm -r archive/catalog")?;
     machine.run(&page.block("## A lost catalog")?)?;
-    machine.run("eyrie backup verify --config eyrie.yaml --read-data").map(drop)
+    machine.run(&format!("{TAKE}\neyrie backup check --config eyrie.yaml")).map(drop)
 }
 
 #[test]
@@ -159,7 +161,9 @@ fn keys_are_rotated_added_and_removed() -> Result<()> {
     let [list, rotate, add, remove] = block.lines().collect::<Vec<_>>()[..] else { anyhow::bail!("{block}") };
     machine.run_expecting(list, &old)?;
     machine.run(&rotate.replace("age1old...", &old).replace("age1new...", &new))?;
+    machine.run(&format!("sed -i 's/{old}/{new}/' eyrie.yaml"))?;
     machine.run(&add.replace("age1new...", &third).replace("present.key", "new.key"))?;
+    machine.run(&format!("sed -i 's/{new}/{new}, {third}/' eyrie.yaml"))?;
     machine.run(&remove.replace("age1old...", &new))?;
     machine.run("eyrie backup drill --config eyrie.yaml --identity third.key").map(drop)
 }

@@ -14,6 +14,8 @@ use rustix::process::{Pid, Signal, kill_process};
 
 /// Each sync of the log takes this long: half an election more than an election.
 const SLOW: Duration = Duration::from_millis(1_500);
+/// A member takes a thread for blocked once it has been in one call for half a second.
+const STALLED_AFTER: Duration = Duration::from_millis(600);
 const PACE: [&str; 4] = ["--heartbeat-interval", "100", "--election-timeout", "1000"];
 
 #[test]
@@ -119,6 +121,7 @@ fn hanging() -> Result<()> {
     std::thread::scope(|threads| -> Result<()> {
         let writing = threads.spawn(|| store.etcdctl_ok(&["put", "during", "value", "--command-timeout=30s"]));
         ensure!(wait_until(Duration::from_secs(20), || is_syncing(store.pid())), "the write does not reach the disk");
+        std::thread::sleep(STALLED_AFTER);
         for number in 0..6 {
             let read = store.etcdctl_ok(&["get", "before", "--print-value-only", "--command-timeout=2s"])?;
             ensure!(read.trim() == "value", "read {number}: {read}");
