@@ -35,12 +35,16 @@ def regroup(segment: Path, names: dict[int, str]) -> None:
     shutil.rmtree(segment)
 
     for number, columns in enumerate(batches):
-        for group in {group_of(field, column) for field, column in columns.items()}:
-            members = {field: column for field, column in columns.items() if group_of(field, column) == group}
+        groups: dict[int, dict[int, pa.ChunkedArray]] = {}
+        for field, column in columns.items():
+            groups.setdefault(group_of(field, column), {})[field] = column
+        all_fields = ";".join(",".join(map(str, members)) for members in groups.values())
+
+        for group, members in groups.items():
             schema = pa.schema(
                 pa.field(names[field], column.type, nullable=False, metadata={"PARQUET:field_id": str(field)})
                 for field, column in members.items()
-            )
+            ).with_metadata({"group_field_id_list": all_fields})
             folder = segment / str(group)
             folder.mkdir(parents=True, exist_ok=True)
             table = pa.table(list(members.values()), schema=schema)

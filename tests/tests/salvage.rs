@@ -75,6 +75,8 @@ fn salvage_column_groups(used: World, before: &Value, objects: &Path) -> Result<
     for collection in list_collections(&new, &bucket)? {
         ensure!(["id", "key"].map(Value::from).contains(&collection["guess"]["fields"][0]["name"]), "{collection:#}");
     }
+    let page = new.tool(&["salvage", "list", "--bucket", &bucket])?;
+    ensure!(page.contains("Guess      field 101 FloatVector(16); it may also be Float16Vector"), "{page}");
     salvaged(&new, before, &bucket)
 }
 

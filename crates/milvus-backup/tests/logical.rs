@@ -314,7 +314,7 @@ async fn damage_is_named_before_anything_is_made() {
         let whole = bucket.read(&entry.key).await.unwrap();
         let mut flipped = whole.to_vec();
         flipped[whole.len() / 2] ^= 1;
-        for damaged in [None, Some(whole.slice(..whole.len() - 1)), Some(flipped.into()), Some(log_of(1, 99))] {
+        for damaged in [None, Some(whole.slice(..whole.len() - 1)), Some(flipped.into()), Some(log_of(99))] {
             let same_length = damaged.as_ref().is_some_and(|bytes| bytes.len() == whole.len());
             match damaged {
                 None => bucket.delete(&entry.key).await.unwrap(),

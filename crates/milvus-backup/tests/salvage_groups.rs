@@ -12,6 +12,7 @@ use futures::TryStreamExt;
 use parquet::basic::{Compression, ConvertedType, Repetition, Type as PhysicalType};
 use parquet::column::writer::ColumnWriter;
 use parquet::data_type::ByteArray;
+use parquet::file::metadata::KeyValue;
 use parquet::file::properties::WriterProperties;
 use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::types::Type;
@@ -78,7 +79,40 @@ async fn types_that_the_files_do_not_tell_are_marked_and_checked() {
     let mut wanted = world.wanted().await;
     wanted.schema.fields[3].kind = "SparseFloatVector".into();
     let error = world.restore(&wanted).await.unwrap_err();
-    assert!(error.what.contains("values that are not of the type SparseFloatVector"), "{error}");
+    assert!(error.what.contains("is SparseFloatVector in the schema, but has a value that looks like JSON"), "{error}");
+    world.restore(&world.wanted().await).await.expect("the refusal has created no collection");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_element_type_of_an_array_is_checked() {
+    let world = world(true).await;
+    world.maker.segment(PARTITION, 700, &[&range(0..20, 10)], &[]).await;
+    // A `ScalarField` with the one Int64 5.
+    let arrays = Values::Texts(vec![vec![0x1a, 3, 0x0a, 1, 5]; 20]);
+    let to_arrays =
+        |field, column| if field == NOTE_FIELD { Column { values: arrays.clone(), ..column } } else { column };
+    regroup(&world, 700, to_arrays).await;
+
+    let mut wanted = world.wanted().await;
+    assert!(world.restore(&wanted).await.unwrap_err().what.contains("looks like an Array of Int64"));
+    wanted.schema.fields[3].kind = "Array".into();
+    wanted.schema.fields[3].max_capacity = Some(4);
+    wanted.schema.fields[3].element_type = Some("Double".into());
+    assert!(world.restore(&wanted).await.unwrap_err().what.contains("is Array of Double in the schema"));
+    wanted.schema.fields[3].element_type = Some("Int64".into());
+    assert_eq!(world.restore(&wanted).await.unwrap(), 20);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_group_of_the_only_segment_is_damage() {
+    let world = world(true).await;
+    world.maker.segment(PARTITION, 700, &[&range(0..20, 10)], &[]).await;
+    regroup(&world, 700, |_, column| column).await;
+    world.maker.bucket.delete(&format!("insert_log/{COLLECTION}/{PARTITION}/700/1/1")).await.unwrap();
+
+    let found = world.found().await;
+    let verdict = &segment(&found, 700).verdict;
+    assert!(matches!(verdict, Verdict::Damaged(why) if why[0].contains("field 102 is missing")), "{verdict:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -106,7 +140,7 @@ async fn nulls_stay_in_their_rows() {
 
     wanted.name.name = "strict".into();
     wanted.schema.fields[3].nullable = false;
-    assert!(world.restore(&wanted).await.unwrap_err().next_step().contains("nullable: true"));
+    assert!(world.restore(&wanted).await.unwrap_err().what.contains("nullable: true"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -198,7 +232,9 @@ fn encode(columns: &[(i64, &str, Physical, Column)], is_text: bool) -> Bytes {
     };
     let schema =
         Type::group_type_builder("schema").with_fields(columns.iter().map(describe).collect()).build().unwrap();
-    let properties = WriterProperties::builder().set_compression(Compression::ZSTD(Default::default())).build();
+    let all_fields = KeyValue::new("group_field_id_list".into(), "0,1,100;102,103;101".to_owned());
+    let properties = WriterProperties::builder().set_compression(Compression::ZSTD(Default::default()));
+    let properties = properties.set_key_value_metadata(Some(vec![all_fields])).build();
     let mut file = SerializedFileWriter::new(Vec::new(), Arc::new(schema), Arc::new(properties)).unwrap();
 
     let rows = columns[0].3.valid.len();

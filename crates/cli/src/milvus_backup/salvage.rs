@@ -8,7 +8,7 @@ use eyrie_basics::UnixMillis;
 use eyrie_milvus::ids::{HybridTs, SegmentId};
 use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus::salvage::PrimaryKey;
-use eyrie_milvus::salvage::schema::{Schema, type_name};
+use eyrie_milvus::salvage::schema::{ObservedField, Schema, type_name};
 use eyrie_milvus_backup::salvage::{
     self, FoundCollection, FoundSegment, ImportMethod, Pick, SalvagePlan, Source, Verdict, Wanted,
 };
@@ -297,7 +297,7 @@ fn machine(found: &FoundCollection) -> Value {
     let fields: Vec<_> = seen
         .fields
         .iter()
-        .map(|(id, field)| json!({ "id": id, "type": type_name(field.data_type), "dim": field.dim() }))
+        .map(|(id, field)| json!({ "id": id, "type": type_name(field.data_type), "dim": field.dim(), "certain": !field.is_type_guessed }))
         .collect();
     json!({
         "event": "found", "collection": seen.collection, "rows": found.rows(), "fields": fields,
@@ -315,20 +315,23 @@ fn page(found: &FoundCollection) -> String {
         found.rows(),
         found.segments.len()
     );
-    let fields: Vec<String> = seen
-        .fields
-        .iter()
-        .map(|(id, field)| {
-            format!("{id} {}{}", type_name(field.data_type), field.dim().map_or(String::new(), |d| format!("({d})")))
-        })
-        .collect();
-    page += &format!("  Certain    fields {}\n", fields.join(", "));
+    let describe = |(id, field): (&i64, &ObservedField)| {
+        format!("{id} {}{}", type_name(field.data_type), field.dim().map_or(String::new(), |dim| format!("({dim})")))
+    };
+    let (guessed, certain): (Vec<_>, Vec<_>) = seen.fields.iter().partition(|(_, field)| field.is_type_guessed);
+    page += &format!("  Certain    fields {}\n", certain.into_iter().map(describe).collect::<Vec<_>>().join(", "));
     match (seen.key, seen.likely_key()) {
         (Some(key), _) => page += &format!("             the primary key is field {key}: it has statistics\n"),
         (None, Some(key)) => page += &format!("  Guess      the primary key is field {key}: there are no statistics\n"),
         (None, None) => page += "  UNKNOWN    the primary key: no field is suitable\n",
     }
-    page += "  Missing    names, indexes, maximum text lengths: salvage schema writes a file to complete\n";
+    for (id, field) in guessed {
+        let others: Vec<String> =
+            field.possible_types().into_iter().filter(|other| *other != field.data_type).map(type_name).collect();
+        page += &format!("  Guess      field {}; it may also be {}\n", describe((id, field)), others.join(", "));
+    }
+    let names = if seen.names.is_empty() { "names" } else { "names of partitions" };
+    page += &format!("  Missing    {names}, indexes, maximum text lengths: salvage schema writes a file to complete\n");
     let deletes: u64 = found.segments.iter().map(|one| one.deletes).sum();
     page += &match deletes {
         0 => "  Deletes    none found: if delete logs are lost, deleted rows reappear\n".to_owned(),

@@ -32,25 +32,7 @@ fn written(kind: EventKind, field: i64, data_type: i32, physical: Physical, valu
     Bytes::from(binlog::log(&at, kind, physical, values).unwrap())
 }
 
-/// A binlog with a Parquet footer that specifies this number of rows.
-pub(crate) fn log_of(kind: u8, rows: u64) -> Bytes {
-    let mut number = Vec::new();
-    let mut zigzag = rows << 1;
-    while zigzag >= 0x80 {
-        number.push(zigzag as u8 | 0x80);
-        zigzag >>= 7;
-    }
-    number.push(zigzag as u8);
-    // Version, number of rows, and one row group with the same number.
-    let description =
-        [&[0x15, 0x02, 0x26][..], &number[..], &[0x19, 0x1c, 0x36][..], &number[..], &[0x00, 0x00][..]].concat();
-    let length = (description.len() as u32).to_le_bytes();
-    let parquet = [b"PAR1", &[0x55; 20][..], &description[..], &length[..], b"PAR1"].concat();
-    let event = |kind: u8, body: &[u8]| {
-        let len = (17 + body.len()) as u32;
-        [&[0; 8][..], &[kind][..], &len.to_le_bytes()[..], &[0; 4][..], body].concat()
-    };
-    let descriptor = event(0, &[0; 52 + 8 + 4]);
-    let rows = event(kind, &[&[0; 16][..], &parquet[..]].concat());
-    Bytes::from([&[0xbc, 0xfa, 0xff, 0x00][..], &descriptor[..], &rows[..]].concat())
+/// An insert log with this number of rows.
+pub(crate) fn log_of(rows: usize) -> Bytes {
+    written(EventKind::Insert, 1, 5, Physical::Int64, &Values::Numbers(vec![7; rows]))
 }

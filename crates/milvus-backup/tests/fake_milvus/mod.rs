@@ -313,7 +313,7 @@ impl FakeMilvus {
         let path = format!("{}/{}/{}", segment.collection_id, segment.partition_id, segment.segment_id);
         for field in [0, 1, 100, 101] {
             let key = format!("insert_log/{path}/{field}/99");
-            self.bucket.put(&key, log_of(1, 3)).await.unwrap();
+            self.bucket.put(&key, log_of(3)).await.unwrap();
             self.state.lock().unwrap().uncounted.push(key);
         }
     }

@@ -1,7 +1,7 @@
 //! Checks the integrity of segments: all fields must have the same binlogs with the same row counts. Reads only the
 //! header and footer of each binlog.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_milvus::binlog::{self, Ends, Parquet};
 use eyrie_milvus::ids::SegmentPath;
@@ -31,6 +31,8 @@ struct Footer {
     fields: Vec<(i64, ObservedField)>,
     /// For a column group: the name of each field, and the size of its values in bytes.
     columns: Vec<(i64, String, u64)>,
+    /// For a column group: the fields of all groups of its segment.
+    listed_fields: Vec<i64>,
 }
 
 /// Reads header and footer of all insert logs and determines which segments are intact.
@@ -61,10 +63,12 @@ async fn check_segment(source: &Source, mut segment: FoundSegment) -> Result<Fou
 
     let mut damage = Vec::new();
     let mut rows: BTreeMap<i64, Vec<u64>> = BTreeMap::new();
+    let mut listed_fields = BTreeSet::new();
     for (folder, footer) in footers {
         match footer {
             Ok(footer) => {
                 footer.fields.iter().for_each(|(field, _)| rows.entry(*field).or_default().push(footer.rows));
+                listed_fields.extend(footer.listed_fields.iter().copied());
                 segment.logs.add_footer(folder, footer, &mut damage);
             }
             Err(Unread::Damage(why)) => damage.push(why),
@@ -73,6 +77,9 @@ async fn check_segment(source: &Source, mut segment: FoundSegment) -> Result<Fou
     }
     if segment.logs.is_grouped() && segment.logs.groups.len() != segment.logs.fields.len() {
         damage.push("some of its files are column groups, and others are not".to_owned());
+    }
+    for field in listed_fields.iter().filter(|field| **field >= FIELD_FIRST && !rows.contains_key(field)) {
+        damage.push(format!("the column group with field {field} is missing or unreadable"));
     }
     for hidden in [ROW_ID_FIELD, TIME_FIELD] {
         if segment.logs.of_field(hidden).is_none() {
@@ -149,11 +156,12 @@ async fn read_footer(bucket: &Bucket, key: &str, folder: i64, len: u64) -> Read<
         return Err(Unread::damage(key, format!("it belongs to field {}", ends.descriptor.field)));
     }
     let fields = vec![(folder, ObservedField::certain(ends.descriptor.data_type, ends.physical))];
-    Ok(Footer { rows: ends.rows, fields, columns: Vec::new() })
+    Ok(Footer { rows: ends.rows, fields, columns: Vec::new(), listed_fields: Vec::new() })
 }
 
 fn describe_group(key: &str, file: &GroupFile<'_>) -> Read<Footer> {
-    let mut footer = Footer { rows: file.parquet.rows, fields: Vec::new(), columns: Vec::new() };
+    let listed_fields = file.parquet.fields_of_segment().map_err(|bad| Unread::damage(key, bad))?;
+    let mut footer = Footer { rows: file.parquet.rows, fields: Vec::new(), columns: Vec::new(), listed_fields };
     for column in &file.parquet.columns {
         let Some((field, seen)) = column.field.zip(ObservedField::of_column(column)) else {
             return Err(Unread::damage(

@@ -56,8 +56,9 @@ pub(super) async fn detect_generated_keys(
     segments: &[FoundSegment],
 ) -> Result<()> {
     let sound = |segment: &&FoundSegment| segment.is_counted() && segment.logs.of_field(key).is_some();
-    let Some(segment) = segments.iter().find(sound) else { return Ok(()) };
-    let first = async |field: i64| read_field(source.bucket(), segment, field, 0).await;
+    let with_rows = |segment| Some((segment, FoundSegment::first_batch_with_rows(segment)?));
+    let Some((segment, batch)) = segments.iter().filter(sound).find_map(with_rows) else { return Ok(()) };
+    let first = async |field: i64| read_field(source.bucket(), segment, field, batch).await;
     let both = async { Ok((first(key).await?, first(ROW_ID_FIELD).await?)) };
     match both.await {
         Ok((keys, ids)) => seen.keys_are_row_ids = Some(keys == ids),

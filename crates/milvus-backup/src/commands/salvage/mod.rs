@@ -256,6 +256,11 @@ async fn inspect_collection(
 }
 
 impl FoundSegment {
+    /// The position of its first binlog that is not empty.
+    fn first_batch_with_rows(&self) -> Option<usize> {
+        self.logs.batches.iter().position(|rows| *rows > 0)
+    }
+
     /// Whether its rows are scanned.
     fn is_counted(&self) -> bool {
         !self.logs.inserts.is_empty() && !matches!(self.verdict, Verdict::Damaged(_) | Verdict::NotChosen)

@@ -20,7 +20,7 @@ use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
 use tokio::time::Instant;
 
-use super::rewrite::Rewrite;
+use super::rewrite::{Rewrite, check_first_rows};
 use super::source::{Source, insert_folder, insert_key, path_of};
 use super::{ALL_PARTITIONS, FoundCollection, FoundSegment, Pick, key_scan, look, nothing};
 use crate::clients::Clients;
@@ -130,6 +130,10 @@ pub async fn plan(source: &Source, settings: &Settings, wanted: &Wanted, reporte
     }
     known(&found, wanted)?;
     let left_out = damage(&found, wanted)?;
+    if let Some(grouped) = found.segments.iter().find(|segment| segment.own > 0 && segment.logs.is_grouped()) {
+        check_first_rows(source.bucket(), grouped, &wanted.schema).await?;
+    }
+
     // Milvus imports all files of a folder, and fails at one that is no binlog.
     let in_place = source.settings().is_one_with(&settings.storage) && found.foreign == 0;
     let steps = found.segments.iter().filter(|segment| segment.own > 0).map(|segment| Step {

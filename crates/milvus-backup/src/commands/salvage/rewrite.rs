@@ -7,7 +7,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use eyrie_milvus::binlog::{self, Column, Descriptor, EventKind, Physical, Values};
 use eyrie_milvus::salvage::Rows;
-use eyrie_milvus::salvage::schema::{Schema, TIME_FIELD, check_values, type_name};
+use eyrie_milvus::salvage::schema::{Schema, TIME_FIELD};
 use eyrie_object_storage::bucket::Bucket;
 
 use super::FoundSegment;
@@ -15,6 +15,9 @@ use super::column_group::GroupFile;
 use super::source::insert_key;
 use super::unread::{Read, Unread, read_log};
 use crate::{Error, ErrorKind, Result};
+
+/// Number of rows that [`check_first_rows`] reads.
+const SAMPLE_ROWS: u64 = 100;
 
 /// The rewriting of one segment.
 pub(super) struct Rewrite<'r> {
@@ -32,11 +35,7 @@ impl Rewrite<'_> {
     /// Writes the binlogs, and returns their keys.
     pub(super) async fn run(&self) -> Result<Vec<String>> {
         let written = if self.segment.logs.is_grouped() { self.split_groups().await } else { self.filter_logs().await };
-        written.map_err(|unread| match unread {
-            Unread::Store(error) => error,
-            Unread::Damage(why) => Error::new(ErrorKind::Damaged, why)
-                .advise("restore this object from another copy of the bucket, or exclude this segment with --segments"),
-        })
+        written.map_err(into_error)
     }
 
     async fn filter_logs(&self) -> Read<Vec<String>> {
@@ -116,20 +115,11 @@ impl Rewrite<'_> {
     }
 
     fn encode(&self, at: &Descriptor, physical: Physical, column: Column) -> Result<Vec<u8>> {
-        let refuse = |what: String, next| Err(Error::new(ErrorKind::Request, what).advise(next));
-        let field = format!("field {} of segment {}", at.field, at.segment);
-        if !check_values(at.data_type, &column.values) {
-            let what = format!("{field} has values that are not of the type {}", type_name(at.data_type));
-            return refuse(what, "correct its type in the schema: it is JSON, Array or SparseFloatVector");
-        }
-
-        if self.schema.is_nullable(at.field) {
-            return Ok(binlog::nullable_log(at, physical, &column.values, &column.valid)?);
-        }
-        match column.without_nulls() {
-            Ok(values) => Ok(binlog::log(at, EventKind::Insert, physical, &values)?),
-            Err(_) => refuse(format!("{field} has nulls"), "set `nullable: true` for it in the schema"),
-        }
+        self.schema.check_rows(at.field, &column).map_err(|problem| wrong_schema(self.segment, &problem))?;
+        Ok(match self.schema.is_nullable(at.field) {
+            true => binlog::nullable_log(at, physical, &column.values, &column.valid)?,
+            false => binlog::log(at, EventKind::Insert, physical, &column.without_nulls()?)?,
+        })
     }
 
     fn is_selected(&self, row: u64) -> bool {
@@ -140,5 +130,34 @@ impl Rewrite<'_> {
         let key = format!("{}/{}", self.folder, insert_key(&self.segment.path, field, log));
         self.target.put(&key, Bytes::from(bytes)).await.map_err(|error| Unread::Store(error.into()))?;
         Ok(key)
+    }
+}
+
+/// Checks the first rows of a segment with column groups against the schema, so that most mistakes in it are found before
+/// anything is created.
+pub(super) async fn check_first_rows(source: &Bucket, segment: &FoundSegment, schema: &Schema) -> Result<()> {
+    let Some(batch) = segment.first_batch_with_rows() else { return Ok(()) };
+    let rows = 0..segment.logs.batches[batch].min(SAMPLE_ROWS);
+    for field in schema.fields.iter().map(|field| field.id) {
+        let Some((group, logs)) = segment.logs.of_field(field) else { continue };
+        let Some((log, len)) = logs.iter().nth(batch) else { continue };
+        let key = insert_key(&segment.path, group, *log);
+        let read = async { GroupFile::open(source, &key, *len).await?.read(field, rows.clone()).await };
+        let column = read.await.map_err(into_error)?;
+        schema.check_rows(field, &column).map_err(|problem| wrong_schema(segment, &problem))?;
+    }
+    Ok(())
+}
+
+fn wrong_schema(segment: &FoundSegment, problem: &str) -> Error {
+    let what = format!("the schema does not match segment {}: {problem}", segment.path.segment);
+    Error::new(ErrorKind::Request, what).advise("correct the schema's file")
+}
+
+fn into_error(unread: Unread) -> Error {
+    match unread {
+        Unread::Store(error) => error,
+        Unread::Damage(why) => Error::new(ErrorKind::Damaged, why)
+            .advise("restore this object from another copy of the bucket, or exclude this segment with --segments"),
     }
 }

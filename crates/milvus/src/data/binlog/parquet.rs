@@ -1,13 +1,14 @@
 //! Reads Parquet files with the crate `parquet`: the footer by itself, and each chunk of a column from its own bytes, so
 //! that callers can fetch parts of a large file.
 //!
-//! The crate trusts some sizes in a file, and panics at some damage. So sizes are checked here, and panics are caught.
+//! The crate trusts some sizes in a file, and panics at some damage. So counts of values are checked here, and panics are
+//! caught. A damaged page can still reserve 2 GiB of address space, which is not used.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parquet::basic::{ConvertedType, Type};
+use parquet::basic::{ConvertedType, Encoding, Type};
 use parquet::column::page::{Page, PageMetadata, PageReader};
 use parquet::column::reader::{ColumnReader, ColumnReaderImpl, get_column_reader};
 use parquet::data_type::DataType;
@@ -24,6 +25,8 @@ use crate::limits::LOG_VALUES_MAX;
 const MAGIC: &[u8] = b"PAR1";
 /// The length of the metadata and the magic bytes, which end a file.
 const END_LEN: usize = 8;
+/// Key in the footer of a column group. Its value is like `0,1,100;102,103;101`.
+const FIELD_LIST_KEY: &str = "group_field_id_list";
 const CUT: Error = Error::binlog("the Parquet data is truncated");
 const NO_PARQUET: Error = Error::binlog("the data is not a Parquet file");
 const BAD_FOOTER: Error = Error::binlog("the Parquet metadata is invalid");
@@ -141,6 +144,17 @@ impl Parquet {
     /// The physical type of a file with a single column, if it is supported.
     pub fn physical(&self) -> Option<Physical> {
         if let [column] = &self.columns[..] { column.physical } else { None }
+    }
+
+    /// The IDs of the fields in all column groups that were written with this file, if it lists them.
+    ///
+    /// # Errors
+    /// The list is invalid.
+    pub fn fields_of_segment(&self) -> Result<Vec<i64>, Error> {
+        let mut pairs = self.metadata.file_metadata().key_value_metadata().into_iter().flatten();
+        let list = pairs.find(|pair| pair.key == FIELD_LIST_KEY).and_then(|pair| pair.value.as_deref());
+        let ids = list.unwrap_or_default().split([';', ',']).filter(|id| !id.is_empty());
+        ids.map(|id| id.parse().map_err(|_| BAD_FOOTER)).collect()
     }
 
     /// The chunks of a column that have rows, in the order of the rows.
@@ -304,8 +318,10 @@ impl PageReader for CheckedPages {
         let Some(page) = self.pages.get_next_page()? else { return Ok(None) };
         let count = page.num_values() as usize;
         let limit = if page.is_dictionary_page() { page.buffer().len() } else { self.rows_left };
-        if count > limit {
-            return Err(ParquetError::General("a page has too many values".into()));
+        // Milvus does not use these encodings, whose counts are inside the data.
+        let has_own_counts = matches!(page.encoding(), Encoding::DELTA_BYTE_ARRAY | Encoding::DELTA_LENGTH_BYTE_ARRAY);
+        if count > limit || has_own_counts {
+            return Err(ParquetError::General("a page may have too many values".into()));
         }
 
         if !page.is_dictionary_page() {

@@ -12,7 +12,7 @@ use std::fmt::Write;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::observed::{ObservedField, ObservedSchema, check_values};
+pub use self::observed::{ObservedField, ObservedSchema};
 use crate::data::logical::meta::{CollectionSchema, FieldSchema, KeyValue};
 use crate::limits::TEXT_LEN_MAX;
 

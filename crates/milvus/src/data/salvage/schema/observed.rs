@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::IgnoredAny;
 
-use super::{ARRAY, DYNAMIC_NAME, INT64, JSON, SPARSE, VARCHAR};
-use crate::data::binlog::{Annotation, ColumnType, Physical, Values};
+use super::{ARRAY, DYNAMIC_NAME, INT64, JSON, SPARSE, Schema, VARCHAR, type_name, type_number};
+use crate::data::binlog::{Annotation, Column, ColumnType, Physical, Values};
 
 const BINARY_VECTOR: i32 = 100;
 const FLOAT_VECTOR: i32 = 101;
@@ -104,22 +104,56 @@ impl ObservedSchema {
     }
 }
 
-/// Whether byte strings can be values of this data type. Milvus would import those of another type without an error.
-pub fn check_values(data_type: i32, values: &Values) -> bool {
-    let Values::Texts(values) = values else { return true };
-    let is_json = |value: &[u8]| serde_json::from_slice::<IgnoredAny>(value).is_ok();
-    let fits = |value: &Vec<u8>| match data_type {
-        JSON => is_json(value),
-        ARRAY => is_array(value),
-        SPARSE => value.len().is_multiple_of(SPARSE_ELEMENT_LEN) && !is_json(value),
-        _ => true,
-    };
-    values.iter().filter(|value| !value.is_empty()).all(fits)
+impl Schema {
+    /// Checks rows from a column group against their field. Milvus would import byte strings of another type without an
+    /// error.
+    ///
+    /// # Errors
+    /// What does not fit, and what to change in the schema.
+    pub fn check_rows(&self, id: i64, column: &Column) -> Result<(), String> {
+        let Some(field) = self.fields.iter().find(|field| field.id == id) else { return Ok(()) };
+        let name = &field.name;
+        if !field.nullable && column.valid.contains(&false) {
+            return Err(format!("field {name} has nulls, and needs `nullable: true`"));
+        }
+
+        let Values::Texts(values) = &column.values else { return Ok(()) };
+        let element_type = field.element_type.as_deref().and_then(type_number);
+        let fits = |value: &Vec<u8>| match self.data_type(id) {
+            JSON => is_json(value),
+            ARRAY => array_elements(value).is_some_and(|types| element_type.is_some_and(|own| types.contains(&own))),
+            SPARSE => value.len().is_multiple_of(SPARSE_ELEMENT_LEN) && !is_json(value),
+            _ => true,
+        };
+        let Some(other) = values.iter().find(|value| !value.is_empty() && !fits(value)) else { return Ok(()) };
+
+        let likely = match array_elements(other) {
+            _ if is_json(other) => type_name(JSON),
+            Some(types) => {
+                format!("an Array of {}", types.iter().copied().map(type_name).collect::<Vec<_>>().join(" or "))
+            }
+            None => type_name(SPARSE),
+        };
+        let declared =
+            field.element_type.as_ref().map_or(field.kind.clone(), |element| format!("{} of {element}", field.kind));
+        Err(format!("field {name} is {declared} in the schema, but has a value that looks like {likely}"))
+    }
 }
 
-/// Whether the bytes are a protobuf message that consists of one embedded message, as Milvus's `ScalarField` does.
-fn is_array(value: &[u8]) -> bool {
+fn is_json(value: &[u8]) -> bool {
+    serde_json::from_slice::<IgnoredAny>(value).is_ok()
+}
+
+/// The possible element types of an array; `None` if the bytes are none. An array is Milvus's `ScalarField`: a protobuf
+/// message with one embedded message, whose field number tells the type.
+fn array_elements(value: &[u8]) -> Option<&'static [i32]> {
     const EMBEDDED: u8 = 2;
-    let Some((tag, mut rest)) = value.split_first() else { return false };
-    tag & 7 == EMBEDDED && prost::encoding::decode_varint(&mut rest).is_ok_and(|len| len == rest.len() as u64)
+    const ELEMENT_TYPES: [&[i32]; 6] = [&[1], &[2, 3, 4], &[INT64], &[10], &[11], &[VARCHAR]];
+
+    let (tag, mut rest) = value.split_first()?;
+    let len = prost::encoding::decode_varint(&mut rest).ok()?;
+    if tag & 7 != EMBEDDED || len != rest.len() as u64 {
+        return None;
+    }
+    ELEMENT_TYPES.get(usize::from(tag >> 3).checked_sub(1)?).copied()
 }
