@@ -9,6 +9,7 @@
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 
 use hickory_resolver::config::{NameServerConfig, ResolverConfig, ResolverOpts};
+use hickory_resolver::net::NetError;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::{Name, RData};
 use hickory_resolver::{Resolver, system_conf};
@@ -87,9 +88,15 @@ struct ResolverSettings {
 }
 
 impl ResolverSettings {
-    /// Parses a `resolv.conf`. Without a name server in it, the one of this machine is used, as in the C library.
+    /// Parses a `resolv.conf`. As in the C library, an invalid search domain does not stop a lookup, and without a name
+    /// server the one of this machine is used.
     fn parse(text: &[u8]) -> Self {
-        let (config, options) = system_conf::parse_resolv_conf(text).unwrap_or_else(|_| {
+        let lines = text.split_inclusive(|byte| *byte == b'\n');
+        let only_servers =
+            lines.filter(|line| line.trim_ascii().starts_with(b"nameserver")).collect::<Vec<_>>().concat();
+        let parsed = system_conf::parse_resolv_conf(text).or_else(|_| system_conf::parse_resolv_conf(only_servers));
+
+        let (config, options) = parsed.unwrap_or_else(|_| {
             let local = NameServerConfig::udp_and_tcp(Ipv4Addr::LOCALHOST.into());
             (ResolverConfig::from_name_servers(vec![local]), ResolverOpts::default())
         });
@@ -100,29 +107,37 @@ impl ResolverSettings {
     fn look_up(&self, name: &str) -> Result<Vec<Target>, String> {
         let name = Name::from_str_relaxed(name).map_err(|error| format!("not a valid domain name: {error}"))?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let response = runtime.map_err(|error| error.to_string())?.block_on(async {
-            let mut resolver = Resolver::builder_with_config(self.config.clone(), TokioRuntimeProvider::default());
-            *resolver.options_mut() = self.options.clone();
-            resolver.build()?.srv_lookup(name).await
-        });
+        let runtime = runtime.map_err(|error| error.to_string())?;
 
-        let records = match &response {
-            Ok(lookup) => lookup.answers(),
-            Err(error) if error.is_no_records_found() => &[],
-            Err(error) => return Err(format!("{error} (name servers: {})", self.name_servers())),
+        // One after the other: the library would take the fastest answer, and stop at a server that refuses.
+        let mut failures = Vec::new();
+        for server in self.config.name_servers() {
+            match runtime.block_on(self.ask(server, &name)) {
+                Ok(targets) if targets.is_empty() => return Err("no such record".into()),
+                Ok(targets) => return Ok(targets),
+                Err(error) => failures.push(format!("{}: {error}", server.ip)),
+            }
+        }
+        Err(failures.join(", "))
+    }
+
+    async fn ask(&self, server: &NameServerConfig, name: &Name) -> Result<Vec<Target>, NetError> {
+        let (domain, search, _) = self.config.clone().into_parts();
+        let config = ResolverConfig::from_parts(domain, search, vec![server.clone()]);
+        let mut resolver = Resolver::builder_with_config(config, TokioRuntimeProvider::default());
+        *resolver.options_mut() = self.options.clone();
+
+        let lookup = match resolver.build()?.srv_lookup(name.clone()).await {
+            Err(error) if error.is_no_records_found() => return Ok(Vec::new()),
+            result => result?,
         };
-        let targets = records.iter().filter_map(|record| match &record.data {
+        let targets = lookup.answers().iter().filter_map(|record| match &record.data {
             RData::SRV(srv) => {
                 Some(Target { host: srv.target.to_ascii().trim_end_matches('.').into(), port: srv.port })
             }
             _ => None,
         });
-        let targets: Vec<Target> = targets.collect();
-        if targets.is_empty() { Err("no such record".into()) } else { Ok(targets) }
-    }
-
-    fn name_servers(&self) -> String {
-        self.config.name_servers().iter().map(|server| server.ip.to_string()).collect::<Vec<_>>().join(", ")
+        Ok(targets.collect())
     }
 }
 
@@ -140,6 +155,11 @@ mod tests {
 
     /// Starts a name server that knows [`RECORD`], and returns settings with it and with these lines of `resolv.conf`.
     fn start_name_server(lines: &str) -> ResolverSettings {
+        start_name_server_with(lines, ResponseCode::NoError)
+    }
+
+    /// The same for a server that answers every query with this code, if it is an error.
+    fn start_name_server_with(lines: &str, code: ResponseCode) -> ResolverSettings {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         let port = socket.local_addr().unwrap().port();
         std::thread::spawn(move || {
@@ -147,7 +167,9 @@ mod tests {
             while let Ok((len, client)) = socket.recv_from(&mut buffer) {
                 let mut response = Message::from_vec(&buffer[..len]).unwrap().into_response();
                 let name = response.queries[0].name().clone();
-                if name.to_ascii() == RECORD {
+                if code != ResponseCode::NoError {
+                    response.metadata.response_code = code;
+                } else if name.to_ascii() == RECORD {
                     let srv = SRV::new(0, 0, 2380, Name::from_ascii("a.example.test.").unwrap());
                     response.add_answer(Record::from_rdata(name, 60, RData::SRV(srv)));
                 } else {
@@ -182,9 +204,29 @@ mod tests {
     }
 
     #[test]
+    fn the_next_server_is_asked_only_if_one_has_no_answer() {
+        let first_then_second = |first: ResponseCode, second: ResponseCode| {
+            let mut settings = start_name_server_with("", first);
+            settings.config.add_name_server(start_name_server_with("", second).config.name_servers()[0].clone());
+            settings.look_up(RECORD)
+        };
+        assert!(first_then_second(ResponseCode::Refused, ResponseCode::NoError).is_ok());
+        assert!(first_then_second(ResponseCode::NoError, ResponseCode::NXDomain).is_ok());
+        assert_eq!(first_then_second(ResponseCode::NXDomain, ResponseCode::NoError), Err("no such record".into()));
+    }
+
+    #[test]
     fn name_servers_are_those_of_the_system() {
-        let text = b"# comment\nsearch x\nnameserver 10.0.0.1\n nameserver fe80::1 \nnameserver nonsense\n";
-        assert_eq!(ResolverSettings::parse(text).name_servers(), "10.0.0.1, fe80::1");
-        assert_eq!(ResolverSettings::parse(b"").name_servers(), "127.0.0.1");
+        let servers = |text: &str| -> Vec<String> {
+            ResolverSettings::parse(text.as_bytes())
+                .config
+                .name_servers()
+                .iter()
+                .map(|server| server.ip.to_string())
+                .collect()
+        };
+        let text = "# comment\nsearch a..b\nnameserver 10.0.0.1\n nameserver fe80::1 \nnameserver nonsense\n";
+        assert_eq!(servers(text), ["10.0.0.1", "fe80::1"]);
+        assert_eq!(servers(""), ["127.0.0.1"]);
     }
 }
