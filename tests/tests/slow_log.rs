@@ -120,7 +120,10 @@ fn hanging() -> Result<()> {
     let slowed = Slowed::new(store.pid(), Duration::from_secs(8))?;
     std::thread::scope(|threads| -> Result<()> {
         let writing = threads.spawn(|| store.etcdctl_ok(&["put", "during", "value", "--command-timeout=30s"]));
-        ensure!(wait_until(Duration::from_secs(20), || is_syncing(store.pid())), "the write does not reach the disk");
+        ensure!(
+            wait_until(Duration::from_secs(20), || is_syncing_log(store.pid())),
+            "the write does not reach the disk"
+        );
         std::thread::sleep(STALLED_AFTER);
         for number in 0..6 {
             let read = store.etcdctl_ok(&["get", "before", "--print-value-only", "--command-timeout=2s"])?;
@@ -135,10 +138,14 @@ fn hanging() -> Result<()> {
     Ok(())
 }
 
-/// Whether a thread of the process is inside `fdatasync`.
-fn is_syncing(pid: u32) -> bool {
-    let number = if cfg!(target_arch = "x86_64") { "75 " } else { "83 " };
-    let mut threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    threads
-        .any(|thread| std::fs::read_to_string(thread.path().join("syscall")).is_ok_and(|call| call.starts_with(number)))
+/// Whether a thread of the process is inside `fdatasync` of a file of the log.
+fn is_syncing_log(pid: u32) -> bool {
+    let fdatasync = if cfg!(target_arch = "x86_64") { "75 0x" } else { "83 0x" };
+    let synced_file = |thread: std::fs::DirEntry| {
+        let call = std::fs::read_to_string(thread.path().join("syscall")).ok()?;
+        let descriptor = u32::from_str_radix(call.strip_prefix(fdatasync)?.split(' ').next()?, 16).ok()?;
+        std::fs::read_link(format!("/proc/{pid}/fd/{descriptor}")).ok()
+    };
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    threads.filter_map(synced_file).any(|file| file.extension().is_some_and(|extension| extension == "wal"))
 }

@@ -129,7 +129,7 @@ fn lost_by_time(target: &RecoveryPoint) -> Vec<String> {
         lost.push(format!("revisions {} to {}{until}: {why}", given.from, given.to.revision));
     }
     if let Some(known) = target.known_until_ms {
-        lost.push(format!("changes after {known} are not in the archive"));
+        lost.push(format!("changes after {known}: the archive is complete only up to that time"));
     }
     if let Some(lack) = &target.lacks {
         lost.push(lack.to_string());

@@ -185,7 +185,7 @@ fn missing_bucket_is_created() -> Result<()> {
     let restore = "restore --data-dir new --to-bucket s3://new-bucket";
     for _ in 0..2 {
         let plan = milvus.backup_ok(&format!("{restore} --dry-run"))?;
-        ensure!(plan.contains("creates the bucket"), "{plan}");
+        ensure!(plan.contains("creates the bucket") && plan.contains("on the server http://"), "{plan}");
     }
     let refusal = refused(&milvus, &format!("{restore} --metadata-only"))?;
     follow(&milvus, &refusal, "--into-existing")?;

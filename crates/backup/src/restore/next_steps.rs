@@ -60,8 +60,8 @@ impl Outcome<'_> {
             MetadataTarget::Members(to) => {
                 steps.extend(to.write.iter().map(|one| serve_command(to, one)));
                 steps.push(
-                    "add the previous --listen-client-urls and --advertise-client-urls: without them each member \
-                     serves only its own host"
+                    "add the store's other previous flags, such as those for compaction, quota and TLS. Without \
+                     --listen-client-urls and --advertise-client-urls, each member serves only its own host"
                         .into(),
                 );
             }
@@ -83,7 +83,10 @@ impl Outcome<'_> {
             true if self.typed().has("--replica") => {
                 "continue the backup as before; if its archive is lost, first make this replica the archive (docs/replicas.md)".into()
             }
-            true => format!("continue the backup, which begins a new timeline: {}", self.typed().other("tail", &[])),
+            true => format!(
+                "continue the backup, which begins a new timeline: start your agent, or else run {}",
+                self.typed().other("tail", &[])
+            ),
             false => "continue the backup with its previous command; it begins a new timeline".into(),
         });
         steps

@@ -63,8 +63,8 @@ pub(super) struct Verify {
     /// Storage settings of that bucket (YAML)
     #[arg(long, value_name = "FILE", requires = "from")]
     from_config: Option<PathBuf>,
-    /// File with a private key, to repair the index of an encrypted archive; may be repeated
-    #[arg(long, value_name = "FILE", requires = "repair")]
+    /// File with a private key, needed only to repair the index of an encrypted archive; may be repeated
+    #[arg(long, value_name = "FILE")]
     identity: Vec<PathBuf>,
     /// Output format
     #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]

@@ -96,9 +96,11 @@ impl Site for HostSite {
     fn describe(&self) -> Vec<String> {
         let process = self.find_process().map(|id| format!("is the process {id}, and ")).unwrap_or_default();
         let unit = shell_word(self.folder.join(UNIT).as_os_str().as_bytes());
+        let config = shell_word(self.layout.config.as_os_str().as_bytes());
         vec![
             format!("The agent {process}has its files in {}.", self.folder.display()),
             format!("It starts after a reboot only if you enable it: sudo systemctl enable {unit}"),
+            format!("SIGTERM stops it. To start it again: eyrie agent --config {config}"),
         ]
     }
 

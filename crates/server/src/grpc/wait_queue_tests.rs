@@ -80,8 +80,10 @@ impl Member {
         }
     }
 
-    /// Makes a write and waits for it, so that callers in other tasks have had their turn.
-    async fn pass_one_write(&self) {
+    /// Lets callers in other tasks handle the responses to their earlier writes. Those have arrived after the first write
+    /// here, and the tasks run during the second.
+    async fn let_callers_proceed(&self) {
+        self.session().await;
         self.session().await;
     }
 
@@ -119,11 +121,11 @@ fn a_lock_is_granted_in_queue_order() {
         member.wait_for_keys(2).await;
         let third = member.lock("l", leases[2]);
         member.wait_for_keys(3).await;
-        member.pass_one_write().await;
+        member.let_callers_proceed().await;
         assert!(!second.is_finished() && !third.is_finished());
         member.unlock(first).await;
         let second = second.await.unwrap().unwrap();
-        member.pass_one_write().await;
+        member.let_callers_proceed().await;
         assert!(!third.is_finished());
         // Revoking the lease releases its lock.
         let revoke = pb::LeaseRevokeRequest { id: leases[1] };
@@ -140,6 +142,7 @@ fn a_disconnected_caller_leaves_the_queue() {
         let first = member.lock("l", 0).await.unwrap().unwrap();
         let waiting = member.lock("l", 0);
         member.wait_for_keys(2).await;
+        member.let_callers_proceed().await;
         waiting.abort();
         let _ = waiting.await;
         member.wait_for_keys(1).await;
@@ -148,6 +151,7 @@ fn a_disconnected_caller_leaves_the_queue() {
         let leading = member.campaign(0, "a").await.unwrap().unwrap();
         let waiting = member.campaign(0, "b");
         member.wait_for_keys(2).await;
+        member.let_callers_proceed().await;
         waiting.abort();
         let _ = waiting.await;
         member.wait_for_keys(1).await;
@@ -192,7 +196,7 @@ fn an_observer_receives_every_leader_and_value() {
         member.election.proclaim(Request::new(proclaim)).await.unwrap();
         let next = member.campaign(0, "four");
         member.wait_for_keys(2).await;
-        member.pass_one_write().await;
+        member.let_callers_proceed().await;
         assert!(!next.is_finished());
         member.election.resign(Request::new(ResignRequest { leader: Some(first) })).await.unwrap();
         next.await.unwrap().unwrap();

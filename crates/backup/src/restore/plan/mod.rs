@@ -112,6 +112,9 @@ pub struct RestorePlan {
 pub struct ObjectsPlan {
     /// The bucket.
     pub to: String,
+    /// The endpoint of its server; empty for a folder.
+    #[serde(skip)]
+    pub server: String,
     /// Prefix of all names in it.
     pub prefix: String,
     /// The share of the objects that the other fields describe, if it is only one.
@@ -174,6 +177,9 @@ impl fmt::Display for RestorePlan {
                 objects.present,
                 objects.wanted
             )?;
+            if !objects.server.is_empty() {
+                writeln!(f, "    on the server {}", objects.server)?;
+            }
             if let Some(secs) = self.objects_secs.filter(|_| objects.copy > 0) {
                 writeln!(f, "  about {} at the rate of the metadata", duration(secs * 1000))?;
             }

@@ -3,6 +3,7 @@
 use eyrie_archive::UnixMillis;
 use eyrie_milvus::TransformReport;
 
+use super::ObjectsPlan;
 use super::objects::ObjectTarget;
 use super::planner::Planner;
 use crate::restore::Rpo;
@@ -75,6 +76,32 @@ impl Planner<'_> {
             String::new()
         };
         Some(format!("any collection: {window} (up to {until}); if there were any, their rows come back{remedy}"))
+    }
+
+    /// Warns if the objects go to the archive's server only because no other one was named.
+    pub(super) fn warn_of_shared_server(&mut self, objects: Option<&ObjectsPlan>) {
+        let invocation = &self.request.invocation;
+        let is_named = invocation.has_bucket || invocation.command_line.has("--to-bucket-config");
+        let Some(objects) = objects.filter(|objects| !objects.server.is_empty()) else { return };
+        if !is_named && invocation.command_line.has("--to-bucket") && objects.server == self.archive.server() {
+            self.warnings.push(format!(
+                "{} is taken to be on {}, the server of the archive. If Milvus uses another server, it will not find its \
+                 objects: name that one in a file for --to-bucket-config (docs/buckets.md)",
+                objects.to, objects.server
+            ));
+        }
+    }
+
+    /// Warns if `--move-queue-aside` has no effect, because no queue is rebuilt.
+    pub(super) fn warn_of_unmoved_queue(&mut self, is_rebuilt: bool) {
+        let changes = self.request.changes.as_ref();
+        if !is_rebuilt && changes.is_some_and(|changes| changes.moves_queue_aside && !changes.keep_queue) {
+            self.warnings.push(
+                "the message queue is NOT moved aside, because this restore has no messages to rebuild it from. If you restore \
+                 the metadata, empty the queue yourself before you start Milvus; otherwise Milvus replays later writes"
+                    .into(),
+            );
+        }
     }
 
     /// Explains `--keep-queue` before the restore, and warns where it loses rows.

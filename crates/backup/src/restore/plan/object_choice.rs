@@ -176,6 +176,7 @@ impl Planner<'_> {
         }
         chosen.plan = Some(ObjectsPlan {
             to: target.bucket.to_string(),
+            server: target.bucket.server(),
             prefix: target.at.prefix(),
             shard: self.request.shard,
             wanted: plan.objects.len() as u64,

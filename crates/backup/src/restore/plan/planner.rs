@@ -79,6 +79,8 @@ impl<'p> Planner<'p> {
         let buckets = self.adjust_buckets(read.buckets, &keys, final_revision);
         self.note_queue(&step_context);
         self.note_clocks(&changes);
+        self.warn_of_unmoved_queue(rows.is_some());
+        self.warn_of_shared_server(objects.plan.as_ref());
         self.warnings.extend(objects.findings.warning());
 
         let plan = RestorePlan {

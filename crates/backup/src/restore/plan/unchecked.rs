@@ -50,6 +50,7 @@ impl Planner<'_> {
             chosen.keys_to_remove = milvus::keys_to_remove(&found, |_| None);
             chosen.plan = Some(ObjectsPlan {
                 to: target.bucket.to_string(),
+                server: target.bucket.server(),
                 prefix: target.at.prefix(),
                 shard: None,
                 wanted: required,

@@ -109,7 +109,7 @@ impl Init {
             Ok(prepared) => prepared,
             Err(error) => return refused(&error.safe(NOT_INSTALLED)),
         };
-        let outcome = apply(&prepared);
+        let outcome = apply(&prepared, self.from.is_some());
         // also after a failure, since the agent may already encrypt to this key
         line(&format!("\n{}", prepared.key_advice));
         outcome.unwrap_or_else(|error| failed(&error))
@@ -199,8 +199,8 @@ impl Init {
     }
 }
 
-/// Returns the exit code.
-fn apply(prepared: &Prepared) -> Result<i32> {
+/// Returns the exit code. `is_on_host`: Milvus runs without containers, where `backup recover` cannot control it.
+fn apply(prepared: &Prepared, is_on_host: bool) -> Result<i32> {
     let Prepared { site, plan, files, findings, .. } = prepared;
     if plan.installs {
         match site.install(files) {
@@ -209,11 +209,16 @@ fn apply(prepared: &Prepared) -> Result<i32> {
         }
     }
     if plan.awaits_recovery {
-        line(
+        let config = eyrie_text::shell_word(site.layout().config.as_os_str().as_encoded_bytes());
+        let restore = match is_on_host {
+            true => format!("follow docs/runbooks/all-lost.md with `--config {config}`"),
+            false => "run `eyrie backup recover`; with --beside, if their Milvus still exists".to_owned(),
+        };
+        line(&format!(
             "\nNOT PROTECTED: the archive has backups, and this Milvus has no collections, or its etcd does not respond. The agent is installed, but stopped.\n  \
-             Next: to restore these backups, run `eyrie backup recover`; with --beside, if their Milvus still exists. To \
-             continue the archive with this empty Milvus, add --continue-archive. For another Milvus, name another archive and add --replace.",
-        );
+             Next: to restore these backups, {restore}. To continue the archive with this empty Milvus, add \
+             --continue-archive. For another Milvus, name another archive and add --replace."
+        ));
         return Ok(FAILED);
     }
     if plan.starts {

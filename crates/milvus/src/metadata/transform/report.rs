@@ -110,7 +110,7 @@ impl ChangeReason {
             ChangeReason::ObjectsGone => {
                 "keys of dropped segments and deleted indexes with missing objects were omitted"
             }
-            ChangeReason::Import => "keys of interrupted imports were omitted",
+            ChangeReason::Import => "keys of import tasks were omitted",
             ChangeReason::Compaction => "unfinished compactions were omitted; Milvus starts them again",
             ChangeReason::SnapshotWork => {
                 "keys of unfinished snapshots, exports and refreshes were omitted; start them again"
