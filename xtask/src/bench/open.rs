@@ -245,13 +245,14 @@ impl Bench {
             }
             None => (format!("file://{}/archive", self.dir.display()), ":".into()),
         };
-        let stored: Vec<_> = names.iter().map(|name| self.stored(name)).collect();
+        let stored = names.iter().map(|name| self.find_stored(name, &bucket, &keys)).collect::<Result<Vec<_>>>()?;
+        let in_urls: Vec<String> = stored.iter().map(|name| name.replace('%', "%25")).collect();
         let (open, event) = self.open()?;
         let direct =
-            || self.drop_page_cache(names).and_then(|()| Self::rate(&format!("{bucket}/objects"), &keys, &stored));
+            || self.drop_page_cache(&stored).and_then(|()| Self::rate(&format!("{bucket}/objects"), &keys, &in_urls));
         let (endpoint, keys) =
             (format!("{}/a-bucket/files", text(&event, "s3")), format!("eyrie:{}", text(&event, "secret_key")));
-        let served = || self.drop_page_cache(names).and_then(|()| Self::rate(&endpoint, &keys, names));
+        let served = || self.drop_page_cache(&stored).and_then(|()| Self::rate(&endpoint, &keys, names));
         let (direct, served) = if endpoint_first {
             let served = served()?;
             (direct()?, served)
@@ -261,26 +262,42 @@ impl Bench {
         Ok([direct, served, super::usage::memory(open.0.id(), "VmHWM")? as f64 / 1e6])
     }
 
-    /// The name of an object in the archive. Random bytes are not compressed.
-    fn stored(&self, name: &str) -> String {
-        format!("{name}{}", if self.encrypt { ".age" } else { "" })
+    /// The name of an object below `objects/` in the archive, which may have a suffix.
+    fn find_stored(&self, name: &str, bucket: &str, keys: &str) -> Result<String> {
+        let (folder, _) = name.rsplit_once('/').context("an object has a folder")?;
+        let listed: Vec<String> = if self.s3.is_some() {
+            let url = format!("{bucket}?list-type=2&prefix={}", format!("objects/{name}").replace('/', "%2F"));
+            let listing = Self::curl(keys).arg(url).output()?.stdout;
+            let listing = String::from_utf8_lossy(&listing);
+            listing.split("<Key>objects/").skip(1).filter_map(|rest| Some(rest.split_once('<')?.0.to_owned())).collect()
+        } else {
+            let entries = fs::read_dir(self.dir.join("archive/objects").join(folder))?.flatten();
+            entries.map(|entry| format!("{folder}/{}", entry.file_name().display())).collect()
+        };
+        let is_it = |stored: &String| stored.split(['%', '.']).next() == Some(name);
+        listed.into_iter().find(is_it).with_context(|| format!("the archive has no file for {name}"))
     }
 
     /// Makes the next read of a folder use its disk.
     fn drop_page_cache(&self, names: &[String]) -> Result<()> {
         for name in names.iter().filter(|_| self.s3.is_none()) {
-            let file = fs::File::open(self.dir.join("archive/objects").join(self.stored(name)))?;
+            let file = fs::File::open(self.dir.join("archive/objects").join(name))?;
             rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
         }
         Ok(())
     }
 
-    /// Megabytes a second with which curl reads these objects, one after the other.
-    fn rate(url: &str, keys: &str, names: &[String]) -> Result<f64> {
+    fn curl(keys: &str) -> Command {
         let mut curl = Command::new("curl");
         curl.args(["-sSf", "--fail-early", "--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:s3", "--user", keys]);
-        curl.args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"])
-            .args(names.iter().map(|name| format!("{url}/{name}")));
+        curl.args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
+        curl
+    }
+
+    /// Megabytes a second with which curl reads these objects, one after the other.
+    fn rate(url: &str, keys: &str, names: &[String]) -> Result<f64> {
+        let mut curl = Self::curl(keys);
+        curl.args(names.iter().map(|name| format!("{url}/{name}")));
         let began = Instant::now();
         run(&mut curl)?;
         Ok((names.len() as u64 * OBJECT_LEN) as f64 / 1e6 / began.elapsed().as_secs_f64())

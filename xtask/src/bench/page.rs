@@ -33,8 +33,7 @@ pub(super) fn main(args: &[String]) -> Result<()> {
     let path = shell::root().join(PAGE);
     let read = || fs::read_to_string(&path).with_context(|| format!("read {PAGE}"));
     let binary = std::path::absolute(super::eyrie_binary()?)?;
-    let version = shell::output(&binary.to_string_lossy(), &["--version"])?;
-    let build = version.lines().next().context("the program prints no version")?;
+    let build = describe_build(&shell::output(&binary.to_string_lossy(), &["--version"])?)?;
 
     for number in 0..find_blocks(&read()?)?.len() {
         let page = read()?;
@@ -58,6 +57,12 @@ pub(super) fn main(args: &[String]) -> Result<()> {
     }
     println!("written to {PAGE}");
     Ok(())
+}
+
+/// Version and commit, from the output of `eyrie --version`.
+fn describe_build(output: &str) -> Result<String> {
+    let value = |name: &str| output.lines().find_map(|line| line.strip_prefix(name)).context("eyrie prints no version");
+    Ok(format!("Eyrie {} ({})", value("Eyrie Version: ")?, value("Git SHA: ")?))
 }
 
 fn find_blocks(page: &str) -> Result<Vec<Block>> {
