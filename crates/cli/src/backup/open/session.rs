@@ -1,7 +1,7 @@
 //! Runs the store, the S3 endpoint and the promotion until Ctrl-C.
 
-use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::time::Duration;
 
 use eyrie_api::listener::Listener;
 use eyrie_api::sites::Sites;
@@ -14,11 +14,15 @@ use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_server::Server;
+use tokio::task::JoinHandle;
 
 use super::{Open, messages};
 use crate::backup::{invalid, stop_signal};
 use crate::progress::Progress;
 use crate::{local_store, notify};
+
+/// How long a stop waits for a lease that is still being written. One that stays behind ends within an hour.
+const LEASE_WAIT: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(flags: &Open) -> Result<()> {
     let mut stop = std::pin::pin!(stop_signal()?);
@@ -65,17 +69,18 @@ pub(super) async fn run(flags: &Open) -> Result<()> {
         };
         promotion.run(&reporter, &independent).await
     };
-    let mut lease = None;
+    let holding = hold_point(&archive.bucket, &opened, promotion.as_ref(), &reporter);
     let served = tokio::select! {
         () = &mut stop => Ok(()),
-        never = hold_point(&archive.bucket, &opened, promotion.as_ref(), &mut lease, &reporter) => match never {},
         why = server.failed() => Err(why),
         never = serving => match never {},
         never = opened.serve(listener, access.clone(), reporter.clone()) => match never {},
     };
     progress.finish();
     notify::stopping();
-    if let Some(lease) = lease {
+    if let Some(holding) = holding
+        && let Ok(Ok(lease)) = tokio::time::timeout(LEASE_WAIT, holding).await
+    {
         lease.release().await;
     }
     let stopped = tokio::task::spawn_blocking(|| server.stop().map_err(|why| why.to_string())).await?;
@@ -95,18 +100,19 @@ async fn check_objects(flags: &Open, opened: &Opened, request: OpenRequest, repo
 }
 
 /// Holds the point against retention, unless a promotion has all its objects. The store does not wait for that.
-async fn hold_point(
+fn hold_point(
     archive: &Bucket,
     opened: &Opened,
     promotion: Option<&Promotion>,
-    lease: &mut Option<ReaderLease>,
     reporter: &Reporter,
-) -> Infallible {
-    if promotion.is_none_or(|promotion| promotion.only_in_archive().0 > 0) {
-        let state = opened.state();
-        *lease = Some(ReaderLease::acquire(archive, &[(state.timeline, state.revision)], reporter).await);
-    }
-    std::future::pending().await
+) -> Option<JoinHandle<ReaderLease>> {
+    let state = opened.state();
+    let points = [(state.timeline, state.revision)];
+    let archive = archive.clone();
+    let reporter = reporter.clone();
+
+    let is_needed = promotion.is_none_or(|promotion| promotion.only_in_archive().0 > 0);
+    is_needed.then(|| tokio::spawn(async move { ReaderLease::acquire(&archive, &points, &reporter).await }))
 }
 
 /// Takes both addresses before anything is written. The store's is only reserved.
