@@ -101,7 +101,6 @@ impl Run<'_> {
         self.done.pieces += 1;
         self.done.events += events;
         let lag_ms = UnixMillis::now().since(first_at);
-        let (first, last) = (first, last);
         self.backup.reporter.report(Event::TailCut { first, last, events, lag_ms, stored_len, without_milvus });
         self.report_recoverable();
         Ok(())

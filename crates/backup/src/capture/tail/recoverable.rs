@@ -12,11 +12,10 @@ impl Run<'_> {
         let Some(newest) = catalog.current().newest_revision() else { return };
         let to = recoverable_to(catalog);
         let since = waiting_since(catalog, to);
-        let (revision, recoverable) = (newest, to);
         self.reported_recoverable = to;
-        self.backup.reporter.report(Event::Behind { revision, recoverable, since });
+        self.backup.reporter.report(Event::Behind { revision: newest, recoverable: to, since });
         if to > Revision(0) {
-            self.backup.reporter.report(Event::Recoverable { revision: recoverable });
+            self.backup.reporter.report(Event::Recoverable { revision: to });
         }
     }
 

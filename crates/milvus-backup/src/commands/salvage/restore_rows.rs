@@ -1,10 +1,9 @@
 //! `restore`: imports the live rows of one collection into a new one, without duplicates.
 //!
-//! If all rows of a segment are selected, it is imported in place or as a copy. Otherwise, and for column groups,
-//! the selected rows are written
-//! as new binlogs without delta logs, because Milvus's import drops every row whose key was ever deleted, even if it
-//! was written again. Each import must add exactly the selected rows. Finally, the keys in Milvus's storage are
-//! compared with the selected ones.
+//! If all rows of a segment are selected, it is imported in place or as a copy. Otherwise, and for column groups, the
+//! selected rows are written as new binlogs without delta logs, because Milvus's import drops every row whose key was
+//! ever deleted, even if it was written again. Each import must add exactly the selected rows. Finally, the keys in
+//! Milvus's storage are compared with the selected ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -67,12 +67,9 @@ impl LiveRows {
         if keys.len() != times.len() {
             return Err(Error::binlog("the numbers of primary keys and timestamps differ"));
         }
-        let keys: Box<dyn Iterator<Item = PrimaryKey>> = match keys {
-            Values::Numbers(numbers) => Box::new(numbers.into_iter().map(PrimaryKey::Number)),
-            Values::Texts(texts) => Box::new(texts.into_iter().map(|text| PrimaryKey::Text(text.into()))),
-            Values::Fixed(..) => return Err(Error::binlog("the primary keys are neither numbers nor strings")),
-        };
-        for (place, (key, at)) in (self.all()..).zip(keys.zip(times)) {
+        let keys =
+            PrimaryKey::from_values(keys).ok_or(Error::binlog("the primary keys are neither numbers nor strings"))?;
+        for (place, (key, at)) in (self.all()..).zip(keys.into_iter().zip(times)) {
             let deleted = deletes.newest.get(&key);
             if deleted.is_none_or(|deleted| *deleted <= *at as u64) {
                 self.rows.add(place);
