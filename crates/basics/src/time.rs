@@ -28,6 +28,11 @@ impl UnixMillis {
         u64::try_from(self.0).unwrap_or(0)
     }
 
+    /// The whole seconds since the epoch; 0 before it.
+    pub fn seconds(self) -> u64 {
+        self.unsigned() / 1000
+    }
+
     /// Milliseconds since `earlier`; 0 if `earlier` is later.
     pub fn since(self, earlier: Self) -> u64 {
         u64::try_from(i128::from(self.0) - i128::from(earlier.0)).unwrap_or(0)

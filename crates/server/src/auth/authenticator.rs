@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
+use eyrie_basics::UnixMillis;
 use eyrie_state::auth::TokenTable;
 use eyrie_state::{Auth, Author, CommandResponse};
 use parking_lot::Mutex;
@@ -107,7 +108,7 @@ impl Authenticator {
 
 /// The system clock, in milliseconds since 1970.
 pub(crate) fn unix_millis() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
+    UnixMillis::now().unsigned()
 }
 
 fn invalid_token() -> ServeError {

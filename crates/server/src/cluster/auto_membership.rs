@@ -1,9 +1,10 @@
 //! The membership changes of `--auto-membership` in a running member; `eyrie_cluster::auto::changes` decides them.
 
 use std::collections::BTreeMap;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
 use eyrie_api::peer as wire;
+use eyrie_basics::UnixMillis;
 use eyrie_cluster::auto::changes::{self, JoinRefusal, JoinRequest};
 use eyrie_cluster::replacement::Step;
 use eyrie_state::{Command, Member, MemberId};
@@ -52,7 +53,7 @@ impl Store {
     }
 
     fn next_join_step(&self, members: &[Member], request: &wire::ReplaceRequest) -> Result<Step, ServeError> {
-        let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+        let seconds = UnixMillis::now().seconds();
         let ids = || members.iter().map(|member| member.id);
         let request = JoinRequest {
             replaces: (request.replaces != 0).then_some(MemberId(request.replaces)),

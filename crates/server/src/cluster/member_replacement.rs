@@ -1,8 +1,9 @@
 //! Replaces a member whose data is corrupt with a new learner, if the remaining members have a quorum without it.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use eyrie_api::peer as wire;
+use eyrie_basics::UnixMillis;
 use eyrie_cluster::alarms::is_corrupt;
 use eyrie_cluster::replacement::{self, Refusal, Step};
 use eyrie_disk::datadir::DataDir;
@@ -61,7 +62,7 @@ impl Store {
     }
 
     fn next_replacement_step(&self, request: &wire::ReplaceRequest) -> Result<Step, ServeError> {
-        let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+        let seconds = UnixMillis::now().seconds();
         let members = self.all_members().into_iter().map(|member| member.id);
         let request = replacement::Request {
             member: MemberId(request.member),

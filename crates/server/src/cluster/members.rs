@@ -1,9 +1,10 @@
 //! Membership operations: whether a change is safe now, and requests that only the leader can answer.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use eyrie_api::peer as wire;
 use eyrie_api::peer::peer_client::PeerClient;
+use eyrie_basics::UnixMillis;
 use eyrie_raft::{Input, MembershipChange, VoteChange};
 use eyrie_state::{Command, Member, MemberId, RequestError, Term};
 use tonic::{Code, Status};
@@ -25,7 +26,7 @@ impl Store {
     /// # Errors
     /// The change is invalid, or would leave too few members for a quorum.
     pub(crate) async fn add_member(&self, wanted: Member) -> Result<Member, ServeError> {
-        let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+        let seconds = UnixMillis::now().seconds();
         let member = Member { id: added_member_id(&wanted.peer_urls, seconds), ..wanted };
         self.permit(&Command::MemberAdd(member.clone()))?;
         self.read(|state| state.check_member_add(&member))?;

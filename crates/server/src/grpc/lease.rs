@@ -3,10 +3,10 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use eyrie_api::pb;
+use eyrie_basics::UnixMillis;
 use eyrie_state::auth::LeaseAccess;
 use eyrie_state::{Command, CommandResponse, LeaseId, RequestError};
 use tokio_stream::{Stream, StreamExt};
@@ -147,7 +147,7 @@ struct LeaseIdGenerator(AtomicU64);
 
 impl LeaseIdGenerator {
     fn new(member: u64) -> Self {
-        let millis = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
+        let millis = UnixMillis::now().unsigned();
         let low_bits = 48;
         let suffix = (millis << 8) & ((1 << low_bits) - 1);
         Self(AtomicU64::new((member << low_bits) | suffix))

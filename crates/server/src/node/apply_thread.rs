@@ -2,7 +2,9 @@
 //! between batches.
 
 use std::sync::mpsc::RecvTimeoutError;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
+
+use eyrie_basics::UnixMillis;
 
 use crate::errors::Fatal;
 use crate::limits::{COMPACTION_DELAY_CHECK, RELEASE_MEMORY_INTERVAL};
@@ -104,5 +106,5 @@ fn millis(time: Duration) -> f64 {
 
 /// The system clock, for the metrics only.
 fn unix_seconds() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs().cast_signed())
+    UnixMillis::now().seconds().cast_signed()
 }

@@ -8,9 +8,10 @@
 //! member has sent no votes or acknowledgements, and the remaining quorum has all acknowledged writes. If this is impossible (one or two
 //! voters, too few healthy members), the error is reported, and nothing is changed.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use eyrie_api::peer as wire;
+use eyrie_basics::UnixMillis;
 use eyrie_disk::datadir::{DataDir, Identity, PeersFile};
 use eyrie_raft::{LogStart, Membership};
 use eyrie_state::{Member, MemberId};
@@ -53,7 +54,7 @@ pub(super) fn rejoin(config: &Config, dialer: &Dialer, why: &str) -> Result<(), 
     }
 
     let replaced = ask_leader(config, dialer, &old, Some(why))?;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+    let now = UnixMillis::now().seconds();
     let successor = Identity { member: MemberId(replaced.member), ..old.clone() };
     let quarantined = dir.quarantine(successor.clone(), now).map_err(|error| error.to_string())?;
     let (was, is) = (format!("{:x}", old.member.0), format!("{:x}", successor.member.0));

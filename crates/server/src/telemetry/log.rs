@@ -13,7 +13,6 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use eyrie_basics::UnixMillis;
 use parking_lot::Mutex;
@@ -160,7 +159,7 @@ pub fn field<T: Serialize + ?Sized>(value: &T) -> String {
 /// Writes one line to every output. Errors are ignored: logging never stops the member.
 #[doc(hidden)]
 pub fn write(level: Level, file: &str, line: u32, message: &str, fields: &[(&str, &str)]) {
-    let time = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
+    let time = UnixMillis::now().unsigned();
     let text = if CONSOLE.load(Ordering::Relaxed) {
         eyrie_text::safe_text(&console_line(level, time, file, line, message, fields))
     } else {

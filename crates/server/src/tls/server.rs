@@ -3,8 +3,9 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
+use eyrie_basics::UnixMillis;
 use rustls::ServerConfig;
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::SingleCertAndKey;
@@ -133,7 +134,7 @@ fn server_config(side: Side, given: &TlsConfig, bounds: &TlsBounds) -> Result<Se
 /// Logs a certificate that has expired or will soon. The member starts anyway, since clients may not check this.
 fn warn_if_expiring(file: &std::path::Path, chain: &[rustls::pki_types::CertificateDer<'_>]) {
     let Some(Ok(certificate)) = chain.first().map(files::parse) else { return };
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() as i64;
+    let now = UnixMillis::now().seconds().cast_signed();
     let ends = certificate.validity().not_after.timestamp();
     let (file, left) = (file.display().to_string(), Duration::from_secs(u64::try_from(ends - now).unwrap_or_default()));
     if ends <= now {

@@ -3,10 +3,11 @@
 mod messages;
 mod peer_port;
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use eyrie_api::backoff::Backoff;
 use eyrie_api::peer::{MembersRequest, ReplaceRequest};
+use eyrie_basics::UnixMillis;
 use eyrie_cluster::auto::start::{self, Archive, EmptyMember, Probe, Reason, Start};
 use eyrie_disk::datadir::{DataDir, Kind, PeersFile};
 use eyrie_state::{ClusterId, Member, MemberId};
@@ -67,7 +68,7 @@ fn move_obsolete_data_aside(config: &Config, dialer: &Dialer, others: &[Member])
         return Ok(());
     }
 
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+    let now = UnixMillis::now().seconds();
     let moved = dir.move_aside(now)?.display().to_string();
     log_warn!(
         "the cluster works without this member's old data, which was moved aside; it joins again with a new ID. Delete \
