@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::item::{Item, ItemId};
 use super::segments::{RowChanges, Segments, Totals};
 use super::{Action, KeyChange, MilvusEvent, Subject, grouped};
-use crate::ids::{CollectionId, DatabaseId, SegmentPath};
+use crate::ids::{CollectionId, DatabaseId, PartitionId, SegmentPath};
 use crate::limits::DROP_STEPS_MS;
 use crate::metadata::catalog::DEFAULT_DATABASE;
 use crate::metadata::key::Key;
@@ -165,17 +165,23 @@ impl Inventory {
         if id.subject() != Subject::Collection {
             event.name.clone_from(&item.name);
         }
-        let rows = |collection, partition| {
-            Some(self.segments.totals(collection, partition).rows).filter(|rows| *rows > 0 || action == Action::Dropped)
-        };
         match id {
-            ItemId::Collection(id) => event.rows = rows(*id, None),
-            ItemId::Partition(collection, id) => event.rows = rows(*collection, Some(*id)),
+            ItemId::Collection(id) => self.count_rows(&mut event, *id, None),
+            ItemId::Partition(collection, id) => self.count_rows(&mut event, *collection, Some(*id)),
             ItemId::Field(..) | ItemId::Index(..) => event.detail = self.describe(item),
             ItemId::Privilege(grantee, _) => event.name += self.grantees.get(grantee).map_or("", String::as_str),
             _ => {}
         }
         event
+    }
+
+    /// Adds the number of rows to the event of a collection or a partition.
+    fn count_rows(&self, event: &mut MilvusEvent, collection: CollectionId, partition: Option<PartitionId>) {
+        let is_drop = event.action == Action::Dropped;
+        event.rows = Some(self.segments.totals(collection, partition).rows).filter(|rows| *rows > 0 || is_drop);
+        if is_drop && self.segments.has_unflushed(collection, partition) {
+            event.detail = "unflushed rows are not counted".to_owned();
+        }
     }
 
     fn row_events(&self, id: CollectionId, changes: &RowChanges) -> Vec<MilvusEvent> {

@@ -76,6 +76,12 @@ impl Segments {
         wanted.fold(Totals::default(), |sum, (_, segment)| sum.plus(&segment))
     }
 
+    /// Whether a collection, or one of its partitions, has a segment whose key may not count all its rows yet.
+    pub(super) fn has_unflushed(&self, collection: CollectionId, partition: Option<PartitionId>) -> bool {
+        let mut wanted = self.of(collection).filter(|(path, _)| partition.is_none_or(|id| id == path.partition));
+        wanted.any(|(_, segment)| matches!(segment.state, SegmentState::Growing | SegmentState::Sealed))
+    }
+
     /// The totals of one segment.
     pub(super) fn totals_of(&self, path: &SegmentPath) -> Totals {
         match self.0.get(path) {

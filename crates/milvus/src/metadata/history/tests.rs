@@ -5,6 +5,7 @@ use crate::proto;
 
 type Write = (String, Option<Vec<u8>>);
 
+const GROWING: i32 = 2;
 const FLUSHED: i32 = 4;
 const DROPPED: i32 = 6;
 
@@ -68,6 +69,15 @@ fn deletes(segment: i64, logs: &[i64]) -> Write {
 
 fn load() -> Write {
     put("querycoord-collection-loadinfo/7", &proto::CollectionLoadInfo { status: 2, ..Default::default() })
+}
+
+#[test]
+fn a_drop_says_that_its_count_lacks_unflushed_rows() {
+    let mut milvus = Milvus::with_birds();
+    milvus.write([put("datacoord-meta/s/7/8/2", &proto::SegmentInfo { state: GROWING, ..Default::default() })]);
+
+    let dropped = milvus.texts([collection(1, "birds", 2)]);
+    assert_eq!(dropped, ["collection `birds` dropped (3,000 rows; unflushed rows are not counted)"]);
 }
 
 #[test]
