@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::Program;
 use eyrie_tests::milvus::{Milvus, Storage};
 use eyrie_tests::place::{Place, wait_until};
@@ -94,12 +94,23 @@ fn one_command_protects_a_real_milvus_with_an_embedded_etcd() -> Result<()> {
     wait_until(LIMIT, || has_rows().is_ok());
     has_rows()?;
 
-    ensure!(machine.stop_agents(Signal::TERM), "the agent does not end");
-    // until its parent has noticed that, it counts as the archive's writer, for a minute at most
-    let process = PathBuf::from(format!("/proc/{}", before.0[0].as_raw_nonzero()));
-    wait_until(Duration::from_secs(70), || !process.exists());
+    end_agent(&machine)?;
     machine.backup(INIT, 2, "--continue-archive")?;
-    machine.backup(&format!("{INIT} --continue-archive"), 0, "Milvus is protected").map(drop)
+    machine.backup(&format!("{INIT} --continue-archive"), 0, "Milvus is protected")?;
+
+    end_agent(&machine)?;
+    drop(milvus);
+    machine.backup(INIT, 1, "etcd does not respond, so Milvus's collections are unknown").map(drop)
+}
+
+fn end_agent(machine: &Machine) -> Result<()> {
+    let agent = *machine.agents().first().context("no agent runs")?;
+    ensure!(machine.stop_agents(Signal::TERM), "the agent does not end");
+
+    // until its parent has noticed that, it counts as the archive's writer, for a minute at most
+    let process = PathBuf::from(format!("/proc/{}", agent.as_raw_nonzero()));
+    wait_until(Duration::from_secs(70), || !process.exists());
+    Ok(())
 }
 
 fn refuse_wrong_settings(machine: &Machine) -> Result<()> {

@@ -55,6 +55,9 @@ enum Response<T> {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Findings {
     pub(super) collections: u64,
+    /// Whether etcd did not respond, so that `collections` says nothing.
+    #[serde(default)]
+    pub(super) is_etcd_down: bool,
     /// The archive's address and server.
     pub(super) archive: String,
     pub(super) is_created: bool,
@@ -131,7 +134,10 @@ async fn run_checks(config: &Config, request: &Request) -> Result<Findings> {
     let root = milvus.root.as_deref().unwrap_or("by-dev").trim_end_matches('/');
     let counted = match count_collections(config, root).await {
         // members that have lost their data may wait for the recovery
-        Err(error) if error.kind == ErrorKind::SourceUnavailable && findings.has_backups => None,
+        Err(error) if error.kind == ErrorKind::SourceUnavailable && findings.has_backups => {
+            findings.is_etcd_down = true;
+            None
+        }
         counted => counted.map_err(|error| {
             error
                 .context("Milvus's etcd cannot be read")

@@ -214,10 +214,17 @@ fn apply(prepared: &Prepared, is_on_host: bool) -> Result<i32> {
             true => format!("follow docs/runbooks/all-lost.md with `--config {config}`"),
             false => "run `eyrie backup recover`; with --beside, if their Milvus still exists".to_owned(),
         };
+        let (state, otherwise) = match findings.is_etcd_down {
+            true => ("Milvus's etcd does not respond", "If etcd still has its data, start it and run this again"),
+            false => (
+                "this Milvus has no collections",
+                "To continue the archive with this empty Milvus, add --continue-archive",
+            ),
+        };
         line(&format!(
-            "\nNOT PROTECTED: the archive has backups, and this Milvus has no collections, or its etcd does not respond. The agent is installed, but stopped.\n  \
-             Next: to restore these backups, {restore}. To continue the archive with this empty Milvus, add \
-             --continue-archive. For another Milvus, name another archive and add --replace."
+            "\nNOT PROTECTED: the archive has backups, and {state}. The agent is installed, but stopped.\n  \
+             Next: to restore these backups, {restore}. {otherwise}. For another Milvus, name another archive and add \
+             --replace."
         ));
         return Ok(FAILED);
     }
@@ -280,11 +287,11 @@ fn describe_findings(findings: &Findings) -> String {
         (false, true) => "it has backups",
         (false, false) => "it is new",
     };
-    format!(
-        "Checked   Milvus has {}\nArchive   {}; {state}",
-        plural(findings.collections, "collection"),
-        findings.archive
-    )
+    let milvus = match findings.is_etcd_down {
+        true => "etcd does not respond, so Milvus's collections are unknown".to_owned(),
+        false => format!("Milvus has {}", plural(findings.collections, "collection")),
+    };
+    format!("Checked   {milvus}\nArchive   {}; {state}", findings.archive)
 }
 
 fn invalid(cause: impl Into<String>, next: impl Into<String>) -> Error {
