@@ -57,9 +57,13 @@ async fn check_segment(source: &Source, mut segment: FoundSegment) -> Result<Fou
     let files: Vec<(i64, i64, u64)> =
         folders.flat_map(|(folder, logs)| logs.iter().map(|(log, len)| (*folder, *log, *len))).collect();
     let footers = futures::stream::iter(files).map(|(folder, log, len)| async move {
-        (folder, read_footer(source.bucket(), &insert_key(&path, folder, log), folder, len).await)
+        match read_footer(source.bucket(), &insert_key(&path, folder, log), folder, len).await {
+            Ok(footer) => Ok((folder, Ok(footer))),
+            Err(Unread::Damage(why)) => Ok((folder, Err(why))),
+            Err(Unread::Store(failure)) => Err(failure),
+        }
     });
-    let footers: Vec<(i64, Read<Footer>)> = footers.buffered(LOGS_AT_ONCE).collect().await;
+    let footers: Vec<_> = footers.buffered(LOGS_AT_ONCE).try_collect().await?;
 
     let mut damage = Vec::new();
     let mut rows: BTreeMap<i64, Vec<u64>> = BTreeMap::new();
@@ -71,8 +75,7 @@ async fn check_segment(source: &Source, mut segment: FoundSegment) -> Result<Fou
                 listed_fields.extend(footer.listed_fields.iter().copied());
                 segment.logs.add_footer(folder, footer, &mut damage);
             }
-            Err(Unread::Damage(why)) => damage.push(why),
-            Err(Unread::Store(error)) => return Err(error),
+            Err(why) => damage.push(why),
         }
     }
     if segment.logs.is_grouped() && segment.logs.groups.len() != segment.logs.fields.len() {

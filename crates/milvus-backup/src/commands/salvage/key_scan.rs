@@ -14,7 +14,7 @@ use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
 
 use super::column_group::GroupFile;
-use super::source::{Source, delta_key, insert_folder, insert_key};
+use super::source::{Source, delta_key, insert_folder};
 use super::unread::{Read, Unread, read_log, read_range};
 use super::{ALL_PARTITIONS, Counted, FoundCollection, FoundSegment, Verdict};
 use crate::limits::{LOG_HEAD_LEN, SALVAGE_SEGMENTS_READ};
@@ -353,11 +353,10 @@ async fn columns(bucket: &Bucket, segment: &FoundSegment, key: i64) -> Read<Colu
 
 /// Reads the values of a field in the nth binlog that has it.
 async fn read_field(bucket: &Bucket, segment: &FoundSegment, field: i64, batch: usize) -> Read<Values> {
-    let log = segment.logs.of_field(field).and_then(|(folder, logs)| Some((folder, logs.iter().nth(batch)?)));
-    let (folder, (log, len)) = log.ok_or_else(|| Unread::Damage(format!("a binlog of field {field} is missing")))?;
-    let key = insert_key(&segment.path, folder, *log);
+    let missing = || Unread::Damage(format!("a binlog of field {field} is missing"));
+    let (key, len) = segment.find_file(field, batch).ok_or_else(missing)?;
     match segment.logs.is_grouped() {
-        true => read_group_values(&GroupFile::open(bucket, &key, *len).await?, &key, field).await,
+        true => read_group_values(&GroupFile::open(bucket, &key, len).await?, &key, field).await,
         false => read_values(bucket, &key).await,
     }
 }

@@ -139,10 +139,8 @@ pub(super) async fn check_first_rows(source: &Bucket, segment: &FoundSegment, sc
     let Some(batch) = segment.first_batch_with_rows() else { return Ok(()) };
     let rows = 0..segment.logs.batches[batch].min(SAMPLE_ROWS);
     for field in schema.fields.iter().map(|field| field.id) {
-        let Some((group, logs)) = segment.logs.of_field(field) else { continue };
-        let Some((log, len)) = logs.iter().nth(batch) else { continue };
-        let key = insert_key(&segment.path, group, *log);
-        let read = async { GroupFile::open(source, &key, *len).await?.read(field, rows.clone()).await };
+        let Some((key, len)) = segment.find_file(field, batch) else { continue };
+        let read = async { GroupFile::open(source, &key, len).await?.read(field, rows.clone()).await };
         let column = read.await.map_err(into_error)?;
         schema.check_rows(field, &column).map_err(|problem| wrong_schema(segment, &problem))?;
     }
