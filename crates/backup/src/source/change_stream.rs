@@ -102,7 +102,7 @@ pub(crate) fn diverged(last: Revision) -> Error {
 
 /// The endpoints belong to cluster `now` instead of `archived`.
 pub(super) fn other_cluster(archived: u64, now: u64) -> Error {
-    let cause = format!("the endpoints now belong to cluster {now:x}, but the archive is of cluster {archived:x}");
+    let cause = format!("the ID of the store's cluster changed from {archived:x} to {now:x}");
     Error::new(ErrorKind::HistoryReplaced, cause)
 }
 
