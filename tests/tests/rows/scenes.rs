@@ -104,6 +104,41 @@ fn a_queue_in_use_is_not_replaced_unless_asked() -> Result<()> {
 }
 
 #[test]
+fn a_queue_is_moved_aside_also_without_a_row_log() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    let insert = queue.insert(3)?;
+    queue.milvus.configure("")?;
+    queue.milvus.backup_ok("take")?;
+    copy(&queue, "rdb_data", "old")?;
+    let restore = |queue: &SmallQueue, data_dir: &str, folder: &str| {
+        let address = format!("rocksmq://{}", queue.milvus.path(folder).display());
+        format!("restore --data-dir {data_dir} --metadata-only --move-queue-aside --to-queue {address}")
+    };
+
+    let refused = queue.milvus.backup(&restore(&queue, "new", "rdb_data"))?;
+    ensure!(refused.code == 2 && refused.text.contains("in use by Milvus"), "{}", refused.text);
+    let plan = queue.milvus.backup_ok("restore --data-dir new --metadata-only --move-queue-aside --dry-run")?;
+    ensure!(plan.contains("NOT moved aside, because its folder is unknown"), "{plan}");
+    let plan = queue.milvus.backup_ok(&format!("{} --dry-run", restore(&queue, "new", "old")))?;
+    ensure!(plan.contains("is moved aside") && queue.milvus.path("old").exists(), "{plan}");
+
+    let report = queue.milvus.backup_ok(&restore(&queue, "new", "old"))?;
+    ensure!(!queue.milvus.path("old").exists() && !report.contains("give Milvus an empty"), "{report}");
+    let aside = report.split_whitespace().find(|word| word.contains("old.before-restore")).context("the new place")?;
+    let aside = aside.trim_end_matches([',', '.', ';']);
+    ensure!(queue.read_writes(aside)? == [insert]);
+
+    let again = queue.milvus.backup_ok(&restore(&queue, "second", "old"))?;
+    ensure!(again.contains("nothing is moved aside"), "{again}");
+
+    let advice =
+        report.split_once("give its folders their names back, and use `eyrie backup ").context(report.clone())?.1;
+    let keep = advice.split_once('`').context("the end of the command")?.0;
+    std::fs::rename(aside, queue.milvus.path("old"))?;
+    queue.milvus.backup_ok(&keep.replace("--config eyrie.yaml", "")).map(drop)
+}
+
+#[test]
 fn the_queue_of_a_running_milvus_is_not_moved() -> Result<()> {
     let mut queue = SmallQueue::start("")?;
     queue.take_ok()?;

@@ -7,7 +7,7 @@ use super::findings::ObjectFindings;
 use super::invocation::CommandLine;
 use super::plan::{RestorePlan, StoreCheck};
 use super::request::Request;
-use super::rows::QueueTarget;
+use super::rows::{QUEUE_FLAGS, QueueTarget};
 use super::targets::{ClusterTarget, MemberTarget, MetadataTarget};
 
 /// The flags that name Milvus's bucket and the private keys.
@@ -37,6 +37,8 @@ pub(super) struct Outcome<'a> {
 pub(super) struct StepContext {
     /// How to empty each kind of message queue in use.
     pub(super) queue_steps: Vec<String>,
+    /// Whether the restore empties the queue itself, so that `queue_steps` are done.
+    pub(super) moves_queue_aside: bool,
     /// Whether the old queue can belong to the point in time: no later one is archived, and the release is the same.
     pub(super) may_keep_queue: bool,
     /// Whether the timeline has objects.
@@ -67,7 +69,7 @@ impl Outcome<'_> {
             }
         }
 
-        if empties_queue {
+        if empties_queue && !self.context.moves_queue_aside {
             steps.extend(self.context.queue_steps.iter().cloned());
         }
         steps.extend(self.plan.rows.as_ref().map(|rows| {
@@ -133,9 +135,13 @@ impl Outcome<'_> {
                  Milvus release. Keep a copy of the queue if you may still need it"
             );
         }
-        let keeping = self.at_same_point(self.typed()).with_other_target("-keep-queue");
+        let keeping = self.at_same_point(&self.typed().without(&QUEUE_FLAGS)).with_other_target("-keep-queue");
+        let keep = match self.context.moves_queue_aside {
+            true => "give its folders their names back",
+            false => "leave the queue as it is",
+        };
         format!(
-            "decide first: {holds}. If {KEEP_QUEUE_CONDITION}, leave the queue as it is, and use {} instead of this \
+            "decide first: {holds}. If {KEEP_QUEUE_CONDITION}, {keep}, and use {} instead of this \
              result. Otherwise go on",
             keeping.with(&["--keep-queue"])
         )

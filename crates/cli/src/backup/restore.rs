@@ -321,7 +321,8 @@ impl Restore {
             || flags.to_root_path.is_some()
             || flags.keep_queue
             || one
-            || self.queue.to_queue.is_some();
+            || self.queue.to_queue.is_some()
+            || self.queue.move_queue_aside;
         let changes = (!flags.verbatim && (!to_snapshot || wants_changes)).then(|| Changes {
             to_root: flags.to_root_path.clone(),
             keep_queue: flags.keep_queue,

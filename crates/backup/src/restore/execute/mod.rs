@@ -10,6 +10,7 @@ mod objects;
 mod snapshot_file;
 
 use async_recursion::async_recursion as boxed;
+use eyrie_basics::UnixMillis;
 use eyrie_object_storage::progress::Reporter;
 
 pub(crate) use self::objects::{copy as copy_object, is_damage, replace as replace_object};
@@ -81,8 +82,9 @@ impl PreparedRestore {
 
     /// Says so at once, since a later step may fail.
     async fn move_queue_aside(&mut self, reporter: &Reporter) -> Result<()> {
-        let Some(rows) = &self.rows else { return Ok(()) };
-        let folders: Vec<String> = rows.move_aside().await?.iter().map(|folder| folder.display().to_string()).collect();
+        let Some(queue) = &self.queue_to_move else { return Ok(()) };
+        let moved = queue.move_aside(&format!("before-restore-{}", UnixMillis::now().seconds())).await?;
+        let folders: Vec<String> = moved.iter().map(|folder| folder.display().to_string()).collect();
         if !folders.is_empty() {
             let note = format!("the old message queue is kept in {}", folders.join(" and "));
             reporter.info(note.clone());

@@ -22,6 +22,7 @@ mod planner;
 mod point;
 mod prepare;
 mod private_keys;
+mod queue_move;
 mod revisions;
 mod rows;
 mod rpo;

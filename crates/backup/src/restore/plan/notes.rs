@@ -92,18 +92,6 @@ impl Planner<'_> {
         }
     }
 
-    /// Warns if `--move-queue-aside` has no effect, because no queue is rebuilt.
-    pub(super) fn warn_of_unmoved_queue(&mut self, is_rebuilt: bool) {
-        let changes = self.request.changes.as_ref();
-        if !is_rebuilt && changes.is_some_and(|changes| changes.moves_queue_aside && !changes.keep_queue) {
-            self.warnings.push(
-                "the message queue is NOT moved aside, because this restore has no messages to rebuild it from. If you restore \
-                 the metadata, empty the queue yourself before you start Milvus; otherwise Milvus replays later writes"
-                    .into(),
-            );
-        }
-    }
-
     /// Explains `--keep-queue` before the restore, and warns where it loses rows.
     pub(super) fn note_queue(&mut self, context: &StepContext) {
         let Some(changes) = self.request.changes.as_ref().filter(|_| self.request.metadata.is_some()) else { return };

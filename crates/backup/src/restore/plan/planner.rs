@@ -73,13 +73,13 @@ impl<'p> Planner<'p> {
             step_context.queue_steps =
                 milvus::queue_steps(found.iter().filter(|one| one.layout.roots.root != rows.root));
         }
+        let queue_to_move = self.choose_queue_to_move(rows.as_ref(), &found, &mut step_context).await?;
 
         let not_restored = self.describe_losses(&objects, &left_out, &changes, &mut rpo, &step_context);
         let final_revision = revisions::final_revision(self.catalog, request, keys.revision)?;
         let buckets = self.adjust_buckets(read.buckets, &keys, final_revision);
         self.note_queue(&step_context);
         self.note_clocks(&changes);
-        self.warn_of_unmoved_queue(rows.is_some());
         self.warn_of_shared_server(objects.plan.as_ref());
         self.warnings.extend(objects.findings.warning());
 
@@ -124,6 +124,7 @@ impl<'p> Planner<'p> {
             owners: objects.owners,
             target: objects.target,
             rows,
+            queue_to_move,
             step_context,
             full: point.full.seq,
             began,
@@ -247,6 +248,7 @@ impl<'p> Planner<'p> {
         let was_continued = self.catalog.timelines().any(|later| later.id > line.id && has_collections(later));
         StepContext {
             queue_steps: milvus::queue_steps(found.iter()),
+            moves_queue_aside: false,
             may_keep_queue: line.newest_revision() == Some(revision_of(self.point)) && !was_continued && !is_downgrade,
             has_archived_objects: line.source.objects,
             is_complete: self.catalog.lack(line, revision_of(self.point)).is_none(),

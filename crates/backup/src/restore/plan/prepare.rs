@@ -6,6 +6,7 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::{
     Catalog, Entry, KeysNeeded, PointInTime, RecoveryPoint, RestoreRequest, Revision, Scope, Seq, UnixMillis,
 };
+use eyrie_message_queue::Queue;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
@@ -47,6 +48,8 @@ pub struct PreparedRestore {
     /// The bucket, with the roots that the plan uses.
     pub(in crate::restore) target: Option<ObjectsTarget>,
     pub(in crate::restore) rows: Option<PreparedRows>,
+    /// The message queue whose present content is renamed.
+    pub(in crate::restore) queue_to_move: Option<Queue>,
     pub(in crate::restore) step_context: StepContext,
     pub(in crate::restore) full: Seq,
     pub(in crate::restore) began: Instant,

@@ -25,7 +25,7 @@ use eyrie_text::{byte_size, printable};
 use serde::Serialize;
 
 pub(crate) use self::archived::{ArchivedRows, RowSource};
-pub(super) use self::plan::{PreparedRows, RowPlanner};
+pub(super) use self::plan::{PreparedRows, QUEUE_FLAGS, RowPlanner, refusal};
 pub(crate) use self::step_back::step_back;
 use crate::limits::NAMES_SHOWN_MAX;
 use crate::wording::plural;

@@ -13,7 +13,8 @@ use crate::scratch::Scratch;
 use crate::{Error, ErrorKind, Result};
 
 /// The flags that choose what happens to the queue.
-pub(super) const QUEUE_FLAGS: [&str; 4] = ["--to-queue", "--empty-queue", "--move-queue-aside", "--replay-unverified"];
+pub(in crate::restore) const QUEUE_FLAGS: [&str; 4] =
+    ["--to-queue", "--empty-queue", "--move-queue-aside", "--replay-unverified"];
 
 /// Plans the replay for one Milvus.
 pub(in crate::restore) struct RowPlanner<'a> {
@@ -265,7 +266,7 @@ impl PreparedRows {
 }
 
 /// A failure of the queue before anything is written.
-fn refusal(error: eyrie_message_queue::Error) -> Error {
+pub(in crate::restore) fn refusal(error: eyrie_message_queue::Error) -> Error {
     let error = Error::from(error);
     Error::new(ErrorKind::Request, error.what()).advise(error.next_step().to_owned())
 }

@@ -2,9 +2,7 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
-use eyrie_basics::UnixMillis;
 use eyrie_message_queue::{Message, Queue, Rebuilt, compare_ids};
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::LogMessage;
@@ -29,12 +27,9 @@ struct ChannelFilter<'a> {
 }
 
 impl PreparedRows {
-    /// Moves the content of a queue in use aside, if the plan says so. Returns its new places.
-    pub(in crate::restore) async fn move_aside(&self) -> Result<Vec<PathBuf>> {
-        if !self.moves_aside {
-            return Ok(Vec::new());
-        }
-        Ok(self.queue.move_aside(&format!("before-restore-{}", UnixMillis::now().0 / 1000)).await?)
+    /// The queue, if its present content must be moved aside first.
+    pub(in crate::restore) fn queue_to_move(&self) -> Option<Queue> {
+        self.moves_aside.then(|| self.queue.clone())
     }
 
     /// Rebuilds the queue, and reads it back. After an interruption, it continues.
