@@ -123,19 +123,22 @@ fn a_queue_is_moved_aside_also_without_a_row_log() -> Result<()> {
     ensure!(plan.contains("is moved aside") && queue.milvus.path("old").exists(), "{plan}");
 
     let report = queue.milvus.backup_ok(&restore(&queue, "new", "old"))?;
-    ensure!(!queue.milvus.path("old").exists() && !report.contains("give Milvus an empty"), "{report}");
+    ensure!(!queue.milvus.path("old").exists() && report.contains("old, which is empty now"), "{report}");
     let aside = report.split_whitespace().find(|word| word.contains("old.before-restore")).context("the new place")?;
     let aside = aside.trim_end_matches([',', '.', ';']);
     ensure!(queue.read_writes(aside)? == [insert]);
 
     let again = queue.milvus.backup_ok(&restore(&queue, "second", "old"))?;
-    ensure!(again.contains("nothing is moved aside"), "{again}");
+    ensure!(again.contains("nothing is moved aside") && again.contains("move its files back"), "{again}");
 
-    let advice =
-        report.split_once("give its folders their names back, and use `eyrie backup ").context(report.clone())?.1;
-    let keep = advice.split_once('`').context("the end of the command")?.0;
+    // the advice to keep the queue works only once the queue is back
+    let advice = report.split_once("*.before-restore-*, and use `eyrie backup ").context(report.clone())?.1;
+    let keep = advice.split_once('`').context("the end of the command")?.0.replace("--config eyrie.yaml", "");
+    queue.configure("old", "")?;
+    let refused = queue.milvus.backup(&keep)?;
+    ensure!(refused.code == 2 && refused.text.contains("cannot be kept"), "{}", refused.text);
     std::fs::rename(aside, queue.milvus.path("old"))?;
-    queue.milvus.backup_ok(&keep.replace("--config eyrie.yaml", "")).map(drop)
+    queue.milvus.backup_ok(&keep).map(drop)
 }
 
 #[test]

@@ -37,8 +37,8 @@ pub(super) struct Outcome<'a> {
 pub(super) struct StepContext {
     /// How to empty each kind of message queue in use.
     pub(super) queue_steps: Vec<String>,
-    /// Whether the restore empties the queue itself, so that `queue_steps` are done.
-    pub(super) moves_queue_aside: bool,
+    /// Whether this restore, or an earlier run of it, may have moved the old queue aside.
+    pub(super) may_be_moved_aside: bool,
     /// Whether the old queue can belong to the point in time: no later one is archived, and the release is the same.
     pub(super) may_keep_queue: bool,
     /// Whether the timeline has objects.
@@ -69,7 +69,7 @@ impl Outcome<'_> {
             }
         }
 
-        if empties_queue && !self.context.moves_queue_aside {
+        if empties_queue {
             steps.extend(self.context.queue_steps.iter().cloned());
         }
         steps.extend(self.plan.rows.as_ref().map(|rows| {
@@ -136,8 +136,8 @@ impl Outcome<'_> {
             );
         }
         let keeping = self.at_same_point(&self.typed().without(&QUEUE_FLAGS)).with_other_target("-keep-queue");
-        let keep = match self.context.moves_queue_aside {
-            true => "give its folders their names back",
+        let keep = match self.context.may_be_moved_aside {
+            true => "move its files back from the two folders named *.before-restore-*",
             false => "leave the queue as it is",
         };
         format!(

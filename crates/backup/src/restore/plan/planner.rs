@@ -248,7 +248,7 @@ impl<'p> Planner<'p> {
         let was_continued = self.catalog.timelines().any(|later| later.id > line.id && has_collections(later));
         StepContext {
             queue_steps: milvus::queue_steps(found.iter()),
-            moves_queue_aside: false,
+            may_be_moved_aside: false,
             may_keep_queue: line.newest_revision() == Some(revision_of(self.point)) && !was_continued && !is_downgrade,
             has_archived_objects: line.source.objects,
             is_complete: self.catalog.lack(line, revision_of(self.point)).is_none(),

@@ -36,13 +36,19 @@ impl Planner<'_> {
 
         let queue = Queue::new(config, None).map_err(refusal)?;
         queue.check_unlocked().await.map_err(refusal)?;
+        // An empty queue may be the work of an earlier run.
+        context.may_be_moved_aside = true;
         if queue.is_empty(&[]).await.map_err(refusal)? {
-            self.notes.push(format!("the message queue {config} has no messages, so nothing is moved aside"));
+            self.notes
+                .push(format!("the message queue {config} is empty or does not exist, so nothing is moved aside"));
             return Ok(None);
         }
 
-        self.notes.push(format!("the message queue {config} is moved aside, and Milvus starts on an empty one"));
-        context.moves_queue_aside = true;
+        self.notes.push(format!("the message queue {config} is moved aside"));
+        context.queue_steps = vec![format!(
+            "check that Milvus's rocksmq.path is the queue {config}, which is empty now. From another one, Milvus would \
+             replay later writes"
+        )];
         Ok(Some(queue))
     }
 

@@ -47,7 +47,9 @@ impl Planner<'_> {
     ) -> Result<Option<PreparedRows>> {
         let Self { archive, identities, request, catalog, .. } = *self;
         let line = self.timeline();
-        if line.rows.is_empty() {
+        let keeps_queue =
+            request.metadata.is_some() && request.changes.as_ref().is_some_and(|changes| changes.keep_queue);
+        if line.rows.is_empty() && !keeps_queue {
             return Ok(None);
         }
         if request.metadata.is_none() {

@@ -73,7 +73,7 @@ impl RowPlanner<'_> {
         warnings.extend(keep.filter(|_| moves_aside && self.source.at == PointInTime::Latest).map(|keep| {
             format!(
                 "writes after {} are only in the old message queue, which is intact. If the backup ran until the store \
-                 was lost, this keeps them (once it is moved aside, first give its folders their names back): {keep}",
+                 was lost, this keeps them (once it is moved aside, first move its files back): {keep}",
                 archived.until_ms
             )
         }));
