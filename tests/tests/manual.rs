@@ -85,7 +85,7 @@ fn store_and_backup_of_the_earlier_release_are_upgraded() -> Result<()> {
 }
 
 #[test]
-fn a_restore_without_configuration_warns_of_what_the_user_may_not_expect() -> Result<()> {
+fn a_restore_without_configuration_warns_that_it_uses_the_server_of_the_archive() -> Result<()> {
     let mut machine = start_machine(&Program::under_test()?)?;
     let server = Moto::start(&machine.path(""), &machine.place, 19900)?;
     server.bucket("backups")?;
@@ -93,11 +93,7 @@ fn a_restore_without_configuration_warns_of_what_the_user_may_not_expect() -> Re
     machine.run(&format!("sed -i 's|^archive:.*|archive: s3://backups/milvus|' eyrie.yaml\n{TAKE}"))?;
 
     let restore = "eyrie backup restore --archive s3://backups/milvus --data-dir new --to-bucket s3://milvus-new";
-    let plan = machine.run_expecting(&format!("{restore} --dry-run"), "the server of the archive")?;
-    assert!(!plan.contains("NOT moved"), "{plan}");
-    machine
-        .run_expecting(&format!("{restore} --move-queue-aside"), "WARNING: the message queue is NOT moved aside")
-        .map(drop)
+    machine.run_expecting(&format!("{restore} --dry-run"), "the server of the archive").map(drop)
 }
 
 #[test]

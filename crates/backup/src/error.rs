@@ -217,7 +217,7 @@ impl From<storage::Error> for Error {
         let context = error.operation.as_ref().map(|operation| format!("cannot {operation}")).unwrap_or_default();
         let next = Some(Cow::Borrowed(match error.kind {
             storage::ErrorKind::NoMatchingKey | storage::ErrorKind::Identity => {
-                "give the private key of a recipient, in the file that `eyrie backup keygen` has written: with \
+                "give the private key of a recipient, in the file that `eyrie backup keygen` or `init` has written: with \
                  --identity, or for the agent in `agent.drill-identity` and `console.identity`"
             }
             _ => error.next_step(),

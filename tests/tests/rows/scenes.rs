@@ -117,8 +117,10 @@ fn a_queue_is_moved_aside_also_without_a_row_log() -> Result<()> {
 
     let refused = queue.milvus.backup(&restore(&queue, "new", "rdb_data"))?;
     ensure!(refused.code == 2 && refused.text.contains("in use by Milvus"), "{}", refused.text);
-    let plan = queue.milvus.backup_ok("restore --data-dir new --metadata-only --move-queue-aside --dry-run")?;
-    ensure!(plan.contains("NOT moved aside, because its folder is unknown"), "{plan}");
+    let refused = queue.milvus.backup("restore --data-dir new --metadata-only --move-queue-aside")?;
+    ensure!(refused.code == 2 && refused.text.contains("add --to-queue rocksmq:"), "{}", refused.text);
+    let plan = queue.milvus.backup_ok("restore --data-dir new --metadata-only --keep-queue --dry-run")?;
+    ensure!(plan.contains("the kept queue is not checked"), "{plan}");
     let plan = queue.milvus.backup_ok(&format!("{} --dry-run", restore(&queue, "new", "old")))?;
     ensure!(plan.contains("is moved aside") && queue.milvus.path("old").exists(), "{plan}");
 

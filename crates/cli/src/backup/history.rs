@@ -184,6 +184,9 @@ impl History {
                     "\nTo undo the last drop in the running Milvus:\n  eyrie backup restore {flags} {selection} --at \
                      {moment}{timeline}"
                 );
+                if !printer.has_row_log {
+                    eprintln!("The archive has no row log, so rows that Milvus had not flushed do not come back.");
+                }
             }
             eprintln!(
                 "\nTo start a Milvus on the state before the last drop:\n  eyrie backup open {flags} --at {before}{timeline} \

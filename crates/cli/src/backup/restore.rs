@@ -174,7 +174,7 @@ struct QueueFlags {
     /// [default: milvus.queue, which must be empty]
     #[arg(long, value_name = "ADDRESS")]
     to_queue: Option<QueueConfig>,
-    /// If that queue is a rocksmq with messages, rename its folders first; Milvus must be stopped
+    /// Rename the folders of the rocksmq in --to-queue or milvus.queue, so that it is rebuilt or empty; Milvus must be stopped
     #[arg(long)]
     move_queue_aside: bool,
     /// Also replay the messages of Milvus 2.6 and later, which was never tried with a real Milvus

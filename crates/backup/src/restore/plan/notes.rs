@@ -9,6 +9,7 @@ use super::planner::Planner;
 use crate::restore::Rpo;
 use crate::restore::next_steps::{KEEP_QUEUE_CONDITION, StepContext};
 use crate::restore::request::ObjectMode;
+use crate::restore::rows::QueueTarget;
 use crate::restore::system_buckets::Adjustment;
 
 impl Planner<'_> {
@@ -60,7 +61,7 @@ impl Planner<'_> {
         if let Some(clock) = clock.filter(|clock| *clock > now.0) {
             self.notes.push(format!(
                 "this machine's clock ({now}) is behind Milvus's ({}): Milvus may assign duplicate ids if it runs \
-                 before that time",
+                 before that time, so wait until then",
                 UnixMillis(clock)
             ));
         }
@@ -109,6 +110,13 @@ impl Planner<'_> {
                     .into(),
             ),
             _ => {}
+        }
+        if changes.keep_queue && changes.queue == QueueTarget::Unspecified {
+            self.notes.push(
+                "the kept queue is not checked, because `milvus.queue` is not set. If it was emptied or moved aside, put \
+                 it back before you start Milvus; otherwise the unflushed writes are lost"
+                    .into(),
+            );
         }
     }
 }

@@ -5,15 +5,15 @@ use eyrie_milvus::QueueKind;
 
 use super::milvus::MilvusInstance;
 use super::planner::Planner;
-use crate::Result;
 use crate::restore::next_steps::StepContext;
 use crate::restore::rows::{PreparedRows, QueueTarget, refusal};
+use crate::{Error, ErrorKind, Result};
 
 impl Planner<'_> {
-    /// Returns the rocksmq to move aside, so that Milvus starts on a rebuilt or an empty one. Says why if none is moved.
+    /// Returns the rocksmq to move aside, so that Milvus starts on a rebuilt or an empty one.
     ///
     /// # Errors
-    /// The queue cannot be read, or Milvus runs on it.
+    /// The queue is unknown, is no rocksmq or cannot be read, or Milvus runs on it.
     pub(super) async fn choose_queue_to_move(
         &mut self,
         rows: Option<&PreparedRows>,
@@ -26,13 +26,7 @@ impl Planner<'_> {
         let Some(changes) = self.request.changes.as_ref().filter(|changes| changes.moves_queue_aside) else {
             return Ok(None);
         };
-        let config = match self.find_rocksmq(&changes.queue, found) {
-            Ok(config) => config,
-            Err(reason) => {
-                self.warnings.push(format!("the message queue is NOT moved aside, because {reason}"));
-                return Ok(None);
-            }
-        };
+        let config = self.find_rocksmq(&changes.queue, found)?;
 
         let queue = Queue::new(config, None).map_err(refusal)?;
         queue.check_unlocked().await.map_err(refusal)?;
@@ -52,18 +46,17 @@ impl Planner<'_> {
         Ok(Some(queue))
     }
 
-    /// The rocksmq of the restored Milvus, or the reason why there is none, with the next step.
-    fn find_rocksmq<'q>(
-        &self,
-        target: &'q QueueTarget,
-        found: &[MilvusInstance],
-    ) -> std::result::Result<&'q QueueConfig, &'static str> {
-        if self.request.metadata.is_none() {
-            return Err("no metadata is restored");
-        }
-        let [milvus] = found else {
-            return Err("the restore is not of exactly one Milvus. Empty each queue yourself before you start Milvus");
+    /// The rocksmq of the restored Milvus.
+    fn find_rocksmq<'q>(&self, target: &'q QueueTarget, found: &[MilvusInstance]) -> Result<&'q QueueConfig> {
+        let refuse = |reason: &str, next: &'static str| {
+            let cause = format!("the message queue cannot be moved aside, because {reason}");
+            Err(Error::new(ErrorKind::Request, cause).advise(next))
         };
+        let by_hand = "run this without --move-queue-aside; the report says how to empty the queue";
+        if self.request.metadata.is_none() {
+            return refuse("no metadata is restored", "run this without --move-queue-aside");
+        }
+        let [milvus] = found else { return refuse("the restore is not of exactly one Milvus", by_hand) };
 
         let uses_rocksmq = milvus.catalog.queue().is_none_or(|kind| kind == QueueKind::RocksMq);
         match target {
@@ -72,14 +65,10 @@ impl Planner<'_> {
             {
                 Ok(config)
             }
-            QueueTarget::Unspecified if uses_rocksmq => Err(
-                "its folder is unknown. Add --to-queue rocksmq:///PATH with Milvus's rocksmq.path, or empty the queue \
-                 yourself before you start Milvus; otherwise Milvus replays later writes",
-            ),
-            _ => Err(
-                "only a rocksmq can be renamed. Empty the queue yourself before you start Milvus; otherwise Milvus \
-                 replays later writes",
-            ),
+            QueueTarget::Unspecified if uses_rocksmq => {
+                refuse("its folder is unknown", "add --to-queue rocksmq:///PATH with Milvus's rocksmq.path")
+            }
+            _ => refuse("only a rocksmq can be renamed", by_hand),
         }
     }
 }
