@@ -133,14 +133,16 @@ fn a_queue_is_moved_aside_also_without_a_row_log() -> Result<()> {
     let again = queue.milvus.backup_ok(&restore(&queue, "second", "old"))?;
     ensure!(again.contains("nothing is moved aside") && again.contains("move its files back"), "{again}");
 
-    // the advice to keep the queue works only once the queue is back
+    // the advice to keep the queue gives a warning until the queue is back
     let advice = report.split_once("*.before-restore-*, and use `eyrie backup ").context(report.clone())?.1;
     let keep = advice.split_once('`').context("the end of the command")?.0.replace("--config eyrie.yaml", "");
     queue.configure("old", "")?;
-    let refused = queue.milvus.backup(&keep)?;
-    ensure!(refused.code == 2 && refused.text.contains("cannot be kept"), "{}", refused.text);
+    let plan = queue.milvus.backup_ok(&format!("{keep} --dry-run"))?;
+    ensure!(plan.contains("WARNING: it is not known whether the kept message queue is intact"), "{plan}");
     std::fs::rename(aside, queue.milvus.path("old"))?;
-    queue.milvus.backup_ok(&keep).map(drop)
+    let report = queue.milvus.backup_ok(&keep)?;
+    ensure!(!report.contains("WARNING"), "{report}");
+    Ok(())
 }
 
 #[test]
