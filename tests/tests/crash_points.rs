@@ -17,6 +17,8 @@ use eyrie_tests::verdict::Verdict;
 const SAMPLE: u64 = 40;
 /// Failed syncs of the short form.
 const SYNC_SAMPLE: u64 = 12;
+/// The syncs that create a data directory. Each is made at another place in the code, so a sample would miss most.
+const FIRST_SYNCS: u64 = 12;
 /// Requests before and after the compaction.
 const STEPS: u64 = 20;
 
@@ -33,6 +35,14 @@ fn killed_in_the_middle_of_a_write() -> Verdict {
 #[test]
 fn a_failed_sync_stops_the_member() -> Verdict {
     for nth in points(count("count-syncs")?, SYNC_SAMPLE) {
+        failed_sync(nth).with_context(|| format!("sync {nth} failed"))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_failed_sync_of_the_first_start_is_named() -> Verdict {
+    for nth in 1..=FIRST_SYNCS {
         failed_sync(nth).with_context(|| format!("sync {nth} failed"))?;
     }
     Ok(())

@@ -48,7 +48,8 @@ pub(crate) fn create(path: &Path) -> Result<(), Error> {
     };
 
     // Only the existence of the file matters, so it needs no temporary name.
-    file.write_all(TEXT.as_bytes()).and_then(|()| file.sync_all()).map_err(at("write", &guard))?;
+    file.write_all(TEXT.as_bytes()).map_err(at("write", &guard))?;
+    file.sync_all().map_err(atomic::sync_failed).map_err(at("write", &guard))?;
     atomic::sync_dir(path).map_err(at("sync", path))
 }
 

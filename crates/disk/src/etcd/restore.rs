@@ -114,7 +114,8 @@ impl DatabasePlan {
                 })?;
                 self.bump.map_or(Ok(()), |at| sink(&revision_bytes(at), &[]))
             })?;
-            out.into_inner().map_err(std::io::IntoInnerError::into_error)?.sync_all()?;
+            let file = out.into_inner().map_err(std::io::IntoInnerError::into_error)?;
+            file.sync_all().map_err(atomic::sync_failed)?;
             Ok(atomic::sync_dir(folder)?)
         };
         write().map_err(|error| {
