@@ -1,12 +1,16 @@
 //! Tests the binary as a process: program names, exit codes, signals, output.
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
+
+#[allow(unreachable_pub, reason = "the file is public in its own crate")]
+#[path = "../../../tests/src/ports.rs"]
+mod ports;
 
 const EYRIE: &str = env!("CARGO_BIN_EXE_eyrie");
 const SIGTERM: i32 = 15;
@@ -28,7 +32,7 @@ fn clean(command: &mut Command) -> &mut Command {
 }
 
 fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+    ports::free().unwrap()
 }
 
 /// A member on free ports, killed at the end of the test.

@@ -4,7 +4,7 @@
 //! The etcd binary is expected in `$EYRIE_PEERS/etcd` or `target/peers/etcd`.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -12,6 +12,10 @@ use std::time::{Duration, Instant};
 
 use eyrie_server::http::{BoxFuture, Context, HealthSource, grpc_service, router};
 use eyrie_server::metrics::Metrics;
+
+#[allow(unreachable_pub, reason = "the file is public in its own crate")]
+#[path = "../../../tests/src/ports.rs"]
+mod ports;
 
 /// A request: method, path, body and headers.
 struct Step(&'static str, &'static str, &'static str, &'static [(&'static str, &'static str)]);
@@ -319,7 +323,7 @@ struct Upstream {
 impl Upstream {
     fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let port = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let port = || SocketAddr::from(([127, 0, 0, 1], ports::free().unwrap()));
         let (client, peer) = (port(), port());
         let mut child = Command::new(binary())
             .args(["--name", "default", "--data-dir"])

@@ -6,12 +6,15 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a test that starts a foreign process")]
 
 use std::io::Write as _;
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, Command as Process, Stdio};
 use std::time::Duration;
 
 use eyrie_state::*;
+
+#[allow(unreachable_pub, reason = "the file is public in its own crate")]
+#[path = "../../../tests/src/ports.rs"]
+mod ports;
 
 /// A running etcd, stopped at the end of the test.
 struct Upstream {
@@ -33,7 +36,7 @@ impl Upstream {
     fn start() -> Self {
         let bin = std::env::var_os("EYRIE_PEER_ETCD").expect("EYRIE_PEER_ETCD names the folder of etcd and etcdctl");
         let bin = PathBuf::from(bin);
-        let port = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = || ports::free().unwrap();
         let (client, peer) = (port(), port());
         let dir = std::env::temp_dir().join(format!("eyrie-upstream-{client}"));
         let (client_url, peer_url) = (format!("http://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer}"));

@@ -28,6 +28,9 @@ use tonic::transport::{Channel, Endpoint};
 #[path = "../../../milvus/tests/common/escape.rs"]
 mod escape;
 pub(crate) mod manifest;
+#[allow(unreachable_pub, reason = "the file is public in its own crate")]
+#[path = "../../../../tests/src/ports.rs"]
+mod ports;
 pub(crate) mod snapshot;
 
 use escape::unescape;
@@ -48,7 +51,7 @@ impl Etcd {
 
     /// Starts a cluster.
     pub(crate) async fn cluster(members: usize) -> Vec<Self> {
-        let address = || format!("http://127.0.0.1:{}", free_port());
+        let address = || format!("http://127.0.0.1:{}", ports::free().unwrap());
         let peers: Vec<String> = (0..members).map(|_| address()).collect();
         let named: Vec<String> = peers.iter().enumerate().map(|(at, peer)| format!("m{at}={peer}")).collect();
         let mut cluster = Vec::new();
@@ -130,12 +133,8 @@ fn spawn(args: &[String]) -> Child {
     let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/peers/etcd/etcd");
     assert!(program.is_file(), "upstream etcd is missing: run `cargo run -p eyrie-tests --bin fetch-peers` once");
     let mut command = Command::new(program);
-    command.arg("--unsafe-no-fsync").args(args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    command.arg("--unsafe-no-fsync").args(args).stdin(Stdio::null()).stdout(Stdio::null());
     command.spawn().unwrap()
-}
-
-fn free_port() -> u16 {
-    std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
 /// Keys and objects of one flushed segment, recorded from a real Milvus 2.3.

@@ -1,7 +1,6 @@
 //! Test environment: an upstream etcd in a temporary directory, and the two clients.
 
 use std::io::Write;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
@@ -9,6 +8,10 @@ use std::time::{Duration, Instant};
 
 use crate::normal;
 use crate::script::Step;
+
+#[allow(unreachable_pub, reason = "the file is public in its own crate")]
+#[path = "../../../../tests/src/ports.rs"]
+mod ports;
 
 /// Timeout for the first response of a server.
 const START_MAX: Duration = Duration::from_secs(30);
@@ -227,5 +230,5 @@ fn shown(bytes: &[u8]) -> String {
 }
 
 fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a free port").port()
+    ports::free().expect("a free port")
 }

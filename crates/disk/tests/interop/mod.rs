@@ -2,7 +2,6 @@
 #![allow(dead_code, unreachable_pub)]
 
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -11,6 +10,10 @@ use eyrie_disk::bbolt::Extent;
 use eyrie_disk::snapshot::Source;
 use eyrie_state::record::position_key;
 use eyrie_state::{Bucket, LogIndex, Position, TableFault, Term};
+
+#[allow(unreachable_pub, reason = "the file is public in its own crate")]
+#[path = "../../../../tests/src/ports.rs"]
+mod ports;
 
 /// The path of one of etcd's programs. Panics with instructions if it is missing.
 pub fn peer(name: &str) -> PathBuf {
@@ -54,10 +57,8 @@ impl Etcd {
 
     /// Starts etcd on free ports and waits until it responds.
     pub fn start_with(dir: &Path, more: &[&str]) -> Self {
-        let (a, b) = (TcpListener::bind("127.0.0.1:0").unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
-        let client = format!("http://127.0.0.1:{}", a.local_addr().unwrap().port());
-        let peer_url = format!("http://127.0.0.1:{}", b.local_addr().unwrap().port());
-        drop((a, b));
+        let client = format!("http://127.0.0.1:{}", ports::free().unwrap());
+        let peer_url = format!("http://127.0.0.1:{}", ports::free().unwrap());
         let log = std::fs::File::create(dir.with_extension("log")).unwrap();
         let child = Command::new(peer("etcd"))
             .args(["--data-dir", dir.to_str().unwrap(), "--listen-client-urls", &client])

@@ -8,6 +8,10 @@ use crate::bucket::{Bucket, SecretSource};
 use crate::mirror::{Options, mirror};
 use crate::progress::Reporter;
 
+#[allow(unreachable_pub, reason = "the file is public in its own crate")]
+#[path = "../../../../tests/src/ports.rs"]
+mod ports;
+
 /// Time for a server to start listening, long enough for a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(120);
 
@@ -24,7 +28,7 @@ impl Server {
         let program = peers().join(program);
         let missing = "run `cargo run -p eyrie-tests --bin fetch-peers`";
         assert!(program.exists(), "no server at {}: {missing}", program.display());
-        let port = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port();
+        let port = ports::free().unwrap();
         let dir = tempfile::tempdir().unwrap();
         let log = std::fs::File::create(dir.path().join("log")).unwrap();
         let mut command = Command::new(program);
