@@ -7,6 +7,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use eyrie_test_support::folders::profile_dir;
 
 use crate::peers;
 
@@ -74,19 +75,6 @@ impl Program {
         let one = |name: &str| vec![dir.join(name).into_os_string()];
         Program { name: "upstream", serve: one("etcd"), ctl: one("etcdctl"), utl: one("etcdutl") }
     }
-}
-
-/// `target/<profile>`, where cargo put this very test.
-pub fn profile_dir() -> Result<PathBuf> {
-    let me = std::env::current_exe()?;
-    let dir = me.parent().context("folder of this test")?;
-    let dir = if dir.ends_with("deps") { dir.parent().context("profile folder")? } else { dir };
-    Ok(dir.to_path_buf())
-}
-
-/// The target folder, whatever its name.
-pub fn target_dir() -> Result<PathBuf> {
-    Ok(profile_dir()?.parent().context("target folder")?.to_path_buf())
 }
 
 /// The folder of this package in the source tree.

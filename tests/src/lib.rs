@@ -60,7 +60,6 @@ pub mod net;
 pub mod open_calls;
 pub mod peers;
 pub mod place;
-pub mod ports;
 pub mod recorded_milvus;
 pub mod runbook;
 pub mod small_disk;
@@ -69,3 +68,5 @@ pub mod store;
 pub mod surface;
 pub mod verdict;
 pub mod watching;
+
+pub use eyrie_test_support::ports;

@@ -8,8 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-
-use crate::binaries::profile_dir;
+use eyrie_test_support::folders::profile_dir;
 
 /// Where each setting stands in the file: see the table of the shim.
 const CLOCK: u64 = 0;

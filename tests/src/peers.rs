@@ -10,9 +10,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
+use eyrie_test_support::folders::target_dir;
 
 pub use self::earlier_release::unpack_source as unpack_earlier_source;
-use crate::binaries::{source_dir, target_dir};
+use crate::binaries::source_dir;
 
 /// PyPI packages of the real Milvus server and its client. The last two pins keep the old client importable.
 const MILVUS_PACKAGES: [&str; 4] = ["milvus==2.3.5", "pymilvus==2.3.7", "marshmallow<4", "setuptools<81"];

@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn the_rules_keep_the_layers() {
         const LAYERS: &[&[&str]] = &[
-            &["eyrie-basics", "eyrie-text", "eyrie-paged"],
+            &["eyrie-basics", "eyrie-text", "eyrie-paged", "eyrie-test-support"],
             &["eyrie-api", "eyrie-raft", "eyrie-state", "eyrie-archive", "eyrie-milvus", "eyrie-platform"],
             &["eyrie-cluster", "eyrie-disk", "eyrie-object-storage"],
             &["eyrie-server", "eyrie-milvus-backup", "eyrie-message-queue", "eyrie-ctl", "eyrie-s3-endpoint"],

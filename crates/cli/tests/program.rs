@@ -8,9 +8,7 @@ use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-#[allow(unreachable_pub, reason = "the file is public in its own crate")]
-#[path = "../../../tests/src/ports.rs"]
-mod ports;
+use eyrie_test_support::ports;
 
 const EYRIE: &str = env!("CARGO_BIN_EXE_eyrie");
 const SIGTERM: i32 = 15;

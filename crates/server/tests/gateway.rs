@@ -12,10 +12,7 @@ use std::time::{Duration, Instant};
 
 use eyrie_server::http::{BoxFuture, Context, HealthSource, grpc_service, router};
 use eyrie_server::metrics::Metrics;
-
-#[allow(unreachable_pub, reason = "the file is public in its own crate")]
-#[path = "../../../tests/src/ports.rs"]
-mod ports;
+use eyrie_test_support::ports;
 
 /// A request: method, path, body and headers.
 struct Step(&'static str, &'static str, &'static str, &'static [(&'static str, &'static str)]);

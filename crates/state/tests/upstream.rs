@@ -11,10 +11,7 @@ use std::process::{Child, Command as Process, Stdio};
 use std::time::Duration;
 
 use eyrie_state::*;
-
-#[allow(unreachable_pub, reason = "the file is public in its own crate")]
-#[path = "../../../tests/src/ports.rs"]
-mod ports;
+use eyrie_test_support::ports;
 
 /// A running etcd, stopped at the end of the test.
 struct Upstream {

@@ -9,9 +9,10 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use eyrie_test_support::folders::profile_dir;
 
 use super::run;
-use crate::binaries::{profile_dir, source_dir};
+use crate::binaries::source_dir;
 
 /// The release whose members must work in one cluster with the present ones.
 pub(super) const COMMIT: &str = "cab8cf4baee64a97f13bff39b39e0c0ce2b8d828";

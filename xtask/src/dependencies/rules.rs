@@ -67,7 +67,7 @@ pub(super) const RULES: &[Rule] = &[
     Rule {
         package: "eyrie-state",
         may_use: &["bytes", "crc32c", "eyrie-basics", "serde_json", "smallvec", "thiserror"],
-        tools: &["proptest"],
+        tools: &["eyrie-test-support", "proptest"],
         reason: "the state machine is deterministic: no async, files, clock, randomness or hash-map order",
     },
     Rule {
@@ -127,7 +127,7 @@ pub(super) const RULES: &[Rule] = &[
             "serde_json",
             "sha2",
         ],
-        tools: &["proptest", "tempfile"],
+        tools: &["eyrie-test-support", "proptest", "tempfile"],
         reason: "storage knows no async code, no network, and no reason why something is stored",
     },
     Rule {
@@ -178,7 +178,7 @@ pub(super) const RULES: &[Rule] = &[
             "tower",
             "x509-parser",
         ],
-        tools: &["tempfile"],
+        tools: &["eyrie-test-support", "tempfile"],
         reason: "the server knows no command line, backups or object storage",
     },
     Rule {
@@ -221,7 +221,7 @@ pub(super) const RULES: &[Rule] = &[
             "tokio-stream",
             "zstd",
         ],
-        tools: &["crc32c", "axum", "proptest", "serde_yaml_ng", "tempfile"],
+        tools: &["axum", "crc32c", "eyrie-test-support", "proptest", "serde_yaml_ng", "tempfile"],
         reason: "object storage must not depend on etcd or Milvus",
     },
     Rule {
@@ -320,7 +320,7 @@ pub(super) const RULES: &[Rule] = &[
             "tonic",
             "zstd",
         ],
-        tools: &["proptest", "serde_yaml_ng", "tempfile"],
+        tools: &["eyrie-test-support", "proptest", "serde_yaml_ng", "tempfile"],
         reason: "the physical backup uses the public API of etcd: no server, no raft; it deletes nothing without a plan from archive",
     },
     Rule {
@@ -389,7 +389,7 @@ pub(super) const RULES: &[Rule] = &[
             "tokio-stream",
             "tonic",
         ],
-        tools: &["tempfile"],
+        tools: &["eyrie-test-support", "tempfile"],
         reason: "etcdctl uses only the public API",
     },
     Rule {
@@ -426,8 +426,14 @@ pub(super) const RULES: &[Rule] = &[
             "tokio",
             "x509-parser",
         ],
-        tools: &["tempfile"],
+        tools: &["eyrie-test-support", "tempfile"],
         reason: "the command line connects the parts and contains no rules of its own",
+    },
+    Rule {
+        package: "eyrie-test-support",
+        may_use: &[],
+        tools: &[],
+        reason: "the tests of almost every crate wait for its build",
     },
     Rule {
         package: "eyrie-tests",
@@ -435,6 +441,7 @@ pub(super) const RULES: &[Rule] = &[
             "anyhow",
             "base64",
             "eyrie-api",
+            "eyrie-test-support",
             "nix",
             "prost",
             "prost-types",

@@ -23,14 +23,12 @@ use eyrie_disk::snapshot::SnapshotFile;
 use eyrie_milvus::ObjectRoot;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::crypto::Recipients;
+use eyrie_test_support::ports;
 use tonic::transport::{Channel, Endpoint};
 
 #[path = "../../../milvus/tests/common/escape.rs"]
 mod escape;
 pub(crate) mod manifest;
-#[allow(unreachable_pub, reason = "the file is public in its own crate")]
-#[path = "../../../../tests/src/ports.rs"]
-mod ports;
 pub(crate) mod snapshot;
 
 use escape::unescape;

@@ -6,12 +6,10 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use eyrie_test_support::ports;
+
 use crate::normal;
 use crate::script::Step;
-
-#[allow(unreachable_pub, reason = "the file is public in its own crate")]
-#[path = "../../../../tests/src/ports.rs"]
-mod ports;
 
 /// Timeout for the first response of a server.
 const START_MAX: Duration = Duration::from_secs(30);

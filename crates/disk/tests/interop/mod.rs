@@ -10,10 +10,7 @@ use eyrie_disk::bbolt::Extent;
 use eyrie_disk::snapshot::Source;
 use eyrie_state::record::position_key;
 use eyrie_state::{Bucket, LogIndex, Position, TableFault, Term};
-
-#[allow(unreachable_pub, reason = "the file is public in its own crate")]
-#[path = "../../../../tests/src/ports.rs"]
-mod ports;
+use eyrie_test_support::ports;
 
 /// The path of one of etcd's programs. Panics with instructions if it is missing.
 pub fn peer(name: &str) -> PathBuf {

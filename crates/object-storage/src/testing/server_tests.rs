@@ -4,13 +4,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use eyrie_test_support::ports;
+
 use crate::bucket::{Bucket, SecretSource};
 use crate::mirror::{Options, mirror};
 use crate::progress::Reporter;
-
-#[allow(unreachable_pub, reason = "the file is public in its own crate")]
-#[path = "../../../../tests/src/ports.rs"]
-mod ports;
 
 /// Time for a server to start listening, long enough for a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(120);

@@ -2,14 +2,13 @@
 //!
 //! Tests are processes of their own, so a port is claimed by a lock on a file; the kernel's range for outgoing connections is
 //! avoided, or a client socket could take a port between two starts of the same server.
-//!
-//! The tests of other crates include this file, so it uses only the standard library.
 
 use std::fs::File;
 use std::io::{Error, Result};
 use std::net::TcpListener;
-use std::path::PathBuf;
 use std::sync::Mutex;
+
+use crate::folders::target_dir;
 
 /// Ports that a test writes out, in a network namespace of its own, must be below this one: a store in the same namespace has
 /// ports from here.
@@ -21,7 +20,7 @@ static CLAIMED: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
 /// Claims a port nobody listens on.
 pub fn free() -> Result<u16> {
-    let dir = locks_dir()?;
+    let dir = target_dir()?.join("ports");
     std::fs::create_dir_all(&dir)?;
     let span = u32::from(LAST - FIRST);
     let start = std::process::id().wrapping_mul(97) % span;
@@ -35,11 +34,4 @@ pub fn free() -> Result<u16> {
         return Ok(port);
     }
     Err(Error::other("no free port on 127.0.0.1"))
-}
-
-/// The same folder for all tests: they are built as `target/PROFILE/deps/NAME`.
-fn locks_dir() -> Result<PathBuf> {
-    let program = std::env::current_exe()?;
-    let target = program.ancestors().skip(1).filter(|dir| !dir.ends_with("deps")).nth(1);
-    Ok(target.ok_or_else(|| Error::other("the test is not in a target folder"))?.join("ports"))
 }

@@ -1,0 +1,4 @@
+//! What the tests of all crates share. The program does not contain it.
+
+pub mod folders;
+pub mod ports;
