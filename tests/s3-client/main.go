@@ -176,6 +176,7 @@ func calls(s3 minio.Core) {
 func rejected(s3 minio.Core) {
 	put(connect("other", os.Args[4], nil), "x", 1, none)
 	put(connect("eyrie", "wrong", nil), "x", 1, none)
+	put(connect("eyrie", "wrong", nil), "x", 12<<20, none)
 	put(connect("", "", nil), "x", 1, none)
 	put(connect("eyrie", os.Args[4], func(request *http.Request) { request.URL.Path += "y" }), "x", 1, none)
 	put(connect("eyrie", os.Args[4], func(request *http.Request) {

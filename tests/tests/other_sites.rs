@@ -1,9 +1,11 @@
 //! Servers that only the loopback interface protects reject what a browser sends for other web sites.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use eyrie_tests::backup::Backup;
 use eyrie_tests::binaries::Program;
 use eyrie_tests::certificates::{Authority, Says};
@@ -45,6 +47,29 @@ fn check(url: &str, flag: &str) -> Result<()> {
         let response = curl(url, headers);
         ensure!(is_rejected(&response) == flag.is_empty(), "{url} {flag} {headers:?}: {response}");
     }
+    if flag.is_empty() {
+        check_rejected_upload(url)?;
+    }
+    Ok(())
+}
+
+/// Checks that a client may finish an upload that is already rejected, and then use the connection again.
+fn check_rejected_upload(url: &str) -> Result<()> {
+    let (address, path) = url.trim_start_matches("http://").split_once('/').context("a path")?;
+    let head = format!("POST /{path} HTTP/1.1\r\nHost: {address}\r\nOrigin: https://other.example\r\n");
+    let body = vec![b'x'; 16 << 20];
+    let mut connection = TcpStream::connect(address)?;
+    connection.set_read_timeout(Some(TIMEOUT))?;
+    connection.set_write_timeout(Some(TIMEOUT))?;
+
+    write!(connection, "{head}Content-Length: {}\r\n\r\n", body.len())?;
+    connection.peek(&mut [0]).context("wait for the rejection")?;
+    connection.write_all(&body).with_context(|| format!("send the body to {url}"))?;
+    write!(connection, "{head}Connection: close\r\n\r\n")?;
+
+    let mut responses = String::new();
+    connection.read_to_string(&mut responses)?;
+    ensure!(responses.matches("HTTP/1.1 403").count() == 2, "{url}: {responses}");
     Ok(())
 }
 
@@ -63,14 +88,31 @@ fn up_rejects_other_sites() -> Result<()> {
     Ok(())
 }
 
+/// Writes `eyrie.yaml` and an archive of one key.
+fn take_backup(dir: &Path) -> Result<()> {
+    let store = Setup::new(&Program::under_test()?, dir)?.start()?;
+    store.etcdctl_ok(&["put", "key", "value"])?;
+    let config = format!("source: {{endpoints: ['{}']}}\narchive: {}/archive", store.endpoint(), dir.display());
+    std::fs::write(dir.join("eyrie.yaml"), config)?;
+    start(dir, "backup take --config eyrie.yaml")?.end(TIMEOUT)?;
+    Ok(())
+}
+
+#[test]
+fn the_console_rejects_an_upload_of_another_site() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    take_backup(dir.path())?;
+    let address = format!("127.0.0.1:{}", ports::free()?);
+    let _console = start(dir.path(), &format!("console --config eyrie.yaml --listen {address}"))?;
+    assert!(wait_until(TIMEOUT, || !curl(&format!("http://{address}/"), &[]).is_empty()));
+
+    check_rejected_upload(&format!("http://{address}/api/v1/jobs/full"))
+}
+
 #[test]
 fn open_rejects_other_sites() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let store = Setup::new(&Program::under_test()?, dir.path())?.start()?;
-    store.etcdctl_ok(&["put", "key", "value"])?;
-    let config = format!("source: {{endpoints: ['{}']}}\narchive: {}/archive", store.endpoint(), dir.path().display());
-    std::fs::write(dir.path().join("eyrie.yaml"), config)?;
-    start(dir.path(), "backup take --config eyrie.yaml")?.end(TIMEOUT)?;
+    take_backup(dir.path())?;
 
     for (flag, kept) in [("", "first"), (FLAG, "second")] {
         let etcd = format!("127.0.0.1:{}", ports::free()?);

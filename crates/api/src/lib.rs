@@ -5,6 +5,7 @@
 pub mod backoff;
 pub mod client;
 pub mod connection;
+pub mod draining_body;
 pub mod listener;
 pub mod sites;
 pub mod unary;

@@ -3,11 +3,12 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use eyrie_api::draining_body::drain_when_dropped;
 use eyrie_api::listener::Listener;
 use eyrie_api::sites::Rejection;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
-use hyper::service::{Service, service_fn};
+use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use s3s::access::{S3Access, S3AccessContext};
@@ -55,10 +56,11 @@ pub async fn serve(
 
     let sites = listener.sites();
     let service = service_fn(move |request: Request<Incoming>| {
-        let admitted = sites.check(request.uri(), request.headers()).map(|()| Service::call(&service, request));
+        let request = drain_when_dropped(request);
+        let service = service.clone();
         async move {
-            match admitted {
-                Ok(response) => response.await,
+            match sites.check(request.uri(), request.headers()) {
+                Ok(()) => service.call(request.map(s3s::Body::http_body)).await,
                 Err(rejection) => Ok(forbidden(rejection)),
             }
         }

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use eyrie_api::draining_body::DrainingBody;
 use http::{HeaderMap, Request, header};
 use http_body::{Body, Frame, SizeHint};
-use hyper::body::Incoming;
 use tonic::Status;
 use tonic::codegen::StdError;
 
@@ -29,7 +29,7 @@ pub(crate) struct ConnectionBudget {
 
 /// The body of a request. It fails with a [`Status`] instead of exceeding a limit.
 #[derive(Debug)]
-pub(crate) struct RequestBody<B = Incoming> {
+pub(crate) struct RequestBody<B = DrainingBody> {
     inner: B,
     budget: Arc<ConnectionBudget>,
     /// This body's part of the budget.

@@ -58,9 +58,9 @@ fn calls_have_the_results_of_another_server_with_a_restore() -> Result<()> {
 
     let mut opened = world.open("--identity key")?;
     assert_same_lines(&ask(&world, "calls", S3)?, &expected);
-    let rejected = "put x 403 InvalidAccessKeyId\nput x 403 SignatureDoesNotMatch\nput x 403 AccessDenied\n\
-                    put x 403 SignatureDoesNotMatch\nput x 403 SignatureDoesNotMatch\nput x 400 BadDigest\n\
-                    get x 404 NoSuchKey\n";
+    let rejected = "put x 403 InvalidAccessKeyId\nput x 403 SignatureDoesNotMatch\nput x 403 SignatureDoesNotMatch\n\
+                    put x 403 AccessDenied\nput x 403 SignatureDoesNotMatch\nput x 403 SignatureDoesNotMatch\n\
+                    put x 400 BadDigest\nget x 404 NoSuchKey\n";
     assert_same_lines(&ask(&world, "rejected", S3)?, rejected);
     opened.stop()?;
     assert!(!std::fs::exists(opened.event("opened")?["directory"].as_str().context("a directory")?)?);

@@ -18,6 +18,8 @@ pub(super) const RULES: &[Rule] = &[
             "async-recursion",
             "bytes",
             "eyrie-text",
+            "http-body-util",
+            "hyper",
             "hyper-util",
             "prost",
             "rustls",

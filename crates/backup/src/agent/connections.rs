@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::Router;
+use eyrie_api::draining_body::drain_when_dropped;
 use eyrie_api::listener::Listener;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
@@ -42,7 +43,7 @@ pub async fn serve_http(listener: Listener, router: Router) -> Infallible {
         let service = service.clone();
         let respond = service_fn(move |request| {
             has_requested.store(true, Ordering::Relaxed);
-            service.call(request)
+            service.call(drain_when_dropped(request))
         });
         let served = http.serve_connection(TokioIo::new(stream), respond);
         async move {

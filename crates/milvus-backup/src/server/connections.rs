@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use eyrie_api::connection::Connection;
+use eyrie_api::draining_body::drain_when_dropped;
 use eyrie_api::listener::Listener;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -38,7 +39,7 @@ async fn serve_connection(stream: Box<dyn Connection>, router: Router, mut is_st
     let routes = TowerToHyperService::new(router);
     let service = service_fn(move |request| {
         let open = OpenRequest::begin(requests.clone());
-        let response = routes.call(request);
+        let response = routes.call(drain_when_dropped(request));
         async move {
             let response = response.await;
             drop(open);

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use eyrie_api::draining_body::drain_when_dropped;
 use eyrie_api::sites::Sites;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -192,7 +193,7 @@ async fn serve_http(AcceptedStream { stream, identity }: AcceptedStream, context
         if let Some(identity) = &identity {
             request.extensions_mut().insert(identity.clone());
         }
-        dispatch.call(requests.admit(request), sites, responses.clone())
+        dispatch.call(requests.admit(drain_when_dropped(request)), sites, responses.clone())
     });
     let serving = builder.serve_connection(CoalescingWriter::new(io), service);
     tokio::pin!(serving);

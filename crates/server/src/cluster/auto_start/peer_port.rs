@@ -9,6 +9,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use eyrie_api::connection::Connection;
+use eyrie_api::draining_body::drain_when_dropped;
 use eyrie_state::{ClusterId, Member};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -120,7 +121,8 @@ impl Endpoint {
         };
 
         let offer = self.offer;
-        let respond = service_fn(move |_: http::Request<hyper::body::Incoming>| {
+        let respond = service_fn(move |request| {
+            drop(drain_when_dropped(request));
             let cluster = *offer.borrow();
             std::future::ready(Ok::<_, Infallible>(no_data_status(cluster).into_http::<Body>()))
         });

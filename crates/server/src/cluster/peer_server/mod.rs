@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use eyrie_api::connection::Connection;
+use eyrie_api::draining_body::drain_when_dropped;
 use eyrie_api::peer::peer_server::PeerServer;
 use http::{Request, Response};
 use hyper::body::Incoming;
@@ -181,7 +182,7 @@ async fn connected(stream: Box<dyn Connection>, service: PeerService) {
     let handler = service_fn(move |request: Request<Incoming>| {
         requested.store(true, Ordering::Relaxed);
         let service = service.clone();
-        let request = budget.admit(request);
+        let request = budget.admit(drain_when_dropped(request));
         async move { Ok::<_, Infallible>(respond(service, request).await) }
     });
     let first_request_timeout = async {
