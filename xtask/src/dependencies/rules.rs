@@ -102,6 +102,7 @@ pub(super) const RULES: &[Rule] = &[
             "bytes",
             "eyrie-basics",
             "eyrie-paged",
+            "eyrie-text",
             "parquet",
             "prost",
             "serde",

@@ -9,7 +9,7 @@ use eyrie_backup::repository::archive_reader::{Description, KeySpace};
 use eyrie_backup::repository::{archive_reader, catalog};
 use eyrie_basics::UnixMillis;
 use eyrie_milvus::Layout;
-use eyrie_text::byte_size;
+use eyrie_text::{byte_size, plural};
 use serde_json::json;
 
 use super::locks::LockState;
@@ -161,11 +161,11 @@ pub(super) fn archived_text(line: &Timeline, one: &Installation) -> String {
 
 fn words(milvus: &Description, has_row_log: bool) -> String {
     let mut page = format!(
-        "\nMilvus {} at `{}`: {} rows in {} segments, {} of logs\n",
+        "\nMilvus {} at `{}`: {} rows in {}, {} of logs\n",
         milvus.generation,
         milvus.root,
         milvus.rows,
-        milvus.segments.live,
+        plural(milvus.segments.live, "segment"),
         byte_size(milvus.log_bytes)
     );
     milvus.notes().iter().for_each(|note| page += &format!("  {note}\n"));
@@ -174,11 +174,11 @@ fn words(milvus: &Description, has_row_log: bool) -> String {
         for one in &database.collections {
             let loaded = if one.loaded { ", loaded" } else { "" };
             page += &format!(
-                "    collection {}: {} rows, {} partitions, {} segments ({} growing), {}{loaded}\n",
+                "    collection {}: {} rows, {}, {} ({} growing), {}{loaded}\n",
                 one.name,
                 one.rows,
-                one.partitions.len(),
-                one.segments.live,
+                plural(one.partitions.len() as u64, "partition"),
+                plural(one.segments.live, "segment"),
                 one.segments.growing,
                 byte_size(one.log_bytes)
             );

@@ -3,7 +3,7 @@
 use eyrie_milvus::logical::Renames;
 use eyrie_milvus_backup::restore::{self, Action, Changes, Item, Options, Restored};
 use eyrie_milvus_backup::{Clients, Error, ErrorKind};
-use eyrie_text::byte_size;
+use eyrie_text::{byte_size, plural};
 use serde_json::{Value, json};
 
 use super::create::filter;
@@ -134,7 +134,11 @@ fn planned(output: Output, items: &[Item]) {
                 };
                 let what = match &item.collection.snapshot_backup {
                     Some(_) => "exported by Milvus".to_owned(),
-                    None => format!("{} rows in logs, {} segments", rows(item), item.collection.segments().count()),
+                    None => format!(
+                        "{} rows in logs, {}",
+                        rows(item),
+                        plural(item.collection.segments().count() as u64, "segment")
+                    ),
                 };
                 let size = byte_size(item.collection.size);
                 page += &format!("would {action} {} from {}: {what}, {size}\n", item.target, item.source);

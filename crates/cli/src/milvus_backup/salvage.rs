@@ -13,7 +13,7 @@ use eyrie_milvus_backup::salvage::{
     self, FoundCollection, FoundSegment, ImportMethod, Pick, SalvagePlan, Source, Verdict, Wanted,
 };
 use eyrie_milvus_backup::{Clients, Error, ErrorKind};
-use eyrie_text::byte_size;
+use eyrie_text::{byte_size, plural};
 use serde_json::{Value, json};
 
 use super::{Context, DONE};
@@ -310,10 +310,10 @@ fn page(found: &FoundCollection) -> String {
     let seen = &found.seen;
     let from = found.segments.iter().filter(|one| one.own > 0).count();
     let mut page = format!(
-        "Collection {}: {} live rows, in {from} of {} segments\n",
+        "Collection {}: {} live rows, in {from} of {}\n",
         seen.collection,
         found.rows(),
-        found.segments.len()
+        plural(found.segments.len() as u64, "segment")
     );
     let describe = |(id, field): (&i64, &ObservedField)| {
         format!("{id} {}{}", type_name(field.data_type), field.dim().map_or(String::new(), |dim| format!("({dim})")))

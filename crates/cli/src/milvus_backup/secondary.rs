@@ -2,7 +2,7 @@
 
 use eyrie_milvus_backup::secondary::{self, Filled, Options, StandbyPlan};
 use eyrie_milvus_backup::{Clients, Error};
-use eyrie_text::byte_size;
+use eyrie_text::{byte_size, plural};
 use serde_json::json;
 
 use super::restore::Restore;
@@ -96,13 +96,14 @@ fn planned(output: Output, plan: &StandbyPlan) {
             }
             for one in &plan.collections {
                 page += &format!(
-                    "would create {} with the id {}: {} rows in logs, {} segments, {}, {} indexes{}\n",
+                    "would create {} with the id {}: {} rows in logs, {}, {}, {} {}{}\n",
                     one.name,
                     one.id,
                     one.rows,
-                    one.segments,
+                    plural(one.segments as u64, "segment"),
                     byte_size(one.bytes),
                     one.indexes,
+                    if one.indexes == 1 { "index" } else { "indexes" },
                     if one.load { ", and load it" } else { "" }
                 );
             }

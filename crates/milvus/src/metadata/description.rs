@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use eyrie_text::plural;
 use serde::Serialize;
 
 use crate::ids::{CollectionId, DatabaseId};
@@ -157,17 +158,23 @@ impl Description {
             notes
                 .push(format!("release {version} is not among the releases that this program supports ({}), but all its keys are known", Release::KNOWN));
         }
-        let versions =
-            self.storage_versions.iter().map(|(version, segments)| format!("{version} ({segments} segments)"));
+        let versions = self
+            .storage_versions
+            .iter()
+            .map(|(version, segments)| format!("{version} ({})", plural(*segments, "segment")));
         let versions: Vec<String> = versions.collect();
         if !versions.is_empty() {
             notes.push(format!("storage version {}", versions.join(", ")));
         }
         if self.manifests > 0 {
-            notes.push(format!("{} segments with a manifest", self.manifests));
+            notes.push(format!("{} with a manifest", plural(self.manifests, "segment")));
         }
         if self.snapshots + self.file_resources > 0 {
-            notes.push(format!("{} snapshots, {} analyzer files", self.snapshots, self.file_resources));
+            notes.push(format!(
+                "{}, {}",
+                plural(self.snapshots, "snapshot"),
+                plural(self.file_resources, "analyzer file")
+            ));
         }
         notes.extend(self.needs.iter().map(|need| format!("also required: {need}")));
         notes
@@ -250,8 +257,13 @@ impl fmt::Display for Description {
         };
         writeln!(
             f,
-            "  {} segments ({} growing, {} dropped), {} rows, {logs}; {} users, {} roles",
-            self.segments.live, self.segments.growing, self.segments.dropped, self.rows, self.users, self.roles
+            "  {} ({} growing, {} dropped), {} rows, {logs}; {}, {}",
+            plural(self.segments.live, "segment"),
+            self.segments.growing,
+            self.segments.dropped,
+            self.rows,
+            plural(self.users as u64, "user"),
+            plural(self.roles as u64, "role")
         )?;
         self.notes().iter().try_for_each(|note| writeln!(f, "  {note}"))?;
         for database in &self.databases {
@@ -274,7 +286,7 @@ impl fmt::Display for CollectionDescription {
         if self.deletes > 0 {
             write!(f, " (up to {} of them deleted)", self.deletes)?;
         }
-        write!(f, ", {} segments, {} bytes, {} fields", self.segments.live, self.log_bytes, self.fields)?;
+        write!(f, ", {}, {} bytes, {} fields", plural(self.segments.live, "segment"), self.log_bytes, self.fields)?;
         write!(f, ", partitions {}", self.partitions.join(" "))?;
         for (name, kind) in &self.indexes {
             write!(f, ", index {name} {kind}")?;

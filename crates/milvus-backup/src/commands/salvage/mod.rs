@@ -230,8 +230,8 @@ async fn inspect_collection(
         return Ok(None);
     }
     reporter.step(format!(
-        "collection {collection}: reading headers and footers of the binlogs of {} segments",
-        logs.len()
+        "collection {collection}: reading headers and footers of the binlogs of {}",
+        eyrie_text::plural(logs.len() as u64, "segment")
     ));
     let mut segments = file_footers::read(source, logs, reporter).await?;
     let mut seen = file_footers::agree(collection, &mut segments);

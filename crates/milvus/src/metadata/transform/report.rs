@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use eyrie_text::plural;
 use serde::Serialize;
 
 use super::{Options, Queue};
@@ -105,35 +106,31 @@ impl ChangeReason {
             ChangeReason::Connection => "settings of the source's storage, queue or ports were omitted",
             ChangeReason::Session => "sessions of stopped processes were omitted",
             ChangeReason::Replication => {
-                "keys of the replication between clusters were omitted or changed: this Milvus neither feeds a standby nor follows a primary, and accepts writes. An earlier standby may have later rows; for a new one, set up replication again"
+                "the replication between clusters was removed. This Milvus neither feeds a standby nor follows a primary, and accepts writes. An earlier standby may have later rows; for a new one, set up replication again"
             }
-            ChangeReason::ObjectsGone => {
-                "keys of dropped segments and deleted indexes with missing objects were omitted"
-            }
-            ChangeReason::Import => "keys of import tasks were omitted",
+            ChangeReason::ObjectsGone => "dropped segments and deleted indexes with missing objects were omitted",
+            ChangeReason::Import => "import tasks were omitted",
             ChangeReason::Compaction => "unfinished compactions were omitted; Milvus starts them again",
-            ChangeReason::SnapshotWork => {
-                "keys of unfinished snapshots, exports and refreshes were omitted; start them again"
-            }
+            ChangeReason::SnapshotWork => "unfinished snapshots, exports and refreshes were omitted; start them again",
             ChangeReason::SnapshotFiles => {
                 "snapshots were omitted: some of their files are not valid at the new location. The collections are complete; create new snapshots"
             }
             ChangeReason::SnapshotUnknown => "snapshots were omitted: the older Milvus does not support them",
             ChangeReason::NewerRelease => {
-                "key with the newer release was omitted: the older Milvus may not start with it"
+                "the record of the newer release was omitted, because the older Milvus may not start with it"
             }
-            ChangeReason::StreamingLog => "keys of the lost streaming log were omitted",
+            ChangeReason::StreamingLog => "the state of the lost streaming log was omitted",
             ChangeReason::Broadcast => "unfinished schema changes in the lost queue were omitted",
             ChangeReason::LoadTarget => "load targets were omitted; Milvus computes them again",
             ChangeReason::QueueStart => {
-                "values with positions in the lost queue now point to the start of an empty queue"
+                "values with positions in the lost queue now point to the start of the new queue"
             }
             ChangeReason::SegmentEnds => {
                 "segments without data in the object storage, or of unfinished imports, are now marked as dropped"
             }
             ChangeReason::SegmentFlush => "growing segments keep their stored rows; Milvus flushes them when it starts",
-            ChangeReason::LogCounter => "counter of Woodpecker was raised, so that new logs get new folders in wp/",
-            ChangeReason::MovedRoot => "keys were moved to the new root path",
+            ChangeReason::LogCounter => "the counter of Woodpecker was raised, so that new logs get new folders in wp/",
+            ChangeReason::MovedRoot => "moved to the new root path",
             ChangeReason::MovedObjects => "values with object paths now point to the new location",
         }
     }
@@ -204,7 +201,7 @@ impl fmt::Display for TransformReport {
             writeln!(f, "moved from `{}` to `{to}`", self.from_root)?;
         }
         for (why, count) in &self.counts {
-            writeln!(f, "{count} {}", why.words())?;
+            writeln!(f, "{}: {}", plural(*count, "key"), why.words())?;
         }
         for (job, import) in &self.imports {
             let files = import.files.join(", ");
