@@ -87,11 +87,7 @@ fn make(cert: &Path, key: &Path, folder: &Path, urls: &[Url], years: u32) -> Res
     params.not_after = beginning_of(today + u64::from(years.min(1000)) * 365);
     let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(cannot)?;
     let made = params.self_signed(&pair).map_err(cannot)?;
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(folder)
-        .map_err(|error| format!("cannot create {}: {error}", folder.display()))?;
+    DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| write_failure(folder, &error))?;
     write(key, &pair.serialize_pem(), 0o600)?;
     write(cert, &made.pem(), 0o644)?;
     log_info!(
@@ -103,7 +99,7 @@ fn make(cert: &Path, key: &Path, folder: &Path, urls: &[Url], years: u32) -> Res
 }
 
 fn write(file: &Path, text: &str, mode: u32) -> Result<(), String> {
-    let cannot = |error: std::io::Error| format!("cannot write {}: {error}", file.display());
+    let cannot = |error| write_failure(file, &error);
     // Removed first, so that the new file does not keep the mode of one that others can read.
     match std::fs::remove_file(file) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(cannot(error)),
@@ -111,6 +107,14 @@ fn write(file: &Path, text: &str, mode: u32) -> Result<(), String> {
     }
     let mut open = OpenOptions::new().write(true).create_new(true).mode(mode).open(file).map_err(cannot)?;
     open.write_all(text.as_bytes()).and_then(|()| open.sync_all()).map_err(cannot)
+}
+
+fn write_failure(path: &Path, error: &std::io::Error) -> String {
+    format!(
+        "cannot write {} for the automatic certificate: {error}. No data is lost. Check the disk and the permissions of \
+         the data directory, then start this member again",
+        path.display()
+    )
 }
 
 fn now_secs() -> u64 {
