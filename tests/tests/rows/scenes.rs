@@ -130,6 +130,8 @@ fn a_queue_is_moved_aside_also_without_a_row_log() -> Result<()> {
     let aside = aside.trim_end_matches([',', '.', ';']);
     ensure!(queue.read_writes(aside)? == [insert]);
 
+    ensure!(report.contains("decide before you start Milvus"), "{report}");
+
     let again = queue.milvus.backup_ok(&restore(&queue, "second", "old"))?;
     ensure!(again.contains("nothing is moved aside") && again.contains("move its files back"), "{again}");
 

@@ -136,12 +136,12 @@ impl Outcome<'_> {
             );
         }
         let keeping = self.at_same_point(&self.typed().without(&QUEUE_FLAGS)).with_other_target("-keep-queue");
-        let keep = match self.context.may_be_moved_aside {
-            true => "move its files back from the two folders named *.before-restore-*",
-            false => "leave the queue as it is",
+        let (when, keep) = match self.context.may_be_moved_aside {
+            true => ("before you start Milvus", "move its files back from the two folders named *.before-restore-*"),
+            false => ("first", "leave the queue as it is"),
         };
         format!(
-            "decide first: {holds}. If {KEEP_QUEUE_CONDITION}, {keep}, and use {} instead of this \
+            "decide {when}: {holds}. If {KEEP_QUEUE_CONDITION}, {keep}, and use {} instead of this \
              result. Otherwise go on",
             keeping.with(&["--keep-queue"])
         )
