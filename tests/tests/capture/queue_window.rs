@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, ensure};
-use eyrie_tests::small_milvus::{FLUSHED, Message, SmallMilvus};
+use eyrie_tests::small_milvus::{FLUSHED, GROWING, Message, SmallMilvus};
 use serde_json::Value;
 
 #[test]
@@ -48,6 +48,23 @@ fn check_and_restore_agree_on_an_older_complete_revision() -> Result<()> {
     let of_check = behind_ms(&check["rows_rpo_ms"], &check["metadata_rpo_ms"])?;
     let of_plan = behind_ms(&plan["plan"]["rpo"]["rows_ms"], &plan["plan"]["rpo"]["metadata_ms"])?;
     ensure!(of_check == of_plan && of_check >= 15_000, "{check}\n{plan}");
+    Ok(())
+}
+
+#[test]
+fn check_of_an_encrypted_archive_says_how_to_get_the_names_of_unflushed_collections() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.configure(&format!("recipients: [{}]", super::make_key(&milvus, "key")?))?;
+    milvus.flush(1)?;
+    milvus.put_segment(1, GROWING)?;
+    set_times(&milvus, 20, 0)?;
+    milvus.backup_ok("take")?;
+
+    let check = milvus.backup_ok("check")?;
+    ensure!(check.contains("ID 1 for") && !check.contains("birds"), "{check}");
+    let advice = check.split('`').find(|part| part.starts_with("restore")).context(check.clone())?;
+    let plan = milvus.backup_ok(&advice.replace("KEY", "key"))?;
+    ensure!(plan.contains("not flushed: birds"), "{plan}");
     Ok(())
 }
 

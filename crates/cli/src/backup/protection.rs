@@ -148,6 +148,9 @@ fn unflushed(protection: &Protection) -> String {
     text.extend(protection.describe_queue().map(|queue| format!("; {queue}")));
     if protection.is_unflushed_uncertain {
         text += "; `restore --dry-run` of this revision names the unflushed collections";
+    } else if protection.unflushed.iter().any(|one| one.collection.name.is_none()) {
+        text += "; the names of these collections are encrypted, but `restore --dry-run --identity KEY --data-dir UNUSED` \
+                 prints them";
     }
     text
 }
