@@ -12,6 +12,7 @@ use http_body_util::BodyExt;
 use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
 use hyper::{Request, Version, header};
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// Time for the rest of a body. After it, the connection is closed.
@@ -26,8 +27,10 @@ pub struct DrainingBody {
     rest: Option<Incoming>,
     /// HTTP/2 can end one request without closing the connection.
     is_http1: bool,
-    /// The client sends nothing until it gets `100 Continue`, which the first read causes.
+    /// The client has asked for `100 Continue`, which the first read causes. Without it, the body may never come, and
+    /// the next request would be taken for it.
     awaits_continue: bool,
+    is_stopping: Option<watch::Receiver<bool>>,
 }
 
 /// Gives a request a [`DrainingBody`]. Every server calls this before it can reject the request.
@@ -35,7 +38,15 @@ pub fn drain_when_dropped(request: Request<Incoming>) -> Request<DrainingBody> {
     let is_http1 = request.version() <= Version::HTTP_11;
     let expectation = request.headers().get(header::EXPECT).filter(|_| request.version() == Version::HTTP_11);
     let awaits_continue = expectation.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"100-continue"));
-    request.map(|body| DrainingBody { rest: Some(body), is_http1, awaits_continue })
+    request.map(|body| DrainingBody { rest: Some(body), is_http1, awaits_continue, is_stopping: None })
+}
+
+/// The same for a server that waits for its connections when it stops: from then on, nothing is discarded.
+pub fn drain_until_stopping(request: Request<Incoming>, is_stopping: &watch::Receiver<bool>) -> Request<DrainingBody> {
+    let mut request = drain_when_dropped(request);
+    let body = request.body_mut();
+    body.is_stopping = body.is_http1.then(|| is_stopping.clone());
+    request
 }
 
 impl Body for DrainingBody {
@@ -68,14 +79,24 @@ impl Drop for DrainingBody {
             return;
         }
         if let (Some(rest), Ok(runtime)) = (self.rest.take(), Handle::try_current()) {
-            runtime.spawn(discard(rest));
+            runtime.spawn(discard(rest, self.is_stopping.take()));
         }
     }
 }
 
-async fn discard(mut rest: Incoming) {
+async fn discard(mut rest: Incoming, is_stopping: Option<watch::Receiver<bool>>) {
     let read_to_end = async { while let Ok(Some(Ok(_))) = timeout(PAUSE_LIMIT, rest.frame()).await {} };
-    let _ = timeout(DRAIN_LIMIT, read_to_end).await;
+    let stop = async {
+        match is_stopping {
+            Some(mut is_stopping) => drop(is_stopping.wait_for(|is| *is).await),
+            None => std::future::pending().await,
+        }
+    };
+
+    tokio::select! {
+        _ = timeout(DRAIN_LIMIT, read_to_end) => {}
+        () = stop => {}
+    }
 }
 
 #[cfg(test)]
@@ -164,6 +185,24 @@ mod tests {
 
         read_statuses(client).await;
         assert_eq!(start.elapsed(), PAUSE_LIMIT);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_server_that_stops_does_not_wait_for_the_rest() {
+        let (stop, is_stopping) = watch::channel(false);
+        let respond = service_fn(move |request| {
+            drop(drain_until_stopping(request, &is_stopping));
+            std::future::ready(Ok::<_, Infallible>(Response::new(String::new())))
+        });
+        let (mut client, server) = tokio::io::duplex(4096);
+        let connection = tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(server), respond));
+        client.write_all(b"PUT / HTTP/1.1\r\nContent-Length: 2000000\r\n\r\n").await.unwrap();
+        client.write_all(BODY).await.unwrap();
+
+        let start = Instant::now();
+        stop.send_replace(true);
+        let _ = connection.await.unwrap();
+        assert_eq!(start.elapsed(), Duration::ZERO);
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use eyrie_api::connection::Connection;
-use eyrie_api::draining_body::drain_when_dropped;
+use eyrie_api::draining_body::drain_until_stopping;
 use eyrie_api::listener::Listener;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -37,9 +37,10 @@ async fn serve_connection(stream: Box<dyn Connection>, router: Router, mut is_st
     let (requests, mut open_requests) = watch::channel(0);
     let requests = Arc::new(requests);
     let routes = TowerToHyperService::new(router);
+    let ends_draining = is_stopping.clone();
     let service = service_fn(move |request| {
         let open = OpenRequest::begin(requests.clone());
-        let response = routes.call(drain_when_dropped(request));
+        let response = routes.call(drain_until_stopping(request, &ends_draining));
         async move {
             let response = response.await;
             drop(open);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use eyrie_api::draining_body::drain_when_dropped;
+use eyrie_api::draining_body::drain_until_stopping;
 use eyrie_api::sites::Sites;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -189,11 +189,12 @@ async fn serve_http(AcceptedStream { stream, identity }: AcceptedStream, context
     let responses = Arc::<ResponseBudget>::default();
     let requests = ConnectionBudget::new(UNFINISHED_MESSAGES_MAX, context.limits.message_bytes_max);
     let sites = context.limits.sites;
+    let (stop, is_stopping) = tokio::sync::watch::channel(false);
     let service = service_fn(move |mut request: http::Request<hyper::body::Incoming>| {
         if let Some(identity) = &identity {
             request.extensions_mut().insert(identity.clone());
         }
-        dispatch.call(requests.admit(drain_when_dropped(request)), sites, responses.clone())
+        dispatch.call(requests.admit(drain_until_stopping(request, &is_stopping)), sites, responses.clone())
     });
     let serving = builder.serve_connection(CoalescingWriter::new(io), service);
     tokio::pin!(serving);
@@ -201,6 +202,7 @@ async fn serve_http(AcceptedStream { stream, identity }: AcceptedStream, context
         // Errors of one connection concern only its client.
         _ = &mut serving => {}
         () = context.lifecycle.reached(Phase::Draining) => {
+            stop.send_replace(true);
             serving.as_mut().graceful_shutdown();
             let _ = serving.await;
         }
