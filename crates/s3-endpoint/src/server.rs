@@ -48,7 +48,7 @@ pub async fn serve(
     warn: Arc<dyn Fn(String) + Send + Sync>,
 ) -> Infallible {
     let mut service = S3ServiceBuilder::new(Api { bucket, name: access.bucket.clone(), warn: warn.clone() });
-    let guard = Guard { access, warn };
+    let guard = Guard { access, warn: warn.clone() };
     service.set_auth(guard.clone());
     service.set_access(guard.clone());
     service.set_host(guard);
@@ -57,10 +57,13 @@ pub async fn serve(
     let sites = listener.sites();
     let service = service_fn(move |request: Request<Incoming>| {
         let request = drain_when_dropped(request);
-        let service = service.clone();
+        let (service, warn) = (service.clone(), warn.clone());
         async move {
             match sites.check(request.uri(), request.headers()) {
-                Ok(()) => service.call(request.map(s3s::Body::http_body)).await,
+                Ok(()) => {
+                    let response = service.call(request.map(s3s::Body::http_body)).await;
+                    response.map(|response| explain_wrong_signature(response, &warn))
+                }
                 Err(rejection) => Ok(forbidden(rejection)),
             }
         }
@@ -75,6 +78,21 @@ fn forbidden(rejection: Rejection) -> Response<s3s::Body> {
     let error = format!("<Error><Code>AccessDenied</Code><Message>{rejection}</Message></Error>");
     let mut response = Response::new(error.into());
     *response.status_mut() = StatusCode::FORBIDDEN;
+    response
+}
+
+/// `s3s` compares signatures by itself, and gives the client no reason.
+fn explain_wrong_signature(mut response: Response<s3s::Body>, warn: &Warn) -> Response<s3s::Body> {
+    const CODE: &str = "<Code>SignatureDoesNotMatch</Code>";
+    let rejection = response.body().bytes().filter(|_| response.status() == StatusCode::FORBIDDEN);
+    let Some(rejection) = rejection else { return response };
+    let error = String::from_utf8_lossy(&rejection);
+
+    if error.contains(CODE) && !error.contains("<Message>") {
+        warn("a client was rejected: its signature does not match. Check its secret key".into());
+        let explained = format!("{CODE}<Message>The signature does not match. Check the secret key.</Message>");
+        *response.body_mut() = error.replace(CODE, &explained).into();
+    }
     response
 }
 

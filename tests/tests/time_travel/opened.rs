@@ -79,6 +79,20 @@ fn calls_have_the_results_of_another_server_with_a_restore() -> Result<()> {
 }
 
 #[test]
+fn a_wrong_secret_is_named_to_the_client_and_the_operator() -> Result<()> {
+    let world = recorded()?;
+    world.run("take")?;
+    let mut opened = world.open("")?;
+
+    let mut curl = world.place.command("curl");
+    curl.args(["--silent", "--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:s3", "--user", "eyrie:wrong"]);
+    curl.args(["-Hx-amz-content-sha256: UNSIGNED-PAYLOAD", &format!("{S3}/a-bucket/x")]);
+    has_all(&output(&mut curl, 0)?.0, &["SignatureDoesNotMatch", "Check the secret key.</Message></Error>"])?;
+    opened.stop()?;
+    has_all(&opened.event("warned")?.to_string(), &["Check its secret key"])
+}
+
+#[test]
 fn an_opened_point_is_held_until_the_end() -> Result<()> {
     let world = recorded()?;
     world.run("take")?;
