@@ -1,5 +1,6 @@
 //! Starts the agent as a process of this machine.
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
@@ -60,13 +61,7 @@ impl HostSite {
 
     /// The ID of the agent's process, whoever has started it.
     fn find_process(&self) -> Option<u32> {
-        let arguments =
-            [b"\0agent\0--config\0".as_slice(), self.layout.config.as_os_str().as_bytes(), b"\0".as_slice()].concat();
-        std::fs::read_dir("/proc").ok()?.flatten().find_map(|entry| {
-            let id = entry.file_name().to_str()?.parse().ok()?;
-            let command = std::fs::read(entry.path().join("cmdline")).ok()?;
-            command.windows(arguments.len()).any(|part| part == arguments).then_some(id)
-        })
+        find_agent(&self.layout.config)
     }
 
     fn unit(&self, user: u32) -> String {
@@ -164,5 +159,65 @@ impl Site for HostSite {
         let log = std::fs::read_to_string(self.folder.join(LOG)).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         lines[lines.len().saturating_sub(AGENT_LOG_LINES)..].join("\n")
+    }
+}
+
+/// The ID of a process that runs an agent with this configuration file, by whatever path it names the file.
+fn find_agent(config: &Path) -> Option<u32> {
+    let identify = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
+    let wanted = identify(config);
+
+    std::fs::read_dir("/proc").ok()?.flatten().find_map(|process| {
+        let id = process.file_name().to_str()?.parse().ok()?;
+        let command = std::fs::read(process.path().join("cmdline")).ok()?;
+        let named = config_of_agent(&command)?;
+        let is_same_file = wanted.is_some() && identify(&process.path().join("cwd").join(named)) == wanted;
+        (named == config || is_same_file).then_some(id)
+    })
+}
+
+/// The value of `--config` in the command line of an agent, whose arguments are separated by zero bytes.
+fn config_of_agent(command: &[u8]) -> Option<&Path> {
+    let mut arguments = command.split(|byte| *byte == 0).skip_while(|argument| *argument != b"agent");
+    while let Some(argument) = arguments.next() {
+        let value = if argument == b"--config" { arguments.next() } else { argument.strip_prefix(b"--config=") };
+        if let Some(value) = value {
+            return Some(Path::new(OsStr::from_bytes(value)));
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+
+    use super::*;
+
+    #[test]
+    fn an_agent_is_found_however_it_names_its_configuration() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = dir.path().join("eyrie.yaml");
+        std::fs::write(&config, "").unwrap();
+        std::fs::write(dir.path().join("other.yaml"), "").unwrap();
+        std::os::unix::fs::symlink(&config, dir.path().join("link.yaml")).unwrap();
+
+        for (arguments, is_found) in [
+            (&["agent", "--config", config.to_str().unwrap()][..], true),
+            (&["agent", "--config", "eyrie.yaml"], true),
+            (&["agent", "--standby", "--config=./link.yaml"], true),
+            (&["agent", "--config", "other.yaml"], false),
+            (&["console", "--config", "eyrie.yaml"], false),
+        ] {
+            // a shell that runs until its input ends
+            let mut command = Command::new("sh");
+            command.args(["-c", "echo; read line", "eyrie"]).args(arguments).current_dir(dir.path());
+            let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+            process.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+
+            let found = find_agent(&config);
+            process.wait().unwrap();
+            assert_eq!(found, is_found.then_some(process.id()), "{arguments:?}");
+        }
     }
 }
