@@ -13,6 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 const LIMIT: Duration = Duration::from_secs(240);
 const INIT: &str = "init --from milvus/configs/milvus.yaml --archive archive";
+const CLEAR: &str = "files that are NOT ENCRYPTED";
 const READ: &str = "--config eyrie-backup/eyrie.yaml --identity eyrie-backup.key";
 
 /// The working directory of `init`. The agent that was started there is killed with it.
@@ -99,8 +100,29 @@ fn one_command_protects_a_real_milvus_with_an_embedded_etcd() -> Result<()> {
     machine.backup(&format!("{INIT} --continue-archive"), 0, "Milvus is protected")?;
 
     end_agent(&machine)?;
+    ensure!(!printed.contains(CLEAR), "{printed}");
+    continue_clear_archive(&machine)?;
+
     drop(milvus);
     machine.backup(INIT, 1, "etcd does not respond, so Milvus's collections are unknown").map(drop)
+}
+
+/// Continues an archive that was begun without a key, and follows the warning back to the encrypted archive.
+fn continue_clear_archive(machine: &Machine) -> Result<()> {
+    let objects = machine.path("milvus/objects");
+    let config = format!(
+        "source: {{endpoints: ['127.0.0.1:2379']}}\narchive: {}\nmilvus: {{bucket: {}}}",
+        machine.path("clear").display(),
+        objects.display()
+    );
+    std::fs::write(machine.path("clear.yaml"), config)?;
+    machine.backup("take --config clear.yaml", 0, "")?;
+
+    machine.backup("init --from milvus/configs/milvus.yaml --archive clear --replace --continue-archive", 0, CLEAR)?;
+    end_agent(machine)?;
+    let printed = machine.backup(&format!("{INIT} --replace --continue-archive"), 0, "Milvus is protected")?;
+    ensure!(!printed.contains(CLEAR), "{printed}");
+    end_agent(machine)
 }
 
 fn end_agent(machine: &Machine) -> Result<()> {

@@ -59,6 +59,7 @@ pub(super) fn verify(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Resul
     if status["protection"]["row_log"]["is_unverified"] == true {
         warnings.push("a restore does not replay the queue of this Milvus release by default (docs/rows.md)".into());
     }
+    warnings.extend(warn_of_clear_data(&status));
     let has_ill_source = status["running"] == true && is_only_the_source_critical(&status);
     let is_healthy = status["healthy"] == true || has_ill_source;
     let headline = match (is_healthy, was_tested || has_key) {
@@ -70,6 +71,18 @@ pub(super) fn verify(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Resul
         (true, false) => "Milvus is backed up, but NO RESTORE WAS TESTED.",
     };
     Ok(Outcome { headline, is_healthy, archives_queue: status["has_queue"] == true, warnings })
+}
+
+/// An archive that is continued with a key keeps its earlier files as they are.
+fn warn_of_clear_data(status: &Value) -> Option<String> {
+    let keys = &status["protection"]["restorable"]["keys"];
+    let is_any = |field: &str| keys[field].as_u64().is_some_and(|count| count > 0);
+    (is_any("clear_objects") || is_any("clear_files")).then(|| {
+        "the archive has files that are NOT ENCRYPTED: a key protects only those that are written after it was set. To \
+         encrypt everything, stop the agent, run this command with --replace and another --archive, and delete the old \
+         archive once you no longer need its points in time"
+            .into()
+    })
 }
 
 /// Returns the agent's status, and the output of `check`.
