@@ -21,6 +21,8 @@ fn a_restore_has_the_writes_up_to_its_time_and_no_later_ones() -> Result<()> {
     let entry: Value =
         serde_json::from_str(&queue.milvus.backup("history --min-rows 1000 --kind rows.deleted -w json")?.stdout)?;
     ensure!(entry["collection"] == "birds" && entry["rows"] == 40_000, "{entry}");
+    let advice = queue.milvus.backup("history")?.text;
+    ensure!(advice.contains("also lacks the other writes of the same second"), "{advice}");
     let before = format_time(entry["before_ms"].as_u64().context("the time before it")?)?;
 
     queue.milvus.backup_ok(&format!("restore {} --at {before}", queue.targets("before")))?;

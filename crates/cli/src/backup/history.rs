@@ -167,8 +167,11 @@ impl History {
                 eyrie_text::printable(collection),
                 self.settings.flags(&self.identity)
             );
+            eprintln!("That state also lacks the other writes of the same second, even those just before the deletes.");
             if self.min_rows > 0 {
-                eprintln!("It may have begun earlier, with smaller deletes: look at that time without --min-rows.");
+                eprintln!(
+                    "The run may have begun earlier, with smaller deletes: look at that time without --min-rows."
+                );
             }
         }
         if let Some(HistoryEntry { at, before_revision: Some(before), what, .. }) = &printer.last_drop {
