@@ -87,6 +87,8 @@ pub enum Key {
     OtherFileResource(String),
     /// `datacoord-meta/global-segment-expire`
     SegmentExpire,
+    /// `idTimestamp` (2.5): the data coordinator's allocator of IDs.
+    DataCoordIds,
     /// `field-index/…`: an index of a collection.
     FieldIndex(CollectionId, IndexId),
     /// `segment-index/…`: the build of an index on one segment.
@@ -364,7 +366,7 @@ impl Key {
             Key::BroadcastTask(_) => "broadcast task",
             Key::StreamingCoord(..) => "streaming coordinator",
             Key::Wal(..) => "streaming log",
-            Key::Clock(_) => "clock",
+            Key::Clock(_) | Key::DataCoordIds => "clock",
             Key::OtherKv(_) => "other of kv",
             Key::Config(_) => "setting",
             Key::Woodpecker(_) => "woodpecker",
@@ -419,6 +421,7 @@ impl fmt::Display for Key {
             Key::SnapshotWork(work, id) => write!(f, "datacoord-meta/{}/{id}", work.in_keys()),
             Key::OtherFileResource(rest) => write!(f, "datacoord-meta/{rest}"),
             Key::SegmentExpire => f.write_str("datacoord-meta/global-segment-expire"),
+            Key::DataCoordIds => f.write_str("idTimestamp"),
             Key::FieldIndex(c, index) => write!(f, "field-index/{c}/{index}"),
             Key::SegmentIndex(s, build) => write!(f, "segment-index/{s}/{build}"),
             Key::ChannelWatch(node, channel) => write!(f, "channelwatch/{node}/{channel}"),

@@ -8,6 +8,10 @@ use crate::ids::{
 
 /// Parses a key of the metadata part. `None` if it matches no known class.
 pub(super) fn meta(key: &str) -> Option<Key> {
+    if key == "idTimestamp" {
+        return Some(Key::DataCoordIds);
+    }
+
     let (first, rest) = key.split_once('/')?;
     let parts: Vec<&str> = rest.split('/').collect();
     if parts.iter().any(|part| part.is_empty()) && first != "streamingcoord-meta" {
