@@ -34,6 +34,5 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup toolchain install stable --component clippy,rustfmt
-          cargo install --locked cargo-nextest
       - run: ./scripts/test
       - run: cargo xtask verify --no-tests --advisories
