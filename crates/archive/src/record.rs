@@ -477,6 +477,14 @@ impl HoleFound {
     pub fn contains(&self, revision: Revision) -> bool {
         self.from <= revision && self.to.is_none_or(|to| revision <= to)
     }
+
+    /// Whether it says only that an earlier release did not know the key `meta/idTimestamp` of Milvus 2.5 and 2.6. That
+    /// key names no object, and all others were archived as usual.
+    pub fn is_void(&self) -> bool {
+        let key = self.cause.strip_prefix("the metadata is not understood, so objects may be missing: unknown key `");
+        let key = key.and_then(|rest| rest.split_once('`'));
+        self.objects.is_empty() && key.is_some_and(|(key, _)| key.ends_with("/idTimestamp"))
+    }
 }
 
 /// What the metadata says about a missing object.

@@ -388,7 +388,8 @@ pub(crate) fn subtract(runs: Vec<Run>, others: impl Iterator<Item = Run>) -> Vec
 /// All missing objects of a revision.
 fn missing_at(line: &Timeline, revision: Revision) -> Option<MissingData> {
     let holes = line.holes.iter().map(|(seq, hole)| (*seq, &hole.found));
-    let holes: Vec<(Seq, &HoleFound)> = holes.filter(|(_, found)| found.contains(revision)).collect();
+    let holes: Vec<(Seq, &HoleFound)> =
+        holes.filter(|(_, found)| found.contains(revision) && !found.is_void()).collect();
     MissingData::of_holes(&holes)
 }
 

@@ -367,6 +367,10 @@ pub const FLUSH_ONCE_ATTEMPTS: u32 = 2;
 /// `take --flush` gives up if no collection is finished in this time: an overdue checkpoint, and a slow flush after it.
 pub const FLUSH_ONCE_SILENCE_MAX_MS: u64 = 180_000;
 
+/// Shortest pause between two listings of all of Milvus's objects, which are needed while its keys are not understood.
+pub const FULL_LISTING_PAUSE_MIN: Duration = Duration::from_secs(2);
+/// That pause is also this many times as long as the last listing, so that a large bucket is not listed all the time.
+pub const FULL_LISTING_PAUSE_FACTOR: u32 = 4;
 /// Pause between two readings of Milvus's queue: Milvus writes a time tick as often.
 pub const ROWS_READ_EVERY: Duration = Duration::from_millis(200);
 /// Pause after a failed reading of the queue.
@@ -399,8 +403,6 @@ pub const ROWS_EARLIER_TIMELINES: usize = 8;
 pub const ROWS_CREATED_MAX: usize = 1024;
 /// Deletes with at most this pause between them count as one accident in the advice of `history`.
 pub const DELETES_PAUSE_MAX_MS: u64 = 30_000;
-/// The last message of each channel of the streaming service is repeated in every part, up to this size.
-pub const ROWS_REPEATED_LEN_MAX: usize = 64 << 10;
 /// Interval at which the catalog is searched for files of the row log to merge.
 pub const ROWS_MERGE_EVERY: Duration = Duration::from_secs(10);
 

@@ -1,7 +1,7 @@
 //! The setting `milvus.queue`, and the address of a queue in a flag.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use eyrie_milvus::QueueKind;
@@ -9,6 +9,9 @@ use eyrie_object_storage::bucket::SecretSource;
 use serde::{Deserialize, Serialize};
 
 use crate::{Error, Result};
+
+/// The type of a row log whose queue was Woodpecker on Milvus's volume.
+pub const LOCAL_WOODPECKER: &str = "woodpecker-local";
 
 /// Where Milvus's queue is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +26,11 @@ pub enum QueueConfig {
     Kafka(KafkaConfig),
     /// Woodpecker, in Milvus's bucket.
     Woodpecker,
+    /// Woodpecker with `woodpecker.storage.type: local`, on Milvus's volume.
+    LocalWoodpecker {
+        /// The folder with the logs: `<woodpecker.storage.rootPath>/<minio.rootPath>/wp`.
+        path: PathBuf,
+    },
 }
 
 /// How to connect to Kafka.
@@ -85,7 +93,23 @@ impl QueueConfig {
         match self {
             Self::RocksMq { .. } => QueueKind::RocksMq,
             Self::Kafka(_) => QueueKind::Kafka,
-            Self::Woodpecker => QueueKind::Woodpecker,
+            Self::Woodpecker | Self::LocalWoodpecker { .. } => QueueKind::Woodpecker,
+        }
+    }
+
+    /// The name of its type in a row log.
+    pub fn type_name(&self) -> &'static str {
+        match self {
+            Self::LocalWoodpecker { .. } => LOCAL_WOODPECKER,
+            Self::RocksMq { .. } | Self::Kafka(_) | Self::Woodpecker => self.kind().setting(),
+        }
+    }
+
+    /// Its folder, if it is on Milvus's volume. Only such a queue can be moved aside.
+    pub fn folder(&self) -> Option<&Path> {
+        match self {
+            Self::RocksMq { path } | Self::LocalWoodpecker { path } => Some(path),
+            Self::Kafka(_) | Self::Woodpecker => None,
         }
     }
 
@@ -98,8 +122,12 @@ impl QueueConfig {
             Self::RocksMq { path } if !path.is_absolute() || path.file_name().is_none() => Err(Error::config(
                 "rocksmq needs the absolute path of its folder, such as rocksmq:///var/lib/milvus/rdb_data",
             )),
+            Self::LocalWoodpecker { path } if !path.is_absolute() || path.file_name().is_none() => Err(Error::config(
+                "Woodpecker on a volume needs the absolute path of the folder with its logs, such as \
+                 woodpecker:///var/lib/milvus/data/wp/files/wp",
+            )),
             Self::Kafka(kafka) => kafka.check(),
-            Self::RocksMq { .. } | Self::Woodpecker => Ok(()),
+            Self::RocksMq { .. } | Self::Woodpecker | Self::LocalWoodpecker { .. } => Ok(()),
         }
     }
 }
@@ -133,6 +161,7 @@ impl fmt::Display for QueueConfig {
             Self::RocksMq { path } => write!(f, "rocksmq://{}", path.display()),
             Self::Kafka(kafka) => write!(f, "kafka://{}", kafka.brokers.join(",")),
             Self::Woodpecker => f.write_str("woodpecker"),
+            Self::LocalWoodpecker { path } => write!(f, "woodpecker://{}", path.display()),
         }
     }
 }
@@ -148,8 +177,12 @@ impl FromStr for QueueConfig {
                 let brokers = brokers.split(',').map(str::to_owned).collect();
                 Self::Kafka(KafkaConfig { brokers, tls: None, sasl: None })
             }
+            Some(("woodpecker", path)) => Self::LocalWoodpecker { path: path.into() },
             None if address == "woodpecker" => Self::Woodpecker,
-            _ => return Err(Error::config("a queue is rocksmq:///PATH, kafka://HOST:PORT,HOST:PORT or woodpecker")),
+            _ => {
+                let forms = "rocksmq:///PATH, kafka://HOST:PORT,HOST:PORT, woodpecker or woodpecker:///PATH";
+                return Err(Error::config(format!("a queue is {forms}")));
+            }
         };
         config.check()?;
         Ok(config)
@@ -192,7 +225,8 @@ impl TryFrom<Settings> for QueueConfig {
             (QueueType::Kafka, None, Some(brokers)) => Ok(Self::Kafka(KafkaConfig { brokers, tls, sasl })),
             (QueueType::Kafka, ..) => Err("a queue of type kafka needs `brokers`, and has no `path`"),
             (QueueType::Woodpecker, None, _) if !has_kafka_settings => Ok(Self::Woodpecker),
-            (QueueType::Woodpecker, ..) => Err("a queue of type woodpecker has no other settings"),
+            (QueueType::Woodpecker, Some(path), _) if !has_kafka_settings => Ok(Self::LocalWoodpecker { path }),
+            (QueueType::Woodpecker, ..) => Err("a queue of type woodpecker has no other settings than `path`"),
         }
     }
 }
@@ -206,6 +240,7 @@ impl From<QueueConfig> for Settings {
                 Self { brokers: Some(brokers), tls, sasl, ..plain(QueueType::Kafka) }
             }
             QueueConfig::Woodpecker => plain(QueueType::Woodpecker),
+            QueueConfig::LocalWoodpecker { path } => Self { path: Some(path), ..plain(QueueType::Woodpecker) },
         }
     }
 }

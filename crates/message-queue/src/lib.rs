@@ -5,17 +5,20 @@
 mod batch;
 mod config;
 mod error;
+mod files;
 mod input;
 mod kafka;
 mod limits;
 mod message;
+mod numbering;
 mod queue;
 mod rebuild;
 mod rocksmq;
 mod woodpecker;
 
 pub use batch::Batch;
-pub use config::{KafkaConfig, KafkaSasl, KafkaTls, QueueConfig, SaslMechanism};
+pub use config::{KafkaConfig, KafkaSasl, KafkaTls, LOCAL_WOODPECKER, QueueConfig, SaslMechanism};
 pub use error::{Error, ErrorKind, Result};
 pub use message::{Channel, Message, compare_ids};
+pub use numbering::Numbering;
 pub use queue::{Queue, QueueReader, QueueWriter, Rebuilt};

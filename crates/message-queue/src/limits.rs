@@ -46,3 +46,7 @@ pub(crate) const WOODPECKER_FOOTER_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Most empty segments between two messages. Each start of Milvus can leave one; more mean wrong IDs.
 pub(crate) const WOODPECKER_EMPTY_SEGMENTS_MAX: i64 = 10_000;
+
+/// Size at which a rebuilt log of Woodpecker begins its next segment: Milvus's default. Woodpecker reads a whole
+/// segment into memory when it takes it over.
+pub(crate) const WOODPECKER_SEGMENT_BYTES: usize = 256 << 20;

@@ -80,6 +80,11 @@ impl HybridTs {
         HybridTs(ms << HybridTs::COUNTER_BITS)
     }
 
+    /// Whether this is the checkpoint that marks a channel as dropped, and so no time.
+    pub fn is_end(self) -> bool {
+        self.0 == u64::MAX
+    }
+
     /// The physical part, in milliseconds since the Unix epoch.
     pub fn unix_ms(self) -> u64 {
         self.0 >> HybridTs::COUNTER_BITS

@@ -57,3 +57,7 @@ pub(crate) const LOG_ENDS_KEPT: usize = 100_000;
 
 /// Segments in one page of their table. Each takes about a kilobyte, and up to 32 pages are in memory.
 pub(crate) const SEGMENTS_PER_PAGE: usize = 128;
+
+/// Ticks of one channel that wait for an open transaction. Milvus writes five a second, and gives a transaction up after
+/// ten seconds without a message. Older ones are left out, which only delays the consumers.
+pub(crate) const HELD_TICKS_MAX: usize = 1000;

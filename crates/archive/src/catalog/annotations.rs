@@ -108,7 +108,8 @@ impl Timeline {
         }
         let second = self.summaries[1].revision;
         let is_copied = !self.source.objects || self.mirrored_to >= Some(second);
-        let is_complete = is_copied && !self.holes.values().any(|hole| hole.found.contains(second));
+        let is_complete =
+            is_copied && !self.holes.values().any(|hole| hole.found.contains(second) && !hole.found.is_void());
         self.summaries.remove(usize::from(!is_complete));
     }
 }

@@ -88,7 +88,8 @@ impl Catalogs<'_> {
 pub(super) fn complete_runs(replica: &Catalog, timeline: TimelineId) -> Vec<Run> {
     let Some(line) = replica.timeline(timeline) else { return Vec::new() };
     let pending = Run { from: line.mirrored_to.unwrap_or_default().next(), to: Revision(i64::MAX) };
-    subtract(replica.runs(line), line.holes.values().map(range).chain([pending]))
+    let holes = line.holes.values().filter(|hole| !hole.found.is_void());
+    subtract(replica.runs(line), holes.map(range).chain([pending]))
 }
 
 /// Whether the origin has lost records or index files. It may then doubt what it had confirmed for a replica.

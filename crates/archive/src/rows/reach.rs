@@ -7,6 +7,8 @@ use crate::ids::{Revision, UnixMillis};
 /// Files after the first one that was read later than a revision, which may still have writes from its time: Milvus
 /// gives a write its time before it appends it.
 const LATER_FILES: usize = 1;
+/// How long before its commit a transaction of Milvus may have begun. Milvus gives one up after 10 s without a message.
+const TRANSACTION_MAX_MS: i64 = 60_000;
 
 /// What a row log has of a period.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,9 +83,10 @@ impl RowLog {
         let complete_ms = earlier.map_or(UnixMillis(0), |one| one.complete_ms);
         let mut reach = RowReach { log: self, files: Vec::new(), complete_ms, gap: None };
 
-        // the checkpoint of an idle channel of the streaming service points at a message that is older than its time
-        let earlier = earlier.filter(|one| self.start.is_streaming && !catalog.is_damaged(&one.file.stored.path));
-        reach.files.extend(earlier);
+        // A replay warns if it needs a transaction whose beginning is in a file that is not there.
+        let lead = &self.files[self.first_needed(after_ms)..start];
+        let intact = lead.iter().rev().take_while(|one| !catalog.is_damaged(&one.file.stored.path)).count();
+        reach.files.extend(&lead[lead.len() - intact..]);
 
         for one in &self.files[start..] {
             let file = &one.file;
@@ -113,13 +116,16 @@ impl RowLog {
     /// The files for the revisions `from` to `to`. The file that bounds the checkpoints of `from` is among them, so the
     /// result is the same after all others have expired.
     fn needed(&self, from: Revision, to: Revision) -> &[RowLogFile] {
-        let start = self.last_file_at(from).map_or(0, |bound| {
-            let checkpoint_ms = self.files[bound].checkpoint_ms;
-            let start = self.files.partition_point(|one| one.file.newest_ms < checkpoint_ms);
-            start.saturating_sub(usize::from(self.start.is_streaming)).min(bound)
-        });
+        let start =
+            self.last_file_at(from).map_or(0, |bound| self.first_needed(self.files[bound].checkpoint_ms).min(bound));
         let end = self.files.partition_point(|one| one.revision <= to) + 1 + LATER_FILES;
         self.files.get(start..end.min(self.files.len())).unwrap_or_default()
+    }
+
+    /// The first file that may have messages of the requests that take effect from this time on.
+    fn first_needed(&self, checkpoint_ms: UnixMillis) -> usize {
+        let lead_ms = if self.start.is_streaming { TRANSACTION_MAX_MS } else { 0 };
+        self.files.partition_point(|one| one.file.newest_ms.0 < checkpoint_ms.0.saturating_sub(lead_ms))
     }
 
     /// The last file that began while the source had no later revision.

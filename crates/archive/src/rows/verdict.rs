@@ -19,8 +19,6 @@ const END: UnixMillis = UnixMillis(i64::MAX);
 pub enum RowVerdict {
     /// All of them, and a restore replays them.
     Archived,
-    /// All of them, but a restore replays them only on request.
-    Unverified,
     /// Not all of them.
     Gap {
         /// Why not.
@@ -53,7 +51,7 @@ pub enum RowGap {
 pub struct RowProtection {
     /// A restore of the newest point in time replays every write that was acknowledged before this time.
     pub until_ms: Option<UnixMillis>,
-    /// Whether the messages are those of the streaming service, which count for no RPO.
+    /// Always false: every archived message is replayed. It stays for those who read it in JSON.
     pub is_unverified: bool,
     /// Why newer writes are not protected.
     pub gap: Option<RowGap>,
@@ -90,7 +88,7 @@ impl Catalog {
             let gap = log.reach(self, log.checkpoint_at(revision), log.end_of(revision)).gap;
             match gap.or_else(|| rows.why_ended(log).filter(|_| revision > log.mark.revision)) {
                 Some(cause) => RowVerdict::Gap { cause },
-                None => log.verdict(),
+                None => RowVerdict::Archived,
             }
         });
 
@@ -116,8 +114,7 @@ impl Catalog {
             && let Some(reach) = self.row_reach(line, revision, None, END)
         {
             let until_ms = reach.until_ms(revision, metadata_ms);
-            protection.is_unverified = reach.log.start.is_streaming;
-            protection.until_ms = Some(until_ms).filter(|until| until.0 > 0 && !protection.is_unverified);
+            protection.until_ms = Some(until_ms).filter(|until| until.0 > 0);
             protection.gap = protection.gap.or(reach.gap);
         }
         (line.rows.is_enabled() || protection.until_ms.is_some()).then_some(protection)
@@ -162,11 +159,11 @@ impl Catalog {
                 let damaged_ms = one.file.oldest_ms.max(from_ms);
 
                 let cause = RowGap::Damaged { path: one.file.stored.path.clone(), what: what.clone() };
-                spans.push(RowSpan { from_ms, to_ms: Some(damaged_ms), verdict: log.verdict() });
+                spans.push(RowSpan { from_ms, to_ms: Some(damaged_ms), verdict: RowVerdict::Archived });
                 spans.push(RowSpan { from_ms: damaged_ms, to_ms: Some(to_ms), verdict: RowVerdict::Gap { cause } });
                 from_ms = from_ms.max(to_ms);
             }
-            spans.push(RowSpan { from_ms, to_ms: Some(end_ms), verdict: log.verdict() });
+            spans.push(RowSpan { from_ms, to_ms: Some(end_ms), verdict: RowVerdict::Archived });
 
             let gap = line.rows.why_ended(log).map(|cause| RowVerdict::Gap { cause });
             spans.extend(gap.map(|verdict| RowSpan { from_ms: end_ms, to_ms: next_ms, verdict }));
@@ -190,11 +187,5 @@ impl RowLogs {
             None if self.logs.last().is_some_and(|last| last.start == log.start) => self.unread(),
             None => Some(RowGap::Unread { cause: "the row log had to begin again".into() }),
         }
-    }
-}
-
-impl RowLog {
-    fn verdict(&self) -> RowVerdict {
-        if self.start.is_streaming { RowVerdict::Unverified } else { RowVerdict::Archived }
     }
 }

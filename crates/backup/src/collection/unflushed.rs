@@ -23,7 +23,7 @@ use super::point::Reader;
 use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, NAMES_SHOWN_MAX};
 use crate::repository::archive_reader::{ArchiveReader, KeySpace};
 use crate::repository::rows::{PartReader, millis_of};
-use crate::restore::{ArchivedRows, RowSource, is_damage};
+use crate::restore::{ArchivedRows, Requests, RowSource, decode_all, is_damage};
 use crate::scratch::Scratch;
 use crate::wording::plural;
 use crate::{Error, ErrorKind, Result};
@@ -84,16 +84,14 @@ struct Conversion<'a> {
     archive: &'a ArchiveReader,
     rows: ArchivedRows,
     cut: Cut,
-    /// When the revision was received.
-    at_ms: UnixMillis,
     /// The virtual channels, by physical channel and collection.
     channels: BTreeMap<(String, CollectionId), String>,
     builder: SegmentBuilder,
     folder: Option<Arc<Scratch>>,
     binlogs: BTreeMap<CollectionId, BTreeMap<String, Binlog>>,
-    /// Rows of partitions that were created after the revision.
-    later_rows: BTreeMap<CollectionId, u64>,
-    unreadable: u64,
+    requests: Requests,
+    /// Messages of a type that cannot be converted.
+    unknown: u64,
     /// Deletes that may have followed the drop of the partition.
     doubtful: u64,
 }
@@ -132,7 +130,7 @@ impl Reader<'_> {
             };
 
             let builder = SegmentBuilder::new(collections.iter().map(|one| &one.archived.backup), self.used_ids);
-            let mut conversion = Conversion::new(self.archive, rows, cut, instance.keys.at_ms, builder);
+            let mut conversion = Conversion::new(self.archive, rows, cut, builder);
             match conversion.read().await? {
                 None => break conversion,
                 Some((file, error)) if self.partial => catalog = catalog.with_damage(file.stored.path, error.cause),
@@ -232,10 +230,6 @@ impl Reader<'_> {
                 is_damaged,
             });
         };
-        if required.is_streaming {
-            let why = "the row log has the others, but messages of Milvus 2.6 or later cannot be imported";
-            return Ok(Selected { rows: None, gap: Some(why.to_owned()), is_damaged: false });
-        }
         let is_damaged = required.is_damaged;
         if cut.end == cut.required {
             return Ok(Selected { rows: Some(required), gap: None, is_damaged });
@@ -272,9 +266,10 @@ impl Reader<'_> {
                 }
                 Ok(segments) => segments,
             };
-            if let Some(later) = conversion.later_rows.get(&id).filter(|_| !is_partition) {
+            if let Some(later) = conversion.requests.left_out.later_rows.get(&id).filter(|_| !is_partition) {
                 let (later, revision) = (plural(*later, "row"), collection.revision);
-                self.warnings.push(format!("{name}: left out: {later} of partitions that revision {revision} lacks"));
+                self.warnings
+                    .push(format!("{name}: left out: {later} of partitions or fields that revision {revision} lacks"));
             }
 
             let binlogs = conversion.binlogs.remove(&id).unwrap_or_default();
@@ -288,9 +283,11 @@ impl Reader<'_> {
         }
 
         let names = names_of(collections.iter().filter(|collection| collection.unflushed.is_some()));
-        let unreadable = (conversion.unreadable > 0).then(|| {
-            format!("left out: {} of the queue that cannot be read", plural(conversion.unreadable, "message"))
-        });
+        let mut unusable = conversion.requests.left_out.describe_unusable();
+        if conversion.unknown > 0 {
+            let messages = plural(conversion.unknown, "message");
+            unusable.push(format!("left out: {messages} of a type that this version does not know"));
+        }
         let doubtful = (conversion.doubtful > 0).then(|| {
             format!(
                 "the time of the drop is known only to four seconds, so {} may have followed it. For those rows, use an \
@@ -300,37 +297,19 @@ impl Reader<'_> {
         });
         if !names.is_empty() {
             self.warnings.extend(
-                rows.warnings.iter().chain(&unreadable).chain(&doubtful).map(|warning| format!("{names}: {warning}")),
+                rows.warnings.iter().chain(&unusable).chain(&doubtful).map(|warning| format!("{names}: {warning}")),
             );
         }
     }
 }
 
 impl<'a> Conversion<'a> {
-    fn new(
-        archive: &'a ArchiveReader,
-        rows: ArchivedRows,
-        cut: Cut,
-        at_ms: UnixMillis,
-        builder: SegmentBuilder,
-    ) -> Self {
+    fn new(archive: &'a ArchiveReader, rows: ArchivedRows, cut: Cut, builder: SegmentBuilder) -> Self {
         let shards = rows.positions.shards.iter();
         let channels =
             shards.map(|shard| ((shard.physical.clone(), shard.collection), shard.channel.clone())).collect();
-        let (binlogs, later_rows) = Default::default();
-        Self {
-            archive,
-            rows,
-            cut,
-            at_ms,
-            channels,
-            builder,
-            folder: None,
-            binlogs,
-            later_rows,
-            unreadable: 0,
-            doubtful: 0,
-        }
+        let (binlogs, requests) = Default::default();
+        Self { archive, rows, cut, channels, builder, folder: None, binlogs, requests, unknown: 0, doubtful: 0 }
     }
 
     /// Converts all messages. Returns the first damaged file, if there is one; the result is useless then.
@@ -352,36 +331,38 @@ impl<'a> Conversion<'a> {
         let mut parts = PartReader::open(&archive.bucket, &archive.identities, file).await?;
         while let Some(messages) = parts.next().await? {
             for (physical, message) in messages {
-                let logs = self.convert(physical, &LogMessage::decode(&message.properties, &message.payload));
-                self.store(logs)?;
+                let Some(request) = self.requests.push(&self.rows, &physical, message) else { continue };
+                for message in decode_all(&request) {
+                    let logs = self.convert(&physical, &message);
+                    self.store(logs)?;
+                }
             }
         }
         Ok(())
     }
 
-    fn convert(&mut self, physical: String, message: &LogMessage<'_>) -> Vec<NewLog> {
+    fn convert(&mut self, physical: &str, message: &LogMessage<'_>) -> Vec<NewLog> {
+        if !self.rows.replay.accepts(physical, message) {
+            return Vec::new();
+        }
         let (Body::Insert(written) | Body::Delete(written)) = message.body else {
-            let is_used = || self.channels.keys().any(|(name, _)| *name == physical);
-            self.unreadable += u64::from(message.body == Body::Unreadable && is_used());
+            self.unknown += u64::from(message.body == Body::Unknown);
             return Vec::new();
         };
-        let (time_ms, replay) = (millis_of(message.time), &self.rows.replay);
-        let is_accepted = replay.accepts(&physical, message);
-        let Some(channel) = self.channels.get(&(physical, written.path.collection)) else { return Vec::new() };
+        let Some(channel) = self.channels.get(&(physical.to_owned(), written.path.collection)) else {
+            return Vec::new();
+        };
 
-        let is_shared = written.path.partition.0 <= 0;
-        if is_accepted && !(is_shared && self.cut.shared_end_ms.is_some_and(|end_ms| time_ms > end_ms)) {
-            let is_near = |end_ms: UnixMillis| end_ms.since(time_ms) <= MILVUS_CLOCK_LEAD_MAX_MS;
-            if is_shared && self.cut.is_late && self.cut.shared_end_ms.is_some_and(is_near) {
+        let time_ms = millis_of(message.time);
+        if let Some(end_ms) = self.cut.shared_end_ms.filter(|_| written.path.partition.0 <= 0) {
+            if time_ms > end_ms {
+                return Vec::new();
+            }
+            if self.cut.is_late && end_ms.since(time_ms) <= MILVUS_CLOCK_LEAD_MAX_MS {
                 self.doubtful += written.count;
             }
-            return self.builder.add(channel, message);
         }
-        let is_later = (self.at_ms..=self.rows.cut_ms).contains(&time_ms);
-        if matches!(message.body, Body::Insert(_)) && is_later && !replay.has_partition(&written.path) {
-            *self.later_rows.entry(written.path.collection).or_default() += written.count;
-        }
-        Vec::new()
+        self.builder.add(channel, message)
     }
 
     fn store(&mut self, logs: Vec<NewLog>) -> Result<()> {

@@ -170,7 +170,6 @@ impl Drill<'_> {
             which: InstanceSelection::Archived,
             objects_from: None,
             same_queue_type: false,
-            replays_unverified: false,
             partial: false,
             checks_later: false,
             disable_auth: true,

@@ -52,6 +52,11 @@ impl MilvusSection {
 }
 
 impl MilvusBucket {
+    /// The bucket and the root path in it, below which Woodpecker has its logs.
+    pub(crate) fn with_root(&self) -> (Bucket, String) {
+        (self.bucket.clone(), self.objects_at.prefix().trim_end_matches('/').to_owned())
+    }
+
     /// Opens the configured bucket.
     ///
     /// # Errors
@@ -122,7 +127,7 @@ pub(crate) fn find(snapshot: &DownloadedSnapshot, bucket: Option<&MilvusBucket>)
     let mut kept = Vec::new();
     for layout in layouts.into_iter() {
         let Some(bucket) = bucket.filter(|bucket| bucket.means(&roots, &layout.roots.root)) else { continue };
-        // Any other unsupported layout starts a range with missing objects; what is supported is archived.
+        // With unknown keys, all objects are archived.
         if let Err(refusal @ UnsupportedLayout::MetadataElsewhere { .. }) = layout.check() {
             return Err(Error::new(ErrorKind::UnsupportedLayout, refusal.to_string()));
         }

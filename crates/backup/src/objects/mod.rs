@@ -6,6 +6,7 @@
 //! The tracker decides, and the jobs only copy. Only the owner of the archive's writer writes records.
 
 mod copy;
+mod full_listing;
 mod holes;
 mod index_reads;
 pub mod milvus;
@@ -25,7 +26,6 @@ use std::time::{Duration, SystemTime};
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::names::PackId;
 use eyrie_archive::{Revision, StoredPath};
-use eyrie_milvus::Release;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_paged::PagedSet;
@@ -34,11 +34,12 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
 use self::copy::{Copied, Copier, CopyFault, CopyResult};
+use self::full_listing::FullListings;
 pub use self::index_reads::IndexReads;
 use self::milvus::MilvusBucket;
 use self::packing::Packing;
 use self::shards::adoption::{Adoptable, Adoption, AdoptionSummary};
-use self::tracker::{Miss, ObjectTracker, Recheck, Retry};
+use self::tracker::{FullListing, Miss, ObjectTracker, Recheck, Retry};
 use crate::change::RevisionChanges;
 use crate::limits::{COPY_RETRY_PAUSE, PIECE_AGE, RECHECK_EVERY_MIN, RECHECK_PER_OBJECT, RECONCILE_EVERY};
 use crate::progress::{Count, Reporter};
@@ -84,8 +85,7 @@ pub struct Mirror {
     others: BTreeSet<String>,
     /// Messages not reported yet: a machine-readable name and a text.
     messages: Vec<(&'static str, String)>,
-    /// The unknown Milvus release that was already reported.
-    reported_release: Option<String>,
+    full_listings: FullListings,
     /// Why no object was found, once determined.
     why_none: Option<String>,
     /// Whether it was reported that the temporary file of the tables can't be written.
@@ -99,6 +99,8 @@ enum Finished {
     Pack(PackId, Vec<Copied>, Result<(), CopyFault>),
     /// The objects that were written at the source since some time.
     Listing(Result<PagedSet<String>>),
+    /// All objects of the source, and how long it took to list them.
+    FullListing(Result<FullListing>, Duration),
     Receipts(Result<Box<Adoptable>>),
     ReceiptsRemoved,
 }
@@ -140,29 +142,14 @@ impl Mirror {
             failures_in_row: 0,
             others: BTreeSet::new(),
             messages: Vec::new(),
-            reported_release: None,
+            full_listings: FullListings::default(),
             why_none: None,
             has_table_trouble: false,
         }
     }
 
-    /// Reports an unknown Milvus release, once per release.
-    fn note_release(&mut self) {
-        let release = self.tracker.references().iter().find_map(|one| one.unknown_release());
-        let Some(release) = release.filter(|release| self.reported_release.as_deref() != Some(release)) else { return };
-        let message = format!(
-            "Milvus {release} is not known to this version of eyrie ({} are). Objects that its keys reference are \
-             archived, but from the first key of an unknown kind on, objects may be missing. Next: use a newer version \
-             of eyrie, or test a restore (eyrie backup drill)",
-            Release::KNOWN
-        );
-        self.reported_release = Some(release.to_owned());
-        self.messages.push(("milvus-release", message));
-    }
-
     /// Returns the messages since the last call.
     pub fn take_messages(&mut self) -> Vec<(&'static str, String)> {
-        self.note_release();
         std::mem::take(&mut self.messages)
     }
 
@@ -249,6 +236,7 @@ impl Mirror {
         }
         self.review_absences();
         self.pump_repairs();
+        self.list_everything_if_due();
         let small = self.packing.choose(self.tracker.waiting());
         let copying = self.jobs.len() - self.packing.storing_count();
         let room = if self.packing.is_congested() { 0 } else { self.parallel.saturating_sub(copying) };
@@ -362,6 +350,7 @@ impl Mirror {
             Finished::Copy(_, Err(CopyFault::Permanent(error))) => return Err(error),
             Finished::Repair(path, outcome) => self.take_in_repair(&path, outcome),
             Finished::Receipts(outcome) => self.take_in_receipts(outcome)?,
+            Finished::FullListing(listed, took) => self.take_in_full_listing(listed, took),
             Finished::ReceiptsRemoved => self.adoption = None,
             Finished::Listing(paths) => {
                 if let Err(error) = &paths {

@@ -8,6 +8,7 @@ use eyrie_archive::index::{PieceDecoder, encode_sorted};
 use eyrie_archive::{Line, Revision, Sha256, TimelineId, UnixMillis};
 use eyrie_disk::atomic;
 use eyrie_milvus::Description;
+use eyrie_milvus::QueueKind;
 use serde::{Deserialize, Serialize};
 use sha2::Digest;
 
@@ -95,12 +96,13 @@ pub struct OpenedDirectory {
 }
 
 impl OpenedMilvus {
-    pub(super) fn of(milvus: &Description, changes: &Changes) -> Self {
+    /// `rebuilt` is the queue that has its unflushed writes.
+    pub(super) fn of(milvus: &Description, changes: &Changes, rebuilt: Option<QueueKind>) -> Self {
         let prefix = milvus
             .channels
             .keys()
             .find_map(|name| Some(name.split_once("-rootcoord-dml_").or(name.split_once("-_"))?.0.to_owned()));
-        let queue = changes.empty_queue(milvus.generation, milvus.queue).setting().to_owned();
+        let queue = rebuilt.unwrap_or(changes.empty_queue(milvus.generation, milvus.queue)).setting().to_owned();
         Self { root: milvus.root.clone(), version: milvus.version(), queue, channel_prefix: prefix }
     }
 }

@@ -64,8 +64,6 @@ pub struct OpenRequest {
     pub objects_from: Option<ObjectRoot>,
     /// Prepare the keys for an empty message queue of the source's type, instead of the embedded one.
     pub same_queue_type: bool,
-    /// Replay the messages of Milvus's streaming service, too.
-    pub replays_unverified: bool,
     /// Open it even if objects are missing in the archive.
     pub partial: bool,
     /// The caller runs [`Opened::check_objects`], so a large object index need not be read first.
@@ -127,9 +125,8 @@ impl OpenRequest {
             queue: if self.same_queue_type && has_kafka {
                 QueueTarget::Empty
             } else {
-                QueueTarget::Private(into.queue())
+                QueueTarget::Opened(into.queue())
             },
-            replays_unverified: self.replays_unverified,
             ..Changes::default()
         };
         let request = Request {
@@ -170,6 +167,7 @@ impl PreparedOpen {
         let (plan, served) = (restore.plan().clone(), EntryTable::of(restore.take_unchanged())?);
         let objects = plan.objects.as_ref().map_or(0, |objects| objects.wanted);
         let unchecked = restore.unchecked_prefix().map(|prefix| Unchecked { prefix, objects });
+        let rebuilt = plan.rows.as_ref().map(|rows| rows.kind);
         into.begin()?;
         let report = restore.run(reporter).await?;
         let failed = |cause| Error::local("write", &into.bucket(), cause);
@@ -195,7 +193,7 @@ impl PreparedOpen {
             unchecked,
             root_path: plan.objects.map(|objects| objects.prefix.trim_end_matches('/').to_owned()),
             lacks_objects: report.lacks_objects,
-            milvus: plan.milvus.iter().map(|milvus| OpenedMilvus::of(milvus, &self.changes)).collect(),
+            milvus: plan.milvus.iter().map(|milvus| OpenedMilvus::of(milvus, &self.changes, rebuilt)).collect(),
             secret_key: ids::random_hex(16),
             promoted_to: None,
         })?;

@@ -100,30 +100,27 @@ impl LiveStore {
         all
     }
 
-    /// Whether a queue has the messages at Milvus's checkpoints. Those of the streaming service are not checked.
+    /// Whether a queue has the messages at Milvus's checkpoints.
     ///
     /// # Errors
     /// The queue cannot be read.
     #[boxed(?Send)]
-    pub async fn has_queue(&self, config: &QueueConfig) -> Result<bool> {
+    pub async fn has_queue(&self, settings: &Config, config: &QueueConfig) -> Result<bool> {
         let Some(layout) = &self.layout else { return Ok(true) };
         let positions = LogPositions::read(&layout.roots, self.keys.iter());
-        if positions.is_streaming() {
-            return Ok(true);
-        }
 
         let kind = config.kind();
-        let queue = Queue::new(config, None)?;
+        let queue = Queue::new(config, Some(open_bucket(settings)?.with_root()))?;
         let mut reader = queue.reader();
         for physical in positions.channels(kind) {
-            let channel = Channel { name: physical.name, log_id: physical.log_id };
-            // Milvus writes ticks all the time. A checkpoint at the start of the queue would fit an empty one, too.
+            let channel = Channel { name: physical.name.clone(), log_id: physical.log_id };
+            // Milvus writes a tick at each start. A checkpoint at the start of the queue would fit an empty one, too.
             if queue.is_empty(std::slice::from_ref(&channel)).await? {
                 return Ok(false);
             }
 
             let mut probe = Probe { reader: &mut *reader, kind, channel };
-            for checkpoint in &physical.checkpoints {
+            for checkpoint in physical.known_positions() {
                 if !probe.has_checkpoint(checkpoint).await? {
                     return Ok(false);
                 }

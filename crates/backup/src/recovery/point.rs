@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::{PointInTime, TimelineId};
 use eyrie_message_queue::{Queue, QueueConfig};
+use eyrie_milvus::QueueKind;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
@@ -141,7 +142,9 @@ impl RecoveredPoint<'_> {
     #[boxed(?Send)]
     pub async fn check_kept_queue(&self) -> Result<()> {
         if self.keeps_queue {
-            self.prepare(&self.scratch()?, None, BucketUse::Ignore, self.real_queue()).await?;
+            let is_in_bucket = self.queue() == Some(QueueConfig::Woodpecker);
+            let bucket_use = if is_in_bucket { BucketUse::Fill } else { BucketUse::Ignore };
+            self.prepare(&self.scratch()?, None, bucket_use, self.real_queue()).await?;
         }
         Ok(())
     }
@@ -292,8 +295,8 @@ impl RecoveredPoint<'_> {
     /// Milvus's queue, if it can be rebuilt.
     pub fn queue(&self) -> Option<QueueConfig> {
         let configured = self.config.milvus.as_ref().and_then(|section| section.queue.clone());
-        let kafka = configured.filter(|queue| matches!(queue, QueueConfig::Kafka(_)));
-        self.rocksmq.clone().map(|path| QueueConfig::RocksMq { path }).or(kafka)
+        let external = configured.filter(|queue| queue.kind() != QueueKind::RocksMq);
+        self.rocksmq.clone().map(|path| QueueConfig::RocksMq { path }).or(external)
     }
 
     fn real_queue(&self) -> QueueTarget {
@@ -312,7 +315,8 @@ impl RecoveredPoint<'_> {
 
     /// A queue that gives the same keys as the real one. Kafka's topics are only compared once they are filled.
     fn unwritten_queue(&self, scratch: &Scratch) -> QueueTarget {
-        if self.rocksmq.is_some() || self.keeps_queue { self.private_queue(scratch) } else { self.real_queue() }
+        let is_kafka = self.queue().is_some_and(|queue| queue.kind() == QueueKind::Kafka);
+        if is_kafka && !self.keeps_queue { self.real_queue() } else { self.private_queue(scratch) }
     }
 
     /// Returns the folders that this attempt and earlier ones have moved.

@@ -18,7 +18,7 @@ use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Revision, Scope, Store
 use eyrie_disk::atomic;
 use eyrie_disk::snapshot::SnapshotFile;
 pub use eyrie_milvus::Description;
-use eyrie_milvus::{Catalog as MilvusCatalog, Layout};
+use eyrie_milvus::{Catalog as MilvusCatalog, Layout, UnsupportedLayout};
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
 use eyrie_object_storage::crypto::{Identities, open};
 use eyrie_object_storage::ids;
@@ -159,15 +159,17 @@ impl KeySpace {
         self.pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref()))
     }
 
-    /// Describes every Milvus instance in the key space; for an unsupported layout, returns the reason.
+    /// Describes every Milvus instance in the key space, and says what is not understood of each.
     pub fn describe(&self) -> Vec<Result<Description, String>> {
-        Layout::detect(self.iter())
-            .into_iter()
-            .map(|layout| match layout.check() {
-                Ok(()) => Ok(Description::of(&layout, &MilvusCatalog::read(&layout.roots, self.iter()))),
-                Err(refusal) => Err(refusal.to_string()),
-            })
-            .collect()
+        let mut described = Vec::new();
+        for layout in Layout::detect(self.iter()) {
+            let refusal = layout.check().err();
+            if !matches!(refusal, Some(UnsupportedLayout::MetadataElsewhere { .. })) {
+                described.push(Ok(Description::of(&layout, &MilvusCatalog::read(&layout.roots, self.iter()))));
+            }
+            described.extend(refusal.map(|refusal| Err(refusal.to_string())));
+        }
+        described
     }
 }
 

@@ -85,10 +85,8 @@ pub struct Changes {
     pub keep_queue: bool,
     /// The queue that gets the archived messages, unless the old one is kept.
     pub queue: QueueTarget,
-    /// If that queue is a rocksmq in use, its folders get other names.
+    /// If that queue is on a volume and in use, its folders get other names.
     pub moves_queue_aside: bool,
-    /// The messages of Milvus's streaming service are replayed, too.
-    pub replays_unverified: bool,
     /// Which instances to restore.
     pub which: InstanceSelection,
     /// The Milvus release that will run on the restored data; `None`: the same or a newer one.

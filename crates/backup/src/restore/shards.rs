@@ -17,7 +17,7 @@ use super::plan::ExistingObject;
 use crate::{Error, Result};
 
 /// How the name of a receipt begins, below Milvus's root path.
-const RECEIPT: &str = "eyrie-restore-shard-";
+pub(crate) const RECEIPT: &str = "eyrie-restore-shard-";
 
 /// What a shard has verified.
 #[derive(Debug, Serialize, Deserialize)]

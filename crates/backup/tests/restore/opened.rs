@@ -38,7 +38,6 @@ fn request() -> OpenRequest {
         which: InstanceSelection::Archived,
         objects_from: Some(ObjectRoot::folder("/var/lib/milvus/data")),
         same_queue_type: false,
-        replays_unverified: false,
         partial: false,
         checks_later: true,
         disable_auth: false,

@@ -257,7 +257,6 @@ fn describe_rows(catalog: &Catalog, line: &Timeline) -> String {
     let describe = |RowSpan { from_ms, to_ms, verdict }| {
         let what = match verdict {
             RowVerdict::Archived => "every insert and delete".to_owned(),
-            RowVerdict::Unverified => "archived, but replayed only with --replay-unverified".to_owned(),
             RowVerdict::Gap { cause } => format!("GAP, only flushed writes: {cause}"),
         };
         format!("  rows from {} to {}  {what}\n", moment(from_ms.0), to_ms.map_or("…".into(), |to_ms| moment(to_ms.0)))

@@ -96,9 +96,6 @@ pub(super) fn details(protection: &Protection, now: UnixMillis) -> String {
     }
     if let Some(problem) = protection.row_log_problem() {
         page += &format!("Warning: the newest writes in Milvus's message queue are not archived: {problem}.\n");
-    } else if protection.row_log.as_ref().is_some_and(|log| log.is_unverified) {
-        page +=
-            "The message queue is archived, but does not count: its replay into this Milvus release is unverified.\n";
     }
     if let Some(verdict) = protection.restorable.as_ref().or(protection.newest.as_ref())
         && verdict.keys.is_encrypted()

@@ -170,15 +170,15 @@ struct ObjectFlags {
 /// Where the archived messages of Milvus's queue go.
 #[derive(clap::Args)]
 struct QueueFlags {
-    /// Message queue to rebuild with the writes that Milvus had not flushed: rocksmq:///PATH, kafka://HOST:PORT or woodpecker
-    /// [default: milvus.queue, which must be empty]
+    /// Message queue to rebuild with the writes that Milvus had not flushed: rocksmq:///PATH, kafka://HOST:PORT, woodpecker
+    /// or woodpecker:///PATH [default: milvus.queue, which must be empty]
     #[arg(long, value_name = "ADDRESS")]
     to_queue: Option<QueueConfig>,
-    /// Rename the folders of the rocksmq in --to-queue or milvus.queue, so that it is rebuilt or empty; Milvus must be stopped
+    /// Rename the folders of the queue in --to-queue or milvus.queue, so that it is rebuilt or empty; Milvus must be stopped
     #[arg(long)]
     move_queue_aside: bool,
-    /// Also replay the messages of Milvus 2.6 and later, which was never tried with a real Milvus
-    #[arg(long)]
+    /// Has no effect: the messages of every release are replayed
+    #[arg(long, hide = true)]
     replay_unverified: bool,
     /// Give up the archived writes that Milvus had not flushed, and prepare the keys for an empty queue
     #[arg(long, conflicts_with_all = ["to_queue", "move_queue_aside", "replay_unverified"])]
@@ -328,7 +328,6 @@ impl Restore {
             keep_queue: flags.keep_queue,
             queue: self.queue.target(config),
             moves_queue_aside: self.queue.move_queue_aside,
-            replays_unverified: self.queue.replay_unverified,
             which,
             release: flags.for_milvus.flatten(),
             ..Changes::default()

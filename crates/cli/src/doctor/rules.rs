@@ -441,10 +441,9 @@ impl Findings<'_> {
             Some(UnsupportedLayout::UnknownKeys { root, count, first }) => {
                 let what = format!(
                     "Milvus at `{root}` has {count} keys that this version of eyrie does not know, the first is \
-                     `{first}`: a backup cannot determine which objects they need"
+                     `{first}`: a backup archives everything below Milvus's root path, and lists it after each change"
                 );
-                let then = "Back up with a newer version of eyrie. With this version only the keys can be restored: \
-                            eyrie backup restore --verbatim --metadata-only";
+                let then = "The backup is complete. A newer version of eyrie may make it smaller and quicker";
                 self.add(Severity::Warning, "milvus-keys", "cluster", what, then);
             }
         }

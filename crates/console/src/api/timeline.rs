@@ -113,7 +113,7 @@ fn cautions(line: &Timeline, at: PointInTime, verdict: &Verdict) -> Vec<String> 
     match &verdict.rows {
         Some(RowVerdict::Archived) => return cautions,
         Some(RowVerdict::Gap { cause }) => cautions.push(format!("The row log has a gap here: {cause}.")),
-        Some(RowVerdict::Unverified) | None => {}
+        None => {}
     }
     if let Some(known) = line.summary_at(revision)
         && known.revision == revision

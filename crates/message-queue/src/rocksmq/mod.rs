@@ -19,6 +19,7 @@ use prost::Message as _;
 
 use self::database::Database;
 pub(crate) use self::writer::Writer;
+use crate::files::run_blocking;
 use crate::message::{Envelope, decode_number, encode_number};
 use crate::{Batch, Channel, Error, Message, QueueReader, Result};
 
@@ -56,11 +57,6 @@ pub(crate) async fn move_aside(path: &Path, suffix: &str) -> Result<Vec<PathBuf>
     let path = path.to_owned();
     let suffix = suffix.to_owned();
     run_blocking(move || folder::move_aside(&path, &suffix)).await
-}
-
-async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    let result = tokio::task::spawn_blocking(work).await;
-    result.map_err(|error| Error::unavailable(format!("the work on rocksmq's files was interrupted: {error}")))?
 }
 
 /// The lock keeps the state consistent if the caller is canceled while the work goes on.

@@ -15,10 +15,11 @@ use super::database::Database;
 use super::folder::{self, FileKind};
 use super::rocksdb::log::LogWriter;
 use super::rocksdb::{manifest, write_batch};
-use super::{encode_value, run_blocking, run_locked};
+use super::{encode_value, run_locked};
+use crate::files::run_blocking;
 use crate::message::{decode_number, write_groups};
 use crate::rebuild::Sink;
-use crate::{Channel, Error, ErrorKind, Message, Rebuilt, Result, limits};
+use crate::{Channel, Error, ErrorKind, Message, Rebuilt, Result, files, limits};
 
 const TEMPORARY_LOG: &str = "eyrie-restore.tmp";
 const TEMPORARY_CURRENT: &str = "eyrie-current.tmp";
@@ -69,9 +70,9 @@ impl Sink for Writer {
 
 /// The topics that have messages. Returns `None` for a queue that a writer cannot have left: with tables, or damaged.
 pub(super) fn written_topics(path: &Path) -> Result<Option<BTreeSet<String>>> {
-    if !folder::exists(&path.join("CURRENT"))? {
+    if !files::exists(&path.join("CURRENT"))? {
         let has_data =
-            folder::exists(path)? && folder::numbered_files(path)?.iter().any(|file| file.kind != FileKind::Manifest);
+            files::exists(path)? && folder::numbered_files(path)?.iter().any(|file| file.kind != FileKind::Manifest);
         return Ok((!has_data).then(BTreeSet::new));
     }
     match Database::new(path).topics_in_logs() {
@@ -144,9 +145,9 @@ impl NewQueue {
 
 impl NewDatabase {
     fn create(path: &Path) -> Result<Self> {
-        folder::create_folder(path)?;
+        files::create_folder(path)?;
         let lock = folder::lock(path)?;
-        let log = LogWriter::new(BufWriter::new(folder::create_file(path, TEMPORARY_LOG)?));
+        let log = LogWriter::new(BufWriter::new(files::create_file(path, TEMPORARY_LOG)?));
         Ok(Self { folder: path.to_owned(), log, next_sequence: 1, _lock: lock })
     }
 
@@ -168,31 +169,31 @@ impl NewDatabase {
         let log_path = self.folder.join(format!("{log_number:06}.log"));
 
         // A log without `CURRENT` would look like the remains of another queue.
-        if folder::exists(&self.folder.join("CURRENT"))? {
-            folder::rename(&self.folder.join(TEMPORARY_LOG), &log_path)?;
+        if files::exists(&self.folder.join("CURRENT"))? {
+            files::rename(&self.folder.join(TEMPORARY_LOG), &log_path)?;
             self.switch_manifest(manifest_number, log_number)?;
         } else {
             self.switch_manifest(manifest_number, log_number)?;
-            folder::rename(&self.folder.join(TEMPORARY_LOG), &log_path)?;
+            files::rename(&self.folder.join(TEMPORARY_LOG), &log_path)?;
         }
 
         for file in old_files {
             std::fs::remove_file(&file.path).map_err(|error| Error::io("remove", &file.path, &error))?;
         }
-        folder::sync(&self.folder)
+        files::sync(&self.folder)
     }
 
     fn switch_manifest(&self, manifest_number: u64, log_number: u64) -> Result<()> {
         let failed = |error: std::io::Error| Error::io("write in", &self.folder, &error);
         let name = format!("MANIFEST-{manifest_number:06}");
-        let mut log = LogWriter::new(folder::create_file(&self.folder, &name)?);
+        let mut log = LogWriter::new(files::create_file(&self.folder, &name)?);
         log.append(&manifest::encode_first_edit(log_number)).and_then(|()| log.output().sync_all()).map_err(failed)?;
 
-        let mut current = folder::create_file(&self.folder, TEMPORARY_CURRENT)?;
+        let mut current = files::create_file(&self.folder, TEMPORARY_CURRENT)?;
         writeln!(current, "{name}").and_then(|()| current.sync_all()).map_err(failed)?;
-        folder::sync(&self.folder)?;
-        folder::rename(&self.folder.join(TEMPORARY_CURRENT), &self.folder.join("CURRENT"))?;
-        folder::sync(&self.folder)
+        files::sync(&self.folder)?;
+        files::rename(&self.folder.join(TEMPORARY_CURRENT), &self.folder.join("CURRENT"))?;
+        files::sync(&self.folder)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Woodpecker's blocks and footers. Both are sequences of records: checksum, type, length and body.
 
 use bytes::{BufMut, Bytes};
+use eyrie_milvus::wal::WoodpeckerFormat;
 
 use crate::input::Input;
 use crate::{Error, Result};
@@ -13,9 +14,34 @@ const BLOCK_HEADER: u8 = 5;
 
 const HEADER_MAGIC: &[u8] = b"HDR\x01";
 const FOOTER_MAGIC: &[u8] = b"FTR\x01";
-const OLDEST_VERSION: u16 = 5;
-const VERSION: u16 = 6;
+const FORMATS: [WoodpeckerFormat; 2] = [WoodpeckerFormat::V5, WoodpeckerFormat::V6];
 const COMPACTED_FLAG: u16 = 1;
+
+/// The lengths of records, with their checksum, type and length.
+const RECORD_HEAD_LEN: usize = 9;
+pub(super) const HEADER_LEN: usize = RECORD_HEAD_LEN + 16;
+pub(super) const BLOCK_HEADER_LEN: usize = RECORD_HEAD_LEN + 28;
+const INDEX_LEN: usize = RECORD_HEAD_LEN + 32;
+/// The most that [`read_file_end`] needs: one record of the index, and the footer.
+pub(super) const FILE_END_LEN: usize = INDEX_LEN + footer_len(WoodpeckerFormat::V6);
+
+/// How the blocks of a segment are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Placement {
+    /// Each is an object, and so is the footer.
+    Objects,
+    /// All are in one file, before the footer.
+    File,
+}
+
+/// What the end of a segment's file shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FileEnd {
+    /// There is no footer.
+    Open,
+    /// A footer, with the last block, if there is one.
+    Completed(Option<BlockIndex>),
+}
 
 /// Which entries a block has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,19 +71,8 @@ impl Block {
     pub(super) fn decode(object: Bytes) -> Result<Self> {
         let size = to_u32(object.len())?;
         let mut input = Input::new(object);
-        let (mut kind, mut body) = read_record(&mut input)?;
-        if kind == HEADER {
-            check_version(body.u16()?)?;
-            (kind, body) = read_record(&mut input)?;
-        }
-        if kind != BLOCK_HEADER {
-            return Err(Error::damaged("the block has no header"));
-        }
-
-        let number = body.u32()?;
-        let index =
-            BlockIndex { number, size, first_entry: read_entry(&mut body)?, last_entry: read_entry(&mut body)? };
-        if body.u32()? != to_u32(input.rest().len())? || body.u32()? != crc32fast::hash(input.rest()) {
+        let (index, checksum) = read_block_head(&mut input)?;
+        if index.size != size || checksum != crc32fast::hash(input.rest()) {
             return Err(Error::damaged("the block has a wrong length or checksum"));
         }
 
@@ -75,8 +90,64 @@ impl Block {
     }
 }
 
+/// Reads the records before a block's entries. Returns its index, and the checksum of the entries.
+pub(super) fn read_block_head(input: &mut Input) -> Result<(BlockIndex, u32)> {
+    let len_before = input.rest().len();
+    let (mut kind, mut body) = read_record(input)?;
+    if kind == HEADER {
+        check_version(body.u16()?)?;
+        (kind, body) = read_record(input)?;
+    }
+    if kind != BLOCK_HEADER {
+        return Err(Error::damaged("the block has no header"));
+    }
+
+    let number = body.u32()?;
+    let first_entry = read_entry(&mut body)?;
+    let last_entry = read_entry(&mut body)?;
+    let size = to_u32(len_before - input.rest().len() + body.u32()? as usize)?;
+    Ok((BlockIndex { number, size, first_entry, last_entry }, body.u32()?))
+}
+
+/// Whether the header of a block begins at any offset of these bytes.
+pub(super) fn has_block_head(bytes: &Bytes) -> bool {
+    let is_head = |start: usize| read_block_head(&mut Input::new(bytes.slice(start..start + BLOCK_HEADER_LEN))).is_ok();
+    bytes.windows(BLOCK_HEADER_LEN).enumerate().any(|(start, window)| window[4] == BLOCK_HEADER && is_head(start))
+}
+
+/// Fails if these first bytes of a file are a header of an unknown version.
+pub(super) fn check_header(start: Bytes) -> Result<()> {
+    match read_record(&mut Input::new(start)) {
+        Ok((HEADER, mut body)) => check_version(body.u16()?),
+        _ => Ok(()),
+    }
+}
+
+/// Reads the last [`FILE_END_LEN`] bytes of a segment's file, or all of a shorter one.
+pub(super) fn read_file_end(end: &Bytes) -> Result<FileEnd> {
+    let record_before = |offset: usize, len: usize, wanted: u8| {
+        let start = offset.checked_sub(len)?;
+        let (kind, body) = read_record(&mut Input::new(end.slice(start..offset))).ok()?;
+        (kind == wanted && body.rest().len() + RECORD_HEAD_LEN == len).then_some((start, body))
+    };
+    let footer = FORMATS.into_iter().find_map(|format| record_before(end.len(), footer_len(format), FOOTER));
+    let Some((start, mut footer)) = footer else { return Ok(FileEnd::Open) };
+    if footer.u32()? == 0 {
+        return Ok(FileEnd::Completed(None));
+    }
+
+    let index = record_before(start, INDEX_LEN, INDEX);
+    let (_, mut index) = index.ok_or_else(|| Error::damaged("the footer does not match its index"))?;
+    Ok(FileEnd::Completed(Some(read_index(&mut index)?)))
+}
+
 /// Encodes a block of at least one entry.
-pub(super) fn encode_block(number: u32, first_entry: i64, entries: &[Vec<u8>]) -> Result<(BlockIndex, Vec<u8>)> {
+pub(super) fn encode_block(
+    format: WoodpeckerFormat,
+    number: u32,
+    first_entry: i64,
+    entries: &[Vec<u8>],
+) -> Result<(BlockIndex, Vec<u8>)> {
     let mut data = Vec::new();
     for entry in entries {
         put_record(&mut data, DATA, entry)?;
@@ -84,8 +155,7 @@ pub(super) fn encode_block(number: u32, first_entry: i64, entries: &[Vec<u8>]) -
 
     let mut object = Vec::new();
     if number == 0 {
-        let header = [&VERSION.to_le_bytes()[..], &[0, 0], &first_entry.to_le_bytes(), HEADER_MAGIC].concat();
-        put_record(&mut object, HEADER, &header)?;
+        object = encode_header(format, first_entry)?;
     }
 
     let last_entry = first_entry.saturating_add(i64::from(to_u32(entries.len())?) - 1);
@@ -101,6 +171,14 @@ pub(super) fn encode_block(number: u32, first_entry: i64, entries: &[Vec<u8>]) -
     Ok((BlockIndex { number, size: to_u32(object.len())?, first_entry, last_entry }, object))
 }
 
+/// Encodes the record with which a segment begins.
+pub(super) fn encode_header(format: WoodpeckerFormat, first_entry: i64) -> Result<Vec<u8>> {
+    let header = [&version_of(format).to_le_bytes()[..], &[0, 0], &first_entry.to_le_bytes(), HEADER_MAGIC].concat();
+    let mut record = Vec::new();
+    put_record(&mut record, HEADER, &header)?;
+    Ok(record)
+}
+
 impl Footer {
     pub(super) fn decode(object: Bytes) -> Result<Self> {
         let mut input = Input::new(object);
@@ -108,13 +186,7 @@ impl Footer {
         let mut footer = loop {
             let (kind, mut body) = read_record(&mut input)?;
             match kind {
-                INDEX => {
-                    let number = body.u32()?;
-                    let _offset = body.u64()?;
-                    let size = body.u32()?;
-                    let first_entry = read_entry(&mut body)?;
-                    blocks.push(BlockIndex { number, size, first_entry, last_entry: read_entry(&mut body)? });
-                }
+                INDEX => blocks.push(read_index(&mut body)?),
                 FOOTER => break body,
                 _ => return Err(Error::damaged(format!("the footer has a record of type {kind}"))),
             }
@@ -130,14 +202,22 @@ impl Footer {
         Ok(Self { is_compacted, blocks })
     }
 
-    pub(super) fn encode(&self) -> Result<Vec<u8>> {
+    pub(super) fn encode(&self, format: WoodpeckerFormat, placement: Placement) -> Result<Vec<u8>> {
         let mut object = Vec::new();
+        let mut offset = HEADER_LEN as u64;
         for block in &self.blocks {
+            // In a bucket, the offset of a block is its number. In a file, the header is no part of the first block.
+            let (start, size) = match placement {
+                Placement::Objects => (block.number.into(), block.size),
+                Placement::File if block.number == 0 => (offset, block.size - to_u32(HEADER_LEN)?),
+                Placement::File => (offset, block.size),
+            };
+            offset += u64::from(size);
+
             let mut index = Vec::new();
             index.put_u32_le(block.number);
-            // In a bucket, the offset of a block is its number.
-            index.put_u64_le(block.number.into());
-            index.put_u32_le(block.size);
+            index.put_u64_le(start);
+            index.put_u32_le(size);
             index.put_i64_le(block.first_entry);
             index.put_i64_le(block.last_entry);
             put_record(&mut object, INDEX, &index)?;
@@ -148,14 +228,19 @@ impl Footer {
         footer.put_u32_le(block_count);
         // The number of records, for which Woodpecker also counts blocks.
         footer.put_u32_le(block_count);
-        footer.put_i64_le(self.size());
-        // The offset and the length of the index.
-        footer.put_u64_le(0);
+        let (size, index_offset) = match placement {
+            Placement::Objects => (self.size().unsigned_abs(), 0),
+            Placement::File => (offset + object.len() as u64, offset),
+        };
+        footer.put_u64_le(size);
+        footer.put_u64_le(index_offset);
         footer.put_u32_le(to_u32(object.len())?);
-        footer.put_u16_le(VERSION);
+        footer.put_u16_le(version_of(format));
         footer.put_u16_le(if self.is_compacted { COMPACTED_FLAG } else { 0 });
         footer.put_slice(FOOTER_MAGIC);
-        footer.put_i64_le(self.last_entry());
+        if format >= WoodpeckerFormat::V6 {
+            footer.put_i64_le(self.last_entry());
+        }
         put_record(&mut object, FOOTER, &footer)?;
         Ok(object)
     }
@@ -200,8 +285,31 @@ fn read_entry(input: &mut Input) -> Result<i64> {
     u32::try_from(input.u64()?).map(i64::from).map_err(|_| Error::damaged("the number of an entry is too large"))
 }
 
+fn read_index(body: &mut Input) -> Result<BlockIndex> {
+    let number = body.u32()?;
+    let _offset = body.u64()?;
+    let size = body.u32()?;
+    let first_entry = read_entry(body)?;
+    Ok(BlockIndex { number, size, first_entry, last_entry: read_entry(body)? })
+}
+
+fn version_of(format: WoodpeckerFormat) -> u16 {
+    match format {
+        WoodpeckerFormat::V5 => 5,
+        WoodpeckerFormat::V6 => 6,
+    }
+}
+
+/// Version 6 ends with the last entry that was acknowledged.
+const fn footer_len(format: WoodpeckerFormat) -> usize {
+    match format {
+        WoodpeckerFormat::V5 => RECORD_HEAD_LEN + 36,
+        WoodpeckerFormat::V6 => RECORD_HEAD_LEN + 44,
+    }
+}
+
 fn check_version(version: u16) -> Result<()> {
-    if !(OLDEST_VERSION..=VERSION).contains(&version) {
+    if !FORMATS.map(version_of).contains(&version) {
         return Err(Error::damaged(format!("version {version} of Woodpecker's format is not supported")));
     }
     Ok(())

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use eyrie_object_storage::ErrorKind as StorageErrorKind;
 use eyrie_object_storage::bucket::Bucket;
 use futures::TryStreamExt;
 
@@ -15,6 +14,7 @@ pub(super) const FOOTER_NAME: &str = "footer.blk";
 /// The size of the object with which a new writer takes the name of the old one's next block.
 const FENCE_LEN: usize = 1;
 
+#[derive(Clone)]
 pub(super) struct Log(Bucket);
 
 /// What is stored under the name of a block.
@@ -97,7 +97,7 @@ pub(super) fn count_blocks(names: &BTreeSet<String>) -> u32 {
 fn or_missing<T>(result: eyrie_object_storage::Result<T>) -> Result<Option<T>> {
     match result {
         Ok(value) => Ok(Some(value)),
-        Err(error) if error.kind == StorageErrorKind::NotFound => Ok(None),
+        Err(error) if error.is_not_found() || error.is_missing_bucket() => Ok(None),
         Err(error) => Err(error.into()),
     }
 }

@@ -1,16 +1,21 @@
-//! Woodpecker: a log per channel, as objects `wp/<log ID>/<segment>/<block>.blk` in Milvus's bucket.
+//! Woodpecker: a log per channel, as objects `wp/<log ID>/<segment>/<block>.blk` in Milvus's bucket, or as
+//! files `<log ID>/<segment>/data.log` on its volume.
 
 mod format;
+mod local_log;
+mod local_reader;
 mod log;
 mod reader;
+mod store;
 mod writer;
 
 use bytes::Bytes;
-use eyrie_object_storage::bucket::Bucket;
 use prost::Message as _;
 
-use self::log::Log;
+pub(crate) use self::local_log::{check_unlocked, move_aside};
+pub(crate) use self::local_reader::LocalReader;
 pub(crate) use self::reader::Reader;
+pub(crate) use self::store::Store;
 pub(crate) use self::writer::Writer;
 use crate::{Channel, Error, Result};
 
@@ -18,9 +23,9 @@ use crate::{Channel, Error, Result};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
 pub(crate) struct Position {
     #[prost(int64, tag = "1")]
-    segment: i64,
+    pub(crate) segment: i64,
     #[prost(int64, tag = "2")]
-    entry: i64,
+    pub(crate) entry: i64,
 }
 
 impl Position {
@@ -40,9 +45,9 @@ impl Position {
 }
 
 /// Whether the logs have no segments. Even an empty one would make Milvus lose what it writes under that number.
-pub(crate) async fn is_empty(bucket: &Bucket, channels: &[Channel]) -> Result<bool> {
+pub(crate) async fn is_empty(store: &Store, channels: &[Channel]) -> Result<bool> {
     for id in channels.iter().filter_map(|channel| channel.log_id) {
-        if Log::new(bucket, id)?.first_segment_from(0).await?.is_some() {
+        if store.open(id)?.first_segment_from(0).await?.is_some() {
             return Ok(false);
         }
     }

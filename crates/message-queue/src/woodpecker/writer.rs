@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
-use eyrie_milvus::wal::LogMessage;
-use eyrie_object_storage::bucket::Bucket;
+use eyrie_milvus::wal::{EMBEDDED_NODE, LogMessage, WoodpeckerFormat};
 use prost::Message as _;
 
 use super::Position;
 use super::format::{BlockIndex, Footer, encode_block};
-use super::log::{FOOTER_NAME, Log, Slot, block_name, count_blocks};
+use super::store::{Store, StoredLog, next_number};
 use crate::message::write_groups;
 use crate::rebuild::{Sink, other_messages};
 use crate::{Channel, Error, Message, Rebuilt, Result, limits};
@@ -21,7 +20,8 @@ const COMPACTED: i32 = 3;
 const NONE: i64 = -1;
 
 pub(crate) struct Writer {
-    bucket: Bucket,
+    store: Store,
+    format: WoodpeckerFormat,
     logs: BTreeMap<Channel, NewLog>,
 }
 
@@ -48,7 +48,7 @@ struct LogMetadata {
     truncated_entry: i64,
 }
 
-/// The value of `logs/<channel>/segments/<number>`. Without a quorum, Woodpecker uses its embedded server.
+/// The value of `logs/<channel>/segments/<number>`.
 #[derive(prost::Message)]
 struct SegmentMetadata {
     #[prost(int64, tag = "1")]
@@ -63,12 +63,30 @@ struct SegmentMetadata {
     last_entry: i64,
     #[prost(int64, tag = "7")]
     size: i64,
+    /// Since version 6.
+    #[prost(message, optional, tag = "9")]
+    quorum: Option<Quorum>,
+}
+
+/// The servers that have a segment.
+#[derive(prost::Message)]
+struct Quorum {
+    #[prost(int64, tag = "1")]
+    id: i64,
+    #[prost(int32, tag = "2")]
+    servers: i32,
+    #[prost(int32, tag = "3")]
+    writes: i32,
+    #[prost(int32, tag = "4")]
+    acknowledgments: i32,
+    #[prost(string, repeated, tag = "5")]
+    nodes: Vec<String>,
 }
 
 impl Writer {
-    pub(crate) fn new(bucket: &Bucket, channels: &[Channel]) -> Self {
+    pub(crate) fn new(store: Store, format: WoodpeckerFormat, channels: &[Channel]) -> Self {
         let logs = channels.iter().map(|channel| (channel.clone(), NewLog::default())).collect();
-        Self { bucket: bucket.clone(), logs }
+        Self { store, format, logs }
     }
 }
 
@@ -79,7 +97,7 @@ impl Sink for Writer {
             return Ok(());
         }
         let id = channel.log_id.ok_or_else(|| Error::config(format!("Woodpecker has no log for {}", channel.name)))?;
-        let log = Log::new(&self.bucket, id)?;
+        let log = self.store.open(id)?;
         let new_log = self.logs.entry(channel.clone()).or_default();
 
         for message in &messages[..present] {
@@ -89,7 +107,7 @@ impl Sink for Writer {
         let runs: Vec<_> = messages[present..].chunk_by(|a, b| segment_of(a) == segment_of(b)).collect();
         for run in runs {
             for group in write_groups(run) {
-                new_log.write_block(&log, channel, group).await?;
+                new_log.write_block(&log, self.format, channel, group).await?;
             }
         }
         Ok(())
@@ -99,7 +117,7 @@ impl Sink for Writer {
         let mut keys = Vec::new();
         for (channel, new_log) in &self.logs {
             let Some(id) = channel.log_id else { continue };
-            let log = Log::new(&self.bucket, id)?;
+            let log = self.store.open(id)?;
 
             // Milvus would write its next segments into old objects, and lose them.
             let next_segment = new_log.extent.map_or(0, |(_, last)| last.segment + 1);
@@ -109,11 +127,8 @@ impl Sink for Writer {
 
             keys.push((format!("logs/{}", channel.name), Some(new_log.describe(id).encode_to_vec())));
             for segment in new_log.extent.map_or(0, |(first, _)| first.segment)..next_segment {
-                let metadata = describe_segment(
-                    segment,
-                    log.read_footer(segment).await?.as_ref(),
-                    new_log.newest_ms.cast_signed(),
-                );
+                let footer = log.read_footer(segment).await?;
+                let metadata = describe_segment(self.format, segment, footer.as_ref(), new_log.newest_ms.cast_signed());
                 keys.push((format!("logs/{}/segments/{segment}", channel.name), Some(metadata.encode_to_vec())));
             }
         }
@@ -143,7 +158,13 @@ impl NewLog {
     }
 
     /// Writes messages of one segment, after completing the segments before it.
-    async fn write_block(&mut self, log: &Log, channel: &Channel, messages: &[Message]) -> Result<()> {
+    async fn write_block(
+        &mut self,
+        log: &StoredLog,
+        format: WoodpeckerFormat,
+        channel: &Channel,
+        messages: &[Message],
+    ) -> Result<()> {
         let previous_segment = self.extent.map(|(_, last)| last.segment);
         let first = self.advance(channel, &messages[0])?;
         for message in &messages[1..] {
@@ -153,21 +174,20 @@ impl NewLog {
         for segment in previous_segment.unwrap_or(first.segment)..first.segment {
             let blocks = match self.blocks.take() {
                 Some(blocks) => blocks,
-                None if log.has(segment, FOOTER_NAME).await? => continue,
+                None if log.read_footer(segment).await?.is_some() => continue,
                 None => read_blocks(log, channel, segment).await?,
             };
-            log.write(segment, FOOTER_NAME, Footer { is_compacted: false, blocks }.encode()?).await?;
+            log.complete(segment, blocks, format).await?;
         }
 
         let mut blocks = match self.blocks.take() {
             Some(blocks) => blocks,
             None => read_blocks(log, channel, first.segment).await?,
         };
-        let number = blocks.last().map_or(0, |block| block.number + 1);
         let entries: Vec<_> = messages.iter().map(|message| message.envelope().encode_to_vec()).collect();
-        let (index, object) = encode_block(number, first.entry, &entries)?;
+        let (index, object) = encode_block(format, next_number(&blocks), first.entry, &entries)?;
         drop(entries);
-        log.write(first.segment, &block_name(number), object).await?;
+        log.append(first.segment, &blocks, object).await?;
 
         blocks.push(index);
         self.blocks = Some(blocks);
@@ -185,25 +205,21 @@ impl NewLog {
     }
 }
 
-/// The blocks that an earlier writer left in a segment. Any other object means that it cannot be continued.
-async fn read_blocks(log: &Log, channel: &Channel, segment: i64) -> Result<Vec<BlockIndex>> {
-    let names = log.list(segment).await?;
-    let mut blocks = Vec::new();
-    for number in 0..count_blocks(&names) {
-        if let Slot::Block(block) = log.read_block(segment, &block_name(number)).await? {
-            blocks.push(block.index);
-        }
-    }
-
-    if blocks.len() != names.len() {
-        return Err(other_messages(channel));
-    }
-    Ok(blocks)
+async fn read_blocks(log: &StoredLog, channel: &Channel, segment: i64) -> Result<Vec<BlockIndex>> {
+    log.read_open_blocks(segment).await?.ok_or_else(|| other_messages(channel))
 }
 
-fn describe_segment(number: i64, footer: Option<&Footer>, at_ms: i64) -> SegmentMetadata {
-    let active =
-        SegmentMetadata { number, created_ms: at_ms, state: ACTIVE, completed_ms: 0, last_entry: NONE, size: 0 };
+fn describe_segment(format: WoodpeckerFormat, number: i64, footer: Option<&Footer>, at_ms: i64) -> SegmentMetadata {
+    let embedded = Quorum { id: NONE, servers: 1, writes: 1, acknowledgments: 1, nodes: vec![EMBEDDED_NODE.into()] };
+    let active = SegmentMetadata {
+        number,
+        created_ms: at_ms,
+        state: ACTIVE,
+        completed_ms: 0,
+        last_entry: NONE,
+        size: 0,
+        quorum: (format >= WoodpeckerFormat::V6).then_some(embedded),
+    };
     let Some(footer) = footer else { return active };
 
     let state = if footer.is_compacted { COMPACTED } else { COMPLETED };

@@ -48,15 +48,7 @@ impl ObjectRoot {
     /// Derives the root from an object's path: the part before the folder of its class. `None` if this is not a path of
     /// a Milvus object.
     pub fn of_object(path: &str) -> Option<ObjectRoot> {
-        let mut at = 0;
-        for part in path.split('/') {
-            let inside = at + part.len() < path.len();
-            if inside && FOLDERS.contains(&part) {
-                return Some(ObjectRoot::bucket(&path[..at]));
-            }
-            at += part.len() + 1;
-        }
-        None
+        start_of_class(path).map(|at| ObjectRoot::bucket(&path[..at]))
     }
 
     /// Whether a folder with these subfolders is the root of a deployment's objects.
@@ -74,6 +66,16 @@ impl ObjectRoot {
         self.local.is_some()
     }
 
+    /// Whether a path is that of Woodpecker's logs, which are the message queue.
+    pub fn is_of_queue(&self, path: &str) -> bool {
+        path.strip_prefix(&self.prefix()).is_some_and(|below| below.starts_with("wp/"))
+    }
+
+    /// Whether a path is that of the copies which Milvus keeps beside its objects in a local folder.
+    pub fn is_of_cache(&self, path: &str) -> bool {
+        self.is_folder() && path.starts_with("cache/")
+    }
+
     /// The path of an object below this root, as Milvus writes it into a value.
     pub(crate) fn written(&self, below: &str) -> String {
         match &self.local {
@@ -83,10 +85,17 @@ impl ObjectRoot {
     }
 
     /// Removes this root from a path in a value. `None` if the path is outside of this root.
+    ///
+    /// With local storage, Milvus writes absolute paths. Its folder may have another path here, and an archive does not
+    /// know it at all. So such a path also counts from the folder of its class.
     pub(crate) fn strip<'p>(&self, path: &'p str) -> Option<&'p str> {
         let root = self.local.as_ref().unwrap_or(&self.below);
-        let path = path.trim_start_matches('/');
-        if root.is_empty() { Some(path) } else { path.strip_prefix(&**root)?.strip_prefix('/') }
+        let relative = path.trim_start_matches('/');
+        let below_root = relative.strip_prefix(&**root).and_then(|rest| rest.strip_prefix('/'));
+
+        let may_be_local = self.below.is_empty() && path.starts_with('/');
+        let from_class = || Some(&path[start_of_class(path).filter(|_| may_be_local)?..]);
+        below_root.or_else(from_class).or(root.is_empty().then_some(relative))
     }
 }
 
@@ -364,6 +373,19 @@ pub(crate) fn is_safe_path(path: &str) -> bool {
         && path.len() <= PATH_BYTES_MAX
         && !path.contains(|letter: char| letter.is_control() || letter == '\\')
         && path.split('/').all(|part| !matches!(part, "" | "." | ".."))
+}
+
+/// Where the first of [`FOLDERS`] begins in a path.
+fn start_of_class(path: &str) -> Option<usize> {
+    let mut at = 0;
+    for part in path.split('/') {
+        let inside = at + part.len() < path.len();
+        if inside && FOLDERS.contains(&part) {
+            return Some(at);
+        }
+        at += part.len() + 1;
+    }
+    None
 }
 
 fn clean(path: &str) -> String {

@@ -33,7 +33,7 @@ pub struct Catalog {
     pub collections: BTreeMap<CollectionId, Collection>,
     /// Segments, including dropped ones.
     pub segments: SegmentTable,
-    /// For each channel, the position up to which its data is in object storage.
+    /// For each channel, the position up to which its data is in object storage. A dropped channel has none.
     pub checkpoints: BTreeMap<String, Checkpoint>,
     /// What the keys say about the message queue.
     pub queue_evidence: QueueEvidence,
@@ -221,7 +221,7 @@ impl Catalog {
             (Key::Logs(kind, path, field), Value::Logs(logs)) => {
                 self.segments.get_or_leftover(path).add(kind, field, &logs);
             }
-            (Key::ChannelCheckpoint(channel), Value::Position(position)) => {
+            (Key::ChannelCheckpoint(channel), Value::Position(position)) if !HybridTs(position.timestamp).is_end() => {
                 let checkpoint = Checkpoint { at: HybridTs(position.timestamp), position: position.msg_id };
                 self.checkpoints.insert(channel, checkpoint);
             }

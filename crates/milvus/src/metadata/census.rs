@@ -239,7 +239,7 @@ impl Census {
             }
             CensusKey::Checkpoint(channel) => {
                 let position = value.and_then(|value| proto::MsgPosition::decode(value).ok());
-                let at = position.map(|position| HybridTs(position.timestamp)).filter(|at| at.0 != 0);
+                let at = position.map(|position| HybridTs(position.timestamp)).filter(|at| at.0 != 0 && !at.is_end());
                 set(&mut self.instance(prefix).checkpoints, channel.to_owned(), at);
             }
             CensusKey::Segment(collection, id) => {

@@ -155,8 +155,10 @@ impl Description {
     pub fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
         if let Some(version) = &self.unknown_release {
-            notes
-                .push(format!("release {version} is not among the releases that this program supports ({}), but all its keys are known", Release::KNOWN));
+            notes.push(format!(
+                "release {version} is not among the releases that this program supports ({})",
+                Release::KNOWN
+            ));
         }
         let versions = self
             .storage_versions

@@ -65,7 +65,7 @@ pub enum UnsupportedLayout {
     },
     /// There are keys of an unknown class.
     #[error(
-        "Milvus at `{root}` has {count} keys of unknown classes; the first is `{first}`. Objects that these keys reference would be missing in the backup"
+        "Milvus at `{root}` has {count} keys of unknown classes; the first is `{first}`. Which objects they reference is not known"
     )]
     UnknownKeys {
         /// `etcd.rootPath`.
@@ -102,7 +102,7 @@ impl Layout {
         layouts
     }
 
-    /// Checks that all keys of this deployment are understood, so that a backup is complete.
+    /// Checks that all keys of this deployment are understood.
     ///
     /// # Errors
     /// [`UnsupportedLayout`] names what is not supported.

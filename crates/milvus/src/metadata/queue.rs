@@ -95,6 +95,16 @@ impl QueueEvidence {
 }
 
 impl QueueKind {
+    /// Its `WALName` in Milvus.
+    pub(crate) fn number(self) -> u64 {
+        match self {
+            QueueKind::RocksMq => 1,
+            QueueKind::Pulsar => 2,
+            QueueKind::Kafka => 3,
+            QueueKind::Woodpecker => 4,
+        }
+    }
+
     /// Converts Milvus's `WALName`.
     fn from_number(number: i32) -> Option<QueueKind> {
         match number {

@@ -36,7 +36,7 @@ pub struct Segment {
     pub by_compaction: bool,
     /// Whether a compaction replaced it.
     pub compacted: bool,
-    /// Whether queries can see it: it is not fake, importing or invisible.
+    /// Whether queries can see it.
     pub visible: bool,
     /// Whether the segment's key exists. Logs without it are leftovers.
     pub has_key: bool,
@@ -145,13 +145,13 @@ impl Segment {
         self.state = SegmentState::from_number(info.state);
         self.level = SegmentLevel::from_number(info.level);
         self.rows = info.num_of_rows;
-        self.channel = info.insert_channel;
+        self.channel.clone_from(&info.insert_channel);
         self.storage_version = info.storage_version;
         self.has_manifest = !info.manifest_path.is_empty();
-        self.compacted_from = info.compaction_from.into_iter().map(SegmentId).collect();
+        self.compacted_from = info.compaction_from.iter().copied().map(SegmentId).collect();
         self.by_compaction = info.created_by_compaction;
         self.compacted = info.compacted;
-        self.visible = !info.is_fake && !info.is_importing && !info.is_invisible;
+        self.visible = is_visible(&info);
         let families = [
             (LogKind::Insert, info.binlogs),
             (LogKind::Stats, info.statslogs),
@@ -188,4 +188,11 @@ impl Segment {
             sum.bytes = sum.bytes.saturating_add(log.log_size);
         }
     }
+}
+
+/// Whether queries see the rows of a segment. Milvus also calls a flushed one "invisible" until it is sorted, but serves
+/// its rows. Only the invisible result of a compaction is hidden: its inputs still have the same rows.
+pub(crate) fn is_visible(info: &proto::SegmentInfo) -> bool {
+    let is_hidden = info.is_invisible && info.created_by_compaction;
+    !info.is_fake && !info.is_importing && !is_hidden
 }

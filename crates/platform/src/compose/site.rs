@@ -291,6 +291,9 @@ fn milvus_mounts(project: &Project) -> Vec<Value> {
     if let Queue::Rocksmq { path } = &project.settings.queue {
         paths.extend([path.clone(), format!("{}_meta_kv", path.trim_end_matches('/'))]);
     }
+    if let Queue::LocalWoodpecker { path } = &project.settings.queue {
+        paths.push(path.clone());
+    }
     if let Storage::Local { path } = &project.settings.storage {
         paths.push(path.clone());
     }

@@ -123,6 +123,7 @@ fn milvus_section(
         Queue::Rocksmq { path } => mapping([("type", "rocksmq".into()), ("path", path.as_str().into())]),
         Queue::Kafka { brokers } => mapping([("type", "kafka".into()), ("brokers", brokers.clone().into())]),
         Queue::Woodpecker => mapping([("type", "woodpecker".into())]),
+        Queue::LocalWoodpecker { path } => mapping([("type", "woodpecker".into()), ("path", path.as_str().into())]),
         Queue::Pulsar { .. } | Queue::Other(_) => Value::Null,
     };
     let scheme = if settings.uses_tls { "https://" } else { "" };

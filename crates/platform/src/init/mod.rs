@@ -154,8 +154,10 @@ pub trait Site {
 fn find_queue_obstacle(queue: &Queue, choices: &Choices, is_shared: impl Fn(&str) -> bool) -> Option<String> {
     match queue {
         _ if choices.skips_queue => Some("--no-queue was given".to_owned()),
-        Queue::Rocksmq { path } if !is_shared(path) => Some(format!("{path} is not on a volume that can be shared")),
-        Queue::Rocksmq { .. } | Queue::Kafka { .. } | Queue::Woodpecker => None,
+        Queue::Rocksmq { path } | Queue::LocalWoodpecker { path } if !is_shared(path) => {
+            Some(format!("{path} is not on a volume that can be shared"))
+        }
+        Queue::Rocksmq { .. } | Queue::Kafka { .. } | Queue::Woodpecker | Queue::LocalWoodpecker { .. } => None,
         Queue::Pulsar { .. } => Some("Eyrie does not read Pulsar".to_owned()),
         Queue::Other(kind) => Some(format!("Eyrie does not read {kind}")),
     }
@@ -168,9 +170,7 @@ impl Milvus {
         if let Storage::Local { path } = &self.settings.storage {
             paths.push(path.as_str());
         }
-        if let (Queue::Rocksmq { path }, None) = (&self.settings.queue, &self.queue_obstacle) {
-            paths.push(path.as_str());
-        }
+        paths.extend(self.settings.queue.folder().filter(|_| self.queue_obstacle.is_none()));
         if let Some(tls) = &self.settings.etcd.tls {
             paths.extend([&tls.ca_file, &tls.cert_file, &tls.key_file].map(String::as_str));
         }

@@ -70,6 +70,9 @@ pub(super) fn milvus_mounts(release: &Release) -> Vec<Mount> {
     if let Queue::Rocksmq { path } = &release.settings.queue {
         paths.extend([path.clone(), format!("{}_meta_kv", path.trim_end_matches('/'))]);
     }
+    if let Queue::LocalWoodpecker { path } = &release.settings.queue {
+        paths.push(path.clone());
+    }
     if let Storage::Local { path } = &release.settings.storage {
         paths.push(path.clone());
     }

@@ -198,8 +198,9 @@ impl QueueLayout {
             Queue::Kafka { .. } => format!("delete the topics in Kafka {topics}"),
             Queue::Pulsar { .. } => format!("delete the topics in Pulsar {topics}"),
             Queue::Woodpecker => "move away the folder wp below Milvus's root path in its bucket".to_owned(),
+            Queue::LocalWoodpecker { path } => format!("move away the folder {path} on Milvus's volume"),
             Queue::Rocksmq { .. } => "remove Milvus's container, which has the queue".to_owned(),
-            Queue::Other(kind) => format!("empty Milvus's {kind}"),
+            Queue::Other(kind) => format!("empty Milvus's queue, {kind}"),
         })
     }
 }

@@ -155,8 +155,23 @@ pub enum Queue {
     },
     /// Woodpecker, in Milvus's bucket.
     Woodpecker,
-    /// Another `mq.type`.
+    /// Woodpecker, in a folder.
+    LocalWoodpecker {
+        /// The folder with its logs.
+        path: String,
+    },
+    /// Another `mq.type`, or another storage of Woodpecker.
     Other(String),
+}
+
+impl Queue {
+    /// Its folder, if it is on Milvus's volume.
+    pub(crate) fn folder(&self) -> Option<&str> {
+        match self {
+            Self::Rocksmq { path } | Self::LocalWoodpecker { path } => Some(path),
+            Self::Kafka { .. } | Self::Pulsar { .. } | Self::Woodpecker | Self::Other(_) => None,
+        }
+    }
 }
 
 /// Reads the settings of a standalone Milvus from a file, and from those of [`FILES`] beside it that Milvus reads too.

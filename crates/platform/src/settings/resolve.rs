@@ -1,5 +1,7 @@
 //! Interprets merged settings. The defaults are those of the `milvus.yaml` in Milvus's image.
 
+use std::path::{Path, PathBuf};
+
 use super::{Bucket, Etcd, EtcdTls, Layers, Login, MilvusSettings, Mode, Queue, Secret, Storage};
 use crate::{Error, ErrorKind, Result};
 
@@ -90,8 +92,23 @@ impl Layers {
             "rocksmq" => Queue::Rocksmq { path: self.text_or("rocksmq.path", "/var/lib/milvus/rdb_data") },
             "kafka" => Queue::Kafka { brokers: eyrie_text::list(&self.text_or("kafka.brokerList", "")) },
             "pulsar" => Queue::Pulsar { address: self.text_or("pulsar.address", "localhost") },
-            "woodpecker" => Queue::Woodpecker,
+            "woodpecker" => self.woodpecker(),
             other => Queue::Other(other.to_owned()),
+        }
+    }
+
+    fn woodpecker(&self) -> Queue {
+        match self.set("woodpecker.storage.type").unwrap_or("minio") {
+            "minio" | "default" => Queue::Woodpecker,
+            "local" => {
+                let below_storage = || format!("{}/wp", self.text_or("localStorage.path", "/var/lib/milvus/data/"));
+                let root = self.set("woodpecker.storage.rootPath").filter(|root| *root != "default");
+                let root = root.map_or_else(below_storage, str::to_owned);
+                let path = format!("{root}/{}/wp", self.get("minio.rootPath").unwrap_or("files"));
+                let path: PathBuf = Path::new(&path).components().collect();
+                Queue::LocalWoodpecker { path: path.display().to_string() }
+            }
+            other => Queue::Other(format!("Woodpecker in its mode `{other}`")),
         }
     }
 

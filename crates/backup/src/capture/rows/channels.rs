@@ -6,8 +6,9 @@ use eyrie_archive::record::{ChannelMark, RowLogStart, RowMark};
 use eyrie_archive::{Catalog, Timeline};
 use eyrie_basics::UnixMillis;
 use eyrie_message_queue::compare_ids;
+use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::{LogMessage, LogPositions};
+use eyrie_milvus::wal::{LogMessage, LogPositions, PhysicalChannel};
 
 use super::identity::Probe;
 use super::state::{LogState, begin_channel, check_first};
@@ -37,18 +38,31 @@ impl EarlierLogs {
 }
 
 impl Follower {
+    /// The bucket of a Woodpecker service gets messages minutes late, so reading it to its end proves nothing.
+    pub(super) fn check_readable(&self) -> Result<(), Failure> {
+        let is_service = self.positions.as_ref().is_some_and(|positions| positions.keys.is_woodpecker_service());
+        if !is_service || self.config.kind() != QueueKind::Woodpecker {
+            return Ok(());
+        }
+
+        let cause = "Woodpecker runs as a service, whose servers Eyrie does not read. A restore has the writes that \
+                     Milvus had flushed, which it does within ten minutes";
+        let next = "remove `milvus.queue`, and limit that period with `milvus.max-unflushed`";
+        Err(Failure::Queue(Error::new(ErrorKind::SourceConfig, cause).advise(next)))
+    }
+
     /// Begins a log at the checkpoints, or adds the channels of new collections from their creation on.
     pub(super) async fn follow_new_channels(&mut self) -> Result<(), Failure> {
         let (kind, Some(positions)) = (self.config.kind(), &self.positions) else { return Ok(()) };
         let created = self.created.take();
         if let Some(log) = &mut self.log {
-            if log.start.is_streaming != positions.is_streaming {
+            if log.start.is_streaming != positions.keys.is_streaming() {
                 return Err(Failure::Lost("Milvus has changed the format of its messages".into()));
             }
 
             // a collection may have been created and dropped since the last round
             let created = LogPositions::read(&self.roots, created.iter().map(|(key, value)| (&key[..], &value[..])));
-            let created = if positions.is_streaming { Vec::new() } else { created.channels(kind) };
+            let created = created.channels(kind);
             let all = || positions.channels.iter().chain(&created);
             for channel in all() {
                 if log.mark.channels.iter().all(|known| known.name != channel.name) {
@@ -60,14 +74,15 @@ impl Follower {
             return Ok(());
         }
 
-        let (from, is_streaming) = (positions.revisions.1, positions.is_streaming);
+        let (from, is_streaming) = (positions.revisions.1, positions.keys.is_streaming());
         let channels: Vec<ChannelMark> =
             positions.channels.iter().map(|one| begin_channel(kind, &one.name, &one.checkpoints)).collect();
         for channel in &channels {
             self.check_beginning(channel).await?;
         }
 
-        let start = RowLogStart { began_ms: UnixMillis::now(), from, queue: kind.setting().into(), is_streaming };
+        let start =
+            RowLogStart { began_ms: UnixMillis::now(), from, queue: self.config.type_name().into(), is_streaming };
         self.log =
             Some(LogState::new(start, RowMark { revision: from.before(), channels, ..RowMark::default() }, kind));
         self.recorded = None;
@@ -79,13 +94,15 @@ impl Follower {
         let (Some(log), Some(positions)) = (&self.log, &self.positions) else { return Ok(()) };
         let (kind, mut unchecked) = (self.config.kind(), Vec::new());
         for channel in &log.mark.channels {
-            let Some(newest) = positions.channel(&channel.name).and_then(|one| one.checkpoints.iter().max()) else {
+            let known = positions.channel(&channel.name).into_iter().flat_map(PhysicalChannel::known_positions);
+            let by_id = |(_, one): &&(_, Vec<u8>), (_, other): &&(_, Vec<u8>)| compare_ids(kind, one, other);
+            let Some(newest) = known.max_by(|one, other| by_id(one, other).unwrap_or(Ordering::Equal)) else {
                 continue;
             };
             if compare_ids(kind, &newest.1, &channel.id) == Some(Ordering::Greater) {
                 return Err(self.not_the_queue(&format!("ends before Milvus's checkpoint of {}", channel.name)));
             }
-            if !positions.is_streaming && self.checked.get(&channel.name) != Some(&newest.0) {
+            if self.checked.get(&channel.name) != Some(&newest.1) {
                 unchecked.push((channel.name.clone(), newest.clone()));
             }
         }
@@ -94,7 +111,7 @@ impl Follower {
             if !self.probe(&name)?.has_checkpoint(&checkpoint).await? {
                 return Err(self.not_the_queue(&format!("lacks the message at Milvus's checkpoint of {name}")));
             }
-            self.checked.insert(name, checkpoint.0);
+            self.checked.insert(name, checkpoint.1);
         }
         Ok(())
     }

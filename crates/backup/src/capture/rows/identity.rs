@@ -19,14 +19,14 @@ pub(crate) struct Probe<'a> {
 }
 
 impl Probe<'_> {
-    /// Whether it has the message at which a checkpoint of Milvus 2.2 to 2.5 continues. Every queue has its start.
+    /// Whether it has the message at which a checkpoint continues. Every queue has its start.
     pub(crate) async fn has_checkpoint(&mut self, (time, id): &(HybridTs, Vec<u8>)) -> Result<bool> {
         if id == self.kind.start() {
             return Ok(true);
         }
         let Some(message) = self.find(id).await? else { return Ok(false) };
 
-        // it is the checkpoint's tick, or a later write that had arrived before that tick
+        // it is the checkpoint's tick or an earlier one, or a later write that had arrived before that tick
         let found = LogMessage::decode(&message.properties, &message.payload);
         let lead_ms = if found.body == Body::Tick { 0 } else { ROWS_CHECKPOINT_LEAD_MAX_MS };
         Ok(found.time.unix_ms() <= time.unix_ms().saturating_add(lead_ms))

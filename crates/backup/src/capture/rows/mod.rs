@@ -18,20 +18,19 @@ use bytes::Bytes;
 use eyrie_archive::record::{ChannelMark, RowMark, RowStop, RowsCut, RowsStopped};
 use eyrie_archive::{Catalog, RecordBody, Revision, TimelineId, UnixMillis};
 use eyrie_message_queue::{Channel, Queue, QueueConfig, QueueReader};
-use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{LogPositions, PhysicalChannel};
 use eyrie_milvus::{QueueKind, Roots};
 use tokio::sync::{mpsc, watch};
 
 use self::channels::EarlierLogs;
 pub(crate) use self::identity::Probe;
-pub(crate) use self::state::earliest_id;
 use self::state::{LogState, Round};
 use crate::capture::snapshot::BackupJob;
 use crate::limits::{
     ROWS_BATCH_LEN, ROWS_CHANNELS_AT_ONCE, ROWS_CHECKPOINTS_EVERY, ROWS_CLOCK_LIMIT, ROWS_FAILING_MAX,
     ROWS_IDLE_MARK_EVERY, ROWS_PART_LEN, ROWS_READ_EVERY, ROWS_RETRY_PAUSE, ROWS_STALLED_MAX,
 };
+use crate::objects::milvus::MilvusBucket;
 use crate::repository::rows::{self, millis_of};
 use crate::{Error, ErrorKind, Result};
 
@@ -69,8 +68,8 @@ pub(super) struct Follower {
 
     readers: BTreeMap<String, Box<dyn QueueReader>>,
     earlier: EarlierLogs,
-    /// For each channel, the last checkpoint that was found in it.
-    checked: BTreeMap<String, HybridTs>,
+    /// For each channel, the ID of the last checkpoint that was found in it.
+    checked: BTreeMap<String, Vec<u8>>,
     positions: Option<Positions>,
     log: Option<LogState>,
     /// The last recorded mark, and when it was cut.
@@ -83,8 +82,8 @@ pub(super) struct Follower {
 
 /// The channels, as the source had them recently.
 struct Positions {
+    keys: LogPositions,
     channels: Vec<PhysicalChannel>,
-    is_streaming: bool,
     checkpoint_ms: UnixMillis,
     /// The revisions at which the first and the last of their keys were read.
     revisions: (Revision, Revision),
@@ -131,9 +130,10 @@ impl Follower {
         is_brief: bool,
     ) -> Self {
         let (kind, line) = (config.kind(), catalog.current());
-        let log = line.rows.open_log().filter(|log| log.start.queue == kind.setting());
+        let log = line.rows.open_log().filter(|log| log.start.queue == config.type_name());
         Self {
             backup: backup.clone(),
+            earlier: EarlierLogs::of(catalog, config.type_name()),
             config,
             roots,
             timeline: line.id,
@@ -142,7 +142,6 @@ impl Follower {
             records,
             idle_mark_every: if is_brief { ROWS_READ_EVERY } else { ROWS_IDLE_MARK_EVERY },
             readers: BTreeMap::new(),
-            earlier: EarlierLogs::of(catalog, kind.setting()),
             checked: BTreeMap::new(),
             positions: None,
             log: log.map(|log| LogState::new(log.start.clone(), log.mark.clone(), kind)),
@@ -172,6 +171,7 @@ impl Follower {
             // the source may have been replaced, which the tail finds out
             return Ok(());
         }
+        self.check_readable()?;
         self.follow_new_channels().await?;
 
         let mut unread: Vec<usize> = (0..self.log.as_ref().map_or(0, |log| log.mark.channels.len())).collect();
@@ -254,9 +254,7 @@ impl Follower {
         if let Some(reader) = self.readers.remove(&self.reader_name(channel)) {
             return Ok(reader);
         }
-        let milvus = self.backup.milvus.as_ref();
-        let bucket =
-            milvus.map(|milvus| (milvus.bucket.clone(), milvus.objects_at.prefix().trim_end_matches('/').to_owned()));
+        let bucket = self.backup.milvus.as_ref().map(MilvusBucket::with_root);
         Ok(Queue::new(&self.config, bucket)?.reader())
     }
 
@@ -266,7 +264,7 @@ impl Follower {
     }
 
     fn channel(&self, name: &str) -> Channel {
-        let log_id = self.positions.as_ref().and_then(|positions| positions.channel(name)?.log_id);
+        let log_id = self.positions.as_ref().and_then(|positions| positions.keys.log_id(name));
         Channel { name: name.to_owned(), log_id }
     }
 
@@ -364,10 +362,10 @@ impl Positions {
         let at = |revision: Option<&Revision>| revision.copied().unwrap_or_default();
         Ok(Self {
             channels: read.channels(config.kind()),
-            is_streaming: read.is_streaming(),
             checkpoint_ms: read.oldest_checkpoint().map(millis_of).unwrap_or_default(),
             revisions: (at(revisions.first()), at(revisions.last())),
             read_at: Instant::now(),
+            keys: read,
         })
     }
 

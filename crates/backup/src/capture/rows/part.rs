@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use eyrie_archive::UnixMillis;
 use eyrie_message_queue::Message;
 use eyrie_milvus::ids::{CollectionId, HybridTs};
-use eyrie_milvus::wal::{Body, LogMessage};
+use eyrie_milvus::wal::{Body, LogMessage, Request};
 
 use crate::repository::rows::{Part, RowCount, encode_message, millis_of};
 
@@ -23,14 +23,18 @@ impl PartBuilder {
     }
 
     /// Adds a message that a restore needs.
-    pub(super) fn add(&mut self, channel: &str, message: &Message, decoded: &LogMessage<'_>) {
-        encode_message(&mut self.content, channel, decoded.time, message);
-        let at_ms = millis_of(decoded.time);
+    pub(super) fn add(&mut self, channel: &str, message: &Message, time: HybridTs) {
+        encode_message(&mut self.content, channel, time, message);
+        let at_ms = millis_of(time);
         self.oldest_ms = Some(self.oldest_ms.map_or(at_ms, |oldest| oldest.min(at_ms)));
+    }
 
-        if let Body::Insert(rows) | Body::Delete(rows) = decoded.body {
-            let (inserted, deleted) = self.requests.entry((rows.path.collection, decoded.time)).or_default();
-            let total = if matches!(decoded.body, Body::Insert(_)) { inserted } else { deleted };
+    /// Counts the rows of a request whose last message is added.
+    pub(super) fn count(&mut self, request: &Request<Body>) {
+        for body in &request.messages {
+            let (Body::Insert(rows) | Body::Delete(rows)) = body else { continue };
+            let (inserted, deleted) = self.requests.entry((rows.path.collection, request.time)).or_default();
+            let total = if matches!(body, Body::Insert(_)) { inserted } else { deleted };
             *total = total.saturating_add(rows.count);
         }
     }

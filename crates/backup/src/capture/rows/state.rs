@@ -2,7 +2,7 @@
 //!
 //! A *round* reads every channel to its end. Every write that was acknowledged before the round began is then among the
 //! messages. But a restore can only end at a time tick, so the round counts once ticks have passed all these messages.
-//! This needs no agreement between the clocks of Milvus and the backup.
+//! The streaming service (Milvus 2.6) has transactions instead, so there it counts at once. This needs no agreement between the clocks of Milvus and the backup.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
@@ -12,11 +12,11 @@ use eyrie_archive::{Revision, UnixMillis};
 use eyrie_message_queue::{Message, compare_ids};
 use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::{Body, LogMessage};
+use eyrie_milvus::wal::{Body, LogMessage, Transactions};
 
 use super::Followed;
 use super::part::PartBuilder;
-use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, ROWS_REPEATED_LEN_MAX, ROWS_ROUNDS_MAX};
+use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, ROWS_ROUNDS_MAX};
 use crate::repository::rows::{Part, millis_of};
 
 /// A row log that is being written.
@@ -29,8 +29,10 @@ pub(super) struct LogState {
     part: PartBuilder,
     /// The time of the newest message before `part`.
     before_ms: UnixMillis,
-    /// The last message of each channel, if it may have to precede the next one in the archive.
+    /// The last message of each channel, if it is a tick. That precedes the next message in the archive.
     held: BTreeMap<String, Message>,
+    /// The open transactions of each channel, whose rows are counted at their commit.
+    transactions: BTreeMap<String, Transactions<Body>>,
     /// Rounds that do not count yet, oldest first.
     rounds: VecDeque<WaitingRound>,
 }
@@ -63,8 +65,8 @@ pub(super) struct Dropped;
 
 impl LogState {
     pub(super) fn new(start: RowLogStart, mark: RowMark, kind: QueueKind) -> Self {
-        let (part, held, rounds) = Default::default();
-        Self { start, before_ms: mark.newest_ms, mark, kind, part, held, rounds }
+        let (part, held, transactions, rounds) = Default::default();
+        Self { start, before_ms: mark.newest_ms, mark, kind, part, held, transactions, rounds }
     }
 
     /// The size of the messages that are not cut yet.
@@ -81,8 +83,7 @@ impl LogState {
         for message in messages {
             let decoded = LogMessage::decode(&message.properties, &message.payload);
             let (time, is_tick) = (decoded.time, decoded.body == Body::Tick);
-            // of several ticks in a row, a replay needs only the last
-            if !std::mem::take(&mut is_known) && (self.start.is_streaming || !is_tick) {
+            if !std::mem::take(&mut is_known) {
                 self.add(&name, &message, &decoded);
             }
 
@@ -92,9 +93,7 @@ impl LogState {
                 // later messages may have the same millisecond
                 channel.complete_ms = channel.complete_ms.max(UnixMillis(millis_of(time).0 - 1));
             }
-            let is_held =
-                if self.start.is_streaming { message.payload.len() <= ROWS_REPEATED_LEN_MAX } else { is_tick };
-            match is_held {
+            match is_tick {
                 true => self.held.insert(name.clone(), detach(message)),
                 false => self.held.remove(&name),
             };
@@ -106,11 +105,13 @@ impl LogState {
     pub(super) fn end_round(&mut self, round: Option<Round>, is_used: impl Fn(&str) -> bool) {
         self.mark.channels.retain(|channel| is_used(&channel.name));
         self.held.retain(|name, _| is_used(name));
+        self.transactions.retain(|name, _| is_used(name));
 
         // The streaming service stores no ticks in an idle channel, and its own transactions keep a request whole.
         let has_ticks = !self.start.is_streaming && !self.mark.channels.is_empty();
-        let of_ticks = self.mark.channels.iter().map(|channel| channel.complete_ms).min().filter(|_| has_ticks);
-        self.mark.complete_ms = self.mark.complete_ms.max(of_ticks.unwrap_or(self.mark.newest_ms));
+        let ticks = self.mark.channels.iter().map(|channel| channel.complete_ms);
+        let complete_ms = if has_ticks { ticks.min() } else { ticks.chain([self.mark.newest_ms]).max() };
+        self.mark.complete_ms = self.mark.complete_ms.max(complete_ms.unwrap_or_default());
 
         let Some(round) = round else { return };
         // a queue whose ticks stay behind Milvus's clock is not the one that Milvus writes to
@@ -156,13 +157,17 @@ impl LogState {
     }
 
     fn add(&mut self, channel: &str, message: &Message, decoded: &LogMessage<'_>) {
-        if !self.start.is_streaming {
-            self.held.get(channel).into_iter().for_each(|tick| self.part.add_context(channel, tick));
-        } else if self.part.len() == 0 {
-            // the checkpoint of an idle channel points at its last message, however old that is
-            self.held.iter().for_each(|(channel, last)| self.part.add_context(channel, last));
+        let transactions = self.transactions.entry(channel.to_owned()).or_default();
+        if let Some(request) = transactions.push(decoded, decoded.body) {
+            self.part.count(&request);
         }
-        self.part.add(channel, message, decoded);
+
+        // of several ticks in a row, a replay needs only the last
+        if decoded.body == Body::Tick {
+            return;
+        }
+        self.held.get(channel).into_iter().for_each(|tick| self.part.add_context(channel, tick));
+        self.part.add(channel, message, decoded.time);
         self.mark.newest_ms = self.mark.newest_ms.max(millis_of(decoded.time));
     }
 }
@@ -175,7 +180,7 @@ pub(super) fn begin_channel(kind: QueueKind, name: &str, positions: &[(HybridTs,
 }
 
 /// The earliest ID of these positions.
-pub(crate) fn earliest_id(kind: QueueKind, positions: &[(HybridTs, Vec<u8>)]) -> &[u8] {
+fn earliest_id(kind: QueueKind, positions: &[(HybridTs, Vec<u8>)]) -> &[u8] {
     let ids = positions.iter().map(|(_, id)| id.as_slice());
     ids.min_by(|one, other| compare_ids(kind, one, other).unwrap_or(Ordering::Equal)).unwrap_or(kind.start())
 }

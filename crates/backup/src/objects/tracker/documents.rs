@@ -47,7 +47,7 @@ impl ObjectTracker {
             }
         }
         if is_unparsed {
-            self.note_unparsed(open.since);
+            self.note_doubt(open.since, true);
         }
         self.release_unnamed();
     }

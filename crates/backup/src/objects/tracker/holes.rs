@@ -44,7 +44,7 @@ pub(super) struct Unnamed {
 /// What ends a range without names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum UnnamedKind {
-    /// All metadata is understood again.
+    /// Nothing: it is that of a document which could not be parsed, and is no longer referenced.
     Unparsed,
     /// The Milvus that appeared is tracked, or gone.
     Untracked,

@@ -100,9 +100,6 @@ impl ObjectTracker {
             return;
         }
         let before = self.now.before();
-        if self.milvus.iter().all(|references| references.unparsed_keys().next().is_none()) {
-            self.absences.end_unnamed(UnnamedKind::Unparsed, before);
-        }
 
         let is_ended = |ranges: &Vec<Absence>| ranges.iter().any(|range| range.to.is_none() && range.from <= self.now);
         let open = self.absences.objects.iter().filter(|(_, ranges)| is_ended(ranges)).map(|(path, _)| path);
@@ -129,21 +126,6 @@ impl ObjectTracker {
     /// A full snapshot of this revision has no untracked Milvus.
     pub fn end_untracked(&mut self, at: Revision) {
         self.absences.end_unnamed(UnnamedKind::Untracked, at.before());
-    }
-
-    /// Opens a range if the metadata contains something unsupported: from `since` on, the objects can't be determined.
-    pub(super) fn note_unparsed(&mut self, since: Revision) {
-        let Some(first) = self.milvus.iter().find_map(|references| references.unparsed_keys().next()) else { return };
-        let cause = format!("the metadata is not understood, so objects may be missing: {first}");
-        match self.absences.open_unnamed(UnnamedKind::Unparsed) {
-            // a document that was read late also affects earlier revisions
-            Some(hole) if since < hole.from => {
-                hole.from = since;
-                self.absences.is_changed = true;
-            }
-            Some(_) => {}
-            None => self.absences.add_unnamed(since, None, cause, UnnamedKind::Unparsed),
-        }
     }
 
     /// Gives the objects that earlier runs did not find one attempt, for all revisions that lack them.

@@ -7,6 +7,8 @@
 //! ```
 //! A document (`documents.rs`) is parsed when it is copied; the objects it lists are needed since the same revision.
 //!
+//! While metadata is not understood, objects without a reference are requested too (`unexplained.rs`).
+//!
 //! A revision is recoverable if no object that it references is waiting, being copied, or copied but not recorded. A
 //! missing object makes exactly the revisions unrecoverable that need it; where these are not known exactly, it may be
 //! more, never fewer.
@@ -23,6 +25,7 @@ mod partial;
 mod pending;
 mod recorded;
 mod revisions;
+mod unexplained;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -40,6 +43,8 @@ use self::partial::{Partial, is_replaced_log};
 use self::pending::{CopyPriority, PendingObject, State, Trust};
 pub(crate) use self::recorded::RecordedFiles;
 pub use self::revisions::ReadRevision;
+use self::unexplained::Unexplained;
+pub use self::unexplained::{FullListing, Stamp};
 
 /// The state of all objects while a source is watched.
 #[derive(Debug)]
@@ -86,6 +91,7 @@ pub struct ObjectTracker {
     is_release_pending: bool,
     /// Set while `recorded` has only a part of the index.
     partial: Option<Partial>,
+    unexplained: Unexplained,
 }
 
 impl ObjectTracker {
@@ -114,6 +120,7 @@ impl ObjectTracker {
             retrying: PagedSet::new(),
             is_release_pending: false,
             partial: None,
+            unexplained: Unexplained::default(),
         }
     }
 
@@ -136,8 +143,8 @@ impl ObjectTracker {
         self.milvus = all;
 
         self.is_release_pending = true;
+        self.note_doubt(at, true);
         self.release_unnamed();
-        self.note_unparsed(at);
         self.resume_absences(history == History::Continuous);
     }
 
@@ -181,10 +188,14 @@ impl ObjectTracker {
     pub fn abandon(&mut self) {
         self.open.clear();
         self.open_documents.clear();
+        self.unexplained = Unexplained::default();
     }
 
     /// Takes over from an earlier tracker after a gap: unrecorded objects of older revisions stay requested.
     pub fn adopt(&mut self, old: ObjectTracker) {
+        if let Some(since) = old.unexplained.first_waiting() {
+            self.await_full_listing(since);
+        }
         for (path, open) in old.open.into_iter().filter(|(_, open)| open.is_holding) {
             if let Some(known) = self.open.get_mut(&path) {
                 known.was_needed |= open.was_needed;
@@ -209,10 +220,11 @@ impl ObjectTracker {
     /// Releases objects that lost their last reference before this run. Waits until all documents are read, since these
     /// may reference them.
     fn release_unnamed(&mut self) {
-        if self.milvus.iter().any(References::has_unread) || !std::mem::take(&mut self.is_release_pending) {
+        let is_undecided = self.milvus.iter().any(References::has_unread) || self.unexplained.is_undecided();
+        if is_undecided || !std::mem::take(&mut self.is_release_pending) {
             return;
         }
-        let used = self.recorded.iter().filter(|(_, known)| known.is_used);
+        let used = self.recorded.iter().filter(|(path, known)| known.is_used && !self.unexplained.contains(path));
         let mut unnamed: PagedSet<String> = used.map(|(path, _)| path).collect();
         if unnamed.is_empty() {
             return;
@@ -251,6 +263,12 @@ impl ObjectTracker {
 
     /// Handles a first reference to an object.
     fn want(&mut self, milvus: usize, object: ObjectRef, since: Revision) {
+        if self.unexplained.explain(&object.path) {
+            // a listing has found it before its key was written, perhaps half written
+            self.want(milvus, object.clone(), since);
+            return self.compare_again(milvus, object, since);
+        }
+
         // Documents are read in every run, since nothing else stores what they list.
         let is_same = |known: &Recorded| {
             let is_tracked = known.is_used || known.used_to >= Some(since);

@@ -48,7 +48,7 @@ impl ObjectTracker {
             let first = ObjectName::AnalyzeStats(TaskId(i64::MIN), i64::MIN);
             one.iter_from(&first).next().is_some_and(|object| object.name.is_folder())
         };
-        if !is_settled || milvus.iter().any(|one| one.has_unread() || has_folder(one)) {
+        if !is_settled || milvus.iter().any(|one| one.has_unread() || has_folder(one) || one.doubt().is_some()) {
             return None;
         }
         let witness = |one: &References| one.iter().find(|object| object.need == LossImpact::Required);
@@ -68,7 +68,6 @@ impl ObjectTracker {
         let mut tracker = Self::new(milvus, Known::of(&Index::new(), catalog));
         tracker.partial = Some(Partial::default());
         (tracker.began_at, tracker.now) = (at, at);
-        tracker.note_unparsed(at);
         tracker
     }
 

@@ -18,6 +18,8 @@ pub struct ReadRevision {
     again: Vec<(usize, ObjectName)>,
     unneeded: Vec<String>,
     removed: Vec<String>,
+    /// Whether it has a write that matters while metadata is not understood.
+    may_name_objects: bool,
     /// The paths whose index entries matter, in the order of the events; each with whether its reference is new.
     pub(super) touched: Vec<(String, bool)>,
 }
@@ -35,6 +37,7 @@ impl ObjectTracker {
         for event in &revised.events {
             for (at, references) in self.milvus.iter_mut().enumerate() {
                 let change = apply(references, event);
+                read.may_name_objects = read.may_name_objects || references.may_name_objects(event.key());
                 let removed = change.removed.iter().map(|name| name.path(references.objects_at()));
                 if let Some(partial) = &mut self.partial {
                     read.touched.extend(removed.clone().map(|path| (path, false)));
@@ -91,7 +94,7 @@ impl ObjectTracker {
             self.note_unneeded(&path);
         }
 
-        self.note_unparsed(revision);
+        self.note_doubt(revision, read.may_name_objects);
         if self.absences.count() <= ABSENCES_CHECKED_ALWAYS {
             self.end_absences();
         }

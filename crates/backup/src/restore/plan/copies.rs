@@ -116,7 +116,7 @@ impl Comparison<'_> {
         findings: &mut ObjectFindings,
         reporter: &Reporter,
     ) -> Result<CopyPlan> {
-        let (wanted, owners) = milvus::wanted(instances, self.archived.index)?;
+        let (wanted, owners) = milvus::wanted(instances, self.archived)?;
         reporter.step("checking the bucket");
         let listing = objects::list_existing(self.target).await?;
         self.refuse_foreign(&listing, &wanted)?;
@@ -151,7 +151,9 @@ impl Comparison<'_> {
             return Ok(());
         }
         let unwanted = listing.objects.keys().filter(|path| !wanted.contains_key(path));
-        let mut foreign = unwanted.map(|path| self.target.name(&path)).filter(|name| !self.target.is_of_another(name));
+        // the plan of the queue decides about Woodpecker's logs
+        let is_foreign = |name: &String| !self.target.is_of_another(name) && !self.target.at.is_of_queue(name);
+        let mut foreign = unwanted.map(|path| self.target.name(&path)).filter(is_foreign);
         let Some(example) = foreign.next() else { return Ok(()) };
 
         let count = 1 + foreign.count();

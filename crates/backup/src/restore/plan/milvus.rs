@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use eyrie_archive::{Index, SourcePath, Timeline};
+use eyrie_archive::{Index, ReferencedRange, SourcePath, Timeline};
 use eyrie_milvus::consistency::KeysToRemove;
 use eyrie_milvus::layout::UnsupportedLayout;
 use eyrie_milvus::transform::{Options, Outcome, Queue};
@@ -14,6 +14,7 @@ use eyrie_milvus::{
 use eyrie_paged::PagedMap;
 use serde::{Deserialize, Serialize};
 
+use super::copies::ArchivedObjects;
 use super::instances::is_without_objects;
 use super::milvus_snapshots::MilvusSnapshots;
 use crate::limits::SAMPLED_OBJECTS;
@@ -57,15 +58,20 @@ impl MilvusInstance {
         object.collection.map_or_else(|| "Milvus".into(), |id| self.catalog.name_of(id))
     }
 
+    /// Whether it has keys, values or documents that cannot be parsed.
+    pub(super) fn has_unparsed(&self) -> bool {
+        self.layout.check().is_err() || self.references.iter().any(|all| all.unparsed_keys().next().is_some())
+    }
+
     /// Describes metadata of this instance that this version does not understand.
     pub(super) fn unknown_metadata(&self) -> Option<String> {
-        let unparsed = || Some(self.references.as_ref()?.unparsed_keys().next()?.to_string());
-        self.layout.check().err().map(|refusal| refusal.to_string()).or_else(unparsed)
+        let of_keys = || self.catalog.unparsed_keys.first().map(ToString::to_string);
+        self.references.as_ref().and_then(References::doubt).or_else(of_keys)
     }
 }
 
 /// Reads every instance to be restored. `objects_at`: the location of their objects, if objects are restored or
-/// checked. An unsupported instance without objects in the archive is restored unmodified, with a note.
+/// checked. An instance whose metadata is elsewhere is restored unmodified, with a note.
 pub(super) fn read(
     keys: &LiveKeys,
     timeline: &Timeline,
@@ -76,9 +82,7 @@ pub(super) fn read(
     let mut all = Vec::new();
     for layout in wanted {
         let has_objects = !is_without_objects(timeline, &layout.roots.root);
-        if let Err(refusal) = layout.check()
-            && (!has_objects || matches!(refusal, UnsupportedLayout::MetadataElsewhere { .. }))
-        {
+        if let Err(refusal @ UnsupportedLayout::MetadataElsewhere { .. }) = layout.check() {
             notes.push(format!("{refusal}; its keys are restored unmodified, including stale sessions"));
             continue;
         }
@@ -125,7 +129,9 @@ pub(super) fn other_root(found: &[MilvusInstance], index: &Index) -> Option<Obje
 }
 
 /// The objects to restore, and their collections. Includes required ones that are missing, so that the plan lists them.
-pub(super) fn wanted(found: &[MilvusInstance], index: &Index) -> Result<(WantedObjects, Owners)> {
+/// If metadata is not understood, these are all that the archive has for the revision.
+pub(super) fn wanted(found: &[MilvusInstance], archived: &ArchivedObjects<'_>) -> Result<(WantedObjects, Owners)> {
+    let index = archived.index;
     let (mut wanted, mut owners) = (WantedObjects::new(), Owners::default());
     let mut add = |path: SourcePath, object: WantedObject| match wanted.get_mut(&path) {
         Some(known) if known.is_required && !object.is_required => {}
@@ -144,6 +150,14 @@ pub(super) fn wanted(found: &[MilvusInstance], index: &Index) -> Result<(WantedO
             } else if is_required || index.get(&object.path).is_some() {
                 add(SourcePath::new(object.path)?, WantedObject { len: object.size, is_required, owner });
             }
+        }
+    }
+
+    if found.iter().any(|one| one.references.as_ref().is_some_and(|all| all.doubt().is_some())) {
+        let object = WantedObject { len: None, is_required: true, owner: owners.add("Milvus".into()) };
+        let is_used = |used: &ReferencedRange| used.meets(archived.line.id, archived.revision, archived.revision);
+        for entry in index.entries().filter(|entry| entry.uses.iter().any(is_used)) {
+            wanted.get_or_insert_with(entry.source, || object);
         }
     }
     Ok((wanted, owners))
@@ -184,7 +198,6 @@ pub(super) fn edits(
     for (at, (one, strip)) in found.iter().zip(keys_to_remove).enumerate() {
         let rows = rows.filter(|rows| rows.root == one.layout.roots.root);
         let queue = match rows {
-            Some(rows) if rows.archived.is_streaming => Queue::Kept,
             Some(rows) => Queue::Lost(rows.config.kind()),
             None if changes.keep_queue => Queue::Kept,
             None => Queue::Lost(changes.empty_queue(one.layout.generation, one.catalog.queue())),
@@ -209,7 +222,7 @@ pub(super) fn edits(
             edits.insert(key.clone(), Edit { key, to });
         }
         reports.push(transform.report().clone());
-        for edit in rows.into_iter().flat_map(|rows| replay_edits(keys, rows, &one.layout.roots, &new_roots)) {
+        for edit in rows.into_iter().flat_map(|rows| replay_edits(rows, &one.layout.roots, &new_roots)) {
             edits.insert(edit.key.clone(), edit);
         }
     }
@@ -223,19 +236,13 @@ pub(super) fn edits(
     }
 }
 
-/// The edits that describe a rebuilt queue: new segments of Milvus, or Woodpecker's logs in place of the old ones.
-fn replay_edits(keys: &LiveKeys, rows: &PreparedRows, roots: &Roots, new_roots: &Roots) -> Vec<Edit> {
-    let is_old_log =
-        |raw: &Bytes| matches!(Key::parse(roots, raw), Ok(Key::Woodpecker(rest)) if rest.starts_with("logs/"));
-    let old =
-        keys.pairs().map(|(key, _)| key).filter(|_| rows.config.kind() == QueueKind::Woodpecker).filter(is_old_log);
-    let removals = old.map(|key| Edit { key: Bytes::copy_from_slice(&key), to: None });
-
-    let additions = rows.keys.iter().map(|(key, value)| Edit {
+/// The edits that describe a rebuilt queue: new segments of Milvus, and Woodpecker's logs.
+fn replay_edits(rows: &PreparedRows, roots: &Roots, new_roots: &Roots) -> Vec<Edit> {
+    let add = |(key, value): &(Key, Vec<u8>)| Edit {
         key: key.print(roots).into(),
         to: Some((key.print(new_roots).into(), value.clone().into())),
-    });
-    removals.chain(additions).collect()
+    };
+    rows.keys.iter().map(add).collect()
 }
 
 fn cannot_adapt(cause: String, typed: &CommandLine) -> Error {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use eyrie_archive::record::HoleFound;
 use eyrie_archive::restore::RestoreSteps;
 use eyrie_archive::{Index, KeysNeeded, SourcePath, UnixMillis};
 use eyrie_milvus::consistency::KeysToRemove;
@@ -133,11 +134,25 @@ impl Planner<'_> {
         }
     }
 
-    /// Whether metadata is of an unknown kind, so that objects may be missing. That needs a partial request, unless
-    /// keys and objects stay as they are.
+    /// Warns of metadata of an unknown kind. Returns whether objects may be missing for that reason, because an earlier
+    /// release has archived only those of known keys. That needs a partial request, unless nothing is adapted or copied.
     async fn check_unknown_metadata(&mut self, found: &[MilvusInstance]) -> Result<bool> {
         let Some(problem) = found.iter().find_map(MilvusInstance::unknown_metadata) else { return Ok(false) };
         let cause = format!("this version does not know all metadata of this point in time: {problem}");
+        let revision = revision_of(self.point);
+        let has_unnamed = |hole: &HoleFound| hole.objects.is_empty() && hole.contains(revision);
+        let has_unparsed = found.iter().any(MilvusInstance::has_unparsed);
+        if !has_unparsed || !self.timeline().holes.values().any(|hole| has_unnamed(&hole.found)) {
+            let objects = match self.request.objects {
+                ObjectMode::Restore(_) => "and so is everything that the archive has from below Milvus's root path",
+                _ => "and objects that only they reference are not checked",
+            };
+            self.warnings.push(format!(
+                "{cause}. Unknown keys are restored unmodified, {objects}. Paths and queue positions in them are not adapted"
+            ));
+            return Ok(false);
+        }
+
         let is_untouched = self.request.changes.is_none() && !matches!(self.request.objects, ObjectMode::Restore(_));
         if self.request.partial || is_untouched {
             self.warnings.push(format!(
@@ -146,7 +161,7 @@ impl Planner<'_> {
             ));
             return Ok(true);
         }
-        let mut next = "use a newer version of eyrie".to_owned();
+        let mut next = "choose a point in time that this version of eyrie has archived".to_owned();
         if let Some(partial) = partial_command(self.request, self.point.timeline, revision_of(self.point)).await {
             next += &format!("; or, for all keys and the objects that known keys reference, run {partial}");
         }

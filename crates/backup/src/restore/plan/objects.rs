@@ -36,8 +36,6 @@ impl<'a> ObjectTarget<'a> {
             None if was_folder => ObjectRoot::bucket(ROOT_DEFAULT),
             None => from.clone(),
         };
-        // from a local directory with an unknown path to another one: names stay the same
-        let from = if to.from.is_none() && was_folder && at.is_folder() { at.clone() } else { from };
         let keeps_root = to.at.is_none() && !was_folder;
         Self { bucket: &to.bucket, at, from, into_existing: to.into_existing, keeps_root }
     }
@@ -165,11 +163,11 @@ mod tests {
     }
 
     #[test]
-    fn from_folder_to_folder_nothing_moves() {
+    fn from_folder_to_folder_names_stay_and_absolute_paths_move() {
         let at = Some(ObjectRoot::folder("/new"));
         let to = ObjectsTarget { bucket: Bucket::memory(), at, from: None, into_existing: false };
         let target = ObjectTarget::of_resolved(&to);
-        assert_eq!(target.from, target.at);
+        assert_ne!(target.from, target.at);
         assert_eq!(target.name(&SourcePath::new("insert_log/1").unwrap()), "insert_log/1");
     }
 }

@@ -10,10 +10,10 @@ use crate::restore::rows::{PreparedRows, QueueTarget, refusal};
 use crate::{Error, ErrorKind, Result};
 
 impl Planner<'_> {
-    /// Returns the rocksmq to move aside, so that Milvus starts on a rebuilt or an empty one.
+    /// Returns the queue to move aside, so that Milvus starts on a rebuilt or an empty one.
     ///
     /// # Errors
-    /// The queue is unknown, is no rocksmq or cannot be read, or Milvus runs on it.
+    /// The queue is unknown, is not on a volume or cannot be read, or Milvus runs on it.
     pub(super) async fn choose_queue_to_move(
         &mut self,
         rows: Option<&PreparedRows>,
@@ -26,7 +26,7 @@ impl Planner<'_> {
         let Some(changes) = self.request.changes.as_ref().filter(|changes| changes.moves_queue_aside) else {
             return Ok(None);
         };
-        let config = self.find_rocksmq(&changes.queue, found)?;
+        let config = self.find_movable(&changes.queue, found)?;
 
         let queue = Queue::new(config, None).map_err(refusal)?;
         queue.check_unlocked().await.map_err(refusal)?;
@@ -40,14 +40,14 @@ impl Planner<'_> {
 
         self.notes.push(format!("the message queue {config} is moved aside"));
         context.queue_steps = vec![format!(
-            "check that Milvus's rocksmq.path is the queue {config}, which is empty now. From another one, Milvus would \
+            "check that Milvus's settings name the queue {config}, which is empty now. From another one, Milvus would \
              replay later writes"
         )];
         Ok(Some(queue))
     }
 
-    /// The rocksmq of the restored Milvus.
-    fn find_rocksmq<'q>(&self, target: &'q QueueTarget, found: &[MilvusInstance]) -> Result<&'q QueueConfig> {
+    /// The queue of the restored Milvus, which must be on a volume.
+    fn find_movable<'q>(&self, target: &'q QueueTarget, found: &[MilvusInstance]) -> Result<&'q QueueConfig> {
         let refuse = |reason: &str, next: &'static str| {
             let cause = format!("the message queue cannot be moved aside, because {reason}");
             Err(Error::new(ErrorKind::Request, cause).advise(next))
@@ -58,17 +58,17 @@ impl Planner<'_> {
         }
         let [milvus] = found else { return refuse("the restore is not of exactly one Milvus", by_hand) };
 
-        let uses_rocksmq = milvus.catalog.queue().is_none_or(|kind| kind == QueueKind::RocksMq);
+        let may_use = |kind| milvus.catalog.queue().is_none_or(|used| used == kind);
         match target {
             QueueTarget::Configured(config) | QueueTarget::Named(config)
-                if uses_rocksmq && config.kind() == QueueKind::RocksMq =>
+                if may_use(config.kind()) && config.folder().is_some() =>
             {
                 Ok(config)
             }
-            QueueTarget::Unspecified if uses_rocksmq => {
+            QueueTarget::Unspecified if may_use(QueueKind::RocksMq) => {
                 refuse("its folder is unknown", "add --to-queue rocksmq:///PATH with Milvus's rocksmq.path")
             }
-            _ => refuse("only a rocksmq can be renamed", by_hand),
+            _ => refuse("only a queue on Milvus's volume can be renamed", by_hand),
         }
     }
 }

@@ -32,9 +32,7 @@ impl Planner<'_> {
         let clock_ms = Catalog::read(&layout.roots, keys.pairs()).clock_ms;
         let source = RowSource { archive, identities, catalog, line, at, revision, at_ms, clock_ms };
         let rows = source.find(&layout.roots, keys.pairs()).await?;
-        Ok(rows
-            .filter(|rows| !rows.is_streaming || changes.replays_unverified)
-            .and_then(|rows| rows.consistent_revision))
+        Ok(rows.and_then(|rows| rows.consistent_revision))
     }
 
     /// Plans the replay for the Milvus whose queue is archived. `None` if its queue is kept or stays empty.

@@ -6,12 +6,14 @@ use eyrie_archive::limits::ROWS_CURRENT_MS;
 use eyrie_archive::record::RowFile;
 use eyrie_archive::rows::{RowGap, RowReach, RowVerdict};
 use eyrie_archive::{Catalog, PointInTime, Revision, StoredPath, Timeline, UnixMillis};
+use eyrie_message_queue::LOCAL_WOODPECKER;
 use eyrie_milvus::ids::CollectionId;
-use eyrie_milvus::wal::{Body, LogMessage, LogPositions, Replay, Shard};
+use eyrie_milvus::wal::{Body, LogPositions, Replay, Shard};
 use eyrie_milvus::{QueueKind, Roots};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 
+use super::{Requests, decode_all};
 use crate::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use crate::repository::archive_reader;
 use crate::repository::rows::{PartReader, millis_of};
@@ -41,12 +43,16 @@ pub(crate) struct RowSource<'a> {
 #[derive(Debug)]
 pub(crate) struct ArchivedRows {
     pub(crate) positions: LogPositions,
-    /// Selects and counts the messages, unless they are those of the streaming service.
+    /// Selects and counts the messages.
     pub(crate) replay: Replay,
     pub(crate) files: Vec<RowFile>,
     /// The queue at the source.
     pub(crate) kind: QueueKind,
+    /// Whether that was Woodpecker on Milvus's volume.
+    pub(crate) is_local_woodpecker: bool,
     pub(crate) is_streaming: bool,
+    /// When the revision was received.
+    pub(super) revision_ms: UnixMillis,
     /// Later messages are left out, by Milvus's clock.
     pub(crate) cut_ms: UnixMillis,
     /// The result has every write that was acknowledged before this time.
@@ -128,7 +134,7 @@ impl RowSource<'_> {
         replay.end_at(reach.complete_ms.0.unsigned_abs());
 
         let until_ms = Some(reach.until_ms(self.revision, metadata_ms)).filter(|until| until.0 > 0);
-        let is_complete = reach.complete_ms >= wanted_ms || reach.gap.is_none() && reach.log.mark.until_ms >= wanted_ms;
+        let is_complete = is_complete(&reach, wanted_ms);
         let until_ms = if is_complete { wanted_ms } else { until_ms.unwrap_or(checkpoint_ms).min(wanted_ms) };
         let is_overtaken = stored_ms > reach.complete_ms && self.revision > reach.log.mark.revision;
         let until_ms = UnixMillis(until_ms.0.saturating_sub_unsigned(skew_ms.unwrap_or(0)));
@@ -138,7 +144,9 @@ impl RowSource<'_> {
             replay,
             files: reach.files.iter().map(|one| one.file.clone()).collect(),
             kind: kind_of(&reach.log.start.queue)?,
+            is_local_woodpecker: reach.log.start.queue == LOCAL_WOODPECKER,
             is_streaming: reach.log.start.is_streaming,
+            revision_ms: self.at_ms,
             cut_ms: reach.complete_ms,
             until_ms,
             unread,
@@ -154,7 +162,7 @@ impl RowSource<'_> {
     pub(crate) fn gap(&self) -> Option<RowGap> {
         match self.catalog.verdict(self.line, self.revision).rows? {
             RowVerdict::Gap { cause } => Some(cause),
-            RowVerdict::Archived | RowVerdict::Unverified => None,
+            RowVerdict::Archived => None,
         }
     }
 
@@ -221,56 +229,59 @@ impl RowSource<'_> {
 
     /// Returns the first damaged file, if there is one.
     async fn count(&self, rows: &mut ArchivedRows) -> Result<Option<(StoredPath, Error)>> {
-        let mut left_out = LeftOut::default();
+        let (mut requests, mut unknown) = (Requests::default(), 0);
         for file in rows.files.clone() {
-            match self.count_file(&file, rows, &mut left_out).await {
+            match self.count_file(&file, rows, &mut requests).await {
                 Err(error) if is_damage(&error) => return Ok(Some((file.stored.path, error))),
-                counted => counted?,
+                counted => unknown += counted?,
             }
         }
 
-        if left_out.rows > 0 {
+        let later_rows: u64 = requests.left_out.later_rows.values().sum();
+        if later_rows > 0 {
             rows.warnings.push(format!(
-                "{} of collections or partitions that revision {} does not have yet are left out",
-                plural(left_out.rows, "row"),
+                "{} of collections, partitions or fields that revision {} does not have yet are left out",
+                plural(later_rows, "row"),
                 self.revision
             ));
         }
-        if left_out.unreadable > 0 {
-            let messages = plural(left_out.unreadable, "message");
-            rows.warnings.push(format!("{messages} of the queue are not Milvus's, and are left out"));
+        if unknown > 0 {
+            let messages = plural(unknown, "message");
+            rows.warnings.push(format!("replayed unchanged: {messages} of a type that this version does not know"));
         }
+        rows.warnings.extend(requests.left_out.describe_unusable());
         Ok(None)
     }
 
-    async fn count_file(&self, file: &RowFile, rows: &mut ArchivedRows, left_out: &mut LeftOut) -> Result<()> {
+    /// Returns the number of replayed messages whose type is unknown.
+    async fn count_file(&self, file: &RowFile, rows: &mut ArchivedRows, requests: &mut Requests) -> Result<u64> {
+        let mut unknown = 0;
         let mut parts = PartReader::open(self.archive, self.identities, file).await?;
         while let Some(messages) = parts.next().await? {
-            for (channel, message) in messages.iter().filter(|_| !rows.is_streaming) {
-                let message = LogMessage::decode(&message.properties, &message.payload);
-                if !rows.is_overtaken {
-                    rows.replay.sample(channel, &message);
-                }
-                let is_later = (self.at_ms..=rows.cut_ms).contains(&millis_of(message.time));
-                match message.body {
-                    _ if rows.replay.accepts(channel, &message) => rows.replay.count(channel, &message),
-                    Body::Insert(new) if is_later && !rows.replay.has_partition(&new.path) => {
-                        left_out.rows += new.count;
+            for (channel, message) in messages {
+                let Some(request) = requests.push(rows, &channel, message) else { continue };
+                for message in decode_all(&request) {
+                    rows.replay.learn_segment(&message);
+                    if !rows.is_overtaken {
+                        rows.replay.sample(&channel, &message);
                     }
-                    Body::Unreadable => left_out.unreadable += 1,
-                    _ => {}
+                    if rows.replay.accepts(&channel, &message) {
+                        rows.replay.count(&channel, &message);
+                        unknown += u64::from(message.body == Body::Unknown);
+                    }
                 }
             }
         }
-        Ok(())
+        Ok(unknown)
     }
 }
 
-/// Messages that are not replayed, although the user may expect it.
-#[derive(Default)]
-struct LeftOut {
-    rows: u64,
-    unreadable: u64,
+/// Whether these files have every write that was acknowledged before the wanted time.
+fn is_complete(reach: &RowReach<'_>, wanted_ms: UnixMillis) -> bool {
+    let was_read_later = reach.log.mark.until_ms >= wanted_ms;
+    // A later message in one channel of the streaming service says nothing about the others.
+    let has_later_messages = reach.complete_ms >= wanted_ms && (was_read_later || !reach.log.start.is_streaming);
+    has_later_messages || was_read_later && reach.gap.is_none()
 }
 
 fn describe_skew(skew_ms: u64) -> String {
@@ -282,6 +293,7 @@ fn describe_skew(skew_ms: u64) -> String {
 }
 
 fn kind_of(queue: &str) -> Result<QueueKind> {
+    let queue = if queue == LOCAL_WOODPECKER { QueueKind::Woodpecker.setting() } else { queue };
     let kinds = [QueueKind::RocksMq, QueueKind::Kafka, QueueKind::Woodpecker];
     let unknown = || Error::new(ErrorKind::ArchiveNewer, format!("the row log is that of an unknown queue, {queue}"));
     kinds.into_iter().find(|kind| kind.setting() == queue).ok_or_else(unknown)

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! archived   keys + point in time ─▶ the files of the row log, and the messages that the keys lack
+//! requests   messages ─▶ the requests that took effect
 //! old_queue  whether the queue that Milvus had is intact
 //! plan       the target queue, and the keys that must change for Milvus to replay it
 //! step_back  whether `latest` is a slightly earlier revision, which the row log has reached
@@ -12,6 +13,7 @@ mod archived;
 mod old_queue;
 mod plan;
 mod rebuild;
+mod requests;
 mod step_back;
 
 use std::fmt;
@@ -19,6 +21,7 @@ use std::path::PathBuf;
 
 use eyrie_archive::UnixMillis;
 use eyrie_message_queue::QueueConfig;
+use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::CollectionId;
 use eyrie_milvus::wal::Replayed;
 use eyrie_text::{byte_size, printable};
@@ -26,6 +29,7 @@ use serde::Serialize;
 
 pub(crate) use self::archived::{ArchivedRows, RowSource};
 pub(super) use self::plan::{PreparedRows, QUEUE_FLAGS, RowPlanner, refusal};
+pub(crate) use self::requests::{Requests, decode_all};
 pub(crate) use self::step_back::step_back;
 use crate::limits::NAMES_SHOWN_MAX;
 use crate::wording::plural;
@@ -42,8 +46,17 @@ pub enum QueueTarget {
     Configured(QueueConfig),
     /// One that the user has named. It may have these messages already.
     Named(QueueConfig),
-    /// A rocksmq in a new folder; for Woodpecker's messages, the target bucket.
+    /// One in a new folder: Woodpecker for its own messages, else a rocksmq.
     Private(PathBuf),
+    /// The same for a Milvus that runs on the target bucket, which then has Woodpecker's logs.
+    Opened(PathBuf),
+}
+
+impl QueueTarget {
+    /// Whether it is new, and known to no Milvus.
+    fn is_private(&self) -> bool {
+        matches!(self, Self::Private(_) | Self::Opened(_))
+    }
 }
 
 /// The messages that a restore gives Milvus to replay.
@@ -51,15 +64,18 @@ pub enum QueueTarget {
 pub struct RowsPlan {
     /// The address of the queue.
     pub queue: String,
+    /// Its kind.
+    #[serde(skip)]
+    pub kind: QueueKind,
     /// Milvus will have the inserts and deletes up to this time.
     pub until_ms: UnixMillis,
     /// Files of the row log that are read.
     pub files: u64,
     /// Their bytes.
     pub bytes: u64,
-    /// The collections that get messages. Not known for those of the streaming service.
+    /// The collections that get messages.
     pub collections: Vec<ReplayedCollection>,
-    /// Whether the messages are those of the streaming service, whose replay was never tried with a real Milvus.
+    /// Always false. It stays for those who read it in JSON.
     pub is_unverified: bool,
     /// Whether the queue's present content is renamed first.
     pub moves_aside: bool,

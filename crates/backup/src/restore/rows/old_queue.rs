@@ -38,20 +38,16 @@ impl RowPlanner<'_> {
             .then(|| self.request.invocation.command_line.without(&QUEUE_FLAGS).with(&["--keep-queue"]).to_string())
     }
 
-    /// The positions of the streaming service are not checked.
     async fn has_checkpoints(
         &self,
         config: &QueueConfig,
         positions: &LogPositions,
     ) -> eyrie_message_queue::Result<bool> {
-        if positions.is_streaming() {
-            return Ok(true);
-        }
         let (kind, mut reader) = (config.kind(), Queue::new(config, self.bucket())?.reader());
         for physical in positions.channels(kind) {
-            let channel = Channel { name: physical.name, log_id: physical.log_id };
+            let channel = Channel { name: physical.name.clone(), log_id: physical.log_id };
             let mut probe = Probe { reader: &mut *reader, kind, channel };
-            for checkpoint in &physical.checkpoints {
+            for checkpoint in physical.known_positions() {
                 if !probe.has_checkpoint(checkpoint).await? {
                     return Ok(false);
                 }

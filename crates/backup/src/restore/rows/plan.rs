@@ -4,7 +4,7 @@ use eyrie_archive::PointInTime;
 use eyrie_message_queue::{Channel, Queue, QueueConfig};
 use eyrie_milvus::ids::CollectionId;
 use eyrie_milvus::{Catalog, Key, QueueKind, Roots};
-use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
+use eyrie_object_storage::bucket::Bucket;
 
 use super::{ArchivedRows, QueueTarget, ReplayedCollection, RowSource, RowsPlan};
 use crate::restore::live_keys::LiveKeys;
@@ -64,10 +64,10 @@ impl RowPlanner<'_> {
         warnings.extend(archived.warnings.iter().cloned());
         warnings.extend(self.describe_unread(&archived));
 
-        let channels = archived.positions.channels(archived.kind).into_iter();
-        let channels: Vec<Channel> = channels.map(|one| Channel { name: one.name, log_id: one.log_id }).collect();
+        let channels = list_channels(&archived);
         let queue = Queue::new(&config, self.bucket()).map_err(refusal)?;
-        let is_private = matches!(self.changes.queue, QueueTarget::Private(_));
+        let queue = queue.with_format(archived.positions.woodpecker_format());
+        let is_private = self.changes.queue.is_private();
         let keep = if is_private { None } else { self.command_to_keep(&config, &archived).await };
         let moves_aside = self.check_unused(&queue, &config, &channels, keep.as_deref()).await?;
         warnings.extend(keep.filter(|_| moves_aside && self.source.at == PointInTime::Latest).map(|keep| {
@@ -80,13 +80,9 @@ impl RowPlanner<'_> {
 
         let (root, keys) = (self.roots.root.clone(), archived.replay.new_segments());
         let mut prepared = PreparedRows { root, archived, config, keys, queue, channels, moves_aside };
-        if prepared.archived.is_streaming {
-            warnings.push(
-                "the replay of Milvus 2.6's messages is unverified: it was never tried with a real Milvus. Check the \
-                 rows before you rely on them"
-                    .into(),
-            );
-            prepared.keys = self.rehearse(&prepared).await?;
+        if prepared.config.kind() == QueueKind::Woodpecker {
+            let of_logs = self.rehearse(&prepared).await?;
+            prepared.keys.extend(of_logs);
         }
         Ok(Some(prepared))
     }
@@ -108,41 +104,34 @@ impl RowPlanner<'_> {
     }
 
     fn choose_queue(&self, found: &ArchivedRows, warnings: &mut Vec<String>) -> Result<Option<QueueConfig>> {
-        let typed = &self.request.invocation.command_line;
-        if found.is_streaming && !self.changes.replays_unverified {
-            warnings.extend((!typed.is_drill()).then(|| {
-                format!(
-                    "the archive has the writes that Milvus had not flushed, but their replay into Milvus 2.6 or later \
-                     is unverified, so they are left out. To try it, run {}",
-                    typed.without(&["--empty-queue"]).with(&["--replay-unverified"])
-                )
-            }));
-            return Ok(None);
-        }
-
+        let is_woodpecker = found.kind == QueueKind::Woodpecker;
         let config = match &self.changes.queue {
             QueueTarget::Empty => {
                 warnings.push("the archive has the writes that Milvus had not flushed, but they are left out".into());
                 return Ok(None);
             }
-            QueueTarget::Private(_) | QueueTarget::Unspecified if found.kind == QueueKind::Woodpecker => {
-                QueueConfig::Woodpecker
+            QueueTarget::Opened(_) if is_woodpecker && self.objects.is_some() => QueueConfig::Woodpecker,
+            QueueTarget::Private(path) | QueueTarget::Opened(path) => {
+                let path = path.clone();
+                if is_woodpecker { QueueConfig::LocalWoodpecker { path } } else { QueueConfig::RocksMq { path } }
             }
-            QueueTarget::Private(path) => QueueConfig::RocksMq { path: path.clone() },
             QueueTarget::Configured(config) | QueueTarget::Named(config) => config.clone(),
+            QueueTarget::Unspecified if is_woodpecker && !found.is_local_woodpecker => QueueConfig::Woodpecker,
             QueueTarget::Unspecified => {
                 let cause = "the archive has the writes that Milvus had not flushed, but no message queue was given";
-                return Err(Error::new(ErrorKind::Request, cause).advise(
-                    "add --to-queue rocksmq:///PATH with Milvus's rocksmq.path, or --to-queue kafka://HOST:PORT; or, to \
-                     give up these writes, --empty-queue",
-                ));
+                let flag = match is_woodpecker {
+                    true => "woodpecker:///PATH with the folder <woodpecker.storage.rootPath>/<minio.rootPath>/wp",
+                    false => "rocksmq:///PATH with Milvus's rocksmq.path, or --to-queue kafka://HOST:PORT",
+                };
+                let next = format!("add --to-queue {flag}; or, to give up these writes, --empty-queue");
+                return Err(Error::new(ErrorKind::Request, cause).advise(next));
             }
         };
 
-        // the streaming service has IDs in its messages and keys, and Kafka would give new ones
+        // Since 2.6, Milvus can keep the type of its queue among its settings in etcd.
         let (from, to) = (found.kind, config.kind());
-        let fits = if found.is_streaming { from == to && to != QueueKind::Kafka } else { to != QueueKind::Woodpecker };
-        if !fits {
+        let may_change = to != QueueKind::Woodpecker && (!found.is_streaming || self.changes.queue.is_private());
+        if from != to && !may_change {
             let cause = format!("these messages of {} cannot be replayed from {}", from.setting(), to.setting());
             return Err(Error::new(ErrorKind::Request, cause).advise(format!("run {}", self.without_replay())));
         }
@@ -158,7 +147,7 @@ impl RowPlanner<'_> {
         keep: Option<&str>,
     ) -> Result<bool> {
         let is_resumed = self.request.metadata.as_ref().is_some_and(|target| target.is_begun());
-        if is_resumed || matches!(self.changes.queue, QueueTarget::Private(_)) {
+        if is_resumed || self.changes.queue.is_private() {
             return Ok(false);
         }
         let is_empty = queue.is_empty(channels).await.map_err(|error| {
@@ -168,7 +157,7 @@ impl RowPlanner<'_> {
             error.advise(next)
         })?;
 
-        let may_move = self.changes.moves_queue_aside && config.kind() == QueueKind::RocksMq;
+        let may_move = self.changes.moves_queue_aside && config.folder().is_some();
         // each member of a cluster may be restored by a command of its own
         let is_shared = matches!(self.changes.queue, QueueTarget::Named(_)) && config.kind() != QueueKind::RocksMq;
         if is_empty || may_move || is_shared {
@@ -182,12 +171,14 @@ impl RowPlanner<'_> {
         let typed = &self.request.invocation.command_line;
         let keep = keep.map(|keep| format!("if the backup ran until the store was lost, keep it: {keep}"));
         let mut choices = Vec::from_iter(keep);
-        choices.push(match config.kind() {
-            QueueKind::RocksMq => format!("to replace it, stop Milvus and run {}", typed.with(&["--move-queue-aside"])),
-            QueueKind::Woodpecker => {
+        choices.push(match config {
+            QueueConfig::RocksMq { .. } | QueueConfig::LocalWoodpecker { .. } => {
+                format!("to replace it, stop Milvus and run {}", typed.with(&["--move-queue-aside"]))
+            }
+            QueueConfig::Woodpecker => {
                 "to replace it, stop Milvus, move away the folder wp below its root path, and run this again".into()
             }
-            QueueKind::Kafka | QueueKind::Pulsar => format!(
+            QueueConfig::Kafka(_) => format!(
                 "to replace it, stop Milvus, delete its topics, and run this again; if the restore of another member has \
                  just rebuilt it, run {}",
                 typed.with(&["--to-queue", &config.to_string()])
@@ -200,15 +191,12 @@ impl RowPlanner<'_> {
         Error::new(ErrorKind::Request, cause).advise(choices.join("; "))
     }
 
-    /// Writes the messages of the streaming service to a temporary queue, to check them and to get Woodpecker's keys.
+    /// Writes the messages to a temporary Woodpecker, to get the keys of its logs.
     async fn rehearse(&self, prepared: &PreparedRows) -> Result<Vec<(Key, Vec<u8>)>> {
         let scratch = Scratch::make(&self.request.scratch, "eyrie-queue-")?;
-        let config = match prepared.config {
-            QueueConfig::Woodpecker => QueueConfig::Woodpecker,
-            _ => QueueConfig::RocksMq { path: scratch.path().join("rocksmq") },
-        };
-        let bucket = Bucket::open(&BucketConfig::new(BucketUrl::File(scratch.path().to_owned())))?;
-        let queue = Queue::new(&config, Some((bucket, String::new())))?;
+        let path = std::path::absolute(scratch.path()).map_err(|cause| Error::local("use", scratch.path(), cause))?;
+        let queue = Queue::new(&QueueConfig::LocalWoodpecker { path }, None)?;
+        let queue = queue.with_format(prepared.archived.positions.woodpecker_format());
 
         let rebuilt = prepared.write_to(&queue, self.source.archive, self.source.identities).await?;
         Ok(rebuilt.keys.into_iter().filter_map(|(key, value)| Some((Key::Woodpecker(key), value?))).collect())
@@ -241,7 +229,7 @@ impl RowPlanner<'_> {
 impl PreparedRows {
     /// The part of the restore's plan. `milvus` names the collections.
     pub(in crate::restore) fn describe(&self, milvus: &Catalog) -> RowsPlan {
-        let ArchivedRows { replay, files, until_ms, is_streaming, .. } = &self.archived;
+        let ArchivedRows { replay, files, until_ms, .. } = &self.archived;
         let collections = replay.replayed().iter();
         let named = collections.map(|(id, rows)| ReplayedCollection {
             id: *id,
@@ -250,11 +238,12 @@ impl PreparedRows {
         });
         RowsPlan {
             queue: self.config.to_string(),
+            kind: self.config.kind(),
             until_ms: *until_ms,
             files: files.len() as u64,
             bytes: files.iter().map(|file| file.stored.len).sum(),
             collections: named.collect(),
-            is_unverified: *is_streaming,
+            is_unverified: false,
             moves_aside: self.moves_aside,
         }
     }
@@ -263,6 +252,13 @@ impl PreparedRows {
     pub(in crate::restore) fn has(&self, collection: CollectionId) -> bool {
         !self.archived.unread.contains(&collection)
     }
+}
+
+/// The channels to rebuild. One that Woodpecker has not opened yet has no log, and no messages.
+fn list_channels(archived: &ArchivedRows) -> Vec<Channel> {
+    let channels = archived.positions.channels(archived.kind).into_iter();
+    let opened = channels.filter(|one| one.log_id.is_some() || archived.kind != QueueKind::Woodpecker);
+    opened.map(|one| Channel { name: one.name, log_id: one.log_id }).collect()
 }
 
 /// A failure of the queue before anything is written.

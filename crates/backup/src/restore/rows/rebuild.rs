@@ -1,29 +1,26 @@
 //! Writes the selected messages to a queue.
 
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use eyrie_message_queue::{Message, Queue, Rebuilt, compare_ids};
+use bytes::Bytes;
+use eyrie_message_queue::{Message, Numbering, Queue, Rebuilt};
+use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::LogMessage;
+use eyrie_milvus::wal::{Body, LogMessage, Replay, Request, confirm_from, describe_tick};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 
-use super::{ArchivedRows, PreparedRows};
-use crate::capture::rows::earliest_id;
-use crate::repository::rows::{PartReader, millis_of};
-use crate::{Error, ErrorKind, Result};
+use super::{PreparedRows, Requests, decode_all};
+use crate::Result;
+use crate::repository::rows::PartReader;
 
-/// Selects the messages of one channel.
-struct ChannelFilter<'a> {
-    rows: &'a ArchivedRows,
-    name: &'a str,
-    /// The ID at which the first consumer continues.
-    start: Vec<u8>,
-    /// The ID of the last selected message.
-    last: Option<Vec<u8>>,
-    has_start: bool,
-    is_ended: bool,
+/// Gives the messages of one channel their places in the new queue.
+struct NewChannel {
+    kind: QueueKind,
+    numbering: Numbering,
+    first_id: Option<Bytes>,
+    /// Messages that are not written yet.
+    pending: Vec<Message>,
 }
 
 impl PreparedRows {
@@ -39,24 +36,23 @@ impl PreparedRows {
 
     pub(super) async fn write_to(&self, queue: &Queue, archive: &Bucket, identities: &Identities) -> Result<Rebuilt> {
         let rows = &self.archived;
-        let mut filters: BTreeMap<&str, ChannelFilter<'_>> = BTreeMap::new();
-        for (channel, physical) in self.channels.iter().zip(rows.positions.channels(rows.kind)) {
-            let (name, start) = (channel.name.as_str(), earliest_id(rows.kind, &physical.checkpoints).to_vec());
-            filters.insert(name, ChannelFilter { rows, name, start, last: None, has_start: false, is_ended: false });
-        }
-
+        let mut new: BTreeMap<&str, NewChannel> =
+            self.channels.iter().map(|channel| (channel.name.as_str(), NewChannel::new(self.config.kind()))).collect();
+        let mut requests = Requests::default();
         let mut writer = queue.writer(&self.channels).await?;
+
         for file in &rows.files {
             let mut parts = PartReader::open(archive, identities, file).await?;
             while let Some(messages) = parts.next().await? {
-                let mut selected: BTreeMap<String, Vec<Message>> = BTreeMap::new();
-                for (channel, message) in messages {
-                    if let Some(message) = filters.get_mut(channel.as_str()).and_then(|filter| filter.select(message)) {
-                        selected.entry(channel).or_default().push(message);
-                    }
+                for (name, message) in messages {
+                    let Some(channel) = new.get_mut(name.as_str()) else { continue };
+                    let Some(request) = requests.push(rows, &name, message) else { continue };
+                    select(&rows.replay, &name, &request)
+                        .for_each(|message| channel.add(message.clone(), request.time));
                 }
                 for channel in &self.channels {
-                    if let Some(messages) = selected.remove(&channel.name) {
+                    let pending = new.get_mut(channel.name.as_str()).map(|new| std::mem::take(&mut new.pending));
+                    if let Some(messages) = pending.filter(|messages| !messages.is_empty()) {
                         writer.append(channel, messages).await?;
                     }
                 }
@@ -64,59 +60,37 @@ impl PreparedRows {
         }
 
         // The backup of the restored Milvus needs a tick after the last write, also before that Milvus has started.
-        for channel in self.channels.iter().filter(|_| !rows.is_streaming) {
-            let Some(filter) = filters.get_mut(channel.name.as_str()) else { continue };
-            let time = HybridTs::from_unix_ms(rows.cut_ms.0.unsigned_abs() + 1);
-            let (id, payload) = (filter.next_id(time).into(), LogMessage::encode_closing_tick(time).into());
-            writer.append(channel, vec![Message { id, properties: BTreeMap::new(), payload }]).await?;
-        }
-
-        // the streaming service would number new messages from the start, and never read those before its checkpoint
-        if let Some(empty) = filters.values().find(|filter| rows.is_streaming && filter.lacks_start()) {
-            let cause = format!("the row log lacks the message at the checkpoint of the channel {}", empty.name);
-            return Err(Error::new(ErrorKind::Request, cause).advise("leave out --replay-unverified"));
+        let time = HybridTs::from_unix_ms(rows.cut_ms.0.unsigned_abs() + 1);
+        for channel in &self.channels {
+            let Some(mut new) = new.remove(channel.name.as_str()) else { continue };
+            let properties = if rows.is_streaming { describe_tick(time) } else { BTreeMap::new() };
+            let payload = LogMessage::encode_closing_tick(time).into();
+            new.add(Message { id: Bytes::new(), properties, payload }, time);
+            writer.append(channel, new.pending).await?;
         }
         Ok(writer.finish().await?)
     }
 }
 
-impl ChannelFilter<'_> {
-    /// The message as it is written to the queue, if it is replayed.
-    fn select(&mut self, message: Message) -> Option<Message> {
-        let decoded = LogMessage::decode(&message.properties, &message.payload);
-        if self.rows.is_streaming {
-            // Its messages refer to each other by ID, so they stay a part of the original log. It discards
-            // transactions without a commit itself.
-            let is_new = self
-                .last
-                .as_ref()
-                .map_or(self.compare(&message, &self.start).is_ge(), |last| self.compare(&message, last).is_gt());
-            self.is_ended |= is_new && self.last.is_some() && millis_of(decoded.time) > self.rows.cut_ms;
-            if !is_new || self.is_ended {
-                return None;
-            }
-            self.has_start |= self.compare(&message, &self.start).is_eq();
-            self.last = Some(message.id.to_vec());
-            return Some(message);
-        }
-
-        if !self.rows.replay.accepts(self.name, &decoded) {
-            return None;
-        }
-        Some(Message { id: self.next_id(decoded.time).into(), ..message })
+impl NewChannel {
+    fn new(kind: QueueKind) -> Self {
+        Self { kind, numbering: Numbering::new(kind), first_id: None, pending: Vec::new() }
     }
 
-    /// Rocksmq takes its IDs from Milvus's clock, so these are below all future ones, whichever queue the source had.
-    fn next_id(&mut self, time: HybridTs) -> Vec<u8> {
-        let last = self.last.as_ref().and_then(|last| last[..].try_into().ok()).map_or(0, u64::from_le_bytes);
-        self.last.insert(time.0.max(last + 1).to_le_bytes().to_vec()).clone()
+    fn add(&mut self, mut message: Message, time: HybridTs) {
+        message.id = self.numbering.next_id(time, message.payload.len());
+        let first_id = self.first_id.get_or_insert_with(|| message.id.clone());
+        confirm_from(&mut message.properties, self.kind, first_id);
+        self.pending.push(message);
     }
+}
 
-    fn lacks_start(&self) -> bool {
-        !self.has_start && self.start != self.rows.kind.start()
-    }
-
-    fn compare(&self, message: &Message, id: &[u8]) -> Ordering {
-        compare_ids(self.rows.kind, &message.id, id).unwrap_or(Ordering::Less)
-    }
+/// The messages of a request that are replayed. What is left of a transaction keeps its beginning and its commit.
+fn select<'r>(replay: &Replay, channel: &str, request: &'r Request<Message>) -> impl Iterator<Item = &'r Message> {
+    let has_any = decode_all(request).any(|message| replay.accepts(channel, &message));
+    let is_kept = |message: LogMessage<'_>| {
+        has_any && matches!(message.body, Body::Begin | Body::Commit) || replay.accepts(channel, &message)
+    };
+    let kept: Vec<bool> = decode_all(request).map(is_kept).collect();
+    request.messages.iter().zip(kept).filter_map(|(message, is_kept)| is_kept.then_some(message))
 }

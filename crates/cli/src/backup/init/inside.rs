@@ -247,6 +247,9 @@ fn check_queue(milvus: &MilvusSection) -> Result<()> {
             let responds = addresses.any(|address| TcpStream::connect_timeout(&address, CONNECTION_LIMIT).is_ok());
             (!responds).then(|| format!("no connection to {}", kafka.brokers.join(", ")))
         }
+        Some(QueueConfig::LocalWoodpecker { path }) => {
+            std::fs::read_dir(path).err().map(|error| format!("{}: {error}", path.display()))
+        }
         Some(QueueConfig::Woodpecker) | None => None,
     };
     match problem {
@@ -282,10 +285,7 @@ fn compare_places(
 
     let shared = match folder_of(&config.archive) {
         Some(folder) => {
-            let queue = match &milvus.queue {
-                Some(QueueConfig::RocksMq { path }) => Some(path.clone()),
-                _ => None,
-            };
+            let queue = milvus.queue.as_ref().and_then(QueueConfig::folder).map(Path::to_owned);
             let mut of_milvus = folder_of(&milvus.bucket).into_iter().chain(queue);
             if of_milvus.any(|path| device(&path) == device(&folder)) {
                 "on the same disk as Milvus's data, and would be lost with it"

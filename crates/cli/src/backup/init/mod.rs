@@ -272,6 +272,7 @@ fn describe(milvus: &Milvus) -> String {
         Queue::Kafka { brokers } => format!("Kafka at {}", brokers.join(",")),
         Queue::Pulsar { address } => format!("Pulsar at {address}"),
         Queue::Woodpecker => "Woodpecker".to_owned(),
+        Queue::LocalWoodpecker { path } => format!("Woodpecker in {path}"),
         Queue::Other(kind) => kind.clone(),
     };
     let (endpoints, root) = (settings.etcd.endpoints.join(","), &settings.etcd.root_path);

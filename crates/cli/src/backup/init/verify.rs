@@ -56,9 +56,6 @@ pub(super) fn verify(site: &dyn Site, files: &AgentFiles, is_new: bool) -> Resul
                 .into(),
         );
     }
-    if status["protection"]["row_log"]["is_unverified"] == true {
-        warnings.push("a restore does not replay the queue of this Milvus release by default (docs/rows.md)".into());
-    }
     warnings.extend(warn_of_clear_data(&status));
     let has_ill_source = status["running"] == true && is_only_the_source_critical(&status);
     let is_healthy = status["healthy"] == true || has_ill_source;
@@ -139,7 +136,7 @@ fn wait_for_point(site: &dyn Site, files: &AgentFiles) -> Result<(Value, String)
 fn find_pending(status: &Value) -> Option<String> {
     let (protection, open) = (&status["protection"], status["objects_open"].as_u64().unwrap_or(0));
     let rows = &protection["row_log"];
-    let has_rows = rows["gap"].is_null() && (rows["until_ms"].is_number() || rows["is_unverified"] == true);
+    let has_rows = rows["gap"].is_null() && rows["until_ms"].is_number();
 
     if status["running"] != true {
         Some(status["trouble"].as_str().unwrap_or("the agent is starting").to_owned())

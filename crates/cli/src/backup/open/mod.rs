@@ -76,8 +76,8 @@ pub(super) struct Open {
     /// Prepare Milvus's keys for an empty message queue of the source's type, instead of rocksmq
     #[arg(long)]
     same_queue_type: bool,
-    /// Also replay the archived messages of Milvus 2.6 and later, which was never tried with a real Milvus
-    #[arg(long)]
+    /// Has no effect: the messages of every release are replayed
+    #[arg(long, hide = true)]
     replay_unverified: bool,
     /// Continue even if objects are missing or damaged, or keys are of an unknown kind
     #[arg(long)]
@@ -131,7 +131,6 @@ impl Open {
                 .map_or(InstanceSelection::Archived, |root| InstanceSelection::One(root.into())),
             objects_from: config.milvus.as_ref().map(|section| section.objects_at()),
             same_queue_type: self.same_queue_type,
-            replays_unverified: self.replay_unverified,
             partial: self.partial,
             checks_later: self.promote.is_none(),
             disable_auth: false,

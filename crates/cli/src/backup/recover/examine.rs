@@ -69,7 +69,7 @@ impl Worker {
         if point.at.is_none() {
             self.examine_bucket(&mut live).await;
             if let Some(queue) = self.point(point)?.queue() {
-                match store.has_queue(&queue).await {
+                match store.has_queue(&self.config, &queue).await {
                     Ok(has_queue) => live.lacks_queue = !has_queue,
                     Err(error) => live.unchecked.push(format!("the message queue cannot be read: {}", error.what())),
                 }

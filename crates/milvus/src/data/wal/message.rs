@@ -1,13 +1,11 @@
 //! Reads the time, the kind and the extent of a message, without decoding its columns.
 //!
-//! Field numbers are those of `common.proto` and `msg.proto` in milvus-proto v3.0.0; the properties are those of
-//! `streaming/util/message/properties.go` in Milvus 2.6.
-
-use std::collections::BTreeMap;
+//! Field numbers are those of `common.proto` and `msg.proto` in milvus-proto v3.0.0.
 
 use prost::encoding::{bytes, uint64};
 
-use crate::ids::{CollectionId, HybridTs, PartitionId, SegmentId, SegmentPath};
+use super::streaming::{self, Properties};
+use crate::ids::{CollectionId, FieldId, HybridTs, PartitionId, SegmentId, SegmentPath};
 use crate::metadata::wire::{fields, read_bytes, read_number, read_packed};
 
 const BASE: u32 = 1;
@@ -15,25 +13,19 @@ const TYPE_OF_BASE: u32 = 1;
 const ID_OF_BASE: u32 = 2;
 const TIME_OF_BASE: u32 = 3;
 const COLLECTION: u32 = 7;
-const PARTITION: u32 = 8;
+pub(super) const PARTITION: u32 = 8;
 const SEGMENT_OF_INSERT: u32 = 9;
 const TIMES: u32 = 10;
 const COUNT_OF_DELETE: u32 = 11;
+const COLUMNS_OF_INSERT: u32 = 13;
 const COUNT_OF_INSERT: u32 = 14;
+const FIELD_OF_COLUMN: u32 = 5;
 
 const INSERT: u64 = 400;
 const DELETE: u64 = 401;
 const TICK: u64 = 1200;
 /// The ID in the tick that ends a rebuilt channel: "eyrie". Milvus does not read it.
 const ID_OF_CLOSING_TICK: u64 = 0x65_79_72_69_65;
-
-/// Properties of the streaming service, whose numbers are in base 36, and its types.
-const VERSION: &str = "_v";
-const STREAMING_TYPE: &str = "_t";
-const STREAMING_TIME: &str = "_tt";
-const STREAMING_TICK: u64 = 1;
-const STREAMING_INSERT: u64 = 2;
-const STREAMING_DELETE: u64 = 3;
 
 /// A message of the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,8 +34,21 @@ pub struct LogMessage<'m> {
     pub time: HybridTs,
     /// What it does.
     pub body: Body,
-    /// The encoded request.
+    /// The encoded request; empty if Milvus has encrypted it.
     pub payload: &'m [u8],
+    /// The transaction that it belongs to.
+    pub transaction: Option<Transaction>,
+    /// Whether the streaming service has written it.
+    pub is_streaming: bool,
+}
+
+/// A transaction of the streaming service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Transaction {
+    /// Its ID.
+    pub id: u64,
+    /// Milvus gives it up this long after its last message.
+    pub keepalive_ms: Option<u64>,
 }
 
 /// What a message does.
@@ -55,8 +60,18 @@ pub enum Body {
     Insert(Rows),
     /// It deletes older rows by their primary keys. An upsert is a delete and an insert with the same time.
     Delete(Rows),
-    /// Anything else, such as the creation of a collection. The keys have the same change.
+    /// It announces a segment, before the first insert into it.
+    NewSegment(NewSegment),
+    /// It begins a transaction.
+    Begin,
+    /// It ends a transaction, whose messages take effect at this time.
+    Commit,
+    /// It ends a transaction without effect.
+    Rollback,
+    /// Another change, such as the creation of a collection. The keys have the same one.
     Other,
+    /// It goes to a single shard, and its type is that of a newer Milvus.
+    Unknown,
     /// It is not a message of Milvus.
     Unreadable,
 }
@@ -70,17 +85,32 @@ pub struct Rows {
     pub count: u64,
 }
 
+/// A segment that the streaming service has begun.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NewSegment {
+    /// Where it is.
+    pub path: SegmentPath,
+    /// The format of its logs.
+    pub storage_version: i64,
+}
+
 impl<'m> LogMessage<'m> {
     /// Reads a message of any release.
-    pub fn decode(properties: &BTreeMap<String, String>, payload: &'m [u8]) -> Self {
-        let (time, body) = match properties.contains_key(VERSION) {
-            true => of_streaming(properties, payload),
-            false => of_request(payload),
-        };
-        Self { time: HybridTs(time), body, payload }
+    pub fn decode(properties: &Properties, payload: &'m [u8]) -> Self {
+        let plain = |(time, body)| Self { time: HybridTs(time), body, payload, transaction: None, is_streaming: false };
+        if streaming::is_own(properties) {
+            return streaming::decode(properties, payload).unwrap_or(plain((0, Body::Unreadable)));
+        }
+        plain(of_request(payload))
     }
 
-    /// The payload of the tick with which a restore ends a channel (Milvus 2.2 to 2.5).
+    /// The fields for which an insert has columns.
+    pub(super) fn inserted_fields(&self) -> impl Iterator<Item = FieldId> {
+        let columns = read_bytes(self.payload, COLUMNS_OF_INSERT);
+        columns.map(|column| FieldId(read_number(column, FIELD_OF_COLUMN).cast_signed()))
+    }
+
+    /// The payload of the tick with which a restore ends a channel.
     pub fn encode_closing_tick(time: HybridTs) -> Vec<u8> {
         let (mut base, mut payload) = (Vec::new(), Vec::new());
         for (field, value) in [(TYPE_OF_BASE, TICK), (ID_OF_BASE, ID_OF_CLOSING_TICK), (TIME_OF_BASE, time.0)] {
@@ -111,18 +141,8 @@ fn of_request(payload: &[u8]) -> (u64, Body) {
     }
 }
 
-fn of_streaming(properties: &BTreeMap<String, String>, payload: &[u8]) -> (u64, Body) {
-    let number = |name: &str| u64::from_str_radix(properties.get(name)?, 36).ok();
-    let Some(time) = number(STREAMING_TIME) else { return (0, Body::Unreadable) };
-
-    // the payload of an encrypted collection can't be parsed
-    let is_request = || fields(payload).all(|field| field.is_ok());
-    match number(STREAMING_TYPE) {
-        Some(STREAMING_TICK) => (time, Body::Tick),
-        Some(STREAMING_INSERT) if is_request() => (time, Body::Insert(rows(payload, COUNT_OF_INSERT))),
-        Some(STREAMING_DELETE) if is_request() => (time, Body::Delete(rows(payload, COUNT_OF_DELETE))),
-        _ => (time, Body::Other),
-    }
+pub(super) fn count_deletes(payload: &[u8]) -> u64 {
+    rows(payload, COUNT_OF_DELETE).count
 }
 
 fn rows(payload: &[u8], count_field: u32) -> Rows {

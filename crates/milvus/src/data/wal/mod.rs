@@ -1,7 +1,7 @@
 //! Milvus's write-ahead log: the messages of its queue, where to read them, and which ones a restore replays.
 //!
 //! ```text
-//! keys ─▶ LogPositions (shards and their checkpoints) ─▶ Replay ◀─ LogMessage ◀─ payload and properties
+//! keys ─▶ LogPositions (shards and their checkpoints) ─▶ Replay ◀─ Request ◀─ LogMessage ◀─ payload, properties
 //! ```
 //! A *physical channel* is one log of the queue. Each shard of a collection writes to one, which it shares with others.
 
@@ -11,9 +11,15 @@ mod positions;
 mod replay;
 mod sample;
 mod segments;
+mod streaming;
+mod transactions;
+mod woodpecker;
 
-pub use self::message::{Body, LogMessage, Rows};
+pub use self::message::{Body, LogMessage, NewSegment, Rows, Transaction};
 pub use self::positions::{LogPositions, PhysicalChannel, Shard, is_beyond_log, is_collection};
 pub use self::replay::{Replay, Replayed};
 pub use self::sample::KeySample;
 pub use self::segments::{NewLog, SegmentBuilder};
+pub use self::streaming::{Properties, confirm_from, describe_tick};
+pub use self::transactions::{Request, Transactions};
+pub use self::woodpecker::{EMBEDDED_NODE, WoodpeckerFormat};

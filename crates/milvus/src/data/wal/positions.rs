@@ -2,23 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use base64::Engine;
 use prost::Message;
 
+use super::streaming::parse_id;
+use super::woodpecker::{Log, WoodpeckerFormat, WoodpeckerLogs};
 use crate::ids::{CollectionId, HybridTs};
 use crate::metadata::key::{Key, WalKey};
 use crate::metadata::queue::QueueKind;
 use crate::metadata::roots::{Part, Roots};
 use crate::metadata::value::TOMBSTONE;
-use crate::metadata::wire::read_number;
 use crate::proto;
 
 /// Protobuf numbers of the states "dropping" and "dropped" of collections and partitions.
 pub(super) const DROPPED_STATES: [i32; 2] = [2, 3];
-/// Woodpecker's keys before its release 0.1.30.
-const SHARED_WOODPECKER: &str = "woodpecker";
-/// Field number of the ID in Woodpecker's key of a log.
-const ID_OF_LOG: u32 = 1;
 
 /// The positions of one Milvus.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,8 +23,9 @@ pub struct LogPositions {
     pub shards: Vec<Shard>,
     /// The checkpoints of its streaming nodes, by physical channel: the time, and the ID as text.
     streaming: BTreeMap<String, (HybridTs, String)>,
-    /// The IDs of Woodpecker's logs, by physical channel.
-    log_ids: BTreeMap<String, u64>,
+    /// Whether the streaming service has channels. A restore removes its checkpoints, but not these.
+    has_streaming_channels: bool,
+    woodpecker: WoodpeckerLogs,
 }
 
 /// One shard of a collection.
@@ -44,8 +41,8 @@ pub struct Shard {
     pub created: HybridTs,
     /// Its writes up to this time are in object storage.
     pub checkpoint: HybridTs,
-    start_id: Vec<u8>,
-    checkpoint_id: Vec<u8>,
+    start_id: Option<Vec<u8>>,
+    checkpoint_id: Option<Vec<u8>>,
 }
 
 /// A physical channel in use. IDs are encoded as in Milvus's positions.
@@ -59,6 +56,15 @@ pub struct PhysicalChannel {
     pub checkpoints: Vec<(HybridTs, Vec<u8>)>,
     /// The same for the creation of its collections.
     pub starts: Vec<(HybridTs, Vec<u8>)>,
+    /// Where its streaming node has been. That is saved seconds after a write, a checkpoint only after a flush.
+    pub progress: Option<(HybridTs, Vec<u8>)>,
+}
+
+impl PhysicalChannel {
+    /// The positions at which the queue of these keys has messages.
+    pub fn known_positions(&self) -> impl Iterator<Item = &(HybridTs, Vec<u8>)> {
+        self.checkpoints.iter().chain(&self.progress)
+    }
 }
 
 impl LogPositions {
@@ -69,9 +75,10 @@ impl LogPositions {
             "root-coord/database/collection-info",
             "root-coord/collection",
             "datacoord-meta/channel-cp",
+            "streamingcoord-meta/pchannel",
             "streamingnode-meta/wal",
         ];
-        folders.iter().map(|folder| format!("{meta}/{folder}/")).chain(log_prefixes(roots)).collect()
+        folders.iter().map(|folder| format!("{meta}/{folder}/")).chain(WoodpeckerLogs::prefixes(roots)).collect()
     }
 
     /// The key of Milvus's clock: eight bytes, big endian, in nanoseconds.
@@ -82,16 +89,11 @@ impl LogPositions {
     /// Reads the keys of the Milvus at `roots`, and ignores all others.
     pub fn read<B: AsRef<[u8]>>(roots: &Roots, pairs: impl IntoIterator<Item = (B, B)>) -> Self {
         let (mut positions, mut checkpoints) = (Self::default(), BTreeMap::new());
-        let [own_logs, shared_logs] = log_prefixes(roots);
+        let log_prefixes = WoodpeckerLogs::prefixes(roots);
 
         for (raw, value) in pairs.into_iter().filter(|(_, value)| value.as_ref() != TOMBSTONE) {
             let (raw, value) = (raw.as_ref(), value.as_ref());
-            let log = |prefix: &str| str::from_utf8(raw).ok()?.strip_prefix(prefix).filter(|name| !name.contains('/'));
-            if let Some(name) = log(&own_logs) {
-                positions.log_ids.insert(name.to_owned(), read_number(value, ID_OF_LOG));
-            } else if let Some(name) = log(&shared_logs) {
-                positions.log_ids.entry(name.to_owned()).or_insert(read_number(value, ID_OF_LOG));
-            }
+            positions.woodpecker.observe(&log_prefixes, raw, value);
 
             match Key::parse(roots, raw) {
                 Ok(Key::Collection(_, id)) => positions.add_collection(id, value),
@@ -102,14 +104,16 @@ impl LogPositions {
                     let at = proto::WalCheckpoint::decode(value).unwrap_or_default();
                     positions.streaming.insert(name, (HybridTs(at.time_tick), at.message_id.unwrap_or_default().id));
                 }
+                Ok(Key::Pchannel(_)) => positions.has_streaming_channels = true,
                 _ => {}
             }
         }
 
         for shard in &mut positions.shards {
-            if let Some(at) = checkpoints.remove(&shard.channel).filter(|at| at.timestamp != 0 && !at.msg_id.is_empty())
-            {
-                (shard.checkpoint, shard.checkpoint_id) = (HybridTs(at.timestamp), at.msg_id);
+            let Some(at) = checkpoints.remove(&shard.channel) else { continue };
+            // the key of a collection outlives the drop of its channels by a moment
+            if at.timestamp != 0 && !HybridTs(at.timestamp).is_end() && !at.msg_id.is_empty() {
+                (shard.checkpoint, shard.checkpoint_id) = (HybridTs(at.timestamp), Some(at.msg_id));
             }
         }
         positions
@@ -117,36 +121,53 @@ impl LogPositions {
 
     /// Whether the messages are written by the streaming service (2.6).
     pub fn is_streaming(&self) -> bool {
-        !self.streaming.is_empty()
+        self.has_streaming_channels || !self.streaming.is_empty()
     }
 
-    /// The oldest time from which any consumer continues; `None` if there is none.
+    /// The oldest time from which the consumers of a shard continue; `None` if there is no shard.
     pub fn oldest_checkpoint(&self) -> Option<HybridTs> {
-        self.shards.iter().map(|shard| shard.checkpoint).chain(self.streaming.values().map(|(at, _)| *at)).min()
+        self.shards.iter().map(|shard| shard.checkpoint).min()
     }
 
-    /// The physical channels in use, by name. A position without an ID is the start of the queue.
+    /// The physical channels that have shards, by name.
     pub fn channels(&self, kind: QueueKind) -> Vec<PhysicalChannel> {
-        let or_start = |id: &[u8]| if id.is_empty() { kind.start().to_vec() } else { id.to_vec() };
+        // The first ID of Woodpecker is empty. In other queues, a position without an ID is the start.
+        let is_id = |id: &Vec<u8>| !id.is_empty() || kind == QueueKind::Woodpecker;
+        let or_start = |id: Option<Vec<u8>>| id.filter(is_id).unwrap_or_else(|| kind.start().to_vec());
+
         let mut channels: BTreeMap<&str, PhysicalChannel> = BTreeMap::new();
         for shard in &self.shards {
-            let channel = channels.entry(&shard.physical).or_default();
-            channel.checkpoints.push((shard.checkpoint, or_start(&shard.checkpoint_id)));
-            channel.starts.push((shard.created, or_start(&shard.start_id)));
+            let name = &shard.physical;
+            let channel = channels.entry(name).or_insert_with(|| PhysicalChannel {
+                name: name.clone(),
+                log_id: self.log_id(name),
+                progress: self.streaming.get(name).map(|(at, text)| (*at, or_start(parse_id(kind, text)))),
+                ..PhysicalChannel::default()
+            });
+            channel.checkpoints.push((shard.checkpoint, or_start(shard.checkpoint_id.clone())));
+            channel.starts.push((shard.created, or_start(shard.start_id.clone())));
         }
-        for (name, (at, text)) in &self.streaming {
-            let position = (*at, or_start(&id_of_text(kind, text).unwrap_or_default()));
-            let channel = channels.entry(name).or_default();
-            channel.checkpoints.push(position.clone());
-            channel.starts.push(position);
-        }
+        channels.into_values().collect()
+    }
 
-        let named = |(name, channel): (&str, PhysicalChannel)| PhysicalChannel {
-            name: name.to_owned(),
-            log_id: self.log_ids.get(name).copied(),
-            ..channel
-        };
-        channels.into_iter().map(named).collect()
+    /// The ID of a physical channel's log in Woodpecker.
+    pub fn log_id(&self, physical: &str) -> Option<u64> {
+        self.woodpecker.get(physical)?.id
+    }
+
+    /// The version of the files that this Milvus's Woodpecker writes, and so the one that it reads.
+    pub fn woodpecker_format(&self) -> WoodpeckerFormat {
+        self.own_logs().filter_map(Log::format).max().unwrap_or_default()
+    }
+
+    /// Whether Woodpecker runs as a service, whose servers keep the newest messages on their own disks.
+    pub fn is_woodpecker_service(&self) -> bool {
+        self.own_logs().any(Log::is_of_service)
+    }
+
+    fn own_logs(&self) -> impl Iterator<Item = &Log> {
+        let names = self.shards.iter().map(|shard| &shard.physical).chain(self.streaming.keys());
+        names.filter_map(|name| self.woodpecker.get(name))
     }
 
     fn add_collection(&mut self, collection: CollectionId, value: &[u8]) {
@@ -160,7 +181,7 @@ impl LogPositions {
             // the name of a virtual channel is that of its physical one, and `_<collection>v<shard>`
             let physical = channel.rsplit_once('_').map_or(&*channel, |(physical, _)| physical).to_owned();
             let start = info.start_positions.iter().find(|start| start.key == physical);
-            let start_id = start.map(|start| start.data.clone()).unwrap_or_default();
+            let start_id = start.map(|start| start.data.clone());
             let checkpoint_id = start_id.clone();
             self.shards.push(Shard {
                 collection,
@@ -188,17 +209,4 @@ pub fn is_collection(key: &[u8]) -> bool {
     let folders = ["/root-coord/database/collection-info/", "/root-coord/collection/"];
     str::from_utf8(key)
         .is_ok_and(|key| folders.iter().any(|folder| key.contains(folder)) && !key.contains("/snapshots/"))
-}
-
-fn log_prefixes(roots: &Roots) -> [String; 2] {
-    let own = Roots { woodpecker: None, ..roots.clone() }.prefix(Part::Woodpecker);
-    [format!("{own}/logs/"), format!("{SHARED_WOODPECKER}/logs/")]
-}
-
-/// Converts the streaming service's text of an ID.
-fn id_of_text(kind: QueueKind, text: &str) -> Option<Vec<u8>> {
-    match kind {
-        QueueKind::RocksMq | QueueKind::Kafka => Some(i64::from_str_radix(text, 36).ok()?.to_le_bytes().to_vec()),
-        QueueKind::Pulsar | QueueKind::Woodpecker => base64::engine::general_purpose::STANDARD.decode(text).ok(),
-    }
 }

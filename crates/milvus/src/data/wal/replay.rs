@@ -1,7 +1,7 @@
-//! Selects the messages that bring the keys and binlogs of one revision to a later time (Milvus 2.2 to 2.5).
+//! Selects the messages that bring the keys and binlogs of one revision to a later time.
 //!
-//! Messages are cut by time, never by position. All parts of a request have the same time, so an upsert, or an insert
-//! into several shards, is replayed completely or not at all. Changes of collections are not replayed: the keys decide.
+//! Messages are cut by time, never by position. The delete and the insert of an upsert have the same time, so both are
+//! replayed or neither. Changes of collections are not replayed: the keys decide.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,12 +10,12 @@ use serde::Serialize;
 
 use super::positions::DROPPED_STATES;
 use super::{Body, KeySample, LogMessage, Rows, Shard};
-use crate::ids::{CollectionId, HybridTs, PartitionId, SegmentPath};
+use crate::ids::{CollectionId, FieldId, HybridTs, PartitionId, SegmentPath};
 use crate::limits::LOG_ENDS_KEPT;
 use crate::metadata::key::{Key, LogKind};
 use crate::metadata::roots::Roots;
 use crate::metadata::value::{SegmentState, TOMBSTONE};
-use crate::metadata::wire::{read_number, set_number};
+use crate::metadata::wire::{read_bytes, read_number, set_number};
 use crate::proto;
 
 /// Field numbers of a segment's capacity in rows, and of the time after which it may be flushed.
@@ -23,6 +23,11 @@ const CAPACITY_OF_SEGMENT: u32 = 7;
 const EXPIRY_OF_SEGMENT: u32 = 8;
 /// Protobuf number of the segment state "growing".
 const GROWING: i32 = 2;
+/// The newest format of logs for which a segment's key needs no path. Releases with later formats also write this one.
+const PLAIN_STORAGE_VERSION_MAX: i64 = 2;
+/// Field numbers of the members of a struct, and of the ID of each.
+const MEMBERS_OF_STRUCT: u32 = 4;
+const ID_OF_MEMBER: u32 = 1;
 
 /// What one revision lacks.
 #[derive(Clone, Debug, Default)]
@@ -34,6 +39,8 @@ pub struct Replay {
     stored_until: BTreeMap<SegmentPath, HybridTs>,
     capacities: BTreeMap<CollectionId, u64>,
     primary_keys: BTreeMap<CollectionId, proto::FieldSchema>,
+    /// The highest ID of a field in each collection. A field that is added gets the next one.
+    last_fields: BTreeMap<CollectionId, FieldId>,
     /// The times of the newest row and the newest delete in each of the newest log files.
     log_ends: BTreeSet<HybridTs>,
     /// Later messages are left out.
@@ -42,6 +49,8 @@ pub struct Replay {
     replayed: BTreeMap<CollectionId, Replayed>,
     /// The segments that get rows: their virtual channel, the number of rows, and the newest time.
     written: BTreeMap<SegmentPath, (String, u64, HybridTs)>,
+    /// The formats that the streaming service has chosen for new segments.
+    storage_versions: BTreeMap<SegmentPath, i64>,
 }
 
 /// The messages of one collection.
@@ -88,6 +97,12 @@ impl Replay {
         self.follows_checkpoint(physical, message) && !matches!(message.body, Body::Insert(rows) if is_stored(rows))
     }
 
+    /// Whether a request of this physical channel with this time may be one to replay.
+    pub fn may_lack(&self, physical: &str, time: HybridTs) -> bool {
+        let shards = self.shards.get(physical).filter(|_| time.unix_ms() <= self.until_ms);
+        shards.is_some_and(|shards| shards.values().any(|shard| time >= shard.checkpoint))
+    }
+
     /// Adds any message to the sample of keys. The insert of an upsert may be in binlogs, while its delete is replayed.
     pub fn sample(&mut self, physical: &str, message: &LogMessage<'_>) {
         let (Body::Insert(rows) | Body::Delete(rows)) = message.body else { return };
@@ -97,9 +112,19 @@ impl Replay {
         }
     }
 
-    /// Whether the keys have the partition of a segment.
-    pub fn has_partition(&self, path: &SegmentPath) -> bool {
-        self.partitions.contains(&(path.collection, path.partition))
+    /// Whether an insert has a partition or a field that the keys lack.
+    pub fn is_beyond_keys(&self, message: &LogMessage<'_>) -> bool {
+        let Body::Insert(rows) = message.body else { return false };
+        let last_field = self.last_fields.get(&rows.path.collection).filter(|_| message.is_streaming);
+        let has_new_field = last_field.is_some_and(|last| message.inserted_fields().any(|field| field > *last));
+        has_new_field || !self.has_partition(&rows.path)
+    }
+
+    /// Remembers what a message says about a new segment.
+    pub fn learn_segment(&mut self, message: &LogMessage<'_>) {
+        if let Body::NewSegment(new) = message.body {
+            self.storage_versions.insert(new.path, new.storage_version.min(PLAIN_STORAGE_VERSION_MAX));
+        }
     }
 
     /// Counts an accepted message.
@@ -142,6 +167,7 @@ impl Replay {
                 partition_id: path.partition.0,
                 insert_channel: channel.clone(),
                 state: GROWING,
+                storage_version: self.storage_versions.get(path).copied().unwrap_or_default(),
                 ..proto::SegmentInfo::default()
             };
             let capacity = self.capacities.get(&path.collection).map_or(*rows, |usual| *usual.max(rows));
@@ -151,19 +177,30 @@ impl Replay {
         .collect()
     }
 
+    fn has_partition(&self, path: &SegmentPath) -> bool {
+        self.partitions.contains(&(path.collection, path.partition))
+    }
+
     fn follows_checkpoint(&self, physical: &str, message: &LogMessage<'_>) -> bool {
         let Some(shards) = self.shards.get(physical).filter(|_| message.time.unix_ms() <= self.until_ms) else {
             return false;
         };
-        let is_later =
-            |rows: &Rows| shards.get(&rows.path.collection).is_some_and(|shard| message.time > shard.checkpoint);
+        // The checkpoint of the streaming service can be the time of the first write that is not flushed.
+        let follows =
+            |shard: &Shard| message.time > shard.checkpoint || message.is_streaming && message.time == shard.checkpoint;
+        let is_later = |rows: &Rows| shards.get(&rows.path.collection).is_some_and(follows);
 
         match &message.body {
-            Body::Tick => shards.values().any(|shard| message.time >= shard.checkpoint),
+            Body::Tick | Body::Unknown => self.may_lack(physical, message.time),
             Body::Insert(rows) => is_later(rows) && self.has_partition(&rows.path),
             Body::Delete(rows) => is_later(rows) && (rows.path.partition.0 <= 0 || self.has_partition(&rows.path)),
-            Body::Other | Body::Unreadable => false,
+            Body::NewSegment(_) | Body::Begin | Body::Commit | Body::Rollback | Body::Other | Body::Unreadable => false,
         }
+    }
+
+    fn add_field(&mut self, collection: CollectionId, id: FieldId) {
+        let last = self.last_fields.entry(collection).or_insert(id);
+        *last = id.max(*last);
     }
 
     fn read_key(&mut self, key: &Key, value: &[u8]) {
@@ -180,7 +217,13 @@ impl Replay {
                 let live = info.filter(|info| !DROPPED_STATES.contains(&info.state));
                 self.partitions.extend(live.map(|_| (*collection, *id)));
             }
-            Key::Field(collection, _) => {
+            Key::StructField(collection, id) => {
+                let members = read_bytes(value, MEMBERS_OF_STRUCT);
+                let ids = members.map(|member| FieldId(read_number(member, ID_OF_MEMBER).cast_signed()));
+                self.add_field(*collection, ids.fold(*id, FieldId::max));
+            }
+            Key::Field(collection, id) => {
+                self.add_field(*collection, *id);
                 let field = proto::FieldSchema::decode(value).ok().filter(|field| field.is_primary_key);
                 self.primary_keys.extend(field.map(|field| (*collection, field)));
             }

@@ -62,7 +62,7 @@ impl KeySample {
                     self.add_all(keys, NUMBERS_AND_TEXTS_OF_KEYS, (message.time, presence));
                 }
             }
-            Body::Tick | Body::Other | Body::Unreadable => {}
+            _ => {}
         }
     }
 

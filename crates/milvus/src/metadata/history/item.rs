@@ -123,7 +123,11 @@ impl Item {
             (ItemId::Role(name), _) => (name.clone(), Vec::new()),
             (ItemId::UserRole(user, role), _) => (format!("role `{role}` for user `{user}`"), Vec::new()),
             (ItemId::Privilege(_, name), _) => {
-                (format!("privilege `{}`", name.strip_prefix("Privilege").unwrap_or(name)), Vec::new())
+                let text = match name.strip_prefix("PrivilegeGroup") {
+                    Some(group) => format!("privilege group `{group}`"),
+                    None => format!("privilege `{}`", name.strip_prefix("Privilege").unwrap_or(name)),
+                };
+                (text, Vec::new())
             }
             _ => return None,
         };

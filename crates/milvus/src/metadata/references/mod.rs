@@ -303,6 +303,22 @@ impl References {
         self.unknown_releases.values().next().map(String::as_str)
     }
 
+    /// Why Milvus may need more objects than these; `None` if everything is understood.
+    pub fn doubt(&self) -> Option<String> {
+        let of_release = || self.unknown_release().map(|release| format!("the release {release} of Milvus"));
+        self.unparsed_keys().next().map(ToString::to_string).or_else(of_release)
+    }
+
+    /// Whether a write of this key may make Milvus need further objects, if not everything is understood.
+    pub fn may_name_objects(&self, raw: &[u8]) -> bool {
+        match Key::parse(&self.roots, raw) {
+            Ok(Key::Clock(_) | Key::DataCoordIds | Key::ChannelCheckpoint(_) | Key::Wal(..) | Key::Woodpecker(_)) => {
+                false
+            }
+            _ => self.roots.claim(raw).is_some(),
+        }
+    }
+
     /// The etcd prefixes.
     pub fn roots(&self) -> &Roots {
         &self.roots

@@ -140,7 +140,7 @@ pub(crate) fn manifest(json: &str, at: &ObjectRoot) -> Result<Option<ObjectName>
 /// Converts a path written by Milvus to an object, relative to the bucket or folder.
 pub(crate) fn written(path: &str, at: &ObjectRoot) -> Result<ObjectName, String> {
     let below = at.strip(path);
-    let relative = if at.is_folder() { below } else { Some(path.trim_start_matches('/')) };
+    let relative = if at.prefix().is_empty() { below } else { Some(path.trim_start_matches('/')) };
     let relative = relative.ok_or_else(|| format!("`{path}` is not under the root path of the objects"))?;
     let relative = safe(relative)?;
     Ok(below.and_then(ObjectName::parse_log).unwrap_or(ObjectName::AsWritten(relative)))

@@ -327,7 +327,7 @@ fn move_paths(key: &Key, value: &[u8], from: &ObjectRoot, to: &ObjectRoot) -> Re
         let path = std::str::from_utf8(path).ok()?;
         // File names without a folder are already relative.
         let below = path.contains('/').then(|| from.strip(path)).flatten()?;
-        Some(to.written(below).into_bytes())
+        Some(to.written(below)).filter(|moved| moved != path).map(String::into_bytes)
     };
     let mut new: Option<Vec<u8>> = None;
     for path in paths {

@@ -6,18 +6,22 @@
 
 use super::ChangeReason;
 use crate::Error;
+use crate::ids::HybridTs;
 use crate::metadata::catalog::is_finished_broadcast;
 use crate::metadata::key::{Key, LogKind};
 use crate::metadata::queue::QueueKind;
 use crate::metadata::segment::Segment;
 use crate::metadata::value::{SegmentLevel, SegmentState};
-use crate::metadata::wire::edit_bytes;
+use crate::metadata::wire::{edit_bytes, fields, has_field, read_number, set_number};
 
-/// Field paths of message IDs.
-const ID_OF_POSITION: [u32; 1] = [2];
-const IDS_OF_SEGMENT: [&[u32]; 2] = [&[9, 2], &[10, 2]];
-const IDS_OF_COLLECTION: [u32; 2] = [11, 2];
-const ID_OF_WATCH: [u32; 3] = [1, 3, 2];
+/// Field paths of positions.
+const POSITIONS_OF_SEGMENT: [&[u32]; 2] = [&[9], &[10]];
+const STARTS_OF_COLLECTION: [u32; 1] = [11];
+const POSITION_OF_WATCH: [u32; 2] = [1, 3];
+/// Field numbers in a position. A collection's start has its ID in the same field.
+const ID_OF_POSITION: u32 = 2;
+const TIME_OF_POSITION: u32 = 4;
+const QUEUE_OF_POSITION: u32 = 5;
 
 /// Woodpecker's key with the last log ID, in decimal.
 const LOG_COUNTER: &str = "logidgen";
@@ -40,23 +44,48 @@ pub(super) fn why_dropped(key: &Key, value: &[u8]) -> Option<ChangeReason> {
 
 /// Sets the positions in a value to the start of an empty queue. `None` if the value has no positions.
 pub(super) fn reset(key: &Key, value: &[u8], kind: QueueKind) -> Result<Option<Vec<u8>>, Error> {
-    let mut to_start = |id: &[u8]| (!id.is_empty() && id != kind.start()).then(|| kind.start().to_vec());
+    let mut of_position = |position: &[u8]| reset_position(position, kind);
+    let mut of_start = |start: &[u8]| reset_id(start, kind, true);
     match key {
-        Key::ChannelCheckpoint(_) => edit_bytes(value, &ID_OF_POSITION, &mut to_start),
-        Key::ChannelWatch(..) => edit_bytes(value, &ID_OF_WATCH, &mut to_start),
-        Key::Collection(..) => edit_bytes(value, &IDS_OF_COLLECTION, &mut to_start),
+        Key::ChannelCheckpoint(_) => fields(value).try_for_each(|field| field.map(drop)).map(|()| of_position(value)),
+        Key::ChannelWatch(..) => edit_bytes(value, &POSITION_OF_WATCH, &mut of_position),
+        Key::Collection(..) => edit_bytes(value, &STARTS_OF_COLLECTION, &mut of_start),
         Key::History(of, _) if matches!(**of, Key::Collection(..)) => {
-            edit_bytes(value, &IDS_OF_COLLECTION, &mut to_start)
+            edit_bytes(value, &STARTS_OF_COLLECTION, &mut of_start)
         }
         Key::Segment(_) => {
             let mut new: Option<Vec<u8>> = None;
-            for path in IDS_OF_SEGMENT {
-                new = edit_bytes(new.as_deref().unwrap_or(value), path, &mut to_start)?.or(new);
+            for path in POSITIONS_OF_SEGMENT {
+                new = edit_bytes(new.as_deref().unwrap_or(value), path, &mut of_position)?.or(new);
             }
             Ok(new)
         }
         _ => Ok(None),
     }
+}
+
+/// Also corrects the type of the queue, which newer releases store in a position.
+fn reset_position(position: &[u8], kind: QueueKind) -> Option<Vec<u8>> {
+    let time = HybridTs(read_number(position, TIME_OF_POSITION));
+    let new = reset_id(position, kind, time.0 != 0 && !time.is_end());
+
+    let named = read_number(position, QUEUE_OF_POSITION);
+    if named == 0 || named == kind.number() {
+        return new;
+    }
+    set_number(new.as_deref().unwrap_or(position), QUEUE_OF_POSITION, kind.number()).ok()
+}
+
+/// The first ID of a log of Woodpecker is empty. So a position that `is_in_use` has one, although the field is absent.
+fn reset_id(position: &[u8], kind: QueueKind, is_in_use: bool) -> Option<Vec<u8>> {
+    let mut to_start = |id: &[u8]| (id != kind.start()).then(|| kind.start().to_vec());
+    if has_field(position, ID_OF_POSITION) {
+        return edit_bytes(position, &[ID_OF_POSITION], &mut to_start).ok()?;
+    }
+
+    let mut new = position.to_vec();
+    prost::encoding::bytes::encode(ID_OF_POSITION, &kind.start().to_vec(), &mut new);
+    (is_in_use && kind == QueueKind::Woodpecker).then_some(new)
 }
 
 /// Raises Woodpecker's counter of logs to `least`. `None` for other keys, and if it is high enough.

@@ -1,0 +1,107 @@
+//! Turns the messages of the row log into the requests that took effect, and selects those that the keys lack.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use eyrie_message_queue::{Message, compare_ids};
+use eyrie_milvus::QueueKind;
+use eyrie_milvus::ids::CollectionId;
+use eyrie_milvus::wal::{Body, LogMessage, Request, Transactions};
+
+use super::ArchivedRows;
+use crate::repository::rows::millis_of;
+use crate::wording::plural;
+
+/// Reads the messages of one [`ArchivedRows`] once, in their order.
+#[derive(Default)]
+pub(crate) struct Requests {
+    channels: BTreeMap<String, ChannelState>,
+    /// What it has passed over so far.
+    pub(crate) left_out: LeftOut,
+}
+
+#[derive(Default)]
+struct ChannelState {
+    last_id: Option<Bytes>,
+    transactions: Transactions<Message>,
+}
+
+/// Messages that are not replayed, although the user may expect it.
+#[derive(Default)]
+pub(crate) struct LeftOut {
+    /// Rows for a collection, partition or field that was created after the revision.
+    pub(crate) later_rows: BTreeMap<CollectionId, u64>,
+    unreadable: u64,
+    /// Commits whose transaction began in a file that is not there.
+    broken: u64,
+}
+
+impl Requests {
+    /// Takes the next message of a physical channel, and returns the request that it completes, unless that is left out.
+    pub(crate) fn push(&mut self, rows: &ArchivedRows, channel: &str, message: Message) -> Option<Request<Message>> {
+        let state = self.channels.entry(channel.to_owned()).or_default();
+        if rows.is_streaming && state.is_repeated(rows.kind, &message) {
+            return None;
+        }
+        let request = state.transactions.push(&decode(&message), message.clone())?;
+
+        let at_ms = millis_of(request.time);
+        if !request.is_whole {
+            let is_wanted = rows.replay.may_lack(channel, request.time);
+            self.left_out.broken += u64::from(is_wanted && decode(&message).body == Body::Commit);
+            return None;
+        }
+        self.left_out.unreadable += u64::from(decode(&message).body == Body::Unreadable);
+
+        // The delete of an upsert must not be replayed without its insert.
+        let is_later = (rows.revision_ms..=rows.cut_ms).contains(&at_ms);
+        if is_later && decode_all(&request).any(|one| rows.replay.is_beyond_keys(&one)) {
+            decode_all(&request).for_each(|one| self.left_out.count_later(&one));
+            return None;
+        }
+        Some(request)
+    }
+}
+
+impl ChannelState {
+    /// The release 0.2.0 has repeated the last message of each channel in every part.
+    fn is_repeated(&mut self, kind: QueueKind, message: &Message) -> bool {
+        let is_new = |last: &Bytes| compare_ids(kind, &message.id, last) == Some(Ordering::Greater);
+        if !self.last_id.as_ref().is_none_or(is_new) {
+            return true;
+        }
+        self.last_id = Some(Bytes::copy_from_slice(&message.id));
+        false
+    }
+}
+
+impl LeftOut {
+    /// The warnings about messages that could not be used.
+    pub(crate) fn describe_unusable(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if self.unreadable > 0 {
+            warnings.push(format!("left out: {} of the queue that cannot be read", plural(self.unreadable, "message")));
+        }
+        if self.broken > 0 {
+            let requests = plural(self.broken, "request");
+            warnings.push(format!("left out: {requests} whose first messages are not in the row log"));
+        }
+        warnings
+    }
+
+    fn count_later(&mut self, message: &LogMessage<'_>) {
+        if let Body::Insert(rows) = message.body {
+            *self.later_rows.entry(rows.path.collection).or_default() += rows.count;
+        }
+    }
+}
+
+/// The messages of a request, each with the time at which it takes effect.
+pub(crate) fn decode_all(request: &Request<Message>) -> impl Iterator<Item = LogMessage<'_>> {
+    request.messages.iter().map(|message| LogMessage { time: request.time, ..decode(message) })
+}
+
+fn decode(message: &Message) -> LogMessage<'_> {
+    LogMessage::decode(&message.properties, &message.payload)
+}

@@ -1,0 +1,117 @@
+//! What a writer does with a log, in a bucket or on a volume.
+
+use std::path::PathBuf;
+
+use eyrie_milvus::wal::WoodpeckerFormat;
+use eyrie_object_storage::bucket::Bucket;
+
+use super::format::{BlockIndex, FileEnd, Footer, Placement, encode_header};
+use super::local_log::LocalLog;
+use super::log::{FOOTER_NAME, Log, Slot, block_name, count_blocks};
+use crate::Result;
+use crate::files::run_blocking;
+
+/// Where the logs are.
+pub(crate) enum Store {
+    Bucket(Bucket),
+    Folder(PathBuf),
+}
+
+/// One log.
+#[derive(Clone)]
+pub(super) enum StoredLog {
+    Objects(Log),
+    Files(LocalLog),
+}
+
+impl Store {
+    pub(super) fn open(&self, id: u64) -> Result<StoredLog> {
+        Ok(match self {
+            Self::Bucket(bucket) => StoredLog::Objects(Log::new(bucket, id)?),
+            Self::Folder(folder) => StoredLog::Files(LocalLog::new(folder, id)),
+        })
+    }
+}
+
+impl StoredLog {
+    /// The lowest segment from `first` on that exists.
+    pub(super) async fn first_segment_from(&self, first: i64) -> Result<Option<i64>> {
+        match self.clone() {
+            Self::Objects(log) => log.first_segment_from(first).await,
+            Self::Files(log) => run_blocking(move || log.first_segment_from(first)).await,
+        }
+    }
+
+    /// The footer of a segment, if it is completed.
+    pub(super) async fn read_footer(&self, segment: i64) -> Result<Option<Footer>> {
+        let log = match self.clone() {
+            Self::Objects(log) => return log.read_footer(segment).await,
+            Self::Files(log) => log,
+        };
+        run_blocking(move || {
+            let Some(file) = log.open(segment)?.filter(|file| file.end != FileEnd::Open) else { return Ok(None) };
+            Ok(Some(Footer { is_compacted: false, blocks: file.list_blocks()? }))
+        })
+        .await
+    }
+
+    /// The blocks that an earlier writer left in a segment. `None` if it has anything else, and so cannot be continued.
+    pub(super) async fn read_open_blocks(&self, segment: i64) -> Result<Option<Vec<BlockIndex>>> {
+        match self.clone() {
+            Self::Objects(log) => read_open_objects(&log, segment).await,
+            Self::Files(log) => run_blocking(move || read_open_file(&log, segment)).await,
+        }
+    }
+
+    /// Adds a block after the `earlier` ones.
+    pub(super) async fn append(&self, segment: i64, earlier: &[BlockIndex], block: Vec<u8>) -> Result<()> {
+        let (number, offset) = (next_number(earlier), len_of(earlier));
+        match self.clone() {
+            Self::Objects(log) => log.write(segment, &block_name(number), block).await,
+            Self::Files(log) => run_blocking(move || log.write_at(segment, offset, &block)).await,
+        }
+    }
+
+    /// Writes the footer of a segment with these blocks.
+    pub(super) async fn complete(&self, segment: i64, blocks: Vec<BlockIndex>, format: WoodpeckerFormat) -> Result<()> {
+        let offset = len_of(&blocks);
+        let footer = Footer { is_compacted: false, blocks };
+        match self.clone() {
+            Self::Objects(log) => log.write(segment, FOOTER_NAME, footer.encode(format, Placement::Objects)?).await,
+            Self::Files(log) => {
+                let mut end = if offset == 0 { encode_header(format, 0)? } else { Vec::new() };
+                end.extend(footer.encode(format, Placement::File)?);
+                run_blocking(move || log.write_at(segment, offset, &end)).await
+            }
+        }
+    }
+}
+
+/// The number of the block after these.
+pub(super) fn next_number(blocks: &[BlockIndex]) -> u32 {
+    blocks.last().map_or(0, |block| block.number + 1)
+}
+
+fn len_of(blocks: &[BlockIndex]) -> u64 {
+    blocks.iter().map(|block| u64::from(block.size)).sum()
+}
+
+async fn read_open_objects(log: &Log, segment: i64) -> Result<Option<Vec<BlockIndex>>> {
+    let names = log.list(segment).await?;
+    let mut blocks = Vec::new();
+    for number in 0..count_blocks(&names) {
+        if let Slot::Block(block) = log.read_block(segment, &block_name(number)).await? {
+            blocks.push(block.index);
+        }
+    }
+    Ok((blocks.len() == names.len()).then_some(blocks))
+}
+
+fn read_open_file(log: &LocalLog, segment: i64) -> Result<Option<Vec<BlockIndex>>> {
+    match log.open(segment)? {
+        _ if log.is_fenced(segment)? => Ok(None),
+        None => Ok(Some(Vec::new())),
+        Some(file) if file.end == FileEnd::Open => file.list_blocks().map(Some),
+        Some(_) => Ok(None),
+    }
+}

@@ -1,0 +1,159 @@
+//! The properties that the streaming service (Milvus 2.6) gives its messages.
+//!
+//! Names are those of `streaming/util/message/properties.go`, and field numbers those of `messages.proto`, in Milvus
+//! 2.6.3. Numbers are in base 36, and protobuf messages in base 64.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use super::message::{PARTITION, count_deletes};
+use super::{Body, LogMessage, NewSegment, Rows, Transaction};
+use crate::ids::{CollectionId, HybridTs, PartitionId, SegmentId, SegmentPath};
+use crate::metadata::queue::QueueKind;
+use crate::metadata::wire::{read_bytes, read_number};
+
+/// The properties of a message.
+pub type Properties = BTreeMap<String, String>;
+
+const VERSION: &str = "_v";
+const TYPE: &str = "_t";
+const TIME: &str = "_tt";
+const HEADER: &str = "_h";
+const TRANSACTION: &str = "_tx";
+const BROADCAST: &str = "_bh";
+const CIPHER: &str = "_ch";
+/// The ID from which a consumer finds all later messages, or the mark that it is the message's own.
+const CONFIRMED_ID: &str = "_lc";
+const CONFIRMS_ITSELF: &str = "_lcs";
+
+const TICK: u64 = 1;
+const INSERT: u64 = 2;
+const DELETE: u64 = 3;
+const NEW_SEGMENT: u64 = 10;
+/// Types up to this one that are not named here are flushes, imports, and changes of collections and partitions.
+const LAST_CHANGE: u64 = 12;
+const BEGIN: u64 = 900;
+const COMMIT: u64 = 901;
+const ROLLBACK: u64 = 902;
+
+const COLLECTION_OF_HEADER: u32 = 1;
+const ROWS_OF_DELETE: u32 = 2;
+const PARTITIONS_OF_INSERT: u32 = 2;
+const ID_OF_PARTITION: u32 = 1;
+const ROWS_OF_PARTITION: u32 = 2;
+const SEGMENT_OF_PARTITION: u32 = 4;
+const ID_OF_SEGMENT: u32 = 1;
+const PARTITION_OF_NEW_SEGMENT: u32 = 2;
+const ID_OF_NEW_SEGMENT: u32 = 3;
+const STORAGE_OF_NEW_SEGMENT: u32 = 4;
+const ID_OF_TRANSACTION: u32 = 1;
+const KEEPALIVE_OF_TRANSACTION: u32 = 2;
+
+/// Whether the streaming service has written a message.
+pub(super) fn is_own(properties: &Properties) -> bool {
+    properties.contains_key(VERSION)
+}
+
+/// Reads a message of the streaming service. `None` if its properties cannot be read.
+pub(super) fn decode<'m>(properties: &Properties, payload: &'m [u8]) -> Option<LogMessage<'m>> {
+    let time = HybridTs(read_base_36(properties, TIME)?);
+    let payload = if properties.contains_key(CIPHER) { &[] } else { payload };
+    let header = || STANDARD.decode(properties.get(HEADER)?).ok();
+
+    let body = match read_base_36(properties, TYPE)? {
+        TICK => Body::Tick,
+        INSERT => Body::Insert(read_insert(&header()?)?),
+        DELETE => Body::Delete(read_delete(&header()?, payload)),
+        NEW_SEGMENT => Body::NewSegment(read_new_segment(&header()?)),
+        BEGIN => Body::Begin,
+        COMMIT => Body::Commit,
+        ROLLBACK => Body::Rollback,
+        ..=LAST_CHANGE => Body::Other,
+        _ if properties.contains_key(BROADCAST) => Body::Other,
+        _ => Body::Unknown,
+    };
+
+    let transaction = match properties.get(TRANSACTION) {
+        Some(text) => Some(read_transaction(&STANDARD.decode(text).ok()?)),
+        None => None,
+    };
+    Some(LogMessage { time, body, payload, transaction, is_streaming: true })
+}
+
+/// The properties of a tick.
+pub fn describe_tick(time: HybridTs) -> Properties {
+    let pairs = [(VERSION, "1".into()), (TYPE, base_36(TICK)), (TIME, base_36(time.0)), (HEADER, String::new())];
+    pairs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+/// Makes a message of the streaming service tell its consumers to continue at `id` after a crash. Milvus stores that ID
+/// in its checkpoints, so it must be one of the queue that has the message. Older messages have no such ID.
+pub fn confirm_from(properties: &mut Properties, kind: QueueKind, id: &[u8]) {
+    if !is_own(properties) {
+        return;
+    }
+
+    let text = match kind {
+        QueueKind::RocksMq | QueueKind::Kafka => base_36(id.try_into().map_or(0, u64::from_le_bytes)),
+        QueueKind::Pulsar | QueueKind::Woodpecker => STANDARD.encode(id),
+    };
+    properties.remove(CONFIRMS_ITSELF);
+    properties.insert(CONFIRMED_ID.to_owned(), text);
+}
+
+/// Converts the streaming service's text of an ID.
+pub(super) fn parse_id(kind: QueueKind, text: &str) -> Option<Vec<u8>> {
+    match kind {
+        QueueKind::RocksMq | QueueKind::Kafka => Some(i64::from_str_radix(text, 36).ok()?.to_le_bytes().to_vec()),
+        QueueKind::Pulsar | QueueKind::Woodpecker => STANDARD.decode(text).ok(),
+    }
+}
+
+/// Only the header has the segment: it is chosen after the proxy has encoded the payload.
+fn read_insert(header: &[u8]) -> Option<Rows> {
+    let partition = read_bytes(header, PARTITIONS_OF_INSERT).next()?;
+    let segment = read_bytes(partition, SEGMENT_OF_PARTITION).next()?;
+    let path = SegmentPath {
+        collection: read_collection(header),
+        partition: PartitionId(read_number(partition, ID_OF_PARTITION).cast_signed()),
+        segment: SegmentId(read_number(segment, ID_OF_SEGMENT).cast_signed()),
+    };
+    Some(Rows { path, count: read_number(partition, ROWS_OF_PARTITION) })
+}
+
+fn read_delete(header: &[u8], payload: &[u8]) -> Rows {
+    let partition = PartitionId(read_number(payload, PARTITION).cast_signed());
+    let path = SegmentPath { collection: read_collection(header), partition, segment: SegmentId(0) };
+    let count = if payload.is_empty() { read_number(header, ROWS_OF_DELETE) } else { count_deletes(payload) };
+    Rows { path, count }
+}
+
+fn read_new_segment(header: &[u8]) -> NewSegment {
+    let path = SegmentPath {
+        collection: read_collection(header),
+        partition: PartitionId(read_number(header, PARTITION_OF_NEW_SEGMENT).cast_signed()),
+        segment: SegmentId(read_number(header, ID_OF_NEW_SEGMENT).cast_signed()),
+    };
+    NewSegment { path, storage_version: read_number(header, STORAGE_OF_NEW_SEGMENT).cast_signed() }
+}
+
+fn read_collection(header: &[u8]) -> CollectionId {
+    CollectionId(read_number(header, COLLECTION_OF_HEADER).cast_signed())
+}
+
+fn read_transaction(context: &[u8]) -> Transaction {
+    let keepalive_ms = read_number(context, KEEPALIVE_OF_TRANSACTION);
+    let keepalive_ms = (keepalive_ms.cast_signed() > 0).then_some(keepalive_ms);
+    Transaction { id: read_number(context, ID_OF_TRANSACTION), keepalive_ms }
+}
+
+fn read_base_36(properties: &Properties, name: &str) -> Option<u64> {
+    u64::from_str_radix(properties.get(name)?, 36).ok()
+}
+
+fn base_36(number: u64) -> String {
+    let digit = char::from_digit((number % 36) as u32, 36).unwrap_or('0');
+    if number < 36 { digit.into() } else { format!("{}{digit}", base_36(number / 36)) }
+}
