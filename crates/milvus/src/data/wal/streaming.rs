@@ -1,7 +1,7 @@
 //! The properties that the streaming service (Milvus 2.6) gives its messages.
 //!
 //! Names are those of `streaming/util/message/properties.go`, and field numbers those of `messages.proto`, in Milvus
-//! 2.6.3. Numbers are in base 36, and protobuf messages in base 64.
+//! 2.6.3. Times and IDs are in base 36, and protobuf messages in base 64.
 
 use std::collections::BTreeMap;
 
@@ -58,11 +58,11 @@ pub(super) fn is_own(properties: &Properties) -> bool {
 
 /// Reads a message of the streaming service. `None` if its properties cannot be read.
 pub(super) fn decode<'m>(properties: &Properties, payload: &'m [u8]) -> Option<LogMessage<'m>> {
-    let time = HybridTs(read_base_36(properties, TIME)?);
+    let time = HybridTs(u64::from_str_radix(properties.get(TIME)?, 36).ok()?);
     let payload = if properties.contains_key(CIPHER) { &[] } else { payload };
     let header = || STANDARD.decode(properties.get(HEADER)?).ok();
 
-    let body = match read_base_36(properties, TYPE)? {
+    let body = match properties.get(TYPE)?.parse().ok()? {
         TICK => Body::Tick,
         INSERT => Body::Insert(read_insert(&header()?)?),
         DELETE => Body::Delete(read_delete(&header()?, payload)),
@@ -84,7 +84,7 @@ pub(super) fn decode<'m>(properties: &Properties, payload: &'m [u8]) -> Option<L
 
 /// The properties of a tick.
 pub fn describe_tick(time: HybridTs) -> Properties {
-    let pairs = [(VERSION, "1".into()), (TYPE, base_36(TICK)), (TIME, base_36(time.0)), (HEADER, String::new())];
+    let pairs = [(VERSION, "1".into()), (TYPE, TICK.to_string()), (TIME, base_36(time.0)), (HEADER, String::new())];
     pairs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
@@ -147,10 +147,6 @@ fn read_transaction(context: &[u8]) -> Transaction {
     let keepalive_ms = read_number(context, KEEPALIVE_OF_TRANSACTION);
     let keepalive_ms = (keepalive_ms.cast_signed() > 0).then_some(keepalive_ms);
     Transaction { id: read_number(context, ID_OF_TRANSACTION), keepalive_ms }
-}
-
-fn read_base_36(properties: &Properties, name: &str) -> Option<u64> {
-    u64::from_str_radix(properties.get(name)?, 36).ok()
 }
 
 fn base_36(number: u64) -> String {
