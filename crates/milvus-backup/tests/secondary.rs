@@ -125,12 +125,10 @@ async fn a_new_secondary_gets_everything_with_the_same_ids() {
     assert_eq!(state.users.iter().map(|user| user.user.as_str()).collect::<Vec<_>>(), ["root", "keeper"]);
 
     let option = |import: usize, key: &str| birds.imports[import].0.get(key).map(String::as_str);
-    assert_eq!(birds.imports.len(), 3);
+    assert_eq!(birds.imports.len(), 2);
     let of_north = birds.imports.iter().position(|(options, _)| options["storage_version"] == "2").unwrap();
     assert_eq!(option(of_north, "end_ts"), Some((FLUSH + 1).to_string().as_str()));
     assert_eq!((option(0, "auto_commit"), option(0, "backup")), (Some("false"), Some("true")));
-    assert_eq!((option(2, "l0_import"), option(2, "backup")), (Some("true"), None), "deletes come after the rows");
-    assert_eq!(birds.imports[2].1, [["backup/one/binlogs/delta_log/500/-1/513/"]]);
 
     assert_eq!(state.checkpoints["dst-dml_0"], FLUSH, "replication goes on behind the flush");
     assert_eq!((state.checkpoints["dst-dml_1"], state.passed_over), (FLUSH + 1, 0));
@@ -292,12 +290,9 @@ async fn logs_of_another_bucket_are_copied_for_milvus_and_taken_away() {
     assert_eq!(storage.list("").try_collect::<Vec<_>>().await.unwrap().len(), 0, "nothing is left");
 }
 
-/// Milvus 3.0 rejects imports of L0 deletes.
 #[tokio::test]
-async fn deletes_come_beside_the_rows_where_milvus_takes_them_no_other_way() {
-    let mut world = world().await;
-    world.standby.state().version = "v3.0.1".into();
-    world.clients.milvus = Milvus::connect(&world.settings.milvus).await.unwrap();
+async fn l0_deletes_are_imported_with_the_rows_of_their_channel() {
+    let world = world().await;
     world.write(&backup()).await;
     assert_eq!(world.restore().await.unwrap().collections[0].1, 17);
     let state = world.standby.state();

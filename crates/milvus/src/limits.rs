@@ -57,3 +57,6 @@ pub(crate) const LOG_ENDS_KEPT: usize = 100_000;
 
 /// Segments in one page of their table. Each takes about a kilobyte, and up to 32 pages are in memory.
 pub(crate) const SEGMENTS_PER_PAGE: usize = 128;
+
+/// Deletes in one delta log that a restore writes: about 25 MB of text.
+pub(crate) const DELETES_PER_LOG: usize = 500_000;

@@ -127,7 +127,7 @@ fn planned(output: Output, items: &[Item]) {
             for item in items {
                 let action = match item.action {
                     Action::Create => "create",
-                    Action::DropAndCreate => "DROP the existing collection and create",
+                    Action::DropAndCreate => "restore and verify, then DROP the existing",
                     Action::Fill => "add rows to",
                     Action::GoOn => "continue with",
                     Action::Keep => "keep unchanged (restored by an earlier run)",

@@ -28,6 +28,8 @@ use crate::{Error, ErrorKind, Result};
 const RATE_LIMIT: (i32, i32) = (49, 8);
 /// Error codes of a missing index, old and new.
 const NO_INDEX: (i32, i32) = (25, 700);
+/// `root:` in base64.
+const ROOT_WITHOUT_PASSWORD: &str = "cm9vdDo=";
 
 /// A Milvus version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -124,9 +126,11 @@ impl Milvus {
         self.version
     }
 
-    /// Whether calls are authenticated.
-    pub(crate) fn has_login(&self) -> bool {
-        self.login.is_some()
+    /// A client for single grants. Milvus records their grantor, and needs a user's name for that even if it does not
+    /// authenticate: without a login, this client names `root`.
+    pub(crate) fn as_grantor(&self) -> Milvus {
+        let login = self.login.clone().unwrap_or(AsciiMetadataValue::from_static(ROOT_WITHOUT_PASSWORD));
+        Milvus { login: Some(login), ..self.clone() }
     }
 
     /// Host and port.

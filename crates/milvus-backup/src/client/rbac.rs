@@ -15,6 +15,8 @@ use crate::{Error, ErrorKind, Result};
 
 /// First version that exports everything at once.
 const AT_ONCE: Version = Version(2, 4, 11);
+/// The privilege that stands for all. Milvus 2.6.3 exports it, but refuses it in `RestoreRBAC`.
+const ANY_PRIVILEGE: &str = "*";
 
 /// Reads all users, roles and grants; warns about what Milvus does not return.
 ///
@@ -75,7 +77,7 @@ async fn one_by_one(milvus: &Milvus) -> Result<RbacMeta> {
     Ok(rbac)
 }
 
-/// Adds what is missing, and warns about what can't be added.
+/// Adds what is missing, and warns about users that can't be added. A refused grant does not stop the others.
 ///
 ///
 /// # Errors
@@ -109,30 +111,18 @@ pub(crate) async fn restore(milvus: &Milvus, wanted: &RbacMeta, reporter: &Repor
         missing.roles.len(),
         missing.grants.len()
     ));
+
+    let grants = std::mem::take(&mut missing.grants);
     if milvus.version() >= AT_ONCE {
-        let rbac_meta = Some(schema::rbac_back(&missing));
-        milvus.restore_rbac(pb::RestoreRbacRequest { rbac_meta }).await?;
+        restore_in_bulk(milvus, &missing).await?;
     } else {
-        // Milvus records the grantor; without authentication it rejects grants with an unclear error.
-        if !milvus.has_login() && !missing.grants.is_empty() {
-            let what = format!(
-                "Milvus {} accepts grants only from an authenticated user; nothing was changed",
-                milvus.version()
-            );
-            let next = "set milvus.user and milvus.password, even if this Milvus does not require them";
-            return Err(Error::new(ErrorKind::Request, what).advise(next));
-        }
         for role in &missing.roles {
             let entity = Some(pb::RoleEntity { name: role.name.clone() });
             let made = milvus.create_role(pb::CreateRoleRequest { entity }).await;
             made.map_err(|failure| failure.context(format!("role {}", role.name)))?;
         }
-        for grant in &missing.grants {
-            let request = pb::OperatePrivilegeRequest { entity: Some(schema::grant_back(grant)), r#type: 0 };
-            let granted = milvus.operate_privilege(request).await;
-            granted.map_err(|failure| failure.context(format!("grant on {}", grant.object_name)))?;
-        }
     }
+
     // Existing users keep their settings and get missing roles.
     for user in &mut old {
         let has = there.users.iter().find(|other| other.user == user.user);
@@ -144,7 +134,54 @@ pub(crate) async fn restore(milvus: &Milvus, wanted: &RbacMeta, reporter: &Repor
             given.map_err(|failure| failure.context(format!("role {} of {}", role.name, user.user)))?;
         }
     }
+    restore_grants(milvus, grants).await
+}
+
+/// Makes all grants that Milvus accepts, and reports the others in one error.
+async fn restore_grants(milvus: &Milvus, grants: Vec<Grant>) -> Result<()> {
+    let is_for_bulk = |grant: &Grant| milvus.version() >= AT_ONCE && privilege_of(grant) != ANY_PRIVILEGE;
+    let only = |grants: Vec<Grant>| RbacMeta { grants, ..RbacMeta::default() };
+    let (for_bulk, mut single): (Vec<Grant>, Vec<Grant>) = grants.into_iter().partition(is_for_bulk);
+
+    // Milvus takes back all grants of a request if it refuses one.
+    let for_bulk = only(for_bulk);
+    match restore_in_bulk(milvus, &for_bulk).await {
+        Err(failure) if failure.kind == ErrorKind::Refused => single.extend(for_bulk.grants),
+        result => result?,
+    }
+
+    let mut refusals = Vec::new();
+    for grant in single {
+        let role = grant.role.as_ref().map_or("", |role| &role.name);
+        let name = format!("{} on {} for the role {role}", privilege_of(&grant), grant.object_name);
+        let result = if is_for_bulk(&grant) {
+            restore_in_bulk(milvus, &only(vec![grant])).await
+        } else {
+            let request = pb::OperatePrivilegeRequest { entity: Some(schema::grant_back(&grant)), r#type: 0 };
+            milvus.as_grantor().operate_privilege(request).await.map(drop)
+        };
+        match result {
+            Err(failure) if failure.kind == ErrorKind::Refused => refusals.push(format!("{name}: {}", failure.what)),
+            result => result?,
+        }
+    }
+
+    if refusals.is_empty() {
+        return Ok(());
+    }
+    let what = format!("these grants are missing: {}", refusals.join("; "));
+    Err(Error::new(ErrorKind::Refused, what).advise("make the grants that you need manually"))
+}
+
+async fn restore_in_bulk(milvus: &Milvus, rbac: &RbacMeta) -> Result<()> {
+    if *rbac != RbacMeta::default() {
+        milvus.restore_rbac(pb::RestoreRbacRequest { rbac_meta: Some(schema::rbac_back(rbac)) }).await?;
+    }
     Ok(())
+}
+
+fn privilege_of(grant: &Grant) -> &str {
+    grant.grantor.as_ref().and_then(|grantor| grantor.privilege.as_ref()).map_or("", |privilege| &privilege.name)
 }
 
 /// The part of `wanted` that is not in `there`.
@@ -159,7 +196,6 @@ pub(crate) fn missing(wanted: &RbacMeta, there: &RbacMeta) -> RbacMeta {
 
 /// Whether two grants are equal, ignoring the grantor.
 fn is_same(one: &Grant, other: &Grant) -> bool {
-    let privilege = |grant: &Grant| grant.grantor.as_ref().and_then(|grantor| grantor.privilege.clone());
-    (&one.role, &one.object, &one.object_name, &one.db_name, privilege(one))
-        == (&other.role, &other.object, &other.object_name, &other.db_name, privilege(other))
+    (&one.role, &one.object, &one.object_name, &one.db_name, privilege_of(one))
+        == (&other.role, &other.object, &other.object_name, &other.db_name, privilege_of(other))
 }

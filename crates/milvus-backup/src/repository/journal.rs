@@ -3,7 +3,7 @@
 //! ```text
 //! <name>/eyrie/restores/<target>/collection.json   the collection being filled; finally its number of rows
 //!                               /working.json      lock of the active restore
-//!                               /aliases.json      aliases of the collection that was dropped for it
+//!                               /aliases.json      aliases of a collection that release 0.2 dropped for it
 //!                               /<segment>.json    written before the import; then with its task; then with its rows
 //! ```
 //!
@@ -59,6 +59,12 @@ pub(crate) struct Head {
     /// An error that resuming can't fix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) wrong: Option<String>,
+    /// Whether its number of rows could be checked only within a range.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_bounded: bool,
+    /// The ID of the collection that this one replaces, from just before the renaming until it is dropped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) replaced_id: Option<i64>,
 }
 
 /// Journal entry of an import of one or more segments.
@@ -181,17 +187,12 @@ impl Journal {
         lock(&self.aliases).clone()
     }
 
-    /// Replaces the recorded aliases.
-    pub(crate) async fn record_aliases(&self, aliases: BTreeSet<String>) -> Result<()> {
-        if aliases == self.aliases() {
-            return Ok(());
-        }
-        if !aliases.is_empty() {
-            self.write(ALIASES, &aliases).await?;
-        } else if !self.silent.load(Ordering::Relaxed) {
+    /// Deletes the recorded aliases.
+    pub(crate) async fn forget_aliases(&self) -> Result<()> {
+        if !self.aliases().is_empty() && !self.silent.load(Ordering::Relaxed) {
             self.bucket.delete(ALIASES).await?;
         }
-        *lock(&self.aliases) = aliases;
+        lock(&self.aliases).clear();
         Ok(())
     }
 
@@ -337,7 +338,14 @@ impl Head {
             wanted,
             rows: None,
             wrong: None,
+            is_bounded: false,
+            replaced_id: None,
         }
+    }
+
+    /// Whether this entry is about a collection of this name, and has no error.
+    pub(crate) fn is_resumable_in(&self, collection: &CollectionName) -> bool {
+        self.wrong.is_none() && self.target == collection.to_string()
     }
 }
 

@@ -41,9 +41,10 @@ async fn aliases_of_a_replaced_collection_lead_to_the_new_one() {
 #[tokio::test]
 async fn aliases_survive_a_failed_replacement() {
     let world = world_with_aliases("v2.6.12", Format::Binlog).await;
+    let before = world.fake_milvus.resolve("birds");
     world.fake_milvus.goes_blind(true);
     assert_eq!(world.restore("one", &replacing()).await.unwrap().failed.len(), 1);
-    assert_eq!(world.fake_milvus.resolve("new"), None, "an alias leads to wrong rows");
+    assert_eq!(world.fake_milvus.resolve("new"), before);
 
     world.fake_milvus.goes_blind(false);
     assert!(world.restore("one", &replacing()).await.unwrap().failed.is_empty());

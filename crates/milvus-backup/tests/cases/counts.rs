@@ -46,26 +46,18 @@ async fn deletes_of_one_partition_are_no_damage() {
 }
 
 #[tokio::test]
-async fn compaction_after_the_import_is_no_damage() {
-    let world = world_with_deletes("v2.6.12").await;
-    world.fake_milvus.compact_deletes_at_once();
-    assert_eq!(restore_loaded(&world).await, (vec![], vec![]));
-    assert_eq!(world.fake_milvus.rows()["birds_r"], 10);
+async fn reported_rows_do_not_include_deleted_ones() {
+    let world = world_with_deletes("v2.6.3").await;
+    assert_eq!(world.restore("one", &suffix("_r")).await.unwrap().done[0].1, 10);
 }
 
 #[tokio::test]
-async fn more_missing_rows_than_deletes_are_reported() {
-    let world = world_with_deletes("v2.6.12").await;
-    world.fake_milvus.hide_rows(1);
-    let (_, warnings) = restore_loaded(&world).await;
-    assert!(warnings.iter().any(|text| text.contains("9 rows") && text.contains("only 2 deletes")), "{warnings:?}");
-}
-
-#[tokio::test]
-async fn count_is_exact_where_deletes_are_merged_into_segments() {
-    let world = world_with_deletes("v3.0.1").await;
-    world.fake_milvus.hide_rows(1);
-    assert_eq!(restore_loaded(&world).await.0, [ErrorKind::Damaged]);
+async fn one_row_too_few_or_too_many_is_damage() {
+    for (version, hidden) in [("v2.6.3", 1), ("v2.6.3", -1), ("v3.0.1", 1)] {
+        let world = world_with_deletes(version).await;
+        world.fake_milvus.hide_rows(hidden);
+        assert_eq!(restore_loaded(&world).await.0, [ErrorKind::Damaged], "{version}, {hidden}");
+    }
 }
 
 #[tokio::test]

@@ -79,13 +79,11 @@ async fn collection_is_dropped_for_a_doubtful_column_group_only_if_milvus_import
         world.clients.milvus = Milvus::connect(&world.settings.milvus).await.unwrap();
 
         let id = world.fake_milvus.stored("birds").0;
-        if is_accepted {
-            let options = restore::Options { drop_exist_collection: true, ..restore::Options::default() };
-            assert!(world.restore("one", &options).await.unwrap().failed.is_empty());
-        } else {
+        if !is_accepted {
             world.fake_milvus.requires_vector_folders();
-            assert_replacement_is_refused(&world, "lacks binlogs of the field vector").await;
         }
+        let options = restore::Options { drop_exist_collection: true, ..restore::Options::default() };
+        assert_eq!(world.restore("one", &options).await.unwrap().failed.is_empty(), is_accepted);
         assert_eq!(world.fake_milvus.stored("birds").0 != id, is_accepted);
         assert_eq!(world.fake_milvus.rows(), [("birds".to_owned(), 4)].into());
     }

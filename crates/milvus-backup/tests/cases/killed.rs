@@ -25,7 +25,7 @@ pub(super) async fn until<T>(world: &World, number: usize, held: Held, run: impl
 }
 
 /// Asserts that a restore left nothing with the backup or in Milvus's storage.
-async fn assert_nothing_is_left(world: &World) {
+pub(super) async fn assert_nothing_is_left(world: &World) {
     let all: Vec<_> = world.clients.store.bucket().list("").try_collect().await.unwrap();
     let left: Vec<_> = all.iter().filter(|entry| entry.key.contains("restores")).collect();
     assert!(left.is_empty(), "{left:?}");

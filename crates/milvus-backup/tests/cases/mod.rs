@@ -2,12 +2,14 @@
 
 mod aliases;
 mod counts;
+mod grants;
 mod incomplete;
 mod indexes;
 mod invalid_input;
 mod killed;
 mod moved;
 mod newer;
+mod replacement;
 mod sealed;
 mod staged;
 mod storage;

@@ -130,7 +130,6 @@ async fn logs_that_do_not_belong_to_a_segment_are_left_out() {
     assert_eq!(world.fake_milvus.rows()["birds_r"], 10, "ten, and not what nobody counted");
 }
 
-/// L0 deletes: Milvus 3.0 does not import them separately, and 2.3 does not know them.
 #[tokio::test]
 async fn deletes_of_level_zero_hit_their_rows_in_every_version() {
     let segments = [
@@ -138,7 +137,7 @@ async fn deletes_of_level_zero_hit_their_rows_in_every_version() {
         Segment { logs: vec![rows(6..9)], deletes: Vec::new() },
         Segment::deletes(vec![(0, 20), (7, 20), (8, 5)]),
     ];
-    for (version, imports) in [("v3.0.1", 1), ("v2.6.12", 2), ("v2.3.5", 0)] {
+    for (version, imports) in [("v3.0.1", 1), ("v2.6.12", 1), ("v2.3.5", 0)] {
         let world = world_of_version("v2.6.12").await;
         world.fake_milvus.add_segments("birds", &segments).await;
         let created = world.created_as("one", Format::Binlog).await;

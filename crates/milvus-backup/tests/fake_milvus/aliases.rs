@@ -1,4 +1,4 @@
-//! Aliases of the fake Milvus.
+//! Aliases and names of the fake Milvus.
 //!
 //! Milvus 2.3.5 keeps the aliases of a dropped collection (observed). The refusal of newer releases to drop it is from
 //! `internal/rootcoord/drop_collection_task.go` at commit 00e116b (of the time of Milvus 2.5).
@@ -29,6 +29,16 @@ impl FakeMilvus {
             return refusal("alias exists and already aliased to another collection");
         }
         self.set_alias(&request.alias, &request.collection_name);
+        ok()
+    }
+
+    pub(super) fn rename_now(&self, name: &str, new_name: &str) -> pb::Status {
+        if self.resolve(new_name).is_some() {
+            return refusal("duplicated new collection name with other collection name or alias");
+        }
+        let collections = &mut self.state.lock().unwrap().collections;
+        let Some(collection) = collections.remove(name) else { return refusal("collection not found") };
+        collections.insert(new_name.to_owned(), collection);
         ok()
     }
 

@@ -7,6 +7,7 @@ mod binlogs;
 mod exports;
 mod imports;
 mod queries;
+mod rbac;
 mod rest;
 mod service;
 
@@ -95,6 +96,7 @@ struct State {
     /// Number of rows that queries do not find.
     hidden_rows: i64,
     requires_vector_folders: bool,
+    rbac: pb::RbacMeta,
 }
 
 #[derive(Clone, Default)]

@@ -41,7 +41,7 @@ impl FakeMilvus {
         self.state.lock().unwrap().collections.get_mut(name).unwrap().properties.push(pair(key, value));
     }
 
-    /// Makes a compaction follow each import of deletes at once, and remove one row of each restored export.
+    /// Makes a compaction remove one row of each restored export at once.
     pub(crate) fn compact_deletes_at_once(&self) {
         self.state.lock().unwrap().compacts_deletes = true;
     }

@@ -3,7 +3,7 @@
 use axum::Router;
 use axum::extract::State;
 use axum::routing::post;
-use eyrie_milvus::salvage::{self, PrimaryKey};
+use eyrie_milvus::salvage::PrimaryKey;
 use futures::TryStreamExt;
 use serde_json::{Value, json};
 
@@ -26,7 +26,6 @@ impl FakeMilvus {
             .route("/v2/vectordb/segments/describe", post(describe))
             .route("/v2/vectordb/jobs/import/create", post(create))
             .route("/v2/vectordb/jobs/import/describe", post(state))
-            .route("/v2/vectordb/aliases/drop", post(drop_alias))
             .with_state(self.clone());
         tokio::spawn(async move { axum::serve(listener, router).await });
         address
@@ -64,44 +63,31 @@ async fn describe(State(fake_milvus): State<FakeMilvus>, body: String) -> String
     json!({ "code": 0, "data": { "segmentInfos": infos } }).to_string()
 }
 
-async fn drop_alias(State(fake_milvus): State<FakeMilvus>, body: String) -> String {
-    let body: Value = serde_json::from_str(&body).unwrap();
-    fake_milvus.state.lock().unwrap().aliases.remove(body["aliasName"].as_str().unwrap());
-    json!({ "code": 0, "data": {} }).to_string()
-}
-
 async fn create(State(fake_milvus): State<FakeMilvus>, body: String) -> String {
     let body: Value = serde_json::from_str(&body).unwrap();
     let files: Vec<Vec<String>> = serde_json::from_value(body["files"].clone()).unwrap();
     let text = |key: &str| body[key].as_str().unwrap_or_default().to_owned();
     let asked = Asked { partition: text("partitionName"), files, options: body["options"].clone() };
     fake_milvus.state.lock().unwrap().asked.push(asked.clone());
+    assert_eq!(asked.options["backup"], "true", "the stand-in imports only binlogs with rows");
+
+    let mut segments = Vec::new();
+    for paths in &asked.files {
+        segments.extend(fake_milvus.list_segments(paths).await);
+    }
+    if segments.is_empty() {
+        return json!({ "code": 2100, "message": "no binlog to import: importing data failed" }).to_string();
+    }
+
     let mut came: Vec<(PrimaryKey, u64)> = Vec::new();
     let mut failed = None;
-    if asked.options["l0_import"] == "true" {
-        // Only deletes: count those that apply to existing rows.
-        if fake_milvus.state.lock().unwrap().version.starts_with("v3") {
-            failed = Some("l0 import is disabled".to_owned());
-        } else {
-            for folder in asked.files.iter().flatten() {
-                let deletes = fake_milvus.deletes(folder).await.unwrap();
-                let mut state = fake_milvus.state.lock().unwrap();
-                let compacts = state.compacts_deletes;
-                let collection = state.collections.get_mut(&text("collectionName")).unwrap();
-                collection.came.retain(|(key, at)| deletes.get(key).is_none_or(|deleted| deleted <= at));
-                if compacts {
-                    collection.rows = collection.came.len() as i64;
-                }
-            }
-        }
-    } else {
-        for one in &asked.files {
-            match fake_milvus.import_now(one, Deleted::Before).await {
-                Ok(rows) => came.extend(rows),
-                Err(why) => failed = Some(why),
-            }
+    for folders in &segments {
+        match fake_milvus.import_now(folders, Deleted::Before).await {
+            Ok(rows) => came.extend(rows),
+            Err(why) => failed = Some(why),
         }
     }
+
     let task = fake_milvus.id();
     let mut state = fake_milvus.state.lock().unwrap();
     let rows = came.len() as i64;
@@ -122,20 +108,4 @@ async fn state(State(fake_milvus): State<FakeMilvus>, body: String) -> String {
         Err(why) => json!({ "state": "Failed", "reason": why }),
     };
     json!({ "code": 0, "data": data }).to_string()
-}
-
-impl FakeMilvus {
-    /// The newest delete of each key in a folder.
-    pub(super) async fn deletes(&self, folder: &str) -> Result<std::collections::BTreeMap<PrimaryKey, u64>, String> {
-        let mut newest = std::collections::BTreeMap::new();
-        for values in self.values(folder.strip_prefix("files/").unwrap_or_default()).await? {
-            let eyrie_milvus::binlog::Values::Texts(lines) = values else { return Err("no log of deletes".into()) };
-            for line in &lines {
-                let (key, at) = salvage::delete(line).ok_or("a delete that can't be read")?;
-                let known = newest.entry(key).or_insert(at);
-                *known = at.max(*known);
-            }
-        }
-        Ok(newest)
-    }
 }

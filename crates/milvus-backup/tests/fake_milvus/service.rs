@@ -182,6 +182,36 @@ impl MilvusService for FakeMilvus {
         Ok(Response::new(status))
     }
 
+    async fn rename_collection(&self, request: Request<pb::RenameCollectionRequest>) -> Answer<pb::Status> {
+        self.meet().await?;
+        let status = self.rename_now(&request.get_ref().old_name, &request.get_ref().new_name);
+        self.meet_again().await;
+        Ok(Response::new(status))
+    }
+
+    async fn release_collection(&self, request: Request<pb::ReleaseCollectionRequest>) -> Answer<pb::Status> {
+        self.meet().await?;
+        self.state.lock().unwrap().collections.get_mut(&request.get_ref().collection_name).unwrap().is_loaded = false;
+        Ok(Response::new(ok()))
+    }
+
+    async fn backup_rbac(&self, _: Request<pb::BackupRbacRequest>) -> Answer<pb::BackupRbacResponse> {
+        self.meet().await?;
+        let rbac_meta = Some(self.state.lock().unwrap().rbac.clone());
+        Ok(Response::new(pb::BackupRbacResponse { status: Some(ok()), rbac_meta }))
+    }
+
+    async fn restore_rbac(&self, request: Request<pb::RestoreRbacRequest>) -> Answer<pb::Status> {
+        self.meet().await?;
+        Ok(Response::new(self.restore_rbac_now(request.into_inner().rbac_meta.unwrap_or_default())))
+    }
+
+    async fn operate_privilege(&self, request: Request<pb::OperatePrivilegeRequest>) -> Answer<pb::Status> {
+        self.meet().await?;
+        let has_login = request.metadata().contains_key("authorization");
+        Ok(Response::new(self.grant_now(request.into_inner().entity.unwrap_or_default(), has_login)))
+    }
+
     async fn get_collection_statistics(
         &self,
         request: Request<pb::GetCollectionStatisticsRequest>,

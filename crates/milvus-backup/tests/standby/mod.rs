@@ -136,8 +136,8 @@ impl Standby {
         let until: u64 = import.options["end_ts"].parse().unwrap();
         let mut rows = 0;
         for folder in import.files.iter().map(|file| &file.paths[0]) {
-            let logs: Vec<_> =
-                self.bucket.list(&format!("{}/1/", folder.trim_end_matches('/'))).try_collect().await.unwrap();
+            assert!(!folder.ends_with('/'), "Milvus would take the folders of the fields for segments: {folder}");
+            let logs: Vec<_> = self.bucket.list(&format!("{folder}/1/")).try_collect().await.unwrap();
             for entry in logs {
                 let text = String::from_utf8(self.bucket.read(&entry.key).await.unwrap().to_vec()).unwrap();
                 let (count, time) = text.split_once(' ').unwrap();
@@ -266,9 +266,8 @@ async fn describe_import(Shared(standby): Shared<Standby>, asked: String) -> Str
         let message = format!("import job does not exist, jobID={id}: importing data failed");
         return json!({ "code": 2100, "message": message }).to_string();
     };
-    let deletes = import.options.contains_key("l0_import");
     let blind = standby.state().blind;
-    let rows = if deletes || blind { 0 } else { standby.rows(&import).await };
+    let rows = if blind { 0 } else { standby.rows(&import).await };
     let mut state = standby.state();
     if let Some(why) = state.fails.clone() {
         return json!({ "code": 0, "data": { "state": "Failed", "reason": why } }).to_string();

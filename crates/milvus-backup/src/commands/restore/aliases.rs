@@ -7,46 +7,20 @@ use std::collections::BTreeSet;
 
 use eyrie_api::milvus as pb;
 use eyrie_milvus::logical::CollectionName;
-use serde_json::json;
 
 use super::Run;
 use super::plan::Item;
-use crate::limits::MILVUS_CALL_LIMIT;
 use crate::repository::journal::Journal;
-use crate::{Error, ErrorKind, Result};
+use crate::{ErrorKind, Result};
 
 impl Run<'_> {
-    /// Drops the collection that a restore replaces, after its aliases are recorded in the journal.
-    pub(super) async fn drop_existing(&self, target: &CollectionName, journal: &Journal) -> Result<()> {
-        self.reporter.step(format!("{target}: dropping the existing collection"));
-        let aliases = match self.milvus.collection(target).await {
-            Ok(described) => described.aliases,
-            // It may have been dropped since the plan was made. The error for that differs between releases.
-            Err(failure) => {
-                let (db_name, collection_name) = (target.database.clone(), target.name.clone());
-                let found = self.milvus.has_collection(pb::HasCollectionRequest { db_name, collection_name }).await;
-                return if found.is_ok_and(|found| !found.value) { Ok(()) } else { Err(failure) };
-            }
-        };
-        if !aliases.is_empty() {
-            self.reporter
-                .info(format!("{target}: until it is restored, its aliases do not work: {}", aliases.join(", ")));
-            journal.record_aliases(journal.aliases().into_iter().chain(aliases.clone()).collect()).await?;
+    /// Moves all aliases of a replaced collection to `target`.
+    pub(super) async fn take_aliases(&self, replaced: &CollectionName, target: &CollectionName) -> Result<()> {
+        for alias in self.milvus.collection(replaced).await?.aliases {
+            let CollectionName { database: db_name, name: collection_name } = target.clone();
+            self.milvus.alter_alias(pb::AlterAliasRequest { db_name, collection_name, alias }).await?;
         }
-
-        match self.drop_collection(target).await {
-            Err(failure) if !aliases.is_empty() && is_about_aliases(&failure) => {}
-            result => return result,
-        }
-        let Err(failure) = self.drop_with_aliases(target, &aliases).await else { return Ok(()) };
-
-        // The collection may still be there, and in use.
-        for alias in &aliases {
-            if let Err(why) = self.assign_alias(target, alias).await {
-                self.reporter.warn(format!("the alias {alias} of {target} may be missing: {}", why.line()));
-            }
-        }
-        Err(failure)
+        Ok(())
     }
 
     /// Assigns the aliases that no other collection has.
@@ -65,20 +39,7 @@ impl Run<'_> {
                 }
             }
         }
-        journal.record_aliases(BTreeSet::new()).await
-    }
-
-    async fn drop_with_aliases(&self, target: &CollectionName, aliases: &[String]) -> Result<()> {
-        for alias in aliases {
-            let body = json!({ "dbName": target.database, "aliasName": alias });
-            self.rest.post("/v2/vectordb/aliases/drop", &body, MILVUS_CALL_LIMIT).await?;
-        }
-        self.drop_collection(target).await
-    }
-
-    pub(super) async fn drop_collection(&self, target: &CollectionName) -> Result<()> {
-        let (db_name, collection_name) = (target.database.clone(), target.name.clone());
-        self.milvus.drop_collection(pb::DropCollectionRequest { db_name, collection_name }).await.map(drop)
+        journal.forget_aliases().await
     }
 
     /// Creates an alias, or takes it from a dropped collection. One that leads to another collection stays there.
@@ -109,9 +70,4 @@ impl Run<'_> {
         }
         Ok(())
     }
-}
-
-/// Whether Milvus has refused to drop a collection because of its aliases. It has no error code for that.
-fn is_about_aliases(failure: &Error) -> bool {
-    failure.kind == ErrorKind::Refused && failure.what.contains("associated aliases")
 }

@@ -32,7 +32,10 @@ impl Run<'_> {
             return Ok(rows);
         }
         let claim = journal.claim(target, self.reporter).await?;
-        let done = self.filled(item, journal).await;
+        let done = match item.action {
+            Action::DropAndCreate => self.replace_collection(item, journal).await,
+            _ => self.create_and_import(item, journal).await,
+        };
         drop(claim);
         // Nothing was started, so remove the journal. Errors are ignored: deleting the backup deletes the rest.
         if done.is_err() && journal.head().is_none() {
@@ -42,15 +45,15 @@ impl Run<'_> {
     }
 
     /// Creates the collection, or what it lacks, and imports its rows; returns their number.
-    pub(super) async fn filled(&self, item: &Item, journal: &Journal) -> Result<u64> {
+    pub(super) async fn create_and_import(&self, item: &Item, journal: &Journal) -> Result<u64> {
         let target = &item.target;
         if item.as_exported.is_some() {
             let rows = self.restored_by_milvus(item, journal).await?;
-            return self.finished(item, journal, rows).await;
+            return self.finish_restore(item, journal, rows).await;
         }
         let nothing = || Error::new(ErrorKind::Damaged, format!("the backup has no schema for {}", item.source));
         let schema = item.collection.schema.as_ref().ok_or_else(nothing)?;
-        self.made(item, schema, journal).await?;
+        self.ensure_collection(item, schema, journal).await?;
         self.partitions(item).await?;
         if self.options.drop_exist_index {
             self.drop_indexes(target).await?;
@@ -58,12 +61,12 @@ impl Run<'_> {
         if self.options.rebuild_index {
             self.create_indexes(item).await?;
         }
-        let rows = if self.options.meta_only { 0 } else { self.rows(item, journal).await? };
-        self.finished(item, journal, rows).await
+        let rows = if self.options.meta_only { 0 } else { self.import_rows(item, journal).await? };
+        self.finish_restore(item, journal, rows).await
     }
 
     /// Final steps after the import.
-    async fn finished(&self, item: &Item, journal: &Journal, rows: u64) -> Result<u64> {
+    async fn finish_restore(&self, item: &Item, journal: &Journal, rows: u64) -> Result<u64> {
         // Applications use the aliases at once: they must neither change the count nor reach wrong rows.
         let loaded = self.load(item, journal.head().map_or(0, |head| head.before) + rows).await;
         if !loaded.as_ref().is_err_and(|failure| failure.kind == ErrorKind::Damaged) {
@@ -77,7 +80,7 @@ impl Run<'_> {
     }
 
     /// Creates the collection if necessary, and records it in the journal.
-    async fn made(&self, item: &Item, schema: &CollectionSchema, journal: &Journal) -> Result<()> {
+    async fn ensure_collection(&self, item: &Item, schema: &CollectionSchema, journal: &Journal) -> Result<()> {
         let target = &item.target;
         let temporary = || format!("{TEMPORARY}{}", ids::random_hex(6));
         let head = || Head::new(self.milvus.place(), target, temporary(), self.options.wanted());
@@ -97,7 +100,7 @@ impl Run<'_> {
             }
             Action::Fill | Action::DropAndCreate | Action::Create => {}
         }
-        // The journal belongs to a collection of this name that was dropped or is about to be dropped.
+        // The journal belongs to a collection of this name that was dropped.
         if journal.head().is_some() {
             self.unstage(item).await?;
             journal.clear().await?;
@@ -106,9 +109,6 @@ impl Run<'_> {
             let collection_id = self.same_schema(target, schema).await?;
             let before = count(self.milvus, target).await?;
             return journal.begin(Head { collection_id, before, ..head() }).await;
-        }
-        if item.action == Action::DropAndCreate {
-            self.drop_existing(target, journal).await?;
         }
         journal.begin(head()).await?;
         let id = self.create(item, schema).await?;
@@ -200,15 +200,10 @@ impl Run<'_> {
     }
 
     /// Imports all segments and compares Milvus's row count with the binlogs.
-    async fn rows(&self, item: &Item, journal: &Journal) -> Result<u64> {
+    async fn import_rows(&self, item: &Item, journal: &Journal) -> Result<u64> {
         self.reporter.step(format!("{}: importing", item.target));
         let rows = self.import_all(item, journal).await?;
-
-        // Count first: once Milvus has the deletes, a compaction can remove their rows at any time.
         self.check_imported_rows(item, journal, rows).await?;
-        if !self.merges_deletes() {
-            self.import_deletes(item, journal).await?;
-        }
         Ok(rows)
     }
 

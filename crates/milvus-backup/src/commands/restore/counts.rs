@@ -3,7 +3,7 @@
 //! Milvus's statistics include deleted and expired rows until a compaction removes them; a query never does.
 
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::{CollectionName, layout};
+use eyrie_milvus::logical::CollectionName;
 
 use super::Run;
 use super::plan::{Action, Item};
@@ -19,21 +19,19 @@ const TTL_FIELD: &str = "ttl_field";
 const LOADED: i32 = 3;
 
 impl Run<'_> {
-    /// Compares Milvus's statistics with the imported rows, before L0 deletes are imported.
+    /// Compares Milvus's statistics with the imported rows.
     pub(super) async fn check_imported_rows(&self, item: &Item, journal: &Journal, imported: u64) -> Result<()> {
         let target = &item.target;
         let expected = journal.head().map_or(0, |head| head.before) + imported;
         let found = count(self.milvus, target).await?;
-        // An earlier run has passed this check before it imported deletes.
-        let has_deletes = item.l0_segments().any(|(_, segment)| journal.segment(segment.segment_id).is_some());
-        if found == expected || found < expected && has_deletes {
+        if found == expected {
             return Ok(());
         }
 
         let what = format!("Milvus counts {found} rows in {target}, but {expected} were imported");
         if rows_expire(item) || item.action == Action::Fill {
             self.reporter.warn(format!("{what}; rows may have been added, deleted or expired meanwhile"));
-            return Ok(());
+            return journal.change(|head| head.is_bounded = true).await;
         }
         journal.change(|head| head.wrong = Some(what.clone())).await?;
         let next = "do not use this collection: restore again with --drop_exist_collection; if the error persists, \
@@ -48,13 +46,13 @@ impl Run<'_> {
             return Ok(());
         }
         match count_loaded(self.milvus, &item.target).await? {
-            Some(found) => self.compare_loaded_rows(item, imported, found).await,
+            Some(found) => self.compare_loaded_rows(item, imported, found),
             None => Ok(()),
         }
     }
 
-    /// Fails unless expired rows or L0 deletes explain a difference between the imported and the found rows.
-    pub(super) async fn compare_loaded_rows(&self, item: &Item, imported: u64, found: u64) -> Result<()> {
+    /// Fails unless expired rows explain a difference between the imported and the found rows.
+    pub(super) fn compare_loaded_rows(&self, item: &Item, imported: u64, found: u64) -> Result<()> {
         if found == imported {
             return Ok(());
         }
@@ -65,28 +63,8 @@ impl Run<'_> {
             self.reporter.warn(format!("{what}; rows may have expired"));
             return Ok(());
         }
-        if found < imported && !self.merges_deletes() && item.l0_segments().next().is_some() {
-            if let Some(deletes) = self.count_l0_deletes(item).await.filter(|deletes| *deletes < imported - found) {
-                self.reporter.warn(format!(
-                    "{what}, and only {deletes} deletes. That is right only if deleted primary keys had several rows: \
-                     compare with the source before you use this collection"
-                ));
-            }
-            return Ok(());
-        }
         let next = "do not use this collection: restore again with --drop_exist_collection";
         Err(Error::new(ErrorKind::Damaged, what).advise(next))
-    }
-
-    /// The number of L0 deletes; `None`, with a warning, if their logs cannot be read.
-    async fn count_l0_deletes(&self, item: &Item) -> Option<u64> {
-        let logs = item.l0_segments().flat_map(|(_, segment)| layout::delta_logs(segment, item.grouping));
-        let counted = self.count_logs(&logs.collect::<Vec<_>>()).await;
-        let warn = |failure: &Error| {
-            let (target, why) = (&item.target, failure.line());
-            self.reporter.warn(format!("{target}: cannot check how many rows its deletes have removed: {why}"));
-        };
-        counted.inspect_err(warn).ok()
     }
 }
 

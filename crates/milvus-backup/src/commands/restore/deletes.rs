@@ -1,56 +1,67 @@
-//! L0 deletes, which are stored in separate segments. Where Milvus can't import those, each segment gets the L0 deletes
-//! that may apply to it, in addition to its own.
+//! L0 deletes, which are stored in segments of their own. They are never imported as such: each segment with rows gets
+//! those that apply to it.
+//!
+//! Milvus 2.3 and 3.0 cannot import L0 segments. Milvus 2.6 can, but compacts them in the order of their import, and at
+//! the next load skips the deletes that are older than those that a segment has by then.
 
-use eyrie_milvus::logical::layout;
+use std::collections::BTreeMap;
+
 use eyrie_milvus::logical::meta::{ALL_PARTITIONS, SegmentBackup};
-use futures::{StreamExt, TryStreamExt};
+use eyrie_milvus::logical::{Deletes, layout};
 
-use super::import::REST_IMPORTS;
+use super::Run;
 use super::plan::Item;
-use super::{Origin, Run};
 use crate::Result;
-use crate::client::milvus::Version;
 
-/// Since this version, Milvus rejects imports of L0 deletes by default.
-const NO_DELETES_ALONE: Version = Version(3, 0, 0);
+/// The L0 deletes of a collection, by partition and virtual channel. Empty if Milvus has encrypted them.
+#[derive(Debug, Default)]
+pub(crate) struct L0Deletes(BTreeMap<(i64, String), Deletes>);
 
-/// An L0 delta log: its key in the backup and its length.
-pub(super) type Delete = (String, u64);
+impl L0Deletes {
+    /// Those that may apply to a segment.
+    pub(super) fn of(&self, segment: &SegmentBackup) -> impl Iterator<Item = &Deletes> {
+        let applicable = self.0.iter().filter(|((partition, channel), _)| reaches(*partition, channel, segment));
+        applicable.map(|(_, deletes)| deletes)
+    }
+}
 
 impl Run<'_> {
-    /// Whether L0 deletes are merged into the segments.
-    pub(super) fn merges_deletes(&self) -> bool {
-        let version = self.milvus.version();
-        matches!(self.origin, Origin::Backup(..)) && !(REST_IMPORTS..NO_DELETES_ALONE).contains(&version)
-    }
-
-    /// The L0 delta logs that may apply to a segment: those of its channel, if known, and of its partition or all
-    /// partitions.
-    pub(super) fn deletes_for(&self, item: &Item, segment: &SegmentBackup) -> Vec<Delete> {
-        if !self.merges_deletes() || segment.is_l0 {
-            return Vec::new();
+    /// Reads all L0 deletes of a collection.
+    pub(super) async fn read_l0_deletes(&self, item: &Item) -> Result<L0Deletes> {
+        let mut all = L0Deletes::default();
+        if item.key.is_some() {
+            return Ok(all);
         }
-        let one_channel = |other: &SegmentBackup| {
-            let known = !other.v_channel.is_empty() && !segment.v_channel.is_empty();
-            !known || other.v_channel == segment.v_channel
-        };
-        let meant = item
-            .l0_segments()
-            .map(|(_, other)| other)
-            .filter(|other| one_channel(other) && [ALL_PARTITIONS, segment.partition_id].contains(&other.partition_id));
-        meant.flat_map(|other| layout::logs(other, item.grouping)).collect()
+
+        for segment in item.l0_segments() {
+            let deletes = all.0.entry((segment.partition_id, segment.v_channel.clone())).or_default();
+            self.read_delta_logs(item, segment, deletes).await?;
+        }
+        Ok(all)
     }
 
-    /// Copies these delta logs and the segment's own into one folder in Milvus's storage; returns its path for Milvus.
-    pub(super) async fn merged(&self, item: &Item, segment: &SegmentBackup, more: Vec<Delete>) -> Result<String> {
-        let folder = format!("{}/{}", self.temporary(item), layout::delta_folder(segment, item.grouping));
-        let own = layout::logs(segment, item.grouping).into_iter().filter(|(key, _)| key.contains("/delta_log/"));
-        // Milvus requires numeric names; the values do not matter.
-        let copies = futures::stream::iter(own.chain(more).zip(1..)).map(|((key, len), number)| {
-            let to = format!("{folder}{number}");
-            async move { self.copy_log(&key, len, &to).await }
-        });
-        copies.buffer_unordered(self.settings.concurrency.copies).try_collect::<()>().await?;
-        Ok(self.settings.storage.for_milvus(&folder))
+    /// Adds the deletes in the delta logs of one segment, up to its time limit.
+    pub(super) async fn read_delta_logs(
+        &self,
+        item: &Item,
+        segment: &SegmentBackup,
+        deletes: &mut Deletes,
+    ) -> Result<()> {
+        for log in layout::delta_logs(segment, item.grouping) {
+            let bytes = self.read_log(&log).await?;
+            deletes.add_log(&bytes, item.until(segment)).map_err(|cause| self.damaged(&log, &cause))?;
+        }
+        Ok(())
     }
+}
+
+/// The L0 segments whose deletes may apply to a segment.
+pub(super) fn l0_segments_of<'i>(item: &'i Item, segment: &SegmentBackup) -> impl Iterator<Item = &'i SegmentBackup> {
+    item.l0_segments().filter(|l0| reaches(l0.partition_id, &l0.v_channel, segment))
+}
+
+/// Whether deletes of this partition and channel may apply to a segment. Old backups do not name channels.
+fn reaches(partition: i64, channel: &str, segment: &SegmentBackup) -> bool {
+    let shares_channel = channel.is_empty() || segment.v_channel.is_empty() || channel == segment.v_channel;
+    shares_channel && [ALL_PARTITIONS, segment.partition_id].contains(&partition)
 }

@@ -115,7 +115,7 @@ pub(super) async fn begun(
     journal: &Journal,
     options: &Options,
 ) -> Result<Begun> {
-    let Some(head) = journal.head().filter(|head| head.wrong.is_none()) else { return Ok(Begun::Nothing) };
+    let Some(head) = journal.head().filter(|head| head.is_resumable_in(target)) else { return Ok(Begun::Nothing) };
     let is_own = milvus.collection(target).await?.collection_id == head.collection_id;
     if is_own {
         let is_whole = head.rows.is_some() && head.wanted == options.wanted();
@@ -147,16 +147,18 @@ impl Run<'_> {
             Ok(found) => found,
             Err(failure) if matches!(failure.kind, ErrorKind::Unsupported | ErrorKind::Refused) => {
                 self.reporter.warn(format!("{target}: cannot count the rows: {}", failure.line()));
-                return Ok(self.exported_rows.get(target).map_or(0, |rows| rows.count));
+                journal.change(|head| head.is_bounded = true).await?;
+                return Ok(self.exported_rows.get(item.final_name()).map_or(0, |rows| rows.count));
             }
             Err(failure) => return Err(failure),
         };
-        match self.exported_rows.get(target) {
+        match self.exported_rows.get(item.final_name()) {
             Some(ExportedRows { count: rows, may_shrink: true }) if (1..*rows).contains(&found) => {
                 self.reporter.warn(format!(
                     "Milvus counts {found} rows in {target}, but {rows} were exported, including deleted and expired \
                      ones; a compaction may have removed those"
                 ));
+                journal.change(|head| head.is_bounded = true).await?;
                 Ok(found)
             }
             Some(ExportedRows { count: rows, .. }) if *rows != found => {
@@ -177,8 +179,8 @@ impl Run<'_> {
             journal.clear().await?;
         }
         // Milvus creates the collection, so an incomplete one of an earlier run must be dropped.
-        if matches!(item.action, Action::DropAndCreate | Action::GoOn) {
-            self.drop_existing(target, journal).await?;
+        if item.action == Action::GoOn {
+            self.drop_if_exists(target).await?;
         }
         journal.begin(Head::new(self.milvus.place(), target, String::new(), self.options.wanted())).await?;
         journal.hand(&[ALL], None, None).await?;
@@ -238,7 +240,8 @@ impl Run<'_> {
         let schema = as_it_was.schema.as_ref();
         let properties = as_it_was.properties.iter().chain(schema.iter().flat_map(|schema| &schema.properties));
         let delete_keys = unwanted(properties, &without.properties);
-        let description = self.options.changes.single.get(&item.target).and_then(|single| single.description.clone());
+        let description =
+            self.options.changes.single.get(item.final_name()).and_then(|single| single.description.clone());
         let properties = description.map(|value| pb::KeyValuePair { key: DESCRIPTION.to_owned(), value });
         // A call can either set or delete properties.
         for (properties, delete_keys) in [(properties.into_iter().collect(), Vec::new()), (Vec::new(), delete_keys)] {

@@ -19,14 +19,12 @@ const COMPLETED: i32 = 6;
 /// An import request.
 #[derive(Debug, Default)]
 pub(super) struct Import<'i> {
-    /// Target partition; empty for deletes that apply to all partitions.
+    /// Target partition.
     pub(super) partition: &'i str,
     /// For each segment, the folder of its insert logs and, if any, of its delta logs.
     pub(super) files: Vec<Vec<String>>,
     /// Segment ids.
     pub(super) segments: Vec<i64>,
-    /// Whether these are L0 deletes.
-    pub(super) is_l0: bool,
     /// Storage version of the binlogs.
     pub(super) storage_version: i64,
     /// Skip rows and deletes after this hybrid timestamp.
@@ -101,8 +99,8 @@ impl Run<'_> {
 
     async fn start(&self, item: &Item, import: &Import<'_>) -> Result<String> {
         let pair = |key: &str, value: String| pb::KeyValuePair { key: key.into(), value };
-        // The old API takes milliseconds, and always two paths.
-        let until = import.until.map(|until| pair("end_ts", (until >> 18).to_string()));
+        // The old API takes milliseconds, and always two paths. Rounding down would lose selected rows.
+        let until = import.until.map(|until| pair("end_ts", ((until >> 18) + 1).to_string()));
         let mut files = import.files.first().cloned().unwrap_or_default();
         files.resize(2, String::new());
         let request = pb::ImportRequest {
@@ -131,6 +129,15 @@ impl Run<'_> {
             progress: format!("state {} {}", state.state, info("progress_percent").unwrap_or_default()),
         })
     }
+}
+
+/// The path by which an import names the folder of one segment.
+///
+/// Since 2.4, Milvus lists the folders that begin with the path, and takes each for a segment. With a slash at the end,
+/// those would be the folders of the fields. Older releases list all files below the path.
+pub(super) fn segment_path(version: Version, folder: &str) -> String {
+    let path = if version < REST_IMPORTS { folder } else { folder.trim_end_matches('/') };
+    path.to_owned()
 }
 
 /// Describes segments in messages: one by its id, several by the first id.

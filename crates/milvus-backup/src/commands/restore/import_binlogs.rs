@@ -4,7 +4,7 @@ use eyrie_api::milvus as pb;
 use eyrie_object_storage::progress::Reporter;
 
 use super::counts::count;
-use super::import::Import;
+use super::import::{Import, segment_path};
 use super::{Item, Options, Origin, Run};
 use crate::clients::Clients;
 use crate::config::Settings;
@@ -80,8 +80,8 @@ impl<'r> Filling<'r> {
     /// Milvus can't read or import the folder.
     pub(crate) async fn import(&self, partition: &str, folder: &str, segment: i64) -> Result<u64> {
         let _turn = self.run.imports.acquire().await;
-        let import =
-            Import { partition, files: vec![vec![folder.to_owned()]], segments: vec![segment], ..Import::default() };
+        let files = vec![vec![segment_path(self.run.milvus.version(), folder)]];
+        let import = Import { partition, files, segments: vec![segment], ..Import::default() };
         self.run.run_import(self.item, &self.journal, &import).await
     }
 

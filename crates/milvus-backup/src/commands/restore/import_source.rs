@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use eyrie_milvus::logical::BackupName;
 use eyrie_milvus::logical::meta::SegmentBackup;
-use eyrie_milvus::logical::{BackupName, layout};
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
 use serde_json::{Value, json};
 
 use super::counts::{count, rows_expire};
 use super::integrity::Folders;
-use super::{Item, Options, Origin, Run, TEMPORARY, integrity, known};
+use super::{Item, L0Deletes, Options, Origin, Run, TEMPORARY, integrity, known};
 use crate::Result;
 use crate::clients::Clients;
 use crate::config::Settings;
@@ -55,34 +55,28 @@ impl<'r> ImportSource<'r> {
         Ok(ImportSource { run })
     }
 
-    /// The folders of a segment as Milvus addresses them: insert logs and delta logs, or only delta logs. Copies them
-    /// to Milvus's storage first if Milvus can't read them in place.
-    ///
+    /// Reads the L0 deletes of a collection.
     ///
     /// # Errors
-    /// They can't be copied.
-    pub(crate) async fn folders(&self, item: &Item, segment: &SegmentBackup) -> Result<Vec<String>> {
-        if segment.is_l0 {
-            self.run.stage(item, segment).await?;
-            return Ok(vec![self.run.path(item, None, &layout::delta_folder(segment, item.grouping))]);
-        }
-        let folders = self.run.as_it_is(item, segment).await?;
-        Ok(folders.into_iter().filter(|folder| !folder.is_empty()).collect())
+    /// A delta log can't be read.
+    pub(crate) async fn read_l0_deletes(&self, item: &Item) -> Result<L0Deletes> {
+        self.run.read_l0_deletes(item).await
     }
 
-    /// The number of rows that an import of a segment adds, without rows after the item's time limit.
-    ///
+    /// Provides a segment with its deletes to Milvus. Returns the number of rows that its import adds, and its paths
+    /// unless it adds none.
     ///
     /// # Errors
-    /// A binlog can't be read.
-    pub(crate) async fn rows(&self, item: &Item, segment: &SegmentBackup) -> Result<RangeInclusive<u64>> {
-        Ok(self.run.share(item, segment).await?.rows())
-    }
-
-    /// Whether Milvus imports L0 deletes. If not, [`ImportSource::folders`] merges them into the delta logs of each segment
-    /// that they may apply to.
-    pub(crate) fn takes_deletes_alone(&self) -> bool {
-        !self.run.merges_deletes()
+    /// A binlog can't be read or copied.
+    pub(crate) async fn stage(
+        &self,
+        item: &Item,
+        segment: &SegmentBackup,
+        l0: &L0Deletes,
+    ) -> Result<(RangeInclusive<u64>, Option<Vec<String>>)> {
+        let selection = self.run.select_rows(item, segment, l0).await?;
+        let paths = if selection.is_empty() { None } else { Some(self.run.stage(item, segment, &selection).await?) };
+        Ok((selection.rows(), paths))
     }
 
     /// The state of an import, from Milvus's REST API.
@@ -94,16 +88,15 @@ impl<'r> ImportSource<'r> {
         self.run.ask("describe", &json!({ "dbName": item.target.database, "jobId": job.to_string() })).await
     }
 
-    /// Milvus's row count of a collection, or `None` if it does not match the imported rows. It may be lower if
-    /// compaction can remove rows: those with L0 deletes, and expired ones.
+    /// Milvus's row count of a collection, or `None` if it does not match the imported rows. It may be lower if rows
+    /// expire.
     ///
     ///
     /// # Errors
     /// Milvus is unreachable.
     pub(crate) async fn counted(&self, item: &Item, imported: u64) -> Result<Option<u64>> {
         let rows = count(self.run.milvus, &item.target).await?;
-        let may_shrink = rows_expire(item) || item.l0_segments().next().is_some();
-        Ok((rows == imported || may_shrink && rows < imported).then_some(rows))
+        Ok((rows == imported || rows_expire(item) && rows < imported).then_some(rows))
     }
 
     /// Deletes the copies in Milvus's storage.

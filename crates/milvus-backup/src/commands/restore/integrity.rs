@@ -35,7 +35,7 @@ pub(super) async fn check_binlogs(
     let mut faults = Vec::new();
     for item in items {
         for segment in incomplete_segments(&item.collection, &backup.info.milvus_version) {
-            // Milvus's import decides about a suspicion where nothing can be lost; before a drop, in a trial.
+            // Milvus's import decides about a suspicion where nothing can be lost.
             if segment.is_certain || !matches!(item.action, Action::Create | Action::DropAndCreate) {
                 faults.push(segment.to_string());
             } else {
@@ -65,7 +65,7 @@ pub(super) async fn check_replacements(
         return Ok(());
     }
 
-    reporter.step("verifying the binlogs before collections are dropped for them");
+    reporter.step("verifying the binlogs that will replace existing collections");
     let mut needed = manifest.clone();
     needed.objects.retain(|key, _| keys.contains(key));
     refuse(name, "binlogs of the backup are damaged", &verify::content_faults(store, name, &needed).await?)

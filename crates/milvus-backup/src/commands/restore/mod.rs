@@ -3,6 +3,7 @@
 //! ```text
 //! read metadata ─▶ plan: target names, existing collections ─▶ check the binlogs against metadata and schema
 //!               ─▶ for each: create, partitions, indexes ─▶ import segments ─▶ compare row counts ─▶ load, aliases
+//!               ─▶ users, roles and grants
 //! ```
 //!
 //! A journal stored with the backup records the progress, so that the same command resumes an interrupted restore.
@@ -23,11 +24,12 @@ mod indexes;
 mod integrity;
 mod known;
 pub mod plan;
+mod replace;
 mod rest;
 mod row_selection;
 mod rows;
 pub mod staged;
-mod trial;
+mod staging;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,12 +46,12 @@ use tokio::sync::Semaphore;
 
 pub use self::changes::{Changes, Single, Without};
 pub(crate) use self::counts::{TTL, count, count_loaded};
+pub(crate) use self::deletes::L0Deletes;
 pub(crate) use self::import_source::ImportSource;
 use self::integrity::Folders;
 pub use self::plan::{Action, Item, Options};
 pub(crate) use self::rest::imported_rows;
 pub(crate) use self::rows::{in_words, sum};
-use self::trial::Trial;
 use crate::client::milvus::{Milvus, Version};
 use crate::client::rbac;
 use crate::client::rest::Rest;
@@ -171,7 +173,7 @@ pub async fn plan(clients: &Clients, settings: &Settings, name: &BackupName, opt
 ///
 /// # Errors
 /// Nothing was changed: the backup is missing or corrupt, Milvus is unreachable, or names are taken. Later failures of
-/// single collections are in [`Restored::failed`].
+/// single collections are in [`Restored::failed`]. If only users, roles or grants fail, the error says so.
 #[boxed(?Send)]
 pub async fn restore(
     clients: &Clients,
@@ -191,17 +193,15 @@ pub async fn restore(
         folders = integrity::check_binlogs(store, name, &backup, &items, reporter).await?;
         known::check(milvus, &items)?.into_iter().for_each(|fault| reporter.warn(fault));
         integrity::check_replacements(store, name, &backup, &items, reporter).await?;
-        Trial { clients, settings, name, backup: &backup, folders }.check(&items, reporter).await?;
     }
     let exported_rows = export::complete(&source, &items, reporter).await?;
-    if options.rbac {
-        let meta = backup.info.rbac_meta.as_ref();
-        let none = || {
-            let what = format!("the backup {name} has no users and roles");
+    if options.rbac && backup.info.rbac_meta.is_none() {
+        let what = format!("the backup {name} has no users and roles");
+        return Err(
             Error::new(ErrorKind::NotFound, what).advise("restore without --rbac, or take a backup with --rbac")
-        };
-        rbac::restore(milvus, meta.ok_or_else(none)?, reporter).await?;
+        );
     }
+
     databases(milvus, &backup, &items).await?;
     let origin = Origin::Backup(name, backup.manifest.as_ref());
     let mut run = Run { journals, exported_rows, ..Run::new(clients, settings, options, origin, source, reporter) };
@@ -226,6 +226,18 @@ pub async fn restore(
             }
         }
     }
+
+    // Users come last, so that a refused grant costs no collection.
+    if options.rbac
+        && let Some(meta) = &backup.info.rbac_meta
+        && let Err(failure) = rbac::restore(milvus, meta, reporter).await
+    {
+        if restored.failed.is_empty() {
+            return Err(failure.context("all collections were restored, but not all users, roles and grants"));
+        }
+        reporter.warn(format!("not all users, roles and grants were restored: {failure}"));
+    }
+
     // If a collection failed, keep the journals: they let the next run skip completed collections.
     if restored.failed.is_empty() && !options.keep_journal {
         for journal in run.journals.values() {
@@ -258,19 +270,18 @@ async fn decided(
             let what = format!("{} is being restored by {writer}; nothing was changed", item.target);
             return Err(Error::new(ErrorKind::Exists, what));
         }
-        let earlier = match there {
-            true if item.as_exported.is_some() => export::begun(milvus, &item.target, &journal, options).await?,
-            true => begun(milvus, &item.target, &journal, options).await?,
-            false => Begun::Nothing,
-        };
+        let earlier = if there { find_progress(milvus, item, &journal, options).await? } else { Begun::Nothing };
+        let is_replacing = journal.head().is_some_and(|head| head.target != item.target.to_string());
         item.action = match (there, options.skip_create_collection, options.drop_exist_collection) {
             (true, false, true) => Action::DropAndCreate,
+            (false, false, true) if is_replacing => Action::DropAndCreate,
             (true, ..) if earlier == Begun::Whole => Action::Keep,
             (true, true, _) => Action::Fill,
             (true, false, false) if earlier == Begun::Part => Action::GoOn,
             (false, false, _) => Action::Create,
             (true, false, false) => {
                 let left = journal.head().map(|head| match head.wrong {
+                    _ if is_replacing => format!(" (an interrupted restore was replacing it by {})", head.target),
                     Some(why) => format!(" (left by a failed restore: {why})"),
                     None => " (possibly left by an interrupted restore)".to_owned(),
                 });
@@ -328,6 +339,15 @@ fn are_taken(taken: &[String]) -> Error {
     )
 }
 
+/// The IDs of the collections of a database, by name; none if it does not exist.
+async fn collection_ids(milvus: &Milvus, database: &str) -> Result<BTreeMap<String, i64>> {
+    if !databases_of(milvus).await?.iter().any(|name| name == database) {
+        return Ok(BTreeMap::new());
+    }
+    let shown = milvus.show_collections(pb::ShowCollectionsRequest { db_name: database.to_owned() }).await?;
+    Ok(shown.collection_names.into_iter().zip(shown.collection_ids).collect())
+}
+
 /// Before 2.2.9 there was a single database without a name.
 async fn databases_of(milvus: &Milvus) -> Result<Vec<String>> {
     match milvus.list_databases(pb::ListDatabasesRequest {}).await {
@@ -348,8 +368,14 @@ enum Begun {
     Whole,
 }
 
-async fn begun(milvus: &Milvus, target: &CollectionName, journal: &Journal, options: &Options) -> Result<Begun> {
-    let Some(head) = journal.head().filter(|head| head.wrong.is_none()) else { return Ok(Begun::Nothing) };
+/// Finds out what an earlier run has done with the existing target of an item.
+async fn find_progress(milvus: &Milvus, item: &Item, journal: &Journal, options: &Options) -> Result<Begun> {
+    let target = &item.target;
+    if item.as_exported.is_some() {
+        return export::begun(milvus, target, journal, options).await;
+    }
+
+    let Some(head) = journal.head().filter(|head| head.is_resumable_in(target)) else { return Ok(Begun::Nothing) };
     let id = milvus.collection(target).await?.collection_id;
     // Interrupted after creating the collection but before recording its id: an empty collection can be filled in any
     // case.

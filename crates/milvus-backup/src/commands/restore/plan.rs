@@ -23,7 +23,7 @@ pub struct Options {
     pub use_auto_index: bool,
     /// Whether to restore schemas and settings without rows.
     pub meta_only: bool,
-    /// Whether to drop existing collections first.
+    /// Whether to replace existing collections.
     pub drop_exist_collection: bool,
     /// Whether to drop existing indexes first.
     pub drop_exist_index: bool,
@@ -52,7 +52,7 @@ impl Options {
 pub enum Action {
     /// Create it.
     Create,
-    /// Drop the existing collection, then create it.
+    /// Restore it beside the existing collection, and drop that one once the new one is verified.
     DropAndCreate,
     /// Import into the existing collection.
     Fill,
@@ -81,9 +81,16 @@ pub struct Item {
     pub(crate) key: Option<String>,
     /// Time limits for rows, by virtual channel.
     pub(crate) ends: BTreeMap<String, u64>,
+    /// The collection that it will replace, if `target` is a temporary name.
+    pub(crate) replaces: Option<CollectionName>,
 }
 
 impl Item {
+    /// Its name when the restore is complete.
+    pub(super) fn final_name(&self) -> &CollectionName {
+        self.replaces.as_ref().unwrap_or(&self.target)
+    }
+
     /// The time limit for a segment's rows; `None` for no limit.
     pub(super) fn until(&self, segment: &SegmentBackup) -> Option<u64> {
         self.ends.get(&segment.v_channel).copied()
@@ -98,13 +105,10 @@ impl Item {
         })
     }
 
-    /// L0 segments, each with its partition name, which is empty for deletes in all partitions.
-    pub(super) fn l0_segments(&self) -> impl Iterator<Item = (&str, &SegmentBackup)> {
-        let of_partitions = self.collection.partition_backups.iter().flat_map(|partition| {
-            let l0 = partition.segment_backups.iter().filter(|segment| segment.is_l0);
-            l0.map(|segment| (partition.partition_name.as_str(), segment))
-        });
-        of_partitions.chain(self.collection.l0_segments.iter().map(|segment| ("", segment)))
+    /// L0 segments, of single partitions and of all.
+    pub(super) fn l0_segments(&self) -> impl Iterator<Item = &SegmentBackup> {
+        let in_partitions = self.collection.partition_backups.iter().flat_map(|partition| &partition.segment_backups);
+        in_partitions.filter(|segment| segment.is_l0).chain(&self.collection.l0_segments)
     }
 }
 
@@ -141,6 +145,7 @@ pub fn items(info: &BackupInfo, options: &Options) -> Result<Vec<Item>> {
                 as_exported: is_exported.then(|| Box::new(collection.clone())),
                 key: options.changes.key(info, &source),
                 ends: options.changes.ends(info, collection)?,
+                replaces: None,
                 target,
             });
         }

@@ -13,7 +13,7 @@ impl Run<'_> {
     pub(super) async fn start_by_rest(&self, item: &Item, import: &Import<'_>) -> Result<String> {
         let mut options = Map::new();
         let mut add = |key: &str, value: String| drop(options.insert(key.to_owned(), Value::String(value)));
-        add(if import.is_l0 { "l0_import" } else { "backup" }, "true".to_owned());
+        add("backup", "true".to_owned());
         if import.storage_version > 0 {
             add("storage_version", import.storage_version.to_string());
         }

@@ -6,21 +6,16 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use eyrie_milvus::logical::layout;
 use eyrie_milvus::logical::meta::SegmentBackup;
 use futures::{StreamExt, TryStreamExt};
 
 use super::Run;
+use super::deletes::L0Deletes;
 use super::import::{Import, REST_IMPORTS, named};
 use super::plan::Item;
-use super::row_selection::RowSelection;
-use crate::client::milvus::Version;
 use crate::limits::{IMPORTS_WAITING, RESTORE_LOGS_READ};
 use crate::repository::journal::{Journal, SubmittedImport};
 use crate::{Error, ErrorKind, Result};
-
-/// First version that accepts L0 deletes of several segments in one import.
-const MANY_DELETES: Version = Version(2, 6, 5);
 
 /// Segments of one import.
 struct Batch<'i> {
@@ -33,8 +28,9 @@ struct Batch<'i> {
 impl Run<'_> {
     /// Imports all segments with rows; returns the number of imported rows.
     pub(super) async fn import_all(&self, item: &Item, journal: &Journal) -> Result<u64> {
+        let l0 = &self.read_l0_deletes(item).await?;
         let batches = futures::stream::iter(self.batches(item, journal));
-        let imported = batches.map(|batch| async move { self.import_batch(item, journal, &batch).await });
+        let imported = batches.map(|batch| async move { self.import_batch(item, journal, &batch, l0).await });
         let imported: Vec<u64> = imported.buffer_unordered(IMPORTS_WAITING).try_collect().await?;
         Ok(imported.into_iter().sum())
     }
@@ -66,37 +62,38 @@ impl Run<'_> {
         batches
     }
 
-    async fn import_batch(&self, item: &Item, journal: &Journal, batch: &Batch<'_>) -> Result<u64> {
+    async fn import_batch(&self, item: &Item, journal: &Journal, batch: &Batch<'_>, l0: &L0Deletes) -> Result<u64> {
         let ids: Vec<i64> = batch.segments.iter().map(|segment| segment.segment_id).collect();
         let bytes = batch.segments.iter().map(|segment| u64::try_from(segment.size).unwrap_or_default()).sum();
         if let Some(rows) = batch.earlier.as_ref().and_then(|handed| handed.rows) {
             self.reporter.done(ids.len() as u64, bytes);
             return Ok(rows);
         }
-        let shares = futures::stream::iter(&batch.segments).map(|segment| self.share(item, segment));
-        let shares: Vec<RowSelection> = shares.buffered(RESTORE_LOGS_READ).try_collect().await?;
-        let expected = sum(shares.iter().map(RowSelection::rows));
+
+        // The deletes of a selection can be large, so each is staged before more are read.
+        let segments = futures::stream::iter(&batch.segments).map(|segment| async move {
+            let selection = self.select_rows(item, segment, l0).await?;
+            let is_needed = batch.earlier.is_none() && !selection.is_empty();
+            let paths = if is_needed { Some(self.stage(item, segment, &selection).await?) } else { None };
+            Ok::<_, Error>((selection.rows(), paths))
+        });
+        let (ranges, files): (Vec<_>, Vec<_>) = segments.buffered(RESTORE_LOGS_READ).try_collect().await?;
+        let expected = sum(ranges.into_iter());
+        if expected.start() != expected.end() {
+            journal.change(|head| head.is_bounded = true).await?;
+        }
+
         let rows = match &batch.earlier {
             Some(SubmittedImport { task: Some(task), .. }) => self.wait_for(item, journal, task, &ids).await?,
             Some(SubmittedImport { task: None, .. }) => return Err(unknown_import_error(item, &ids)),
             // All rows are deleted: there is nothing to import.
             None if expected == (0..=0) => 0,
             None => {
-                let mut files = Vec::new();
-                for (segment, share) in batch.segments.iter().zip(&shares) {
-                    let paths = match share {
-                        _ if share.rows() == (0..=0) => continue,
-                        RowSelection::Rewritten(living) => self.rewritten(item, segment, living).await?,
-                        RowSelection::AllRows(_) | RowSelection::About(_) => self.as_it_is(item, segment).await?,
-                    };
-                    files.push(paths.into_iter().filter(|path| !path.is_empty()).collect());
-                }
                 let first = batch.segments.first();
                 let import = Import {
                     partition: batch.partition,
-                    files,
+                    files: files.into_iter().flatten().collect(),
                     segments: ids.clone(),
-                    is_l0: false,
                     storage_version: first.map(|segment| segment.storage_version).unwrap_or_default(),
                     until: first.and_then(|segment| item.until(segment)),
                 };
@@ -104,6 +101,7 @@ impl Run<'_> {
                 self.run_import(item, journal, &import).await?
             }
         };
+
         if !expected.contains(&rows) {
             let what = format!("Milvus imported {rows} rows of {} instead of {}", named(&ids), in_words(&expected));
             journal.change(|head| head.wrong = Some(what.clone())).await?;
@@ -115,33 +113,6 @@ impl Run<'_> {
         journal.hand(&ids, None, Some(rows)).await?;
         self.reporter.done(ids.len() as u64, bytes);
         Ok(rows)
-    }
-
-    /// Imports L0 deletes (Milvus 2.4 to 2.6). This is idempotent.
-    pub(super) async fn import_deletes(&self, item: &Item, journal: &Journal) -> Result<()> {
-        let mut alike: BTreeMap<_, Vec<&SegmentBackup>> = BTreeMap::new();
-        for (partition, segment) in item.l0_segments() {
-            if journal.segment(segment.segment_id).is_none_or(|handed| handed.rows.is_none()) {
-                let until = item.until(segment);
-                alike.entry((partition, segment.storage_version, until)).or_default().push(segment);
-            }
-        }
-        let at_once = if self.milvus.version() < MANY_DELETES { 1 } else { self.settings.segments_per_import };
-        for ((partition, storage_version, until), segments) in &alike {
-            for some in segments.chunks(at_once) {
-                let mut files = Vec::new();
-                for segment in some {
-                    self.stage(item, segment).await?;
-                    files.push(vec![self.path(item, None, &layout::delta_folder(segment, item.grouping))]);
-                }
-                let ids = some.iter().map(|segment| segment.segment_id).collect();
-                let (storage_version, until) = (*storage_version, *until);
-                let import = Import { partition, files, segments: ids, is_l0: true, storage_version, until };
-                self.run_import(item, journal, &import).await?;
-                journal.hand(&import.segments, None, Some(0)).await?;
-            }
-        }
-        Ok(())
     }
 }
 

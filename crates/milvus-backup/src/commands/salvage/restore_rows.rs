@@ -269,6 +269,7 @@ fn item(wanted: &Wanted, plan: &SalvagePlan) -> Item {
         as_exported: None,
         key: None,
         ends: BTreeMap::new(),
+        replaces: None,
     }
 }
 

@@ -1,13 +1,12 @@
-//! Imports rows and deletes: started by WAL messages, monitored over REST, then committed.
+//! Imports segments with their deletes: started by WAL messages, monitored over REST, then committed.
 //!
 //! ```text
 //! import message ─▶ Milvus: Pending … Uncommitted ─▶ commit message ─▶ Committing ─▶ Completed
 //! ```
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 
-use eyrie_milvus::logical::meta::{ALL_PARTITIONS, CollectionBackup, SegmentBackup};
+use eyrie_milvus::logical::meta::{CollectionBackup, SegmentBackup};
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -15,7 +14,7 @@ use super::Run;
 use super::backup::Flushed;
 use super::ddl::{Import, Source};
 use super::stream::{Sent, unique_id};
-use crate::commands::restore::{Item, imported_rows, in_words, sum};
+use crate::commands::restore::{Item, L0Deletes, imported_rows, in_words, sum};
 use crate::limits::{IMPORT_SILENCE_MAX, MILVUS_POLL, SECONDARY_SEGMENTS_PER_IMPORT};
 use crate::{Error, ErrorKind, Result};
 
@@ -25,43 +24,18 @@ pub(super) struct Batch<'b> {
     /// Time limit for rows and deletes.
     until: u64,
     storage_version: i64,
-    /// Whether the segments contain only deletes.
-    deletes: bool,
     pub(super) segments: Vec<&'b SegmentBackup>,
 }
 
-/// The imports of a collection, in steps that must run in order: rows and then, where Milvus can import L0 deletes,
-/// those of single partitions and those for all partitions.
-///
+/// The imports of a collection.
 ///
 /// # Errors
 /// As [`Flushed::time`].
-pub(super) fn steps<'b>(
-    collection: &'b CollectionBackup,
-    flushed: &Flushed,
-    deletes_alone: bool,
-) -> Result<Vec<Vec<Batch<'b>>>> {
-    let in_partitions = || collection.partition_backups.iter().flat_map(|partition| &partition.segment_backups);
-    let rows = batches(collection, flushed, in_partitions().filter(|segment| !segment.is_l0))?;
-    if !deletes_alone {
-        return Ok(vec![rows]);
-    }
-    Ok(vec![
-        rows,
-        batches(collection, flushed, in_partitions().filter(|segment| segment.is_l0))?,
-        batches(collection, flushed, collection.l0_segments.iter())?,
-    ])
-}
-
-fn batches<'b>(
-    collection: &CollectionBackup,
-    flushed: &Flushed,
-    segments: impl Iterator<Item = &'b SegmentBackup>,
-) -> Result<Vec<Batch<'b>>> {
+pub(super) fn batches<'b>(collection: &'b CollectionBackup, flushed: &Flushed) -> Result<Vec<Batch<'b>>> {
+    let segments = collection.partition_backups.iter().flat_map(|partition| &partition.segment_backups);
     let mut alike: BTreeMap<(i64, u64, i64), Vec<&SegmentBackup>> = BTreeMap::new();
-    for segment in segments {
-        let partition = if segment.partition_id < 0 { ALL_PARTITIONS } else { segment.partition_id };
-        let key = (partition, flushed.time(collection, segment)?, segment.storage_version);
+    for segment in segments.filter(|segment| !segment.is_l0) {
+        let key = (segment.partition_id, flushed.time(collection, segment)?, segment.storage_version);
         alike.entry(key).or_default().push(segment);
     }
     let batches = alike.iter().flat_map(|((partition, until, storage_version), segments)| {
@@ -69,7 +43,6 @@ fn batches<'b>(
             partition: *partition,
             until: *until,
             storage_version: *storage_version,
-            deletes: segments.iter().any(|segment| segment.is_l0),
             segments: segments.to_vec(),
         })
     });
@@ -78,9 +51,8 @@ fn batches<'b>(
 
 impl Batch<'_> {
     fn options(&self) -> BTreeMap<String, String> {
-        let kind = if self.deletes { "l0_import" } else { "backup" };
         let options = [
-            (kind, "true".to_owned()),
+            ("backup", "true".to_owned()),
             ("auto_commit", "false".to_owned()),
             ("skip_disk_quota_check", "true".to_owned()),
             ("end_ts", self.until.to_string()),
@@ -108,36 +80,40 @@ enum State {
 
 impl Run<'_> {
     /// Imports a batch; returns the number of imported rows.
-    pub(super) async fn import(&self, source: &Source<'_>, item: &Item, batch: &Batch<'_>) -> Result<u64> {
-        let expected = match batch.deletes {
-            true => 0..=0,
-            false => self.expected(item, batch).await?,
-        };
+    pub(super) async fn import(
+        &self,
+        source: &Source<'_>,
+        item: &Item,
+        batch: &Batch<'_>,
+        l0: &L0Deletes,
+    ) -> Result<u64> {
         let _turn = self.imports.acquire().await;
+        let mut ranges = Vec::new();
         let mut files = Vec::new();
         for segment in &batch.segments {
-            files.push(self.segments.folders(item, segment).await?);
+            let (rows, paths) = self.segments.stage(item, segment, l0).await?;
+            ranges.push(rows);
+            files.extend(paths);
         }
+        if files.is_empty() {
+            self.reporter.done(batch.segments.len() as u64, batch.bytes());
+            return Ok(0);
+        }
+
         let job = unique_id() as i64;
         let import = Import { job, partition: batch.partition, options: batch.options(), files };
         let sent = self.stream.send(|tick| source.import(tick, &import))?;
         let rows = self.finish(source, item, job, &sent).await?;
-        if !batch.deletes && !expected.contains(&rows) {
+
+        let expected = sum(ranges.into_iter());
+        if !expected.contains(&rows) {
             let wanted = in_words(&expected);
             let what = format!("Milvus imported {rows} rows instead of {wanted} in import {job} of {}", item.target);
             let next = "check that Milvus can read the backup storage, and verify the backup";
             return Err(Error::new(ErrorKind::Damaged, what).advise(next));
         }
         self.reporter.done(batch.segments.len() as u64, batch.bytes());
-        Ok(if batch.deletes { 0 } else { rows })
-    }
-
-    async fn expected(&self, item: &Item, batch: &Batch<'_>) -> Result<RangeInclusive<u64>> {
-        let mut rows = Vec::new();
-        for segment in &batch.segments {
-            rows.push(self.segments.rows(item, segment).await?);
-        }
-        Ok(sum(rows.into_iter()))
+        Ok(rows)
     }
 
     /// Waits for an import, commits it and waits for the commit; returns the number of imported rows.

@@ -167,8 +167,8 @@ async fn restore_until(
     reporter.step("checking that all binlogs of the backup exist");
     let segments = ImportSource::new(clients, settings, name, &backup, &items, reporter).await?;
     for item in &items {
-        reporter
-            .found(item.collection.segments().count() as u64, u64::try_from(item.collection.size).unwrap_or_default());
+        let with_rows = || item.collection.segments().filter(|segment| !segment.is_l0);
+        reporter.found(with_rows().count() as u64, with_rows().map(|segment| segment.size.unsigned_abs()).sum());
     }
     let run = Run {
         milvus: &clients.milvus,
@@ -277,18 +277,12 @@ impl Run<'_> {
             self.stream.send(|_| Ok(source.create_alias(alias)))?;
         }
         self.reporter.step(format!("{}: importing", item.target));
-        let mut rows = 0;
-        for batches in &import::steps(collection, self.flushed, self.segments.takes_deletes_alone())? {
-            let imports = futures::stream::iter(0..batches.len()).map(|n| self.import(&source, item, &batches[n]));
-            rows += imports
-                .buffer_unordered(IMPORTS_WAITING)
-                .try_fold(0, |sum, rows| async move { Ok(sum + rows) })
-                .await?;
-        }
-        if rows == 0 && collection.rows() > 0 {
-            let what = format!("Milvus imported none of the {} rows in the backup", collection.rows());
-            return Err(Error::new(ErrorKind::Damaged, what).advise("check that Milvus can read the backup storage"));
-        }
+        let l0 = self.segments.read_l0_deletes(item).await?;
+        let batches = import::batches(collection, self.flushed)?;
+        let imports = futures::stream::iter(0..batches.len()).map(|n| self.import(&source, item, &batches[n], &l0));
+        let rows: Vec<u64> = imports.buffer_unordered(IMPORTS_WAITING).try_collect().await?;
+        let rows = rows.into_iter().sum();
+
         if is_load_wanted(&collection.load_state) {
             self.stream.send(|_| Ok(source.load()))?;
         }

@@ -146,6 +146,19 @@ impl Parquet {
         if let [column] = &self.columns[..] { column.physical } else { None }
     }
 
+    /// The position of a field among the columns of a column group.
+    pub fn position_of(&self, field: i64) -> Option<usize> {
+        self.columns.iter().position(|column| column.field == Some(field))
+    }
+
+    /// Decodes a field of a complete column group.
+    ///
+    /// # Errors
+    /// It has no such field, or as [`Parquet::read_column`].
+    pub fn read_field(&self, field: i64, file: &[u8]) -> Result<Column, Error> {
+        self.read_column(self.position_of(field).ok_or(Error::binlog("the column group lacks a field"))?, file)
+    }
+
     /// The IDs of the fields in all column groups that were written with this file, if it lists them.
     ///
     /// # Errors

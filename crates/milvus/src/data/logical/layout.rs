@@ -136,9 +136,7 @@ fn log_id(log: &super::meta::Log) -> LogId {
 
 fn segment_folder(segment: &SegmentBackup, grouping: Grouping) -> String {
     let SegmentBackup { collection_id: c, partition_id: p, segment_id: s, group_id: g, .. } = segment;
-    match grouping {
-        // L0 segments have no group.
-        Grouping::Groups if !segment.is_l0 && *p != ALL_PARTITIONS => format!("{c}/{p}/{g}/{s}/"),
-        _ => format!("{c}/{p}/{s}/"),
-    }
+    // milvus-backup gives the L0 segments of a partition a group, and Eyrie does not.
+    let has_group = if segment.is_l0 { *g != 0 } else { grouping == Grouping::Groups };
+    if has_group && *p != ALL_PARTITIONS { format!("{c}/{p}/{g}/{s}/") } else { format!("{c}/{p}/{s}/") }
 }

@@ -6,37 +6,19 @@
 
 use std::collections::BTreeMap;
 
+use super::meta::SegmentBackup;
 use crate::Error;
-use crate::data::binlog::{Log, Values};
-use crate::data::salvage::{PrimaryKey, Rows, delete};
+use crate::data::binlog::{self, Descriptor, EventKind, Physical, Values};
+use crate::data::salvage::{PrimaryKey, Rows, format_delete, read_deletes};
+use crate::limits::DELETES_PER_LOG;
 
-/// The latest delete of each primary key in a segment's delta logs.
+/// Milvus's number of the data type of a delta log.
+const STRING: i32 = 20;
+
+/// The latest delete of each primary key in some delta logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Deletes {
     newest: BTreeMap<PrimaryKey, u64>,
-}
-
-impl Deletes {
-    /// Adds one delete.
-    pub fn add(&mut self, key: PrimaryKey, at: u64) {
-        let newest = self.newest.entry(key).or_insert(at);
-        *newest = at.max(*newest);
-    }
-
-    /// Adds all deletes of a delta log.
-    ///
-    /// # Errors
-    /// The log is invalid or has an unsupported format. Some deletes may have been added.
-    pub fn add_log(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        let Values::Texts(lines) = Log::read(bytes)?.values()? else {
-            return Err(Error::binlog("the file is not a delta log"));
-        };
-        for line in &lines {
-            let (key, at) = delete(line).ok_or(Error::binlog("an entry of the delta log has an unknown format"))?;
-            self.add(key, at);
-        }
-        Ok(())
-    }
 }
 
 /// The live rows of one segment, by position in its logs.
@@ -50,6 +32,54 @@ pub struct LiveRows {
     pub again: u64,
     /// Total number of rows in each log.
     pub logs: Vec<u64>,
+    /// The deletes that have removed a row.
+    pub applied: Deletes,
+}
+
+impl Deletes {
+    /// Adds one delete.
+    pub fn add(&mut self, key: PrimaryKey, at: u64) {
+        let newest = self.newest.entry(key).or_insert(at);
+        *newest = at.max(*newest);
+    }
+
+    /// Adds the deletes of a delta log, without those after the timestamp `until`.
+    ///
+    /// # Errors
+    /// The log is invalid or has an unsupported format. Some deletes may have been added.
+    pub fn add_log(&mut self, bytes: &[u8], until: Option<u64>) -> Result<(), Error> {
+        for entry in read_deletes(bytes)? {
+            let (key, at) = entry.ok_or(Error::binlog("an entry of the delta log has an unknown format"))?;
+            if until.is_none_or(|until| at <= until) {
+                self.add(key, at);
+            }
+        }
+        Ok(())
+    }
+
+    /// Number of deleted primary keys.
+    pub fn count(&self) -> u64 {
+        self.newest.len() as u64
+    }
+
+    /// Encodes the deletes as delta logs of a segment, one log at a time.
+    pub fn encode(&self, segment: &SegmentBackup) -> impl Iterator<Item = Result<Vec<u8>, Error>> {
+        let descriptor = Descriptor {
+            collection: segment.collection_id,
+            partition: segment.partition_id,
+            segment: segment.segment_id,
+            field: -1,
+            from: self.newest.values().copied().min().unwrap_or_default(),
+            to: self.newest.values().copied().max().unwrap_or_default(),
+            data_type: STRING,
+        };
+
+        let mut entries = self.newest.iter().map(|(key, at)| format_delete(key, *at));
+        std::iter::from_fn(move || {
+            let lines = Values::Texts(entries.by_ref().take(DELETES_PER_LOG).collect());
+            (!lines.is_empty()).then(|| binlog::log(&descriptor, EventKind::Delete, Physical::Text, &lines))
+        })
+    }
 }
 
 impl LiveRows {
@@ -58,23 +88,34 @@ impl LiveRows {
         self.logs.iter().sum()
     }
 
-    /// Adds the rows of the next log, given their primary keys and timestamps.
+    /// Adds the rows of the next log, given their primary keys and timestamps. Rows after `until` are not live.
     ///
     /// # Errors
     /// Keys and timestamps differ in number or have unexpected types. No rows were added.
-    pub fn add_log(&mut self, deletes: &Deletes, keys: Values, times: &Values) -> Result<(), Error> {
+    pub fn add_log(
+        &mut self,
+        deletes: &[&Deletes],
+        until: Option<u64>,
+        keys: Values,
+        times: &Values,
+    ) -> Result<(), Error> {
         let Values::Numbers(times) = times else { return Err(Error::binlog("the timestamps are not numbers")) };
         if keys.len() != times.len() {
             return Err(Error::binlog("the numbers of primary keys and timestamps differ"));
         }
         let keys =
             PrimaryKey::from_values(keys).ok_or(Error::binlog("the primary keys are neither numbers nor strings"))?;
-        for (place, (key, at)) in (self.all()..).zip(keys.into_iter().zip(times)) {
-            let deleted = deletes.newest.get(&key);
-            if deleted.is_none_or(|deleted| *deleted <= *at as u64) {
-                self.rows.add(place);
-                self.alive += 1;
-                self.again += u64::from(deleted.is_some());
+
+        for (position, (key, at)) in (self.all()..).zip(keys.into_iter().zip(times)) {
+            let written_at = at.cast_unsigned();
+            match deletes.iter().filter_map(|deletes| deletes.newest.get(&key)).max() {
+                _ if until.is_some_and(|until| written_at > until) => {}
+                Some(deleted_at) if *deleted_at > written_at => self.applied.add(key, *deleted_at),
+                deleted_at => {
+                    self.rows.add(position);
+                    self.alive += 1;
+                    self.again += u64::from(deleted_at.is_some());
+                }
             }
         }
         self.logs.push(times.len() as u64);
@@ -90,20 +131,53 @@ mod tests {
         Values::Numbers(values.to_vec())
     }
 
+    fn deletes(entries: &[(i64, u64)]) -> Deletes {
+        let mut deletes = Deletes::default();
+        for (key, at) in entries {
+            deletes.add(PrimaryKey::Number(*key), *at);
+        }
+        deletes
+    }
+
     #[test]
     fn a_row_that_was_written_again_is_alive() {
-        let mut deletes = Deletes::default();
-        for (key, at) in [(1, 20), (1, 10), (2, 20), (9, 99)] {
-            deletes.add(PrimaryKey::Number(key), at);
-        }
+        let all = [&deletes(&[(1, 10), (2, 20), (9, 99)]), &deletes(&[(1, 20), (1, 5)])];
         let mut living = LiveRows::default();
+
         // Deleted; written again after its delete; upserted at the same timestamp; never deleted.
-        living.add_log(&deletes, numbers(&[1, 1, 2, 3]), &numbers(&[19, 21, 20, 5])).unwrap();
-        living.add_log(&deletes, numbers(&[2]), &numbers(&[1])).unwrap();
+        living.add_log(&all, None, numbers(&[1, 1, 2, 3]), &numbers(&[19, 21, 20, 5])).unwrap();
+        living.add_log(&all, None, numbers(&[2]), &numbers(&[1])).unwrap();
+
         assert_eq!((living.all(), living.alive, living.again, &living.logs[..]), (5, 3, 2, &[4, 1][..]));
         assert_eq!((0..5).map(|place| living.rows.has(place)).collect::<Vec<_>>(), [false, true, true, true, false]);
+        assert_eq!(living.applied, deletes(&[(1, 20), (2, 20)]));
         let texts = Values::Texts(vec![b"a".to_vec()]);
-        assert!(living.add_log(&deletes, texts, &numbers(&[1, 2])).is_err());
+        assert!(living.add_log(&all, None, texts, &numbers(&[1, 2])).is_err());
         assert_eq!(living.all(), 5, "what could not be added was added");
+    }
+
+    #[test]
+    fn rows_and_deletes_after_the_time_limit_do_not_count() {
+        let mut limited = Deletes::default();
+        for log in deletes(&[(1, 20), (2, 21)]).encode(&SegmentBackup::default()) {
+            limited.add_log(&log.unwrap(), Some(20)).unwrap();
+        }
+
+        let mut living = LiveRows::default();
+        living.add_log(&[&limited], Some(20), numbers(&[1, 2, 3, 4]), &numbers(&[5, 5, 20, 21])).unwrap();
+
+        assert_eq!((0..4).map(|place| living.rows.has(place)).collect::<Vec<_>>(), [false, true, true, false]);
+    }
+
+    #[test]
+    fn encoded_deletes_keep_keys_with_quotes_and_the_largest_numbers() {
+        let mut written = deletes(&[(i64::MAX, u64::MAX), (i64::MIN, 1)]);
+        written.add(PrimaryKey::Text("a\"b\\\n,é".as_bytes().into()), 7);
+
+        let mut read = Deletes::default();
+        for log in written.encode(&SegmentBackup::default()) {
+            read.add_log(&log.unwrap(), None).unwrap();
+        }
+        assert_eq!(read, written);
     }
 }

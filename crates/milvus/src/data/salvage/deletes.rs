@@ -1,8 +1,9 @@
-//! Parsing of delta logs.
+//! The entries of delta logs.
 
 use serde::Deserialize;
 
 use super::PrimaryKey;
+use super::schema::{INT64, VARCHAR};
 use crate::Error;
 use crate::data::binlog::{Log, Parquet, Values};
 
@@ -45,6 +46,15 @@ impl PrimaryKey {
             Values::Fixed(..) => None,
         }
     }
+}
+
+/// Formats a delete as the JSON that every Milvus reads.
+pub(crate) fn format_delete(key: &PrimaryKey, time: u64) -> Vec<u8> {
+    let (key, data_type) = match key {
+        PrimaryKey::Number(number) => (serde_json::Value::from(*number), INT64),
+        PrimaryKey::Text(text) => (serde_json::Value::from(String::from_utf8_lossy(text)), VARCHAR),
+    };
+    format!(r#"{{"pk":{key},"ts":{time},"pkType":{data_type}}}"#).into_bytes()
 }
 
 /// Parses a delete in either format of Milvus: `key,timestamp`, or JSON with `pk` and `ts`. `None` if it is invalid.

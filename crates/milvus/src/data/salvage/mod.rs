@@ -16,6 +16,7 @@ mod rows;
 pub mod schema;
 mod segment_order;
 
+pub(crate) use deletes::format_delete;
 pub use deletes::{delete, read_deletes};
 pub use key::{KeyChecksum, PrimaryKey};
 pub use key_scan::{KeyPartition, KeyScan, SegmentCounts};

@@ -44,8 +44,8 @@ const TYPES: [(i32, &str); 17] = [
     (104, "SparseFloatVector"),
     (105, "Int8Vector"),
 ];
-const INT64: i32 = 5;
-const VARCHAR: i32 = 21;
+pub(crate) const INT64: i32 = 5;
+pub(crate) const VARCHAR: i32 = 21;
 const ARRAY: i32 = 22;
 const JSON: i32 = 23;
 const SPARSE: i32 = 104;

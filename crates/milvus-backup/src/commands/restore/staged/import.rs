@@ -223,9 +223,8 @@ impl<'r> StagedRestore<'r> {
         Run { journals, ..self.run() }.collection(item).await?;
         self.item.action = Action::Keep;
 
-        // The count of L0 deletes still needs their logs.
         let journal = self.read_journal().await?;
-        let (deleted, verified) = futures::join!(delete_all(&self.folder, "binlogs/insert_log/"), async {
+        let (deleted, verified) = futures::join!(delete_all(&self.folder, "binlogs/"), async {
             match self.job.partition.as_deref().filter(|_| self.adds_partition()) {
                 Some(partition) => self.verify_partition(&self.item, &journal, partition).await,
                 None => self.verify_collection(&self.item, &journal).await,

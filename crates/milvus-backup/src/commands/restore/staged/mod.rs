@@ -34,7 +34,7 @@ pub use self::import::{StagedOutcome, StagedRestore};
 pub use self::progress::TargetState;
 use self::progress::{Found, Progress};
 use super::counts::{count, is_loaded};
-use super::{Item, Options, databases, databases_of, known, plan};
+use super::{Item, Options, collection_ids, databases, known, plan};
 use crate::client::schema;
 use crate::commands::archived::ArchivedCollection;
 use crate::config::{MilvusSettings, Settings};
@@ -92,12 +92,7 @@ impl RunningMilvus {
     /// Milvus failed.
     #[boxed]
     pub async fn collection_ids(&self, database: &str) -> Result<BTreeMap<String, i64>> {
-        let milvus = &self.clients.milvus;
-        if !databases_of(milvus).await?.iter().any(|name| name == database) {
-            return Ok(BTreeMap::new());
-        }
-        let shown = milvus.show_collections(pb::ShowCollectionsRequest { db_name: database.to_owned() }).await?;
-        Ok(shown.collection_names.into_iter().zip(shown.collection_ids).collect())
+        collection_ids(&self.clients.milvus, database).await
     }
 
     /// The ID of a partition of an existing collection.

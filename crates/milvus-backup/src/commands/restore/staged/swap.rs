@@ -57,13 +57,8 @@ impl StagedRestore<'_> {
         replaced: Option<&CollectionName>,
     ) -> Result<Vec<String>> {
         let (milvus, target) = (&self.milvus.clients.milvus, &self.job.target);
-        let of_replaced = match replaced {
-            Some(replaced) => milvus.collection(replaced).await?.aliases,
-            None => Vec::new(),
-        };
-        for alias in of_replaced {
-            let CollectionName { database: db_name, name: collection_name } = target.clone();
-            milvus.alter_alias(pb::AlterAliasRequest { db_name, collection_name, alias }).await?;
+        if let Some(replaced) = replaced {
+            self.run().take_aliases(replaced, target).await?;
         }
 
         let mut aliases = BTreeSet::new();

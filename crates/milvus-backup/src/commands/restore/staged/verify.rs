@@ -25,7 +25,7 @@ impl StagedRestore<'_> {
         self.load(&item.target, &partitions).await?;
         let expected = if partitions.is_empty() { verified.rows } else { rows_in(item, journal, &partitions) };
         if let Some(found) = count_loaded_in(&self.milvus.clients.milvus, &item.target, &partitions).await? {
-            self.run().compare_loaded_rows(item, expected, found).await?;
+            self.run().compare_loaded_rows(item, expected, found)?;
             verified.rows = verified.rows - expected + found;
         }
         self.search(&item.target, verified).await
@@ -45,17 +45,18 @@ impl StagedRestore<'_> {
             self.load(target, &partitions).await?;
         }
         self.reporter.step(format!("{target}: waiting until the rows of {partition} can be searched"));
-        let is_exact = !rows_expire(item) && (item.l0_segments().next().is_none() || self.run().merges_deletes());
-        let deletes = item.l0_segments().flat_map(|(_, segment)| &segment.deltalogs).flat_map(|logs| &logs.binlogs);
-        let at_least = match is_exact {
-            true => verified.rows,
-            false if rows_expire(item) => 0,
-            false => verified.rows.saturating_sub(deletes.map(|log| log.entries_num.unsigned_abs()).sum()),
-        };
+        let at_least = if rows_expire(item) { 0 } else { verified.rows };
 
         let (mut last, mut since) = (0, Instant::now());
         loop {
             let rows = count_loaded_in(milvus, target, &partitions).await?.unwrap_or(verified.rows);
+            if rows > verified.rows {
+                self.reporter.warn(format!(
+                    "a query finds {rows} rows in {partition}, but {} were imported. That is right only if an \
+                     application has written to it meanwhile",
+                    verified.rows
+                ));
+            }
             if rows >= at_least {
                 return self.search(target, Verified { rows, ..verified }).await;
             }

@@ -1,0 +1,137 @@
+//! Replaces an existing collection, which stays in service until the new one is verified.
+//!
+//! ```text
+//! import into NAME_restoring_… ─▶ count, load ─▶ NAME becomes NAME_replaced_… ─▶ rename ─▶ aliases ─▶ drop the old one
+//! ```
+//!
+//! The journal has the IDs of both collections, so the same command resumes after any step.
+
+use eyrie_api::milvus as pb;
+use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus::restore_names::{HASH_LEN, REPLACED, RESTORING, TIME_FORMAT};
+
+use super::staged::{hash, name_beside};
+use super::{Action, Begun, Item, Run, collection_ids, find_progress};
+use crate::client::search::release;
+use crate::repository::journal::Journal;
+use crate::{Error, ErrorKind, Result};
+
+impl Run<'_> {
+    /// Restores a collection in place of the existing one; returns its number of rows.
+    pub(super) async fn replace_collection(&self, item: &Item, journal: &Journal) -> Result<u64> {
+        let target = &item.target;
+        let earlier = journal.head();
+        let mut replaced_id = earlier.as_ref().and_then(|head| head.replaced_id);
+        let target_id = self.find_id(target).await?;
+
+        let is_renamed = replaced_id.is_some() && earlier.is_some_and(|head| Some(head.collection_id) == target_id);
+        if !is_renamed {
+            let temporary = self.restore_beside(item, journal).await?;
+            replaced_id = self.find_id(target).await?.or(replaced_id);
+            journal.change(|head| head.replaced_id = replaced_id).await?;
+            self.swap_names(&temporary, target).await?;
+        }
+
+        let ids = collection_ids(self.milvus, &target.database).await?;
+        if let Some((name, _)) = ids.iter().find(|(name, id)| Some(**id) == replaced_id && **name != target.name) {
+            self.retire(&CollectionName::new(&target.database, name), target, journal).await?;
+        }
+        self.assign_aliases(item, journal).await?;
+
+        journal.change(|head| (head.target, head.replaced_id) = (target.to_string(), None)).await?;
+        Ok(journal.head().and_then(|head| head.rows).unwrap_or_default())
+    }
+
+    /// Drops a collection, unless it does not exist.
+    pub(super) async fn drop_if_exists(&self, collection: &CollectionName) -> Result<()> {
+        if self.find_id(collection).await?.is_some() {
+            let CollectionName { database: db_name, name: collection_name } = collection.clone();
+            self.milvus.drop_collection(pb::DropCollectionRequest { db_name, collection_name }).await?;
+        }
+        Ok(())
+    }
+
+    /// Restores and verifies the collection under a temporary name, and returns that.
+    async fn restore_beside(&self, item: &Item, journal: &Journal) -> Result<CollectionName> {
+        // Restores of different backups do not share a lock, so they must not share the name.
+        let suffix = hash(format!("{} {}", self.source, item.target).as_bytes());
+        let temporary = name_beside(&item.target, RESTORING, &suffix[..HASH_LEN]);
+        let mut beside = Item { target: temporary.clone(), replaces: Some(item.target.clone()), ..item.clone() };
+        beside.collection.aliases.clear();
+
+        let is_known = journal.segments().values().all(|import| import.task.is_some() || import.rows.is_some());
+        let progress = match self.find_id(&temporary).await? {
+            Some(_) if is_known => find_progress(self.milvus, &beside, journal, self.options).await?,
+            _ => Begun::Nothing,
+        };
+        let has_same_steps = journal.head().is_some_and(|head| head.wanted == self.options.wanted());
+        beside.action = match progress {
+            Begun::Whole => return self.unstage(&beside).await.map(|()| temporary),
+            Begun::Part if has_same_steps => Action::GoOn,
+            Begun::Part | Begun::Nothing => {
+                self.drop_if_exists(&temporary).await?;
+                Action::Create
+            }
+        };
+
+        match self.create_and_import(&beside, journal).await {
+            Ok(_) => Ok(temporary),
+            Err(failure) => Err(self.abandon(&beside, journal, failure).await),
+        }
+    }
+
+    /// Removes the temporary collection unless the next run can use it, and adds to the error what is left.
+    async fn abandon(&self, beside: &Item, journal: &Journal, failure: Error) -> Error {
+        let unchanged = format!("the existing collection {} was not changed", beside.final_name());
+        let is_passing = matches!(failure.kind, ErrorKind::Unavailable | ErrorKind::Store);
+        let remove = async {
+            self.drop_if_exists(&beside.target).await?;
+            self.unstage(beside).await?;
+            journal.clear().await
+        };
+
+        if !is_passing && remove.await.is_ok() {
+            return failure.context(unchanged);
+        }
+        failure.context(format!("{unchanged}, and the same command uses or removes {}", beside.target))
+    }
+
+    /// Gives the verified collection the target name, and a collection that has this name another one.
+    async fn swap_names(&self, temporary: &CollectionName, target: &CollectionName) -> Result<()> {
+        self.reporter.step(format!("{target}: replacing the existing collection by the verified one"));
+        let explain = |failure: Error| failure.context(format!("nothing was dropped, and {temporary} has the rows"));
+        if self.find_id(target).await?.is_none() {
+            return self.milvus.rename_collection(temporary, &target.name).await.map_err(explain);
+        }
+
+        let aside = name_beside(target, REPLACED, &chrono::Utc::now().format(TIME_FORMAT).to_string());
+        self.milvus.rename_collection(target, &aside.name).await.map_err(explain)?;
+        let Err(failure) = self.milvus.rename_collection(temporary, &target.name).await else { return Ok(()) };
+
+        // Applications need the name.
+        match self.milvus.rename_collection(&aside, &target.name).await {
+            Ok(()) => Err(explain(failure)),
+            Err(_) => Err(explain(failure.context(format!("the existing collection is now named {aside}")))),
+        }
+    }
+
+    /// Moves the aliases of the replaced collection, and drops it if the number of new rows was computed exactly.
+    async fn retire(&self, replaced: &CollectionName, target: &CollectionName, journal: &Journal) -> Result<()> {
+        self.take_aliases(replaced, target).await?;
+        if journal.head().is_some_and(|head| head.is_bounded) {
+            self.reporter.warn(format!(
+                "the rows of {target} could not be counted exactly, so the collection that it replaces is kept as \
+                 {replaced}. Compare them, then drop it"
+            ));
+            return release(self.milvus, replaced).await;
+        }
+
+        self.reporter.step(format!("{target}: dropping the replaced collection"));
+        let dropped = self.drop_if_exists(replaced).await;
+        dropped.map_err(|failure| failure.context(format!("{target} is restored, but {replaced} was not dropped")))
+    }
+
+    async fn find_id(&self, collection: &CollectionName) -> Result<Option<i64>> {
+        Ok(collection_ids(self.milvus, &collection.database).await?.get(&collection.name).copied())
+    }
+}

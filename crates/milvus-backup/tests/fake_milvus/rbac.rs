@@ -1,0 +1,58 @@
+//! Roles and grants of the fake Milvus, with the refusals of Milvus 2.6.3.
+
+use eyrie_api::milvus as pb;
+
+use super::aliases::refusal;
+use super::{FakeMilvus, ok};
+
+/// The privileges that it knows, besides `*`.
+const PRIVILEGES: [&str; 2] = ["Query", "Search"];
+
+impl FakeMilvus {
+    /// Replaces all roles by one with these privileges on all collections.
+    pub(crate) fn set_role(&self, name: &str, privileges: &[&str]) {
+        let role = pb::RoleEntity { name: name.into() };
+        let grants = privileges.iter().map(|privilege| pb::GrantEntity {
+            role: Some(role.clone()),
+            object: Some(pb::ObjectEntity { name: "Collection".into() }),
+            object_name: "*".into(),
+            grantor: Some(pb::GrantorEntity {
+                user: Some(pb::UserEntity { name: "root".into() }),
+                privilege: Some(pb::PrivilegeEntity { name: (*privilege).into() }),
+            }),
+            db_name: "default".into(),
+        });
+        let rbac = pb::RbacMeta { grants: grants.collect(), roles: vec![role], ..Default::default() };
+        self.state.lock().unwrap().rbac = rbac;
+    }
+
+    /// The granted privileges, sorted.
+    pub(crate) fn privileges(&self) -> Vec<String> {
+        let mut privileges: Vec<String> = self.state.lock().unwrap().rbac.grants.iter().map(privilege_of).collect();
+        privileges.sort();
+        privileges
+    }
+
+    /// Adds all roles and grants, or none.
+    pub(super) fn restore_rbac_now(&self, more: pb::RbacMeta) -> pb::Status {
+        if let Some(unknown) = more.grants.iter().map(privilege_of).find(|name| !PRIVILEGES.contains(&name.as_str())) {
+            return refusal(&format!("privilege group [{unknown}] does not exist"));
+        }
+        let rbac = &mut self.state.lock().unwrap().rbac;
+        rbac.roles.extend(more.roles);
+        rbac.grants.extend(more.grants);
+        ok()
+    }
+
+    pub(super) fn grant_now(&self, grant: pb::GrantEntity, has_login: bool) -> pb::Status {
+        if !has_login {
+            return refusal("fail to get authorization from the md");
+        }
+        self.state.lock().unwrap().rbac.grants.push(grant);
+        ok()
+    }
+}
+
+fn privilege_of(grant: &pb::GrantEntity) -> String {
+    grant.grantor.iter().flat_map(|grantor| &grantor.privilege).map(|privilege| privilege.name.clone()).collect()
+}
