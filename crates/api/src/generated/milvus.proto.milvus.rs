@@ -1229,6 +1229,33 @@ pub struct ReplicateConfirmedMessageInfo {
     #[prost(uint64, tag = "1")]
     pub confirmed_time_tick: u64,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RunAnalyzerRequest {
+    #[prost(string, tag = "2")]
+    pub analyzer_params: ::prost::alloc::string::String,
+    /// The texts.
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub placeholder: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    #[prost(bool, tag = "5")]
+    pub with_hash: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RunAnalyzerResponse {
+    #[prost(message, optional, tag = "1")]
+    pub status: ::core::option::Option<Status>,
+    #[prost(message, repeated, tag = "2")]
+    pub results: ::prost::alloc::vec::Vec<AnalyzerResult>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AnalyzerResult {
+    #[prost(message, repeated, tag = "1")]
+    pub tokens: ::prost::alloc::vec::Vec<AnalyzerToken>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AnalyzerToken {
+    #[prost(uint32, tag = "6")]
+    pub hash: u32,
+}
 /// Generated server implementations.
 #[cfg(feature = "test-util")]
 pub mod milvus_service_server {
@@ -1458,6 +1485,15 @@ pub mod milvus_service_server {
             request: tonic::Request<super::ListAliasesRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ListAliasesResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        async fn run_analyzer(
+            &self,
+            request: tonic::Request<super::RunAnalyzerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RunAnalyzerResponse>,
             tonic::Status,
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
@@ -2839,6 +2875,41 @@ pub mod milvus_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListAliasesSvc(inner);
+                        let res = crate::unary::respond(method, req.map(tonic::body::Body::new), max_decoding_message_size).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/milvus.proto.milvus.MilvusService/RunAnalyzer" => {
+                    #[allow(non_camel_case_types)]
+                    struct RunAnalyzerSvc<T: MilvusService>(pub Arc<T>);
+                    impl<
+                        T: MilvusService,
+                    > tonic::server::UnaryService<super::RunAnalyzerRequest>
+                    for RunAnalyzerSvc<T> {
+                        type Response = super::RunAnalyzerResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RunAnalyzerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MilvusService>::run_analyzer(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RunAnalyzerSvc(inner);
                         let res = crate::unary::respond(method, req.map(tonic::body::Body::new), max_decoding_message_size).await;
                         Ok(res)
                     };

@@ -303,6 +303,10 @@ impl Unary for crate::milvus::ListAliasesRequest {
     const PATH: &'static str = "/milvus.proto.milvus.MilvusService/ListAliases";
     type Response = crate::milvus::ListAliasesResponse;
 }
+impl Unary for crate::milvus::RunAnalyzerRequest {
+    const PATH: &'static str = "/milvus.proto.milvus.MilvusService/RunAnalyzer";
+    type Response = crate::milvus::RunAnalyzerResponse;
+}
 impl Unary for crate::milvus::FlushRequest {
     const PATH: &'static str = "/milvus.proto.milvus.MilvusService/Flush";
     type Response = crate::milvus::FlushResponse;
