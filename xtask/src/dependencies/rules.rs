@@ -100,6 +100,7 @@ pub(super) const RULES: &[Rule] = &[
             "apache-avro",
             "base64",
             "bytes",
+            "crc32fast",
             "eyrie-basics",
             "eyrie-paged",
             "eyrie-text",
