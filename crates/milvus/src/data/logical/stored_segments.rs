@@ -72,7 +72,7 @@ impl StoredSegments {
     pub fn select(&self) -> SelectedSegments {
         let live: Vec<&proto::SegmentInfo> = self.infos.values().filter(|info| is_live(info)).collect();
         let mut left_out: BTreeSet<i64> =
-            live.iter().filter(|info| self.has_all_inputs(info)).map(|info| info.id).collect();
+            live.iter().filter(|info| is_unpublished(info) || self.has_all_inputs(info)).map(|info| info.id).collect();
 
         let committed = live.iter().filter(|info| !left_out.contains(&info.id));
         let mut inputs: Vec<i64> = committed.flat_map(|info| info.compaction_from.iter().copied()).collect();
@@ -256,6 +256,11 @@ fn is_live(info: &proto::SegmentInfo) -> bool {
     has_rows && !info.is_fake && !info.is_importing
 }
 
+/// Whether it is a result of a clustering compaction that Milvus does not use yet, and never will if that fails.
+fn is_unpublished(info: &proto::SegmentInfo) -> bool {
+    info.is_invisible && info.created_by_compaction
+}
+
 /// The rows in the logs of the first field; `None` without logs, or if an old Milvus has not recorded them.
 fn logged_rows(binlogs: &[FieldLogs]) -> Option<i64> {
     let mut counts = binlogs.first()?.binlogs.iter().map(|log| log.entries_num);
@@ -331,6 +336,15 @@ mod tests {
         };
         assert_eq!(step(FLUSHED), [1, 2]);
         assert_eq!(step(DROPPED), [4]);
+    }
+
+    #[test]
+    fn invisible_results_never_replace_their_inputs() {
+        let result =
+            proto::SegmentInfo { is_invisible: true, created_by_compaction: true, ..segment(3, FLUSHED, &[1, 2]) };
+        // The compaction has failed, and another one has replaced one of its inputs.
+        let others = [segment(1, DROPPED, &[]), segment(2, FLUSHED, &[]), segment(4, FLUSHED, &[1])];
+        assert_eq!(ids(others.into_iter().chain([result]).collect()), [2, 4]);
     }
 
     #[test]
