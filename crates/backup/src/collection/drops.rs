@@ -50,17 +50,19 @@ pub(super) struct Drops {
     pub(super) may_exist_again: bool,
 }
 
-/// Searches one timeline, or all from the newest on.
+/// Searches one timeline, or all from the newest on. The drops of the `ignored` collections do not count, but those of
+/// their partitions do.
 pub(super) async fn find(
     archive: &ArchiveReader,
     catalog: &Catalog,
     wanted: &Wanted,
     timeline: Option<TimelineId>,
     root: Option<&str>,
+    ignored: &[CollectionId],
 ) -> Result<Drops> {
     let lines = catalog.timelines().rev().filter(|line| timeline.is_none_or(|id| id == line.id));
     for (age, line) in lines.enumerate() {
-        let drops = find_in_timeline(archive, catalog, wanted, line, root).await?;
+        let drops = find_in_timeline(archive, catalog, wanted, line, root, ignored).await?;
         if !drops.last.is_empty() {
             return Ok(Drops { may_exist_again: drops.may_exist_again || age > 0, ..drops });
         }
@@ -74,6 +76,7 @@ async fn find_in_timeline(
     wanted: &Wanted,
     line: &Timeline,
     root: Option<&str>,
+    ignored: &[CollectionId],
 ) -> Result<Drops> {
     let mut steps_back = 1;
     loop {
@@ -89,7 +92,7 @@ async fn find_in_timeline(
         let mut keep = |entry: HistoryEntry| entries.push(entry);
         History::new(archive.clone(), query, catalog)?.advance(catalog, &mut keep).await?;
 
-        let drops = select(&entries, wanted);
+        let drops = select(&entries, wanted, ignored);
         let Some(start) = start else { return Ok(drops) };
         let sees_all_steps = |oldest: &FoundDrop| oldest.at_ms.since(start.taken.taken_at_ms) > DROP_SERIES_PAUSE_MS;
         // an application may have created an empty collection of that name, which was dropped to make room
@@ -102,7 +105,7 @@ async fn find_in_timeline(
 }
 
 /// Selects the last drop, or for a database the last series of drops. The entries are in their order of time.
-fn select(entries: &[HistoryEntry], wanted: &Wanted) -> Drops {
+fn select(entries: &[HistoryEntry], wanted: &Wanted, ignored: &[CollectionId]) -> Drops {
     let events = entries.iter().rev().filter_map(|entry| Some((entry, entry.what.in_milvus()?)));
     let mut drops = Drops { may_exist_again: wanted.collection.is_none(), ..Drops::default() };
     let mut names = BTreeSet::new();
@@ -111,6 +114,7 @@ fn select(entries: &[HistoryEntry], wanted: &Wanted) -> Drops {
     for (entry, event) in events {
         let Some(name) = name_of(event).filter(|name| wanted.has(name)) else { continue };
         let is_subject = match event.kind {
+            Subject::Collection if event.collection_id.is_some_and(|id| ignored.contains(&id)) => false,
             Subject::Collection => !StagedCollection::is_temporary(&name.name),
             Subject::Partition => wanted.partition.as_ref() == Some(&event.name),
             _ => false,
@@ -194,7 +198,7 @@ mod tests {
     }
 
     fn run(entries: &[HistoryEntry], selection: &Selection) -> (Vec<(i64, i64)>, Drops) {
-        let drops = select(entries, &Wanted::of(selection).unwrap());
+        let drops = select(entries, &Wanted::of(selection).unwrap(), &[]);
         (drops.last.iter().map(|drop| (drop.id.0, drop.before.0)).collect(), drops)
     }
 

@@ -173,7 +173,7 @@ impl<'a> Reader<'a> {
         if let Some(id) = timeline {
             self.catalog.required_timeline(id)?;
         }
-        let mut drops = drops::find(self.archive, &self.catalog, &self.wanted, timeline, self.root).await?;
+        let mut drops = self.find_drops(timeline).await?;
         let mut collections = match milvus {
             Some(milvus) if drops.may_exist_again => self.read_unarchived_drops(timeline, milvus).await?,
             _ => Vec::new(),
@@ -197,6 +197,34 @@ impl<'a> Reader<'a> {
             return Err(Error::new(ErrorKind::NotRestorable, cause).advise(next));
         }
         Ok(collections)
+    }
+
+    /// The drops of the selection. The drop of a collection is that of a partition only if it still had that.
+    async fn find_drops(&self, timeline: Option<TimelineId>) -> Result<Drops> {
+        let mut ignored = Vec::new();
+        let mut found = drops::find(self.archive, &self.catalog, &self.wanted, timeline, self.root, &ignored).await?;
+        while let Some(drop) = found.last.first()
+            && self.lacks_partition(drop).await?
+        {
+            ignored.push(drop.id);
+            let earlier = drops::find(self.archive, &self.catalog, &self.wanted, timeline, self.root, &ignored).await?;
+            // The error for this drop lists the partitions that there were.
+            if earlier.last.is_empty() {
+                break;
+            }
+            found = earlier;
+        }
+        Ok(found)
+    }
+
+    /// Whether this is the drop of a collection without the wanted partition.
+    async fn lacks_partition(&self, drop: &FoundDrop) -> Result<bool> {
+        let (Some(partition), false) = (&self.wanted.partition, drop.is_partition) else { return Ok(false) };
+        let point =
+            self.archive.resolve(&self.catalog, PointInTime::Revision(drop.before), Some(drop.timeline)).await?;
+        let keys = self.archive.keys(&point).await?;
+        let instance = metadata::Instance::find(&keys, point.timeline, Some(&drop.root), &self.wanted)?;
+        Ok(instance.is_some_and(|instance| instance.stored.partition_id(drop.id, partition).is_none()))
     }
 
     async fn read_before(&mut self, drop: &FoundDrop) -> Result<CollectionAtPoint> {
