@@ -86,6 +86,8 @@ pub const RESTORE_LOGS_READ: usize = 4;
 /// Rows times deletes of a segment above which Milvus 2.4 and 2.5 get only its live rows: their import compares every row
 /// with every delete, which takes seconds at this number.
 pub const DELETE_COMPARISONS_MAX: u64 = 100_000_000;
+/// Bytes of text in one request to Milvus's analyzer. Its response can be ten times as large.
+pub const ANALYZED_LEN_MAX: usize = 256 << 10;
 /// How long to search Milvus's storage for the keys of a new collection before they count as missing: compaction may
 /// move them meanwhile.
 pub const READ_BACK_LIMIT: Duration = Duration::from_secs(120);

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_archive::{Entry, MissingData};
+use eyrie_milvus::logical::bm25::TermField;
 use eyrie_milvus::logical::is_load_wanted;
 use eyrie_milvus::logical::meta::SegmentBackup;
 use eyrie_milvus::logical::stored_segments::{Removed, log_names, remove_incomplete};
@@ -182,6 +183,13 @@ impl Contents {
     pub(super) fn is_encrypted(&self) -> bool {
         self.at_point.unflushed.as_ref().is_some_and(|unflushed| unflushed.is_encrypted)
             || self.entries().any(|entry| eyrie_archive::names::Encoding::of(&entry.stored.path).age)
+    }
+
+    /// Whether the restore has to compute a BM25 field of some of its rows.
+    pub(super) fn lacks_term_vectors(&self) -> bool {
+        let backup = &self.at_point.archived.backup;
+        let mut fields = backup.schema.iter().flat_map(|schema| TermField::all_of(schema).unwrap_or_default());
+        fields.any(|field| backup.segments().any(|segment| field.is_missing_in(segment)))
     }
 
     /// The binlogs that are objects of the archive.

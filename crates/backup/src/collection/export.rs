@@ -104,6 +104,13 @@ pub async fn prepare_export(
     if contents.iter().any(Contents::is_encrypted) {
         warnings.push("the archive is encrypted, but the exported backup is not".into());
     }
+    for collection in contents.iter().filter(|collection| collection.lacks_term_vectors()) {
+        warnings.push(format!(
+            "{}: only `eyrie milvus-backup restore` can restore it, because Milvus must analyze the texts of its \
+             unflushed rows",
+            collection.at_point.archived.name()
+        ));
+    }
     let collections = contents.iter().map(Contents::planned).collect();
     let plan =
         ExportPlan { from: archive.bucket.to_string(), to, name: name.to_string(), collections, warnings, notes };

@@ -328,7 +328,7 @@ answers! {
     GetPersistentSegmentInfoResponse ImportResponse GetImportStateResponse BackupRbacResponse
     ListCredUsersResponse SelectRoleResponse SelectGrantResponse FlushAllResponse GetFlushAllStateResponse
     DescribeSnapshotResponse ExportSnapshotResponse GetExportSnapshotStateResponse RestoreExternalSnapshotResponse
-    GetRestoreSnapshotStateResponse GetReplicateConfigurationResponse SearchResults
+    GetRestoreSnapshotStateResponse GetReplicateConfigurationResponse SearchResults RunAnalyzerResponse
 }
 
 calls! {
@@ -362,6 +362,7 @@ calls! {
     Write create_alias(CreateAliasRequest) -> Status;
     Write alter_alias(AlterAliasRequest) -> Status;
     Read list_aliases(ListAliasesRequest) -> ListAliasesResponse;
+    Read run_analyzer(RunAnalyzerRequest) -> RunAnalyzerResponse;
     Read flush(FlushRequest) -> FlushResponse;
     Read get_flush_state(GetFlushStateRequest) -> GetFlushStateResponse;
     Read flush_all(FlushAllRequest) -> FlushAllResponse;

@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use eyrie_api::milvus as pb;
-use eyrie_milvus::logical::meta::{self, DefaultValue, KeyValue};
+use eyrie_milvus::logical::meta::{self, KeyValue};
 
 use crate::{Error, ErrorKind, Result};
 
@@ -135,13 +135,7 @@ pub(crate) fn field_back(field: &meta::FieldSchema) -> Result<pb::FieldSchema> {
             "create the collection manually with the field's default value, then restore with --skip_create_collection",
         )
     };
-    let default_value = match field.default_value().map_err(|bad| unreadable(bad.to_string()))? {
-        None => Vec::new(),
-        Some(DefaultValue::Encoded(bytes)) => bytes,
-        Some(DefaultValue::Base64(text)) => STANDARD
-            .decode(text)
-            .map_err(|_| unreadable(format!("the default value of field {} is not valid base64", field.name)))?,
-    };
+    let default_value = field.encoded_default().map_err(|bad| unreadable(bad.to_string()))?;
     Ok(pb::FieldSchema {
         field_id: field.field_id,
         name: field.name.clone(),

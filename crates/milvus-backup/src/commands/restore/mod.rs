@@ -30,6 +30,7 @@ mod row_selection;
 mod rows;
 pub mod staged;
 mod staging;
+mod term_vectors;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

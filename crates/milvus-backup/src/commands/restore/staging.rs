@@ -12,6 +12,7 @@ use super::deletes::l0_segments_of;
 use super::import::segment_path;
 use super::plan::Item;
 use super::row_selection::{RowSelection, VERIFY_BACKUP};
+use super::term_vectors::missing_term_fields;
 use super::{Origin, Run};
 use crate::limits::LOG_LEN_MAX;
 use crate::repository::journal::Journal;
@@ -44,7 +45,8 @@ impl Run<'_> {
     pub(super) async fn unstage(&self, item: &Item) -> Result<()> {
         let temporary = self.temporary(item);
         let has_deletes = item.collection.segments().any(|segment| !segment.deltalogs.is_empty());
-        let may_have_files = !self.in_place || has_deletes || !item.ends.is_empty();
+        let lacks_terms = item.collection.segments().any(|segment| !missing_term_fields(item, segment).is_empty());
+        let may_have_files = !self.in_place || has_deletes || lacks_terms || !item.ends.is_empty();
         if !may_have_files || temporary.is_empty() || self.settings.keep_temp_files {
             return Ok(());
         }
@@ -65,16 +67,20 @@ impl Run<'_> {
         }
     }
 
-    /// Provides the original insert logs; returns their folder.
+    /// Provides the original insert logs, and any term vectors that they lack; returns their folder.
     async fn stage_inserts(&self, item: &Item, segment: &SegmentBackup) -> Result<String> {
         let folder = layout::insert_folder(segment, item.grouping);
         let mut logs = layout::logs(segment, item.grouping);
         logs.retain(|(key, _)| key.starts_with(&folder));
-        if self.in_place {
+        let term_fields = missing_term_fields(item, segment);
+        if self.in_place && term_fields.is_empty() {
             return Ok(self.path_in_backup(logs.first().and_then(|(key, _)| self.holder(key)), &folder));
         }
 
         self.copy_logs(item, logs.into_iter().map(|(key, len)| (key.clone(), len, key)).collect()).await?;
+        for field in &term_fields {
+            self.write_term_vectors(item, segment, field).await?;
+        }
         Ok(self.temporary_path(item, &folder))
     }
 
@@ -192,7 +198,7 @@ impl Run<'_> {
     }
 
     /// The folder for temporary files in Milvus's storage.
-    fn temporary(&self, item: &Item) -> String {
+    pub(super) fn temporary(&self, item: &Item) -> String {
         let head = self.journals.get(item.final_name()).and_then(Journal::head);
         head.map(|head| head.temporary).unwrap_or_default()
     }

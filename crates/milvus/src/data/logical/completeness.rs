@@ -72,6 +72,18 @@ pub fn is_vector_type(data_type: i32) -> bool {
     (VECTOR_TYPE_MIN..STRUCT_TYPE_MIN).contains(&data_type)
 }
 
+/// The ID of the dynamic field, if the schema has one but leaves it out, as Milvus's API does. It follows the fields
+/// with which the collection was created, and precedes those that were added.
+pub(crate) fn hidden_dynamic_field(schema: &CollectionSchema) -> Option<i64> {
+    if !schema.enable_dynamic_field || schema.fields.iter().any(|field| field.is_dynamic) {
+        return None;
+    }
+    let arrays = schema.struct_array_fields.iter();
+    let of_arrays = arrays.flat_map(|array| array.fields.iter().map(|field| field.field_id).chain([array.field_id]));
+    let used: Vec<i64> = schema.fields.iter().map(|field| field.field_id).chain(of_arrays).collect();
+    (USER_FIELD_MIN..).find(|id| !used.contains(id))
+}
+
 /// With one folder per field, all fields of a segment have the same number of binlogs.
 fn missing_fields(schema: &CollectionSchema, counts: &BTreeMap<i64, usize>, release: &str) -> Vec<String> {
     let expected = counts.values().copied().max().unwrap_or(1);

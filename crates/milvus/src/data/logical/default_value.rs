@@ -1,5 +1,8 @@
 //! Default values of fields, which releases of milvus-backup store in three forms.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
 use super::meta::FieldSchema;
 use crate::{Error, ErrorKind};
 
@@ -33,6 +36,21 @@ impl FieldSchema {
         }
         let Some(value) = &self.default_value else { return Ok(None) };
         oneof(value).map(|bytes| Some(DefaultValue::Encoded(bytes))).ok_or_else(bad)
+    }
+
+    /// The default value as Milvus's message `ValueField`; empty if the field has none.
+    ///
+    /// # Errors
+    /// As [`FieldSchema::default_value`], or it is not valid base64.
+    pub fn encoded_default(&self) -> Result<Vec<u8>, Error> {
+        match self.default_value()? {
+            None => Ok(Vec::new()),
+            Some(DefaultValue::Encoded(bytes)) => Ok(bytes),
+            Some(DefaultValue::Base64(text)) => STANDARD.decode(text).map_err(|_| {
+                let cause = format!("the default value of field {} is not valid base64", self.name);
+                Error::new(ErrorKind::BackupMetadata, cause)
+            }),
+        }
     }
 }
 

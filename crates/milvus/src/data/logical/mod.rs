@@ -11,6 +11,7 @@
 //!
 //! docs/format/milvus-backup.md describes the format. This module does no I/O.
 
+pub mod bm25;
 pub mod bundle;
 mod completeness;
 mod default_value;
@@ -24,6 +25,7 @@ pub mod stored_segments;
 mod validate;
 
 pub use bundle::Bundle;
+pub(crate) use completeness::hidden_dynamic_field;
 pub use completeness::{IncompleteSegment, check_segment, incomplete_segments, is_vector_type};
 pub use layout::{BackupName, Grouping};
 pub use live_rows::{Deletes, LiveRows};

@@ -1,9 +1,14 @@
-//! Decodes the columns of inserts and the keys of deletes into the values that binlogs have (Milvus 2.2 to 2.5).
+//! Decodes the columns of inserts and the keys of deletes into the values that binlogs have.
 //!
 //! Field numbers are those of `msg.proto` and `schema.proto` in milvus-proto v3.0.0; the types of the columns are those
 //! of `storage/payload_writer.go` in Milvus 2.4. The proxy has filled in default values and generated keys already.
 
+use prost::Message;
+
+use super::LogMessage;
 use crate::data::binlog::{self, Descriptor, EventKind, Physical, Values};
+use crate::data::logical::bm25::{self, TermField};
+use crate::data::logical::hidden_dynamic_field;
 use crate::data::logical::meta::{CollectionSchema, FieldSchema};
 use crate::data::salvage::schema::{ROW_ID_FIELD, TIME_FIELD, type_name};
 use crate::metadata::wire::{read_bytes, read_number, read_packed};
@@ -26,8 +31,9 @@ const INT64: i32 = 5;
 const STRING: i32 = 20;
 const VARCHAR: i32 = 21;
 const JSON: i32 = 23;
-/// The type of function whose output the proxy does not compute.
-const BM25: i32 = 1;
+const GEOMETRY: i32 = 24;
+const TIMESTAMPTZ: i32 = 26;
+const PATH_OF_TEXTS: &[u32] = &[SCALARS, 6, VALUES];
 
 /// The values of one field that are not in a log yet.
 #[derive(Clone, Debug)]
@@ -41,17 +47,44 @@ pub(super) struct Column {
     values: Values,
     /// For a nullable field, whether each row has a value.
     valid: Option<Vec<bool>>,
+    /// Its default value as a `ValueField`; empty without one.
+    default: Vec<u8>,
+}
+
+/// The default value of a field. At most one is set.
+#[derive(Clone, PartialEq, Message)]
+struct ValueField {
+    #[prost(bool, optional, tag = "1")]
+    flag: Option<bool>,
+    #[prost(int32, optional, tag = "2")]
+    int: Option<i32>,
+    #[prost(int64, optional, tag = "3")]
+    long: Option<i64>,
+    #[prost(float, optional, tag = "4")]
+    float: Option<f32>,
+    #[prost(double, optional, tag = "5")]
+    double: Option<f64>,
+    #[prost(bytes, optional, tag = "6")]
+    text: Option<Vec<u8>>,
+    #[prost(bytes, optional, tag = "7")]
+    bytes: Option<Vec<u8>>,
+    #[prost(int64, optional, tag = "8")]
+    timestamp: Option<i64>,
 }
 
 /// Where a message has the values of a column.
 #[derive(Clone, Copy, Debug)]
 enum Source {
-    /// In this field of the request.
-    Request(u32),
+    /// The row IDs of the request.
+    RowIds,
+    /// The times of its rows.
+    Times,
     /// At this path of field numbers, in the request's column of the field.
     Column(&'static [u32]),
-    /// Nowhere: Milvus computes them after it has read the message.
-    Computed,
+    /// They are the term vectors of the texts in this field, by the standard analyzer.
+    Terms(i64),
+    /// Nowhere: they are term vectors that only Milvus can compute. The restore asks it for them.
+    Deferred,
     /// They are the entries of a delta log.
     Deletes,
 }
@@ -59,18 +92,25 @@ enum Source {
 impl Column {
     /// The empty columns of a collection's rows, with those that Milvus leaves out of the schema that it returns.
     pub(super) fn of_inserts(schema: &CollectionSchema) -> Result<Vec<Self>, Error> {
-        let system =
-            |field, name: &str, number| Self::new(field, name, INT64, Physical::Int64, Source::Request(number));
-        let mut columns =
-            vec![system(ROW_ID_FIELD, "RowID", ROW_IDS_OF_INSERT), system(TIME_FIELD, "Timestamp", TIMES)];
-        for field in &schema.fields {
-            columns.push(Self::of_field(schema, field)?);
+        if let Some(array) = schema.struct_array_fields.first() {
+            return Err(invalid(format!("the field {} is an array of structs, which cannot be converted", array.name)));
         }
 
-        if schema.enable_dynamic_field && schema.fields.iter().all(|field| !field.is_dynamic) {
-            let field_id = schema.fields.iter().map(|field| field.field_id).max().unwrap_or_default().saturating_add(1);
+        let system = |field, name: &str, source| Self::new(field, name, INT64, Physical::Int64, source);
+        let mut columns =
+            vec![system(ROW_ID_FIELD, "RowID", Source::RowIds), system(TIME_FIELD, "Timestamp", Source::Times)];
+        let term_fields = TermField::all_of(schema)?;
+        for field in &schema.fields {
+            let mut column = Self::of_field(field)?;
+            if let Some(terms) = term_fields.iter().find(|terms| terms.id == field.field_id) {
+                column.source = if terms.is_standard() { Source::Terms(terms.text_id) } else { Source::Deferred };
+            }
+            columns.push(column);
+        }
+
+        if let Some(field_id) = hidden_dynamic_field(schema) {
             let field = FieldSchema { field_id, name: "$meta".into(), data_type: JSON, ..FieldSchema::default() };
-            columns.push(Self::of_field(schema, &field)?);
+            columns.push(Self::of_field(&field)?);
         }
         Ok(columns)
     }
@@ -85,9 +125,19 @@ impl Column {
         self.field
     }
 
+    /// Whether it gets logs.
+    pub(super) fn has_logs(&self) -> bool {
+        !matches!(self.source, Source::Deferred)
+    }
+
     /// Appends the values of a message with this number of rows.
-    pub(super) fn append(&mut self, payload: &[u8], rows: usize) -> Result<(), Error> {
-        let (mut values, valid) = self.decode(payload)?;
+    pub(super) fn append(&mut self, message: &LogMessage<'_>, rows: usize) -> Result<(), Error> {
+        // Every Milvus with the streaming service can analyze texts for a client.
+        if !self.has_logs() && is_streaming(message) {
+            return Ok(());
+        }
+
+        let (mut values, valid) = self.decode(message, rows)?;
         let count = values.len();
         let is_whole = !matches!(&values, Values::Fixed(width, bytes) if !bytes.len().is_multiple_of(*width));
         if count != rows || !is_whole || !valid.is_empty() && valid.len() != rows {
@@ -121,10 +171,11 @@ impl Column {
     }
 
     fn new(field: i64, name: &str, data_type: i32, physical: Physical, source: Source) -> Self {
-        Self { field, name: name.to_owned(), data_type, physical, source, values: physical.none(), valid: None }
+        let name = name.to_owned();
+        Self { field, name, data_type, physical, source, values: physical.none(), valid: None, default: Vec::new() }
     }
 
-    fn of_field(schema: &CollectionSchema, field: &FieldSchema) -> Result<Self, Error> {
+    fn of_field(field: &FieldSchema) -> Result<Self, Error> {
         let FieldSchema { field_id, name, data_type, .. } = field;
         let vector = |bits: usize| {
             let dimension = field.type_params.iter().find(|pair| pair.key == "dim");
@@ -138,7 +189,7 @@ impl Column {
             "Int64" => (Physical::Int64, &[SCALARS, 3, VALUES]),
             "Float" => (Physical::Float, &[SCALARS, 4, VALUES]),
             "Double" => (Physical::Double, &[SCALARS, 5, VALUES]),
-            "String" | "VarChar" => (Physical::Text, &[SCALARS, 6, VALUES]),
+            "String" | "VarChar" => (Physical::Text, PATH_OF_TEXTS),
             "Array" => (Physical::Text, &[SCALARS, 8, VALUES]),
             "JSON" => (Physical::Text, &[SCALARS, 9, VALUES]),
             "FloatVector" => (vector(32)?, &[VECTORS, 2, VALUES]),
@@ -146,33 +197,93 @@ impl Column {
             "Float16Vector" => (vector(16)?, &[VECTORS, 4]),
             "BFloat16Vector" => (vector(16)?, &[VECTORS, 5]),
             "SparseFloatVector" => (Physical::Text, &[VECTORS, 6, VALUES]),
+            "Int8Vector" => (vector(8)?, &[VECTORS, 7]),
+            _ if *data_type == GEOMETRY => (Physical::Text, &[SCALARS, 10, VALUES]),
+            _ if *data_type == TIMESTAMPTZ => (Physical::Int64, &[SCALARS, 11, VALUES]),
             other => return Err(invalid(format!("the field {name} is of {other}, which cannot be converted"))),
         };
 
-        let is_computed = schema.functions.iter().any(|one| one.kind == BM25 && one.output_field_names.contains(name));
-        let source = if is_computed { Source::Computed } else { Source::Column(path) };
-        Ok(Self { valid: field.nullable.then(Vec::new), ..Self::new(*field_id, name, *data_type, physical, source) })
+        let column = Self::new(*field_id, name, *data_type, physical, Source::Column(path));
+        Ok(Self { valid: field.nullable.then(Vec::new), default: field.encoded_default()?, ..column })
     }
 
     /// The values of a message, and whether each is valid, if it says so.
-    fn decode(&self, payload: &[u8]) -> Result<(Values, Vec<bool>), Error> {
-        let path = match self.source {
-            Source::Request(number) => return Ok((decode_values(self.physical, payload, number), Vec::new())),
-            Source::Deletes => return Ok((decode_deletes(payload)?, Vec::new())),
-            Source::Computed => {
-                return Err(invalid(format!("only Milvus can compute the BM25 field {}", self.name)));
+    fn decode(&self, message: &LogMessage<'_>, rows: usize) -> Result<(Values, Vec<bool>), Error> {
+        let payload = message.payload;
+        let values = match self.source {
+            Source::RowIds => decode_values(self.physical, payload, ROW_IDS_OF_INSERT),
+            Source::Times => Values::Numbers(decode_times(message).map(u64::cast_signed).collect()),
+            Source::Deletes => decode_deletes(message)?,
+            Source::Terms(text_field) => compute_terms(find_column(payload, text_field).unwrap_or_default())?,
+            Source::Deferred => return Err(invalid(format!("only Milvus can compute the BM25 field {}", self.name))),
+            Source::Column(path) => {
+                let Some(column) = find_column(payload, self.field) else {
+                    return self.fill_added_field(payload, rows);
+                };
+                let valid = read_packed(column, VALID_OF_COLUMN).map(|flag| flag != 0).collect();
+                return Ok((decode_column(self.physical, column, path), valid));
             }
-            Source::Column(path) => path,
         };
-        let is_own = |column: &&[u8]| read_number(column, FIELD_OF_COLUMN).cast_signed() == self.field;
-        let column = read_bytes(payload, COLUMNS_OF_INSERT).find(is_own).unwrap_or_default();
-
-        let (last, above) = path.split_last().unwrap_or((&VALUES, &[]));
-        let array =
-            above.iter().fold(column, |message, number| read_bytes(message, *number).next().unwrap_or_default());
-        let valid = read_packed(column, VALID_OF_COLUMN).map(|flag| flag != 0).collect();
-        Ok((decode_values(self.physical, array, *last), valid))
+        Ok((values, Vec::new()))
     }
+
+    /// The values of rows that were inserted before the field was added: its default, or else nulls.
+    fn fill_added_field(&self, payload: &[u8], rows: usize) -> Result<(Values, Vec<bool>), Error> {
+        let mut ids = read_bytes(payload, COLUMNS_OF_INSERT).map(|column| read_number(column, FIELD_OF_COLUMN));
+        let is_newer = ids.all(|id| id.cast_signed() < self.field);
+        // The number of rows is not trusted for an allocation.
+        let has_rows = read_packed(payload, ROW_IDS_OF_INSERT).count() == rows;
+        if self.valid.is_none() || !is_newer || !has_rows {
+            return Ok((self.physical.none(), Vec::new()));
+        }
+
+        let unreadable = || invalid(format!("the default value of {} cannot be converted", self.name));
+        let default = ValueField::decode(&self.default[..]).map_err(|_| unreadable())?;
+        let fixed = |bytes: &[u8]| Values::Fixed(bytes.len(), bytes.repeat(rows));
+        let values = match self.physical {
+            // Milvus stores the default of a geometry as text, and its rows in binary form.
+            _ if self.data_type == GEOMETRY && !self.default.is_empty() => return Err(unreadable()),
+            Physical::Bool => fixed(&[u8::from(default.flag.unwrap_or_default())]),
+            Physical::Int32 => fixed(&default.int.unwrap_or_default().to_le_bytes()),
+            Physical::Int64 => Values::Numbers(vec![default.long.or(default.timestamp).unwrap_or_default(); rows]),
+            Physical::Float => fixed(&default.float.unwrap_or_default().to_le_bytes()),
+            Physical::Double => fixed(&default.double.unwrap_or_default().to_le_bytes()),
+            Physical::Text => Values::Texts(vec![default.text.or(default.bytes).unwrap_or_default(); rows]),
+            Physical::Fixed(width) => fixed(&vec![0; width]),
+        };
+        Ok((values, vec![!self.default.is_empty(); rows]))
+    }
+}
+
+/// Whether the streaming service has given the message another time than the proxy gave its rows.
+fn is_streaming(message: &LogMessage<'_>) -> bool {
+    read_packed(message.payload, TIMES).max() != Some(message.time.0)
+}
+
+/// The time of each row. The streaming service replaces those of the proxy by that of the message.
+fn decode_times<'m>(message: &LogMessage<'m>) -> impl Iterator<Item = u64> + use<'m> {
+    let assigned = is_streaming(message).then_some(message.time.0);
+    read_packed(message.payload, TIMES).map(move |own| assigned.unwrap_or(own))
+}
+
+fn find_column(payload: &[u8], field: i64) -> Option<&[u8]> {
+    read_bytes(payload, COLUMNS_OF_INSERT).find(|column| read_number(column, FIELD_OF_COLUMN).cast_signed() == field)
+}
+
+/// The values at a path of field numbers in a column.
+fn decode_column(physical: Physical, column: &[u8], path: &[u32]) -> Values {
+    let (last, above) = path.split_last().unwrap_or((&VALUES, &[]));
+    let array = above.iter().fold(column, |message, number| read_bytes(message, *number).next().unwrap_or_default());
+    decode_values(physical, array, *last)
+}
+
+/// The term vectors of a column of texts. A null has an empty text as its placeholder.
+fn compute_terms(column: &[u8]) -> Result<Values, Error> {
+    let Values::Texts(texts) = decode_column(Physical::Text, column, PATH_OF_TEXTS) else {
+        return Ok(Physical::Text.none());
+    };
+    let vectors = texts.iter().map(|text| str::from_utf8(text).map(bm25::standard_vector));
+    vectors.collect::<Result<_, _>>().map(Values::Texts).map_err(|_| invalid("a text is not UTF-8".into()))
 }
 
 /// The values of a repeated field.
@@ -191,8 +302,8 @@ fn decode_values(physical: Physical, message: &[u8], number: u32) -> Values {
 }
 
 /// The entries of a delta log, as `DeleteLog` in Milvus's `storage/data_codec.go` has them.
-fn decode_deletes(payload: &[u8]) -> Result<Values, Error> {
-    let keys = read_bytes(payload, KEYS_OF_DELETE).next().unwrap_or_default();
+fn decode_deletes(message: &LogMessage<'_>) -> Result<Values, Error> {
+    let keys = read_bytes(message.payload, KEYS_OF_DELETE).next().unwrap_or_default();
     let numbers = read_bytes(keys, NUMBERS_OF_KEYS).flat_map(|array| read_packed(array, VALUES));
     let numbers = numbers.map(|number| Ok((number.cast_signed().to_string(), INT64)));
     let texts = read_bytes(keys, TEXTS_OF_KEYS).flat_map(|array| read_bytes(array, VALUES)).map(|text| {
@@ -200,7 +311,7 @@ fn decode_deletes(payload: &[u8]) -> Result<Values, Error> {
         Ok::<_, Error>((serde_json::Value::from(text).to_string(), VARCHAR))
     });
 
-    let entries = numbers.chain(texts).zip(read_packed(payload, TIMES)).map(|(key, time)| {
+    let entries = numbers.chain(texts).zip(decode_times(message)).map(|(key, time)| {
         key.map(|(key, data_type)| format!(r#"{{"pk":{key},"ts":{time},"pkType":{data_type}}}"#).into_bytes())
     });
     entries.collect::<Result<_, _>>().map(Values::Texts)

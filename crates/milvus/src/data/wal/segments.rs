@@ -1,4 +1,4 @@
-//! Turns inserts and deletes into the logs of further segments, as a flush would have done (Milvus 2.2 to 2.5).
+//! Turns inserts and deletes into the logs of further segments, as a flush would have done.
 //!
 //! Rows keep their keys and times. Deletes become L0 segments, which apply by time to all segments of their shard and
 //! partition. The same messages always give the same bytes.
@@ -19,6 +19,9 @@ const ID_BASE: i64 = 1 << 62;
 /// The memory that a value may take beyond its encoding: a list of bytes, or a delete as text.
 const VALUE_OVERHEAD_LEN: usize = 64;
 
+/// The segment that Milvus had chosen, the virtual channel, and whether it is for deletes.
+type SegmentKey = (SegmentPath, String, bool);
+
 /// A complete log, which the caller stores.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewLog {
@@ -34,8 +37,7 @@ pub struct NewLog {
 #[derive(Debug)]
 pub struct SegmentBuilder {
     collections: BTreeMap<CollectionId, Target>,
-    /// By the segment that Milvus had chosen, and the virtual channel.
-    segments: BTreeMap<(SegmentPath, String), OpenSegment>,
+    segments: BTreeMap<SegmentKey, OpenSegment>,
     buffered_len: usize,
     used_ids: i64,
 }
@@ -86,7 +88,7 @@ impl SegmentBuilder {
             return Vec::new();
         }
 
-        let key = (path, channel.to_owned());
+        let key = (path, channel.to_owned(), matches!(message.body, Body::Delete(_)));
         let mut logs = match self.append(&key, message, usize::try_from(rows.count).unwrap_or(usize::MAX)) {
             Ok(buffered_len) if buffered_len >= SEGMENT_BUFFER_LEN_MAX => self.flush(&key),
             Ok(_) => Vec::new(),
@@ -113,7 +115,7 @@ impl SegmentBuilder {
         if let Some(fault) = self.collections.get(&collection).and_then(|target| target.fault.clone()) {
             return Err(fault);
         }
-        let own = self.segments.iter().filter(|((path, _), _)| path.collection == collection);
+        let own = self.segments.iter().filter(|((path, ..), _)| path.collection == collection);
         Ok(own.map(|(_, segment)| segment.backup.clone()).collect())
     }
 
@@ -123,13 +125,13 @@ impl SegmentBuilder {
     }
 
     /// Returns how much the segment has in memory.
-    fn append(&mut self, key: &(SegmentPath, String), message: &LogMessage<'_>, rows: usize) -> Result<usize, Error> {
+    fn append(&mut self, key: &SegmentKey, message: &LogMessage<'_>, rows: usize) -> Result<usize, Error> {
         let mut segment = match self.segments.remove(key) {
             Some(segment) => segment,
-            None => self.open(key, matches!(message.body, Body::Delete(_)))?,
+            None => self.open(key)?,
         };
         self.buffered_len -= segment.buffered_len;
-        segment.columns.iter_mut().try_for_each(|column| column.append(message.payload, rows))?;
+        segment.columns.iter_mut().try_for_each(|column| column.append(message, rows))?;
 
         let (next, time) = (&mut segment.next, message.time.0);
         next.timestamp_from = if next.entries_num == 0 { time } else { next.timestamp_from.min(time) };
@@ -143,12 +145,13 @@ impl SegmentBuilder {
         Ok(buffered_len)
     }
 
-    fn open(&mut self, (path, channel): &(SegmentPath, String), is_l0: bool) -> Result<OpenSegment, Error> {
+    fn open(&mut self, &(path, ref channel, is_l0): &SegmentKey) -> Result<OpenSegment, Error> {
         let columns = match self.collections.get(&path.collection) {
             Some(target) if !is_l0 => target.columns.clone()?,
             _ => vec![Column::of_deletes()],
         };
-        let logs = columns.iter().map(|column| FieldLogs { field_id: column.field(), binlogs: Vec::new() }).collect();
+        let logged = columns.iter().filter(|column| column.has_logs());
+        let logs = logged.map(|column| FieldLogs { field_id: column.field(), binlogs: Vec::new() }).collect();
         let (binlogs, deltalogs) = if is_l0 { (Vec::new(), logs) } else { (logs, Vec::new()) };
 
         self.used_ids += 1;
@@ -167,7 +170,7 @@ impl SegmentBuilder {
         Ok(OpenSegment { backup, columns, next: Log::default(), buffered_len: 0 })
     }
 
-    fn flush(&mut self, key: &(SegmentPath, String)) -> Vec<NewLog> {
+    fn flush(&mut self, key: &SegmentKey) -> Vec<NewLog> {
         let Some(segment) = self.segments.get_mut(key) else { return Vec::new() };
         self.buffered_len -= std::mem::take(&mut segment.buffered_len);
         segment.take_logs(&mut self.used_ids).unwrap_or_else(|fault| self.fail(key.0.collection, fault))
@@ -175,7 +178,7 @@ impl SegmentBuilder {
 
     /// Gives up a collection. Returns no logs.
     fn fail(&mut self, collection: CollectionId, fault: Error) -> Vec<NewLog> {
-        self.segments.retain(|(path, _), _| path.collection != collection);
+        self.segments.retain(|(path, ..), _| path.collection != collection);
         self.buffered_len = self.segments.values().map(|segment| segment.buffered_len).sum();
         if let Some(target) = self.collections.get_mut(&collection) {
             target.fault = Some(fault);
@@ -199,7 +202,7 @@ impl OpenSegment {
         };
 
         let mut logs = Vec::new();
-        for (index, column) in self.columns.iter_mut().enumerate() {
+        for (index, column) in self.columns.iter_mut().filter(|column| column.has_logs()).enumerate() {
             *used_ids += 1;
             let (id, bytes) = (LogId(ID_BASE + *used_ids), column.take_log(at)?);
             let (path, field) = if backup.is_l0 {
