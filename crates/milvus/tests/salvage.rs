@@ -224,7 +224,7 @@ mod schemas {
             keys_are_row_ids: None,
             partitions: BTreeSet::from([8, 12]),
             key_len_max: Some(30),
-            names: BTreeMap::new(),
+            ..ObservedSchema::default()
         }
     }
 
@@ -273,6 +273,53 @@ mod schemas {
             let problems = schema.problems(&seen());
             assert!(problems.iter().any(|problem| problem.contains(words)), "{words}: {problems:?}");
         }
+    }
+
+    /// A collection with a text in field 103, and its term vectors in field 104.
+    fn seen_with_bm25() -> ObservedSchema {
+        let mut seen = ObservedSchema { term_fields: [104].into(), ..seen() };
+        seen.fields.insert(103, ObservedField::certain(21, Some(Physical::Text)));
+        seen.fields.insert(104, ObservedField::certain(104, Some(Physical::Text)));
+        seen
+    }
+
+    #[test]
+    fn a_field_with_bm25_statistics_gets_its_function() {
+        let seen = seen_with_bm25();
+        let mut schema: Schema = eyrie_text::yaml::parse_data(&Schema::page(&seen)).unwrap();
+        assert_eq!(schema, Schema::guess(&seen));
+        assert_eq!(schema.problems(&seen), Vec::<String>::new());
+
+        let made = schema.for_milvus("x");
+        assert_eq!(made.functions[0].input_field_names, ["field_103"]);
+        assert!(made.fields[3].type_params.iter().any(|pair| pair.key == "enable_analyzer"));
+        assert!(made.fields[4].is_function_output);
+
+        schema.fields[3].name = "body".into();
+        assert!(schema.problems(&seen)[0].contains("names the field field_103"));
+        schema.functions.clear();
+        assert_eq!(schema.fields_without_function(&seen), ["field_104"]);
+    }
+
+    #[test]
+    fn the_schema_of_a_backup_keeps_functions_analyzers_and_defaults() {
+        let mut backup = Schema::guess(&seen_with_bm25()).for_milvus("birds");
+        backup.fields[3].default_value_base64 = "MgFh".into();
+        assert_eq!(of_backup(&backup, Vec::new()).for_milvus("birds"), backup);
+    }
+
+    #[test]
+    fn a_field_that_was_added_follows_the_dynamic_one_and_needs_no_logs() {
+        let guess = Schema::guess(&seen());
+        let mut backup = guess.for_milvus("birds");
+        let mut added = backup.fields[0].clone();
+        (added.field_id, added.name, added.is_primary_key, added.nullable) = (103, "later".into(), false, true);
+        backup.fields.push(added);
+
+        let schema = of_backup(&backup, guess.partitions.clone());
+
+        assert_eq!(schema.problems(&seen()), Vec::<String>::new());
+        assert!(schema.fields[2].dynamic);
     }
 
     #[test]

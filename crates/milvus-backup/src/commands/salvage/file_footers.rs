@@ -84,6 +84,7 @@ async fn check_segment(source: &Source, mut segment: FoundSegment) -> Result<Fou
     for field in listed_fields.iter().filter(|field| **field >= FIELD_FIRST && !rows.contains_key(field)) {
         damage.push(format!("the column group with field {field} is missing or unreadable"));
     }
+    segment.logs.last_listed_field = listed_fields.last().copied();
     for hidden in [ROW_ID_FIELD, TIME_FIELD] {
         if segment.logs.of_field(hidden).is_none() {
             damage.push(format!("the binlogs of the hidden field {hidden} are missing"));
@@ -204,6 +205,8 @@ pub(super) fn agree(collection: i64, segments: &mut [FoundSegment]) -> ObservedS
         let mut damage = Vec::new();
         for (field, wanted) in &fields {
             match segment.logs.fields.get(field) {
+                // it was added after the segment was written
+                None if wanted.is_nullable && segment.logs.last_listed_field.is_some_and(|last| last < *field) => {}
                 None => {
                     damage.push(format!("the binlogs of field {field} ({}) are missing", type_name(wanted.data_type)))
                 }

@@ -21,6 +21,7 @@ mod unread;
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_recursion::async_recursion as boxed;
+use eyrie_milvus::LogKind;
 use eyrie_milvus::ids::{SegmentId, SegmentPath};
 use eyrie_milvus::salvage::schema::{ObservedField, ObservedSchema};
 use eyrie_milvus::salvage::{KeyChecksum, PrimaryKey, Rows, SegmentOrder};
@@ -144,6 +145,8 @@ pub(crate) struct Logs {
     groups: BTreeMap<i64, i64>,
     names: BTreeMap<i64, String>,
     plain_lens: BTreeMap<i64, u64>,
+    /// The highest ID among the fields that its column groups list for the segment.
+    last_listed_field: Option<i64>,
 }
 
 impl Logs {
@@ -236,6 +239,7 @@ async fn inspect_collection(
     let mut segments = file_footers::read(source, logs, reporter).await?;
     let mut seen = file_footers::agree(collection, &mut segments);
     seen.key = source.key_field(collection).await?;
+    seen.term_fields = source.fields_with_logs(LogKind::Bm25, collection).await?;
     let key = pick.key.or_else(|| seen.likely_key());
     if let Some(key) = key {
         reporter.step(format!("collection {collection}: reading keys, timestamps and deletes"));

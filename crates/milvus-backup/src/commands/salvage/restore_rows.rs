@@ -127,6 +127,12 @@ pub async fn plan(source: &Source, settings: &Settings, wanted: &Wanted, reporte
         return Err(Error::new(ErrorKind::Request, what)
             .advise("correct the file; run salvage schema to see the schema found in the binlogs"));
     }
+    for field in wanted.schema.fields_without_function(&found.seen) {
+        reporter.warn(format!(
+            "a BM25 function has filled the field {field}, but the schema has none for it: the new collection will \
+             have no full-text search. `salvage schema` shows how to add it"
+        ));
+    }
     known(&found, wanted)?;
     let left_out = damage(&found, wanted)?;
     if let Some(grouped) = found.segments.iter().find(|segment| segment.own > 0 && segment.logs.is_grouped()) {

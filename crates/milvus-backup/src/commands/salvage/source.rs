@@ -109,14 +109,20 @@ impl Source {
 
     /// The primary key field, recognized by its statistics; `None` unless exactly one field has them.
     pub(super) async fn key_field(&self, collection: i64) -> Result<Option<i64>> {
+        let fields = self.fields_with_logs(LogKind::Stats, collection).await?;
+        Ok(if fields.len() == 1 { fields.first().copied() } else { None })
+    }
+
+    /// The fields of a collection that have logs of this kind.
+    pub(super) async fn fields_with_logs(&self, kind: LogKind, collection: i64) -> Result<BTreeSet<i64>> {
         let mut fields = BTreeSet::new();
-        let mut listed = self.bucket.list(&format!("{}/{collection}/", LogKind::Stats.in_paths()));
+        let mut listed = self.bucket.list(&format!("{}/{collection}/", kind.in_paths()));
         while let Some(entry) = listed.try_next().await? {
-            if let Some(ObjectName::Log(LogKind::Stats, _, FieldId(field), _)) = ObjectName::parse_log(&entry.key) {
+            if let Some(ObjectName::Log(_, _, FieldId(field), _)) = ObjectName::parse_log(&entry.key) {
                 fields.insert(field);
             }
         }
-        Ok(if fields.len() == 1 { fields.first().copied() } else { None })
+        Ok(fields)
     }
 
     /// The binlogs of a collection, and the number of objects with names that Milvus does not use.

@@ -6,13 +6,19 @@
 //! against the logs before it is used.
 
 mod check;
+mod functions;
 mod observed;
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
+pub use self::functions::Function;
 pub use self::observed::{ObservedField, ObservedSchema};
+use crate::data::logical::hidden_dynamic_field;
 use crate::data::logical::meta::{CollectionSchema, FieldSchema, KeyValue};
 use crate::limits::TEXT_LEN_MAX;
 
@@ -86,6 +92,9 @@ pub struct Schema {
     pub partitions: Vec<Partition>,
     /// The fields.
     pub fields: Vec<Field>,
+    /// The functions that fill fields, such as BM25 for full-text search.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub functions: Vec<Function>,
 }
 
 fn one() -> i32 {
@@ -125,6 +134,9 @@ pub struct Field {
     /// Whether this is the partition key.
     #[serde(default, skip_serializing_if = "is_false")]
     pub partition_key: bool,
+    /// Whether this is the clustering key.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub clustering_key: bool,
     /// Whether this is the dynamic field.
     #[serde(default, skip_serializing_if = "is_false")]
     pub dynamic: bool,
@@ -143,6 +155,12 @@ pub struct Field {
     /// Element type of an array.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub element_type: Option<String>,
+    /// Further parameters, such as `enable_analyzer` and `analyzer_params`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub params: BTreeMap<String, String>,
+    /// The default value, as a backup has it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub default_value_base64: String,
 }
 
 fn is_false(truth: &bool) -> bool {
@@ -180,7 +198,10 @@ impl Schema {
             Partition { id: *id, name }
         });
         let (fields, partitions) = (fields.collect(), partitions.collect());
-        Schema { collection: Some(seen.collection), shards: 1, fields, partitions, ..Schema::default() }
+        let mut schema =
+            Schema { collection: Some(seen.collection), shards: 1, fields, partitions, ..Schema::default() };
+        schema.guess_functions(seen);
+        schema
     }
 
     /// Formats the guessed schema as YAML, with comments on how certain each line is.
@@ -201,6 +222,7 @@ impl Schema {
         for field in &guess.fields {
             field_lines(&mut page, seen, field);
         }
+        guess.write_functions(&mut page);
         page
     }
 
@@ -234,7 +256,10 @@ impl Schema {
             is_primary_key: field.primary_key,
             auto_id: field.auto_id,
             is_partition_key: field.partition_key,
+            is_clustering_key: field.clustering_key,
+            is_function_output: self.is_output(field),
             nullable: field.nullable,
+            default_value_base64: field.default_value_base64.clone(),
             data_type: type_number(&field.kind).unwrap_or_default(),
             element_type: field.element_type.as_deref().and_then(type_number).unwrap_or_default(),
             type_params: [
@@ -244,6 +269,7 @@ impl Schema {
             ]
             .into_iter()
             .flatten()
+            .chain(field.params.iter().map(|(key, value)| KeyValue { key: key.clone(), value: value.clone() }))
             .collect(),
             ..FieldSchema::default()
         });
@@ -253,6 +279,7 @@ impl Schema {
             auto_id: self.fields.iter().any(|field| field.auto_id),
             fields: fields.collect(),
             enable_dynamic_field: self.fields.iter().any(|field| field.dynamic),
+            functions: self.functions.iter().map(Function::for_milvus).collect(),
             ..CollectionSchema::default()
         }
     }
@@ -302,6 +329,10 @@ fn field_lines(page: &mut String, seen: &ObservedSchema, field: &Field) {
     if let Some(len) = field.max_length {
         let _ = writeln!(page, "    max_length: {len}     # GUESS: the most that there is");
     }
+    if !field.params.is_empty() {
+        let params = serde_json::to_string(&field.params).unwrap_or_default();
+        let _ = writeln!(page, "    params: {params} # GUESS: add analyzer_params unless it had the standard analyzer");
+    }
     if let Some(most) = field.max_capacity {
         let _ = writeln!(page, "    max_capacity: {most}   # GUESS: the most that there is");
         *page += "    element_type: FILL_IN # not in the bucket: Bool, Int8 … Int64, Float, Double or VarChar (with max_length)\n";
@@ -321,20 +352,36 @@ pub fn of_backup(schema: &CollectionSchema, partitions: Vec<Partition>) -> Schem
         primary_key: field.is_primary_key,
         auto_id: field.auto_id,
         partition_key: field.is_partition_key,
+        clustering_key: field.is_clustering_key,
         dynamic: field.is_dynamic,
         nullable: field.nullable,
         dim: number(field, "dim"),
         max_length: number(field, "max_length"),
         max_capacity: number(field, "max_capacity"),
         element_type: (field.element_type != 0).then(|| type_name(field.element_type)),
+        params: other_params(field),
+        default_value_base64: STANDARD.encode(field.encoded_default().unwrap_or_default()),
     });
     let mut fields: Vec<Field> = fields.collect();
-    // Milvus 2.3 omits the dynamic field from the schema; it is always the last field.
-    if schema.enable_dynamic_field && !fields.iter().any(|field| field.dynamic) {
-        let id = fields.iter().map(|field| field.id).max().unwrap_or(FIELD_FIRST - 1) + 1;
+    if let Some(id) = hidden_dynamic_field(schema) {
         fields.push(Field { id, name: DYNAMIC_NAME.into(), kind: type_name(JSON), dynamic: true, ..Field::default() });
     }
+    fields.sort_by_key(|field| field.id);
+
     let by_key = fields.iter().any(|field| field.partition_key);
-    let num_partitions = by_key.then_some(partitions.len() as i64);
-    Schema { collection: None, description: schema.description.clone(), shards: 1, num_partitions, partitions, fields }
+    Schema {
+        collection: None,
+        description: schema.description.clone(),
+        shards: 1,
+        num_partitions: by_key.then_some(partitions.len() as i64),
+        partitions,
+        fields,
+        functions: schema.functions.iter().map(Function::of_backup).collect(),
+    }
+}
+
+/// The parameters of a field that have no key of their own in the file.
+fn other_params(field: &FieldSchema) -> BTreeMap<String, String> {
+    let pairs = field.type_params.iter().filter(|pair| !["dim", "max_length", "max_capacity"].contains(&&*pair.key));
+    pairs.map(|pair| (pair.key.clone(), pair.value.clone())).collect()
 }

@@ -24,6 +24,7 @@ impl Schema {
         self.fields_problems(seen, &mut wrong);
         self.keys_problems(seen, &mut wrong);
         self.partitions_problems(seen, &mut wrong);
+        self.check_functions(&mut wrong);
         wrong
     }
 
@@ -47,6 +48,8 @@ impl Schema {
             }
             match (type_number(&field.kind), seen.fields.get(id)) {
                 (None, _) => wrong.push(format!("field {name}: `{}` is not a Milvus type", field.kind)),
+                // it was added after the last flush
+                (_, None) if field.nullable && seen.fields.keys().all(|older| older < id) => {}
                 (_, None) => wrong.push(format!("field {name}: the bucket has no logs of a field {id}")),
                 (Some(number), Some(logs)) if !logs.possible_types().contains(&number) => {
                     let said = &field.kind;

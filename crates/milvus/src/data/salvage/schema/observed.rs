@@ -86,6 +86,8 @@ pub struct ObservedSchema {
     pub fields: BTreeMap<i64, ObservedField>,
     /// The names of the fields that are in column groups.
     pub names: BTreeMap<i64, String>,
+    /// The fields with BM25 statistics, which a function has filled.
+    pub term_fields: BTreeSet<i64>,
     /// The field with statistics, which is the primary key.
     pub key: Option<i64>,
     /// Whether the primary keys equal the generated row IDs, if this was checked.
