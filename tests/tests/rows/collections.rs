@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::peers;
-use eyrie_tests::small_milvus::Message;
+use eyrie_tests::small_milvus::{self, Message};
 use serde_json::{Value, json};
 
 use super::scenes::row_files;
@@ -82,6 +82,13 @@ fn a_dropped_partition_has_its_own_writes_up_to_the_drop() -> Result<()> {
     ensure!(plan.contains("3 inserts, 1 delete") && !plan.contains("WARNING"), "{plan}");
     ensure!(found["100"] == json!(["int64", 1, 2, 3]), "{found}");
     ensure!(found["-1"][1].as_str().is_some_and(|entry| entry.starts_with(r#"{"pk":1,"#)), "{found}");
+
+    // the same after the drop of its collection, whose last state counts
+    let (key, info) = small_milvus::collection(1, "birds");
+    queue.milvus.put(&[(key, Message(info).number(13, 2).0)])?;
+    queue.take_ok()?;
+    let (_, later) = export(&queue, "later", "--collection birds --partition winter --at before-drop")?;
+    ensure!(later == found, "{later}");
     Ok(())
 }
 
@@ -127,10 +134,13 @@ fn messages_that_the_queue_dropped_unread_are_not_claimed() -> Result<()> {
 }
 
 #[test]
-fn rows_that_lack_their_bm25_field_are_left_out_with_their_deletes() -> Result<()> {
+fn rows_with_an_analyzer_that_their_milvus_cannot_run_are_left_out_with_their_deletes() -> Result<()> {
     let mut queue = start()?;
     put_field(&queue, 101, 104, |field| field.number(16, 1))?;
-    let function = Message::default().bytes(1, "bm25").number(2, 100).number(4, 1).bytes(7, "field101");
+    let analyzer = Message::default().bytes(1, "analyzer_params").bytes(2, r#"{"type":"english"}"#);
+    put_field(&queue, 102, 21, |field| field.bytes(6, analyzer.0))?;
+    let function = Message::default().bytes(1, "bm25").number(2, 100).number(4, 1);
+    let function = function.bytes(5, "field102").bytes(7, "field101");
     queue.milvus.put(&[("root-coord/functions/1/100".into(), function.0)])?;
     delete(&mut queue, ALL_PARTITIONS, 1)?;
     insert(&mut queue, DEFAULT_PARTITION, &[1], Vec::new())?;
