@@ -61,3 +61,6 @@ pub(crate) const SEGMENTS_PER_PAGE: usize = 128;
 /// Ticks of one channel that wait for an open transaction. Milvus writes five a second, and gives a transaction up after
 /// ten seconds without a message. Older ones are left out, which only delays the consumers.
 pub(crate) const HELD_TICKS_MAX: usize = 1000;
+
+/// Deletes in one delta log that a restore writes: about 25 MB of text.
+pub(crate) const DELETES_PER_LOG: usize = 500_000;
