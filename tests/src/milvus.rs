@@ -1,7 +1,10 @@
-//! A real Milvus 2.3.5 (standalone) on a store, in the store's network namespace.
+//! A real Milvus on a store, in the store's network namespace.
+//!
+//! It is 2.3.5, or the one in `EYRIE_MILVUS_HOME`, with its own `milvus.yaml`. With `EYRIE_MILVUS_CLUSTER=1`, each role of a
+//! Milvus 2.6 or later is a process of its own, and the queue is Woodpecker.
 //!
 //! Its session lease is shortened to 5 s, so that a restart of Milvus does not wait half a minute for the sessions of the dead
-//! process; it is killed, not asked to end, since this version does not end when asked.
+//! process; it is killed, not asked to end, since 2.3.5 does not end when asked.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -27,6 +30,9 @@ const PORTS_STEP: u16 = 100;
 const START_LIMIT: Duration = Duration::from_secs(120);
 /// How long one session of the Python script may take.
 const SESSION_LIMIT: Duration = Duration::from_secs(240);
+
+/// The roles of a cluster beside its proxy.
+const ROLES: [&str; 4] = ["mixcoord", "streamingnode", "datanode", "querynode"];
 
 /// Port of the S3 server, in the same namespace.
 const S3_PORT: u16 = 19900;
@@ -146,7 +152,7 @@ impl Milvus {
 
     /// The command that runs such a script.
     pub fn script(&self, script: &str, args: &[&str]) -> Result<Command> {
-        let mut c = self.place.command(peers::milvus()?.join("bin/python"));
+        let mut c = self.place.command(peers::milvus_python()?);
         // The scripts import each other, and the source tree stays as it is.
         c.args(["-B", "-W", "ignore"]).arg(source_dir().join("python").join(script));
         c.arg(format!("127.0.0.1:{}", self.ports + 30)).args(args);
@@ -190,18 +196,55 @@ impl Drop for Milvus {
 
 /// Writes the configuration, and returns the shell command that runs Milvus with it.
 fn configure(dir: &Path, endpoint: &str, storage: Storage, ports: u16) -> Result<String> {
-    let (peer, configs) = (peers::milvus()?, dir.join("configs"));
+    let (configs, settings) = (dir.join("configs"), config(dir, endpoint, storage, ports));
     std::fs::create_dir_all(&configs)?;
-    std::fs::write(configs.join("milvus.yaml"), config(dir, endpoint, storage, ports))?;
-    std::fs::copy(glog_config(&peer)?, configs.join("glog.conf"))?;
-    let (dir, peer) = (dir.display(), peer.display());
-    Ok(format!(
-        "cd '{dir}' && exec env -u MALLOC_CONF LD_LIBRARY_PATH='{peer}/dist/bin' DEPLOY_MODE=STANDALONE MILVUSCONF='{dir}/configs' \
-         '{peer}/dist/bin/milvus' run standalone"
-    ))
+    let (program, libraries) = match peers::milvus_home() {
+        Some(home) => {
+            let copied = Command::new("cp").arg("-rT").arg(home.join("configs")).arg(&configs).status()?;
+            ensure!(copied.success(), "EYRIE_MILVUS_HOME must name a folder with bin/milvus and configs");
+            std::fs::write(configs.join("user.yaml"), settings + &newer_config(storage, ports))?;
+            (home.join("bin/milvus"), home.join("lib"))
+        }
+        None => {
+            let peer = peers::milvus()?;
+            std::fs::write(configs.join("milvus.yaml"), settings)?;
+            std::fs::copy(glog_config(&peer)?, configs.join("glog.conf"))?;
+            (peer.join("dist/bin/milvus"), peer.join("dist/bin"))
+        }
+    };
+
+    let (dir, program, libraries) = (dir.display(), program.display(), libraries.display());
+    let run = format!("env -u MALLOC_CONF LD_LIBRARY_PATH='{libraries}' MILVUSCONF='{dir}/configs' '{program}' run");
+    // Milvus locks a file that is named after its role and its alias.
+    let alias = format!("-alias test{}-{ports}", std::process::id());
+    if !is_cluster() {
+        return Ok(format!("cd '{dir}' && export DEPLOY_MODE=STANDALONE && exec {run} standalone {alias}"));
+    }
+
+    // They end with the proxy, which replaces the shell.
+    let start = |(role, port)| format!("METRICS_PORT={port} setpriv --pdeathsig KILL {run} {role} {alias} & ");
+    let others: String = ROLES.into_iter().zip(ports + 40..).map(start).collect();
+    Ok(format!("cd '{dir}' || exit; {others}exec {run} proxy {alias}"))
 }
 
-/// All that differs from the server's built-in configuration.
+/// Whether each role of Milvus is a process of its own.
+pub fn is_cluster() -> bool {
+    peers::milvus_home().is_some() && std::env::var_os("EYRIE_MILVUS_CLUSTER").is_some_and(|value| value == "1")
+}
+
+/// Further settings for releases after 2.3. They allow one flush in ten seconds, and tests flush more often.
+fn newer_config(storage: Storage, ports: u16) -> String {
+    let woodpecker = if storage == Storage::Folder { "local" } else { "minio" };
+    format!(
+        "streamingNode: {{ port: {} }}
+woodpecker: {{ storage: {{ type: {woodpecker} }} }}
+quotaAndLimits: {{ flushRate: {{ collection: {{ max: -1 }} }} }}
+",
+        ports + 37
+    )
+}
+
+/// All that differs from the server's own configuration.
 fn config(dir: &Path, endpoint: &str, storage: Storage, ports: u16) -> String {
     let dir = dir.display();
     let login = storage == Storage::S3;
@@ -223,6 +266,7 @@ fn config(dir: &Path, endpoint: &str, storage: Storage, ports: u16) -> String {
         ),
     };
     let root = if ports == PORTS { "by-dev" } else { "by-other" };
+    let queue = if is_cluster() { "woodpecker" } else { "rocksmq" };
     let port = |of: u16| ports + of;
     let [internal, proxy, root_coord, query_coord, query_node] = [29, 30, 31, 32, 33].map(port);
     let [data_coord, data_node, index_node] = [34, 35, 36].map(port);
@@ -233,7 +277,7 @@ fn config(dir: &Path, endpoint: &str, storage: Storage, ports: u16) -> String {
   use: {{ embed: false }}
 localStorage: {{ path: {dir}/objects }}
 rocksmq: {{ path: {dir}/rocksmq }}
-mq: {{ type: rocksmq }}
+mq: {{ type: {queue} }}
 proxy: {{ port: {proxy}, internalPort: {internal} }}
 rootCoord: {{ port: {root_coord} }}
 queryCoord: {{ port: {query_coord} }}

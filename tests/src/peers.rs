@@ -17,6 +17,8 @@ use crate::binaries::source_dir;
 
 /// PyPI packages of the real Milvus server and its client. The last two pins keep the old client importable.
 const MILVUS_PACKAGES: [&str; 4] = ["milvus==2.3.5", "pymilvus==2.3.7", "marshmallow<4", "setuptools<81"];
+/// The client for a Milvus in [`milvus_home`].
+const NEWER_MILVUS_CLIENT: &str = "pymilvus==2.6.2";
 /// The most used Python client. Its generated protobuf code predates protobuf 4.
 const PYTHON_CLIENT_PACKAGES: [&str; 2] = ["etcd3==0.12.0", "protobuf==3.20.3"];
 
@@ -77,9 +79,13 @@ const BROWSER_PACKAGES: [&str; 6] = [
 /// Fetches all peers; what `scripts/test` runs before the tests, so that no test waits for a download.
 pub fn fetch_all() -> Result<()> {
     type Peer = (&'static str, fn() -> Result<PathBuf>);
-    let peers: [Peer; 14] = [
+    let peers: [Peer; 18] = [
         ("etcd 3.5.1", etcd),
         ("Milvus 2.3.5", milvus),
+        ("client of the chosen Milvus", milvus_python),
+        ("MinIO", minio),
+        ("Woodpecker v0.1.6", || woodpecker("v0.1.6")),
+        ("Woodpecker v0.1.29", || woodpecker("v0.1.29")),
         ("Python client", python_client),
         ("Rust client", rust_client),
         ("S3 server (moto)", moto),
@@ -127,6 +133,34 @@ pub fn milvus() -> Result<PathBuf> {
     })
 }
 
+/// The folder with `bin/milvus` and `configs` that `EYRIE_MILVUS_HOME` names. Tests run that Milvus instead of 2.3.5.
+pub fn milvus_home() -> Option<PathBuf> {
+    std::env::var_os("EYRIE_MILVUS_HOME").filter(|home| !home.is_empty()).map(PathBuf::from)
+}
+
+/// A Python with the client for the Milvus that tests run.
+pub fn milvus_python() -> Result<PathBuf> {
+    let environment = match milvus_home() {
+        Some(_) => {
+            once(&NEWER_MILVUS_CLIENT.replace("==", "-"), |dir| venv(dir, &[NEWER_MILVUS_CLIENT, "setuptools<81"]))?
+        }
+        None => milvus()?,
+    };
+    Ok(environment.join("bin/python"))
+}
+
+/// The program built from `tests/woodpecker-peer` on this release of Woodpecker's Go module.
+pub fn woodpecker(release: &str) -> Result<PathBuf> {
+    let name = format!("woodpecker-{release}");
+    let (_lock, program) = (lock(&name)?, peers_dir()?.join(&name));
+    let mut build = Command::new("go");
+    build.current_dir(source_dir().join("woodpecker-peer")).env("GOTOOLCHAIN", "auto");
+    // Without optimization, the first build takes a third of the time.
+    build.args(["build", "-buildvcs=false", "-gcflags=all=-N -l -dwarf=false", &format!("-modfile={release}.mod")]);
+    run(build.arg("-o").arg(&program)).context("it needs Go 1.21 or later, and the network once")?;
+    Ok(program)
+}
+
 /// A Python environment with the client `etcd3`.
 pub fn python_client() -> Result<PathBuf> {
     once("python-client", |dir| venv(dir, &PYTHON_CLIENT_PACKAGES))
@@ -140,8 +174,6 @@ pub fn moto() -> Result<PathBuf> {
 }
 
 /// The MinIO server: the program that `EYRIE_MINIO` names, else `minio` on the `PATH`, else conda-forge's.
-///
-/// Only long tests need it, so [`fetch_all`] leaves it out.
 pub fn minio() -> Result<PathBuf> {
     if let Some(program) = std::env::var_os("EYRIE_MINIO").map(PathBuf::from).or_else(|| find_on_path("minio")) {
         return Ok(program);

@@ -318,7 +318,7 @@ impl Deployment {
 
     fn run_script(&self, port: u16, command: &str, argument: &Value) -> Result<String> {
         std::fs::write(self.machine.path("argument.json"), argument.to_string())?;
-        let python = peers::milvus()?.join("bin/python");
+        let python = peers::milvus_python()?;
         let script = source_dir().join("python/milvus_rows.py");
         let line = format!(
             "'{}' -B -W ignore '{}' 127.0.0.1:{port} {command} \"$(cat argument.json)\"",

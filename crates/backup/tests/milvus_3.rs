@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use eyrie_archive::limits::INDEX_PIECES_MAX;
-use eyrie_archive::{PointInTime, RestoreRequest, Revision, Scope, TimelineId};
+use eyrie_archive::{PointInTime, Revision, TimelineId};
 use eyrie_backup::capture::snapshot::{BackupJob, MilvusBucket};
-use eyrie_backup::repository::catalog;
 use eyrie_backup::restore::{Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, prepare};
 use eyrie_milvus::proto::{Binlog, FieldBinlog, SegmentInfo, SnapshotInfo};
 use eyrie_object_storage::bucket::{Action, Bucket};
@@ -153,7 +152,8 @@ async fn a_manifest_that_another_history_wrote_again_is_kept_for_each() {
 }
 
 #[tokio::test]
-async fn a_key_of_an_unknown_kind_starts_a_gap_and_its_end_ends_it() {
+async fn while_a_key_is_of_an_unknown_kind_everything_below_the_root_is_archived_and_restored() {
+    const TASK: &str = "by-dev/meta/datacoord-meta/reshard-task/7";
     let mut etcd = Etcd::start().await;
     let (milvus, archive, dir) = (Bucket::memory(), Bucket::memory(), tempfile::tempdir().unwrap());
     let segment = Segment::recorded();
@@ -161,37 +161,53 @@ async fn a_key_of_an_unknown_kind_starts_a_gap_and_its_end_ends_it() {
     let before = segment.write(&mut etcd).await;
     let backup = backup(&etcd, Some(&milvus), &archive).await;
     take(&backup).await.unwrap();
-    let unknown = etcd.put("by-dev/meta/datacoord-meta/reshard-task/7", "?").await;
-    let done = take(&backup).await.unwrap();
-    assert_eq!((done.revision, done.holes), (unknown, 1));
-    let resolve = async |revision: i64| {
-        let catalog = catalog::read(&archive, None).await.unwrap().catalog;
-        let at = PointInTime::Revision(Revision(revision));
-        catalog
-            .resolve(RestoreRequest { at, timeline: None, scope: Scope::Everything })
-            .map(drop)
-            .map_err(|why| why.to_string())
-    };
-    assert_eq!(resolve(before).await, Ok(()));
-    let why = resolve(unknown).await.unwrap_err();
-    assert!(why.contains("reshard-task"), "{why}");
-    // without objects, keys are restored unmodified, even unknown ones
-    let request = Request {
-        at: PointInTime::Revision(Revision(unknown)),
-        metadata: Some(MetadataTarget::Snapshot(dir.path().join("verbatim.db"))),
-        ..verbatim(dir.path())
-    };
-    let done = prepare(&archive, &Identities::default(), request, &Reporter::none())
-        .await
-        .unwrap()
-        .run(&Reporter::none())
-        .await
-        .unwrap();
-    assert_eq!(done.source_digest, done.restored_digest);
-    let after = etcd.delete("by-dev/meta/datacoord-meta/reshard-task/7").await;
+
+    for name in ["reshard/a", "reshard/b", "wp/1/0/0.blk", "eyrie-replaced/1/c"] {
+        milvus.put(name, "first").await.unwrap();
+    }
+    let first = etcd.put(TASK, "a and b").await;
+    assert_eq!(take(&backup).await.unwrap().holes, 0);
+
+    milvus.put("reshard/a", "second").await.unwrap();
+    milvus.delete("reshard/b").await.unwrap();
+    etcd.put("other", "b is gone").await;
     take(&backup).await.unwrap();
-    assert_eq!(resolve(after).await, Ok(()));
-    assert!(resolve(unknown).await.is_err());
+    let second = etcd.put(TASK, "a").await;
+    take(&backup).await.unwrap();
+    etcd.delete(TASK).await;
+    take(&backup).await.unwrap();
+    let after = etcd.put("other", "all is known").await;
+
+    take(&backup).await.unwrap();
+    let expected: [(i64, &[&str]); 4] =
+        [(before, &[]), (first, &["a: first", "b: first"]), (second, &["a: second"]), (after, &[])];
+    for (revision, unexplained) in expected {
+        let target = ObjectsTarget { bucket: Bucket::memory(), at: None, from: None, into_existing: false };
+        let request = Request {
+            at: PointInTime::Revision(Revision(revision)),
+            metadata: Some(MetadataTarget::Snapshot(dir.path().join(format!("{revision}.db")))),
+            objects: ObjectMode::Restore(target.clone()),
+            changes: Some(Changes::default()),
+            ..verbatim(dir.path())
+        };
+        let prepared = prepare(&archive, &Identities::default(), request, &Reporter::none()).await.unwrap();
+        let done = prepared.run(&Reporter::none()).await.unwrap();
+        assert!(!done.lacks_objects);
+        assert_eq!(done.warnings.iter().any(|warning| warning.contains(TASK)), !unexplained.is_empty(), "{done}");
+
+        let mut restored = Vec::new();
+        for entry in target.bucket.list("").try_collect::<Vec<_>>().await.unwrap() {
+            if ObjectRoot::of_object(&entry.key).is_none() {
+                let content = target.bucket.read(&entry.key).await.unwrap();
+                restored.push(format!(
+                    "{}: {}",
+                    entry.key.trim_start_matches("files/reshard/"),
+                    content.escape_ascii()
+                ));
+            }
+        }
+        assert_eq!(restored, unexplained, "revision {revision}");
+    }
 }
 
 #[tokio::test]

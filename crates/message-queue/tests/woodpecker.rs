@@ -1,5 +1,7 @@
 //! Woodpecker's objects, as this crate writes them.
 
+use std::path::Path;
+
 use eyrie_message_queue::{ErrorKind, Message, Queue, QueueConfig};
 use eyrie_milvus::QueueKind;
 use eyrie_object_storage::bucket::Bucket;
@@ -11,6 +13,10 @@ const KIND: QueueKind = QueueKind::Woodpecker;
 
 pub(crate) fn queue(bucket: &Bucket) -> Queue {
     Queue::new(&QueueConfig::Woodpecker, Some((bucket.clone(), "files".into()))).unwrap()
+}
+
+fn local_queue(folder: &Path) -> Queue {
+    Queue::new(&QueueConfig::LocalWoodpecker { path: folder.to_owned() }, None).unwrap()
 }
 
 #[derive(PartialEq, prost::Message)]
@@ -36,6 +42,55 @@ struct SegmentKey {
 #[tokio::test]
 async fn woodpecker_is_a_queue() {
     conformance::run(KIND, 70 << 20, || queue(&Bucket::memory())).await;
+}
+
+#[tokio::test]
+async fn woodpecker_on_a_volume_is_a_queue() {
+    let (dir, mut count) = (tempfile::tempdir().unwrap(), 0);
+    conformance::run(KIND, 70 << 20, || {
+        count += 1;
+        local_queue(&dir.path().join(count.to_string()))
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_file_that_is_cut_at_any_byte_gives_its_whole_blocks_and_is_continued() {
+    let dir = tempfile::tempdir().unwrap();
+    let shrink = |message: Message| Message { payload: message.id.clone(), ..message };
+    let all: Vec<_> = messages(KIND, 1, 9).into_iter().map(shrink).collect();
+    let (queue, file) = (local_queue(dir.path()), dir.path().join("1/0/data.log"));
+    write(&queue, &channel(1), &all).await.unwrap();
+    let intact = std::fs::read(&file).unwrap();
+
+    for len in 0..intact.len() {
+        std::fs::remove_dir_all(dir.path().join("1/1")).unwrap();
+        std::fs::write(&file, &intact[..len]).unwrap();
+        let read = read_all(&mut *queue.reader(), &channel(1), KIND.start(), 0).await.unwrap();
+        assert!([0, 5, 7].contains(&read.len()), "{len} bytes");
+        assert_same(&read, &all[..read.len()]);
+
+        write(&queue, &channel(1), &all).await.unwrap();
+        assert!(std::fs::read(&file).unwrap() == intact, "{len} bytes");
+    }
+}
+
+#[tokio::test]
+async fn damage_in_a_file_is_an_error_and_not_its_end() {
+    let all = messages(KIND, 1, 14);
+    // the first segment is completed, and the second is not
+    for name in ["1/0/data.log", "1/1/data.log"] {
+        let dir = tempfile::tempdir().unwrap();
+        write(&local_queue(dir.path()), &channel(1), &all).await.unwrap();
+        let intact = std::fs::read(dir.path().join(name)).unwrap();
+        for position in [0, 10, 30, 60, 500] {
+            let mut damaged = intact.clone();
+            damaged[position] ^= 1;
+            std::fs::write(dir.path().join(name), damaged).unwrap();
+            let read = local_queue(dir.path()).reader().read(&channel(1), KIND.start(), usize::MAX).await;
+            assert_eq!(read.map(drop).unwrap_err().kind, ErrorKind::Damaged, "{name} at {position}");
+        }
+    }
 }
 
 #[tokio::test]

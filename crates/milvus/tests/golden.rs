@@ -45,7 +45,12 @@ fn every_key_is_read_and_printed_back() {
 /// The objects of a real Milvus must equal the objects referenced by its metadata.
 #[test]
 fn the_recorded_milvus_names_just_the_objects_that_it_had() {
-    let fixture = Fixture::all().into_iter().find(|fixture| fixture.name == "v2_3").unwrap();
+    for fixture in Fixture::all().iter().filter(|fixture| ["v2_3", "v2_6_3"].contains(&&*fixture.name)) {
+        compare_with_objects(fixture);
+    }
+}
+
+fn compare_with_objects(fixture: &Fixture) {
     let layout = &Layout::detect(fixture.pairs())[0];
     let references = References::of(layout.roots.clone(), fixture.objects_at.clone(), fixture.pairs());
     let named: BTreeMap<String, Option<u64>> = references.iter().map(|object| (object.path, object.size)).collect();

@@ -11,5 +11,6 @@ mod layouts;
 mod logical;
 mod restores;
 mod salvage;
+mod transactions;
 mod wal;
 mod wal_segments;

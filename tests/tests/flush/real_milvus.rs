@@ -144,7 +144,7 @@ impl Deployment {
     }
 
     fn start_writer(&self) -> Result<Process> {
-        let python = peers::milvus()?.join("bin/python");
+        let python = peers::milvus_python()?;
         let script = source_dir().join("python/milvus_writer.py");
         let line = format!("'{}' -B -W ignore '{}' {ADDRESS} write", python.display(), script.display());
         let writer = self.machine.start("operations", &line)?;

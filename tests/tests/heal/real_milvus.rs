@@ -70,7 +70,7 @@ fn writes_compactions_and_fast_garbage_collection_raise_no_finding() -> Result<(
     let mut deployment = Deployment::start(settings)?;
     deployment.machine.run("echo \"agent: {bucket: '*/5 * * * * *'}\" >> eyrie.yaml")?;
     deployment.machine.backup = Some(deployment.machine.start("backup.log", "eyrie agent --config eyrie.yaml")?);
-    let (python, script) = (peers::milvus()?.join("bin/python"), source_dir().join("python/milvus_heal.py"));
+    let (python, script) = (peers::milvus_python()?, source_dir().join("python/milvus_heal.py"));
     let churn = format!("'{}' -B -W ignore '{}' 127.0.0.1:19530 churn", python.display(), script.display());
     let mut churn = deployment.machine.start("churn.log", &churn)?;
 

@@ -300,7 +300,7 @@ impl Deployment {
     }
 
     fn command_line(&self, address: &str, verb: &str) -> Result<String> {
-        let (python, script) = (peers::milvus()?.join("bin/python"), source_dir().join("python/milvus_journal.py"));
+        let (python, script) = (peers::milvus_python()?, source_dir().join("python/milvus_journal.py"));
         let journal = self.machine.path("journal");
         Ok(format!(
             "'{}' -B -W ignore '{}' {address} {verb} '{}'",

@@ -1,173 +1,246 @@
-//! Milvus 2.6 on Woodpecker. A script that shares no code with Eyrie writes the log, and parses what a restore has written.
-
-use std::io::Write;
-use std::path::Path;
-use std::process::{Command, Stdio};
+//! Woodpecker's own Go module writes the log that is archived, and reads the one that a restore has written.
 
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use eyrie_tests::binaries::source_dir;
-use eyrie_tests::small_milvus::{Message, SmallMilvus};
+use eyrie_tests::minio::Minio;
+use eyrie_tests::runbook::{DATA_DIR, Machine};
+use eyrie_tests::small_milvus::{self, Message};
 use serde_json::{Value, json};
 
+use super::small_queue::now_ms;
+use super::woodpecker_peer::WoodpeckerPeer;
+
 const CHANNEL: &str = "by-dev-rootcoord-dml_0";
-const LOG: &str = "wp/7";
-const START_MS: u64 = 1_700_000_000_000;
-/// Three segments of four messages, and so of two blocks each.
-const MESSAGES: u64 = 12;
-const PER_SEGMENT: u64 = 4;
-const PER_BLOCK: u64 = 2;
-/// The message at which Milvus's checkpoints point, in the middle of the first segment.
-const CHECKPOINT: u64 = 1;
+const RESTORE: &str = "eyrie backup restore --config eyrie.yaml --data-dir /var/lib/eyrie-store/data";
+/// Milvus's types of messages.
+const TICK: &str = "1";
+const INSERT: &str = "2";
+const BEGIN: &str = "900";
+const COMMIT: &str = "901";
 
-#[test]
-fn a_log_is_archived_and_restored_with_a_cut_at_each_block() -> Result<()> {
-    let milvus = streaming_milvus()?;
-    let mut revisions = Vec::new();
-    for blocks in 1..=MESSAGES / PER_BLOCK {
-        // earlier segments are completed by a later writer, and then compacted
-        let earlier = if blocks < 5 { "fenced-completed" } else { "compacted" };
-        write_log(&milvus.path("bucket").join(LOG), &["--blocks", &blocks.to_string(), "--earlier", earlier])?;
-        set_clock(&milvus, START_MS + blocks * PER_BLOCK * 1000)?;
-        milvus.backup_ok("take")?;
-        revisions.push(milvus.store.revision()?);
-    }
-    milvus.backup_ok("verify --read-data")?;
-
-    for (blocks, revision) in (1..).zip(revisions) {
-        let target = format!("--data-dir data-{blocks} --to-bucket ./bucket-{blocks} --at {revision}");
-        let report = milvus.backup_ok(&format!("restore {target} --replay-unverified"))?;
-        ensure!(report.contains("is unverified"), "{report}");
-
-        let restored = read_log(&milvus.path(format!("bucket-{blocks}")).join(LOG))?;
-        let expected: Vec<Value> = (CHECKPOINT..blocks * PER_BLOCK).map(message).collect();
-        ensure!(restored == expected, "after {blocks} blocks: {restored:?}");
-    }
-    Ok(())
+/// A store with the keys of one collection, and its queue.
+struct Scene {
+    minio: Option<Minio>,
+    machine: Machine,
+    release: &'static str,
+    last_time: u64,
 }
 
 #[test]
-fn a_replica_has_the_log_and_its_backup_continues_it() -> Result<()> {
-    let milvus = streaming_milvus()?;
-    for (blocks, archive) in [(2, "./archive"), (4, "./archive"), (6, "./replica")] {
-        write_log(&milvus.path("bucket").join(LOG), &["--blocks", &blocks.to_string()])?;
-        set_clock(&milvus, START_MS + blocks * PER_BLOCK * 1000)?;
-        milvus.backup_ok(&format!("take --archive {archive}"))?;
-        if archive == "./archive" {
-            milvus.backup_ok("copy --to ./replica")?;
-        }
-
-        let target = format!("--data-dir data-{blocks} --to-bucket ./bucket-{blocks}");
-        milvus.backup_ok(&format!("restore --archive ./replica {target} --replay-unverified"))?;
-        let restored = read_log(&milvus.path(format!("bucket-{blocks}")).join(LOG))?;
-        let expected: Vec<Value> = (CHECKPOINT..blocks * PER_BLOCK).map(message).collect();
-        ensure!(restored == expected, "after {blocks} blocks: {restored:?}");
-    }
-
-    std::fs::remove_dir_all(milvus.path("archive/rows"))?;
-    milvus.backup_ok("verify --read-data --repair --from ./replica").map(drop)
+fn the_log_of_v0_1_6_in_a_bucket_is_archived_and_rebuilt() -> Result<()> {
+    write_lose_and_restore("v0.1.6", false)
 }
 
 #[test]
-fn the_replay_is_not_the_default_and_counts_for_no_rpo() -> Result<()> {
-    let milvus = streaming_milvus()?;
-    write_log(&milvus.path("bucket").join(LOG), &[])?;
-    set_clock(&milvus, START_MS + 600_000)?;
-    milvus.backup_ok("take")?;
-
-    let check: Value = serde_json::from_str(&milvus.backup("check -w json")?.stdout)?;
-    ensure!(check["rows_rpo_ms"].as_u64() >= Some(590_000) && check["row_log"]["is_unverified"] == true, "{check}");
-    let report = milvus.backup_ok("restore --data-dir new --to-bucket ./restored")?;
-    ensure!(report.contains("--replay-unverified") && !milvus.path("restored/wp").exists(), "{report}");
-    Ok(())
+fn the_log_of_v0_1_6_on_a_volume_is_archived_and_rebuilt() -> Result<()> {
+    write_lose_and_restore("v0.1.6", true)
 }
 
 #[test]
-fn an_export_says_that_it_leaves_the_messages_out() -> Result<()> {
-    let milvus = streaming_milvus()?;
-    write_log(&milvus.path("bucket").join(LOG), &[])?;
-    milvus.backup_ok("take")?;
-
-    let plan = milvus.backup_ok("export --to backups --name flushed")?;
-    ensure!(plan.contains("Milvus 2.6 or later cannot be imported") && !plan.contains("from the row log"), "{plan}");
-    Ok(())
+fn the_log_of_v0_1_29_in_a_bucket_is_archived_and_rebuilt() -> Result<()> {
+    write_lose_and_restore("v0.1.29", false)
 }
 
 #[test]
-fn members_that_are_restored_one_by_one_get_the_same_keys() -> Result<()> {
-    let milvus = streaming_milvus()?;
-    write_log(&milvus.path("bucket").join(LOG), &[])?;
-    milvus.backup_ok("take")?;
+fn the_log_of_v0_1_29_on_a_volume_is_archived_and_rebuilt() -> Result<()> {
+    write_lose_and_restore("v0.1.29", true)
+}
+
+#[test]
+fn a_log_on_a_volume_is_moved_aside_only_when_its_writer_has_ended() -> Result<()> {
+    let (mut scene, mut peer) = Scene::start("v0.1.6", true)?;
+    let written = scene.append_inserts(&mut peer, 4)?;
+    scene.machine.run("eyrie backup take --config eyrie.yaml")?;
+    scene.machine.store = None;
+    scene.machine.run(&format!("rm -r {DATA_DIR}"))?;
+
+    let (is_restored, refusal) = scene.machine.try_run(RESTORE)?;
+    ensure!(!is_restored && refusal.contains("--move-queue-aside") && refusal.contains("--keep-queue"), "{refusal}");
+    let (is_restored, refusal) = scene.machine.try_run(&format!("{RESTORE} --move-queue-aside"))?;
+    ensure!(!is_restored && refusal.contains("is in use by Milvus"), "{refusal}");
+
+    drop(peer);
+    scene.machine.run_expecting(&format!("{RESTORE} --move-queue-aside"), "wp.before-restore-")?;
+    scene.start_and_compare(&written, 2).map(drop)
+}
+
+#[test]
+fn a_replica_has_the_log_and_members_that_are_restored_one_by_one_get_the_same_keys() -> Result<()> {
+    let (mut scene, mut peer) = Scene::start("v0.1.6", false)?;
+    let written = scene.append_inserts(&mut peer, 4)?;
+    scene.machine.run("eyrie backup take --config eyrie.yaml; eyrie backup copy --config eyrie.yaml --to ./replica")?;
+    drop(peer);
+    scene.lose_everything()?;
 
     let digest = || -> Result<Value> {
-        let plan =
-            milvus.backup("restore --data-dir new --to-bucket ./restored --replay-unverified --dry-run -w json")?;
-        let last = plan.stdout.lines().last().unwrap_or_default();
-        Ok(serde_json::from_str::<Value>(last).with_context(|| plan.text.clone())?["plan"]["becomes"].take())
+        let plan = scene.machine.run(&format!("{RESTORE} --replay-unverified --dry-run -w json 2>/dev/null"))?;
+        Ok(serde_json::from_str::<Value>(plan.lines().last().context("a plan")?)?["plan"]["becomes"].take())
     };
     let first = digest()?;
     ensure!(first.is_object() && digest()? == first, "{first}");
+
+    scene.machine.run(&format!("rm -r archive; {RESTORE} --archive ./replica"))?;
+    scene.start_and_compare(&written, 2).map(drop)
+}
+
+#[test]
+fn a_woodpecker_service_is_not_taken_for_protected() -> Result<()> {
+    let (scene, _peer) = Scene::start("v0.1.29", false)?;
+    let quorum = Message::default().number(2, 3).bytes(5, "woodpecker-0:18080").bytes(5, "woodpecker-1:18080");
+    scene
+        .put(&format!("woodpecker/logs/{CHANNEL}/segments/9"), &Message::default().number(1, 9).bytes(9, quorum.0).0)?;
+
+    scene.machine.try_run("eyrie backup take --config eyrie.yaml")?;
+    let check = scene.machine.run_json("eyrie backup check --config eyrie.yaml -w json")?;
+    let cause = check["row_log"]["gap"]["cause"].as_str().unwrap_or_default();
+    ensure!(check["row_log"]["until_ms"].is_null() && cause.contains("within ten minutes"), "{check}");
     Ok(())
 }
 
-/// A Milvus with one collection, whose keys are those of the streaming service.
-fn streaming_milvus() -> Result<SmallMilvus> {
-    let milvus = SmallMilvus::start()?;
-    let config = std::fs::read_to_string(milvus.path("eyrie.yaml"))?;
-    std::fs::write(milvus.path("eyrie.yaml"), config.replace("milvus: { ", "milvus: { queue: {type: woodpecker}, "))?;
+fn write_lose_and_restore(release: &'static str, is_local: bool) -> Result<()> {
+    let (mut scene, mut peer) = Scene::start(release, is_local)?;
+    scene.start_backup()?;
+    let mut written = scene.append_inserts(&mut peer, 7)?;
 
-    let (id, time) = (Message::default().number(2, CHECKPOINT).0, time_of(CHECKPOINT));
-    let position = Message::default().bytes(2, id.clone()).number(4, time).number(5, 4);
-    let checkpoint = Message::default().bytes(1, Message::default().bytes(1, STANDARD.encode(id)).number(2, 4).0);
-    milvus.put(&[
-        eyrie_tests::small_milvus::collection(1, "birds"),
-        (format!("datacoord-meta/channel-cp/{CHANNEL}_1v0"), position.0),
-        (format!("streamingnode-meta/wal/{CHANNEL}/consume-checkpoint"), checkpoint.number(2, time).0),
-    ])?;
-    let keys = [(format!("logs/{CHANNEL}"), Message::default().number(1, 7).0), ("logidgen".into(), b"7".into())];
-    milvus.put_keys(&keys.map(|(key, value)| (format!("by-dev/woodpecker/{key}"), value)))?;
-    Ok(milvus)
+    // a crash leaves a transaction without its commit, and a segment without its footer
+    for kind in [BEGIN, INSERT] {
+        peer.append(&scene.message(kind, Some(1))?)?;
+    }
+    drop(peer);
+    let mut peer = scene.start_peer()?;
+    for kind in [BEGIN, INSERT, INSERT, COMMIT] {
+        let message = scene.message(kind, Some(2))?;
+        peer.append(&message)?;
+        written.push(message);
+    }
+    written.extend(scene.append_inserts(&mut peer, 4)?);
+
+    // the first tick, and the one with which a restore ends the log
+    let mut ticks = 2;
+    for _ in 0..2 {
+        scene.wait_until_protected()?;
+        drop(peer);
+        scene.lose_everything()?;
+        scene.machine.run_expecting(RESTORE, "give Milvus the rebuilt message queue")?;
+
+        peer = scene.start_and_compare(&written, ticks)?;
+        scene.start_backup()?;
+        written.extend(scene.append_inserts(&mut peer, 4)?);
+        ticks += 1;
+    }
+    Ok(())
 }
 
-fn set_clock(milvus: &SmallMilvus, at_ms: u64) -> Result<()> {
-    milvus.put_keys(&[("by-dev/kv/gid/timestamp".into(), (at_ms * 1_000_000).to_be_bytes().into())])
-}
+impl Scene {
+    /// The collection's checkpoint is at a tick, the second message of the log.
+    fn start(release: &'static str, is_local: bool) -> Result<(Self, WoodpeckerPeer)> {
+        let bucket = if is_local { "/var/lib/milvus/objects" } else { "s3://a-bucket" };
+        let mut machine = Machine::new(bucket, "/var/lib/archive")?;
+        let path =
+            if is_local { format!(", path: {}", machine.path("milvus/wp/files/wp").display()) } else { String::new() };
+        let config = std::fs::read_to_string(machine.path("eyrie.yaml"))?;
+        let config = config.replace("milvus: {", &format!("milvus: {{queue: {{type: woodpecker{path}}}, "));
+        std::fs::write(machine.path("eyrie.yaml"), config)?;
+        std::fs::create_dir(machine.path("milvus/objects"))?;
 
-/// One message a second.
-fn time_of(number: u64) -> u64 {
-    (START_MS + number * 1000) << 18
-}
+        let minio = (!is_local).then(|| Minio::start(&machine.path(""), &machine.place)).transpose()?;
+        machine.environment = minio.iter().flat_map(Minio::environment).collect();
+        machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
+        let mut scene = Self { minio, machine, release, last_time: 0 };
 
-/// An insert, as the script reads and prints it.
-fn message(number: u64) -> Value {
-    let payload = Message::default().number(7, 1).number(8, 2).number(14, number + 1).0;
-    let properties = json!({"_v": "1", "_t": "2", "_tt": base_36(time_of(number))});
-    let (segment, entry) = (number / PER_SEGMENT, number % PER_SEGMENT);
-    json!({"segment": segment, "entry": entry, "properties": properties, "payload": STANDARD.encode(payload)})
+        let mut peer = scene.start_peer()?;
+        peer.append(&scene.message(TICK, None)?)?;
+        let (segment, entry) = peer.append(&scene.message(TICK, None)?)?;
+        let id = Message::default().number(1, segment).number(2, entry);
+        let keys = [
+            small_milvus::collection(1, "birds"),
+            ("root-coord/partitions/1/2".into(), Message::default().number(1, 2).number(4, 1).0),
+            (format!("streamingcoord-meta/pchannel/{CHANNEL}"), Message::default().number(3, 3).0),
+            (
+                format!("datacoord-meta/channel-cp/{CHANNEL}_1v0"),
+                Message::default().bytes(2, id.0).number(4, scene.last_time).0,
+            ),
+        ];
+        keys.iter().try_for_each(|(key, value)| scene.put(&format!("by-dev/meta/{key}"), value))?;
+        Ok((scene, peer))
+    }
+
+    fn put(&self, key: &str, value: &[u8]) -> Result<()> {
+        std::fs::write(self.machine.path("value"), value)?;
+        self.machine.run(&format!("etcdctl put {key} < value")).map(drop)
+    }
+
+    fn start_peer(&self) -> Result<WoodpeckerPeer> {
+        WoodpeckerPeer::start(&self.machine, self.release, self.minio.is_none(), CHANNEL)
+    }
+
+    fn start_backup(&mut self) -> Result<()> {
+        self.machine.backup = Some(self.machine.start("backup.log", "eyrie agent --config eyrie.yaml")?);
+        self.wait_until_protected()
+    }
+
+    fn wait_until_protected(&self) -> Result<()> {
+        let since_ms = now_ms()?;
+        self.machine.poll("the row log is current", || {
+            let check = self.machine.run_json("eyrie backup check --config eyrie.yaml -w json")?;
+            Ok(check["row_log"]["until_ms"].as_u64() > Some(since_ms))
+        })
+    }
+
+    /// The next message of this type. An insert has one row, for the segment 3 of the partition 2.
+    fn message(&mut self, kind: &str, transaction: Option<u64>) -> Result<Value> {
+        self.last_time = (now_ms()? << 18).max(self.last_time + 1);
+        let partition = Message::default().number(1, 2).number(2, 1).bytes(4, Message::default().number(1, 3).0);
+        let header = Message::default().number(1, 1).bytes(2, partition.0);
+
+        let mut properties =
+            json!({"_v": "1", "_t": kind, "_tt": base_36(self.last_time), "_lcs": "", "_h": STANDARD.encode(header.0)});
+        if let Some(id) = transaction {
+            properties["_tx"] = STANDARD.encode(Message::default().number(1, id).number(2, 10_000).0).into();
+        }
+        Ok(
+            json!({"properties": properties, "payload": STANDARD.encode(Message::default().number(3, self.last_time).0)}),
+        )
+    }
+
+    fn append_inserts(&mut self, peer: &mut WoodpeckerPeer, count: usize) -> Result<Vec<Value>> {
+        let append = |_| {
+            let message = self.message(INSERT, None)?;
+            peer.append(&message).map(|_| message)
+        };
+        (0..count).map(append).collect()
+    }
+
+    fn lose_everything(&mut self) -> Result<()> {
+        (self.machine.backup, self.machine.store) = (None, None);
+        self.minio.iter().try_for_each(|minio| minio.delete_bucket("a-bucket"))?;
+        self.machine.run(&format!("rm -rf {DATA_DIR} /var/lib/eyrie /var/lib/milvus/*")).map(drop)
+    }
+
+    /// Starts the restored store, and Woodpecker on it. Its log must have these messages, between so many ticks.
+    fn start_and_compare(&mut self, written: &[Value], ticks: usize) -> Result<WoodpeckerPeer> {
+        self.machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
+        let mut peer = self.start_peer()?;
+        let read = peer.read(written.len() + ticks)?;
+
+        // Milvus continues at this ID after a crash, so it must be one of the new log
+        let first = Message::default().number(1, read[0]["segment"].as_u64().context("a segment")?);
+        let mut expected = written.to_vec();
+        for properties in expected.iter_mut().filter_map(|message| message["properties"].as_object_mut()) {
+            properties.remove("_lcs");
+            properties.insert("_lc".into(), STANDARD.encode(&first.0).into());
+        }
+
+        let writes = read.iter().filter(|message| message["properties"]["_t"] != TICK);
+        let writes: Vec<Value> =
+            writes.map(|message| json!({"properties": message["properties"], "payload": message["payload"]})).collect();
+        ensure!(writes == expected, "{writes:#?}\nis not\n{expected:#?}");
+        Ok(peer)
+    }
 }
 
 fn base_36(number: u64) -> String {
     let digit = char::from_digit((number % 36) as u32, 36).unwrap_or('0');
     if number < 36 { digit.into() } else { format!("{}{digit}", base_36(number / 36)) }
-}
-
-fn write_log(folder: &Path, flags: &[&str]) -> Result<()> {
-    let mut child = script("write", folder).args(flags).stdin(Stdio::piped()).stdout(Stdio::null()).spawn()?;
-    let lines: String = (0..MESSAGES).map(|number| message(number).to_string() + "\n").collect();
-    child.stdin.take().context("its input")?.write_all(lines.as_bytes())?;
-    ensure!(child.wait()?.success(), "the script cannot write the log");
-    Ok(())
-}
-
-fn read_log(folder: &Path) -> Result<Vec<Value>> {
-    let output = script("read", folder).output()?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout)?.lines().map(|line| Ok(serde_json::from_str(line)?)).collect()
-}
-
-fn script(verb: &str, folder: &Path) -> Command {
-    let mut command = Command::new("python3");
-    command.arg("-B").arg(source_dir().join("python/woodpecker_log.py")).arg(verb).arg(folder);
-    command
 }

@@ -53,6 +53,8 @@ pub struct ObjectTracker {
     timeline: TimelineId,
     /// The first tracked revision.
     began_at: Revision,
+    /// How that relates to what the archive has.
+    history: History,
     /// The revision of the references.
     now: Revision,
     /// Objects in the index.
@@ -102,6 +104,7 @@ impl ObjectTracker {
             milvus,
             timeline,
             began_at: Revision(0),
+            history: History::Continuous,
             now: Revision(0),
             recorded,
             used_since,
@@ -127,6 +130,7 @@ impl ObjectTracker {
     /// Requests all objects that are referenced at this revision, which is that of the references.
     pub fn begin(&mut self, at: Revision, history: History) {
         self.began_at = at;
+        self.history = history;
         self.now = at;
         let is_first = self.recorded.is_empty();
 

@@ -8,7 +8,7 @@ use eyrie_milvus::{LossImpact, ObjectClass, ObjectName, ObjectRef, References};
 use eyrie_paged::PagedMap;
 use serde::{Deserialize, Serialize};
 
-use super::{ObjectTracker, State};
+use super::{History, ObjectTracker, State};
 
 /// All objects below Milvus's root path.
 pub type FullListing = PagedMap<String, Stamp>;
@@ -152,6 +152,10 @@ impl ObjectTracker {
         let name = ObjectName::AsWritten(path.as_str().into());
         let (class, need) = (ObjectClass::Other, LossImpact::Rebuilt);
         let object = ObjectRef { name, path: path.clone(), class, collection: None, segment: None, size: None, need };
+
+        // An earlier run has archived the content that belongs to the first revision. A new one is that of later ones.
+        let is_settled = self.history == History::Continuous && since <= self.began_at && self.is_marked_used(&path);
+        let since = if is_settled { self.began_at.next() } else { since };
 
         let is_outdated = is_rewritten || self.content(&path).is_some_and(|content| content.len != stamp.len);
         if self.open.read(&path, |open| open.state) == Some(State::Missing) {

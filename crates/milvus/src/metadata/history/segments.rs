@@ -110,7 +110,7 @@ impl Segments {
                 changes.restored = changes.restored.saturating_add(new.rows);
             } else if old.rows == 0 && !inputs.is_empty() {
                 changes.compacted = changes.compacted.saturating_add(new.rows);
-                changes.inputs.extend(inputs);
+                changes.inputs.extend(inputs.iter().flat_map(|input| self.visible_inputs(*path, *input)));
             } else {
                 changes.flushed = changes.flushed.saturating_add(new.rows.saturating_sub(old.rows).max(0));
                 changes.deleted = changes.deleted.saturating_add(new.deletes.saturating_sub(old.deletes).max(0));
@@ -120,9 +120,19 @@ impl Segments {
         all
     }
 
+    /// A clustering compaction marks none of its inputs, and its results are sorted before they become visible. So the
+    /// live segment with their rows is a result of a result.
     fn was_compacted(&self, path: &SegmentPath) -> bool {
+        let mut results = self.0.of(path.collection).filter(|(_, other)| other.compacted_from.contains(&path.segment));
         self.0.get(path).is_some_and(|segment| segment.compacted)
-            || self.of(path.collection).any(|(_, other)| other.compacted_from.contains(&path.segment))
+            || results.any(|(_, result)| result.is_live() || result.compacted)
+    }
+
+    /// An input of a segment; or its own inputs, if it was a step of a clustering that no query has seen.
+    fn visible_inputs(&self, result: SegmentPath, input: SegmentId) -> Vec<SegmentId> {
+        let hidden =
+            self.0.get(&SegmentPath { segment: input, ..result }).filter(|one| !one.visible && one.by_compaction);
+        hidden.map_or_else(|| vec![input], |step| step.compacted_from)
     }
 }
 

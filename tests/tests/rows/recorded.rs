@@ -1,0 +1,178 @@
+//! What real releases of Milvus have left when they were killed: every revision of their keys, their objects and their
+//! queue. `tests/recorded/README.md` says how a recording is made.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use eyrie_tests::binaries::source_dir;
+use eyrie_tests::milvus::{Milvus, Storage};
+use eyrie_tests::minio::{self, Minio};
+use eyrie_tests::peers;
+use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine};
+use serde_json::{Value, json};
+
+/// The first key with this text is that of the first collection.
+const FIRST_COLLECTION: &str = "/collection-info/";
+
+/// A store with the keys of a recording, beside its objects and its queue.
+struct Scene {
+    _minio: Option<Minio>,
+    machine: Machine,
+}
+
+#[test]
+fn milvus_2_6_3_on_rocksmq_and_a_bucket_is_archived_and_restored() -> Result<()> {
+    archive_and_restore("2.6.3-rocksmq")
+}
+
+#[test]
+fn milvus_2_6_3_on_woodpecker_and_local_storage_is_archived_and_restored() -> Result<()> {
+    archive_and_restore("2.6.3-local")
+}
+
+#[test]
+fn without_the_row_log_a_dropped_channel_does_not_move_the_clock() -> Result<()> {
+    let scene = Scene::unpack("2.6.3-local", false)?;
+    scene.put_revisions("before")?;
+    scene.put_revisions("from")?;
+    scene.backup("take")?;
+
+    let plan = scene.plan("")?;
+    ensure!(plan["rpo"]["rows_ms"].as_u64().is_some_and(|rpo_ms| rpo_ms < 3_600_000), "{}", plan["rpo"]);
+    Ok(())
+}
+
+#[test]
+fn absolute_paths_of_local_storage_follow_the_objects_to_another_folder() -> Result<()> {
+    let mut scene = Scene::unpack("2.6.3-local", false)?;
+    scene.put_revisions("before")?;
+    scene.put_revisions("from")?;
+    scene.backup("take")?;
+    scene.backup("drill")?;
+
+    let machine = &mut scene.machine;
+    machine.run("eyrie backup restore --archive ./archive --data-dir moved --to-bucket /var/lib/elsewhere")?;
+    machine.store = None;
+    machine.start_store("eyrie serve --data-dir moved")?;
+    let paths =
+        machine.run("etcdctl get --prefix by-dev/meta/datacoord-meta/s/ | grep -ao '/[-./_0-9a-zA-Z]*/text_log/'")?;
+    ensure!(paths.lines().all(|path| path.ends_with("/elsewhere/text_log/")), "{paths}");
+    Ok(())
+}
+
+#[test]
+fn an_archive_of_an_earlier_release_that_did_not_know_one_key_is_complete() -> Result<()> {
+    let scene = Scene::unpack("2.6.3-rocksmq", false)?;
+    scene.put_revisions("before")?;
+    scene.put_revisions("from")?;
+    let earlier = peers::earlier_eyrie()?;
+    let (_, said) = scene.machine.try_run(&format!("'{}' backup take --config eyrie.yaml", earlier.display()))?;
+    ensure!(said.contains("meta/idTimestamp"), "{said}");
+
+    let restore = "restore --data-dir restored --to-bucket ./objects";
+    ensure!(scene.backup(restore)?.contains("objects exist with the correct size and SHA-256"));
+    scene.backup("take")?;
+    ensure!(!scene.backup("list")?.contains("idTimestamp"));
+    Ok(())
+}
+
+#[test]
+#[ignore = "it needs EYRIE_MILVUS_HOME, and writes to the folder that EYRIE_RECORDINGS names"]
+fn record() -> Result<()> {
+    let folder = std::env::var("EYRIE_RECORDINGS").context("set EYRIE_RECORDINGS to a folder")?;
+    record_one(&format!("{folder}/rocksmq.tar.zst"), Storage::At(minio::PORT, "a-bucket"), &[])?;
+    record_one(&format!("{folder}/local.tar.zst"), Storage::Folder, &["MQ_TYPE=woodpecker"])
+}
+
+fn record_one(file: &str, storage: Storage, variables: &[&str]) -> Result<()> {
+    let mut machine = Machine::new("unused", "unused")?;
+    let minio = Minio::start(&machine.path(""), &machine.place)?;
+    machine.environment = minio.environment();
+    machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
+    let milvus = Milvus::start_tuned(&machine.path("milvus"), &machine.place, ENDPOINT, storage, variables)?;
+    milvus.python("milvus_recording.py", &[])?;
+    drop(milvus);
+
+    machine.run("timeout 3 etcdctl watch --prefix '' --rev 1 -w json > milvus/revisions.jsonl || test $? = 124")?;
+    let parts = if storage == Storage::Folder {
+        "--exclude objects/cache objects"
+    } else {
+        machine.run("eyrie mirror s3://a-bucket milvus/bucket")?;
+        "--exclude 'LOG*' --exclude 'OPTIONS*' bucket rocksmq rocksmq_meta_kv"
+    };
+    machine.run(&format!("tar -C milvus -c revisions.jsonl {parts} | zstd -19 -f -o '{file}'")).map(drop)
+}
+
+fn archive_and_restore(name: &str) -> Result<()> {
+    let scene = Scene::unpack(name, true)?;
+    scene.put_revisions("before")?;
+    scene.backup("take")?;
+    scene.put_revisions("from")?;
+    let taken = scene.backup("take")?;
+    ensure!(!taken.contains("Warning"), "{taken}");
+    scene.backup("check --max-row-age 1m")?;
+
+    let history = scene.backup("history")?;
+    let events = ["40 rows flushed in `clustered`", "40 rows compacted in `clustered`", "privilege group `reading`"];
+    ensure!(events.iter().all(|event| history.contains(event)), "{history}");
+    ensure!(history.lines().all(|line| !line.contains("rows dropped") || line.contains("`brief`")), "{history}");
+
+    // ten inserts, five upserts and three deletes
+    let plan = scene.plan("--move-queue-aside")?;
+    let writes = |name| json!({"collection": name, "inserts": 15, "deletes": 8});
+    ensure!(plan["rows"]["collections"] == json!([writes("default.birds"), writes("default.texts")]), "{plan}");
+    ensure!(plan["warnings"].as_array().is_some_and(|all| all.iter().all(is_about_old_queue)), "{}", plan["warnings"]);
+
+    let exported = scene.backup("export --to exported --name all")?;
+    ensure!(exported.contains("from the row log") && !exported.contains("only the writes"), "{exported}");
+    scene.backup("drill").map(drop)
+}
+
+fn is_about_old_queue(warning: &Value) -> bool {
+    warning.as_str().is_some_and(|text| text.contains("only in the old message queue, which is intact"))
+}
+
+impl Scene {
+    fn unpack(name: &str, has_queue: bool) -> Result<Self> {
+        let is_local = name.ends_with("local");
+        let bucket = if is_local { "/var/lib/milvus/objects" } else { "s3://a-bucket" };
+        let mut machine = Machine::new(bucket, "/var/lib/archive")?;
+        let recording = source_dir().join("recorded").join(format!("{name}.tar.zst"));
+        machine.run(&format!("zstd -dc '{}' | tar -x -C milvus", recording.display()))?;
+        if has_queue {
+            name_queue(&machine.path("eyrie.yaml"), &machine.path("milvus"), is_local)?;
+        }
+
+        let minio = (!is_local).then(|| Minio::start(&machine.path(""), &machine.place)).transpose()?;
+        if let Some(minio) = &minio {
+            machine.environment = minio.environment();
+            minio.create_bucket("a-bucket")?;
+            machine.run("eyrie mirror milvus/bucket s3://a-bucket")?;
+        }
+        machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
+        Ok(Self { _minio: minio, machine })
+    }
+
+    /// `side` is `before` or `from` the creation of the first collection.
+    fn put_revisions(&self, side: &str) -> Result<()> {
+        let script = source_dir().join("python/put_revisions.py");
+        let arguments = format!("{ENDPOINT} milvus/revisions.jsonl {side} {FIRST_COLLECTION}");
+        self.machine.run(&format!("python3 -B '{}' {arguments}", script.display())).map(drop)
+    }
+
+    fn backup(&self, line: &str) -> Result<String> {
+        self.machine.run(&format!("eyrie backup {line} --config eyrie.yaml"))
+    }
+
+    fn plan(&self, flags: &str) -> Result<Value> {
+        let output = self.backup(&format!("restore --data-dir new --into-existing --dry-run -w json {flags}"))?;
+        let plan = output.lines().find(|line| line.contains("\"plan\"")).with_context(|| output.clone())?;
+        Ok(serde_json::from_str::<Value>(plan)?["plan"].take())
+    }
+}
+
+fn name_queue(config: &Path, volume: &Path, is_local: bool) -> Result<()> {
+    let (kind, folder) = if is_local { ("woodpecker", "objects/wp/files/wp") } else { ("rocksmq", "rocksmq") };
+    let setting = format!("milvus: {{queue: {{type: {kind}, path: {}}}, ", volume.join(folder).display());
+    Ok(std::fs::write(config, std::fs::read_to_string(config)?.replace("milvus: {", &setting))?)
+}

@@ -1,0 +1,3 @@
+module woodpecker-peer
+
+go 1.24
