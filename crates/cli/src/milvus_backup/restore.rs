@@ -34,7 +34,7 @@ pub(super) struct Restore {
     /// Restore schemas and settings only, no rows
     #[arg(long = "meta_only")]
     meta_only: bool,
-    /// Drop an existing collection of the same name, with all its rows
+    /// Drop an existing collection of the same name, with all its rows, once the new one is verified
     #[arg(long = "drop_exist_collection")]
     drop_exist_collection: bool,
     /// Drop the indexes of an existing collection

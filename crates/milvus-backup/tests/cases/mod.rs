@@ -9,6 +9,7 @@ mod invalid_input;
 mod killed;
 mod moved;
 mod newer;
+mod recorded;
 mod replacement;
 mod sealed;
 mod staged;

@@ -15,7 +15,10 @@ use crate::fake_milvus::{Held, Segment};
 
 /// A test environment with this Milvus version and a REST API.
 pub(super) async fn world_of_version(version: &str) -> World {
-    let mut world = world().await;
+    with_version(world().await, version).await
+}
+
+pub(super) async fn with_version(mut world: World, version: &str) -> World {
     world.fake_milvus.has_version(version);
     world.settings.milvus.rest = world.fake_milvus.serve_rest().await;
     world.clients.milvus = eyrie_milvus_backup::Milvus::connect(&world.settings.milvus).await.unwrap();

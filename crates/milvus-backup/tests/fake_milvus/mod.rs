@@ -97,6 +97,7 @@ struct State {
     hidden_rows: i64,
     requires_vector_folders: bool,
     rbac: pb::RbacMeta,
+    english_tokens: BTreeMap<String, Vec<u32>>,
 }
 
 #[derive(Clone, Default)]
@@ -230,6 +231,11 @@ impl FakeMilvus {
     pub(crate) fn rows(&self) -> BTreeMap<String, i64> {
         let state = self.state.lock().unwrap();
         state.collections.iter().map(|(name, collection)| (name.clone(), collection.rows)).collect()
+    }
+
+    /// The schema of a collection.
+    pub(crate) fn schema(&self, name: &str) -> pb::CollectionSchema {
+        self.find(name).unwrap().schema
     }
 
     /// The description of a collection.

@@ -1,7 +1,9 @@
-//! Indexes, load state and counting queries of the fake Milvus.
+//! Indexes, analyzers, load state and counting queries of the fake Milvus.
 //!
 //! The rule for names of indexes is that of milvus-backup 0.5.16 (`core/restore/coll_ddl_task.go`), which has it from
 //! Milvus 2.5.
+
+use std::collections::BTreeMap;
 
 use eyrie_api::milvus as pb;
 
@@ -49,6 +51,21 @@ impl FakeMilvus {
     /// Makes queries miss this number of rows.
     pub(crate) fn hide_rows(&self, rows: i64) {
         self.state.lock().unwrap().hidden_rows = rows;
+    }
+
+    /// Sets the hashes of the tokens that the English analyzer finds in each text.
+    pub(crate) fn set_english_tokens(&self, hashes: BTreeMap<String, Vec<u32>>) {
+        self.state.lock().unwrap().english_tokens = hashes;
+    }
+
+    pub(super) fn analyze_now(&self, request: &pb::RunAnalyzerRequest) -> pb::RunAnalyzerResponse {
+        assert_eq!((request.analyzer_params.as_str(), request.with_hash), (r#"{"type":"english"}"#, true));
+        let known = &self.state.lock().unwrap().english_tokens;
+        let results = request.placeholder.iter().map(|text| {
+            let hashes = &known[str::from_utf8(text).unwrap()];
+            pb::AnalyzerResult { tokens: hashes.iter().map(|hash| pb::AnalyzerToken { hash: *hash }).collect() }
+        });
+        pb::RunAnalyzerResponse { status: Some(ok()), results: results.collect() }
     }
 
     pub(super) fn create_index_now(&self, request: pb::CreateIndexRequest) -> pb::Status {

@@ -83,7 +83,10 @@ async fn create(State(fake_milvus): State<FakeMilvus>, body: String) -> String {
     let mut failed = None;
     for folders in &segments {
         match fake_milvus.import_now(folders, Deleted::Before).await {
-            Ok(rows) => came.extend(rows),
+            Ok(rows) => {
+                fake_milvus.store(&text("collectionName"), &asked.partition, &folders[0], rows.len() as i64).await;
+                came.extend(rows);
+            }
             Err(why) => failed = Some(why),
         }
     }

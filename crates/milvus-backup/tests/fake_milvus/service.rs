@@ -189,6 +189,19 @@ impl MilvusService for FakeMilvus {
         Ok(Response::new(status))
     }
 
+    async fn add_collection_field(&self, request: Request<pb::AddCollectionFieldRequest>) -> Answer<pb::Status> {
+        self.meet().await?;
+        let request = request.into_inner();
+        let field = prost::Message::decode(&*request.schema).unwrap();
+        self.state.lock().unwrap().collections.get_mut(&request.collection_name).unwrap().schema.fields.push(field);
+        Ok(Response::new(ok()))
+    }
+
+    async fn run_analyzer(&self, request: Request<pb::RunAnalyzerRequest>) -> Answer<pb::RunAnalyzerResponse> {
+        self.meet().await?;
+        Ok(Response::new(self.analyze_now(request.get_ref())))
+    }
+
     async fn release_collection(&self, request: Request<pb::ReleaseCollectionRequest>) -> Answer<pb::Status> {
         self.meet().await?;
         self.state.lock().unwrap().collections.get_mut(&request.get_ref().collection_name).unwrap().is_loaded = false;

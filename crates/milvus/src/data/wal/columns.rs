@@ -133,7 +133,7 @@ impl Column {
     /// Appends the values of a message with this number of rows.
     pub(super) fn append(&mut self, message: &LogMessage<'_>, rows: usize) -> Result<(), Error> {
         // Every Milvus with the streaming service can analyze texts for a client.
-        if !self.has_logs() && is_streaming(message) {
+        if !self.has_logs() && message.is_streaming {
             return Ok(());
         }
 
@@ -255,14 +255,9 @@ impl Column {
     }
 }
 
-/// Whether the streaming service has given the message another time than the proxy gave its rows.
-fn is_streaming(message: &LogMessage<'_>) -> bool {
-    read_packed(message.payload, TIMES).max() != Some(message.time.0)
-}
-
 /// The time of each row. The streaming service replaces those of the proxy by that of the message.
 fn decode_times<'m>(message: &LogMessage<'m>) -> impl Iterator<Item = u64> + use<'m> {
-    let assigned = is_streaming(message).then_some(message.time.0);
+    let assigned = message.is_streaming.then_some(message.time.0);
     read_packed(message.payload, TIMES).map(move |own| assigned.unwrap_or(own))
 }
 
