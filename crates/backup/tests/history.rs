@@ -227,7 +227,8 @@ async fn an_object_whose_name_cannot_be_archived_is_a_hole_and_stops_nothing() {
         assert_eq!(must_be_whole(&archive).await.current().holes.len(), 1);
         let deleted = etcd.delete(key).await;
         take(&backup).await.unwrap();
-        must_be_recoverable(&archive, deleted, segment.needed().count()).await;
+        // While the value was not understood, all objects were archived.
+        must_be_recoverable(&archive, deleted, segment.objects.len()).await;
     }
 }
 

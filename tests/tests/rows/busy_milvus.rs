@@ -99,7 +99,7 @@ fn write_lose_and_restore(queue: Queue) -> Result<()> {
     std::thread::sleep(Duration::from_millis(2 * DELAY_MAX_MS));
     stop.send(())?;
     let readings = watcher.join().ok().context("the watcher of the status has panicked")??;
-    deployment.check_history()?;
+    let history = deployment.check_history();
     deployment.machine.backup = None;
 
     let acknowledged = deployment.acknowledged()?;
@@ -115,7 +115,7 @@ fn write_lose_and_restore(queue: Queue) -> Result<()> {
         deployment.restore_and_compare(at_ms)?;
     }
     ensure!(share >= 0.99, "only {share} of the rows were archived within {DELAY_MAX_MS} ms");
-    Ok(())
+    history
 }
 
 /// Reads the agent's status until it is stopped.

@@ -44,7 +44,7 @@ pub(super) struct Unnamed {
 /// What ends a range without names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum UnnamedKind {
-    /// Nothing: it is that of a document which could not be parsed, and is no longer referenced.
+    /// No value names an object that cannot be archived. The range of an outdated document has an end already.
     Unparsed,
     /// The Milvus that appeared is tracked, or gone.
     Untracked,

@@ -100,6 +100,9 @@ impl ObjectTracker {
             return;
         }
         let before = self.now.before();
+        if self.milvus.iter().all(|references| references.unreachable().is_none()) {
+            self.absences.end_unnamed(UnnamedKind::Unparsed, before);
+        }
 
         let is_ended = |ranges: &Vec<Absence>| ranges.iter().any(|range| range.to.is_none() && range.from <= self.now);
         let open = self.absences.objects.iter().filter(|(_, ranges)| is_ended(ranges)).map(|(path, _)| path);
@@ -126,6 +129,15 @@ impl ObjectTracker {
     /// A full snapshot of this revision has no untracked Milvus.
     pub fn end_untracked(&mut self, at: Revision) {
         self.absences.end_unnamed(UnnamedKind::Untracked, at.before());
+    }
+
+    /// Opens a range if a value names an object that cannot be archived.
+    pub(super) fn note_unreachable(&mut self, since: Revision) {
+        let Some(first) = self.milvus.iter().find_map(|references| references.unreachable()) else { return };
+        if self.absences.open_unnamed(UnnamedKind::Unparsed).is_none() {
+            let cause = format!("an object cannot be archived: {first}");
+            self.absences.add_unnamed(since, None, cause, UnnamedKind::Unparsed);
+        }
     }
 
     /// Gives the objects that earlier runs did not find one attempt, for all revisions that lack them.

@@ -116,6 +116,7 @@ impl ObjectTracker {
     /// Makes revisions from `since` on wait for a listing, if metadata is not understood. Unless that is new, it takes a
     /// write that `may_name_objects`.
     pub(super) fn note_doubt(&mut self, since: Revision, may_name_objects: bool) {
+        self.note_unreachable(since);
         if self.doubt().is_none() {
             self.end_doubt();
         } else if may_name_objects || !self.unexplained.is_active {

@@ -100,6 +100,8 @@ impl Segments {
             let (new, changes) = (self.totals_of(path), all.entry(path.collection).or_default());
             let segment = self.0.get(path);
             let inputs = segment.as_ref().map_or(&[][..], |segment| &segment.compacted_from);
+            // The segment of an import has an input too, its unsorted form; but its key is older than its rows.
+            let is_result = segment.as_ref().is_some_and(|segment| segment.by_compaction);
             if new.segments == 0 {
                 changes.moved_deletes |=
                     old.deletes > 0 && segment.as_ref().is_some_and(|one| one.level == SegmentLevel::L0);
@@ -108,7 +110,7 @@ impl Segments {
                 }
             } else if old.is_dropped {
                 changes.restored = changes.restored.saturating_add(new.rows);
-            } else if old.rows == 0 && !inputs.is_empty() {
+            } else if old.rows == 0 && !inputs.is_empty() && (old.segments == 0 || is_result) {
                 changes.compacted = changes.compacted.saturating_add(new.rows);
                 changes.inputs.extend(inputs.iter().flat_map(|input| self.visible_inputs(*path, *input)));
             } else {

@@ -129,6 +129,9 @@ pub enum UnparsedKey {
     /// A value that does not match its key's class.
     #[error(transparent)]
     Value(#[from] BadValue),
+    /// A value with the path of an object that cannot be archived: it is invalid, or outside of Milvus's folder.
+    #[error(transparent)]
+    Path(BadValue),
     /// A document that is not valid.
     #[error("{path} cannot be read: {what}. It lists the objects of a segment or snapshot")]
     Document {
@@ -212,9 +215,9 @@ impl References {
                 self.unparsed_keys.remove(raw);
                 named
             }
-            Err(bad) => {
+            Err(unparsed) => {
                 self.forget(&key);
-                self.unparsed_keys.insert(raw.to_vec(), bad.into());
+                self.unparsed_keys.insert(raw.to_vec(), unparsed);
                 Vec::new()
             }
         };
@@ -296,6 +299,11 @@ impl References {
     /// is unread.
     pub fn unparsed_keys(&self) -> impl Iterator<Item = &UnparsedKey> {
         self.unparsed_keys.values().chain(self.documents.unparsed_keys())
+    }
+
+    /// A value that names an object which no listing of the root path can archive.
+    pub fn unreachable(&self) -> Option<&UnparsedKey> {
+        self.unparsed_keys.values().find(|unparsed| matches!(unparsed, UnparsedKey::Path(_)))
     }
 
     /// An unsupported release whose keys can be parsed, but may have another meaning.

@@ -1,5 +1,7 @@
 //! The objects referenced by a single value: of a segment, its logs, an index or a snapshot.
 
+use thiserror::Error;
+
 use crate::data::object::{
     Document, IndexBuild, Listed, ObjectName, ObjectRoot, StatsBuild, is_full_stats_path, is_safe_path,
 };
@@ -8,7 +10,24 @@ use crate::metadata::key::LogKind;
 use crate::metadata::value::INDEX_FINISHED;
 use crate::proto;
 
-pub(super) type Named = Result<Vec<(ObjectName, Option<u64>)>, String>;
+pub(super) type Named = Result<Vec<(ObjectName, Option<u64>)>, Unnamed>;
+
+/// Why the objects of a value cannot be named.
+#[derive(Debug, Error)]
+pub(crate) enum Unnamed {
+    /// The value has a form that is not known. Its objects are somewhere below the root path.
+    #[error("{0}")]
+    Form(String),
+    /// It has a path that cannot be archived, however the object is found.
+    #[error("{0}")]
+    Path(String),
+}
+
+impl From<Unnamed> for String {
+    fn from(unnamed: Unnamed) -> Self {
+        unnamed.to_string()
+    }
+}
 
 /// Objects referenced by a segment's own value: logs in old values, text and JSON indexes, and the manifest of storage
 /// version 3.
@@ -33,7 +52,7 @@ pub(super) fn of_segment(path: SegmentPath, segment: &proto::SegmentInfo, at: &O
             let path = safe(&format!("{folder}/_stats/{index}.{field}/{file}"))?;
             Ok(ObjectName::Listed(Listed::Statistics, path))
         }
-        _ => Err(format!("`{file}` has no folder")),
+        _ => Err(Unnamed::Form(format!("`{file}` has no folder"))),
     };
     for (field, text) in &segment.text_stats_logs {
         let (build, version) = (BuildId(text.build_id), text.version);
@@ -69,7 +88,7 @@ pub(super) fn of_logs(kind: LogKind, path: SegmentPath, logs: &proto::FieldBinlo
     let one = |log: &proto::Binlog| {
         let size = u64::try_from(log.log_size).ok().filter(|size| *size > 0 && is_length(kind, logs, log));
         let name = match (log.log_path.as_str(), log.log_id) {
-            ("", 0) => return Err("a log has neither an ID nor a path".to_owned()),
+            ("", 0) => return Err(Unnamed::Form("a log has neither an ID nor a path".to_owned())),
             ("", id) => ObjectName::Log(kind, path, field, LogId(id)),
             (full, _) => written(full, at)?,
         };
@@ -97,7 +116,7 @@ pub(super) fn of_index(path: SegmentPath, build: BuildId, index: &proto::Segment
     let collection_first = match index.index_store_path_version {
         0 => false,
         1 => true,
-        other => return Err(format!("index path version {other} is not supported")),
+        other => return Err(Unnamed::Form(format!("index path version {other} is not supported"))),
     };
     let build = IndexBuild { segment: path, build, version: index.index_version, collection_first };
     index.index_file_keys.iter().map(|file| Ok((ObjectName::IndexFile(build, safe(file)?), None))).collect()
@@ -107,12 +126,12 @@ pub(super) fn of_index(path: SegmentPath, build: BuildId, index: &proto::Segment
 pub(super) fn of_snapshot(snapshot: &proto::SnapshotInfo, at: &ObjectRoot) -> Named {
     match written(&snapshot.location, at)? {
         ObjectName::AsWritten(file) => Ok(vec![(ObjectName::Document(Document::Snapshot, file), None)]),
-        _ => Err(format!("`{}` is not a snapshot file", snapshot.location)),
+        _ => Err(Unnamed::Form(format!("`{}` is not a snapshot file", snapshot.location))),
     }
 }
 
 /// The manifest named in a segment's value, or `None` if the segment has no manifest or no rows yet.
-pub(crate) fn manifest(json: &str, at: &ObjectRoot) -> Result<Option<ObjectName>, String> {
+pub(crate) fn manifest(json: &str, at: &ObjectRoot) -> Result<Option<ObjectName>, Unnamed> {
     #[derive(serde::Deserialize)]
     struct Manifest {
         base_path: String,
@@ -125,7 +144,8 @@ pub(crate) fn manifest(json: &str, at: &ObjectRoot) -> Result<Option<ObjectName>
     if json.is_empty() {
         return Ok(None);
     }
-    let Manifest { base_path, ver } = serde_json::from_str(json).map_err(|e| format!("manifest path: {e}"))?;
+    let Manifest { base_path, ver } =
+        serde_json::from_str(json).map_err(|e| Unnamed::Form(format!("manifest path: {e}")))?;
     if ver <= 0 {
         return Ok(None);
     }
@@ -138,14 +158,18 @@ pub(crate) fn manifest(json: &str, at: &ObjectRoot) -> Result<Option<ObjectName>
 }
 
 /// Converts a path written by Milvus to an object, relative to the bucket or folder.
-pub(crate) fn written(path: &str, at: &ObjectRoot) -> Result<ObjectName, String> {
+pub(crate) fn written(path: &str, at: &ObjectRoot) -> Result<ObjectName, Unnamed> {
     let below = at.strip(path);
     let relative = if at.prefix().is_empty() { below } else { Some(path.trim_start_matches('/')) };
-    let relative = relative.ok_or_else(|| format!("`{path}` is not under the root path of the objects"))?;
+    let relative =
+        relative.ok_or_else(|| Unnamed::Path(format!("`{path}` is not under the root path of the objects")))?;
     let relative = safe(relative)?;
     Ok(below.and_then(ObjectName::parse_log).unwrap_or(ObjectName::AsWritten(relative)))
 }
 
-pub(crate) fn safe(name: &str) -> Result<Box<str>, String> {
-    if is_safe_path(name) { Ok(name.into()) } else { Err(format!("`{}` is not a valid path", name.escape_debug())) }
+pub(crate) fn safe(name: &str) -> Result<Box<str>, Unnamed> {
+    if !is_safe_path(name) {
+        return Err(Unnamed::Path(format!("`{}` is not a valid path", name.escape_debug())));
+    }
+    Ok(name.into())
 }

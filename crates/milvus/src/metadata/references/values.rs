@@ -1,33 +1,35 @@
 //! Reads the values of keys: the objects that they reference, and the state on which other keys' objects depend.
 
-use super::named::{of_index, of_logs, of_segment, of_snapshot, written};
-use super::{InFolder, References, Wanted};
-use crate::data::object::{ObjectName, is_safe_path};
+use super::named::{Unnamed, of_index, of_logs, of_segment, of_snapshot, safe, written};
+use super::{InFolder, References, UnparsedKey, Wanted};
+use crate::data::object::ObjectName;
 use crate::ids::{IndexId, SegmentPath};
 use crate::metadata::key::Key;
-use crate::metadata::value::{BadValue, SNAPSHOT_COMMITTED, SegmentState, Value, bad};
+use crate::metadata::value::{SNAPSHOT_COMMITTED, SegmentState, Value, bad};
 
 /// Supported storage versions of segments.
 const STORAGE_VERSIONS: std::ops::RangeInclusive<i64> = 0..=3;
 
 impl References {
     /// The objects referenced by a value; also records the state on which other keys' objects depend.
-    pub(super) fn read(&mut self, key: &Key, value: &[u8]) -> Result<Vec<(ObjectName, Option<u64>)>, BadValue> {
+    pub(super) fn read(&mut self, key: &Key, value: &[u8]) -> Result<Vec<(ObjectName, Option<u64>)>, UnparsedKey> {
         if !names_objects(key) {
             return Ok(Vec::new());
         }
         let decoded = Value::decode(key, value)?;
         let at = &self.objects_at;
+        let unparsed = |unnamed| match unnamed {
+            Unnamed::Form(why) => UnparsedKey::Value(bad(key, value, why)),
+            Unnamed::Path(why) => UnparsedKey::Path(bad(key, value, why)),
+        };
+
         match (key, decoded) {
             (Key::Segment(path), Value::Segment(segment)) => {
                 if !STORAGE_VERSIONS.contains(&segment.storage_version) {
-                    return Err(bad(
-                        key,
-                        value,
-                        format!("storage version {} is not supported", segment.storage_version),
-                    ));
+                    let why = format!("storage version {} is not supported", segment.storage_version);
+                    return Err(bad(key, value, why).into());
                 }
-                let named = of_segment(*path, &segment, at).map_err(|why| bad(key, value, why))?;
+                let named = of_segment(*path, &segment, at).map_err(unparsed)?;
                 self.segments.insert(*path, SegmentState::from_number(segment.state));
                 let in_folder = if segment.storage_version < 3 { InFolder::Rows } else { InFolder::All };
                 match named.iter().any(|(name, _)| name.is_document()) {
@@ -39,12 +41,12 @@ impl References {
             }
             (Key::Logs(kind, path, field), Value::Logs(logs)) => {
                 if logs.field_id != field.0 && !logs.binlogs.is_empty() {
-                    return Err(bad(key, value, format!("the value is for field {}", logs.field_id)));
+                    return Err(bad(key, value, format!("the value is for field {}", logs.field_id)).into());
                 }
-                of_logs(*kind, *path, &logs, at).map_err(|why| bad(key, value, why))
+                of_logs(*kind, *path, &logs, at).map_err(unparsed)
             }
             (Key::SegmentIndex(path, build), Value::SegmentIndex(index)) => {
-                let named = of_index(*path, *build, &index).map_err(|why| bad(key, value, why))?;
+                let named = of_index(*path, *build, &index).map_err(unparsed)?;
                 self.builds.insert((*path, *build), (IndexId(index.index_id), wanted(!index.deleted)));
                 Ok(named)
             }
@@ -53,22 +55,20 @@ impl References {
                 Ok(Vec::new())
             }
             (Key::PartitionStats(c, p, channel, version), _) => {
-                let channel = is_safe_path(channel).then_some(channel.as_str());
-                let channel =
-                    channel.ok_or_else(|| bad(key, value, "the channel name is not a valid path component".into()))?;
-                Ok(vec![(ObjectName::PartitionStats(*c, *p, channel.into(), *version), None)])
+                let channel = safe(channel).map_err(unparsed)?;
+                Ok(vec![(ObjectName::PartitionStats(*c, *p, channel, *version), None)])
             }
             (Key::Snapshot(collection, id), Value::Snapshot(snapshot)) => {
                 if snapshot.state != SNAPSHOT_COMMITTED {
                     self.snapshots.remove(&(*collection, *id));
                     return Ok(Vec::new());
                 }
-                let named = of_snapshot(&snapshot, at).map_err(|why| bad(key, value, why))?;
+                let named = of_snapshot(&snapshot, at).map_err(unparsed)?;
                 self.snapshots.entry((*collection, *id)).or_default();
                 Ok(named)
             }
             (Key::FileResource(_), Value::FileResource(file)) => {
-                let name = written(&file.path, at).map_err(|why| bad(key, value, why))?;
+                let name = written(&file.path, at).map_err(unparsed)?;
                 Ok(vec![(name, None)])
             }
             (Key::AnalyzeTask(id), Value::AnalyzeTask(task)) => {
