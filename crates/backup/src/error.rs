@@ -16,7 +16,7 @@ pub enum ErrorKind {
     Config,
     /// The command can't be executed with these options.
     Request,
-    /// Milvus keeps its metadata where this version can't back it up.
+    /// Milvus has no metadata in the source: it keeps it elsewhere, or has not written it yet.
     UnsupportedLayout,
     /// The source can't be used as configured: invalid certificates, or endpoints of several clusters.
     SourceConfig,
@@ -98,7 +98,7 @@ impl ErrorKind {
             Self::Config => "correct the configuration; docs/backup.md has an example",
             Self::Request => "correct the command line",
             Self::UnsupportedLayout => {
-                "use a newer version of eyrie; or set `milvus.root` to the Milvus to back up; or remove the section \
+                "wait until Milvus has started; or set `milvus.root` to the Milvus to back up; or remove the section \
                  `milvus` to back up only the metadata"
             }
             Self::SourceConfig => "correct the section `source`",

@@ -435,8 +435,9 @@ impl Findings<'_> {
         match seen.metadata.as_ref().and_then(|milvus| milvus.refusal.as_ref()) {
             None => {}
             Some(UnsupportedLayout::MetadataElsewhere { root }) => {
-                let what = format!("Milvus at `{root}` keeps its metadata in another store (metastore.type: tikv)");
-                self.add(Severity::Note, "milvus-elsewhere", "cluster", what, "Back up that store with its own tools");
+                let what =
+                    format!("Milvus at `{root}` has no metadata in this store: it is new, or has metastore.type: tikv");
+                self.add(Severity::Note, "milvus-elsewhere", "cluster", what, "Back up TiKV with its own tools");
             }
             Some(UnsupportedLayout::UnknownKeys { root, count, first }) => {
                 let what = format!(

@@ -55,9 +55,9 @@ pub enum Generation {
 /// Why a deployment's layout is not supported.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum UnsupportedLayout {
-    /// There are sessions but no metadata, so the metadata is stored elsewhere.
+    /// There are sessions but no metadata, so the metadata is stored elsewhere, or is about to be written.
     #[error(
-        "Milvus at `{root}` stores its metadata outside of etcd (metastore.type: tikv), so there is nothing to back up here. Back up TiKV with its own tools"
+        "Milvus at `{root}` runs, but has no metadata in this store. Either it is starting for the first time, or it keeps its metadata in TiKV (metastore.type: tikv), which must be backed up with its own tools"
     )]
     MetadataElsewhere {
         /// `etcd.rootPath`.

@@ -25,7 +25,6 @@ pub fn may_succeed_later(kind: ErrorKind, has_worked: bool) -> bool {
         | ErrorKind::RecordRejected
         | ErrorKind::CatalogDamaged
         | ErrorKind::ArchiveNewer
-        | ErrorKind::UnsupportedLayout
         | ErrorKind::Storage(storage::ErrorKind::Recipient) => false,
         // secrets are read again for each run, and the directory of an archive is empty while its disk is not mounted
         ErrorKind::Config
@@ -37,7 +36,9 @@ pub fn may_succeed_later(kind: ErrorKind, has_worked: bool) -> bool {
         | ErrorKind::ArchiveVanished
         | ErrorKind::LocalFile
         | ErrorKind::Storage(storage::ErrorKind::Config | storage::ErrorKind::Unconditional) => has_worked,
-        ErrorKind::SourceUnavailable
+        // at its first start, Milvus has sessions before it has metadata
+        ErrorKind::UnsupportedLayout
+        | ErrorKind::SourceUnavailable
         | ErrorKind::HistoryCompacted
         | ErrorKind::HistoryIncomplete
         | ErrorKind::HistoryReplaced
@@ -112,6 +113,11 @@ mod tests {
         for kind in [ErrorKind::TakenOver, ErrorKind::WriterActive, ErrorKind::CatalogDamaged] {
             assert!(!may_succeed_later(kind, true), "{kind:?}");
         }
+    }
+
+    #[test]
+    fn a_milvus_that_has_no_metadata_yet_is_waited_for() {
+        assert!(may_succeed_later(ErrorKind::UnsupportedLayout, false));
     }
 
     #[test]
