@@ -20,10 +20,8 @@ use crate::Result;
 use crate::config::Config;
 use crate::live::{ArchivedFiles, Checked, DamagedCollection, DamagedFile, Fault};
 use crate::objects::milvus::MilvusBucket;
+use crate::objects::own_names::REPLACED;
 use crate::restore::{is_damage, replace_object};
-
-/// The folder below Milvus's root path that keeps overwritten files. Milvus never looks there.
-pub(crate) const REPLACED: &str = "eyrie-replaced";
 
 /// Copies files from the archive.
 pub(super) struct Copier<'a> {

@@ -21,7 +21,6 @@ use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 
 use self::copies::{CopyFinder, FoundCopies, NoCopy};
-pub(crate) use self::files::REPLACED;
 use self::keys::KeyChange;
 pub use self::plan::{HealPlan, PlannedCopy, PlannedLoss, Remedy};
 pub use self::report::HealReport;

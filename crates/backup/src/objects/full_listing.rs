@@ -9,14 +9,12 @@ use eyrie_text::{byte_size, printable};
 use futures::TryStreamExt;
 use tokio::time::Instant;
 
+use super::own_names::OWN_NAMES;
 use super::tracker::{FullListing, Stamp};
 use super::{Finished, Mirror};
 use crate::Result;
 use crate::limits::{FULL_LISTING_PAUSE_FACTOR, FULL_LISTING_PAUSE_MIN};
 use crate::wording::{duration, plural};
-
-/// What Eyrie itself keeps below Milvus's root path: replaced objects, and receipts of a restore.
-const OWN_NAMES: [&str; 2] = [crate::heal::REPLACED, crate::restore::RECEIPT];
 
 /// The pace of the listings, and what was said about them.
 #[derive(Debug, Default)]

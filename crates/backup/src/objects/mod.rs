@@ -11,6 +11,7 @@ mod holes;
 mod index_reads;
 pub mod milvus;
 pub mod misplaced;
+pub(crate) mod own_names;
 mod packing;
 pub mod rebuild;
 mod recording;

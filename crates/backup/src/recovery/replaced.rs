@@ -3,8 +3,8 @@
 use eyrie_object_storage::bucket::CopyCheck;
 use futures::{StreamExt, TryStreamExt};
 
-use crate::heal::REPLACED;
 use crate::objects::milvus::MilvusBucket;
+use crate::objects::own_names::REPLACED;
 use crate::{Error, Result};
 
 /// Copies objects to the folder of this label. An earlier copy stays: a later content is one that the recovery wrote.

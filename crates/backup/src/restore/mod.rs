@@ -37,7 +37,6 @@ pub(crate) use self::report::write_warnings;
 pub use self::request::{Changes, InstanceSelection, ObjectMode, ObjectsTarget, Request};
 pub(crate) use self::rows::{ArchivedRows, Requests, RowSource, decode_all, step_back};
 pub use self::rows::{QueueTarget, ReplayedCollection, RowsPlan};
-pub(crate) use self::shards::RECEIPT;
 pub use self::shards::Shard;
 pub(crate) use self::targets::beside;
 pub use self::targets::{ClusterTarget, MemberTarget, MetadataTarget};

@@ -14,10 +14,8 @@ use futures::{StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
 use super::plan::ExistingObject;
+use crate::objects::own_names::RECEIPT;
 use crate::{Error, Result};
-
-/// How the name of a receipt begins, below Milvus's root path.
-pub(crate) const RECEIPT: &str = "eyrie-restore-shard-";
 
 /// What a shard has verified.
 #[derive(Debug, Serialize, Deserialize)]

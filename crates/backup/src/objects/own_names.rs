@@ -1,0 +1,10 @@
+//! What Eyrie itself keeps below Milvus's root path. Milvus never looks there, and none of it is archived.
+
+/// The folder that keeps overwritten files.
+pub(crate) const REPLACED: &str = "eyrie-replaced";
+
+/// How the name of a restore's receipt begins.
+pub(crate) const RECEIPT: &str = "eyrie-restore-shard-";
+
+/// How each of these names begins.
+pub(super) const OWN_NAMES: [&str; 2] = [REPLACED, RECEIPT];
