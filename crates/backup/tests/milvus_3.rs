@@ -211,6 +211,39 @@ async fn while_a_key_is_of_an_unknown_kind_everything_below_the_root_is_archived
 }
 
 #[tokio::test]
+async fn unexplained_objects_stay_in_the_newest_point_when_the_bucket_loses_them() {
+    const NOVEL: &str = "by-dev/novel/1";
+    let mut etcd = Etcd::start().await;
+    let (milvus, archive, dir) = (Bucket::memory(), Bucket::memory(), tempfile::tempdir().unwrap());
+    let segment = Segment::recorded();
+    segment.store(&milvus).await;
+    segment.write(&mut etcd).await;
+    milvus.put("novel/1", "needed").await.unwrap();
+    etcd.put(NOVEL, "it names an object").await;
+    let backup = backup(&etcd, Some(&milvus), &archive).await;
+    take(&backup).await.unwrap();
+
+    for name in ["novel/1", segment.needed().next().unwrap()] {
+        milvus.delete(name).await.unwrap();
+    }
+    for value in ["after the loss", "later"] {
+        etcd.put(NOVEL, value).await;
+        take(&backup).await.unwrap();
+    }
+
+    let target = ObjectsTarget { bucket: Bucket::memory(), at: None, from: None, into_existing: false };
+    let request = Request {
+        metadata: Some(MetadataTarget::Snapshot(dir.path().join("restored.db"))),
+        objects: ObjectMode::Restore(target.clone()),
+        changes: Some(Changes::default()),
+        ..verbatim(dir.path())
+    };
+    let prepared = prepare(&archive, &Identities::default(), request, &Reporter::none()).await.unwrap();
+    prepared.run(&Reporter::none()).await.unwrap();
+    assert_eq!(target.bucket.read("files/novel/1").await.unwrap(), "needed");
+}
+
+#[tokio::test]
 async fn an_older_milvus_gets_only_what_it_can_read() {
     let mut etcd = Etcd::start().await;
     let (archive, dir) = (Bucket::memory(), tempfile::tempdir().unwrap());

@@ -84,7 +84,7 @@ fn write_lose_and_restore(queue: Queue) -> Result<()> {
     let writer = deployment.machine.start("writer.log", &deployment.writer_command(random.below(1 << 30))?)?;
     deployment.machine.poll("the first writes", || Ok(deployment.acknowledged()?.len() > 10))?;
     let began_ms = now_ms()?;
-    let (stop, stopped) = mpsc::channel();
+    let (stop, stopped) = mpsc::sync_channel(1);
     let place = deployment.machine.place.clone();
     let watcher = std::thread::spawn(move || watch_status(&place, &stopped));
     for part in 1..=3 {

@@ -117,8 +117,7 @@ fn write_lose_and_restore(release: &'static str, is_local: bool) -> Result<()> {
     written.extend(scene.append_inserts(&mut peer, 4)?);
 
     // the first tick, and the one with which a restore ends the log
-    let mut ticks = 2;
-    for _ in 0..2 {
+    for ticks in [2, 3] {
         scene.wait_until_protected()?;
         drop(peer);
         scene.lose_everything()?;
@@ -127,7 +126,6 @@ fn write_lose_and_restore(release: &'static str, is_local: bool) -> Result<()> {
         peer = scene.start_and_compare(&written, ticks)?;
         scene.start_backup()?;
         written.extend(scene.append_inserts(&mut peer, 4)?);
-        ticks += 1;
     }
     Ok(())
 }

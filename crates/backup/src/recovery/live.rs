@@ -3,7 +3,7 @@
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::rows::RowLog;
 use eyrie_archive::{Catalog, Revision, SourceLoss, Timeline, TimelineId, UnixMillis};
-use eyrie_message_queue::{Channel, Queue, QueueConfig};
+use eyrie_message_queue::{Queue, QueueConfig};
 use eyrie_milvus::wal::LogPositions;
 use eyrie_milvus::{Description, Key, Layout};
 use eyrie_object_storage::bucket::Bucket;
@@ -12,7 +12,7 @@ use eyrie_object_storage::progress::Reporter;
 use futures::TryStreamExt;
 
 use super::{Expected, replaced};
-use crate::capture::rows::Probe;
+use crate::capture::rows::has_checkpoints;
 use crate::config::Config;
 use crate::heal::{self, HealReport, HealRequest, PreparedHeal};
 use crate::limits::{RECOVERY_LOSS_MS, RECOVERY_POLL, RECOVERY_STORE_LIMIT};
@@ -109,24 +109,8 @@ impl LiveStore {
         let Some(layout) = &self.layout else { return Ok(true) };
         let positions = LogPositions::read(&layout.roots, self.keys.iter());
 
-        let kind = config.kind();
         let queue = Queue::new(config, Some(open_bucket(settings)?.with_root()))?;
-        let mut reader = queue.reader();
-        for physical in positions.channels(kind) {
-            let channel = Channel { name: physical.name.clone(), log_id: physical.log_id };
-            // Milvus writes a tick at each start. A checkpoint at the start of the queue would fit an empty one, too.
-            if queue.is_empty(std::slice::from_ref(&channel)).await? {
-                return Ok(false);
-            }
-
-            let mut probe = Probe { reader: &mut *reader, kind, channel };
-            for checkpoint in physical.known_positions() {
-                if !probe.has_checkpoint(checkpoint).await? {
-                    return Ok(false);
-                }
-            }
-        }
-        Ok(true)
+        Ok(has_checkpoints(&queue, config.kind(), &positions).await?)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use eyrie_archive::{PointInTime, Revision, TimelineId};
+use eyrie_message_queue::QueueConfig;
 use eyrie_text::shell_word;
 
 use crate::config::Config;
@@ -19,6 +20,8 @@ pub struct Invocation {
     pub has_bucket: bool,
     /// The running store. After a restore of objects only, the bucket is checked against its keys.
     pub source: Option<SourceConfig>,
+    /// The configured queue, which is checked with it.
+    pub queue: Option<QueueConfig>,
     /// Whether the revision is raised from the newest one in the archive, instead of from the restored one.
     pub raises_above_archive: bool,
 }
@@ -36,7 +39,8 @@ impl Invocation {
     pub fn new(config: &Config, command_line: CommandLine) -> Self {
         let accepts_loss = !config.retention.keep_before_loss;
         let has_bucket = config.milvus.is_some();
-        Self { command_line, accepts_loss, has_bucket, source: None, raises_above_archive: true }
+        let queue = config.milvus.as_ref().and_then(|milvus| milvus.queue.clone());
+        Self { command_line, accepts_loss, has_bucket, source: None, queue, raises_above_archive: true }
     }
 }
 

@@ -103,7 +103,18 @@ impl Outcome<'_> {
         }
         vec![match (self.obstacle(), store) {
             (_, StoreCheck::Complete) => "start Milvus again: the bucket has every object that its store needs".into(),
+            (_, StoreCheck::Doubtful(doubt)) => format!(
+                "start Milvus again, and test it: the bucket has every object that the known keys need. What else is \
+                 needed cannot be checked, because this is not understood: {}. If objects are still missing, run this \
+                 again with --at a time before they were lost",
+                eyrie_text::printable(doubt)
+            ),
             (Some(obstacle), _) => obstacle,
+            (None, StoreCheck::QueueLost) => format!(
+                "keep Milvus stopped: the objects are back, but its message queue, Woodpecker, is not there. Milvus \
+                 would start without its unflushed writes. Stop the backup and the store, and restore the metadata, \
+                 too, which rebuilds the queue from the row log if there is one: {metadata}"
+            ),
             (None, StoreCheck::Incomplete(why)) => format!(
                 "keep Milvus stopped: the running store does not match the objects of revision {revision}: {why}. \
                  Restore the metadata of that revision, too: {metadata}"

@@ -133,7 +133,7 @@ struct MetadataFlags {
     #[arg(long, conflicts_with = "milvus_root")]
     all_milvus: bool,
     /// Increase the revision by this number, so that no client has seen a higher one [default: 1000000000 above the archive's
-    /// newest revision; 0 for a snapshot]
+    /// newest revision; 0 for a snapshot without --for-milvus]
     #[arg(long, value_name = "N")]
     bump_revision: Option<u64>,
 }
@@ -332,6 +332,8 @@ impl Restore {
             release: flags.for_milvus.flatten(),
             ..Changes::default()
         });
+        // etcd gives a restored cluster its old ID, so only the raised revision tells the backup that it was restored.
+        let is_raised = !to_snapshot || changes.is_some();
         Ok(Request {
             at,
             timeline: self.moment.timeline(),
@@ -339,14 +341,14 @@ impl Restore {
             shard: self.objects.shard,
             metadata,
             changes,
-            bump_revision: flags.bump_revision.unwrap_or(if to_snapshot { 0 } else { BUMP_REVISION }),
+            bump_revision: flags.bump_revision.unwrap_or(if is_raised { BUMP_REVISION } else { 0 }),
             partial: self.objects.partial,
             scratch: self.scratch.clone().unwrap_or_else(|| config.temp_dir()),
             pin: None,
             disable_auth: false,
             invocation: Invocation {
                 source: config.source().ok().filter(|source| !source.endpoints.is_empty()),
-                raises_above_archive: flags.bump_revision.is_none() && !to_snapshot,
+                raises_above_archive: flags.bump_revision.is_none() && is_raised,
                 ..invocation(config, "restore")
             },
         })

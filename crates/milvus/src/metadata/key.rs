@@ -286,7 +286,7 @@ impl Key {
     pub fn parse(roots: &Roots, key: &[u8]) -> Result<Key, UnknownKey> {
         let unknown = |why| UnknownKey { key: String::from_utf8_lossy(key).into_owned(), why };
         let text = std::str::from_utf8(key).map_err(|_| unknown("not UTF-8 text"))?;
-        let (part, rest) = roots.split(text).ok_or_else(|| unknown("not under the root paths of this Milvus"))?;
+        let (part, rest) = roots.split(text).ok_or_else(|| unknown("not in a known folder of this Milvus"))?;
         let read = match part {
             Part::Meta => parse::meta(rest),
             Part::Kv => Some(parse::kv(rest)),

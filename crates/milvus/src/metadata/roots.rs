@@ -56,6 +56,14 @@ impl Roots {
         }
     }
 
+    /// Whether a key is below the root, but neither in a known part nor of another deployment below it. A later
+    /// release may have added such a part.
+    pub(crate) fn is_in_unknown_part(&self, key: &str) -> bool {
+        let is_part = |name: &str| ["meta", "kv", "config", "woodpecker", "wp", &self.meta, &self.kv].contains(&name);
+        let rest = below_root(key, &self.root).filter(|_| !matches!(self.root.as_str(), "" | "/"));
+        rest.is_some_and(|rest| !rest.split('/').any(is_part)) && self.split(key).is_none()
+    }
+
     /// The full prefix of a part, without a trailing slash.
     pub(crate) fn prefix(&self, part: Part) -> String {
         match part {

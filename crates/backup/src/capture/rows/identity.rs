@@ -4,12 +4,32 @@
 use std::cmp::Ordering;
 
 use eyrie_archive::record::ChannelMark;
-use eyrie_message_queue::{Channel, Message, QueueReader, Result, compare_ids};
+use eyrie_message_queue::{Channel, Message, Queue, QueueReader, Result, compare_ids};
 use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::{Body, LogMessage};
+use eyrie_milvus::wal::{Body, LogMessage, LogPositions};
 
 use crate::limits::ROWS_CHECKPOINT_LEAD_MAX_MS;
+
+/// Whether a queue has the messages at all of Milvus's checkpoints.
+pub(crate) async fn has_checkpoints(queue: &Queue, kind: QueueKind, positions: &LogPositions) -> Result<bool> {
+    let mut reader = queue.reader();
+    for physical in positions.channels(kind) {
+        let channel = Channel { name: physical.name.clone(), log_id: physical.log_id };
+        // Milvus writes a tick at each start. A checkpoint at the start of the queue would fit an empty one, too.
+        if queue.is_empty(std::slice::from_ref(&channel)).await? {
+            return Ok(false);
+        }
+
+        let mut probe = Probe { reader: &mut *reader, kind, channel };
+        for checkpoint in physical.known_positions() {
+            if !probe.has_checkpoint(checkpoint).await? {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
+}
 
 /// Looks up single messages of one channel.
 pub(crate) struct Probe<'a> {

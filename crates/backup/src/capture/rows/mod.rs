@@ -23,7 +23,7 @@ use eyrie_milvus::{QueueKind, Roots};
 use tokio::sync::{mpsc, watch};
 
 use self::channels::EarlierLogs;
-pub(crate) use self::identity::Probe;
+pub(crate) use self::identity::{Probe, has_checkpoints};
 use self::state::{LogState, Round};
 use crate::capture::snapshot::BackupJob;
 use crate::limits::{

@@ -5,7 +5,7 @@
 
 use eyrie_archive::Revision;
 use eyrie_milvus::{LossImpact, ObjectClass, ObjectName, ObjectRef, References};
-use eyrie_paged::PagedMap;
+use eyrie_paged::{PagedMap, PagedSet};
 use serde::{Deserialize, Serialize};
 
 use super::{History, ObjectTracker, State};
@@ -32,6 +32,8 @@ pub(super) struct Unexplained {
     /// The first revision that waits for the next listing, and for the one that is running.
     awaits_next: Option<Revision>,
     awaits_running: Option<Revision>,
+    /// The objects that known keys required when the running listing began.
+    required: PagedSet<String>,
 }
 
 impl Unexplained {
@@ -73,7 +75,12 @@ impl ObjectTracker {
             return false;
         }
         self.unexplained.awaits_running = self.unexplained.awaits_next.take();
-        self.unexplained.awaits_running.is_some()
+        if self.unexplained.awaits_running.is_none() {
+            return false;
+        }
+
+        self.unexplained.required = self.required_paths().collect();
+        true
     }
 
     /// The listing has failed, so its revisions wait for the next one.
@@ -87,6 +94,14 @@ impl ObjectTracker {
     /// Requests the new and the changed objects among those that no known key explains, and releases those that are gone.
     pub fn take_full_listing(&mut self, mut listed: FullListing) {
         let Some(since) = self.unexplained.awaits_running.take() else { return };
+        let required = std::mem::take(&mut self.unexplained.required);
+        let is_lost = |path: String| required.contains(&path) && !listed.contains_key(&path);
+        let is_damaged = listed.is_empty() || self.required_paths().any(is_lost);
+        let vanished = if is_damaged { self.find_vanished(&listed) } else { FullListing::new() };
+        for (path, stamp) in vanished.iter() {
+            listed.insert(path, stamp);
+        }
+
         for object in self.milvus.iter().flat_map(References::iter) {
             listed.remove(&object.path);
             if object.name.is_folder() {
@@ -99,6 +114,7 @@ impl ObjectTracker {
         let mut earlier = self.unexplained.objects.take().unwrap_or_default();
         for (path, stamp) in listed.iter() {
             match earlier.remove(&path) {
+                _ if vanished.contains_key(&path) => {}
                 Some(known) if known == stamp => {}
                 known => self.want_unexplained(path, &stamp, known.is_some(), since),
             }
@@ -111,6 +127,26 @@ impl ObjectTracker {
         self.release(since);
         self.release_unnamed();
         self.end_doubt();
+    }
+
+    /// The files below the root path that known keys require.
+    fn required_paths(&self) -> impl Iterator<Item = String> {
+        self.milvus.iter().flat_map(|references| {
+            let prefix = references.objects_at().prefix();
+            let files = references.iter().filter(|one| one.need == LossImpact::Required && !one.name.is_folder());
+            files.map(|object| object.path).filter(move |path| path.starts_with(&prefix))
+        })
+    }
+
+    /// The archived objects in use that a listing lacks. If the bucket is damaged, Milvus has not deleted them, so they
+    /// stay in use. Their stamp equals no real one.
+    fn find_vanished(&self, listed: &FullListing) -> FullListing {
+        let mut vanished = FullListing::new();
+        for (path, _) in self.recorded.iter().filter(|(path, known)| known.is_used && !listed.contains_key(path)) {
+            let len = self.content(&path).map_or(0, |content| content.len);
+            vanished.insert(path, Stamp { len, version: String::new() });
+        }
+        vanished
     }
 
     /// Makes revisions from `since` on wait for a listing, if metadata is not understood. Unless that is new, it takes a

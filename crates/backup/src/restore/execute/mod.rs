@@ -121,7 +121,7 @@ impl PreparedRestore {
         let store = match (&request.invocation.source, &self.target) {
             (Some(store), Some(target)) if !roots.is_empty() && !findings.is_uncertain && !findings.has_lost() => {
                 reporter.step("comparing the bucket with the running store");
-                check_store(store, target, &roots, &request.scratch).await
+                check_store(store, target, &roots, request).await
             }
             _ => StoreCheck::Unknown,
         };

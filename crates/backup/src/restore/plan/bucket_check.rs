@@ -1,11 +1,12 @@
 //! Checks that Milvus's bucket has the objects that its metadata needs, without copying any.
 
-use std::path::Path;
 use std::time::Duration;
 
 use eyrie_archive::{Entry, SourcePath, UnixMillis};
+use eyrie_message_queue::{Queue, QueueConfig};
 use eyrie_milvus::consistency::KeysToRemove;
-use eyrie_milvus::{Layout, LossImpact, ObjectRef, References};
+use eyrie_milvus::wal::LogPositions;
+use eyrie_milvus::{Layout, LossImpact, ObjectRef, QueueKind, References};
 use eyrie_paged::{PagedList, PagedSet};
 use futures::{StreamExt, TryStreamExt};
 use prost::Message;
@@ -15,6 +16,7 @@ use super::documents::{self, DocumentSource};
 use super::milvus::{self, MilvusInstance};
 use super::objects::{self, ExistingObject, Listing, ObjectTarget};
 use crate::Result;
+use crate::capture::rows::has_checkpoints;
 use crate::objects::misplaced;
 use crate::restore::findings::ObjectFindings;
 use crate::restore::live_keys::Pairs;
@@ -43,6 +45,10 @@ pub(super) struct BucketCheck<'a> {
 pub(in crate::restore) enum StoreCheck {
     /// It has.
     Complete,
+    /// It has the objects of all keys that are understood; this is not.
+    Doubtful(String),
+    /// It has all objects, but Woodpecker lacks the messages that Milvus would replay.
+    QueueLost,
     /// It has not, for this reason.
     Incomplete(String),
     /// The store could not be read.
@@ -150,7 +156,7 @@ pub(in crate::restore) async fn check_store(
     store: &SourceConfig,
     to: &ObjectsTarget,
     roots: &[String],
-    scratch: &Path,
+    request: &Request,
 ) -> StoreCheck {
     let connect = async {
         let source = Source::connect(store).await.ok()?;
@@ -160,21 +166,27 @@ pub(in crate::restore) async fn check_store(
         return StoreCheck::Unknown;
     };
 
-    let mut keys = Pairs::new(scratch);
+    let mut keys = Pairs::new(&request.scratch);
     let reading = source.pairs_now(b"", |kv| keys.push(&kv.encode_to_vec()));
     if !matches!(tokio::time::timeout(STORE_READ_TIMEOUT, reading).await, Ok(Ok(_))) || keys.finish().is_err() {
         return StoreCheck::Unknown;
     }
-    let checked = check_keys(&keys, to, roots).await;
+    let checked = check_keys(&keys, to, roots, request.invocation.queue.as_ref()).await;
     keys.check().and(checked).unwrap_or(StoreCheck::Unknown)
 }
 
-async fn check_keys(keys: &Pairs, to: &ObjectsTarget, roots: &[String]) -> Result<StoreCheck> {
+async fn check_keys(
+    keys: &Pairs,
+    to: &ObjectsTarget,
+    roots: &[String],
+    queue: Option<&QueueConfig>,
+) -> Result<StoreCheck> {
     let target = ObjectTarget::of_resolved(to);
     let usable = objects::list_existing(&target).await?;
     let layouts = Layout::detect(keys.iter());
 
     let mut findings = ObjectFindings::default();
+    let (mut doubt, mut is_queue_lost) = (None, false);
     for root in roots {
         let Some(layout) = layouts.iter().find(|layout| layout.roots.root == *root) else {
             return Ok(StoreCheck::Incomplete(format!("it has no Milvus at `{}`", eyrie_text::printable(root))));
@@ -191,12 +203,32 @@ async fn check_keys(keys: &Pairs, to: &ObjectsTarget, roots: &[String]) -> Resul
                 findings.add_lost(&owner, &object.path, &why);
             }
         }
+        doubt = doubt.or(references.doubt());
+        is_queue_lost |= is_woodpecker_lost(layout, keys, &target, queue).await?;
     }
-    Ok(if findings.has_lost() {
-        StoreCheck::Incomplete(findings.lost_lines().join("; "))
-    } else {
-        StoreCheck::Complete
-    })
+
+    if findings.has_lost() {
+        return Ok(StoreCheck::Incomplete(findings.lost_lines().join("; ")));
+    }
+    Ok(if is_queue_lost { StoreCheck::QueueLost } else { doubt.map_or(StoreCheck::Complete, StoreCheck::Doubtful) })
+}
+
+/// Woodpecker is lost with the bucket or folder that it is in, and Milvus starts without noticing that.
+async fn is_woodpecker_lost(
+    layout: &Layout,
+    keys: &Pairs,
+    target: &ObjectTarget<'_>,
+    configured: Option<&QueueConfig>,
+) -> Result<bool> {
+    let config = configured.unwrap_or(&QueueConfig::Woodpecker);
+    if layout.roots.woodpecker.is_none() || config.kind() != QueueKind::Woodpecker {
+        return Ok(false);
+    }
+
+    let root = target.at.prefix().trim_end_matches('/').to_owned();
+    let queue = Queue::new(config, Some((target.bucket.clone(), root)))?;
+    let positions = LogPositions::read(&layout.roots, keys.iter());
+    Ok(!has_checkpoints(&queue, config.kind(), &positions).await?)
 }
 
 /// What is wrong with a required object.
