@@ -40,7 +40,7 @@ async fn restore_loaded(world: &World) -> (Vec<ErrorKind>, Vec<String>) {
 
 #[tokio::test]
 async fn deletes_of_one_partition_are_no_damage() {
-    let world = world_with_deletes("v2.6.12").await;
+    let world = world_with_deletes("v2.6.3").await;
     assert_eq!(restore_loaded(&world).await, (vec![], vec![]));
     assert_eq!(world.fake_milvus.came("birds_r").len(), 10);
 }

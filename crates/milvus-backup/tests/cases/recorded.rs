@@ -24,7 +24,6 @@ use crate::environment::{World, suffix, world_in};
 
 /// Fields of `notes`.
 const KEY: i64 = 100;
-const LATER: i64 = 108;
 const PRESET: i64 = 109;
 const LIVE_NOTES: [i64; 7] = [0, 1, 2, 3, 5, 6, 7];
 
@@ -86,9 +85,9 @@ async fn unflushed_rows_are_imported_as_milvus_has_flushed_them() {
     let flushed = Bucket::memory();
     upload(&recording("bucket"), &flushed).await;
     let mut expected = read_cells(&flushed).await;
+    // Milvus has sorted the older rows with nulls in both added fields. Its import would put in the default, too.
     for key in 0..6 {
-        expected.entry((key, LATER)).or_insert(None);
-        expected.entry((key, PRESET)).or_insert(Some(b"none".to_vec()));
+        expected.insert((key, PRESET), Some(b"none".to_vec()));
     }
     assert_eq!(imported, expected);
 }

@@ -2,7 +2,7 @@
 
 use eyrie_milvus::logical::meta::SegmentBackup;
 
-use super::plan::Item;
+use super::plan::{Action, Item};
 use crate::client::milvus::{Milvus, Version};
 use crate::{Error, ErrorKind, Result};
 
@@ -38,7 +38,8 @@ pub(super) fn check(milvus: &Milvus, items: &[Item]) -> Result<Vec<String>> {
         return Err(Error::new(ErrorKind::Unsupported, what).advise(next));
     }
     let mut known = Vec::new();
-    let imports = items.iter().any(|item| item.segments().next().is_some());
+    // Only applications delete during an import, and only in an existing collection.
+    let imports = items.iter().any(|item| item.action == Action::Fill && item.segments().next().is_some());
     if imports && (COLUMN_GROUPS..IMPORTS_BESIDE_COMPACTION).contains(&version) {
         known.push(format!(
             "Milvus {} has a bug: an import fails with \"parsing \\\"meta\\\"\" or \"too many input paths\" if \

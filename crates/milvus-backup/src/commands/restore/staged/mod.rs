@@ -34,7 +34,7 @@ pub use self::import::{StagedOutcome, StagedRestore};
 pub use self::progress::TargetState;
 use self::progress::{Found, Progress};
 use super::counts::{count, is_loaded};
-use super::{Item, Options, collection_ids, databases, known, plan};
+use super::{Action, Item, Options, collection_ids, databases, known, plan};
 use crate::client::schema;
 use crate::commands::archived::ArchivedCollection;
 use crate::config::{MilvusSettings, Settings};
@@ -138,7 +138,8 @@ impl RunningMilvus {
     pub async fn inspect(&self, job: &StagedCollection) -> Result<(TargetState, Vec<String>)> {
         let milvus = &self.clients.milvus;
         let target = &job.target;
-        let warnings = known::check(milvus, &[job.item(target.clone())?])?;
+        let action = if job.partition.is_some() { Action::Fill } else { Action::Create };
+        let warnings = known::check(milvus, &[Item { action, ..job.item(target.clone())? }])?;
         let progress = Progress::read(&self.clients.store.folder(&job.folder())?).await?;
         let found = self.find(job).await?;
         let state = progress.state(job, &found);
