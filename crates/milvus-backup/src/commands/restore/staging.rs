@@ -118,7 +118,7 @@ impl Run<'_> {
     async fn rewrite_inserts(&self, item: &Item, segment: &SegmentBackup, live: &LiveRows) -> Result<String> {
         let id = segment.segment_id;
         self.reporter.info(format!(
-            "{}: importing the {} live rows of segment {id} from rewritten binlogs",
+            "{}: segment {id}: importing its {} live rows from rewritten binlogs",
             item.target, live.alive
         ));
 
