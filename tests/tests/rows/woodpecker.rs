@@ -85,6 +85,24 @@ fn a_replica_has_the_log_and_members_that_are_restored_one_by_one_get_the_same_k
 }
 
 #[test]
+fn a_restore_of_objects_notices_that_the_log_was_lost_with_the_bucket() -> Result<()> {
+    const OBJECTS: &str = "eyrie backup restore --config eyrie.yaml --objects-only --into-existing";
+    let (mut scene, mut peer) = Scene::start("v0.1.6", false)?;
+    let written = scene.append_inserts(&mut peer, 4)?;
+    scene.machine.run("eyrie backup take --config eyrie.yaml")?;
+    drop(peer);
+    scene.machine.run_expecting(OBJECTS, "start Milvus again")?;
+
+    scene.minio.iter().try_for_each(|minio| minio.delete_bucket("a-bucket"))?;
+    let report = scene.machine.run_expecting(OBJECTS, "keep Milvus stopped")?;
+    let advice = report.split('`').find(|part| part.contains("--metadata-only")).context("no command is proposed")?;
+
+    scene.machine.store = None;
+    scene.machine.run(&format!("rm -r {DATA_DIR}; {}", advice.replace("NEW", DATA_DIR)))?;
+    scene.start_and_compare(&written, 2).map(drop)
+}
+
+#[test]
 fn a_woodpecker_service_is_not_taken_for_protected() -> Result<()> {
     let (scene, _peer) = Scene::start("v0.1.29", false)?;
     let quorum = Message::default().number(2, 3).bytes(5, "woodpecker-0:18080").bytes(5, "woodpecker-1:18080");

@@ -1,12 +1,15 @@
 //! Objects that are missing, short, damaged or rewritten; and when a restore says to start Milvus.
 
 use std::fs;
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use eyrie_tests::binaries::Program;
 use eyrie_tests::moto::Moto;
 use eyrie_tests::place::Place;
 use eyrie_tests::ports;
 use eyrie_tests::small_milvus::{Message, SmallMilvus, log_name};
+use serde_json::Value;
 
 use super::{archived_milvus, follow, refused};
 
@@ -155,6 +158,23 @@ fn start_milvus_is_printed_only_when_its_objects_are_there() -> Result<()> {
     ensure!(!behind.contains("start Milvus") && behind.contains(&log_name(2, 1000)), "{behind}");
     let metadata = follow(&milvus, &behind, "--metadata-only")?;
     ensure!(metadata.contains("start Milvus"), "{metadata}");
+    Ok(())
+}
+
+/// etcd restores a cluster with its old ID, so the backup could not tell that from an outage.
+#[test]
+fn the_revision_of_a_snapshot_is_raised_only_for_milvus() -> Result<()> {
+    let (milvus, utl) = (archived_milvus()?, Program::under_test()?.utl);
+    for (name, flags, is_raised) in [("plain.db", "", false), ("milvus.db", "--for-milvus", true)] {
+        milvus.backup_ok(&format!("restore --to etcd-snapshot {name} {flags}"))?;
+        let status = Command::new(&utl[0])
+            .args(&utl[1..])
+            .args(["snapshot", "status", "-w", "json"])
+            .arg(milvus.path(name))
+            .output()?;
+        let revision = serde_json::from_slice::<Value>(&status.stdout)?["revision"].as_u64().context("a revision")?;
+        ensure!((revision > 1_000_000_000) == is_raised, "{name} has the revision {revision}");
+    }
     Ok(())
 }
 

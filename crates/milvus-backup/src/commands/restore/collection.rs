@@ -68,7 +68,7 @@ impl Run<'_> {
     /// Final steps after the import.
     async fn finish_restore(&self, item: &Item, journal: &Journal, rows: u64) -> Result<u64> {
         // Applications use the aliases at once: they must neither change the count nor reach wrong rows.
-        let loaded = self.load(item, journal.head().map_or(0, |head| head.before) + rows).await;
+        let loaded = self.load(item, journal, journal.head().map_or(0, |head| head.before) + rows).await;
         if !loaded.as_ref().is_err_and(|failure| failure.kind == ErrorKind::Damaged) {
             self.assign_aliases(item, journal).await?;
         }
@@ -208,7 +208,7 @@ impl Run<'_> {
     }
 
     /// Loads the collection if it was loaded and has an index, and compares it with the number of imported rows.
-    async fn load(&self, item: &Item, imported: u64) -> Result<()> {
+    async fn load(&self, item: &Item, journal: &Journal, imported: u64) -> Result<()> {
         let was_loaded = is_load_wanted(&item.collection.load_state);
         if !was_loaded || !self.options.rebuild_index || self.options.no_load || item.action == Action::Fill {
             return Ok(());
@@ -218,7 +218,7 @@ impl Run<'_> {
         let (db_name, collection_name) = (target.database.clone(), target.name.clone());
         self.milvus.load_collection(pb::LoadCollectionRequest { db_name, collection_name, replica_number: 1 }).await?;
         self.wait_until_loaded(target, &[]).await?;
-        self.check_loaded_rows(item, imported).await
+        self.check_loaded_rows(item, journal, imported).await
     }
 
     /// Waits until some partitions are loaded; none stands for the whole collection.

@@ -40,15 +40,18 @@ impl Run<'_> {
     }
 
     /// Compares the result of a query with the imported rows.
-    pub(super) async fn check_loaded_rows(&self, item: &Item, imported: u64) -> Result<()> {
+    pub(super) async fn check_loaded_rows(&self, item: &Item, journal: &Journal, imported: u64) -> Result<()> {
         // The number of deleted rows in an export is unknown.
         if self.options.meta_only || item.as_exported.is_some() {
             return Ok(());
         }
-        match count_loaded(self.milvus, &item.target).await? {
-            Some(found) => self.compare_loaded_rows(item, imported, found),
-            None => Ok(()),
+        let Some(found) = count_loaded(self.milvus, &item.target).await? else { return Ok(()) };
+        self.compare_loaded_rows(item, imported, found)?;
+        // Rows may have expired, but that is not proven: a collection that this one replaces must stay.
+        if found != imported {
+            journal.change(|head| head.is_bounded = true).await?;
         }
+        Ok(())
     }
 
     /// Fails unless expired rows explain a difference between the imported and the found rows.
