@@ -50,7 +50,8 @@ pub(super) struct Move {
     #[arg(long)]
     no_load: bool,
     /// Drop an existing collection of the same name in the target, with all its rows
-    #[arg(long)]
+    // The errors of a restore advise the spelling of `restore`.
+    #[arg(long, alias = "drop_exist_collection")]
     drop_exist_collection: bool,
     /// Copy users, roles and grants, too
     #[arg(long)]
