@@ -9,7 +9,6 @@ use eyrie_tests::moto::Moto;
 use eyrie_tests::place::Place;
 use eyrie_tests::ports;
 use eyrie_tests::small_milvus::{Message, SmallMilvus, log_name};
-use serde_json::Value;
 
 use super::{archived_milvus, follow, refused};
 
@@ -164,22 +163,23 @@ fn start_milvus_is_printed_only_when_its_objects_are_there() -> Result<()> {
 /// etcd restores a cluster with its old ID, so the backup could not tell that from an outage.
 #[test]
 fn the_revision_of_a_snapshot_is_raised_only_for_milvus() -> Result<()> {
-    let (milvus, utl) = (archived_milvus()?, Program::under_test()?.utl);
-    for (name, flags, is_raised) in [("plain.db", "", false), ("milvus.db", "--for-milvus", true)] {
-        milvus.backup_ok(&format!("restore --to etcd-snapshot {name} {flags}"))?;
-        let status = Command::new(&utl[0])
-            .args(&utl[1..])
-            .args(["snapshot", "status", "-w", "json"])
-            .arg(milvus.path(name))
-            .output()?;
-        let revision = serde_json::from_slice::<Value>(&status.stdout)?["revision"].as_u64().context("a revision")?;
+    let (mut milvus, utl) = (archived_milvus()?, Program::under_test()?.utl);
+    for (name, flags, is_raised) in [("plain", "", false), ("for-milvus", "--for-milvus", true)] {
+        milvus.backup_ok(&format!("restore --to etcd-snapshot {name}.db {flags}"))?;
+        let mut restore = Command::new(&utl[0]);
+        restore.args(&utl[1..]).args(["snapshot", "restore", &format!("{name}.db"), "--data-dir", name]);
+        let restored = restore.current_dir(milvus.path("")).output()?;
+        ensure!(restored.status.success(), "{restored:?}");
+
+        milvus.start_store_on(name)?;
+        let revision = milvus.store.revision()?;
         ensure!((revision > 1_000_000_000) == is_raised, "{name} has the revision {revision}");
     }
     Ok(())
 }
 
 #[test]
-fn unknown_kind_of_key_is_restored_with_a_warning_and_a_flag() -> Result<()> {
+fn unknown_kind_of_key_is_restored_with_a_warning() -> Result<()> {
     let milvus = archived_milvus()?;
     milvus.put(&[("datacoord-meta/of-a-later-release/1".into(), b"value".to_vec())])?;
     milvus.flush(2)?;
@@ -188,8 +188,7 @@ fn unknown_kind_of_key_is_restored_with_a_warning_and_a_flag() -> Result<()> {
     milvus.backup("take")?;
 
     for (name, flags) in [("all", "--to-bucket ./new-bucket"), ("metadata", "--metadata-only")] {
-        let refusal = refused(&milvus, &format!("restore --data-dir {name} {flags} --at {revision}"))?;
-        let text = follow(&milvus, &refusal, "--partial")?;
+        let text = milvus.backup_ok(&format!("restore --data-dir {name} {flags} --at {revision}"))?;
         ensure!(text.lines().any(|line| line.starts_with("WARNING") && line.contains("of-a-later-release")), "{text}");
     }
     ensure!(milvus.path("new-bucket").join(log_name(2, 1001)).exists());

@@ -56,9 +56,14 @@ impl Roots {
         }
     }
 
+    /// Whether a key is of this deployment, or may be: one in an unknown part counts, too.
+    pub fn may_own(&self, key: &[u8]) -> bool {
+        std::str::from_utf8(key).is_ok_and(|key| self.split(key).is_some() || self.is_in_unknown_part(key))
+    }
+
     /// Whether a key is below the root, but neither in a known part nor of another deployment below it. A later
     /// release may have added such a part.
-    pub(crate) fn is_in_unknown_part(&self, key: &str) -> bool {
+    fn is_in_unknown_part(&self, key: &str) -> bool {
         let is_part = |name: &str| ["meta", "kv", "config", "woodpecker", "wp", &self.meta, &self.kv].contains(&name);
         let rest = below_root(key, &self.root).filter(|_| !matches!(self.root.as_str(), "" | "/"));
         rest.is_some_and(|rest| !rest.split('/').any(is_part)) && self.split(key).is_none()

@@ -150,7 +150,7 @@ impl History {
         let (summary, mut milvus) = (self.summary()?, Pairs::new(self.runs.scratch()));
         if !summary.roots.is_empty() {
             let merged = self.runs.merge(|record| {
-                if summary.roots.iter().any(|roots| roots.claim(record.key()).is_some()) {
+                if summary.roots.iter().any(|roots| roots.may_own(record.key())) {
                     milvus.push(&record.bytes);
                 }
             });

@@ -323,7 +323,7 @@ impl References {
             Ok(Key::Clock(_) | Key::DataCoordIds | Key::ChannelCheckpoint(_) | Key::Wal(..) | Key::Woodpecker(_)) => {
                 false
             }
-            _ => self.is_own(raw),
+            _ => self.roots.may_own(raw),
         }
     }
 
@@ -337,16 +337,12 @@ impl References {
         &self.objects_at
     }
 
-    fn is_own(&self, raw: &[u8]) -> bool {
-        std::str::from_utf8(raw).is_ok_and(|key| self.roots.split(key).is_some() || self.roots.is_in_unknown_part(key))
-    }
-
     /// Parses a key. `None` if it belongs to another program, or if it is invalid and was recorded as such.
     fn parse_key(&mut self, raw: &[u8]) -> Option<Key> {
         match Key::parse(&self.roots, raw) {
             Ok(key) => Some(key),
             Err(unknown) => {
-                if self.is_own(raw) {
+                if self.roots.may_own(raw) {
                     self.unparsed_keys.insert(raw.to_vec(), unknown.into());
                 }
                 None
