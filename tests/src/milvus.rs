@@ -232,6 +232,12 @@ pub fn is_cluster() -> bool {
     peers::milvus_home().is_some() && std::env::var_os("EYRIE_MILVUS_CLUSTER").is_some_and(|value| value == "1")
 }
 
+/// Whether the release has Woodpecker, as those from 2.6 on do.
+pub fn has_woodpecker() -> bool {
+    let settings = peers::milvus_home().and_then(|home| std::fs::read_to_string(home.join("configs/milvus.yaml")).ok());
+    settings.is_some_and(|settings| settings.contains("\nwoodpecker:"))
+}
+
 /// Further settings for releases after 2.3. They allow one flush in ten seconds, and tests flush more often.
 fn newer_config(storage: Storage, ports: u16) -> String {
     let woodpecker = if storage == Storage::Folder { "local" } else { "minio" };

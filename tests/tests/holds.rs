@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::Result;
 use eyrie_tests::files::files;
-use eyrie_tests::place::wait_until;
 use eyrie_tests::small_milvus::{PAUSE, SmallMilvus, log_name};
 
 use crate::replicas::{Agent, keygen, restore};
@@ -39,10 +38,7 @@ fn a_held_point_outlasts_retention_until_it_is_released() -> Result<()> {
 #[test]
 fn a_running_agent_records_holds_and_forgets() -> Result<()> {
     let (milvus, revisions) = with_snapshots(&crate::replicas::agent_settings()?.1)?;
-    let records = || fs::read_dir(milvus.path("archive/catalog")).map_or(0, Iterator::count);
-    let before = records();
-    let _agent = Agent::start(&milvus)?;
-    assert!(wait_until(Duration::from_secs(90), || records() > before));
+    let _agent = Agent::start_writing(&milvus)?;
 
     milvus.backup_ok(&format!("hold first --at {}", revisions[0]))?;
     assert_refused(&milvus, &format!("forget --at {}", revisions[0]), "a hold or a running restore")?;

@@ -2,11 +2,9 @@
 
 use std::fs;
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context, Result};
 use eyrie_tests::files::files;
-use eyrie_tests::place::wait_until;
 use eyrie_tests::small_milvus::{SmallMilvus, log_name};
 use serde_json::Value;
 
@@ -104,11 +102,7 @@ fn no_key_counts_as_removed_while_the_agent_encrypts_for_it() -> Result<()> {
     let (milvus, old, new) = with_backup()?;
     let start_agent = |recipient: &str| -> Result<Agent> {
         milvus.configure(&format!("recipients: [{recipient}]\n{}", agent_settings()?.1))?;
-        // A record that is being written has a temporary name.
-        let next_record = milvus.path(format!("archive/catalog/{:012}.json", count_records(&milvus)? + 1));
-        let agent = Agent::start(&milvus)?;
-        assert!(wait_until(Duration::from_secs(90), || next_record.exists()));
-        Ok(agent)
+        Agent::start_writing(&milvus)
     };
     let rotate = format!("keys rotate --from {old} --to {new} --identity old");
 
@@ -211,10 +205,6 @@ fn with_backup() -> Result<(SmallMilvus, String, String)> {
     milvus.flush(1)?;
     milvus.backup_ok("take")?;
     Ok((milvus, old, new))
-}
-
-fn count_records(milvus: &SmallMilvus) -> Result<usize> {
-    Ok(files(&milvus.path("archive/catalog"))?.keys().filter(|name| !name.starts_with('.')).count())
 }
 
 fn keygen(milvus: &SmallMilvus, file: &str) -> Result<String> {

@@ -133,6 +133,17 @@ impl Agent {
         let mut command = milvus.eyrie.agent(&["--config", "eyrie.yaml"])?;
         Ok(Self(command.current_dir(milvus.path("")).stdout(Stdio::null()).stderr(log).spawn()?))
     }
+
+    /// Starts it, and waits until it has become the archive's writer.
+    pub(crate) fn start_writing(milvus: &SmallMilvus) -> Result<Self> {
+        // A record that is being written has a temporary name.
+        let records = files(&milvus.path("archive/catalog"))?.keys().filter(|name| !name.starts_with('.')).count();
+        let next_record = milvus.path(format!("archive/catalog/{:012}.json", records + 1));
+
+        let agent = Self::start(milvus)?;
+        ensure!(wait_until(Duration::from_secs(90), || next_record.exists()), "the agent writes no record");
+        Ok(agent)
+    }
 }
 
 impl Drop for Agent {

@@ -55,7 +55,8 @@ fn proposed_commands_and_flags_exist() -> Verdict {
             commands += 1;
             faults.extend(check_command(&surface, &command[1]).map(|why| format!("{file}: `{}`: {why}", &command[1])));
         }
-        let unknown = unknown_flags(&surface, &file, &text).into_iter().filter(|flag| !HIDDEN_FLAGS.contains(flag));
+        let unknown =
+            unknown_flags(&surface, &file, &text).into_iter().filter(|flag| !HIDDEN_FLAGS.contains(&flag.as_str()));
         faults.extend(unknown.map(|flag| format!("{file}: no flag {flag}")));
     }
 

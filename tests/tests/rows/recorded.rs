@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::source_dir;
-use eyrie_tests::milvus::{Milvus, Storage};
+use eyrie_tests::milvus::{Milvus, Storage, has_woodpecker};
 use eyrie_tests::minio::{self, Minio};
 use eyrie_tests::peers;
 use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine};
@@ -18,6 +18,11 @@ const FIRST_COLLECTION: &str = "/collection-info/";
 struct Scene {
     _minio: Option<Minio>,
     machine: Machine,
+}
+
+#[test]
+fn milvus_2_5_8_on_rocksmq_and_a_bucket_is_archived_and_restored() -> Result<()> {
+    archive_and_restore("2.5.8-rocksmq")
 }
 
 #[test]
@@ -81,6 +86,9 @@ fn an_archive_of_an_earlier_release_that_did_not_know_one_key_is_complete() -> R
 fn record() -> Result<()> {
     let folder = std::env::var("EYRIE_RECORDINGS").context("set EYRIE_RECORDINGS to a folder")?;
     record_one(&format!("{folder}/rocksmq.tar.zst"), Storage::At(minio::PORT, "a-bucket"), &[])?;
+    if !has_woodpecker() {
+        return Ok(());
+    }
     record_one(&format!("{folder}/local.tar.zst"), Storage::Folder, &["MQ_TYPE=woodpecker"])
 }
 
