@@ -152,18 +152,6 @@ impl Metrics {
         metrics
     }
 
-    /// Removes the events that an earlier reading had from the histograms, unless the member was restarted since.
-    pub(crate) fn subtract_histograms(&mut self, earlier: &Metrics) {
-        if self.get("process_start_time_seconds") != earlier.get("process_start_time_seconds") {
-            return;
-        }
-        for (name, buckets) in &mut self.buckets {
-            for (bound, count) in buckets {
-                *count -= earlier.buckets.get(name).and_then(|buckets| buckets.get(bound)).unwrap_or(&0.0);
-            }
-        }
-    }
-
     /// The value with this name.
     pub(crate) fn get(&self, name: &str) -> Option<f64> {
         self.values.get(name).copied()

@@ -19,8 +19,6 @@ use super::unflushed;
 
 /// Limit for the 99th percentile of WAL fsyncs (etcd's recommendation).
 const SYNC_SLOW: Duration = Duration::from_millis(10);
-/// Above this, heartbeats with an interval of 100 ms are late.
-const SYNC_TOO_SLOW: Duration = Duration::from_millis(100);
 /// Limit for the 99th percentile of backend commits (etcd's recommendation).
 const COMMIT_SLOW: Duration = Duration::from_millis(25);
 /// Minimum number of events for a meaningful percentile.
@@ -210,9 +208,8 @@ impl Findings<'_> {
             self.commands.ctl("check perf", None)
         );
         if let Some((time, _)) = often("etcd_disk_wal_fsync_duration_seconds").filter(|(time, _)| *time > SYNC_SLOW) {
-            let severity = if time > SYNC_TOO_SLOW { Severity::Critical } else { Severity::Warning };
             let what = format!("99th percentile of log syncs: {time:?} (recommended: up to {SYNC_SLOW:?})");
-            self.add(severity, "slow-sync", about, what, &disk);
+            self.add(Severity::Warning, "slow-sync", about, what, &disk);
         }
         if let Some((time, _)) =
             often("etcd_disk_backend_commit_duration_seconds").filter(|(time, _)| *time > COMMIT_SLOW)

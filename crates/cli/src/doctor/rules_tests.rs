@@ -131,7 +131,7 @@ fn each_fault_has_its_finding() {
         ),
         (Box::new(|seen| seen.members[1].metrics = Err("404".into())), Note, "no-metrics"),
         (Box::new(move |seen| seen.members[1].metrics = slow("0.032")), Warning, "slow-sync"),
-        (Box::new(move |seen| seen.members[1].metrics = slow("0.256")), Critical, "slow-sync"),
+        (Box::new(move |seen| seen.members[1].metrics = slow("0.256")), Warning, "slow-sync"),
         (
             Box::new(|seen| {
                 let page = "etcd_network_peer_round_trip_time_seconds_bucket{To=\"a\",le=\"0.1024\"} 30\n\
