@@ -219,6 +219,21 @@ fn messages_that_were_dropped_unread_are_a_gap_until_milvus_has_flushed() -> Res
 }
 
 #[test]
+fn an_upgrade_to_the_streaming_service_loses_no_delete_and_is_no_loss_of_the_queue() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.take_ok()?;
+    let delete = queue.delete_and_upgrade()?;
+    queue.take()?;
+    queue.take_ok()?;
+
+    let checked = check(&queue)?;
+    ensure!(checked["ok"] == true && checked["queue_loss"].is_null(), "{checked}");
+    let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("new")))?;
+    ensure!(queue.read_writes("new-queue")?.contains(&delete), "{report}");
+    Ok(())
+}
+
+#[test]
 fn an_old_copy_of_the_queue_protects_nothing() -> Result<()> {
     let mut queue = SmallQueue::start("")?;
     queue.take_ok()?;

@@ -82,7 +82,22 @@ impl SmallQueue {
     /// Everything so far counts as flushed.
     pub(super) fn save_checkpoint(&mut self) -> Result<()> {
         self.tick()?;
-        let position = Message::default().bytes(1, CHANNEL).bytes(2, self.last_id().to_le_bytes()).number(4, self.last);
+        self.put_checkpoint(self.last_id())
+    }
+
+    /// Deletes a row, and leaves the keys as Milvus 2.6 does when it has read that delete of the release before: the
+    /// checkpoint has its time, although it is not flushed. Returns the payload in hex.
+    pub(super) fn delete_and_upgrade(&mut self) -> Result<String> {
+        let earlier_id = self.last_id();
+        let delete = self.delete(1)?;
+        self.milvus.put(&[(format!("streamingcoord-meta/pchannel/{CHANNEL}"), Vec::new())])?;
+        self.put_checkpoint(earlier_id)?;
+        Ok(delete)
+    }
+
+    /// It gets the time of the last message.
+    fn put_checkpoint(&self, id: u64) -> Result<()> {
+        let position = Message::default().bytes(1, CHANNEL).bytes(2, id.to_le_bytes()).number(4, self.last);
         self.milvus.put(&[(format!("datacoord-meta/channel-cp/{CHANNEL}_1v0"), position.0)])
     }
 

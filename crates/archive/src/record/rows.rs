@@ -26,7 +26,7 @@ pub struct RowLogStart {
     pub from: Revision,
     /// The type of the queue, as in Milvus's `mq.type`.
     pub queue: String,
-    /// Whether the messages are those of Milvus's streaming service (2.6), which a restore replays only on request.
+    /// Whether the messages are those of Milvus's streaming service (2.6).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_streaming: bool,
 }

@@ -29,7 +29,7 @@ pub(super) fn check(milvus: &Milvus, items: &[Item]) -> Result<Vec<String>> {
             milvus.version_text()
         );
         let next = match form {
-            2 => "restore into Milvus 2.6 or newer, or restore only the other collections with --filter",
+            2 => "restore into Milvus 2.6 or newer, or restore only the other collections",
             _ => {
                 "take the backup again with --format snapshot (Milvus 3.0.1 or newer), or restore only the other \
                  collections"

@@ -43,6 +43,8 @@ pub struct Replay {
     last_fields: BTreeMap<CollectionId, FieldId>,
     /// The times of the newest row and the newest delete in each of the newest log files.
     log_ends: BTreeSet<HybridTs>,
+    /// Whether the streaming service has set the checkpoints.
+    is_streaming: bool,
     /// Later messages are left out.
     until_ms: u64,
 
@@ -185,9 +187,11 @@ impl Replay {
         let Some(shards) = self.shards.get(physical).filter(|_| message.time.unix_ms() <= self.until_ms) else {
             return false;
         };
-        // The checkpoint of the streaming service can be the time of the first write that is not flushed.
+        // A checkpoint of the streaming service can be the time of the first write that is not flushed. After an upgrade,
+        // that write may be one of the release before.
+        let is_inclusive = self.is_streaming || message.is_streaming;
         let follows =
-            |shard: &Shard| message.time > shard.checkpoint || message.is_streaming && message.time == shard.checkpoint;
+            |shard: &Shard| message.time > shard.checkpoint || is_inclusive && message.time == shard.checkpoint;
         let is_later = |rows: &Rows| shards.get(&rows.path.collection).is_some_and(follows);
 
         match &message.body {
@@ -237,6 +241,7 @@ impl Replay {
                 let capacity = self.capacities.entry(path.collection).or_default();
                 *capacity = read_number(value, CAPACITY_OF_SEGMENT).max(*capacity);
             }
+            Key::Pchannel(_) | Key::Wal(..) => self.is_streaming = true,
             Key::Logs(LogKind::Insert | LogKind::Delta, ..) => {
                 let logs = proto::FieldBinlog::decode(value).unwrap_or_default().binlogs;
                 self.log_ends.extend(logs.iter().map(|log| HybridTs(log.timestamp_to)));
