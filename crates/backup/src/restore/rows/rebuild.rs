@@ -17,6 +17,8 @@ use crate::repository::rows::PartReader;
 /// Gives the messages of one channel their places in the new queue.
 struct NewChannel {
     kind: QueueKind,
+    /// Before 2.6, Milvus cannot read properties beside a payload in rocksmq. They only repeat what the payload says.
+    keeps_properties: bool,
     numbering: Numbering,
     first_id: Option<Bytes>,
     /// Messages that are not written yet.
@@ -36,8 +38,11 @@ impl PreparedRows {
 
     pub(super) async fn write_to(&self, queue: &Queue, archive: &Bucket, identities: &Identities) -> Result<Rebuilt> {
         let rows = &self.archived;
-        let mut new: BTreeMap<&str, NewChannel> =
-            self.channels.iter().map(|channel| (channel.name.as_str(), NewChannel::new(self.config.kind()))).collect();
+        let mut new: BTreeMap<&str, NewChannel> = self
+            .channels
+            .iter()
+            .map(|channel| (channel.name.as_str(), NewChannel::new(self.config.kind(), rows.is_streaming)))
+            .collect();
         let mut requests = Requests::default();
         let mut writer = queue.writer(&self.channels).await?;
 
@@ -73,11 +78,15 @@ impl PreparedRows {
 }
 
 impl NewChannel {
-    fn new(kind: QueueKind) -> Self {
-        Self { kind, numbering: Numbering::new(kind), first_id: None, pending: Vec::new() }
+    fn new(kind: QueueKind, is_streaming: bool) -> Self {
+        let keeps_properties = is_streaming || kind != QueueKind::RocksMq;
+        Self { kind, keeps_properties, numbering: Numbering::new(kind), first_id: None, pending: Vec::new() }
     }
 
     fn add(&mut self, mut message: Message, time: HybridTs) {
+        if !self.keeps_properties {
+            message.properties.clear();
+        }
         message.id = self.numbering.next_id(time, message.payload.len());
         let first_id = self.first_id.get_or_insert_with(|| message.id.clone());
         confirm_from(&mut message.properties, self.kind, first_id);
@@ -93,4 +102,21 @@ fn select<'r>(replay: &Replay, channel: &str, request: &'r Request<Message>) -> 
     };
     let kept: Vec<bool> = decode_all(request).map(is_kept).collect();
     request.messages.iter().zip(kept).filter_map(|(message, is_kept)| is_kept.then_some(message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_headers_that_milvus_2_5_writes_to_kafka_do_not_reach_rocksmq() {
+        for (kind, is_streaming, is_kept) in
+            [(QueueKind::RocksMq, false, false), (QueueKind::RocksMq, true, true), (QueueKind::Kafka, false, true)]
+        {
+            let properties = BTreeMap::from([("msg_type".into(), "Insert".into())]);
+            let mut channel = NewChannel::new(kind, is_streaming);
+            channel.add(Message { id: Bytes::new(), properties, payload: "rows".into() }, HybridTs(1 << 18));
+            assert_eq!(channel.pending[0].properties.contains_key("msg_type"), is_kept, "{kind:?}");
+        }
+    }
 }
