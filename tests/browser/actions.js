@@ -96,7 +96,7 @@ async function takeBack() {
   await sees("<img src=x> is not a valid name", "dialog");
   await page.getByRole("textbox", { name: "Under another name" }).fill("");
   await press("Plan again");
-  await sees("aliases: ", "dialog");
+  await sees("indexes: ", "dialog");
   await inspect("take-back-plan");
 
   await press("Take it back");

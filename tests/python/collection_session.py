@@ -63,7 +63,9 @@ def create_birds():
         collection.flush(timeout=TIMEOUT)
         collection.create_index("vector", INDEX, index_name="by_vector", timeout=TIMEOUT)
         collection.load(_async=True)
-    utility.create_alias("birds", "current")
+    # Later releases refuse to drop a collection that has an alias.
+    if utility.get_server_version().lstrip("v").startswith("2.3"):
+        utility.create_alias("birds", "current")
     for name in ("birds", "fish"):
         utility.wait_for_loading_complete(name, timeout=TIMEOUT)
 

@@ -92,7 +92,9 @@ def birds():
     collection.flush(timeout=PATIENCE)
     index = {"index_type": "IVF_FLAT", "metric_type": "L2", "params": {"nlist": 8}}
     collection.create_index("vector", index, timeout=PATIENCE)
-    collection.create_index("name", index_name="by_name", timeout=PATIENCE)
+    # With local storage, Milvus 2.5.8 crashes when it loads its default kind of index.
+    kind = {"index_type": "Trie"} if utility.get_server_version().lstrip("v").startswith("2.5") else None
+    collection.create_index("name", kind, index_name="by_name", timeout=PATIENCE)
     utility.create_alias("birds", "fowl")
     collection.load(timeout=PATIENCE)
     # Not flushed: a backup has to see to that itself.

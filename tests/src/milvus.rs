@@ -160,15 +160,23 @@ impl Milvus {
     }
 
     fn wait_healthy(&mut self) -> Result<()> {
-        let url = format!("http://127.0.0.1:{}/healthz", self.ports + 39);
-        let place = self.place.clone();
-        let ready = wait_until(START_LIMIT, || {
-            !self.is_running() || place.get(&url).is_some_and(|body| body.starts_with("OK"))
-        });
+        let ready = wait_until(START_LIMIT, || !self.is_running() || self.is_healthy());
         if !ready || !self.is_running() {
             bail!("milvus does not get healthy; its log:\n{}", self.log_tail());
         }
         Ok(())
+    }
+
+    /// A process calls itself healthy while the roles that it has started so far are, so the answer must name the last.
+    fn is_healthy(&self) -> bool {
+        let has_healthy = |(role, port): (&str, u16)| {
+            let mut curl = self.place.command("curl");
+            curl.args(["-sf", "-m", "5", "-H", "Content-Type: application/json"]);
+            let output = curl.arg(format!("http://127.0.0.1:{port}/healthz")).stdin(Stdio::null()).output();
+            output.is_ok_and(|output| String::from_utf8_lossy(&output.stdout).to_lowercase().contains(role))
+        };
+        let others = ROLES.into_iter().zip(self.ports + 40..).filter(|_| is_cluster());
+        others.chain([("proxy", self.ports + 39)]).all(has_healthy)
     }
 
     /// The last warnings of its log about its sessions, shortened, and then the end of the log.

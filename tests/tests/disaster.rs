@@ -311,7 +311,7 @@ impl Agent {
         Ok(Agent { child, log })
     }
 
-    /// Waits until this revision is recoverable, with all objects.
+    /// Waits until this revision is recoverable, with all objects, and each kind of job has succeeded beside it.
     fn has(&mut self, revision: i64, place: &Place) -> Result<()> {
         let since = Instant::now();
         let mut page = String::new();
@@ -320,16 +320,18 @@ impl Agent {
                 bail!("the agent ended with {ended}\n{}", std::fs::read_to_string(&self.log)?);
             }
             page = place.get(&format!("http://127.0.0.1:{AGENT_PORT}/metrics")).unwrap_or(page);
-            if value(&page, r#"eyrie_backup_revision{of="recoverable"}"#) >= Some(revision as f64) {
-                for job in ["full", "verify", "expire"] {
-                    let ran = value(&page, &format!(r#"eyrie_backup_job_runs_total{{job="{job}",result="ok"}}"#));
-                    ensure!(ran >= Some(1.0), "the agent ran no {job} beside it:\n{page}");
-                }
+            let has_run =
+                |job| value(&page, &format!(r#"eyrie_backup_job_runs_total{{job="{job}",result="ok"}}"#)) >= Some(1.0);
+            let recoverable = value(&page, r#"eyrie_backup_revision{of="recoverable"}"#);
+            if recoverable >= Some(revision as f64) && ["full", "verify", "expire"].into_iter().all(has_run) {
                 return Ok(());
             }
             std::thread::sleep(Duration::from_millis(200));
         }
-        bail!("revision {revision} is not recoverable in time\n{page}\n{}", std::fs::read_to_string(&self.log)?)
+        bail!(
+            "revision {revision} is not recoverable in time, or a job did not run\n{page}\n{}",
+            std::fs::read_to_string(&self.log)?
+        )
     }
 }
 

@@ -137,14 +137,17 @@ fn end_agent(machine: &Machine) -> Result<()> {
 
 fn refuse_wrong_settings(machine: &Machine) -> Result<()> {
     let user = machine.path("milvus/configs/user.yaml");
-    let no_queue = format!("rocksmq: {{path: {}}}", machine.path("nowhere").display());
-    for (settings, expected) in
-        [("etcd: {rootPath: other}", "no Milvus at the root path"), (no_queue.as_str(), "--no-queue")]
-    {
-        std::fs::write(&user, settings)?;
+    let own = std::fs::read_to_string(&user).ok();
+    let settings = own.clone().map_or_else(|| std::fs::read_to_string(user.with_file_name("milvus.yaml")), Ok)?;
+    let wrong = [
+        ("rootPath: by-dev", "rootPath: other", "no Milvus at the root path"),
+        ("/rocksmq }", "/nowhere }", "--no-queue"),
+    ];
+    for (right, wrong, expected) in wrong {
+        std::fs::write(&user, settings.replace(right, wrong))?;
         machine.backup(INIT, 2, expected)?;
     }
-    std::fs::remove_file(user)?;
+    own.map_or_else(|| std::fs::remove_file(&user), |own| std::fs::write(&user, own))?;
 
     machine.backup("init --from milvus/configs/milvus.yaml --archive milvus/objects/archive", 2, "overlaps")?;
     ensure!(std::fs::read_dir(machine.dir.path())?.count() == 1, "a refused run has left files");

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::backup::milvus_backup;
 use eyrie_tests::binaries::{Program, source_dir};
-use eyrie_tests::milvus::{Milvus, Storage};
+use eyrie_tests::milvus::{Milvus, Storage, has_woodpecker};
 use eyrie_tests::moto::Moto;
 use eyrie_tests::peers;
 use eyrie_tests::place::Place;
@@ -52,7 +52,8 @@ fn every_row_is_restored_once_when_only_the_bucket_is_left() -> Result<()> {
     };
     ensure!(temporary.iter().all(leaves_nothing), "{temporary:?}");
 
-    salvage_column_groups(new, &before, &objects)
+    // Those releases have written column groups themselves.
+    if has_woodpecker() { Ok(()) } else { salvage_column_groups(new, &before, &objects) }
 }
 
 /// Converts the old bucket to storage version 2, and salvages it again into another new Milvus.

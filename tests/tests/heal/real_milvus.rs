@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::backup::value;
 use eyrie_tests::binaries::source_dir;
-use eyrie_tests::milvus::{Milvus, Storage};
+use eyrie_tests::milvus::{Milvus, Storage, has_woodpecker};
 use eyrie_tests::peers;
 use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine};
 use serde_json::{Value, json};
@@ -54,8 +54,9 @@ fn every_kind_of_file_is_named_and_healed_and_without_a_copy_the_other_segments_
 
     deployment.start_milvus()?;
     let rows = deployment.script("rows")?;
+    let without_deletes = if has_segments_of_deletes() { SEGMENT_ROWS + LIVE_ROWS } else { LIVE_ROWS };
     ensure!(
-        rows == json!({"inserts": LIVE_ROWS, "deletes": LIVE_ROWS, "statistics": LIVE_ROWS, "indexes": all}),
+        rows == json!({"inserts": LIVE_ROWS, "deletes": without_deletes, "statistics": LIVE_ROWS, "indexes": all}),
         "{rows}"
     );
     ensure!(deployment.doctor("--config eyrie.yaml")?["bucket"]["verdict"] == "intact");
@@ -126,19 +127,22 @@ impl Deployment {
         Ok(found.lines().map(PathBuf::from).collect())
     }
 
-    /// One file of each kind, of the first segment of its collection, without which that does not load.
+    /// One file of each kind, without which its collection does not load. Milvus 2.5 replaces each flushed segment by a
+    /// sorted one even without compactions, so the newest segments are the live ones.
     fn choose_files(&self, ids: &Value) -> Result<Vec<PathBuf>> {
+        let is_sorted = has_segments_of_deletes() && !has_woodpecker();
         let of_indexes = self.files(&format!("insert_log/{}", ids["indexes"]))?;
-        let segment = of_indexes[0].ancestors().nth(2).and_then(Path::file_name).context("a segment")?;
+        let segment = of_indexes.last().and_then(|file| file.ancestors().nth(2)?.file_name()).context("a segment")?;
         let choose = |folder: String, is_wanted: &dyn Fn(&Path) -> bool| {
-            self.files(&folder)?.into_iter().find(|path| is_wanted(path)).context(folder)
+            self.files(&folder)?.into_iter().rfind(|path| is_wanted(path)).context(folder)
         };
         Ok(vec![
+            // the primary key; since 2.6, it is in the first group of columns
             choose(format!("insert_log/{}", ids["inserts"]), &|path| {
-                path.parent().is_some_and(|f| f.ends_with("100"))
+                path.parent().is_some_and(|folder| folder.ends_with(if has_woodpecker() { "0" } else { "100" }))
             })?,
             choose(format!("delta_log/{}", ids["deletes"]), &|_| true)?,
-            choose(format!("stats_log/{}", ids["statistics"]), &|path| path.ends_with("1"))?,
+            choose(format!("stats_log/{}", ids["statistics"]), &|path| is_sorted || path.ends_with("1"))?,
             choose("index_files".into(), &|path| path.iter().any(|part| part == segment))?,
         ])
     }
@@ -163,7 +167,8 @@ impl Deployment {
     /// Runs the command that `heal` offers: first while Milvus runs, then after its end.
     fn accept_losses(&mut self) -> Result<()> {
         let (is_healed, offer) = self.machine.try_run(HEAL)?;
-        ensure!(!is_healed && offer.matches(&format!("with its {SEGMENT_ROWS} rows")).count() == 3, "{offer}");
+        let with_rows = if has_segments_of_deletes() { 2 } else { 3 };
+        ensure!(!is_healed && offer.matches(&format!("with its {SEGMENT_ROWS} rows")).count() == with_rows, "{offer}");
         let command = offer.lines().find_map(|line| line.split_once("stop Milvus, then: ")).context("an offer")?.1;
         let (is_healed, refusal) = self.machine.try_run(command)?;
         ensure!(!is_healed && refusal.contains("Milvus is running"), "{refusal}");
@@ -175,4 +180,9 @@ impl Deployment {
         println!("{}", self.machine.run_expecting(command, "Next: start Milvus")?);
         Ok(())
     }
+}
+
+/// Releases after 2.3 keep deletes in segments of their own. The rows reappear if one of these is given up.
+fn has_segments_of_deletes() -> bool {
+    peers::milvus_home().is_some()
 }

@@ -42,7 +42,7 @@ impl<'w> Birds<'w> {
 
         let recorded = session(&milvus, &["state", "birds"])?;
         ensure!(recorded["contents"]["rows"] == ROWS, "{recorded}");
-        ensure!(recorded["aliases"]["current"] == recorded["contents"], "{recorded}");
+        ensure!(!has_alias() || recorded["aliases"]["current"] == recorded["contents"], "{recorded}");
         traffic.wait_for("found", 0, PATIENCE)?;
         Ok(Self { recorded, traffic, milvus, world })
     }
@@ -83,4 +83,9 @@ pub(crate) fn session(milvus: &Milvus, args: &[&str]) -> Result<Value> {
 /// Starts a session that runs until it is ended.
 pub(crate) fn start_session(milvus: &Milvus, args: &[&str]) -> Result<Client> {
     Client::start(milvus.script(SCRIPT, args)?)
+}
+
+/// Only Milvus 2.3 drops a collection that has an alias.
+pub(super) fn has_alias() -> bool {
+    eyrie_tests::peers::milvus_home().is_none()
 }

@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use eyrie_tests::files::files;
 use eyrie_tests::milvus::{Milvus, Storage};
+use eyrie_tests::place::wait_until;
 use eyrie_tests::runbook::Runbook;
 use serde_json::{Value, json};
 
@@ -34,7 +35,8 @@ fn a_dropped_collection_is_restored_by_one_command_and_exported() -> Result<()> 
     let command = Runbook::read("collection-dropped.md")?.block("Restore it")?;
     let (report, plan) = output(&mut world.command(&format!("{command} --identity key"))?, 0)?;
     // The number of deletes varies: Milvus writes one to every segment whose bloom filter matches its key.
-    has_all(&plan, &["3000 rows in 2 segments, before ", "indexes: IVF_FLAT on vector", "aliases: current"])?;
+    has_all(&plan, &["3000 rows in 2 segments, before ", "indexes: IVF_FLAT on vector"])?;
+    assert_eq!(plan.contains("aliases: current"), birds::has_alias(), "{plan}");
     has_all(&report, &["Restored default.birds", &format!("{} rows, a search has 10 results", birds::ROWS)])?;
     birds.check_restored()?;
     world.refuses("restore --collection birds --identity key --at before-drop", "--replace")?;
@@ -138,7 +140,10 @@ fn replace_after_a_kill(world: &World, milvus: &Milvus, ants: &Value) -> Result<
     let mut searches = start_session(milvus, &["search", "zoo.ants"])?;
     let command = "restore --collection zoo.ants --replace";
     let mut killed = world.start(command)?;
-    killed.line(|line| line.to_string().contains("importing its 199 live rows"))?;
+    // the temporary collection is there by the first import, and for long after it
+    killed.line(|line| line["event"] == "plan")?;
+    let is_importing = || session(milvus, &["names", "zoo"]).is_ok_and(|names| names.to_string().contains("restoring"));
+    ensure!(wait_until(PATIENCE, is_importing), "the restore creates no collection");
     drop(killed);
     assert_eq!(session(milvus, &["state", "zoo.ants"])?["aliases"]["colony"]["rows"], 509);
 
@@ -169,11 +174,11 @@ fn obey_the_verdict(world: &World, milvus: &Milvus) -> Result<()> {
     Ok(std::fs::write(&file, content)?)
 }
 
-/// The file of one of a collection's insert logs in the archive.
+/// The file in the archive of an insert log of a collection's newest segment: a sorted one may have replaced the first.
 fn binlog_of(world: &World, collection: &str) -> Result<PathBuf> {
     let events = world.json(&format!("history --collection {collection} --kind dropped"))?;
     let folder = format!("insert_log/{}/", events[0]["collection_id"].as_str().context("an ID")?);
-    let name = files(&world.path("archive"))?.into_keys().find(|name| name.contains(&folder));
+    let name = files(&world.path("archive"))?.into_keys().rfind(|name| name.contains(&folder));
     Ok(world.path("archive").join(name.context("no binlog")?))
 }
 
