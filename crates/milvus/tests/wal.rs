@@ -74,6 +74,41 @@ fn an_upsert_whose_insert_is_in_binlogs_leaves_its_row_present() {
 }
 
 #[test]
+fn flushed_deletes_do_not_hide_older_ones_that_are_replayed() {
+    // The checkpoint is at 100 ms. Segment 40 has two deletes of partition 20, the second one of 150 ms.
+    let find_hidden = |first_ms: u64, unflushed_ms: u64| {
+        let text = format!(
+            r#"
+by-dev/meta/root-coord/database/collection-info/1/10 = 1:10 2:{{1:"birds"}} 7:"dml_0_10v0" 15:1
+by-dev/meta/root-coord/partitions/10/20 = 1:20 4:10
+by-dev/meta/datacoord-meta/channel-cp/dml_0_10v0 = 2:x0100000000000000 4:{}
+by-dev/meta/datacoord-meta/deltalog/10/20/40/100 = 1:100 2:{{1:2 2:{} 3:{} 6:41}}
+by-dev/meta/datacoord-meta/s/10/20/40 = 1:40 2:10 3:20 4:"dml_0_10v0" 6:4 20:1
+"#,
+            100 << 18,
+            first_ms << 18,
+            150 << 18
+        );
+        let (fixture, roots) = (Fixture::parse("wal", &text), Roots::new("by-dev"));
+        let mut replay = Replay::new(&roots, fixture.pairs(), LogPositions::read(&roots, fixture.pairs()).shards);
+        replay.end_at(200);
+
+        let of_partition = |at_ms: u64| encode(&format!("1:{{1:401 3:{}}} 7:10 8:20 11:1", at_ms << 18));
+        for payload in [of_partition(first_ms), delete(unflushed_ms, 1), of_partition(150)] {
+            if replay.accepts(CHANNEL, &decode(&payload)) {
+                replay.count(CHANNEL, &decode(&payload));
+            }
+        }
+        let hidden = replay.hidden_deletes();
+        (hidden.superseded.len(), hidden.collections.len())
+    };
+
+    assert_eq!(find_hidden(110, 160), (0, 0), "the unflushed delete is the newest");
+    assert_eq!(find_hidden(110, 120), (1, 0), "all three are replayed");
+    assert_eq!(find_hidden(90, 120), (0, 1), "only the segment has the first one");
+}
+
+#[test]
 fn a_truncated_message_is_unreadable() {
     let payload = insert(160, (20, 30), 7);
     assert_eq!(decode(&payload).time, HybridTs(160 << 18));

@@ -203,13 +203,24 @@ pub(super) fn edits(
             None => Queue::Lost(changes.empty_queue(one.layout.generation, one.catalog.queue())),
         };
         let replayed = rows.map(|rows| rows.archived.replay.written_segments()).unwrap_or_default();
+        let superseded = rows.map(|rows| rows.archived.replay.hidden_deletes().superseded).unwrap_or_default();
         let to_root = to_root.clone().filter(|to| moves == Some(at) && *to != one.layout.roots.root);
         let objects = objects.clone().filter(|(from, to)| one.references.is_some() && from != to);
         let (snapshots, downgrade) = (one.snapshots.left_out.clone(), changes.is_downgrade(&one.layout));
         let beside_source = changes.beside_source;
         let new_roots = to_root.as_ref().map_or_else(|| one.layout.roots.clone(), |to| one.layout.roots.moved_to(to));
-        let options =
-            Options { to_root, objects, queue, strip, snapshots, downgrade, beside_source, used_log_id, replayed };
+        let options = Options {
+            to_root,
+            objects,
+            queue,
+            strip,
+            snapshots,
+            downgrade,
+            beside_source,
+            used_log_id,
+            replayed,
+            superseded,
+        };
         let mut transform = Transform::new(&one.layout, &one.catalog, options);
         for (key, value) in keys.pairs() {
             let outcome = transform.apply(&key, &value).map_err(|bad| cannot_adapt(bad.to_string(), typed))?;

@@ -63,6 +63,7 @@ impl RowPlanner<'_> {
         };
         warnings.extend(archived.warnings.iter().cloned());
         warnings.extend(self.describe_unread(&archived));
+        warnings.extend(self.describe_hidden_deletes(&archived));
 
         let channels = list_channels(&archived);
         let queue = Queue::new(&config, self.bucket()).map_err(refusal)?;
@@ -99,6 +100,19 @@ impl RowPlanner<'_> {
             let names = eyrie_text::printable(names.join(", "));
             format!(
                 "the row log does not have the messages of {names}: only writes that Milvus had flushed are restored"
+            )
+        })
+    }
+
+    fn describe_hidden_deletes(&self, archived: &ArchivedRows) -> Option<String> {
+        let hidden = archived.replay.hidden_deletes().collections;
+        let names: Vec<String> = hidden.into_iter().map(|id| self.milvus.name_of(id)).collect();
+        (!names.is_empty()).then(|| {
+            let names = eyrie_text::printable(names.join(", "));
+            format!(
+                "Milvus may at first serve deleted rows of {names}, as after a crash at that moment: it had flushed newer \
+                 deletes before older ones. No delete is lost. When Milvus has started, flush each of these \
+                 collections, release it, and load it again"
             )
         })
     }

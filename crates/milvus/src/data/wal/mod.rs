@@ -6,6 +6,7 @@
 //! A *physical channel* is one log of the queue. Each shard of a collection writes to one, which it shares with others.
 
 mod columns;
+mod delete_order;
 mod message;
 mod positions;
 mod replay;
@@ -15,6 +16,7 @@ mod streaming;
 mod transactions;
 mod woodpecker;
 
+pub use self::delete_order::HiddenDeletes;
 pub use self::message::{Body, LogMessage, NewSegment, Rows, Transaction};
 pub use self::positions::{LogPositions, PhysicalChannel, Shard, is_beyond_log, is_collection};
 pub use self::replay::{Replay, Replayed};

@@ -8,13 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost::Message;
 use serde::Serialize;
 
+use super::delete_order::{DeleteOrder, HiddenDeletes};
 use super::positions::DROPPED_STATES;
 use super::{Body, KeySample, LogMessage, Rows, Shard};
 use crate::ids::{CollectionId, FieldId, HybridTs, PartitionId, SegmentPath};
 use crate::limits::LOG_ENDS_KEPT;
 use crate::metadata::key::{Key, LogKind};
 use crate::metadata::roots::Roots;
-use crate::metadata::value::{SegmentState, TOMBSTONE};
+use crate::metadata::value::{SegmentLevel, SegmentState, TOMBSTONE};
 use crate::metadata::wire::{read_bytes, read_number, set_number};
 use crate::proto;
 
@@ -53,6 +54,7 @@ pub struct Replay {
     written: BTreeMap<SegmentPath, (String, u64, HybridTs)>,
     /// The formats that the streaming service has chosen for new segments.
     storage_versions: BTreeMap<SegmentPath, i64>,
+    delete_order: DeleteOrder,
 }
 
 /// The messages of one collection.
@@ -80,6 +82,7 @@ impl Replay {
                 replay.read_key(&key, value);
             }
         }
+        replay.delete_order.begin(replay.shards.values().flat_map(BTreeMap::values));
         replay
     }
 
@@ -139,6 +142,7 @@ impl Replay {
         let replayed = self.replayed.entry(rows.path.collection).or_default();
         if matches!(message.body, Body::Delete(_)) {
             replayed.deletes = replayed.deletes.saturating_add(rows.count);
+            self.delete_order.count(&shard.channel, rows.path.partition, message.time, rows.count);
             return;
         }
 
@@ -151,6 +155,11 @@ impl Replay {
     /// The counted messages, by collection.
     pub fn replayed(&self) -> &BTreeMap<CollectionId, Replayed> {
         &self.replayed
+    }
+
+    /// What would hide counted deletes.
+    pub fn hidden_deletes(&self) -> HiddenDeletes {
+        self.delete_order.find_hidden()
     }
 
     /// The segments that the counted messages fill.
@@ -233,6 +242,10 @@ impl Replay {
             }
             Key::Segment(path) => {
                 let info = proto::SegmentInfo::decode(value).unwrap_or_default();
+                if SegmentLevel::from_number(info.level) == SegmentLevel::L0 {
+                    self.delete_order.add_segment(*path, info.insert_channel, info.state != SegmentState::DROPPED);
+                }
+
                 let is_open =
                     matches!(SegmentState::from_number(info.state), SegmentState::Growing | SegmentState::Sealed);
                 let until = if is_open { info.dml_position.map_or(0, |position| position.timestamp) } else { u64::MAX };
@@ -242,8 +255,11 @@ impl Replay {
                 *capacity = read_number(value, CAPACITY_OF_SEGMENT).max(*capacity);
             }
             Key::Pchannel(_) | Key::Wal(..) => self.is_streaming = true,
-            Key::Logs(LogKind::Insert | LogKind::Delta, ..) => {
+            Key::Logs(kind @ (LogKind::Insert | LogKind::Delta), path, _) => {
                 let logs = proto::FieldBinlog::decode(value).unwrap_or_default().binlogs;
+                if *kind == LogKind::Delta {
+                    self.delete_order.add_logs(*path, &logs);
+                }
                 self.log_ends.extend(logs.iter().map(|log| HybridTs(log.timestamp_to)));
                 while self.log_ends.len() > LOG_ENDS_KEPT {
                     self.log_ends.pop_first();

@@ -57,6 +57,8 @@ pub struct Options {
     pub used_log_id: u64,
     /// Segments that get rows from a rebuilt queue, although the original one is lost.
     pub replayed: BTreeSet<SegmentPath>,
+    /// L0 segments that are dropped, since the new queue has all their deletes.
+    pub superseded: BTreeSet<SegmentPath>,
 }
 
 impl Options {
@@ -72,6 +74,7 @@ impl Options {
             beside_source: false,
             used_log_id: 0,
             replayed: BTreeSet::new(),
+            superseded: BTreeSet::new(),
         }
     }
 }
@@ -268,10 +271,12 @@ impl Transform {
             self.report.count(ChangeReason::SegmentFlush);
         }
         if let Key::Segment(path) = key
-            && self.ends.contains(path)
+            && (self.ends.contains(path) || self.options.superseded.contains(path))
         {
             new = Some(set_number(value, STATE_OF_SEGMENT, SegmentState::DROPPED as u64).map_err(wrong)?);
-            self.report.count(ChangeReason::SegmentEnds);
+            let reason =
+                if self.ends.contains(path) { ChangeReason::SegmentEnds } else { ChangeReason::DeletesReplayed };
+            self.report.count(reason);
         }
         if let Queue::Lost(kind) = self.options.queue
             && let Some(reset) = queue::reset(key, new.as_deref().unwrap_or(value), kind).map_err(wrong)?

@@ -49,6 +49,8 @@ pub enum ChangeReason {
     SegmentEnds,
     /// A growing segment whose streaming node has lost its state; Milvus flushes it at startup.
     SegmentFlush,
+    /// An L0 segment whose deletes the new queue has; it would hide older ones.
+    DeletesReplayed,
     /// Woodpecker's counter of logs, raised above the IDs in use.
     LogCounter,
     /// The key moved to another `etcd.rootPath`.
@@ -129,6 +131,7 @@ impl ChangeReason {
                 "segments without data in the object storage, or of unfinished imports, are now marked as dropped"
             }
             ChangeReason::SegmentFlush => "growing segments keep their stored rows; Milvus flushes them when it starts",
+            ChangeReason::DeletesReplayed => "segments of deletes are dropped: Milvus gets these from the new queue",
             ChangeReason::LogCounter => "the counter of Woodpecker was raised, so that new logs get new folders in wp/",
             ChangeReason::MovedRoot => "moved to the new root path",
             ChangeReason::MovedObjects => "values with object paths now point to the new location",
