@@ -141,7 +141,8 @@ impl Deployment {
             choose(format!("insert_log/{}", ids["inserts"]), &|path| {
                 path.parent().is_some_and(|folder| folder.ends_with(if has_woodpecker() { "0" } else { "100" }))
             })?,
-            choose(format!("delta_log/{}", ids["deletes"]), &|_| true)?,
+            // Milvus may replay the newest deletes from its queue.
+            self.files(&format!("delta_log/{}", ids["deletes"]))?.into_iter().next().context("a delta log")?,
             choose(format!("stats_log/{}", ids["statistics"]), &|path| is_sorted || path.ends_with("1"))?,
             choose("index_files".into(), &|path| path.iter().any(|part| part == segment))?,
         ])
