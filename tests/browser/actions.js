@@ -96,7 +96,8 @@ async function takeBack() {
   await sees("<img src=x> is not a valid name", "dialog");
   await page.getByRole("textbox", { name: "Under another name" }).fill("");
   await press("Plan again");
-  await sees("indexes: ", "dialog");
+  // Only Milvus 2.3 drops a collection that has an alias.
+  await sees(process.env.EYRIE_MILVUS_HOME ? "indexes: " : "aliases: ", "dialog");
   await inspect("take-back-plan");
 
   await press("Take it back");

@@ -10,6 +10,7 @@ has. `churn` writes, compacts and drops until it is killed.
 
 import itertools
 import json
+import os
 import sys
 import time
 
@@ -79,8 +80,9 @@ def rows(names):
         found = until(lambda c=collection: c.query("id >= 0", output_fields=["id", "vector"], consistency_level="Strong"))
         assert all(np.array_equal(np.float32(row["vector"]), vector(row["id"])) for row in found), name
         back = {row["id"] for row in found} & set(DELETED)
-        # The test counts those of the collection that loses its deletes.
-        assert not back or name == "deletes", f"deleted rows of {name} are back"
+        # After 2.3, deletes are given up without their rows; the test counts those that reappear.
+        may_reappear = name == "deletes" and "EYRIE_MILVUS_HOME" in os.environ
+        assert not back or may_reappear, f"deleted rows of {name} are back"
 
         key = found[-1]["id"]
         hits = collection.search([vector(key).tolist()], "vector", {"metric_type": "L2", "params": {"nprobe": 16}}, limit=1)
