@@ -68,7 +68,7 @@ fn a_part_whose_record_is_lost_is_a_gap() {
 fn revisions_after_a_loss_have_a_gap_and_earlier_ones_have_none() {
     let mut scene = Scene::new();
     scene.write(false);
-    scene.archive.write(RecordBody::RowsStopped(RowsStopped { kind: RowStop::Lost, cause: "dropped".into() }));
+    scene.archive.write(RecordBody::RowsStopped(RowsStopped::new(RowStop::Lost, "dropped")));
     let later = scene.mark.revision.next();
     scene.archive.cut(later.0, later.0);
 

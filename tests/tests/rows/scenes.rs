@@ -234,6 +234,24 @@ fn an_upgrade_to_the_streaming_service_loses_no_delete_and_is_no_loss_of_the_que
 }
 
 #[test]
+fn an_upgrade_does_not_hide_an_earlier_loss_of_the_queue() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.take_ok()?;
+    queue.insert(1)?;
+    queue.tick()?;
+    queue.drop_earlier_messages()?;
+    queue.take()?;
+
+    queue.save_checkpoint()?;
+    queue.delete_and_upgrade()?;
+    queue.take()?;
+    queue.take_ok()?;
+    let checked = check(&queue)?;
+    ensure!(checked["queue_loss"]["after_ms"].is_number(), "{checked}");
+    Ok(())
+}
+
+#[test]
 fn an_old_copy_of_the_queue_protects_nothing() -> Result<()> {
     let mut queue = SmallQueue::start("")?;
     queue.take_ok()?;

@@ -105,6 +105,16 @@ pub struct RowsStopped {
     pub kind: RowStop,
     /// The cause, as text.
     pub cause: String,
+    /// Whether the log ends because Milvus was upgraded to the streaming service, which loses no message.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_upgrade: bool,
+}
+
+impl RowsStopped {
+    /// For any cause but an upgrade.
+    pub fn new(kind: RowStop, cause: impl Into<String>) -> Self {
+        Self { kind, cause: cause.into(), is_upgrade: false }
+    }
 }
 
 /// Why a row log does not grow.

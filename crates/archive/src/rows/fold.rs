@@ -30,7 +30,8 @@ impl RowLogs {
     pub(crate) fn add_cut(&mut self, seq: Seq, lived: LivedMillis, cut: &RowsCut) {
         if self.logs.last().is_none_or(|log| log.start != cut.log) {
             let (start, mark) = (cut.log.clone(), RowMark::default());
-            self.logs.push(RowLog { start, files: Vec::new(), mark, channels: Vec::new(), lost: None });
+            let (files, channels) = (Vec::new(), Vec::new());
+            self.logs.push(RowLog { start, files, mark, channels, lost: None, is_upgraded: false });
         }
         let Some(log) = self.logs.last_mut() else { return };
         if cut.mark.until_ms != log.mark.until_ms {
@@ -57,8 +58,8 @@ impl RowLogs {
     }
 
     pub(crate) fn stop(&mut self, stopped: &RowsStopped) {
-        if let Some(log) = self.logs.last_mut().filter(|_| stopped.kind == RowStop::Lost) {
-            log.lost.get_or_insert_with(|| stopped.cause.clone());
+        if let Some(log) = self.logs.last_mut().filter(|log| stopped.kind == RowStop::Lost && log.lost.is_none()) {
+            (log.lost, log.is_upgraded) = (Some(stopped.cause.clone()), stopped.is_upgrade);
         }
         self.stopped = Some(stopped.clone());
     }

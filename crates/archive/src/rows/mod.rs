@@ -45,6 +45,9 @@ pub struct RowLog {
     /// Why it can't be continued.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<String>,
+    /// Whether that is an upgrade of Milvus.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_upgraded: bool,
 }
 
 /// A file of a row log.

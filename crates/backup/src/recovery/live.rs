@@ -167,11 +167,8 @@ impl ArchiveState {
 /// The end of a row log whose queue has lost messages within the last day, and the cause.
 pub fn find_queue_loss(catalog: &Catalog) -> Option<(UnixMillis, String)> {
     let (now, logs) = (UnixMillis::now(), &catalog.current().rows.logs);
-    // An upgrade of Milvus ends a log, too. The next one begins only if the queue has all that is not flushed.
-    let is_upgraded = |at: usize| {
-        let (log, next) = (&logs[at].start, logs.get(at + 1).map(|next| &next.start));
-        next.is_some_and(|next| next.is_streaming && !log.is_streaming && next.queue == log.queue)
-    };
+    // After an upgrade of Milvus, the next log begins only if the queue has all that is not flushed.
+    let is_upgraded = |at: usize| logs[at].is_upgraded && at + 1 < logs.len();
 
     let mut recent = logs.iter().enumerate().rev().filter(|(_, log)| now.since(log.mark.until_ms) < RECOVERY_LOSS_MS);
     recent.find_map(|(at, log)| Some((end_of(log), log.lost.clone().filter(|_| !is_upgraded(at))?)))

@@ -57,7 +57,7 @@ impl Follower {
         let created = self.created.take();
         if let Some(log) = &mut self.log {
             if log.start.is_streaming != positions.keys.is_streaming() {
-                return Err(Failure::Lost("Milvus has changed the format of its messages".into()));
+                return Err(Failure::NewFormat { is_upgrade: positions.keys.is_streaming() });
             }
 
             // a collection may have been created and dropped since the last round

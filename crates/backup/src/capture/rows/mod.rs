@@ -96,6 +96,8 @@ enum Failure {
     Queue(Error),
     /// The log can't be continued.
     Lost(String),
+    /// The log can't be continued, because Milvus has begun or ceased to use the streaming service.
+    NewFormat { is_upgrade: bool },
     /// The archive failed, or the tail has ended.
     Fatal(Error),
 }
@@ -277,17 +279,16 @@ impl Follower {
         match outcome {
             Ok(()) => self.failing_since = None,
             Err(Failure::Fatal(error)) => return Err(error),
-            Err(Failure::Lost(cause)) => {
-                self.cut().await?;
-                self.earlier.last = self.log.take().map(|log| log.mark.channels).unwrap_or_default();
-                return self.report(RowStop::Lost, cause).await;
+            Err(Failure::Lost(cause)) => return self.end_log(cause, false).await,
+            Err(Failure::NewFormat { is_upgrade }) => {
+                return self.end_log("Milvus has changed the format of its messages".into(), is_upgrade).await;
             }
             Err(Failure::Queue(error)) => {
                 // secrets are read again
                 self.readers.clear();
                 let since = *self.failing_since.get_or_insert_with(Instant::now);
                 if error.kind != ErrorKind::SourceUnavailable || since.elapsed() >= ROWS_FAILING_MAX {
-                    self.report(RowStop::Failing, format!("{}; {}", error.what(), error.next_step())).await?;
+                    self.report_failure(format!("{}; {}", error.what(), error.next_step())).await?;
                 }
             }
         }
@@ -301,7 +302,7 @@ impl Follower {
                 "the queue {} has no time tick after {}: Milvus is stopped or starting, or uses another queue",
                 self.config, log.mark.complete_ms
             );
-            self.report(RowStop::Failing, cause).await?;
+            self.report_failure(cause).await?;
         }
         Ok(())
     }
@@ -336,13 +337,21 @@ impl Follower {
         self.send(RecordBody::RowsCut(cut)).await
     }
 
-    /// Has the first failure recorded, and every loss.
-    async fn report(&mut self, kind: RowStop, cause: String) -> Result<()> {
-        if self.reported.is_some() && kind != RowStop::Lost {
+    /// Has the end of the log recorded. The next round begins a new one.
+    async fn end_log(&mut self, cause: String, is_upgrade: bool) -> Result<()> {
+        self.cut().await?;
+        self.earlier.last = self.log.take().map(|log| log.mark.channels).unwrap_or_default();
+        self.reported = None;
+        self.send(RecordBody::RowsStopped(RowsStopped { kind: RowStop::Lost, cause, is_upgrade })).await
+    }
+
+    /// Has the first failure recorded.
+    async fn report_failure(&mut self, cause: String) -> Result<()> {
+        if self.reported.is_some() {
             return Ok(());
         }
-        self.reported = (kind != RowStop::Lost).then(|| cause.clone());
-        self.send(RecordBody::RowsStopped(RowsStopped { kind, cause })).await
+        self.reported = Some(cause.clone());
+        self.send(RecordBody::RowsStopped(RowsStopped::new(RowStop::Failing, cause))).await
     }
 
     async fn send(&mut self, record: RecordBody) -> Result<()> {

@@ -67,7 +67,7 @@ impl Run<'_> {
         let may_be_broken = !self.rows.is_started || catalog.damaged().next().is_some();
         if may_be_broken && catalog.is_row_log_broken() {
             self.rows = RowTasks::default();
-            self.stop_rows(RowStop::Lost, "a file of the row log is damaged or missing".into()).await?;
+            self.stop_rows(RowsStopped::new(RowStop::Lost, "a file of the row log is damaged or missing")).await?;
         }
         if !std::mem::replace(&mut self.rows.is_started, true) {
             self.start_follower().await?;
@@ -86,7 +86,7 @@ impl Run<'_> {
     /// Writes what a task has for the writer.
     pub(super) async fn take_in_rows(&mut self, news: RowNews) -> Result<()> {
         match news {
-            RowNews::Record(RecordBody::RowsStopped(RowsStopped { kind, cause })) => self.stop_rows(kind, cause).await,
+            RowNews::Record(RecordBody::RowsStopped(stopped)) => self.stop_rows(stopped).await,
             RowNews::Record(RecordBody::RowsCut(cut)) if self.is_renewal(&cut) => {
                 self.rows.renewal = Some(cut);
                 Ok(())
@@ -125,7 +125,7 @@ impl Run<'_> {
     async fn start_follower(&mut self) -> Result<()> {
         let Some(config) = self.backup.config.milvus.as_ref().and_then(|milvus| milvus.queue.clone()) else {
             if self.writer.catalog().current().rows.is_enabled() {
-                self.stop_rows(RowStop::Disabled, "`milvus.queue` is not set".into()).await?;
+                self.stop_rows(RowsStopped::new(RowStop::Disabled, "`milvus.queue` is not set")).await?;
             }
             return Ok(());
         };
@@ -133,7 +133,7 @@ impl Run<'_> {
             Some([only]) => only.roots().clone(),
             _ => {
                 let cause = "the source has several Milvus; set `milvus.root` to the one that uses `milvus.queue`";
-                return self.stop_rows(RowStop::Failing, cause.into()).await;
+                return self.stop_rows(RowsStopped::new(RowStop::Failing, cause)).await;
             }
         };
 
@@ -148,15 +148,15 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn stop_rows(&mut self, kind: RowStop, cause: String) -> Result<()> {
-        let effect = match kind {
+    async fn stop_rows(&mut self, stopped: RowsStopped) -> Result<()> {
+        let effect = match stopped.kind {
             RowStop::Lost => "the row log has a gap, and begins again at Milvus's checkpoints",
             RowStop::Failing | RowStop::Disabled => "only rows that Milvus has flushed are archived now",
         };
-        self.backup.reporter.report(Event::failed("rows", format!("{effect}: {cause}")));
-        self.rows.is_failing = kind == RowStop::Failing;
+        self.backup.reporter.report(Event::failed("rows", format!("{effect}: {}", stopped.cause)));
+        self.rows.is_failing = stopped.kind == RowStop::Failing;
         self.record_renewal().await?;
-        self.writer.append(RecordBody::RowsStopped(RowsStopped { kind, cause })).await
+        self.writer.append(RecordBody::RowsStopped(stopped)).await
     }
 
     fn merge_rows_if_due(&mut self) {
