@@ -109,6 +109,31 @@ by-dev/meta/datacoord-meta/s/10/20/40 = 1:40 2:10 3:20 4:"dml_0_10v0" 6:4 20:1
 }
 
 #[test]
+fn compacted_deletes_hide_older_ones_of_their_partition() {
+    // Segment 30 of partition 20 has got deletes up to 90 ms. L0 segment 40 has one delete.
+    let is_hidden = |partition: u64, flushed_ms: u64| {
+        let (checkpoint, compacted, flushed) = (100 << 18, 90 << 18, flushed_ms << 18);
+        let text = format!(
+            r#"
+by-dev/meta/root-coord/database/collection-info/1/10 = 1:10 2:{{1:"birds"}} 7:"dml_0_10v0" 15:1
+by-dev/meta/datacoord-meta/channel-cp/dml_0_10v0 = 2:x0100000000000000 4:{checkpoint}
+by-dev/meta/datacoord-meta/deltalog/10/20/30/100 = 1:100 2:{{1:1 2:{compacted} 3:{compacted} 6:31}}
+by-dev/meta/datacoord-meta/s/10/20/30 = 1:30 2:10 3:20 4:"dml_0_10v0" 6:4 20:2
+by-dev/meta/datacoord-meta/deltalog/10/{partition}/40/100 = 1:100 2:{{1:1 2:{flushed} 3:{flushed} 6:41}}
+by-dev/meta/datacoord-meta/s/10/{partition}/40 = 1:40 2:10 3:{partition} 4:"dml_0_10v0" 6:4 20:1
+"#
+        );
+        let (fixture, roots) = (Fixture::parse("wal", &text), Roots::new("by-dev"));
+        let replay = Replay::new(&roots, fixture.pairs(), LogPositions::read(&roots, fixture.pairs()).shards);
+        !replay.hidden_deletes().collections.is_empty()
+    };
+
+    assert!(is_hidden(20, 80));
+    assert!(!is_hidden(20, 95), "the delete is newer");
+    assert!(!is_hidden(21, 80), "it is of another partition");
+}
+
+#[test]
 fn a_truncated_message_is_unreadable() {
     let payload = insert(160, (20, 30), 7);
     assert_eq!(decode(&payload).time, HybridTs(160 << 18));

@@ -203,7 +203,7 @@ pub(super) fn edits(
             None => Queue::Lost(changes.empty_queue(one.layout.generation, one.catalog.queue())),
         };
         let replayed = rows.map(|rows| rows.archived.replay.written_segments()).unwrap_or_default();
-        let superseded = rows.map(|rows| rows.archived.replay.hidden_deletes().superseded).unwrap_or_default();
+        let superseded = rows.map(|rows| rows.superseded.clone()).unwrap_or_default();
         let to_root = to_root.clone().filter(|to| moves == Some(at) && *to != one.layout.roots.root);
         let objects = objects.clone().filter(|(from, to)| one.references.is_some() && from != to);
         let (snapshots, downgrade) = (one.snapshots.left_out.clone(), changes.is_downgrade(&one.layout));

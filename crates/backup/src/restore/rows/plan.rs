@@ -1,8 +1,11 @@
 //! Chooses the queue to rebuild, checks it, and determines the keys that its replay needs.
 
+use std::collections::BTreeSet;
+
 use eyrie_archive::PointInTime;
 use eyrie_message_queue::{Channel, Queue, QueueConfig};
-use eyrie_milvus::ids::CollectionId;
+use eyrie_milvus::ids::{CollectionId, SegmentPath};
+use eyrie_milvus::wal::HiddenDeletes;
 use eyrie_milvus::{Catalog, Key, QueueKind, Roots};
 use eyrie_object_storage::bucket::Bucket;
 
@@ -37,6 +40,8 @@ pub(in crate::restore) struct PreparedRows {
     pub(in crate::restore) config: QueueConfig,
     /// Keys to add, or to replace.
     pub(in crate::restore) keys: Vec<(Key, Vec<u8>)>,
+    /// L0 segments to drop, because their deletes are replayed.
+    pub(in crate::restore) superseded: BTreeSet<SegmentPath>,
     pub(super) queue: Queue,
     pub(super) channels: Vec<Channel>,
     /// Whether the queue has other messages, which are moved aside first.
@@ -63,7 +68,8 @@ impl RowPlanner<'_> {
         };
         warnings.extend(archived.warnings.iter().cloned());
         warnings.extend(self.describe_unread(&archived));
-        warnings.extend(self.describe_hidden_deletes(&archived));
+        let hidden = archived.replay.hidden_deletes();
+        warnings.extend(self.describe_hidden_deletes(&hidden));
 
         let channels = list_channels(&archived);
         let queue = Queue::new(&config, self.bucket()).map_err(refusal)?;
@@ -80,7 +86,8 @@ impl RowPlanner<'_> {
         }));
 
         let (root, keys) = (self.roots.root.clone(), archived.replay.new_segments());
-        let mut prepared = PreparedRows { root, archived, config, keys, queue, channels, moves_aside };
+        let superseded = hidden.superseded;
+        let mut prepared = PreparedRows { root, archived, config, keys, superseded, queue, channels, moves_aside };
         if prepared.config.kind() == QueueKind::Woodpecker {
             let of_logs = self.rehearse(&prepared).await?;
             prepared.keys.extend(of_logs);
@@ -95,26 +102,25 @@ impl RowPlanner<'_> {
     }
 
     fn describe_unread(&self, archived: &ArchivedRows) -> Option<String> {
-        let names: Vec<String> = archived.unread.iter().map(|id| self.milvus.name_of(*id)).collect();
-        (!names.is_empty()).then(|| {
-            let names = eyrie_text::printable(names.join(", "));
-            format!(
-                "the row log does not have the messages of {names}: only writes that Milvus had flushed are restored"
-            )
-        })
+        let names = self.list_names(&archived.unread)?;
+        Some(format!(
+            "the row log does not have the messages of {names}: only writes that Milvus had flushed are restored"
+        ))
     }
 
-    fn describe_hidden_deletes(&self, archived: &ArchivedRows) -> Option<String> {
-        let hidden = archived.replay.hidden_deletes().collections;
-        let names: Vec<String> = hidden.into_iter().map(|id| self.milvus.name_of(id)).collect();
-        (!names.is_empty()).then(|| {
-            let names = eyrie_text::printable(names.join(", "));
-            format!(
-                "Milvus may at first serve deleted rows of {names}, as after a crash at that moment: it had flushed newer \
-                 deletes before older ones. No delete is lost. When Milvus has started, flush each of these \
-                 collections, release it, and load it again"
-            )
-        })
+    fn describe_hidden_deletes(&self, hidden: &HiddenDeletes) -> Option<String> {
+        let names = self.list_names(&hidden.collections)?;
+        Some(format!(
+            "Milvus may at first serve deleted rows of {names}, as after a crash at that moment: it had stored newer \
+             deletes before older ones. No delete is lost. When Milvus has started, flush each of these collections, \
+             leave it without deletes for two minutes so that Milvus compacts them, release it, and load it again"
+        ))
+    }
+
+    /// `None` without collections.
+    fn list_names(&self, collections: &BTreeSet<CollectionId>) -> Option<String> {
+        let names: Vec<String> = collections.iter().map(|id| self.milvus.name_of(*id)).collect();
+        (!names.is_empty()).then(|| eyrie_text::printable(names.join(", ")))
     }
 
     fn choose_queue(&self, found: &ArchivedRows, warnings: &mut Vec<String>) -> Result<Option<QueueConfig>> {

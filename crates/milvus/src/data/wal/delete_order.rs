@@ -3,11 +3,15 @@
 //! Milvus flushes the deletes of each partition, and those of the whole collection, into L0 segments of their own, and
 //! not at the same moment. A loaded segment ignores a delete that is older than one that it has. So a replayed delete
 //! has no effect until the next load if an L0 segment has a newer one, unless that segment is replayed, too.
+//!
+//! L0 segments are compacted by partition as well. A segment with rows that has got the deletes of one then ignores the
+//! older deletes of another, until those are compacted too. Only a later load helps against that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Shard;
 use crate::ids::{CollectionId, HybridTs, PartitionId, SegmentPath};
+use crate::metadata::value::SegmentLevel;
 use crate::proto;
 
 /// The L0 segments of one revision, and the deletes that are replayed beside them.
@@ -15,8 +19,8 @@ use crate::proto;
 pub(super) struct DeleteOrder {
     /// The delta logs of all segments, while the keys are read.
     logs: BTreeMap<SegmentPath, Vec<proto::Binlog>>,
-    /// The virtual channel of each L0 segment and whether it is live, while the keys are read.
-    found: BTreeMap<SegmentPath, (String, bool)>,
+    /// The virtual channel of each segment, its level and whether it is live, while the keys are read.
+    found: BTreeMap<SegmentPath, (String, SegmentLevel, bool)>,
     /// By virtual channel.
     shards: BTreeMap<String, ShardDeletes>,
 }
@@ -26,16 +30,18 @@ pub(super) struct DeleteOrder {
 pub struct HiddenDeletes {
     /// These are left out: all their deletes are replayed, in the right order.
     pub superseded: BTreeSet<SegmentPath>,
-    /// These have such a segment that must stay. They need a flush and another load.
+    /// These have a segment that hides deletes and must stay. They need a flush, a compaction and another load.
     pub collections: BTreeSet<CollectionId>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct ShardDeletes {
-    /// Those that end at the checkpoint or later.
+    /// The L0 segments that are live, or end at the checkpoint or later.
     segments: Vec<DeleteSegment>,
-    /// The oldest replayed delete that none of them has.
-    oldest_unflushed: Option<HybridTs>,
+    /// By partition, the oldest replayed delete that none of them has.
+    oldest_unflushed: BTreeMap<PartitionId, HybridTs>,
+    /// Each live segment with rows that has deletes of its own, and the newest of them.
+    compacted: Vec<(SegmentPath, HybridTs)>,
 }
 
 #[derive(Clone, Debug)]
@@ -55,23 +61,26 @@ impl DeleteOrder {
         self.logs.entry(path).or_default().extend(logs.iter().map(without_path));
     }
 
-    pub(super) fn add_segment(&mut self, path: SegmentPath, channel: String, is_live: bool) {
-        self.found.insert(path, (channel, is_live));
+    pub(super) fn add_segment(&mut self, path: SegmentPath, channel: String, level: SegmentLevel, is_live: bool) {
+        self.found.insert(path, (channel, level, is_live));
     }
 
     /// All keys are read.
     pub(super) fn begin<'s>(&mut self, shards: impl Iterator<Item = &'s Shard>) {
         let checkpoints: BTreeMap<&str, HybridTs> = shards.map(|one| (one.channel.as_str(), one.checkpoint)).collect();
         let all_logs = std::mem::take(&mut self.logs);
-        for (path, (channel, is_live)) in std::mem::take(&mut self.found) {
+        for (path, (channel, level, is_live)) in std::mem::take(&mut self.found) {
             let Some(logs) = all_logs.get(&path) else { continue };
             let from = HybridTs(logs.iter().map(|log| log.timestamp_from).min().unwrap_or_default());
             let to = HybridTs(logs.iter().map(|log| log.timestamp_to).max().unwrap_or_default());
             let deletes = logs.iter().map(|log| log.entries_num.unsigned_abs()).fold(0, u64::saturating_add);
 
-            if checkpoints.get(channel.as_str()).is_some_and(|checkpoint| to >= *checkpoint) {
-                let segment = DeleteSegment { path, is_live, from, to, deletes, replayed: 0 };
-                self.shards.entry(channel).or_default().segments.push(segment);
+            let Some(checkpoint) = checkpoints.get(channel.as_str()) else { continue };
+            let shard = self.shards.entry(channel).or_default();
+            if level != SegmentLevel::L0 {
+                shard.compacted.extend(is_live.then_some((path, to)));
+            } else if is_live || to >= *checkpoint {
+                shard.segments.push(DeleteSegment { path, is_live, from, to, deletes, replayed: 0 });
             }
         }
     }
@@ -82,7 +91,10 @@ impl DeleteOrder {
         let has_it = |one: &&mut DeleteSegment| one.path.partition == partition && (one.from..=one.to).contains(&time);
         match shard.segments.iter_mut().find(has_it) {
             Some(segment) => segment.replayed = segment.replayed.saturating_add(deletes),
-            None => shard.oldest_unflushed = Some(shard.oldest_unflushed.map_or(time, |oldest| oldest.min(time))),
+            None => {
+                let oldest = shard.oldest_unflushed.entry(partition).or_insert(time);
+                *oldest = time.min(*oldest);
+            }
         }
     }
 
@@ -95,6 +107,7 @@ impl DeleteOrder {
             } else {
                 hidden.collections.extend(hiding.iter().map(|one| one.path.collection));
             }
+            hidden.collections.extend(shard.find_compacted_too_early());
         }
         hidden
     }
@@ -103,7 +116,7 @@ impl DeleteOrder {
 impl ShardDeletes {
     /// The segments that hide an unflushed delete, or one of a segment that is left out for that reason.
     fn find_hiding(&self) -> Vec<&DeleteSegment> {
-        let Some(mut oldest) = self.oldest_unflushed else { return Vec::new() };
+        let Some(mut oldest) = self.oldest_unflushed.values().min().copied() else { return Vec::new() };
         let mut live: Vec<&DeleteSegment> = self.segments.iter().filter(|one| one.is_live).collect();
         live.sort_by_key(|one| std::cmp::Reverse(one.to));
 
@@ -113,5 +126,21 @@ impl ShardDeletes {
             hides
         };
         live.into_iter().take_while(hides).collect()
+    }
+
+    /// The collection, if a segment with rows has a newer delete than one that it has yet to get.
+    fn find_compacted_too_early(&self) -> Option<CollectionId> {
+        let flushed = self.segments.iter().filter(|one| one.is_live).map(|one| (one.path.partition, one.from));
+        let mut pending = self.oldest_unflushed.clone();
+        for (partition, from) in flushed {
+            let oldest = pending.entry(partition).or_insert(from);
+            *oldest = from.min(*oldest);
+        }
+
+        let is_ahead = |(path, newest): &&(SegmentPath, HybridTs)| {
+            let applies = |partition: PartitionId| partition.0 <= 0 || partition == path.partition;
+            pending.iter().any(|(partition, oldest)| applies(*partition) && oldest <= newest)
+        };
+        self.compacted.iter().find(is_ahead).map(|(path, _)| path.collection)
     }
 }

@@ -242,9 +242,8 @@ impl Replay {
             }
             Key::Segment(path) => {
                 let info = proto::SegmentInfo::decode(value).unwrap_or_default();
-                if SegmentLevel::from_number(info.level) == SegmentLevel::L0 {
-                    self.delete_order.add_segment(*path, info.insert_channel, info.state != SegmentState::DROPPED);
-                }
+                let (level, is_live) = (SegmentLevel::from_number(info.level), info.state != SegmentState::DROPPED);
+                self.delete_order.add_segment(*path, info.insert_channel, level, is_live);
 
                 let is_open =
                     matches!(SegmentState::from_number(info.state), SegmentState::Growing | SegmentState::Sealed);
