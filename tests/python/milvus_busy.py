@@ -2,7 +2,7 @@
 
 usage: milvus_busy.py HOST:PORT write JOURNAL SEED IMPORTS    until it is killed
        milvus_busy.py HOST:PORT compare JOURNAL AT_MS
-       milvus_busy.py HOST:PORT flush JOURNAL
+       milvus_busy.py HOST:PORT flush|reload JOURNAL
 
 IMPORTS is the folder, or the URL of the bucket, from which Milvus imports files.
 
@@ -265,6 +265,19 @@ def compare(client, path, at_ms):
     return {"lost_acked_ms": min(lost, default=None), "last_began_ms": max(began)}
 
 
+def flush(client):
+    for name in client.list_collections():
+        client.flush(name, timeout=6 * TIMEOUT)
+
+
+def reload(client):
+    """Follows the advice of a restore whose Milvus may serve deleted rows. The next comparison loads the collections."""
+    flush(client)
+    time.sleep(120)
+    for name in client.list_collections():
+        client.release_collection(name, timeout=TIMEOUT)
+
+
 def main():
     address, command, path, *arguments = sys.argv[1:]
     retry(lambda: connections.connect(uri=f"http://{address}", timeout=10))
@@ -272,8 +285,9 @@ def main():
     if command == "write":
         write(client, path, *arguments)
     elif command == "flush":
-        for name in client.list_collections():
-            client.flush(name, timeout=6 * TIMEOUT)
+        flush(client)
+    elif command == "reload":
+        reload(client)
     else:
         print(json.dumps(retry(lambda: compare(client, path, int(arguments[0])))), flush=True)
         os._exit(0)

@@ -188,6 +188,12 @@ impl Milvus {
         tail(&warnings, 30) + "\n" + &self.log_tail()
     }
 
+    /// How often its log has this text, over all its starts.
+    pub fn count_in_log(&self, text: &str) -> usize {
+        let log = std::fs::read(self.dir.join("log")).unwrap_or_default();
+        String::from_utf8_lossy(&log).matches(text).count()
+    }
+
     /// The last lines of its log, shortened.
     pub fn log_tail(&self) -> String {
         let log = std::fs::read(self.dir.join("log")).unwrap_or_default();
@@ -238,6 +244,12 @@ fn configure(dir: &Path, endpoint: &str, storage: Storage, ports: u16) -> Result
 /// Whether each role of Milvus is a process of its own.
 pub fn is_cluster() -> bool {
     peers::milvus_home().is_some() && std::env::var_os("EYRIE_MILVUS_CLUSTER").is_some_and(|value| value == "1")
+}
+
+/// The setting `milvus.queue` of a backup, for a Milvus with its files and objects in `dir`.
+pub fn queue_setting(dir: &Path) -> String {
+    let (kind, folder) = if is_cluster() { ("woodpecker", "objects/wp/files/wp") } else { ("rocksmq", "rocksmq") };
+    format!("type: {kind}, path: {}", dir.join(folder).display())
 }
 
 /// Whether the release has Woodpecker, as those from 2.6 on do.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::backup::milvus_backup;
 use eyrie_tests::binaries::{Program, source_dir};
-use eyrie_tests::milvus::{Milvus, Storage, has_woodpecker};
+use eyrie_tests::milvus::{Milvus, Storage, has_woodpecker, is_cluster};
 use eyrie_tests::moto::Moto;
 use eyrie_tests::peers;
 use eyrie_tests::place::Place;
@@ -37,7 +37,8 @@ fn every_row_is_restored_once_when_only_the_bucket_is_left() -> Result<()> {
     let objects = old.dir.path().join("milvus/objects");
     let World { dir: old_dir, milvus, store, .. } = old;
     drop((milvus, store));
-    std::fs::remove_dir_all(old_dir.path().join("milvus/rocksmq"))?;
+    let queue = if is_cluster() { "milvus/objects/wp" } else { "milvus/rocksmq" };
+    std::fs::remove_dir_all(old_dir.path().join(queue))?;
     let left = lengths(&objects);
 
     let new = World::begin(&Place::apart()?, Storage::Folder)?;

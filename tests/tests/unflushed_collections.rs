@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
-use eyrie_tests::milvus::{Milvus, Storage};
+use eyrie_tests::milvus::{Milvus, Storage, queue_setting};
 use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine};
 
 const SCRIPT: &str = "milvus_unflushed.py";
@@ -11,9 +11,8 @@ const SCRIPT: &str = "milvus_unflushed.py";
 #[test]
 fn dropped_and_emptied_collections_come_back_with_their_unflushed_writes() -> Result<()> {
     let mut machine = Machine::new("/var/lib/milvus/objects", "/var/lib/archive")?;
-    let queue = machine.path("milvus/rocksmq");
-    let settings =
-        format!("milvus: {{address: '127.0.0.1:19530', queue: {{type: rocksmq, path: {}}}, ", queue.display());
+    let queue = queue_setting(&machine.path("milvus"));
+    let settings = format!("milvus: {{address: '127.0.0.1:19530', queue: {{{queue}}}, ");
     let config = std::fs::read_to_string(machine.path("eyrie.yaml"))?;
     std::fs::write(machine.path("eyrie.yaml"), config.replace("milvus: {", &settings))?;
     machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;

@@ -7,7 +7,9 @@ use std::path::Path;
 use eyrie_archive::limits::INDEX_PIECES_MAX;
 use eyrie_archive::{PointInTime, Revision, TimelineId};
 use eyrie_backup::capture::snapshot::{BackupJob, MilvusBucket};
-use eyrie_backup::restore::{Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, prepare};
+use eyrie_backup::restore::{
+    Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, RestoreReport, prepare,
+};
 use eyrie_milvus::proto::{Binlog, FieldBinlog, SegmentInfo, SnapshotInfo};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
@@ -151,11 +153,26 @@ async fn a_manifest_that_another_history_wrote_again_is_kept_for_each() {
     }
 }
 
+/// Restores a point in time; returns the report and the bucket with its objects.
+async fn restore_to_memory(archive: &Bucket, at: PointInTime) -> (RestoreReport, Bucket) {
+    let (bucket, dir) = (Bucket::memory(), tempfile::tempdir().unwrap());
+    let target = ObjectsTarget { bucket: bucket.clone(), at: None, from: None, into_existing: false };
+    let request = Request {
+        at,
+        metadata: Some(MetadataTarget::Snapshot(dir.path().join("restored.db"))),
+        objects: ObjectMode::Restore(target),
+        changes: Some(Changes::default()),
+        ..verbatim(dir.path())
+    };
+    let prepared = prepare(archive, &Identities::default(), request, &Reporter::none()).await.unwrap();
+    (prepared.run(&Reporter::none()).await.unwrap(), bucket)
+}
+
 #[tokio::test]
 async fn while_a_key_is_of_an_unknown_kind_everything_below_the_root_is_archived_and_restored() {
     const TASK: &str = "by-dev/meta/datacoord-meta/reshard-task/7";
     let mut etcd = Etcd::start().await;
-    let (milvus, archive, dir) = (Bucket::memory(), Bucket::memory(), tempfile::tempdir().unwrap());
+    let (milvus, archive) = (Bucket::memory(), Bucket::memory());
     let segment = Segment::recorded();
     segment.store(&milvus).await;
     let before = segment.write(&mut etcd).await;
@@ -182,23 +199,14 @@ async fn while_a_key_is_of_an_unknown_kind_everything_below_the_root_is_archived
     let expected: [(i64, &[&str]); 4] =
         [(before, &[]), (first, &["a: first", "b: first"]), (second, &["a: second"]), (after, &[])];
     for (revision, unexplained) in expected {
-        let target = ObjectsTarget { bucket: Bucket::memory(), at: None, from: None, into_existing: false };
-        let request = Request {
-            at: PointInTime::Revision(Revision(revision)),
-            metadata: Some(MetadataTarget::Snapshot(dir.path().join(format!("{revision}.db")))),
-            objects: ObjectMode::Restore(target.clone()),
-            changes: Some(Changes::default()),
-            ..verbatim(dir.path())
-        };
-        let prepared = prepare(&archive, &Identities::default(), request, &Reporter::none()).await.unwrap();
-        let done = prepared.run(&Reporter::none()).await.unwrap();
+        let (done, bucket) = restore_to_memory(&archive, PointInTime::Revision(Revision(revision))).await;
         assert!(!done.lacks_objects);
         assert_eq!(done.warnings.iter().any(|warning| warning.contains(TASK)), !unexplained.is_empty(), "{done}");
 
         let mut restored = Vec::new();
-        for entry in target.bucket.list("").try_collect::<Vec<_>>().await.unwrap() {
+        for entry in bucket.list("").try_collect::<Vec<_>>().await.unwrap() {
             if ObjectRoot::of_object(&entry.key).is_none() {
-                let content = target.bucket.read(&entry.key).await.unwrap();
+                let content = bucket.read(&entry.key).await.unwrap();
                 restored.push(format!(
                     "{}: {}",
                     entry.key.trim_start_matches("files/reshard/"),
@@ -208,13 +216,21 @@ async fn while_a_key_is_of_an_unknown_kind_everything_below_the_root_is_archived
         }
         assert_eq!(restored, unexplained, "revision {revision}");
     }
+
+    // Without objects, the keys are restored as they are.
+    let dir = tempfile::tempdir().unwrap();
+    let metadata = Some(MetadataTarget::Snapshot(dir.path().join("verbatim.db")));
+    let request = Request { at: PointInTime::Revision(Revision(first)), metadata, ..verbatim(dir.path()) };
+    let prepared = prepare(&archive, &Identities::default(), request, &Reporter::none()).await.unwrap();
+    let done = prepared.run(&Reporter::none()).await.unwrap();
+    assert_eq!(done.source_digest, done.restored_digest);
 }
 
 #[tokio::test]
 async fn unexplained_objects_stay_in_the_newest_point_when_the_bucket_loses_them() {
     const NOVEL: &str = "by-dev/novel/1";
     let mut etcd = Etcd::start().await;
-    let (milvus, archive, dir) = (Bucket::memory(), Bucket::memory(), tempfile::tempdir().unwrap());
+    let (milvus, archive) = (Bucket::memory(), Bucket::memory());
     let segment = Segment::recorded();
     segment.store(&milvus).await;
     segment.write(&mut etcd).await;
@@ -231,16 +247,8 @@ async fn unexplained_objects_stay_in_the_newest_point_when_the_bucket_loses_them
         take(&backup).await.unwrap();
     }
 
-    let target = ObjectsTarget { bucket: Bucket::memory(), at: None, from: None, into_existing: false };
-    let request = Request {
-        metadata: Some(MetadataTarget::Snapshot(dir.path().join("restored.db"))),
-        objects: ObjectMode::Restore(target.clone()),
-        changes: Some(Changes::default()),
-        ..verbatim(dir.path())
-    };
-    let prepared = prepare(&archive, &Identities::default(), request, &Reporter::none()).await.unwrap();
-    prepared.run(&Reporter::none()).await.unwrap();
-    assert_eq!(target.bucket.read("files/novel/1").await.unwrap(), "needed");
+    let (_, bucket) = restore_to_memory(&archive, PointInTime::Latest).await;
+    assert_eq!(bucket.read("files/novel/1").await.unwrap(), "needed");
 }
 
 #[tokio::test]

@@ -25,6 +25,10 @@ const BUCKET: &str = "a-bucket";
 const DELAY_MAX_MS: u64 = 3000;
 /// Milvus's clock advances in steps, and later on a busy machine. So a write can get an earlier time than its start.
 const CLOCK_STEP_MAX_MS: u64 = 300;
+/// From a warning of the restore.
+const HIDDEN_DELETES: &str = "may at first serve deleted rows";
+/// From Milvus's log.
+const SKIPPED_DELETES: &str = "skip delete due to delete record before lastDeltaTimestamp";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Queue {
@@ -220,15 +224,36 @@ impl Deployment {
         let report =
             self.machine.run(&format!("eyrie backup restore --config eyrie.yaml --data-dir {DATA_DIR} --at {at}"))?;
         self.start_store_and_milvus()?;
-        let found = self.compare(at_ms).with_context(|| report.clone())?;
+        let is_warned = report.contains(HIDDEN_DELETES);
+        if is_warned {
+            println!("the restore warns of hidden deletes");
+        }
+        let found = self.compare_or_reload(at_ms, || is_warned).with_context(|| report.clone())?;
         ensure!(found.lost_acked_ms.is_none_or(|acked_ms| acked_ms >= at_ms), "before {at_ms}: {found:?}\n{report}");
         ensure!(found.last_began_ms <= at_ms + CLOCK_STEP_MAX_MS, "after {at_ms}: {found:?}\n{report}");
 
         self.script("flush", &[])?;
+        let skips = self.milvus()?.count_in_log(SKIPPED_DELETES);
         self.restart_milvus()?;
-        let again = self.compare(at_ms).with_context(|| format!("after a flush and a restart\n{report}"))?;
+        let milvus = self.milvus()?;
+        let again = self.compare_or_reload(at_ms, || milvus.count_in_log(SKIPPED_DELETES) > skips);
+        let again = again.with_context(|| format!("after a flush and a restart\n{report}"))?;
         ensure!(again == found, "{found:?}, but after a flush and a restart {again:?}\n{report}");
         Ok(())
+    }
+
+    /// Milvus 2.6.3 can ignore deletes at any load, also without a restore. If that explains a difference, this does what
+    /// a restore advises against it, and compares again.
+    fn compare_or_reload(&self, at_ms: u64, may_hide_deletes: impl Fn() -> bool) -> Result<Found> {
+        match self.compare(at_ms) {
+            Err(error) if may_hide_deletes() => {
+                let difference = format!("{error:#}");
+                println!("loading again after {:?}", difference.lines().find(|line| line.contains("AssertionError")));
+                self.script("reload", &[])?;
+                self.compare(at_ms)
+            }
+            outcome => outcome,
+        }
     }
 
     fn compare(&self, at_ms: u64) -> Result<Found> {
@@ -238,6 +263,10 @@ impl Deployment {
     fn script(&self, verb: &str, arguments: &[&str]) -> Result<String> {
         let journal = self.machine.path("journal").display().to_string();
         let arguments = [&[verb, &journal], arguments].concat();
-        self.milvus.as_ref().context("Milvus is stopped")?.python("milvus_busy.py", &arguments)
+        self.milvus()?.python("milvus_busy.py", &arguments)
+    }
+
+    fn milvus(&self) -> Result<&Milvus> {
+        self.milvus.as_ref().context("Milvus is stopped")
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::source_dir;
-use eyrie_tests::milvus::{Milvus, Storage};
+use eyrie_tests::milvus::{Milvus, Storage, queue_setting};
 use eyrie_tests::peers;
 use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine, Process};
 use serde::Deserialize;
@@ -25,6 +25,7 @@ const CLOCK_STEP_MAX_MS: u64 = 300;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Queue {
+    /// A cluster has Woodpecker instead.
     RocksMq,
     Kafka,
 }
@@ -155,7 +156,7 @@ impl Deployment {
     fn provide_queue(&mut self) -> Result<()> {
         self.variables = Vec::from_iter((!is_long()).then(|| "DATANODE_SEGMENT_SYNCPERIOD=5".to_owned()));
         let setting = match self.queue {
-            Queue::RocksMq => format!("type: rocksmq, path: {}", self.machine.path("milvus/rocksmq").display()),
+            Queue::RocksMq => queue_setting(&self.machine.path("milvus")),
             Queue::Kafka => {
                 let library = peers::milvus()?.join("dist/bin/librdkafka.so.1");
                 let script = source_dir().join("python/kafka_broker.py");

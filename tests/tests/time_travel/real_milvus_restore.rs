@@ -1,5 +1,6 @@
 //! Collections, partitions and databases of the archive are restored into a real Milvus that keeps running.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
@@ -139,11 +140,14 @@ fn replace_after_a_kill(world: &World, milvus: &Milvus, ants: &Value) -> Result<
     session(milvus, &["more-ants"])?;
     let mut searches = start_session(milvus, &["search", "zoo.ants"])?;
     let command = "restore --collection zoo.ants --replace";
-    let mut killed = world.start(command)?;
-    // the temporary collection is there by the first import, and for long after it
-    killed.line(|line| line["event"] == "plan")?;
-    let is_importing = || session(milvus, &["names", "zoo"]).is_ok_and(|names| names.to_string().contains("restoring"));
-    ensure!(wait_until(PATIENCE, is_importing), "the restore creates no collection");
+    let list_imports = || -> Result<BTreeSet<String>> {
+        let keys = world.store.etcdctl_ok(&["get", "by-dev", "--prefix", "--keys-only"])?;
+        Ok(keys.lines().filter(|key| key.contains("import")).map(str::to_owned).collect())
+    };
+    let earlier = list_imports()?;
+    let killed = world.start(command)?;
+    let is_importing = || list_imports().is_ok_and(|imports| !imports.is_subset(&earlier));
+    ensure!(wait_until(PATIENCE, is_importing), "the restore starts no import");
     drop(killed);
     assert_eq!(session(milvus, &["state", "zoo.ants"])?["aliases"]["colony"]["rows"], 509);
 
