@@ -64,3 +64,7 @@ pub(crate) const HELD_TICKS_MAX: usize = 1000;
 
 /// Deletes in one delta log that a restore writes: about 25 MB of text.
 pub(crate) const DELETES_PER_LOG: usize = 500_000;
+
+/// A rebuilt queue repeats flushed deletes of at most this long before their checkpoint. Milvus compacts L0 segments
+/// within minutes; the limit keeps one that is stuck from making a restore read days of the row log.
+pub(crate) const REPEATED_DELETES_AGE_MAX_MS: u64 = 60 * 60 * 1000;

@@ -252,6 +252,31 @@ fn an_upgrade_does_not_hide_an_earlier_loss_of_the_queue() -> Result<()> {
 }
 
 #[test]
+fn the_streaming_service_finds_the_deletes_of_its_l0_segments_in_the_queue_again() -> Result<()> {
+    let mut queue = SmallQueue::start_earlier("", 300_000)?;
+    queue.use_streaming_service()?;
+    queue.take_ok()?;
+    queue.delete(2)?;
+    let flushed = queue.delete_into_segment()?;
+    queue.insert(3)?;
+    queue.take_ok()?;
+    let earlier_file = row_files(&queue).pop().context("a file of the row log")?;
+
+    queue.age_ms = 0;
+    queue.save_checkpoint()?;
+    let unflushed = queue.insert(4)?;
+    queue.take_ok()?;
+    let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("whole")))?;
+    assert_eq!(queue.read_writes("whole-queue")?, [flushed, unflushed.clone()], "{report}");
+
+    // The segment has that delete, so a restore does not depend on its file.
+    std::fs::write(earlier_file, "damaged")?;
+    queue.milvus.backup_ok(&format!("restore {}", queue.targets("damaged")))?;
+    ensure!(queue.read_writes("damaged-queue")? == [unflushed]);
+    Ok(())
+}
+
+#[test]
 fn an_old_copy_of_the_queue_protects_nothing() -> Result<()> {
     let mut queue = SmallQueue::start("")?;
     queue.take_ok()?;

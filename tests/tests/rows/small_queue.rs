@@ -9,18 +9,23 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::peers;
-use eyrie_tests::small_milvus::{Message, Outcome, SmallMilvus, collection};
+use eyrie_tests::small_milvus::{FLUSHED, Message, Outcome, SmallMilvus, collection};
 
 const CHANNEL: &str = "by-dev-rootcoord-dml_0";
 const INSERT: u64 = 400;
 const DELETE: u64 = 401;
 const TICK: u64 = 1200;
+const LEVEL_0: u64 = 1;
+/// The beginning of a message of the streaming service, in hex. Here, only the tick that ends a rebuilt queue is one.
+const STREAMING_PREFIX: &str = "fffefdfc";
 
 pub(super) struct SmallQueue {
     pub(super) milvus: SmallMilvus,
     database: RocksDb,
     /// The time of the last message.
     last: u64,
+    /// New messages get a time this long ago.
+    pub(super) age_ms: u64,
 }
 
 struct RocksDb {
@@ -31,13 +36,17 @@ struct RocksDb {
 impl SmallQueue {
     /// The collection `birds`, with its checkpoint at a first tick. `more` has further lines of the configuration.
     pub(super) fn start(more: &str) -> Result<Self> {
+        Self::start_earlier(more, 0)
+    }
+
+    pub(super) fn start_earlier(more: &str, age_ms: u64) -> Result<Self> {
         let milvus = SmallMilvus::start()?;
         let database = RocksDb::open(&milvus.path("rdb_data"))?;
         let partition = Message::default().number(1, 2).bytes(2, "_default").number(4, 1);
         let version = ("session/version".into(), b"2.3.5".to_vec());
         milvus.put(&[version, collection(1, "birds"), ("root-coord/partitions/1/2".into(), partition.0)])?;
 
-        let mut queue = Self { milvus, database, last: 0 };
+        let mut queue = Self { milvus, database, last: 0, age_ms };
         queue.configure("rdb_data", more)?;
         queue.save_checkpoint()?;
         Ok(queue)
@@ -90,8 +99,28 @@ impl SmallQueue {
     pub(super) fn delete_and_upgrade(&mut self) -> Result<String> {
         let earlier_id = self.last_id();
         let delete = self.delete(1)?;
-        self.milvus.put(&[(format!("streamingcoord-meta/pchannel/{CHANNEL}"), Vec::new())])?;
+        self.use_streaming_service()?;
         self.put_checkpoint(earlier_id)?;
+        Ok(delete)
+    }
+
+    pub(super) fn use_streaming_service(&self) -> Result<()> {
+        self.milvus.put(&[(format!("streamingcoord-meta/pchannel/{CHANNEL}"), Vec::new())])
+    }
+
+    /// Deletes a row, and flushes that into an L0 segment. Returns the payload in hex.
+    pub(super) fn delete_into_segment(&mut self) -> Result<String> {
+        let delete = self.delete(1)?;
+        let info = Message::default().number(1, 40).number(2, 1).number(3, u64::MAX);
+        let info = info.bytes(4, format!("{CHANNEL}_1v0")).number(6, FLUSHED).number(20, LEVEL_0);
+        let log = Message::default().number(1, 1).number(2, self.last).number(3, self.last).number(6, 41);
+        let logs = Message::default().number(1, 100).bytes(2, log.0);
+
+        self.milvus.write_object("delta_log/1/-1/40/41", "a delete")?;
+        self.milvus.put(&[
+            ("datacoord-meta/s/1/-1/40".into(), info.0),
+            ("datacoord-meta/deltalog/1/-1/40/100".into(), logs.0),
+        ])?;
         Ok(delete)
     }
 
@@ -135,12 +164,13 @@ impl SmallQueue {
         let printed = RocksDb::open(&self.milvus.path(folder))?.ask(&format!("values {CHANNEL}/"))?;
         let tick = encode_hex(&Message::default().number(1, TICK).0);
         let payloads: Vec<String> = serde_json::from_str(&printed)?;
-        Ok(payloads.into_iter().filter(|payload| !payload[4..].starts_with(&tick)).collect())
+        let is_tick = |payload: &String| payload[4..].starts_with(&tick) || payload.starts_with(STREAMING_PREFIX);
+        Ok(payloads.into_iter().filter(|payload| !is_tick(payload)).collect())
     }
 
     pub(super) fn append(&mut self, kind: u64, add_fields: impl FnOnce(Message) -> Message) -> Result<String> {
         std::thread::sleep(Duration::from_millis(3));
-        self.last = now_ms()? << 18;
+        self.last = (now_ms()? - self.age_ms) << 18;
         let base = Message::default().number(1, kind).number(3, self.last);
         let payload = encode_hex(&add_fields(Message::default().bytes(1, base.0)).0);
         self.database.ask(&format!("set {CHANNEL}/{} {payload}", self.last_id()))?;

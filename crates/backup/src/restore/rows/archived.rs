@@ -46,6 +46,8 @@ pub(crate) struct ArchivedRows {
     /// Selects and counts the messages.
     pub(crate) replay: Replay,
     pub(crate) files: Vec<RowFile>,
+    /// Those before them that may have deletes to repeat. Nothing is lost without them.
+    pub(super) earlier_files: Vec<RowFile>,
     /// The queue at the source.
     pub(crate) kind: QueueKind,
     /// Whether that was Woodpecker on Milvus's volume.
@@ -94,6 +96,26 @@ impl RowSource<'_> {
         }
     }
 
+    /// Reads the earlier files once, and leaves out those that are damaged.
+    ///
+    /// # Errors
+    /// A file can't be decrypted, or the bucket failed.
+    pub(super) async fn verify_earlier_files(&self, rows: &mut ArchivedRows) -> Result<()> {
+        for file in std::mem::take(&mut rows.earlier_files) {
+            let read = async {
+                let mut parts = PartReader::open(self.archive, self.identities, &file).await?;
+                while parts.next().await?.is_some() {}
+                Ok(())
+            };
+            match read.await {
+                Ok(()) => rows.earlier_files.push(file),
+                Err(error) if is_damage(&error) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
     /// Selects the files, without reading them.
     pub(crate) async fn find<B: AsRef<[u8]>>(
         &self,
@@ -140,6 +162,7 @@ impl RowSource<'_> {
         let until_ms = UnixMillis(until_ms.0.saturating_sub_unsigned(skew_ms.unwrap_or(0)));
         warnings.extend(self.describe_end(&reach, (until_ms, wanted_ms), is_overtaken).filter(|_| !is_complete));
         Ok(Some(ArchivedRows {
+            earlier_files: list_earlier_files(&reach, &replay, checkpoint_ms),
             positions,
             replay,
             files: reach.files.iter().map(|one| one.file.clone()).collect(),
@@ -282,6 +305,13 @@ fn is_complete(reach: &RowReach<'_>, wanted_ms: UnixMillis) -> bool {
     // A later message in one channel of the streaming service says nothing about the others.
     let has_later_messages = reach.complete_ms >= wanted_ms && (was_read_later || !reach.log.start.is_streaming);
     has_later_messages || was_read_later && reach.gap.is_none()
+}
+
+fn list_earlier_files(reach: &RowReach<'_>, replay: &Replay, checkpoint_ms: UnixMillis) -> Vec<RowFile> {
+    let Some(oldest_ms) = replay.oldest_repeated().map(millis_of) else { return Vec::new() };
+    let first_part = reach.files.first().map_or(u64::MAX, |one| one.file.first);
+    let is_earlier = |file: &&RowFile| file.last < first_part && (oldest_ms..checkpoint_ms).contains(&file.newest_ms);
+    reach.log.files.iter().map(|one| &one.file).filter(is_earlier).cloned().collect()
 }
 
 fn describe_skew(skew_ms: u64) -> String {

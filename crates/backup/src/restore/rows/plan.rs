@@ -62,10 +62,11 @@ impl RowPlanner<'_> {
         let Some(config) = self.choose_queue(&found, warnings)? else { return Ok(None) };
 
         let read = self.source.read(self.roots, keys.pairs(), self.request.partial).await;
-        let Some(archived) = read.map_err(|error| self.advise_on_damage(error))? else {
+        let Some(mut archived) = read.map_err(|error| self.advise_on_damage(error))? else {
             warnings.push("the row log is damaged, so only the writes that Milvus had flushed are restored".into());
             return Ok(None);
         };
+        self.source.verify_earlier_files(&mut archived).await?;
         warnings.extend(archived.warnings.iter().cloned());
         warnings.extend(self.describe_unread(&archived));
         let hidden = archived.replay.hidden_deletes();

@@ -46,7 +46,7 @@ impl PreparedRows {
         let mut requests = Requests::default();
         let mut writer = queue.writer(&self.channels).await?;
 
-        for file in &rows.files {
+        for file in rows.earlier_files.iter().chain(&rows.files) {
             let mut parts = PartReader::open(archive, identities, file).await?;
             while let Some(messages) = parts.next().await? {
                 for (name, message) in messages {
@@ -96,10 +96,10 @@ impl NewChannel {
 
 /// The messages of a request that are replayed. What is left of a transaction keeps its beginning and its commit.
 fn select<'r>(replay: &Replay, channel: &str, request: &'r Request<Message>) -> impl Iterator<Item = &'r Message> {
-    let has_any = decode_all(request).any(|message| replay.accepts(channel, &message));
-    let is_kept = |message: LogMessage<'_>| {
-        has_any && matches!(message.body, Body::Begin | Body::Commit) || replay.accepts(channel, &message)
-    };
+    let is_wanted = |message: &LogMessage<'_>| replay.accepts(channel, message) || replay.repeats(channel, message);
+    let has_any = decode_all(request).any(|message| is_wanted(&message));
+    let is_kept =
+        |message: LogMessage<'_>| has_any && matches!(message.body, Body::Begin | Body::Commit) || is_wanted(&message);
     let kept: Vec<bool> = decode_all(request).map(is_kept).collect();
     request.messages.iter().zip(kept).filter_map(|(message, is_kept)| is_kept.then_some(message))
 }

@@ -5,7 +5,8 @@
 //! has no effect until the next load if an L0 segment has a newer one, unless that segment is replayed, too.
 //!
 //! L0 segments are compacted by partition as well. A segment with rows that has got the deletes of one then ignores the
-//! older deletes of another, until those are compacted too. Only a later load helps against that.
+//! older deletes of another, until those are compacted too. Milvus mostly gets them from its queue instead, which it
+//! reads again from the oldest live L0 segment on. Otherwise only a later load helps.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,6 +37,8 @@ pub struct HiddenDeletes {
 
 #[derive(Clone, Debug, Default)]
 struct ShardDeletes {
+    /// The oldest delete in a live L0 segment.
+    oldest_flushed: Option<HybridTs>,
     /// The L0 segments that are live, or end at the checkpoint or later.
     segments: Vec<DeleteSegment>,
     /// By partition, the oldest replayed delete that none of them has.
@@ -80,9 +83,15 @@ impl DeleteOrder {
             if level != SegmentLevel::L0 {
                 shard.compacted.extend(is_live.then_some((path, to)));
             } else if is_live || to >= *checkpoint {
+                shard.oldest_flushed = shard.oldest_flushed.into_iter().chain(is_live.then_some(from)).min();
                 shard.segments.push(DeleteSegment { path, is_live, from, to, deletes, replayed: 0 });
             }
         }
+    }
+
+    /// The time from which Milvus reads the deletes of a virtual channel again when it loads its collection.
+    pub(super) fn oldest_flushed(&self, channel: &str) -> Option<HybridTs> {
+        self.shards.get(channel)?.oldest_flushed
     }
 
     /// Counts a replayed message.

@@ -4,6 +4,7 @@
 //! replayed or neither. Changes of collections are not replayed: the keys decide.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use prost::Message;
 use serde::Serialize;
@@ -12,7 +13,7 @@ use super::delete_order::{DeleteOrder, HiddenDeletes};
 use super::positions::DROPPED_STATES;
 use super::{Body, KeySample, LogMessage, Rows, Shard};
 use crate::ids::{CollectionId, FieldId, HybridTs, PartitionId, SegmentPath};
-use crate::limits::LOG_ENDS_KEPT;
+use crate::limits::{LOG_ENDS_KEPT, REPEATED_DELETES_AGE_MAX_MS};
 use crate::metadata::key::{Key, LogKind};
 use crate::metadata::roots::Roots;
 use crate::metadata::value::{SegmentLevel, SegmentState, TOMBSTONE};
@@ -100,6 +101,22 @@ impl Replay {
     pub fn accepts(&self, physical: &str, message: &LogMessage<'_>) -> bool {
         let is_stored = |rows: Rows| self.stored_until.get(&rows.path).is_some_and(|until| message.time <= *until);
         self.follows_checkpoint(physical, message) && !matches!(message.body, Body::Insert(rows) if is_stored(rows))
+    }
+
+    /// Whether a message is a delete from before its checkpoint that the streaming service reads again at a load. The
+    /// binlogs have it, but a loaded segment may ignore it there.
+    pub fn repeats(&self, physical: &str, message: &LogMessage<'_>) -> bool {
+        let Body::Delete(rows) = message.body else { return false };
+        let shard = self.shards.get(physical).and_then(|shards| shards.get(&rows.path.collection));
+        let is_in_period =
+            shard.and_then(|shard| self.repeated_period(shard)).is_some_and(|times| times.contains(&message.time));
+        is_in_period && message.time.unix_ms() <= self.until_ms && self.has_target(&rows.path)
+    }
+
+    /// The time of the oldest message that may be repeated.
+    pub fn oldest_repeated(&self) -> Option<HybridTs> {
+        let periods = self.shards.values().flat_map(BTreeMap::values).filter_map(|shard| self.repeated_period(shard));
+        periods.map(|times| times.start).min()
     }
 
     /// Whether a request of this physical channel with this time may be one to replay.
@@ -192,6 +209,17 @@ impl Replay {
         self.partitions.contains(&(path.collection, path.partition))
     }
 
+    /// Whether a delete is for all partitions, or for one that exists.
+    fn has_target(&self, path: &SegmentPath) -> bool {
+        path.partition.0 <= 0 || self.has_partition(path)
+    }
+
+    fn repeated_period(&self, shard: &Shard) -> Option<Range<HybridTs>> {
+        let oldest = self.delete_order.oldest_flushed(&shard.channel).filter(|_| self.is_streaming)?;
+        let limit = HybridTs::from_unix_ms(shard.checkpoint.unix_ms().saturating_sub(REPEATED_DELETES_AGE_MAX_MS));
+        Some(oldest.max(limit)..shard.checkpoint).filter(|times| !times.is_empty())
+    }
+
     fn follows_checkpoint(&self, physical: &str, message: &LogMessage<'_>) -> bool {
         let Some(shards) = self.shards.get(physical).filter(|_| message.time.unix_ms() <= self.until_ms) else {
             return false;
@@ -206,7 +234,7 @@ impl Replay {
         match &message.body {
             Body::Tick | Body::Unknown => self.may_lack(physical, message.time),
             Body::Insert(rows) => is_later(rows) && self.has_partition(&rows.path),
-            Body::Delete(rows) => is_later(rows) && (rows.path.partition.0 <= 0 || self.has_partition(&rows.path)),
+            Body::Delete(rows) => is_later(rows) && self.has_target(&rows.path),
             Body::NewSegment(_) | Body::Begin | Body::Commit | Body::Rollback | Body::Other | Body::Unreadable => false,
         }
     }
