@@ -55,9 +55,12 @@ jobs:
           sudo apt-get install -y -q libaio1 libgomp1 libopenblas-dev
       # The script installs packages, and the tests create network namespaces.
       - name: Run the tests as root
+        env:
+          # A cluster has no embedded etcd.
+          FILTER: ${{ matrix.cluster == '1' && 'not test(embedded_etcd)' || 'all()' }}
         run: |
           sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
-          sudo --preserve-env env "PATH=$PATH" ./scripts/test --profile milvus
+          sudo --preserve-env env "PATH=$PATH" ./scripts/test --profile milvus -E "$FILTER"
       - name: Restore many seconds of a busy Milvus
         if: ${{ !cancelled() && matrix.line != '2.4' }}
         env:
