@@ -9,6 +9,9 @@ One thread writes to each collection, so a restored collection must have exactly
 `compare` fails if no number of them gives its rows. It prints as JSON when the first missing operation was acknowledged,
 and when the last present one began. With --keep, it removes the missing ones from the journal.
 
+Since 2.6, each shard gives a request a time of its own, so the first missing operation may have had a part of its effect.
+--keep then lists it as failed.
+
 An operation that failed may have had any part of its effect, so its rows are left out of the comparison.
 """
 
@@ -153,7 +156,7 @@ def read_rows(name):
 
 
 def count_applied(name, operations):
-    """The number of acknowledged operations that give the rows of a collection."""
+    """The least and the most acknowledged operations that give the rows of a collection, and whether the next is split."""
     failed = [operation for operation in operations if "acked_ms" not in operation]
     unknown_keys = {key for operation in failed for key in operation["keys"]}
     unknown_steps = {operation["step"] for operation in failed}
@@ -163,25 +166,39 @@ def count_applied(name, operations):
     found = {key: step for key, step in found if key is not None and key not in unknown_keys and step not in unknown_steps}
 
     rows, matches, nearest = {}, [0] * (not found), (len(found), 0, [])
+    split_after = None
     for count, operation in enumerate((one for one in operations if "acked_ms" in one), start=1):
+        before = dict(rows)
         apply(rows, {**operation, "keys": [key for key in operation["keys"] if key not in unknown_keys]})
+        if all(found.get(key) in (before.get(key), rows.get(key)) for key in found.keys() | before.keys()):
+            split_after = count - 1
         if rows == found:
             matches.append(count)
         elif not matches and abs(len(rows) - len(found)) < 50:
             different = sorted(rows.items() ^ found.items(), key=str)
             nearest = min(nearest, (len(different), count, different[:10]))
+
+    if not matches and split_after is not None and may_split_requests(name):
+        return split_after, split_after, True
     assert matches, f"{name} has {len(found)} rows; the nearest state differs in {nearest[0]}: {nearest[1:]}"
-    return matches[0], matches[-1]
+    return matches[0], matches[-1], False
+
+
+def may_split_requests(name):
+    is_older = utility.get_server_version().lstrip("v").startswith(("2.3", "2.4", "2.5"))
+    return COLLECTIONS[name][0] > 1 and not is_older
 
 
 def compare(path, keeps):
     lost, began, kept = [], [], []
     for name, operations in read_journal(path).items():
-        least, most = count_applied(name, operations)
+        least, most, is_split = count_applied(name, operations)
         acked = [operation for operation in operations if "acked_ms" in operation]
         lost += [operation["acked_ms"] for operation in acked[most:][:1]]
-        began += [operation["began_ms"] for operation in acked[:least][-1:]]
+        began += [operation["began_ms"] for operation in acked[: least + is_split][-1:]]
         kept += [operation for operation in operations if operation not in acked[most:]]
+        if is_split:
+            kept.append({field: value for field, value in acked[most].items() if field != "acked_ms"})
 
     if keeps:
         with open(path, "w") as journal:
