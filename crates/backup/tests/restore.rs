@@ -22,6 +22,7 @@ use futures::{StreamExt, TryStreamExt};
 use tokio::sync::oneshot;
 
 use crate::common;
+use crate::common::open_archive;
 use crate::common::{Etcd, backup, take, wait_for};
 use crate::restore_requests::{
     cluster, contents, files_of, forge, live_keys, metadata_only, milvus_archive, note_of, restore, whole,
@@ -108,7 +109,8 @@ async fn a_time_is_the_newest_revision_that_was_received_by_then() {
     for two in heard.windows(2).filter(|two| two[0].1 < two[1].1) {
         for at_ms in [two[0].1, two[1].1 - 1] {
             let request = Request { at: PointInTime::Time(UnixMillis(at_ms)), ..metadata_only(dir.path(), "unused") };
-            let plan = prepare(&archive, &nobody, request, &Reporter::none()).await.unwrap().plan().clone();
+            let plan =
+                prepare(&open_archive(&archive, &nobody), request, &Reporter::none()).await.unwrap().plan().clone();
             assert_eq!((plan.revision.0, plan.at_ms.0), two[0], "at {at_ms}");
         }
     }
@@ -226,7 +228,10 @@ async fn a_restore_killed_before_its_report_can_be_repeated() {
     let note = note_of(&archive, Request { bump_revision: 7, ..refused.clone() }).await;
     std::fs::write(seen.join(".eyrie-restore.json"), note).unwrap();
     // by the plan, before any object is copied
-    let why = prepare(&archive, &Identities::default(), refused, &Reporter::none()).await.unwrap_err().to_string();
+    let why = prepare(&open_archive(&archive, &Identities::default()), refused, &Reporter::none())
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(why.contains("another restore was started here"), "{why}");
     assert!(!seen.join("c").exists());
 }
@@ -238,7 +243,8 @@ async fn a_store_that_appears_after_the_plan_is_refused_and_stays() {
     // another restore of the same archive gives its store the same IDs
     for (name, cluster) in [("same-ids", 77), ("foreign", 78)] {
         let request = metadata_only(dir.path(), name);
-        let planned = prepare(&archive, &Identities::default(), request.clone(), &Reporter::none()).await.unwrap();
+        let planned =
+            prepare(&open_archive(&archive, &Identities::default()), request.clone(), &Reporter::none()).await.unwrap();
 
         let Some(MetadataTarget::Members(mut to)) = request.metadata.clone() else { panic!("members") };
         to.cluster = eyrie_state::ClusterId(cluster);
@@ -263,14 +269,18 @@ async fn without_the_key_nothing_is_touched() {
     let keys = |path: &Path| Identities::parse(&std::fs::read_to_string(path).unwrap()).unwrap();
     for wrong in [Identities::default(), keys(&other)] {
         let (target, calls) = FaultInjector::over(&Bucket::memory());
-        let error = prepare(&archive, &wrong, whole(dir.path(), "data", &target), &Reporter::none()).await.unwrap_err();
+        let error = prepare(&open_archive(&archive, &wrong), whole(dir.path(), "data", &target), &Reporter::none())
+            .await
+            .unwrap_err();
         assert_eq!(error.kind, ErrorKind::Storage(storage::ErrorKind::NoMatchingKey), "{error}");
         assert!(calls.log().iter().all(|call| call.action == Action::List), "{:?}", calls.log());
         assert!(!dir.path().join("data").exists());
     }
     let target = Bucket::memory();
     let prepared =
-        prepare(&archive, &keys(&mine), whole(dir.path(), "data", &target), &Reporter::none()).await.unwrap();
+        prepare(&open_archive(&archive, &keys(&mine)), whole(dir.path(), "data", &target), &Reporter::none())
+            .await
+            .unwrap();
     assert!(prepared.run(&Reporter::none()).await.unwrap().objects_copied >= 3);
 }
 
@@ -287,13 +297,16 @@ async fn objects_sealed_to_a_key_that_is_not_given_are_found_before_anything_is_
     take(&later).await.unwrap();
     let keys = Identities::parse(&std::fs::read_to_string(&second).unwrap()).unwrap();
     let target = Bucket::memory();
-    let error =
-        prepare(&archive, &keys, whole(dir.path(), "data", &target), &Reporter::none()).await.unwrap_err().to_string();
+    let error = prepare(&open_archive(&archive, &keys), whole(dir.path(), "data", &target), &Reporter::none())
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("can decrypt this data"), "{error}");
     assert!(contents(&target).await.is_empty() && !dir.path().join("data").exists());
     let both = format!("{}{}", std::fs::read_to_string(&first).unwrap(), std::fs::read_to_string(&second).unwrap());
     let keys = Identities::parse(&both).unwrap();
-    let prepared = prepare(&archive, &keys, whole(dir.path(), "data", &target), &Reporter::none()).await.unwrap();
+    let prepared =
+        prepare(&open_archive(&archive, &keys), whole(dir.path(), "data", &target), &Reporter::none()).await.unwrap();
     prepared.run(&Reporter::none()).await.unwrap();
 }
 
@@ -308,7 +321,8 @@ async fn a_changed_byte_anywhere_is_refused_or_harmless() {
         let (_etcd, archive, _) = milvus_archive(recipients).await;
         let target = Bucket::memory();
         let request = |name: &str, target: &Bucket| whole(dir.path(), &format!("{sealed}-{name}"), target);
-        let prepared = prepare(&archive, &keys, request("whole", &target), &Reporter::none()).await.unwrap();
+        let prepared =
+            prepare(&open_archive(&archive, &keys), request("whole", &target), &Reporter::none()).await.unwrap();
         let used = files_of(prepared.plan());
         prepared.run(&Reporter::none()).await.unwrap();
         let expected = contents(&target).await;
@@ -326,11 +340,12 @@ async fn a_changed_byte_anywhere_is_refused_or_harmless() {
                 let mut asked = request(&name, &target);
                 if file.starts_with("index/") && !sealed {
                     // only encrypted objects have a checksum of their own
-                    let refused = prepare(&archive, &keys, asked.clone(), &Reporter::none()).await.map(drop);
+                    let refused =
+                        prepare(&open_archive(&archive, &keys), asked.clone(), &Reporter::none()).await.map(drop);
                     assert!(refused.is_err_and(|error| error.to_string().contains("cannot be verified")));
                     asked.partial = true;
                 }
-                let outcome = match prepare(&archive, &keys, asked, &Reporter::none()).await {
+                let outcome = match prepare(&open_archive(&archive, &keys), asked, &Reporter::none()).await {
                     Ok(prepared) => {
                         told = prepared.plan().notes.iter().any(|note| note.contains(file.as_str()));
                         prepared.run(&Reporter::none()).await.map(drop)
@@ -361,7 +376,10 @@ async fn a_forged_archive_can_not_name_a_place_outside() {
     // all hashes in the manipulated archive match: only the name is wrong
     forge(&archive, "insert_log/", "../../../x/").await;
     let request = whole(dir.path(), "data", &Bucket::at(target.to_str().unwrap()).unwrap());
-    let error = prepare(&archive, &Identities::default(), request, &Reporter::none()).await.unwrap_err().to_string();
+    let error = prepare(&open_archive(&archive, &Identities::default()), request, &Reporter::none())
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("index"), "{error}");
     assert!(!dir.path().join("x").exists() && !dir.path().join("data").exists() && !target.exists());
 }

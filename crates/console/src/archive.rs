@@ -7,7 +7,7 @@ use eyrie_archive::{Catalog, PointInTime, Reading, UnixMillis};
 use eyrie_backup::agent::{KnownArchive, Monitor, Status};
 use eyrie_backup::config::Config;
 use eyrie_backup::history::{History, HistoryQuery};
-use eyrie_backup::repository::archive_reader::ArchiveReader;
+use eyrie_backup::repository::Archive;
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
@@ -19,8 +19,8 @@ use crate::limits::HISTORY_RETRY_PAUSE;
 use crate::ranges::{self, Range};
 
 /// The archive.
-pub(crate) struct Archive {
-    reader: Mutex<ArchiveReader>,
+pub(crate) struct FollowedArchive {
+    reader: Mutex<Archive>,
     known: watch::Sender<Known>,
     pub(crate) events: RwLock<Events>,
     /// Whether a client has asked for events.
@@ -37,13 +37,13 @@ pub(crate) struct Known {
     pub(crate) failure: Option<Error>,
 }
 
-impl Archive {
-    pub(crate) fn new(reader: ArchiveReader) -> Self {
+impl FollowedArchive {
+    pub(crate) fn new(reader: Archive) -> Self {
         let (known, events, is_history_wanted) = Default::default();
         Self { reader: Mutex::new(reader), known, events, is_history_wanted }
     }
 
-    pub(crate) fn reader(&self) -> ArchiveReader {
+    pub(crate) fn reader(&self) -> Archive {
         self.reader.lock().clone()
     }
 
@@ -54,7 +54,7 @@ impl Archive {
         self.known.borrow().clone()
     }
 
-    /// What is known now. Unlike [`Archive::known`], it does not start the reading of the history.
+    /// What is known now. Unlike [`FollowedArchive::known`], it does not start the reading of the history.
     pub(crate) fn last_known(&self) -> Known {
         self.known.borrow().clone()
     }
@@ -68,7 +68,7 @@ impl Archive {
             if (failure.is_some() || self.known.borrow().failure.is_some())
                 && let Ok(bucket) = Bucket::open(&config.archive)
             {
-                self.reader.lock().bucket = bucket;
+                self.reader.lock().reconnect(bucket);
             }
 
             let ranges = Arc::new(reading.as_ref().map(|reading| ranges::of(&reading.catalog)).unwrap_or_default());

@@ -2,7 +2,7 @@
 
 use eyrie_archive::{PointInTime, RecoveryPoint, TimelineId};
 use eyrie_backup::change::Event;
-use eyrie_backup::repository::archive_reader::ArchiveReader;
+use eyrie_backup::repository::Archive;
 use eyrie_backup::source::Source;
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_basics::UnixMillis;
@@ -15,7 +15,7 @@ use crate::server::Shared;
 /// Where keys are read.
 pub(crate) enum Moment {
     Live(Source),
-    Archived(ArchiveReader, RecoveryPoint),
+    Archived(Archive, RecoveryPoint),
 }
 
 /// The revision that was read.

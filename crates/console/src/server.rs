@@ -8,7 +8,7 @@ use eyrie_api::listener::Listener;
 use eyrie_backup::agent::{AgentHandle, Monitor, serve_http, state_file};
 use eyrie_backup::config::Config;
 use eyrie_backup::config::ConsoleSection;
-use eyrie_backup::repository::archive_reader::ArchiveReader;
+use eyrie_backup::repository::Archive;
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage::bucket::SecretSource;
 use eyrie_object_storage::crypto::Identities;
@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 
 use crate::access::Access;
 use crate::actions::Actions;
-use crate::archive::Archive;
+use crate::archive::FollowedArchive;
 use crate::cluster::{Cluster, Inspector};
 use crate::commands::Commands;
 use crate::limits::READS_MAX;
@@ -52,7 +52,7 @@ pub struct Console {
 pub(crate) struct Shared {
     pub(crate) config: Config,
     pub(crate) access: Access,
-    pub(crate) archive: Archive,
+    pub(crate) archive: FollowedArchive,
     pub(crate) cluster: Cluster,
     pub(crate) commands: Commands,
     pub(crate) actions: Actions,
@@ -83,7 +83,7 @@ impl Console {
             actions: Actions::open(state.with_extension("actions.json")),
             trends: Trends::open(state.with_extension("trends.json")),
             access,
-            archive: Archive::new(ArchiveReader::open(&config, Identities::load(identity)?)?),
+            archive: FollowedArchive::new(Archive::open(&config, &Identities::load(identity)?)?),
             cluster: Cluster::new(inspector),
             commands: Commands::new(&program, &config_file, &config),
             agent,

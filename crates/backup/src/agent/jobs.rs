@@ -6,7 +6,6 @@ use eyrie_archive::record::Drilled;
 use eyrie_archive::{RecordBody, names};
 use eyrie_basics::UnixMillis;
 use eyrie_milvus_backup::scheduled::{self, ScheduledRun};
-use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 
@@ -23,6 +22,7 @@ use crate::maintenance::expire::{ExpiryResult, Survey};
 use crate::maintenance::locks;
 use crate::maintenance::repair_from::repair_pack_contents;
 use crate::maintenance::verify::{self, CheckDepth, Options, Report};
+use crate::repository::Archive;
 
 /// A full snapshot waits this long for a source that does not respond; then the other jobs go first.
 const POSTPONE_AFTER: Duration = Duration::from_secs(10);
@@ -209,7 +209,7 @@ async fn reconcile(backup: &BackupJob, tail: &TailHandle, reporter: &Reporter) -
 }
 
 async fn verify(backup: &BackupJob, tail: &TailHandle, check_depth: CheckDepth) -> Result<JobReport, String> {
-    let pin = backup.config.pin(&backup.archive).read().ok().flatten();
+    let pin = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default()).pinned();
     let options = Options { check_depth, pin, ..Options::default() };
     let report =
         verify::verify(&backup.archive, &options, &backup.reporter).await.map_err(|error| error.to_string())?;
@@ -254,12 +254,12 @@ async fn drill(
     let section = &backup.config.agent;
     let identities = Identities::load(section.drill_identity.as_ref()).map_err(|error| error.to_string())?;
     let loss = status.health().protection.and_then(|known| known.loss);
-    let request = DrillRequest::scheduled(&backup.config, &backup.archive, loss).map_err(|error| error.to_string())?;
+    let request = DrillRequest::scheduled(&backup.config, loss).map_err(|error| error.to_string())?;
 
     // open the bucket again: connections are bound to the runtime that created them
-    let config = backup.config.archive.clone();
+    let config = backup.config.clone();
     let report = on_own_thread(Job::Drill, async move || {
-        drill::drill(&Bucket::open(&config)?, &identities, &request, &reporter).await
+        drill::drill(&Archive::open(&config, &identities)?, &request, &reporter).await
     })
     .await?;
     let Some(drilled) = report.record() else { return Err(report.wrong.join("; ")) };

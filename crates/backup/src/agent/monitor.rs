@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 use eyrie_archive::{Catalog, Reading, Seq, names};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::Identities;
 use futures::future::BoxFuture;
 use tokio::sync::{Notify, watch};
 
 use super::alarms::{ArchiveFailure, ArchiveSummary, CriticalFinding, Damage, Phase, SourceReport};
 use super::status::{ArchiveCheck, Status};
 use crate::config::Config;
-use crate::repository::catalog;
+use crate::repository::Archive;
 use crate::{Error, ErrorKind, Result};
 
 /// Interval at which new records are read for a console.
@@ -67,7 +68,7 @@ impl Monitor {
         let follower = ArchiveFollower {
             monitor: monitor.clone(),
             config: config.clone(),
-            bucket: Bucket::open(&config.archive)?,
+            archive: Archive::open(config, &Identities::default())?,
             read_at: None,
             probed_at: Instant::now(),
             missing: None,
@@ -96,7 +97,7 @@ impl Monitor {
 struct ArchiveFollower {
     monitor: Monitor,
     config: Config,
-    bucket: Bucket,
+    archive: Archive,
     /// When the catalog was last read from its start; `None` if that is necessary.
     read_at: Option<Instant>,
     probed_at: Instant,
@@ -132,7 +133,7 @@ impl ArchiveFollower {
         if !last.damage.is_empty() && read_at.elapsed() >= REREAD_EVERY {
             return self.read().await.map(Some);
         }
-        let newer = catalog::read_newer(&self.bucket, last).await?;
+        let newer = self.archive.read_newer_catalog(last).await?;
         if self.probed_at.elapsed() < PROBE_EVERY {
             return Ok(newer);
         }
@@ -140,7 +141,7 @@ impl ArchiveFollower {
         // A writer goes on appending to a bucket that was emptied, so new records prove nothing.
         let reading = newer.as_ref().unwrap_or(last);
         let first = names::record(reading.catalog.checkpoint().map_or(Seq::FIRST, |link| link.seq));
-        if reading.damage.is_empty() && self.bucket.stat(first.as_str()).await?.is_none() {
+        if reading.damage.is_empty() && self.archive.bucket.stat(first.as_str()).await?.is_none() {
             return self.read().await.map(Some);
         }
         self.probe_snapshot(&reading.catalog).await?;
@@ -148,11 +149,10 @@ impl ArchiveFollower {
     }
 
     async fn read(&mut self) -> Result<Reading> {
-        let pin = self.config.pin(&self.bucket).read().ok().flatten();
         // the console shows the history
         let reading = match self.config.console.enabled {
-            true => catalog::read(&self.bucket, pin).await?,
-            false => catalog::read_recent(&self.bucket, pin).await?,
+            true => self.archive.read_catalog().await?,
+            false => self.archive.read_recent_catalog().await?,
         };
         self.probe_snapshot(&reading.catalog).await?;
         self.read_at = Some(Instant::now());
@@ -163,7 +163,7 @@ impl ArchiveFollower {
         self.probed_at = Instant::now();
         let newest = catalog.current().newest_full().map(|full| &full.taken.stored.path);
         self.missing = match newest {
-            Some(path) if self.bucket.stat(path.as_str()).await?.is_none() => Some(Damage {
+            Some(path) if self.archive.bucket.stat(path.as_str()).await?.is_none() => Some(Damage {
                 is_urgent: true,
                 files: 1,
                 example: format!("{path}: the newest full snapshot is missing"),
@@ -189,7 +189,7 @@ impl ArchiveFollower {
             self.read_at = None;
             // secrets may have been replaced
             if let Ok(bucket) = Bucket::open(&self.config.archive) {
-                self.bucket = bucket;
+                self.archive.reconnect(bucket);
             }
         }
 

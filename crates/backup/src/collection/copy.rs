@@ -9,7 +9,7 @@ use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
 
 use super::unflushed::TemporaryLog;
-use crate::repository::archive_reader::ArchiveReader;
+use crate::repository::Archive;
 use crate::restore::{CommandLine, copy_object, is_damage};
 use crate::{Error, ErrorKind, Result};
 
@@ -34,7 +34,7 @@ impl Binlog {
 /// Makes `binlogs/` in the folder contain exactly these files, since Milvus imports all that it finds. Intact copies of
 /// an earlier run are kept.
 pub(super) async fn copy_binlogs(
-    archive: &ArchiveReader,
+    archive: &Archive,
     binlogs: &BTreeMap<String, Binlog>,
     folder: &Bucket,
     reporter: &Reporter,

@@ -15,7 +15,7 @@ use super::point::Wanted;
 use crate::Result;
 use crate::history::{History, HistoryEntry, HistoryQuery};
 use crate::limits::DROP_SERIES_PAUSE_MS;
-use crate::repository::archive_reader::ArchiveReader;
+use crate::repository::Archive;
 
 /// The drop of a collection or a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub(super) struct Drops {
 /// Searches one timeline, or all from the newest on. The drops of the `ignored` collections do not count, but those of
 /// their partitions do.
 pub(super) async fn find(
-    archive: &ArchiveReader,
+    archive: &Archive,
     catalog: &Catalog,
     wanted: &Wanted,
     timeline: Option<TimelineId>,
@@ -71,7 +71,7 @@ pub(super) async fn find(
 }
 
 async fn find_in_timeline(
-    archive: &ArchiveReader,
+    archive: &Archive,
     catalog: &Catalog,
     wanted: &Wanted,
     line: &Timeline,

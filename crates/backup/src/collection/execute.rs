@@ -12,7 +12,7 @@ use futures::StreamExt;
 use super::contents::Contents;
 use super::copy::{advise_on_archive, copy_binlogs};
 use super::prepare::PreparedCollections;
-use super::{CollectionReport, RestoredCollection};
+use super::{CollectionReport, RestoredCollection, list_points};
 use crate::limits::COLLECTIONS_RESTORED_AT_ONCE;
 use crate::{Error, ErrorKind, Result};
 
@@ -23,6 +23,13 @@ impl PreparedCollections {
     /// The first failure, with what is left of it and which collections were restored nevertheless.
     #[boxed(?Send)]
     pub async fn run(self, reporter: &Reporter) -> Result<CollectionReport> {
+        let lease = self.archive.hold(&list_points(&self.plan.collections), reporter).await;
+        let report = self.restore_all(reporter).await;
+        lease.release().await;
+        report
+    }
+
+    async fn restore_all(self, reporter: &Reporter) -> Result<CollectionReport> {
         let warnings = Arc::new(Mutex::new(self.plan.warnings.clone()));
         let reporter = &recording(reporter, warnings.clone());
         if let Some((job, _)) = self.jobs.first() {

@@ -20,7 +20,7 @@ use super::point::{Reader, Wanted};
 use super::text::refusal;
 use super::{PlannedCollection, RestorePoint, Selection};
 use crate::config::Config;
-use crate::repository::archive_reader::ArchiveReader;
+use crate::repository::Archive;
 use crate::restore::CommandLine;
 use crate::{Error, ErrorKind, Result};
 
@@ -65,7 +65,7 @@ pub struct ExportPlan {
 pub struct PreparedExport {
     plan: ExportPlan,
     contents: Vec<Contents>,
-    archive: ArchiveReader,
+    archive: Archive,
     name: BackupName,
     request: ExportRequest,
 }
@@ -77,7 +77,7 @@ pub struct PreparedExport {
 #[boxed(?Send)]
 pub async fn prepare_export(
     config: &Config,
-    archive: &ArchiveReader,
+    archive: &Archive,
     request: ExportRequest,
     reporter: &Reporter,
 ) -> Result<PreparedExport> {
@@ -129,6 +129,13 @@ impl PreparedExport {
     /// A file of the archive is damaged, or a bucket failed. The backup is then incomplete, and no tool restores it.
     #[boxed(?Send)]
     pub async fn run(&self, reporter: &Reporter) -> Result<()> {
+        let lease = self.archive.hold(&super::list_points(&self.plan.collections), reporter).await;
+        let written = self.write_backup(reporter).await;
+        lease.release().await;
+        written
+    }
+
+    async fn write_backup(&self, reporter: &Reporter) -> Result<()> {
         let failed = |error: logical::Error| Error::new(ErrorKind::LocalFile, error.line());
         let writer = BackupWriter::begin(&self.request.to, &self.name).await.map_err(failed)?;
 

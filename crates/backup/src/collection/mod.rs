@@ -245,3 +245,8 @@ impl CollectionVerdict {
         (self.missing_objects, self.missing_rows, self.missing_deletes) == (0, 0, 0) && !self.is_row_log_damaged
     }
 }
+
+/// The points in time from which these collections are read.
+fn list_points(collections: &[PlannedCollection]) -> Vec<(TimelineId, Revision)> {
+    collections.iter().map(|collection| (collection.timeline, collection.revision)).collect()
+}

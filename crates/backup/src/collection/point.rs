@@ -15,8 +15,8 @@ use super::unflushed::Until;
 use super::{RestorePoint, Selection};
 use crate::config::Config;
 use crate::limits::{DROP_SERIES_PAUSE_MS, NAMES_SHOWN_MAX};
-use crate::repository::archive_reader::{ArchiveReader, KeySpace};
-use crate::repository::catalog;
+use crate::repository::Archive;
+use crate::repository::archive_reader::KeySpace;
 use crate::restore::{CommandLine, step_back};
 use crate::{Error, ErrorKind, Result};
 
@@ -30,7 +30,7 @@ pub(super) struct Wanted {
 
 /// Reads collections from an archive, and gathers what the user must know about them.
 pub(super) struct Reader<'a> {
-    pub(super) archive: &'a ArchiveReader,
+    pub(super) archive: &'a Archive,
     pub(super) catalog: Catalog,
     pub(super) wanted: Wanted,
     pub(super) typed: &'a CommandLine,
@@ -93,13 +93,12 @@ impl<'a> Reader<'a> {
     /// Reads the catalog.
     pub(super) async fn open(
         config: &'a Config,
-        archive: &'a ArchiveReader,
+        archive: &'a Archive,
         wanted: Wanted,
         typed: &'a CommandLine,
         partial: bool,
     ) -> Result<Self> {
-        let pin = config.pin(&archive.bucket).read().ok().flatten();
-        let reading = catalog::read(&archive.bucket, pin).await?;
+        let reading = archive.read_catalog().await?;
         let damage = reading.damage.first();
         let warning =
             damage.map(|damage| format!("the archive's catalog is damaged, so newer data may be missing: {damage}"));

@@ -14,7 +14,7 @@ use super::point::{Reader, Wanted, parse_name};
 use super::text::{check_name, refusal};
 use super::{CollectionPlan, CollectionRequest, PlannedCollection, RestorePoint, Selection, TargetAction};
 use crate::config::Config;
-use crate::repository::archive_reader::ArchiveReader;
+use crate::repository::Archive;
 use crate::restore::CommandLine;
 use crate::wording::plural;
 use crate::{Error, ErrorKind, Result};
@@ -28,7 +28,7 @@ pub struct PreparedCollections {
     pub(super) plan: CollectionPlan,
     /// In the order of the plan.
     pub(super) jobs: Vec<(StagedCollection, Contents)>,
-    pub(super) archive: ArchiveReader,
+    pub(super) archive: Archive,
     pub(super) milvus: RunningMilvus,
     pub(super) typed: CommandLine,
     pub(super) began: Instant,
@@ -56,7 +56,7 @@ impl PreparedCollections {
 #[boxed(?Send)]
 pub async fn prepare(
     config: &Config,
-    archive: &ArchiveReader,
+    archive: &Archive,
     request: CollectionRequest,
     reporter: &Reporter,
 ) -> Result<PreparedCollections> {

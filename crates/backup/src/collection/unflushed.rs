@@ -21,7 +21,8 @@ use super::drops::FoundDrop;
 use super::metadata::{CollectionAtPoint, Instance};
 use super::point::Reader;
 use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, NAMES_SHOWN_MAX};
-use crate::repository::archive_reader::{ArchiveReader, KeySpace};
+use crate::repository::Archive;
+use crate::repository::archive_reader::KeySpace;
 use crate::repository::rows::{PartReader, millis_of};
 use crate::restore::{ArchivedRows, Requests, RowSource, decode_all, is_damage};
 use crate::scratch::Scratch;
@@ -81,7 +82,7 @@ struct Selected {
 
 /// One reading of the row log.
 struct Conversion<'a> {
-    archive: &'a ArchiveReader,
+    archive: &'a Archive,
     rows: ArchivedRows,
     cut: Cut,
     /// The virtual channels, by physical channel and collection.
@@ -304,7 +305,7 @@ impl Reader<'_> {
 }
 
 impl<'a> Conversion<'a> {
-    fn new(archive: &'a ArchiveReader, rows: ArchivedRows, cut: Cut, builder: SegmentBuilder) -> Self {
+    fn new(archive: &'a Archive, rows: ArchivedRows, cut: Cut, builder: SegmentBuilder) -> Self {
         let shards = rows.positions.shards.iter();
         let channels =
             shards.map(|shard| ((shard.physical.clone(), shard.collection), shard.channel.clone())).collect();

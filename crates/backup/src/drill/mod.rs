@@ -20,9 +20,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Catalog, EndBound, Link, PointInTime, RestoreRequest, Revision, Scope, TimelineId};
+use eyrie_archive::{Catalog, EndBound, PointInTime, RestoreRequest, Revision, Scope, TimelineId};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 
 pub(crate) use self::milvus::compare_keys;
@@ -31,11 +30,11 @@ use self::objects::NeededObjects;
 pub use self::report::{CommandReport, DrillReport};
 use self::store::{Group, Store};
 use crate::limits::{BUMP_REVISION, DRILL_CACHE_LEN, DRILL_COMMAND_LIMIT};
-use crate::maintenance::readers::ReaderLease;
 use crate::maintenance::requests;
 use crate::open::{self, MEMBER_NAME, OpenRequest, OpenedDirectory};
-use crate::repository::archive_reader::ArchiveReader;
-use crate::repository::catalog::{self, OpenOptions};
+use crate::repository::Archive;
+use crate::repository::catalog::OpenOptions;
+use crate::repository::readers::ReaderLease;
 use crate::restore::{
     self, Changes, ClusterTarget, CommandLine, Digest, InstanceSelection, Invocation, MetadataTarget, ObjectMode,
     ObjectsTarget, PreparedRestore, QueueTarget, Request, RestoreReport, Rpo,
@@ -67,8 +66,6 @@ pub struct DrillRequest {
     pub milvus: Option<MilvusCommand>,
     /// Time limit of the command, of the start of Milvus, and of each collection in it.
     pub command_limit: Duration,
-    /// The newest catalog record seen earlier.
-    pub pin: Option<Link>,
     /// The command and the configuration behind the drill.
     pub invocation: Invocation,
 }
@@ -86,7 +83,6 @@ impl DrillRequest {
             command: None,
             milvus: None,
             command_limit: DRILL_COMMAND_LIMIT,
-            pin: None,
             invocation: Invocation { command_line: CommandLine::of_drill(), ..Invocation::default() },
         }
     }
@@ -97,18 +93,12 @@ impl DrillRequest {
 /// # Errors
 /// The archive can't be read, or the temporary directory failed. Problems of the backup are in the report.
 #[boxed(?Send)]
-pub async fn drill(
-    archive: &Bucket,
-    identities: &Identities,
-    request: &DrillRequest,
-    reporter: &Reporter,
-) -> Result<DrillReport> {
+pub async fn drill(archive: &Archive, request: &DrillRequest, reporter: &Reporter) -> Result<DrillReport> {
     let began = Instant::now();
-    let identities = &crate::repository::key_rings::attach(identities, archive);
-    let catalog = catalog::read(archive, request.pin).await?.catalog;
+    let catalog = archive.read_catalog().await?.catalog;
     let scratch = Scratch::make(&request.scratch, "eyrie-drill-")?;
     let lease = Cell::new(None);
-    let drill = Drill { archive, identities, request, reporter, catalog: &catalog, scratch: &scratch, began, lease };
+    let drill = Drill { archive, request, reporter, catalog: &catalog, scratch: &scratch, began, lease };
     let mut report = DrillReport::default();
     let ended = match &request.milvus {
         Some(command) => drill.run_with_milvus(command, &mut report).await,
@@ -130,8 +120,7 @@ pub async fn drill(
 
 /// A drill under way.
 struct Drill<'a> {
-    archive: &'a Bucket,
-    identities: &'a Identities,
+    archive: &'a Archive,
     request: &'a DrillRequest,
     reporter: &'a Reporter,
     catalog: &'a Catalog,
@@ -146,10 +135,10 @@ impl Drill<'_> {
     async fn run(&self, report: &mut DrillReport) -> Result<(), String> {
         let data_dir = self.scratch.path().join("store");
         let request = self.restore_request(data_dir.clone());
-        let prepared = restore::prepare(self.archive, self.identities, request, self.reporter).await.map_err(text)?;
+        let prepared = restore::prepare(self.archive, request, self.reporter).await.map_err(text)?;
         let objects = self.begin(&prepared, report).await;
         let prepared = if self.request.objects_to.is_some() { prepared } else { prepared.without_copies() };
-        let restored = prepared.run(self.reporter).await.map_err(text)?;
+        let restored = prepared.run_without_lease(self.reporter).await.map_err(text)?;
         let store = self.start_store(data_dir, &restored, report).await?;
         self.check_objects(objects, report).await;
         let queue = report.rows.as_ref().map(|_| self.scratch.path().join(QUEUE).display().to_string());
@@ -161,8 +150,8 @@ impl Drill<'_> {
 
     /// The same on an opened point in time, with a Milvus.
     async fn run_with_milvus(&self, command: &MilvusCommand, report: &mut DrillReport) -> Result<(), String> {
-        let (bucket, identities) = (self.archive.clone(), self.identities.clone());
-        let archive = ArchiveReader { bucket, identities, scratch: self.scratch.path().to_owned() };
+        let mut archive = self.archive.clone();
+        self.scratch.path().clone_into(&mut archive.scratch);
         let directory = OpenedDirectory::kept(&self.scratch.path().join("opened")).map_err(text)?;
         let request = OpenRequest {
             at: self.request.at,
@@ -173,7 +162,6 @@ impl Drill<'_> {
             partial: false,
             checks_later: false,
             disable_auth: true,
-            pin: self.request.pin,
             invocation: self.request.invocation.clone(),
         };
         let prepared = request.prepare(&archive, &directory, self.reporter).await.map_err(text)?;
@@ -202,8 +190,7 @@ impl Drill<'_> {
     /// Holds the planned point, adds what the plan says to the report, and returns the objects to check.
     async fn begin(&self, prepared: &PreparedRestore, report: &mut DrillReport) -> NeededObjects {
         let plan = prepared.plan();
-        self.lease
-            .set(Some(ReaderLease::acquire(self.archive, &[(plan.timeline, plan.revision)], self.reporter).await));
+        self.lease.set(Some(prepared.hold(self.reporter).await));
 
         (report.revision, report.at_ms, report.full) = (Some(plan.revision), Some(plan.at_ms), Some(prepared.full()));
         report.metadata_bytes = plan.read_bytes;
@@ -234,7 +221,7 @@ impl Drill<'_> {
             Err(_) if is_latest => self.catalog.fulls().last().map(|(_, full)| (full.seq, full.taken.revision)),
             Err(_) => None,
         };
-        report.lacks_key = self.identities.is_empty() && !self.catalog.sealed_to().is_empty();
+        report.lacks_key = self.archive.identities.is_empty() && !self.catalog.sealed_to().is_empty();
         if let Some((full, revision)) = attempt
             && !report.lacks_key
         {
@@ -323,7 +310,6 @@ impl Drill<'_> {
             bump_revision: BUMP_REVISION,
             partial: false,
             scratch: self.scratch.path().to_owned(),
-            pin: request.pin,
             disable_auth: true,
             invocation: request.invocation.clone(),
         }
@@ -345,12 +331,12 @@ async fn served(store: &Store, revision: Revision) -> Result<Option<Digest>> {
 /// # Errors
 /// The archive can't be written.
 #[boxed]
-pub async fn record(archive: &Bucket, report: &DrillReport) -> Result<()> {
+pub async fn record(archive: &Archive, report: &DrillReport) -> Result<()> {
     let records = report.records();
-    if records.is_empty() || catalog::read(archive, None).await?.catalog.replica().is_some() {
+    if records.is_empty() || archive.read_catalog().await?.catalog.replica().is_some() {
         return Ok(());
     }
-    requests::record(archive, &OpenOptions::default(), records).await
+    requests::record(&archive.bucket, &OpenOptions::default(), records).await
 }
 
 fn text(error: Error) -> String {

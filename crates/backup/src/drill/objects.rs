@@ -49,7 +49,7 @@ impl Drill<'_> {
         let is_many = count - count / step >= CHECKED_BY_LISTING_MIN;
         let listed = match is_many && count * LISTED_PER_REQUEST > self.catalog.totals().objects {
             // without a listing, each object is asked for
-            true => ListedFiles::read(self.archive).await.unwrap_or_default(),
+            true => ListedFiles::read(&self.archive.bucket).await.unwrap_or_default(),
             false => ListedFiles::default(),
         };
 
@@ -62,14 +62,15 @@ impl Drill<'_> {
         });
         let ordered = in_reading_order(unconfirmed);
 
-        let index = &CurrentIndex::new(self.archive);
+        let index = &CurrentIndex::new(&self.archive.bucket);
         let checks = ordered.map(|(object, read)| async move {
             let outcome = self.check_object(&object, read).await;
             // retention may have moved it into another pack
             let again = |moved: Entry| async move { self.check_object(&StoredObject::alone(moved), read).await };
             index.follow(object.entry, outcome, again).await
         });
-        let (mut checks, mut failed) = (futures::stream::iter(checks).buffer_unordered(self.archive.parallel()), 0);
+        let (mut checks, mut failed) =
+            (futures::stream::iter(checks).buffer_unordered(self.archive.bucket.parallel()), 0);
         while let Some((entry, checked)) = checks.next().await {
             let Err(error) = checked else { continue };
             failed += 1;
@@ -86,9 +87,10 @@ impl Drill<'_> {
     async fn check_object(&self, object: &StoredObject, read: bool) -> Result<()> {
         let entry = &object.entry;
         if !read {
-            return download::check_object(self.archive, self.identities, entry, false).await;
+            return download::check_object(&self.archive.bucket, &self.archive.identities, entry, false).await;
         }
-        let content = download::object_stream(object.open(self.archive).await?, entry, self.identities).await?;
+        let content =
+            download::object_stream(object.open(&self.archive.bucket).await?, entry, &self.archive.identities).await?;
         let len = content.try_fold(0, async |sum, chunk| Ok(sum + chunk.len() as u64)).await?;
         if len == entry.len { Ok(()) } else { Err(Error::damaged(&entry.stored.path, "size mismatch")) }
     }
@@ -97,7 +99,7 @@ impl Drill<'_> {
     async fn note_damage(&self, entry: &Entry, report: &mut DrillReport) {
         let (Some(full), Some(revision)) = (report.full, report.revision) else { return };
         let Some((line, _)) = self.catalog.full(full).filter(|_| report.damaged.len() < NAMED_MAX) else { return };
-        let Some(what) = verify::find_damage(self.archive, &entry.stored).await else { return };
+        let Some(what) = verify::find_damage(&self.archive.bucket, &entry.stored).await else { return };
 
         let mut uses = entry.uses.clone();
         if !uses.iter().any(|one| one.meets(line.id, revision, revision)) {

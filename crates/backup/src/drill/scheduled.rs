@@ -1,7 +1,6 @@
 //! The drill that the agent's job and the console's button run.
 
 use eyrie_archive::{PointInTime, SourceLoss};
-use eyrie_object_storage::bucket::Bucket;
 
 use super::DrillRequest;
 use crate::config::Config;
@@ -14,7 +13,7 @@ impl DrillRequest {
     ///
     /// # Errors
     /// The path of this program is unknown.
-    pub fn scheduled(config: &Config, archive: &Bucket, loss: Option<SourceLoss>) -> Result<Self> {
+    pub fn scheduled(config: &Config, loss: Option<SourceLoss>) -> Result<Self> {
         let program = std::env::current_exe().map_err(|error| {
             Error::new(ErrorKind::Internal, format!("cannot find the path of the eyrie program: {error}"))
         })?;
@@ -27,7 +26,6 @@ impl DrillRequest {
             timeline: loss.map(|loss| loss.timeline),
             invocation,
             command: config.agent.drill_command.clone(),
-            pin: config.pin(archive).read().ok().flatten(),
             ..Self::new(program, scratch)
         })
     }

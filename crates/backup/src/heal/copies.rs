@@ -18,7 +18,8 @@ use super::HealRequest;
 use crate::config::Config;
 use crate::limits::PROOF_POINTS_MAX;
 use crate::live::{ArchivedFiles, Checked, DamagedCollection, DamagedFile};
-use crate::repository::archive_reader::{ArchiveReader, KeySpace};
+use crate::repository::Archive;
+use crate::repository::archive_reader::KeySpace;
 use crate::repository::download;
 use crate::restore::is_damage;
 use crate::source::Source;
@@ -120,8 +121,7 @@ impl<'a> CopyFinder<'a> {
         }
         self.set_last_changes(&mut open).await?;
 
-        let (bucket, identities) = (archived.bucket.clone(), self.identities.clone());
-        let reader = ArchiveReader { bucket, identities, scratch: self.config.temp_dir() };
+        let reader = Archive::in_bucket(self.config, archived.bucket.clone(), self.identities);
         let mut points_read = 0;
         for (timeline, revision) in points_to_try(archived, &open) {
             if points_read == PROOF_POINTS_MAX || open.iter().all(|one| one.used_at(timeline, revision).is_none()) {
@@ -200,7 +200,7 @@ fn points_to_try(archived: &ArchivedFiles, open: &[Ambiguous<'_>]) -> Vec<(Timel
 
 /// `None` if the revision has expired, or its files are damaged.
 async fn keys_at(
-    reader: &ArchiveReader,
+    reader: &Archive,
     archived: &ArchivedFiles,
     timeline: TimelineId,
     revision: Revision,

@@ -32,7 +32,8 @@ use self::rows::{RowChange, RowHistory};
 use crate::Result;
 use crate::change::RevisionChanges;
 use crate::limits::HISTORY_FETCHES;
-use crate::repository::archive_reader::{self, ArchiveReader};
+use crate::repository::Archive;
+use crate::repository::archive_reader::{self};
 pub use crate::without_milvus::WithoutMilvus;
 
 /// Receives the entries, oldest first.
@@ -42,7 +43,7 @@ impl<F: FnMut(HistoryEntry) + Send> Sink for F {}
 
 /// Reads an archive's history, and continues when it has grown.
 pub struct History {
-    archive: ArchiveReader,
+    archive: Archive,
     query: HistoryQuery,
     bounds: Bounds,
     /// Everything up to here is reported.
@@ -62,7 +63,7 @@ impl History {
     ///
     /// # Errors
     /// Its timeline does not exist, or it ends before it begins.
-    pub fn new(archive: ArchiveReader, query: HistoryQuery, catalog: &Catalog) -> Result<Self> {
+    pub fn new(archive: Archive, query: HistoryQuery, catalog: &Catalog) -> Result<Self> {
         let (bounds, milvus, selected) = (Bounds::of(&query, catalog)?, Deployments::default(), BTreeSet::new());
         Ok(Self {
             archive,
@@ -106,7 +107,7 @@ impl History {
     }
 
     /// Replaces the access to the same archive, after its secrets have changed.
-    pub fn set_archive(&mut self, archive: ArchiveReader) {
+    pub fn set_archive(&mut self, archive: Archive) {
         self.archive = archive;
     }
 
@@ -139,7 +140,7 @@ impl History {
                 wanted.push(segment);
             }
         }
-        let ArchiveReader { bucket, identities, .. } = self.archive.clone();
+        let Archive { bucket, identities, .. } = self.archive.clone();
         let fetches: Vec<_> =
             wanted.into_iter().map(|one| archive_reader::change_log_segment(&bucket, one, &identities)).collect();
         let mut fetched = futures::stream::iter(fetches).buffered(HISTORY_FETCHES);

@@ -6,9 +6,10 @@ use eyrie_milvus::object::is_written_again;
 use eyrie_object_storage::bucket::Bucket;
 
 use crate::config::Config;
-use crate::repository::catalog;
+use crate::repository::Archive;
 use crate::repository::index::read_index;
 use crate::{ErrorKind, Result};
+use eyrie_object_storage::crypto::Identities;
 
 /// The catalog and the object index of an archive.
 #[derive(Debug)]
@@ -21,14 +22,13 @@ pub(crate) struct ArchivedFiles {
 impl ArchivedFiles {
     /// Reads them; `None` if there has never been an archive at the address.
     pub(crate) async fn read(config: &Config) -> Result<Option<Self>> {
-        let bucket = Bucket::open(&config.archive)?;
-        let pin = config.pin(&bucket).read().ok().flatten();
-        let catalog = match catalog::read(&bucket, pin).await {
+        let archive = Archive::open(config, &Identities::default())?;
+        let catalog = match archive.read_catalog().await {
             Err(error) if error.kind == ErrorKind::NoArchive => return Ok(None),
             reading => reading?.catalog,
         };
-        let index = read_index(&bucket, &catalog).await?;
-        Ok(Some(Self { bucket, catalog, index }))
+        let index = read_index(&archive.bucket, &catalog).await?;
+        Ok(Some(Self { bucket: archive.bucket, catalog, index }))
     }
 
     /// The archived contents of a name, oldest first.

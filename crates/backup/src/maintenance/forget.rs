@@ -7,11 +7,11 @@ use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::Bucket;
 
 use super::expire::{self, Deleted};
-use super::readers::with_readers;
 use super::requests::{self, Request, Route, append_results};
 use crate::Result;
 use crate::progress::Reporter;
 use crate::repository::catalog::OpenOptions;
+use crate::repository::readers::with_readers;
 
 /// Plans the deletion of a timeline, or of one of its revisions. Changes nothing.
 ///

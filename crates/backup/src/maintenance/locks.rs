@@ -16,7 +16,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use serde::Serialize;
 
-use super::expire::modified_at;
+use crate::repository::modified_at;
 use crate::wording::plural;
 use crate::{Error, ErrorKind, Result};
 

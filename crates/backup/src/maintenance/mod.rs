@@ -8,7 +8,6 @@ pub mod locks;
 pub mod lost_catalog;
 pub mod migrate;
 mod packs;
-pub mod readers;
 pub mod repair;
 pub mod repair_from;
 pub mod replica;

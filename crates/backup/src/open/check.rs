@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use super::directory::{self, OpenedState};
 use super::served::EntryTable;
 use super::{OpenRequest, Opened};
-use crate::repository::archive_reader::ArchiveReader;
+use crate::repository::Archive;
 use crate::restore::{self, Changes, InstanceSelection, ObjectMode, ObjectsTarget, Request};
 use crate::{Error, ErrorKind, Result};
 
@@ -93,7 +93,6 @@ impl Opened {
             bump_revision: 0,
             partial: true,
             scratch: self.objects.archive.scratch.clone(),
-            pin: request.pin,
             disable_auth: false,
             invocation: request.invocation,
         }
@@ -101,12 +100,8 @@ impl Opened {
 }
 
 /// Writes the list of objects into the directory `path`, and also returns its hash.
-async fn compare(
-    archive: &ArchiveReader,
-    request: Request,
-    path: &Path,
-) -> Result<(CheckedObjects, EntryTable, Sha256)> {
-    let mut restore = restore::prepare(&archive.bucket, &archive.identities, request, &Reporter::none()).await?;
+async fn compare(archive: &Archive, request: Request, path: &Path) -> Result<(CheckedObjects, EntryTable, Sha256)> {
+    let mut restore = restore::prepare(archive, request, &Reporter::none()).await?;
     let lacks_objects = restore.lacks_objects();
     let warnings =
         if lacks_objects { [restore.plan().warnings.clone(), restore.lost_objects()].concat() } else { Vec::new() };

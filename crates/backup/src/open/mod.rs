@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::listener::Listener;
-use eyrie_archive::{Link, PointInTime, RestoreRequest, Scope, Sha256, TimelineId, UnixMillis};
+use eyrie_archive::{PointInTime, RestoreRequest, Scope, Sha256, TimelineId, UnixMillis};
 use eyrie_milvus::ObjectRoot;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::ids;
@@ -40,8 +40,7 @@ use self::origin::ArchivedObjects;
 pub use self::promotion::Promotion;
 use self::served::{EntryTable, ServedObjects};
 use crate::limits::BUMP_REVISION;
-use crate::repository::archive_reader::ArchiveReader;
-use crate::repository::catalog;
+use crate::repository::Archive;
 use crate::restore::{
     self, Changes, ClusterTarget, InstanceSelection, Invocation, MetadataTarget, ObjectMode, ObjectsTarget,
     PreparedRestore, QueueTarget, Request, RestoreReport,
@@ -70,8 +69,6 @@ pub struct OpenRequest {
     pub checks_later: bool,
     /// Disable etcd's authentication.
     pub disable_auth: bool,
-    /// The newest catalog record seen earlier.
-    pub pin: Option<Link>,
     /// The command and the configuration behind the request.
     pub invocation: Invocation,
 }
@@ -100,13 +97,8 @@ impl OpenRequest {
     /// # Errors
     /// As for a restore.
     #[boxed(?Send)]
-    pub async fn prepare(
-        self,
-        archive: &ArchiveReader,
-        into: &OpenedDirectory,
-        reporter: &Reporter,
-    ) -> Result<PreparedOpen> {
-        let catalog = catalog::read_for(&archive.bucket, self.pin, self.at, self.timeline).await?.catalog;
+    pub async fn prepare(self, archive: &Archive, into: &OpenedDirectory, reporter: &Reporter) -> Result<PreparedOpen> {
+        let catalog = archive.read_catalog_for(self.at, self.timeline).await?.catalog;
         let asked = RestoreRequest { at: self.at, timeline: self.timeline, scope: Scope::MetadataOnly };
         let timeline = catalog.resolve(asked)?.timeline;
         let (rewritten, from) = (Bucket::memory(), self.objects_from);
@@ -139,13 +131,12 @@ impl OpenRequest {
             bump_revision: BUMP_REVISION,
             partial: self.partial,
             scratch: archive.scratch.clone(),
-            pin: self.pin,
             disable_auth: self.disable_auth,
             invocation: self.invocation,
         };
         let restore = match self.checks_later {
-            true => restore::prepare_unchecked(&archive.bucket, &archive.identities, request, reporter).await?,
-            false => restore::prepare(&archive.bucket, &archive.identities, request, reporter).await?,
+            true => restore::prepare_unchecked(archive, request, reporter).await?,
+            false => restore::prepare(archive, request, reporter).await?,
         };
         Ok(PreparedOpen { restore, at: self.at, changes, rewritten })
     }
@@ -157,19 +148,14 @@ impl PreparedOpen {
     /// # Errors
     /// The directory can't be written. The next attempt begins again.
     #[boxed(?Send)]
-    pub async fn write(
-        self,
-        archive: &ArchiveReader,
-        into: &OpenedDirectory,
-        reporter: &Reporter,
-    ) -> Result<RestoreReport> {
+    pub async fn write(self, archive: &Archive, into: &OpenedDirectory, reporter: &Reporter) -> Result<RestoreReport> {
         let mut restore = self.restore;
         let (plan, served) = (restore.plan().clone(), EntryTable::of(restore.take_unchanged())?);
         let objects = plan.objects.as_ref().map_or(0, |objects| objects.wanted);
         let unchecked = restore.unchecked_prefix().map(|prefix| Unchecked { prefix, objects });
         let rebuilt = plan.rows.as_ref().map(|rows| rows.kind);
         into.begin()?;
-        let report = restore.run(reporter).await?;
+        let report = restore.run_without_lease(reporter).await?;
         let failed = |cause| Error::local("write", &into.bucket(), cause);
         LayeredBucket::create(&into.bucket()).map_err(failed)?;
         let nothing = ArchivedObjects::new(archive, ServedObjects::complete(&archive.bucket, EntryTable::default()), 0);
@@ -206,7 +192,7 @@ impl Opened {
     ///
     /// # Errors
     /// Its files are missing or damaged.
-    pub fn resume(directory: OpenedDirectory, archive: &ArchiveReader, cache_len: u64) -> Result<Self> {
+    pub fn resume(directory: OpenedDirectory, archive: &Archive, cache_len: u64) -> Result<Self> {
         let state = directory.state()?.ok_or_else(|| directory.damaged("it is incomplete"))?;
         directory.check_store()?;
         let served = match &state.unchecked {

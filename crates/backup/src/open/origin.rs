@@ -17,7 +17,7 @@ use futures::{StreamExt, TryStreamExt};
 
 use super::served::ServedObjects;
 use crate::limits::CHUNK_KEYS_KEPT;
-use crate::repository::archive_reader::ArchiveReader;
+use crate::repository::Archive;
 use crate::repository::download::Check;
 use crate::repository::{blocks, download};
 use crate::{Error, ErrorKind, Result, restore};
@@ -26,7 +26,7 @@ type Content = BoxStream<'static, Result<Bytes>>;
 
 /// The archived objects.
 pub(super) struct ArchivedObjects {
-    pub(super) archive: ArchiveReader,
+    pub(super) archive: Archive,
     pub(super) served: ServedObjects,
     /// The time that all objects have, in milliseconds since the Unix epoch.
     modified_ms: u64,
@@ -37,7 +37,7 @@ pub(super) struct ArchivedObjects {
 }
 
 impl ArchivedObjects {
-    pub(super) fn new(archive: &ArchiveReader, served: ServedObjects, modified_ms: u64) -> Self {
+    pub(super) fn new(archive: &Archive, served: ServedObjects, modified_ms: u64) -> Self {
         Self { archive: archive.clone(), served, modified_ms, copies: OnceLock::new(), chunk_keys: Mutex::default() }
     }
 
@@ -52,7 +52,7 @@ impl ArchivedObjects {
 
     /// Copies an object to a bucket, and verifies it.
     pub(super) async fn copy(&self, key: &str, to: &Bucket) -> Result<()> {
-        let ArchiveReader { bucket, identities, .. } = &self.archive;
+        let Archive { bucket, identities, .. } = &self.archive;
         self.at_current_place(
             key,
             |entry| async move { restore::copy_object(bucket, identities, &entry, to, key).await },

@@ -6,7 +6,6 @@ use eyrie_archive::{Catalog, Revision, SourceLoss, Timeline, TimelineId, UnixMil
 use eyrie_message_queue::{Queue, QueueConfig};
 use eyrie_milvus::wal::LogPositions;
 use eyrie_milvus::{Description, Key, Layout};
-use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use futures::TryStreamExt;
@@ -19,8 +18,8 @@ use crate::limits::{RECOVERY_LOSS_MS, RECOVERY_POLL, RECOVERY_STORE_LIMIT};
 use crate::live::{self, BucketReport};
 use crate::maintenance::requests::is_backup_running;
 use crate::objects::milvus::MilvusBucket;
+use crate::repository::Archive;
 use crate::repository::archive_reader::KeySpace;
-use crate::repository::catalog;
 use crate::restore::Shard;
 use crate::source::Source;
 use crate::{Error, ErrorKind, Result};
@@ -276,8 +275,7 @@ pub(super) async fn connect(config: &Config) -> Result<Source> {
 }
 
 pub(super) async fn read_catalog(config: &Config) -> Result<Catalog> {
-    let archive = Bucket::open(&config.archive)?;
-    Ok(catalog::read(&archive, config.pin(&archive).read().ok().flatten()).await?.catalog)
+    Ok(Archive::open(config, &Identities::default())?.read_catalog().await?.catalog)
 }
 
 pub(super) fn open_bucket(config: &Config) -> Result<MilvusBucket> {

@@ -17,7 +17,7 @@ use super::replaced;
 use super::verify::await_time;
 use crate::config::Config;
 use crate::limits::BUMP_REVISION;
-use crate::maintenance::readers::ReaderLease;
+use crate::repository::Archive;
 use crate::restore::{
     Changes, ClusterTarget, Invocation, MetadataTarget, ObjectMode, ObjectsTarget, PreparedRestore, QueueTarget,
     Request, RestorePlan, RestoreReport, Shard, prepare,
@@ -221,12 +221,11 @@ impl RecoveredPoint<'_> {
 
     /// Keeps the objects that a restore replaces, and runs it. A lease holds its point in time against retention.
     async fn write(&self, prepared: PreparedRestore, label: &str) -> Result<RestoreReport> {
-        let (archive, milvus) = (Bucket::open(&self.config.archive)?, open_bucket(self.config)?);
-        let point = (prepared.plan().timeline, prepared.plan().revision);
-        let lease = ReaderLease::acquire(&archive, &[point], self.reporter).await;
+        let milvus = open_bucket(self.config)?;
+        let lease = prepared.hold(self.reporter).await;
         let kept = replaced::keep(&milvus, label, prepared.replaced_names()).await;
         let report = match kept {
-            Ok(()) => prepared.run(self.reporter).await,
+            Ok(()) => prepared.run_without_lease(self.reporter).await,
             Err(error) => Err(error),
         };
         lease.release().await;
@@ -256,7 +255,7 @@ impl RecoveredPoint<'_> {
     ) -> Result<PreparedRestore> {
         let is_checked = self.is_in_bucket && bucket_use != BucketUse::Skip;
         let bucket_use = if is_checked { BucketUse::Check } else { bucket_use };
-        let archive = Bucket::open(&self.config.archive)?;
+        let archive = Archive::open(self.config, self.identities)?.reporting_to(self.reporter.clone());
         let milvus = open_bucket(self.config)?;
         let bucket = if bucket_use == BucketUse::Ignore { Bucket::memory() } else { milvus.bucket };
         let root = Some(milvus.objects_at);
@@ -284,12 +283,11 @@ impl RecoveredPoint<'_> {
             bump_revision: BUMP_REVISION,
             partial: self.is_partial && bucket_use != BucketUse::Check,
             scratch: scratch.path().to_owned(),
-            pin: self.config.pin(&archive).read().ok().flatten(),
             disable_auth: false,
             shard,
             invocation: self.invocation.clone(),
         };
-        prepare(&archive, self.identities, request, self.reporter).await
+        prepare(&archive, request, self.reporter).await
     }
 
     /// Milvus's queue, if it can be rebuilt.

@@ -26,25 +26,13 @@ use futures::{StreamExt, TryStreamExt};
 use sha2::{Digest, Sha256};
 
 use crate::change::{Event, RevisionChanges};
-use crate::config::Config;
 use crate::limits::TAIL_FETCHES;
+use crate::repository::Archive;
 use crate::repository::download;
-use crate::repository::key_rings;
 use crate::repository::point_in_time;
 use crate::repository::segment::Segment;
 use crate::source::{self, Source};
 use crate::{Error, ErrorKind, Result};
-
-/// An archive with everything that is needed to read it.
-#[derive(Debug, Clone)]
-pub struct ArchiveReader {
-    /// Its bucket.
-    pub bucket: Bucket,
-    /// The private keys, if it is encrypted.
-    pub identities: Identities,
-    /// A folder for temporary files.
-    pub scratch: PathBuf,
-}
 
 /// Receives changes of keys.
 pub trait Visitor: FnMut(&Event) + Send {}
@@ -57,18 +45,7 @@ pub(crate) struct Snapshot {
     name: StoredPath,
 }
 
-impl ArchiveReader {
-    /// The archive of a configuration.
-    ///
-    /// # Errors
-    /// Its settings are invalid.
-    pub fn open(config: &Config, mut identities: Identities) -> Result<Self> {
-        let scratch = config.temp_dir();
-        let bucket = Bucket::open(&config.archive)?;
-        identities = key_rings::attach(&identities, &bucket);
-        Ok(Self { bucket, identities, scratch })
-    }
-
+impl Archive {
     /// The recovery point of the metadata at a point in time. It ends at a revision.
     ///
     /// # Errors
@@ -296,13 +273,9 @@ pub async fn keys_at(
     identities: &Identities,
     scratch: &Path,
 ) -> Result<KeySpace> {
-    ArchiveReader {
-        bucket: bucket.clone(),
-        identities: key_rings::attach(identities, bucket),
-        scratch: scratch.to_owned(),
-    }
-    .keys(point)
-    .await
+    let mut archive = Archive::without_pin(bucket.clone(), identities);
+    scratch.clone_into(&mut archive.scratch);
+    archive.keys(point).await
 }
 
 fn is_wanted(stop: &EndBound, revised: &RevisionChanges) -> bool {

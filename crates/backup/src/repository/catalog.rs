@@ -26,7 +26,7 @@ pub(crate) use self::listing::collect as collect_listing;
 pub(crate) use self::reading::load_history;
 use self::reading::unreadable;
 pub(crate) use self::reading::{copied_records, copy_name, list, read_file, read_record};
-pub use self::reading::{read, read_for, read_newer, read_recent};
+pub use self::reading::{read, read_newer, read_recent};
 use crate::limits::{PIN_EVERY, STILL_HERE_EVERY, WRITER_QUIET};
 use crate::repository::pin::PinFile;
 use crate::{Error, ErrorKind, Result};

@@ -1,5 +1,6 @@
 //! Reads and writes the files of an archive in its bucket.
 
+mod archive;
 pub mod archive_reader;
 pub(crate) mod blocks;
 pub mod catalog;
@@ -11,8 +12,19 @@ pub mod pack;
 pub mod pin;
 pub mod point_in_time;
 pub mod point_objects;
+pub mod readers;
 pub(crate) mod relocation;
 pub(crate) mod rows;
 pub mod segment;
 pub mod traces;
 pub mod upload;
+
+use eyrie_archive::UnixMillis;
+use eyrie_object_storage::bucket::Stat;
+
+pub use self::archive::Archive;
+
+pub(crate) fn modified_at(stat: &Stat) -> Option<UnixMillis> {
+    let since_epoch = stat.modified?.duration_since(std::time::UNIX_EPOCH).ok()?;
+    Some(UnixMillis(since_epoch.as_millis().try_into().ok()?))
+}

@@ -9,7 +9,7 @@ use eyrie_archive::{Catalog, EndBound, Entry, Index, PointInTime, TimelineId, Ve
 use eyrie_object_storage::ids;
 use futures::TryStreamExt;
 
-use super::archive_reader::ArchiveReader;
+use super::Archive;
 use super::download;
 use super::index::read_index;
 use crate::{Error, ErrorKind, Result};
@@ -22,7 +22,7 @@ pub struct PointObjects {
     index: Index,
 }
 
-impl ArchiveReader {
+impl Archive {
     /// The verdict on a point in time. `latest` is the newest one that is restorable, if there is any.
     ///
     /// # Errors
@@ -44,7 +44,7 @@ impl ArchiveReader {
     /// The objects of a point in time. No private key is needed, unless it is given as a time.
     ///
     /// # Errors
-    /// As [`ArchiveReader::verdict_at`]; the object index can't be read.
+    /// As [`Archive::verdict_at`]; the object index can't be read.
     #[boxed]
     pub async fn objects_at(
         &self,

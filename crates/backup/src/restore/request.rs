@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use eyrie_archive::{Link, PointInTime, TimelineId};
+use eyrie_archive::{PointInTime, TimelineId};
 use eyrie_milvus::{Generation, Layout, ObjectRoot, QueueKind, Release};
 use eyrie_object_storage::bucket::Bucket;
 
@@ -32,8 +32,6 @@ pub struct Request {
     pub partial: bool,
     /// Directory for temporary files.
     pub scratch: PathBuf,
-    /// The newest catalog record seen earlier.
-    pub pin: Option<Link>,
     /// Disables authentication in the restored store: for drills, whose store no other client can reach.
     pub disable_auth: bool,
     /// The command and the configuration behind the request.

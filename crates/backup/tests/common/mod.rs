@@ -15,6 +15,7 @@ use eyrie_backup::capture::tail::run::{RunSummary, Until};
 use eyrie_backup::config::{Config, SourceSection, TailSection};
 use eyrie_backup::objects::read_index;
 use eyrie_backup::progress::Reporter;
+use eyrie_backup::repository::Archive;
 use eyrie_backup::repository::catalog::{self, OpenOptions};
 use eyrie_backup::restore::{ObjectMode, Request};
 use eyrie_backup::source::Source;
@@ -22,7 +23,7 @@ use eyrie_backup::{ErrorKind, Result};
 use eyrie_disk::snapshot::SnapshotFile;
 use eyrie_milvus::ObjectRoot;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
-use eyrie_object_storage::crypto::Recipients;
+use eyrie_object_storage::crypto::{Identities, Recipients};
 use eyrie_test_support::ports;
 use tonic::transport::{Channel, Endpoint};
 
@@ -230,6 +231,10 @@ pub(crate) async fn backup(etcd: &Etcd, milvus: Option<&Bucket>, archive: &Bucke
     }
 }
 
+pub(crate) fn open_archive(bucket: &Bucket, identities: &Identities) -> Archive {
+    Archive::without_pin(bucket.clone(), identities)
+}
+
 pub(crate) async fn take(backup: &BackupJob) -> Result<RunSummary> {
     let options = OpenOptions::default();
     let run = backup.run(Until::CaughtUp, &options, std::future::pending());
@@ -248,7 +253,6 @@ pub(crate) fn verbatim(dir: &Path) -> Request {
         bump_revision: 0,
         partial: false,
         scratch: dir.to_path_buf(),
-        pin: None,
         disable_auth: false,
         invocation: Default::default(),
     }

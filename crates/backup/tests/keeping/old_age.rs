@@ -19,9 +19,11 @@ use eyrie_backup::maintenance::verify::{self, CheckDepth};
 use eyrie_backup::progress::Reporter;
 use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
 use eyrie_object_storage::bucket::{Action, Bucket};
+use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::testing::faults::FaultInjector;
 
 use super::sample::contents;
+use crate::common::open_archive;
 
 const LINE: TimelineId = TimelineId(1);
 const STEPS_PER_DAY: i64 = 144;
@@ -45,7 +47,12 @@ async fn readers_of_an_old_archive_make_a_bounded_number_of_requests() {
         let (counted, calls) = FaultInjector::over(&archive.bucket);
         let bytes = Arc::new(AtomicU64::new(0));
         let counted = counted.with_meter(bytes.clone());
-        let recent = catalog::read_for(&counted, None, PointInTime::Latest, None).await.unwrap().whole().unwrap();
+        let recent = open_archive(&counted, &Identities::default())
+            .read_catalog_for(PointInTime::Latest, None)
+            .await
+            .unwrap()
+            .whole()
+            .unwrap();
 
         let count = |action| calls.log().iter().filter(|call| call.action == action).count() as u64;
         let (listings, reads, bytes) = (count(Action::List), count(Action::Read), bytes.load(Ordering::Relaxed));
@@ -144,7 +151,16 @@ async fn history_files_follow_damage_and_retention() {
     );
 
     let old = PointInTime::Revision(Revision(25));
-    assert_eq!(catalog::read_for(bucket, None, old, None).await.unwrap().catalog.unloaded_history().count(), 0);
+    assert_eq!(
+        open_archive(bucket, &Identities::default())
+            .read_catalog_for(old, None)
+            .await
+            .unwrap()
+            .catalog
+            .unloaded_history()
+            .count(),
+        0
+    );
 
     // each reader applies a record that changes closed entries
     let path = whole.current().tail[&Revision(21)].segment.stored.path.clone();

@@ -13,15 +13,16 @@ use eyrie_archive::{
 use eyrie_backup::capture::tail::commands;
 use eyrie_backup::capture::tail::run::Until;
 use eyrie_backup::maintenance::expire::{self, Deleted, ExpiryResult, Survey};
-use eyrie_backup::maintenance::readers::ReaderLease;
 use eyrie_backup::maintenance::repair_from::{repair_from, repair_pack_contents};
 use eyrie_backup::maintenance::requests;
 use eyrie_backup::maintenance::verify::{CheckDepth, Options, Report, verify};
 use eyrie_backup::progress::Reporter;
+use eyrie_backup::repository::Archive;
 use eyrie_backup::repository::catalog::{OpenOptions, Writer};
 use eyrie_backup::repository::index::{read_index, store_sorted};
 use eyrie_backup::repository::pack::PackWriter;
 use eyrie_object_storage::bucket::{Action, Bucket};
+use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::mirror::mirror;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 
@@ -185,7 +186,8 @@ async fn a_replaced_pack_stays_while_it_may_be_read() {
 
     let hasty_policy = Policy { min_age: Period::hours(0), superseded: Period::hours(0), ..short_policy() };
     let silent = eyrie_object_storage::progress::Reporter::none();
-    let lease = ReaderLease::acquire(bucket, &[(TimelineId(1), Revision(70))], &silent).await;
+    let archive = Archive::without_pin(bucket.clone(), &Identities::default());
+    let lease = archive.hold(&[(TimelineId(1), Revision(70))], &silent).await;
     run_expiry(bucket, &hasty_policy).await.unwrap();
     assert!(bucket.stat(&sparse).await.unwrap().is_some());
 

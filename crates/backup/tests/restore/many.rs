@@ -17,6 +17,7 @@ use eyrie_object_storage::progress::Reporter;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use prost::Message;
 
+use crate::common::open_archive;
 use crate::common::{Etcd, backup, must_be_whole, take};
 use crate::restore_requests::{contents, restore, whole};
 
@@ -99,7 +100,7 @@ impl Archived {
     }
 
     async fn restore(&self, archive: &Bucket, request: Request) -> eyrie_backup::Result<RestoreReport> {
-        prepare(archive, &self.keys, request, &Reporter::none()).await?.run(&Reporter::none()).await
+        prepare(&open_archive(archive, &self.keys), request, &Reporter::none()).await?.run(&Reporter::none()).await
     }
 
     fn shard(&self, dir: &Path, target: &Bucket, shard: &str) -> Request {
@@ -121,7 +122,8 @@ async fn packed_objects_cost_one_read_for_each_pack_and_one_write_each() {
         let ((archive, reads), (target, writes)) =
             (FaultInjector::over(&archived.archive), FaultInjector::over(&Bucket::memory()));
 
-        let prepared = prepare(&archive, &archived.keys, whole(dir.path(), name, &target), &Reporter::none()).await;
+        let prepared =
+            prepare(&open_archive(&archive, &archived.keys), whole(dir.path(), name, &target), &Reporter::none()).await;
         reads.restart_count();
         let done = prepared.unwrap().run(&Reporter::none()).await.unwrap();
         assert_eq!((done.objects_copied, done.objects_verified), (200, 200));
@@ -146,7 +148,8 @@ async fn a_stale_listing_is_no_failure_but_a_lost_write_is() {
             futures::executor::block_on(deleting.delete(&log_name(7))).unwrap();
         }
     });
-    let prepared = prepare(&archived.archive, &archived.keys, whole(dir.path(), "lost", &target), &reporter).await;
+    let prepared =
+        prepare(&open_archive(&archived.archive, &archived.keys), whole(dir.path(), "lost", &target), &reporter).await;
     let error = prepared.unwrap().run(&reporter).await.unwrap_err().to_string();
     assert!(error.contains(&log_name(7)) && !dir.path().join("lost").exists(), "{error}");
 }
@@ -156,8 +159,12 @@ async fn objects_that_move_after_the_plan_are_found_and_a_damaged_one_costs_no_n
     let (archived, dir) = (Archived::of(small(20), None).await, tempfile::tempdir().unwrap());
     archived.repack(1).await;
     let target = Bucket::memory();
-    let prepared =
-        prepare(&archived.archive, &archived.keys, whole(dir.path(), "moved", &target), &Reporter::none()).await;
+    let prepared = prepare(
+        &open_archive(&archived.archive, &archived.keys),
+        whole(dir.path(), "moved", &target),
+        &Reporter::none(),
+    )
+    .await;
     archived.repack(1).await;
     prepared.unwrap().run(&Reporter::none()).await.unwrap();
     assert_eq!(contents(&target).await, archived.objects);

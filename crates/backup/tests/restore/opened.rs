@@ -10,7 +10,7 @@ use eyrie_archive::limits::INDEX_PART_LINES;
 use eyrie_archive::{Entry, Line, PointInTime, SourcePath, names};
 use eyrie_backup::limits::OPEN_READS_INDEX_MAX;
 use eyrie_backup::open::{Access, OpenRequest, Opened, OpenedDirectory};
-use eyrie_backup::repository::archive_reader::ArchiveReader;
+use eyrie_backup::repository::Archive;
 use eyrie_backup::repository::catalog;
 use eyrie_backup::repository::index::read_index;
 use eyrie_backup::restore::{InstanceSelection, Invocation, ObjectRoot};
@@ -41,7 +41,6 @@ fn request() -> OpenRequest {
         partial: false,
         checks_later: true,
         disable_auth: false,
-        pin: None,
         invocation: Invocation::default(),
     }
 }
@@ -51,7 +50,8 @@ impl Watched {
     async fn open(archived: &Archived, dir: &Path) -> Self {
         let ((bucket, calls), bytes) = (FaultInjector::over(&archived.archive), Arc::<AtomicU64>::default());
         let (bucket, identities) = (bucket.with_meter(bytes.clone()), archived.keys.clone());
-        let archive = ArchiveReader { bucket, identities, scratch: dir.to_owned() };
+        let mut archive = Archive::without_pin(bucket, &identities);
+        dir.clone_into(&mut archive.scratch);
 
         let directory = OpenedDirectory::kept(&dir.join("opened")).unwrap();
         if directory.state().unwrap().is_none() {

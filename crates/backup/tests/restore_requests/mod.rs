@@ -15,7 +15,7 @@ use eyrie_object_storage::crypto::{Identities, Recipients};
 use eyrie_state::{ClusterId, Member, MemberId};
 use futures::TryStreamExt;
 
-use super::common::{Etcd, Segment, backup, live_pairs, take, verbatim};
+use super::common::{Etcd, Segment, backup, live_pairs, open_archive, take, verbatim};
 
 /// The object root of the recorded Milvus.
 const HOME: &str = "/var/lib/milvus/data";
@@ -73,7 +73,10 @@ pub(crate) fn whole(dir: &Path, name: &str, bucket: &Bucket) -> Request {
 }
 
 pub(crate) async fn restore(archive: &Bucket, request: Request) -> eyrie_backup::Result<RestoreReport> {
-    prepare(archive, &Identities::default(), request, &Reporter::none()).await?.run(&Reporter::none()).await
+    prepare(&open_archive(archive, &Identities::default()), request, &Reporter::none())
+        .await?
+        .run(&Reporter::none())
+        .await
 }
 
 /// All objects of a bucket with their hashes.
@@ -113,8 +116,7 @@ pub(crate) async fn note_of(archive: &Bucket, request: Request) -> Vec<u8> {
     to.write[2].wal_dir = Some(blocked.clone());
     let note = dir.path().join("x/.eyrie-restore.json");
     let prepared = prepare(
-        archive,
-        &Identities::default(),
+        &open_archive(archive, &Identities::default()),
         Request { metadata: Some(MetadataTarget::Members(to)), ..request },
         &Reporter::none(),
     )

@@ -2,7 +2,6 @@
 
 use eyrie_archive::{Completeness, Period, Protection, Reading, UnixMillis};
 use eyrie_backup::config::Config;
-use eyrie_backup::repository::catalog;
 use eyrie_backup::wording::duration;
 use serde_json::json;
 
@@ -27,18 +26,17 @@ pub(super) struct Check {
 
 impl Check {
     pub(super) async fn run(self) -> i32 {
-        let (config, bucket) = match self.settings.archive() {
+        let (config, archive) = match self.settings.archive() {
             Ok(opened) => opened,
             Err(error) => return print_error(self.output, &error, REFUSED),
         };
-        // with the pin, an archive whose newest records were removed is not taken for a healthy one
-        let reading = match catalog::read_recent(&bucket, config.pin(&bucket).read().ok().flatten()).await {
+        let reading = match archive.read_recent_catalog().await {
             Ok(reading) => reading,
             Err(error) => return print_error(self.output, &error, REFUSED),
         };
 
         let now = UnixMillis::now();
-        let verdict = protection::read(&bucket, &reading.catalog).await;
+        let verdict = protection::read(&archive.bucket, &reading.catalog).await;
         let problems = self.find_problems(&config, &reading, &verdict, now);
         let mut text = protection::text(&verdict, now, &self.settings.advisor(Some(&reading.catalog)));
         let queue_loss = eyrie_backup::recovery::find_queue_loss(&reading.catalog);

@@ -4,8 +4,7 @@ use std::path::PathBuf;
 
 use eyrie_backup::collection::{CollectionRequest, Selection, prepare};
 use eyrie_backup::config::Config;
-use eyrie_backup::maintenance::readers::ReaderLease;
-use eyrie_backup::repository::archive_reader::ArchiveReader;
+use eyrie_backup::repository::Archive;
 use serde_json::json;
 
 use super::{DONE, FAILED, Output, REFUSED, print_error};
@@ -47,7 +46,7 @@ pub(super) struct MilvusFlags {
 /// Everything that such a restore needs.
 pub(super) struct CollectionRestore {
     pub(super) config: Config,
-    pub(super) archive: ArchiveReader,
+    pub(super) archive: Archive,
     pub(super) request: CollectionRequest,
 }
 
@@ -86,10 +85,7 @@ impl CollectionRestore {
             return DONE;
         }
 
-        let points: Vec<_> = prepared.plan().collections.iter().map(|one| (one.timeline, one.revision)).collect();
-        let lease = ReaderLease::acquire(&self.archive.bucket, &points, &reporter).await;
         let restored = prepared.run(&reporter).await;
-        lease.release().await;
         progress.finish();
         match (restored, output) {
             (Ok(report), Output::Json) => progress::json(&json!({"event": "done", "done": report})),

@@ -4,12 +4,10 @@ use eyrie_archive::{PointInTime, TimelineId};
 use eyrie_backup::Result;
 use eyrie_backup::history::Differences;
 use eyrie_backup::repository::archive_reader::KeySpace;
-use eyrie_backup::repository::catalog;
 use eyrie_backup::repository::point_in_time::{local_time, parse_at_or_label};
 use eyrie_backup::source::Source;
 use serde_json::json;
 
-use super::restore::pinned;
 use super::settings::{Moment, Settings};
 use super::{DONE, Output, ended};
 use crate::output::out;
@@ -52,8 +50,8 @@ impl Diff {
     }
 
     async fn print(&self) -> Result<()> {
-        let (config, archive) = self.settings.reader(self.moment.identities()?)?;
-        let catalog = catalog::read(&archive.bucket, pinned(&config, &archive.bucket)).await?.catalog;
+        let (_, archive) = self.settings.archive_with(&self.moment.identities()?)?;
+        let catalog = archive.read_catalog().await?.catalog;
         let archived = async |at, timeline| -> Result<_> {
             let point = archive.resolve(&catalog, at, timeline).await?;
             if let Some(uncertainty) = point.uncertainty() {

@@ -7,12 +7,13 @@ use eyrie_backup::Result;
 use eyrie_backup::capture::snapshot::MilvusBucket;
 use eyrie_backup::config::Config;
 use eyrie_backup::drill::{self, DrillReport, DrillRequest, MilvusCommand};
+use eyrie_backup::repository::Archive;
 use eyrie_backup::restore::{ObjectRoot, ObjectsTarget};
 use eyrie_object_storage::bucket::{Bucket, BucketUrl, SecretSource};
-use eyrie_object_storage::crypto::Identities;
 use serde_json::json;
 
-use super::restore::{invocation, pinned};
+use super::restore::invocation;
+use super::settings::open_archive;
 use super::settings::{Moment, Settings, or_those_of_agent, other_bucket};
 use super::{DONE, FAILED, Output, REFUSED, invalid, print_error, stop_signal};
 use crate::output::out;
@@ -74,7 +75,7 @@ pub(super) struct Drill {
 
 impl Drill {
     pub(super) async fn run(self) -> i32 {
-        let (bucket, identities, request) = match self.open() {
+        let (archive, request) = match self.open() {
             Ok(opened) => opened,
             Err(error) => return print_error(self.output, &error, REFUSED),
         };
@@ -84,7 +85,7 @@ impl Drill {
         let drilled = async {
             tokio::select! {
                 () = stop_signal()? => Err(invalid("the drill was interrupted").advise("run it again")),
-                drilled = drill::drill(&bucket, &identities, &request, &reporter) => drilled,
+                drilled = drill::drill(&archive, &request, &reporter) => drilled,
             }
         };
         let drilled = drilled.await;
@@ -95,7 +96,7 @@ impl Drill {
         };
         let recorded = match self.no_record {
             true => Ok(()),
-            false => drill::record(&bucket, &report).await.map_err(|error| error.to_string()),
+            false => drill::record(&archive, &report).await.map_err(|error| error.to_string()),
         };
         self.print_result(&report, recorded.err());
         match (report.ok, report.lacks_key) {
@@ -105,9 +106,10 @@ impl Drill {
         }
     }
 
-    fn open(&self) -> Result<(Bucket, Identities, DrillRequest)> {
-        let (config, bucket) = self.settings.archive()?;
+    fn open(&self) -> Result<(Archive, DrillRequest)> {
+        let config = self.settings.config()?;
         let identities = or_those_of_agent(self.moment.identities()?, &config);
+        let archive = open_archive(&config, &identities)?;
         let program = std::env::current_exe()
             .map_err(|error| invalid(format!("cannot determine the path of this program: {error}")))?;
         let scratch = self.scratch.clone().unwrap_or_else(|| config.temp_dir());
@@ -121,11 +123,10 @@ impl Drill {
             objects_to: self.objects_to(&config)?,
             command: self.command.clone(),
             command_limit: Duration::from_secs(self.command_limit),
-            pin: pinned(&config, &bucket),
             invocation: invocation(&config, "drill"),
             ..DrillRequest::new(program, scratch)
         };
-        Ok((bucket, identities, request))
+        Ok((archive, request))
     }
 
     fn objects_to(&self, config: &Config) -> Result<Option<ObjectsTarget>> {

@@ -3,7 +3,7 @@
 use eyrie_archive::retention::{Decision, PlannedItem, RetainedItem};
 use eyrie_backup::maintenance::expire::{self, ExpiryResult, Prepared};
 use eyrie_backup::maintenance::locks;
-use eyrie_backup::repository::catalog::{self, OpenOptions};
+use eyrie_backup::repository::catalog::OpenOptions;
 use eyrie_backup::wording::plural;
 use eyrie_backup::{Error, ErrorKind};
 use eyrie_object_storage::bucket::{Bucket, ObjectLock};
@@ -36,21 +36,20 @@ pub(super) struct Expire {
 
 impl Expire {
     pub(super) async fn run(self) -> i32 {
-        let (config, bucket) = match self.settings.archive() {
+        let (config, archive) = match self.settings.archive() {
             Ok(opened) => opened,
             Err(why) => return refused(&why),
         };
         if let Err(error) = config.retention.check() {
             return refused(&Error::from(error));
         }
-        let pin = Some(config.pin(&bucket));
-        let options = OpenOptions { take_over: self.take_over, pin, ..OpenOptions::default() };
-        let reading = match catalog::read(&bucket, options.pinned()).await {
+        let options = OpenOptions { take_over: self.take_over, ..archive.writer_options() };
+        let reading = match archive.read_catalog().await {
             Ok(reading) => reading,
             Err(error) => return refused(&error),
         };
         if self.dry_run {
-            return match expire::prepare(&bucket, &reading.catalog, &config.retention).await {
+            return match expire::prepare(&archive.bucket, &reading.catalog, &config.retention).await {
                 Ok(prepared) => self.plan(&prepared),
                 Err(error) => refused(&error),
             };
@@ -59,7 +58,7 @@ impl Expire {
 
         let progress = Progress::status(self.output);
         let reporter = progress::backup::reporter(&progress);
-        let outcome = expire::run(&bucket, &options, &config.retention, &reporter).await;
+        let outcome = expire::run(&archive.bucket, &options, &config.retention, &reporter).await;
         progress.finish();
         let code = match outcome {
             Ok(outcome) => self.done(&outcome),
@@ -69,7 +68,7 @@ impl Expire {
 
         // after the deletions, so that expired files are not locked again
         match config.archive.object_lock {
-            Some(lock) => self.extend_locks(&bucket, lock).await.max(code),
+            Some(lock) => self.extend_locks(&archive.bucket, lock).await.max(code),
             None => code,
         }
     }

@@ -90,7 +90,7 @@ impl Export {
     }
 
     async fn prepare(&self, reporter: &Reporter) -> Result<PreparedExport> {
-        let (config, archive) = self.settings.reader(self.point.identities()?)?;
+        let (config, archive) = self.settings.archive_with(&self.point.identities()?)?;
         let request = ExportRequest {
             selection: self.selection.selection(),
             at: self.point.at,

@@ -5,7 +5,6 @@ use eyrie_archive::{Revision, TimelineId};
 use eyrie_backup::Result;
 use eyrie_backup::maintenance::expire::Deleted;
 use eyrie_backup::maintenance::forget;
-use eyrie_backup::repository::catalog::{self, OpenOptions};
 use eyrie_backup::wording::plural;
 use serde_json::json;
 
@@ -59,9 +58,9 @@ impl Forget {
     }
 
     async fn forget(&self) -> Result<(ForgetPlan, Option<Deleted>)> {
-        let (config, bucket) = self.settings.archive()?;
-        let options = OpenOptions { pin: Some(config.pin(&bucket)), ..OpenOptions::default() };
-        let catalog = catalog::read(&bucket, options.pinned()).await?.whole_but_checkpoints()?;
+        let (_, archive) = self.settings.archive()?;
+        let options = archive.writer_options();
+        let catalog = archive.read_catalog().await?.whole_but_checkpoints()?;
 
         // a deletion must not guess
         let timeline = match self.timeline {
@@ -69,8 +68,8 @@ impl Forget {
             None if catalog.timelines().count() == 1 => catalog.current().id,
             None => return Err(invalid("the archive has several timelines").advise("add --timeline N")),
         };
-        let plan = forget::prepare(&bucket, &catalog, timeline, self.at.map(Revision)).await?;
-        let deleted = if self.dry_run { None } else { forget::run(&bucket, &options, &plan).await? };
+        let plan = forget::prepare(&archive.bucket, &catalog, timeline, self.at.map(Revision)).await?;
+        let deleted = if self.dry_run { None } else { forget::run(&archive.bucket, &options, &plan).await? };
         Ok((plan, deleted))
     }
 

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use eyrie_archive::{PointInTime, TimelineId};
 use eyrie_backup::history::{self, DeleteRun, Deletes, HistoryEntry, HistoryQuery, KeySelection, KindFilter};
 use eyrie_backup::limits::FOLLOW_EVERY;
-use eyrie_backup::repository::catalog;
 use eyrie_backup::repository::point_in_time::{local_time, parse_at_or_label};
 use eyrie_backup::wording::plural;
 use eyrie_backup::{Error, ErrorKind, Result};
@@ -16,7 +15,6 @@ use eyrie_object_storage as storage;
 use eyrie_text::shell_word;
 use serde_json::json;
 
-use super::restore::pinned;
 use super::settings::{Settings, identities};
 use super::{DONE, Output, ended, until_stopped};
 use crate::output::out;
@@ -90,8 +88,8 @@ impl History {
     }
 
     async fn print(&self) -> Result<()> {
-        let (config, archive) = self.settings.reader(identities(&self.identity)?)?;
-        let mut reading = catalog::read(&archive.bucket, pinned(&config, &archive.bucket)).await?;
+        let (_, archive) = self.settings.archive_with(&identities(&self.identity)?)?;
+        let mut reading = archive.read_catalog().await?;
         reading.damage.iter().for_each(|damage| eprintln!("Warning: the archive's catalog is damaged: {damage}"));
         let (catalog, mut query) = (&reading.catalog, self.query());
         let names_roots = catalog.fulls().iter().any(|(_, full)| full.taken.milvus_roots.iter().flatten().count() > 1);
@@ -125,7 +123,7 @@ impl History {
         loop {
             tokio::time::sleep(FOLLOW_EVERY).await;
             let followed = async {
-                if let Some(newer) = catalog::read_newer(&archive.bucket, &reading).await? {
+                if let Some(newer) = archive.read_newer_catalog(&reading).await? {
                     reading = newer;
                 }
                 history.advance(&reading.catalog, &mut |entry| printer.print(entry)).await

@@ -4,7 +4,6 @@ use eyrie_archive::holds::{Held, Label, Released};
 use eyrie_archive::rows::RowVerdict;
 use eyrie_archive::{Catalog, PointInTime, RecordBody, Verdict};
 use eyrie_backup::maintenance::requests;
-use eyrie_backup::repository::catalog::{self, OpenOptions};
 use eyrie_backup::{Error, ErrorKind, Result};
 use serde_json::{Value, json};
 
@@ -67,9 +66,9 @@ impl Hold {
 
     /// The verdict on the point, and a line on its time.
     async fn hold(&self) -> Result<(Verdict, String)> {
-        let (config, archive) = self.settings.reader(self.moment.identities()?)?;
-        let options = OpenOptions { pin: Some(config.pin(&archive.bucket)), ..OpenOptions::default() };
-        let catalog = catalog::read(&archive.bucket, options.pinned()).await?.catalog;
+        let (_, archive) = self.settings.archive_with(&self.moment.identities()?)?;
+        let options = archive.writer_options();
+        let catalog = archive.read_catalog().await?.catalog;
         let verdict = archive.verdict_at(&catalog, self.moment.at, self.moment.timeline()).await?;
 
         let until = catalog.required_timeline(verdict.timeline)?.current_until(verdict.revision);
@@ -110,9 +109,9 @@ impl Release {
     }
 
     async fn release(&self) -> Result<Held> {
-        let (config, bucket) = self.settings.archive()?;
-        let options = OpenOptions { pin: Some(config.pin(&bucket)), ..OpenOptions::default() };
-        let catalog = catalog::read(&bucket, options.pinned()).await?.catalog;
+        let (_, archive) = self.settings.archive()?;
+        let options = archive.writer_options();
+        let catalog = archive.read_catalog().await?.catalog;
 
         let label = self.label;
         let Some(hold) = catalog.holds().find(|hold| hold.held.label == label) else {
@@ -125,7 +124,7 @@ impl Release {
             let cause = format!("the hold {label} was copied from the origin of this replica");
             return Err(invalid(cause).advise("release it there"));
         }
-        requests::record(&bucket, &options, vec![RecordBody::Released(Released { label })]).await?;
+        requests::record(&archive.bucket, &options, vec![RecordBody::Released(Released { label })]).await?;
         Ok(hold.held)
     }
 }

@@ -4,11 +4,9 @@ use std::path::PathBuf;
 
 use eyrie_archive::keys::{KeyAccess, KeyPlan};
 use eyrie_backup::Result;
-use eyrie_backup::config::Config;
 use eyrie_backup::maintenance::keys::{self, KeyChange};
-use eyrie_backup::repository::catalog::{self, OpenOptions};
+use eyrie_backup::repository::Archive;
 use eyrie_backup::repository::key_rings;
-use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use serde_json::{Value, json};
 
@@ -104,8 +102,8 @@ impl Keys {
 
 impl Common {
     async fn list(&self) -> Result<i32> {
-        let (config, bucket) = self.settings.archive()?;
-        let overview = Overview::read(&config, &bucket).await?;
+        let (_, archive) = self.settings.archive()?;
+        let overview = Overview::read(&archive).await?;
         match self.output {
             Output::Json => progress::json(&overview.machine("keys")),
             Output::Text => out(&overview.text()),
@@ -114,17 +112,17 @@ impl Common {
     }
 
     async fn change(&self, add: &[String], remove: &[String], identity: &[PathBuf]) -> Result<i32> {
-        let (config, bucket) = self.settings.archive()?;
+        let (config, archive) = self.settings.archive()?;
         let change = KeyChange {
             add: parse(add)?,
             remove: parse(remove)?,
             configured: parse(&config.recipients)?,
             identities: identities(identity)?,
         };
-        let options = OpenOptions { pin: Some(config.pin(&bucket)), ..OpenOptions::default() };
-        let plan = keys::change(&bucket, &options, &change).await?;
+        let options = archive.writer_options();
+        let plan = keys::change(&archive.bucket, &options, &change).await?;
 
-        let overview = Overview::read(&config, &bucket).await?;
+        let overview = Overview::read(&archive).await?;
         let problems = find_problems(&change, &plan, &overview);
         match self.output {
             Output::Json => {
@@ -165,10 +163,9 @@ impl Common {
 }
 
 impl Overview {
-    async fn read(config: &Config, bucket: &Bucket) -> Result<Self> {
-        let pin = config.pin(bucket).read().ok().flatten();
-        let catalog = catalog::read(bucket, pin).await?.catalog;
-        let state = key_rings::read_state(bucket, &catalog).await?;
+    async fn read(archive: &Archive) -> Result<Self> {
+        let catalog = archive.read_catalog().await?.catalog;
+        let state = key_rings::read_state(&archive.bucket, &catalog).await?;
 
         let rings =
             state.rings.iter().map(|ring| (key_rings::ring_name(ring), ring.sealed_to.clone(), ring.holds.clone()));

@@ -8,7 +8,7 @@ use eyrie_archive::{
     RevisionPoint, RevisionRange, Scope, Timeline, TimelineId,
 };
 use eyrie_backup::config::Config;
-use eyrie_backup::repository::{archive_reader, catalog};
+use eyrie_backup::repository::archive_reader;
 use eyrie_basics::UnixMillis;
 use eyrie_milvus::RootFinder;
 use eyrie_milvus_backup::scheduled::LogicalSection;
@@ -40,11 +40,11 @@ pub(super) struct List {
 
 impl List {
     pub(super) async fn run(self) -> i32 {
-        let (config, bucket) = match self.settings.archive() {
+        let (config, archive) = match self.settings.archive() {
             Ok(opened) => opened,
             Err(error) => return refused(&error),
         };
-        let reading = match catalog::read_recent(&bucket, None).await {
+        let reading = match archive.read_recent_catalog().await {
             Ok(reading) => reading,
             Err(error) => return failed(&error),
         };
@@ -53,8 +53,8 @@ impl List {
             None => None,
             Some(section) => Some(logical(section).await.map_err(|failure| failure.to_string())),
         };
-        let installed = installed(&bucket, &reading.catalog, &config).await;
-        let verdict = protection::read(&bucket, &reading.catalog).await;
+        let installed = installed(&archive.bucket, &reading.catalog, &config).await;
+        let verdict = protection::read(&archive.bucket, &reading.catalog).await;
         match self.output {
             Output::Json => {
                 let mut all = machine(&reading);
@@ -73,7 +73,7 @@ impl List {
                 out(&format!("{all}\n"));
             }
             Output::Text => {
-                let mut page = text(&bucket, &reading, &installed) + &hold::text(&reading.catalog);
+                let mut page = text(&archive.bucket, &reading, &installed) + &hold::text(&reading.catalog);
                 let advisor = self.settings.advisor(Some(&reading.catalog));
                 page += &format!("\n{}", protection::text(&verdict, UnixMillis::now(), &advisor));
                 match &logical {

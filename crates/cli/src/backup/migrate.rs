@@ -3,7 +3,6 @@
 use eyrie_archive::limits::FORMAT;
 use eyrie_backup::Result;
 use eyrie_backup::maintenance::migrate::migrate;
-use eyrie_backup::repository::catalog::{self, OpenOptions};
 use serde_json::json;
 
 use super::settings::Settings;
@@ -36,20 +35,20 @@ impl Migrate {
     }
 
     async fn migrate(&self) -> Result<()> {
-        let (config, bucket) = self.settings.archive()?;
-        let options = OpenOptions { pin: Some(config.pin(&bucket)), ..OpenOptions::default() };
-        let from = catalog::read(&bucket, options.pinned()).await?.whole_but_checkpoints()?.format();
+        let (config, archive) = self.settings.archive()?;
+        let options = archive.writer_options();
+        let from = archive.read_catalog().await?.whole_but_checkpoints()?.format();
         if from < FORMAT && !self.dry_run {
-            migrate(&bucket, &options).await?;
+            migrate(&archive.bucket, &options).await?;
         }
 
         let replicas: Vec<&str> = config.replicas.iter().map(|replica| replica.name.as_str()).collect();
         match self.output {
             Output::Json => progress::json(&json!({
-                "event": if self.dry_run { "plan" } else { "migrated" }, "archive": bucket.to_string(),
+                "event": if self.dry_run { "plan" } else { "migrated" }, "archive": archive.bucket.to_string(),
                 "from": from, "to": FORMAT, "replicas": replicas,
             })),
-            Output::Text => out(&self.describe(&bucket.to_string(), from, &replicas)),
+            Output::Text => out(&self.describe(&archive.bucket.to_string(), from, &replicas)),
         }
         Ok(())
     }

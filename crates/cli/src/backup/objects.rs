@@ -4,14 +4,12 @@ use std::path::PathBuf;
 
 use eyrie_archive::{Completeness, Verdict};
 use eyrie_backup::Result;
-use eyrie_backup::repository::archive_reader::ArchiveReader;
-use eyrie_backup::repository::catalog;
+use eyrie_backup::repository::Archive;
 use eyrie_backup::repository::point_objects::PointObjects;
 use eyrie_backup::wording::plural;
 use eyrie_text::byte_size;
 use serde_json::json;
 
-use super::restore::pinned;
 use super::settings::{Moment, Settings};
 use super::{DONE, FAILED, Output, ended, invalid};
 use crate::output::out;
@@ -117,9 +115,9 @@ impl Get {
     }
 }
 
-async fn read(settings: &Settings, moment: &Moment) -> Result<(ArchiveReader, PointObjects)> {
-    let (config, archive) = settings.reader(moment.identities()?)?;
-    let reading = catalog::read(&archive.bucket, pinned(&config, &archive.bucket)).await?;
+async fn read(settings: &Settings, moment: &Moment) -> Result<(Archive, PointObjects)> {
+    let (_, archive) = settings.archive_with(&moment.identities()?)?;
+    let reading = archive.read_catalog().await?;
     reading.damage.iter().for_each(|damage| eprintln!("warning: the archive's catalog is damaged: {damage}"));
     let objects = archive.objects_at(&reading.catalog, moment.at, moment.timeline()).await?;
     Ok((archive, objects))

@@ -6,7 +6,6 @@ use eyrie_archive::{Catalog, Timeline};
 use eyrie_backup::Result;
 use eyrie_backup::maintenance::lost_catalog::{self, CatalogPlan};
 use eyrie_backup::progress::Reporter;
-use eyrie_backup::repository::catalog::{self, OpenOptions};
 use eyrie_backup::wording::plural;
 use serde_json::json;
 
@@ -56,12 +55,12 @@ impl Rebuild {
     }
 
     async fn rebuild(&self) -> Result<CatalogPlan> {
-        let (config, archive) = self.settings.reader(identities(&self.identity)?)?;
-        let options = OpenOptions { pin: Some(config.pin(&archive.bucket)), ..OpenOptions::default() };
+        let (config, archive) = self.settings.archive_with(&identities(&self.identity)?)?;
+        let options = archive.writer_options();
         let mut plan = lost_catalog::prepare(&archive, &config, &options).await?;
         if !self.dry_run {
             lost_catalog::write(&archive, &plan, &options, &Reporter::none()).await?;
-            plan.catalog = catalog::read(&archive.bucket, None).await?.catalog;
+            plan.catalog = archive.read_catalog().await?.catalog;
         }
         Ok(plan)
     }

@@ -2,13 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use eyrie_archive::Link;
 use eyrie_backup::capture::snapshot::MilvusBucket;
 use eyrie_backup::collection::{CollectionRequest, RestorePoint, Selection};
 use eyrie_backup::config::{Config, QueueConfig};
 use eyrie_backup::limits::BUMP_REVISION;
-use eyrie_backup::maintenance::readers::ReaderLease;
-use eyrie_backup::repository::catalog;
+use eyrie_backup::repository::Archive;
 use eyrie_backup::restore::{
     Changes, ClusterTarget, CommandLine, InstanceSelection, Invocation, MemberTarget, MetadataTarget, ObjectMode,
     ObjectRoot, ObjectsTarget, QueueTarget, Release, Request, Shard, prepare,
@@ -16,7 +14,6 @@ use eyrie_backup::restore::{
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_disk::datadir::DataDirFormat;
 use eyrie_object_storage::bucket::{Bucket, BucketUrl};
-use eyrie_object_storage::crypto::Identities;
 use serde_json::json;
 
 use super::collection::{CollectionRestore, MilvusFlags, SelectionFlags};
@@ -210,7 +207,7 @@ impl Restore {
     }
 
     fn of_collections(&self, selection: Selection) -> Result<CollectionRestore> {
-        let (mut config, mut archive) = self.settings.reader(self.moment.identities()?)?;
+        let (mut config, mut archive) = self.settings.archive_with(&self.moment.identities()?)?;
         if let (Some(section), Some(address)) = (&mut config.milvus, &self.milvus.milvus_address) {
             section.address = Some(address.clone());
         }
@@ -233,13 +230,13 @@ impl Restore {
 
     async fn run_full(self) -> i32 {
         let opened = self.open().await;
-        let (bucket, identities, request) = match opened {
+        let (archive, request) = match opened {
             Ok(opened) => opened,
             Err(error) => return print_error(self.output, &error, REFUSED),
         };
         let progress = Progress::new("restore", self.output);
         let reporter = progress.reporter();
-        let prepared = match prepare(&bucket, &identities, request, &reporter).await {
+        let prepared = match prepare(&archive, request, &reporter).await {
             Ok(prepared) => prepared,
             Err(error) => {
                 progress.finish();
@@ -255,10 +252,7 @@ impl Restore {
             return DONE;
         }
         progress.line(&prepared.plan().to_string());
-        let lease =
-            ReaderLease::acquire(&bucket, &[(prepared.plan().timeline, prepared.plan().revision)], &reporter).await;
         let restored = prepared.run(&reporter).await;
-        lease.release().await;
         progress.finish();
         match restored {
             Ok(report) => {
@@ -281,15 +275,14 @@ impl Restore {
         }
     }
 
-    async fn open(&self) -> Result<(Bucket, Identities, Request)> {
-        let (config, bucket) = self.settings.archive()?;
+    async fn open(&self) -> Result<(Archive, Request)> {
+        let (config, archive) = self.settings.archive_with(&self.moment.identities()?)?;
         let token = match &self.metadata.initial_cluster_token {
             Some(token) => token.clone(),
-            None if self.metadata.data_dir.is_some() => new_token(&bucket).await?,
+            None if self.metadata.data_dir.is_some() => new_token(&archive).await?,
             None => String::new(),
         };
-        let request = Request { pin: pinned(&config, &bucket), ..self.request(&config, &token)? };
-        Ok((bucket, self.moment.identities()?, request))
+        Ok((archive, self.request(&config, &token)?))
     }
 
     fn request(&self, config: &Config, token: &str) -> Result<Request> {
@@ -344,7 +337,6 @@ impl Restore {
             bump_revision: flags.bump_revision.unwrap_or(if is_raised { BUMP_REVISION } else { 0 }),
             partial: self.objects.partial,
             scratch: self.scratch.clone().unwrap_or_else(|| config.temp_dir()),
-            pin: None,
             disable_auth: false,
             invocation: Invocation {
                 source: config.source().ok().filter(|source| !source.endpoints.is_empty()),
@@ -361,19 +353,11 @@ pub(super) fn invocation(config: &Config, verb: &str) -> Invocation {
     Invocation::new(config, CommandLine::new(verb, words.skip_while(|word| word != verb).skip(1)))
 }
 
-/// The newest catalog record known to this machine, if any.
-pub(super) fn pinned(config: &Config, archive: &Bucket) -> Option<Link> {
-    config.pin(archive).read().unwrap_or_else(|error| {
-        eprintln!("warning: {error}");
-        None
-    })
-}
-
 /// Returns a cluster token that is unique within the archive. It stays the same until the archive starts the next
 /// timeline, so that the members of one cluster can be restored one by one, and the new cluster cannot be confused with
 /// the old one.
-async fn new_token(archive: &Bucket) -> Result<String> {
-    let catalog = catalog::read_recent(archive, None).await?.catalog;
+async fn new_token(archive: &Archive) -> Result<String> {
+    let catalog = archive.read_recent_catalog().await?.catalog;
     Ok(format!("eyrie-{}-{}", catalog.archive(), catalog.current().id.0.saturating_add(1)))
 }
 

@@ -6,11 +6,12 @@ use eyrie_archive::{Catalog, PointInTime, TimelineId};
 use eyrie_backup::collection::RestorePoint;
 use eyrie_backup::config::{Config, MilvusSection, check_endpoints};
 use eyrie_backup::maintenance::requests::is_backup_running;
-use eyrie_backup::repository::archive_reader::ArchiveReader;
+use eyrie_backup::repository::Archive;
 use eyrie_backup::repository::point_in_time::parse_at_or_label;
 use eyrie_backup::{Error, Result};
-use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, SecretSource};
+use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, SecretSource};
 use eyrie_object_storage::crypto::Identities;
+use eyrie_object_storage::progress::{Event, Reporter};
 
 use super::invalid;
 use super::protection::Advisor;
@@ -115,18 +116,16 @@ impl Settings {
         self.config.as_ref()
     }
 
-    /// The configuration and the archive's bucket.
-    pub(super) fn archive(&self) -> Result<(Config, Bucket)> {
-        let config = self.config()?;
-        let bucket = Bucket::open(&config.archive)?;
-        Ok((config, bucket))
+    /// The configuration and the archive, for commands that need no private key.
+    pub(super) fn archive(&self) -> Result<(Config, Archive)> {
+        self.archive_with(&Identities::default())
     }
 
-    /// The configuration and the archive, for commands that only read it.
-    pub(super) fn reader(&self, identities: Identities) -> Result<(Config, ArchiveReader)> {
+    /// The configuration and the archive.
+    pub(super) fn archive_with(&self, identities: &Identities) -> Result<(Config, Archive)> {
         let config = self.config()?;
-        let reader = ArchiveReader::open(&config, identities)?;
-        Ok((config, reader))
+        let archive = open_archive(&config, identities)?;
+        Ok((config, archive))
     }
 
     /// The flags with which another command reads the same archive, quoted for a shell.
@@ -260,4 +259,14 @@ fn bucket(address: &str) -> Result<BucketConfig> {
 fn missing(flag: &str) -> Error {
     invalid(format!("neither --config FILE nor {flag} was given"))
         .advise("add one of them; `eyrie backup --help` has examples")
+}
+
+/// The archive of a configuration, which prints its warnings.
+pub(super) fn open_archive(config: &Config, identities: &Identities) -> Result<Archive> {
+    let reporter = Reporter::new(|event| {
+        if let Event::Warning(warning) = event {
+            eprintln!("warning: {warning}");
+        }
+    });
+    Ok(Archive::open(config, identities)?.reporting_to(reporter))
 }

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use eyrie_archive::rows::RowVerdict;
 use eyrie_archive::{Archived, Catalog, Installation, PointInTime, RestoreRequest, Revision, Scope, Timeline, Verdict};
 use eyrie_backup::Error;
+use eyrie_backup::repository::archive_reader;
 use eyrie_backup::repository::archive_reader::{Description, KeySpace};
-use eyrie_backup::repository::{archive_reader, catalog};
 use eyrie_basics::UnixMillis;
 use eyrie_milvus::Layout;
 use eyrie_text::{byte_size, plural};
@@ -35,11 +35,11 @@ pub(super) struct Show {
 impl Show {
     pub(super) async fn run(self) -> i32 {
         let opened = self.settings.archive().and_then(|opened| Ok((opened, identities(self.identity.as_slice())?)));
-        let ((config, bucket), identities) = match opened {
+        let ((config, archive), identities) = match opened {
             Ok(opened) => opened,
             Err(error) => return refused(&error),
         };
-        let reading = match catalog::read(&bucket, None).await {
+        let reading = match archive.read_catalog().await {
             Ok(reading) => reading,
             Err(error) => return failed(&error),
         };
@@ -49,11 +49,11 @@ impl Show {
             Err(error) => return failed(&Error::from(error)),
         };
         let temp_dir = config.temp_dir();
-        let space = match archive_reader::keys_at(&bucket, &point, &identities, &temp_dir).await {
+        let space = match archive_reader::keys_at(&archive.bucket, &point, &identities, &temp_dir).await {
             Ok(space) => space,
             Err(error) => return failed(&error),
         };
-        let locks = match LockState::read(&bucket, config.archive.object_lock).await {
+        let locks = match LockState::read(&archive.bucket, config.archive.object_lock).await {
             Ok(locks) => locks,
             Err(error) => return failed(&error),
         };
@@ -61,7 +61,7 @@ impl Show {
         let line = reading.catalog.timeline(point.timeline).unwrap_or_else(|| reading.catalog.current());
         let installed = Installed::of(&space, line);
         let mut verdict = reading.catalog.verdict(line, space.revision);
-        protection::refine_keys(&bucket, &reading.catalog, [&mut verdict]).await;
+        protection::refine_keys(&archive.bucket, &reading.catalog, [&mut verdict]).await;
         match self.output {
             Output::Json => {
                 let (known, not): (Vec<_>, Vec<_>) = described.into_iter().partition(Result::is_ok);

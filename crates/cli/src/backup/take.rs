@@ -10,10 +10,11 @@ use eyrie_backup::capture::tail::run::{RunSummary, Until};
 use eyrie_backup::config::Config;
 use eyrie_backup::flush::{self, FlushReport};
 use eyrie_backup::objects::shards::ShardSummary;
-use eyrie_backup::repository::catalog::{self, OpenOptions};
+use eyrie_backup::repository::Archive;
+use eyrie_backup::repository::catalog::OpenOptions;
 use eyrie_backup::wording::plural;
 use eyrie_basics::UnixMillis;
-use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::Identities;
 use eyrie_text::byte_size;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -119,10 +120,9 @@ impl Writing {
             Ok(backup) => backup,
             Err(error) => return refused(&error),
         };
-        let pin = Some(backup.config.pin(&backup.archive));
+        let archive = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default());
         let (take_over, accept_damage) = (self.take_over, self.accept_damage);
-        let options = OpenOptions { take_over, accept_damage, pin, ..OpenOptions::default() };
-        let archive = backup.archive.clone();
+        let options = OpenOptions { take_over, accept_damage, ..archive.writer_options() };
         let done = match mode {
             Mode::Tail => resume::follow(backup, options, stop).await.map(|done| (done, None)),
             Mode::Take => backup.run(Until::CaughtUp, &options, stop).await.map(|done| (done, None)),
@@ -171,7 +171,7 @@ impl Writing {
         if done.complete { DONE } else { FAILED }
     }
 
-    async fn print_result(&self, done: &RunSummary, flush: Option<&FlushReport>, kept: bool, archive: &Bucket) {
+    async fn print_result(&self, done: &RunSummary, flush: Option<&FlushReport>, kept: bool, archive: &Archive) {
         match self.output {
             Output::Json => {
                 let mut value = serde_json::to_value(done).unwrap_or_default();
@@ -182,8 +182,8 @@ impl Writing {
                 progress::json(&value);
             }
             Output::Text => {
-                if let Ok(reading) = catalog::read_recent(archive, None).await {
-                    let verdict = protection::read(archive, &reading.catalog).await;
+                if let Ok(reading) = archive.read_recent_catalog().await {
+                    let verdict = protection::read(&archive.bucket, &reading.catalog).await;
                     eprint!("{}", protection::details(&verdict, UnixMillis::now()));
                 }
                 eprintln!("{}", describe(done, kept, &self.settings.advisor(None)));

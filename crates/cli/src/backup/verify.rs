@@ -11,7 +11,8 @@ use eyrie_backup::maintenance::verify::{self, CheckDepth, Options, Report, shard
 use eyrie_backup::maintenance::{repair, requests};
 use eyrie_backup::objects::repair::Repaired;
 use eyrie_backup::progress::Reporter;
-use eyrie_backup::repository::catalog::{self, OpenOptions};
+use eyrie_backup::repository::Archive;
+use eyrie_backup::repository::catalog::OpenOptions;
 use eyrie_backup::wording::plural;
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage::bucket::Bucket;
@@ -78,7 +79,7 @@ fn percent(text: &str) -> Result<f64, String> {
 
 impl Verify {
     pub(super) async fn run(self) -> i32 {
-        let (config, bucket) = match self.settings.archive() {
+        let (config, archive) = match self.settings.archive() {
             Ok(opened) => opened,
             Err(why) => return refused(&why),
         };
@@ -88,25 +89,21 @@ impl Verify {
             (false, Some(percent)) => CheckDepth::Sample { percent, seed: seed() },
             (false, None) => CheckDepth::Structure,
         };
-        let pin = config.pin(&bucket);
-        let pinned = pin.read().unwrap_or_else(|error| {
-            eprintln!("warning: {error}");
-            None
-        });
+        let pinned = archive.pinned();
         let options = Options { check_depth, pin: pinned, ..Options::default() };
         let progress = Progress::status(self.output);
         let reporter = progress::backup::reporter(&progress);
-        let opening = OpenOptions { pin: Some(pin), ..OpenOptions::default() };
-        let job = Job { config: &config, bucket: &bucket, options, opening, reporter };
+        let opening = archive.writer_options();
+        let job = Job { config: &config, archive: &archive, options, opening, reporter };
         if let Some(shard) = self.shard {
-            let verified = shards::verify_shard(&bucket, shard, pinned, &job.reporter).await;
+            let verified = shards::verify_shard(&archive.bucket, shard, pinned, &job.reporter).await;
             progress.finish();
-            return self.print_shard(&bucket, shard, verified);
+            return self.print_shard(&archive.bucket, shard, verified);
         }
 
         let mut repairs = Repairs::default();
         let verified = match self.finish_shards {
-            Some(count) => shards::finish(&bucket, count, pinned, &job.reporter).await,
+            Some(count) => shards::finish(&archive.bucket, count, pinned, &job.reporter).await,
             None if self.repair => self.repair(&job, &mut repairs).await,
             None => job.verify().await,
         };
@@ -118,7 +115,7 @@ impl Verify {
     }
 
     async fn record_and_print(&self, job: &Job<'_>, report: &Report, repairs: &Repairs) -> i32 {
-        let Job { config, bucket, .. } = *job;
+        let Job { config, archive: Archive { bucket, .. }, .. } = *job;
         let is_kept_unchanged = report.is_replica && !self.record && !self.repair;
         let recorded = if self.no_record {
             Err("nothing was to be recorded".into())
@@ -136,7 +133,7 @@ impl Verify {
             Output::Json => out(&format!("{}\n", machine(report, &recorded, repairs))),
             Output::Text => {
                 // a running backup learns only of recorded damage
-                let reading = if recorded.is_ok() { catalog::read(bucket, None).await.ok() } else { None };
+                let reading = if recorded.is_ok() { job.archive.read_catalog().await.ok() } else { None };
                 let advisor = self.settings.advisor(reading.as_ref().map(|reading| &reading.catalog));
                 let has_copies = self.settings.other_copies(&config.archive).is_ok_and(|copies| !copies.is_empty());
                 let repair = match self.finish_shards {
@@ -198,16 +195,16 @@ impl Verify {
         let identities = identities(&self.identity)?;
         let milvus = job.config.milvus.as_ref().map(MilvusBucket::open).transpose()?;
         let from = milvus.as_ref().map(|milvus| &milvus.bucket);
-        let rebuilt = repair::index(job.bucket, &job.opening, from, &identities, &job.reporter).await;
+        let rebuilt = repair::index(&job.archive.bucket, &job.opening, from, &identities, &job.reporter).await;
         repairs.error = rebuilt.err().map(|error| error.to_string());
 
         let mut report = job.verify().await?;
         if report.has_damaged_key_files {
-            eyrie_backup::maintenance::keys::repair(job.bucket, job.opening.pinned()).await?;
+            eyrie_backup::maintenance::keys::repair(&job.archive.bucket, job.opening.pinned()).await?;
             report = job.verify().await?;
         }
         self.repair_from_copies(job, &mut report, repairs).await?;
-        repairs.packs = repair_pack_contents(job.bucket, &report).await?;
+        repairs.packs = repair_pack_contents(&job.archive.bucket, &report).await?;
         if repairs.packs > 0 {
             report = job.verify().await?;
         }
@@ -222,10 +219,18 @@ impl Verify {
         };
 
         // the catalog then says which versions are damaged
-        let repaired = match requests::record(job.bucket, &job.opening, report.records()).await {
+        let repaired = match requests::record(&job.archive.bucket, &job.opening, report.records()).await {
             Ok(()) => {
                 let recipients = Recipients::parse(job.config.recipients.iter().map(String::as_str))?.texts();
-                repair::objects(job.bucket, &job.opening, &milvus.bucket, milvus.parallel, &damaged, &recipients).await
+                repair::objects(
+                    &job.archive.bucket,
+                    &job.opening,
+                    &milvus.bucket,
+                    milvus.parallel,
+                    &damaged,
+                    &recipients,
+                )
+                .await
             }
             Err(error) => Err(error),
         };
@@ -244,7 +249,7 @@ impl Verify {
         };
         for copy in copies {
             let repaired = match Bucket::open(&copy) {
-                Ok(other) => repair_from(job.bucket, &job.opening, &other, report).await,
+                Ok(other) => repair_from(&job.archive.bucket, &job.opening, &other, report).await,
                 Err(error) => Err(error.into()),
             };
             if repaired != Ok(0) {
@@ -259,7 +264,7 @@ impl Verify {
 /// A verification of one archive.
 struct Job<'a> {
     config: &'a Config,
-    bucket: &'a Bucket,
+    archive: &'a Archive,
     options: Options,
     opening: OpenOptions,
     reporter: Reporter,
@@ -279,7 +284,7 @@ struct Repairs {
 
 impl Job<'_> {
     async fn verify(&self) -> Result<Report> {
-        verify::verify(self.bucket, &self.options, &self.reporter).await
+        verify::verify(&self.archive.bucket, &self.options, &self.reporter).await
     }
 
     /// Records the result in the archive. The error says why nothing was recorded.
@@ -287,7 +292,7 @@ impl Job<'_> {
         if report.verdicts.is_empty() {
             return Err("no snapshot chain could be checked completely".into());
         }
-        requests::record(self.bucket, &self.opening, report.records()).await.map_err(|error| error.to_string())
+        requests::record(&self.archive.bucket, &self.opening, report.records()).await.map_err(|error| error.to_string())
     }
 }
 

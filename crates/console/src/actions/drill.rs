@@ -4,9 +4,8 @@ use eyrie_archive::{Catalog, Completeness, EndBound, PointInTime, RestoreRequest
 use eyrie_backup::config::Config;
 use eyrie_backup::drill::{self, DrillReport, DrillRequest};
 use eyrie_backup::limits::DRILL_OBJECTS_READ;
-use eyrie_backup::repository::catalog;
+use eyrie_backup::repository::Archive;
 use eyrie_backup::{Error, ErrorKind, Result};
-use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 
@@ -18,13 +17,12 @@ pub(super) async fn prepare(
     point: Option<(TimelineId, Revision)>,
     reporter: &Reporter,
 ) -> Result<PreparedAction> {
-    let bucket = Bucket::open(&config.archive)?;
     let identities = Identities::load(config.agent.drill_identity.iter().chain(&config.console.identity))?;
-    let pin = config.pin(&bucket).read().ok().flatten();
-    let catalog = catalog::read(&bucket, pin).await?.catalog;
+    let archive = Archive::open(config, &identities)?.reporting_to(reporter.clone());
+    let catalog = archive.read_catalog().await?.catalog;
 
     let protection = catalog.protection();
-    let scheduled = DrillRequest::scheduled(config, &bucket, protection.loss.clone())?;
+    let scheduled = DrillRequest::scheduled(config, protection.loss.clone())?;
     let nothing = || Error::new(ErrorKind::NotRestorable, "the archive has no point in time to test");
     let (timeline, revision) = point.or_else(|| resolve(&catalog, &scheduled)).ok_or_else(nothing)?;
     let verdict = catalog.verdict(catalog.timeline(timeline).ok_or_else(nothing)?, revision);
@@ -55,12 +53,12 @@ pub(super) async fn prepare(
     let reporter = reporter.clone();
     let planned_warnings = plan.warnings.clone();
     let work = async move {
-        let mut report = drill::drill(&bucket, &identities, &request, &reporter).await?;
+        let mut report = drill::drill(&archive, &request, &reporter).await?;
         if is_newest_damaged {
             report.warnings.extend(planned_warnings);
         }
         reporter.step("recording the result in the archive");
-        Ok(summarize(&report, drill::record(&bucket, &report).await.err()))
+        Ok(summarize(&report, drill::record(&archive, &report).await.err()))
     };
     let pinned = ActionRequest::Drill(Some((timeline, revision)));
     Ok(PreparedAction { plan, pinned, details: hash_of(catalog.archive()), work: Some(Box::pin(work)) })

@@ -5,7 +5,7 @@ use eyrie_backup::Result;
 use eyrie_backup::collection::{
     self, CollectionPlan, CollectionReport, CollectionRequest, PlannedCollection, RestorePoint, Selection, TargetAction,
 };
-use eyrie_backup::repository::archive_reader::ArchiveReader;
+use eyrie_backup::repository::Archive;
 use eyrie_backup::restore::CommandLine;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
@@ -28,7 +28,7 @@ pub(crate) struct TakeBack {
 
 pub(super) async fn prepare(shared: &Shared, wanted: TakeBack, reporter: &Reporter) -> Result<PreparedAction> {
     let config = &shared.config;
-    let archive = ArchiveReader::open(config, Identities::load(config.console.identity.as_ref())?)?;
+    let archive = Archive::open(config, &Identities::load(config.console.identity.as_ref())?)?;
     let at = wanted.revision.map_or(RestorePoint::BeforeDrop, |at| RestorePoint::At(PointInTime::Revision(at)));
     let request = CollectionRequest {
         timeline: wanted.timeline,

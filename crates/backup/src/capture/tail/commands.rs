@@ -19,11 +19,11 @@ use super::collections::CollectionWrites;
 use super::run::Run;
 use crate::limits::COMMANDS_WAITING;
 use crate::maintenance::expire::{self, Background, Deleted, ExpiryResult, Prepared, Repacking, Survey, Sweep};
-use crate::maintenance::readers::with_readers;
 use crate::maintenance::requests;
 use crate::objects::Mirror;
 use crate::objects::rebuild::Rebuilt;
 use crate::progress::Reporter;
+use crate::repository::readers::with_readers;
 use crate::{Error, ErrorKind, Result};
 
 /// Longest interval at which a tail deletes the files that merges have replaced.

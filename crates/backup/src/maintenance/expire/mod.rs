@@ -23,7 +23,7 @@ use eyrie_archive::packs::each_pack;
 use eyrie_archive::record::{DeletionDone, Expired, ObjectsRemoved, Stored, UndeletedFile};
 use eyrie_archive::retention::{self, ByUse, ExpirePlan, ObjectPlan, plan_objects};
 use eyrie_archive::{Catalog, Index, Policy, RecordBody, Seq, StoredPath, UnixMillis, WriterId, names};
-use eyrie_object_storage::bucket::{Bucket, Stat};
+use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedList;
 use serde::{Deserialize, Serialize};
 
@@ -33,12 +33,13 @@ pub use self::repack::RepackCount;
 pub use self::survey::Survey;
 use self::sweep::batches;
 pub use self::sweep::{Deleted, Sweep, delete};
-use super::readers::with_readers;
 use super::requests::{self, Attempts, Request, Route};
 use crate::objects::rebuild;
 use crate::progress::Reporter;
 use crate::repository::catalog::{OpenOptions, Writer};
 use crate::repository::index::{read_index, store_sorted};
+use crate::repository::modified_at;
+use crate::repository::readers::with_readers;
 use crate::{Error, ErrorKind, Result};
 
 /// How far this machine's clock may be ahead of the store's; S3 itself allows 15 minutes.
@@ -171,11 +172,6 @@ pub(crate) async fn trusted_time(writer: &Writer) -> Result<UnixMillis> {
     let head = writer.bucket().stat(names::record(writer.catalog().head().seq).as_str()).await?;
     let stored_at = head.as_ref().and_then(modified_at);
     Ok(stored_at.filter(|at| UnixMillis::now().since(*at) > CLOCK_AHEAD_MAX_MS).unwrap_or_else(UnixMillis::now))
-}
-
-pub(super) fn modified_at(stat: &Stat) -> Option<UnixMillis> {
-    let since_epoch = stat.modified?.duration_since(std::time::UNIX_EPOCH).ok()?;
-    Some(UnixMillis(since_epoch.as_millis().try_into().ok()?))
 }
 
 /// Plans everything except orphans, from a catalog and its index.

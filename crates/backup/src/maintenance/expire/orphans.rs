@@ -8,10 +8,10 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::{PagedList, PagedMap, Sorter};
 use futures::StreamExt;
 
-use super::modified_at;
 use crate::Result;
 use crate::maintenance::compute;
 use crate::objects::shards::pending_receipts;
+use crate::repository::modified_at;
 
 /// Minimum age of an orphan, whatever the policy says: a silent backup may be about to record a large upload.
 const ORPHAN_AGE_MIN_MS: u64 = 3600 * 1000;

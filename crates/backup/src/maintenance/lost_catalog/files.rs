@@ -18,7 +18,8 @@ use futures::{StreamExt, TryStreamExt};
 
 use crate::change::RevisionChanges;
 use crate::limits::{TAIL_FETCHES, UNPACK_LEN_MAX};
-use crate::repository::archive_reader::{ArchiveReader, create_temporary, invalid_database, nameless, temporary_fault};
+use crate::repository::Archive;
+use crate::repository::archive_reader::{create_temporary, invalid_database, nameless, temporary_fault};
 use crate::repository::catalog::{self, sha};
 use crate::repository::download;
 use crate::repository::index::is_damage;
@@ -36,7 +37,7 @@ pub(super) struct Found {
 }
 
 /// Reads every snapshot and segment. Each has a hash of its own content.
-pub(super) async fn read_all(archive: &ArchiveReader) -> Result<Found> {
+pub(super) async fn read_all(archive: &Archive) -> Result<Found> {
     let mut found = Found::default();
     for entry in catalog::list(&archive.bucket, names::FULL).await? {
         let Ok(path) = StoredPath::new(entry.key) else { continue };
@@ -83,7 +84,7 @@ impl Found {
 }
 
 async fn read_full(
-    archive: &ArchiveReader,
+    archive: &Archive,
     path: &StoredPath,
     revision: Revision,
     modified: Option<SystemTime>,
@@ -125,7 +126,7 @@ async fn read_full(
     })
 }
 
-async fn download_snapshot(archive: &ArchiveReader, path: &StoredPath) -> Result<(SnapshotFile, Plain)> {
+async fn download_snapshot(archive: &Archive, path: &StoredPath) -> Result<(SnapshotFile, Plain)> {
     let failed = |cause| temporary_fault(&archive.scratch, &cause);
     let stored = archive.bucket.read_stream(path.as_str(), ByteRange::ALL).await?.bytes.map_err(Error::from);
     let mut content = open(stored, Encoding::of(path), &archive.identities, u64::MAX).await?;
@@ -142,7 +143,7 @@ async fn download_snapshot(archive: &ArchiveReader, path: &StoredPath) -> Result
 }
 
 async fn read_segment(
-    archive: &ArchiveReader,
+    archive: &Archive,
     path: &StoredPath,
     (timeline, first, last): (TimelineId, Revision, Revision),
     of_fulls: &BTreeSet<(TimelineId, Revision)>,

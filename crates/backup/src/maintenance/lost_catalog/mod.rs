@@ -22,7 +22,7 @@ use super::repair;
 use crate::config::Config;
 use crate::limits::WRITER_QUIET;
 use crate::progress::Reporter;
-use crate::repository::archive_reader::ArchiveReader;
+use crate::repository::Archive;
 use crate::repository::catalog::{self, OpenOptions, guest_id, is_dead};
 use crate::repository::key_rings;
 use crate::{Error, ErrorKind, Result};
@@ -49,7 +49,7 @@ pub struct CatalogPlan {
 /// # Errors
 /// The archive has a catalog, a writer or no snapshot; a private key is missing; the bucket failed.
 #[boxed(?Send)]
-pub async fn prepare(archive: &ArchiveReader, config: &Config, options: &OpenOptions) -> Result<CatalogPlan> {
+pub async fn prepare(archive: &Archive, config: &Config, options: &OpenOptions) -> Result<CatalogPlan> {
     let bucket = &archive.bucket;
     match catalog::read(bucket, None).await.map(|reading| reading.catalog) {
         Ok(catalog) if catalog.is_rebuilt() => {
@@ -103,12 +103,7 @@ pub async fn prepare(archive: &ArchiveReader, config: &Config, options: &OpenOpt
 /// # Errors
 /// Another writer came first, or a bucket failed.
 #[boxed(?Send)]
-pub async fn write(
-    archive: &ArchiveReader,
-    plan: &CatalogPlan,
-    options: &OpenOptions,
-    reporter: &Reporter,
-) -> Result<()> {
+pub async fn write(archive: &Archive, plan: &CatalogPlan, options: &OpenOptions, reporter: &Reporter) -> Result<()> {
     let (bucket, mut catalog) = (&archive.bucket, plan.catalog.clone());
     if !plan.is_written {
         // reading the files may have taken hours

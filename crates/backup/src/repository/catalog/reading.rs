@@ -5,9 +5,7 @@
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::catalog::HistoryFiles;
-use eyrie_archive::{
-    Catalog, Damage, Link, Load, PointInTime, Reading, Record, Seq, Step, StoredPath, TimelineId, codec, names,
-};
+use eyrie_archive::{Catalog, Damage, Link, Load, Reading, Record, Seq, Step, StoredPath, codec, names};
 use eyrie_object_storage::bucket::{Bucket, ByteRange, Entry};
 use futures::{StreamExt, TryStreamExt};
 
@@ -36,21 +34,6 @@ pub async fn read(bucket: &Bucket, pin: Option<Link>) -> Result<Reading> {
 #[boxed]
 pub async fn read_recent(bucket: &Bucket, pin: Option<Link>) -> Result<Reading> {
     read_from_newest(bucket, pin, false).await
-}
-
-/// Reads as much of the catalog as a restore of this point in time needs.
-///
-/// # Errors
-/// As [`read`].
-#[boxed]
-pub async fn read_for(
-    bucket: &Bucket,
-    pin: Option<Link>,
-    at: PointInTime,
-    timeline: Option<TimelineId>,
-) -> Result<Reading> {
-    let reading = read_recent(bucket, pin).await?;
-    if reading.catalog.needs_history_at(at, timeline) { read(bucket, pin).await } else { Ok(reading) }
 }
 
 /// Reads the history files that a catalog has not loaded.

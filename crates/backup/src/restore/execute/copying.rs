@@ -15,6 +15,7 @@ use futures::{StreamExt, TryStreamExt};
 
 use super::objects::{self, is_damage};
 use crate::limits::{CHECKED_BY_LISTING_MIN, LISTED_PER_REQUEST, RESTORED_AT_ONCE_LEN_MAX};
+use crate::repository::Archive;
 use crate::repository::download;
 use crate::repository::neighbors::{StoredObject, in_reading_order};
 use crate::repository::relocation::CurrentIndex;
@@ -59,7 +60,7 @@ impl PreparedRestore {
         let copying = Copying {
             restore: self,
             target: ObjectTarget::of_resolved(to),
-            index: CurrentIndex::new(&self.archive),
+            index: CurrentIndex::new(&self.archive.bucket),
             is_confirmed_by_listing: is_many || self.request.shard.is_some(),
         };
         if plan.copy > 0 && !self.objects.is_empty() {
@@ -115,7 +116,7 @@ impl Copying<'_> {
     }
 
     async fn copy(&self, object: &StoredObject, action: ObjectAction) -> Result<()> {
-        let PreparedRestore { archive, identities, moved, .. } = self.restore;
+        let PreparedRestore { archive: Archive { bucket: archive, identities, .. }, moved, .. } = self.restore;
         let (entry, to) = (&object.entry, self.target.bucket);
         let name = self.target.name(&entry.source);
         if let Some(file) = moved.get(&entry.source) {

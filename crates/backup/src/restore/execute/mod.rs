@@ -23,6 +23,7 @@ use super::shards;
 use super::system_buckets::SystemBuckets;
 use super::targets::MetadataTarget;
 use crate::Result;
+use crate::repository::readers::ReaderLease;
 
 impl PreparedRestore {
     /// Executes the plan and verifies the result. After an interruption, the same request completes the rest.
@@ -31,7 +32,21 @@ impl PreparedRestore {
     /// A bucket or a local file failed, or written data is wrong. Incomplete data is marked, and a server refuses to
     /// start on it.
     #[boxed(?Send)]
-    pub async fn run(mut self, reporter: &Reporter) -> Result<RestoreReport> {
+    pub async fn run(self, reporter: &Reporter) -> Result<RestoreReport> {
+        let lease = self.hold(reporter).await;
+        let report = self.run_without_lease(reporter).await;
+        lease.release().await;
+        report
+    }
+
+    /// Holds its point in time against retention.
+    pub(crate) async fn hold(&self, reporter: &Reporter) -> ReaderLease {
+        self.archive.hold(&[(self.plan.timeline, self.plan.revision)], reporter).await
+    }
+
+    /// For an operation that holds the point in time for longer.
+    #[boxed(?Send)]
+    pub(crate) async fn run_without_lease(mut self, reporter: &Reporter) -> Result<RestoreReport> {
         let copied = self.copy_objects(reporter).await?;
         let wanted = self.plan.objects.as_ref().map_or(0, |objects| objects.wanted);
         self.replace_findings(copied.findings);
@@ -40,13 +55,13 @@ impl PreparedRestore {
         self.request.metadata.iter().try_for_each(MetadataTarget::check_unused)?;
         self.move_queue_aside(reporter).await?;
 
-        let Self { archive, identities, request, mut plan, keys, buckets, rows, target, receipts, began, .. } = self;
+        let Self { archive, request, mut plan, keys, buckets, rows, target, receipts, began, .. } = self;
         let mut marker = None;
         if let Some(to) = request.metadata {
             let guard = to.write_marker(&plan)?;
             if let Some(rows) = rows {
                 reporter.step("rebuilding the message queue");
-                rows.rebuild(&archive, &identities).await?;
+                rows.rebuild(&archive.bucket, &archive.identities).await?;
             }
             reporter.step("writing the metadata");
             tokio::task::spawn_blocking(move || write_metadata(&to, &Restored { keys, buckets })).await??;

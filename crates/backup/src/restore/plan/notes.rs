@@ -84,7 +84,7 @@ impl Planner<'_> {
         let invocation = &self.request.invocation;
         let is_named = invocation.has_bucket || invocation.command_line.has("--to-bucket-config");
         let Some(objects) = objects.filter(|objects| !objects.server.is_empty()) else { return };
-        if !is_named && invocation.command_line.has("--to-bucket") && objects.server == self.archive.server() {
+        if !is_named && invocation.command_line.has("--to-bucket") && objects.server == self.archive.bucket.server() {
             self.warnings.push(format!(
                 "{} is taken to be on {}, the server of the archive. If Milvus uses another server, it will not find its \
                  objects: name that one in a file for --to-bucket-config (docs/buckets.md)",

@@ -57,7 +57,7 @@ impl Planner<'_> {
         if self.request.objects.to().is_none() {
             return Ok(IndexAtPoint::default());
         }
-        let reading = rebuild::read(self.archive, self.catalog, None, self.identities).await?;
+        let reading = rebuild::read(&self.archive.bucket, self.catalog, None, &self.archive.identities).await?;
         self.notes.extend(reading.description());
 
         let revision = revision_of(self.point);
@@ -108,7 +108,7 @@ impl Planner<'_> {
             self.choose_copies(&mut chosen, found, &archived, &target, reporter).await?;
             let copies = chosen.objects.values().filter(|object| object.action != ObjectAction::Keep);
             let entries = (chosen.steps.objects, copies.map(|object| object.entry));
-            private_keys::check(self.archive, self.identities, &at_point.needed_keys, entries).await?;
+            private_keys::check(&self.archive.bucket, &self.archive.identities, &at_point.needed_keys, entries).await?;
         } else {
             reporter.step("checking the objects in the bucket");
             let rewritten = &at_point.rewritten;

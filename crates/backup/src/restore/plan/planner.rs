@@ -5,8 +5,6 @@ use std::time::Instant;
 
 use eyrie_archive::{Catalog, Index, RecoveryPoint, Revision, Timeline, UnixMillis};
 use eyrie_milvus::{Description, Layout, TransformReport};
-use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 
 use super::documents::{self, DocumentSource};
@@ -20,6 +18,7 @@ use super::point::revision_of;
 use super::rpo::{self, Rpo};
 use super::{PreparedRestore, RestorePlan, downgrade, revisions, rows};
 use crate::limits::RATE_BYTES_MIN;
+use crate::repository::Archive;
 use crate::restore::live_keys::{Edit, LiveKeys};
 use crate::restore::next_steps::StepContext;
 use crate::restore::request::{InstanceSelection, ObjectMode, Request};
@@ -31,8 +30,7 @@ use crate::{Error, ErrorKind, Result};
 
 /// State for planning.
 pub(super) struct Planner<'a> {
-    pub(super) archive: &'a Bucket,
-    pub(super) identities: &'a Identities,
+    pub(super) archive: &'a Archive,
     pub(super) request: &'a Request,
     pub(super) catalog: &'a Catalog,
     /// What is restored.
@@ -85,7 +83,7 @@ impl<'p> Planner<'p> {
 
         let plan = RestorePlan {
             archive: self.catalog.archive().to_string(),
-            from: archive.to_string(),
+            from: archive.bucket.to_string(),
             timeline: point.timeline,
             revision: Revision(read.revision),
             at_ms,
@@ -110,7 +108,6 @@ impl<'p> Planner<'p> {
         };
         Ok(PreparedRestore {
             archive: archive.clone(),
-            identities: self.identities.clone(),
             request: request.clone(),
             plan,
             keys,
@@ -296,8 +293,8 @@ impl<'p> Planner<'p> {
         }
         let source = match self.request.objects {
             ObjectMode::Restore(_) => DocumentSource::Archive {
-                bucket: self.archive,
-                identities: self.identities,
+                bucket: &self.archive.bucket,
+                identities: &self.archive.identities,
                 index,
                 is_partial: self.request.partial,
             },

@@ -7,8 +7,6 @@ use eyrie_archive::{
     Catalog, Entry, KeysNeeded, PointInTime, RecoveryPoint, RestoreRequest, Revision, Scope, Seq, UnixMillis,
 };
 use eyrie_message_queue::Queue;
-use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 
 use super::metadata::Metadata;
@@ -16,7 +14,7 @@ use super::objects::ObjectTarget;
 use super::planner::Planner;
 use super::point::{self, ChosenPoint};
 use super::{MovedFiles, ObjectAction, PlannedObjects, RestorePlan, login, metadata, private_keys};
-use crate::repository::{catalog, key_rings};
+use crate::repository::Archive;
 use crate::restore::execute::is_damage;
 use crate::restore::findings::{ObjectFindings, Owners};
 use crate::restore::live_keys::LiveKeys;
@@ -29,8 +27,7 @@ use crate::{Error, ErrorKind, Result};
 /// A validated restore. Nothing is written yet.
 #[derive(Debug)]
 pub struct PreparedRestore {
-    pub(in crate::restore) archive: Bucket,
-    pub(in crate::restore) identities: Identities,
+    pub(in crate::restore) archive: Archive,
     pub(in crate::restore) request: Request,
     pub(in crate::restore) plan: RestorePlan,
     pub(in crate::restore) keys: LiveKeys,
@@ -116,36 +113,29 @@ impl PreparedRestore {
 ///
 /// # Errors
 /// What is missing, conflicting or wrong, and how to correct the request.
-pub async fn prepare(
-    archive: &Bucket,
-    identities: &Identities,
-    request: Request,
-    reporter: &Reporter,
-) -> Result<PreparedRestore> {
-    prepare_with(archive, identities, request, false, reporter).await
+pub async fn prepare(archive: &Archive, request: Request, reporter: &Reporter) -> Result<PreparedRestore> {
+    prepare_with(archive, request, false, reporter).await
 }
 
 /// Like [`prepare`], but a large object index is not read if the catalog calls the point in time complete. See
 /// [`PreparedRestore::unchecked_prefix`].
 pub(crate) async fn prepare_unchecked(
-    archive: &Bucket,
-    identities: &Identities,
+    archive: &Archive,
     request: Request,
     reporter: &Reporter,
 ) -> Result<PreparedRestore> {
-    prepare_with(archive, identities, request, true, reporter).await
+    prepare_with(archive, request, true, reporter).await
 }
 
 #[boxed(?Send)]
 async fn prepare_with(
-    archive: &Bucket,
-    identities: &Identities,
+    archive: &Archive,
     mut request: Request,
     may_skip_index: bool,
     reporter: &Reporter,
 ) -> Result<PreparedRestore> {
     let began = Instant::now();
-    let identities = &key_rings::attach(identities, archive);
+    let Archive { bucket, identities, .. } = archive;
     if request.shard.is_some() {
         restrict_to_shard(&mut request)?;
     } else if let Some(to) = &request.metadata {
@@ -153,9 +143,9 @@ async fn prepare_with(
     }
 
     reporter.step("reading the catalog");
-    let reading = catalog::read_for(archive, request.pin, request.at, request.timeline).await?;
+    let reading = archive.read_catalog_for(request.at, request.timeline).await?;
     let catalog = &reading.catalog;
-    let ChosenPoint { point, mut warnings } = point::choose(archive, identities, catalog, &request)
+    let ChosenPoint { point, mut warnings } = point::choose(bucket, identities, catalog, &request)
         .await
         .map_err(|error| private_keys::name_missing(error, &keys_of_newest(catalog), identities))?;
     let notes: Vec<String> =
@@ -166,8 +156,7 @@ async fn prepare_with(
 
     let needed = catalog.keys_needed(catalog.required_timeline(point.timeline)?, point::revision_of(&point), None);
     let may_skip_index = may_skip_index && notes.is_empty();
-    let planner =
-        Planner { archive, identities, request: &request, catalog, point: &point, may_skip_index, notes, warnings };
+    let planner = Planner { archive, request: &request, catalog, point: &point, may_skip_index, notes, warnings };
     let planned = read_and_plan(planner, reporter, began).await;
     let prepared = planned.map_err(|error| private_keys::name_missing(error, &needed, identities))?;
 
@@ -228,7 +217,9 @@ async fn read_and_plan(planner: Planner<'_>, reporter: &Reporter, began: Instant
 impl Planner<'_> {
     async fn read_metadata(&self, point: &RecoveryPoint, reporter: &Reporter) -> Result<Metadata> {
         reporter.step("reading the metadata");
-        let read = metadata::read(self.archive, point, self.identities, &self.request.scratch, reporter).await;
+        let read =
+            metadata::read(&self.archive.bucket, point, &self.archive.identities, &self.request.scratch, reporter)
+                .await;
         read.map_err(|error| {
             if !is_damage(&error) {
                 return error;
@@ -266,8 +257,9 @@ impl Planner<'_> {
         reporter: &Reporter,
         began: Instant,
     ) -> Result<PreparedRestore> {
-        let Self { archive, identities, request, catalog, point, .. } = self;
-        let login = login::restrict(archive, identities, catalog, request, point, &mut metadata).await?;
+        let Self { archive, request, catalog, point, .. } = self;
+        let login =
+            login::restrict(&archive.bucket, &archive.identities, catalog, request, point, &mut metadata).await?;
         self.warnings.extend(login.warnings);
         self.notes.extend(login.notes);
         self.plan(metadata, reporter, began).await

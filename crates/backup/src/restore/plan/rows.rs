@@ -9,6 +9,7 @@ use super::milvus::MilvusInstance;
 use super::planner::Planner;
 use super::point::revision_of;
 use crate::Result;
+use crate::repository::Archive;
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::next_steps::StepContext;
 use crate::restore::request::ObjectsTarget;
@@ -17,7 +18,7 @@ use crate::restore::rows::{PreparedRows, QueueTarget, RowPlanner, RowSource, Row
 impl Planner<'_> {
     /// The revision at the end of the row log, if `latest` is a few seconds ahead of it and the log is to be replayed.
     pub(super) async fn consistent_revision(&self, keys: &LiveKeys, at_ms: UnixMillis) -> Result<Option<Revision>> {
-        let Self { archive, identities, request, catalog, .. } = *self;
+        let Self { archive: Archive { bucket: archive, identities, .. }, request, catalog, .. } = *self;
         let line = self.timeline();
         let replays = request.at == PointInTime::Latest && request.metadata.is_some() && !line.rows.is_empty();
         let changes =
@@ -43,7 +44,7 @@ impl Planner<'_> {
         objects: Option<&ObjectsTarget>,
         context: &StepContext,
     ) -> Result<Option<PreparedRows>> {
-        let Self { archive, identities, request, catalog, .. } = *self;
+        let Self { archive: Archive { bucket: archive, identities, .. }, request, catalog, .. } = *self;
         let line = self.timeline();
         let keeps_queue =
             request.metadata.is_some() && request.changes.as_ref().is_some_and(|changes| changes.keep_queue);

@@ -10,12 +10,11 @@ use eyrie_archive::{EndBound, PointInTime};
 use eyrie_backup::Result;
 use eyrie_backup::config::Config;
 use eyrie_backup::open::{Access, OpenRequest, Opened, OpenedDirectory, OpenedState, Promotion};
-use eyrie_backup::repository::archive_reader::ArchiveReader;
-use eyrie_backup::repository::catalog;
+use eyrie_backup::repository::Archive;
 use eyrie_backup::restore::InstanceSelection;
 use eyrie_object_storage::bucket::{Bucket, BucketUrl, SecretSource};
 
-use super::restore::{invocation, pinned};
+use super::restore::invocation;
 use super::settings::{Moment, Settings, target_bucket};
 use super::{DONE, Output, ended, invalid};
 use crate::progress::Progress;
@@ -96,7 +95,7 @@ impl Open {
     }
 
     /// Opens the point in time, or continues with the kept directory.
-    async fn open(&self, config: &Config, archive: &ArchiveReader) -> Result<(Opened, Option<Promotion>)> {
+    async fn open(&self, config: &Config, archive: &Archive) -> Result<(Opened, Option<Promotion>)> {
         let directory = match &self.keep {
             Some(path) => {
                 Self::check_apart(config, &BucketUrl::File(path.clone()))?;
@@ -113,7 +112,7 @@ impl Open {
         if let Some(address) = self.promote.clone().or(opened.state().promoted_to.clone()) {
             let target = target_bucket(&address, self.promote_config.as_deref(), config)?;
             Self::check_apart(config, &target.url)?;
-            if let Some(checked) = opened.check_objects(self.request(config, archive)).await? {
+            if let Some(checked) = opened.check_objects(self.request(config)).await? {
                 messages::checked(self, &checked);
             }
             promotion = Some(opened.promote(target.url.absolute().to_string(), Bucket::open(&target)?).await?);
@@ -121,7 +120,7 @@ impl Open {
         Ok((opened, promotion))
     }
 
-    fn request(&self, config: &Config, archive: &ArchiveReader) -> OpenRequest {
+    fn request(&self, config: &Config) -> OpenRequest {
         OpenRequest {
             at: self.moment.at,
             timeline: self.moment.timeline(),
@@ -134,15 +133,14 @@ impl Open {
             partial: self.partial,
             checks_later: self.promote.is_none(),
             disable_auth: false,
-            pin: pinned(config, &archive.bucket),
             invocation: invocation(config, "open"),
         }
     }
 
-    async fn create(&self, config: &Config, archive: &ArchiveReader, directory: &OpenedDirectory) -> Result<()> {
+    async fn create(&self, config: &Config, archive: &Archive, directory: &OpenedDirectory) -> Result<()> {
         let progress = Progress::new("open", self.output);
         let reporter = progress.reporter();
-        let prepared = self.request(config, archive).prepare(archive, directory, &reporter).await?;
+        let prepared = self.request(config).prepare(archive, directory, &reporter).await?;
         let report = prepared.write(archive, directory, &reporter).await?;
         report.warnings.iter().for_each(|warning| reporter.warn(warning.clone()));
         report.not_restored.iter().for_each(|what| reporter.info(format!("Not included: {what}")));
@@ -151,13 +149,13 @@ impl Open {
     }
 
     /// Refuses to continue with a directory if another point in time is asked for.
-    async fn check_same(&self, state: &OpenedState, archive: &ArchiveReader) -> Result<()> {
+    async fn check_same(&self, state: &OpenedState, archive: &Archive) -> Result<()> {
         let is_same = match self.moment.at {
             PointInTime::Latest => true,
             PointInTime::Revision(revision) => revision == state.revision,
             // one revision lasts for seconds, in which rows change
             PointInTime::Time(at_ms) if state.rows_until_ms.is_some() => state.requested_ms == Some(at_ms),
-            at @ (PointInTime::Time(_) | PointInTime::Held(_)) => match catalog::read(&archive.bucket, None).await {
+            at @ (PointInTime::Time(_) | PointInTime::Held(_)) => match archive.read_catalog().await {
                 Ok(reading) => {
                     let point = archive.resolve(&reading.catalog, at, self.moment.timeline()).await;
                     point.is_ok_and(|point| {

@@ -7,8 +7,9 @@ use eyrie_api::listener::Listener;
 use eyrie_api::sites::Sites;
 use eyrie_backup::config::Config;
 use eyrie_backup::limits::RESTORED_QUOTA;
-use eyrie_backup::maintenance::readers::ReaderLease;
 use eyrie_backup::open::{Addresses, MEMBER_NAME, OpenRequest, Opened, Promotion};
+use eyrie_backup::repository::Archive;
+use eyrie_backup::repository::readers::ReaderLease;
 use eyrie_backup::restore::ClusterTarget;
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
@@ -26,8 +27,8 @@ const LEASE_WAIT: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(flags: &Open) -> Result<()> {
     let mut stop = std::pin::pin!(stop_signal()?);
-    let (config, mut archive) = flags.settings.reader(flags.moment.identities()?)?;
-    archive.bucket = Bucket::open(&BucketConfig { bypass_page_cache: true, ..config.archive.clone() })?;
+    let (config, mut archive) = flags.settings.archive_with(&flags.moment.identities()?)?;
+    archive.reconnect(Bucket::open(&BucketConfig { bypass_page_cache: true, ..config.archive.clone() })?);
     archive.scratch = flags.scratch.clone().unwrap_or(archive.scratch);
     let secret_key = flags.secret_key()?;
     let (reserved, etcd, listener) = listen(flags).await?;
@@ -61,7 +62,7 @@ pub(super) async fn run(flags: &Open) -> Result<()> {
         server.ready().await;
         notify::ready();
         messages::opened(flags, &opened, &at, &access);
-        check_objects(flags, &opened, flags.request(&config, &archive), &reporter).await;
+        check_objects(flags, &opened, flags.request(&config), &reporter).await;
         let Some(promotion) = &promotion else { return std::future::pending().await };
         let independent = || {
             progress.finish();
@@ -69,7 +70,7 @@ pub(super) async fn run(flags: &Open) -> Result<()> {
         };
         promotion.run(&reporter, &independent).await
     };
-    let holding = hold_point(&archive.bucket, &opened, promotion.as_ref(), &reporter);
+    let holding = hold_point(&archive, &opened, promotion.as_ref(), &reporter);
     let served = tokio::select! {
         () = &mut stop => Ok(()),
         why = server.failed() => Err(why),
@@ -101,7 +102,7 @@ async fn check_objects(flags: &Open, opened: &Opened, request: OpenRequest, repo
 
 /// Holds the point against retention, unless a promotion has all its objects. The store does not wait for that.
 fn hold_point(
-    archive: &Bucket,
+    archive: &Archive,
     opened: &Opened,
     promotion: Option<&Promotion>,
     reporter: &Reporter,
@@ -112,7 +113,7 @@ fn hold_point(
     let reporter = reporter.clone();
 
     let is_needed = promotion.is_none_or(|promotion| promotion.only_in_archive().0 > 0);
-    is_needed.then(|| tokio::spawn(async move { ReaderLease::acquire(&archive, &points, &reporter).await }))
+    is_needed.then(|| tokio::spawn(async move { archive.hold(&points, &reporter).await }))
 }
 
 /// Takes both addresses before anything is written. The store's is only reserved.

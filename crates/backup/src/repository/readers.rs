@@ -13,7 +13,7 @@ use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
 use tokio::task::JoinSet;
 
-use super::expire::modified_at;
+use super::modified_at;
 use crate::Result;
 use crate::repository::catalog;
 
@@ -37,7 +37,7 @@ impl ReaderLease {
     /// Holds these points, unless the archive is a replica. If it can't be written, the user is notified, and the
     /// command continues.
     #[boxed]
-    pub async fn acquire(bucket: &Bucket, points: &[(TimelineId, Revision)], reporter: &Reporter) -> Self {
+    pub(super) async fn acquire(bucket: &Bucket, points: &[(TimelineId, Revision)], reporter: &Reporter) -> Self {
         let nonce = ids::random_hex(8);
         let mut names: Vec<String> =
             points.iter().map(|(timeline, revision)| format!("{FOLDER}{timeline}-{revision}-{nonce}")).collect();

@@ -1,0 +1,129 @@
+//! An opened archive: its bucket, the keys that decrypt it, its pin, and the leases of its readers.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::{Arc, Once};
+
+use eyrie_archive::{Link, PointInTime, Reading, Revision, TimelineId};
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::Identities;
+use eyrie_object_storage::progress::Reporter;
+
+use super::catalog::{self, OpenOptions};
+use super::key_rings;
+use super::pin::PinFile;
+use super::readers::ReaderLease;
+use crate::Result;
+use crate::config::Config;
+
+/// An archive with everything that is needed to read it. Clones are cheap.
+#[derive(Clone)]
+pub struct Archive {
+    /// Its bucket.
+    pub bucket: Bucket,
+    /// The private keys, if it is encrypted.
+    pub identities: Identities,
+    /// A folder for temporary files.
+    pub scratch: PathBuf,
+    pin: Option<PinFile>,
+    /// Gets the warning about an unreadable pin, once.
+    reporter: Reporter,
+    pin_warning: Arc<Once>,
+}
+
+impl Archive {
+    /// The archive of a configuration. Makes no request.
+    ///
+    /// # Errors
+    /// Its settings are invalid.
+    pub fn open(config: &Config, identities: &Identities) -> Result<Self> {
+        Ok(Self::in_bucket(config, Bucket::open(&config.archive)?, identities))
+    }
+
+    /// The archive in this bucket, with the pin and the temporary folder of a configuration.
+    pub fn in_bucket(config: &Config, bucket: Bucket, identities: &Identities) -> Self {
+        let pin = Some(config.pin(&bucket));
+        Self { pin, scratch: config.temp_dir(), ..Self::without_pin(bucket, identities) }
+    }
+
+    /// An archive of which this machine remembers nothing, so that a loss of its newest records goes unnoticed.
+    pub fn without_pin(bucket: Bucket, identities: &Identities) -> Self {
+        Self {
+            identities: key_rings::attach(identities, &bucket),
+            bucket,
+            scratch: std::env::temp_dir(),
+            pin: None,
+            reporter: Reporter::none(),
+            pin_warning: Arc::new(Once::new()),
+        }
+    }
+
+    /// Sends its warnings to this reporter.
+    #[must_use]
+    pub fn reporting_to(self, reporter: Reporter) -> Self {
+        Self { reporter, ..self }
+    }
+
+    /// Uses another connection to the same bucket.
+    pub fn reconnect(&mut self, bucket: Bucket) {
+        self.identities = key_rings::attach(&self.identities, &bucket);
+        self.bucket = bucket;
+    }
+
+    /// Reads the whole catalog, and compares it with the pin.
+    ///
+    /// # Errors
+    /// The bucket failed, or there is no readable record. Partial damage is reported in the [`Reading`].
+    pub async fn read_catalog(&self) -> Result<Reading> {
+        catalog::read(&self.bucket, self.pinned()).await
+    }
+
+    /// The same with a bounded number of requests. Ranges and verdicts are exact, but old files may be left out.
+    ///
+    /// # Errors
+    /// As [`Archive::read_catalog`].
+    pub async fn read_recent_catalog(&self) -> Result<Reading> {
+        catalog::read_recent(&self.bucket, self.pinned()).await
+    }
+
+    /// Reads as much of the catalog as a restore of this point in time needs.
+    ///
+    /// # Errors
+    /// As [`Archive::read_catalog`].
+    pub async fn read_catalog_for(&self, at: PointInTime, timeline: Option<TimelineId>) -> Result<Reading> {
+        let reading = self.read_recent_catalog().await?;
+        if reading.catalog.needs_history_at(at, timeline) { self.read_catalog().await } else { Ok(reading) }
+    }
+
+    /// Continues a reading; `None` if there is no newer record.
+    ///
+    /// # Errors
+    /// As [`Archive::read_catalog`].
+    pub async fn read_newer_catalog(&self, known: &Reading) -> Result<Option<Reading>> {
+        catalog::read_newer(&self.bucket, known).await
+    }
+
+    /// Holds these points against retention. If that is not possible, the reporter is told, and the lease is empty.
+    pub async fn hold(&self, points: &[(TimelineId, Revision)], reporter: &Reporter) -> ReaderLease {
+        ReaderLease::acquire(&self.bucket, points, reporter).await
+    }
+
+    /// The options with which a command becomes its writer, and updates the pin.
+    pub fn writer_options(&self) -> OpenOptions {
+        OpenOptions { pin: self.pin.clone(), ..OpenOptions::default() }
+    }
+
+    /// The newest record that this machine has seen. An unreadable pin is a warning, and counts as absent.
+    pub fn pinned(&self) -> Option<Link> {
+        self.pin.as_ref()?.read().unwrap_or_else(|error| {
+            self.pin_warning.call_once(|| self.reporter.warn(error.to_string()));
+            None
+        })
+    }
+}
+
+impl fmt::Debug for Archive {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Archive").field("bucket", &self.bucket).field("pin", &self.pin).finish_non_exhaustive()
+    }
+}
