@@ -19,9 +19,9 @@ use futures::TryStreamExt;
 use prost::Message;
 
 use crate::common::manifest::Manifest;
-use crate::common::open_archive;
 use crate::common::snapshot::{Lists, SegmentFile, description};
 use crate::common::{Etcd, Segment, backup, live_pairs, must_be_whole, take, verbatim};
+use crate::common::{open_archive, open_without_keys};
 
 const SEGMENT: &str = "by-dev/meta/datacoord-meta/s/100/101/200";
 const FOLDER: &str = "files/insert_log/100/101/200";
@@ -170,7 +170,7 @@ async fn restore_to_memory(archive: &Bucket, at: PointInTime) -> (RestoreReport,
         changes: Some(Changes::default()),
         ..verbatim(dir.path())
     };
-    let prepared = prepare(&open_archive(archive, &Identities::default()), request, &Reporter::none()).await.unwrap();
+    let prepared = prepare(&open_without_keys(archive), request, &Reporter::none()).await.unwrap();
     (prepared.run(&Reporter::none()).await.unwrap(), bucket)
 }
 
@@ -227,7 +227,7 @@ async fn while_a_key_is_of_an_unknown_kind_everything_below_the_root_is_archived
     let dir = tempfile::tempdir().unwrap();
     let metadata = Some(MetadataTarget::Snapshot(dir.path().join("verbatim.db")));
     let request = Request { at: PointInTime::Revision(Revision(first)), metadata, ..verbatim(dir.path()) };
-    let prepared = prepare(&open_archive(&archive, &Identities::default()), request, &Reporter::none()).await.unwrap();
+    let prepared = prepare(&open_without_keys(&archive), request, &Reporter::none()).await.unwrap();
     let done = prepared.run(&Reporter::none()).await.unwrap();
     assert_eq!(done.source_digest, done.restored_digest);
 }
@@ -277,9 +277,7 @@ async fn an_older_milvus_gets_only_what_it_can_read() {
             changes: Some(Changes { release, keep_queue, ..Changes::default() }),
             ..verbatim(dir.path())
         };
-        prepare(&open_archive(&archive, &Identities::default()), request, &Reporter::none())
-            .await
-            .map_err(|why| why.to_string())
+        prepare(&open_without_keys(&archive), request, &Reporter::none()).await.map_err(|why| why.to_string())
     };
     let before = PointInTime::Revision(Revision(unreadable));
     let why = prepared(before, "2.6", false).await.unwrap_err();
@@ -354,7 +352,7 @@ async fn a_snapshot_of_milvus_moves_with_all_paths_in_its_files() {
             changes: Some(Changes::default()),
             ..verbatim(dir.path())
         };
-        let done = prepare(&open_archive(&archive, &Identities::default()), request, &Reporter::none())
+        let done = prepare(&open_without_keys(&archive), request, &Reporter::none())
             .await
             .unwrap()
             .run(&Reporter::none())

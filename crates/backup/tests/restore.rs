@@ -22,8 +22,8 @@ use futures::{StreamExt, TryStreamExt};
 use tokio::sync::oneshot;
 
 use crate::common;
-use crate::common::open_archive;
 use crate::common::{Etcd, backup, take, wait_for};
+use crate::common::{open_archive, open_without_keys};
 use crate::restore_requests::{
     cluster, contents, files_of, forge, live_keys, metadata_only, milvus_archive, note_of, restore, whole,
 };
@@ -228,10 +228,7 @@ async fn a_restore_killed_before_its_report_can_be_repeated() {
     let note = note_of(&archive, Request { bump_revision: 7, ..refused.clone() }).await;
     std::fs::write(seen.join(".eyrie-restore.json"), note).unwrap();
     // by the plan, before any object is copied
-    let why = prepare(&open_archive(&archive, &Identities::default()), refused, &Reporter::none())
-        .await
-        .unwrap_err()
-        .to_string();
+    let why = prepare(&open_without_keys(&archive), refused, &Reporter::none()).await.unwrap_err().to_string();
     assert!(why.contains("another restore was started here"), "{why}");
     assert!(!seen.join("c").exists());
 }
@@ -243,8 +240,7 @@ async fn a_store_that_appears_after_the_plan_is_refused_and_stays() {
     // another restore of the same archive gives its store the same IDs
     for (name, cluster) in [("same-ids", 77), ("foreign", 78)] {
         let request = metadata_only(dir.path(), name);
-        let planned =
-            prepare(&open_archive(&archive, &Identities::default()), request.clone(), &Reporter::none()).await.unwrap();
+        let planned = prepare(&open_without_keys(&archive), request.clone(), &Reporter::none()).await.unwrap();
 
         let Some(MetadataTarget::Members(mut to)) = request.metadata.clone() else { panic!("members") };
         to.cluster = eyrie_state::ClusterId(cluster);
@@ -376,10 +372,7 @@ async fn a_forged_archive_can_not_name_a_place_outside() {
     // all hashes in the manipulated archive match: only the name is wrong
     forge(&archive, "insert_log/", "../../../x/").await;
     let request = whole(dir.path(), "data", &Bucket::at(target.to_str().unwrap()).unwrap());
-    let error = prepare(&open_archive(&archive, &Identities::default()), request, &Reporter::none())
-        .await
-        .unwrap_err()
-        .to_string();
+    let error = prepare(&open_without_keys(&archive), request, &Reporter::none()).await.unwrap_err().to_string();
     assert!(error.contains("index"), "{error}");
     assert!(!dir.path().join("x").exists() && !dir.path().join("data").exists() && !target.exists());
 }

@@ -209,8 +209,8 @@ async fn reconcile(backup: &BackupJob, tail: &TailHandle, reporter: &Reporter) -
 }
 
 async fn verify(backup: &BackupJob, tail: &TailHandle, check_depth: CheckDepth) -> Result<JobReport, String> {
-    let pin = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default()).pinned();
-    let options = Options { check_depth, pin, ..Options::default() };
+    let archive = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default());
+    let options = Options { check_depth, pin: archive.pinned(), ..Options::default() };
     let report =
         verify::verify(&backup.archive, &options, &backup.reporter).await.map_err(|error| error.to_string())?;
     let verdicts = report.verdicts.iter().cloned().map(RecordBody::Verified).collect();
@@ -219,13 +219,13 @@ async fn verify(backup: &BackupJob, tail: &TailHandle, check_depth: CheckDepth) 
         tail.rebuild_index().await;
     }
     if report.has_damaged_key_files {
-        crate::maintenance::keys::repair(&backup.archive, pin).await.map_err(|error| error.to_string())?;
+        crate::maintenance::keys::repair(&archive).await.map_err(|error| error.to_string())?;
     }
     let damaged = report.damaged_objects();
     if !damaged.is_empty() {
         tail.repair(damaged).await;
     }
-    if let Err(error) = repair_pack_contents(&backup.archive, &report).await {
+    if let Err(error) = repair_pack_contents(&archive, &report).await {
         backup.reporter.warn(format!("cannot repair the table of contents of a pack: {error}"));
     }
     if !report.is_damaged() && !report.unseen.is_empty() {

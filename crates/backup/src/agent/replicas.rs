@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter as CopyReporter;
 use tokio::sync::Mutex;
 
@@ -23,6 +24,7 @@ use crate::maintenance::repair_from::repair_pack_contents;
 use crate::maintenance::replica::{Copier, CopyReport};
 use crate::maintenance::verify::{self, CheckDepth, Options};
 use crate::progress::Reporter;
+use crate::repository::Archive;
 use crate::repository::catalog::OpenOptions;
 use crate::wording::plural;
 use crate::{Error, ErrorKind, Result};
@@ -236,9 +238,10 @@ impl ReplicaKeeper {
     /// Copies continue while the files are read. The next one repairs the damage that is recorded here.
     async fn verify(&self, check_depth: CheckDepth, copier: &Mutex<Copier>) -> Result<(), String> {
         let bucket = copier.lock().await.bucket().clone();
-        let pin = self.config.pin(&bucket).read().ok().flatten();
-        let options = Options { check_depth, pin, ..Options::default() };
-        let report = verify::verify(&bucket, &options, &Reporter::none()).await.map_err(|error| error.to_string())?;
+        let replica = Archive::in_bucket(&self.config, bucket, &Identities::default());
+        let options = Options { check_depth, pin: replica.pinned(), ..Options::default() };
+        let report =
+            verify::verify(&replica.bucket, &options, &Reporter::none()).await.map_err(|error| error.to_string())?;
 
         // the catalog can't record its own damage
         let unrecorded = (!report.catalog.is_empty() || !report.notes.is_empty()).then(|| first_damage(&report));
@@ -247,7 +250,7 @@ impl ReplicaKeeper {
         let mut copier = copier.lock().await;
         copier.record(report.records()).await.map_err(|error| error.to_string())?;
         self.update(|facts| facts.note_catalog(copier.catalog()));
-        repair_pack_contents(&bucket, &report).await.map_err(|error| error.to_string())?;
+        repair_pack_contents(&replica, &report).await.map_err(|error| error.to_string())?;
         match report.unseen.first() {
             Some(first) => Err(format!("{} files could not be checked; first: {first}", report.unseen_files)),
             None if report.verdicts.is_empty() => Err("no snapshot chain could be checked completely".into()),

@@ -33,7 +33,6 @@ use crate::limits::{BUMP_REVISION, DRILL_CACHE_LEN, DRILL_COMMAND_LIMIT};
 use crate::maintenance::requests;
 use crate::open::{self, MEMBER_NAME, OpenRequest, OpenedDirectory};
 use crate::repository::Archive;
-use crate::repository::catalog::OpenOptions;
 use crate::repository::readers::ReaderLease;
 use crate::restore::{
     self, Changes, ClusterTarget, CommandLine, Digest, InstanceSelection, Invocation, MetadataTarget, ObjectMode,
@@ -336,7 +335,7 @@ pub async fn record(archive: &Archive, report: &DrillReport) -> Result<()> {
     if records.is_empty() || archive.read_catalog().await?.catalog.replica().is_some() {
         return Ok(());
     }
-    requests::record(&archive.bucket, &OpenOptions::default(), records).await
+    requests::record(archive, records).await
 }
 
 fn text(error: Error) -> String {

@@ -10,7 +10,7 @@ use super::expire::{self, Deleted};
 use super::requests::{self, Request, Route, append_results};
 use crate::Result;
 use crate::progress::Reporter;
-use crate::repository::catalog::OpenOptions;
+use crate::repository::Archive;
 use crate::repository::readers::with_readers;
 
 /// Plans the deletion of a timeline, or of one of its revisions. Changes nothing.
@@ -32,9 +32,9 @@ pub async fn prepare(
 /// # Errors
 /// The archive can't be written, or has changed so that the plan is no longer allowed.
 #[boxed]
-pub async fn run(bucket: &Bucket, options: &OpenOptions, plan: &ForgetPlan) -> Result<Option<Deleted>> {
+pub async fn run(archive: &Archive, plan: &ForgetPlan) -> Result<Option<Deleted>> {
     let records = vec![RecordBody::Expired(plan.expired.clone())];
-    let Route::Direct(mut writer) = requests::route(bucket, options, &Request::Record(records.clone())).await? else {
+    let Route::Direct(mut writer) = requests::route(archive, &Request::Record(records.clone())).await? else {
         return Ok(None);
     };
     append_results(&mut writer, records).await?;

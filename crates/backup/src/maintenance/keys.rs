@@ -9,13 +9,14 @@
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use eyrie_archive::keys::{KeyPlan, KeyRequest, KeyRing, KeyState, KeysChanged};
-use eyrie_archive::{Catalog, Link, RecordBody};
+use eyrie_archive::{Catalog, RecordBody};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::{Identities, Recipients, ring_file};
 
 use super::requests::{self, is_backup_running};
 use crate::progress::Reporter;
-use crate::repository::catalog::{self, OpenOptions, Writer, is_guest};
+use crate::repository::Archive;
+use crate::repository::catalog::{Writer, is_guest};
 use crate::repository::key_rings;
 use crate::{Error, ErrorKind, Result};
 
@@ -37,8 +38,9 @@ pub struct KeyChange {
 /// # Errors
 /// [`ErrorKind::Request`] if it is refused. After any other error, every key still reads what it read before.
 #[boxed]
-pub async fn change(bucket: &Bucket, options: &OpenOptions, change: &KeyChange) -> Result<KeyPlan> {
-    let catalog = catalog::read(bucket, options.pinned()).await?.whole_but_checkpoints()?;
+pub async fn change(archive: &Archive, change: &KeyChange) -> Result<KeyPlan> {
+    let bucket = &archive.bucket;
+    let catalog = archive.read_catalog().await?.whole_but_checkpoints()?;
     let mut keys = key_rings::read_state(bucket, &catalog).await?;
     let rings: Vec<Bytes> = keys.rings.iter().filter_map(|ring| ring_file(&ring.content)).collect();
     let identities = change.identities.with_keys_of(&rings);
@@ -62,7 +64,7 @@ pub async fn change(bucket: &Bucket, options: &OpenOptions, change: &KeyChange) 
     }
     let records = records(&catalog, &keys, &plan.recipients);
     if !records.is_empty() {
-        requests::record(bucket, options, records).await?;
+        requests::record(archive, records).await?;
     }
     key_rings::store(bucket, &keys).await?;
     Ok(plan)
@@ -73,8 +75,8 @@ pub async fn change(bucket: &Bucket, options: &OpenOptions, change: &KeyChange) 
 /// # Errors
 /// The archive can't be read or written.
 #[boxed]
-pub async fn repair(bucket: &Bucket, pin: Option<Link>) -> Result<()> {
-    key_rings::store(bucket, catalog::read(bucket, pin).await?.catalog.key_state()).await
+pub async fn repair(archive: &Archive) -> Result<()> {
+    key_rings::store(&archive.bucket, archive.read_catalog().await?.catalog.key_state()).await
 }
 
 /// Gives the catalog and the folder `keys/` what only the other has, after a killed command or a loss.

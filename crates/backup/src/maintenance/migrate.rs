@@ -4,11 +4,11 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::limits::FORMAT;
 use eyrie_archive::record::Migrated;
 use eyrie_archive::{Catalog, RecordBody};
-use eyrie_object_storage::bucket::Bucket;
 
 use super::requests;
 use crate::Result;
-use crate::repository::catalog::{OpenOptions, Writer};
+use crate::repository::Archive;
+use crate::repository::catalog::Writer;
 
 /// How a running backup of an earlier release responds to the record.
 const UNKNOWN_TO_WRITER: &str = "unknown variant `migrated`";
@@ -18,9 +18,9 @@ const UNKNOWN_TO_WRITER: &str = "unknown variant `migrated`";
 /// # Errors
 /// As [`requests::record`]; also if the running backup is of a release without that format.
 #[boxed]
-pub async fn migrate(bucket: &Bucket, options: &OpenOptions) -> Result<()> {
+pub async fn migrate(archive: &Archive) -> Result<()> {
     let record = RecordBody::Migrated(Migrated { format: FORMAT });
-    requests::record(bucket, options, vec![record]).await.map_err(|mut error| {
+    requests::record(archive, vec![record]).await.map_err(|mut error| {
         if !error.cause.contains(UNKNOWN_TO_WRITER) {
             return error;
         }

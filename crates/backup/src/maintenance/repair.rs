@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::{RecordBody, Seq, Sha256, names};
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
 use futures::{StreamExt, TryStreamExt};
 
 use super::requests::{self, Attempts, Request, Route};
 use crate::objects::rebuild;
 use crate::objects::repair::{self, Repaired};
 use crate::progress::{Event, Reporter};
-use crate::repository::catalog::{self, OpenOptions};
+use crate::repository::Archive;
+use crate::repository::catalog::{self};
 use crate::repository::index::read_index;
 use crate::{Error, ErrorKind, Result};
 
@@ -31,22 +31,17 @@ const RECORD_POLL: Duration = Duration::from_millis(250);
 /// # Errors
 /// The index can't be rebuilt or recorded.
 #[boxed(?Send)]
-pub async fn index(
-    bucket: &Bucket,
-    options: &OpenOptions,
-    from: Option<&Bucket>,
-    keys: &Identities,
-    reporter: &Reporter,
-) -> Result<()> {
+pub async fn index(archive: &Archive, from: Option<&Bucket>, reporter: &Reporter) -> Result<()> {
+    let bucket = &archive.bucket;
     for _ in 0..REBUILDS_MAX {
-        let catalog = catalog::read(bucket, options.pinned()).await?.catalog;
-        let reading = rebuild::read(bucket, &catalog, from, keys).await?;
+        let catalog = archive.read_catalog().await?.catalog;
+        let reading = rebuild::read(bucket, &catalog, from, &archive.identities).await?;
         if reading.damaged.is_empty() && reading.index.len() as u64 == catalog.totals().objects {
             return Ok(());
         }
         let rebuilt = reading.merged(bucket, &catalog).await?;
 
-        match requests::route(bucket, options, &Request::RecordIndex(Box::new(rebuilt.clone()))).await? {
+        match requests::route(archive, &Request::RecordIndex(Box::new(rebuilt.clone()))).await? {
             Route::Served(is_recorded) if is_recorded == true => {
                 rebuilt.description().into_iter().for_each(|text| reporter.report(Event::failed("index", text)));
                 return Ok(());
@@ -83,19 +78,18 @@ fn check_recipients(of_catalog: &[String], configured: &[String]) -> Result<()> 
 /// The archive or Milvus's bucket failed.
 #[boxed(?Send)]
 pub async fn objects(
-    bucket: &Bucket,
-    options: &OpenOptions,
+    archive: &Archive,
     from: &Bucket,
     parallel: usize,
     damaged: &[String],
     configured: &[String],
 ) -> Result<Repaired> {
     let request = Request::Repair(damaged.to_vec());
-    let before = catalog::read(bucket, options.pinned()).await?.catalog.head().seq;
+    let before = archive.read_catalog().await?.catalog.head().seq;
     let mut attempts = Attempts::default();
     loop {
-        let Route::Direct(mut writer) = requests::route(bucket, options, &request).await? else {
-            return await_repairs(bucket, from, before, damaged).await;
+        let Route::Direct(mut writer) = requests::route(archive, &request).await? else {
+            return await_repairs(archive, from, before, damaged).await;
         };
         check_recipients(writer.catalog().sealed_to(), configured)?;
         let outcome = repair::objects(&mut writer, from, parallel, damaged).await;
@@ -106,14 +100,14 @@ pub async fn objects(
 }
 
 /// Follows the records after `seen` until the running backup has copied every object that can be repaired.
-async fn await_repairs(bucket: &Bucket, from: &Bucket, mut seen: Seq, damaged: &[String]) -> Result<Repaired> {
-    let mut repaired = Repaired { gone: without_content(bucket, from, damaged).await?, ..Repaired::default() };
+async fn await_repairs(archive: &Archive, from: &Bucket, mut seen: Seq, damaged: &[String]) -> Result<Repaired> {
+    let mut repaired = Repaired { gone: without_content(archive, from, damaged).await?, ..Repaired::default() };
     let mut pending: BTreeSet<&str> = damaged.iter().map(String::as_str).collect();
     repaired.gone.iter().for_each(|object| _ = pending.remove(object.as_str()));
 
     let mut progressed_at = Instant::now();
     while !pending.is_empty() && progressed_at.elapsed() < REPAIR_LIMIT {
-        let Some(record) = catalog::read_record(bucket, seen.next()).await? else {
+        let Some(record) = catalog::read_record(&archive.bucket, seen.next()).await? else {
             tokio::time::sleep(RECORD_POLL).await;
             continue;
         };
@@ -131,8 +125,8 @@ async fn await_repairs(bucket: &Bucket, from: &Bucket, mut seen: Seq, damaged: &
 }
 
 /// The objects whose recorded content Milvus's bucket does not have.
-async fn without_content(bucket: &Bucket, from: &Bucket, objects: &[String]) -> Result<Vec<String>> {
-    let index = read_index(bucket, &catalog::read(bucket, None).await?.catalog).await?;
+async fn without_content(archive: &Archive, from: &Bucket, objects: &[String]) -> Result<Vec<String>> {
+    let index = read_index(&archive.bucket, &archive.read_catalog().await?.catalog).await?;
     let checks = objects.iter().map(async |object| {
         let sha256 = match from.sha256(object).await {
             Err(error) if error.is_not_found() => None,

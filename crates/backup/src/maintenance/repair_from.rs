@@ -21,7 +21,7 @@ use eyrie_paged::PagedSet;
 use super::replica::transfer::{Transfer, transfer_all};
 use super::verify::Report;
 use super::{compute, requests};
-use crate::repository::catalog::{self, OpenOptions};
+use crate::repository::Archive;
 use crate::repository::index::read_index;
 use crate::repository::upload;
 use crate::{ErrorKind, Result};
@@ -32,15 +32,16 @@ use crate::{ErrorKind, Result};
 /// # Errors
 /// Either archive failed. Files that were copied before stay repaired.
 #[boxed(?Send)]
-pub async fn repair_from(bucket: &Bucket, options: &OpenOptions, other: &Bucket, report: &Report) -> Result<u64> {
-    let own = catalog::read(bucket, options.pinned()).await?.catalog;
+pub async fn repair_from(archive: &Archive, other: &Bucket, report: &Report) -> Result<u64> {
+    let bucket = &archive.bucket;
+    let own = archive.read_catalog().await?.catalog;
     let known = own.damaged().map(|(path, _)| path.clone());
     let paths: PagedSet<StoredPath> = known.chain(report.damaged_paths()).collect();
     if paths.is_empty() {
         return Ok(0);
     }
 
-    let theirs = catalog::read(other, None).await?.catalog;
+    let theirs = Archive::without_pin(other.clone(), &archive.identities).read_catalog().await?.catalog;
     let equal: BTreeMap<Sha256, &StoredPath> = theirs.metadata_files().map(|file| (file.sha256, &file.path)).collect();
     let files = own.metadata_files().filter(|file| paths.contains(&file.path)).map(|file| {
         // a file that the other catalog no longer names may still exist
@@ -60,7 +61,7 @@ pub async fn repair_from(bucket: &Bucket, options: &OpenOptions, other: &Bucket,
     };
     transfer_all((other, bucket), files.collect(), &objects, &mut take).await?;
 
-    record(bucket, options, &own, &repaired).await?;
+    record(archive, &own, &repaired).await?;
     Ok(count + report.damaged_packs().iter().filter(|pack| !packs_with_losses.contains(*pack)).count() as u64)
 }
 
@@ -70,11 +71,12 @@ pub async fn repair_from(bucket: &Bucket, options: &OpenOptions, other: &Bucket,
 /// # Errors
 /// The archive failed.
 #[boxed(?Send)]
-pub async fn repair_pack_contents(bucket: &Bucket, report: &Report) -> Result<u64> {
+pub async fn repair_pack_contents(archive: &Archive, report: &Report) -> Result<u64> {
     if report.damaged_packs().is_empty() {
         return Ok(0);
     }
-    let index = readable_index(bucket, &catalog::read(bucket, None).await?.catalog).await?;
+    let bucket = &archive.bucket;
+    let index = readable_index(bucket, &archive.read_catalog().await?.catalog).await?;
     let packs = report.damaged_packs().iter().map(|pack| names::pack(*pack)).collect();
     let objects = compute(move || plan_objects(&index, &Index::new(), &packs)).await?;
     Ok(transfer_all((bucket, bucket), Vec::new(), &objects, &mut |_, _| {}).await?.files)
@@ -108,15 +110,15 @@ async fn readable_index(bucket: &Bucket, catalog: &Catalog) -> Result<Index> {
 }
 
 /// Withdraws the catalog's reports of damage. The files keep their names and hashes, so the index file is empty.
-async fn record(bucket: &Bucket, options: &OpenOptions, catalog: &Catalog, repaired: &[StoredPath]) -> Result<()> {
+async fn record(archive: &Archive, catalog: &Catalog, repaired: &[StoredPath]) -> Result<()> {
     let mut records = Vec::new();
     for paths in repaired.chunks(NAMED_MAX) {
         let nonce = ids::random_hex(4);
         let name = |encoding| names::index(catalog.head().seq, &nonce, encoding);
-        let piece = upload::bytes(bucket, &Recipients::none(), name, encode_piece(&[]).into()).await?.stored;
+        let piece = upload::bytes(&archive.bucket, &Recipients::none(), name, encode_piece(&[]).into()).await?.stored;
         let repaired = paths.to_vec();
         let record = ObjectsMirrored { piece, objects: 0, bytes: 0, stored_bytes: 0, mirrored_to: None, repaired };
         records.push(RecordBody::ObjectsMirrored(record));
     }
-    if records.is_empty() { Ok(()) } else { requests::record(bucket, options, records).await }
+    if records.is_empty() { Ok(()) } else { requests::record(archive, records).await }
 }

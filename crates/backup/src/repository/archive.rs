@@ -26,6 +26,8 @@ pub struct Archive {
     /// A folder for temporary files.
     pub scratch: PathBuf,
     pin: Option<PinFile>,
+    /// Whether a command that writes to it stops a running backup, instead of asking that to write.
+    takes_over: bool,
     /// Gets the warning about an unreadable pin, once.
     reporter: Reporter,
     pin_warning: Arc<Once>,
@@ -53,6 +55,7 @@ impl Archive {
             bucket,
             scratch: std::env::temp_dir(),
             pin: None,
+            takes_over: false,
             reporter: Reporter::none(),
             pin_warning: Arc::new(Once::new()),
         }
@@ -62,6 +65,12 @@ impl Archive {
     #[must_use]
     pub fn reporting_to(self, reporter: Reporter) -> Self {
         Self { reporter, ..self }
+    }
+
+    /// Lets commands take it over from a writer that seems active.
+    #[must_use]
+    pub fn taking_over(self, takes_over: bool) -> Self {
+        Self { takes_over, ..self }
     }
 
     /// Uses another connection to the same bucket.
@@ -110,7 +119,7 @@ impl Archive {
 
     /// The options with which a command becomes its writer, and updates the pin.
     pub fn writer_options(&self) -> OpenOptions {
-        OpenOptions { pin: self.pin.clone(), ..OpenOptions::default() }
+        OpenOptions { pin: self.pin.clone(), take_over: self.takes_over, ..OpenOptions::default() }
     }
 
     /// The newest record that this machine has seen. An unreadable pin is a warning, and counts as absent.

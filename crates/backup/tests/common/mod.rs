@@ -231,6 +231,10 @@ pub(crate) async fn backup(etcd: &Etcd, milvus: Option<&Bucket>, archive: &Bucke
     }
 }
 
+pub(crate) fn open_without_keys(bucket: &Bucket) -> Archive {
+    open_archive(bucket, &Identities::default())
+}
+
 pub(crate) fn open_archive(bucket: &Bucket, identities: &Identities) -> Archive {
     Archive::without_pin(bucket.clone(), identities)
 }

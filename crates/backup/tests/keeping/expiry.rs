@@ -17,6 +17,7 @@ use eyrie_object_storage::bucket::{Action, Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 
 use super::sample::{HOUR, Sample, contents, copy_of, now, stored_full};
+use crate::common::open_without_keys;
 
 /// Twelve days with a full snapshot each, an object each that the next day no longer needs, and two new orphans.
 async fn archive() -> Sample {
@@ -253,7 +254,7 @@ async fn a_silent_backup_does_not_record_an_upload_that_was_deleted_as_an_orphan
     let file = std::fs::File::open(folder.path().join(upload.stored.path.as_str())).unwrap();
     file.set_modified(file.metadata().unwrap().modified().unwrap() - Duration::from_secs(48 * 3600)).unwrap();
 
-    let outcome = expire::run(&bucket, &OpenOptions::default(), &policy(), &Reporter::none()).await.unwrap();
+    let outcome = expire::run(&open_without_keys(&bucket), &policy(), &Reporter::none()).await.unwrap();
     assert_eq!((outcome.prepared.orphans, outcome.deleted), (1, 1));
     backup.append(RecordBody::FullTaken(upload)).await.unwrap_err();
 }

@@ -18,6 +18,7 @@ use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 
 use super::sample::{HOUR, Sample, contents, copy_of};
+use crate::common::open_without_keys;
 
 /// Three index files and two chains; the names have unusual characters.
 async fn archive(sample: &mut Sample) {
@@ -247,7 +248,7 @@ async fn a_backup_continues_after_a_guest_and_does_not_wait_for_one() {
     let results = look(&sample.bucket).await.records();
     // a writer of the same process counts as dead, like one that has been silent for long
     let mut backup = Writer::join(&sample.bucket, &options).await.unwrap();
-    requests::record(&sample.bucket, &options, results.clone()).await.unwrap();
+    requests::record(&open_without_keys(&sample.bucket), results.clone()).await.unwrap();
 
     backup.append(results[0].clone()).await.unwrap();
     let catalog = catalog::read(&sample.bucket, None).await.unwrap().whole().unwrap();

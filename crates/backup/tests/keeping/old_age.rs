@@ -19,11 +19,10 @@ use eyrie_backup::maintenance::verify::{self, CheckDepth};
 use eyrie_backup::progress::Reporter;
 use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
 use eyrie_object_storage::bucket::{Action, Bucket};
-use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::testing::faults::FaultInjector;
 
 use super::sample::contents;
-use crate::common::open_archive;
+use crate::common::open_without_keys;
 
 const LINE: TimelineId = TimelineId(1);
 const STEPS_PER_DAY: i64 = 144;
@@ -47,12 +46,8 @@ async fn readers_of_an_old_archive_make_a_bounded_number_of_requests() {
         let (counted, calls) = FaultInjector::over(&archive.bucket);
         let bytes = Arc::new(AtomicU64::new(0));
         let counted = counted.with_meter(bytes.clone());
-        let recent = open_archive(&counted, &Identities::default())
-            .read_catalog_for(PointInTime::Latest, None)
-            .await
-            .unwrap()
-            .whole()
-            .unwrap();
+        let recent =
+            open_without_keys(&counted).read_catalog_for(PointInTime::Latest, None).await.unwrap().whole().unwrap();
 
         let count = |action| calls.log().iter().filter(|call| call.action == action).count() as u64;
         let (listings, reads, bytes) = (count(Action::List), count(Action::Read), bytes.load(Ordering::Relaxed));
@@ -152,13 +147,7 @@ async fn history_files_follow_damage_and_retention() {
 
     let old = PointInTime::Revision(Revision(25));
     assert_eq!(
-        open_archive(bucket, &Identities::default())
-            .read_catalog_for(old, None)
-            .await
-            .unwrap()
-            .catalog
-            .unloaded_history()
-            .count(),
+        open_without_keys(bucket).read_catalog_for(old, None).await.unwrap().catalog.unloaded_history().count(),
         0
     );
 

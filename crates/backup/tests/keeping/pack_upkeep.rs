@@ -17,18 +17,17 @@ use eyrie_backup::maintenance::repair_from::{repair_from, repair_pack_contents};
 use eyrie_backup::maintenance::requests;
 use eyrie_backup::maintenance::verify::{CheckDepth, Options, Report, verify};
 use eyrie_backup::progress::Reporter;
-use eyrie_backup::repository::Archive;
 use eyrie_backup::repository::catalog::{OpenOptions, Writer};
 use eyrie_backup::repository::index::{read_index, store_sorted};
 use eyrie_backup::repository::pack::PackWriter;
 use eyrie_object_storage::bucket::{Action, Bucket};
-use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::mirror::mirror;
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 
 use super::replica::{add_day, assert_intact, copier, days, read, run, short_policy, state};
 use super::sample::{HOUR, Sample, contents, copy_of, entry, hasty, now};
 use crate::common::{Etcd, Segment, backup};
+use crate::common::{open_archive, open_without_keys};
 
 /// Length of each packed object.
 const LEN: usize = 2000;
@@ -52,7 +51,7 @@ async fn damage_to_a_pack_is_reported_for_each_object_with_its_revisions() {
     flip(&sample.bucket, &pack, 3 * LEN + 5).await;
     let report = check(&sample.bucket, CheckDepth::Data).await;
     assert!(report.is_damaged() && report.damaged_objects().is_empty() && report.is_newest_restorable());
-    assert_eq!(repair_pack_contents(&sample.bucket, &report).await.unwrap(), 1);
+    assert_eq!(repair_pack_contents(&open_without_keys(&sample.bucket), &report).await.unwrap(), 1);
     assert_intact(&sample.bucket).await;
 
     for depth in [CheckDepth::Structure, CheckDepth::Data] {
@@ -186,7 +185,7 @@ async fn a_replaced_pack_stays_while_it_may_be_read() {
 
     let hasty_policy = Policy { min_age: Period::hours(0), superseded: Period::hours(0), ..short_policy() };
     let silent = eyrie_object_storage::progress::Reporter::none();
-    let archive = Archive::without_pin(bucket.clone(), &Identities::default());
+    let archive = open_without_keys(bucket);
     let lease = archive.hold(&[(TimelineId(1), Revision(70))], &silent).await;
     run_expiry(bucket, &hasty_policy).await.unwrap();
     assert!(bucket.stat(&sparse).await.unwrap().is_some());
@@ -209,9 +208,7 @@ async fn moved_objects_are_found_after_the_index_file_of_their_move_is_lost() {
 
     bucket.delete(moves.as_str()).await.unwrap();
     let keys = eyrie_object_storage::crypto::Identities::default();
-    eyrie_backup::maintenance::repair::index(bucket, &OpenOptions::default(), None, &keys, &Reporter::none())
-        .await
-        .unwrap();
+    eyrie_backup::maintenance::repair::index(&open_archive(bucket, &keys), None, &Reporter::none()).await.unwrap();
     assert_intact(bucket).await;
 }
 
@@ -441,8 +438,8 @@ async fn run_expiry(bucket: &Bucket, policy: &Policy) -> eyrie_backup::Result<Ex
 
 async fn repair(damaged: &Bucket, other: &Bucket) -> u64 {
     let report = check(damaged, CheckDepth::Data).await;
-    requests::record(damaged, &OpenOptions::default(), report.records()).await.unwrap();
-    let repaired = repair_from(damaged, &OpenOptions::default(), other, &report).await.unwrap();
+    requests::record(&open_without_keys(damaged), report.records()).await.unwrap();
+    let repaired = repair_from(&open_without_keys(damaged), other, &report).await.unwrap();
     assert_eq!(read(damaged).await.damaged().count(), 0);
     repaired
 }

@@ -19,6 +19,7 @@ use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use futures::FutureExt;
 
 use super::sample::{HOUR, Sample, contents, copy_of, hasty};
+use crate::common::open_without_keys;
 
 #[tokio::test]
 async fn killed_at_any_call_the_replica_has_the_old_state_or_the_new_one() {
@@ -183,14 +184,14 @@ async fn damage_is_not_copied_over_good_data_and_each_archive_repairs_the_other(
     assert!(replica.stat(new).await.unwrap().is_none());
 
     let found = check(&origin.bucket).await;
-    requests::record(&origin.bucket, &OpenOptions::default(), found.records()).await.unwrap();
-    assert_eq!(repair_from(&origin.bucket, &OpenOptions::default(), &replica, &found).await.unwrap(), 2);
+    requests::record(&open_without_keys(&origin.bucket), found.records()).await.unwrap();
+    assert_eq!(repair_from(&open_without_keys(&origin.bucket), &replica, &found).await.unwrap(), 2);
     let still: Vec<String> = read(&origin.bucket).await.damaged().map(|(path, _)| path.to_string()).collect();
     assert_eq!(still, [new, merged.as_str()]);
 
     origin.bucket.put(new, good[new].clone()).await.unwrap();
     replica.delete(&full).await.unwrap();
-    requests::record(&replica, &OpenOptions::default(), check(&replica).await.records()).await.unwrap();
+    requests::record(&open_without_keys(&replica), check(&replica).await.records()).await.unwrap();
     assert_eq!(copy(&origin.bucket, &replica).await.unwrap().repaired, 2);
     assert_eq!(read(&replica).await.damaged().count(), 0);
     assert_intact(&replica).await;

@@ -6,13 +6,13 @@ use eyrie_archive::{Revision, names};
 use eyrie_backup::maintenance::requests;
 use eyrie_backup::maintenance::verify::shards::{finish, verify_shard};
 use eyrie_backup::progress::Reporter;
-use eyrie_backup::repository::catalog::OpenOptions;
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::FaultInjector;
 
 use super::pack_upkeep::{aged, flip};
 use super::replica::{add_day, assert_intact};
 use super::sample::{contents, copy_of};
+use crate::common::open_without_keys;
 
 #[tokio::test]
 async fn the_shards_read_each_file_once_and_the_final_step_none() {
@@ -64,9 +64,7 @@ async fn results_that_are_missing_used_or_of_another_history_are_refused() {
     run_shards(&sample.bucket, &[2]).await;
     let mut set_back = earlier;
     set_back.extend(contents(&sample.bucket).await.into_iter().filter(|(name, _)| name.starts_with("shards/")));
-    requests::record(&sample.bucket, &OpenOptions::default(), assert_intact(&sample.bucket).await.records())
-        .await
-        .unwrap();
+    requests::record(&open_without_keys(&sample.bucket), assert_intact(&sample.bucket).await.records()).await.unwrap();
     assert!(refusal(&sample.bucket).await.contains("3 of 3"));
 
     (sample.bucket, sample.catalog) = (copy_of(&set_back).await, earlier_catalog);

@@ -12,12 +12,11 @@ use eyrie_backup::restore::{
     Changes, InstanceSelection, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, RestorePlan, prepare,
 };
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::Identities;
 use futures::TryStreamExt;
 use tokio::sync::oneshot;
 
 use super::{contents, live_keys, metadata_only};
-use crate::common::open_archive;
+use crate::common::open_without_keys;
 use crate::common::{self, Etcd, Segment, take};
 
 /// Writes the keys of a Milvus instance at this root, and its objects below a root path of the bucket.
@@ -69,7 +68,7 @@ fn into_new_bucket() -> ObjectMode {
 async fn restored(archive: &Bucket, dir: &Path, request: Request) -> (BTreeSet<String>, RestorePlan) {
     let Some(MetadataTarget::Snapshot(file)) = request.metadata.clone() else { panic!("a snapshot") };
     assert!(file.starts_with(dir));
-    let prepared = prepare(&open_archive(archive, &Identities::default()), request, &Reporter::none()).await.unwrap();
+    let prepared = prepare(&open_without_keys(archive), request, &Reporter::none()).await.unwrap();
     let plan = prepared.plan().clone();
     prepared.run(&Reporter::none()).await.unwrap();
     let first = |key: String| key.split('/').next().unwrap().to_owned();
@@ -278,9 +277,6 @@ async fn a_restore_finds_the_objects_whatever_root_path_the_settings_name() {
     // a check of the bucket reports the wrong setting instead of missing objects
     let to = ObjectsTarget { bucket, at: wrong.clone(), from: wrong, into_existing: false };
     let request = to_snapshot(dir.path(), "checked", ObjectMode::Check(to), Some(InstanceSelection::Archived));
-    let said = prepare(&open_archive(&archive, &Identities::default()), request, &Reporter::none())
-        .await
-        .unwrap_err()
-        .to_string();
+    let said = prepare(&open_without_keys(&archive), request, &Reporter::none()).await.unwrap_err().to_string();
     assert!(said.contains("they lie below `production`") && said.contains("milvus.root-path"), "{said}");
 }

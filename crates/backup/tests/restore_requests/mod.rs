@@ -11,11 +11,11 @@ use eyrie_backup::restore::{
     RestoreReport, prepare,
 };
 use eyrie_object_storage::bucket::Bucket;
-use eyrie_object_storage::crypto::{Identities, Recipients};
+use eyrie_object_storage::crypto::Recipients;
 use eyrie_state::{ClusterId, Member, MemberId};
 use futures::TryStreamExt;
 
-use super::common::{Etcd, Segment, backup, live_pairs, open_archive, take, verbatim};
+use super::common::{Etcd, Segment, backup, live_pairs, open_without_keys, take, verbatim};
 
 /// The object root of the recorded Milvus.
 const HOME: &str = "/var/lib/milvus/data";
@@ -73,10 +73,7 @@ pub(crate) fn whole(dir: &Path, name: &str, bucket: &Bucket) -> Request {
 }
 
 pub(crate) async fn restore(archive: &Bucket, request: Request) -> eyrie_backup::Result<RestoreReport> {
-    prepare(&open_archive(archive, &Identities::default()), request, &Reporter::none())
-        .await?
-        .run(&Reporter::none())
-        .await
+    prepare(&open_without_keys(archive), request, &Reporter::none()).await?.run(&Reporter::none()).await
 }
 
 /// All objects of a bucket with their hashes.
@@ -116,7 +113,7 @@ pub(crate) async fn note_of(archive: &Bucket, request: Request) -> Vec<u8> {
     to.write[2].wal_dir = Some(blocked.clone());
     let note = dir.path().join("x/.eyrie-restore.json");
     let prepared = prepare(
-        &open_archive(archive, &Identities::default()),
+        &open_without_keys(archive),
         Request { metadata: Some(MetadataTarget::Members(to)), ..request },
         &Reporter::none(),
     )

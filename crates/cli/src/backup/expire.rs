@@ -3,7 +3,6 @@
 use eyrie_archive::retention::{Decision, PlannedItem, RetainedItem};
 use eyrie_backup::maintenance::expire::{self, ExpiryResult, Prepared};
 use eyrie_backup::maintenance::locks;
-use eyrie_backup::repository::catalog::OpenOptions;
 use eyrie_backup::wording::plural;
 use eyrie_backup::{Error, ErrorKind};
 use eyrie_object_storage::bucket::{Bucket, ObjectLock};
@@ -43,7 +42,7 @@ impl Expire {
         if let Err(error) = config.retention.check() {
             return refused(&Error::from(error));
         }
-        let options = OpenOptions { take_over: self.take_over, ..archive.writer_options() };
+        let archive = archive.taking_over(self.take_over);
         let reading = match archive.read_catalog().await {
             Ok(reading) => reading,
             Err(error) => return refused(&error),
@@ -58,7 +57,7 @@ impl Expire {
 
         let progress = Progress::status(self.output);
         let reporter = progress::backup::reporter(&progress);
-        let outcome = expire::run(&archive.bucket, &options, &config.retention, &reporter).await;
+        let outcome = expire::run(&archive, &config.retention, &reporter).await;
         progress.finish();
         let code = match outcome {
             Ok(outcome) => self.done(&outcome),

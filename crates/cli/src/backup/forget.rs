@@ -59,7 +59,6 @@ impl Forget {
 
     async fn forget(&self) -> Result<(ForgetPlan, Option<Deleted>)> {
         let (_, archive) = self.settings.archive()?;
-        let options = archive.writer_options();
         let catalog = archive.read_catalog().await?.whole_but_checkpoints()?;
 
         // a deletion must not guess
@@ -69,7 +68,7 @@ impl Forget {
             None => return Err(invalid("the archive has several timelines").advise("add --timeline N")),
         };
         let plan = forget::prepare(&archive.bucket, &catalog, timeline, self.at.map(Revision)).await?;
-        let deleted = if self.dry_run { None } else { forget::run(&archive.bucket, &options, &plan).await? };
+        let deleted = if self.dry_run { None } else { forget::run(&archive, &plan).await? };
         Ok((plan, deleted))
     }
 

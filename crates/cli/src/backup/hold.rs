@@ -67,7 +67,6 @@ impl Hold {
     /// The verdict on the point, and a line on its time.
     async fn hold(&self) -> Result<(Verdict, String)> {
         let (_, archive) = self.settings.archive_with(&self.moment.identities()?)?;
-        let options = archive.writer_options();
         let catalog = archive.read_catalog().await?.catalog;
         let verdict = archive.verdict_at(&catalog, self.moment.at, self.moment.timeline()).await?;
 
@@ -80,7 +79,7 @@ impl Hold {
         };
         let held = Held { label: self.label, timeline: verdict.timeline, revision: verdict.revision, until_ms };
         if catalog.check_hold(held)? {
-            requests::record(&archive.bucket, &options, vec![RecordBody::Held(held)]).await?;
+            requests::record(&archive, vec![RecordBody::Held(held)]).await?;
         } else if verdict.rows.is_some() && catalog.required_hold(self.label)?.until_ms != until_ms {
             let cause = format!("the label {} already holds the rows of another time", self.label);
             return Err(Error::new(ErrorKind::Request, cause).advise("choose another label, or release that hold"));
@@ -110,7 +109,6 @@ impl Release {
 
     async fn release(&self) -> Result<Held> {
         let (_, archive) = self.settings.archive()?;
-        let options = archive.writer_options();
         let catalog = archive.read_catalog().await?.catalog;
 
         let label = self.label;
@@ -124,7 +122,7 @@ impl Release {
             let cause = format!("the hold {label} was copied from the origin of this replica");
             return Err(invalid(cause).advise("release it there"));
         }
-        requests::record(&archive.bucket, &options, vec![RecordBody::Released(Released { label })]).await?;
+        requests::record(&archive, vec![RecordBody::Released(Released { label })]).await?;
         Ok(hold.held)
     }
 }

@@ -119,8 +119,7 @@ impl Common {
             configured: parse(&config.recipients)?,
             identities: identities(identity)?,
         };
-        let options = archive.writer_options();
-        let plan = keys::change(&archive.bucket, &options, &change).await?;
+        let plan = keys::change(&archive, &change).await?;
 
         let overview = Overview::read(&archive).await?;
         let problems = find_problems(&change, &plan, &overview);

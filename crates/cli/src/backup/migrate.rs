@@ -36,10 +36,9 @@ impl Migrate {
 
     async fn migrate(&self) -> Result<()> {
         let (config, archive) = self.settings.archive()?;
-        let options = archive.writer_options();
         let from = archive.read_catalog().await?.whole_but_checkpoints()?.format();
         if from < FORMAT && !self.dry_run {
-            migrate(&archive.bucket, &options).await?;
+            migrate(&archive).await?;
         }
 
         let replicas: Vec<&str> = config.replicas.iter().map(|replica| replica.name.as_str()).collect();

@@ -56,10 +56,9 @@ impl Rebuild {
 
     async fn rebuild(&self) -> Result<CatalogPlan> {
         let (config, archive) = self.settings.archive_with(&identities(&self.identity)?)?;
-        let options = archive.writer_options();
-        let mut plan = lost_catalog::prepare(&archive, &config, &options).await?;
+        let mut plan = lost_catalog::prepare(&archive, &config).await?;
         if !self.dry_run {
-            lost_catalog::write(&archive, &plan, &options, &Reporter::none()).await?;
+            lost_catalog::write(&archive, &plan, &Reporter::none()).await?;
             plan.catalog = archive.read_catalog().await?.catalog;
         }
         Ok(plan)

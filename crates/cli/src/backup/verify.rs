@@ -12,7 +12,6 @@ use eyrie_backup::maintenance::{repair, requests};
 use eyrie_backup::objects::repair::Repaired;
 use eyrie_backup::progress::Reporter;
 use eyrie_backup::repository::Archive;
-use eyrie_backup::repository::catalog::OpenOptions;
 use eyrie_backup::wording::plural;
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage::bucket::Bucket;
@@ -21,7 +20,7 @@ use eyrie_text::byte_size;
 use serde_json::json;
 
 use super::protection::Advisor;
-use super::settings::{Settings, identities, other_bucket};
+use super::settings::{Settings, identities, open_archive, other_bucket};
 use super::{DONE, FAILED, Output, REFUSED, failed, invalid, refused};
 use crate::output::out;
 use crate::progress::{self, Progress};
@@ -93,8 +92,7 @@ impl Verify {
         let options = Options { check_depth, pin: pinned, ..Options::default() };
         let progress = Progress::status(self.output);
         let reporter = progress::backup::reporter(&progress);
-        let opening = archive.writer_options();
-        let job = Job { config: &config, archive: &archive, options, opening, reporter };
+        let job = Job { config: &config, archive: &archive, options, reporter };
         if let Some(shard) = self.shard {
             let verified = shards::verify_shard(&archive.bucket, shard, pinned, &job.reporter).await;
             progress.finish();
@@ -192,19 +190,19 @@ impl Verify {
 
     /// Repairs the object index, verifies the archive, repairs damaged objects, and verifies again if there were any.
     async fn repair(&self, job: &Job<'_>, repairs: &mut Repairs) -> Result<Report> {
-        let identities = identities(&self.identity)?;
+        let with_keys = open_archive(job.config, &identities(&self.identity)?)?;
         let milvus = job.config.milvus.as_ref().map(MilvusBucket::open).transpose()?;
         let from = milvus.as_ref().map(|milvus| &milvus.bucket);
-        let rebuilt = repair::index(&job.archive.bucket, &job.opening, from, &identities, &job.reporter).await;
+        let rebuilt = repair::index(&with_keys, from, &job.reporter).await;
         repairs.error = rebuilt.err().map(|error| error.to_string());
 
         let mut report = job.verify().await?;
         if report.has_damaged_key_files {
-            eyrie_backup::maintenance::keys::repair(&job.archive.bucket, job.opening.pinned()).await?;
+            eyrie_backup::maintenance::keys::repair(job.archive).await?;
             report = job.verify().await?;
         }
         self.repair_from_copies(job, &mut report, repairs).await?;
-        repairs.packs = repair_pack_contents(&job.archive.bucket, &report).await?;
+        repairs.packs = repair_pack_contents(job.archive, &report).await?;
         if repairs.packs > 0 {
             report = job.verify().await?;
         }
@@ -219,18 +217,10 @@ impl Verify {
         };
 
         // the catalog then says which versions are damaged
-        let repaired = match requests::record(&job.archive.bucket, &job.opening, report.records()).await {
+        let repaired = match requests::record(job.archive, report.records()).await {
             Ok(()) => {
                 let recipients = Recipients::parse(job.config.recipients.iter().map(String::as_str))?.texts();
-                repair::objects(
-                    &job.archive.bucket,
-                    &job.opening,
-                    &milvus.bucket,
-                    milvus.parallel,
-                    &damaged,
-                    &recipients,
-                )
-                .await
+                repair::objects(job.archive, &milvus.bucket, milvus.parallel, &damaged, &recipients).await
             }
             Err(error) => Err(error),
         };
@@ -249,7 +239,7 @@ impl Verify {
         };
         for copy in copies {
             let repaired = match Bucket::open(&copy) {
-                Ok(other) => repair_from(&job.archive.bucket, &job.opening, &other, report).await,
+                Ok(other) => repair_from(job.archive, &other, report).await,
                 Err(error) => Err(error.into()),
             };
             if repaired != Ok(0) {
@@ -266,7 +256,6 @@ struct Job<'a> {
     config: &'a Config,
     archive: &'a Archive,
     options: Options,
-    opening: OpenOptions,
     reporter: Reporter,
 }
 
@@ -292,7 +281,7 @@ impl Job<'_> {
         if report.verdicts.is_empty() {
             return Err("no snapshot chain could be checked completely".into());
         }
-        requests::record(&self.archive.bucket, &self.opening, report.records()).await.map_err(|error| error.to_string())
+        requests::record(self.archive, report.records()).await.map_err(|error| error.to_string())
     }
 }
 

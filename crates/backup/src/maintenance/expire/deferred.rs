@@ -13,19 +13,15 @@ use super::sweep::{Deleted, Sweep, batches, delete_batch, delete_group};
 use super::{complete_index, marker};
 use crate::maintenance::requests;
 use crate::progress::{Event, Reporter};
-use crate::repository::catalog::{self, OpenOptions};
+use crate::repository::Archive;
 use crate::{Error, ErrorKind, Result};
 
 /// Deletes the files of all unfinished expiries, and has that recorded. `backup` is the writer that has left them.
-pub(super) async fn delete_for_backup(
-    bucket: &Bucket,
-    options: &OpenOptions,
-    backup: &WriterId,
-    reporter: &Reporter,
-) -> Result<Deleted> {
+pub(super) async fn delete_for_backup(archive: &Archive, backup: &WriterId, reporter: &Reporter) -> Result<Deleted> {
+    let bucket = &archive.bucket;
     let me = ids::writer_id();
     marker::set(bucket, &me).await?;
-    let catalog = catalog::read(bucket, options.pinned()).await?.whole_but_checkpoints()?;
+    let catalog = archive.read_catalog().await?.whole_but_checkpoints()?;
     if catalog.writer() != backup {
         marker::remove(bucket, &me).await;
         return Err(Error::new(ErrorKind::Internal, "the archive's writer changed before any file was deleted"));
@@ -49,7 +45,7 @@ pub(super) async fn delete_for_backup(
         marker::remove(bucket, &me).await;
     }
     if !records.is_empty() {
-        requests::record(bucket, options, records).await?;
+        requests::record(archive, records).await?;
     }
     Ok(all)
 }

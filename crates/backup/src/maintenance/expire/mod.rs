@@ -36,7 +36,8 @@ pub use self::sweep::{Deleted, Sweep, delete};
 use super::requests::{self, Attempts, Request, Route};
 use crate::objects::rebuild;
 use crate::progress::Reporter;
-use crate::repository::catalog::{OpenOptions, Writer};
+use crate::repository::Archive;
+use crate::repository::catalog::Writer;
 use crate::repository::index::{read_index, store_sorted};
 use crate::repository::modified_at;
 use crate::repository::readers::with_readers;
@@ -225,16 +226,16 @@ fn plan_with(
 /// # Errors
 /// As [`expire`]; [`ErrorKind::WriterActive`] if the archive's writer does not respond.
 #[boxed]
-pub async fn run(bucket: &Bucket, options: &OpenOptions, policy: &Policy, reporter: &Reporter) -> Result<ExpiryResult> {
+pub async fn run(archive: &Archive, policy: &Policy, reporter: &Reporter) -> Result<ExpiryResult> {
     let request = Request::Expire(policy.clone());
     let mut attempts = Attempts::default();
     loop {
-        let mut writer = match requests::route(bucket, options, &request).await? {
+        let mut writer = match requests::route(archive, &request).await? {
             Route::Direct(writer) => writer,
             Route::Served(result) => {
                 let mut outcome: ExpiryResult = serde_json::from_value(result).map_err(unknown_result)?;
                 if let Some(backup) = outcome.deferred_by.take() {
-                    let done = deferred::delete_for_backup(bucket, options, &backup, reporter).await?;
+                    let done = deferred::delete_for_backup(archive, &backup, reporter).await?;
                     outcome = ExpiryResult::of(outcome.prepared, done);
                 }
                 return Ok(outcome);

@@ -23,7 +23,7 @@ use crate::config::Config;
 use crate::limits::WRITER_QUIET;
 use crate::progress::Reporter;
 use crate::repository::Archive;
-use crate::repository::catalog::{self, OpenOptions, guest_id, is_dead};
+use crate::repository::catalog::{self, guest_id, is_dead};
 use crate::repository::key_rings;
 use crate::{Error, ErrorKind, Result};
 
@@ -49,7 +49,7 @@ pub struct CatalogPlan {
 /// # Errors
 /// The archive has a catalog, a writer or no snapshot; a private key is missing; the bucket failed.
 #[boxed(?Send)]
-pub async fn prepare(archive: &Archive, config: &Config, options: &OpenOptions) -> Result<CatalogPlan> {
+pub async fn prepare(archive: &Archive, config: &Config) -> Result<CatalogPlan> {
     let bucket = &archive.bucket;
     match catalog::read(bucket, None).await.map(|reading| reading.catalog) {
         Ok(catalog) if catalog.is_rebuilt() => {
@@ -66,7 +66,7 @@ pub async fn prepare(archive: &Archive, config: &Config, options: &OpenOptions) 
         Err(error) => return Err(error),
     }
 
-    let last_record = find_last_record(bucket).await?.max(options.pinned().map_or(Seq(0), |pin| pin.seq));
+    let last_record = find_last_record(bucket).await?.max(archive.pinned().map_or(Seq(0), |pin| pin.seq));
     let found = files::read_all(archive).await?;
     if found.fulls.is_empty() {
         let cause = format!("{bucket} has neither a catalog nor an intact full snapshot");
@@ -103,7 +103,7 @@ pub async fn prepare(archive: &Archive, config: &Config, options: &OpenOptions) 
 /// # Errors
 /// Another writer came first, or a bucket failed.
 #[boxed(?Send)]
-pub async fn write(archive: &Archive, plan: &CatalogPlan, options: &OpenOptions, reporter: &Reporter) -> Result<()> {
+pub async fn write(archive: &Archive, plan: &CatalogPlan, reporter: &Reporter) -> Result<()> {
     let (bucket, mut catalog) = (&archive.bucket, plan.catalog.clone());
     if !plan.is_written {
         // reading the files may have taken hours
@@ -119,15 +119,16 @@ pub async fn write(archive: &Archive, plan: &CatalogPlan, options: &OpenOptions,
         }
         catalog.commit(record)?;
     }
+    let options = &archive.writer_options();
     options.pin.iter().try_for_each(|pin| pin.keep(&catalog, !plan.is_written))?;
 
     // last, since without the checkpoint it would describe an empty archive
     let first = catalog.draft_first_record()?;
     bucket.create(first.name().as_str(), first.bytes().to_vec()).await?;
-    repair::index(bucket, options, None, &archive.identities, reporter).await?;
+    repair::index(archive, None, reporter).await?;
 
     // replicas get their key rings from the catalog
-    let reading = catalog::read(bucket, options.pinned()).await?;
+    let reading = archive.read_catalog().await?;
     super::keys::reconcile(&mut catalog::Writer::visit(bucket, reading, options).await?).await
 }
 

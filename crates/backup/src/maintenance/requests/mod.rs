@@ -13,13 +13,13 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::retention::check_forget;
 use eyrie_archive::{Catalog, Policy, RecordBody, WriterId};
 use eyrie_basics::UnixMillis;
-use eyrie_object_storage::bucket::Bucket;
 use serde::{Deserialize, Serialize};
 
 use self::files::Delivery;
 use crate::limits::WRITER_QUIET;
 use crate::objects::rebuild::Rebuilt;
-use crate::repository::catalog::{self, OpenOptions, Writer, is_dead, is_guest};
+use crate::repository::Archive;
+use crate::repository::catalog::{Writer, is_dead, is_guest};
 use crate::{Error, ErrorKind, Result};
 
 /// Time for an active backup to accept a request: several of its polls.
@@ -61,11 +61,11 @@ pub(crate) enum Route {
 /// # Errors
 /// The archive can't be written; [`ErrorKind::WriterActive`] if its writer does not respond.
 #[boxed]
-pub async fn record(bucket: &Bucket, options: &OpenOptions, records: Vec<RecordBody>) -> Result<()> {
+pub async fn record(archive: &Archive, records: Vec<RecordBody>) -> Result<()> {
     let request = Request::Record(records.clone());
     let mut attempts = Attempts::default();
     loop {
-        let Route::Direct(mut writer) = route(bucket, options, &request).await? else { return Ok(()) };
+        let Route::Direct(mut writer) = route(archive, &request).await? else { return Ok(()) };
         let outcome = append_results(&mut writer, records.clone()).await;
         if let Some(outcome) = attempts.finish(&mut writer, outcome) {
             return outcome;
@@ -122,7 +122,9 @@ impl Attempts {
 
 /// Sends a request to the running backup, or becomes the writer if there is none.
 #[boxed]
-pub(crate) async fn route(bucket: &Bucket, options: &OpenOptions, request: &Request) -> Result<Route> {
+pub(crate) async fn route(archive: &Archive, request: &Request) -> Result<Route> {
+    let bucket = &archive.bucket;
+    let options = &archive.writer_options();
     if options.take_over {
         return Ok(Route::Direct(Box::new(Writer::join(bucket, options).await?)));
     }
@@ -131,7 +133,7 @@ pub(crate) async fn route(bucket: &Bucket, options: &OpenOptions, request: &Requ
     let mut changes = 0;
 
     while changes < WRITER_CHANGES_MAX {
-        let reading = catalog::read(bucket, options.pinned()).await?;
+        let reading = archive.read_catalog().await?;
         let writer = reading.catalog.writer().clone();
         let is_active = is_active(&reading.catalog);
         if is_guest(&writer) && is_active && began.elapsed() < GUEST_WAIT {
