@@ -166,7 +166,7 @@ impl ArchiveState {
 /// The end of a row log whose queue has lost messages within the last day, and the cause.
 pub fn find_queue_loss(catalog: &Catalog) -> Option<(UnixMillis, String)> {
     let (now, logs) = (UnixMillis::now(), &catalog.current().rows.logs);
-    // After an upgrade of Milvus, the next log begins only if the queue has all that is not flushed.
+    // An upgrade of Milvus has lost nothing once the next log has begun.
     let is_upgraded = |at: usize| logs[at].is_upgraded && at + 1 < logs.len();
 
     let mut recent = logs.iter().enumerate().rev().filter(|(_, log)| now.since(log.mark.until_ms) < RECOVERY_LOSS_MS);

@@ -54,12 +54,14 @@ impl Follower {
     /// Begins a log at the checkpoints, or adds the channels of new collections from their creation on.
     pub(super) async fn follow_new_channels(&mut self) -> Result<(), Failure> {
         let (kind, Some(positions)) = (self.config.kind(), &self.positions) else { return Ok(()) };
+        let is_streaming = positions.keys.is_streaming();
+        if let Some(log) = self.log.as_ref().filter(|log| log.start.is_streaming != is_streaming) {
+            self.check_last_read(log.mark.channels.clone()).await?;
+            return Err(Failure::NewFormat { is_upgrade: is_streaming });
+        }
+
         let created = self.created.take();
         if let Some(log) = &mut self.log {
-            if log.start.is_streaming != positions.keys.is_streaming() {
-                return Err(Failure::NewFormat { is_upgrade: positions.keys.is_streaming() });
-            }
-
             // a collection may have been created and dropped since the last round
             let created = LogPositions::read(&self.roots, created.iter().map(|(key, value)| (&key[..], &value[..])));
             let created = created.channels(kind);
@@ -74,7 +76,7 @@ impl Follower {
             return Ok(());
         }
 
-        let (from, is_streaming) = (positions.revisions.1, positions.keys.is_streaming());
+        let from = positions.revisions.1;
         let channels: Vec<ChannelMark> =
             positions.channels.iter().map(|one| begin_channel(kind, &one.name, &one.checkpoints)).collect();
         for channel in &channels {
@@ -112,6 +114,16 @@ impl Follower {
                 return Err(self.not_the_queue(&format!("lacks the message at Milvus's checkpoint of {name}")));
             }
             self.checked.insert(name, checkpoint.1);
+        }
+        Ok(())
+    }
+
+    /// A queue that was lost during an upgrade must not pass for the upgrade.
+    async fn check_last_read(&mut self, marks: Vec<ChannelMark>) -> Result<(), Failure> {
+        for mark in marks.iter().filter(|mark| mark.time.is_some()) {
+            if self.probe(&mark.name)?.find_last_read(mark).await?.is_none() {
+                return Err(Failure::lost_after(mark));
+            }
         }
         Ok(())
     }

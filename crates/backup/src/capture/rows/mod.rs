@@ -102,6 +102,16 @@ enum Failure {
     Fatal(Error),
 }
 
+impl Failure {
+    fn lost_after(mark: &ChannelMark) -> Self {
+        Self::Lost(format!(
+            "the queue no longer has the messages of the channel {} after {}, which were not read yet: its retention has \
+             dropped them, or it was replaced",
+            mark.name, mark.complete_ms
+        ))
+    }
+}
+
 impl From<eyrie_message_queue::Error> for Failure {
     fn from(error: eyrie_message_queue::Error) -> Self {
         Self::Queue(error.into())
@@ -233,11 +243,7 @@ impl Follower {
             self.readers.insert(self.reader_name(&mark.name), reader);
             let (batch, Some(log)) = (batch?, &mut self.log) else { break };
             if log.take(*index, batch.messages).is_err() {
-                return Err(Failure::Lost(format!(
-                    "the queue no longer has the messages of the channel {} after {}, which were not read yet: its \
-                     retention has dropped them, or it was replaced",
-                    mark.name, mark.complete_ms
-                )));
+                return Err(Failure::lost_after(mark));
             }
             if log.pending_len() >= ROWS_PART_LEN {
                 self.cut().await.map_err(Failure::Fatal)?;
