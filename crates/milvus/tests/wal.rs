@@ -109,6 +109,37 @@ by-dev/meta/datacoord-meta/s/10/20/40 = 1:40 2:10 3:20 4:"dml_0_10v0" 6:4 20:1
 }
 
 #[test]
+fn flushed_deletes_do_not_hide_their_own_replay_from_rows_that_follow_the_binlogs() {
+    // Segment 30 has binlogs up to 100 ms. L0 segments 40 and 42 have a delete of 150 ms and of 170 ms.
+    let find_superseded = |segment: u64, insert_ms: u64| {
+        let (checkpoint, first, second) = (100 << 18, 150 << 18, 170 << 18);
+        let text = format!(
+            r#"
+by-dev/meta/root-coord/database/collection-info/1/10 = 1:10 2:{{1:"birds"}} 7:"dml_0_10v0" 15:1
+by-dev/meta/root-coord/partitions/10/20 = 1:20 4:10
+by-dev/meta/datacoord-meta/channel-cp/dml_0_10v0 = 2:x0100000000000000 4:{checkpoint}
+by-dev/meta/datacoord-meta/s/10/20/30 = 1:30 2:10 3:20 4:"dml_0_10v0" 6:2 10:{{4:{checkpoint}}}
+by-dev/meta/datacoord-meta/deltalog/10/-1/40/100 = 1:100 2:{{1:1 2:{first} 3:{first} 6:41}}
+by-dev/meta/datacoord-meta/s/10/-1/40 = 1:40 2:10 3:-1 4:"dml_0_10v0" 6:4 20:1
+by-dev/meta/datacoord-meta/deltalog/10/-1/42/100 = 1:100 2:{{1:1 2:{second} 3:{second} 6:43}}
+by-dev/meta/datacoord-meta/s/10/-1/42 = 1:42 2:10 3:-1 4:"dml_0_10v0" 6:4 20:1
+"#
+        );
+        let (fixture, roots) = (Fixture::parse("wal", &text), Roots::new("by-dev"));
+        let mut replay = Replay::new(&roots, fixture.pairs(), LogPositions::read(&roots, fixture.pairs()).shards);
+        replay.end_at(200);
+        for payload in [insert(insert_ms, (20, segment), 1), delete(150, 1), delete(170, 2)] {
+            replay.count(CHANNEL, &decode(&payload));
+        }
+        Vec::from_iter(replay.hidden_deletes().superseded.iter().map(|path| path.segment.0))
+    };
+
+    assert_eq!(find_superseded(30, 120), [40, 42]);
+    assert_eq!(find_superseded(30, 160), [42]);
+    assert!(find_superseded(31, 120).is_empty(), "a segment without binlogs gets no L0 segment");
+}
+
+#[test]
 fn compacted_deletes_hide_older_ones_of_their_partition() {
     // Segment 30 of partition 20 has got deletes up to 90 ms. L0 segment 40 has one delete.
     let is_hidden = |partition: u64, flushed_ms: u64| {

@@ -277,6 +277,50 @@ fn the_streaming_service_finds_the_deletes_of_its_l0_segments_in_the_queue_again
 }
 
 #[test]
+fn an_upgrade_does_not_hide_a_loss_of_the_queue_while_no_backup_ran() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.insert(1)?;
+    queue.take_ok()?;
+
+    queue.tick()?;
+    queue.drop_earlier_messages()?;
+    queue.use_streaming_service()?;
+    queue.save_checkpoint()?;
+    queue.take()?;
+    queue.take_ok()?;
+    let checked = check(&queue)?;
+    ensure!(checked["queue_loss"]["after_ms"].is_number(), "{checked}");
+    Ok(())
+}
+
+#[test]
+fn an_l0_segment_that_would_hide_a_replayed_delete_is_dropped() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    let deletes = [queue.delete(1)?, queue.delete_into_segment()?];
+    queue.take_ok()?;
+
+    let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("new")))?;
+    ensure!(report.contains("segments of deletes are dropped") && !report.contains("serve deleted rows"), "{report}");
+    ensure!(queue.read_writes("new-queue")? == deletes);
+    Ok(())
+}
+
+#[test]
+fn a_restore_warns_of_hidden_deletes_with_and_without_the_row_log() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.delete_into_segment()?;
+    queue.compact_a_delete()?;
+    queue.save_checkpoint()?;
+    queue.take_ok()?;
+
+    for targets in [queue.targets("new").as_str(), "--data-dir bare-data --to-bucket ./bare-bucket --empty-queue"] {
+        let report = queue.milvus.backup_ok(&format!("restore {targets}"))?;
+        ensure!(report.contains("may at first serve deleted rows of default.birds"), "{report}");
+    }
+    Ok(())
+}
+
+#[test]
 fn an_old_copy_of_the_queue_protects_nothing() -> Result<()> {
     let mut queue = SmallQueue::start("")?;
     queue.take_ok()?;

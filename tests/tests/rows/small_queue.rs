@@ -124,6 +124,17 @@ impl SmallQueue {
         Ok(delete)
     }
 
+    /// Gives a segment with rows a delete of this moment, as the compaction of an L0 segment does.
+    pub(super) fn compact_a_delete(&mut self) -> Result<()> {
+        self.delete(1)?;
+        let log = Message::default().number(1, 1).number(2, self.last).number(3, self.last).number(6, 42);
+        let logs = Message::default().bytes(2, log.0);
+
+        self.milvus.flush(3)?;
+        self.milvus.write_object("delta_log/1/2/3/42", "a delete")?;
+        self.milvus.put(&[("datacoord-meta/deltalog/1/2/3/0".into(), logs.0)])
+    }
+
     /// It gets the time of the last message.
     fn put_checkpoint(&self, id: u64) -> Result<()> {
         let position = Message::default().bytes(1, CHANNEL).bytes(2, id.to_le_bytes()).number(4, self.last);

@@ -1,6 +1,7 @@
 //! Adds the replay of the row log to a plan.
 
 use eyrie_archive::{PointInTime, Revision, UnixMillis};
+use eyrie_milvus::wal::HiddenDeletes;
 use eyrie_milvus::{Catalog, TransformReport};
 
 use super::Rpo;
@@ -13,7 +14,7 @@ use crate::repository::Archive;
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::next_steps::StepContext;
 use crate::restore::request::ObjectsTarget;
-use crate::restore::rows::{PreparedRows, QueueTarget, RowPlanner, RowSource, RowsPlan};
+use crate::restore::rows::{PreparedRows, QueueTarget, RowPlanner, RowSource, RowsPlan, describe_hidden_deletes};
 
 impl Planner<'_> {
     /// The revision at the end of the row log, if `latest` is a few seconds ahead of it and the log is to be replayed.
@@ -38,6 +39,24 @@ impl Planner<'_> {
 
     /// Plans the replay for the Milvus whose queue is archived. `None` if its queue is kept or stays empty.
     pub(super) async fn plan_rows(
+        &mut self,
+        (keys, at_ms): (&LiveKeys, UnixMillis),
+        found: &[MilvusInstance],
+        objects: Option<&ObjectsTarget>,
+        context: &StepContext,
+    ) -> Result<Option<PreparedRows>> {
+        let rows = self.plan_replay((keys, at_ms), found, objects, context).await?;
+
+        // Flushed deletes can hide each other without any replay.
+        let is_replayed = |one: &MilvusInstance| rows.as_ref().is_some_and(|rows| rows.root == one.layout.roots.root);
+        for one in found.iter().filter(|one| self.request.metadata.is_some() && !is_replayed(one)) {
+            let hidden = HiddenDeletes::of_keys(&one.layout.roots, keys.pairs());
+            self.warnings.extend(describe_hidden_deletes(&one.catalog, &hidden));
+        }
+        Ok(rows)
+    }
+
+    async fn plan_replay(
         &mut self,
         (keys, at_ms): (&LiveKeys, UnixMillis),
         found: &[MilvusInstance],

@@ -28,7 +28,7 @@ use eyrie_text::{byte_size, printable};
 use serde::Serialize;
 
 pub(crate) use self::archived::{ArchivedRows, RowSource};
-pub(super) use self::plan::{PreparedRows, QUEUE_FLAGS, RowPlanner, refusal};
+pub(super) use self::plan::{PreparedRows, QUEUE_FLAGS, RowPlanner, describe_hidden_deletes, refusal};
 pub(crate) use self::requests::{Requests, decode_all};
 pub(crate) use self::step_back::step_back;
 use crate::limits::NAMES_SHOWN_MAX;

@@ -70,7 +70,7 @@ impl RowPlanner<'_> {
         warnings.extend(archived.warnings.iter().cloned());
         warnings.extend(self.describe_unread(&archived));
         let hidden = archived.replay.hidden_deletes();
-        warnings.extend(self.describe_hidden_deletes(&hidden));
+        warnings.extend(describe_hidden_deletes(self.milvus, &hidden));
 
         let channels = list_channels(&archived);
         let queue = Queue::new(&config, self.bucket()).map_err(refusal)?;
@@ -103,25 +103,10 @@ impl RowPlanner<'_> {
     }
 
     fn describe_unread(&self, archived: &ArchivedRows) -> Option<String> {
-        let names = self.list_names(&archived.unread)?;
+        let names = list_names(self.milvus, &archived.unread)?;
         Some(format!(
             "the row log does not have the messages of {names}: only writes that Milvus had flushed are restored"
         ))
-    }
-
-    fn describe_hidden_deletes(&self, hidden: &HiddenDeletes) -> Option<String> {
-        let names = self.list_names(&hidden.collections)?;
-        Some(format!(
-            "Milvus may at first serve deleted rows of {names}, as after a crash at that moment: it had stored newer \
-             deletes before older ones. No delete is lost. When Milvus has started, flush each of these collections, \
-             leave it without deletes for two minutes so that Milvus compacts them, release it, and load it again"
-        ))
-    }
-
-    /// `None` without collections.
-    fn list_names(&self, collections: &BTreeSet<CollectionId>) -> Option<String> {
-        let names: Vec<String> = collections.iter().map(|id| self.milvus.name_of(*id)).collect();
-        (!names.is_empty()).then(|| eyrie_text::printable(names.join(", ")))
     }
 
     fn choose_queue(&self, found: &ArchivedRows, warnings: &mut Vec<String>) -> Result<Option<QueueConfig>> {
@@ -273,6 +258,22 @@ impl PreparedRows {
     pub(in crate::restore) fn has(&self, collection: CollectionId) -> bool {
         !self.archived.unread.contains(&collection)
     }
+}
+
+/// The warning about collections whose deletes Milvus may ignore at its first load.
+pub(in crate::restore) fn describe_hidden_deletes(milvus: &Catalog, hidden: &HiddenDeletes) -> Option<String> {
+    let names = list_names(milvus, &hidden.collections)?;
+    Some(format!(
+        "Milvus may at first serve deleted rows of {names}: it loads their deletes out of order, and can then ignore \
+         the older ones. No delete is lost. When Milvus has started, flush each of these collections, leave it without \
+         deletes and upserts for two minutes, release it, and load it again"
+    ))
+}
+
+/// `None` without collections.
+fn list_names(milvus: &Catalog, collections: &BTreeSet<CollectionId>) -> Option<String> {
+    let names: Vec<String> = collections.iter().map(|id| milvus.name_of(*id)).collect();
+    (!names.is_empty()).then(|| eyrie_text::printable(names.join(", ")))
 }
 
 /// The channels to rebuild. One that Woodpecker has not opened yet has no log, and no messages.

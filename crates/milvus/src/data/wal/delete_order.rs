@@ -3,6 +3,7 @@
 //! Milvus flushes the deletes of each partition, and those of the whole collection, into L0 segments of their own, and
 //! not at the same moment. A loaded segment ignores a delete that is older than one that it has. So a replayed delete
 //! has no effect until the next load if an L0 segment has a newer one, unless that segment is replayed, too.
+//! A growing segment with binlogs gets the L0 segments before its replayed rows, and then ignores the deletes of those.
 //!
 //! L0 segments are compacted by partition as well. A segment with rows that has got the deletes of one then ignores the
 //! older deletes of another, until those are compacted too. Milvus mostly gets them from its queue instead, which it
@@ -10,8 +11,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Shard;
+use super::{LogPositions, Replay, Shard};
 use crate::ids::{CollectionId, HybridTs, PartitionId, SegmentPath};
+use crate::metadata::roots::Roots;
 use crate::metadata::value::SegmentLevel;
 use crate::proto;
 
@@ -43,6 +45,8 @@ struct ShardDeletes {
     segments: Vec<DeleteSegment>,
     /// By partition, the oldest replayed delete that none of them has.
     oldest_unflushed: BTreeMap<PartitionId, HybridTs>,
+    /// The oldest replayed insert into a segment that has binlogs.
+    oldest_appended: Option<HybridTs>,
     /// Each live segment with rows that has deletes of its own, and the newest of them.
     compacted: Vec<(SegmentPath, HybridTs)>,
 }
@@ -56,6 +60,14 @@ struct DeleteSegment {
     to: HybridTs,
     deletes: u64,
     replayed: u64,
+}
+
+impl HiddenDeletes {
+    /// What the segments of the Milvus at `roots` hide if no message is replayed.
+    pub fn of_keys<B: AsRef<[u8]>>(roots: &Roots, pairs: impl Iterator<Item = (B, B)> + Clone) -> Self {
+        let shards = LogPositions::read(roots, pairs.clone()).shards;
+        Replay::new(roots, pairs, shards).hidden_deletes()
+    }
 }
 
 impl DeleteOrder {
@@ -107,6 +119,13 @@ impl DeleteOrder {
         }
     }
 
+    /// Counts a replayed insert into a segment that has binlogs.
+    pub(super) fn count_appended(&mut self, channel: &str, time: HybridTs) {
+        if let Some(shard) = self.shards.get_mut(channel) {
+            shard.oldest_appended = Some(shard.oldest_appended.map_or(time, |oldest| oldest.min(time)));
+        }
+    }
+
     pub(super) fn find_hidden(&self) -> HiddenDeletes {
         let mut hidden = HiddenDeletes::default();
         for shard in self.shards.values() {
@@ -123,9 +142,10 @@ impl DeleteOrder {
 }
 
 impl ShardDeletes {
-    /// The segments that hide an unflushed delete, or one of a segment that is left out for that reason.
+    /// The segments that hide an unflushed delete, one of an appended row, or one of a segment that is left out for that reason.
     fn find_hiding(&self) -> Vec<&DeleteSegment> {
-        let Some(mut oldest) = self.oldest_unflushed.values().min().copied() else { return Vec::new() };
+        let hidden = self.oldest_unflushed.values().chain(&self.oldest_appended);
+        let Some(mut oldest) = hidden.min().copied() else { return Vec::new() };
         let mut live: Vec<&DeleteSegment> = self.segments.iter().filter(|one| one.is_live).collect();
         live.sort_by_key(|one| std::cmp::Reverse(one.to));
 

@@ -163,6 +163,9 @@ impl Replay {
             return;
         }
 
+        if self.stored_until.get(&rows.path).is_some_and(|until| until.0 > 0) {
+            self.delete_order.count_appended(&shard.channel, message.time);
+        }
         replayed.inserts = replayed.inserts.saturating_add(rows.count);
         let (_, count, newest) =
             self.written.entry(rows.path).or_insert_with(|| (shard.channel.clone(), 0, message.time));
