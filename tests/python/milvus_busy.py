@@ -7,8 +7,8 @@ usage: milvus_busy.py HOST:PORT write JOURNAL SEED IMPORTS    until it is killed
 IMPORTS is the folder, or the URL of the bucket, from which Milvus imports files.
 
 One thread writes to each collection, so a restored collection must have exactly the first operations of its thread. Of
-the next one it may have some rows: each shard gives a request a time of its own. `compare` fails if no such state has
-its fields and rows. It prints as JSON when the first incomplete operation was acknowledged, and when the last one with
+the next one it may have some rows: each shard gives a request a time of its own. `compare` prints JSON: the difference if
+no such state has its fields and rows, and otherwise when the first incomplete operation was acknowledged, and when the last one with
 any effect began.
 
 An operation that failed may have had any part of its effect, so its rows are left out of the comparison.
@@ -229,7 +229,7 @@ def read_state(client, name, ignored):
     count = client.query(name, known, output_fields=["count(*)"], **options)[0]["count(*)"]
     assert count == len(found.rows), f"{name} counts {count} rows, but has {len(found.rows)} primary keys"
     if name == "texts" and found.rows:
-        assert client.search(name, ["heron"], anns_field="terms", **options)[0], "a full text search finds nothing"
+        assert client.search(name, ["heron"], anns_field="terms", **options)[0], f"{name} finds no text"
     return found
 
 
@@ -265,6 +265,18 @@ def compare(client, path, at_ms):
     return {"lost_acked_ms": min(lost, default=None), "last_began_ms": max(began)}
 
 
+def compare_once(client, path, at_ms):
+    """Waits for a Milvus that fails to answer, but not for one that answers wrongly."""
+
+    def attempt():
+        try:
+            return compare(client, path, at_ms)
+        except AssertionError as difference:
+            return {"difference": str(difference)}
+
+    return retry(attempt)
+
+
 def flush(client):
     for name in client.list_collections():
         client.flush(name, timeout=6 * TIMEOUT)
@@ -289,7 +301,7 @@ def main():
     elif command == "reload":
         reload(client)
     else:
-        print(json.dumps(retry(lambda: compare(client, path, int(arguments[0])))), flush=True)
+        print(json.dumps(compare_once(client, path, int(arguments[0]))), flush=True)
         os._exit(0)
 
 

@@ -99,6 +99,12 @@ impl Milvus {
         configure(dir, "127.0.0.1:1", Storage::Folder, PORTS + PORTS_STEP)
     }
 
+    /// The same in one process, also beside a cluster. Only that can use the rocksmq that replaces a Kafka in a drill.
+    pub fn standalone_command_line(dir: &Path) -> Result<String> {
+        let ports = PORTS + PORTS_STEP;
+        Ok(run_standalone(dir, &write_settings(dir, "127.0.0.1:1", Storage::Folder, ports)?, ports))
+    }
+
     fn start_at(dir: &Path, place: &Place, endpoint: &str, storage: Storage, ports: u16) -> Result<Milvus> {
         let line = configure(dir, endpoint, storage, ports)?;
         let s3 = (storage == Storage::S3).then(|| Moto::start(dir, place, S3_PORT)).transpose()?;
@@ -188,12 +194,6 @@ impl Milvus {
         tail(&warnings, 30) + "\n" + &self.log_tail()
     }
 
-    /// How often its log has this text, over all its starts.
-    pub fn count_in_log(&self, text: &str) -> usize {
-        let log = std::fs::read(self.dir.join("log")).unwrap_or_default();
-        String::from_utf8_lossy(&log).matches(text).count()
-    }
-
     /// The last lines of its log, shortened.
     pub fn log_tail(&self) -> String {
         let log = std::fs::read(self.dir.join("log")).unwrap_or_default();
@@ -210,6 +210,12 @@ impl Drop for Milvus {
 
 /// Writes the configuration, and returns the shell command that runs Milvus with it.
 fn configure(dir: &Path, endpoint: &str, storage: Storage, ports: u16) -> Result<String> {
+    let run = write_settings(dir, endpoint, storage, ports)?;
+    Ok(if is_cluster() { run_cluster(dir, &run, ports) } else { run_standalone(dir, &run, ports) })
+}
+
+/// Returns the beginning of a command that runs one role with these settings.
+fn write_settings(dir: &Path, endpoint: &str, storage: Storage, ports: u16) -> Result<String> {
     let (configs, settings) = (dir.join("configs"), config(dir, endpoint, storage, ports));
     std::fs::create_dir_all(&configs)?;
     let (program, libraries) = match peers::milvus_home() {
@@ -228,17 +234,24 @@ fn configure(dir: &Path, endpoint: &str, storage: Storage, ports: u16) -> Result
     };
 
     let (dir, program, libraries) = (dir.display(), program.display(), libraries.display());
-    let run = format!("env -u MALLOC_CONF LD_LIBRARY_PATH='{libraries}' MILVUSCONF='{dir}/configs' '{program}' run");
-    // Milvus locks a file that is named after its role and its alias.
-    let alias = format!("-alias test{}-{ports}", std::process::id());
-    if !is_cluster() {
-        return Ok(format!("cd '{dir}' && export DEPLOY_MODE=STANDALONE && exec {run} standalone {alias}"));
-    }
+    Ok(format!("env -u MALLOC_CONF LD_LIBRARY_PATH='{libraries}' MILVUSCONF='{dir}/configs' '{program}' run"))
+}
 
-    // They end with the proxy, which replaces the shell.
+fn run_standalone(dir: &Path, run: &str, ports: u16) -> String {
+    format!("cd '{}' && export DEPLOY_MODE=STANDALONE && exec {run} standalone {}", dir.display(), alias_flag(ports))
+}
+
+/// The other roles end with the proxy, which replaces the shell.
+fn run_cluster(dir: &Path, run: &str, ports: u16) -> String {
+    let alias = alias_flag(ports);
     let start = |(role, port)| format!("METRICS_PORT={port} setpriv --pdeathsig KILL {run} {role} {alias} & ");
     let others: String = ROLES.into_iter().zip(ports + 40..).map(start).collect();
-    Ok(format!("cd '{dir}' || exit; {others}exec {run} proxy {alias}"))
+    format!("cd '{}' || exit; {others}exec {run} proxy {alias}", dir.display())
+}
+
+/// Milvus locks a file that is named after its role and its alias.
+fn alias_flag(ports: u16) -> String {
+    format!("-alias test{}-{ports}", std::process::id())
 }
 
 /// Whether each role of Milvus is a process of its own.

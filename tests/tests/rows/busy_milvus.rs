@@ -7,10 +7,10 @@
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::load::Rng;
-use eyrie_tests::milvus::{Milvus, Storage, is_cluster};
+use eyrie_tests::milvus::{Milvus, Storage, has_woodpecker, is_cluster};
 use eyrie_tests::minio::{self, Minio};
 use eyrie_tests::peers;
 use eyrie_tests::place::Place;
@@ -25,10 +25,8 @@ const BUCKET: &str = "a-bucket";
 const DELAY_MAX_MS: u64 = 3000;
 /// Milvus's clock advances in steps, and later on a busy machine. So a write can get an earlier time than its start.
 const CLOCK_STEP_MAX_MS: u64 = 300;
-/// From a warning of the restore.
-const HIDDEN_DELETES: &str = "may at first serve deleted rows";
-/// From Milvus's log.
-const SKIPPED_DELETES: &str = "skip delete due to delete record before lastDeltaTimestamp";
+/// The warning of a restore names collections after these words.
+const HIDDEN_DELETES: &str = "may at first serve deleted rows of ";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Queue {
@@ -44,6 +42,17 @@ struct Found {
     lost_acked_ms: Option<u64>,
     /// When the last one with any effect began.
     last_began_ms: u64,
+}
+
+/// What the first answer of a Milvus has shown.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Comparison {
+    /// It begins with the name of the collection.
+    Different {
+        difference: String,
+    },
+    Equal(Found),
 }
 
 /// One reading of the agent's status.
@@ -224,49 +233,45 @@ impl Deployment {
         let report =
             self.machine.run(&format!("eyrie backup restore --config eyrie.yaml --data-dir {DATA_DIR} --at {at}"))?;
         self.start_store_and_milvus()?;
-        let is_warned = report.contains(HIDDEN_DELETES);
-        if is_warned {
-            println!("the restore warns of hidden deletes");
-        }
-        let found = self.compare_or_reload(at_ms, || is_warned).with_context(|| report.clone())?;
+        let warned = report.split_once(HIDDEN_DELETES).and_then(|(_, rest)| rest.split(':').next()).unwrap_or_default();
+        let found = self.compare_or_reload(at_ms, |name| warned.contains(name)).with_context(|| report.clone())?;
         ensure!(found.lost_acked_ms.is_none_or(|acked_ms| acked_ms >= at_ms), "before {at_ms}: {found:?}\n{report}");
         ensure!(found.last_began_ms <= at_ms + CLOCK_STEP_MAX_MS, "after {at_ms}: {found:?}\n{report}");
 
+        println!("  equal; warned of hidden deletes: [{warned}]");
         self.script("flush", &[])?;
-        let skips = self.milvus()?.count_in_log(SKIPPED_DELETES);
         self.restart_milvus()?;
-        let milvus = self.milvus()?;
-        let again = self.compare_or_reload(at_ms, || milvus.count_in_log(SKIPPED_DELETES) > skips);
+        // Milvus 2.6.3 can ignore deletes after any restart, if it compacts them while it loads.
+        let again = self.compare_or_reload(at_ms, |_| has_woodpecker());
         let again = again.with_context(|| format!("after a flush and a restart\n{report}"))?;
         ensure!(again == found, "{found:?}, but after a flush and a restart {again:?}\n{report}");
         Ok(())
     }
 
-    /// Milvus 2.6.3 can ignore deletes at any load, also without a restore. If that explains a difference, this does what
-    /// a restore advises against it, and compares again.
-    fn compare_or_reload(&self, at_ms: u64, may_hide_deletes: impl Fn() -> bool) -> Result<Found> {
-        match self.compare(at_ms) {
-            Err(error) if may_hide_deletes() => {
-                let difference = format!("{error:#}");
-                println!("loading again after {:?}", difference.lines().find(|line| line.contains("AssertionError")));
-                self.script("reload", &[])?;
-                self.compare(at_ms)
-            }
-            outcome => outcome,
+    /// If a collection that may hide deletes differs, this does what a restore advises against it, and compares again.
+    fn compare_or_reload(&self, at_ms: u64, may_hide_deletes: impl Fn(&str) -> bool) -> Result<Found> {
+        let mut comparison = self.compare(at_ms)?;
+        if let Comparison::Different { difference } = &comparison
+            && difference.split(' ').next().is_some_and(may_hide_deletes)
+        {
+            println!("loading again, because {difference}");
+            self.script("reload", &[])?;
+            comparison = self.compare(at_ms)?;
+        }
+
+        match comparison {
+            Comparison::Different { difference } => bail!(difference),
+            Comparison::Equal(found) => Ok(found),
         }
     }
 
-    fn compare(&self, at_ms: u64) -> Result<Found> {
+    fn compare(&self, at_ms: u64) -> Result<Comparison> {
         Ok(serde_json::from_str(&self.script("compare", &[&at_ms.to_string()])?)?)
     }
 
     fn script(&self, verb: &str, arguments: &[&str]) -> Result<String> {
         let journal = self.machine.path("journal").display().to_string();
         let arguments = [&[verb, &journal], arguments].concat();
-        self.milvus()?.python("milvus_busy.py", &arguments)
-    }
-
-    fn milvus(&self) -> Result<&Milvus> {
-        self.milvus.as_ref().context("Milvus is stopped")
+        self.milvus.as_ref().context("Milvus is stopped")?.python("milvus_busy.py", &arguments)
     }
 }

@@ -272,7 +272,7 @@ impl Deployment {
 
     /// Starts a Milvus on a time of the first timeline, and compares it.
     fn drill(&self, at_ms: u64) -> Result<Found> {
-        self.machine.install("second-milvus", &Milvus::command_line(&self.machine.path("second"))?)?;
+        self.machine.install("second-milvus", &Milvus::standalone_command_line(&self.machine.path("second"))?)?;
         self.machine.install("compare", &self.command_line("$EYRIE_MILVUS", "compare")?)?;
         let at = self.machine.run(&format!("date -u -d @{}.{:03} +%FT%T.%3NZ", at_ms / 1000, at_ms % 1000))?;
         let flags = format!("--at {} --milvus second-milvus --command compare --command-limit 100 -w json", at.trim());
