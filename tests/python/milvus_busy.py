@@ -105,7 +105,7 @@ class Writer:
     def __init__(self, client, name, seed, imports, record):
         self.client, self.name, self.imports, self.record = client, name, imports, record
         self.random = random.Random(f"{seed} {name}")
-        self.state, self.step = State(), 0
+        self.state, self.step, self.import_id = State(), 0, None
         self.can_add_fields = not utility.get_server_version().lstrip("v").startswith("2.5")
 
     def choose(self):
@@ -153,10 +153,18 @@ class Writer:
             with open(file, "w") as output:
                 json.dump(rows, output)
 
-        task = utility.do_bulk_insert(self.name, files=[file], timeout=TIMEOUT)
-        while (state := utility.get_bulk_insert_state(task, timeout=TIMEOUT)).state != BulkInsertState.ImportCompleted:
-            assert state.state != BulkInsertState.ImportFailed, state
+        self.import_id = utility.do_bulk_insert(self.name, files=[file], timeout=TIMEOUT)
+        while (state := self.read_import_state()) != BulkInsertState.ImportCompleted:
+            assert state != BulkInsertState.ImportFailed, "the import has failed"
             time.sleep(0.3)
+
+    def read_import_state(self):
+        return utility.get_bulk_insert_state(self.import_id, timeout=TIMEOUT).state
+
+    def is_import_revoked(self):
+        """Milvus 2.6.3 can fail an import just after its completion, and then drops its rows."""
+        time.sleep(3)
+        return retry(self.read_import_state) == BulkInsertState.ImportFailed
 
     def run(self):
         while True:
@@ -179,7 +187,10 @@ class Writer:
             # The client repeats a write by itself while Milvus is down.
             if verb not in ("insert", "upsert", "delete") or now_ms() - operation["began_ms"] < 1000 * TIMEOUT / 4:
                 self.record(operation | {"acked_ms": now_ms()})
-                return self.state.apply(operation)
+                if verb != "import" or not self.is_import_revoked():
+                    return self.state.apply(operation)
+                print(f"{self.name}, step {self.step}: Milvus has revoked an import", flush=True)
+                self.record(operation | {"is_revoked": True})
 
         # Its keys are never used again.
         self.state.apply(operation | {"verb": "delete"})

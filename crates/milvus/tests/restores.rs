@@ -188,3 +188,17 @@ fn full_paths_of_indexes_in_a_segment_folder_are_taken_as_they_are() {
     let paths: Vec<String> = references.iter().map(|object| object.path).collect();
     assert!(paths.contains(&text) && paths.contains(&json) && paths.len() == 3, "{paths:?}");
 }
+
+/// Seen with Milvus 2.6.3: it added the second task while it completed the job, and failed both seconds later.
+#[test]
+fn a_completed_import_keeps_its_rows_and_loses_its_unfinished_task() {
+    let keys = format!(
+        "a/meta/datacoord-meta/import-job/7 = 1:7 3:100 11:5
+a/meta/datacoord-meta/import-task/8 = 1:7 2:8 3:100 4:200 6:4
+a/meta/datacoord-meta/import-task/9 = 1:7 2:9 3:100 4:201 6:2
+{SEGMENT} = 1:200 2:100 3:101 5:30 6:4"
+    );
+    let (restored, _) = restore(&keys, lost_woodpecker());
+    assert_eq!(keys_below(&restored, "a/meta/datacoord-meta/import-task/"), ["8"]);
+    assert_eq!(SegmentInfo::decode(value(&restored, SEGMENT)).unwrap().state, 4);
+}

@@ -214,10 +214,12 @@ impl Deployment {
         Ok(operations.filter_map(read).collect())
     }
 
-    /// Only the collection that is dropped has lost rows, and the archive has no gap.
+    /// Only the collection that is dropped and imports that Milvus has revoked have lost rows, and the archive has no gap.
     fn check_history(&self) -> Result<()> {
         let history = self.machine.run("eyrie backup history --config eyrie.yaml --kind rows.dropped")?;
-        ensure!(history.lines().all(|line| !line.contains("rows dropped") || line.contains("brief")), "{history}");
+        let revoked = std::fs::read_to_string(self.machine.path("journal"))?.matches("is_revoked").count();
+        let dropped = history.lines().filter(|line| line.contains("rows dropped") && !line.contains("brief"));
+        ensure!(dropped.count() <= revoked, "{history}");
         let list = self.machine.run("eyrie backup list --config eyrie.yaml")?;
         ensure!(!list.contains("GAP"), "{list}");
         Ok(())

@@ -300,3 +300,10 @@ fn index_of(index: proto::FieldIndex) -> Index {
     let kind = info.index_params.iter().find(|pair| pair.key == "index_type");
     Index { name: info.index_name, field: info.field_id, kind: kind.map(|pair| pair.value.clone()).unwrap_or_default() }
 }
+
+/// Whether a task of an import in this state is pending, in progress, or to be tried again.
+pub(crate) fn is_import_task_open(state: i32) -> bool {
+    const FAILED: i32 = 3;
+    const COMPLETED: i32 = 4;
+    !matches!(state, FAILED | COMPLETED)
+}

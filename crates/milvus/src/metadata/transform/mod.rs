@@ -25,7 +25,7 @@ use crate::Error;
 use crate::data::documents::moved_manifest;
 use crate::data::object::{ObjectRoot, is_full_stats_path};
 use crate::ids::{SegmentId, SegmentPath, TaskId};
-use crate::metadata::catalog::Catalog;
+use crate::metadata::catalog::{Catalog, is_import_task_open};
 use crate::metadata::consistency::KeysToRemove;
 use crate::metadata::key::{Key, WalKey};
 use crate::metadata::layout::Layout;
@@ -231,8 +231,10 @@ impl Transform {
             Key::OldImportTask(_) => Some(ChangeReason::Import),
             Key::ImportJob(job) if self.imports.contains(job) => Some(ChangeReason::Import),
             Key::ImportTask(_) => {
+                // Milvus 2.6.3 can complete a job that still has a task. If that fails, it drops the imported rows.
                 let task: proto::ImportTask = message(key, value)?;
-                self.imports.contains(&TaskId(task.job_id)).then_some(ChangeReason::Import)
+                let is_unfinished = self.imports.contains(&TaskId(task.job_id)) || is_import_task_open(task.state);
+                is_unfinished.then_some(ChangeReason::Import)
             }
             Key::PreImportTask(_) => {
                 let task: proto::PreImportTask = message(key, value)?;
