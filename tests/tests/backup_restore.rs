@@ -97,6 +97,29 @@ fn upstream_boots(dir: &Path, file: &Path, at: i64, keys: &Value) -> Result<()> 
 }
 
 #[test]
+fn an_etcd_that_is_restored_under_its_old_id_leaves_no_gap() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let etcd = Setup::new(&Program::upstream()?, dir.path())?;
+    let store = etcd.clone().start()?;
+    store.etcdctl_ok(&["put", "a", "1"])?;
+    let (archive, source) = (Archive::new(dir.path(), &Place::Host), format!("--etcd=http://{}", store.endpoint()));
+    archive.run("take", &[&source])?;
+    drop(store);
+    std::fs::remove_dir_all(&etcd.data)?;
+
+    let file = dir.path().join("restored.db");
+    let report = archive.restore(&["--to", "etcd-snapshot", text(&file), "--bump-revision", "1000000000"])?;
+    ensure!(report.contains("--data-dir-format etcd"), "{report}");
+    ensure!(crate::etcd_format::restore(&etcd, text(&file)).output()?.status.success());
+    let _store = etcd.start()?;
+    archive.run("take", &[&source])?;
+
+    let list = archive.run("list", &[])?;
+    ensure!(list.contains("has jumped") && !list.contains("never read"), "{list}");
+    Ok(())
+}
+
+#[test]
 fn three_members_are_restored_as_a_cluster() -> Verdict {
     Ok(three()?)
 }

@@ -57,7 +57,10 @@ impl Outcome<'_> {
         match metadata {
             MetadataTarget::Snapshot(file) => {
                 let file = shell_word(file.as_os_str().as_encoded_bytes());
-                steps.push(format!("etcdutl snapshot restore {file} --data-dir NEW   (or: eyrie utl …)"));
+                steps.push(format!("etcdutl snapshot restore {file} --data-dir NEW"));
+                steps.push(format!(
+                    "or, without etcdutl: eyrie utl snapshot restore {file} --data-dir NEW --data-dir-format etcd"
+                ));
             }
             MetadataTarget::Members(to) => {
                 steps.extend(to.write.iter().map(|one| serve_command(to, one)));

@@ -91,6 +91,12 @@ pub(super) fn went_back(last: Revision) -> Error {
     Error::new(ErrorKind::HistoryReplaced, cause)
 }
 
+/// The store's revision is far higher than the last one received, as after a restore.
+pub(super) fn jumped(last: Revision, now: Revision) -> Error {
+    let cause = format!("the store's revision has jumped from {last} to {now}: the store was restored");
+    Error::new(ErrorKind::HistoryReplaced, cause)
+}
+
 /// Revision `last` has different changes now: the store was restored and written to since.
 pub(crate) fn diverged(last: Revision) -> Error {
     let cause = format!(

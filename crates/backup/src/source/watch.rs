@@ -42,7 +42,7 @@ use super::change_stream::{self, ResumePoint, SourceEvent, digest};
 use crate::change::RevisionChanges;
 use crate::limits::{
     ASK_LIMIT, MESSAGE_LEN_MAX, PROGRESS_EVERY, RECONNECT_PAUSE_FIRST, RECONNECT_PAUSE_MAX, RESPONSES_AT_ONCE,
-    WATCH_ASKS_WAITING, WATCH_DIAL_LIMIT, WATCH_READ_PAUSE, WATCH_SILENCE_MAX,
+    RESTORED_REVISION_JUMP, WATCH_ASKS_WAITING, WATCH_DIAL_LIMIT, WATCH_READ_PAUSE, WATCH_SILENCE_MAX,
 };
 use crate::{Error, ErrorKind, Result};
 
@@ -393,11 +393,17 @@ impl WatchTask {
         }
     }
 
-    /// Verifies the cluster id after an error, which does not contain it. A store restored elsewhere also reports its
-    /// past as compacted.
+    /// Verifies the cluster id after an error, which does not contain it. A restored store also reports its past as
+    /// compacted; with the same id, only its raised revision shows that.
     async fn check_cluster(&self) -> Result<(), End> {
         let response = self.ask(0).await?;
-        self.is_ours(&response)
+        self.is_ours(&response)?;
+
+        let revision = Revision(response.header.map_or(0, |header| header.revision));
+        if revision.0.saturating_sub(self.handed.0) >= RESTORED_REVISION_JUMP {
+            return Err(change_stream::jumped(self.handed, revision).into());
+        }
+        Ok(())
     }
 
     /// The cheapest read request: a single key that is unlikely to exist.
