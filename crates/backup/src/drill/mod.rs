@@ -335,7 +335,8 @@ pub async fn record(archive: &Archive, report: &DrillReport) -> Result<()> {
     if records.is_empty() || archive.read_catalog().await?.catalog.replica().is_some() {
         return Ok(());
     }
-    requests::record(archive, records).await
+    // A drill of a plain copy must not pin a record that the next refresh of that copy removes.
+    requests::record(&Archive::without_pin(archive.bucket.clone(), &archive.identities), records).await
 }
 
 fn text(error: Error) -> String {

@@ -43,6 +43,7 @@ impl Show {
             Ok(reading) => reading,
             Err(error) => return failed(&error),
         };
+        reading.damage.iter().for_each(|damage| eprintln!("warning: the archive's catalog is damaged: {damage}"));
         let at = self.revision.map_or(PointInTime::Latest, |revision| PointInTime::Revision(Revision(revision)));
         let point = match reading.catalog.resolve(RestoreRequest { at, timeline: None, scope: Scope::MetadataOnly }) {
             Ok(point) => point,
