@@ -139,7 +139,10 @@ async fn killed_at_any_call_the_same_request_does_the_rest() {
             let name = format!("{of_archive}-{call}-{death:?}");
             let request = whole(dir, &name, &target);
             let first = restore(&source, request.clone()).await;
-            assert!(first.is_err() || !(reads.is_dead() || writes.is_dead()), "dead at {name}, and nobody noticed");
+            // A lease that cannot be released ends by itself.
+            let is_of_lease = reads.log().get(call - 1).is_some_and(|one| one.key.starts_with("readers/"));
+            let is_dead = reads.is_dead() && !is_of_lease || writes.is_dead();
+            assert!(first.is_err() || !is_dead, "dead at {name}, and nobody noticed");
             reads.clear();
             writes.clear();
             // every visible object is complete

@@ -127,7 +127,9 @@ async fn packed_objects_cost_one_read_for_each_pack_and_one_write_each() {
         reads.restart_count();
         let done = prepared.unwrap().run(&Reporter::none()).await.unwrap();
         assert_eq!((done.objects_copied, done.objects_verified), (200, 200));
-        assert_eq!((reads.calls(), count(&reads, Action::Read, names::PACKS)), (2, 2), "{name}");
+        let is_for_lease = |key: &str| ["catalog/", "readers/"].iter().any(|folder| key.starts_with(folder));
+        let other_calls = reads.log().iter().filter(|call| !is_for_lease(&call.key)).count();
+        assert_eq!((other_calls, count(&reads, Action::Read, names::PACKS)), (2, 2), "{name}");
         assert_eq!((writes.calls(), count(&writes, Action::List, "")), (200 + 2, 2), "{name}");
         assert_eq!(contents(&target).await, archived.objects);
     }
