@@ -128,8 +128,14 @@ impl Milvus {
 
     /// Kills it.
     pub fn kill9(&mut self) -> Result<()> {
+        let proxy = self.child.id();
+        let roles = std::fs::read_to_string(format!("/proc/{proxy}/task/{proxy}/children")).unwrap_or_default();
         self.child.kill()?;
         self.child.wait()?;
+
+        // The other roles of a cluster end a little later, and keep their ports until their last thread has.
+        let has_ended = |role: &str| std::fs::read_dir(format!("/proc/{role}/task")).map_or(0, Iterator::count) <= 1;
+        ensure!(wait_until(START_LIMIT, || roles.split_whitespace().all(has_ended)), "a role of Milvus does not end");
         Ok(())
     }
 
