@@ -65,6 +65,7 @@ impl<'p> Planner<'p> {
             self.select(&read.keys, at_ms, reporter).await?;
         let mut step_context = self.step_context(&found);
         let rows = self.plan_rows((&read.keys, at_ms), &found, objects.target.as_ref(), &step_context).await?;
+        self.warn_of_hidden_deletes(&read.keys, &found, rows.as_ref());
         let (keys, mut changes) = self.change_keys(read.keys, removals, &found, &mut objects, rows.as_ref())?;
         if let Some(rows) = &rows {
             rows::deduct_replayed(rows, &mut changes, &mut rpo);

@@ -37,26 +37,22 @@ impl Planner<'_> {
         Ok(rows.and_then(|rows| rows.consistent_revision))
     }
 
-    /// Plans the replay for the Milvus whose queue is archived. `None` if its queue is kept or stays empty.
-    pub(super) async fn plan_rows(
+    /// Flushed deletes can hide each other without any replay. The replay in `rows` has its own warning.
+    pub(super) fn warn_of_hidden_deletes(
         &mut self,
-        (keys, at_ms): (&LiveKeys, UnixMillis),
+        keys: &LiveKeys,
         found: &[MilvusInstance],
-        objects: Option<&ObjectsTarget>,
-        context: &StepContext,
-    ) -> Result<Option<PreparedRows>> {
-        let rows = self.plan_replay((keys, at_ms), found, objects, context).await?;
-
-        // Flushed deletes can hide each other without any replay.
-        let is_replayed = |one: &MilvusInstance| rows.as_ref().is_some_and(|rows| rows.root == one.layout.roots.root);
+        rows: Option<&PreparedRows>,
+    ) {
+        let is_replayed = |one: &MilvusInstance| rows.is_some_and(|rows| rows.root == one.layout.roots.root);
         for one in found.iter().filter(|one| self.request.metadata.is_some() && !is_replayed(one)) {
             let hidden = HiddenDeletes::of_keys(&one.layout.roots, keys.pairs());
             self.warnings.extend(describe_hidden_deletes(&one.catalog, &hidden));
         }
-        Ok(rows)
     }
 
-    async fn plan_replay(
+    /// Plans the replay for the Milvus whose queue is archived. `None` if its queue is kept or stays empty.
+    pub(super) async fn plan_rows(
         &mut self,
         (keys, at_ms): (&LiveKeys, UnixMillis),
         found: &[MilvusInstance],
