@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use crate::grpc::wait_queue::{LeaveOnDrop, WaitQueue, by_creation, end_of, next_response, prefix, queue_key};
+use crate::grpc::wait_queue::{LeaveOnDrop, WaitQueue, by_creation, end_of, enter, next_response, prefix, queue_key};
 
 /// Leaders that may wait for a slow observer.
 const OBSERVED_WAITING_MAX: usize = 16;
@@ -34,6 +34,15 @@ struct Candidate {
     lease: i64,
 }
 
+/// A candidate that is in the queue.
+struct Entered<F: FnOnce() + Send> {
+    candidate: Candidate,
+    header: Option<pb::ResponseHeader>,
+    /// Its value, if it was there already.
+    earlier_value: Option<Bytes>,
+    leave_on_drop: LeaveOnDrop<F>,
+}
+
 #[tonic::async_trait]
 impl Election for ElectionService {
     /// Returns when the caller is the leader. A caller that disconnects before is removed from the candidates.
@@ -42,18 +51,10 @@ impl Election for ElectionService {
         let lease = self.queue.session(lease).await?;
         let prefix = prefix(&name);
         let key = queue_key(&prefix, lease);
-        let put = pb::PutRequest { key: key.clone(), value: value.clone(), lease, ..Default::default() };
-        let get = pb::RangeRequest { key: key.clone(), ..Default::default() };
-        let then = vec![Op::RequestPut(put)];
-        let entered = self.queue.txn_if_created_at(&key, 0, then, vec![Op::RequestRange(get)]).await?;
-        let mut header = entered.header;
-        let mut candidate = Candidate { key, created: header.unwrap_or_default().revision, lease };
-        let raft_status = if entered.succeeded { None } else { first_found(entered) };
-        if let Some(kv) = &raft_status {
-            candidate.created = kv.create_revision;
-        }
-        let leave_on_drop = self.resign_when_dropped(candidate.clone());
-        if raft_status.is_some_and(|kv| kv.value != value) {
+        let entering = self.clone().add_candidate(key, lease, value.clone());
+        let Entered { candidate, mut header, earlier_value, leave_on_drop } = enter(entering).await?;
+
+        if earlier_value.is_some_and(|earlier| earlier != value) {
             header = self.proclaim_as(&candidate, value).await?;
         }
         let waited = self.queue.wait_for_earlier(&prefix, candidate.created - 1).await;
@@ -109,6 +110,25 @@ impl Election for ElectionService {
 }
 
 impl ElectionService {
+    /// Adds a key to the queue, unless it is there.
+    async fn add_candidate(
+        self,
+        key: Bytes,
+        lease: i64,
+        value: Bytes,
+    ) -> Result<Entered<impl FnOnce() + Send>, Status> {
+        let put = Op::RequestPut(pb::PutRequest { key: key.clone(), value, lease, ..Default::default() });
+        let get = Op::RequestRange(pb::RangeRequest { key: key.clone(), ..Default::default() });
+        let entered = self.queue.txn_if_created_at(&key, 0, vec![put], vec![get]).await?;
+
+        let header = entered.header;
+        let earlier = if entered.succeeded { None } else { first_found(entered) };
+        let created = earlier.as_ref().map_or(header.unwrap_or_default().revision, |kv| kv.create_revision);
+        let candidate = Candidate { key, created, lease };
+        let leave_on_drop = self.resign_when_dropped(candidate.clone());
+        Ok(Entered { candidate, header, earlier_value: earlier.map(|kv| kv.value), leave_on_drop })
+    }
+
     async fn candidate(&self, leader: Option<LeaderKey>) -> Result<Candidate, Status> {
         let LeaderKey { key, rev, lease, .. } =
             leader.ok_or_else(|| Status::unknown("\"leader\" field must be provided"))?;

@@ -1,5 +1,6 @@
 //! Service `v3lockpb.Lock`: each lock has a queue of keys, and the owner of the first key has the lock.
 
+use bytes::Bytes;
 use eyrie_api::pb;
 use eyrie_api::pb::request_op::Request as Op;
 use eyrie_api::pb::response_op::Response as OpResponse;
@@ -7,9 +8,9 @@ use eyrie_api::v3lockpb::lock_server::Lock;
 use eyrie_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use tonic::{Request, Response, Status};
 
-use crate::grpc::wait_queue::{LeaveOnDrop, WaitQueue, by_creation, prefix, queue_key};
+use crate::grpc::wait_queue::{LeaveOnDrop, WaitQueue, by_creation, enter, prefix, queue_key};
 
-/// See the module.
+/// Grants locks in the order of their requests.
 #[derive(Debug, Clone)]
 pub(crate) struct LockService {
     pub(crate) queue: WaitQueue,
@@ -23,24 +24,18 @@ impl Lock for LockService {
         let lease = self.queue.session(lease).await?;
         let prefix = prefix(&name);
         let key = queue_key(&prefix, lease);
-        let put = Op::RequestPut(pb::PutRequest { key: key.clone(), lease, ..Default::default() });
-        let get = Op::RequestRange(pb::RangeRequest { key: key.clone(), ..Default::default() });
-        let owner = Op::RequestRange(by_creation(&prefix));
-        let entered = self.queue.txn_if_created_at(&key, 0, vec![put, owner.clone()], vec![get, owner]).await?;
+        let (entered, leave_on_drop) = enter(add_key(self.queue.clone(), prefix.clone(), key.clone(), lease)).await?;
+
         // A lease that is already in the queue keeps its position.
         let own_revision = match created_in(&entered, 0) {
             Some(revision) if !entered.succeeded => revision,
             _ => entered.header.unwrap_or_default().revision,
         };
         if created_in(&entered, 1).is_none_or(|owner| owner == own_revision) {
+            leave_on_drop.into_iter().for_each(LeaveOnDrop::disarm);
             return Ok(Response::new(LockResponse { header: entered.header, key }));
         }
-        let leave_on_drop = LeaveOnDrop::new({
-            let (queue, key) = (self.queue.clone(), key.clone());
-            move || {
-                tokio::spawn(async move { queue.delete(key).await });
-            }
-        });
+
         let found = async {
             self.queue.wait_for_earlier(&prefix, own_revision - 1).await?;
             self.queue.range(pb::RangeRequest { key: key.clone(), ..Default::default() }).await
@@ -51,7 +46,7 @@ impl Lock for LockService {
             // this key.
             let _ = self.queue.delete(key.clone()).await;
         }
-        leave_on_drop.disarm();
+        leave_on_drop.into_iter().for_each(LeaveOnDrop::disarm);
         let found = found?;
         if found.kvs.is_empty() {
             return Err(Status::unknown("mutex: session is expired"));
@@ -63,6 +58,25 @@ impl Lock for LockService {
         let deleted = self.queue.delete(request.into_inner().key).await?;
         Ok(Response::new(UnlockResponse { header: deleted.header }))
     }
+}
+
+/// Adds a key to the queue, unless it is there. An owner that locks again and disconnects keeps the lock.
+async fn add_key(
+    queue: WaitQueue,
+    prefix: Bytes,
+    key: Bytes,
+    lease: i64,
+) -> Result<(pb::TxnResponse, Option<LeaveOnDrop<impl FnOnce() + Send>>), Status> {
+    let put = Op::RequestPut(pb::PutRequest { key: key.clone(), lease, ..Default::default() });
+    let get = Op::RequestRange(pb::RangeRequest { key: key.clone(), ..Default::default() });
+    let owner = Op::RequestRange(by_creation(&prefix));
+    let entered = queue.txn_if_created_at(&key, 0, vec![put, owner.clone()], vec![get, owner]).await?;
+
+    let had_lock = !entered.succeeded && created_in(&entered, 0) == created_in(&entered, 1);
+    let leave = move || {
+        tokio::spawn(async move { queue.delete(key).await });
+    };
+    Ok((entered, (!had_lock).then(|| LeaveOnDrop::new(leave))))
 }
 
 /// The create revision of the first pair that an operation returned.

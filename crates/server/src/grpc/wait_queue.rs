@@ -153,6 +153,14 @@ pub(crate) fn end_of(prefix: &Bytes) -> Bytes {
     [start, &[last + 1]].concat().into()
 }
 
+/// Adds a caller's key to a queue in a task of its own. If the caller disconnects meanwhile, the write still takes effect;
+/// the task's result is then dropped, and with it the [`LeaveOnDrop`] in it.
+pub(crate) async fn enter<T: Send + 'static>(
+    entering: impl Future<Output = Result<T, Status>> + Send + 'static,
+) -> Result<T, Status> {
+    tokio::spawn(entering).await.map_err(|cause| Status::unknown(cause.to_string()))?
+}
+
 /// Leaves the queue when dropped, for callers that disconnect while they wait.
 pub(crate) struct LeaveOnDrop<F: FnOnce() + Send>(Option<F>);
 

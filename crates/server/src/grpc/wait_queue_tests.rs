@@ -11,6 +11,7 @@ use eyrie_api::v3electionpb::election_server::Election;
 use eyrie_api::v3electionpb::{CampaignRequest, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest};
 use eyrie_api::v3lockpb::lock_server::Lock;
 use eyrie_api::v3lockpb::{LockRequest, UnlockRequest};
+use futures::FutureExt;
 use tokio_stream::StreamExt;
 use tonic::{Code, Request, Status};
 
@@ -80,11 +81,13 @@ impl Member {
         }
     }
 
-    /// Lets callers in other tasks handle the responses to their earlier writes. Those have arrived after the first write
-    /// here, and the tasks run during the second.
+    /// Lets callers in other tasks handle the responses to their earlier writes. A write of an idle member can complete
+    /// without giving other tasks a turn.
     async fn let_callers_proceed(&self) {
-        self.session().await;
-        self.session().await;
+        for _ in 0..2 {
+            self.session().await;
+            tokio::task::yield_now().await;
+        }
     }
 
     fn lock(&self, name: &'static str, lease: i64) -> tokio::task::JoinHandle<Result<Bytes, Status>> {
@@ -142,7 +145,6 @@ fn a_disconnected_caller_leaves_the_queue() {
         let first = member.lock("l", 0).await.unwrap().unwrap();
         let waiting = member.lock("l", 0);
         member.wait_for_keys(2).await;
-        member.let_callers_proceed().await;
         waiting.abort();
         let _ = waiting.await;
         member.wait_for_keys(1).await;
@@ -151,11 +153,29 @@ fn a_disconnected_caller_leaves_the_queue() {
         let leading = member.campaign(0, "a").await.unwrap().unwrap();
         let waiting = member.campaign(0, "b");
         member.wait_for_keys(2).await;
-        member.let_callers_proceed().await;
         waiting.abort();
         let _ = waiting.await;
         member.wait_for_keys(1).await;
         assert_eq!(member.keys().await, [String::from_utf8_lossy(&leading.key).into_owned()]);
+    });
+}
+
+#[test]
+fn a_caller_that_disconnects_while_its_key_is_written_leaves_the_queue() {
+    with_member(|member| async move {
+        member.lock("l", 0).await.unwrap().unwrap();
+        member.campaign(0, "a").await.unwrap().unwrap();
+
+        for _ in 0..20 {
+            let lease = member.session().await;
+            let lock = member.lock.lock(Request::new(LockRequest { name: "l".into(), lease }));
+            let campaign = CampaignRequest { name: "e".into(), lease, value: "b".into() };
+            assert!(lock.now_or_never().is_none());
+            assert!(member.election.campaign(Request::new(campaign)).now_or_never().is_none());
+
+            member.let_callers_proceed().await;
+            member.wait_for_keys(2).await;
+        }
     });
 }
 
