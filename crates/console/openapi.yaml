@@ -158,6 +158,7 @@ paths:
       parameters:
         - $ref: "#/components/parameters/action"
         - $ref: "#/components/parameters/name"
+        - $ref: "#/components/parameters/restore_at"
         - $ref: "#/components/parameters/revision"
         - $ref: "#/components/parameters/timeline"
         - $ref: "#/components/parameters/as"
@@ -219,7 +220,8 @@ components:
     period: {name: period, in: query, schema: {enum: [hour, day, month, year]}, description: "By default the shortest with all samples, at most a month"}
     action: {name: action, in: query, required: true, schema: {$ref: "#/components/schemas/ActionName"}}
     name: {name: name, in: query, schema: {type: string}, description: "For `take-back`: the collection, as database.name"}
-    revision: {name: revision, in: query, schema: {type: integer}, description: "Its revision; by default the one before its last drop"}
+    restore_at: {name: at, in: query, schema: {type: string}, description: "Its point in time, as `at` of `/point`; by default the one before its last drop"}
+    revision: {name: revision, in: query, schema: {type: integer}, description: "Instead of `at`: a revision, with the writes up to the next one"}
     as: {name: as, in: query, schema: {type: string}, description: "Another name for it"}
     replace: {name: replace, in: query, schema: {type: boolean}, description: "Replaces an existing collection, which is kept under another name"}
     plan: {name: plan, in: query, required: true, schema: {type: string}, description: "The ID of a plan"}
@@ -386,10 +388,11 @@ components:
         name: {type: string, description: As database.name}
     Point:
       type: object
-      required: [timeline, revision, verdict, has_objects, missing, keys, cautions, collection, content, problem, steps]
+      required: [timeline, revision, at, verdict, has_objects, missing, keys, cautions, collection, content, problem, steps]
       properties:
         timeline: {type: integer}
         revision: {type: integer}
+        at: {type: string, description: "With `timeline`, selects this point again, with the same rows"}
         verdict: {enum: [complete, metadata_only, objects_pending, objects_missing, lost]}
         keys: {type: string, description: "The keys that it needs, and what of it is not encrypted"}
         cautions: {type: array, items: {type: string}, description: "An uncertain time, and unflushed rows"}

@@ -7,6 +7,7 @@ use std::path::Path;
 use eyrie_archive::limits::INDEX_PIECES_MAX;
 use eyrie_archive::{PointInTime, Revision, TimelineId};
 use eyrie_backup::capture::snapshot::{BackupJob, MilvusBucket};
+use eyrie_backup::repository::RequestedPoint;
 use eyrie_backup::restore::{
     Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, RestoreReport, prepare,
 };
@@ -74,7 +75,6 @@ async fn restored(
     let at = Some(ObjectRoot::bucket(root));
     let objects = ObjectMode::Restore(ObjectsTarget { bucket: bucket.clone(), at, from: None, into_existing: false });
     let request = Request {
-        timeline: timeline.map(TimelineId),
         metadata: Some(MetadataTarget::Snapshot(dir.join(format!("{root}.db")))),
         objects,
         changes: Some(Changes::default()),
@@ -164,7 +164,7 @@ async fn restore_to_memory(archive: &Bucket, at: PointInTime) -> (RestoreReport,
     let (bucket, dir) = (Bucket::memory(), tempfile::tempdir().unwrap());
     let target = ObjectsTarget { bucket: bucket.clone(), at: None, from: None, into_existing: false };
     let request = Request {
-        at,
+        point: RequestedPoint::named(at, None),
         metadata: Some(MetadataTarget::Snapshot(dir.path().join("restored.db"))),
         objects: ObjectMode::Restore(target),
         changes: Some(Changes::default()),
@@ -226,7 +226,11 @@ async fn while_a_key_is_of_an_unknown_kind_everything_below_the_root_is_archived
     // Without objects, the keys are restored as they are.
     let dir = tempfile::tempdir().unwrap();
     let metadata = Some(MetadataTarget::Snapshot(dir.path().join("verbatim.db")));
-    let request = Request { at: PointInTime::Revision(Revision(first)), metadata, ..verbatim(dir.path()) };
+    let request = Request {
+        point: RequestedPoint::named(PointInTime::Revision(Revision(first)), None),
+        metadata,
+        ..verbatim(dir.path())
+    };
     let prepared = prepare(&open_without_keys(&archive), request, &Reporter::none()).await.unwrap();
     let done = prepared.run(&Reporter::none()).await.unwrap();
     assert_eq!(done.source_digest, done.restored_digest);
@@ -272,7 +276,7 @@ async fn an_older_milvus_gets_only_what_it_can_read() {
     let prepared = async |at: PointInTime, release: &str, keep_queue: bool| {
         let release = Some(release.parse().unwrap());
         let request = Request {
-            at,
+            point: RequestedPoint::named(at, None),
             metadata: Some(MetadataTarget::Snapshot(file.clone())),
             changes: Some(Changes { release, keep_queue, ..Changes::default() }),
             ..verbatim(dir.path())

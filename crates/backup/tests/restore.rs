@@ -9,6 +9,7 @@ use std::path::Path;
 
 use eyrie_archive::{PointInTime, Revision, UnixMillis};
 use eyrie_backup::capture::tail::run::Until;
+use eyrie_backup::repository::RequestedPoint;
 use eyrie_backup::repository::archive_reader;
 use eyrie_backup::repository::catalog::OpenOptions;
 use eyrie_backup::restore::{Changes, Digester, MetadataTarget, ObjectMode, ObjectsTarget, Request, prepare};
@@ -64,7 +65,7 @@ async fn every_revision_is_restored_with_all_that_etcd_knows_of_its_keys() {
         });
         assert!(there.await.unwrap());
         let mut request = metadata_only(dir.path(), &format!("at-{revision}"));
-        request.at = PointInTime::Revision(Revision(revision));
+        request.point = RequestedPoint::named(PointInTime::Revision(Revision(revision)), None);
         let done = restore(&archive, request).await.unwrap();
         let digest = digester.finish();
         assert_eq!((&done.source_digest, &done.restored_digest), (&digest, &digest), "revision {revision}");
@@ -108,7 +109,10 @@ async fn a_time_is_the_newest_revision_that_was_received_by_then() {
     assert!(inside_a_piece > 15, "{heard:?}");
     for two in heard.windows(2).filter(|two| two[0].1 < two[1].1) {
         for at_ms in [two[0].1, two[1].1 - 1] {
-            let request = Request { at: PointInTime::Time(UnixMillis(at_ms)), ..metadata_only(dir.path(), "unused") };
+            let request = Request {
+                point: RequestedPoint::named(PointInTime::Time(UnixMillis(at_ms)), None),
+                ..metadata_only(dir.path(), "unused")
+            };
             let plan =
                 prepare(&open_archive(&archive, &nobody), request, &Reporter::none()).await.unwrap().plan().clone();
             assert_eq!((plan.revision.0, plan.at_ms.0), two[0], "at {at_ms}");

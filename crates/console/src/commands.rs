@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use eyrie_archive::{Completeness, KeysNeeded, PointInTime, Verdict};
 use eyrie_backup::config::Config;
+use eyrie_backup::repository::Point;
 use eyrie_milvus::history::CollectionSummary;
 use eyrie_object_storage::bucket::{BucketUrl, SecretSource};
 use eyrie_text::shell_word;
@@ -56,17 +57,12 @@ impl Commands {
     }
 
     /// The ways back to a revision: for one collection, and for everything.
-    pub(crate) fn steps(
-        &self,
-        point: &Verdict,
-        asked: PointInTime,
-        collection: Option<&CollectionSummary>,
-    ) -> Vec<Step> {
+    pub(crate) fn steps(&self, point: &Verdict, chosen: Point, collection: Option<&CollectionSummary>) -> Vec<Step> {
         let revision = point.revision;
         let has_objects = point.state != Completeness::MetadataOnly;
         let partial = if point.is_restorable() { "" } else { " --partial" };
         // with the row log, rows change while one revision lasts
-        let (moment, name) = match asked {
+        let (moment, name) = match chosen.at() {
             PointInTime::Time(at_ms) if point.rows.is_some() => (at_ms.to_string(), format!("{revision}-{}", at_ms.0)),
             _ => (revision.to_string(), revision.to_string()),
         };

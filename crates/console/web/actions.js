@@ -97,7 +97,7 @@ export function plan(action, params = {}, options = []) {
   load();
 }
 
-/** Plans the return of a collection into the running Milvus. @param {string} name @param {Params} point Its revision and timeline. */
+/** Plans the return of a collection into the running Milvus. @param {string} name @param {Params} point Its `at` and `timeline`. */
 export function takeBack(name, point) {
   const replace = h("input", { type: "checkbox", name: "replace", value: "true" });
   plan("take-back", { name, ...point }, [

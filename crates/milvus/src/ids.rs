@@ -73,11 +73,18 @@ impl fmt::Display for SegmentPath {
 pub struct HybridTs(pub u64);
 
 impl HybridTs {
+    /// Later than every time.
+    pub const END: HybridTs = HybridTs(u64::MAX);
     const COUNTER_BITS: u32 = 18;
 
     /// The first timestamp of a millisecond since the Unix epoch.
     pub fn from_unix_ms(ms: u64) -> HybridTs {
         HybridTs(ms << HybridTs::COUNTER_BITS)
+    }
+
+    /// The last timestamp of a millisecond since the Unix epoch.
+    pub fn last_of_unix_ms(ms: u64) -> HybridTs {
+        HybridTs(ms.saturating_add(1).checked_mul(1 << HybridTs::COUNTER_BITS).map_or(u64::MAX, |next| next - 1))
     }
 
     /// Whether this is the checkpoint that marks a channel as dropped, and so no time.

@@ -27,7 +27,7 @@ by-dev/meta/datacoord-meta/s/10/20/30 = 1:30 2:10 3:20 6:2 7:5000 10:{{4:{}}}
     );
     let (fixture, roots) = (Fixture::parse("wal", &text), Roots::new("by-dev"));
     let mut replay = Replay::new(&roots, fixture.pairs(), LogPositions::read(&roots, fixture.pairs()).shards);
-    replay.end_at(until_ms);
+    replay.end_at(HybridTs::last_of_unix_ms(until_ms));
     replay
 }
 
@@ -91,7 +91,7 @@ by-dev/meta/datacoord-meta/s/10/20/40 = 1:40 2:10 3:20 4:"dml_0_10v0" 6:4 20:1
         );
         let (fixture, roots) = (Fixture::parse("wal", &text), Roots::new("by-dev"));
         let mut replay = Replay::new(&roots, fixture.pairs(), LogPositions::read(&roots, fixture.pairs()).shards);
-        replay.end_at(200);
+        replay.end_at(HybridTs::last_of_unix_ms(200));
 
         let of_partition = |at_ms: u64| encode(&format!("1:{{1:401 3:{}}} 7:10 8:20 11:1", at_ms << 18));
         for payload in [of_partition(first_ms), delete(unflushed_ms, 1), of_partition(150)] {
@@ -127,7 +127,7 @@ by-dev/meta/datacoord-meta/s/10/-1/42 = 1:42 2:10 3:-1 4:"dml_0_10v0" 6:4 20:1
         );
         let (fixture, roots) = (Fixture::parse("wal", &text), Roots::new("by-dev"));
         let mut replay = Replay::new(&roots, fixture.pairs(), LogPositions::read(&roots, fixture.pairs()).shards);
-        replay.end_at(200);
+        replay.end_at(HybridTs::last_of_unix_ms(200));
         for payload in [insert(insert_ms, (20, segment), 1), delete(150, 1), delete(170, 2)] {
             replay.count(CHANNEL, &decode(&payload));
         }

@@ -129,6 +129,7 @@ impl Catalog {
             line.is_resumed = false;
             line.seen = None;
             line.fulls.values_mut().for_each(|full| (full.taken.milvus, full.taken.auth) = (None, None));
+            line.rows.logs.iter_mut().for_each(|log| log.mark.complete_ts = None);
             line.holes.values_mut().for_each(|hole| hole.found.details.clear());
         }
         state

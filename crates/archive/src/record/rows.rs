@@ -61,6 +61,10 @@ pub struct RowMark {
     pub newest_ms: UnixMillis,
     /// No further message has this time or an earlier one, by Milvus's clock.
     pub complete_ms: UnixMillis,
+    /// The same as a hybrid timestamp, where time ticks prove it. Without its store, only the counter of Milvus's clock
+    /// advances.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub complete_ts: Option<u64>,
     /// Every write that was acknowledged before this time, by the writer's clock, is among those up to `complete_ms`.
     pub until_ms: UnixMillis,
     /// The source's revision at `until_ms`.

@@ -19,6 +19,8 @@ pub struct RowReach<'a> {
     pub files: Vec<&'a RowLogFile>,
     /// They have all messages up to this time, by Milvus's clock. It is not after the end of the period.
     pub complete_ms: UnixMillis,
+    /// If they reach the end of the log before that of the period: its [`RowMark::complete_ts`](crate::record::RowMark).
+    pub complete_ts: Option<u64>,
     /// The files that are missing or damaged after that time.
     pub gap: Option<RowGap>,
 }
@@ -81,7 +83,7 @@ impl RowLog {
         let earlier = start.checked_sub(1).map(|at| &self.files[at]);
         let mut next = earlier.map_or(0, |one| one.file.last.saturating_add(1));
         let complete_ms = earlier.map_or(UnixMillis(0), |one| one.complete_ms);
-        let mut reach = RowReach { log: self, files: Vec::new(), complete_ms, gap: None };
+        let mut reach = RowReach { log: self, files: Vec::new(), complete_ms, complete_ts: None, gap: None };
 
         // A replay warns if it needs a transaction whose beginning is in a file that is not there.
         let lead = &self.files[self.first_needed(after_ms)..start];
@@ -110,7 +112,8 @@ impl RowLog {
         if reach.complete_ms < to_ms && self.mark.parts != next && self.mark.newest_ms >= after_ms {
             return RowReach { gap: Some(RowGap::Missing), ..reach };
         }
-        RowReach { complete_ms: self.mark.complete_ms.min(to_ms), ..reach }
+        let complete_ts = if self.mark.complete_ms < to_ms { self.mark.complete_ts } else { None };
+        RowReach { complete_ms: self.mark.complete_ms.min(to_ms), complete_ts, ..reach }
     }
 
     /// The files for the revisions `from` to `to`. The file that bounds the checkpoints of `from` is among them, so the

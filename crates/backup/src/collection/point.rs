@@ -40,6 +40,8 @@ pub(super) struct Reader<'a> {
     pub(super) partial: bool,
     /// The IDs that were given to segments and logs from the row log.
     pub(super) used_ids: i64,
+    /// The name under which a database is restored, if that is not its own.
+    pub(super) new_database: Option<&'a str>,
     /// The `etcd.rootPath` of the Milvus, if it is configured.
     root: Option<&'a str>,
 }
@@ -105,7 +107,8 @@ impl<'a> Reader<'a> {
         let root = config.milvus.as_ref().and_then(|milvus| milvus.root.as_deref());
         let warnings = warning.into_iter().collect();
         let catalog = reading.catalog;
-        Ok(Self { archive, catalog, wanted, typed, warnings, notes: Vec::new(), partial, used_ids: 0, root })
+        let notes = Vec::new();
+        Ok(Self { archive, catalog, wanted, typed, warnings, notes, partial, used_ids: 0, new_database: None, root })
     }
 
     /// The wanted collections, by name; at least one. `milvus` tells of drops that the archive does not have yet.
@@ -310,7 +313,7 @@ impl<'a> Reader<'a> {
                 && larger.insert(name)
             {
                 let mut command = self.typed.without(&["--database"]).with(&["--collection", &name.to_string()]);
-                if let Some(database) = self.typed.value("--as").filter(|_| self.typed.has("--database")) {
+                if let Some(database) = self.new_database {
                     command = command.with(&["--as", &format!("{database}.{}", name.name)]);
                 }
                 // writes may have gone on between a release, at which `before` ends, and the drop
@@ -320,7 +323,7 @@ impl<'a> Reader<'a> {
                 };
                 self.warnings.push(format!(
                     "an earlier collection {name}, dropped at {at_ms}, had more rows: {rows}. For that one, run {}",
-                    command.again_at(moment, *timeline, *before)
+                    command.at_in(*timeline, moment)
                 ));
             }
         }

@@ -67,6 +67,9 @@ pub async fn prepare(
 
     reporter.step("reading the catalog");
     let mut reader = Reader::open(config, archive, wanted, &request.command_line, request.partial).await?;
+    if let Selection::Database(_) = request.selection {
+        reader.new_database = request.new_name.as_deref();
+    }
     let found = reader.read(request.at, request.timeline, Some(&milvus), reporter).await?;
     let mut planner = Planner { request: &request, milvus: &milvus, reader };
     let found = planner.leave_out_existing(found).await?;
@@ -228,7 +231,10 @@ impl Planner<'_> {
             (_, None) => PointInTime::Revision(point.revision),
         };
         let typed = self.request.command_line.without(&["--replace", "--as"]);
-        let in_place = typed.again_at(moment, point.timeline, point.revision);
+        let in_place = match moment {
+            PointInTime::Latest => typed.at(point.timeline, point.revision),
+            moment => typed.at_in(point.timeline, moment),
+        };
         let beside = in_place.with(&["--as", &self.other_name()]);
 
         let mut next = format!("to restore it as a collection of its own, run {beside}");

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::str::FromStr;
 
-use eyrie_archive::PointInTime;
 use eyrie_milvus_backup as logical;
 use eyrie_text::{byte_size, printable};
 
@@ -12,7 +11,7 @@ use super::{
     Selection, TargetAction,
 };
 use crate::limits::{NAME_LEN_MAX, NAMES_SHOWN_MAX};
-use crate::repository::point_in_time::parse_at_or_label;
+use crate::repository::point_in_time::{format_at, parse_at_or_label};
 use crate::restore::{CommandLine, write_warnings};
 use crate::wording::{duration, plural};
 use crate::{Error, ErrorKind, Result};
@@ -31,6 +30,16 @@ impl FromStr for RestorePoint {
     }
 }
 
+/// Formats as a value of `--at`.
+impl fmt::Display for RestorePoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::BeforeDrop => f.write_str(BEFORE_DROP),
+            Self::At(at) => f.write_str(&format_at(*at)),
+        }
+    }
+}
+
 /// The command that stands for a request that no user has typed.
 pub(super) fn command_line(selection: &Selection, at: RestorePoint) -> CommandLine {
     let command = CommandLine::default().with(&["--config", "eyrie.yaml"]);
@@ -41,14 +50,7 @@ pub(super) fn command_line(selection: &Selection, at: RestorePoint) -> CommandLi
             command.with(&["--collection", collection]).with(&["--partition", partition])
         }
     };
-    let at = match at {
-        RestorePoint::BeforeDrop => BEFORE_DROP.to_owned(),
-        RestorePoint::At(PointInTime::Latest) => "latest".to_owned(),
-        RestorePoint::At(PointInTime::Revision(revision)) => revision.to_string(),
-        RestorePoint::At(PointInTime::Held(label)) => label.to_string(),
-        RestorePoint::At(PointInTime::Time(at_ms)) => at_ms.to_string(),
-    };
-    command.with(&["--at", &at])
+    command.with(&["--at", &at.to_string()])
 }
 
 /// Checks a name by Milvus's rules for collections and databases.

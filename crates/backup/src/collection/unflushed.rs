@@ -21,9 +21,9 @@ use super::drops::FoundDrop;
 use super::metadata::{CollectionAtPoint, Instance};
 use super::point::Reader;
 use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, NAMES_SHOWN_MAX};
-use crate::repository::Archive;
 use crate::repository::archive_reader::KeySpace;
 use crate::repository::rows::{PartReader, millis_of};
+use crate::repository::{Archive, Point};
 use crate::restore::{ArchivedRows, Requests, RowSource, decode_all, is_damage};
 use crate::scratch::Scratch;
 use crate::wording::plural;
@@ -212,13 +212,13 @@ impl Reader<'_> {
         };
         let pairs: Vec<(&[u8], &[u8])> = keys.iter().filter(is_wanted).collect();
 
+        let point_at = |at| Point::new(catalog, at, instance.timeline, keys.revision);
         let source = RowSource {
             archive: &self.archive.bucket,
             identities: &self.archive.identities,
             catalog,
             line: catalog.required_timeline(instance.timeline)?,
-            at: cut.required,
-            revision: keys.revision,
+            point: point_at(cut.required)?,
             at_ms: keys.at_ms,
             clock_ms: clock_of(keys, roots),
         };
@@ -236,9 +236,9 @@ impl Reader<'_> {
             return Ok(Selected { rows: Some(required), gap: None, is_damaged });
         }
 
-        let longer = RowSource { at: cut.end, ..source };
+        let longer = RowSource { point: point_at(cut.end)?, ..source };
         let rows = match longer.find(roots, pairs.iter().copied()).await? {
-            Some(mut rows) if rows.cut_ms > required.cut_ms => {
+            Some(mut rows) if rows.cut > required.cut => {
                 (rows.until_ms, rows.warnings) = (required.until_ms, required.warnings);
                 rows
             }

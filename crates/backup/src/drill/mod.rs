@@ -20,7 +20,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{Catalog, EndBound, PointInTime, RestoreRequest, Revision, Scope, TimelineId};
+use eyrie_archive::{Catalog, EndBound, PointInTime, RestoreRequest, Revision, Scope};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 
@@ -32,8 +32,8 @@ use self::store::{Group, Store};
 use crate::limits::{BUMP_REVISION, DRILL_CACHE_LEN, DRILL_COMMAND_LIMIT};
 use crate::maintenance::requests;
 use crate::open::{self, MEMBER_NAME, OpenRequest, OpenedDirectory};
-use crate::repository::Archive;
 use crate::repository::readers::ReaderLease;
+use crate::repository::{Archive, RequestedPoint};
 use crate::restore::{
     self, Changes, ClusterTarget, CommandLine, Digest, InstanceSelection, Invocation, MetadataTarget, ObjectMode,
     ObjectsTarget, PreparedRestore, QueueTarget, Request, RestoreReport, Rpo,
@@ -48,9 +48,7 @@ const QUEUE: &str = "rocksmq";
 #[derive(Debug, Clone)]
 pub struct DrillRequest {
     /// The point in time.
-    pub at: PointInTime,
-    /// Its timeline.
-    pub timeline: Option<TimelineId>,
+    pub point: RequestedPoint,
     /// The server program, normally this executable. It is called with `serve` and etcd's flags.
     pub program: PathBuf,
     /// Directory for the store and temporary files, with space for three times the metadata.
@@ -73,8 +71,7 @@ impl DrillRequest {
     /// A drill of the latest point in time with default options.
     pub fn new(program: PathBuf, scratch: PathBuf) -> Self {
         Self {
-            at: PointInTime::Latest,
-            timeline: None,
+            point: RequestedPoint::default(),
             program,
             scratch,
             read_data: false,
@@ -153,8 +150,7 @@ impl Drill<'_> {
         self.scratch.path().clone_into(&mut archive.scratch);
         let directory = OpenedDirectory::kept(&self.scratch.path().join("opened")).map_err(text)?;
         let request = OpenRequest {
-            at: self.request.at,
-            timeline: self.request.timeline,
+            point: self.request.point,
             which: InstanceSelection::Archived,
             objects_from: None,
             same_queue_type: false,
@@ -210,7 +206,7 @@ impl Drill<'_> {
     /// Names the point in time of a drill that has failed without a plan, so that the failure can be recorded. A point
     /// that was never archived, or a forgotten private key, says nothing about the backup.
     fn name_attempt(&self, report: &mut DrillReport) {
-        let is_latest = self.request.at == PointInTime::Latest && self.request.timeline.is_none();
+        let is_latest = self.request.point.at() == PointInTime::Latest && self.request.point.timeline.is_none();
         let attempt = match self.catalog.resolve(self.asked()) {
             Ok(point) => match point.stop {
                 EndBound::Revision(revision) | EndBound::Time { first: revision, .. } => {
@@ -231,7 +227,7 @@ impl Drill<'_> {
 
     /// The request for the metadata of the point in time.
     fn asked(&self) -> RestoreRequest {
-        RestoreRequest { at: self.request.at, timeline: self.request.timeline, scope: Scope::MetadataOnly }
+        self.request.point.with_scope(Scope::MetadataOnly)
     }
 
     /// Starts a store, and compares its keys with the restored ones.
@@ -297,8 +293,7 @@ impl Drill<'_> {
             false => ObjectMode::Skip,
         };
         Request {
-            at: request.at,
-            timeline: request.timeline,
+            point: request.point,
             metadata: Some(MetadataTarget::Members(ClusterTarget::single(MEMBER_NAME, data_dir))),
             objects,
             shard: None,

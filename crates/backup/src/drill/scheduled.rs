@@ -4,6 +4,7 @@ use eyrie_archive::{PointInTime, SourceLoss};
 
 use super::DrillRequest;
 use crate::config::Config;
+use crate::repository::RequestedPoint;
 use crate::restore::{CommandLine, Invocation};
 use crate::{Error, ErrorKind, Result};
 
@@ -21,9 +22,10 @@ impl DrillRequest {
         let invocation = Invocation::new(config, CommandLine::of_drill());
         let loss = if invocation.accepts_loss { None } else { loss };
 
+        let before_loss =
+            |loss: SourceLoss| RequestedPoint::named(PointInTime::Revision(loss.revision), Some(loss.timeline));
         Ok(Self {
-            at: loss.as_ref().map_or(PointInTime::Latest, |loss| PointInTime::Revision(loss.revision)),
-            timeline: loss.map(|loss| loss.timeline),
+            point: loss.map(before_loss).unwrap_or_default(),
             invocation,
             command: config.agent.drill_command.clone(),
             ..Self::new(program, scratch)

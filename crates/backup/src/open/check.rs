@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use super::directory::{self, OpenedState};
 use super::served::EntryTable;
 use super::{OpenRequest, Opened};
-use crate::repository::Archive;
+use crate::repository::{Archive, RequestedPoint};
 use crate::restore::{self, Changes, InstanceSelection, ObjectMode, ObjectsTarget, Request};
 use crate::{Error, ErrorKind, Result};
 
@@ -84,8 +84,7 @@ impl Opened {
             _ => InstanceSelection::Archived,
         };
         Request {
-            at: PointInTime::Revision(self.state.revision),
-            timeline: Some(self.state.timeline),
+            point: RequestedPoint::named(PointInTime::Revision(self.state.revision), Some(self.state.timeline)),
             metadata: None,
             objects: ObjectMode::Restore(target),
             shard: None,

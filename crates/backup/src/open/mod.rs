@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_api::listener::Listener;
-use eyrie_archive::{PointInTime, RestoreRequest, Scope, Sha256, TimelineId, UnixMillis};
+use eyrie_archive::{PointInTime, Scope, Sha256, UnixMillis};
 use eyrie_milvus::ObjectRoot;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::ids;
@@ -40,7 +40,7 @@ use self::origin::ArchivedObjects;
 pub use self::promotion::Promotion;
 use self::served::{EntryTable, ServedObjects};
 use crate::limits::BUMP_REVISION;
-use crate::repository::Archive;
+use crate::repository::{Archive, RequestedPoint};
 use crate::restore::{
     self, Changes, ClusterTarget, InstanceSelection, Invocation, MetadataTarget, ObjectMode, ObjectsTarget,
     PreparedRestore, QueueTarget, Request, RestoreReport,
@@ -54,9 +54,7 @@ pub const MEMBER_NAME: &str = "default";
 #[derive(Debug, Clone)]
 pub struct OpenRequest {
     /// The point in time.
-    pub at: PointInTime,
-    /// Its timeline.
-    pub timeline: Option<TimelineId>,
+    pub point: RequestedPoint,
     /// The Milvus instances.
     pub which: InstanceSelection,
     /// The object root at the source; `None`: derived from the names in the archive.
@@ -77,7 +75,6 @@ pub struct OpenRequest {
 pub struct PreparedOpen {
     /// The restore of the metadata.
     pub restore: PreparedRestore,
-    at: PointInTime,
     changes: Changes,
     /// Receives the few objects whose content a restore changes.
     rewritten: Bucket,
@@ -98,9 +95,8 @@ impl OpenRequest {
     /// As for a restore.
     #[boxed(?Send)]
     pub async fn prepare(self, archive: &Archive, into: &OpenedDirectory, reporter: &Reporter) -> Result<PreparedOpen> {
-        let catalog = archive.read_catalog_for(self.at, self.timeline).await?.catalog;
-        let asked = RestoreRequest { at: self.at, timeline: self.timeline, scope: Scope::MetadataOnly };
-        let timeline = catalog.resolve(asked)?.timeline;
+        let catalog = archive.read_catalog_for(self.point.at(), self.point.timeline).await?.catalog;
+        let timeline = catalog.resolve(self.point.with_scope(Scope::MetadataOnly))?.timeline;
         let (rewritten, from) = (Bucket::memory(), self.objects_from);
         let at = from.clone().filter(|root| !root.is_folder());
         let objects = match catalog.timeline(timeline).is_some_and(|timeline| timeline.source.objects) {
@@ -122,8 +118,7 @@ impl OpenRequest {
             ..Changes::default()
         };
         let request = Request {
-            at: self.at,
-            timeline: self.timeline,
+            point: self.point,
             metadata: Some(MetadataTarget::Members(ClusterTarget::single(MEMBER_NAME, into.store()))),
             objects,
             shard: None,
@@ -138,7 +133,7 @@ impl OpenRequest {
             true => restore::prepare_unchecked(archive, request, reporter).await?,
             false => restore::prepare(archive, request, reporter).await?,
         };
-        Ok(PreparedOpen { restore, at: self.at, changes, rewritten })
+        Ok(PreparedOpen { restore, changes, rewritten })
     }
 }
 
@@ -171,7 +166,7 @@ impl PreparedOpen {
             revision: plan.revision,
             at_ms: plan.at_ms,
             rows_until_ms: plan.rows.map(|rows| rows.until_ms),
-            requested_ms: if let PointInTime::Time(at_ms) = self.at { Some(at_ms) } else { None },
+            requested_ms: if let PointInTime::Time(at_ms) = plan.point.at() { Some(at_ms) } else { None },
             objects_sha256: match unchecked {
                 Some(_) => Sha256::of(b""),
                 None => directory::write_objects(into.path(), &served)?,

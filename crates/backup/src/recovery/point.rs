@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::{PointInTime, TimelineId};
+use eyrie_archive::PointInTime;
 use eyrie_message_queue::{Queue, QueueConfig};
 use eyrie_milvus::QueueKind;
 use eyrie_object_storage::bucket::Bucket;
@@ -17,7 +17,7 @@ use super::replaced;
 use super::verify::await_time;
 use crate::config::Config;
 use crate::limits::BUMP_REVISION;
-use crate::repository::Archive;
+use crate::repository::{Archive, RequestedPoint, When};
 use crate::restore::{
     Changes, ClusterTarget, Invocation, MetadataTarget, ObjectMode, ObjectsTarget, PreparedRestore, QueueTarget,
     Request, RestorePlan, RestoreReport, Shard, prepare,
@@ -34,9 +34,7 @@ pub struct RecoveredPoint<'a> {
     /// The private keys.
     pub identities: &'a Identities,
     /// The point in time.
-    pub at: PointInTime,
-    /// Its timeline.
-    pub timeline: Option<TimelineId>,
+    pub point: RequestedPoint,
     /// Accepts that the archive lacks objects.
     pub is_partial: bool,
     /// Milvus replays its present queue.
@@ -115,10 +113,10 @@ impl RecoveredPoint<'_> {
             await_time(self.config, latest.timeline, (time, false), Duration::ZERO).await.ok()?;
         }
 
-        self.at = PointInTime::Time(time);
+        let asked = std::mem::replace(&mut self.point.when, When::Named(PointInTime::Time(time)));
         let fixed = self.plan().await.ok();
         if fixed.is_none() {
-            self.at = PointInTime::Latest;
+            self.point.when = asked;
         }
         fixed
     }
@@ -264,8 +262,7 @@ impl RecoveredPoint<'_> {
         let target = ObjectsTarget { bucket, at: root.clone(), from: root, into_existing };
 
         let request = Request {
-            at: self.at,
-            timeline: self.timeline,
+            point: self.point,
             metadata: Some(
                 cluster.map_or_else(|| MetadataTarget::Snapshot(scratch.path().join("db")), MetadataTarget::Members),
             ),

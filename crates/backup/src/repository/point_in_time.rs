@@ -36,13 +36,33 @@ pub fn parse_at_or_label(text: &str) -> Result<PointInTime, String> {
     parse_at(text).or_else(|why| text.trim().parse().map(PointInTime::Held).map_err(|_| why))
 }
 
+/// Whether a time depends on the clock or the time zone of the process that reads it.
+pub fn is_relative(text: &str) -> bool {
+    let text = text.trim();
+    parse_period(text).is_some() || text.parse::<NaiveTime>().is_ok()
+}
+
+/// Formats a value of `--at`, so that [`parse_at_or_label`] gives it back.
+pub fn format_at(at: PointInTime) -> String {
+    match at {
+        PointInTime::Latest => "latest".to_owned(),
+        PointInTime::Revision(revision) => revision.to_string(),
+        PointInTime::Held(label) => label.to_string(),
+        PointInTime::Time(at_ms) => at_ms.to_string(),
+    }
+}
+
 /// Formats a time in the local zone, in a form that [`parse_at`] accepts: `2026-11-22 13:04:05 +01:00`.
 pub fn local_time(at: UnixMillis) -> String {
     Local.timestamp_millis_opt(at.0).single().map_or_else(|| at.to_string(), |at| at.format("%F %T %:z").to_string())
 }
 
+fn parse_period(text: &str) -> Option<Period> {
+    text.strip_suffix("ago").map_or(text, str::trim).parse().ok()
+}
+
 fn parse_time(text: &str, now: &DateTime<impl TimeZone>) -> Result<i64, String> {
-    if let Ok(period) = text.strip_suffix("ago").map_or(text, str::trim).parse::<Period>() {
+    if let Some(period) = parse_period(text) {
         return Ok(now.timestamp_millis().saturating_sub_unsigned(period.millis()));
     }
     if let Ok(time) = text.parse::<NaiveTime>() {

@@ -7,6 +7,8 @@ use eyrie_message_queue::QueueConfig;
 use eyrie_text::shell_word;
 
 use crate::config::Config;
+use crate::repository::Point;
+use crate::repository::point_in_time::format_at;
 use crate::source::SourceConfig;
 
 /// What a restore needs to know about its caller to choose safe defaults, and to give advice.
@@ -74,11 +76,6 @@ impl CommandLine {
         self.flags.iter().any(|flag| flag[0] == name)
     }
 
-    /// The first value of this flag.
-    pub(crate) fn value(&self, name: &str) -> Option<&str> {
-        self.flags.iter().find(|flag| flag[0] == name)?.get(1).map(String::as_str)
-    }
-
     /// Whether it is the command `restore`, which has more flags than `drill` and `open`.
     pub(crate) fn is_restore(&self) -> bool {
         self.verb == "restore"
@@ -102,18 +99,21 @@ impl CommandLine {
         Self { verb: self.verb.clone(), flags: flags.cloned().collect() }
     }
 
-    /// Selects a point in time.
+    /// Selects a revision.
     pub(crate) fn at(&self, timeline: TimelineId, revision: Revision) -> Self {
-        self.with(&["--timeline", &timeline.to_string()]).with(&["--at", &revision.to_string()])
+        self.at_in(timeline, PointInTime::Revision(revision))
     }
 
-    /// Selects the point in time that `asked` was resolved to. A time stays a time: rows change while a revision lasts.
-    pub(crate) fn again_at(&self, asked: PointInTime, timeline: TimelineId, revision: Revision) -> Self {
-        match asked {
-            PointInTime::Time(at_ms) => self.at(timeline, revision).with(&["--at", &at_ms.to_string()]),
-            PointInTime::Held(label) => self.with(&["--at", &label.to_string()]),
-            PointInTime::Latest | PointInTime::Revision(_) => self.at(timeline, revision),
-        }
+    /// Selects a chosen point in time.
+    pub(crate) fn at_point(&self, point: Point) -> Self {
+        self.at_in(point.timeline, point.at())
+    }
+
+    /// Selects a point of a timeline. A hold knows its timeline.
+    pub(crate) fn at_in(&self, timeline: TimelineId, at: PointInTime) -> Self {
+        let is_held = matches!(at, PointInTime::Held(_));
+        let command = if is_held { self.clone() } else { self.with(&["--timeline", &timeline.to_string()]) };
+        command.with(&["--at", &format_at(at)])
     }
 
     /// Appends a suffix to the paths of the metadata, so that the command does not collide with this one's result.

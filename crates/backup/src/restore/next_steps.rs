@@ -210,7 +210,7 @@ impl Outcome<'_> {
     }
 
     fn at_same_point(&self, command: &CommandLine) -> CommandLine {
-        command.again_at(self.request.at, self.plan.timeline, self.plan.revision)
+        command.at_point(self.plan.point)
     }
 
     fn typed(&self) -> &CommandLine {

@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use eyrie_archive::{PointInTime, TimelineId};
 use eyrie_milvus::{Generation, Layout, ObjectRoot, QueueKind, Release};
 use eyrie_object_storage::bucket::Bucket;
 
@@ -10,14 +9,13 @@ use super::invocation::Invocation;
 use super::rows::QueueTarget;
 use super::shards::Shard;
 use super::targets::MetadataTarget;
+use crate::repository::RequestedPoint;
 
 /// A restore request.
 #[derive(Debug, Clone)]
 pub struct Request {
     /// The point in time.
-    pub at: PointInTime,
-    /// Its timeline; `None`: the latest, or for a time the one that was current then.
-    pub timeline: Option<TimelineId>,
+    pub point: RequestedPoint,
     /// Target of the metadata; `None`: restore objects only.
     pub metadata: Option<MetadataTarget>,
     /// How objects are handled.

@@ -248,8 +248,7 @@ pub(crate) async fn take(backup: &BackupJob) -> Result<RunSummary> {
 /// Restores the latest revision with unmodified keys and without objects.
 pub(crate) fn verbatim(dir: &Path) -> Request {
     Request {
-        at: PointInTime::Latest,
-        timeline: None,
+        point: Default::default(),
         metadata: None,
         objects: ObjectMode::Skip,
         shard: None,

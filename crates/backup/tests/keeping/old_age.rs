@@ -302,6 +302,7 @@ impl Aging {
             stored,
         };
         let mark = RowMark {
+            complete_ts: None,
             parts: part + 1,
             newest_ms: at,
             complete_ms: at,

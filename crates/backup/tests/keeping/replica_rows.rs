@@ -138,6 +138,7 @@ fn mark(part: u64, revision: i64) -> RowMark {
     let channel = ChannelMark { name: "dml_0".into(), since_ms: LOG, id: Vec::new(), time: None, complete_ms: at };
     let (revision, channels) = (Revision(revision), vec![channel]);
     RowMark {
+        complete_ts: None,
         parts: part + 1,
         newest_ms: at,
         complete_ms: at,

@@ -6,6 +6,7 @@ use std::path::Path;
 use eyrie_archive::record::ObjectsMirrored;
 use eyrie_archive::{Line, PointInTime, RecordBody, Revision, Sha256, names};
 use eyrie_backup::capture::snapshot::BackupJob;
+use eyrie_backup::repository::RequestedPoint;
 use eyrie_backup::repository::catalog::{OpenOptions, Writer};
 use eyrie_backup::repository::index::{read_index, store_sorted};
 use eyrie_backup::repository::pack::PackWriter;
@@ -105,7 +106,7 @@ impl Archived {
 
     fn shard(&self, dir: &Path, target: &Bucket, shard: &str) -> Request {
         let (at, shard) = (PointInTime::Revision(self.revision), Some(shard.parse().unwrap()));
-        Request { at, shard, ..whole(dir, "store", target) }
+        Request { point: RequestedPoint::named(at, None), shard, ..whole(dir, "store", target) }
     }
 }
 
@@ -192,7 +193,7 @@ async fn the_last_step_reads_only_what_no_shard_has_verified() {
     must_be_whole(archive).await;
     let (target, calls) = FaultInjector::over(&Bucket::memory());
 
-    let latest = Request { at: PointInTime::Latest, ..archived.shard(dir, &target, "1/4") };
+    let latest = Request { point: RequestedPoint::default(), ..archived.shard(dir, &target, "1/4") };
     let refusal = restore(archive, latest).await.unwrap_err().to_string();
     assert!(refusal.contains(&format!("--timeline 1 --at {}", archived.revision)), "{refusal}");
 

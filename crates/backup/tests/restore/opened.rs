@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use eyrie_api::listener::Listener;
 use eyrie_archive::limits::INDEX_PART_LINES;
-use eyrie_archive::{Entry, Line, PointInTime, SourcePath, names};
+use eyrie_archive::{Entry, Line, SourcePath, names};
 use eyrie_backup::limits::OPEN_READS_INDEX_MAX;
 use eyrie_backup::open::{Access, OpenRequest, Opened, OpenedDirectory};
 use eyrie_backup::repository::Archive;
@@ -33,8 +33,7 @@ struct Watched {
 
 fn request() -> OpenRequest {
     OpenRequest {
-        at: PointInTime::Latest,
-        timeline: None,
+        point: Default::default(),
         which: InstanceSelection::Archived,
         objects_from: Some(ObjectRoot::folder("/var/lib/milvus/data")),
         same_queue_type: false,

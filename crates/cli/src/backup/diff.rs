@@ -59,9 +59,9 @@ impl Diff {
             }
             Ok((archive.keys(&point).await?, Some(point.timeline)))
         };
-        let old = archived(self.moment.at, self.moment.timeline()).await?;
+        let old = archived(self.moment.at(), self.moment.timeline()).await?;
         let default =
-            if self.moment.at == PointInTime::Latest { Side::Live } else { Side::Archived(PointInTime::Latest) };
+            if self.moment.at() == PointInTime::Latest { Side::Live } else { Side::Archived(PointInTime::Latest) };
         let new = match self.to.unwrap_or(default) {
             Side::Archived(at) => archived(at, self.to_timeline.map(TimelineId)).await?,
             Side::Live => {

@@ -117,8 +117,7 @@ impl Drill {
         let login = self.milvus_user.clone().map(|user| password().map(|password| (user, password))).transpose()?;
         let request = DrillRequest {
             milvus: self.milvus.clone().map(|command| MilvusCommand { command, login }),
-            at: self.moment.at,
-            timeline: self.moment.timeline(),
+            point: self.moment.requested(self.moment.at()),
             read_data: self.read_data,
             objects_to: self.objects_to(&config)?,
             command: self.command.clone(),

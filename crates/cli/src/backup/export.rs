@@ -93,7 +93,7 @@ impl Export {
         let (config, archive) = self.settings.archive_with(&self.point.identities()?)?;
         let request = ExportRequest {
             selection: self.selection.selection(),
-            at: self.point.at,
+            at: self.point.at(),
             timeline: self.point.timeline(),
             to: target_bucket(&self.to, self.to_config.as_deref(), &config)?,
             name: self.name.clone(),

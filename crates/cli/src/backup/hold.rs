@@ -68,10 +68,10 @@ impl Hold {
     async fn hold(&self) -> Result<(Verdict, String)> {
         let (_, archive) = self.settings.archive_with(&self.moment.identities()?)?;
         let catalog = archive.read_catalog().await?.catalog;
-        let verdict = archive.verdict_at(&catalog, self.moment.at, self.moment.timeline()).await?;
+        let verdict = archive.verdict_at(&catalog, self.moment.at(), self.moment.timeline()).await?;
 
         let until = catalog.required_timeline(verdict.timeline)?.current_until(verdict.revision);
-        let until_ms = match self.moment.at {
+        let until_ms = match self.moment.at() {
             PointInTime::Latest => until,
             PointInTime::Time(at_ms) => Some(at_ms),
             PointInTime::Revision(_) => None,

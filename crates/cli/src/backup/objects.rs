@@ -119,6 +119,6 @@ async fn read(settings: &Settings, moment: &Moment) -> Result<(Archive, PointObj
     let (_, archive) = settings.archive_with(&moment.identities()?)?;
     let reading = archive.read_catalog().await?;
     reading.damage.iter().for_each(|damage| eprintln!("warning: the archive's catalog is damaged: {damage}"));
-    let objects = archive.objects_at(&reading.catalog, moment.at, moment.timeline()).await?;
+    let objects = archive.objects_at(&reading.catalog, moment.at(), moment.timeline()).await?;
     Ok((archive, objects))
 }

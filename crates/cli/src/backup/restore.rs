@@ -217,7 +217,7 @@ impl Restore {
 
         let request = CollectionRequest {
             selection,
-            at: self.moment.at,
+            at: self.moment.at(),
             timeline: self.moment.timeline(),
             new_name: self.milvus.new_name.clone(),
             replace: self.milvus.replace,
@@ -286,7 +286,7 @@ impl Restore {
     }
 
     fn request(&self, config: &Config, token: &str) -> Result<Request> {
-        let RestorePoint::At(at) = self.moment.at else {
+        let RestorePoint::At(at) = self.moment.at() else {
             return Err(invalid("--at before-drop needs what was dropped").advise("add --collection or --database"));
         };
         let flags = &self.metadata;
@@ -328,8 +328,7 @@ impl Restore {
         // etcd gives a restored cluster its old ID, so only the raised revision tells the backup that it was restored.
         let is_raised = !to_snapshot || changes.is_some();
         Ok(Request {
-            at,
-            timeline: self.moment.timeline(),
+            point: self.moment.requested(at),
             objects: self.objects.choose(config, to_snapshot)?,
             shard: self.objects.shard,
             metadata,

@@ -6,8 +6,8 @@ use eyrie_archive::{Catalog, PointInTime, TimelineId};
 use eyrie_backup::collection::RestorePoint;
 use eyrie_backup::config::{Config, MilvusSection, check_endpoints};
 use eyrie_backup::maintenance::requests::is_backup_running;
-use eyrie_backup::repository::Archive;
-use eyrie_backup::repository::point_in_time::parse_at_or_label;
+use eyrie_backup::repository::point_in_time::{is_relative, parse_at_or_label};
+use eyrie_backup::repository::{Archive, RequestedPoint, When};
 use eyrie_backup::{Error, Result};
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, SecretSource};
 use eyrie_object_storage::crypto::Identities;
@@ -48,8 +48,8 @@ pub(super) struct Settings {
 /// The point in time, and the private keys.
 #[derive(clap::Args)]
 pub(super) struct Moment<At: AtFlag = PointInTime> {
-    #[arg(long, value_name = "MOMENT", default_value = "latest", value_parser = At::parse, help = At::HELP)]
-    pub(super) at: At,
+    #[arg(long, value_name = "MOMENT", value_parser = TypedAt::<At>::parse, help = At::HELP)]
+    at: Option<TypedAt<At>>,
     /// Timeline, if there are several (see list)
     #[arg(long, value_name = "N")]
     timeline: Option<u32>,
@@ -58,15 +58,25 @@ pub(super) struct Moment<At: AtFlag = PointInTime> {
     identity: Vec<PathBuf>,
 }
 
+/// A value of `--at`.
+#[derive(Clone, Copy)]
+struct TypedAt<At> {
+    value: At,
+    is_relative: bool,
+}
+
 /// What `--at` accepts.
-pub(super) trait AtFlag: Clone + Send + Sync + 'static {
+pub(super) trait AtFlag: Copy + Send + Sync + 'static {
     const HELP: &'static str;
+    const LATEST: Self;
 
     fn parse(text: &str) -> Result<Self, String>;
 }
 
 impl AtFlag for PointInTime {
-    const HELP: &'static str = "Point in time: latest, a revision, a hold's label, or a time such as 10:42:06, '15m ago' or 2026-11-22T12:04:05Z";
+    const HELP: &'static str = "Point in time: latest, a revision, a hold's label, or a time such as 10:42:06, '15m ago' or \
+                                2026-11-22T12:04:05Z [default: latest]";
+    const LATEST: Self = Self::Latest;
 
     fn parse(text: &str) -> Result<Self, String> {
         parse_at_or_label(text)
@@ -75,14 +85,36 @@ impl AtFlag for PointInTime {
 
 impl AtFlag for RestorePoint {
     const HELP: &'static str = "Point in time: latest, a revision, a hold's label, or a time such as 10:42:06, '15m ago' or \
-                                2026-11-22T12:04:05Z; with --collection or --database also before-drop";
+                                2026-11-22T12:04:05Z; with --collection or --database also before-drop [default: latest]";
+    const LATEST: Self = Self::At(PointInTime::Latest);
 
     fn parse(text: &str) -> Result<Self, String> {
         text.parse()
     }
 }
 
+impl<At: AtFlag> TypedAt<At> {
+    fn parse(text: &str) -> Result<Self, String> {
+        Ok(Self { value: At::parse(text)?, is_relative: is_relative(text) })
+    }
+}
+
 impl<At: AtFlag> Moment<At> {
+    /// The value of `--at`, or else `latest`.
+    pub(super) fn at(&self) -> At {
+        self.at.map_or(At::LATEST, |typed| typed.value)
+    }
+
+    /// The request, given what [`Self::at`] stands for.
+    pub(super) fn requested(&self, at: PointInTime) -> RequestedPoint {
+        let when = match (self.at, at) {
+            (None, _) => When::Default,
+            (Some(TypedAt { is_relative: true, .. }), PointInTime::Time(at_ms)) => When::Relative(at_ms),
+            (Some(_), _) => When::Named(at),
+        };
+        RequestedPoint { when, timeline: self.timeline() }
+    }
+
     /// The requested timeline, if any.
     pub(super) fn timeline(&self) -> Option<TimelineId> {
         self.timeline.map(TimelineId)

@@ -1,10 +1,10 @@
 //! The action that tests a restore, with the settings of the agent's job.
 
-use eyrie_archive::{Catalog, Completeness, EndBound, PointInTime, RestoreRequest, Revision, Scope, TimelineId};
+use eyrie_archive::{Catalog, Completeness, EndBound, PointInTime, Revision, Scope, TimelineId};
 use eyrie_backup::config::Config;
 use eyrie_backup::drill::{self, DrillReport, DrillRequest};
 use eyrie_backup::limits::DRILL_OBJECTS_READ;
-use eyrie_backup::repository::Archive;
+use eyrie_backup::repository::{Archive, RequestedPoint};
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
@@ -31,7 +31,8 @@ pub(super) async fn prepare(
         return Err(error.advise("set `agent.drill-identity` or `console.identity`"));
     }
 
-    let request = DrillRequest { at: PointInTime::Revision(revision), timeline: Some(timeline), ..scheduled };
+    let request =
+        DrillRequest { point: RequestedPoint::named(PointInTime::Revision(revision), Some(timeline)), ..scheduled };
 
     let loss = protection.loss.filter(|loss| (loss.timeline, loss.revision) == (timeline, revision));
     let is_newest_damaged = protection.newest.is_some_and(|newest| {
@@ -66,7 +67,7 @@ pub(super) async fn prepare(
 
 /// The revision that a request stands for now, so that the plan can name it. If none is complete, it is a damaged one.
 fn resolve(catalog: &Catalog, request: &DrillRequest) -> Option<(TimelineId, Revision)> {
-    let resolve_with = |scope| catalog.resolve(RestoreRequest { at: request.at, timeline: request.timeline, scope });
+    let resolve_with = |scope| catalog.resolve(request.point.with_scope(scope));
     let point = resolve_with(Scope::Everything).or_else(|_| resolve_with(Scope::MetadataOnly)).ok()?;
     let (EndBound::Revision(revision) | EndBound::Time { first: revision, .. }) = point.stop;
     Some((point.timeline, revision))

@@ -1,6 +1,6 @@
 //! The action that restores one collection into the running Milvus.
 
-use eyrie_archive::{PointInTime, Revision, TimelineId};
+use eyrie_archive::TimelineId;
 use eyrie_backup::Result;
 use eyrie_backup::collection::{
     self, CollectionPlan, CollectionReport, CollectionRequest, PlannedCollection, RestorePoint, Selection, TargetAction,
@@ -19,8 +19,7 @@ use crate::server::Shared;
 pub(crate) struct TakeBack {
     /// `DATABASE.NAME` or `NAME`.
     pub(crate) name: String,
-    /// `None` is the revision before its last drop, with the aliases that were dropped shortly before.
-    pub(crate) revision: Option<Revision>,
+    pub(crate) at: RestorePoint,
     pub(crate) timeline: Option<TimelineId>,
     pub(crate) new_name: Option<String>,
     pub(crate) replace: bool,
@@ -29,13 +28,12 @@ pub(crate) struct TakeBack {
 pub(super) async fn prepare(shared: &Shared, wanted: TakeBack, reporter: &Reporter) -> Result<PreparedAction> {
     let config = &shared.config;
     let archive = Archive::open(config, &Identities::load(config.console.identity.as_ref())?)?;
-    let at = wanted.revision.map_or(RestorePoint::BeforeDrop, |at| RestorePoint::At(PointInTime::Revision(at)));
     let request = CollectionRequest {
         timeline: wanted.timeline,
         new_name: wanted.new_name.clone(),
         replace: wanted.replace,
         command_line: command_line(shared, &wanted),
-        ..CollectionRequest::new(Selection::Collection(wanted.name.clone()), at)
+        ..CollectionRequest::new(Selection::Collection(wanted.name.clone()), wanted.at)
     };
     let prepared = collection::prepare(config, &archive, request, reporter).await?;
 
@@ -57,7 +55,7 @@ pub(super) async fn prepare(shared: &Shared, wanted: TakeBack, reporter: &Report
 fn command_line(shared: &Shared, wanted: &TakeBack) -> CommandLine {
     let flags = [
         ("--collection", Some(wanted.name.clone())),
-        ("--at", Some(wanted.revision.map_or("before-drop".into(), |revision| revision.to_string()))),
+        ("--at", Some(wanted.at.to_string())),
         ("--timeline", wanted.timeline.map(|timeline| timeline.to_string())),
         ("--as", wanted.new_name.clone()),
     ];

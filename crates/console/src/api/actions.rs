@@ -2,8 +2,9 @@
 
 use axum::extract::Path;
 use axum::http::StatusCode;
-use eyrie_archive::Revision;
+use eyrie_archive::{PointInTime, Revision};
 use eyrie_backup::agent::Job;
+use eyrie_backup::collection::RestorePoint;
 use serde_json::json;
 
 use super::{Call, Json, Problem, RouteResult};
@@ -42,14 +43,16 @@ pub(super) async fn act(Path(verb): Path<String>, call: Call) -> RouteResult {
 fn take_back(call: &Call) -> Result<TakeBack, Problem> {
     let name: String = call.get("name")?.ok_or_else(|| Problem::invalid("`name` is missing"))?;
     let timeline = call.timeline()?;
-    let revision: Option<i64> = call.get("revision")?;
+    let at = call.at()?.or(call.get("revision")?.map(|revision| PointInTime::Revision(Revision(revision))));
 
-    // the restore then also finds the aliases that had to be dropped first
+    // the restore then also finds the aliases that had to be dropped first, and the writes up to the drop
     let last_drop = call.shared.archive.events.read().before_last_drop(&name);
-    let is_before_drop = last_drop.is_some() && last_drop == timeline.zip(revision);
+    let before_drop =
+        last_drop.map(|(timeline, revision)| (Some(timeline), Some(PointInTime::Revision(Revision(revision)))));
+    let is_before_drop = before_drop == Some((timeline, at));
     Ok(TakeBack {
         name,
-        revision: if is_before_drop { None } else { revision.map(Revision) },
+        at: if is_before_drop { None } else { at }.map_or(RestorePoint::BeforeDrop, RestorePoint::At),
         timeline,
         new_name: call.get("as")?,
         replace: call.get("replace")?.unwrap_or(false),

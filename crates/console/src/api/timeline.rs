@@ -4,6 +4,8 @@ use eyrie_archive::rows::RowVerdict;
 use eyrie_archive::{EndBound, MissingData, PointInTime, Timeline, Verdict};
 use eyrie_backup::agent::alarms::unflushed_collections;
 use eyrie_backup::history::Difference;
+use eyrie_backup::repository::Point;
+use eyrie_backup::repository::point_in_time::format_at;
 use eyrie_basics::UnixMillis;
 use eyrie_milvus::history::Deployments;
 use serde::Serialize;
@@ -74,6 +76,7 @@ pub(super) async fn point(call: Call) -> RouteResult {
     let (EndBound::Revision(revision) | EndBound::Time { first: revision, .. }) = point.stop;
     let line = catalog.timeline(point.timeline).unwrap_or(catalog.current());
     let verdict = catalog.verdict(line, revision);
+    let chosen = Point::new(catalog, at, line.id, revision)?;
 
     let (mut content, mut problem, mut collection) = (None, None, None);
     match Moment::Archived(reader, point.clone()).milvus().await {
@@ -86,6 +89,7 @@ pub(super) async fn point(call: Call) -> RouteResult {
     Ok(Json(json!({
         "timeline": point.timeline,
         "revision": revision,
+        "at": format_at(chosen.at()),
         "verdict": verdict.state,
         "has_objects": verdict.lacks != Some(MissingData::NotKept),
         "missing": verdict.lacks.as_ref().filter(|lacks| **lacks != MissingData::NotKept).map(ToString::to_string),
@@ -94,7 +98,7 @@ pub(super) async fn point(call: Call) -> RouteResult {
         "collection": collection.as_ref().map(|one| format!("{}.{}", one.database, one.name)),
         "content": content,
         "problem": problem,
-        "steps": call.shared.commands.steps(&verdict, at, collection.as_ref()),
+        "steps": call.shared.commands.steps(&verdict, chosen, collection.as_ref()),
     })))
 }
 

@@ -10,10 +10,10 @@ const DIFFERENCES_SHOWN = 8;
 
 /** @param {Api["Point"]} found @param {boolean} isAdmin */
 export function point(
-  { timeline, revision, has_objects, missing, keys, cautions, collection, content, problem: unreadable, steps },
+  { timeline, revision, at, has_objects, missing, keys, cautions, collection, content, problem: unreadable, steps },
   isAdmin,
 ) {
-  const there = { at: revision, timeline };
+  const there = { at, timeline };
   const commands = (/** @type {string[]} */ ...ids) =>
     steps.filter((step) => ids.includes(step.id)).map((step) => command(step.command, step.purpose));
   const lacks =
@@ -46,7 +46,7 @@ export function point(
     isAdmin &&
       has_objects &&
       collection !== null && [
-        row(button("Take back", () => takeBack(collection, { revision, timeline }), `Take back ${collection}`)),
+        row(button("Take back", () => takeBack(collection, there), `Take back ${collection}`)),
         note("It shows its plan first. Or, through a second Milvus:"),
       ],
     commands("open", "milvus", "move"),

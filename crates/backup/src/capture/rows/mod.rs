@@ -322,7 +322,7 @@ impl Follower {
 
         // a round that ends a little early must not wait for the next one
         let age = at.elapsed() + ROWS_READ_EVERY / 2;
-        let has_news = log.pending_len() > 0 || is_later && (is_awaited || log.mark.needs != recorded.needs);
+        let has_news = log.has_news() || is_later && (is_awaited || log.mark.needs != recorded.needs);
         has_news && age >= self.backup.config.tail.segment_age() || is_later && age >= self.idle_mark_every
     }
 

@@ -31,6 +31,12 @@ pub(super) struct LogState {
     before_ms: UnixMillis,
     /// The last message of each channel, if it is a tick. That precedes the next message in the archive.
     held: BTreeMap<String, Message>,
+    /// The time of the last tick in each channel, since this process reads it.
+    ticks: BTreeMap<String, HybridTs>,
+    /// The time of the newest message that this process has read, not counting ticks.
+    newest: HybridTs,
+    /// Whether that was later than the ticks at the last cut.
+    was_cut_before_tick: bool,
     /// The open transactions of each channel, whose rows are counted at their commit.
     transactions: BTreeMap<String, Transactions<Body>>,
     /// Rounds that do not count yet, oldest first.
@@ -65,8 +71,9 @@ pub(super) struct Dropped;
 
 impl LogState {
     pub(super) fn new(start: RowLogStart, mark: RowMark, kind: QueueKind) -> Self {
-        let (part, held, transactions, rounds) = Default::default();
-        Self { start, before_ms: mark.newest_ms, mark, kind, part, held, transactions, rounds }
+        let (part, held, ticks, newest, transactions, rounds) = Default::default();
+        let (before_ms, was_cut_before_tick) = (mark.newest_ms, false);
+        Self { start, mark, kind, part, before_ms, held, ticks, newest, was_cut_before_tick, transactions, rounds }
     }
 
     /// The size of the messages that are not cut yet.
@@ -92,6 +99,7 @@ impl LogState {
             if is_tick {
                 // later messages may have the same millisecond
                 channel.complete_ms = channel.complete_ms.max(UnixMillis(millis_of(time).0 - 1));
+                self.ticks.insert(name.clone(), time);
             }
             match is_tick {
                 true => self.held.insert(name.clone(), detach(message)),
@@ -105,6 +113,7 @@ impl LogState {
     pub(super) fn end_round(&mut self, round: Option<Round>, is_used: impl Fn(&str) -> bool) {
         self.mark.channels.retain(|channel| is_used(&channel.name));
         self.held.retain(|name, _| is_used(name));
+        self.ticks.retain(|name, _| is_used(name));
         self.transactions.retain(|name, _| is_used(name));
 
         // The streaming service stores no ticks in an idle channel, and its own transactions keep a request whole.
@@ -112,6 +121,10 @@ impl LogState {
         let ticks = self.mark.channels.iter().map(|channel| channel.complete_ms);
         let complete_ms = if has_ticks { ticks.min() } else { ticks.chain([self.mark.newest_ms]).max() };
         self.mark.complete_ms = self.mark.complete_ms.max(complete_ms.unwrap_or_default());
+        if has_ticks {
+            let last_ticks = self.mark.channels.iter().map(|channel| self.ticks.get(&channel.name).map(|tick| tick.0));
+            self.mark.complete_ts = self.mark.complete_ts.max(last_ticks.min().flatten());
+        }
 
         let Some(round) = round else { return };
         // a queue whose ticks stay behind Milvus's clock is not the one that Milvus writes to
@@ -148,12 +161,22 @@ impl LogState {
         self.rounds.iter().any(|waiting| waiting.needs.is_some())
     }
 
+    /// Whether a cut would let a restore have more messages: new ones, or those that ticks have passed since the last cut.
+    pub(super) fn has_news(&self) -> bool {
+        self.pending_len() > 0 || self.was_cut_before_tick && !self.is_ahead_of_ticks()
+    }
+
     /// Removes the pending messages, and returns them as the next part.
     pub(super) fn cut(&mut self) -> Option<Part> {
+        self.was_cut_before_tick = self.is_ahead_of_ticks();
         let part = std::mem::take(&mut self.part).finish(self.mark.parts, self.before_ms, self.mark.newest_ms)?;
         self.mark.parts += 1;
         self.before_ms = self.mark.newest_ms;
         Some(part)
+    }
+
+    fn is_ahead_of_ticks(&self) -> bool {
+        self.mark.complete_ts.is_some_and(|complete| complete < self.newest.0)
     }
 
     fn add(&mut self, channel: &str, message: &Message, decoded: &LogMessage<'_>) {
@@ -168,6 +191,7 @@ impl LogState {
         }
         self.held.get(channel).into_iter().for_each(|tick| self.part.add_context(channel, tick));
         self.part.add(channel, message, decoded.time);
+        self.newest = self.newest.max(decoded.time);
         self.mark.newest_ms = self.mark.newest_ms.max(millis_of(decoded.time));
     }
 }

@@ -109,6 +109,11 @@ pub(crate) fn millis_of(time: HybridTs) -> UnixMillis {
     UnixMillis(time.unix_ms().cast_signed())
 }
 
+/// The last time of Milvus in a millisecond.
+pub(crate) fn last_of(at_ms: UnixMillis) -> HybridTs {
+    HybridTs::last_of_unix_ms(at_ms.since(UnixMillis(0)))
+}
+
 impl<'a> PartReader<'a> {
     pub(crate) async fn open(archive: &Bucket, identities: &'a Identities, file: &'a RowFile) -> Result<Self> {
         let Stored { path, len, sha256, .. } = &file.stored;

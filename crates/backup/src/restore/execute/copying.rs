@@ -175,7 +175,7 @@ impl Copying<'_> {
         let next = match typed.is_drill() {
             true => format!("run {}", typed.other("verify", &[]).with(&["--read-data"])),
             false => {
-                let partial = typed.again_at(request.at, plan.timeline, plan.revision).with(&["--partial"]);
+                let partial = typed.at_point(plan.point).with(&["--partial"]);
                 format!("for everything except damaged objects, run {partial}")
             }
         };

@@ -83,7 +83,7 @@ impl BucketCheck<'_> {
     /// The objects whose content differs from the archived one. Reads only those that may have been written again.
     async fn find_changed(&self, listing: &Listing) -> Result<PagedSet<SourcePath>> {
         // the archive may have an outdated content of an object that it has not compared yet
-        if self.archived.line.mirrored_to < Some(self.archived.revision) {
+        if self.archived.line.mirrored_to < Some(self.archived.point.revision) {
             return Ok(PagedSet::new());
         }
 
@@ -119,10 +119,10 @@ impl BucketCheck<'_> {
 
     async fn refuse(&self, listing: &Listing, request: &Request, findings: &ObjectFindings) -> Error {
         let archived = self.archived;
-        let typed = request.invocation.command_line.again_at(request.at, archived.line.id, archived.revision);
+        let typed = request.invocation.command_line.at_point(archived.point);
         let with_objects = typed.without(&["--metadata-only"]).with(&["--into-existing"]);
         let as_it_is = format!("to restore the metadata without these objects, run {}", typed.with(&["--partial"]));
-        let next = match archived.catalog.lack(archived.line, archived.revision) {
+        let next = match archived.catalog.lack(archived.line, archived.point.revision) {
             _ if !archived.line.source.objects => format!("this archive has no objects; {as_it_is}"),
             None => format!("to restore the objects, too, run {with_objects}"),
             Some(_) => format!(

@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 
 use eyrie_archive::restore::RestoreSteps;
-use eyrie_archive::{Catalog, Entry, Index, Revision, SourcePath, Timeline};
+use eyrie_archive::{Catalog, Entry, Index, SourcePath, Timeline};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_paged::PagedMap;
 use futures::{StreamExt, TryStreamExt};
@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::milvus::{self, MilvusInstance, WantedObject, WantedObjects};
 use super::objects::{self, Listing, ObjectTarget};
+use crate::repository::Point;
 use crate::restore::findings::{ObjectFindings, Owner, Owners};
 use crate::restore::request::Request;
 use crate::restore::shards::{Receipt, VerifiedRanges};
@@ -29,7 +30,7 @@ use crate::{Error, ErrorKind, Result};
 pub(super) struct ArchivedObjects<'a> {
     pub(super) catalog: &'a Catalog,
     pub(super) line: &'a Timeline,
-    pub(super) revision: Revision,
+    pub(super) point: Point,
     /// The index, with one version of each object.
     pub(super) index: &'a Index,
     /// The objects whose hashes were lost with an index file.
@@ -130,7 +131,7 @@ impl Comparison<'_> {
         if existing > 0 {
             reporter.step("comparing the existing objects");
         }
-        let is_complete = self.archived.catalog.lack(self.archived.line, self.archived.revision).is_none();
+        let is_complete = self.archived.catalog.lack(self.archived.line, self.archived.point.revision).is_none();
         let candidates = wanted.into_iter().map(|(path, wanted)| self.examine(path, wanted, &listing, &verified));
         let mut candidates = futures::stream::iter(candidates).buffered(self.target.bucket.parallel());
         while let Some(candidate) = candidates.try_next().await? {
@@ -241,7 +242,7 @@ impl Comparison<'_> {
 impl ArchivedObjects<'_> {
     /// Whether the content was archived for this revision. A name can have other bytes at another time.
     pub(super) fn is_of_revision(&self, entry: &Entry) -> bool {
-        entry.uses.iter().any(|range| range.meets(self.line.id, self.revision, self.revision))
+        entry.uses.iter().any(|range| range.meets(self.line.id, self.point.revision, self.point.revision))
     }
 }
 

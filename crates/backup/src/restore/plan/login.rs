@@ -40,12 +40,12 @@ pub(super) async fn restrict(
     if request.metadata.is_none() || request.disable_auth {
         return Ok(messages);
     }
-    let at = match request.at {
+    let at = match request.point.at() {
         PointInTime::Time(at) => at,
         PointInTime::Latest | PointInTime::Revision(_) | PointInTime::Held(_) => UnixMillis(metadata.at_ms),
     };
     let line = catalog.required_timeline(point.timeline)?;
-    let Some(other) = other_snapshot(catalog, line, request.at, &point.full, at) else { return Ok(messages) };
+    let Some(other) = other_snapshot(catalog, line, request.point.at(), &point.full, at) else { return Ok(messages) };
     let name = format!("the full snapshot of revision {} ({})", other.taken.revision, other.taken.taken_at_ms);
 
     let own = metadata.buckets.users();

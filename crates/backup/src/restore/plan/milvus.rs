@@ -155,7 +155,8 @@ pub(super) fn wanted(found: &[MilvusInstance], archived: &ArchivedObjects<'_>) -
 
     if found.iter().any(|one| one.references.as_ref().is_some_and(|all| all.doubt().is_some())) {
         let object = WantedObject { len: None, is_required: true, owner: owners.add("Milvus".into()) };
-        let is_used = |used: &ReferencedRange| used.meets(archived.line.id, archived.revision, archived.revision);
+        let is_used =
+            |used: &ReferencedRange| used.meets(archived.line.id, archived.point.revision, archived.point.revision);
         for entry in index.entries().filter(|entry| entry.uses.iter().any(is_used)) {
             wanted.get_or_insert_with(entry.source, || object);
         }

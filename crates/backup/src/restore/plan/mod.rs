@@ -48,6 +48,7 @@ use super::live_keys::Digest;
 use super::report::{write_list, write_warnings};
 use super::rows::RowsPlan;
 use super::shards::Shard;
+use crate::repository::Point;
 use crate::wording::duration;
 
 /// A printable restore plan.
@@ -57,6 +58,9 @@ pub struct RestorePlan {
     pub archive: String,
     /// Its address.
     pub from: String,
+    /// The point in time. The next three fields describe it in JSON.
+    #[serde(skip)]
+    pub point: Point,
     /// The timeline.
     pub timeline: TimelineId,
     /// The revision to restore.

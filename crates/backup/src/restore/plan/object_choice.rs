@@ -95,11 +95,10 @@ impl Planner<'_> {
         chosen.findings.is_checked = true;
         let unchecked = found.iter().filter(|instance| instance.references.is_none());
         chosen.findings.unchecked_roots = unchecked.map(|instance| instance.layout.roots.root.clone()).collect();
-        let revision = revision_of(self.point);
         let archived = ArchivedObjects {
             catalog: self.catalog,
             line: self.timeline(),
-            revision,
+            point: self.chosen,
             index: &at_point.index,
             unconfirmed: &at_point.unconfirmed,
         };
@@ -162,7 +161,7 @@ impl Planner<'_> {
             return Ok(true);
         }
         let mut next = "choose a point in time that this version of eyrie has archived".to_owned();
-        if let Some(partial) = partial_command(self.request, self.point.timeline, revision_of(self.point)).await {
+        if let Some(partial) = partial_command(self.request, self.chosen).await {
             next += &format!("; or, for all keys and the objects that known keys reference, run {partial}");
         }
         Err(Error::new(ErrorKind::Request, cause).advise(next))
@@ -211,7 +210,7 @@ impl Planner<'_> {
     async fn refuse_incomplete(&self, findings: &ObjectFindings) -> Error {
         let lost = findings.lost_lines().join("; ");
         let cause = format!("this point in time cannot be restored completely: {lost}. Nothing was changed");
-        let next = match partial_command(self.request, self.point.timeline, revision_of(self.point)).await {
+        let next = match partial_command(self.request, self.chosen).await {
             Some(partial) => format!("for everything except these objects, run {partial}"),
             None => "choose another point in time with --at".into(),
         };
@@ -229,7 +228,7 @@ impl Planner<'_> {
         );
         let mut next =
             "if Milvus's bucket still exists, `eyrie backup verify --repair` compares them with it".to_owned();
-        if let Some(partial) = partial_command(self.request, self.point.timeline, revision_of(self.point)).await {
+        if let Some(partial) = partial_command(self.request, self.chosen).await {
             next += &format!("; to use them without verification, run {partial}");
         }
         Err(Error::new(ErrorKind::ObjectsMissing, cause).advise(next))

@@ -18,7 +18,7 @@ use super::point::revision_of;
 use super::rpo::{self, Rpo};
 use super::{PreparedRestore, RestorePlan, downgrade, revisions, rows};
 use crate::limits::RATE_BYTES_MIN;
-use crate::repository::Archive;
+use crate::repository::{Archive, Point};
 use crate::restore::live_keys::{Edit, LiveKeys};
 use crate::restore::next_steps::StepContext;
 use crate::restore::request::{InstanceSelection, ObjectMode, Request};
@@ -34,6 +34,8 @@ pub(super) struct Planner<'a> {
     pub(super) request: &'a Request,
     pub(super) catalog: &'a Catalog,
     /// What is restored.
+    pub(super) chosen: Point,
+    /// The files of its metadata.
     pub(super) point: &'a RecoveryPoint,
     /// Whether the caller compares the objects with the index later, so that a large one need not be read.
     pub(super) may_skip_index: bool,
@@ -85,6 +87,7 @@ impl<'p> Planner<'p> {
         let plan = RestorePlan {
             archive: self.catalog.archive().to_string(),
             from: archive.bucket.to_string(),
+            point: self.chosen,
             timeline: point.timeline,
             revision: Revision(read.revision),
             at_ms,

@@ -2,20 +2,22 @@
 
 use eyrie_archive::{
     Catalog, Completeness, EndBound, LostData, MissingData, PointInTime, RecoveryPoint, RestoreRequest, Revision,
-    Scope, SourceLoss, Timeline, TimelineId,
+    Scope, SourceLoss, Timeline,
 };
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use futures::TryStreamExt;
 
 use super::instances;
-use crate::repository::point_in_time;
+use crate::repository::{Point, When, point_in_time};
 use crate::restore::invocation::CommandLine;
 use crate::restore::request::{InstanceSelection, ObjectMode, Request};
 use crate::{Error, ErrorKind, Result};
 
 /// The point in time to restore, and what the user must know about the choice.
 pub(super) struct ChosenPoint {
+    pub(super) chosen: Point,
+    /// The files of its metadata.
     pub(super) point: RecoveryPoint,
     pub(super) warnings: Vec<String>,
 }
@@ -27,10 +29,11 @@ pub(super) async fn choose(
     catalog: &Catalog,
     request: &Request,
 ) -> Result<ChosenPoint> {
-    let asked = RestoreRequest { at: request.at, timeline: request.timeline, scope: Scope::MetadataOnly };
+    let asked = request.point.with_scope(Scope::MetadataOnly);
     let of_metadata = point_in_time::resolve(archive, catalog, identities, asked).await?;
     let line = catalog.required_timeline(of_metadata.timeline)?;
-    let choice = Choice { catalog, request, line, asked: revision_of(&of_metadata) };
+    let asked = Point::new(catalog, asked.at, line.id, revision_of(&of_metadata))?;
+    let choice = Choice { catalog, request, line, asked };
 
     let mut warnings = Vec::from_iter(choice.check_loss()?);
     warnings.extend(of_metadata.uncertainty());
@@ -43,7 +46,9 @@ pub(super) async fn choose(
     let point =
         if point.stop == of_metadata.stop { RecoveryPoint { notes: of_metadata.notes, ..point } } else { point };
     warnings.extend(choice.check_fallback(revision_of(&point)).await?);
-    Ok(ChosenPoint { point, warnings })
+    let mut chosen = asked;
+    chosen.revision = revision_of(&point);
+    Ok(ChosenPoint { chosen, point, warnings })
 }
 
 /// The revision at which a resolved point ends.
@@ -54,9 +59,9 @@ pub(super) fn revision_of(point: &RecoveryPoint) -> Revision {
 }
 
 /// The command that restores what exists of a revision; `None` for a drill.
-pub(super) async fn partial_command(request: &Request, timeline: TimelineId, at: Revision) -> Option<CommandLine> {
+pub(super) async fn partial_command(request: &Request, point: Point) -> Option<CommandLine> {
     let typed = &request.invocation.command_line;
-    let partial = typed.again_at(request.at, timeline, at).with(&["--partial"]);
+    let partial = typed.at_point(point).with(&["--partial"]);
     let is_in_use = match &request.objects {
         ObjectMode::Restore(to) if typed.is_restore() => {
             let prefix = to.at.as_ref().map(|root| root.prefix().to_string()).unwrap_or_default();
@@ -67,12 +72,12 @@ pub(super) async fn partial_command(request: &Request, timeline: TimelineId, at:
     (!typed.is_drill()).then(|| if is_in_use { partial.with(&["--into-existing"]) } else { partial })
 }
 
-/// A request, and the revision whose metadata it asks for.
+/// A request, and the point that it asks for.
 struct Choice<'a> {
     catalog: &'a Catalog,
     request: &'a Request,
     line: &'a Timeline,
-    asked: Revision,
+    asked: Point,
 }
 
 impl Choice<'_> {
@@ -113,20 +118,24 @@ impl Choice<'_> {
 
     /// Whether the requested revision has suffered the loss.
     fn follows(&self, loss: &SourceLoss) -> bool {
-        if (self.line.id, self.asked) <= (loss.timeline, loss.revision) {
+        if (self.line.id, self.asked.revision) <= (loss.timeline, loss.revision) {
             return false;
         }
         match loss.what {
-            LostData::Collections { had, .. } => self.collections_at(self.asked).is_none_or(|has| has * 2 < had),
+            LostData::Collections { had, .. } => {
+                self.collections_at(self.asked.revision).is_none_or(|has| has * 2 < had)
+            }
             LostData::OtherCollections | LostData::Milvus | LostData::Keys { .. } => self.line.id != loss.timeline,
         }
     }
 
     /// The recovery point with the objects that the request needs.
     fn resolve_with_objects(&self) -> Result<RecoveryPoint> {
-        let at = match self.request.at {
+        let at = match self.request.point.at() {
             PointInTime::Latest => PointInTime::Latest,
-            PointInTime::Revision(_) | PointInTime::Time(_) | PointInTime::Held(_) => PointInTime::Revision(self.asked),
+            PointInTime::Revision(_) | PointInTime::Time(_) | PointInTime::Held(_) => {
+                PointInTime::Revision(self.asked.revision)
+            }
         };
         let resolve = |scope| self.catalog.resolve(RestoreRequest { at, timeline: Some(self.line.id), scope });
         let scope = match (self.restores_objects(), self.request.partial) {
@@ -137,8 +146,8 @@ impl Choice<'_> {
 
         // The index is rebuilt from the stored files, and the planner checks that no object is missing.
         let has_damaged_index =
-            matches!(self.catalog.lack(self.line, self.asked), Some(MissingData::DamagedIndex { .. }));
-        if has_damaged_index && self.line.mirrored_to >= Some(self.asked) {
+            matches!(self.catalog.lack(self.line, self.asked.revision), Some(MissingData::DamagedIndex { .. }));
+        if has_damaged_index && self.line.mirrored_to >= Some(self.asked.revision) {
             return Ok(RecoveryPoint { lacks: None, ..resolve(Scope::Partial)? });
         }
 
@@ -155,14 +164,14 @@ impl Choice<'_> {
     /// Warns if `latest` is not the newest archived revision. Stops if the default lacks most of its collections.
     async fn check_fallback(&self, chosen: Revision) -> Result<Option<String>> {
         let newest = self.line.newest_revision().filter(|newest| *newest > chosen);
-        let Some(newest) = newest.filter(|_| self.request.at == PointInTime::Latest) else { return Ok(None) };
+        let Some(newest) = newest.filter(|_| self.request.point.at() == PointInTime::Latest) else { return Ok(None) };
         let verdict = self.catalog.verdict(self.line, newest);
         let time = verdict.at_ms.map_or(String::new(), |at| format!(" ({at})"));
         let why = format!("the newest one, revision {newest}{time}, {verdict}");
 
-        let partial = partial_command(self.request, self.line.id, self.asked).await.filter(|_| self.asked > chosen);
+        let partial = partial_command(self.request, self.asked).await.filter(|_| self.asked.revision > chosen);
         let instead = partial.map_or(String::new(), |partial| {
-            format!("For revision {} with the objects that exist, run {partial}", self.asked)
+            format!("For revision {} with the objects that exist, run {partial}", self.asked.revision)
         });
 
         let has = self.collections_at(chosen).unwrap_or(u64::MAX);
@@ -183,13 +192,13 @@ impl Choice<'_> {
     async fn advise_on_objects(&self, error: Error) -> Error {
         let typed = self.typed();
         let mut choices = Vec::new();
-        let lack = self.catalog.lack(self.line, self.asked);
+        let lack = self.catalog.lack(self.line, self.asked.revision);
         let is_in_bucket = matches!(lack, Some(MissingData::NotKept | MissingData::NotMirroredYet));
         if is_in_bucket && typed.is_restore() && self.request.metadata.is_some() {
             let metadata_only = typed.without(&["--into-existing"]).with(&["--metadata-only"]);
             choices.push(format!("if Milvus's bucket is intact, run {metadata_only}"));
         }
-        if let Some(partial) = partial_command(self.request, self.line.id, self.asked).await {
+        if let Some(partial) = partial_command(self.request, self.asked).await {
             choices.push(format!("for everything except the missing objects, run {partial}"));
         }
 
@@ -209,7 +218,7 @@ impl Choice<'_> {
 
     /// Whether the user has named no point in time.
     fn is_default(&self) -> bool {
-        self.request.at == PointInTime::Latest && !self.typed().has("--at")
+        self.request.point.when == When::Default
     }
 
     fn restores_objects(&self) -> bool {

@@ -143,9 +143,9 @@ async fn prepare_with(
     }
 
     reporter.step("reading the catalog");
-    let reading = archive.read_catalog_for(request.at, request.timeline).await?;
+    let reading = archive.read_catalog_for(request.point.at(), request.point.timeline).await?;
     let catalog = &reading.catalog;
-    let ChosenPoint { point, mut warnings } = point::choose(bucket, identities, catalog, &request)
+    let ChosenPoint { chosen, point, mut warnings } = point::choose(bucket, identities, catalog, &request)
         .await
         .map_err(|error| private_keys::name_missing(error, &keys_of_newest(catalog), identities))?;
     let notes: Vec<String> =
@@ -156,7 +156,8 @@ async fn prepare_with(
 
     let needed = catalog.keys_needed(catalog.required_timeline(point.timeline)?, point::revision_of(&point), None);
     let may_skip_index = may_skip_index && notes.is_empty();
-    let planner = Planner { archive, request: &request, catalog, point: &point, may_skip_index, notes, warnings };
+    let planner =
+        Planner { archive, request: &request, catalog, chosen, point: &point, may_skip_index, notes, warnings };
     let planned = read_and_plan(planner, reporter, began).await;
     let prepared = planned.map_err(|error| private_keys::name_missing(error, &needed, identities))?;
 
@@ -172,31 +173,22 @@ fn restrict_to_shard(request: &mut Request) -> Result<()> {
         let cause = "--shard restores a share of the objects, but no bucket for them was given";
         return Err(Error::new(ErrorKind::Request, cause).advise("add --to-bucket ADDRESS"));
     }
-    if has_fixed_point(request) {
+    if request.point.is_fixed() {
         request.metadata = None;
     }
     Ok(())
-}
-
-/// Whether the request means the same point in time whenever it is made.
-fn has_fixed_point(request: &Request) -> bool {
-    let typed = request.invocation.command_line.value("--at");
-    match request.at {
-        PointInTime::Latest => false,
-        // without a date, it depends on the clock or the time zone
-        PointInTime::Time(_) => typed.is_none_or(|text| text.contains('-')),
-        PointInTime::Revision(_) | PointInTime::Held(_) => true,
-    }
 }
 
 async fn read_and_plan(planner: Planner<'_>, reporter: &Reporter, began: Instant) -> Result<PreparedRestore> {
     let newest = planner.read_metadata(planner.point, reporter).await?;
     let earlier = planner.find_consistent_point(&newest, reporter).await?;
 
+    let mut chosen = planner.chosen;
+    chosen.revision = point::revision_of(earlier.as_ref().map_or(planner.point, |(point, ..)| point));
+
     let request = planner.request;
-    if request.shard.is_some() && !has_fixed_point(request) {
-        let point = earlier.as_ref().map_or(planner.point, |(point, ..)| point);
-        let fixed = request.invocation.command_line.again_at(request.at, point.timeline, point::revision_of(point));
+    if request.shard.is_some() && !request.point.is_fixed() {
+        let fixed = request.invocation.command_line.at_point(chosen);
         let cause = "--shard needs a fixed point in time, because this one would differ between the shards";
         let next = format!("give all shards and the last step the same point, as in {fixed}");
         return Err(Error::new(ErrorKind::Request, cause).advise(next));
@@ -204,7 +196,7 @@ async fn read_and_plan(planner: Planner<'_>, reporter: &Reporter, began: Instant
 
     if let Some((point, metadata, note)) = earlier {
         let notes = [planner.notes.clone(), vec![note]].concat();
-        let stepped_back = Planner { point: &point, notes, warnings: planner.warnings.clone(), ..planner };
+        let stepped_back = Planner { chosen, point: &point, notes, warnings: planner.warnings.clone(), ..planner };
         let prepared = stepped_back.plan_with_login(metadata, reporter, began).await?;
         // a damaged row log can't replace the newer binlogs
         if prepared.rows.as_ref().is_some_and(|rows| !rows.archived.is_damaged) {

@@ -8,7 +8,6 @@ use super::Rpo;
 use super::instances::InstanceSplit;
 use super::milvus::MilvusInstance;
 use super::planner::Planner;
-use super::point::revision_of;
 use crate::Result;
 use crate::repository::Archive;
 use crate::restore::live_keys::LiveKeys;
@@ -21,7 +20,7 @@ impl Planner<'_> {
     pub(super) async fn consistent_revision(&self, keys: &LiveKeys, at_ms: UnixMillis) -> Result<Option<Revision>> {
         let Self { archive: Archive { bucket: archive, identities, .. }, request, catalog, .. } = *self;
         let line = self.timeline();
-        let replays = request.at == PointInTime::Latest && request.metadata.is_some() && !line.rows.is_empty();
+        let replays = request.point.at() == PointInTime::Latest && request.metadata.is_some() && !line.rows.is_empty();
         let changes =
             request.changes.as_ref().filter(|changes| !changes.keep_queue && changes.queue != QueueTarget::Empty);
         let Some(changes) = changes.filter(|_| replays) else { return Ok(None) };
@@ -30,9 +29,8 @@ impl Planner<'_> {
         let layout = layouts.iter().find(|layout| line.source.milvus_roots == [layout.roots.root.as_str()]);
         let Some(layout) = layout.filter(|layout| !changes.is_downgrade(layout)) else { return Ok(None) };
 
-        let (at, revision) = (request.at, revision_of(self.point));
         let clock_ms = Catalog::read(&layout.roots, keys.pairs()).clock_ms;
-        let source = RowSource { archive, identities, catalog, line, at, revision, at_ms, clock_ms };
+        let source = RowSource { archive, identities, catalog, line, point: self.chosen, at_ms, clock_ms };
         let rows = source.find(&layout.roots, keys.pairs()).await?;
         Ok(rows.and_then(|rows| rows.consistent_revision))
     }
@@ -80,9 +78,9 @@ impl Planner<'_> {
             return Ok(None);
         };
 
-        let (at, revision, clock_ms) = (request.at, revision_of(self.point), one.catalog.clock_ms);
+        let clock_ms = one.catalog.clock_ms;
         let planner = RowPlanner {
-            source: RowSource { archive, identities, catalog, line, at, revision, at_ms, clock_ms },
+            source: RowSource { archive, identities, catalog, line, point: self.chosen, at_ms, clock_ms },
             request,
             changes,
             roots: &one.layout.roots,

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use eyrie_archive::limits::ROWS_CURRENT_MS;
 use eyrie_archive::record::RowFile;
 use eyrie_archive::rows::{RowGap, RowReach, RowVerdict};
-use eyrie_archive::{Catalog, PointInTime, Revision, StoredPath, Timeline, UnixMillis};
+use eyrie_archive::{Catalog, Revision, StoredPath, Timeline, UnixMillis};
 use eyrie_message_queue::LOCAL_WOODPECKER;
-use eyrie_milvus::ids::CollectionId;
+use eyrie_milvus::ids::{CollectionId, HybridTs};
 use eyrie_milvus::wal::{Body, LogPositions, Replay, Shard};
 use eyrie_milvus::{QueueKind, Roots};
 use eyrie_object_storage::bucket::Bucket;
@@ -15,8 +15,8 @@ use eyrie_object_storage::crypto::Identities;
 
 use super::{Requests, decode_all};
 use crate::limits::MILVUS_CLOCK_LEAD_MAX_MS;
-use crate::repository::archive_reader;
-use crate::repository::rows::{PartReader, millis_of};
+use crate::repository::rows::{PartReader, last_of, millis_of};
+use crate::repository::{Point, WritesEnd, archive_reader};
 use crate::restore::is_damage;
 use crate::wording::{duration, plural};
 use crate::{Error, ErrorKind, Result};
@@ -24,15 +24,14 @@ use crate::{Error, ErrorKind, Result};
 /// The end of the row log, wherever that is.
 const END: UnixMillis = UnixMillis(i64::MAX);
 
-/// A point in time, with the revision to which it was resolved.
+/// A point in time in its archive.
 #[derive(Clone, Copy)]
 pub(crate) struct RowSource<'a> {
     pub(crate) archive: &'a Bucket,
     pub(crate) identities: &'a Identities,
     pub(crate) catalog: &'a Catalog,
     pub(crate) line: &'a Timeline,
-    pub(crate) at: PointInTime,
-    pub(crate) revision: Revision,
+    pub(crate) point: Point,
     /// When the revision was received.
     pub(crate) at_ms: UnixMillis,
     /// Milvus's clock at the revision.
@@ -55,8 +54,8 @@ pub(crate) struct ArchivedRows {
     pub(crate) is_streaming: bool,
     /// When the revision was received.
     pub(super) revision_ms: UnixMillis,
-    /// Later messages are left out, by Milvus's clock.
-    pub(crate) cut_ms: UnixMillis,
+    /// Later messages are left out.
+    pub(crate) cut: HybridTs,
     /// The result has every write that was acknowledged before this time.
     pub(crate) until_ms: UnixMillis,
     /// The collections whose messages were not read.
@@ -127,9 +126,9 @@ impl RowSource<'_> {
         }
         let positions = LogPositions::read(roots, pairs.clone());
         let Some(checkpoint_ms) = positions.oldest_checkpoint().map(millis_of) else { return Ok(None) };
-        let reach_to = |to_ms| self.catalog.row_reach(self.line, self.revision, Some(checkpoint_ms), to_ms);
+        let reach_to = |to_ms| self.catalog.row_reach(self.line, self.point.revision, Some(checkpoint_ms), to_ms);
         let wanted_ms = self.wanted_ms().await?;
-        let metadata_ms = self.line.current_until(self.revision).unwrap_or(self.at_ms);
+        let metadata_ms = self.line.current_until(self.point.revision).unwrap_or(self.at_ms);
 
         let is_recent = |reach: &RowReach<'_>| metadata_ms.since(reach.log.mark.until_ms) <= ROWS_CURRENT_MS;
         let is_useful =
@@ -153,12 +152,13 @@ impl RowSource<'_> {
             ));
             reach = reach_to(stored_ms).unwrap_or(reach);
         }
-        replay.end_at(reach.complete_ms.0.unsigned_abs());
+        let cut = last_of(reach.complete_ms).max(reach.complete_ts.map(HybridTs).unwrap_or_default());
+        replay.end_at(cut);
 
-        let until_ms = Some(reach.until_ms(self.revision, metadata_ms)).filter(|until| until.0 > 0);
+        let until_ms = Some(reach.until_ms(self.point.revision, metadata_ms)).filter(|until| until.0 > 0);
         let is_complete = is_complete(&reach, wanted_ms);
         let until_ms = if is_complete { wanted_ms } else { until_ms.unwrap_or(checkpoint_ms).min(wanted_ms) };
-        let is_overtaken = stored_ms > reach.complete_ms && self.revision > reach.log.mark.revision;
+        let is_overtaken = stored_ms > reach.complete_ms && self.point.revision > reach.log.mark.revision;
         let until_ms = UnixMillis(until_ms.0.saturating_sub_unsigned(skew_ms.unwrap_or(0)));
         warnings.extend(self.describe_end(&reach, (until_ms, wanted_ms), is_overtaken).filter(|_| !is_complete));
         Ok(Some(ArchivedRows {
@@ -170,7 +170,7 @@ impl RowSource<'_> {
             is_local_woodpecker: reach.log.start.queue == LOCAL_WOODPECKER,
             is_streaming: reach.log.start.is_streaming,
             revision_ms: self.at_ms,
-            cut_ms: reach.complete_ms,
+            cut,
             until_ms,
             unread,
             consistent_revision: Some(reach.log.mark.revision)
@@ -183,7 +183,7 @@ impl RowSource<'_> {
 
     /// Why the revision lacks writes although a queue was configured.
     pub(crate) fn gap(&self) -> Option<RowGap> {
-        match self.catalog.verdict(self.line, self.revision).rows? {
+        match self.catalog.verdict(self.line, self.point.revision).rows? {
             RowVerdict::Gap { cause } => Some(cause),
             RowVerdict::Archived => None,
         }
@@ -191,17 +191,11 @@ impl RowSource<'_> {
 
     /// The time up to which writes are wanted. A revision lasts until the next one.
     async fn wanted_ms(&self) -> Result<UnixMillis> {
-        if let PointInTime::Held(label) = self.at
-            && let Some(until_ms) = self.catalog.required_hold(label)?.until_ms
-        {
-            return Ok(until_ms);
-        }
-        let next = self.revision.next();
-        let segment = match self.at {
-            PointInTime::Time(at_ms) => return Ok(at_ms),
-            PointInTime::Latest => return Ok(END),
-            _ if self.line.newest_revision() == Some(self.revision) => return Ok(END),
-            _ => self.line.chain_after(self.revision).next().map(|piece| &piece.segment),
+        let next = self.point.revision.next();
+        let segment = match self.point.writes {
+            WritesEnd::At(until) => return Ok(millis_of(until)),
+            WritesEnd::Newest => return Ok(END),
+            WritesEnd::NextRevision => self.line.chain_after(self.point.revision).next().map(|piece| &piece.segment),
         };
         let Some(segment) = segment else { return Ok(self.at_ms) };
 
@@ -265,7 +259,7 @@ impl RowSource<'_> {
             rows.warnings.push(format!(
                 "{} of collections, partitions or fields that revision {} does not have yet are left out",
                 plural(later_rows, "row"),
-                self.revision
+                self.point.revision
             ));
         }
         if unknown > 0 {

@@ -78,7 +78,7 @@ impl RowPlanner<'_> {
         let is_private = self.changes.queue.is_private();
         let keep = if is_private { None } else { self.command_to_keep(&config, &archived).await };
         let moves_aside = self.check_unused(&queue, &config, &channels, keep.as_deref()).await?;
-        warnings.extend(keep.filter(|_| moves_aside && self.source.at == PointInTime::Latest).map(|keep| {
+        warnings.extend(keep.filter(|_| moves_aside && self.request.point.at() == PointInTime::Latest).map(|keep| {
             format!(
                 "writes after {} are only in the old message queue, which is intact. If the backup ran until the store \
                  was lost, this keeps them (once it is moved aside, first move its files back): {keep}",

@@ -65,7 +65,7 @@ impl PreparedRows {
         }
 
         // The backup of the restored Milvus needs a tick after the last write, also before that Milvus has started.
-        let time = HybridTs::from_unix_ms(rows.cut_ms.0.unsigned_abs() + 1);
+        let time = HybridTs::from_unix_ms(rows.cut.unix_ms() + 1);
         for channel in &self.channels {
             let Some(mut new) = new.remove(channel.name.as_str()) else { continue };
             let properties = if rows.is_streaming { describe_tick(time) } else { BTreeMap::new() };

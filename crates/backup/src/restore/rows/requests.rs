@@ -46,7 +46,6 @@ impl Requests {
         }
         let request = state.transactions.push(&decode(&message), message.clone())?;
 
-        let at_ms = millis_of(request.time);
         if !request.is_whole {
             let is_wanted = rows.replay.may_lack(channel, request.time);
             self.left_out.broken += u64::from(is_wanted && decode(&message).body == Body::Commit);
@@ -55,7 +54,7 @@ impl Requests {
         self.left_out.unreadable += u64::from(decode(&message).body == Body::Unreadable);
 
         // The delete of an upsert must not be replayed without its insert.
-        let is_later = (rows.revision_ms..=rows.cut_ms).contains(&at_ms);
+        let is_later = millis_of(request.time) >= rows.revision_ms && request.time <= rows.cut;
         if is_later && decode_all(&request).any(|one| rows.replay.is_beyond_keys(&one)) {
             decode_all(&request).for_each(|one| self.left_out.count_later(&one));
             return None;

@@ -122,8 +122,7 @@ impl Open {
 
     fn request(&self, config: &Config) -> OpenRequest {
         OpenRequest {
-            at: self.moment.at,
-            timeline: self.moment.timeline(),
+            point: self.moment.requested(self.moment.at()),
             which: self
                 .settings
                 .milvus_root()
@@ -150,7 +149,7 @@ impl Open {
 
     /// Refuses to continue with a directory if another point in time is asked for.
     async fn check_same(&self, state: &OpenedState, archive: &Archive) -> Result<()> {
-        let is_same = match self.moment.at {
+        let is_same = match self.moment.at() {
             PointInTime::Latest => true,
             PointInTime::Revision(revision) => revision == state.revision,
             // one revision lasts for seconds, in which rows change

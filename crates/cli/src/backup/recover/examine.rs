@@ -110,8 +110,8 @@ impl Worker {
     async fn preview(&self, point: &Point, state: &ArchiveState) -> Result<Preview> {
         let mut recovered = self.point(point)?;
         recovered.invocation.accepts_loss = state.loss.is_none();
-        if matches!(recovered.at, PointInTime::Latest | PointInTime::Revision(_)) {
-            recovered.timeline = recovered.timeline.or(Some(state.last_used));
+        if matches!(recovered.point.at(), PointInTime::Latest | PointInTime::Revision(_)) {
+            recovered.point.timeline = recovered.point.timeline.or(Some(state.last_used));
         }
 
         // In this order, an archive that grows meanwhile does not look as if it lacked objects.
@@ -130,9 +130,9 @@ impl Worker {
         let (mut plan, mut fixed_at) = (newer.map_or(archived, Ok)?, None);
         let is_growing = point.is_beside && state.was_just_written && plan.timeline == state.current;
         if is_growing
-            && recovered.at == PointInTime::Latest
+            && recovered.point.at() == PointInTime::Latest
             && let Some(fixed) = recovered.fix_time(&plan, ARCHIVED_WITHIN).await
-            && let PointInTime::Time(time) = recovered.at
+            && let PointInTime::Time(time) = recovered.point.at()
         {
             (plan, fixed_at) = (fixed, Some(time.to_string()));
         }

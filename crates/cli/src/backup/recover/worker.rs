@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use eyrie_archive::{PointInTime, Revision, TimelineId};
+use eyrie_archive::{Revision, TimelineId};
 use eyrie_backup::config::Config;
 use eyrie_backup::recovery::{self, BucketState, Expected, LiveStore, RecoveredPoint, Replaced};
 use eyrie_backup::repository::point_in_time::parse_at_or_label;
+use eyrie_backup::repository::{RequestedPoint, When};
 use eyrie_backup::restore::{ClusterTarget, CommandLine, Invocation, MemberTarget, Shard};
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_disk::datadir::DataDirFormat;
@@ -99,14 +100,16 @@ impl Worker {
 
     /// A point in time that the user has confirmed.
     pub(super) fn point(&self, point: &Point) -> Result<RecoveredPoint<'_>> {
-        let at = point.at.as_deref().map_or(Ok(PointInTime::Latest), parse_at_or_label).map_err(invalid)?;
+        let at = point.at.as_deref().map(parse_at_or_label).transpose().map_err(invalid)?;
         let typed = point.at.iter().flat_map(|at| ["--at".to_owned(), at.clone()]);
         let command_line = CommandLine::new("recover", self.order.flags.iter().cloned().chain(typed));
         Ok(RecoveredPoint {
             config: &self.config,
             identities: &self.identities,
-            at,
-            timeline: point.timeline.map(TimelineId),
+            point: RequestedPoint {
+                when: at.map_or(When::Default, When::Named),
+                timeline: point.timeline.map(TimelineId),
+            },
             is_partial: point.is_partial,
             keeps_queue: point.keeps_queue,
             rocksmq: point.rocksmq.as_ref().map(PathBuf::from),

@@ -48,7 +48,7 @@ pub struct Replay {
     /// Whether the streaming service has set the checkpoints.
     is_streaming: bool,
     /// Later messages are left out.
-    until_ms: u64,
+    until: HybridTs,
 
     replayed: BTreeMap<CollectionId, Replayed>,
     /// The segments that get rows: their virtual channel, the number of rows, and the newest time.
@@ -87,9 +87,9 @@ impl Replay {
         replay
     }
 
-    /// Leaves out messages after this millisecond.
-    pub fn end_at(&mut self, until_ms: u64) {
-        self.until_ms = until_ms;
+    /// Leaves out messages after this time.
+    pub fn end_at(&mut self, until: HybridTs) {
+        self.until = until;
     }
 
     /// The time of the newest write that binlogs have. Times after Milvus's clock stand for "unknown".
@@ -110,7 +110,7 @@ impl Replay {
         let shard = self.shards.get(physical).and_then(|shards| shards.get(&rows.path.collection));
         let is_in_period =
             shard.and_then(|shard| self.repeated_period(shard)).is_some_and(|times| times.contains(&message.time));
-        is_in_period && message.time.unix_ms() <= self.until_ms && self.has_target(&rows.path)
+        is_in_period && message.time <= self.until && self.has_target(&rows.path)
     }
 
     /// The time of the oldest message that may be repeated.
@@ -121,7 +121,7 @@ impl Replay {
 
     /// Whether a request of this physical channel with this time may be one to replay.
     pub fn may_lack(&self, physical: &str, time: HybridTs) -> bool {
-        let shards = self.shards.get(physical).filter(|_| time.unix_ms() <= self.until_ms);
+        let shards = self.shards.get(physical).filter(|_| time <= self.until);
         shards.is_some_and(|shards| shards.values().any(|shard| time >= shard.checkpoint))
     }
 
@@ -224,7 +224,7 @@ impl Replay {
     }
 
     fn follows_checkpoint(&self, physical: &str, message: &LogMessage<'_>) -> bool {
-        let Some(shards) = self.shards.get(physical).filter(|_| message.time.unix_ms() <= self.until_ms) else {
+        let Some(shards) = self.shards.get(physical).filter(|_| message.time <= self.until) else {
             return false;
         };
         // A checkpoint of the streaming service can be the time of the first write that is not flushed. After an upgrade,
