@@ -143,7 +143,8 @@ impl Scene {
         let (now, from) = (archive.now, Revision(10));
         let channel = ChannelMark { name: "dml_0".into(), since_ms: now, id: vec![1], time: None, complete_ms: now };
         let mark = RowMark { revision: from, checkpoint_ms: now, channels: vec![channel], ..RowMark::default() };
-        let log = RowLogStart { began_ms: now, from, queue: "rocksmq".into(), is_streaming: false };
+        let log =
+            RowLogStart { began_ms: now, from, queue: "rocksmq".into(), is_streaming: false, lacks_until_ms: None };
         Self { archive, log, mark, periods: Vec::new() }
     }
 

@@ -324,6 +324,11 @@ pub(crate) const BLOCK_LEN_MAX: u64 = 8 << 20;
 /// Encrypted objects whose keys `open` keeps, so that a further block costs one request.
 pub(crate) const CHUNK_KEYS_KEPT: usize = 256;
 
+/// A restore takes a store for lost that does not respond in this time. It then moves a stopped Milvus's queue aside.
+pub(crate) const LOST_STORE_LIMIT: Duration = Duration::from_secs(5);
+
+/// IDs that each attempt of a restore takes for Woodpecker's logs; more than Milvus has physical channels.
+pub(crate) const LOG_IDS_PER_RESTORE: u64 = 10_000;
 /// IDs that each timeline reserves for Woodpecker's logs. Milvus creates one per physical channel, 16 by default.
 pub(crate) const LOG_IDS_PER_TIMELINE: u64 = 1_000_000;
 /// Smallest `milvus.max-unflushed`: since 2.4, Milvus allows one flush of a collection in ten seconds.
@@ -452,6 +457,8 @@ pub(crate) const OBJECTS_COMPARED_AT_ONCE: usize = 2000;
 /// Revisions that wait in memory for an index that can't be read. The next run reads them from the source again.
 pub(crate) const REVISIONS_BEHIND_MAX: usize = 100_000;
 
+/// A rollback waits this long for a flush. Milvus stores its checkpoints once a minute.
+pub(crate) const RECOVERY_FLUSH_LIMIT: Duration = Duration::from_secs(180);
 /// Time in which the store must serve a read when a recovery examines it: several elections.
 pub(crate) const RECOVERY_STORE_LIMIT: Duration = Duration::from_secs(20);
 /// Time limit of one attempt to check a collection, the store or the archive in a recovery.

@@ -8,6 +8,7 @@ use eyrie_archive::limits::INDEX_PIECES_MAX;
 use eyrie_archive::{PointInTime, Revision, TimelineId};
 use eyrie_backup::capture::snapshot::{BackupJob, MilvusBucket};
 use eyrie_backup::repository::RequestedPoint;
+use eyrie_backup::restore::OldQueueUse;
 use eyrie_backup::restore::{
     Changes, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, RestoreReport, prepare,
 };
@@ -278,7 +279,11 @@ async fn an_older_milvus_gets_only_what_it_can_read() {
         let request = Request {
             point: RequestedPoint::named(at, None),
             metadata: Some(MetadataTarget::Snapshot(file.clone())),
-            changes: Some(Changes { release, keep_queue, ..Changes::default() }),
+            changes: Some(Changes {
+                release,
+                queue_use: if keep_queue { OldQueueUse::Keep } else { OldQueueUse::Untouched },
+                ..Changes::default()
+            }),
             ..verbatim(dir.path())
         };
         prepare(&open_without_keys(&archive), request, &Reporter::none()).await.map_err(|why| why.to_string())

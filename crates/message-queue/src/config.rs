@@ -113,6 +113,16 @@ impl QueueConfig {
         }
     }
 
+    /// What restores have moved aside of it.
+    pub fn moved_aside(&self) -> Vec<Self> {
+        let at = |path| match self {
+            Self::RocksMq { .. } => Some(Self::RocksMq { path }),
+            Self::LocalWoodpecker { .. } => Some(Self::LocalWoodpecker { path }),
+            Self::Kafka(_) | Self::Woodpecker => None,
+        };
+        self.folder().into_iter().flat_map(crate::files::list_moved_aside).filter_map(at).collect()
+    }
+
     /// Checks the settings without reading a file or connecting.
     ///
     /// # Errors

@@ -88,6 +88,20 @@ pub(crate) fn name_aside(folder: &Path, suffix: &str) -> Result<PathBuf> {
     Ok(target)
 }
 
+/// The folders that [`name_aside`] has named for this one, beside it or inside it; the last name comes first.
+pub(crate) fn list_moved_aside(folder: &Path) -> Vec<PathBuf> {
+    let mut prefix = folder.file_name().unwrap_or_default().to_owned();
+    prefix.push(".before-");
+    let is_moved = |name: &OsString| name.as_encoded_bytes().starts_with(prefix.as_encoded_bytes());
+
+    let mut moved = Vec::new();
+    for parent in folder.parent().into_iter().chain([folder]) {
+        moved.extend(list(parent).unwrap_or_default().into_iter().filter(is_moved).map(|name| parent.join(name)));
+    }
+    moved.sort_by(|one, other| other.file_name().cmp(&one.file_name()));
+    moved
+}
+
 /// Runs work on files without blocking other tasks.
 pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     let result = tokio::task::spawn_blocking(work).await;

@@ -53,7 +53,7 @@ impl Timeline {
     }
 
     /// The summaries of all full snapshots, then those of the newest segments.
-    pub(crate) fn all_summaries(&self) -> impl Iterator<Item = &MilvusSummary> {
+    pub fn all_summaries(&self) -> impl Iterator<Item = &MilvusSummary> {
         let of_snapshots = self.fulls.values().filter_map(|full| full.taken.milvus.as_ref());
         of_snapshots.chain(self.summaries.iter().map(|known| &known.summary))
     }
@@ -129,7 +129,7 @@ impl Catalog {
             line.is_resumed = false;
             line.seen = None;
             line.fulls.values_mut().for_each(|full| (full.taken.milvus, full.taken.auth) = (None, None));
-            line.rows.logs.iter_mut().for_each(|log| log.mark.complete_ts = None);
+            line.rows.logs.iter_mut().for_each(|log| (log.mark.complete_ts, log.start.lacks_until_ms) = (None, None));
             line.holes.values_mut().for_each(|hole| hole.found.details.clear());
         }
         state

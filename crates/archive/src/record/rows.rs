@@ -29,6 +29,9 @@ pub struct RowLogStart {
     /// Whether the messages are those of Milvus's streaming service (2.6).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_streaming: bool,
+    /// Set if the queue no longer had all messages since these checkpoints: it lacks some before this time, by Milvus's clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lacks_until_ms: Option<UnixMillis>,
 }
 
 /// A file with messages. Its times are by Milvus's clock.

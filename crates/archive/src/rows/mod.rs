@@ -106,8 +106,14 @@ impl RowLogs {
 }
 
 impl RowLog {
+    /// The time before which it lacks messages, if it began after a gap, and a checkpoint is older than that.
+    pub fn gap_after(&self, checkpoint_ms: UnixMillis) -> Option<UnixMillis> {
+        self.start.lacks_until_ms.filter(|until_ms| checkpoint_ms < *until_ms)
+    }
+
     /// Whether the log follows a channel from a checkpoint on.
     pub fn has_channel(&self, name: &str, checkpoint_ms: UnixMillis) -> bool {
+        let checkpoint_ms = self.gap_after(checkpoint_ms).unwrap_or(checkpoint_ms);
         let periods = self.channels.iter().filter(|period| period.name == name && period.since_ms <= checkpoint_ms);
         periods.into_iter().any(|period| period.until_ms.is_none_or(|until| checkpoint_ms <= until))
     }

@@ -39,6 +39,19 @@ impl Catalog {
         let reaches = logs.map(|log| log.reach(self, checkpoint_ms.unwrap_or(log.checkpoint_at(revision)), to_ms));
         reaches.max_by_key(|reach| (reach.complete_ms, reach.gap.is_none()))
     }
+
+    /// What the logs before `later` have of the messages from `checkpoint_ms` on, up to the gap that ended them.
+    pub fn row_reach_before<'a>(
+        &self,
+        line: &'a Timeline,
+        later: &RowLog,
+        checkpoint_ms: UnixMillis,
+    ) -> Option<RowReach<'a>> {
+        let earlier = line.rows.logs.iter().take_while(|log| log.start != later.start);
+        let usable = earlier.filter(|log| log.start.is_streaming == later.start.is_streaming);
+        let reach = usable.last()?.reach(self, checkpoint_ms, later.start.lacks_until_ms?);
+        (reach.complete_ms > checkpoint_ms && reach.log.gap_after(checkpoint_ms).is_none()).then_some(reach)
+    }
 }
 
 impl RowReach<'_> {

@@ -86,6 +86,7 @@ impl Catalog {
         let serves = |log: &&RowLog| log.start.from <= revision && (log.mark.until_ms.0 > 0 || log.lost.is_some());
         let mut verdicts = rows.logs.iter().rev().filter(serves).map(|log| {
             let gap = log.reach(self, log.checkpoint_at(revision), log.end_of(revision)).gap;
+            let gap = gap.or_else(|| log.describe_gap_after(log.checkpoint_at(revision)));
             match gap.or_else(|| rows.why_ended(log).filter(|_| revision > log.mark.revision)) {
                 Some(cause) => RowVerdict::Gap { cause },
                 None => RowVerdict::Archived,
@@ -114,8 +115,9 @@ impl Catalog {
             && let Some(reach) = self.row_reach(line, revision, None, END)
         {
             let until_ms = reach.until_ms(revision, metadata_ms);
-            protection.until_ms = Some(until_ms).filter(|until| until.0 > 0);
-            protection.gap = protection.gap.or(reach.gap);
+            let earlier_gap = reach.log.describe_gap_after(reach.log.checkpoint_at(revision));
+            protection.until_ms = (until_ms.0 > 0 && earlier_gap.is_none()).then_some(until_ms);
+            protection.gap = protection.gap.or(reach.gap).or(earlier_gap);
         }
         (line.rows.is_enabled() || protection.until_ms.is_some()).then_some(protection)
     }
@@ -151,6 +153,12 @@ impl Catalog {
             let end_ms = log.mark.until_ms.max(log.start.began_ms).min(next_ms.unwrap_or(END));
 
             let mut from_ms = log.start.began_ms;
+            if let Some(cause) = log.describe_gap_after(UnixMillis(0)) {
+                let flushed = log.files.iter().find(|one| log.gap_after(one.checkpoint_ms).is_none());
+                let to_ms = flushed.map_or(end_ms, |one| one.complete_ms.min(end_ms)).max(from_ms);
+                spans.push(RowSpan { from_ms, to_ms: Some(to_ms), verdict: RowVerdict::Gap { cause } });
+                from_ms = to_ms;
+            }
             for one in &log.files {
                 let Some(what) = self.damaged.get(&one.file.stored.path) else { continue };
                 // until Milvus had flushed all rows of this file
@@ -170,6 +178,16 @@ impl Catalog {
         }
         spans.retain(|span| span.to_ms.is_none_or(|to_ms| span.from_ms < to_ms));
         spans
+    }
+}
+
+impl RowLog {
+    fn describe_gap_after(&self, checkpoint_ms: UnixMillis) -> Option<RowGap> {
+        let until_ms = self.gap_after(checkpoint_ms)?;
+        let cause = format!(
+            "the queue lost messages before {until_ms} that Milvus has not flushed yet; later ones are archived"
+        );
+        Some(RowGap::Unread { cause })
     }
 }
 

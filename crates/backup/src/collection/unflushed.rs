@@ -22,9 +22,9 @@ use super::metadata::{CollectionAtPoint, Instance};
 use super::point::Reader;
 use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, NAMES_SHOWN_MAX};
 use crate::repository::archive_reader::KeySpace;
-use crate::repository::rows::{PartReader, millis_of};
+use crate::repository::rows::millis_of;
 use crate::repository::{Archive, Point};
-use crate::restore::{ArchivedRows, Requests, RowSource, decode_all, is_damage};
+use crate::restore::{ArchivedRows, LogFile, Requests, RowSource, decode_all, is_damage};
 use crate::scratch::Scratch;
 use crate::wording::plural;
 use crate::{Error, ErrorKind, Result};
@@ -317,7 +317,7 @@ impl<'a> Conversion<'a> {
     async fn read(&mut self) -> Result<Option<(RowFile, Error)>> {
         for file in self.rows.files.clone() {
             match self.read_file(&file).await {
-                Err(error) if is_damage(&error) => return Ok(Some((file, error))),
+                Err(error) if is_damage(&error) => return Ok(Some((file.file, error))),
                 read => read?,
             }
         }
@@ -327,12 +327,12 @@ impl<'a> Conversion<'a> {
         Ok(None)
     }
 
-    async fn read_file(&mut self, file: &RowFile) -> Result<()> {
+    async fn read_file(&mut self, file: &LogFile) -> Result<()> {
         let archive = self.archive;
-        let mut parts = PartReader::open(&archive.bucket, &archive.identities, file).await?;
+        let mut parts = self.rows.open(file, &archive.bucket, &archive.identities).await?;
         while let Some(messages) = parts.next().await? {
             for (physical, message) in messages {
-                let Some(request) = self.requests.push(&self.rows, &physical, message) else { continue };
+                let Some(request) = self.requests.push(&self.rows, file.origin, &physical, message) else { continue };
                 for message in decode_all(&request) {
                     let logs = self.convert(&physical, &message);
                     self.store(logs)?;
@@ -402,7 +402,7 @@ impl Unflushed {
             inserts: segments.iter().map(|segment| segment.num_of_rows.unsigned_abs()).sum(),
             deletes: deltas.map(|log| log.entries_num.unsigned_abs()).sum(),
         };
-        let is_encrypted = !segments.is_empty() && rows.files.iter().any(|file| file.is_encrypted);
+        let is_encrypted = !segments.is_empty() && rows.files.iter().any(|one| one.file.is_encrypted);
         Self { writes, newest, is_encrypted, segments, binlogs, is_partition }
     }
 

@@ -43,7 +43,7 @@ impl FlushClient {
     }
 
     /// Starts a flush, and returns the time that the checkpoints will reach.
-    pub(super) async fn flush(&self, collection: &WriteState) -> Result<Option<HybridTs>, Failure> {
+    pub(crate) async fn flush(&self, collection: &WriteState) -> Result<Option<HybridTs>, Failure> {
         let milvus = self.identify(collection).await?;
         let flush = start_flush(&milvus, &collection.name);
         self.call(FailureKind::TimedOut, "has not accepted a flush", flush).await

@@ -31,7 +31,7 @@ pub(crate) enum FailureKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Failure {
     pub(crate) kind: FailureKind,
-    cause: String,
+    pub(crate) cause: String,
 }
 
 /// The collections that have the worst kind of failure.

@@ -4,6 +4,7 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::rows::RowLog;
 use eyrie_archive::{Catalog, Revision, SourceLoss, Timeline, TimelineId, UnixMillis};
 use eyrie_message_queue::{Queue, QueueConfig};
+use eyrie_milvus::census::{Census, WriteState};
 use eyrie_milvus::wal::LogPositions;
 use eyrie_milvus::{Description, Key, Layout};
 use eyrie_object_storage::crypto::Identities;
@@ -64,6 +65,8 @@ pub struct ArchiveState {
     pub replaced: Option<(TimelineId, String)>,
     /// Whether an agent has written within the last minute.
     pub was_just_written: bool,
+    /// Whether the writes that Milvus has not flushed are being archived.
+    pub has_row_log: bool,
 }
 
 impl LiveStore {
@@ -97,6 +100,13 @@ impl LiveStore {
         let mut all = Expected::all_of(&Description::of(layout, &catalog), &[]);
         all.iter_mut().for_each(|collection| collection.lacks_deletes = true);
         all
+    }
+
+    /// What a flush needs to know of each collection.
+    pub(super) fn write_states(&self) -> Vec<WriteState> {
+        let mut census = Census::default();
+        self.keys.iter().for_each(|(key, value)| census.put(key, value));
+        self.layout.iter().flat_map(|layout| census.write_states(&layout.roots)).collect()
     }
 
     /// Whether a queue has the messages at Milvus's checkpoints.
@@ -158,6 +168,7 @@ impl ArchiveState {
             collection_ids: summary.map(|summary| summary.ids).unwrap_or_default(),
             loss: if config.retention.keep_before_loss { catalog.source_loss() } else { None },
             queue_loss: find_queue_loss(&catalog),
+            has_row_log: catalog.protection().row_log.is_some_and(|log| log.gap.is_none() && log.until_ms.is_some()),
             was_just_written: is_backup_running(&catalog),
         })
     }

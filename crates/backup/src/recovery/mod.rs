@@ -19,5 +19,5 @@ pub use self::data_dir::has_store;
 pub use self::live::{
     ArchiveState, BucketState, LiveStore, find_queue_loss, find_writer, has_rows, heal_bucket, heal_share,
 };
-pub use self::point::{RecoveredPoint, Replaced};
-pub use self::verify::{Expected, await_backup, await_store, check_collections};
+pub use self::point::{RecoveredPoint, Replaced, Replay};
+pub use self::verify::{Expected, archive_rows, await_backup, await_store, check_collections};

@@ -4,12 +4,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::PointInTime;
+use eyrie_archive::{PointInTime, Revision};
 use eyrie_message_queue::{Queue, QueueConfig};
 use eyrie_milvus::QueueKind;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
+use serde::{Deserialize, Serialize};
 
 use super::data_dir::{Staging, labelled_in, unused_label};
 use super::live::open_bucket;
@@ -19,8 +20,8 @@ use crate::config::Config;
 use crate::limits::BUMP_REVISION;
 use crate::repository::{Archive, RequestedPoint, When};
 use crate::restore::{
-    Changes, ClusterTarget, Invocation, MetadataTarget, ObjectMode, ObjectsTarget, PreparedRestore, QueueTarget,
-    Request, RestorePlan, RestoreReport, Shard, prepare,
+    Changes, ClusterTarget, Invocation, MetadataTarget, ObjectMode, ObjectsTarget, OldQueue, OldQueueUse,
+    PreparedRestore, QueueTarget, ReplayKeys, Request, RestorePlan, RestoreReport, Shard, prepare,
 };
 use crate::scratch::Scratch;
 use crate::{Error, ErrorKind, Result};
@@ -56,6 +57,8 @@ pub struct RecoveredPoint<'a> {
 pub struct Replaced {
     /// The plan of the metadata.
     pub plan: RestorePlan,
+    /// What the members need to know of the queue.
+    pub replay: Option<Replay>,
     /// The objects that were copied.
     pub objects_copied: u64,
     /// Where the previous files are now.
@@ -66,6 +69,19 @@ pub struct Replaced {
     pub lost: Vec<String>,
     /// What the user must know.
     pub warnings: Vec<String>,
+}
+
+/// What the restore of the queue has found. The workers of the members cannot read the old queue.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Replay {
+    revision: Revision,
+    keys: ReplayKeys,
+}
+
+impl Replay {
+    fn of(prepared: &PreparedRestore) -> Option<Self> {
+        Some(Self { revision: prepared.plan().revision, keys: prepared.replay_keys()?.clone() })
+    }
 }
 
 /// What a restore does with Milvus's bucket.
@@ -147,6 +163,20 @@ impl RecoveredPoint<'_> {
         Ok(())
     }
 
+    /// Whether a restore would keep Milvus's queue by itself.
+    #[boxed(?Send)]
+    pub async fn finds_queue_to_keep(&self) -> bool {
+        let Some(queue) = self.queue().filter(|_| !self.can_replace_queue() && !self.is_beside) else { return false };
+        let planned = async {
+            let scratch = self.scratch()?;
+            let mut request = self.request(&scratch, None, BucketUse::Ignore, QueueTarget::Configured(queue))?;
+            request.changes.iter_mut().for_each(|changes| changes.queue_use = OldQueueUse::Automatic);
+            let prepared = prepare(&self.open_archive()?, request, self.reporter).await?;
+            Ok::<_, Error>(prepared.plan().changes.iter().any(|changes| changes.queue_kept))
+        };
+        planned.await.unwrap_or(false)
+    }
+
     /// Restores one share of the objects, and leaves a receipt. Returns the number of copies.
     ///
     /// # Errors
@@ -158,7 +188,7 @@ impl RecoveredPoint<'_> {
         Ok(self.write(prepared, label).await?.objects_copied)
     }
 
-    /// Moves a rocksmq aside, restores the missing objects, and rebuilds the queue. With `follows_shares`, it uses the
+    /// Moves a queue on a volume aside, restores the missing objects, and rebuilds the queue. With `follows_shares`, it uses the
     /// receipts of [`Self::restore_share`].
     ///
     /// # Errors
@@ -166,22 +196,26 @@ impl RecoveredPoint<'_> {
     #[boxed(?Send)]
     pub async fn restore_data(&self, label: &str, follows_shares: bool) -> Result<Replaced> {
         let scratch = self.scratch()?;
-        let plan =
-            self.prepare(&scratch, None, BucketUse::Ignore, self.unwritten_queue(&scratch)).await?.plan().clone();
         let moved = self.move_queue_aside(label).await?;
 
         // Filling a bucket reads every object without a receipt, and checking it every one that was written recently.
-        let checked =
-            if follows_shares { None } else { self.prepare_checked(&scratch, &plan, self.real_queue()).await };
-        let prepared = match checked {
+        let checked = if follows_shares { None } else { self.prepare_checked(&scratch).await };
+        let (prepared, of_member) = match checked {
             Some(checked) => checked,
-            None => self.prepare(&scratch, None, BucketUse::Fill, self.real_queue()).await?,
+            None => {
+                let prepared = self.prepare(&scratch, None, BucketUse::Fill, self.real_queue()).await?;
+                let of_member = self.prepare_member(&scratch, None, Replay::of(&prepared)).await?.plan().clone();
+                (prepared, of_member)
+            }
         };
+        let plan = RestorePlan { restored_digest: of_member.restored_digest, ..prepared.plan().clone() };
+        let replay = Replay::of(&prepared);
         let report = self.write(prepared, label).await?;
 
         let kept_objects = replaced::find(&open_bucket(self.config)?, label).await?;
         Ok(Replaced {
             plan,
+            replay,
             objects_copied: report.objects_copied,
             moved,
             kept_objects,
@@ -190,12 +224,17 @@ impl RecoveredPoint<'_> {
         })
     }
 
-    /// Replaces the data directory of the one member that `cluster` writes.
+    /// Replaces the data directory of the one member that `cluster` writes. `replay` is that of [`Self::restore_data`].
     ///
     /// # Errors
     /// The archive or the directory has failed.
     #[boxed(?Send)]
-    pub async fn restore_member(&self, mut cluster: ClusterTarget, label: &str) -> Result<Replaced> {
+    pub async fn restore_member(
+        &self,
+        mut cluster: ClusterTarget,
+        replay: Option<Replay>,
+        label: &str,
+    ) -> Result<Replaced> {
         let [member] = &mut cluster.write[..] else {
             return Err(Error::new(ErrorKind::Internal, "a worker restores exactly one member"));
         };
@@ -203,12 +242,13 @@ impl RecoveredPoint<'_> {
         member.data_dir = staging.path();
 
         let scratch = self.scratch()?;
-        let prepared = self.prepare(&scratch, Some(cluster), BucketUse::Ignore, self.unwritten_queue(&scratch)).await?;
+        let prepared = self.prepare_member(&scratch, Some(cluster), replay).await?;
         let plan = prepared.plan().clone();
         drop(prepared.without_copies().run(self.reporter).await?);
 
         Ok(Replaced {
             plan,
+            replay: None,
             objects_copied: 0,
             moved: staging.install(label)?,
             kept_objects: None,
@@ -230,20 +270,32 @@ impl RecoveredPoint<'_> {
         report
     }
 
-    /// The restore that copies nothing, if the bucket has all objects and the metadata is that of `plan`.
-    async fn prepare_checked(
-        &self,
-        scratch: &Scratch,
-        plan: &RestorePlan,
-        queue: QueueTarget,
-    ) -> Option<PreparedRestore> {
-        let checked = self.prepare(scratch, None, BucketUse::Check, queue).await.ok()?;
-        let is_equal =
-            checked.plan().revision == plan.revision && checked.plan().restored_digest == plan.restored_digest;
-        is_equal.then_some(checked)
+    /// The restore that copies nothing, if the bucket has all objects and members get the same keys; with their plan.
+    async fn prepare_checked(&self, scratch: &Scratch) -> Option<(PreparedRestore, RestorePlan)> {
+        let checked = self.prepare(scratch, None, BucketUse::Check, self.real_queue()).await.ok()?;
+        let of_member = self.prepare_member(scratch, None, Replay::of(&checked)).await.ok()?.plan().clone();
+        let plan = checked.plan();
+        let is_equal = plan.revision == of_member.revision && plan.restored_digest == of_member.restored_digest;
+        is_equal.then_some((checked, of_member))
     }
 
-    /// Without `cluster`, the metadata goes to a temporary file.
+    /// The restore of a member, which needs neither the queue nor the bucket.
+    async fn prepare_member(
+        &self,
+        scratch: &Scratch,
+        cluster: Option<ClusterTarget>,
+        replay: Option<Replay>,
+    ) -> Result<PreparedRestore> {
+        let mut request = self.request(scratch, cluster, BucketUse::Ignore, self.unwritten_queue(scratch))?;
+        if let Some(Replay { revision, .. }) = replay {
+            request.point.when = When::Named(PointInTime::Revision(revision));
+        }
+        if let Some(changes) = &mut request.changes {
+            (changes.old_queue, changes.replay_keys) = (None, replay.map(|replay| replay.keys));
+        }
+        prepare(&self.open_archive()?, request, self.reporter).await
+    }
+
     async fn prepare(
         &self,
         scratch: &Scratch,
@@ -251,17 +303,40 @@ impl RecoveredPoint<'_> {
         bucket_use: BucketUse,
         queue: QueueTarget,
     ) -> Result<PreparedRestore> {
+        prepare(&self.open_archive()?, self.request(scratch, cluster, bucket_use, queue)?, self.reporter).await
+    }
+
+    fn open_archive(&self) -> Result<Archive> {
+        Ok(Archive::open(self.config, self.identities)?.reporting_to(self.reporter.clone()))
+    }
+
+    /// Without `cluster`, the metadata goes to a temporary file.
+    fn request(
+        &self,
+        scratch: &Scratch,
+        cluster: Option<ClusterTarget>,
+        bucket_use: BucketUse,
+        queue: QueueTarget,
+    ) -> Result<Request> {
         let is_checked = self.is_in_bucket && bucket_use != BucketUse::Skip;
         let bucket_use = if is_checked { BucketUse::Check } else { bucket_use };
-        let archive = Archive::open(self.config, self.identities)?.reporting_to(self.reporter.clone());
         let milvus = open_bucket(self.config)?;
+        let old_queue = self.queue().filter(|_| !self.is_beside);
+        let old_queue = old_queue.map(|config| OldQueue { config, bucket: Some(milvus.with_root()) });
+        // a queue on a volume was moved aside before
+        let queue_use = match &queue {
+            _ if self.keeps_queue => OldQueueUse::Keep,
+            QueueTarget::Named(QueueConfig::Woodpecker) => OldQueueUse::MoveAside,
+            _ => OldQueueUse::Untouched,
+        };
+
         let bucket = if bucket_use == BucketUse::Ignore { Bucket::memory() } else { milvus.bucket };
         let root = Some(milvus.objects_at);
         let shard = if let BucketUse::FillShare(share) = bucket_use { Some(share) } else { None };
         let into_existing = bucket_use == BucketUse::Fill || shard.is_some();
         let target = ObjectsTarget { bucket, at: root.clone(), from: root, into_existing };
 
-        let request = Request {
+        Ok(Request {
             point: self.point,
             metadata: Some(
                 cluster.map_or_else(|| MetadataTarget::Snapshot(scratch.path().join("db")), MetadataTarget::Members),
@@ -271,20 +346,19 @@ impl RecoveredPoint<'_> {
                 BucketUse::Check => ObjectMode::Check(target),
                 _ => ObjectMode::Restore(target),
             },
-            changes: Some(Changes {
-                keep_queue: self.keeps_queue,
-                beside_source: self.is_beside,
-                queue,
-                ..Changes::default()
-            }),
+            changes: Some(Changes { queue_use, old_queue, beside_source: self.is_beside, queue, ..Changes::default() }),
             bump_revision: BUMP_REVISION,
             partial: self.is_partial && bucket_use != BucketUse::Check,
             scratch: scratch.path().to_owned(),
             disable_auth: false,
             shard,
             invocation: self.invocation.clone(),
-        };
-        prepare(&archive, request, self.reporter).await
+        })
+    }
+
+    /// Whether a recovery can give Milvus a new queue without a deletion.
+    pub fn can_replace_queue(&self) -> bool {
+        self.queue().is_some_and(|queue| queue.kind() != QueueKind::Kafka)
     }
 
     /// Milvus's queue, if it can be rebuilt.
@@ -316,9 +390,10 @@ impl RecoveredPoint<'_> {
 
     /// Returns the folders that this attempt and earlier ones have moved.
     async fn move_queue_aside(&self, label: &str) -> Result<Vec<PathBuf>> {
-        let Some(path) = self.rocksmq.as_deref().filter(|_| !self.keeps_queue) else { return Ok(Vec::new()) };
+        let Some(config) = self.queue().filter(|_| !self.keeps_queue) else { return Ok(Vec::new()) };
+        let Some(path) = config.folder() else { return Ok(Vec::new()) };
         let folders = [path.parent().unwrap_or(Path::new("/")), path];
-        let queue = Queue::new(&QueueConfig::RocksMq { path: path.to_owned() }, None)?;
+        let queue = Queue::new(&config, None)?;
         queue.move_aside(&unused_label(&folders, label)).await?;
         Ok(folders.iter().flat_map(|folder| labelled_in(folder, label).unwrap_or_default()).collect())
     }

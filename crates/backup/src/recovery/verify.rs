@@ -13,9 +13,10 @@ use eyrie_milvus_backup::Milvus;
 use eyrie_milvus_backup::client::search::{self, Searched};
 use eyrie_object_storage::progress::Reporter;
 
-use super::live::{connect, read_catalog};
+use super::live::{LiveStore, connect, read_catalog};
 use crate::config::Config;
-use crate::limits::{RECOVERY_CALL_LIMIT, RECOVERY_POLL};
+use crate::flush::FlushClient;
+use crate::limits::{RECOVERY_CALL_LIMIT, RECOVERY_FLUSH_LIMIT, RECOVERY_POLL};
 use crate::restore::{ReplayedCollection, RestorePlan};
 
 /// A collection with the rows that it must have.
@@ -160,6 +161,29 @@ pub async fn await_backup(
         protection.row_log_problem().filter(|_| needs_rows).map_or(Ok(()), Err)
     };
     retry(Instant::now(), limit, check).await
+}
+
+/// Makes Milvus flush every collection, and waits until the archive has all earlier writes.
+///
+/// # Errors
+/// Why it does not.
+#[boxed(?Send)]
+pub async fn archive_rows(config: &Config, root: &str, limit: Duration) -> Result<(), String> {
+    let (began, began_ms) = (Instant::now(), UnixMillis::now());
+    let section = config.milvus.as_ref().ok_or("the agent's configuration has no section `milvus`")?;
+    let (client, limit) = (FlushClient::new(section), limit.min(RECOVERY_FLUSH_LIMIT));
+    for collection in LiveStore::read(config, root).await.map_err(|error| error.what())?.write_states() {
+        // Milvus limits the rate of flushes
+        let flush = async || client.flush(&collection).await.map_err(|failure| failure.cause);
+        retry(began, limit, flush).await.map_err(|why| format!("{} cannot be flushed: {why}", collection.name))?;
+    }
+
+    let check = async || {
+        let until_ms = read_catalog(config).await.map_err(|error| error.what())?.protection().rows_until_ms;
+        let is_archived = until_ms >= Some(began_ms);
+        if is_archived { Ok(()) } else { Err("no checkpoint of Milvus proves that its flush has ended".to_owned()) }
+    };
+    retry(began, limit, check).await
 }
 
 /// Waits until the running backup of this timeline has all metadata up to a later time than this one; with

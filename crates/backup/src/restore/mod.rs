@@ -35,8 +35,8 @@ pub use self::plan::{LeftOut, ObjectsPlan, PreparedRestore, RestorePlan, Rpo, Un
 pub use self::report::RestoreReport;
 pub(crate) use self::report::write_warnings;
 pub use self::request::{Changes, InstanceSelection, ObjectMode, ObjectsTarget, Request};
-pub(crate) use self::rows::{ArchivedRows, Requests, RowSource, decode_all, step_back};
-pub use self::rows::{QueueTarget, ReplayedCollection, RowsPlan};
+pub(crate) use self::rows::{ArchivedRows, LogFile, Requests, RowSource, decode_all, step_back};
+pub use self::rows::{OldQueue, OldQueueUse, QueueTarget, ReplayKeys, ReplayedCollection, RowsPlan};
 pub use self::shards::Shard;
 pub(crate) use self::targets::beside;
 pub use self::targets::{ClusterTarget, MemberTarget, MetadataTarget};

@@ -37,6 +37,8 @@ pub(super) struct Outcome<'a> {
 pub(super) struct StepContext {
     /// How to empty each kind of message queue in use.
     pub(super) queue_steps: Vec<String>,
+    /// Whether Milvus replays its old queue.
+    pub(super) keeps_queue: bool,
     /// Whether this restore, or an earlier run of it, may have moved the old queue aside.
     pub(super) may_be_moved_aside: bool,
     /// Whether the old queue can belong to the point in time: no later one is archived, and the release is the same.
@@ -51,7 +53,7 @@ impl Outcome<'_> {
     /// The steps after a restore of metadata.
     pub(super) fn after_metadata(&self, metadata: &MetadataTarget) -> Vec<String> {
         let changes = self.request.changes.as_ref().filter(|_| !self.plan.milvus.is_empty());
-        let empties_queue = changes.is_some_and(|changes| !changes.keep_queue) && !self.context.queue_steps.is_empty();
+        let empties_queue = changes.is_some() && !self.context.keeps_queue && !self.context.queue_steps.is_empty();
         let mut steps = Vec::from_iter(empties_queue.then(|| self.queue_choice()));
 
         match metadata {

@@ -6,7 +6,7 @@ use eyrie_milvus::{Generation, Layout, ObjectRoot, QueueKind, Release};
 use eyrie_object_storage::bucket::Bucket;
 
 use super::invocation::Invocation;
-use super::rows::QueueTarget;
+use super::rows::{OldQueue, OldQueueUse, QueueTarget, ReplayKeys};
 use super::shards::Shard;
 use super::targets::MetadataTarget;
 use crate::repository::RequestedPoint;
@@ -73,16 +73,18 @@ pub struct ObjectsTarget {
 }
 
 /// Changes to the restored Milvus instances.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Changes {
     /// A new `etcd.rootPath`.
     pub to_root: Option<String>,
-    /// The message queue is intact, and nothing was written to it since the restored point in time.
-    pub keep_queue: bool,
     /// The queue that gets the archived messages, unless the old one is kept.
     pub queue: QueueTarget,
-    /// If that queue is on a volume and in use, its folders get other names.
-    pub moves_queue_aside: bool,
+    /// What happens to the queue that Milvus had.
+    pub queue_use: OldQueueUse,
+    /// That queue, if writes that only it has are to be restored.
+    pub old_queue: Option<OldQueue>,
+    /// What the restore of the queue has found for this point in time. With these, no message is read.
+    pub replay_keys: Option<ReplayKeys>,
     /// Which instances to restore.
     pub which: InstanceSelection,
     /// The Milvus release that will run on the restored data; `None`: the same or a newer one.
@@ -97,6 +99,11 @@ impl Changes {
     /// The type of the empty message queue. Since 2.6, the keys record the type, so it can't change.
     pub(crate) fn empty_queue(&self, generation: Generation, at_source: Option<QueueKind>) -> QueueKind {
         at_source.filter(|_| !self.embedded_queue || generation >= Generation::V2_6).unwrap_or(QueueKind::RocksMq)
+    }
+
+    /// Whether it knows a queue that may have writes of the old Milvus.
+    pub(super) fn names_queue(&self) -> bool {
+        self.old_queue.is_some() || matches!(self.queue, QueueTarget::Named(_))
     }
 
     /// Whether the target release is older than the one that wrote these keys.

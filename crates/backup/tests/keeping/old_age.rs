@@ -236,7 +236,13 @@ impl Aging {
         let (id, writer) = (ArchiveId::new("old").unwrap(), WriterId::new("agent").unwrap());
         let (draft, bucket) = (Catalog::open(id, writer, at, opened()).unwrap(), Bucket::memory());
         bucket.put(draft.name().as_str(), draft.bytes().to_vec()).await.unwrap();
-        let log = RowLogStart { began_ms: at, from: Revision(10), queue: "kafka".into(), is_streaming: false };
+        let log = RowLogStart {
+            began_ms: at,
+            from: Revision(10),
+            queue: "kafka".into(),
+            is_streaming: false,
+            lacks_until_ms: None,
+        };
         Self { bucket, catalog: Catalog::begin(draft).unwrap(), log, at, steps: 0 }
     }
 

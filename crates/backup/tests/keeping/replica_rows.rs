@@ -129,7 +129,7 @@ async fn store(sample: &Sample, first: u64, last: u64) -> RowFile {
 }
 
 fn start() -> RowLogStart {
-    RowLogStart { began_ms: LOG, from: Revision(10), queue: "kafka".into(), is_streaming: false }
+    RowLogStart { began_ms: LOG, from: Revision(10), queue: "kafka".into(), is_streaming: false, lacks_until_ms: None }
 }
 
 /// The mark after a part, all of whose messages Milvus has flushed.

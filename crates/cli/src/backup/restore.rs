@@ -9,7 +9,7 @@ use eyrie_backup::limits::BUMP_REVISION;
 use eyrie_backup::repository::Archive;
 use eyrie_backup::restore::{
     Changes, ClusterTarget, CommandLine, InstanceSelection, Invocation, MemberTarget, MetadataTarget, ObjectMode,
-    ObjectRoot, ObjectsTarget, QueueTarget, Release, Request, Shard, prepare,
+    ObjectRoot, ObjectsTarget, OldQueue, OldQueueUse, QueueTarget, Release, Request, Shard, prepare,
 };
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_disk::datadir::DataDirFormat;
@@ -122,7 +122,7 @@ struct MetadataFlags {
     /// New etcd.rootPath of Milvus
     #[arg(long, value_name = "PATH")]
     to_root_path: Option<String>,
-    /// Keep the message queue and its unflushed rows (only if it is intact, and the backup ran until the store was lost)
+    /// Let Milvus replay its old message queue; for an intact one that the archive cannot rebuild
     #[arg(long, conflicts_with = "QueueFlags")]
     keep_queue: bool,
     /// If several Milvus shared the etcd, restore the keys of all, including those whose objects are not in the archive. These can load
@@ -168,10 +168,11 @@ struct ObjectFlags {
 #[derive(clap::Args)]
 struct QueueFlags {
     /// Message queue to rebuild with the writes that Milvus had not flushed: rocksmq:///PATH, kafka://HOST:PORT, woodpecker
-    /// or woodpecker:///PATH [default: milvus.queue, which must be empty]
+    /// or woodpecker:///PATH [default: milvus.queue]
     #[arg(long, value_name = "ADDRESS")]
     to_queue: Option<QueueConfig>,
-    /// Rename the folders of the queue in --to-queue or milvus.queue, so that it is rebuilt or empty; Milvus must be stopped
+    /// Replace the queue in --to-queue or milvus.queue, and keep its files; Milvus must be stopped [default: if the store is lost,
+    /// and its newest point in time is restored]
     #[arg(long)]
     move_queue_aside: bool,
     /// Has no effect: the messages of every release are replayed
@@ -285,6 +286,21 @@ impl Restore {
         Ok((archive, self.request(&config, &token)?))
     }
 
+    /// Without a flag, only a restore in the place of the old Milvus may touch its queue.
+    fn choose_queue_use(&self) -> OldQueueUse {
+        let is_elsewhere = self.objects.to_bucket.is_some() || self.metadata.to_root_path.is_some();
+        let has_other_queue = self.queue.to_queue.is_some() || self.queue.empty_queue;
+        if self.metadata.keep_queue {
+            OldQueueUse::Keep
+        } else if self.queue.move_queue_aside {
+            OldQueueUse::MoveAside
+        } else if is_elsewhere || has_other_queue {
+            OldQueueUse::Untouched
+        } else {
+            OldQueueUse::Automatic
+        }
+    }
+
     fn request(&self, config: &Config, token: &str) -> Result<Request> {
         let RestorePoint::At(at) = self.moment.at() else {
             return Err(invalid("--at before-drop needs what was dropped").advise("add --collection or --database"));
@@ -316,11 +332,12 @@ impl Restore {
             || one
             || self.queue.to_queue.is_some()
             || self.queue.move_queue_aside;
+        let old_queue = OldQueue::of(config)?;
         let changes = (!flags.verbatim && (!to_snapshot || wants_changes)).then(|| Changes {
             to_root: flags.to_root_path.clone(),
-            keep_queue: flags.keep_queue,
             queue: self.queue.target(config),
-            moves_queue_aside: self.queue.move_queue_aside,
+            queue_use: self.choose_queue_use(),
+            old_queue,
             which,
             release: flags.for_milvus.flatten(),
             ..Changes::default()

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::metadata::key::Key;
 use crate::metadata::roots::Roots;
@@ -18,7 +18,7 @@ use crate::metadata::value::Value;
 use crate::proto;
 
 /// Message queues supported by Milvus.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum QueueKind {
     /// Embedded in a standalone Milvus, stored in its local folder.

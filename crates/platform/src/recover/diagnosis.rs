@@ -201,17 +201,32 @@ impl Case<'_> {
             );
         }
 
-        if self.options.choice.keeps_queue {
-            let goes_back = self.options.choice.at.as_ref().is_some_and(|at| at != "latest");
-            let has_run = !self.is_half_restored && live.is_some_and(|live| live.roots.contains(&self.layout.root));
-            if goes_back || has_run || self.layout.queue == QueueLayout::Temporary {
-                return Err(refusal(
-                    "the queue cannot be kept: it is newer than this point in time, or ends with Milvus's pod",
-                )
-                .advise("leave out --keep-queue"));
-            }
+        if self.options.choice.keeps_queue && !self.can_keep_queue() {
+            return Err(refusal(
+                "the queue cannot be kept: it is newer than this point in time, or ends with Milvus's pod",
+            )
+            .advise("leave out --keep-queue"));
         }
         Ok(Diagnosis::Restore(reason, preview.clone()))
+    }
+
+    /// Whether Milvus replays its present queue.
+    pub(super) fn keeps_queue(&self, preview: &Preview) -> bool {
+        self.options.choice.keeps_queue || preview.keeps_queue && self.can_keep_queue()
+    }
+
+    /// Whether the user must empty a queue that may have the only copy of writes, and could keep it instead.
+    pub(super) fn may_offer_queue(&self, preview: &Preview) -> bool {
+        let must_be_emptied = matches!(self.layout.queue, QueueLayout::External(_)) && !preview.can_replace_queue;
+        must_be_emptied && !self.keeps_queue(preview) && self.can_keep_queue() && self.options.choice.beside.is_none()
+    }
+
+    /// Whether nothing shows that the queue is newer than the point in time.
+    fn can_keep_queue(&self) -> bool {
+        let goes_back = self.options.choice.at.as_ref().is_some_and(|at| at != "latest");
+        let is_in_store = self.findings.live.as_ref().is_ok_and(|live| live.roots.contains(&self.layout.root));
+        let has_run = is_in_store && !self.is_half_restored;
+        !goes_back && !has_run && self.layout.queue != QueueLayout::Temporary
     }
 
     fn command_before(&self, loss: &Loss) -> String {

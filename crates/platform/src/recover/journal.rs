@@ -4,7 +4,7 @@ use eyrie_text::printable;
 use serde::{Deserialize, Serialize};
 
 use super::diagnosis::{Case, Diagnosis};
-use super::task::{Point, Restored, StoreFormat};
+use super::task::{Point, Preview, Restored, StoreFormat};
 use super::{Choice, Layout, Options, Part, QueueLayout, Replicas, report};
 use crate::limits::{JOURNAL_VALID_SECS, PLAN_VALID_SECS};
 use crate::{Error, ErrorKind, Result};
@@ -50,6 +50,12 @@ pub struct Journal {
     pub runs: u32,
     /// The metadata that every member must get.
     pub restored: Option<Restored>,
+    /// What the members need to know of the queue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replay: Option<serde_json::Value>,
+    /// Whether `--keep-queue` is possible, and was neither given nor found to be safe.
+    #[serde(default)]
+    pub may_keep_queue: bool,
     /// The objects that were copied.
     pub objects_copied: u64,
     /// Where previous files are kept.
@@ -60,6 +66,8 @@ pub struct Journal {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Step {
+    /// Makes Milvus flush, so that the archive has the state before a rollback.
+    ArchiveRows,
     /// Stops a part.
     Stop(Part),
     /// Ends the command, unless the user has emptied the queue by this imperative sentence.
@@ -109,6 +117,8 @@ impl Journal {
             done: 0,
             runs: 0,
             restored: None,
+            replay: None,
+            may_keep_queue: false,
             objects_copied: 0,
             moved: Vec::new(),
         };
@@ -125,25 +135,41 @@ impl Journal {
                     .warnings
                     .extend(losses.map(|loss| format!("this does not undo an earlier loss: {}", loss.what)));
             }
-            Diagnosis::Restore(reason, preview) => {
-                let has_data = findings.live.as_ref().is_ok_and(|live| live.is_archived && !live.lacks_queue);
-                let at = preview.fixed_at.clone().or_else(|| options.absolute_at.clone());
-                let (timeline, is_in_bucket) = (Some(preview.timeline), preview.is_in_bucket);
-                journal.point = Some(Point { at, timeline, is_in_bucket, ..requested_point(layout, options) });
-                journal.undo_timeline = (has_data && !case.is_half_restored).then_some(findings.archive.timeline);
-                journal.summary = report::summarize_restore(case, reason, preview, journal.format);
-                journal.lost =
-                    report::list_losses(&options.choice, (&preview.time, preview.rows_until.as_deref()), &preview.lost);
-                journal.restore_warnings.clone_from(&preview.warnings);
-                journal.undone = report::list_undone(case, preview);
-                journal.warnings = report::list_warnings(case, preview);
-                journal.steps = restoring_steps(layout, &options.choice);
-                if !preview.has_objects {
-                    journal.share_copying(&Step::RestoreData, Some(preview.revision));
-                }
-            }
+            Diagnosis::Restore(reason, preview) => journal.plan_restore(case, reason, preview),
         }
         Some(journal)
+    }
+
+    fn plan_restore(&mut self, case: &Case<'_>, reason: &str, preview: &Preview) {
+        let Case { findings, layout, options, .. } = case;
+        let live = findings.live.as_ref().ok();
+        let has_data = live.is_some_and(|live| live.is_archived && !live.lacks_queue);
+        let point = Point {
+            at: preview.fixed_at.clone().or_else(|| options.absolute_at.clone()),
+            timeline: Some(preview.timeline),
+            is_in_bucket: preview.is_in_bucket,
+            keeps_queue: case.keeps_queue(preview),
+            ..requested_point(layout, options)
+        };
+
+        self.undo_timeline = (has_data && !case.is_half_restored).then_some(findings.archive.timeline);
+        self.summary = report::summarize_restore(case, reason, preview, self.format);
+        self.lost = report::list_losses(&point, (&preview.time, preview.rows_until.as_deref()), &preview.lost);
+        self.restore_warnings.clone_from(&preview.warnings);
+        self.undone = report::list_undone(case, preview);
+        self.warnings = report::list_warnings(case, preview);
+        self.may_keep_queue = case.may_offer_queue(preview);
+
+        let must_empty_queue = !point.keeps_queue && !preview.can_replace_queue;
+        self.steps = restoring_steps(layout, &options.choice, must_empty_queue);
+        let has_unarchived_rows = live.is_some_and(|live| live.is_running && !live.has_row_log);
+        if self.undo_timeline.is_some() && has_unarchived_rows {
+            self.steps.insert(0, Step::ArchiveRows);
+        }
+        if !preview.has_objects {
+            self.share_copying(&Step::RestoreData, Some(preview.revision));
+        }
+        self.point = Some(point);
     }
 
     /// Adds the step of several workers before `last`, if the user has asked for them.
@@ -174,9 +200,9 @@ impl Journal {
         self.point.is_some() && self.has_written() && !self.has_reached(&Step::Start(Part::Milvus))
     }
 
-    /// Whether it was interrupted in its first step, so that Milvus may have gone on as if nothing had happened.
+    /// Whether it was interrupted before Milvus was stopped, so that Milvus may have gone on as if nothing had happened.
     pub(super) fn is_only_planned(&self) -> bool {
-        self.done == 0 && self.point.is_some()
+        self.point.is_some() && !self.steps.iter().take(self.done).any(|step| *step == Step::Stop(Part::Milvus))
     }
 
     /// Whether it was given up long ago, so that nothing is known of what has happened since.
@@ -249,10 +275,10 @@ fn healing_steps(layout: &Layout) -> Vec<Step> {
     steps
 }
 
-fn restoring_steps(layout: &Layout, choice: &Choice) -> Vec<Step> {
+fn restoring_steps(layout: &Layout, choice: &Choice, must_empty_queue: bool) -> Vec<Step> {
     let mut steps = vec![Step::Stop(Part::Milvus), Step::Stop(Part::Agent)];
     if let QueueLayout::External(instruction) = &layout.queue
-        && !choice.keeps_queue
+        && must_empty_queue
     {
         steps.push(Step::AwaitEmptyQueue(instruction.clone()));
     }

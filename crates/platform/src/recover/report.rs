@@ -6,8 +6,8 @@ use eyrie_text::{byte_size, plural, printable};
 use serde::Serialize;
 
 use super::diagnosis::Case;
-use super::task::{Collection, Preview, Restored, StoreFormat, Verified};
-use super::{Choice, Journal, Options, Part, QueueLayout, Step};
+use super::task::{Collection, Point, Preview, Restored, StoreFormat, Verified};
+use super::{Journal, Options, Part, QueueLayout, Step};
 use crate::limits::COLLECTIONS_SHOWN_MAX;
 
 /// The result of a recovery that has started Milvus.
@@ -108,6 +108,7 @@ impl fmt::Display for Step {
             Part::Store => "the store",
         };
         match self {
+            Self::ArchiveRows => f.write_str("flush Milvus and archive its rows, so that this can be undone"),
             Self::Stop(part) => write!(f, "stop {}", name(part)),
             Self::Start(part) => write!(f, "start {}", name(part)),
             Self::AwaitEmptyQueue(instruction) => write!(f, "wait for you to {instruction}"),
@@ -142,7 +143,7 @@ pub(super) fn summarize_restore(
         format!("the bucket lacks some or all of {needed}; they come from the archive")
     };
     let queue = match (&case.layout.queue, &preview.rows_until) {
-        _ if case.options.choice.keeps_queue => "kept; Milvus replays it".to_owned(),
+        _ if case.keeps_queue(preview) => "kept; Milvus replays it".to_owned(),
         (QueueLayout::Rocksmq(_), Some(until)) => format!("moved aside, and rebuilt with all writes up to {until}"),
         (_, Some(until)) => format!("rebuilt with all writes up to {until}"),
         (QueueLayout::Rocksmq(_), None) => "moved aside; Milvus gets an empty one".to_owned(),
@@ -164,10 +165,10 @@ pub(super) fn summarize_restore(
 }
 
 /// What a Milvus lacks that is restored to these times of its metadata and its rows, with what the archive says.
-pub(super) fn list_losses(choice: &Choice, (time, rows_until): (&str, Option<&str>), lost: &[String]) -> Vec<String> {
+pub(super) fn list_losses(point: &Point, (time, rows_until): (&str, Option<&str>), lost: &[String]) -> Vec<String> {
     let later = match rows_until {
         Some(until) => format!("inserts and deletes after {until}"),
-        None if choice.keeps_queue => format!("changes of collections after {time}"),
+        None if point.keeps_queue => format!("changes of collections after {time}"),
         None => format!("all changes after {time}, and earlier writes that Milvus had not flushed"),
     };
     [&[later], lost].concat()
@@ -199,6 +200,9 @@ pub(super) fn list_warnings(case: &Case<'_>, preview: &Preview) -> Vec<String> {
             loss.what, loss.timeline
         ));
     }
+    if case.may_offer_queue(preview) {
+        warnings.push(format!("this plan empties the message queue. {}", offer_queue(case.options, &[])));
+    }
     if case.members_with_data > 0 {
         warnings.push("a member still has data, which may be newer than the archive's. It is moved aside".to_owned());
     }
@@ -216,6 +220,17 @@ pub(super) fn list_warnings(case: &Case<'_>, preview: &Preview) -> Vec<String> {
         ));
     }
     warnings
+}
+
+/// Why and how to keep a queue that the archive does not have.
+pub(super) fn offer_queue(options: &Options, flags: &[&str]) -> String {
+    let at = options.choice.at.iter().flat_map(|at| ["--at", at.as_str()]);
+    let flags: Vec<&str> = flags.iter().copied().chain(at).chain(["--keep-queue"]).collect();
+    format!(
+        "It may have the only copy of the last ten minutes of writes. If it is intact, and the backup ran until the store \
+         was lost, keep it: {}",
+        options.command(&flags)
+    )
 }
 
 fn rows(collection: &Collection) -> String {

@@ -96,6 +96,7 @@ impl Recovery<'_> {
             let step = journal.steps.get(journal.done).cloned().unwrap_or(Step::Verify);
             (self.progress)(&format!("step {} of {}: {step}", journal.done + 1, journal.steps.len()));
             match &step {
+                Step::ArchiveRows => self.archive_rows(&mut journal)?,
                 Step::Stop(part) => self.site.stop(*part)?,
                 Step::Start(part) => self.site.start(*part, &journal.replicas)?,
                 Step::AwaitEmptyQueue(instruction) => self.check_queue_empty(&mut journal, instruction)?,
@@ -164,8 +165,25 @@ impl Recovery<'_> {
         self.site.write_journal(journal)?;
 
         let cause = "Milvus is stopped now, and needs an empty message queue, which this command cannot move aside";
-        Err(Error::new(ErrorKind::Failed, cause)
-            .advise(format!("{instruction}; then run this command again with --queue-is-empty")))
+        let empty = format!("{instruction}; then run this command again with --queue-is-empty");
+        let next = match journal.may_keep_queue {
+            true => {
+                format!("decide about it. {}. Otherwise {empty}", report::offer_queue(self.options, &["--start-over"]))
+            }
+            false => empty,
+        };
+        Err(Error::new(ErrorKind::Failed, cause).advise(next))
+    }
+
+    /// A Milvus that cannot flush must still be rolled back.
+    fn archive_rows(&mut self, journal: &mut Journal) -> Result<()> {
+        let problem: Option<String> =
+            self.ask(Access::Archive, journal.archive_folder.as_deref(), Task::ArchiveRows)?;
+        journal.warnings.push(match problem {
+            Some(why) => format!("the undo may lack the writes that Milvus had not flushed: {why}"),
+            None => "the undo may lack writes that clients made after this command had begun".to_owned(),
+        });
+        Ok(())
     }
 
     fn count_members_with_data(&mut self) -> Result<usize> {
@@ -197,15 +215,15 @@ impl Recovery<'_> {
         self.check_stopped(journal)?;
         let written: Written = self.ask(Access::WriteMilvus, journal.archive_folder.as_deref(), task)?;
 
-        journal.restored = written.metadata;
+        (journal.restored, journal.replay) = (written.metadata, written.replay);
         journal.objects_copied += written.objects_copied;
         journal.moved.extend(written.moved.iter().map(|path| format!("Milvus: {path}")));
         journal
             .moved
             .extend(written.kept_objects.map(|folder| format!("objects that differed from the archive's: {folder}")));
-        if let Some(Restored { time, rows_until, .. }) = &journal.restored {
+        if let (Some(Restored { time, rows_until, .. }), Some(point)) = (&journal.restored, &journal.point) {
             // the archive may have grown until the agent was stopped
-            journal.lost = report::list_losses(&journal.choice, (time, rows_until.as_deref()), &written.lost);
+            journal.lost = report::list_losses(point, (time, rows_until.as_deref()), &written.lost);
             journal.restore_warnings = written.warnings;
         }
         Ok(())
@@ -226,9 +244,10 @@ impl Recovery<'_> {
             member: store.member_in_worker(index),
             cluster: cluster_of(&store.members).map_err(|cause| unsupported_store(&cause))?,
             format: journal.format.unwrap_or(store.format),
+            replay: journal.replay.clone(),
         };
         let written: Written = self.ask(Access::WriteMember(index), journal.archive_folder.as_deref(), task)?;
-        if written.metadata != journal.restored {
+        if !written.metadata.zip(journal.restored.as_ref()).is_some_and(|(own, planned)| own.has_keys_of(planned)) {
             return Err(self.outdated("the archive has changed, so the members would get different data"));
         }
         journal.moved.extend(written.moved.iter().map(|path| format!("{name}: {}", store.path_in_member(index, path))));
@@ -276,7 +295,11 @@ impl Recovery<'_> {
         let layout = self.site.layout();
         let needs_keys = !matches!(
             task,
-            Task::InspectMember { .. } | Task::WatchArchive | Task::AwaitStore { .. } | Task::Verify(None)
+            Task::InspectMember { .. }
+                | Task::WatchArchive
+                | Task::ArchiveRows
+                | Task::AwaitStore { .. }
+                | Task::Verify(None)
         );
         // other flags, such as --partial, need a new plan
         let mut flags = self.options.flags_beside(&[]);

@@ -7,7 +7,7 @@ use crate::init::Locations;
 use crate::{Error, ErrorKind, Result};
 
 /// The version of these messages. A worker refuses any other.
-pub const PROTOCOL: u32 = 3;
+pub const PROTOCOL: u32 = 4;
 /// The command of a worker. It reads an [`Order`] from its standard input.
 pub const WORKER_COMMAND: [&str; 5] = ["eyrie", "backup", "recover-worker", "--config", crate::AGENT_CONFIG];
 /// The line that a worker logs when it has its order.
@@ -47,6 +47,8 @@ pub enum Task {
     },
     /// Replies with the name of the agent that is writing to the archive, or with null once none can be.
     WatchArchive,
+    /// Makes Milvus flush, and waits until the archive has its rows. Replies with null, or with why it does not.
+    ArchiveRows,
     /// Copies the objects that the running store needs. Replies with [`Written`].
     Heal {
         /// A part of the names of what is moved aside.
@@ -84,6 +86,8 @@ pub enum Task {
         cluster: String,
         /// The server that will start on it.
         format: StoreFormat,
+        /// [`Written::replay`].
+        replay: Option<serde_json::Value>,
     },
     /// Waits until the store serves this revision or a later one.
     AwaitStore {
@@ -159,6 +163,8 @@ pub struct Live {
     pub is_running: bool,
     /// Whether the archive has this state.
     pub is_archived: bool,
+    /// Whether it also gets the writes that Milvus has not flushed.
+    pub has_row_log: bool,
     /// It has collections, and none of those in the archive.
     pub has_other_collections: bool,
     /// Why Milvus does not serve all collections.
@@ -248,6 +254,10 @@ pub struct Preview {
     pub has_objects: bool,
     /// Whether only the bucket does; their number and size are then unknown.
     pub is_in_bucket: bool,
+    /// Whether the workers can give Milvus a new queue without a deletion.
+    pub can_replace_queue: bool,
+    /// Whether they cannot, but the present queue is intact and belongs to this point in time.
+    pub keeps_queue: bool,
     /// What is not restored.
     pub lost: Vec<String>,
     /// What the user must know.
@@ -259,6 +269,8 @@ pub struct Preview {
 pub struct Written {
     /// What was restored; none after [`Task::Heal`].
     pub metadata: Option<Restored>,
+    /// What the members need to know of the queue. Only workers read it.
+    pub replay: Option<serde_json::Value>,
     /// Objects that were copied.
     pub objects_copied: u64,
     /// Where the previous files are now.
@@ -309,6 +321,13 @@ pub struct Failure {
 pub struct Reply {
     /// The result of the task.
     pub eyrie_recover: Result<serde_json::Value, Failure>,
+}
+
+impl Restored {
+    /// Whether a member has got the same keys.
+    pub(super) fn has_keys_of(&self, other: &Self) -> bool {
+        (self.revision, self.final_revision, &self.digest) == (other.revision, other.final_revision, &other.digest)
+    }
 }
 
 impl Reply {

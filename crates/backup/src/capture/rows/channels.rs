@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use eyrie_archive::record::{ChannelMark, RowLogStart, RowMark};
 use eyrie_archive::{Catalog, Timeline};
 use eyrie_basics::UnixMillis;
-use eyrie_message_queue::compare_ids;
+use eyrie_message_queue::{Message, compare_ids};
 use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{LogMessage, LogPositions, PhysicalChannel};
@@ -77,14 +77,18 @@ impl Follower {
         }
 
         let from = positions.revisions.1;
-        let channels: Vec<ChannelMark> =
+        let mut channels: Vec<ChannelMark> =
             positions.channels.iter().map(|one| begin_channel(kind, &one.name, &one.checkpoints)).collect();
-        for channel in &channels {
-            self.check_beginning(channel).await?;
+        let mut lacks_until_ms = None;
+        for channel in &mut channels {
+            if !self.has_beginning(channel).await? {
+                *channel = self.begin_after_gap(channel).await?;
+                lacks_until_ms = lacks_until_ms.max(Some(channel.since_ms));
+            }
         }
 
-        let start =
-            RowLogStart { began_ms: UnixMillis::now(), from, queue: self.config.type_name().into(), is_streaming };
+        let queue = self.config.type_name().into();
+        let start = RowLogStart { began_ms: UnixMillis::now(), from, queue, is_streaming, lacks_until_ms };
         self.log =
             Some(LogState::new(start, RowMark { revision: from.before(), channels, ..RowMark::default() }, kind));
         self.recorded = None;
@@ -101,6 +105,11 @@ impl Follower {
             let Some(newest) = known.max_by(|one, other| by_id(one, other).unwrap_or(Ordering::Equal)) else {
                 continue;
             };
+            // this log says that it lacks the messages at such a checkpoint
+            let is_in_gap = log.start.lacks_until_ms.is_some() && millis_of(newest.0) < channel.since_ms;
+            if is_in_gap {
+                continue;
+            }
             if compare_ids(kind, &newest.1, &channel.id) == Some(Ordering::Greater) {
                 return Err(self.not_the_queue(&format!("ends before Milvus's checkpoint of {}", channel.name)));
             }
@@ -110,7 +119,9 @@ impl Follower {
         }
 
         for (name, checkpoint) in unchecked {
-            if !self.probe(&name)?.has_checkpoint(&checkpoint).await? {
+            // The log has read on without a gap, so it has what retention has dropped since.
+            let mut probe = self.probe(&name)?;
+            if !probe.has_checkpoint(&checkpoint).await? && probe.find_oldest_after(&checkpoint.1).await?.is_none() {
                 return Err(self.not_the_queue(&format!("lacks the message at Milvus's checkpoint of {name}")));
             }
             self.checked.insert(name, checkpoint.1);
@@ -128,7 +139,8 @@ impl Follower {
         Ok(())
     }
 
-    async fn check_beginning(&mut self, channel: &ChannelMark) -> Result<(), Failure> {
+    /// Whether the queue has the messages from Milvus's checkpoint on.
+    async fn has_beginning(&mut self, channel: &ChannelMark) -> Result<bool, Failure> {
         let kind = self.config.kind();
         let is_same = |mark: &&ChannelMark| mark.name == channel.name && mark.time.is_some();
 
@@ -151,11 +163,27 @@ impl Follower {
 
         let Probe { reader, channel: named, .. } = self.probe(&channel.name)?;
         let batch = reader.read(&named, &channel.id, 1).await?;
-        if is_replaced || check_first(kind, channel, batch.messages.first()).is_err() {
-            let (name, since_ms) = (&channel.name, channel.since_ms);
-            return Err(self.not_the_queue(&format!("lacks the message at Milvus's checkpoint of {name} ({since_ms})")));
+        Ok(!is_replaced && check_first(kind, channel, batch.messages.first()).is_ok())
+    }
+
+    /// Begins at the oldest message. Only after an earlier log: a first one that lacks a checkpoint is on the wrong queue.
+    async fn begin_after_gap(&mut self, channel: &ChannelMark) -> Result<ChannelMark, Failure> {
+        let (kind, name, since_ms) = (self.config.kind(), &channel.name, channel.since_ms);
+        let Probe { reader, channel: named, .. } = self.probe(name)?;
+        let oldest = reader.read(&named, kind.start(), 1).await?.messages.into_iter().next();
+
+        let time_of = |message: &Message| millis_of(LogMessage::decode(&message.properties, &message.payload).time);
+        match oldest.filter(|oldest| time_of(oldest) >= since_ms) {
+            // the first millisecond may have one half of an upsert
+            Some(oldest) if !self.earlier.last.is_empty() => Ok(ChannelMark {
+                name: name.clone(),
+                since_ms: UnixMillis(time_of(&oldest).0 + 1),
+                id: oldest.id.to_vec(),
+                time: None,
+                complete_ms: UnixMillis(time_of(&oldest).0 - 1),
+            }),
+            _ => Err(self.not_the_queue(&format!("lacks the message at Milvus's checkpoint of {name} ({since_ms})"))),
         }
-        Ok(())
     }
 
     fn not_the_queue(&self, what: &str) -> Failure {

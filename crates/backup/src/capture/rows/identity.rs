@@ -32,15 +32,15 @@ pub(crate) async fn has_checkpoints(queue: &Queue, kind: QueueKind, positions: &
 }
 
 /// Looks up single messages of one channel.
-pub(crate) struct Probe<'a> {
-    pub(crate) reader: &'a mut dyn QueueReader,
-    pub(crate) kind: QueueKind,
-    pub(crate) channel: Channel,
+pub(super) struct Probe<'a> {
+    pub(super) reader: &'a mut dyn QueueReader,
+    pub(super) kind: QueueKind,
+    pub(super) channel: Channel,
 }
 
 impl Probe<'_> {
     /// Whether it has the message at which a checkpoint continues. Every queue has its start.
-    pub(crate) async fn has_checkpoint(&mut self, (time, id): &(HybridTs, Vec<u8>)) -> Result<bool> {
+    pub(super) async fn has_checkpoint(&mut self, (time, id): &(HybridTs, Vec<u8>)) -> Result<bool> {
         if id == self.kind.start() {
             return Ok(true);
         }
@@ -56,6 +56,12 @@ impl Probe<'_> {
     pub(super) async fn find_last_read(&mut self, mark: &ChannelMark) -> Result<Option<Message>> {
         let time_of = |message: &Message| LogMessage::decode(&message.properties, &message.payload).time.0;
         Ok(self.find(&mark.id).await?.filter(|message| Some(time_of(message)) == mark.time))
+    }
+
+    /// The oldest message of the channel, if retention may have dropped the one with this ID, because that is older.
+    pub(super) async fn find_oldest_after(&mut self, id: &[u8]) -> Result<Option<Message>> {
+        let oldest = self.reader.read(&self.channel, self.kind.start(), 1).await?.messages.into_iter().next();
+        Ok(oldest.filter(|oldest| compare_ids(self.kind, &oldest.id, id) == Some(Ordering::Greater)))
     }
 
     async fn find(&mut self, id: &[u8]) -> Result<Option<Message>> {

@@ -8,6 +8,7 @@
 mod channels;
 mod identity;
 mod part;
+mod rescue;
 mod state;
 
 use std::collections::BTreeMap;
@@ -23,7 +24,9 @@ use eyrie_milvus::{QueueKind, Roots};
 use tokio::sync::{mpsc, watch};
 
 use self::channels::EarlierLogs;
-pub(crate) use self::identity::{Probe, has_checkpoints};
+use self::identity::Probe;
+pub(crate) use self::identity::has_checkpoints;
+pub(crate) use self::rescue::{Rescue, RescuedRows};
 use self::state::{LogState, Round};
 use crate::capture::snapshot::BackupJob;
 use crate::limits::{

@@ -150,7 +150,7 @@ impl Run<'_> {
 
     async fn stop_rows(&mut self, stopped: RowsStopped) -> Result<()> {
         let effect = match stopped.kind {
-            RowStop::Lost => "the row log has a gap, and begins again at Milvus's checkpoints",
+            RowStop::Lost => "the row log has a gap, and begins again",
             RowStop::Failing | RowStop::Disabled => "only rows that Milvus has flushed are archived now",
         };
         self.backup.reporter.report(Event::failed("rows", format!("{effect}: {}", stopped.cause)));

@@ -5,6 +5,7 @@ use eyrie_milvus::downgrade;
 use super::milvus::MilvusInstance;
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::request::Changes;
+use crate::restore::rows::OldQueueUse;
 use crate::{Error, ErrorKind, Result};
 
 /// Verifies that the target release can read all `wanted` instances, and adds notes on what is affected if it is older.
@@ -30,7 +31,7 @@ pub(super) fn check(
                  with a client"
             ))
         })?;
-        if changes.keep_queue {
+        if changes.queue_use == OldQueueUse::Keep {
             let cause = format!("Milvus {to} cannot read the message queue of Milvus {from}");
             return Err(Error::new(ErrorKind::Request, cause).advise("leave out --keep-queue"));
         }

@@ -8,8 +8,8 @@ use eyrie_milvus::consistency::KeysToRemove;
 use eyrie_milvus::layout::UnsupportedLayout;
 use eyrie_milvus::transform::{Options, Outcome, Queue};
 use eyrie_milvus::{
-    Catalog, Key, Layout, LossImpact, ObjectName, ObjectRef, ObjectRoot, QueueKind, References, Release, Roots,
-    Transform, TransformReport, clean_root,
+    Catalog, Layout, LossImpact, ObjectName, ObjectRef, ObjectRoot, QueueKind, References, Release, Roots, Transform,
+    TransformReport, clean_root,
 };
 use eyrie_paged::PagedMap;
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,7 @@ use crate::restore::findings::{Owner, Owners};
 use crate::restore::invocation::CommandLine;
 use crate::restore::live_keys::{Edit, LiveKeys, collisions};
 use crate::restore::request::Changes;
-use crate::restore::rows::PreparedRows;
+use crate::restore::rows::ReplayKeys;
 use crate::{Error, ErrorKind, Result};
 
 /// A Milvus instance in the keys.
@@ -122,7 +122,7 @@ pub(super) fn other_root(found: &[MilvusInstance], index: &Index) -> Option<Obje
     let names: Vec<ObjectName> =
         references.clone().flat_map(|one| one.sample(SAMPLED_OBJECTS).1).map(|one| one.name).collect();
     let has = |at: &ObjectRoot| names.iter().any(|name| index.get(&name.path(at)).is_some());
-    let given = references.map(References::objects_at).next().filter(|given| !given.is_folder() && !has(given))?;
+    let given = references.map(References::objects_at).next().filter(|given| !has(given))?;
     let mut tried = BTreeSet::from([given.prefix()]);
     let roots = index.entries().filter_map(|entry| ObjectRoot::of_object(entry.source.as_str()));
     roots.filter(|root| tried.insert(root.prefix())).find(|root| has(root))
@@ -177,8 +177,10 @@ pub(super) struct SharedChanges<'a> {
     pub(super) objects: Option<(ObjectRoot, ObjectRoot)>,
     /// The highest ID that a log of Woodpecker may have had in any timeline.
     pub(super) used_log_id: u64,
-    /// The messages that one of them replays.
-    pub(super) rows: Option<&'a PreparedRows>,
+    /// Whether they keep their queues.
+    pub(super) keeps_queue: bool,
+    /// What one of them needs for the messages that it replays.
+    pub(super) replay: Option<&'a ReplayKeys>,
 }
 
 /// The edits that make each instance start at its new root with a new message queue, and their reports; `removals`
@@ -191,20 +193,21 @@ pub(super) fn edits(
     shared: SharedChanges<'_>,
     typed: &CommandLine,
 ) -> Result<(Vec<Edit>, Vec<TransformReport>)> {
-    let SharedChanges { changes, objects, used_log_id, rows } = shared;
+    let SharedChanges { changes, objects, used_log_id, keeps_queue, replay } = shared;
     let to_root = changes.to_root.as_deref().map(clean_root);
     let moves = if to_root.is_some() { Some(to_move(found)?) } else { None };
     let mut edits: BTreeMap<Bytes, Edit> = removals.into_iter().map(|edit| (edit.key.clone(), edit)).collect();
     let mut reports = Vec::new();
     for (at, (one, strip)) in found.iter().zip(keys_to_remove).enumerate() {
-        let rows = rows.filter(|rows| rows.root == one.layout.roots.root);
-        let queue = match rows {
-            Some(rows) => Queue::Lost(rows.config.kind()),
-            None if changes.keep_queue => Queue::Kept,
+        let replay = replay.filter(|replay| replay.root == one.layout.roots.root);
+        let queue = match replay {
+            Some(replay) => replay.rebuilt.map_or(Queue::Kept, Queue::Lost),
+            None if keeps_queue => Queue::Kept,
             None => Queue::Lost(changes.empty_queue(one.layout.generation, one.catalog.queue())),
         };
-        let replayed = rows.map(|rows| rows.archived.replay.written_segments()).unwrap_or_default();
-        let superseded = rows.map(|rows| rows.superseded.clone()).unwrap_or_default();
+        let replayed = replay.map(|replay| replay.replayed.clone()).unwrap_or_default();
+        let superseded = replay.map(|replay| replay.superseded.clone()).unwrap_or_default();
+        let used_log_id = replay.map_or(used_log_id, |replay| replay.last_log_id.max(used_log_id));
         let to_root = to_root.clone().filter(|to| moves == Some(at) && *to != one.layout.roots.root);
         let objects = objects.clone().filter(|(from, to)| one.references.is_some() && from != to);
         let (snapshots, downgrade) = (one.snapshots.left_out.clone(), changes.is_downgrade(&one.layout));
@@ -234,7 +237,7 @@ pub(super) fn edits(
             edits.insert(key.clone(), Edit { key, to });
         }
         reports.push(transform.report().clone());
-        for edit in rows.into_iter().flat_map(|rows| replay_edits(rows, &one.layout.roots, &new_roots)) {
+        for edit in replay.into_iter().flat_map(|replay| replay.edits(&one.layout.roots, &new_roots)) {
             edits.insert(edit.key.clone(), edit);
         }
     }
@@ -246,15 +249,6 @@ pub(super) fn edits(
         }
         None => Ok((edits, reports)),
     }
-}
-
-/// The edits that describe a rebuilt queue: new segments of Milvus, and Woodpecker's logs.
-fn replay_edits(rows: &PreparedRows, roots: &Roots, new_roots: &Roots) -> Vec<Edit> {
-    let add = |(key, value): &(Key, Vec<u8>)| Edit {
-        key: key.print(roots).into(),
-        to: Some((key.print(new_roots).into(), value.clone().into())),
-    };
-    rows.keys.iter().map(add).collect()
 }
 
 fn cannot_adapt(cause: String, typed: &CommandLine) -> Error {

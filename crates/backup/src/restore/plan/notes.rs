@@ -99,7 +99,7 @@ impl Planner<'_> {
         if context.queue_steps.is_empty() || !self.request.invocation.command_line.is_restore() {
             return;
         }
-        match (changes.keep_queue, context.may_keep_queue) {
+        match (context.keeps_queue, context.may_keep_queue) {
             (false, true) => self.notes.push(format!(
                 "the keys are prepared for an empty message queue. With --keep-queue, Milvus replays its unflushed \
                  inserts and deletes instead; use it if {KEEP_QUEUE_CONDITION}"
@@ -111,10 +111,11 @@ impl Planner<'_> {
             ),
             _ => {}
         }
-        if changes.keep_queue && changes.queue == QueueTarget::Unspecified {
+        if context.keeps_queue && changes.queue == QueueTarget::Unspecified {
             self.notes.push(
                 "the kept queue is not checked, because `milvus.queue` is not set. If it was emptied or moved aside, put \
-                 it back before you start Milvus; otherwise the unflushed writes are lost"
+                 it back before you start Milvus; otherwise the unflushed writes are lost. Rows that were written or upserted \
+                 after this point in time can vanish at Milvus's next restart; with that setting, the restore prevents it"
                     .into(),
             );
         }

@@ -15,6 +15,7 @@ use super::milvus_snapshots::{MilvusSnapshots, MovedFiles};
 use super::object_choice::ChosenObjects;
 use super::objects::ObjectTarget;
 use super::point::revision_of;
+use super::rows::PlannedReplay;
 use super::rpo::{self, Rpo};
 use super::{PreparedRestore, RestorePlan, downgrade, revisions, rows};
 use crate::limits::RATE_BYTES_MIN;
@@ -22,7 +23,7 @@ use crate::repository::{Archive, Point};
 use crate::restore::live_keys::{Edit, LiveKeys};
 use crate::restore::next_steps::StepContext;
 use crate::restore::request::{InstanceSelection, ObjectMode, Request};
-use crate::restore::rows::PreparedRows;
+use crate::restore::rows::{QueueSurvey, ReplayKeys};
 use crate::restore::system_buckets::SystemBuckets;
 use crate::restore::targets::MetadataTarget;
 use crate::wording::duration;
@@ -39,6 +40,8 @@ pub(super) struct Planner<'a> {
     pub(super) point: &'a RecoveryPoint,
     /// Whether the caller compares the objects with the index later, so that a large one need not be read.
     pub(super) may_skip_index: bool,
+    /// What happens to the queue that Milvus had.
+    pub(super) queue: QueueSurvey,
     /// Notes for the user.
     pub(super) notes: Vec<String>,
     /// What the user must know before using the result.
@@ -66,13 +69,14 @@ impl<'p> Planner<'p> {
         let Selection { found, left_out, removals, moved, mut objects, is_unchecked } =
             self.select(&read.keys, at_ms, reporter).await?;
         let mut step_context = self.step_context(&found);
-        let rows = self.plan_rows((&read.keys, at_ms), &found, objects.target.as_ref(), &step_context).await?;
+        let PlannedReplay { rows, keys: replay_keys } =
+            self.plan_replay((&read.keys, at_ms), &found, objects.target.as_ref(), &step_context).await?;
         self.warn_of_hidden_deletes(&read.keys, &found, rows.as_ref());
-        let (keys, mut changes) = self.change_keys(read.keys, removals, &found, &mut objects, rows.as_ref())?;
+        let (keys, mut changes) = self.change_keys(read.keys, removals, &found, &mut objects, replay_keys.as_ref())?;
         if let Some(rows) = &rows {
             rows::deduct_replayed(rows, &mut changes, &mut rpo);
             step_context.queue_steps =
-                milvus::queue_steps(found.iter().filter(|one| one.layout.roots.root != rows.root));
+                milvus::queue_steps(found.iter().filter(|one| one.layout.roots.root != rows.keys.root));
         }
         let queue_to_move = self.choose_queue_to_move(rows.as_ref(), &found, &mut step_context).await?;
 
@@ -125,6 +129,7 @@ impl<'p> Planner<'p> {
             owners: objects.owners,
             target: objects.target,
             rows,
+            replay_keys,
             queue_to_move,
             step_context,
             full: point.full.seq,
@@ -198,7 +203,7 @@ impl<'p> Planner<'p> {
         removals: Vec<Edit>,
         found: &[MilvusInstance],
         objects: &mut ChosenObjects,
-        rows: Option<&PreparedRows>,
+        replay: Option<&ReplayKeys>,
     ) -> Result<(LiveKeys, Vec<TransformReport>)> {
         let Some(changes) = self.request.changes.as_ref().filter(|_| self.request.metadata.is_some()) else {
             return keys.check_pairs().map(|()| (keys, Vec::new()));
@@ -206,7 +211,13 @@ impl<'p> Planner<'p> {
         let keys_to_remove = std::mem::take(&mut objects.keys_to_remove);
         let roots = objects.target.as_ref().and_then(|target| target.from.clone().zip(target.at.clone()));
         let typed = &self.request.invocation.command_line;
-        let shared = SharedChanges { changes, objects: roots, used_log_id: revisions::used_log_id(self.catalog), rows };
+        let shared = SharedChanges {
+            changes,
+            objects: roots,
+            used_log_id: revisions::used_log_id(self.catalog),
+            keeps_queue: self.keeps_queue(),
+            replay,
+        };
         let (edits, reports) = milvus::edits(&keys, removals, found, keys_to_remove, shared, typed)?;
         keys.check_pairs()?;
         Ok((keys.edit(edits)?, reports))
@@ -214,7 +225,7 @@ impl<'p> Planner<'p> {
 
     /// One line for each collection that loses writes with the message queue. A kept queue loses none.
     fn describe_unflushed(&self, changes: &[TransformReport], rpo: &mut Rpo) -> Vec<String> {
-        if self.request.changes.as_ref().is_some_and(|changes| changes.keep_queue) {
+        if self.keeps_queue() {
             rpo.rows_ms = None;
         }
         let windows = changes.iter().flat_map(TransformReport::lost_by_collection);
@@ -249,6 +260,7 @@ impl<'p> Planner<'p> {
         let was_continued = self.catalog.timelines().any(|later| later.id > line.id && has_collections(later));
         StepContext {
             queue_steps: milvus::queue_steps(found.iter()),
+            keeps_queue: self.keeps_queue(),
             may_be_moved_aside: false,
             may_keep_queue: line.newest_revision() == Some(revision_of(self.point)) && !was_continued && !is_downgrade,
             has_archived_objects: line.source.objects,

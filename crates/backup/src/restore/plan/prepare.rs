@@ -20,7 +20,7 @@ use crate::restore::findings::{ObjectFindings, Owners};
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::next_steps::StepContext;
 use crate::restore::request::{ObjectMode, ObjectsTarget, Request};
-use crate::restore::rows::{PreparedRows, step_back};
+use crate::restore::rows::{PreparedRows, QueueSurvey, ReplayKeys, step_back};
 use crate::restore::system_buckets::SystemBuckets;
 use crate::{Error, ErrorKind, Result};
 
@@ -45,6 +45,7 @@ pub struct PreparedRestore {
     /// The bucket, with the roots that the plan uses.
     pub(in crate::restore) target: Option<ObjectsTarget>,
     pub(in crate::restore) rows: Option<PreparedRows>,
+    pub(in crate::restore) replay_keys: Option<ReplayKeys>,
     /// The message queue whose present content is renamed.
     pub(in crate::restore) queue_to_move: Option<Queue>,
     pub(in crate::restore) step_context: StepContext,
@@ -68,6 +69,11 @@ impl PreparedRestore {
     pub(crate) fn replaced_names(&self) -> impl Iterator<Item = String> {
         let replaced = self.objects.values().filter(|object| object.action == ObjectAction::Replace);
         replaced.filter_map(|object| Some(ObjectTarget::of_resolved(self.target.as_ref()?).name(&object.entry.source)))
+    }
+
+    /// What the keys need for the queue that Milvus replays.
+    pub(crate) fn replay_keys(&self) -> Option<&ReplayKeys> {
+        self.replay_keys.as_ref()
     }
 
     /// The record of the full snapshot.
@@ -156,8 +162,17 @@ async fn prepare_with(
 
     let needed = catalog.keys_needed(catalog.required_timeline(point.timeline)?, point::revision_of(&point), None);
     let may_skip_index = may_skip_index && notes.is_empty();
-    let planner =
-        Planner { archive, request: &request, catalog, chosen, point: &point, may_skip_index, notes, warnings };
+    let planner = Planner {
+        archive,
+        request: &request,
+        catalog,
+        chosen,
+        point: &point,
+        may_skip_index,
+        queue: QueueSurvey::default(),
+        notes,
+        warnings,
+    };
     let planned = read_and_plan(planner, reporter, began).await;
     let prepared = planned.map_err(|error| private_keys::name_missing(error, &needed, identities))?;
 
@@ -179,8 +194,9 @@ fn restrict_to_shard(request: &mut Request) -> Result<()> {
     Ok(())
 }
 
-async fn read_and_plan(planner: Planner<'_>, reporter: &Reporter, began: Instant) -> Result<PreparedRestore> {
+async fn read_and_plan(mut planner: Planner<'_>, reporter: &Reporter, began: Instant) -> Result<PreparedRestore> {
     let newest = planner.read_metadata(planner.point, reporter).await?;
+    planner.survey_queue(&newest.keys, UnixMillis(newest.at_ms)).await?;
     let earlier = planner.find_consistent_point(&newest, reporter).await?;
 
     let mut chosen = planner.chosen;
@@ -196,7 +212,14 @@ async fn read_and_plan(planner: Planner<'_>, reporter: &Reporter, began: Instant
 
     if let Some((point, metadata, note)) = earlier {
         let notes = [planner.notes.clone(), vec![note]].concat();
-        let stepped_back = Planner { chosen, point: &point, notes, warnings: planner.warnings.clone(), ..planner };
+        let stepped_back = Planner {
+            chosen,
+            point: &point,
+            notes,
+            warnings: planner.warnings.clone(),
+            queue: planner.queue.clone(),
+            ..planner
+        };
         let prepared = stepped_back.plan_with_login(metadata, reporter, began).await?;
         // a damaged row log can't replace the newer binlogs
         if prepared.rows.as_ref().is_some_and(|rows| !rows.archived.is_damaged) {

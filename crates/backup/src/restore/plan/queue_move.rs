@@ -6,7 +6,7 @@ use eyrie_milvus::QueueKind;
 use super::milvus::MilvusInstance;
 use super::planner::Planner;
 use crate::restore::next_steps::StepContext;
-use crate::restore::rows::{PreparedRows, QueueTarget, refusal};
+use crate::restore::rows::{OldQueueUse, PreparedRows, QueueAction, QueueTarget, refusal};
 use crate::{Error, ErrorKind, Result};
 
 impl Planner<'_> {
@@ -23,9 +23,20 @@ impl Planner<'_> {
         if let Some(rows) = rows {
             return Ok(rows.queue_to_move());
         }
-        let Some(changes) = self.request.changes.as_ref().filter(|changes| changes.moves_queue_aside) else {
+        let Some(changes) = self.request.changes.as_ref().filter(|changes| changes.replay_keys.is_none()) else {
             return Ok(None);
         };
+        let is_asked = changes.queue_use == OldQueueUse::MoveAside;
+        let is_on_volume = matches!(&changes.queue, QueueTarget::Configured(config) if config.folder().is_some());
+        if !(is_asked || is_on_volume && self.queue.choice.action == QueueAction::Replace) {
+            return Ok(None);
+        }
+        // an empty Woodpecker gets new logs
+        if let QueueTarget::Configured(QueueConfig::Woodpecker) | QueueTarget::Named(QueueConfig::Woodpecker) =
+            changes.queue
+        {
+            return Ok(None);
+        }
         let config = self.find_movable(&changes.queue, found)?;
 
         let queue = Queue::new(config, None).map_err(refusal)?;

@@ -2,37 +2,80 @@
 
 use eyrie_archive::{PointInTime, Revision, UnixMillis};
 use eyrie_milvus::wal::HiddenDeletes;
-use eyrie_milvus::{Catalog, TransformReport};
+use eyrie_milvus::{Catalog, Layout, TransformReport};
 
-use super::Rpo;
 use super::instances::InstanceSplit;
 use super::milvus::MilvusInstance;
 use super::planner::Planner;
+use super::{Rpo, revisions};
 use crate::Result;
 use crate::repository::Archive;
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::next_steps::StepContext;
 use crate::restore::request::ObjectsTarget;
-use crate::restore::rows::{PreparedRows, QueueTarget, RowPlanner, RowSource, RowsPlan, describe_hidden_deletes};
+use crate::restore::rows::{
+    PreparedRows, QueueAction, QueueSurvey, QueueTarget, ReplayKeys, RowPlanner, RowSource, RowsPlan, Surveyor,
+    describe_hidden_deletes,
+};
 
-impl Planner<'_> {
+/// What Milvus replays at its start.
+#[derive(Default)]
+pub(super) struct PlannedReplay {
+    /// The rebuild of its queue.
+    pub(super) rows: Option<PreparedRows>,
+    /// What its keys need for that, or for its kept queue.
+    pub(super) keys: Option<ReplayKeys>,
+}
+
+impl<'p> Planner<'p> {
+    /// Decides about the queue that Milvus had.
+    pub(super) async fn survey_queue(&mut self, keys: &LiveKeys, at_ms: UnixMillis) -> Result<()> {
+        let request = self.request;
+        let Some(changes) = request.changes.as_ref().filter(|_| request.metadata.is_some()) else { return Ok(()) };
+        self.queue = QueueSurvey::unexamined(changes.queue_use);
+
+        if let Some(layout) = self.find_replayed(keys)? {
+            let source = self.row_source(at_ms, Catalog::read(&layout.roots, keys.pairs()).clock_ms);
+            let surveyor = Surveyor { source, request, changes, roots: &layout.roots, keys };
+            self.queue = surveyor.survey(&mut self.warnings).await?;
+        }
+        Ok(())
+    }
+
     /// The revision at the end of the row log, if `latest` is a few seconds ahead of it and the log is to be replayed.
     pub(super) async fn consistent_revision(&self, keys: &LiveKeys, at_ms: UnixMillis) -> Result<Option<Revision>> {
-        let Self { archive: Archive { bucket: archive, identities, .. }, request, catalog, .. } = *self;
-        let line = self.timeline();
-        let replays = request.point.at() == PointInTime::Latest && request.metadata.is_some() && !line.rows.is_empty();
-        let changes =
-            request.changes.as_ref().filter(|changes| !changes.keep_queue && changes.queue != QueueTarget::Empty);
-        let Some(changes) = changes.filter(|_| replays) else { return Ok(None) };
+        let request = self.request;
+        let is_given_up = request.changes.as_ref().is_none_or(|changes| changes.queue == QueueTarget::Empty);
+        let needs_log = !self.keeps_queue() && self.queue.rescued.is_none() && !is_given_up;
+        if request.point.at() != PointInTime::Latest || request.metadata.is_none() || !needs_log {
+            return Ok(None);
+        }
+        let Some(layout) = self.find_replayed(keys)? else { return Ok(None) };
 
-        let layouts = InstanceSplit::of(keys, line, &self.which())?.wanted;
-        let layout = layouts.iter().find(|layout| line.source.milvus_roots == [layout.roots.root.as_str()]);
-        let Some(layout) = layout.filter(|layout| !changes.is_downgrade(layout)) else { return Ok(None) };
-
-        let clock_ms = Catalog::read(&layout.roots, keys.pairs()).clock_ms;
-        let source = RowSource { archive, identities, catalog, line, point: self.chosen, at_ms, clock_ms };
+        let source = self.row_source(at_ms, Catalog::read(&layout.roots, keys.pairs()).clock_ms);
         let rows = source.find(&layout.roots, keys.pairs()).await?;
         Ok(rows.and_then(|rows| rows.consistent_revision))
+    }
+
+    pub(super) fn keeps_queue(&self) -> bool {
+        self.queue.choice.action == QueueAction::Keep
+    }
+
+    /// The Milvus whose messages may be replayed.
+    fn find_replayed(&self, keys: &LiveKeys) -> Result<Option<Layout>> {
+        let line = self.timeline();
+        let changes = self.request.changes.as_ref().filter(|changes| changes.replay_keys.is_none());
+        let Some(changes) = changes.filter(|changes| !line.rows.is_empty() || changes.names_queue()) else {
+            return Ok(None);
+        };
+        let mut layouts = InstanceSplit::of(keys, line, &self.which())?.wanted.into_iter();
+        let layout = layouts.find(|layout| line.source.milvus_roots == [layout.roots.root.as_str()]);
+        Ok(layout.filter(|layout| !changes.is_downgrade(layout)))
+    }
+
+    fn row_source(&self, at_ms: UnixMillis, clock_ms: Option<u64>) -> RowSource<'p> {
+        let Self { archive: Archive { bucket: archive, identities, .. }, catalog, chosen: point, .. } = *self;
+        RowSource { archive, identities, catalog, line: self.timeline(), point, at_ms, clock_ms }
     }
 
     /// Flushed deletes can hide each other without any replay. The replay in `rows` has its own warning.
@@ -42,67 +85,67 @@ impl Planner<'_> {
         found: &[MilvusInstance],
         rows: Option<&PreparedRows>,
     ) {
-        let is_replayed = |one: &MilvusInstance| rows.is_some_and(|rows| rows.root == one.layout.roots.root);
+        let is_replayed = |one: &MilvusInstance| rows.is_some_and(|rows| rows.keys.root == one.layout.roots.root);
         for one in found.iter().filter(|one| self.request.metadata.is_some() && !is_replayed(one)) {
             let hidden = HiddenDeletes::of_keys(&one.layout.roots, keys.pairs());
             self.warnings.extend(describe_hidden_deletes(&one.catalog, &hidden));
         }
     }
 
-    /// Plans the replay for the Milvus whose queue is archived. `None` if its queue is kept or stays empty.
-    pub(super) async fn plan_rows(
+    /// Plans the replay for the Milvus whose queue is archived or known.
+    pub(super) async fn plan_replay(
         &mut self,
         (keys, at_ms): (&LiveKeys, UnixMillis),
         found: &[MilvusInstance],
         objects: Option<&ObjectsTarget>,
         context: &StepContext,
-    ) -> Result<Option<PreparedRows>> {
-        let Self { archive: Archive { bucket: archive, identities, .. }, request, catalog, .. } = *self;
-        let line = self.timeline();
-        let keeps_queue =
-            request.metadata.is_some() && request.changes.as_ref().is_some_and(|changes| changes.keep_queue);
-        if line.rows.is_empty() && !keeps_queue {
-            return Ok(None);
+    ) -> Result<PlannedReplay> {
+        let (request, line) = (self.request, self.timeline());
+        if let Some(keys) = request.changes.as_ref().and_then(|changes| changes.replay_keys.clone()) {
+            return Ok(PlannedReplay { rows: None, keys: Some(keys) });
         }
-        if request.metadata.is_none() {
-            self.notes
-                .push("the row log is not used here: only a restore of the metadata replays unflushed writes".into());
-            return Ok(None);
+        if line.rows.is_empty() && !self.keeps_queue() && self.queue.rescued.is_none() {
+            return Ok(PlannedReplay::default());
         }
-        let Some(changes) = &request.changes else {
-            self.notes.push("the keys are not adapted, so the archived messages of Milvus's queue are not used".into());
-            return Ok(None);
+        let Some(changes) = request.changes.as_ref().filter(|_| request.metadata.is_some()) else {
+            self.notes.push(match request.metadata {
+                None => "the row log is not used here: only a restore of the metadata replays unflushed writes".into(),
+                Some(_) => "the keys are not adapted, so the archived messages of Milvus's queue are not used".into(),
+            });
+            return Ok(PlannedReplay::default());
         };
         let one = found.iter().find(|one| line.source.milvus_roots == [one.layout.roots.root.as_str()]);
         let Some(one) = one.filter(|one| !changes.is_downgrade(&one.layout)) else {
-            return Ok(None);
+            return Ok(PlannedReplay::default());
         };
 
-        let clock_ms = one.catalog.clock_ms;
         let planner = RowPlanner {
-            source: RowSource { archive, identities, catalog, line, point: self.chosen, at_ms, clock_ms },
+            source: self.row_source(at_ms, one.catalog.clock_ms),
             request,
             changes,
             roots: &one.layout.roots,
             milvus: &one.catalog,
             objects,
             may_keep_queue: context.may_keep_queue,
+            survey: &self.queue,
         };
-        if changes.keep_queue {
-            return planner.check_kept(keys, &mut self.warnings).await.map(|()| None);
+        if self.keeps_queue() {
+            let keys = planner.plan_kept(keys, (&mut self.warnings, &mut self.notes)).await?;
+            return Ok(PlannedReplay { rows: None, keys });
         }
-        planner.plan(keys, &mut self.warnings).await
+        let rows = planner.plan(keys, revisions::used_log_id(self.catalog), &mut self.warnings).await?;
+        Ok(PlannedReplay { keys: rows.as_ref().map(|rows| rows.keys.clone()), rows })
     }
 }
 
 /// The replay as the plan shows it.
 pub(super) fn describe(rows: &PreparedRows, found: &[MilvusInstance]) -> Option<RowsPlan> {
-    Some(rows.describe(&found.iter().find(|one| one.layout.roots.root == rows.root)?.catalog))
+    Some(rows.describe(&found.iter().find(|one| one.layout.roots.root == rows.keys.root)?.catalog))
 }
 
 /// Removes what the replay brings back from the losses.
 pub(super) fn deduct_replayed(rows: &PreparedRows, changes: &mut [TransformReport], rpo: &mut Rpo) {
-    for report in changes.iter_mut().filter(|report| report.from_root == rows.root) {
+    for report in changes.iter_mut().filter(|report| report.from_root == rows.keys.root) {
         report.lost.retain(|window| !rows.has(window.collection_id));
         report.queue_kept = false;
     }

@@ -1,9 +1,10 @@
 //! Finds what the row log has for a point in time.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use eyrie_archive::limits::ROWS_CURRENT_MS;
-use eyrie_archive::record::RowFile;
+use eyrie_archive::record::{ChannelMark, RowFile};
 use eyrie_archive::rows::{RowGap, RowReach, RowVerdict};
 use eyrie_archive::{Catalog, Revision, StoredPath, Timeline, UnixMillis};
 use eyrie_message_queue::LOCAL_WOODPECKER;
@@ -13,9 +14,11 @@ use eyrie_milvus::{QueueKind, Roots};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 
+use super::files::{LogFile, Origin, Seam};
 use super::{Requests, decode_all};
+use crate::capture::rows::RescuedRows;
 use crate::limits::MILVUS_CLOCK_LEAD_MAX_MS;
-use crate::repository::rows::{PartReader, last_of, millis_of};
+use crate::repository::rows::{last_of, millis_of};
 use crate::repository::{Point, WritesEnd, archive_reader};
 use crate::restore::is_damage;
 use crate::wording::{duration, plural};
@@ -44,9 +47,15 @@ pub(crate) struct ArchivedRows {
     pub(crate) positions: LogPositions,
     /// Selects and counts the messages.
     pub(crate) replay: Replay,
-    pub(crate) files: Vec<RowFile>,
+    pub(crate) files: Vec<LogFile>,
     /// Those before them that may have deletes to repeat. Nothing is lost without them.
-    pub(super) earlier_files: Vec<RowFile>,
+    pub(super) earlier_files: Vec<LogFile>,
+    /// What the old queue has beyond the archive.
+    pub(super) rescued: Option<Arc<RescuedRows>>,
+    /// Where the log ends in each channel, if these files reach that end and have all messages before it.
+    pub(super) marks: Option<Vec<ChannelMark>>,
+    /// The gap in the middle of these files, if there is one.
+    pub(super) seam: Option<Seam>,
     /// The queue at the source.
     pub(crate) kind: QueueKind,
     /// Whether that was Woodpecker on Milvus's volume.
@@ -65,7 +74,7 @@ pub(crate) struct ArchivedRows {
     /// Whether the messages end early because of a damaged file.
     pub(crate) is_damaged: bool,
     /// Whether binlogs have later writes than the log, so that its messages prove nothing about single rows.
-    is_overtaken: bool,
+    pub(super) is_overtaken: bool,
     /// What the user must know before using the result.
     pub(crate) warnings: Vec<String>,
 }
@@ -102,7 +111,7 @@ impl RowSource<'_> {
     pub(super) async fn verify_earlier_files(&self, rows: &mut ArchivedRows) -> Result<()> {
         for file in std::mem::take(&mut rows.earlier_files) {
             let read = async {
-                let mut parts = PartReader::open(self.archive, self.identities, &file).await?;
+                let mut parts = rows.open(&file, self.archive, self.identities).await?;
                 while parts.next().await?.is_some() {}
                 Ok(())
             };
@@ -161,11 +170,19 @@ impl RowSource<'_> {
         let is_overtaken = stored_ms > reach.complete_ms && self.point.revision > reach.log.mark.revision;
         let until_ms = UnixMillis(until_ms.0.saturating_sub_unsigned(skew_ms.unwrap_or(0)));
         warnings.extend(self.describe_end(&reach, (until_ms, wanted_ms), is_overtaken).filter(|_| !is_complete));
+
+        let (seam, mut files) = Seam::find(self, &reach, checkpoint_ms);
+        warnings.extend(seam.as_ref().map(Seam::describe));
+        files.extend(LogFile::all_of(&reach, Origin::Archive));
+        let is_to_end = wanted_ms == END && reach.gap.is_none() && unread.is_empty();
         Ok(Some(ArchivedRows {
             earlier_files: list_earlier_files(&reach, &replay, checkpoint_ms),
+            rescued: None,
+            marks: is_to_end.then(|| reach.log.mark.channels.clone()),
+            seam,
             positions,
             replay,
-            files: reach.files.iter().map(|one| one.file.clone()).collect(),
+            files,
             kind: kind_of(&reach.log.start.queue)?,
             is_local_woodpecker: reach.log.start.queue == LOCAL_WOODPECKER,
             is_streaming: reach.log.start.is_streaming,
@@ -245,11 +262,11 @@ impl RowSource<'_> {
     }
 
     /// Returns the first damaged file, if there is one.
-    async fn count(&self, rows: &mut ArchivedRows) -> Result<Option<(StoredPath, Error)>> {
+    pub(super) async fn count(&self, rows: &mut ArchivedRows) -> Result<Option<(StoredPath, Error)>> {
         let (mut requests, mut unknown) = (Requests::default(), 0);
         for file in rows.files.clone() {
             match self.count_file(&file, rows, &mut requests).await {
-                Err(error) if is_damage(&error) => return Ok(Some((file.stored.path, error))),
+                Err(error) if is_damage(&error) => return Ok(Some((file.file.stored.path, error))),
                 counted => unknown += counted?,
             }
         }
@@ -271,12 +288,12 @@ impl RowSource<'_> {
     }
 
     /// Returns the number of replayed messages whose type is unknown.
-    async fn count_file(&self, file: &RowFile, rows: &mut ArchivedRows, requests: &mut Requests) -> Result<u64> {
+    async fn count_file(&self, file: &LogFile, rows: &mut ArchivedRows, requests: &mut Requests) -> Result<u64> {
         let mut unknown = 0;
-        let mut parts = PartReader::open(self.archive, self.identities, file).await?;
+        let mut parts = rows.open(file, self.archive, self.identities).await?;
         while let Some(messages) = parts.next().await? {
             for (channel, message) in messages {
-                let Some(request) = requests.push(rows, &channel, message) else { continue };
+                let Some(request) = requests.push(rows, file.origin, &channel, message) else { continue };
                 for message in decode_all(&request) {
                     rows.replay.learn_segment(&message);
                     if !rows.is_overtaken {
@@ -301,11 +318,18 @@ fn is_complete(reach: &RowReach<'_>, wanted_ms: UnixMillis) -> bool {
     has_later_messages || was_read_later && reach.gap.is_none()
 }
 
-fn list_earlier_files(reach: &RowReach<'_>, replay: &Replay, checkpoint_ms: UnixMillis) -> Vec<RowFile> {
+fn list_earlier_files(reach: &RowReach<'_>, replay: &Replay, checkpoint_ms: UnixMillis) -> Vec<LogFile> {
     let Some(oldest_ms) = replay.oldest_repeated().map(millis_of) else { return Vec::new() };
     let first_part = reach.files.first().map_or(u64::MAX, |one| one.file.first);
     let is_earlier = |file: &&RowFile| file.last < first_part && (oldest_ms..checkpoint_ms).contains(&file.newest_ms);
-    reach.log.files.iter().map(|one| &one.file).filter(is_earlier).cloned().collect()
+    reach
+        .log
+        .files
+        .iter()
+        .map(|one| &one.file)
+        .filter(is_earlier)
+        .map(|file| LogFile { file: file.clone(), origin: Origin::Archive })
+        .collect()
 }
 
 fn describe_skew(skew_ms: u64) -> String {

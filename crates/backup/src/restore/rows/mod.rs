@@ -3,16 +3,21 @@
 //! ```text
 //! archived   keys + point in time ─▶ the files of the row log, and the messages that the keys lack
 //! requests   messages ─▶ the requests that took effect
-//! old_queue  whether the queue that Milvus had is intact
+//! old_queue  what the queue that Milvus had has now, and the writes that only it has
+//! choice     whether that queue is kept or replaced; `kept` repairs the keys for a kept one
 //! plan       the target queue, and the keys that must change for Milvus to replay it
 //! step_back  whether `latest` is a slightly earlier revision, which the row log has reached
 //! rebuild    files ─▶ queue, read back
 //! ```
 
 mod archived;
+mod choice;
+mod files;
+mod kept;
 mod old_queue;
 mod plan;
 mod rebuild;
+mod replay_keys;
 mod requests;
 mod step_back;
 
@@ -28,7 +33,12 @@ use eyrie_text::{byte_size, printable};
 use serde::Serialize;
 
 pub(crate) use self::archived::{ArchivedRows, RowSource};
+pub(super) use self::choice::QueueAction;
+pub(crate) use self::files::LogFile;
+pub use self::old_queue::OldQueue;
+pub(super) use self::old_queue::{QueueSurvey, Surveyor};
 pub(super) use self::plan::{PreparedRows, QUEUE_FLAGS, RowPlanner, describe_hidden_deletes, refusal};
+pub use self::replay_keys::ReplayKeys;
 pub(crate) use self::requests::{Requests, decode_all};
 pub(crate) use self::step_back::step_back;
 use crate::limits::NAMES_SHOWN_MAX;
@@ -50,6 +60,20 @@ pub enum QueueTarget {
     Private(PathBuf),
     /// The same for a Milvus that runs on the target bucket, which then has Woodpecker's logs.
     Opened(PathBuf),
+}
+
+/// What the user wants done with the queue that Milvus had.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum OldQueueUse {
+    /// Nothing: the restore is for another Milvus.
+    #[default]
+    Untouched,
+    /// Whatever loses least.
+    Automatic,
+    /// Milvus replays it.
+    Keep,
+    /// It makes room for a new one, and is not deleted.
+    MoveAside,
 }
 
 impl QueueTarget {
@@ -79,6 +103,9 @@ pub struct RowsPlan {
     pub is_unverified: bool,
     /// Whether the queue's present content is renamed first.
     pub moves_aside: bool,
+    /// The old queue, if writes that only it has are among them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rescued_from: Option<String>,
 }
 
 /// The messages of one collection.
@@ -99,6 +126,9 @@ impl fmt::Display for RowsPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { queue, until_ms, bytes, collections, .. } = self;
         writeln!(f, "  message queue {queue}: the unflushed writes up to {until_ms} ({} read)", byte_size(*bytes))?;
+        if let Some(old) = &self.rescued_from {
+            writeln!(f, "    with the writes that the archive lacks, from {old}")?;
+        }
         if self.moves_aside {
             writeln!(f, "    its present folders are renamed to *.before-restore-*")?;
         }

@@ -1,58 +1,208 @@
-//! Checks the queue that Milvus had, before it is kept or replaced.
+//! Examines the queue that Milvus had, and rescues the writes that only it has.
 
+use std::sync::Arc;
+
+use eyrie_archive::{Timeline, UnixMillis};
 use eyrie_message_queue::{Channel, Queue, QueueConfig};
+use eyrie_milvus::census::Census;
 use eyrie_milvus::wal::LogPositions;
+use eyrie_milvus::{QueueKind, Roots};
+use eyrie_object_storage::bucket::Bucket;
 
-use super::plan::{QUEUE_FLAGS, RowPlanner};
-use super::{ArchivedRows, QueueTarget};
-use crate::capture::rows::Probe;
+use super::choice::{QueueChoice, QueueContent, QueueFacts, RunSince};
+use super::{ArchivedRows, OldQueueUse, QueueTarget, RowSource};
+use crate::Result;
+use crate::capture::rows::{Rescue, RescuedRows, has_checkpoints};
+use crate::config::Config;
+use crate::limits::LOST_STORE_LIMIT;
+use crate::objects::milvus::MilvusBucket;
+use crate::repository::WritesEnd;
+use crate::repository::rows::last_of;
 use crate::restore::live_keys::LiveKeys;
-use crate::{Error, ErrorKind, Result};
+use crate::restore::request::{Changes, Request};
+use crate::source::Source;
 
-impl RowPlanner<'_> {
-    /// Refuses `--keep-queue` if the configured queue is not the one of these keys, such as one that a restore has rebuilt.
-    pub(in crate::restore) async fn check_kept(&self, keys: &LiveKeys, warnings: &mut Vec<String>) -> Result<()> {
-        let QueueTarget::Configured(config) = &self.changes.queue else { return Ok(()) };
-        match self.has_checkpoints(config, &LogPositions::read(self.roots, keys.pairs())).await {
-            Ok(true) => Ok(()),
-            Ok(false) => {
-                let cause = format!(
-                    "the message queue {config} cannot be kept: it lacks the messages at Milvus's checkpoints. It was \
-                     emptied, or a restore has replaced it"
-                );
-                let rebuild = self.request.invocation.command_line.without(&["--keep-queue"]);
-                let next = format!("put the original queue back; or, to rebuild it from the archive, run {rebuild}");
-                Err(Error::new(ErrorKind::Request, cause).advise(next))
-            }
-            Err(error) => {
-                warnings.push(format!("it is not known whether the kept message queue is intact: {}", error.cause));
-                Ok(())
-            }
+/// The queue of the archived Milvus.
+#[derive(Debug, Clone)]
+pub struct OldQueue {
+    /// Where it is.
+    pub config: QueueConfig,
+    /// That Milvus's bucket with its root path, for Woodpecker.
+    pub bucket: Option<(Bucket, String)>,
+}
+
+/// The decision about the queue, with what was read for it.
+#[derive(Debug, Clone, Default)]
+pub(in crate::restore) struct QueueSurvey {
+    pub(in crate::restore) choice: QueueChoice,
+    /// Whether the old queue has the messages at the checkpoints.
+    pub(super) is_intact: bool,
+    pub(in crate::restore) rescued: Option<Arc<RescuedRows>>,
+}
+
+/// Compares the old queue with the keys of one Milvus.
+pub(in crate::restore) struct Surveyor<'a> {
+    pub(in crate::restore) source: RowSource<'a>,
+    pub(in crate::restore) request: &'a Request,
+    pub(in crate::restore) changes: &'a Changes,
+    pub(in crate::restore) roots: &'a Roots,
+    pub(in crate::restore) keys: &'a LiveKeys,
+}
+
+impl OldQueue {
+    /// The queue of a configuration, if it names one.
+    ///
+    /// # Errors
+    /// The settings of Milvus's bucket are invalid.
+    pub fn of(config: &Config) -> Result<Option<Self>> {
+        let Some(section) = &config.milvus else { return Ok(None) };
+        let Some(queue) = section.queue.clone() else { return Ok(None) };
+        let is_in_bucket = queue == QueueConfig::Woodpecker;
+        let bucket = is_in_bucket.then(|| MilvusBucket::open(section)).transpose()?;
+        Ok(Some(Self { config: queue, bucket: bucket.as_ref().map(MilvusBucket::with_root) }))
+    }
+}
+
+impl QueueSurvey {
+    /// The decision where no queue can be examined: what the user has asked for.
+    pub(in crate::restore) fn unexamined(wish: OldQueueUse) -> Self {
+        let facts = QueueFacts {
+            wish,
+            content: QueueContent::Nothing,
+            is_replaceable: false,
+            is_newest: false,
+            is_store_lost: false,
+            since: RunSince::Nothing,
+        };
+        Self { choice: facts.decide(), ..Self::default() }
+    }
+}
+
+impl Surveyor<'_> {
+    /// Decides, and reads what is to be rescued. An old queue that cannot be read is a warning.
+    pub(in crate::restore) async fn survey(&self, warnings: &mut Vec<String>) -> Result<QueueSurvey> {
+        let wish = self.changes.queue_use;
+        let Some(old) = self.old_queue() else { return Ok(QueueSurvey::unexamined(wish)) };
+        let positions = LogPositions::read(self.roots, self.keys.pairs());
+
+        let content = examine(&old, &positions).await.unwrap_or(QueueContent::Nothing);
+        let is_newest = self.source.point.writes == WritesEnd::Newest;
+        let facts = QueueFacts {
+            wish,
+            content,
+            is_replaceable: old.config.kind() != QueueKind::Kafka,
+            is_newest,
+            is_store_lost: is_newest && self.is_store_lost(&positions).await,
+            since: self.run_since(),
+        };
+        let choice = facts.decide();
+
+        let mut rescued = None;
+        if choice.rescues && self.changes.queue != QueueTarget::Empty {
+            let found = self.source.find(self.roots, self.keys.pairs()).await?;
+            rescued = self.rescue(found.as_ref(), warnings).await;
         }
+        Ok(QueueSurvey { choice, is_intact: content == QueueContent::Intact, rescued })
     }
 
-    /// The command that keeps the old queue, if that is intact and belongs to the point in time.
-    pub(super) async fn command_to_keep(&self, config: &QueueConfig, archived: &ArchivedRows) -> Option<String> {
-        let is_intact = self.may_keep_queue && self.has_checkpoints(config, &archived.positions).await == Ok(true);
-        is_intact
-            .then(|| self.request.invocation.command_line.without(&QUEUE_FLAGS).with(&["--keep-queue"]).to_string())
-    }
-
-    async fn has_checkpoints(
+    /// Reads on from the marks of the row log, or else from the checkpoints: in the old queue, or in what earlier restores
+    /// have moved aside of it.
+    pub(super) async fn rescue(
         &self,
-        config: &QueueConfig,
-        positions: &LogPositions,
-    ) -> eyrie_message_queue::Result<bool> {
-        let (kind, mut reader) = (config.kind(), Queue::new(config, self.bucket())?.reader());
-        for physical in positions.channels(kind) {
-            let channel = Channel { name: physical.name.clone(), log_id: physical.log_id };
-            let mut probe = Probe { reader: &mut *reader, kind, channel };
-            for checkpoint in physical.known_positions() {
-                if !probe.has_checkpoint(checkpoint).await? {
-                    return Ok(false);
+        log: Option<&ArchivedRows>,
+        warnings: &mut Vec<String>,
+    ) -> Option<Arc<RescuedRows>> {
+        let old = self.old_queue()?;
+        let positions = LogPositions::read(self.roots, self.keys.pairs());
+        let kind = old.config.kind();
+        let marks = log.and_then(|log| log.marks.as_deref());
+        // after a restore, the checkpoints are at the start, which every queue has
+        let channels = positions.channels(kind);
+        let are_unique = channels.iter().flat_map(|one| &one.checkpoints).any(|(_, id)| id != kind.start());
+
+        for config in [old.config.clone()].into_iter().chain(old.config.moved_aside()) {
+            let read = async {
+                let queue = Queue::new(&config, old.bucket.clone())?;
+                let rescue = Rescue { config: &config, queue, positions: &positions, scratch: &self.request.scratch };
+                let rest = if let Some(marks) = marks { rescue.read_after(marks).await? } else { None };
+                match rest {
+                    None if are_unique || log.is_none() && config == old.config => rescue.read_from_checkpoints().await,
+                    rest => Ok(rest),
                 }
+            };
+            match read.await {
+                Ok(Some(mut rescued)) => {
+                    rescued.end = self.restored_at().map_or(rescued.end, |at_ms| rescued.end.min(last_of(at_ms)));
+                    return Some(Arc::new(rescued));
+                }
+                Ok(None) => {}
+                Err(error) => warnings.push(format!(
+                    "the old message queue {config} cannot be read, so writes that only it has are not restored: {}",
+                    error.what()
+                )),
             }
         }
-        Ok(true)
+        None
     }
+
+    /// A queue that is named to be moved aside or kept is the old one, whatever the configuration says.
+    fn old_queue(&self) -> Option<OldQueue> {
+        match &self.changes.queue {
+            QueueTarget::Named(config)
+                if self.changes.queue_use == OldQueueUse::MoveAside && config.folder().is_some() =>
+            {
+                Some(OldQueue { config: config.clone(), bucket: None })
+            }
+            _ => self.changes.old_queue.clone(),
+        }
+    }
+
+    /// Whether the source does not respond, or has none of the collections.
+    async fn is_store_lost(&self, positions: &LogPositions) -> bool {
+        let Some(config) = &self.request.invocation.source else { return true };
+        let read = async {
+            let (source, mut census) = (Source::connect(config).await?, Census::default());
+            for prefix in LogPositions::prefixes(self.roots) {
+                source.pairs_now(prefix.as_bytes(), |pair| census.put(&pair.key, &pair.value)).await?;
+            }
+            Ok::<_, crate::Error>(positions.shards.iter().all(|shard| census.name(shard.collection).is_none()))
+        };
+        match tokio::time::timeout(LOST_STORE_LIMIT, read).await {
+            Ok(Ok(is_lost)) => is_lost,
+            // one that rejects the request may be intact
+            Ok(Err(error)) => error.kind == crate::ErrorKind::SourceUnavailable,
+            Err(_) => true,
+        }
+    }
+
+    fn run_since(&self) -> RunSince {
+        let has_collections = |later: &Timeline| later.all_summaries().any(|summary| summary.collections > 0);
+        match self.restored_at() {
+            Some(_) => RunSince::SameCollections,
+            None if self.later_timelines().any(has_collections) => RunSince::OtherCollections,
+            None => RunSince::Nothing,
+        }
+    }
+
+    /// When the first later timeline began that has one of these collections. Later writes to them belong to that one.
+    fn restored_at(&self) -> Option<UnixMillis> {
+        let ids = self.source.line.summary_at(self.source.point.revision)?.summary.ids;
+        let is_restored =
+            |later: &&Timeline| later.all_summaries().any(|summary| summary.ids.iter().any(|id| ids.contains(id)));
+        self.later_timelines().find(is_restored).map(|later| later.began_at_ms)
+    }
+
+    fn later_timelines(&self) -> impl Iterator<Item = &Timeline> {
+        self.source.catalog.timelines().filter(|later| later.id > self.source.line.id)
+    }
+}
+
+/// Compares a queue with the checkpoints.
+pub(super) async fn examine(old: &OldQueue, positions: &LogPositions) -> eyrie_message_queue::Result<QueueContent> {
+    let (queue, kind) = (Queue::new(&old.config, old.bucket.clone())?, old.config.kind());
+    let channels = positions.channels(kind).into_iter().map(|one| Channel { name: one.name, log_id: one.log_id });
+    if queue.is_empty(&channels.collect::<Vec<_>>()).await? {
+        return Ok(QueueContent::Nothing);
+    }
+    Ok(if has_checkpoints(&queue, kind, positions).await? { QueueContent::Intact } else { QueueContent::Other })
 }

@@ -1,17 +1,22 @@
 //! Chooses the queue to rebuild, checks it, and determines the keys that its replay needs.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use eyrie_archive::PointInTime;
 use eyrie_message_queue::{Channel, Queue, QueueConfig};
-use eyrie_milvus::ids::{CollectionId, SegmentPath};
+use eyrie_milvus::ids::CollectionId;
 use eyrie_milvus::wal::HiddenDeletes;
 use eyrie_milvus::{Catalog, Key, QueueKind, Roots};
 use eyrie_object_storage::bucket::Bucket;
 
-use super::{ArchivedRows, QueueTarget, ReplayedCollection, RowSource, RowsPlan};
+use super::{
+    ArchivedRows, QueueAction, QueueSurvey, QueueTarget, ReplayKeys, ReplayedCollection, RowSource, RowsPlan, Surveyor,
+};
+use crate::capture::rows::RescuedRows;
+use crate::limits::{LOG_IDS_PER_RESTORE, LOG_IDS_PER_TIMELINE};
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::request::{Changes, ObjectsTarget, Request};
+use crate::restore::targets::MetadataTarget;
 use crate::scratch::Scratch;
 use crate::{Error, ErrorKind, Result};
 
@@ -30,18 +35,15 @@ pub(in crate::restore) struct RowPlanner<'a> {
     pub(in crate::restore) objects: Option<&'a ObjectsTarget>,
     /// Whether the old queue can belong to the point in time.
     pub(in crate::restore) may_keep_queue: bool,
+    pub(in crate::restore) survey: &'a QueueSurvey,
 }
 
 /// A validated rebuild. Nothing is written yet.
 #[derive(Debug)]
 pub(in crate::restore) struct PreparedRows {
-    pub(in crate::restore) root: String,
     pub(in crate::restore) archived: ArchivedRows,
     pub(in crate::restore) config: QueueConfig,
-    /// Keys to add, or to replace.
-    pub(in crate::restore) keys: Vec<(Key, Vec<u8>)>,
-    /// L0 segments to drop, because their deletes are replayed.
-    pub(in crate::restore) superseded: BTreeSet<SegmentPath>,
+    pub(in crate::restore) keys: ReplayKeys,
     pub(super) queue: Queue,
     pub(super) channels: Vec<Channel>,
     /// Whether the queue has other messages, which are moved aside first.
@@ -49,20 +51,21 @@ pub(in crate::restore) struct PreparedRows {
 }
 
 impl RowPlanner<'_> {
-    /// `None` if no messages are replayed. Adds to `warnings` if the archive has some, or should have.
+    /// `None` if no messages are replayed. Adds to `warnings` if the archive has some, or should have. Woodpecker's logs up
+    /// to `used_log_id` may belong to archived timelines.
     pub(in crate::restore) async fn plan(
         &self,
         keys: &LiveKeys,
+        used_log_id: u64,
         warnings: &mut Vec<String>,
     ) -> Result<Option<PreparedRows>> {
-        let Some(found) = self.source.find(self.roots, keys.pairs()).await? else {
+        let Some(found) = self.find(keys, self.survey.rescued.clone()).await? else {
             warnings.extend(self.describe_gap());
             return Ok(None);
         };
         let Some(config) = self.choose_queue(&found, warnings)? else { return Ok(None) };
 
-        let read = self.source.read(self.roots, keys.pairs(), self.request.partial).await;
-        let Some(mut archived) = read.map_err(|error| self.advise_on_damage(error))? else {
+        let Some(mut archived) = self.read(keys, found, warnings).await? else {
             warnings.push("the row log is damaged, so only the writes that Milvus had flushed are restored".into());
             return Ok(None);
         };
@@ -72,28 +75,81 @@ impl RowPlanner<'_> {
         let hidden = archived.replay.hidden_deletes();
         warnings.extend(describe_hidden_deletes(self.milvus, &hidden));
 
-        let channels = list_channels(&archived);
+        let mut channels = list_channels(&archived);
         let queue = Queue::new(&config, self.bucket()).map_err(refusal)?;
         let queue = queue.with_format(archived.positions.woodpecker_format());
-        let is_private = self.changes.queue.is_private();
-        let keep = if is_private { None } else { self.command_to_keep(&config, &archived).await };
-        let moves_aside = self.check_unused(&queue, &config, &channels, keep.as_deref()).await?;
-        warnings.extend(keep.filter(|_| moves_aside && self.request.point.at() == PointInTime::Latest).map(|keep| {
-            format!(
-                "writes after {} are only in the old message queue, which is intact. If the backup ran until the store \
-                 was lost, this keeps them (once it is moved aside, first move its files back): {keep}",
-                archived.until_ms
-            )
-        }));
-
-        let (root, keys) = (self.roots.root.clone(), archived.replay.new_segments());
-        let superseded = hidden.superseded;
-        let mut prepared = PreparedRows { root, archived, config, keys, superseded, queue, channels, moves_aside };
-        if prepared.config.kind() == QueueKind::Woodpecker {
-            let of_logs = self.rehearse(&prepared).await?;
-            prepared.keys.extend(of_logs);
+        if config == QueueConfig::Woodpecker && self.survey.choice.action == QueueAction::Replace {
+            self.choose_unused_logs(&queue, &mut channels, used_log_id).await?;
         }
+        let moves_aside = self.check_unused(&queue, &config, &channels).await?;
+
+        let (kind, mut added) = (config.kind(), archived.replay.new_segments());
+        let keys = ReplayKeys::new(self.roots, Some(kind), &[]);
+        let mut prepared = PreparedRows { archived, config, keys, queue, channels, moves_aside };
+        if kind == QueueKind::Woodpecker {
+            added.extend(self.rehearse(&prepared).await?);
+        }
+        prepared.keys = ReplayKeys::new(self.roots, Some(kind), &added);
+        prepared.keys.replayed = prepared.archived.replay.written_segments();
+        prepared.keys.superseded = hidden.superseded;
+        prepared.keys.last_log_id = prepared.channels.iter().filter_map(|channel| channel.log_id).max().unwrap_or(0);
         Ok(Some(prepared))
+    }
+
+    pub(super) fn surveyor<'k>(&'k self, keys: &'k LiveKeys) -> Surveyor<'k> {
+        Surveyor { source: self.source, request: self.request, changes: self.changes, roots: self.roots, keys }
+    }
+
+    /// Selects the files of the row log and of the old queue.
+    async fn find(&self, keys: &LiveKeys, rescued: Option<Arc<RescuedRows>>) -> Result<Option<ArchivedRows>> {
+        if let Some(rescued) = rescued.clone().filter(|rescued| !rescued.follows_log) {
+            return Ok(Some(ArchivedRows::of_old_queue(&self.source, self.roots, keys.pairs(), rescued)));
+        }
+        let mut found = self.source.find(self.roots, keys.pairs()).await?;
+        if let (Some(found), Some(rescued)) = (&mut found, rescued) {
+            found.append(rescued);
+        }
+        Ok(found)
+    }
+
+    /// Verifies and counts the messages. The old queue replaces a damaged row log, if it still has all of them.
+    async fn read(
+        &self,
+        keys: &LiveKeys,
+        mut found: ArchivedRows,
+        warnings: &mut Vec<String>,
+    ) -> Result<Option<ArchivedRows>> {
+        if found.rescued.is_some() {
+            if self.source.count(&mut found).await?.is_none() {
+                return Ok(Some(found));
+            }
+            found.marks = None;
+            if let Some(rescued) = self.surveyor(keys).rescue(Some(&found), warnings).await {
+                let mut rows = ArchivedRows::of_old_queue(&self.source, self.roots, keys.pairs(), rescued);
+                return self.source.count(&mut rows).await?.map_or(Ok(Some(rows)), |(_, error)| Err(error));
+            }
+        }
+        let read = self.source.read(self.roots, keys.pairs(), self.request.partial).await;
+        read.map_err(|error| self.advise_on_damage(error))
+    }
+
+    /// Gives the channels logs that have no files. Objects cannot be renamed, so the old logs stay where they are.
+    async fn choose_unused_logs(&self, queue: &Queue, channels: &mut Vec<Channel>, used_log_id: u64) -> Result<()> {
+        let (mut next, mut last_used) = (channels.clone(), None);
+        for first_id in (used_log_id + 1..used_log_id + LOG_IDS_PER_TIMELINE).step_by(LOG_IDS_PER_RESTORE as usize) {
+            if queue.is_empty(&next).await.map_err(refusal)? {
+                break;
+            }
+            // the first logs are those of the old Milvus
+            last_used = (first_id > used_log_id + 1).then(|| next.clone());
+            next.iter_mut().zip(first_id..).for_each(|(channel, id)| channel.log_id = Some(id));
+        }
+        *channels = if self.is_resumed() { last_used.unwrap_or(next) } else { next };
+        Ok(())
+    }
+
+    fn is_resumed(&self) -> bool {
+        self.request.metadata.as_ref().is_some_and(MetadataTarget::is_begun)
     }
 
     /// The warning about a point in time without messages, although a queue was configured.
@@ -145,15 +201,8 @@ impl RowPlanner<'_> {
     }
 
     /// Returns whether the queue's content must be moved aside.
-    async fn check_unused(
-        &self,
-        queue: &Queue,
-        config: &QueueConfig,
-        channels: &[Channel],
-        keep: Option<&str>,
-    ) -> Result<bool> {
-        let is_resumed = self.request.metadata.as_ref().is_some_and(|target| target.is_begun());
-        if is_resumed || self.changes.queue.is_private() {
+    async fn check_unused(&self, queue: &Queue, config: &QueueConfig, channels: &[Channel]) -> Result<bool> {
+        if self.is_resumed() || self.changes.queue.is_private() {
             return Ok(false);
         }
         let is_empty = queue.is_empty(channels).await.map_err(|error| {
@@ -163,26 +212,27 @@ impl RowPlanner<'_> {
             error.advise(next)
         })?;
 
-        let may_move = self.changes.moves_queue_aside && config.folder().is_some();
+        let may_move = self.survey.choice.action == QueueAction::Replace && config.folder().is_some();
         // each member of a cluster may be restored by a command of its own
         let is_shared = matches!(self.changes.queue, QueueTarget::Named(_)) && config.kind() != QueueKind::RocksMq;
         if is_empty || may_move || is_shared {
             queue.check_unlocked().await.map_err(refusal)?;
             return Ok(!is_empty && may_move);
         }
-        Err(self.in_use(config, keep))
+        Err(self.in_use(config))
     }
 
-    fn in_use(&self, config: &QueueConfig, keep: Option<&str>) -> Error {
+    fn in_use(&self, config: &QueueConfig) -> Error {
         let typed = &self.request.invocation.command_line;
-        let keep = keep.map(|keep| format!("if the backup ran until the store was lost, keep it: {keep}"));
-        let mut choices = Vec::from_iter(keep);
+        let mut choices = Vec::new();
+        // only a broker loses what it has when it is replaced
+        if self.may_keep_queue && self.survey.is_intact && config.kind() == QueueKind::Kafka {
+            let keep = typed.without(&QUEUE_FLAGS).with(&["--keep-queue"]);
+            choices.push(format!("to keep it, with the writes that the archive lacks, stop Milvus and run {keep}"));
+        }
         choices.push(match config {
-            QueueConfig::RocksMq { .. } | QueueConfig::LocalWoodpecker { .. } => {
+            QueueConfig::RocksMq { .. } | QueueConfig::LocalWoodpecker { .. } | QueueConfig::Woodpecker => {
                 format!("to replace it, stop Milvus and run {}", typed.with(&["--move-queue-aside"]))
-            }
-            QueueConfig::Woodpecker => {
-                "to replace it, stop Milvus, move away the folder wp below its root path, and run this again".into()
             }
             QueueConfig::Kafka(_) => format!(
                 "to replace it, stop Milvus, delete its topics, and run this again; if the restore of another member has \
@@ -235,7 +285,8 @@ impl RowPlanner<'_> {
 impl PreparedRows {
     /// The part of the restore's plan. `milvus` names the collections.
     pub(in crate::restore) fn describe(&self, milvus: &Catalog) -> RowsPlan {
-        let ArchivedRows { replay, files, until_ms, .. } = &self.archived;
+        let ArchivedRows { replay, files, until_ms, rescued, .. } = &self.archived;
+        let rescued = rescued.as_ref().filter(|rescued| !rescued.files.is_empty());
         let collections = replay.replayed().iter();
         let named = collections.map(|(id, rows)| ReplayedCollection {
             id: *id,
@@ -247,10 +298,11 @@ impl PreparedRows {
             kind: self.config.kind(),
             until_ms: *until_ms,
             files: files.len() as u64,
-            bytes: files.iter().map(|file| file.stored.len).sum(),
+            bytes: files.iter().map(|one| one.file.stored.len).sum(),
             collections: named.collect(),
             is_unverified: false,
             moves_aside: self.moves_aside,
+            rescued_from: rescued.map(|rescued| rescued.from.to_string()),
         }
     }
 

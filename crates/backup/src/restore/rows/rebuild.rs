@@ -12,7 +12,6 @@ use eyrie_object_storage::crypto::Identities;
 
 use super::{PreparedRows, Requests, decode_all};
 use crate::Result;
-use crate::repository::rows::PartReader;
 
 /// Gives the messages of one channel their places in the new queue.
 struct NewChannel {
@@ -47,11 +46,11 @@ impl PreparedRows {
         let mut writer = queue.writer(&self.channels).await?;
 
         for file in rows.earlier_files.iter().chain(&rows.files) {
-            let mut parts = PartReader::open(archive, identities, file).await?;
+            let mut parts = rows.open(file, archive, identities).await?;
             while let Some(messages) = parts.next().await? {
                 for (name, message) in messages {
                     let Some(channel) = new.get_mut(name.as_str()) else { continue };
-                    let Some(request) = requests.push(rows, &name, message) else { continue };
+                    let Some(request) = requests.push(rows, file.origin, &name, message) else { continue };
                     select(&rows.replay, &name, &request)
                         .for_each(|message| channel.add(message.clone(), request.time));
                 }

@@ -10,6 +10,7 @@ use eyrie_milvus::ids::CollectionId;
 use eyrie_milvus::wal::{Body, LogMessage, Request, Transactions};
 
 use super::ArchivedRows;
+use super::files::Origin;
 use crate::repository::rows::millis_of;
 use crate::wording::plural;
 
@@ -17,6 +18,8 @@ use crate::wording::plural;
 #[derive(Default)]
 pub(crate) struct Requests {
     channels: BTreeMap<String, ChannelState>,
+    /// That of the last message.
+    origin: Origin,
     /// What it has passed over so far.
     pub(crate) left_out: LeftOut,
 }
@@ -39,12 +42,25 @@ pub(crate) struct LeftOut {
 
 impl Requests {
     /// Takes the next message of a physical channel, and returns the request that it completes, unless that is left out.
-    pub(crate) fn push(&mut self, rows: &ArchivedRows, channel: &str, message: Message) -> Option<Request<Message>> {
+    pub(crate) fn push(
+        &mut self,
+        rows: &ArchivedRows,
+        origin: Origin,
+        channel: &str,
+        message: Message,
+    ) -> Option<Request<Message>> {
+        // after a gap, IDs may begin again
+        if std::mem::replace(&mut self.origin, origin) == Origin::BeforeGap && origin != Origin::BeforeGap {
+            self.channels.clear();
+        }
         let state = self.channels.entry(channel.to_owned()).or_default();
         if rows.is_streaming && state.is_repeated(rows.kind, &message) {
             return None;
         }
         let request = state.transactions.push(&decode(&message), message.clone())?;
+        if rows.seam.as_ref().is_some_and(|seam| !seam.takes(origin, channel, request.time)) {
+            return None;
+        }
 
         if !request.is_whole {
             let is_wanted = rows.replay.may_lack(channel, request.time);

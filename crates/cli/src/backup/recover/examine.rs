@@ -47,6 +47,7 @@ impl Worker {
             roots: store.roots.clone(),
             is_running: store.is_milvus_running(),
             has_other_collections,
+            has_row_log: state.has_row_log,
             ..Live::default()
         };
 
@@ -150,6 +151,8 @@ impl Worker {
             object_bytes: plan.objects.as_ref().map_or(0, |objects| objects.copy_bytes),
             has_objects,
             is_in_bucket: recovered.is_in_bucket,
+            can_replace_queue: recovered.can_replace_queue(),
+            keeps_queue: recovered.finds_queue_to_keep().await,
             warnings: own_warnings(&plan.warnings),
             lost: plan.not_restored,
         })

@@ -72,6 +72,9 @@ impl Worker {
             Task::Examine(point) => json!(self.examine(point).await?),
             Task::InspectMember { data_dir } => json!(recovery::has_store(Path::new(data_dir))),
             Task::WatchArchive => json!(recovery::find_writer(&self.config).await?),
+            Task::ArchiveRows => {
+                json!(recovery::archive_rows(&self.config, &self.order.root, self.timeout()).await.err())
+            }
             Task::Heal { label } => json!(self.heal(label).await?),
             Task::CopyShare { point, label, number, count } => {
                 let share: Shard = format!("{number}/{count}").parse().map_err(|cause: String| invalid(cause))?;
@@ -85,9 +88,12 @@ impl Worker {
             Task::RestoreData { point, label, follows_shares } => {
                 json!(written(self.point(point)?.restore_data(label, *follows_shares).await?))
             }
-            Task::RestoreMember { point, label, member, cluster, format } => {
+            Task::RestoreMember { point, label, member, cluster, format, replay } => {
+                let replay = replay.clone().map(serde_json::from_value).transpose();
+                let replay = replay
+                    .map_err(|cause| invalid(format!("the journal is damaged: {cause}")).advise("add --start-over"))?;
                 let target = cluster_target(member, cluster, label, *format)?;
-                json!(written(self.point(point)?.restore_member(target, label).await?))
+                json!(written(self.point(point)?.restore_member(target, replay, label).await?))
             }
             Task::AwaitStore { revision } => {
                 let awaited = recovery::await_store(&self.config, Revision(*revision), self.timeout()).await;
@@ -237,7 +243,7 @@ fn cluster_target(member: &Member, cluster: &str, token: &str, format: StoreForm
 }
 
 fn written(replaced: Replaced) -> Written {
-    let Replaced { plan, objects_copied, moved, kept_objects, lost, warnings } = replaced;
+    let Replaced { plan, replay, objects_copied, moved, kept_objects, lost, warnings } = replaced;
     Written {
         metadata: Some(Restored {
             revision: plan.revision.0,
@@ -246,6 +252,7 @@ fn written(replaced: Replaced) -> Written {
             final_revision: plan.final_revision.0,
             digest: plan.restored_digest.blake3,
         }),
+        replay: replay.map(|replay| json!(replay)),
         objects_copied,
         moved: moved.iter().map(|path| path.display().to_string()).collect(),
         kept_objects,

@@ -166,6 +166,10 @@ impl Site for FakeSite {
             Task::InspectMember { .. } => {
                 json!(matches!(access, Access::ReadMember(at) if at < self.members_with_data))
             }
+            Task::ArchiveRows => {
+                assert!(self.started.contains(&Part::Milvus) && self.started.contains(&Part::Agent));
+                json!(null)
+            }
             Task::WatchArchive => json!(self.other_writer),
             Task::CopyShare { point, number, count, .. } => {
                 assert_eq!(self.started.contains(&Part::Milvus), point.is_none());

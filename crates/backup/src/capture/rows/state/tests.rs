@@ -74,7 +74,13 @@ fn a_queue_without_the_last_read_message_is_not_continued() {
 fn begin(channels: &[&str]) -> LogState {
     let checkpoint = [(HybridTs(1000 << 18), 1u64.to_le_bytes().to_vec())];
     let channels = channels.iter().map(|name| begin_channel(QueueKind::Kafka, name, &checkpoint)).collect();
-    let start = RowLogStart { began_ms: UnixMillis(1), from: Revision(8), queue: "kafka".into(), is_streaming: false };
+    let start = RowLogStart {
+        began_ms: UnixMillis(1),
+        from: Revision(8),
+        queue: "kafka".into(),
+        is_streaming: false,
+        lacks_until_ms: None,
+    };
     LogState::new(start, RowMark { channels, ..RowMark::default() }, QueueKind::Kafka)
 }
 

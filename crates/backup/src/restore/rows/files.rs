@@ -1,0 +1,155 @@
+//! The files whose messages a restore replays, and where each comes from.
+//!
+//! ```text
+//! [ the log before a gap ]  gap  [ the row log ][ the rest of the old queue ]
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use eyrie_archive::UnixMillis;
+use eyrie_archive::record::RowFile;
+use eyrie_archive::rows::RowReach;
+use eyrie_message_queue::QueueConfig;
+use eyrie_milvus::Roots;
+use eyrie_milvus::ids::HybridTs;
+use eyrie_milvus::wal::{LogPositions, Replay};
+use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::Identities;
+
+use super::{ArchivedRows, RowSource};
+use crate::Result;
+use crate::capture::rows::RescuedRows;
+use crate::repository::rows::{PartReader, millis_of};
+
+/// A file with messages.
+#[derive(Debug, Clone)]
+pub(crate) struct LogFile {
+    pub(crate) file: RowFile,
+    pub(crate) origin: Origin,
+}
+
+/// Where a file comes from.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// The row log that a gap has ended.
+    BeforeGap,
+    /// The row log.
+    #[default]
+    Archive,
+    /// The old queue.
+    Rescued,
+}
+
+/// Divides the messages between the logs on both sides of a gap, which may overlap in some channels.
+#[derive(Debug)]
+pub(super) struct Seam {
+    /// The earlier log is complete up to this time.
+    earlier_until_ms: UnixMillis,
+    /// From this time on, the later one has all channels.
+    gap_end_ms: UnixMillis,
+    /// It begins at these times, by channel.
+    later_since_ms: BTreeMap<String, UnixMillis>,
+}
+
+impl LogFile {
+    pub(super) fn all_of(reach: &RowReach<'_>, origin: Origin) -> Vec<Self> {
+        reach.files.iter().map(|one| Self { file: one.file.clone(), origin }).collect()
+    }
+}
+
+impl Seam {
+    /// The seam of a log that began after a gap, with the files before that.
+    pub(super) fn find(
+        source: &RowSource<'_>,
+        later: &RowReach<'_>,
+        checkpoint_ms: UnixMillis,
+    ) -> (Option<Self>, Vec<LogFile>) {
+        let Some(gap_end_ms) = later.log.gap_after(checkpoint_ms) else { return (None, Vec::new()) };
+        let earlier = source.catalog.row_reach_before(source.line, later.log, checkpoint_ms);
+        let earlier_until_ms = earlier.as_ref().map_or(checkpoint_ms, |reach| reach.complete_ms);
+
+        let first_periods = later.log.channels.iter().rev();
+        let later_since_ms = first_periods.map(|period| (period.name.clone(), period.since_ms)).collect();
+        let files = earlier.map(|reach| LogFile::all_of(&reach, Origin::BeforeGap));
+        (Some(Self { earlier_until_ms, gap_end_ms, later_since_ms }), files.unwrap_or_default())
+    }
+
+    /// The warning about the gap.
+    pub(super) fn describe(&self) -> String {
+        format!(
+            "the row log has a gap from {} to {}. The writes of that period are restored only as far as Milvus had \
+             flushed them",
+            self.earlier_until_ms, self.gap_end_ms
+        )
+    }
+
+    /// Whether a request of this time is taken from a file of this origin.
+    pub(super) fn takes(&self, origin: Origin, channel: &str, time: HybridTs) -> bool {
+        let is_in_later = self.later_since_ms.get(channel).is_none_or(|since_ms| millis_of(time) >= *since_ms);
+        match origin {
+            Origin::BeforeGap => !is_in_later && millis_of(time) <= self.earlier_until_ms,
+            Origin::Archive | Origin::Rescued => is_in_later,
+        }
+    }
+}
+
+impl ArchivedRows {
+    /// Selects the messages of an old queue that begin at the checkpoints in these keys.
+    pub(super) fn of_old_queue<B: AsRef<[u8]>>(
+        source: &RowSource<'_>,
+        roots: &Roots,
+        pairs: impl Iterator<Item = (B, B)> + Clone,
+        rescued: Arc<RescuedRows>,
+    ) -> Self {
+        let positions = LogPositions::read(roots, pairs.clone());
+        let mut rows = Self {
+            replay: Replay::new(roots, pairs, positions.shards.clone()),
+            files: Vec::new(),
+            earlier_files: Vec::new(),
+            rescued: None,
+            marks: None,
+            seam: None,
+            kind: rescued.from.kind(),
+            is_local_woodpecker: matches!(rescued.from, QueueConfig::LocalWoodpecker { .. }),
+            is_streaming: positions.is_streaming(),
+            positions,
+            revision_ms: source.at_ms,
+            cut: HybridTs::default(),
+            until_ms: UnixMillis::default(),
+            unread: BTreeSet::new(),
+            consistent_revision: None,
+            is_damaged: false,
+            is_overtaken: false,
+            warnings: Vec::new(),
+        };
+        rows.append(rescued);
+        rows
+    }
+
+    /// Goes on to the end of the old queue. No write follows that, so it needs no time tick.
+    pub(super) fn append(&mut self, rescued: Arc<RescuedRows>) {
+        self.files.extend(rescued.files.iter().map(|file| LogFile { file: file.clone(), origin: Origin::Rescued }));
+        self.cut = self.cut.max(rescued.end);
+        self.replay.end_at(self.cut);
+        self.until_ms = self.until_ms.max(millis_of(rescued.end));
+
+        (self.is_overtaken, self.consistent_revision) = (false, None);
+        self.warnings = self.seam.iter().map(Seam::describe).collect();
+        self.rescued = Some(rescued);
+    }
+
+    /// Opens one of its files.
+    pub(crate) async fn open<'f>(
+        &self,
+        file: &'f LogFile,
+        archive: &Bucket,
+        identities: &'f Identities,
+    ) -> Result<PartReader<'f>> {
+        let bucket = match (file.origin, &self.rescued) {
+            (Origin::Rescued, Some(rescued)) => &rescued.bucket,
+            _ => archive,
+        };
+        PartReader::open(bucket, identities, &file.file).await
+    }
+}

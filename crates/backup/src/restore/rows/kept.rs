@@ -1,0 +1,80 @@
+//! Checks a queue that Milvus keeps, and repairs the keys for it.
+
+use eyrie_message_queue::QueueConfig;
+use eyrie_milvus::QueueKind;
+use eyrie_milvus::wal::LogPositions;
+
+use super::choice::QueueContent;
+use super::old_queue::{OldQueue, examine};
+use super::plan::RowPlanner;
+use super::{ArchivedRows, QueueTarget, ReplayKeys};
+use crate::restore::live_keys::LiveKeys;
+use crate::wording::plural;
+use crate::{Error, ErrorKind, Result};
+
+impl RowPlanner<'_> {
+    /// The keys of segments that the kept queue fills, and that Milvus began after the revision. Without them, Milvus
+    /// stores the deletes of upserts, but not their rows.
+    ///
+    /// # Errors
+    /// The queue is not the one of these keys, such as one that a restore has rebuilt.
+    pub(in crate::restore) async fn plan_kept(
+        &self,
+        keys: &LiveKeys,
+        (warnings, notes): (&mut Vec<String>, &mut Vec<String>),
+    ) -> Result<Option<ReplayKeys>> {
+        let positions = LogPositions::read(self.roots, keys.pairs());
+        // the streaming service registers such segments itself
+        if !self.check_kept(&positions, warnings).await? || positions.is_streaming() {
+            return Ok(None);
+        }
+        let Some(rescued) = self.surveyor(keys).rescue(None, warnings).await else { return Ok(None) };
+
+        let mut rows = ArchivedRows::of_old_queue(&self.source, self.roots, keys.pairs(), rescued);
+        if let Some((_, error)) = self.source.count(&mut rows).await? {
+            return Err(error);
+        }
+        let segments = rows.replay.new_segments();
+        if !segments.is_empty() {
+            let count = plural(segments.len() as u64, "segment");
+            notes.push(format!("the kept queue has rows of {count} that the keys lack; these are added"));
+        }
+        Ok(Some(ReplayKeys::new(self.roots, None, &segments)))
+    }
+
+    /// Returns whether the queue is known to be intact.
+    async fn check_kept(&self, positions: &LogPositions, warnings: &mut Vec<String>) -> Result<bool> {
+        let is_woodpecker = self.milvus.queue() == Some(QueueKind::Woodpecker);
+        let (config, is_guessed) = match &self.changes.queue {
+            _ if positions.shards.is_empty() => return Ok(false),
+            QueueTarget::Configured(config) => (config.clone(), false),
+            _ if is_woodpecker && self.objects.is_some() => (QueueConfig::Woodpecker, true),
+            _ => return Ok(false),
+        };
+
+        let kept = OldQueue { config, bucket: self.bucket() };
+        match examine(&kept, positions).await {
+            Ok(QueueContent::Intact) => return Ok(true),
+            Ok(QueueContent::Nothing | QueueContent::Other) if is_guessed => warnings.push(
+                "the keys of Woodpecker are kept, but this bucket does not have its files, and the archive has none. Unless \
+                 they are on Milvus's volume, copy the folder wp/ below the old root path here before you start Milvus"
+                    .into(),
+            ),
+            Ok(QueueContent::Nothing | QueueContent::Other) => return Err(self.refuse_to_keep(&kept.config)),
+            Err(error) => {
+                warnings.push(format!("it is not known whether the kept message queue is intact: {}", error.cause));
+            }
+        }
+        Ok(false)
+    }
+
+    fn refuse_to_keep(&self, config: &QueueConfig) -> Error {
+        let cause = format!(
+            "the message queue {config} cannot be kept: it lacks the messages at Milvus's checkpoints. It was emptied, or \
+             a restore has replaced it"
+        );
+        let rebuild = self.request.invocation.command_line.without(&["--keep-queue"]);
+        let next = format!("put the original queue back; or, to rebuild it from the archive, run {rebuild}");
+        Error::new(ErrorKind::Request, cause).advise(next)
+    }
+}

@@ -1,0 +1,48 @@
+//! The changes of Milvus's keys that the replay of a queue needs.
+
+use std::collections::BTreeSet;
+
+use eyrie_milvus::ids::SegmentPath;
+use eyrie_milvus::{Key, QueueKind, Roots};
+use serde::{Deserialize, Serialize};
+
+use crate::restore::live_keys::Edit;
+
+/// The changes for one Milvus. They have no rows, so a restore of further members can be given them instead of the queue.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplayKeys {
+    /// Its `etcd.rootPath`.
+    pub(in crate::restore) root: String,
+    /// The type of the rebuilt queue; `None` if the old one is kept.
+    pub(in crate::restore) rebuilt: Option<QueueKind>,
+    /// Keys to add, or to replace: new segments, and Woodpecker's logs.
+    added: Vec<(String, Vec<u8>)>,
+    /// The segments that get rows.
+    pub(in crate::restore) replayed: BTreeSet<SegmentPath>,
+    /// L0 segments to drop, because their deletes are replayed.
+    pub(in crate::restore) superseded: BTreeSet<SegmentPath>,
+    /// The highest ID of Woodpecker's rebuilt logs.
+    pub(in crate::restore) last_log_id: u64,
+}
+
+impl ReplayKeys {
+    pub(super) fn new(roots: &Roots, rebuilt: Option<QueueKind>, added: &[(Key, Vec<u8>)]) -> Self {
+        Self {
+            root: roots.root.clone(),
+            rebuilt,
+            added: added.iter().map(|(key, value)| (key.print(roots), value.clone())).collect(),
+            replayed: BTreeSet::new(),
+            superseded: BTreeSet::new(),
+            last_log_id: 0,
+        }
+    }
+
+    /// The edits that add its keys to a Milvus that moves from `roots` to `new_roots`.
+    pub(in crate::restore) fn edits(&self, roots: &Roots, new_roots: &Roots) -> Vec<Edit> {
+        let add = |(key, value): &(String, Vec<u8>)| {
+            let moved = Key::parse(roots, key.as_bytes()).map_or_else(|_| key.clone(), |key| key.print(new_roots));
+            Edit { key: key.clone().into(), to: Some((moved.into(), value.clone().into())) }
+        };
+        self.added.iter().map(add).collect()
+    }
+}
