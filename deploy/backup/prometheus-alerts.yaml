@@ -74,6 +74,12 @@ groups:
         annotations:
           summary: The source came back without most of its collections or keys
           description: Stop Milvus before it deletes their objects. The agent's /healthz names the point in time to restore.
+      - alert: EyrieBackupCollectionUnnamed
+        expr: eyrie_backup_alarm{alarm="collection_unnamed"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: Milvus serves a collection whose key was deleted from etcd
+          description: Do not restart Milvus. Copy the rows to a new collection first; the agent's /healthz has its ID.
       - alert: EyrieBackupSourceLostData
         expr: eyrie_backup_alarm{alarm="source_lost_data"} == 1
         labels: {severity: warning}

@@ -1,5 +1,5 @@
-//! Finds a large loss at the source: the newest point in time lacks most of what an earlier one has. A restore does not
-//! choose such a point by default, and retention keeps the earlier one.
+//! Finds a large loss at the source: the newest point in time lacks most of what an earlier one has. Retention keeps the
+//! earlier one until the loss is acknowledged. A restore goes back to it by default only if the store has lost everything.
 
 use std::fmt;
 
@@ -9,7 +9,8 @@ use crate::{
     catalog::{Catalog, Timeline},
     ids::{Revision, TimelineId, UnixMillis},
     limits::{LOSS_KEYS_FACTOR, LOSS_KEYS_MIN, LOSS_SPAN_MS},
-    record::MilvusSummary,
+    record::{Decrease, MilvusSummary},
+    resolve::PointInTime,
     spans::point,
 };
 
@@ -24,6 +25,22 @@ pub struct SourceLoss {
     pub at_ms: Option<UnixMillis>,
     /// What was lost.
     pub what: LostData,
+    /// How.
+    pub cause: LossCause,
+}
+
+/// How the source has lost its data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LossCause {
+    /// Milvus has dropped the collections, as a client asked.
+    Dropped,
+    /// Their keys were deleted in the running store.
+    KeysDeleted,
+    /// The store came back without them, which began a new timeline.
+    StoreEmptied,
+    /// The archive does not show it.
+    Unknown,
 }
 
 /// What the source has lost.
@@ -55,6 +72,24 @@ struct Candidate<'a> {
     collections: u64,
 }
 
+impl SourceLoss {
+    /// The point before the loss, within its timeline. The end of a timeline has the writes after its last revision, too.
+    pub fn at(&self) -> PointInTime {
+        if self.cause == LossCause::StoreEmptied { PointInTime::Latest } else { PointInTime::Revision(self.revision) }
+    }
+
+    /// Whether the store has lost all collections without a drop, so that no later point can have newer rows.
+    pub fn is_lost_store(&self) -> bool {
+        let is_total = matches!(self.what, LostData::Collections { has: 0, .. });
+        is_total && matches!(self.cause, LossCause::StoreEmptied | LossCause::KeysDeleted)
+    }
+
+    /// Whether Milvus has dropped some collections and goes on with others.
+    pub fn is_clean_up(&self) -> bool {
+        self.cause == LossCause::Dropped && !matches!(self.what, LostData::Collections { has: 0, .. })
+    }
+}
+
 impl fmt::Display for SourceLoss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let time = self.at_ms.map_or(String::new(), |at| format!(" ({at})"));
@@ -79,9 +114,44 @@ impl Catalog {
     pub fn source_loss(&self) -> Option<SourceLoss> {
         let current = self.current();
         let summary = current.summary_at(current.newest_revision()?).map(|known| known.summary);
-        let of_collections =
-            summary.as_ref().and_then(|now| self.fewer_collections(now).or(self.other_collections(now)));
-        of_collections.or_else(|| self.lost_milvus(summary.as_ref())).or_else(|| self.lost_keys())
+        // a lost store comes first: an earlier drop must not move the point back
+        let of_collections = summary.as_ref().and_then(|now| {
+            let of_store = self.emptied_store(now).or_else(|| self.deleted_keys(now));
+            of_store.or_else(|| self.fewer_collections(now)).or_else(|| self.other_collections(now))
+        });
+        let loss = of_collections.or_else(|| self.lost_milvus(summary.as_ref())).or_else(|| self.lost_keys());
+        loss.filter(|loss| !self.is_acknowledged(loss.timeline, loss.revision))
+    }
+
+    /// Whether the user has accepted what was lost after this point.
+    fn is_acknowledged(&self, timeline: TimelineId, revision: Revision) -> bool {
+        self.acknowledged.is_some_and(|seen| (timeline, revision) < (seen.timeline, seen.revision))
+    }
+
+    /// The end of the last timeline with collections, if the current one has never had any of them, nor as many.
+    fn emptied_store(&self, now: &MilvusSummary) -> Option<SourceLoss> {
+        let (line, end) = self.earlier_timelines().find(|(line, _)| most_collections(line) > 0)?;
+        let (before, current) = (line.summary_at(end)?.summary, self.current());
+        let is_continued = current.all_summaries().any(|summary| summary.ids.iter().any(|id| before.ids.contains(id)));
+        let is_refilled = most_collections(current) > now.collections || now.collections * 2 >= before.collections;
+        if is_continued || is_refilled || self.is_acknowledged(line.id, end) {
+            return None;
+        }
+        let what = LostData::Collections { had: before.collections, has: now.collections };
+        Some(loss_after(line, end, what, LossCause::StoreEmptied))
+    }
+
+    /// The point before the last deletions of keys of collections that were in use.
+    fn deleted_keys(&self, now: &MilvusSummary) -> Option<SourceLoss> {
+        let line = self.timelines().rev().find(|line| most_collections(line) > 0)?;
+        let deletions = line.peaks.iter().rev().take_while(|peak| peak.cause == Some(Decrease::Deleted));
+        let first = deletions.take_while(|peak| !self.is_acknowledged(line.id, peak.revision)).last()?;
+
+        let is_restorable = self.runs(line).iter().any(|run| run.has(first.revision));
+        let has = line.summary_at(line.newest_revision()?)?.summary.collections;
+        let what = LostData::Collections { had: first.collections, has: now.collections };
+        (is_restorable && has == now.collections && first.collections > has.saturating_mul(2))
+            .then(|| loss_after(line, first.revision, what, LossCause::KeysDeleted))
     }
 
     /// The point in time before more than half of the collections were lost: the end of an earlier timeline, or the
@@ -89,8 +159,10 @@ impl Catalog {
     fn fewer_collections(&self, now: &MilvusSummary) -> Option<SourceLoss> {
         let candidates = self.points_before_loss(now);
         let last = candidates.last()?;
-        let loss =
-            |line, revision, had| loss_after(line, revision, LostData::Collections { had, has: now.collections });
+        let loss = |line, revision, had| {
+            let what = LostData::Collections { had, has: now.collections };
+            loss_after(line, revision, what, self.cause_after(line, revision, had))
+        };
 
         let end = self.earlier_timelines().find(|(line, _)| line.id == last.line.id);
         if let Some((line, end)) = end
@@ -107,6 +179,15 @@ impl Catalog {
             |point: &&Candidate| (point.collections, self.lack(point.line, point.revision).is_none(), point.revision);
         let best = candidates.iter().filter(is_same_loss).max_by_key(rank)?;
         Some(loss(best.line, best.revision, best.collections))
+    }
+
+    /// Whether drops explain why less than half of the collections of a revision are left.
+    fn cause_after(&self, line: &Timeline, revision: Revision, had: u64) -> LossCause {
+        let mut later = line.peaks.iter().filter(|peak| peak.revision >= revision).peekable();
+        let at_end = line.newest_revision().and_then(|newest| line.summary_at(newest));
+        let is_lost_here = at_end.is_some_and(|known| known.summary.collections.saturating_mul(2) < had);
+        let is_dropped = later.peek().is_some() && later.all(|peak| peak.cause == Some(Decrease::Dropped));
+        if is_lost_here && is_dropped { LossCause::Dropped } else { LossCause::Unknown }
     }
 
     /// The newest point in time that still has most of the collections, if the newest one does not. It has fewer than
@@ -129,7 +210,8 @@ impl Catalog {
 
             let runs = self.runs(line);
             for (revision, collections) in snapshots.chain(peaks).chain(latest) {
-                if collections > now.collections.saturating_mul(2) && runs.iter().any(|run| run.has(revision)) {
+                let has_more = collections > now.collections.saturating_mul(2);
+                if has_more && runs.iter().any(|run| run.has(revision)) && !self.is_acknowledged(line.id, revision) {
                     candidates.push(Candidate { line, revision, collections });
                 }
             }
@@ -158,7 +240,7 @@ impl Catalog {
         let has_collections =
             |line: &Timeline, end| line.summary_at(end).is_some_and(|known| known.summary.collections > 0);
         let (line, end) = self.earlier_timelines().find(|(line, end)| has_collections(line, *end))?;
-        Some(loss_after(line, end, LostData::OtherCollections))
+        Some(loss_after(line, end, LostData::OtherCollections, LossCause::StoreEmptied))
     }
 
     /// For timelines whose writer recorded no collections.
@@ -172,7 +254,7 @@ impl Catalog {
             line.all_summaries().next().is_none() && roots.is_some_and(|roots| !roots.is_empty())
         };
         let (line, end) = self.earlier_timelines().find(|(line, _)| is_empty && had_milvus(line))?;
-        Some(loss_after(line, end, LostData::Milvus))
+        Some(loss_after(line, end, LostData::Milvus, LossCause::StoreEmptied))
     }
 
     /// For a source without Milvus that came back empty.
@@ -185,7 +267,8 @@ impl Catalog {
         self.earlier_timelines().find_map(|(line, end)| {
             let had = line.newest_full()?.taken.keys;
             let has_collections = line.all_summaries().any(|summary| summary.collections > 0);
-            (had >= threshold && !has_collections).then(|| loss_after(line, end, LostData::Keys { had }))
+            (had >= threshold && !has_collections)
+                .then(|| loss_after(line, end, LostData::Keys { had }, LossCause::StoreEmptied))
         })
     }
 
@@ -196,6 +279,12 @@ impl Catalog {
     }
 }
 
-fn loss_after(line: &Timeline, revision: Revision, what: LostData) -> SourceLoss {
-    SourceLoss { timeline: line.id, revision, at_ms: point(line, revision).at_ms, what }
+fn loss_after(line: &Timeline, revision: Revision, what: LostData, cause: LossCause) -> SourceLoss {
+    SourceLoss { timeline: line.id, revision, at_ms: point(line, revision).at_ms, what, cause }
+}
+
+/// The greatest number of collections that a timeline is known to have had.
+fn most_collections(line: &Timeline) -> u64 {
+    let peaks = line.peaks.iter().map(|peak| peak.collections);
+    line.all_summaries().map(|summary| summary.collections).chain(peaks).max().unwrap_or(0)
 }

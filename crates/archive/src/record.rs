@@ -20,7 +20,9 @@ pub use self::maintenance::{
     Checkpoint, DamagedFile, DeletionDone, Depth, Drilled, Expired, ObjectsRemoved, Repacked, TailRange, UndeletedFile,
     Verified,
 };
-pub use self::milvus::{Collection, CollectionPeak, MilvusSummary, QueueWindow, Unflushed};
+pub use self::milvus::{
+    Acknowledged, Collection, CollectionPeak, Decrease, MilvusSummary, QueueWindow, Unflushed, Unnamed,
+};
 pub use self::rows::{ChannelMark, RowFile, RowLogStart, RowMark, RowRange, RowStop, RowsCut, RowsMerged, RowsStopped};
 use crate::holds::{Held, Released};
 use crate::ids::{ArchiveId, Revision, Seq, Sha256, SourcePath, StoredPath, TimelineId, UnixMillis, WriterId};
@@ -120,6 +122,10 @@ pub enum RecordBody {
     RowsMerged(RowsMerged),
     /// The queue is not read any more, until a [`RecordBody::RowsCut`] is complete up to a later time.
     RowsStopped(RowsStopped),
+    /// Milvus writes to collections whose keys were deleted without a drop, or does so no longer.
+    Unnamed(Unnamed),
+    /// The user has confirmed that the source is meant to be without what it has lost so far.
+    Acknowledged(Acknowledged),
 }
 
 impl RecordBody {
@@ -154,6 +160,8 @@ impl RecordBody {
         "rows_cut",
         "rows_merged",
         "rows_stopped",
+        "unnamed",
+        "acknowledged",
     ];
 }
 

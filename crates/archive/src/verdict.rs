@@ -78,6 +78,9 @@ pub struct Protection {
     pub is_unflushed_uncertain: bool,
     /// The source has lost most of what an earlier point in time has.
     pub loss: Option<SourceLoss>,
+    /// The IDs of collections that Milvus has written to after their keys were deleted. A restore lacks them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unnamed: Vec<i64>,
     /// The state of the row log; `None` if no queue is configured. While it is current, nothing is only in the queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub row_log: Option<RowProtection>,
@@ -215,6 +218,7 @@ impl Catalog {
             queue_window: summary.and_then(|known| known.summary.queue_window),
             is_unflushed_uncertain: is_earlier,
             loss: self.source_loss(),
+            unnamed: line.unnamed.clone(),
             row_log: None,
         };
         protection.add_row_log(self.row_protection(restorable.zip(metadata_until_ms)));

@@ -327,6 +327,9 @@ pub(crate) const CHUNK_KEYS_KEPT: usize = 256;
 /// A restore takes a store for lost that does not respond in this time. It then moves a stopped Milvus's queue aside.
 pub(crate) const LOST_STORE_LIMIT: Duration = Duration::from_secs(5);
 
+/// Segments whose primary keys are in memory at a time while the rows of a collection are counted.
+pub(crate) const SEGMENTS_COUNTED_AT_ONCE: usize = 4;
+
 /// IDs that each attempt of a restore takes for Woodpecker's logs; more than Milvus has physical channels.
 pub(crate) const LOG_IDS_PER_RESTORE: u64 = 10_000;
 /// IDs that each timeline reserves for Woodpecker's logs. Milvus creates one per physical channel, 16 by default.

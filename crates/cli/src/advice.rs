@@ -22,8 +22,21 @@ const SHARED_FLAGS: [&str; 9] = [
     "--recipient",
 ];
 /// The commands on an archive that messages propose, except those that start a backup or a copy.
-const VERBS: [&str; 12] =
-    ["check", "drill", "expire", "heal", "history", "keys", "list", "migrate", "rebuild", "restore", "show", "verify"];
+const VERBS: [&str; 13] = [
+    "acknowledge",
+    "check",
+    "drill",
+    "expire",
+    "heal",
+    "history",
+    "keys",
+    "list",
+    "migrate",
+    "rebuild",
+    "restore",
+    "show",
+    "verify",
+];
 
 static TYPED: OnceLock<TypedCommand> = OnceLock::new();
 

@@ -68,3 +68,6 @@ pub(crate) const DELETES_PER_LOG: usize = 500_000;
 /// A rebuilt queue repeats flushed deletes of at most this long before their checkpoint. Milvus compacts L0 segments
 /// within minutes; the limit keeps one that is stuck from making a restore read days of the row log.
 pub(crate) const REPEATED_DELETES_AGE_MAX_MS: u64 = 60 * 60 * 1000;
+
+/// Primary keys of a collection that are compared to find repeated ones; about 20 MB.
+pub(crate) const COMPARED_KEYS_MAX: usize = 1_000_000;

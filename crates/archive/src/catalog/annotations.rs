@@ -7,7 +7,7 @@ use super::{Catalog, Timeline};
 use crate::{
     ids::{Revision, UnixMillis},
     limits::{OUTAGE_AFTER_RESTART_MS, OUTAGE_MS, SUMMARIES_MAX},
-    record::{MilvusSummary, TailCut},
+    record::{Acknowledged, MilvusSummary, TailCut},
 };
 
 /// The collections at a revision.
@@ -115,6 +115,13 @@ impl Timeline {
 }
 
 impl Catalog {
+    pub(super) fn acknowledge(&mut self, acknowledged: Acknowledged) {
+        self.acknowledged = self.acknowledged.max(Some(acknowledged));
+        if let Some(line) = self.timelines.get_mut(&acknowledged.timeline) {
+            line.unnamed.clear();
+        }
+    }
+
     /// The state without what an earlier release leaves out of its checkpoints, to compare two states.
     pub(super) fn without_annotations(&self) -> Self {
         let mut state = self.clone();

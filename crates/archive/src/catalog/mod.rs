@@ -46,7 +46,7 @@ use crate::{
     limits::{CHECKPOINT_EVERY, FORMAT, SILENCE_MAX},
     merge::MergedRange,
     names,
-    record::{Checkpoint, Drilled, Link, Opened, Record, RecordBody, Stored, Verified},
+    record::{Acknowledged, Checkpoint, Drilled, Link, Opened, Record, RecordBody, Stored, Verified},
 };
 
 /// The combined state of all records up to [`Catalog::head`].
@@ -99,6 +99,9 @@ pub struct Catalog {
     pub(crate) drills: Vec<Past<Drilled>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) holds: BTreeMap<Label, Hold>,
+    /// Losses at the source before this point are intended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) acknowledged: Option<Acknowledged>,
     #[serde(default, skip_serializing_if = "history::History::is_empty")]
     pub(crate) history: history::History,
     /// What was written recently.

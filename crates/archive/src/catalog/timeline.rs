@@ -46,6 +46,9 @@ pub struct Timeline {
     /// Revisions after which the number of collections decreased; each has more than all later ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub peaks: Vec<CollectionPeak>,
+    /// The IDs of collections that Milvus has written to after their keys were deleted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unnamed: Vec<i64>,
     /// Periods in which the backup did not follow the source, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outages: Vec<Outage>,

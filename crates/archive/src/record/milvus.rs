@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Revision, UnixMillis};
+use crate::ids::{Revision, TimelineId, UnixMillis};
 
 /// A collection of Milvus.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -75,6 +75,35 @@ pub struct CollectionPeak {
     pub revision: Revision,
     /// Its number of collections.
     pub collections: u64,
+    /// Why it decreased; absent in the records of earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<Decrease>,
+}
+
+/// Why a collection has left the source's keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Decrease {
+    /// Milvus has dropped it.
+    Dropped,
+    /// Its key was deleted while it was in use.
+    Deleted,
+}
+
+/// See [`RecordBody::Unnamed`](super::RecordBody::Unnamed).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unnamed {
+    /// The IDs of all such collections.
+    pub collections: Vec<i64>,
+}
+
+/// See [`RecordBody::Acknowledged`](super::RecordBody::Acknowledged).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Acknowledged {
+    /// The timeline that the user has seen.
+    pub timeline: TimelineId,
+    /// Its newest revision then.
+    pub revision: Revision,
 }
 
 impl CollectionPeak {

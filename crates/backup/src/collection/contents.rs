@@ -152,6 +152,40 @@ impl Reader<'_> {
             .advise(format!("{first}. For the rows that exist, run {partial}")))
     }
 
+    /// Warns of what makes an import differ from what the user expects: rows that expire, and repeated primary keys.
+    pub(super) async fn warn_of_surprises(&mut self, contents: &Contents) {
+        let (name, backup) = (contents.at_point.archived.name(), &contents.at_point.archived.backup);
+        let of_schema = backup.schema.iter().flat_map(|schema| &schema.properties);
+        for property in backup.properties.iter().chain(of_schema) {
+            match (property.key.as_str(), property.value.parse::<u64>()) {
+                ("collection.ttl.seconds", Ok(secs @ 1..)) => self.warnings.push(format!(
+                    "{name} has a TTL, which is restored too: its rows expire after {}. To keep them, set its property \
+                     collection.ttl.seconds to 0 right after the restore",
+                    duration(secs.saturating_mul(1000))
+                )),
+                ("ttl_field", _) => self.warnings.push(format!(
+                    "the rows of {name} expire at the times in its field {}",
+                    eyrie_text::printable(&property.value)
+                )),
+                _ => {}
+            }
+        }
+
+        // the import reports a damaged log
+        let mut fields = backup.schema.iter().flat_map(|schema| &schema.fields);
+        if fields.any(|field| field.is_primary_key && !field.auto_id)
+            && let Ok(count) = contents.count_rows(self.archive, None).await
+            && count.repeated > 0
+        {
+            self.warnings.push(format!(
+                "{name} has primary keys that were inserted more than once: at least {} with the key of another. All are \
+                 restored, but without their order, so a query may return the older row of such a key. A restore of all \
+                 of Milvus, or `eyrie backup open`, keeps the order",
+                plural(count.repeated, "row")
+            ));
+        }
+    }
+
     /// Puts the rest of the verdict into words.
     fn explain(&mut self, contents: &Contents) {
         let (name, verdict) = (contents.at_point.archived.name(), &contents.verdict);

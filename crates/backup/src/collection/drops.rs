@@ -9,6 +9,7 @@ use eyrie_archive::{Catalog, PointInTime, Revision, Timeline, TimelineId, UnixMi
 use eyrie_milvus::history::{Action, MilvusEvent, Subject};
 use eyrie_milvus::ids::CollectionId;
 use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus::wal::is_collection;
 use eyrie_milvus_backup::restore::staged::StagedCollection;
 
 use super::point::Wanted;
@@ -16,6 +17,7 @@ use crate::Result;
 use crate::history::{History, HistoryEntry, HistoryQuery};
 use crate::limits::DROP_SERIES_PAUSE_MS;
 use crate::repository::Archive;
+use crate::repository::archive_reader::change_log_segment;
 
 /// The drop of a collection or a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,6 +70,20 @@ pub(super) async fn find(
         }
     }
     Ok(Drops { may_exist_again: true, ..Drops::default() })
+}
+
+/// Whether the key of the collection was deleted. Milvus marks a collection as dropped before it does that.
+pub(super) async fn is_deletion(archive: &Archive, catalog: &Catalog, drop: &FoundDrop) -> Result<bool> {
+    let line = catalog.required_timeline(drop.timeline)?;
+    let Some(piece) = line.chain_after(drop.revision.before()).next().filter(|_| !drop.is_partition) else {
+        return Ok(false);
+    };
+    let (segment, _) = change_log_segment(&archive.bucket, &piece.segment, &archive.identities).await?;
+
+    let suffix = format!("/{}", drop.id);
+    let changes = segment.revisions.iter().filter(|changes| changes.revision == drop.revision);
+    let mut deleted = changes.flat_map(|changes| &changes.events).filter(|event| event.value().is_none());
+    Ok(deleted.any(|event| is_collection(event.key()) && event.key().ends_with(suffix.as_bytes())))
 }
 
 async fn find_in_timeline(

@@ -96,7 +96,8 @@ pub async fn prepare_export(
     }
 
     reporter.step("reading the catalog");
-    let mut reader = Reader::open(config, archive, wanted, &request.command_line, request.partial).await?;
+    let mut reader =
+        Reader::open(config.milvus_root(), archive, wanted, &request.command_line, request.partial).await?;
     let found = reader.read(request.at, request.timeline, None, reporter).await?;
     let contents = reader.find_binlogs(found, reporter).await?;
 

@@ -6,6 +6,7 @@
 //! metadata   its keys ─▶ schema, indexes, segments
 //! unflushed  the row log up to that point ─▶ binlogs of further segments, in temporary files
 //! contents   their binlogs in the archive, and what is missing
+//! live_rows  how many rows they have after their deletes, and whether primary keys are repeated
 //! prepare    what Milvus has under these names ─▶ plan
 //! execute    binlogs to Milvus's bucket ─▶ import under a temporary name ─▶ count, load, search ─▶ name and aliases
 //! export     binlogs and metadata files to a bucket
@@ -26,6 +27,7 @@ mod copy;
 mod drops;
 mod execute;
 mod export;
+mod live_rows;
 mod metadata;
 mod point;
 mod prepare;
@@ -38,6 +40,7 @@ use eyrie_archive::{PointInTime, Revision, TimelineId, UnixMillis};
 use serde::Serialize;
 
 pub use self::export::{ExportPlan, ExportRequest, PreparedExport, prepare_export};
+pub(crate) use self::live_rows::count_restored_rows;
 pub use self::prepare::{PreparedCollections, prepare};
 use crate::restore::CommandLine;
 

@@ -13,7 +13,6 @@ use super::metadata::{self, CollectionAtPoint};
 use super::text::{check_name, refusal};
 use super::unflushed::Until;
 use super::{RestorePoint, Selection};
-use crate::config::Config;
 use crate::limits::{DROP_SERIES_PAUSE_MS, NAMES_SHOWN_MAX};
 use crate::repository::Archive;
 use crate::repository::archive_reader::KeySpace;
@@ -94,7 +93,7 @@ pub(super) fn parse_name(text: &str, database: &str, flag: &str) -> Result<Colle
 impl<'a> Reader<'a> {
     /// Reads the catalog.
     pub(super) async fn open(
-        config: &'a Config,
+        root: Option<&'a str>,
         archive: &'a Archive,
         wanted: Wanted,
         typed: &'a CommandLine,
@@ -104,7 +103,6 @@ impl<'a> Reader<'a> {
         let damage = reading.damage.first();
         let warning =
             damage.map(|damage| format!("the archive's catalog is damaged, so newer data may be missing: {damage}"));
-        let root = config.milvus.as_ref().and_then(|milvus| milvus.root.as_deref());
         let warnings = warning.into_iter().collect();
         let catalog = reading.catalog;
         let notes = Vec::new();
@@ -246,7 +244,13 @@ impl<'a> Reader<'a> {
 
         let at_ms = drop.at_ms;
         let name = self.wanted.subject(&drop.name);
-        if drop.is_exact {
+        if drop.is_exact && drops::is_deletion(self.archive, &self.catalog, drop).await? {
+            self.warnings.push(format!(
+                "{name} was not dropped: its key was deleted from etcd at {at_ms}. Milvus serves such a collection until \
+                 its next start, and the rows written meanwhile are not restored. `eyrie milvus-backup salvage` finds \
+                 them in its bucket"
+            ));
+        } else if drop.is_exact {
             self.notes.push(format!("the backup received the drop of {name} at {at_ms}"));
         } else {
             self.warnings.push(format!(
@@ -301,17 +305,23 @@ impl<'a> Reader<'a> {
 
     /// Names earlier drops that the user may have meant.
     fn mention_earlier(&mut self, drops: &Drops, collections: &[CollectionAtPoint]) {
-        let (mut left_out, mut larger) = (BTreeSet::new(), BTreeSet::new());
+        let mut left_out = BTreeSet::new();
+        let (mut larger, mut smaller) = (BTreeSet::new(), BTreeSet::new());
         for FoundDrop { name, rows, at_ms, timeline, before, .. } in &drops.earlier {
             let Some(later) = collections.iter().find(|collection| collection.archived.name() == *name) else {
                 left_out.insert(name.to_string());
                 continue;
             };
             let unflushed = later.unflushed.as_ref().map_or(0, |unflushed| unflushed.writes.inserts.cast_signed());
-            if self.wanted.partition.is_none()
-                && later.archived.backup.rows() + unflushed < *rows
-                && larger.insert(name)
-            {
+            if self.wanted.partition.is_some() || larger.contains(name) {
+                continue;
+            }
+            if later.archived.backup.rows() + unflushed >= *rows {
+                let note =
+                    format!("an earlier collection {name} was dropped at {at_ms}; the last one of this name is used");
+                self.notes.extend(smaller.insert(name).then_some(note));
+            } else {
+                larger.insert(name);
                 let mut command = self.typed.without(&["--database"]).with(&["--collection", &name.to_string()]);
                 if let Some(database) = self.new_database {
                     command = command.with(&["--as", &format!("{database}.{}", name.name)]);

@@ -66,7 +66,8 @@ pub async fn prepare(
     let milvus = connect(config, &request).await?;
 
     reporter.step("reading the catalog");
-    let mut reader = Reader::open(config, archive, wanted, &request.command_line, request.partial).await?;
+    let mut reader =
+        Reader::open(config.milvus_root(), archive, wanted, &request.command_line, request.partial).await?;
     if let Selection::Database(_) = request.selection {
         reader.new_database = request.new_name.as_deref();
     }
@@ -76,6 +77,7 @@ pub async fn prepare(
 
     let (mut collections, mut jobs) = (Vec::new(), Vec::new());
     for mut contents in planner.reader.find_binlogs(found, reporter).await? {
+        planner.reader.warn_of_surprises(&contents).await;
         let (job, planned) = planner.plan(&mut contents).await?;
         collections.push(planned);
         jobs.push((job, contents));

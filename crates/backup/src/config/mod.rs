@@ -270,6 +270,11 @@ impl Config {
         }
     }
 
+    /// The `etcd.rootPath` of the one Milvus that is meant, if it is set.
+    pub fn milvus_root(&self) -> Option<&str> {
+        self.milvus.as_ref()?.root.as_deref()
+    }
+
     /// The directory for temporary files.
     pub fn temp_dir(&self) -> PathBuf {
         self.source.temp_dir.clone().unwrap_or_else(std::env::temp_dir)

@@ -1,12 +1,15 @@
 //! Starts a Milvus on the opened point in time of a drill, and searches every collection.
 
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use eyrie_api::listener::Listener;
 use eyrie_milvus::Description;
 use eyrie_milvus::catalog::CollectionState;
 use eyrie_milvus::description::CollectionDescription;
+use eyrie_milvus::ids::CollectionId;
 use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus::wal::Replayed;
 use eyrie_milvus_backup::Milvus;
@@ -79,7 +82,7 @@ impl Drill<'_> {
         &self,
         command: &MilvusCommand,
         running: &mut RunningMilvus,
-        (expected, replayed): (&Description, &[ReplayedCollection]),
+        (expected, replayed, counts): (&Description, &[ReplayedCollection], &BTreeMap<CollectionId, u64>),
         report: &mut MilvusReport,
     ) -> Result<(), String> {
         let (address, limit) = (running.address, self.request.command_limit);
@@ -93,7 +96,9 @@ impl Drill<'_> {
                 self.reporter.step(format!("searching {name}"));
                 let rows =
                     replayed.iter().find(|one| one.id == collection.id).map(|one| one.rows.clone()).unwrap_or_default();
-                let searched = running.retry(limit, async || check(&milvus, &name, collection, &rows).await).await;
+                let live = counts.get(&collection.id).copied();
+                let searched =
+                    running.retry(limit, async || check(&milvus, &name, collection, &rows, live).await).await;
                 report.collections.push(searched.map_err(|why| format!("collection {name}: {why}"))?);
                 if !collection.loaded {
                     // only to free memory for the next one
@@ -126,23 +131,23 @@ impl RunningMilvus {
     }
 }
 
-/// Compares a collection with its metadata, and with the messages that Milvus replays.
+/// Compares a collection with its metadata, with the messages that Milvus replays, and with the number of its `live`
+/// rows in the archive, if that is known.
 async fn check(
     milvus: &Milvus,
     name: &CollectionName,
     expected: &CollectionDescription,
     replayed: &Replayed,
+    live: Option<u64>,
 ) -> Result<Searched, String> {
     let searched = search::load_and_search(milvus, name).await.map_err(|error| error.what)?;
-    let rows = i64::try_from(searched.rows).unwrap_or(i64::MAX);
-    let inserted = expected.rows.saturating_add_unsigned(replayed.inserts);
-
-    // a delete removes no row, one, or several with the same primary key; without queries, only binlogs are counted
-    let may_have_fewer = expected.deletes > 0 || replayed.deletes > 0 || searched.rows_expire;
-    let least = if searched.loaded { inserted } else { expected.rows };
-    if rows > inserted || (rows < least && !may_have_fewer) {
+    let rows = searched.rows;
+    let possible = possible_rows(expected, replayed, live, &searched);
+    if !possible.contains(&rows) {
         let source = if replayed.inserts > 0 { "metadata and the row log have" } else { "metadata has" };
-        return Err(format!("Milvus counts {rows} rows, but the {source} {inserted}"));
+        let (least, most) = possible.into_inner();
+        let has = if least == most { most.to_string() } else { format!("{least} to {most}") };
+        return Err(format!("Milvus counts {rows} rows, but the {source} {has}"));
     }
     if rows > 0 && searched.results == Some(0) {
         return Err(format!("a search in its {rows} rows has no result"));
@@ -151,6 +156,25 @@ async fn check(
         compare_keys(milvus, name, replayed, searched.rows_expire).await?;
     }
     Ok(searched)
+}
+
+/// The counts that a sound collection can have.
+fn possible_rows(
+    expected: &CollectionDescription,
+    replayed: &Replayed,
+    live: Option<u64>,
+    searched: &Searched,
+) -> RangeInclusive<u64> {
+    let stored = expected.rows.unsigned_abs();
+    let inserted = stored.saturating_add(replayed.inserts);
+    let deletes = expected.deletes.unsigned_abs().saturating_add(replayed.deletes);
+    let (least, most) = match live {
+        Some(live) if searched.loaded => (live, live),
+        // without queries, only binlogs are counted, and deletes only after a compaction
+        _ if !searched.loaded => (stored.saturating_sub(deletes), inserted),
+        _ => (inserted.saturating_sub(deletes), inserted),
+    };
+    if searched.rows_expire { 0..=most } else { least..=most }
 }
 
 /// Checks a sample of the primary keys whose last message is an insert, and of those whose last one is a delete.

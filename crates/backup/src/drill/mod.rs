@@ -29,6 +29,7 @@ pub use self::milvus::{MilvusCommand, MilvusReport};
 use self::objects::NeededObjects;
 pub use self::report::{CommandReport, DrillReport};
 use self::store::{Group, Store};
+use crate::collection;
 use crate::limits::{BUMP_REVISION, DRILL_CACHE_LEN, DRILL_COMMAND_LIMIT};
 use crate::maintenance::requests;
 use crate::open::{self, MEMBER_NAME, OpenRequest, OpenedDirectory};
@@ -162,6 +163,8 @@ impl Drill<'_> {
         let prepared = request.prepare(&archive, &directory, self.reporter).await.map_err(text)?;
         let objects = self.begin(&prepared.restore, report).await;
         let expected = prepared.restore.plan().milvus.first().cloned().ok_or("this point in time has no Milvus")?;
+        self.reporter.step("counting the rows in the archive");
+        let counts = collection::count_restored_rows(&archive, prepared.restore.plan()).await.map_err(text)?;
         let restored = prepared.write(&archive, &directory, self.reporter).await.map_err(text)?;
         let opened = open::Opened::resume(directory, &archive, DRILL_CACHE_LEN).map_err(text)?;
         let store = self.start_store(opened.store(), &restored, report).await?;
@@ -170,7 +173,7 @@ impl Drill<'_> {
         let checks = async {
             let replayed = report.rows.as_ref().map(|rows| &rows.collections[..]).unwrap_or_default();
             let searched = report.milvus.insert(MilvusReport::default());
-            self.search_all(command, &mut running, (&expected, replayed), searched).await?;
+            self.search_all(command, &mut running, (&expected, replayed, &counts), searched).await?;
             self.run_command(&store, restored.revision, running.variables.clone(), report).await
         };
         let checked = tokio::select! {

@@ -1,6 +1,6 @@
 //! The drill that the agent's job and the console's button run.
 
-use eyrie_archive::{PointInTime, SourceLoss};
+use eyrie_archive::SourceLoss;
 
 use super::DrillRequest;
 use crate::config::Config;
@@ -20,12 +20,10 @@ impl DrillRequest {
         })?;
         let scratch = config.agent.drill_scratch.clone().unwrap_or_else(|| config.temp_dir());
         let invocation = Invocation::new(config, CommandLine::of_drill());
-        let loss = if invocation.accepts_loss { None } else { loss };
+        let loss = loss.filter(|loss| !invocation.accepts_loss && !loss.is_clean_up());
 
-        let before_loss =
-            |loss: SourceLoss| RequestedPoint::named(PointInTime::Revision(loss.revision), Some(loss.timeline));
         Ok(Self {
-            point: loss.map(before_loss).unwrap_or_default(),
+            point: loss.as_ref().map(RequestedPoint::before).unwrap_or_default(),
             invocation,
             command: config.agent.drill_command.clone(),
             ..Self::new(program, scratch)

@@ -32,7 +32,8 @@ pub struct Difference {
     pub event: MilvusEvent,
 }
 
-/// Objects that only one side needs. Sizes are those in the metadata, which has none for index files.
+/// Objects that only one side needs. Sizes are those in the metadata, which has none for index files; 0 if it lacks
+/// that of a log.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ObjectDifferences {
     /// Number of objects that only the second side needs.
@@ -105,20 +106,23 @@ impl KeyDifferences {
     }
 }
 
-/// The size of each needed object.
-fn objects(space: &KeySpace, is_wanted: impl Fn(&str) -> bool) -> PagedMap<String, u64> {
+/// The size of each needed object; `None` for a log whose size Milvus has not recorded.
+fn objects(space: &KeySpace, is_wanted: impl Fn(&str) -> bool) -> PagedMap<String, Option<u64>> {
     let mut all = PagedMap::new();
     for layout in Layout::detect(space.iter()).into_iter().filter(|layout| is_wanted(&layout.roots.root)) {
         let references = References::of(layout.roots, ObjectRoot::bucket(""), space.iter());
         let needed = references.iter().filter(|one| matches!(one.need, LossImpact::Required | LossImpact::Rebuilt));
-        all.extend(needed.map(|one| (one.path, one.size.unwrap_or(0))));
+        all.extend(needed.map(|one| (one.path, one.size.or((one.need == LossImpact::Rebuilt).then_some(0)))));
     }
     all
 }
 
-fn only_in(one: &PagedMap<String, u64>, other: &PagedMap<String, u64>) -> (u64, u64) {
+/// Their number and size. The size is 0 unless it is known for all.
+fn only_in(one: &PagedMap<String, Option<u64>>, other: &PagedMap<String, Option<u64>>) -> (u64, u64) {
     let only = one.iter().filter(|(path, _)| !other.contains_key(path));
-    only.fold((0, 0), |(count, bytes), (_, len)| (count + 1, len.saturating_add(bytes)))
+    let add = |bytes: Option<u64>, len: Option<u64>| Some(bytes?.saturating_add(len?));
+    let (count, bytes) = only.fold((0, Some(0)), |(count, bytes), (_, len)| (count + 1, add(bytes, len)));
+    (count, bytes.unwrap_or(0))
 }
 
 impl fmt::Display for Differences {

@@ -109,6 +109,7 @@ impl OpenRequest {
         let changes = Changes {
             which: self.which,
             beside_source: true,
+            one_node: true,
             embedded_queue,
             queue: if self.same_queue_type && has_kafka {
                 QueueTarget::Empty

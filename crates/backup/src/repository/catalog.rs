@@ -361,10 +361,17 @@ impl Writer {
                 return Err(self.stop_writing(error));
             };
 
-            use RecordBody::{Checkpoint, Drilled, Held, Migrated, Released, Verified, WriterTookOver};
+            use RecordBody::{Acknowledged, Checkpoint, Drilled, Held, Migrated, Released, Verified, WriterTookOver};
             let keeps_files = matches!(
                 record.what,
-                WriterTookOver(_) | Verified(_) | Drilled(_) | Checkpoint(_) | Held(_) | Released(_) | Migrated(_)
+                WriterTookOver(_)
+                    | Verified(_)
+                    | Drilled(_)
+                    | Checkpoint(_)
+                    | Held(_)
+                    | Released(_)
+                    | Migrated(_)
+                    | Acknowledged(_)
             );
             if has_begun && !keeps_files {
                 let cause = format!("{} expired or repaired files while this backup was silent", record.writer);

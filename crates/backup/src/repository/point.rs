@@ -1,7 +1,7 @@
 //! A point in time as a user asks for it, and as it is restored.
 
 use eyrie_archive::holds::Label;
-use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Revision, Scope, TimelineId, UnixMillis};
+use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Revision, Scope, SourceLoss, TimelineId, UnixMillis};
 use eyrie_milvus::ids::HybridTs;
 
 use super::rows::{last_of, millis_of};
@@ -70,6 +70,13 @@ impl RequestedPoint {
     /// Whether it means the same whenever and wherever it is asked for.
     pub fn is_fixed(self) -> bool {
         matches!(self.when, When::Named(at) if at != PointInTime::Latest)
+    }
+
+    /// The point before a loss.
+    pub fn before(loss: &SourceLoss) -> Self {
+        // the default also stops where `latest` would lack most collections
+        let when = if loss.at() == PointInTime::Latest { When::Default } else { When::Named(loss.at()) };
+        Self { when, timeline: Some(loss.timeline) }
     }
 
     /// The request for the files of a scope.

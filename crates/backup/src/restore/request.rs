@@ -91,6 +91,8 @@ pub struct Changes {
     pub release: Option<Release>,
     /// Milvus will run beside the source. Settings in etcd that could connect it to the source's storage are removed.
     pub beside_source: bool,
+    /// Milvus will have a single query node.
+    pub one_node: bool,
     /// Milvus will use rocksmq, if its keys allow that.
     pub embedded_queue: bool,
 }

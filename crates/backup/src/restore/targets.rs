@@ -201,7 +201,7 @@ impl ClusterTarget {
             if has_marker && self.has_written(one) {
                 continue;
             }
-            DataDir::may_restore(&one.data_dir, one.wal_dir.as_deref())?;
+            DataDir::may_restore(&one.data_dir, one.wal_dir.as_deref()).map_err(|error| refuse_used(one, error))?;
         }
         Ok(())
     }
@@ -262,4 +262,16 @@ pub(crate) fn beside(path: &Path, ending: &str) -> PathBuf {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
     let name = absolute.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     atomic::parent_of(&absolute).join(format!(".{name}.eyrie-restore.{ending}"))
+}
+
+/// The directory's own advice is for a server, or for the restore of a snapshot file.
+fn refuse_used(one: &MemberTarget, error: eyrie_disk::Error) -> Error {
+    let path = eyrie_text::shell_word(one.data_dir.as_os_str().as_encoded_bytes());
+    let aside = format!("{}.before-restore", one.data_dir.components().as_path().display());
+    let aside = eyrie_text::shell_word(aside);
+    let refusal = Error::from(error);
+    if !std::fs::read_dir(&one.data_dir).is_ok_and(|mut entries| entries.next().is_some()) {
+        return refusal;
+    }
+    refusal.advise(format!("give another --data-dir; or stop its store, and move it away: `mv -T {path} {aside}`"))
 }

@@ -1,8 +1,7 @@
 //! `check`: the verdict on the newest point in time and its age, as an exit code for monitoring.
 
-use eyrie_archive::{Completeness, Period, Protection, Reading, UnixMillis};
-use eyrie_backup::config::Config;
-use eyrie_backup::wording::duration;
+use eyrie_archive::{Period, UnixMillis};
+use eyrie_backup::agent::alarms::{CheckLimits, Problem, UNNAMED_ADVICE, find_problems};
 use serde_json::json;
 
 use super::settings::Settings;
@@ -37,8 +36,20 @@ impl Check {
 
         let now = UnixMillis::now();
         let verdict = protection::read(&archive.bucket, &reading.catalog).await;
-        let problems = self.find_problems(&config, &reading, &verdict, now);
-        let mut text = protection::text(&verdict, now, &self.settings.advisor(Some(&reading.catalog)));
+        let limits = CheckLimits { max_age: self.max_age, max_row_age: self.max_row_age };
+        let found = find_problems(&config, (&reading, &verdict), limits, now);
+        let problems: Vec<String> = found.iter().map(ToString::to_string).collect();
+
+        let advisor = self.settings.advisor(Some(&reading.catalog));
+        let mut text = protection::text(&verdict, now, &advisor);
+        text.extend(found.iter().filter_map(|problem| match problem {
+            Problem::Unnamed(_) => Some(format!("Next: {UNNAMED_ADVICE} {}.\n", advisor.command("acknowledge"))),
+            Problem::DrillFailed { .. } => Some(format!(
+                "Next: resolve the cause of the failed test, and repeat it: {}.\n",
+                advisor.command("drill")
+            )),
+            _ => None,
+        }));
         let queue_loss = eyrie_backup::recovery::find_queue_loss(&reading.catalog);
         if let Some((until, cause)) = &queue_loss {
             text += &format!(
@@ -60,43 +71,5 @@ impl Check {
             Output::Text => out(&format!("FAILED: {}\n{text}", problems.join("; "))),
         }
         if problems.is_empty() { DONE } else { FAILED }
-    }
-
-    fn find_problems(&self, config: &Config, reading: &Reading, verdict: &Protection, now: UnixMillis) -> Vec<String> {
-        let mut problems: Vec<String> = reading.damage.iter().map(ToString::to_string).collect();
-
-        // a running backup is always copying the objects of its newest revisions; the age shows if it falls behind
-        match verdict.newest.as_ref().map(|newest| newest.state) {
-            Some(Completeness::Lost | Completeness::ObjectsMissing) => {
-                problems.push("the newest revision cannot be restored completely".into());
-            }
-            Some(Completeness::MetadataOnly) if config.milvus.is_some() => {
-                problems.push("Milvus's bucket is configured, but the archive has only metadata".into());
-            }
-            _ => {}
-        }
-        if verdict.row_log_problem().is_some() {
-            problems.push("the newest writes in Milvus's message queue are not archived".into());
-        }
-        if verdict.loss.is_some() && config.retention.keep_before_loss {
-            problems.push("the source has lost most of its data".into());
-        }
-
-        let max_age_ms = self.max_age.map_or(config.agent.healthy_lag_secs.saturating_mul(1000), Period::millis);
-        match verdict.metadata_rpo_ms(now) {
-            None => problems.push("no revision of the current timeline can be restored completely".into()),
-            Some(age_ms) if age_ms > max_age_ms => problems.push(format!(
-                "the newest restorable point in time is {} old, more than {} (--max-age)",
-                duration(age_ms),
-                duration(max_age_ms)
-            )),
-            Some(_) => {}
-        }
-        if let Some(limit) = self.max_row_age
-            && verdict.unproven_age_ms(now).is_none_or(|age_ms| age_ms > limit.millis())
-        {
-            problems.push(format!("a restore may lose inserts or deletes that are older than {limit} (--max-row-age)"));
-        }
-        problems
     }
 }

@@ -1,5 +1,6 @@
 //! `eyrie backup`: continuous backup of a complete Milvus to a bucket.
 
+mod acknowledge;
 mod check;
 mod collection;
 mod copy;
@@ -95,6 +96,8 @@ enum Command {
     List(list::List),
     /// Check that the newest point in time can be restored and is recent; for monitoring
     Check(check::Check),
+    /// Confirm that dropped or lost collections are meant to be gone, which ends their alarm
+    Acknowledge(acknowledge::Acknowledge),
     /// Show a summary of the archive's contents
     Show(show::Show),
     /// Show what happened and when: to collections, rows and users, or to keys
@@ -185,6 +188,7 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
             Command::Tail(tail) => tail.run().await,
             Command::List(list) => list.run().await,
             Command::Check(check) => check.run().await,
+            Command::Acknowledge(acknowledge) => acknowledge.run().await,
             Command::Show(show) => show.run().await,
             Command::History(history) => history.run().await,
             Command::Diff(diff) => diff.run().await,

@@ -2,6 +2,7 @@
 
 use eyrie_archive::{Catalog, Completeness, MissingData, Protection, UnixMillis, Verdict};
 use eyrie_backup::repository::index::read_index;
+use eyrie_backup::repository::point_in_time::format_at;
 use eyrie_backup::wording::duration;
 use eyrie_object_storage::bucket::Bucket;
 use serde_json::{Value, json};
@@ -104,10 +105,11 @@ pub(super) fn details(protection: &Protection, now: UnixMillis) -> String {
     }
     if let Some(loss) = &protection.loss {
         page += &format!(
-            "Warning: {loss}.\n  Next: to get that back, restore with --timeline {} --at {}; if it was intended, set \
-             `keep-before-loss: false` in the section `retention`. In Kubernetes or Compose, `eyrie backup recover` \
+            "Warning: {loss}.\n  Next: to get that back, restore with --timeline {} --at {}; if it was intended, run \
+             `eyrie backup acknowledge`. In Kubernetes or Compose, `eyrie backup recover` \
              restores Milvus.\n",
-            loss.timeline, loss.revision
+            loss.timeline,
+            format_at(loss.at())
         );
     }
     page

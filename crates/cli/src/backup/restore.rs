@@ -55,7 +55,7 @@ Common tasks (docs/runbooks has a page for each):
   On several machines:        … --at 4711 --shard 2/8 on each, then once without --shard
   For an older Milvus:        … --for-milvus 2.6
 
-Without --at, the restore stops if the source has lost most of its collections, and names the point before the loss.
+Without --at, the newest point in time is restored; if the store came back empty, the last one before that.
 
 Exit code: 0 restored and verified, 1 failed (run the same command again to continue), 2 nothing was changed.")]
 #[command(group = clap::ArgGroup::new("selection").conflicts_with_all(OF_FULL_RESTORE))]

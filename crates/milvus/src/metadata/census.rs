@@ -123,6 +123,26 @@ impl Census {
         self.apply(key, None);
     }
 
+    /// The live collection that this is the key of.
+    pub fn named_by(&self, key: &[u8]) -> Option<CollectionId> {
+        let (prefix, CensusKey::Collection(database, id)) = classify(key)? else { return None };
+        self.collections.contains_key(&CollectionKey { id, prefix: prefix.to_owned(), database }).then_some(id)
+    }
+
+    /// The collection that Milvus writes to, if it puts this value: a live segment, or a checkpoint.
+    pub fn written_by(key: &[u8], value: &[u8]) -> Option<CollectionId> {
+        match classify(key)?.1 {
+            CensusKey::Segment(collection, _) => {
+                (proto::SegmentInfo::decode(value).ok()?.state != SegmentState::DROPPED).then_some(collection)
+            }
+            // the name of a virtual channel ends with `_<collection>v<shard>`
+            CensusKey::Checkpoint(channel) if !HybridTs(proto::MsgPosition::decode(value).ok()?.timestamp).is_end() => {
+                canonical_number(channel.rsplit_once('_')?.1.split_once('v')?.0).map(CollectionId)
+            }
+            _ => None,
+        }
+    }
+
     /// The number of live collections: those that are neither dropped nor being dropped.
     pub fn count(&self) -> u64 {
         self.collections.len() as u64

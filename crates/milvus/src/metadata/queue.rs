@@ -134,7 +134,8 @@ impl QueueKind {
             }
         }
 
-        let number = u64::from_le_bytes(id.try_into().ok()?);
+        // a restore sets the positions of both to 0, and those of dropped collections stay so
+        let number = Some(u64::from_le_bytes(id.try_into().ok()?)).filter(|number| *number != 0)?;
         Some(if number >= ROCKSMQ_ID_MIN { QueueKind::RocksMq } else { QueueKind::Kafka })
     }
 

@@ -134,7 +134,8 @@ impl Case<'_> {
         let archive = &self.findings.archive;
         if let Some(loss) = &archive.loss {
             return Err(refusal(format!("the store works, but has lost data: {}", loss.what)).advise(format!(
-                "to roll all of Milvus back, run {}; to take back single collections, see `eyrie backup restore --help`",
+                "to roll all of Milvus back, run {}; to take back single collections, see `eyrie backup restore --help`. If it was \
+                 intended, run `eyrie backup acknowledge --config {AGENT_CONFIG}` in the agent's container",
                 self.command_before(loss)
             )));
         }

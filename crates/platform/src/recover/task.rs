@@ -236,7 +236,7 @@ pub struct Preview {
     pub timeline: u32,
     /// The revision.
     pub revision: i64,
-    /// The time that replaces `latest`, if the archive goes on growing.
+    /// The value of `--at` that the other workers need for this point, if the user's does not select it.
     pub fixed_at: Option<String>,
     /// Its time.
     pub time: String,

@@ -6,6 +6,7 @@
 //! ```
 
 mod facts;
+mod problems;
 mod replicas;
 mod rules;
 #[cfg(test)]
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::facts::{ArchiveFailure, ArchiveSummary, Damage, Facts, JobFacts, JobQueue, Phase, WaitingJob};
 pub use self::facts::{CriticalFinding, SourceReport};
+pub use self::problems::{CheckLimits, Problem, UNNAMED_ADVICE, find_problems};
 pub use self::replicas::ReplicaStatus;
 pub(super) use self::replicas::{ReplicaFacts, ReplicaFailure};
 pub(super) use self::tracker::NoticeTracker;
@@ -108,6 +110,8 @@ pub enum AlarmKind {
     SourceUnreachable,
     /// The source came back without most of what an earlier timeline has.
     SourceEmptied,
+    /// Milvus writes to a collection whose key was deleted.
+    CollectionUnnamed,
     /// No point in time can be restored yet.
     NeverBackedUp,
     /// The newest restorable point in time is too old.
@@ -146,7 +150,7 @@ pub enum AlarmKind {
 
 impl AlarmKind {
     /// All kinds.
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 26] = [
         Self::ArchiveEmptied,
         Self::ArchiveUnreachable,
         Self::Damaged,
@@ -155,6 +159,7 @@ impl AlarmKind {
         Self::Stopped,
         Self::SourceUnreachable,
         Self::SourceEmptied,
+        Self::CollectionUnnamed,
         Self::NeverBackedUp,
         Self::Behind,
         Self::DrillFailed,
@@ -210,6 +215,7 @@ impl AlarmKind {
                 let severity = if self == Self::SourceEmptied { Critical } else { Warning };
                 ("source-lost-data", severity, "The loss was undone or acknowledged, or has expired.")
             }
+            Self::CollectionUnnamed => ("source-lost-data", Critical, "The key is back, or its loss was acknowledged."),
             Self::QueueNotArchived => ("queue-not-archived", Warning, "The message queue is archived again."),
             Self::FlushFailed => ("flush-failed", Warning, "No flush is failing any more."),
             Self::RowsBehind => ("rows-behind", Warning, "No rows are overdue for a flush any more."),

@@ -1,13 +1,15 @@
 //! Derives the alarms from the facts.
 
-use eyrie_archive::{Completeness, MissingData, Verdict};
+use eyrie_archive::{LossCause, MissingData, Verdict};
 
 use super::facts::{ArchiveFailure, Damage, Facts, JobFacts, Phase, WaitingJob};
+use super::problems::{self, Problem, UNNAMED_ADVICE};
 use super::wording::unflushed_collections;
 use super::{Alarm, AlarmKind, Health, Level};
 use crate::agent::job_history::JobResult;
 use crate::agent::jobs::Job;
 use crate::limits::WRITER_QUIET;
+use crate::repository::point_in_time::format_at;
 use crate::wording::{duration, plural};
 
 /// A source may be unreachable this long without an alarm: an election or a restart takes less.
@@ -50,6 +52,7 @@ impl Health {
             rules.drill_failed(),
             rules.jobs_late(),
             rules.source_lost_data(),
+            rules.collection_unnamed(),
             rules.metadata_only(),
             rules.queue_not_archived(),
             rules.flush_failed(),
@@ -258,8 +261,8 @@ impl Rules<'_> {
     fn drill_failed(&self) -> Option<Alarm> {
         let recorded = self.facts.archive.as_ref().and_then(|archive| archive.last_drill.as_ref());
         let of_job = self.facts.jobs.iter().find(|known| known.job == Job::Drill).map(|known| &known.last);
-        let cause = match (recorded, of_job) {
-            (Some(drill), _) if !drill.what.ok => format!("revision {}: {}", drill.what.revision, drill.what.detail),
+        let cause = match (problems::failed_drill(recorded), of_job) {
+            (Some(Problem::DrillFailed { revision, detail }), _) => format!("revision {revision}: {detail}"),
             (_, Some(last)) if last.result == JobResult::Failed && !last.is_retried => last.detail.clone()?,
             _ => return None,
         };
@@ -300,20 +303,24 @@ impl Rules<'_> {
 
     fn source_lost_data(&self) -> Option<Alarm> {
         let protection = self.health.protection.as_ref()?;
-        let loss = protection.loss.as_ref()?;
-        if self.facts.is_loss_accepted {
-            return None;
-        }
+        let loss = problems::unaccepted_loss(protection, self.facts.is_loss_accepted)?;
         let advice = format!(
-            "To go back, restore with `--timeline {} --at {}`. If the loss is intended, set \
-             `retention.keep-before-loss: false` and restart. See what can be restored:",
-            loss.timeline, loss.revision
+            "To go back, restore with `--timeline {} --at {}`. If the loss is intended, run \
+             `eyrie backup acknowledge`. See what can be restored:",
+            loss.timeline,
+            format_at(loss.at())
         );
-        // within a timeline, Milvus has dropped the collections on request
-        let is_dropped = protection.newest.as_ref().is_some_and(|newest| newest.timeline == loss.timeline);
+        let is_in_timeline = protection.newest.as_ref().is_some_and(|newest| newest.timeline == loss.timeline);
+        let is_dropped = loss.cause == LossCause::Dropped || is_in_timeline && loss.cause != LossCause::KeysDeleted;
         let kind = if is_dropped { AlarmKind::SourceLostData } else { AlarmKind::SourceEmptied };
         let alarm = Alarm::new(kind, format!("The source has lost data: {loss}."), advice);
         Some(alarm.with_command("backup list"))
+    }
+
+    fn collection_unnamed(&self) -> Option<Alarm> {
+        let sentence = format!("The source has lost data: {}.", problems::unnamed(self.health.protection.as_ref()?)?);
+        let alarm = Alarm::new(AlarmKind::CollectionUnnamed, sentence, format!("{UNNAMED_ADVICE}:"));
+        Some(alarm.with_command("backup acknowledge"))
     }
 
     fn metadata_only(&self) -> Option<Alarm> {
@@ -373,8 +380,7 @@ impl Rules<'_> {
 
     /// The newest point in time, if waiting for running copies does not complete it.
     fn incomplete_point(&self) -> Option<&Verdict> {
-        let newest = self.health.protection.as_ref()?.newest.as_ref()?;
-        matches!(newest.state, Completeness::ObjectsMissing | Completeness::Lost).then_some(newest)
+        problems::incomplete_point(self.health.protection.as_ref()?)
     }
 
     /// A sentence on what a restore would lose, rows first.

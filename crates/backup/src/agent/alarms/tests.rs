@@ -33,6 +33,7 @@ fn healthy() -> Facts {
         queue_window: None,
         is_unflushed_uncertain: false,
         loss: None,
+        unnamed: Vec::new(),
         row_log: None,
     };
     let archive = ArchiveSummary { written_at: NOW, has_milvus: true, archives_objects: true, ..Default::default() };
@@ -68,7 +69,13 @@ fn with_unflushed(behind_ms: u64) -> Facts {
 
 fn with_loss() -> Facts {
     let what = LostData::Collections { had: 3, has: 0 };
-    let loss = SourceLoss { timeline: TimelineId(1), revision: Revision(5), at_ms: None, what };
+    let loss = SourceLoss {
+        timeline: TimelineId(1),
+        revision: Revision(5),
+        at_ms: None,
+        what,
+        cause: eyrie_archive::LossCause::Unknown,
+    };
     with_protection(|known| known.loss = Some(loss))
 }
 
@@ -124,6 +131,7 @@ fn cause_of(kind: AlarmKind) -> Facts {
         }
         AlarmKind::Stopped => Facts { phase: Phase::Failed, ..healthy() },
         AlarmKind::SourceUnreachable => with_dead_source(10_000),
+        AlarmKind::CollectionUnnamed => with_protection(|known| known.unnamed = vec![7]),
         AlarmKind::SourceEmptied => with_protection(|known| {
             known.loss = with_loss().protection.unwrap().loss;
             known.newest.as_mut().unwrap().timeline = TimelineId(2);

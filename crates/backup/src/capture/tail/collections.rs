@@ -1,15 +1,18 @@
 //! Follows Milvus's collections for the records of the change log, and notices a Milvus that appears.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use eyrie_archive::record::{CollectionPeak, MilvusSummary};
-use eyrie_archive::{Revision, TimelineId};
+use eyrie_archive::limits::COLLECTIONS_NAMED_MAX;
+use eyrie_archive::record::{CollectionPeak, Decrease, MilvusSummary, Unnamed};
+use eyrie_archive::{RecordBody, Revision, TimelineId};
 use eyrie_milvus::census::{Census, WriteState};
+use eyrie_milvus::ids::CollectionId;
 use eyrie_milvus::wal::{is_beyond_log, is_collection};
 use eyrie_milvus::{RootFinder, Roots};
 
 use super::run::Run;
+use crate::Result;
 use crate::change::RevisionChanges;
 use crate::limits::ROWS_CREATED_MAX;
 
@@ -24,6 +27,8 @@ pub(super) struct Collections {
     pub(super) created: BTreeMap<Bytes, Bytes>,
     /// Decreases of their number that no record has yet.
     peaks: Vec<CollectionPeak>,
+    /// Those whose keys were deleted without a drop, and whether Milvus has written to each since.
+    deleted: BTreeMap<CollectionId, bool>,
     finder: RootFinder,
     /// The last revision at which a Milvus appeared that no full snapshot has yet.
     pub(super) appeared_at: Option<Revision>,
@@ -48,21 +53,35 @@ impl Collections {
     fn follow(&mut self, changes: &RevisionChanges) -> Vec<Roots> {
         let collections = self.census.count_in_service();
         let instances = self.finder.count();
+        let mut deleted = Vec::new();
         for event in &changes.events {
+            if event.value().is_none() {
+                deleted.extend(self.census.named_by(event.key()));
+            }
             event.apply_to(&mut self.census);
             let Some(value) = event.value() else { continue };
+            if !self.deleted.is_empty()
+                && let Some(id) = Census::written_by(event.key(), value)
+            {
+                self.deleted.entry(id).and_modify(|is_written| *is_written = true);
+            }
             self.finder.see(event.key());
             if is_collection(event.key()) && self.created.len() < ROWS_CREATED_MAX {
                 self.created.entry(event.key().to_vec().into()).or_insert_with(|| value.to_vec().into());
             }
         }
 
+        // a collection that moves to another database has a new key
+        deleted.retain(|id| self.census.name(*id).is_none());
+        self.deleted.extend(deleted.iter().take(COLLECTIONS_NAMED_MAX).map(|id| (*id, false)));
+
         self.revision = changes.revision;
         if changes.events.iter().any(|event| is_beyond_log(event.key())) {
             self.beyond_log_at = self.revision;
         }
         if self.census.count_in_service() < collections {
-            self.peaks.push(CollectionPeak { revision: self.revision.before(), collections });
+            let cause = Some(if deleted.is_empty() { Decrease::Dropped } else { Decrease::Deleted });
+            self.peaks.push(CollectionPeak { revision: self.revision.before(), collections, cause });
         }
         if self.finder.count() > instances { self.finder.roots() } else { Vec::new() }
     }
@@ -97,6 +116,24 @@ impl Run<'_> {
         mirror.tracker().note_untracked(&new.root, revision);
         self.collections.appeared_at = Some(revision);
         self.full_wanted = true;
+    }
+
+    /// Records the collections that Milvus serves without their keys, if they have changed.
+    pub(super) async fn record_unnamed(&mut self) -> Result<()> {
+        let recorded = &self.writer.catalog().current().unnamed;
+        if !self.anchored || self.is_state_unknown || recorded.is_empty() && self.collections.deleted.is_empty() {
+            return Ok(());
+        }
+
+        let Collections { census, deleted, .. } = &mut self.collections;
+        let written = deleted.extract_if(.., |_, is_written| *is_written).map(|(id, _)| id.0);
+        let all: BTreeSet<i64> = written.chain(recorded.iter().copied()).collect();
+        let unnamed = all.into_iter().filter(|id| census.name(CollectionId(*id)).is_none());
+        let collections: Vec<i64> = unnamed.take(COLLECTIONS_NAMED_MAX).collect();
+        if collections == *recorded {
+            return Ok(());
+        }
+        self.writer.append(RecordBody::Unnamed(Unnamed { collections })).await
     }
 
     /// `None` while the source is not followed. For `take`, also until its full snapshot is reached: earlier revisions

@@ -251,6 +251,7 @@ impl Run<'_> {
         self.record_renewal_if_due(now).await?;
         self.merge_if_due();
         self.follow_rows().await?;
+        self.record_unnamed().await?;
         self.serve_requests().await?;
         self.is_source_known |= self.anchored;
         if let Some(mirror) = &mut self.mirror

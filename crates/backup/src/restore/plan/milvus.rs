@@ -221,6 +221,7 @@ pub(super) fn edits(
             snapshots,
             downgrade,
             beside_source,
+            one_node: changes.one_node,
             used_log_id,
             replayed,
             superseded,
@@ -285,21 +286,23 @@ fn to_move(found: &[MilvusInstance]) -> Result<usize> {
 
 /// Steps for the message queue before the restored Milvus starts.
 pub(super) fn queue_steps<'a>(found: impl Iterator<Item = &'a MilvusInstance>) -> Vec<String> {
-    let kinds: BTreeSet<QueueKind> = found.filter_map(|found| found.catalog.queue()).collect();
+    let in_use = found.filter(|found| found.catalog.queue().is_some() || !found.catalog.checkpoints.is_empty());
+    let kinds: BTreeSet<Option<QueueKind>> = in_use.map(|found| found.catalog.queue()).collect();
     let step = |kind| match kind {
-        QueueKind::RocksMq => {
+        None => "give Milvus an empty message queue; its keys do not show of which type that is",
+        Some(QueueKind::RocksMq) => {
             "give Milvus an empty rocksmq: move away the folder of rocksmq.path and the one beside it that \
              ends with _meta_kv"
         }
-        QueueKind::Kafka => {
+        Some(QueueKind::Kafka) => {
             "give Milvus an empty queue: delete its Kafka topics (their names begin with \
              msgChannel.chanNamePrefix.cluster)"
         }
-        QueueKind::Pulsar => {
+        Some(QueueKind::Pulsar) => {
             "give Milvus an empty queue: delete its Pulsar topics (their names begin with \
              msgChannel.chanNamePrefix.cluster)"
         }
-        QueueKind::Woodpecker => {
+        Some(QueueKind::Woodpecker) => {
             "give Milvus an empty woodpecker: move away the folder wp below its root path in the bucket (with \
              local storage: woodpecker.storage.rootPath)"
         }

@@ -9,7 +9,7 @@ use eyrie_object_storage::crypto::Identities;
 use futures::TryStreamExt;
 
 use super::instances;
-use crate::repository::{Point, When, point_in_time};
+use crate::repository::{Point, RequestedPoint, When, point_in_time};
 use crate::restore::invocation::CommandLine;
 use crate::restore::request::{InstanceSelection, ObjectMode, Request};
 use crate::{Error, ErrorKind, Result};
@@ -20,6 +20,16 @@ pub(super) struct ChosenPoint {
     /// The files of its metadata.
     pub(super) point: RecoveryPoint,
     pub(super) warnings: Vec<String>,
+}
+
+/// If the store has lost everything, the default is the last point before that. Returns the warning that says so.
+pub(super) fn move_default_before_loss(catalog: &Catalog, request: &mut Request) -> Option<String> {
+    if request.point != RequestedPoint::default() || request.invocation.accepts_loss {
+        return None;
+    }
+    let loss = catalog.source_loss().filter(SourceLoss::is_lost_store)?;
+    request.point = RequestedPoint::before(&loss);
+    Some(format!("the store has lost its collections, so the last point in time before that is used: {loss}"))
 }
 
 /// Resolves the requested point in time.
@@ -86,7 +96,7 @@ impl Choice<'_> {
         let loss = self.catalog.source_loss().filter(|loss| self.follows(loss));
         let Some(loss) = loss.filter(|_| !self.request.invocation.accepts_loss) else { return Ok(None) };
 
-        let mut earlier = self.typed().at(loss.timeline, loss.revision);
+        let mut earlier = self.typed().at_in(loss.timeline, loss.at());
         let verdict = self.catalog.verdict(self.catalog.required_timeline(loss.timeline)?, loss.revision);
         if !verdict.is_restorable() && self.restores_objects() && !earlier.is_drill() {
             earlier = earlier.with(&["--partial"]);
@@ -94,6 +104,16 @@ impl Choice<'_> {
 
         let danger =
             "A Milvus that runs on this point in time deletes the objects of the lost collections from its bucket";
+        if loss.is_clean_up() {
+            return Ok(Some(format!(
+                "most collections were dropped earlier, and are not restored: {loss}. To get one of them, too, run \
+                 afterwards {}",
+                self.typed()
+                    .other("restore", &["--identity"])
+                    .with(&["--collection", "NAME"])
+                    .with(&["--at", "before-drop"])
+            )));
+        }
         if !self.is_default() {
             return Ok(Some(format!(
                 "this point in time follows a large loss at the source: {loss}. {danger}. For the point before the \
@@ -111,8 +131,9 @@ impl Choice<'_> {
             _ => String::new(),
         };
         Err(Error::new(ErrorKind::NotRestorable, format!("the source has lost data: {loss}")).advise(format!(
-            "for the point before the loss, run {earlier}. If the loss was intended, run {latest}, or set \
-             retention.keep-before-loss to false in the configuration{dropped}"
+            "for the point before the loss, run {earlier}. If the loss was intended, run {latest}; {} ends \
+             this question{dropped}",
+            self.typed().other("acknowledge", &[])
         )))
     }
 

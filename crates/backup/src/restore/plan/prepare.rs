@@ -149,11 +149,16 @@ async fn prepare_with(
     }
 
     reporter.step("reading the catalog");
-    let reading = archive.read_catalog_for(request.point.at(), request.point.timeline).await?;
+    let mut reading = archive.read_catalog_for(request.point.at(), request.point.timeline).await?;
+    let moved = point::move_default_before_loss(&reading.catalog, &mut request);
+    if moved.is_some() {
+        reading = archive.read_catalog_for(request.point.at(), request.point.timeline).await?;
+    }
     let catalog = &reading.catalog;
     let ChosenPoint { chosen, point, mut warnings } = point::choose(bucket, identities, catalog, &request)
         .await
         .map_err(|error| private_keys::name_missing(error, &keys_of_newest(catalog), identities))?;
+    warnings.extend(moved);
     let notes: Vec<String> =
         reading.damage.iter().map(|damage| format!("the archive's catalog is damaged: {damage}")).collect();
     if !notes.is_empty() {

@@ -27,7 +27,7 @@ use std::path::PathBuf;
 use eyrie_archive::UnixMillis;
 use eyrie_message_queue::QueueConfig;
 use eyrie_milvus::QueueKind;
-use eyrie_milvus::ids::CollectionId;
+use eyrie_milvus::ids::{CollectionId, HybridTs};
 use eyrie_milvus::wal::Replayed;
 use eyrie_text::{byte_size, printable};
 use serde::Serialize;
@@ -93,6 +93,9 @@ pub struct RowsPlan {
     pub kind: QueueKind,
     /// Milvus will have the inserts and deletes up to this time.
     pub until_ms: UnixMillis,
+    /// The time of the last message, by Milvus's clock.
+    #[serde(skip)]
+    pub cut: HybridTs,
     /// Files of the row log that are read.
     pub files: u64,
     /// Their bytes.

@@ -297,6 +297,7 @@ impl PreparedRows {
             queue: self.config.to_string(),
             kind: self.config.kind(),
             until_ms: *until_ms,
+            cut: self.archived.cut,
             files: files.len() as u64,
             bytes: files.iter().map(|one| one.file.stored.len).sum(),
             collections: named.collect(),

@@ -5,6 +5,8 @@ use std::time::Duration;
 use eyrie_archive::PointInTime;
 use eyrie_backup::live::BucketVerdict;
 use eyrie_backup::recovery::{self, ArchiveState, BucketState, Expected, LiveStore};
+use eyrie_backup::repository::RequestedPoint;
+use eyrie_backup::repository::point_in_time::format_at;
 use eyrie_backup::{ErrorKind, Result};
 use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_platform::limits::ARCHIVED_WITHIN;
@@ -111,6 +113,9 @@ impl Worker {
     async fn preview(&self, point: &Point, state: &ArchiveState) -> Result<Preview> {
         let mut recovered = self.point(point)?;
         recovered.invocation.accepts_loss = state.loss.is_none();
+        if let Some(loss) = state.loss.as_ref().filter(|loss| loss.is_lost_store() && point.at.is_none()) {
+            recovered.point = RequestedPoint::before(loss);
+        }
         if matches!(recovered.point.at(), PointInTime::Latest | PointInTime::Revision(_)) {
             recovered.point.timeline = recovered.point.timeline.or(Some(state.last_used));
         }
@@ -129,6 +134,9 @@ impl Worker {
         recovered.check_kept_queue().await?;
 
         let (mut plan, mut fixed_at) = (newer.map_or(archived, Ok)?, None);
+        if point.at.is_none() && recovered.point.is_fixed() {
+            fixed_at = Some(format_at(recovered.point.at()));
+        }
         let is_growing = point.is_beside && state.was_just_written && plan.timeline == state.current;
         if is_growing
             && recovered.point.at() == PointInTime::Latest
@@ -160,12 +168,8 @@ impl Worker {
 
     fn describe_archive(&self, state: ArchiveState, setback: Option<Loss>) -> Archive {
         let timeline = state.current.0;
-        // `latest` of an earlier timeline has all its rows; a revision has only those before the next one.
-        let loss = state.loss.map(|loss| Loss {
-            what: loss.to_string(),
-            timeline: loss.timeline.0,
-            at: if loss.timeline == state.current { loss.revision.to_string() } else { "latest".to_owned() },
-        });
+        let loss =
+            state.loss.map(|loss| Loss { what: loss.to_string(), timeline: loss.timeline.0, at: format_at(loss.at()) });
         Archive {
             timeline,
             collection_count: state.collection_count,

@@ -5,11 +5,10 @@
 
 use std::ops::RangeInclusive;
 
-use bytes::Bytes;
-use eyrie_milvus::binlog::{self, Parquet, Values};
+use eyrie_milvus::binlog::{self, Parquet, read_values};
 use eyrie_milvus::ids::FieldId;
 use eyrie_milvus::logical::meta::SegmentBackup;
-use eyrie_milvus::logical::{Deletes, LiveRows, is_vector_type, layout};
+use eyrie_milvus::logical::{Deletes, LiveRows, layout};
 use eyrie_milvus::salvage::schema::TIME_FIELD;
 
 use super::Run;
@@ -24,8 +23,6 @@ use crate::{Error, ErrorKind, Result};
 pub(super) const VERIFY_BACKUP: &str = "verify the backup; other collections can be restored with --filter";
 /// First version whose import finds the delete of a row without comparing the row with every delete.
 const LOOKS_UP_DELETES: Version = Version(2, 6, 0);
-/// First storage version with column groups.
-const COLUMN_GROUPS: i64 = 2;
 
 /// The rows of a segment to restore.
 pub(super) enum RowSelection {
@@ -160,18 +157,11 @@ impl Run<'_> {
 
     /// The logs with the values of a scalar field. A backup does not say which column group has it, but its files do.
     async fn find_logs(&self, item: &Item, segment: &SegmentBackup, field: i64) -> Result<Vec<String>> {
-        if segment.storage_version < COLUMN_GROUPS {
+        if segment.storage_version < layout::COLUMN_GROUPS {
             return Ok(layout::field_logs(segment, item.grouping, FieldId(field)));
         }
 
-        // A vector is alone in a group with its own ID.
-        let fields = || item.collection.schema.iter().flat_map(|schema| &schema.fields);
-        let is_vector = |group: i64| fields().any(|one| one.field_id == group && is_vector_type(one.data_type));
-        let mut groups: Vec<i64> = segment.binlogs.iter().map(|group| group.field_id).collect();
-        groups.retain(|group| !is_vector(*group));
-        groups.sort_by_key(|group| (*group != 0, *group != field, *group));
-
-        for group in groups {
+        for group in layout::groups_for(&item.collection, segment, field) {
             let logs = layout::field_logs(segment, item.grouping, FieldId(group));
             let Some(first) = logs.first() else { continue };
             if Parquet::read(&self.read_log(first).await?).is_ok_and(|file| file.position_of(field).is_some()) {
@@ -214,12 +204,4 @@ fn may_have_later_rows(item: &Item, segment: &SegmentBackup) -> bool {
     let logs = segment.binlogs.iter().flat_map(|field| &field.binlogs);
     let newest = logs.map(|log| log.timestamp_to).max().unwrap_or_default();
     newest == 0 || newest > until
-}
-
-/// The values of a field without nulls, from its binlog or its column group.
-fn read_values(file: &Bytes, field: i64) -> std::result::Result<Values, eyrie_milvus::Error> {
-    match Parquet::is_start(file) {
-        true => Parquet::read(file)?.read_field(field, file)?.without_nulls(),
-        false => binlog::Log::read(file)?.values(),
-    }
 }

@@ -237,3 +237,14 @@ impl<'b> Cursor<'b> {
         Ok(Event { kind, from, to, payload })
     }
 }
+
+/// The values of a field without nulls, from its binlog or its column group.
+///
+/// # Errors
+/// The file is invalid, or does not have the field.
+pub fn read_values(file: &bytes::Bytes, field: i64) -> Result<Values, Error> {
+    match Parquet::is_start(file) {
+        true => Parquet::read(file)?.read_field(field, file)?.without_nulls(),
+        false => Log::read(file)?.values(),
+    }
+}

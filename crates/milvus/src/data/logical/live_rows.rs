@@ -4,13 +4,13 @@
 //! because an upsert writes a delete and a row at the same time. Filtering by primary key alone would lose rows that
 //! were written again after a delete.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::meta::SegmentBackup;
 use crate::Error;
 use crate::data::binlog::{self, Descriptor, EventKind, Physical, Values};
 use crate::data::salvage::{PrimaryKey, Rows, format_delete, read_deletes};
-use crate::limits::DELETES_PER_LOG;
+use crate::limits::{COMPARED_KEYS_MAX, DELETES_PER_LOG};
 
 /// Milvus's number of the data type of a delta log.
 const STRING: i32 = 20;
@@ -34,6 +34,42 @@ pub struct LiveRows {
     pub logs: Vec<u64>,
     /// The deletes that have removed a row.
     pub applied: Deletes,
+}
+
+/// Counts the live rows of a collection, and those whose primary key an earlier live row has too.
+#[derive(Clone, Debug, Default)]
+pub struct RowCount {
+    /// Number of live rows.
+    pub alive: u64,
+    /// The repetitions that were seen. In a large collection, only a sample of the keys is compared.
+    pub repeated: u64,
+    /// The lowest hashes of the keys.
+    sample: BTreeSet<u64>,
+}
+
+impl RowCount {
+    /// Adds the rows of a log, as [`LiveRows::add_log`] does.
+    ///
+    /// # Errors
+    /// As [`LiveRows::add_log`].
+    pub fn add_log(
+        &mut self,
+        deletes: &[&Deletes],
+        until: Option<u64>,
+        keys: Values,
+        times: &Values,
+    ) -> Result<(), Error> {
+        LiveRows::default().add_log_and_visit(deletes, until, (keys, times), |key| {
+            self.alive += 1;
+            let hash = key.spread();
+            if self.sample.len() < COMPARED_KEYS_MAX || self.sample.last().is_some_and(|last| hash <= *last) {
+                self.repeated += u64::from(!self.sample.insert(hash));
+            }
+            if self.sample.len() > COMPARED_KEYS_MAX {
+                self.sample.pop_last();
+            }
+        })
+    }
 }
 
 impl Deletes {
@@ -99,6 +135,16 @@ impl LiveRows {
         keys: Values,
         times: &Values,
     ) -> Result<(), Error> {
+        self.add_log_and_visit(deletes, until, (keys, times), |_| {})
+    }
+
+    fn add_log_and_visit(
+        &mut self,
+        deletes: &[&Deletes],
+        until: Option<u64>,
+        (keys, times): (Values, &Values),
+        mut visit_live: impl FnMut(&PrimaryKey),
+    ) -> Result<(), Error> {
         let Values::Numbers(times) = times else { return Err(Error::binlog("the timestamps are not numbers")) };
         if keys.len() != times.len() {
             return Err(Error::binlog("the numbers of primary keys and timestamps differ"));
@@ -112,6 +158,7 @@ impl LiveRows {
                 _ if until.is_some_and(|until| written_at > until) => {}
                 Some(deleted_at) if *deleted_at > written_at => self.applied.add(key, *deleted_at),
                 deleted_at => {
+                    visit_live(&key);
                     self.rows.add(position);
                     self.alive += 1;
                     self.again += u64::from(deleted_at.is_some());

@@ -145,7 +145,7 @@ impl Item {
 
     /// The type of a field or an index, followed by its other properties.
     pub(super) fn description(&self) -> String {
-        let shown = self.properties.iter().filter(|(name, _)| !suggests_secret(name));
+        let shown = self.properties.iter().filter(|(name, value)| !suggests_secret(name) && !suggests_secret(value));
         let (types, others): (Vec<_>, Vec<_>) = shown.partition(|(name, _)| matches!(&***name, "type" | "index_type"));
         let others = others.into_iter().map(|(name, value)| match value.as_str() {
             "true" => name.clone(),
@@ -163,7 +163,9 @@ impl Item {
         for name in self.properties.keys().chain(new.properties.keys()).collect::<BTreeSet<_>>() {
             found.push(match (self.properties.get(name), new.properties.get(name)) {
                 (old, new) if old == new => continue,
-                _ if suggests_secret(name) => format!("{name} changed"),
+                (old, new) if [Some(name), old, new].into_iter().flatten().any(|text| suggests_secret(text)) => {
+                    format!("{name} changed")
+                }
                 (Some(old), Some(new)) => format!("{name} from {old} to {new}"),
                 (None, Some(new)) => format!("{name} set to {new}"),
                 (_, None) => format!("{name} removed"),

@@ -14,6 +14,7 @@
 //! Values are edited in place, so that unknown fields are preserved. Channel watches of dead nodes are kept: Milvus 2.3
 //! reads the list of channels only from them at startup, and without them no collection loads until the next insert.
 
+mod one_node;
 mod queue;
 mod report;
 
@@ -24,7 +25,7 @@ pub use report::{ChangeReason, LostWindow, TransformReport};
 use crate::Error;
 use crate::data::documents::moved_manifest;
 use crate::data::object::{ObjectRoot, is_full_stats_path};
-use crate::ids::{SegmentId, SegmentPath, TaskId};
+use crate::ids::{CollectionId, SegmentId, SegmentPath, TaskId};
 use crate::metadata::catalog::{Catalog, is_import_task_open};
 use crate::metadata::consistency::KeysToRemove;
 use crate::metadata::key::{Key, WalKey};
@@ -53,6 +54,8 @@ pub struct Options {
     pub downgrade: bool,
     /// Whether Milvus will run beside the source, and must not use its storage, queue or ports.
     pub beside_source: bool,
+    /// Whether Milvus will have a single query node.
+    pub one_node: bool,
     /// With an empty queue, Woodpecker's new logs get IDs above this one, and above those in the keys.
     pub used_log_id: u64,
     /// Segments that get rows from a rebuilt queue, although the original one is lost.
@@ -72,6 +75,7 @@ impl Options {
             snapshots: BTreeSet::new(),
             downgrade: false,
             beside_source: false,
+            one_node: false,
             used_log_id: 0,
             replayed: BTreeSet::new(),
             superseded: BTreeSet::new(),
@@ -122,6 +126,8 @@ pub struct Transform {
     orphans: BTreeSet<SegmentPath>,
     imports: BTreeSet<TaskId>,
     compactions: BTreeSet<TaskId>,
+    /// The collections that have a replica so far.
+    replicated: BTreeSet<CollectionId>,
     report: TransformReport,
 }
 
@@ -150,6 +156,7 @@ impl Transform {
             orphans,
             imports: catalog.imports.keys().copied().collect(),
             compactions: open.map(|(plan, _)| *plan).collect(),
+            replicated: BTreeSet::new(),
             options,
             report,
         }
@@ -162,7 +169,9 @@ impl Transform {
     /// [`BadValue`] if a value that must be edited does not match its key's class.
     pub fn apply(&mut self, raw: &[u8], value: &[u8]) -> Result<Outcome, BadValue> {
         let Ok(key) = Key::parse(&self.roots, raw) else { return Ok(self.apply_unknown_key(raw, value)) };
-        if let Some(why) = self.why_dropped(&key, value)? {
+        let is_surplus = self.options.one_node
+            && (one_node::is_dropped(&key) || matches!(key, Key::Replica(of, _) if !self.replicated.insert(of)));
+        if let Some(why) = self.why_dropped(&key, value)?.or(is_surplus.then_some(ChangeReason::OneNode)) {
             self.report.count(why);
             return Ok(Outcome::Drop(why));
         }
@@ -285,6 +294,12 @@ impl Transform {
         {
             new = Some(reset);
             self.report.count(ChangeReason::QueueStart);
+        }
+        if self.options.one_node
+            && let Some(adapted) = one_node::adapt(key, new.as_deref().unwrap_or(value)).map_err(wrong)?
+        {
+            new = Some(adapted);
+            self.report.count(ChangeReason::OneNode);
         }
         if let Some((from, to)) = &self.options.objects
             && let Some(moved) = move_paths(key, new.as_deref().unwrap_or(value), from, to).map_err(wrong)?

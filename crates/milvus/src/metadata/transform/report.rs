@@ -53,6 +53,8 @@ pub enum ChangeReason {
     DeletesReplayed,
     /// Woodpecker's counter of logs, raised above the IDs in use.
     LogCounter,
+    /// A resource group or a further replica, for which a single query node has no room.
+    OneNode,
     /// The key moved to another `etcd.rootPath`.
     MovedRoot,
     /// An object path, changed to the new location.
@@ -134,6 +136,7 @@ impl ChangeReason {
             ChangeReason::DeletesReplayed => "segments of deletes are dropped: Milvus gets these from the new queue",
             ChangeReason::LogCounter => "the counter of Woodpecker was raised, so that new logs get new folders in wp/",
             ChangeReason::MovedRoot => "moved to the new root path",
+            ChangeReason::OneNode => "keys of resource groups and replicas were adapted to one query node",
             ChangeReason::MovedObjects => "values with object paths now point to the new location",
         }
     }

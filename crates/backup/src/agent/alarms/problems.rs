@@ -1,0 +1,144 @@
+//! What the archive alone shows to be wrong with a backup. `check` fails for each of these, and the agent's alarms begin
+//! from the same conditions.
+
+use std::fmt;
+
+use eyrie_archive::catalog::Past;
+use eyrie_archive::record::Drilled;
+use eyrie_archive::{Completeness, Period, Protection, Reading, Revision, SourceLoss, UnixMillis, Verdict};
+
+use crate::config::Config;
+use crate::wording::duration;
+
+/// A reason why the backup cannot be relied on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Problem {
+    /// The catalog has this damage.
+    CatalogDamaged(String),
+    /// Waiting for running copies does not complete the newest revision.
+    NewestIncomplete,
+    /// Milvus's bucket is configured, but not archived.
+    MetadataOnly,
+    /// The row log does not have the newest writes.
+    QueueNotArchived,
+    /// The source has lost most of its data.
+    SourceLostData,
+    /// Milvus writes to these collections, whose keys were deleted.
+    Unnamed(Vec<i64>),
+    /// The last drill has failed.
+    DrillFailed {
+        /// The revision that it tested.
+        revision: Revision,
+        /// What went wrong.
+        detail: String,
+    },
+    /// The current timeline has no complete point in time.
+    NeverBackedUp,
+    /// The newest complete one is too old.
+    Behind {
+        /// Its age.
+        age_ms: u64,
+        /// The limit.
+        limit_ms: u64,
+    },
+    /// Writes that are older than this limit may be lost.
+    RowsBehind(Period),
+}
+
+/// The limits of one check.
+#[derive(Debug, Clone, Copy)]
+pub struct CheckLimits {
+    /// For the newest complete point in time; default: `agent.healthy-lag-secs`.
+    pub max_age: Option<Period>,
+    /// For the writes that a restore may lose.
+    pub max_row_age: Option<Period>,
+}
+
+/// All problems at `now`.
+pub fn find_problems(
+    config: &Config,
+    (reading, protection): (&Reading, &Protection),
+    limits: CheckLimits,
+    now: UnixMillis,
+) -> Vec<Problem> {
+    let mut problems: Vec<Problem> =
+        reading.damage.iter().map(|damage| Problem::CatalogDamaged(damage.to_string())).collect();
+
+    let is_metadata_only = protection.newest.as_ref().is_some_and(|newest| newest.state == Completeness::MetadataOnly);
+    problems.extend(incomplete_point(protection).map(|_| Problem::NewestIncomplete));
+    problems.extend((is_metadata_only && config.milvus.is_some()).then_some(Problem::MetadataOnly));
+    problems.extend(protection.row_log_problem().map(|_| Problem::QueueNotArchived));
+    problems.extend(unaccepted_loss(protection, !config.retention.keep_before_loss).map(|_| Problem::SourceLostData));
+    problems.extend(unnamed(protection));
+    problems.extend(failed_drill(reading.catalog.drills().last()));
+
+    // a running backup is always copying the objects of its newest revisions; the age shows if it falls behind
+    let limit_ms = limits.max_age.map_or(config.agent.healthy_lag_secs.saturating_mul(1000), Period::millis);
+    match protection.metadata_rpo_ms(now) {
+        None => problems.push(Problem::NeverBackedUp),
+        Some(age_ms) if age_ms > limit_ms => problems.push(Problem::Behind { age_ms, limit_ms }),
+        Some(_) => {}
+    }
+    let is_exceeded = |limit: &Period| protection.unproven_age_ms(now).is_none_or(|age_ms| age_ms > limit.millis());
+    problems.extend(limits.max_row_age.filter(is_exceeded).map(Problem::RowsBehind));
+    problems
+}
+
+/// The newest point in time, if waiting for running copies does not complete it.
+pub(super) fn incomplete_point(protection: &Protection) -> Option<&Verdict> {
+    protection
+        .newest
+        .as_ref()
+        .filter(|newest| matches!(newest.state, Completeness::ObjectsMissing | Completeness::Lost))
+}
+
+pub(super) fn unaccepted_loss(protection: &Protection, is_any_accepted: bool) -> Option<&SourceLoss> {
+    if is_any_accepted { None } else { protection.loss.as_ref() }
+}
+
+pub(super) fn unnamed(protection: &Protection) -> Option<Problem> {
+    (!protection.unnamed.is_empty()).then(|| Problem::Unnamed(protection.unnamed.clone()))
+}
+
+pub(super) fn failed_drill(last: Option<&Past<Drilled>>) -> Option<Problem> {
+    let Drilled { revision, detail, .. } = &last.filter(|drill| !drill.what.ok)?.what;
+    Some(Problem::DrillFailed { revision: *revision, detail: detail.clone() })
+}
+
+/// What to do about [`Problem::Unnamed`]. It introduces the command `backup acknowledge`.
+pub const UNNAMED_ADVICE: &str = "Do not restart Milvus: first copy the rows to a new collection with a client. Then, or if \
+                                  they are not needed, run";
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::CatalogDamaged(damage) => f.write_str(damage),
+            Self::NewestIncomplete => f.write_str("the newest revision cannot be restored completely"),
+            Self::MetadataOnly => f.write_str("Milvus's bucket is configured, but the archive has only metadata"),
+            Self::QueueNotArchived => f.write_str("the newest writes in Milvus's message queue are not archived"),
+            Self::SourceLostData => f.write_str("the source has lost most of its data"),
+            Self::Unnamed(ids) => {
+                let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
+                write!(
+                    f,
+                    "etcd no longer names a collection that Milvus has still written to (ID {}), so the next start of \
+                     Milvus loses it, and a restore lacks its later rows",
+                    ids.join(", ")
+                )
+            }
+            Self::DrillFailed { revision, detail } => {
+                write!(f, "the last test of a restore failed (revision {revision}: {})", detail.trim_end_matches('.'))
+            }
+            Self::NeverBackedUp => f.write_str("no revision of the current timeline can be restored completely"),
+            Self::Behind { age_ms, limit_ms } => write!(
+                f,
+                "the newest restorable point in time is {} old, more than {} (--max-age)",
+                duration(*age_ms),
+                duration(*limit_ms)
+            ),
+            Self::RowsBehind(limit) => {
+                write!(f, "a restore may lose inserts or deletes that are older than {limit} (--max-row-age)")
+            }
+        }
+    }
+}

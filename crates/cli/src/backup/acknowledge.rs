@@ -1,0 +1,61 @@
+//! `acknowledge`: confirms that the source is meant to be without what it has lost.
+
+use eyrie_archive::record::Acknowledged;
+use eyrie_archive::{Protection, RecordBody};
+use eyrie_backup::Result;
+use eyrie_backup::agent::alarms::Problem;
+use eyrie_backup::maintenance::requests;
+use serde_json::json;
+
+use super::settings::Settings;
+use super::{DONE, Output, ended};
+use crate::output::out;
+use crate::progress;
+
+#[derive(clap::Args)]
+pub(super) struct Acknowledge {
+    #[command(flatten)]
+    settings: Settings,
+    /// Output format
+    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    output: Output,
+}
+
+impl Acknowledge {
+    pub(super) async fn run(self) -> i32 {
+        match (self.record().await, self.output) {
+            (Ok(Protection { loss, unnamed, .. }), Output::Json) => {
+                progress::json(&json!({"event": "acknowledged", "loss": loss, "unnamed": unnamed}));
+            }
+            (Ok(protection), Output::Text) => out(&describe(protection)),
+            (Err(error), _) => return ended(self.output, &error),
+        }
+        DONE
+    }
+
+    /// Returns the state that it has acknowledged.
+    async fn record(&self) -> Result<Protection> {
+        let (_, archive) = self.settings.archive()?;
+        let protection = archive.read_catalog().await?.catalog.protection();
+        if let Some(newest) = &protection.newest
+            && (protection.loss.is_some() || !protection.unnamed.is_empty())
+        {
+            let seen = Acknowledged { timeline: newest.timeline, revision: newest.revision };
+            requests::record(&archive, vec![RecordBody::Acknowledged(seen)]).await?;
+        }
+        Ok(protection)
+    }
+}
+
+fn describe(Protection { loss, unnamed, .. }: Protection) -> String {
+    let unnamed = (!unnamed.is_empty()).then(|| Problem::Unnamed(unnamed).to_string());
+    let losses: Vec<String> = loss.iter().map(ToString::to_string).chain(unnamed).collect();
+    if losses.is_empty() {
+        return "The source has lost nothing that needs to be acknowledged.\n".into();
+    }
+    format!(
+        "Acknowledged: {}.\nThe alarm ends, and retention treats the earlier points in time like all others. A further \
+         loss raises it again.\n",
+        losses.join("; ")
+    )
+}
