@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::copied::{Commit, Copied, CopiedItem, Position};
 pub use self::history::{HistoryClosed, HistorySummary};
-pub use self::inline::{Inline, TailStored};
+pub use self::inline::{Inline, StoredSetup, TailStored};
 pub use self::maintenance::{
     Checkpoint, DamagedFile, DeletionDone, Depth, Drilled, Expired, ObjectsRemoved, Repacked, TailRange, UndeletedFile,
     Verified,
@@ -281,6 +281,9 @@ pub struct FullTaken {
     /// The state of its users and roles; absent if not determined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth: Option<AuthState>,
+    /// The settings of Milvus and of the backup at that time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub setup: Option<StoredSetup>,
     /// Hashes of the compared members; they are equal.
     pub members: Vec<MemberDigest>,
     /// The snapshot in etcd's format.

@@ -113,6 +113,7 @@ fn full() -> impl Strategy<Value = RecordBody> {
                 stored,
                 milvus: None,
                 auth: None,
+                setup: None,
             })
         })
 }

@@ -330,6 +330,15 @@ pub(crate) const LOST_STORE_LIMIT: Duration = Duration::from_secs(5);
 /// Segments whose primary keys are in memory at a time while the rows of a collection are counted.
 pub(crate) const SEGMENTS_COUNTED_AT_ONCE: usize = 4;
 
+/// Limits of the settings in the record of a full snapshot, as stored and as text. Milvus's own file takes a tenth of that.
+pub(crate) const SETUP_STORED_LEN_MAX: usize = 128 << 10;
+pub(crate) const SETUP_LEN_MAX: u64 = 16 << 20;
+/// How often the backup looks for changed settings.
+pub(crate) const SETUP_CHECK_EVERY: Duration = Duration::from_secs(30);
+
+/// Collections that the summary of a restore lists.
+pub(crate) const SUMMARY_COLLECTIONS_MAX: usize = 8;
+
 /// IDs that each attempt of a restore takes for Woodpecker's logs; more than Milvus has physical channels.
 pub(crate) const LOG_IDS_PER_RESTORE: u64 = 10_000;
 /// IDs that each timeline reserves for Woodpecker's logs. Milvus creates one per physical channel, 16 by default.

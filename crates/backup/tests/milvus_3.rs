@@ -75,8 +75,8 @@ async fn restored(
     let bucket = Bucket::memory();
     let at = Some(ObjectRoot::bucket(root));
     let objects = ObjectMode::Restore(ObjectsTarget { bucket: bucket.clone(), at, from: None, into_existing: false });
-        point: RequestedPoint::named(PointInTime::Latest, timeline.map(TimelineId)),
     let request = Request {
+        point: RequestedPoint::named(PointInTime::Latest, timeline.map(TimelineId)),
         metadata: Some(MetadataTarget::Snapshot(dir.join(format!("{root}.db")))),
         objects,
         changes: Some(Changes::default()),

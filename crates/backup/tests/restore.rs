@@ -350,7 +350,7 @@ async fn a_changed_byte_anywhere_is_refused_or_harmless() {
                 }
                 let outcome = match prepare(&open_archive(&archive, &keys), asked, &Reporter::none()).await {
                     Ok(prepared) => {
-                        told = prepared.plan().notes.iter().any(|note| note.contains(file.as_str()));
+                        told = prepared.plan().notes.to_vec().iter().any(|note| note.contains(file.as_str()));
                         prepared.run(&Reporter::none()).await.map(drop)
                     }
                     Err(error) => Err(error),

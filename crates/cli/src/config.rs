@@ -1,6 +1,7 @@
 //! Reads `eyrie.yaml`, which may refer to Milvus's own configuration with `milvus.config`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use eyrie_backup::config::Config;
 use eyrie_backup::{Error, ErrorKind, Result};
@@ -10,8 +11,33 @@ use eyrie_platform::init::config::fill_in;
 use eyrie_platform::settings::read_settings;
 use serde_yaml_ng::Value;
 
+/// The variable that names the configuration.
+const VARIABLE: &str = "EYRIE_CONFIG";
+/// Where `backup init --from` writes it, in its working directory.
+const HOST_CONFIG: &str = "eyrie-backup/eyrie.yaml";
 /// Marks the secrets of Milvus's configuration while the text is parsed. No such folder is read.
 const MILVUS_SECRETS: &str = "/milvus.config";
+
+/// The configuration of a command that names none: that of `EYRIE_CONFIG`, or the one that `backup init` has written
+/// here or for a container. Says once which it is.
+pub(crate) fn find() -> Option<&'static PathBuf> {
+    static FOUND: OnceLock<Option<PathBuf>> = OnceLock::new();
+    let found = FOUND.get_or_init(|| {
+        let named = std::env::var_os(VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from);
+        let of_init =
+            || [HOST_CONFIG, eyrie_platform::AGENT_CONFIG].map(PathBuf::from).into_iter().find(|path| path.exists());
+        named.or_else(of_init).inspect(|path| eprintln!("Using the configuration {}", path.display()))
+    });
+    found.as_ref()
+}
+
+/// The file of `--config`, or else the one that [`find`] finds.
+pub(crate) fn named_or_found(named: Option<&PathBuf>) -> Result<PathBuf> {
+    named.or_else(|| find()).cloned().ok_or_else(|| {
+        Error::new(ErrorKind::Request, "no configuration was given or found")
+            .advise(format!("add --config FILE, or set {VARIABLE}"))
+    })
+}
 
 /// Reads a file.
 pub(crate) fn read(path: &Path) -> Result<Config> {
@@ -42,6 +68,9 @@ pub(crate) fn parse(text: &str) -> Result<Config> {
     let text = serde_yaml_ng::to_string(&value).map_err(|error| invalid(error.to_string()))?;
     let mut config = Config::parse(&text)?;
     give_secrets(&mut config, Path::new(MILVUS_SECRETS), &secrets);
+    if let Some(section) = &mut config.milvus {
+        section.settings.get_or_insert_with(|| path.to_owned());
+    }
     Ok(config)
 }
 

@@ -21,9 +21,9 @@ use crate::{doctor, output};
 #[derive(Parser)]
 #[command(name = "eyrie console", disable_version_flag = true)]
 pub(super) struct Arguments {
-    /// Configuration file
+    /// Configuration file [default: $EYRIE_CONFIG, or the one that `backup init` has written]
     #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    config: Option<PathBuf>,
     /// Address to listen on [default: console.listen, or 127.0.0.1:9280]
     #[arg(long, value_name = "IP:PORT")]
     listen: Option<SocketAddr>,
@@ -42,10 +42,11 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
     for signal in [SIGINT, SIGTERM] {
         let _ = signal_hook::flag::register_conditional_shutdown(signal, 0, std::sync::Arc::new(true.into()));
     }
-    let started = crate::config::read(&arguments.config).and_then(|mut config| {
+    let started = crate::config::named_or_found(arguments.config.as_ref()).and_then(|file| {
+        let mut config = crate::config::read(&file)?;
         config.console.listen = arguments.listen.or(config.console.listen);
         config.console.identity = arguments.identity.map(SecretSource::File).or(config.console.identity);
-        start(&config, &arguments.config, None)
+        start(&config, &file, None)
     });
     match started {
         Ok(console) => output::line(&announcement(&console)),

@@ -2,6 +2,7 @@
 //! `ctl`. A closed pipe (`eyrie utl ... | head`) does not cause a panic.
 
 use std::io::Write;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use eyrie_text::{safe_json, safe_text};
 
@@ -14,6 +15,17 @@ const CLOSED_PIPE: i32 = 141;
 macro_rules! eprintln {
     () => { $crate::output::error_line("") };
     ($($format:tt)*) => { $crate::output::error_line(&format!($($format)*)) };
+}
+
+/// Whether the user has asked for details.
+static IS_VERBOSE: AtomicBool = AtomicBool::new(false);
+
+pub(crate) fn set_verbose(is_verbose: bool) {
+    IS_VERBOSE.store(is_verbose, Ordering::Relaxed);
+}
+
+pub(crate) fn is_verbose() -> bool {
+    IS_VERBOSE.load(Ordering::Relaxed)
 }
 
 /// Prints the result of a command that ends with it. If the pipe is closed, the process exits without a message.

@@ -190,6 +190,17 @@ fn span(text: &str, accepts: impl Fn(char) -> bool) -> usize {
     text.find(|letter| !accepts(letter)).unwrap_or(text.len())
 }
 
+/// Parts of names whose values are not shown: Milvus's password hashes and settings, and secrets of Kubernetes.
+const SECRET_WORDS: [&str; 9] =
+    ["credential/users/", "password", "passwd", "secret", "token", "accesskey", "apikey", "privatekey", "cipher"];
+
+/// Whether a text has a word that is used for secrets, or a URL with a login.
+pub fn suggests_secret(text: &str) -> bool {
+    let text = text.to_ascii_lowercase().replace(['-', '_', '.', ' '], "").replace("tokenizer", "");
+    let has_login = |rest: &str| rest.split(['/', '"', '\n']).next().is_some_and(|host| host.contains('@'));
+    SECRET_WORDS.iter().any(|word| text.contains(word)) || text.split("://").skip(1).any(has_login)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

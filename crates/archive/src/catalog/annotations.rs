@@ -135,7 +135,9 @@ impl Catalog {
             line.outages.clear();
             line.is_resumed = false;
             line.seen = None;
-            line.fulls.values_mut().for_each(|full| (full.taken.milvus, full.taken.auth) = (None, None));
+            line.fulls
+                .values_mut()
+                .for_each(|full| (full.taken.milvus, full.taken.auth, full.taken.setup) = (None, None, None));
             line.rows.logs.iter_mut().for_each(|log| (log.mark.complete_ts, log.start.lacks_until_ms) = (None, None));
             line.holes.values_mut().for_each(|hole| hole.found.details.clear());
         }

@@ -1,11 +1,11 @@
-//! Change-log segments that travel inside their records, which saves a request for each.
+//! Change-log segments and settings that travel inside their records, which saves a request for each.
 
 use std::sync::Arc;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Revision, TimelineId};
+use crate::ids::{Revision, Sha256, TimelineId};
 
 /// The stored bytes of a segment, compressed and encrypted as its file would be. Base64 in JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +19,20 @@ pub struct TailStored {
     pub timeline: TimelineId,
     /// The first revision of each.
     pub segments: Vec<Revision>,
+}
+
+/// Settings, compressed and encrypted like the full snapshot whose record has them. So replicas, retention and changes of
+/// keys treat both alike.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredSetup {
+    /// The hash of their text, which shows whether they have changed.
+    pub sha256: Sha256,
+    /// Whether they are compressed.
+    pub zstd: bool,
+    /// Whether they are encrypted.
+    pub age: bool,
+    /// The stored bytes.
+    pub content: Inline,
 }
 
 impl Inline {

@@ -54,6 +54,7 @@ pub(crate) fn full_named(timeline: TimelineId, revision: i64, now: UnixMillis, n
         stored: stored(path),
         milvus: None,
         auth: None,
+        setup: None,
     })
 }
 

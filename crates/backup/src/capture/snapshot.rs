@@ -22,9 +22,11 @@ pub use crate::objects::milvus::MilvusBucket;
 use crate::objects::milvus::{self, MilvusInstances};
 use crate::progress::{Event, Reporter};
 use crate::repository::catalog::sha;
+use crate::repository::setup::Setup;
 use crate::repository::upload;
 use crate::source::{self, BatchSettings, ChangeStream, DownloadedSnapshot, MemberComparison, ResumePoint, Source};
 use crate::{Error, ErrorKind, Result};
+use eyrie_archive::record::StoredSetup;
 
 /// The resources of a backup.
 #[derive(Debug, Clone)]
@@ -174,7 +176,18 @@ impl BackupJob {
             stored: packed.stored,
             milvus: Some(self.summarize(&full.milvus.census)),
             auth: full.auth,
+            setup: self.store_setup().await,
         })
+    }
+
+    /// A backup without its settings is better than none.
+    async fn store_setup(&self) -> Option<StoredSetup> {
+        let stored = match Setup::read(&self.config).transpose()? {
+            Ok(setup) => setup.seal(&self.seal_to).await,
+            Err(error) => Err(error),
+        };
+        let warn = |error: &Error| self.reporter.warn(format!("Milvus's settings are not archived: {}", error.what()));
+        stored.inspect_err(warn).ok()
     }
 }
 

@@ -28,6 +28,12 @@ pub struct MilvusSection {
     /// Milvus's `minio.rootPath`; ignored for local storage.
     #[serde(default = "root_path")]
     pub root_path: String,
+    /// A file with Milvus's settings, which the archive keeps without their secrets; default: `milvus.config`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<PathBuf>,
+    /// Milvus's release, for a point in time at which it was stopped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
     /// Small objects are stored in packs while at least this many objects wait for their copy; 0 for never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pack_from: Option<usize>,
@@ -79,6 +85,8 @@ impl MilvusSection {
             root: None,
             bucket,
             root_path: root_path(),
+            settings: None,
+            version: None,
             pack_from: None,
             queue: None,
             max_unflushed: None,

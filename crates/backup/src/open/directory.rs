@@ -98,10 +98,7 @@ pub struct OpenedDirectory {
 impl OpenedMilvus {
     /// `rebuilt` is the queue that has its unflushed writes.
     pub(super) fn of(milvus: &Description, changes: &Changes, rebuilt: Option<QueueKind>) -> Self {
-        let prefix = milvus
-            .channels
-            .keys()
-            .find_map(|name| Some(name.split_once("-rootcoord-dml_").or(name.split_once("-_"))?.0.to_owned()));
+        let prefix = milvus.channel_prefix().map(str::to_owned);
         let queue = rebuilt.unwrap_or(changes.empty_queue(milvus.generation, milvus.queue)).setting().to_owned();
         Self { root: milvus.root.clone(), version: milvus.version(), queue, channel_prefix: prefix }
     }

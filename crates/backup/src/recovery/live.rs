@@ -51,6 +51,8 @@ pub struct ArchiveState {
     pub current: TimelineId,
     /// The newest timeline that has had collections, or else the current one. Later ones are those of an emptied store.
     pub last_used: TimelineId,
+    /// The `etcd.rootPath` of its Milvus.
+    pub root: Option<String>,
     /// The number of collections at its end.
     pub collection_count: u64,
     /// Their lowest IDs.
@@ -164,6 +166,7 @@ impl ArchiveState {
             replaced: earlier.map(|line| (line.id, current.why.clone())),
             current: catalog.current().id,
             last_used: last_used.id,
+            root: last_used.source.milvus_roots.first().cloned(),
             collection_count: summary.as_ref().map_or(0, |summary| summary.collections),
             collection_ids: summary.map(|summary| summary.ids).unwrap_or_default(),
             loss: if config.retention.keep_before_loss { catalog.source_loss() } else { None },

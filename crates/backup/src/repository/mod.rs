@@ -17,6 +17,7 @@ pub mod readers;
 pub(crate) mod relocation;
 pub(crate) mod rows;
 pub mod segment;
+pub mod setup;
 pub mod traces;
 pub mod upload;
 

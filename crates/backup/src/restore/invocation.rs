@@ -1,9 +1,11 @@
 //! How a restore was asked for, and the commands that its messages propose.
 
 use std::fmt;
+use std::path::PathBuf;
 
 use eyrie_archive::{PointInTime, Revision, TimelineId};
 use eyrie_message_queue::QueueConfig;
+use eyrie_object_storage::bucket::BucketConfig;
 use eyrie_text::shell_word;
 
 use crate::config::Config;
@@ -16,12 +18,18 @@ use crate::source::SourceConfig;
 pub struct Invocation {
     /// The command as the user typed it.
     pub command_line: CommandLine,
+    /// The configuration file.
+    pub config_file: Option<PathBuf>,
+    /// Whether the archive is a replica of that configuration.
+    pub is_replica: bool,
     /// The configuration declares a large loss at the source as intended.
     pub accepts_loss: bool,
     /// Whether the configuration names Milvus's bucket.
     pub has_bucket: bool,
     /// The running store. After a restore of objects only, the bucket is checked against its keys.
     pub source: Option<SourceConfig>,
+    /// The archive, if the restore is to write settings for Milvus and its backup.
+    pub archive: Option<BucketConfig>,
     /// The configured queue, which is checked with it.
     pub queue: Option<QueueConfig>,
     /// Whether the revision is raised from the newest one in the archive, instead of from the restored one.
@@ -42,7 +50,17 @@ impl Invocation {
         let accepts_loss = !config.retention.keep_before_loss;
         let has_bucket = config.milvus.is_some();
         let queue = config.milvus.as_ref().and_then(|milvus| milvus.queue.clone());
-        Self { command_line, accepts_loss, has_bucket, source: None, queue, raises_above_archive: true }
+        Self {
+            command_line,
+            config_file: None,
+            is_replica: false,
+            accepts_loss,
+            has_bucket,
+            source: None,
+            archive: None,
+            queue,
+            raises_above_archive: true,
+        }
     }
 }
 
@@ -126,6 +144,12 @@ impl CommandLine {
         changed
     }
 
+    /// The command for a shell.
+    pub(crate) fn to_shell(&self) -> String {
+        let words: String = self.flags.iter().flatten().map(|word| format!(" {}", shell_word(word))).collect();
+        format!("eyrie backup {}{words}", self.verb)
+    }
+
     /// Another command on the same archive, with those of the flags `names` that this one has.
     pub(crate) fn other(&self, verb: &str, names: &[&str]) -> Self {
         let is_kept = |name: &str| ["--config", "--archive", "--replica"].contains(&name) || names.contains(&name);
@@ -135,9 +159,7 @@ impl CommandLine {
 
 impl fmt::Display for CommandLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "`eyrie backup {}", self.verb)?;
-        self.flags.iter().flatten().try_for_each(|word| write!(f, " {}", shell_word(word)))?;
-        f.write_str("`")
+        write!(f, "`{}`", self.to_shell())
     }
 }
 

@@ -7,12 +7,15 @@ use eyrie_text::byte_size;
 use serde::Serialize;
 
 use super::live_keys::Digest;
-use super::plan::Rpo;
+use super::next_steps::NextStep;
+use super::plan::{Notes, Rpo};
 use super::rows::RowsPlan;
+use super::settings::RestoredSettings;
 use super::shards::Shard;
+use super::summary::CollectionRows;
 use super::targets::RestoreMarkerGuard;
 
-/// The result of a verified restore.
+/// The result of a verified restore. Formats with all details; see [`RestoreReport::summary`].
 ///
 /// Drop it after reporting the result: until then, the same request counts as unfinished and can be repeated.
 #[derive(Debug, Serialize)]
@@ -57,9 +60,19 @@ pub struct RestoreReport {
     #[serde(rename = "lost")]
     pub not_restored: Vec<String>,
     /// Further notes.
-    pub notes: Vec<String>,
+    pub notes: Notes,
     /// The next steps, in order.
-    pub next: Vec<String>,
+    pub next: Vec<NextStep>,
+    /// The settings that were written for Milvus and its backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub settings: Option<RestoredSettings>,
+    /// The restored collections.
+    pub collections: Vec<CollectionRows>,
+    #[serde(skip)]
+    pub(super) milvus_version: Option<String>,
+    /// What was interrupted, or is needed beside the restore.
+    #[serde(skip)]
+    pub(super) tasks: Vec<String>,
     /// Duration in milliseconds.
     pub took_ms: u64,
     /// Keeps the restore marker until this is dropped.
@@ -96,8 +109,8 @@ impl fmt::Display for RestoreReport {
         }
         writeln!(f, "It took {:.1} s.", self.took_ms as f64 / 1000.0)?;
         write_list(f, "Not restored:", &self.not_restored)?;
-        write_list(f, "Notes:", &self.notes)?;
-        write_list(f, "Next:", &self.next)
+        write_list(f, "Notes:", &self.notes.to_vec())?;
+        write_list(f, "Next:", &self.next.iter().map(ToString::to_string).collect::<Vec<_>>())
     }
 }
 

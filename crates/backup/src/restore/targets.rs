@@ -121,6 +121,11 @@ impl MetadataTarget {
         self.marker_path().exists()
     }
 
+    /// Whether a restore of one member was started in this data directory, and not completed.
+    pub fn is_begun_at(data_dir: &Path) -> bool {
+        Self::Members(ClusterTarget::single("default", data_dir.to_owned())).is_begun()
+    }
+
     /// Whether the restore with this plan was started here before. Fails if another one was.
     pub(super) fn has_marker(&self, plan: &RestorePlan) -> Result<bool> {
         let path = self.marker_path();

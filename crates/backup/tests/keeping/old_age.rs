@@ -374,6 +374,7 @@ fn snapshot(revision: Revision, taken_at_ms: UnixMillis) -> RecordBody {
         end: Some(stored.sha256),
         milvus: None,
         auth: None,
+        setup: None,
         members: Vec::new(),
         plain: Plain { len: 100_000, sha256: stored.sha256 },
         stored,

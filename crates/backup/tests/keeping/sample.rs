@@ -86,6 +86,7 @@ pub(crate) async fn stored_full(
         stored: packed.stored,
         milvus: None,
         auth: None,
+        setup: None,
     }
 }
 

@@ -216,7 +216,7 @@ async fn the_last_step_reads_only_what_no_shard_has_verified() {
     let done = restore(archive, last_step()).await.unwrap();
     assert_eq!((done.objects_copied, done.objects_verified), (11, 40));
     assert_eq!(count(&calls, Action::Read, "insert_log/"), 9);
-    assert!(done.notes.iter().any(|note| note.starts_with("2 of 4 shards")), "{:?}", done.notes);
+    assert!(done.notes.to_vec().iter().any(|note| note.starts_with("2 of 4 shards")), "{:?}", done.notes);
     assert_eq!(contents(&target).await, archived.objects);
     assert!(dir.join("store").exists());
 }

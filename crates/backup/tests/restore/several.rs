@@ -105,8 +105,9 @@ async fn of_two_milvus_the_one_without_objects_is_left_out_unless_it_is_asked_fo
         plan.not_restored
     );
 
-    let told =
-        |plan: &RestorePlan| plan.notes.iter().any(|note| note.contains("`test`") && note.contains("only the keys"));
+    let told = |plan: &RestorePlan| {
+        plan.notes.to_vec().iter().any(|note| note.contains("`test`") && note.contains("only the keys"))
+    };
     let all = to_snapshot(dir, "all", into_new_bucket(), Some(InstanceSelection::All));
     let verbatim = to_snapshot(dir, "verbatim", into_new_bucket(), None);
     // all buckets are unchanged: the keys of all instances are needed

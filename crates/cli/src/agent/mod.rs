@@ -37,9 +37,9 @@ With --test-notice: 0 all receivers accepted it, 1 one did not, 2 there is none.
 See docs/agent.md for settings, alarms, metrics and notices."
 )]
 pub(super) struct Arguments {
-    /// Configuration file
+    /// Configuration file [default: $EYRIE_CONFIG, or the one that `backup init` has written]
     #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    config: Option<PathBuf>,
     /// If another agent is active, wait until it stops
     #[arg(long)]
     standby: bool,
@@ -66,8 +66,10 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         Ok(arguments) => arguments,
         Err(code) => return code,
     };
-    let config = match crate::config::read(&arguments.config) {
-        Ok(config) => config,
+    let read = crate::config::named_or_found(arguments.config.as_ref())
+        .and_then(|file| Ok((crate::config::read(&file)?, file)));
+    let (config, file) = match read {
+        Ok(read) => read,
         Err(error) => return refused(&error.to_string()),
     };
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
@@ -82,7 +84,7 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         Ok(stop) => stop,
         Err(error) => return refused(&format!("cannot install signal handlers: {error}")),
     };
-    let Arguments { config: file, standby, take_over, accept_damage, output, .. } = arguments;
+    let Arguments { standby, take_over, accept_damage, output, .. } = arguments;
     let options = StartOptions { standby, take_over, accept_damage };
     let agent =
         match runtime.block_on(Agent::start(config.clone(), &file, options, doctor::source_check(config.clone()))) {

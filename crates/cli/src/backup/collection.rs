@@ -16,13 +16,20 @@ use crate::progress::{self, Progress};
 #[group(skip)]
 pub(super) struct SelectionFlags {
     /// Only this collection: NAME or DATABASE.NAME
-    #[arg(long, value_name = "NAME", group = "selection")]
+    #[arg(long, help_heading = "One collection or database", value_name = "NAME", group = "selection")]
     collection: Option<String>,
     /// Only the collections of this database
-    #[arg(long, value_name = "NAME", group = "selection")]
+    #[arg(long, help_heading = "One collection or database", value_name = "NAME", group = "selection")]
     database: Option<String>,
     /// Only this partition of --collection
-    #[arg(long, value_name = "NAME", requires = "collection", conflicts_with = "database")]
+    #[arg(
+        long,
+        help_heading = "One collection or database",
+        hide_short_help = true,
+        value_name = "NAME",
+        requires = "collection",
+        conflicts_with = "database"
+    )]
     partition: Option<String>,
 }
 
@@ -30,16 +37,28 @@ pub(super) struct SelectionFlags {
 #[derive(clap::Args)]
 pub(super) struct MilvusFlags {
     /// Restore the collection or the database under this name; a partition becomes a collection of this name
-    #[arg(long = "as", value_name = "NAME", requires = "selection")]
+    #[arg(long = "as", help_heading = "One collection or database", value_name = "NAME", requires = "selection")]
     pub(super) new_name: Option<String>,
     /// Replace an existing collection after the new one is verified; it is kept under another name
-    #[arg(long, requires = "selection")]
+    #[arg(long, help_heading = "One collection or database", requires = "selection")]
     pub(super) replace: bool,
     /// The running Milvus [default: milvus.address]
-    #[arg(long, value_name = "HOST:PORT", requires = "selection")]
+    #[arg(
+        long,
+        help_heading = "One collection or database",
+        hide_short_help = true,
+        value_name = "HOST:PORT",
+        requires = "selection"
+    )]
     pub(super) milvus_address: Option<String>,
     /// Milvus's localStorage.path, if it sees the folder milvus.bucket under another path, as in a container
-    #[arg(long, value_name = "PATH", requires = "selection")]
+    #[arg(
+        long,
+        help_heading = "One collection or database",
+        hide_short_help = true,
+        value_name = "PATH",
+        requires = "selection"
+    )]
     pub(super) milvus_local_path: Option<PathBuf>,
 }
 

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::restore::invocation;
 use super::settings::open_archive;
-use super::settings::{Moment, Settings, or_those_of_agent, other_bucket};
+use super::settings::{Moment, Settings, or_found, other_bucket};
 use super::{DONE, FAILED, Output, REFUSED, invalid, print_error, stop_signal};
 use crate::output::out;
 use crate::progress::{self, Progress};
@@ -108,7 +108,7 @@ impl Drill {
 
     fn open(&self) -> Result<(Archive, DrillRequest)> {
         let config = self.settings.config()?;
-        let identities = or_those_of_agent(self.moment.identities()?, &config);
+        let identities = or_found(self.moment.identities()?, &config);
         let archive = open_archive(&config, &identities)?;
         let program = std::env::current_exe()
             .map_err(|error| invalid(format!("cannot determine the path of this program: {error}")))?;

@@ -8,7 +8,7 @@ use eyrie_backup::heal::{self, HealReport, HealRequest, PlannedLoss};
 use eyrie_text::shell_word;
 use serde::Serialize;
 
-use super::settings::{Settings, identities, or_those_of_agent};
+use super::settings::{Settings, identities, or_found};
 use super::{DONE, FAILED, Output, ended};
 use crate::output::out;
 use crate::progress::{self, Progress};
@@ -76,7 +76,7 @@ impl Heal {
             undo_file: self.undo_file.clone(),
         };
         let (config, reporter) = (self.settings.with_optional_archive()?, progress.reporter());
-        let identities = or_those_of_agent(identities(&self.identity)?, &config);
+        let identities = or_found(identities(&self.identity)?, &config);
         let prepared = heal::prepare(&config, &identities, request, &reporter).await?;
 
         let plan = prepared.plan();

@@ -29,6 +29,7 @@ mod show;
 pub(crate) mod take;
 mod usage;
 mod verify;
+mod whole;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -53,9 +54,13 @@ const REFUSED: i32 = 2;
     name = "eyrie backup",
     disable_version_flag = true,
     after_help = "\
+After a loss:    eyrie backup recover
+After a drop:    eyrie backup restore --collection birds --at before-drop
+More examples:   eyrie backup --help",
+    after_long_help = "\
 Common tasks:
   Protect a running Milvus:      eyrie backup init --kubernetes milvus/my-release --archive s3://backups/milvus
-  Recover after a loss:          eyrie backup recover --kubernetes milvus/my-release --identity eyrie-backup.key
+  Recover after a loss:          eyrie backup recover [--kubernetes milvus/my-release | --compose FILE]
   List what can be restored:     eyrie backup list --config eyrie.yaml
   Show the contents:             eyrie backup show --config eyrie.yaml
   Find out what happened:        eyrie backup history --config eyrie.yaml
@@ -82,6 +87,9 @@ For check: 0 the newest point in time is restorable and recent, 1 it is not, 2 t
 pub(super) struct Arguments {
     #[command(subcommand)]
     command: Command,
+    /// Print details
+    #[arg(long, short = 'v', global = true)]
+    verbose: bool,
 }
 
 #[derive(Subcommand)]
@@ -129,7 +137,7 @@ enum Command {
     /// Restore to a point in time: metadata to data directories or a snapshot file, objects to a bucket; or one
     /// collection into a running Milvus
     Restore(Box<restore::Restore>),
-    /// Find out what a Milvus in Kubernetes or Compose has lost, restore it there, and check the result
+    /// Find out what Milvus has lost, and restore it; start here after a loss
     Recover(Box<recover::Recover>),
     #[command(hide = true)]
     RecoverWorker(Box<recover::worker::RecoverWorker>),
@@ -206,7 +214,7 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
             Command::Ls(ls) => ls.run().await,
             Command::Get(get) => get.run().await,
             Command::Restore(restore) => restore.run().await,
-            Command::Recover(recover) => recover.run(),
+            Command::Recover(recover) => recover.run().await,
             Command::RecoverWorker(worker) => worker.run().await,
             Command::Export(export) => export.run().await,
             Command::Drill(drill) => drill.run().await,
@@ -220,6 +228,7 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
 fn parse(args: &[OsString]) -> Result<Arguments, i32> {
     let line = std::iter::once(OsString::from("eyrie backup")).chain(args.iter().cloned());
     let arguments = crate::arguments::parse::<Arguments>(line)?;
+    crate::output::set_verbose(arguments.verbose);
     // these have other flags, or run where the user does not type
     if !matches!(arguments.command, Command::Init(_) | Command::Recover(_) | Command::RecoverWorker(_)) {
         crate::advice::remember(args);

@@ -22,7 +22,7 @@ pub(super) struct Advisor {
 impl Advisor {
     /// A command of `eyrie backup` on the same archive.
     pub(super) fn command(&self, words: &str) -> String {
-        format!("`eyrie backup {words} {}`", self.flags)
+        format!("`eyrie backup {}`", format!("{words} {}", self.flags).trim_end())
     }
 
     /// How the current state gets into the archive.

@@ -9,18 +9,15 @@ use eyrie_backup::limits::BUMP_REVISION;
 use eyrie_backup::repository::Archive;
 use eyrie_backup::restore::{
     Changes, ClusterTarget, CommandLine, InstanceSelection, Invocation, MemberTarget, MetadataTarget, ObjectMode,
-    ObjectRoot, ObjectsTarget, OldQueue, OldQueueUse, QueueTarget, Release, Request, Shard, prepare,
+    ObjectRoot, ObjectsTarget, OldQueue, OldQueueUse, QueueTarget, Release, Request, Shard,
 };
-use eyrie_backup::{Error, ErrorKind, Result};
+use eyrie_backup::{Error, Result};
 use eyrie_disk::datadir::DataDirFormat;
 use eyrie_object_storage::bucket::{Bucket, BucketUrl};
-use serde_json::json;
 
 use super::collection::{CollectionRestore, MilvusFlags, SelectionFlags};
 use super::settings::{Moment, Settings, target_bucket};
-use super::{DONE, FAILED, Output, REFUSED, invalid, print_error};
-use crate::output::out;
-use crate::progress::{self, Progress};
+use super::{Output, REFUSED, invalid, print_error, whole};
 use crate::utl::cluster::{Bootstrap, parse_cluster};
 
 /// The flags that have no meaning in a restore into a running Milvus.
@@ -38,6 +35,10 @@ const OF_FULL_RESTORE: [&str; 9] = [
 
 #[derive(clap::Args)]
 #[command(after_help = "\
+A collection was dropped:  eyrie backup restore --collection birds --at before-drop
+Anything else is lost:     eyrie backup recover
+All flags and examples:    eyrie backup restore --help")]
+#[command(after_long_help = "\
 Common tasks (docs/runbooks has a page for each):
   List what can be restored:  eyrie backup list --config eyrie.yaml
   Preview the restore:        eyrie backup restore --config eyrie.yaml --data-dir NEW --dry-run
@@ -86,52 +87,64 @@ pub(super) struct Restore {
 }
 
 /// Where the metadata goes, and what is changed in it.
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 struct MetadataFlags {
     /// New data directory; with several members in --initial-cluster and no --name, the parent folder of their directories
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, help_heading = "All of Milvus: metadata", value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// Which server the data directory is for: eyrie, or etcd (also the one inside Milvus) [default: eyrie]
-    #[arg(long, value_name = "SERVER", requires = "data_dir")]
+    #[arg(
+        long,
+        help_heading = "All of Milvus: metadata",
+        hide_short_help = true,
+        value_name = "SERVER",
+        requires = "data_dir"
+    )]
     data_dir_format: Option<DataDirFormat>,
     /// Directory for the write-ahead log, if not in the data directory
-    #[arg(long, value_name = "DIR", requires = "data_dir")]
+    #[arg(
+        long,
+        help_heading = "All of Milvus: metadata",
+        hide_short_help = true,
+        value_name = "DIR",
+        requires = "data_dir"
+    )]
     wal_dir: Option<PathBuf>,
     /// Member to restore
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, value_name = "NAME")]
     name: Option<String>,
     /// All members of the new cluster: name=peer-URL,…
-    #[arg(long, value_name = "LIST")]
+    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, value_name = "LIST")]
     initial_cluster: Option<String>,
     /// Token of the new cluster, from which its ids are computed [default: a new one for this archive]
-    #[arg(long, value_name = "WORD")]
+    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, value_name = "WORD")]
     initial_cluster_token: Option<String>,
     /// Peer URLs of the member [default: those in --initial-cluster]
-    #[arg(long, value_name = "URL,...")]
+    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, value_name = "URL,...")]
     initial_advertise_peer_urls: Option<String>,
     /// Write a snapshot file for etcd's tools instead of data directories: `--to etcd-snapshot FILE`
-    #[arg(long, num_args = 2, value_names = ["FORM", "FILE"], conflicts_with = "data_dir")]
+    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, num_args = 2, value_names = ["FORM", "FILE"], conflicts_with = "data_dir")]
     to: Vec<String>,
     /// Adapt Milvus's keys so that Milvus starts (default for data directories). With the version of an older Milvus, such as 2.6:
     /// restore only if that version can read the keys
-    #[arg(long, value_name = "VERSION")]
+    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, value_name = "VERSION")]
     for_milvus: Option<Option<Release>>,
     /// Restore keys unmodified, including stale sessions and queue positions
-    #[arg(long, conflicts_with_all = ["for_milvus", "to_root_path", "keep_queue", "QueueFlags"])]
+    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, conflicts_with_all = ["for_milvus", "to_root_path", "keep_queue", "QueueFlags"])]
     verbatim: bool,
     /// New etcd.rootPath of Milvus
-    #[arg(long, value_name = "PATH")]
+    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, value_name = "PATH")]
     to_root_path: Option<String>,
     /// Let Milvus replay its old message queue; for an intact one that the archive cannot rebuild
-    #[arg(long, conflicts_with = "QueueFlags")]
+    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, conflicts_with = "QueueFlags")]
     keep_queue: bool,
     /// If several Milvus shared the etcd, restore the keys of all, including those whose objects are not in the archive. These can load
     /// only what their own bucket still has. To restore only one: --milvus-root PATH
-    #[arg(long, conflicts_with = "milvus_root")]
+    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, conflicts_with = "milvus_root")]
     all_milvus: bool,
     /// Increase the revision by this number, so that no client has seen a higher one [default: 1000000000 above the archive's
     /// newest revision; 0 for a snapshot without --for-milvus]
-    #[arg(long, value_name = "N")]
+    #[arg(long, help_heading = "All of Milvus: metadata", hide_short_help = true, value_name = "N")]
     bump_revision: Option<u64>,
 }
 
@@ -139,28 +152,46 @@ struct MetadataFlags {
 #[derive(clap::Args)]
 struct ObjectFlags {
     /// Restore no objects, because Milvus's bucket is intact; the bucket is checked if it is configured
-    #[arg(long, conflicts_with = "objects_only")]
+    #[arg(long, help_heading = "All of Milvus: objects", conflicts_with = "objects_only")]
     metadata_only: bool,
     /// Restore no metadata
-    #[arg(long, conflicts_with_all = ["data_dir", "to", "for_milvus", "QueueFlags"])]
+    #[arg(long, help_heading = "All of Milvus: objects", hide_short_help = true, conflicts_with_all = ["data_dir", "to", "for_milvus", "QueueFlags"])]
     objects_only: bool,
     /// New bucket of Milvus, or folder for local storage [default: the bucket in section milvus]
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, help_heading = "All of Milvus: objects", value_name = "ADDRESS")]
     to_bucket: Option<String>,
     /// Storage settings of the new bucket (YAML) [default: those in section milvus]
-    #[arg(long, value_name = "FILE", requires = "to_bucket")]
+    #[arg(
+        long,
+        help_heading = "All of Milvus: objects",
+        hide_short_help = true,
+        value_name = "FILE",
+        requires = "to_bucket"
+    )]
     to_bucket_config: Option<PathBuf>,
     /// Milvus's minio.rootPath in the new bucket [default: unchanged]
-    #[arg(long, value_name = "PATH", requires = "to_bucket")]
+    #[arg(
+        long,
+        help_heading = "All of Milvus: objects",
+        hide_short_help = true,
+        value_name = "PATH",
+        requires = "to_bucket"
+    )]
     to_bucket_root: Option<String>,
     /// Restore into a bucket in use: add missing objects, replace damaged ones, leave all others
-    #[arg(long)]
+    #[arg(long, help_heading = "All of Milvus: objects")]
     into_existing: bool,
     /// Restore only this share of the objects, from 1/N to N/N, of a fixed --at. The same command without it is the last step
-    #[arg(long, value_name = "I/N", conflicts_with = "metadata_only")]
+    #[arg(
+        long,
+        help_heading = "All of Milvus: objects",
+        hide_short_help = true,
+        value_name = "I/N",
+        conflicts_with = "metadata_only"
+    )]
     shard: Option<Shard>,
     /// Continue even if objects are missing or damaged, or keys are of an unknown kind
-    #[arg(long)]
+    #[arg(long, help_heading = "All of Milvus: objects", hide_short_help = true)]
     partial: bool,
 }
 
@@ -169,17 +200,17 @@ struct ObjectFlags {
 struct QueueFlags {
     /// Message queue to rebuild with the writes that Milvus had not flushed: rocksmq:///PATH, kafka://HOST:PORT, woodpecker
     /// or woodpecker:///PATH [default: milvus.queue]
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, help_heading = "All of Milvus: message queue", value_name = "ADDRESS")]
     to_queue: Option<QueueConfig>,
     /// Replace the queue in --to-queue or milvus.queue, and keep its files; Milvus must be stopped [default: if the store is lost,
     /// and its newest point in time is restored]
-    #[arg(long)]
+    #[arg(long, help_heading = "All of Milvus: message queue", hide_short_help = true)]
     move_queue_aside: bool,
     /// Has no effect: the messages of every release are replayed
-    #[arg(long, hide = true)]
+    #[arg(long, help_heading = "All of Milvus: message queue", hide_short_help = true, hide = true)]
     replay_unverified: bool,
     /// Give up the archived writes that Milvus had not flushed, and prepare the keys for an empty queue
-    #[arg(long, conflicts_with_all = ["to_queue", "move_queue_aside", "replay_unverified"])]
+    #[arg(long, help_heading = "All of Milvus: message queue", hide_short_help = true, conflicts_with_all = ["to_queue", "move_queue_aside", "replay_unverified"])]
     empty_queue: bool,
 }
 
@@ -230,60 +261,54 @@ impl Restore {
     }
 
     async fn run_full(self) -> i32 {
-        let opened = self.open().await;
-        let (archive, request) = match opened {
-            Ok(opened) => opened,
-            Err(error) => return print_error(self.output, &error, REFUSED),
-        };
-        let progress = Progress::new("restore", self.output);
-        let reporter = progress.reporter();
-        let prepared = match prepare(&archive, request, &reporter).await {
-            Ok(prepared) => prepared,
-            Err(error) => {
-                progress.finish();
-                return print_error(self.output, &error, REFUSED);
+        match self.open().await {
+            Ok((archive, request)) => {
+                let confirm = |_: &_| Ok(());
+                whole::run(&archive, request, if self.dry_run { None } else { Some(&confirm) }, self.output).await
             }
-        };
-        if self.dry_run {
-            progress.finish();
-            match self.output {
-                Output::Json => progress::json(&json!({"event": "plan", "plan": prepared.plan()})),
-                Output::Text => out(&format!("{}\nNothing was written.\n", prepared.plan())),
-            }
-            return DONE;
-        }
-        progress.line(&prepared.plan().to_string());
-        let restored = prepared.run(&reporter).await;
-        progress.finish();
-        match restored {
-            Ok(report) => {
-                match self.output {
-                    Output::Json => progress::json(&json!({"event": "done", "done": report})),
-                    Output::Text => out(&report.to_string()),
-                }
-                // Dropping the report deletes the restore marker. It comes last, so that an interrupted command can be run
-                // again.
-                drop(report);
-                std::process::exit(DONE)
-            }
-            // the same command would fail again; the error names another
-            Err(error) if error.kind == ErrorKind::Damaged => print_error(self.output, &error, FAILED),
-            Err(error) => print_error(
-                self.output,
-                &format!("{error}\nUnfinished data is marked as unfinished. Run the same command again to continue."),
-                FAILED,
-            ),
+            Err(error) => print_error(self.output, &error, REFUSED),
         }
     }
 
     async fn open(&self) -> Result<(Archive, Request)> {
         let (config, archive) = self.settings.archive_with(&self.moment.identities()?)?;
+        self.refuse_open_decisions(&config, &archive).await?;
         let token = match &self.metadata.initial_cluster_token {
             Some(token) => token.clone(),
             None if self.metadata.data_dir.is_some() => new_token(&archive).await?,
             None => String::new(),
         };
         Ok((archive, self.request(&config, &token)?))
+    }
+
+    /// Names all targets that are missing, if these are several. Each has a message of its own.
+    async fn refuse_open_decisions(&self, config: &Config, archive: &Archive) -> Result<()> {
+        let Self { metadata, objects, queue, .. } = self;
+        let has_target = metadata.data_dir.is_some() || !metadata.to.is_empty();
+        if config.milvus.is_some() || objects.objects_only || objects.shard.is_some() || !metadata.to.is_empty() {
+            return Ok(());
+        }
+        let Ok(reading) = archive.read_recent_catalog().await else { return Ok(()) };
+        let line =
+            self.moment.timeline().and_then(|id| reading.catalog.timeline(id)).unwrap_or(reading.catalog.current());
+
+        let has_bucket = objects.to_bucket.is_some() || objects.metadata_only;
+        let has_queue = queue.to_queue.is_some() || queue.empty_queue || metadata.keep_queue || metadata.verbatim;
+        let needs_queue =
+            line.rows.logs.last().is_some_and(|log| log.start.queue != QueueConfig::Woodpecker.type_name());
+        let missing = [
+            (!has_target).then_some("the metadata: add --data-dir NEW, --to etcd-snapshot FILE or --objects-only"),
+            (!has_bucket && line.source.objects).then_some("the objects: add --to-bucket ADDRESS, or --metadata-only"),
+            (!has_queue && needs_queue).then_some("the unflushed writes: add --to-queue ADDRESS, or --empty-queue"),
+        ];
+        let missing: Vec<&str> = missing.into_iter().flatten().collect();
+        if missing.len() < 2 {
+            return Ok(());
+        }
+        Err(invalid("several targets are missing").advise(format!(
+            "name a target for\n    {}\n  Or let `eyrie backup recover` with the same --archive restore everything to where it was",
+            missing.join("\n    ")
+        )))
     }
 
     /// Without a flag, only a restore in the place of the old Milvus may touch its queue.
@@ -355,9 +380,8 @@ impl Restore {
             scratch: self.scratch.clone().unwrap_or_else(|| config.temp_dir()),
             disable_auth: false,
             invocation: Invocation {
-                source: config.source().ok().filter(|source| !source.endpoints.is_empty()),
                 raises_above_archive: flags.bump_revision.is_none() && is_raised,
-                ..invocation(config, "restore")
+                ..whole::invocation(&self.settings, config, "restore")
             },
         })
     }
@@ -372,9 +396,14 @@ pub(super) fn invocation(config: &Config, verb: &str) -> Invocation {
 /// Returns a cluster token that is unique within the archive. It stays the same until the archive starts the next
 /// timeline, so that the members of one cluster can be restored one by one, and the new cluster cannot be confused with
 /// the old one.
-async fn new_token(archive: &Archive) -> Result<String> {
+pub(super) async fn new_token(archive: &Archive) -> Result<String> {
     let catalog = archive.read_recent_catalog().await?.catalog;
     Ok(format!("eyrie-{}-{}", catalog.archive(), catalog.current().id.0.saturating_add(1)))
+}
+
+/// A cluster of one member, with the default name and peer URL.
+pub(super) fn single_member(dir: &Path, token: &str) -> Result<ClusterTarget> {
+    MetadataFlags::default().cluster(dir, token)
 }
 
 impl MetadataFlags {

@@ -19,29 +19,42 @@ use super::protection::Advisor;
 /// The flags that every command has.
 #[derive(clap::Args)]
 pub(super) struct Settings {
-    /// Configuration file
-    #[arg(long, value_name = "FILE")]
+    /// Configuration file [default: $EYRIE_CONFIG, or the one that `backup init` has written]
+    #[arg(long, help_heading = "Archive and source", value_name = "FILE")]
     config: Option<PathBuf>,
     /// Client URLs of etcd, separated by commas
-    #[arg(long, alias = "endpoints", value_name = "URL,...", value_delimiter = ',')]
+    #[arg(
+        long,
+        help_heading = "Archive and source",
+        alias = "endpoints",
+        value_name = "URL,...",
+        value_delimiter = ',',
+        hide_short_help = true
+    )]
     etcd: Vec<String>,
     /// Milvus's bucket; without it only metadata is backed up
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, help_heading = "Archive and source", value_name = "ADDRESS", hide_short_help = true)]
     bucket: Option<String>,
     /// Milvus's minio.rootPath in that bucket (default: files)
-    #[arg(long, value_name = "PATH")]
+    #[arg(long, help_heading = "Archive and source", value_name = "PATH", hide_short_help = true)]
     bucket_root: Option<String>,
     /// Milvus's etcd.rootPath, to select one of several Milvus
-    #[arg(long, value_name = "PATH")]
+    #[arg(long, help_heading = "Archive and source", value_name = "PATH", hide_short_help = true)]
     milvus_root: Option<String>,
     /// The archive's bucket
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, help_heading = "Archive and source", value_name = "ADDRESS")]
     archive: Option<String>,
     /// Use this replica of the configuration as the archive, with its own retention
-    #[arg(long, value_name = "NAME", requires = "config", conflicts_with = "archive")]
+    #[arg(
+        long,
+        help_heading = "Archive and source",
+        value_name = "NAME",
+        conflicts_with = "archive",
+        hide_short_help = true
+    )]
     replica: Option<String>,
     /// Public key to encrypt the archive for; may be repeated
-    #[arg(long, value_name = "age1...")]
+    #[arg(long, help_heading = "Archive and source", value_name = "age1...", hide_short_help = true)]
     recipient: Vec<String>,
 }
 
@@ -132,9 +145,26 @@ pub(super) fn identities(files: &[PathBuf]) -> Result<Identities> {
     Ok(Identities::load(&files)?)
 }
 
-/// The given keys; without any, that of `agent.drill-identity`, if this is the agent's host.
-pub(super) fn or_those_of_agent(given: Identities, config: &Config) -> Identities {
-    if given.is_empty() { Identities::load(config.agent.drill_identity.as_ref()).unwrap_or(given) } else { given }
+/// The given keys; without any, those that the configuration names, or the one that `init` has written here. Says which.
+pub(super) fn or_found(given: Identities, config: &Config) -> Identities {
+    let is_unencrypted = config.recipients.is_empty() && !config.source.endpoints.is_empty();
+    if !given.is_empty() || is_unencrypted {
+        return given;
+    }
+
+    let of_init = SecretSource::File(super::init::KEY_FILE.into());
+    for source in config.agent.drill_identity.iter().chain(&config.console.identity).chain([&of_init]) {
+        if let Ok(found) = Identities::load([source]) {
+            match source {
+                SecretSource::File(path) => eprintln!("Using the private key in {}", path.display()),
+                SecretSource::Env(_) | SecretSource::Given(_) => {
+                    eprintln!("Using the private key of the configuration")
+                }
+            }
+            return found;
+        }
+    }
+    given
 }
 
 impl Settings {
@@ -143,30 +173,44 @@ impl Settings {
         self.milvus_root.as_deref()
     }
 
-    /// The configuration file.
+    /// Whether the archive is a replica of the configuration.
+    pub(super) fn is_replica(&self) -> bool {
+        self.replica.is_some()
+    }
+
+    /// The configuration file, as named or found.
     pub(super) fn config_file(&self) -> Option<&PathBuf> {
-        self.config.as_ref()
+        match (&self.config, &self.archive) {
+            (None, None) => crate::config::find(),
+            (named, _) => named.as_ref(),
+        }
     }
 
     /// The configuration and the archive, for commands that need no private key.
     pub(super) fn archive(&self) -> Result<(Config, Archive)> {
-        self.archive_with(&Identities::default())
+        let config = self.config()?;
+        let archive = open_archive(&config, &Identities::default())?;
+        Ok((config, archive))
     }
 
-    /// The configuration and the archive.
+    /// The configuration and the archive; without `identities`, with the private key that [`or_found`] finds.
     pub(super) fn archive_with(&self, identities: &Identities) -> Result<(Config, Archive)> {
         let config = self.config()?;
-        let archive = open_archive(&config, identities)?;
+        let archive = open_archive(&config, &or_found(identities.clone(), &config))?;
         Ok((config, archive))
     }
 
     /// The flags with which another command reads the same archive, quoted for a shell.
     pub(super) fn flags(&self, identities: &[PathBuf]) -> String {
-        let config = self.config.iter().map(|path| ("config", path.display().to_string()));
-        let archive = self.archive.iter().map(|address| ("archive", address.clone()));
-        let archive = archive.chain(self.replica.iter().map(|name| ("replica", name.clone())));
-        let all = config.chain(archive).chain(identities.iter().map(|path| ("identity", path.display().to_string())));
-        all.map(|(flag, value)| format!("--{flag} {}", eyrie_text::shell_word(value))).collect::<Vec<_>>().join(" ")
+        let all = self.archive_flags().chain(identities.iter().map(|path| ("--identity", path.display().to_string())));
+        all.map(|(flag, value)| format!("{flag} {}", eyrie_text::shell_word(value))).collect::<Vec<_>>().join(" ")
+    }
+
+    /// The flags that name the archive, with their values.
+    pub(super) fn archive_flags(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let config = self.config.iter().map(|path| ("--config", path.display().to_string()));
+        let archive = self.archive.iter().map(|address| ("--archive", address.clone()));
+        config.chain(archive).chain(self.replica.iter().map(|name| ("--replica", name.clone())))
     }
 
     /// Words advice with the flags that were typed. `catalog` tells whether a backup is running.
@@ -181,7 +225,7 @@ impl Settings {
 
         Advisor {
             flags: self.flags(&[]) + &source,
-            has_source: self.config.is_some() || !self.etcd.is_empty(),
+            has_source: self.config_file().is_some() || !self.etcd.is_empty(),
             is_backup_running: catalog.is_some_and(is_backup_running),
             is_replica: self.replica.is_some() || catalog.is_some_and(|catalog| catalog.replica().is_some()),
         }
@@ -189,7 +233,7 @@ impl Settings {
 
     /// The configuration, with flags taking precedence.
     pub(super) fn config(&self) -> Result<Config> {
-        let config = match &self.config {
+        let config = match self.config_file() {
             Some(path) => crate::config::read(path)?,
             None => {
                 let archive = self.archive.as_ref().ok_or_else(|| missing("--archive ADDRESS"))?;
@@ -201,7 +245,7 @@ impl Settings {
 
     /// The archive and the replicas of the configuration file, except the one in use.
     pub(super) fn other_copies(&self, in_use: &BucketConfig) -> Result<Vec<BucketConfig>> {
-        let Some(path) = self.config.as_ref().filter(|_| self.archive.is_none()) else { return Ok(Vec::new()) };
+        let Some(path) = self.config_file().filter(|_| self.archive.is_none()) else { return Ok(Vec::new()) };
         let config = crate::config::read(path)?;
         let all = std::iter::once(config.archive).chain(config.replicas.into_iter().map(|replica| replica.archive));
         Ok(all.filter(|bucket| bucket != in_use).collect())
@@ -211,6 +255,7 @@ impl Settings {
     /// then stands for it.
     pub(super) fn with_optional_archive(&self) -> Result<Config> {
         match (&self.config, &self.archive) {
+            (None, None) if self.etcd.is_empty() && self.config_file().is_some() => self.with_source(),
             (None, _) if self.etcd.is_empty() => Err(missing("--etcd URL")),
             (None, None) => self.override_with_flags(Config::of_archive(BucketConfig::default())),
             _ => self.with_source(),
@@ -290,7 +335,7 @@ fn bucket(address: &str) -> Result<BucketConfig> {
 
 fn missing(flag: &str) -> Error {
     invalid(format!("neither --config FILE nor {flag} was given"))
-        .advise("add one of them; `eyrie backup --help` has examples")
+        .advise("add one of them, or set EYRIE_CONFIG; `eyrie backup --help` has examples")
 }
 
 /// The archive of a configuration, which prints its warnings.

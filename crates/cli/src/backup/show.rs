@@ -34,8 +34,8 @@ pub(super) struct Show {
 
 impl Show {
     pub(super) async fn run(self) -> i32 {
-        let opened = self.settings.archive().and_then(|opened| Ok((opened, identities(self.identity.as_slice())?)));
-        let ((config, archive), identities) = match opened {
+        let opened = identities(self.identity.as_slice()).and_then(|keys| self.settings.archive_with(&keys));
+        let (config, archive) = match opened {
             Ok(opened) => opened,
             Err(error) => return refused(&error),
         };
@@ -50,7 +50,7 @@ impl Show {
             Err(error) => return failed(&Error::from(error)),
         };
         let temp_dir = config.temp_dir();
-        let space = match archive_reader::keys_at(&archive.bucket, &point, &identities, &temp_dir).await {
+        let space = match archive_reader::keys_at(&archive.bucket, &point, &archive.identities, &temp_dir).await {
             Ok(space) => space,
             Err(error) => return failed(&error),
         };
@@ -169,6 +169,7 @@ fn words(milvus: &Description, has_row_log: bool) -> String {
         plural(milvus.segments.live, "segment"),
         byte_size(milvus.log_bytes)
     );
+    page.extend(milvus.channel_prefix().map(|prefix| format!("  its channels have the prefix `{prefix}`\n")));
     milvus.notes().iter().for_each(|note| page += &format!("  {note}\n"));
     for database in &milvus.databases {
         page += &format!("  database {}\n", database.name);

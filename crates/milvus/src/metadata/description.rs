@@ -151,6 +151,11 @@ impl Description {
         if self.versions.is_empty() { self.generation.to_string() } else { self.versions.join(", ") }
     }
 
+    /// The beginning of the names of its channels. With another one, Milvus starts, but its queries hang.
+    pub fn channel_prefix(&self) -> Option<&str> {
+        self.channels.keys().find_map(|name| Some(name.split_once("-rootcoord-dml_").or(name.split_once("-_"))?.0))
+    }
+
     /// Notes about special features and external requirements, one line each.
     pub fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();

@@ -1,15 +1,12 @@
 //! Values of etcd keys in a form that people can read, without secrets.
 
 use eyrie_basics::hex;
+use eyrie_text::suggests_secret;
 use serde::Serialize;
 
 use crate::metadata::key::Key;
 use crate::metadata::roots::Roots;
 use crate::metadata::value::Value;
-
-/// Parts of names whose values are not shown: Milvus's password hashes and settings, and secrets of Kubernetes.
-const SECRET_WORDS: [&str; 9] =
-    ["credential/users/", "password", "passwd", "secret", "token", "accesskey", "apikey", "privatekey", "cipher"];
 
 /// A value as text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -56,13 +53,6 @@ impl Readable {
         }
         Self::of(key, value)
     }
-}
-
-/// Whether a text has a word that is used for secrets, or a URL with a login.
-pub(crate) fn suggests_secret(text: &str) -> bool {
-    let text = text.to_ascii_lowercase().replace(['-', '_', '.', ' '], "").replace("tokenizer", "");
-    let has_login = |rest: &str| rest.split(['/', '"', '\n']).next().is_some_and(|host| host.contains('@'));
-    SECRET_WORDS.iter().any(|word| text.contains(word)) || text.split("://").skip(1).any(has_login)
 }
 
 fn is_json(text: &str) -> bool {

@@ -10,6 +10,8 @@ use crate::settings::{Bucket, MilvusSettings, Queue, Storage};
 
 /// The name of the secret with the archive's private key.
 pub const IDENTITY: &str = "identity";
+/// The name of the copy of Milvus's settings. It has no secrets, but travels with them.
+const SETTINGS: &str = "milvus-settings.yaml";
 /// After the nightly verification.
 const DRILL_SCHEDULE: &str = "40 4 * * *";
 const HEADER: &str = "# Written by `eyrie backup init`, which keeps your changes unless it is run with --replace.\n";
@@ -44,10 +46,16 @@ pub fn agent_files(milvus: &Milvus, layout: &Layout, archive: &Archive, keys: &K
             }
             (Value::Null, section)
         }
-        None => (
-            source_section(&milvus.settings, &mut files),
-            milvus_section(&milvus.settings, milvus.host.as_deref(), has_queue, &mut files),
-        ),
+        None => {
+            let source = source_section(&milvus.settings, &mut files);
+            let mut section = milvus_section(&milvus.settings, milvus.host.as_deref(), has_queue, &mut files);
+            files.add(SETTINGS, &milvus.settings.effective.to_yaml_with_marks());
+            section["settings"] = path_value(&layout.secrets.join(SETTINGS));
+            if let Some(version) = &milvus.version {
+                section["version"] = version.as_str().into();
+            }
+            (source, section)
+        }
     };
 
     let identity = keys.identity.as_ref().map(|key| files.add(IDENTITY, key));

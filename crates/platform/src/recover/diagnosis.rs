@@ -8,7 +8,7 @@ use crate::{AGENT_CONFIG, Error, ErrorKind, Result};
 
 /// What a recovery must do.
 #[derive(Debug, Clone)]
-pub(super) enum Diagnosis {
+pub enum Diagnosis {
     /// Nothing is lost.
     Intact,
     /// Only objects are lost, and the archive has them.
@@ -64,6 +64,9 @@ impl Case<'_> {
         let store = self.layout.store.as_ref().map_err(|cause| {
             unsupported_store(cause).safe(format!("It does not respond ({why}). Nothing was changed"))
         })?;
+        if store.members.is_empty() {
+            return self.restore(format!("the store does not respond ({why})"));
+        }
         let count = format!("{} of {}", self.members_with_data, plural(store.members.len() as u64, "data directory"));
         if self.members_with_data * 2 <= store.members.len() {
             return self.restore(format!("the store does not respond, and there is data in {count}"));

@@ -11,6 +11,7 @@ mod diagnosis;
 mod journal;
 mod member;
 mod neighbors;
+mod plain;
 mod report;
 mod run;
 mod site;
@@ -20,9 +21,11 @@ mod tests;
 
 use std::time::Duration;
 
+pub use diagnosis::Diagnosis;
 pub use journal::{Journal, Step};
 pub(crate) use member::{StoreProcess, cluster_of};
 pub use neighbors::Neighbor;
+pub use plain::diagnose_plain;
 pub use report::Report;
 pub use run::{Prepared, Recovery};
 use serde::{Deserialize, Serialize};

@@ -1,11 +1,45 @@
 //! Merges files and environment variables as Milvus does.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use eyrie_text::yaml::{Kind, Node};
 use serde_yaml_ng::Value;
 
+use super::EffectiveSettings;
 use crate::{Error, ErrorKind, Result};
+
+/// The settings that installations give as variables.
+const USUAL: [&str; 29] = [
+    "common.chanNamePrefix.cluster",
+    "common.security.authorizationEnabled",
+    "common.security.defaultRootPassword",
+    "common.security.tlsMode",
+    "common.storageType",
+    "etcd.auth.enabled",
+    "etcd.auth.password",
+    "etcd.auth.userName",
+    "etcd.data.dir",
+    "etcd.endpoints",
+    "etcd.rootPath",
+    "etcd.use.embed",
+    "kafka.brokerList",
+    "localStorage.path",
+    "minio.accessKeyID",
+    "minio.address",
+    "minio.bucketName",
+    "minio.cloudProvider",
+    "minio.port",
+    "minio.region",
+    "minio.rootPath",
+    "minio.secretAccessKey",
+    "minio.useIAM",
+    "minio.useSSL",
+    "mq.type",
+    "msgChannel.chanNamePrefix.cluster",
+    "pulsar.address",
+    "rocksmq.path",
+    "woodpecker.storage.type",
+];
 
 /// Settings from several sources. A later file overrides an earlier one, and variables override all files.
 ///
@@ -13,6 +47,8 @@ use crate::{Error, ErrorKind, Result};
 #[derive(Clone, Default)]
 pub struct Layers {
     files: BTreeMap<String, String>,
+    /// The names in the files, as they are written there.
+    names: BTreeSet<String>,
     variables: BTreeMap<String, String>,
     /// Variables with the prefix `MILVUS_CONF_`, which override the others.
     prefixed: BTreeMap<String, String>,
@@ -52,6 +88,16 @@ impl Layers {
             .map(String::as_str)
     }
 
+    /// All settings that the files name, and the usual ones that only variables set. The name of a variable does not show
+    /// where its sections end.
+    pub fn effective(&self) -> EffectiveSettings {
+        let mut settings = EffectiveSettings::default();
+        for name in USUAL.into_iter().chain(self.names.iter().map(String::as_str)).filter(|name| !name.is_empty()) {
+            self.get(name).into_iter().for_each(|value| settings.set(name, value));
+        }
+        settings
+    }
+
     fn add_node(&mut self, name: &str, node: &Node) {
         let value = match node {
             Node::Map(entries) => {
@@ -65,6 +111,7 @@ impl Layers {
             Node::Scalar { kind: Kind::Null, .. } => String::new(),
             Node::Scalar { text, .. } => text.clone(),
         };
+        self.names.insert(name.trim_start_matches('.').to_owned());
         self.files.insert(normalize(name), value);
     }
 }

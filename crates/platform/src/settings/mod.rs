@@ -1,5 +1,6 @@
 //! Milvus's own settings: where its metadata, objects and message queue are.
 
+mod effective;
 mod layers;
 mod resolve;
 #[cfg(test)]
@@ -7,6 +8,7 @@ mod tests;
 
 use std::path::Path;
 
+pub use effective::EffectiveSettings;
 pub use layers::Layers;
 
 use crate::{Error, ErrorKind, Result};
@@ -35,6 +37,8 @@ pub struct MilvusSettings {
     pub requires_login: bool,
     /// Whether clients must use TLS.
     pub uses_tls: bool,
+    /// All settings, for the archive.
+    pub effective: EffectiveSettings,
 }
 
 /// How Milvus is deployed.

@@ -29,6 +29,7 @@ impl Layers {
             health_port: self.port("METRICS_PORT", 9091)?,
             requires_login: self.is_on("common.security.authorizationEnabled"),
             uses_tls: self.text_or("common.security.tlsMode", "0") != "0",
+            effective: self.effective(),
         })
     }
 

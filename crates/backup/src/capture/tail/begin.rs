@@ -21,6 +21,7 @@ use super::requests::Requests;
 use super::resume_point::SourceState;
 use super::rows::RowTasks;
 use super::run::{Run, RunSummary, Until};
+use super::setup::SetupWatch;
 use super::source_timeout::UnresponsiveSource;
 use crate::capture::snapshot::{BackupJob, FullSnapshot, MilvusBucket};
 use crate::limits::{MODIFIED_MARGIN, PACK_FROM_DEFAULT, RESTORED_REVISION_JUMP};
@@ -94,6 +95,7 @@ impl<'a> Run<'a> {
             rows: RowTasks::default(),
             requests: Requests::default(),
             logins: LoginWatch::default(),
+            setup: SetupWatch::default(),
             collections: Collections::default(),
             batcher: SegmentBatcher::new(tail.segment_bytes, tail.segment_age()).idle_for(backup.config.idle_age()),
             streak: Streak::default(),

@@ -17,4 +17,5 @@ mod resume_point;
 pub mod retry_policy;
 mod rows;
 pub mod run;
+mod setup;
 mod source_timeout;

@@ -32,6 +32,7 @@ use super::merging::{self, Merges};
 use super::pieces::Storing;
 use super::requests::Requests;
 use super::rows::RowTasks;
+use super::setup::SetupWatch;
 use super::source_timeout::UnresponsiveSource;
 use crate::capture::snapshot::{BackupJob, FullSnapshot};
 use crate::limits::{COPY_FAILURES_MAX, FULL_RETRY_AFTER, PROGRESS_RECORD_EVERY, TAIL_WAITING_MAX, TICK};
@@ -155,6 +156,7 @@ pub(super) struct Run<'a> {
     pub(super) rows: RowTasks,
     pub(super) requests: Requests,
     pub(super) logins: LoginWatch,
+    pub(super) setup: SetupWatch,
     pub(super) collections: Collections,
     pub(super) batcher: SegmentBatcher,
     pub(super) streak: Streak,
@@ -285,6 +287,7 @@ impl Run<'_> {
         self.full_wanted |= self.full_failed_at.is_some_and(|at| at.elapsed() >= FULL_RETRY_AFTER);
         if self.anchored && self.goal.is_none() {
             self.watch_logins()?;
+            self.watch_setup();
         }
         if self.full_wanted && self.anchored {
             self.start_full();

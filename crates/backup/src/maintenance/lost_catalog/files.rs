@@ -120,6 +120,7 @@ async fn read_full(
         end: last.filter(|last| !last.events.is_empty()).map(|last| sha(source::digest(&last))),
         milvus: None,
         auth: None,
+        setup: None,
         members: Vec::new(),
         plain,
         stored: Stored { path: path.clone(), len, sha256: sha(sha256), locked_until_ms: None },

@@ -16,12 +16,12 @@ use eyrie_object_storage::progress::Reporter;
 pub(crate) use self::objects::{copy as copy_object, is_damage, replace as replace_object};
 use super::findings::ObjectFindings;
 use super::live_keys::LiveKeys;
-use super::next_steps::Outcome;
+use super::next_steps::{NextStep, Outcome};
 use super::plan::{PreparedRestore, StoreCheck, check_store};
 use super::report::RestoreReport;
-use super::shards;
 use super::system_buckets::SystemBuckets;
 use super::targets::MetadataTarget;
+use super::{shards, summary};
 use crate::Result;
 use crate::repository::readers::ReaderLease;
 
@@ -50,6 +50,7 @@ impl PreparedRestore {
         let copied = self.copy_objects(reporter).await?;
         let wanted = self.plan.objects.as_ref().map_or(0, |objects| objects.wanted);
         self.replace_findings(copied.findings);
+        self.write_settings();
         let (lacks_objects, next) = (self.lacks_objects(), self.next_steps(reporter).await);
         // Copying can take hours. A store that another restore has written meanwhile has the same IDs as this one.
         self.request.metadata.iter().try_for_each(MetadataTarget::check_unused)?;
@@ -68,10 +69,14 @@ impl PreparedRestore {
             marker = Some(guard);
         }
         if let Some(target) = target.filter(|_| request.shard.is_none()) {
-            plan.notes.extend(shards::remove_receipts(&target.bucket, &receipts).await);
+            plan.notes.important.extend(shards::remove_receipts(&target.bucket, &receipts).await);
         }
 
         Ok(RestoreReport {
+            collections: summary::list_collections(&plan),
+            milvus_version: summary::version_of(&plan),
+            tasks: summary::list_tasks(&plan),
+            settings: plan.settings,
             revision: plan.revision,
             at_ms: plan.at_ms,
             timeline: plan.timeline,
@@ -95,6 +100,16 @@ impl PreparedRestore {
         })
     }
 
+    /// Without these files, the steps name the essential settings.
+    fn write_settings(&mut self) {
+        if let Some(settings) = &mut self.plan.settings
+            && let Err(error) = settings.write()
+        {
+            self.plan.warnings.push(format!("the settings are not written: {}", error.what()));
+            (settings.milvus_file, settings.backup_file) = (None, None);
+        }
+    }
+
     /// Says so at once, since a later step may fail.
     async fn move_queue_aside(&mut self, reporter: &Reporter) -> Result<()> {
         let Some(queue) = &self.queue_to_move else { return Ok(()) };
@@ -103,7 +118,7 @@ impl PreparedRestore {
         if !folders.is_empty() {
             let note = format!("the old message queue is kept in {}", folders.join(" and "));
             reporter.info(note.clone());
-            self.plan.notes.push(note);
+            self.plan.notes.important.push(note);
         }
         Ok(())
     }
@@ -122,7 +137,7 @@ impl PreparedRestore {
         self.plan.warnings.extend(self.findings.warning());
     }
 
-    async fn next_steps(&self, reporter: &Reporter) -> Vec<String> {
+    async fn next_steps(&self, reporter: &Reporter) -> Vec<NextStep> {
         let Self { request, plan, findings, step_context, .. } = self;
         let outcome = Outcome { request, plan, findings, context: step_context };
         if request.shard.is_some() {

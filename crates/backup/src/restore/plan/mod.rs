@@ -40,6 +40,7 @@ pub(super) use self::bucket_check::{StoreCheck, check_store};
 pub(super) use self::copies::{ObjectAction, PlannedObject, PlannedObjects};
 pub use self::instances::LeftOut;
 pub(super) use self::milvus_snapshots::{MovedFile, MovedFiles};
+pub use self::notes::Notes;
 pub(super) use self::objects::{ExistingObject, Listing, ObjectTarget, list_existing};
 pub(crate) use self::prepare::prepare_unchecked;
 pub use self::prepare::{PreparedRestore, prepare};
@@ -47,11 +48,12 @@ pub use self::rpo::{Rpo, UnflushedCollection};
 use super::live_keys::Digest;
 use super::report::{write_list, write_warnings};
 use super::rows::RowsPlan;
+use super::settings::RestoredSettings;
 use super::shards::Shard;
 use crate::repository::Point;
 use crate::wording::duration;
 
-/// A printable restore plan.
+/// A restore plan. Formats with all details; see [`RestorePlan::summary`].
 #[derive(Debug, Clone, Serialize)]
 pub struct RestorePlan {
     /// The id of the archive.
@@ -102,7 +104,10 @@ pub struct RestorePlan {
     #[serde(rename = "lost")]
     pub not_restored: Vec<String>,
     /// Further notes.
-    pub notes: Vec<String>,
+    pub notes: Notes,
+    /// The settings that are written for Milvus and its backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub settings: Option<RestoredSettings>,
     /// Bytes read from the archive for this plan: all of the metadata.
     pub read_bytes: u64,
     /// Estimated time to copy the objects in seconds, based on the rate at which the metadata was read; `None` if there
@@ -200,6 +205,6 @@ impl fmt::Display for RestorePlan {
             write_list(f, &format!("Changed in Milvus `{}`:", changes.from_root), &lines)?;
         }
         write_list(f, "Not restored:", &self.not_restored)?;
-        write_list(f, "Notes:", &self.notes)
+        write_list(f, "Notes:", &self.notes.to_vec())
     }
 }

@@ -12,6 +12,28 @@ use crate::restore::request::ObjectMode;
 use crate::restore::rows::QueueTarget;
 use crate::restore::system_buckets::Adjustment;
 
+/// What else a plan or a report says. In JSON, one list.
+#[derive(Debug, Clone, Default)]
+pub struct Notes {
+    /// What the summary shows.
+    pub important: Vec<String>,
+    /// What nearly every restore has.
+    pub routine: Vec<String>,
+}
+
+impl Notes {
+    /// All of them.
+    pub fn to_vec(&self) -> Vec<String> {
+        [&self.important[..], &self.routine].concat()
+    }
+}
+
+impl serde::Serialize for Notes {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.to_vec().serialize(serializer)
+    }
+}
+
 impl Planner<'_> {
     pub(super) fn note_new_root(&mut self, target: &ObjectTarget<'_>) {
         if matches!(self.request.objects, ObjectMode::Restore(_)) && target.from.prefix() != target.at.prefix() {
@@ -36,12 +58,12 @@ impl Planner<'_> {
             });
         }
         if !self.point.tail.is_empty() {
-            self.notes.push(format!(
+            self.details.push(format!(
                 "users, roles and the TTLs of leases come from the full snapshot of revision {full} ({at})"
             ));
         }
         if adjustment.unknown_leases > 0 {
-            self.notes.push(format!(
+            self.details.push(format!(
                 "{} keys are attached to {} leases that were created after that full snapshot: these leases get one \
                  hour from the start of the store",
                 adjustment.on_unknown_leases, adjustment.unknown_leases

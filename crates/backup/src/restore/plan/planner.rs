@@ -17,7 +17,7 @@ use super::objects::ObjectTarget;
 use super::point::revision_of;
 use super::rows::PlannedReplay;
 use super::rpo::{self, Rpo};
-use super::{PreparedRestore, RestorePlan, downgrade, revisions, rows};
+use super::{Notes, PreparedRestore, RestorePlan, downgrade, revisions, rows};
 use crate::limits::RATE_BYTES_MIN;
 use crate::repository::{Archive, Point};
 use crate::restore::live_keys::{Edit, LiveKeys};
@@ -44,6 +44,8 @@ pub(super) struct Planner<'a> {
     pub(super) queue: QueueSurvey,
     /// Notes for the user.
     pub(super) notes: Vec<String>,
+    /// Those that every restore has.
+    pub(super) details: Vec<String>,
     /// What the user must know before using the result.
     pub(super) warnings: Vec<String>,
 }
@@ -109,7 +111,8 @@ impl<'p> Planner<'p> {
             rpo,
             warnings: self.warnings,
             not_restored,
-            notes: [objects.steps.notes.clone(), self.notes].concat(),
+            notes: Notes { important: [objects.steps.notes.clone(), self.notes].concat(), routine: self.details },
+            settings: None,
             read_bytes: read.stored_bytes,
             objects_secs: estimated_secs(objects.steps.object_bytes, read.stored_bytes, began),
             steps: objects.steps,

@@ -20,7 +20,8 @@ use crate::restore::findings::{ObjectFindings, Owners};
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::next_steps::StepContext;
 use crate::restore::request::{ObjectMode, ObjectsTarget, Request};
-use crate::restore::rows::{PreparedRows, QueueSurvey, ReplayKeys, step_back};
+use crate::restore::rows::{PreparedRows, QueueSurvey, QueueTarget, ReplayKeys, step_back};
+use crate::restore::settings::{Places, RestoredSettings};
 use crate::restore::system_buckets::SystemBuckets;
 use crate::{Error, ErrorKind, Result};
 
@@ -74,6 +75,21 @@ impl PreparedRestore {
     /// What the keys need for the queue that Milvus replays.
     pub(crate) fn replay_keys(&self) -> Option<&ReplayKeys> {
         self.replay_keys.as_ref()
+    }
+
+    /// Adds the settings to write. Those that cannot be read do not stop a restore.
+    async fn plan_settings(&mut self, catalog: &Catalog) {
+        let setup =
+            self.archive.read_setup(catalog, self.plan.timeline, self.plan.at_ms).await.unwrap_or_else(|error| {
+                self.plan.warnings.push(format!("the settings in the archive cannot be read: {}", error.what()));
+                None
+            });
+        let named = self.request.changes.as_ref().and_then(|changes| match &changes.queue {
+            QueueTarget::Named(config) | QueueTarget::Configured(config) => Some(config),
+            _ => None,
+        });
+        let queue = self.rows.as_ref().map(|rows| &rows.config).or(named);
+        self.plan.settings = RestoredSettings::plan(setup, &Places { request: &self.request, plan: &self.plan, queue });
     }
 
     /// The record of the full snapshot.
@@ -176,10 +192,14 @@ async fn prepare_with(
         may_skip_index,
         queue: QueueSurvey::default(),
         notes,
+        details: Vec::new(),
         warnings,
     };
     let planned = read_and_plan(planner, reporter, began).await;
-    let prepared = planned.map_err(|error| private_keys::name_missing(error, &needed, identities))?;
+    let mut prepared = planned.map_err(|error| private_keys::name_missing(error, &needed, identities))?;
+    if request.invocation.archive.is_some() {
+        prepared.plan_settings(catalog).await;
+    }
 
     if let Some(to) = &request.metadata {
         to.has_marker(&prepared.plan)?;
@@ -223,6 +243,7 @@ async fn read_and_plan(mut planner: Planner<'_>, reporter: &Reporter, began: Ins
             notes,
             warnings: planner.warnings.clone(),
             queue: planner.queue.clone(),
+            details: Vec::new(),
             ..planner
         };
         let prepared = stepped_back.plan_with_login(metadata, reporter, began).await?;

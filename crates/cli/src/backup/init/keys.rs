@@ -12,7 +12,7 @@ use serde::Deserialize;
 use super::invalid;
 
 /// The key file, in the working directory.
-const FILE_DEFAULT: &str = "eyrie-backup.key";
+pub(in crate::backup) const KEY_FILE: &str = "eyrie-backup.key";
 
 #[derive(clap::Args)]
 pub(super) struct KeyFlags {
@@ -75,7 +75,7 @@ impl KeyFlags {
     }
 
     fn file(&self) -> &Path {
-        self.identity.as_deref().unwrap_or(Path::new(FILE_DEFAULT))
+        self.identity.as_deref().unwrap_or(Path::new(KEY_FILE))
     }
 
     fn generate(&self) -> Result<Keys> {

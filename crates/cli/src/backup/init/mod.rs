@@ -21,6 +21,7 @@ use eyrie_platform::{Error, ErrorKind, Result};
 use eyrie_text::plural;
 
 use self::inside::{Findings, Step};
+pub(super) use self::keys::KEY_FILE;
 use self::keys::KeyFlags;
 use self::plan::{Plan, Situation};
 use super::{DONE, FAILED, failed, refused};
@@ -199,7 +200,7 @@ impl Init {
     }
 }
 
-/// Returns the exit code. `is_on_host`: Milvus runs without containers, where `backup recover` cannot control it.
+/// Returns the exit code. `is_on_host`: Milvus runs without containers.
 fn apply(prepared: &Prepared, is_on_host: bool) -> Result<i32> {
     let Prepared { site, plan, files, findings, .. } = prepared;
     if plan.installs {
@@ -211,7 +212,7 @@ fn apply(prepared: &Prepared, is_on_host: bool) -> Result<i32> {
     if plan.awaits_recovery {
         let config = eyrie_text::shell_word(site.layout().config.as_os_str().as_encoded_bytes());
         let restore = match is_on_host {
-            true => format!("follow docs/runbooks/all-lost.md with `--config {config}`"),
+            true => format!("run `eyrie backup recover --config {config}`"),
             false => "run `eyrie backup recover`; with --beside, if their Milvus still exists".to_owned(),
         };
         let (state, otherwise) = match findings.is_etcd_down {

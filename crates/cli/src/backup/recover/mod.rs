@@ -1,6 +1,7 @@
-//! `recover`: finds out what a Milvus in Kubernetes or Compose has lost, and restores it there.
+//! `recover`: finds out what a Milvus has lost, and restores it where it runs.
 
 mod examine;
+mod plain;
 pub(super) mod worker;
 
 use std::io::IsTerminal;
@@ -20,7 +21,8 @@ use eyrie_platform::settings::Secret;
 use eyrie_platform::{Error, ErrorKind, Result};
 use serde_json::json;
 
-use super::settings::identities;
+use super::init::KEY_FILE;
+use super::settings::{Settings, identities};
 use super::{DONE, FAILED, Output, REFUSED, print_error};
 use crate::output::out;
 use crate::progress;
@@ -28,17 +30,20 @@ use crate::progress;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Common tasks (docs/recover.md has more):
-  Something is lost:       eyrie backup recover --kubernetes milvus/my-release --identity eyrie-backup.key
-  The same for Compose:    eyrie backup recover --compose docker-compose.yml --identity eyrie-backup.key
+  Something is lost:       eyrie backup recover
+  On an empty machine:     eyrie backup recover --archive s3://backups/milvus --identity eyrie-backup.key
+  In Kubernetes:           eyrie backup recover --kubernetes milvus/my-release --identity eyrie-backup.key
+  In Compose:              eyrie backup recover --compose docker-compose.yml --identity eyrie-backup.key
   Only show the plan:      … --dry-run
   Roll all of Milvus back: … --at 10:42:06
   Into a new namespace:    eyrie backup recover --kubernetes new/my-release --beside milvus/my-release --identity …
 
-It needs the agent that `eyrie backup init` installs, and uses your kubectl or docker.
+In Kubernetes and Compose, it needs the agent that `eyrie backup init` installs, and stops and starts Milvus with your kubectl or
+docker. Elsewhere, it ends with the commands that start it.
 
 Exit code: 0 recovered and checked, or nothing is lost; 1 unfinished (run the same command again to continue), or a check
 has failed; 2 nothing was changed.")]
-#[command(group = clap::ArgGroup::new("site").required(true).args(["kubernetes", "compose"]))]
+#[command(group = clap::ArgGroup::new("site").args(["kubernetes", "compose"]).conflicts_with_all(["Settings", "data_dir"]))]
 #[allow(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(super) struct Recover {
     /// Milvus's Helm release, or its resource of Milvus's operator
@@ -50,6 +55,11 @@ pub(super) struct Recover {
     /// Milvus's Compose file; may be repeated
     #[arg(long, value_name = "FILE")]
     compose: Vec<PathBuf>,
+    #[command(flatten)]
+    settings: Settings,
+    /// Without --kubernetes and --compose: the store's new data directory [default: ./restored-etcd]
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
     /// File with a private key, if the archive is encrypted; may be repeated
     #[arg(long, value_name = "FILE")]
     identity: Vec<PathBuf>,
@@ -61,7 +71,7 @@ pub(super) struct Recover {
     #[arg(long, value_name = "N")]
     timeline: Option<u32>,
     /// Restore into a new, empty release, and leave this one with its agent and its archive as it is
-    #[arg(long, value_name = "NAMESPACE/RELEASE", conflicts_with_all = ["compose", "keep_queue"])]
+    #[arg(long, value_name = "NAMESPACE/RELEASE", requires = "kubernetes", conflicts_with_all = ["compose", "keep_queue"])]
     beside: Option<ReleaseName>,
     /// Copy the objects with this many pods at a time; only in Kubernetes
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=i64::from(WORKERS_MAX)))]
@@ -75,7 +85,7 @@ pub(super) struct Recover {
     /// Continue after you have emptied Kafka, Pulsar or Woodpecker as the command has asked
     #[arg(long, conflicts_with = "keep_queue")]
     queue_is_empty: bool,
-    /// Which server the store is [default: judged by its image]
+    /// Which server the store is [default: judged by its image; without one, etcd, whose directory Eyrie can use too]
     #[arg(long, value_name = "SERVER", value_parser = ["eyrie", "etcd"])]
     store: Option<String>,
     /// Give up an unfinished recovery, and examine Milvus again
@@ -96,13 +106,20 @@ pub(super) struct Recover {
 }
 
 impl Recover {
-    pub(super) fn run(&self) -> i32 {
+    pub(super) async fn run(&self) -> i32 {
+        if self.kubernetes.is_none() && self.compose.is_empty() {
+            return self.recover_plain().await.unwrap_or_else(|error| print_error(self.output, &error, REFUSED));
+        }
         self.recover().unwrap_or_else(|error| print_error(self.output, &error, REFUSED))
     }
 
     /// An error means that this command has changed nothing.
     fn recover(&self) -> Result<i32> {
-        let options = self.options()?;
+        let mut options = self.options()?;
+        if let (true, Ok(key)) = (self.identity.is_empty(), SecretSource::File(KEY_FILE.into()).resolve()) {
+            eprintln!("Using the private key in {KEY_FILE}");
+            options.keys = Secret::new(key.reveal());
+        }
         let mut site: Box<dyn Site> = match &self.kubernetes {
             Some(release) => {
                 let kubectl = Kubectl::new(&release.namespace, self.context.as_deref());
@@ -123,14 +140,7 @@ impl Recover {
                 if !self.dry_run {
                     recovery.site.delete_journal()?;
                 }
-                let collections = eyrie_text::plural(count as u64, "collection");
-                let text = format!(
-                    "Nothing is lost: Milvus serves {collections}, and its bucket has their files.\n\
-                     What a client has dropped or deleted does not count. To get it back, see docs/restore-collection.md, \
-                     or roll all of Milvus back with --at.\n"
-                );
-                self.print(&json!({"event": "intact", "collections": count}), &text);
-                return Ok(DONE);
+                return Ok(self.report_intact(count));
             }
         };
         self.print(&json!({"event": "plan", "plan": journal}), &format!("{journal}\n"));
@@ -140,6 +150,17 @@ impl Recover {
         }
         self.confirm()?;
         Ok(self.execute(&mut recovery, journal))
+    }
+
+    fn report_intact(&self, count: usize) -> i32 {
+        let collections = eyrie_text::plural(count as u64, "collection");
+        let text = format!(
+            "Nothing is lost: Milvus serves {collections}, and its bucket has their files.\n\
+             What a client has dropped or deleted does not count. To get it back, see docs/restore-collection.md, \
+             or roll all of Milvus back with --at.\n"
+        );
+        self.print(&json!({"event": "intact", "collections": count}), &text);
+        DONE
     }
 
     fn execute(&self, recovery: &mut Recovery<'_>, journal: Journal) -> i32 {
@@ -194,6 +215,8 @@ impl Recover {
         let flags = (self.kubernetes.iter().map(|release| ("--kubernetes", release.to_string())))
             .chain(self.context.iter().map(|context| ("--context", context.clone())))
             .chain(self.compose.iter().map(|file| ("--compose", path(file))))
+            .chain(self.settings.archive_flags())
+            .chain(self.data_dir.iter().map(|dir| ("--data-dir", path(dir))))
             .chain(self.identity.iter().map(|file| ("--identity", path(file))));
         Ok(Options {
             choice: Choice {

@@ -20,7 +20,7 @@ use eyrie_platform::recover::task::{
 use eyrie_text::{plural, printable};
 use serde_json::{Value, json};
 
-use crate::backup::settings::{Settings, or_those_of_agent};
+use crate::backup::settings::{Settings, or_found};
 use crate::backup::{DONE, Output, invalid};
 use crate::progress::{self, Progress};
 use crate::utl::cluster::Bootstrap;
@@ -34,7 +34,7 @@ pub(in crate::backup) struct RecoverWorker {
 /// What all tasks need.
 pub(super) struct Worker {
     pub(super) config: Config,
-    identities: Identities,
+    pub(super) identities: Identities,
     pub(super) order: Order,
     pub(super) reporter: Reporter,
 }
@@ -61,7 +61,7 @@ impl RecoverWorker {
             section.address = section.address.take().or_else(|| order.address.clone());
         }
         let given = if order.keys.is_empty() { Identities::default() } else { Identities::parse(&order.keys)? };
-        let identities = or_those_of_agent(given, &config);
+        let identities = or_found(given, &config);
         Ok(Worker { config, identities, order, reporter: Progress::new("recover", Output::Text).reporter() })
     }
 }

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use eyrie_text::suggests_secret;
+
 use super::Subject;
 use crate::data::salvage::schema::type_name;
 use crate::ids::{CollectionId, DatabaseId, FieldId, IndexId, PartitionId};
 use crate::metadata::catalog::DEFAULT_DATABASE;
 use crate::metadata::key::{AliasPlace, Key};
-use crate::metadata::readable::suggests_secret;
 use crate::metadata::value::Value;
 use crate::proto::{self, KeyValuePair};
 

@@ -161,6 +161,26 @@ impl TransformReport {
         }
     }
 
+    /// What the user must repeat, check or expect, one line each.
+    pub fn list_tasks(&self) -> Vec<String> {
+        let imports = self.imports.iter().map(|(job, import)| {
+            let files = import.files.join(", ");
+            format!("import {job} into {} was interrupted; import these files again: {files}", import.collection)
+        });
+        let broadcasts = self
+            .broadcasts
+            .iter()
+            .map(|task| format!("schema change {task} was in progress: check whether it must be repeated"));
+        let values = self
+            .values_with_root
+            .iter()
+            .map(|key| format!("the value of {key} contains the old root path: check this value"));
+        let expiring = self.expiring.iter().map(|(collection, secs)| {
+            format!("rows of {collection} expire {secs} s after they were written: older rows are deleted soon after the start")
+        });
+        imports.chain(broadcasts).chain(values).chain(expiring).collect()
+    }
+
     /// The longest window of each collection.
     pub fn lost_by_collection(&self) -> impl Iterator<Item = &LostWindow> {
         let collections = self.lost.chunk_by(|one, next| one.collection_id == next.collection_id);
@@ -209,27 +229,12 @@ impl fmt::Display for TransformReport {
         for (why, count) in &self.counts {
             writeln!(f, "{}: {}", plural(*count, "key"), why.words())?;
         }
-        for (job, import) in &self.imports {
-            let files = import.files.join(", ");
-            writeln!(f, "import {job} into {} was interrupted; import these files again: {files}", import.collection)?;
-        }
-        for task in &self.broadcasts {
-            writeln!(f, "schema change {task} was in progress: check whether it must be repeated")?;
-        }
+        self.list_tasks().iter().try_for_each(|task| writeln!(f, "{task}"))?;
         self.lost_by_collection().try_for_each(|window| writeln!(f, "{window}"))?;
         if self.queue_kept {
             writeln!(
                 f,
                 "the message queue is kept: it must be from the same point in time as the metadata. Data that a newer queue replays is lost at the next restart"
-            )?;
-        }
-        for key in &self.values_with_root {
-            writeln!(f, "the value of {key} contains the old root path: check this value")?;
-        }
-        for (collection, secs) in &self.expiring {
-            writeln!(
-                f,
-                "rows of {collection} expire {secs} s after they were written: older rows are deleted soon after the start"
             )?;
         }
         match self.clock_ms {

@@ -1,0 +1,186 @@
+//! The settings with which the restored Milvus and its backup start: those in the archive, adapted to the targets.
+
+use std::path::{Path, PathBuf};
+
+use eyrie_disk::atomic;
+use eyrie_message_queue::QueueConfig;
+use eyrie_milvus::Description;
+use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
+use eyrie_platform::settings::EffectiveSettings;
+use serde::Serialize;
+
+use super::plan::RestorePlan;
+use super::request::Request;
+use super::targets::MetadataTarget;
+use crate::config::Config;
+use crate::repository::setup::{Setup, without_secrets, write_config};
+use crate::{Error, Result};
+
+/// The file that overrides Milvus's own `milvus.yaml`, in the same folder.
+const MILVUS_FILE: &str = "user.yaml";
+const BACKUP_FILE: &str = "eyrie.yaml";
+/// The settings that decide whether Milvus finds its data, and who may read it.
+const ESSENTIAL: [&str; 9] = [
+    "etcd.rootPath",
+    "msgChannel.chanNamePrefix.cluster",
+    "common.storageType",
+    "minio.bucketName",
+    "minio.rootPath",
+    "localStorage.path",
+    "mq.type",
+    "rocksmq.path",
+    "common.security.authorizationEnabled",
+];
+
+/// The settings of a restored Milvus.
+#[derive(Debug, Clone, Serialize)]
+pub struct RestoredSettings {
+    /// The release that wrote the data.
+    pub version: String,
+    /// Milvus's essential settings, by their names.
+    pub essential: Vec<(String, String)>,
+    /// The settings whose secret values must be filled in.
+    pub secrets: Vec<String>,
+    /// Whether the archive has Milvus's own settings. Otherwise these are only what the keys show.
+    pub is_complete: bool,
+    /// The file with all of Milvus's settings.
+    pub milvus_file: Option<PathBuf>,
+    /// The configuration of the backup, if the archive has it.
+    pub backup_file: Option<PathBuf>,
+    #[serde(skip)]
+    files: Vec<(PathBuf, String)>,
+}
+
+/// Where the restore puts Milvus's data.
+pub(super) struct Places<'a> {
+    pub(super) request: &'a Request,
+    pub(super) plan: &'a RestorePlan,
+    pub(super) queue: Option<&'a QueueConfig>,
+}
+
+impl RestoredSettings {
+    /// `None` unless one Milvus gets its metadata.
+    pub(super) fn plan(setup: Option<Setup>, places: &Places<'_>) -> Option<Self> {
+        let ([milvus], Some(target)) = (&places.plan.milvus[..], &places.request.metadata) else { return None };
+        let config = setup.as_ref().and_then(|setup| setup.config().ok());
+        let mut settings = setup.map(|setup| setup.milvus).unwrap_or_default();
+        let is_complete = !settings.values.is_empty();
+        places.adapt_milvus(&mut settings, milvus);
+
+        let folder = settings_folder(target, places.plan);
+        let (milvus_file, backup_file) = (folder.join(MILVUS_FILE), folder.join(BACKUP_FILE));
+        let stated = config.as_ref().and_then(|config| config.milvus.as_ref()?.version.clone());
+        let version = stated.filter(|_| milvus.versions.is_empty()).unwrap_or_else(|| milvus.version());
+        let secrets: Vec<String> = settings.secrets.iter().cloned().collect();
+        let mut files = vec![(milvus_file.clone(), write_milvus(&settings, &version))];
+        let backup = config.and_then(|config| write_config(&places.adapt_backup(config, &milvus_file)).ok());
+        files.extend(backup.map(|text| (backup_file.clone(), text)));
+
+        let essential = ESSENTIAL.iter().filter_map(|name| Some(((*name).to_owned(), settings.get(name)?.to_owned())));
+        Some(Self {
+            version,
+            essential: essential.collect(),
+            secrets,
+            is_complete,
+            backup_file: (files.len() > 1).then_some(backup_file),
+            milvus_file: Some(milvus_file),
+            files,
+        })
+    }
+
+    /// Files that exist stay: the user may have filled in their secrets.
+    pub(super) fn write(&self) -> Result<()> {
+        for (path, text) in self.files.iter().filter(|(path, _)| !path.exists()) {
+            let written =
+                atomic::create_dir(atomic::parent_of(path)).and_then(|()| atomic::write(path, text.as_bytes()));
+            written.map_err(|cause| Error::local("write", path, cause))?;
+        }
+        Ok(())
+    }
+}
+
+impl Places<'_> {
+    fn adapt_milvus(&self, settings: &mut EffectiveSettings, milvus: &Description) {
+        settings.set("etcd.rootPath", self.root().unwrap_or(&milvus.root));
+        if let Some(prefix) = milvus.channel_prefix() {
+            settings.set("msgChannel.chanNamePrefix.cluster", prefix);
+        }
+
+        match self.bucket() {
+            Some((BucketUrl::File(path), _)) => {
+                settings.set("common.storageType", "local");
+                settings.set("localStorage.path", &path.display().to_string());
+            }
+            Some((url, prefix)) => {
+                if settings.get("common.storageType") == Some("local") {
+                    settings.set("common.storageType", "remote");
+                }
+                let address = url.to_string();
+                let below_scheme = address.split_once("://").map_or("", |(_, rest)| rest);
+                let (name, folder) = below_scheme.split_once('/').unwrap_or((below_scheme, ""));
+                settings.set("minio.bucketName", name);
+                settings.set("minio.rootPath", format!("{}/{prefix}", folder.trim_matches('/')).trim_matches('/'));
+            }
+            None => {}
+        }
+
+        if let Some(kind) = self.queue.map(QueueConfig::kind).or(milvus.queue) {
+            settings.set("mq.type", kind.setting());
+        }
+        match self.queue {
+            Some(QueueConfig::RocksMq { path }) => settings.set("rocksmq.path", &path.display().to_string()),
+            Some(QueueConfig::Kafka(kafka)) => settings.set("kafka.brokerList", &kafka.brokers.join(",")),
+            Some(QueueConfig::Woodpecker | QueueConfig::LocalWoodpecker { .. }) | None => {}
+        }
+    }
+
+    fn adapt_backup(&self, mut config: Config, milvus_file: &Path) -> Config {
+        if let Some(archive) = &self.request.invocation.archive {
+            config.replicas.retain(|replica| replica.archive.url != archive.url);
+            if archive.url != config.archive.url {
+                config.archive = archive.clone();
+            }
+        }
+        if let Some(section) = &mut config.milvus {
+            section.settings = Some(milvus_file.to_owned());
+            section.root = self.root().map(str::to_owned).or(section.root.take());
+            section.queue = self.queue.cloned().or(section.queue.take());
+            if let Some((url, prefix)) = self.bucket() {
+                let is_same_type = std::mem::discriminant(&url) == std::mem::discriminant(&section.bucket.url);
+                section.bucket =
+                    if is_same_type { BucketConfig { url, ..section.bucket.clone() } } else { BucketConfig::new(url) };
+                prefix.trim_end_matches('/').clone_into(&mut section.root_path);
+            }
+        }
+        without_secrets(config)
+    }
+
+    fn root(&self) -> Option<&str> {
+        self.plan.changes.first()?.to_root.as_deref()
+    }
+
+    /// The bucket with the prefix of the objects.
+    fn bucket(&self) -> Option<(BucketUrl, &str)> {
+        let objects = self.plan.objects.as_ref()?;
+        Some((BucketUrl::parse(&objects.to).ok()?.absolute(), &objects.prefix))
+    }
+}
+
+/// A folder beside the metadata, with a name of its own for each point in time.
+fn settings_folder(target: &MetadataTarget, plan: &RestorePlan) -> PathBuf {
+    let path = match target {
+        MetadataTarget::Snapshot(file) => Some(file),
+        MetadataTarget::Members(to) => to.folder.as_ref().or(to.write.first().map(|member| &member.data_dir)),
+    };
+    let path = path.and_then(|path| std::path::absolute(path).ok()).unwrap_or_default();
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    atomic::parent_of(&path).join(format!("{name}-settings-{}-{}", plan.timeline, plan.revision))
+}
+
+fn write_milvus(settings: &EffectiveSettings, version: &str) -> String {
+    let comment = |line: &str| format!("# {}\n", eyrie_text::printable(line));
+    let mut text =
+        comment(&format!("The settings of the restored Milvus {version}. Put this file beside its milvus.yaml."));
+    text.extend(settings.secrets.iter().map(|name| comment(&format!("Fill in this secret: {name}"))));
+    text + &settings.to_yaml()
+}

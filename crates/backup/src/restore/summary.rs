@@ -1,0 +1,200 @@
+//! Plan and report in about twenty lines: the time, collections and rows, then the steps.
+
+use std::fmt::{self, Display, Formatter};
+
+use eyrie_archive::{Revision, TimelineId, UnixMillis};
+use eyrie_milvus::TransformReport;
+use eyrie_milvus::catalog::CollectionState;
+use eyrie_milvus::description::CollectionDescription;
+use eyrie_milvus::history::grouped;
+use eyrie_text::{byte_size, plural, printable};
+use serde::Serialize;
+
+use super::plan::{ObjectsPlan, RestorePlan};
+use super::report::{RestoreReport, write_list, write_warnings};
+use super::rows::RowsPlan;
+use crate::limits::SUMMARY_COLLECTIONS_MAX;
+
+/// A restored collection.
+#[derive(Debug, Clone, Serialize)]
+pub struct CollectionRows {
+    /// Its name, with its database unless that is the default one.
+    pub name: String,
+    /// Its aliases.
+    pub aliases: Vec<String>,
+    /// Its flushed and replayed rows, before `deletes`.
+    pub rows: u64,
+    /// Each removes one row or none.
+    pub deletes: u64,
+}
+
+/// The line that says what is restored.
+struct Headline<'a> {
+    version: Option<&'a str>,
+    timeline: TimelineId,
+    revision: Revision,
+    at_ms: UnixMillis,
+    rows: Option<&'a RowsPlan>,
+}
+
+impl RestorePlan {
+    /// The plan without its details.
+    pub fn summary(&self) -> impl Display {
+        fmt::from_fn(|f| {
+            write_warnings(f, &self.warnings)?;
+            writeln!(f, "{}", self.headline())?;
+            write_collections(f, &list_collections(self))?;
+
+            let mut actions: Vec<String> =
+                self.metadata.iter().map(|target| format!("metadata  writes {target}")).collect();
+            actions.extend(self.objects.as_ref().map(|objects| format!("objects   {}", describe_objects(objects))));
+            actions.extend(self.describe_queue().map(|queue| format!("queue     {queue}")));
+            writeln!(f)?;
+            actions.iter().try_for_each(|action| writeln!(f, "  {action}"))?;
+
+            write_list(f, "Not restored:", &self.not_restored)?;
+            write_list(f, "Notes:", &[list_tasks(self), self.notes.important.clone()].concat())
+        })
+    }
+
+    /// One line that says what is restored.
+    pub fn headline(&self) -> String {
+        let (Self { timeline, revision, at_ms, .. }, version) = (self, version_of(self));
+        let (version, rows) = (version.as_deref(), self.rows.as_ref());
+        format!("Restore of {}", Headline { version, timeline: *timeline, revision: *revision, at_ms: *at_ms, rows })
+    }
+
+    fn describe_queue(&self) -> Option<String> {
+        if let Some(rows) = &self.rows {
+            let aside = if rows.moves_aside { ", after its present files were moved aside" } else { "" };
+            let rescued = if rows.rescued_from.is_some() { ", with the writes that only the old one has" } else { "" };
+            return Some(format!("{} is rebuilt{rescued}{aside}", rows.queue));
+        }
+        let is_kept = self.changes.first()?.queue_kept;
+        Some(if is_kept { "is kept, and Milvus replays it" } else { "Milvus needs an empty one" }.to_owned())
+    }
+}
+
+impl RestoreReport {
+    /// The report without its details.
+    pub fn summary(&self) -> impl Display {
+        fmt::from_fn(|f| {
+            let Self { timeline, revision, at_ms, .. } = *self;
+            write_warnings(f, &self.warnings)?;
+            let headline = Headline {
+                version: self.milvus_version.as_deref(),
+                timeline,
+                revision,
+                at_ms,
+                rows: self.rows.as_ref(),
+            };
+            match self.shard {
+                Some(shard) => writeln!(f, "Shard {shard} of the objects of revision {revision} ({at_ms}) is done.")?,
+                None if self.metadata.is_empty() => {
+                    let (verified, copied) = (plural(self.objects_verified, "object"), self.objects_copied);
+                    writeln!(
+                        f,
+                        "Restored and verified: {verified} of revision {revision} ({at_ms}); {copied} were copied."
+                    )?;
+                }
+                None => {
+                    writeln!(f, "Restored and verified: {headline}")?;
+                    write_collections(f, &self.collections)?;
+                }
+            }
+
+            write_list(f, "Not restored:", &self.not_restored)?;
+            write_list(f, "Notes:", &[&self.tasks[..], &self.notes.important].concat())?;
+            writeln!(f, "\nNext:")?;
+            self.next.iter().zip(1..).try_for_each(|(step, number)| step.write_numbered(f, number))
+        })
+    }
+}
+
+impl Display for Headline<'_> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let Self { timeline, revision, .. } = self;
+        let until_ms = self.rows.map_or(self.at_ms, |rows| rows.until_ms);
+        match self.version {
+            Some(version) => write!(f, "Milvus {}", printable(version))?,
+            None => f.write_str("the store")?,
+        }
+        write!(f, " as of {until_ms} (revision {revision} of timeline {timeline}).")
+    }
+}
+
+pub(super) fn version_of(plan: &RestorePlan) -> Option<String> {
+    let stated = plan.settings.as_ref().map(|settings| settings.version.clone());
+    stated.or_else(|| Some(plan.milvus.first()?.version()))
+}
+
+/// The collections that exist, the largest first.
+pub(super) fn list_collections(plan: &RestorePlan) -> Vec<CollectionRows> {
+    let replayed = plan.rows.as_ref().map(|rows| &rows.collections[..]).unwrap_or_default();
+    let describe = |database: &str, collection: &CollectionDescription| {
+        let replayed = replayed.iter().find(|one| one.id == collection.id).map(|one| &one.rows);
+        CollectionRows {
+            name: if database == "default" {
+                collection.name.clone()
+            } else {
+                format!("{database}.{}", collection.name)
+            },
+            aliases: collection.aliases.clone(),
+            rows: collection.rows.unsigned_abs().saturating_add(replayed.map_or(0, |rows| rows.inserts)),
+            deletes: collection.deletes.unsigned_abs().saturating_add(replayed.map_or(0, |rows| rows.deletes)),
+        }
+    };
+
+    let mut all = Vec::new();
+    for database in plan.milvus.iter().flat_map(|milvus| &milvus.databases) {
+        let existing = database.collections.iter().filter(|one| one.state == CollectionState::Created);
+        all.extend(existing.map(|collection| describe(&database.name, collection)));
+    }
+    all.sort_by_key(|collection| std::cmp::Reverse(collection.rows));
+    all
+}
+
+/// What was interrupted, or is needed beside the restore.
+pub(super) fn list_tasks(plan: &RestorePlan) -> Vec<String> {
+    let needs = plan.milvus.iter().flat_map(|milvus| &milvus.needs).map(|need| format!("also required: {need}"));
+    plan.changes.iter().flat_map(TransformReport::list_tasks).chain(needs).collect()
+}
+
+fn write_collections(f: &mut Formatter<'_>, all: &[CollectionRows]) -> fmt::Result {
+    let (shown, others) = all.split_at(all.len().min(SUMMARY_COLLECTIONS_MAX));
+    let title = |one: &CollectionRows| match &one.aliases[..] {
+        [] => printable(&one.name),
+        aliases => printable(format!("{} (alias {})", one.name, aliases.join(", "))),
+    };
+    let number = |count: u64| grouped(i64::try_from(count).unwrap_or(i64::MAX));
+    let name_width = shown.iter().map(|one| title(one).chars().count()).max().unwrap_or(0);
+    let rows_width = shown.first().map_or(0, |largest| number(largest.rows).len());
+
+    if !shown.is_empty() {
+        writeln!(f)?;
+    }
+    for one in shown {
+        let deletes = if one.deletes == 0 {
+            String::new()
+        } else {
+            format!(", of which up to {} are deleted", number(one.deletes.min(one.rows)))
+        };
+        let unit = if one.rows == 1 { "row" } else { "rows" };
+        writeln!(f, "  {:name_width$}  {:>rows_width$} {unit}{deletes}", title(one), number(one.rows))?;
+    }
+    match others.len() {
+        0 => Ok(()),
+        more => writeln!(f, "  and {}", plural(more as u64, "smaller collection")),
+    }
+}
+
+fn describe_objects(objects: &ObjectsPlan) -> String {
+    let ObjectsPlan { to, server, prefix, wanted, copy, .. } = objects;
+    let below = if prefix.is_empty() || server.is_empty() { String::new() } else { format!(" below `{prefix}`") };
+    let server = if server.is_empty() { String::new() } else { format!(" on {server}") };
+    let created = if objects.creates_bucket { ", which is created" } else { "" };
+    match copy {
+        0 => format!("{to}{below}{server} has {} of {wanted}", objects.present),
+        _ => format!("copies {copy} of {wanted} ({}) to {to}{below}{server}{created}", byte_size(objects.copy_bytes)),
+    }
+}

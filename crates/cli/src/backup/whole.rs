@@ -1,0 +1,79 @@
+//! Plans, confirms, runs and reports the restore of all of Milvus, for `restore` and `recover`.
+
+use eyrie_backup::config::Config;
+use eyrie_backup::repository::Archive;
+use eyrie_backup::restore::{Invocation, Request, RestorePlan, prepare};
+use eyrie_backup::{ErrorKind, Result};
+use serde_json::json;
+
+use super::settings::Settings;
+use super::{DONE, FAILED, Output, REFUSED, print_error};
+use crate::output::{is_verbose, out};
+use crate::progress::{self, Progress};
+
+/// Gets the plan before anything is written, and may refuse it.
+pub(super) type Confirm<'a> = &'a dyn Fn(&RestorePlan) -> Result<()>;
+
+/// What such a restore knows of this process.
+pub(super) fn invocation(settings: &Settings, config: &Config, verb: &str) -> Invocation {
+    Invocation {
+        source: config.source().ok().filter(|source| !source.endpoints.is_empty()),
+        archive: Some(config.archive.clone()),
+        config_file: settings.config_file().cloned(),
+        is_replica: settings.is_replica(),
+        ..super::restore::invocation(config, verb)
+    }
+}
+
+/// The plan as text.
+pub(super) fn describe(plan: &RestorePlan) -> String {
+    if is_verbose() { plan.to_string() } else { plan.summary().to_string() }
+}
+
+/// Returns the exit code. Without `confirm`, it only prints the plan.
+pub(super) async fn run(archive: &Archive, request: Request, confirm: Option<Confirm<'_>>, output: Output) -> i32 {
+    let progress = Progress::new("restore", output);
+    let prepared = prepare(archive, request, &progress.reporter()).await;
+    progress.finish();
+    let prepared = match prepared {
+        Ok(prepared) => prepared,
+        Err(error) => return print_error(output, &error, REFUSED),
+    };
+
+    let plan = prepared.plan();
+    let Some(confirm) = confirm else {
+        match output {
+            Output::Json => progress::json(&json!({"event": "plan", "plan": plan})),
+            Output::Text => out(&format!("{}\nNothing was written.\n", describe(plan))),
+        }
+        return DONE;
+    };
+    if let Err(error) = confirm(plan) {
+        return print_error(output, &error, REFUSED);
+    }
+
+    let progress = Progress::new("restore", output);
+    progress.line(&if is_verbose() || output == Output::Json { plan.to_string() } else { plan.headline() });
+    let restored = prepared.run(&progress.reporter()).await;
+    progress.finish();
+    match restored {
+        Ok(report) => {
+            match output {
+                Output::Json => progress::json(&json!({"event": "done", "done": report})),
+                Output::Text if is_verbose() => out(&report.to_string()),
+                Output::Text => out(&report.summary().to_string()),
+            }
+            // Dropping the report deletes the restore marker. It comes last, so that an interrupted command can be run
+            // again.
+            drop(report);
+            std::process::exit(DONE)
+        }
+        // the same command would fail again; the error names another
+        Err(error) if error.kind == ErrorKind::Damaged => print_error(output, &error, FAILED),
+        Err(error) => print_error(
+            output,
+            &format!("{error}\nUnfinished data is marked as unfinished. Run the same command again to continue."),
+            FAILED,
+        ),
+    }
+}
