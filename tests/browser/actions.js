@@ -109,7 +109,22 @@ async function takeBack() {
   await inspect("take-back-result");
 }
 
-const STEPS = { drill, charts, heal, takeBack };
+/** 600 rows of the collection birds were deleted. */
+async function takeBackDeleted() {
+  await page.goto(`${url}/#timeline`);
+  await page.getByRole("link", { name: /600 rows deleted/ }).first().click();
+  await press("Take back default.birds");
+  await page.getByRole("textbox", { name: "Under another name" }).fill("birds_before");
+  await press("Plan again");
+  await sees("Creates default.birds_before", "dialog");
+  await press("Take it back");
+
+  page.setDefaultTimeout(150000);
+  await sees(/(succeeded|incomplete|failed|refused) Take back default.birds/);
+  assert.equal((await runs())[0].state, "succeeded");
+}
+
+const STEPS = { drill, charts, heal, takeBack, takeBackDeleted };
 
 session(
   url,

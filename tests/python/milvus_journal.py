@@ -4,6 +4,7 @@ usage: milvus_journal.py HOST:PORT prepare JOURNAL          creates the collecti
        milvus_journal.py HOST:PORT write JOURNAL            continues the journal until it is killed
        milvus_journal.py HOST:PORT compare JOURNAL [--keep]
        milvus_journal.py HOST:PORT flush JOURNAL
+       milvus_journal.py HOST:PORT clean-up JOURNAL         creates and drops more collections than it writes to
 
 One thread writes to each collection, so a restored collection must have exactly the first operations of its thread.
 `compare` fails if no number of them gives its rows. It prints as JSON when the first missing operation was acknowledged,
@@ -206,6 +207,14 @@ def compare(path, keeps):
     return {"lost_acked_ms": min(lost, default=None), "last_began_ms": max(began, default=0), "operations": len(kept)}
 
 
+def clean_up():
+    fields = [FieldSchema("id", DataType.INT64, is_primary=True), FieldSchema("vector", DataType.FLOAT_VECTOR, dim=DIM)]
+    trials = [Collection(f"trial{number}", CollectionSchema(fields)) for number in range(2 * len(COLLECTIONS))]
+    time.sleep(2)
+    for trial in trials:
+        trial.drop(timeout=TIMEOUT)
+
+
 def main():
     address, command, path, *flags = sys.argv[1:]
     host, port = address.split(":")
@@ -216,6 +225,8 @@ def main():
             create(name)
     elif command == "write":
         write(path)
+    elif command == "clean-up":
+        clean_up()
     elif command == "flush":
         for name in utility.list_collections():
             Collection(name).flush(timeout=4 * TIMEOUT)

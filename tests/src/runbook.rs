@@ -24,6 +24,8 @@ use crate::{peers, recorded_milvus};
 pub const ENDPOINT: &str = "127.0.0.1:2379";
 /// The store's data directory, as the pages name it.
 pub const DATA_DIR: &str = "/var/lib/eyrie-store/data";
+/// How the report of a restore begins.
+pub const RESTORED: &str = "Restored and verified: ";
 /// How long a command or a wait may take.
 const TIMEOUT: Duration = Duration::from_secs(180);
 /// The pause between two runs of a command that is polled.
@@ -112,33 +114,18 @@ impl Machine {
 
     /// Follows `etcd-lost.md` for one member, until Milvus is to be started. Milvus must be stopped.
     pub fn follow_etcd_lost(&mut self, queue: Queue) -> Result<()> {
-        let page = Runbook::read("etcd-lost.md")?;
-        self.stop_and_move_aside(&page)?;
-        let flags = self.check_plan(&page, "")?;
-
-        let form = if queue == Queue::Keep { "To keep the queue:" } else { "For a rebuilt or an empty queue:" };
-        self.restore_and_start_store(&page.block_with(form, &flags)?)?;
-        if queue == Queue::Empty {
-            self.empty_queue()?;
-        }
-        self.resume_backup(&page)
+        self.follow("etcd-lost.md", if queue == Queue::Keep { "--keep-queue" } else { "" }, queue)
     }
 
     /// Follows `all-lost.md` with these further flags and an empty queue, until Milvus is to be started.
     pub fn follow_all_lost(&mut self, flags: &str) -> Result<()> {
-        let page = Runbook::read("all-lost.md")?;
-        self.stop_and_move_aside(&page)?;
-        let flags = self.check_plan(&page, flags)?;
-
-        self.restore_and_start_store(&page.block_with("## 4. Restore", &flags)?)?;
-        self.empty_queue()?;
-        self.resume_backup(&page)
+        self.follow("all-lost.md", flags, Queue::Empty)
     }
 
     /// Follows `objects-lost.md` into Milvus's own bucket. Milvus must be stopped.
     pub fn follow_objects_lost(&self) -> Result<()> {
         let page = Runbook::read("objects-lost.md")?;
-        self.run_expecting(&page.block("Check what is missing")?, "to copy")?;
+        self.run_expecting(&page.block("Check what is missing")?, "copies ")?;
         self.run_expecting(&page.block("Into Milvus's bucket")?, "start Milvus again")?;
         self.run(&page.block("confirm that the backup is complete")?).map(drop)
     }
@@ -152,25 +139,16 @@ impl Machine {
         Ok(())
     }
 
-    /// Runs the dry run. Returns the flags for the restore: if the dry run stops and names a point in time, with that one.
-    fn check_plan(&self, page: &Runbook, flags: &str) -> Result<String> {
-        let (is_planned, output) = self.try_run(&page.block_with("Check the plan", flags)?)?;
-        if is_planned {
-            ensure!(output.contains("Nothing was written."), "{output}");
-            return Ok(flags.to_owned());
+    fn follow(&mut self, name: &str, flags: &str, queue: Queue) -> Result<()> {
+        let page = Runbook::read(name)?;
+        self.stop_and_move_aside(&page)?;
+        let report = self.run_expecting(&(page.block_with("## 2. Recover", flags)? + " --yes"), RESTORED)?;
+
+        self.start_store(&find_store_command(&report)?.replacen("etcd ", "eyrie serve ", 1))?;
+        if queue == Queue::Empty {
+            self.empty_queue()?;
         }
-
-        let point = Regex::new(r"--timeline \d+ --at \d+|--at \d+ --timeline \d+")?.find(&output);
-        let flags = format!("{flags} {}", point.with_context(|| format!("the dry run failed:\n{output}"))?.as_str());
-        self.run_expecting(&page.block_with("Check the plan", &flags)?, "Nothing was written.")?;
-        Ok(flags)
-    }
-
-    fn restore_and_start_store(&mut self, restore: &str) -> Result<()> {
-        let report = self.run_expecting(restore, "Restored: revision")?;
-        let serve =
-            Regex::new("eyrie serve --.*")?.find(&report).with_context(|| format!("no command in:\n{report}"))?;
-        self.start_store(serve.as_str())
+        self.resume_backup(&page)
     }
 
     fn empty_queue(&self) -> Result<()> {
@@ -182,8 +160,7 @@ impl Machine {
 
     /// The last step of a page: the backup continues, and its check passes.
     pub fn resume_backup(&mut self, page: &Runbook) -> Result<()> {
-        self.backup = Some(self.start("backup.log", &page.block("Start the agent, or:")?)?);
-        self.wait_for_backup()?;
+        self.start_backup()?;
         self.run(&page.block("this exits with 0")?).map(drop)
     }
 
@@ -197,7 +174,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Starts the first backup, and waits until it has everything.
+    /// Starts the backup, and waits until it has everything.
     pub fn start_backup(&mut self) -> Result<()> {
         self.backup = Some(self.start("backup.log", "eyrie backup tail --config eyrie.yaml")?);
         self.wait_for_backup()
@@ -316,6 +293,7 @@ impl Machine {
         let mut shell = self.place.command("sh");
         shell.args(["-ec", &self.localize(commands)]).current_dir(self.dir.path()).stdin(Stdio::null());
         shell.env("PATH", search_path).env("TMPDIR", self.dir.path()).env("XDG_STATE_HOME", self.path("state"));
+        shell.env("EYRIE_CONFIG", self.path("eyrie.yaml"));
         shell.envs(self.environment.iter().cloned());
         shell
     }
@@ -323,6 +301,12 @@ impl Machine {
     fn localize(&self, text: &str) -> String {
         text.replace("/var/lib/", &format!("{}/", self.dir.path().display()))
     }
+}
+
+/// The command that starts the store, among the steps of a report.
+pub fn find_store_command(report: &str) -> Result<&str> {
+    let command = Regex::new("(?m)^ +((?:eyrie serve|etcd) --.*)$")?.captures(report).and_then(|parts| parts.get(1));
+    Ok(command.with_context(|| format!("no command in:\n{report}"))?.as_str())
 }
 
 impl Process {

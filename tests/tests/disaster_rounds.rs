@@ -112,7 +112,7 @@ fn go_back_in_time(deployment: &mut Deployment) -> Result<()> {
     deployment.write_and_flush()?;
     deployment.stop_milvus_and_wait_for_backup()?;
 
-    deployment.machine.follow_all_lost(&format!("--at {} --into-existing", time.trim()))?;
+    deployment.machine.follow_all_lost(&format!("--at {}", time.trim()))?;
     deployment.rows = earlier;
     deployment.start_milvus(&[])
 }

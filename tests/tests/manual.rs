@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::Program;
 use eyrie_tests::moto::Moto;
 use eyrie_tests::peers;
-use eyrie_tests::runbook::{DATA_DIR, Machine, Runbook};
+use eyrie_tests::runbook::{DATA_DIR, Machine, RESTORED, Runbook};
 
 const TAKE: &str = "eyrie backup take --config eyrie.yaml";
 const REPLICA: &str = "replicas: [{name: frankfurt, archive: /var/lib/replica}]";
@@ -123,7 +123,7 @@ fn an_archive_is_made_verified_held_expired_and_rebuilt() -> Result<()> {
     machine.run(&page.block("## Verify")?)?;
     machine.run(&for_all_shards(&page.block("### In shards")?)?)?;
     machine.run(&page.block("## Retention")?)?;
-    machine.run_expecting(&page.block("## Holds")?, "Restored: revision")?;
+    machine.run_expecting(&page.block("## Holds")?, RESTORED)?;
 
     machine.run("rm -r archive/catalog")?;
     machine.run(&page.block("## A lost catalog")?)?;
@@ -140,7 +140,7 @@ fn a_point_in_time_is_restored_in_shards_and_drilled() -> Result<()> {
     machine.run_expecting(&page.block("\n## Restore")?, "Nothing was written.")?;
     machine.run("rm -r objects; mkdir objects")?;
     let restore = for_all_shards(&page.block("### Shards")?.replace("4711", &revision))?;
-    machine.run_expecting(&restore, "Restored: revision")?;
+    machine.run_expecting(&restore, RESTORED)?;
     machine.run(&page.block("## Drill")?.replace("birds", "collection"))?;
 
     let listing = page.block("## Single objects")?.replace("4711", &revision).replace("files/", "");
@@ -155,7 +155,7 @@ fn a_replica_is_made_used_and_repairs_the_archive() -> Result<()> {
 
     let page = Runbook::read_page("replicas.md")?;
     machine.run(&page.block("# Replicas")?.replace("s3://other-region/milvus", "/var/lib/other"))?;
-    machine.run_expecting(&page.block("## Using a replica")?, "Restored: revision")?;
+    machine.run_expecting(&page.block("## Using a replica")?, RESTORED)?;
 
     machine.run("rm archive/full/*.age archive/full/*/*.age 2>/dev/null || true")?;
     let verify = "eyrie backup verify --config eyrie.yaml";

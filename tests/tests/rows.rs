@@ -2,7 +2,10 @@
 
 mod busy_milvus;
 mod collections;
+mod disasters;
 mod format;
+mod mistakes;
+mod old_queue;
 mod real_milvus;
 mod recorded;
 mod scenes;

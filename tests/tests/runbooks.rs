@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use anyhow::{Result, ensure};
 use eyrie_tests::binaries::Program;
 use eyrie_tests::files::files;
-use eyrie_tests::runbook::{DATA_DIR, Machine, Queue, Runbook};
+use eyrie_tests::runbook::{DATA_DIR, Machine, Queue, RESTORED, Runbook};
 
 /// The keys that a restore keeps unchanged with any queue.
 const SCHEMAS: &str = "by-dev/meta/root-coord/fields/";
@@ -45,12 +45,12 @@ fn etcd_lost_restores_a_cluster_and_upstream_etcd() -> Result<()> {
     let page = Runbook::read("etcd-lost.md")?;
     machine.stop_and_move_aside(&page)?;
 
-    machine.run_expecting(&page.block_with("For a cluster", "--keep-queue")?, "Restored: revision")?;
+    machine.run_expecting(&page.block_with("For a cluster", "--keep-queue")?, RESTORED)?;
     for member in ["a", "b", "c"] {
         assert!(machine.path("eyrie-members").join(member).join("eyrie").is_file(), "{member}");
     }
 
-    machine.run_expecting(&page.block("For upstream etcd")?, "Restored: revision")?;
+    machine.run_expecting(&page.block("For etcd's tools")?, RESTORED)?;
     machine.start_store("etcd --data-dir /var/lib/etcd")?;
     assert_eq!(pairs(&machine, SCHEMAS)?, schemas);
     machine.resume_backup(&page)
@@ -99,7 +99,7 @@ fn all_lost_restores_without_a_bucket_then_past_a_store_that_restarted_empty() -
     machine.run(&format!("rm -r {DATA_DIR} objects/insert_log"))?;
     machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
     machine.wait_for_timeline(3)?;
-    machine.follow_all_lost("--into-existing")?;
+    machine.follow_all_lost("")?;
     ensure!(state(&machine)? == before, "the second restore differs");
     Ok(())
 }
@@ -112,7 +112,7 @@ fn all_lost_restores_upstream_etcd() -> Result<()> {
     machine.stop_and_move_aside(&page)?;
     machine.run("rm -r objects")?;
 
-    machine.run(&page.block("For upstream etcd")?)?;
+    machine.run(&page.block("For etcd's tools")?)?;
     machine.start_store("etcd --data-dir /var/lib/etcd")?;
     ensure!(state(&machine)? == before, "the restore differs");
     machine.resume_backup(&page)
@@ -132,7 +132,7 @@ fn objects_lost_leads_to_all_lost_if_the_archive_lacks_an_object() -> Result<()>
     let (_, report) = machine.try_run(&Runbook::read("objects-lost.md")?.block("Into Milvus's bucket")?)?;
     ensure!(!report.contains("start Milvus again"), "{report}");
 
-    machine.follow_all_lost("--into-existing")?;
+    machine.follow_all_lost("")?;
     ensure!(state(&machine)? == before, "the restore differs");
     assert_eq!(machine.run("etcdctl get by-dev/meta/datacoord-meta/binlog/1/2/3/100")?, "");
     Ok(())

@@ -1,7 +1,9 @@
 //! The obvious restore command does the safe thing, and every command that it proposes works.
 
 mod login;
+mod losses;
 mod objects;
+mod settings;
 mod shards;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -202,3 +202,26 @@ a/meta/datacoord-meta/import-task/9 = 1:7 2:9 3:100 4:201 6:2
     assert_eq!(keys_below(&restored, "a/meta/datacoord-meta/import-task/"), ["8"]);
     assert_eq!(SegmentInfo::decode(value(&restored, SEGMENT)).unwrap().state, 4);
 }
+
+#[test]
+fn the_start_positions_of_an_earlier_restore_do_not_outvote_the_queue() {
+    let start = |collection| format!("a/meta/datacoord-meta/channel-cp/dml_0_{collection}v0 = 2:x0000000000000000");
+    let keys = [start(1), start(2), format!("{CHECKPOINT} = 2:x67000cc7050c8806")].join("\n");
+    assert_eq!(queue_of(&keys), Some(QueueKind::RocksMq));
+}
+
+/// `Replica` and `CollectionLoadInfo` in Milvus's `query_coord.proto`.
+#[test]
+fn one_node_gets_one_replica_in_the_default_group() {
+    let keys = r#"a/meta/queryCoord-ResourceGroup/fast = 1:"fast" 2:1
+a/meta/querycoord-replica/100/1 = 1:1 2:100 4:"fast"
+a/meta/querycoord-replica/100/2 = 1:2 2:100 4:"fast"
+a/meta/querycoord-collection-loadinfo/100 = 1:100 3:2"#;
+    let (restored, _) = restore(keys, Options { one_node: true, ..lost_woodpecker() });
+
+    assert!(keys_below(&restored, "a/meta/queryCoord-ResourceGroup/").is_empty());
+    assert_eq!(keys_below(&restored, "a/meta/querycoord-replica/"), ["100/1"]);
+    assert_eq!(value(&restored, "a/meta/querycoord-replica/100/1"), [0x08, 1, 0x10, 100]);
+    assert_eq!(value(&restored, "a/meta/querycoord-collection-loadinfo/100"), [0x08, 100, 0x18, 1]);
+    assert_eq!(keys_below(&restore(keys, lost_woodpecker()).0, "a/meta/querycoord-replica/").len(), 2);
+}

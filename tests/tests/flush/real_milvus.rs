@@ -11,7 +11,7 @@ use eyrie_tests::backup::value;
 use eyrie_tests::binaries::source_dir;
 use eyrie_tests::milvus::{Milvus, Storage};
 use eyrie_tests::peers;
-use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine, Process};
+use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine, Process, RESTORED};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -165,7 +165,7 @@ impl Deployment {
     /// The age at `at_ms` of the oldest earlier operation that a restored Milvus lacks.
     fn restore_and_measure(&mut self, flags: &str, at_ms: u64) -> Result<u64> {
         let restore = format!("eyrie backup restore --config eyrie.yaml --data-dir {DATA_DIR} {flags}");
-        self.machine.run_expecting(&restore, "Restored: revision")?;
+        self.machine.run_expecting(&restore, RESTORED)?;
         self.machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
         self.start_milvus(&[])?;
         let keys: BTreeMap<i64, BTreeSet<u64>> = serde_json::from_str(&self.script("keys")?)?;

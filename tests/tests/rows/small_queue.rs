@@ -26,6 +26,8 @@ pub(super) struct SmallQueue {
     last: u64,
     /// New messages get a time this long ago.
     pub(super) age_ms: u64,
+    /// Whether only the counter of their time advances, as in a Milvus without its store.
+    pub(super) is_clock_stopped: bool,
 }
 
 struct RocksDb {
@@ -46,7 +48,7 @@ impl SmallQueue {
         let version = ("session/version".into(), b"2.3.5".to_vec());
         milvus.put(&[version, collection(1, "birds"), ("root-coord/partitions/1/2".into(), partition.0)])?;
 
-        let mut queue = Self { milvus, database, last: 0, age_ms };
+        let mut queue = Self { milvus, database, last: 0, age_ms, is_clock_stopped: false };
         queue.configure("rdb_data", more)?;
         queue.save_checkpoint()?;
         Ok(queue)
@@ -146,6 +148,12 @@ impl SmallQueue {
         self.database.ask(&format!("delete {CHANNEL} 0 {}", self.last_id())).map(drop)
     }
 
+    /// Kills the store, and Milvus with its hold on the queue.
+    pub(super) fn lose_store(&mut self) -> Result<()> {
+        self.database = RocksDb::open(&self.milvus.path("unused-queue"))?;
+        self.milvus.store.kill9()
+    }
+
     /// Milvus continues on the store and the queue that a restore with [`SmallQueue::targets`] has made.
     pub(super) fn continue_on(&mut self, name: &str) -> Result<()> {
         self.database = RocksDb::open(&self.milvus.path(format!("{name}-queue")))?;
@@ -181,7 +189,7 @@ impl SmallQueue {
 
     pub(super) fn append(&mut self, kind: u64, add_fields: impl FnOnce(Message) -> Message) -> Result<String> {
         std::thread::sleep(Duration::from_millis(3));
-        self.last = (now_ms()? - self.age_ms) << 18;
+        self.last = if self.is_clock_stopped { self.last + 10 } else { (now_ms()? - self.age_ms) << 18 };
         let base = Message::default().number(1, kind).number(3, self.last);
         let payload = encode_hex(&add_fields(Message::default().bytes(1, base.0)).0);
         self.database.ask(&format!("set {CHANNEL}/{} {payload}", self.last_id()))?;

@@ -32,6 +32,8 @@ struct State {
     objects: u64,
     bytes: u64,
     open: u64,
+    /// Whether a log says that this run has reached the source.
+    is_logged: bool,
 }
 
 impl State {
@@ -65,7 +67,7 @@ impl State {
             Event::Deleting { files, of_files } => {
                 progress.partial_step(&format!("deleted {files} of {of_files} files"), ITEMS, *files, *of_files)
             }
-            Event::Begun { revision } => self.revision = revision.0,
+            Event::Begun { revision } => (self.revision, self.is_logged) = (revision.0, false),
             Event::Progress(_) | Event::Received { .. } | Event::Behind { .. } | Event::Silent { .. } => {}
             Event::TailCut { last, lag_ms, .. } => {
                 (self.revision, self.lag_ms) = (last.0, *lag_ms);
@@ -88,13 +90,22 @@ impl State {
         }
     }
 
-    fn show_status(&self, progress: &Progress) {
-        progress.partial_step(&self.line(), ITEMS, self.objects, self.objects + self.open);
+    /// A log gets the status until the backup has caught up. From then on, it has only warnings and alarms.
+    fn show_status(&mut self, progress: &Progress) {
+        let has_caught_up = self.recoverable > 0 && self.recoverable >= self.revision;
+        match progress.is_kept_log() {
+            true if self.is_logged => {}
+            true if has_caught_up => {
+                self.is_logged = true;
+                progress.line(&format!("the backup has caught up: {}", self.line()));
+            }
+            _ => progress.partial_step(&self.line(), ITEMS, self.objects, self.objects + self.open),
+        }
     }
 
     /// The status line, without what is not known yet.
     fn line(&self) -> String {
-        let Self { revision, recoverable, segments, lag_ms, objects, bytes, open } = *self;
+        let Self { revision, recoverable, segments, lag_ms, objects, bytes, open, .. } = *self;
         let mut line = match (revision, recoverable) {
             (0, 0) => "inspecting the source".to_owned(),
             (0, to) => format!("recoverable up to revision {to}"),

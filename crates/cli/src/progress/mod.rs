@@ -19,6 +19,8 @@ use serde_json::json;
 
 /// Interval between lines in a pipe.
 const LINE_EVERY: Duration = Duration::from_secs(5);
+/// Interval between the steps of long work in a daemon's log.
+const LOG_STEP_EVERY: Duration = Duration::from_secs(60);
 /// Interval between JSON lines.
 const JSON_EVERY: Duration = Duration::from_secs(1);
 
@@ -142,9 +144,10 @@ impl Progress {
 
     /// Shows the current step. Not part of JSON output.
     fn step(&self, message: &str) {
+        let every = if self.is_log { LOG_STEP_EVERY } else { LINE_EVERY };
         match &self.display {
             Display::Terminal(bar) => bar.set_message(safe_text(message)),
-            Display::Lines if self.is_due(LINE_EVERY) && !self.is_repeated(message) => self.line(message),
+            Display::Lines if self.is_due(every) && !self.is_repeated(message) => self.line(message),
             Display::Lines | Display::Json => {}
         }
     }
@@ -208,6 +211,11 @@ impl Progress {
             Display::Json if self.is_due(JSON_EVERY) => json(&self.counts()),
             Display::Lines | Display::Json => {}
         }
+    }
+
+    /// Whether lines are kept, so that only changes of state belong there.
+    fn is_kept_log(&self) -> bool {
+        self.is_log && matches!(self.display, Display::Lines)
     }
 
     /// Whether a log has this step as its last one already.

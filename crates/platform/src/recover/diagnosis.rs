@@ -105,8 +105,8 @@ impl Case<'_> {
                 format!("Milvus's bucket lacks files, and the archive lacks some of them: {}", damage.lines.join(". "));
             return Err(refusal(cause).advise(format!(
                 "to go back to the newest complete point in time, run {latest}; to give up the segments of these files \
-                 instead, run `eyrie backup heal --config {AGENT_CONFIG}` in the agent's container. With --dry-run, both \
-                 show what is lost"
+                 instead, run {}. With --dry-run, both show what is lost",
+                self.command_of_agent("heal")
             )));
         }
         self.confirm_intact(live).map(|()| Diagnosis::Intact)
@@ -138,8 +138,9 @@ impl Case<'_> {
         if let Some(loss) = &archive.loss {
             return Err(refusal(format!("the store works, but has lost data: {}", loss.what)).advise(format!(
                 "to roll all of Milvus back, run {}; to take back single collections, see `eyrie backup restore --help`. If it was \
-                 intended, run `eyrie backup acknowledge --config {AGENT_CONFIG}` in the agent's container",
-                self.command_before(loss)
+                 intended, run {}",
+                self.command_before(loss),
+                self.command_of_agent("acknowledge")
             )));
         }
         if let Some(loss) = &archive.setback {
@@ -231,6 +232,14 @@ impl Case<'_> {
         let is_in_store = self.findings.live.as_ref().is_ok_and(|live| live.roots.contains(&self.layout.root));
         let has_run = is_in_store && !self.is_half_restored;
         !goes_back && !has_run && self.layout.queue != QueueLayout::Temporary
+    }
+
+    /// Another command that needs the agent's configuration.
+    fn command_of_agent(&self, verb: &str) -> String {
+        match &self.layout.store {
+            Ok(store) if store.members.is_empty() => format!("`eyrie backup {verb}` with the same configuration"),
+            _ => format!("`eyrie backup {verb} --config {AGENT_CONFIG}` in the agent's container"),
+        }
     }
 
     fn command_before(&self, loss: &Loss) -> String {

@@ -11,7 +11,7 @@ mod verify;
 use std::path::PathBuf;
 
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
-use eyrie_platform::init::config::{Archive, Keys, agent_files};
+use eyrie_platform::init::config::{Archive, IDENTITY, Keys, agent_files};
 use eyrie_platform::init::{
     AgentFiles, AgentState, Choices, ComposeSite, HostSite, KubernetesSite, Locations, Milvus, Site,
 };
@@ -256,6 +256,13 @@ fn apply(prepared: &Prepared, is_on_host: bool) -> Result<i32> {
     let config = site.layout().config.to_string_lossy();
     line(&format!("\n{}", site.describe().join("\n")));
     line(&format!("To check it: {}", site.eyrie().command_line(&["backup", "check", "--config", &config])));
+    if is_on_host && files.secrets.contains_key(IDENTITY) {
+        let key = site.layout().secrets.join(IDENTITY);
+        let console = ["console", "--config", &config, "--identity", &key.to_string_lossy()];
+        line(&format!("For a console with events and buttons: {}", site.eyrie().command_line(&console)));
+    } else if files.secrets.contains_key(IDENTITY) {
+        line("For events and buttons in the console, set `console.identity` to the value of `agent.drill-identity`.");
+    }
     line("To be told of alarms, set `agent.notify` in its eyrie.yaml, or scrape its /metrics (docs/agent.md).");
     Ok(if outcome.is_healthy { DONE } else { FAILED })
 }

@@ -204,6 +204,16 @@ mod tests {
     }
 
     #[test]
+    fn only_live_rows_count_as_repeated() {
+        let mut count = RowCount::default();
+        count.add_log(&[&deletes(&[(1, 20)])], None, numbers(&[1, 1, 2]), &numbers(&[19, 20, 5])).unwrap();
+        assert_eq!((count.alive, count.repeated), (2, 0));
+
+        count.add_log(&[], None, numbers(&[2]), &numbers(&[6])).unwrap();
+        assert_eq!((count.alive, count.repeated), (3, 1));
+    }
+
+    #[test]
     fn rows_and_deletes_after_the_time_limit_do_not_count() {
         let mut limited = Deletes::default();
         for log in deletes(&[(1, 20), (2, 21)]).encode(&SegmentBackup::default()) {

@@ -11,6 +11,7 @@ use super::*;
 use crate::{Error, ErrorKind, Result};
 
 mod beside;
+mod queue;
 mod workers;
 
 const ALL_PARTS: [Part; 3] = [Part::Milvus, Part::Agent, Part::Store];
@@ -376,16 +377,6 @@ fn a_second_attempt_keeps_the_way_back_of_the_first() {
         }
     }
     assert!(report.contains("--timeline 1 --at latest"), "{report}");
-}
-
-#[test]
-fn an_external_queue_must_be_emptied_while_milvus_is_stopped() {
-    let mut site = FakeSite::new(Ok(Live::default()));
-    site.layout.queue = QueueLayout::External("delete the topics".into());
-    let too_early = Options { is_queue_empty: true, ..options(None) };
-    assert!(site.recover(&too_early).unwrap_err().to_string().contains("delete the topics; then run"));
-    assert!(site.written.is_empty() && !site.started.contains(&Part::Milvus));
-    assert!(site.recover(&Options { is_queue_empty: true, ..options(None) }).unwrap().is_some());
 }
 
 #[test]

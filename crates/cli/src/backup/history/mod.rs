@@ -1,5 +1,7 @@
 //! `history`: what happened, and when.
 
+mod highlights;
+
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
@@ -15,6 +17,7 @@ use eyrie_object_storage as storage;
 use eyrie_text::shell_word;
 use serde_json::json;
 
+use self::highlights::Highlights;
 use super::settings::{Settings, identities};
 use super::{DONE, Output, ended, until_stopped};
 use crate::output::out;
@@ -79,6 +82,8 @@ struct Printer {
     last_drop: Option<HistoryEntry>,
     /// `None` while new changes are followed without an end.
     deletes: Option<Deletes>,
+    /// `None` if lines are printed at once.
+    highlights: Option<Highlights>,
 }
 
 impl History {
@@ -101,9 +106,12 @@ impl History {
             count: 0,
             last_drop: None,
             deletes: (!self.follow).then(Deletes::default),
+            highlights: (!self.follow && self.kind.is_empty() && query.keys.is_none()).then(Highlights::default),
         };
         let mut history = history::History::new(archive.clone(), query.clone(), catalog)?;
-        history.advance(catalog, &mut |entry| printer.print(entry)).await?;
+        let read = history.advance(catalog, &mut |entry| printer.print(entry)).await;
+        printer.print_held();
+        read?;
         if query.keys.is_none() && !history.has_milvus() && !catalog.current().source.objects {
             if printer.count == 0 && self.collection.is_none() {
                 eprintln!(
@@ -207,10 +215,24 @@ impl Printer {
         let root = root.map(|event| format!("{}: ", eyrie_text::printable(&event.root))).unwrap_or_default();
         let timeline =
             if at.timeline == self.current { String::new() } else { format!(" of timeline {}", at.timeline) };
-        out(&format!("{}  {root}{}  revision {}{timeline}\n", local_time(at.at_ms), entry.text, at.revision));
+        let line = format!("{}  {root}{}  revision {}{timeline}\n", local_time(at.at_ms), entry.text, at.revision);
+        match &mut self.highlights {
+            Some(highlights) => highlights.add(&entry, line),
+            None => out(&line),
+        }
+        if let Some(highlights) = self.highlights.take_if(|highlights| highlights.is_full()) {
+            out(&highlights.into_lines());
+        }
+
         self.deletes.iter_mut().for_each(|deletes| deletes.add(&entry));
         if matches!(entry.what.names(), ["collection" | "partition", "dropped"]) {
             self.last_drop = Some(entry);
+        }
+    }
+
+    fn print_held(&mut self) {
+        if let Some(highlights) = self.highlights.take() {
+            out(&highlights.into_page(self.deletes.as_ref().and_then(Deletes::largest)));
         }
     }
 }

@@ -1,0 +1,63 @@
+//! Puts what is unusual before a long history.
+
+use std::collections::VecDeque;
+
+use eyrie_backup::history::{DeleteRun, HistoryEntry};
+use eyrie_backup::repository::point_in_time::local_time;
+use eyrie_backup::wording::plural;
+use eyrie_text::printable;
+
+/// A history of so many lines fits on a screen.
+const SCREEN_LINES: usize = 20;
+/// The newest unusual entries that are shown.
+const UNUSUAL_MAX: usize = 8;
+/// A longer history is printed as it is read.
+const HELD_LINES_MAX: usize = 200_000;
+
+/// The lines that wait for the end of the history.
+#[derive(Default)]
+pub(super) struct Highlights {
+    lines: Vec<String>,
+    unusual: VecDeque<String>,
+    unusual_count: usize,
+}
+
+impl Highlights {
+    /// Holds back the line of an entry.
+    pub(super) fn add(&mut self, entry: &HistoryEntry, line: String) {
+        if matches!(entry.what.names(), ["gap" | "restore", _] | ["database" | "collection" | "partition", "dropped"]) {
+            self.unusual_count += 1;
+            self.unusual.push_back(line.clone());
+            self.unusual.drain(..self.unusual.len().saturating_sub(UNUSUAL_MAX));
+        }
+        self.lines.push(line);
+    }
+
+    /// Whether no more lines can wait.
+    pub(super) fn is_full(&self) -> bool {
+        self.lines.len() >= HELD_LINES_MAX
+    }
+
+    /// The lines alone.
+    pub(super) fn into_lines(self) -> String {
+        self.lines.concat()
+    }
+
+    /// The lines, after the unusual ones if they do not fit on a screen.
+    pub(super) fn into_page(self, deletes: Option<DeleteRun>) -> String {
+        if self.lines.len() <= SCREEN_LINES || self.unusual.is_empty() && deletes.is_none() {
+            return self.into_lines();
+        }
+
+        let mut page = "Unusual:\n".to_owned();
+        if self.unusual_count > self.unusual.len() {
+            page += &format!("  {} earlier drops, gaps or restores\n", self.unusual_count - self.unusual.len());
+        }
+        page.extend(self.unusual.iter().map(|line| format!("  {line}")));
+        page.extend(deletes.map(|DeleteRun { before_ms, collection, rows, .. }| {
+            let (time, rows, collection) = (local_time(before_ms), plural(rows, "row"), printable(collection));
+            format!("  {time}  the largest run of deletes follows: {rows} in `{collection}`\n")
+        }));
+        page + "\nAll events:\n" + &self.into_lines()
+    }
+}

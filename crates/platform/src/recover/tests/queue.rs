@@ -1,0 +1,44 @@
+//! No step gives up writes that only the queue has without saying so.
+
+use super::*;
+
+fn with_broker(live: Live) -> FakeSite {
+    let mut site = FakeSite::new(Ok(live));
+    site.layout.queue = QueueLayout::External("delete the topics".into());
+    site
+}
+
+#[test]
+fn an_external_queue_must_be_emptied_while_milvus_is_stopped() {
+    let mut site = with_broker(Live::default());
+    let too_early = Options { is_queue_empty: true, ..options(None) };
+    assert!(site.recover(&too_early).unwrap_err().to_string().contains("delete the topics; then run"));
+    assert!(site.written.is_empty() && !site.started.contains(&Part::Milvus));
+    assert!(site.recover(&Options { is_queue_empty: true, ..options(None) }).unwrap().is_some());
+}
+
+#[test]
+fn keeping_a_broker_is_offered_before_its_deletion_but_not_in_a_rollback() {
+    let mut site = with_broker(Live::default());
+    let pause = site.recover(&options(None)).unwrap_err().to_string();
+    assert!(
+        pause.find("--start-over --keep-queue").is_some_and(|at| Some(at) < pause.find("delete the topics")),
+        "{pause}"
+    );
+
+    let mut keeping = Options { starts_over: true, ..options(None) };
+    keeping.choice.keeps_queue = true;
+    assert!(site.recover(&keeping).unwrap().is_some());
+
+    let pause = with_broker(healthy()).recover(&options(Some("7"))).unwrap_err().to_string();
+    assert!(!pause.contains("--keep-queue"), "{pause}");
+}
+
+#[test]
+fn a_milvus_without_a_row_log_is_flushed_before_a_rollback() {
+    for has_row_log in [false, true] {
+        let mut site = FakeSite::new(Ok(Live { has_row_log, ..healthy() }));
+        site.recover(&options(Some("7"))).unwrap().unwrap();
+        assert_eq!(site.tasks.iter().any(|task| matches!(task, Task::ArchiveRows)), !has_row_log);
+    }
+}

@@ -1,0 +1,41 @@
+"""Makes the mistakes in a real Milvus whose undoing can surprise.
+
+usage: milvus_mistakes.py HOST:PORT prepare        `birds`; `twice`, with repeated primary keys; `brief`, with a TTL
+       milvus_mistakes.py HOST:PORT delete         600 of the 1,000 birds
+       milvus_mistakes.py HOST:PORT count NAME
+"""
+
+import sys
+import time
+
+from milvus_rows import retry
+from pymilvus import Collection, CollectionSchema, DataType, FieldSchema, connections
+
+TIMEOUT = 60
+INDEX = {"index_type": "FLAT", "metric_type": "L2", "params": {}}
+
+
+def create(name, keys, **options):
+    fields = [FieldSchema("id", DataType.INT64, is_primary=True), FieldSchema("vector", DataType.FLOAT_VECTOR, dim=4)]
+    collection = Collection(name, CollectionSchema(fields), **options)
+    collection.create_index("vector", INDEX, timeout=TIMEOUT)
+    collection.insert([keys, [[float(key)] * 4 for key in keys]])
+    return collection
+
+
+def main():
+    address, command, *names = sys.argv[1:]
+    retry(lambda: connections.connect(uri=f"http://{address}", timeout=10))
+    if command == "prepare":
+        create("twice", [1, 2, 2, 3])
+        create("brief", [1], properties={"collection.ttl.seconds": 3600})
+        create("birds", list(range(1000))).load(timeout=TIMEOUT)
+    elif command == "delete":
+        time.sleep(2)
+        Collection("birds").delete(f"id in {list(range(600))}")
+    else:
+        print(len(Collection(names[0]).query("id >= 0", consistency_level="Strong", timeout=TIMEOUT)))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,228 @@
+//! A real Milvus is written to while its parts die in a drawn order. The operator then does only what Eyrie prints first.
+//! After a flush and a restart, Milvus must have every write that the archive or a surviving queue held.
+//!
+//! `EYRIE_SEED` names the first seed. The long form (`EYRIE_LONG=1`) runs forty instead of three.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use eyrie_tests::binaries::source_dir;
+use eyrie_tests::load::Rng;
+use eyrie_tests::milvus::{Milvus, SESSION_TTL_SECS, Storage, queue_setting};
+use eyrie_tests::peers;
+use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine, Process, find_store_command};
+use regex::Regex;
+use serde_json::Value;
+
+use super::small_queue::now_ms;
+
+/// What can die.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Part {
+    /// It stays away.
+    Store,
+    /// It comes back empty.
+    StoreData,
+    Bucket,
+    Queue,
+    Agent,
+    /// Everything but the archive and its key.
+    Machine,
+}
+
+/// What has happened before.
+#[derive(Debug, Clone, Copy)]
+enum Past {
+    Nothing,
+    Flush,
+    /// Most collections were dropped.
+    CleanUp,
+    Restore,
+}
+
+struct Deployment {
+    milvus: Option<Milvus>,
+    machine: Machine,
+    random: Rng,
+    /// The data directory of the store.
+    data_dir: String,
+    variables: Vec<&'static str>,
+}
+
+#[test]
+#[ignore = "each seed takes more than a minute"]
+fn the_first_advice_after_any_disaster_loses_nothing_that_was_left() -> Result<()> {
+    let count = if std::env::var_os("EYRIE_LONG").is_some() { 40 } else { 3 };
+    let first = std::env::var("EYRIE_SEED").map_or(Ok(1), |seed| seed.parse())?;
+    (first..first + count).try_for_each(|seed| survive(seed).with_context(|| format!("EYRIE_SEED={seed}")))
+}
+
+fn survive(seed: u64) -> Result<()> {
+    let mut random = Rng::new(seed);
+    let past = draw(&mut random, &[Past::Nothing, Past::Flush, Past::CleanUp, Past::Restore])?;
+    let parts = draw_parts(&mut random)?;
+    println!("seed {seed}: after {past:?}, these die: {parts:?}");
+
+    let mut deployment = Deployment::start(random)?;
+    match past {
+        Past::Nothing => {}
+        Past::Flush => {
+            let _writer = deployment.start_writer()?;
+            deployment.script(&["flush"])?;
+        }
+        Past::CleanUp => drop(deployment.script(&["clean-up"])?),
+        Past::Restore => deployment.lose_and_recover(&[Part::Store])?,
+    }
+    deployment.lose_and_recover(&parts)
+}
+
+fn draw<T: Copy>(random: &mut Rng, choices: &[T]) -> Result<T> {
+    Ok(choices[usize::try_from(random.below(choices.len() as u64))?])
+}
+
+/// One to three parts, of which the last has data.
+fn draw_parts(random: &mut Rng) -> Result<Vec<Part>> {
+    let mut parts = Vec::new();
+    for _ in 0..random.below(3) {
+        parts.push(draw(random, &[Part::Agent, Part::Agent, Part::Store, Part::Bucket, Part::Queue])?);
+    }
+    parts.push(draw(random, &[Part::Store, Part::StoreData, Part::Bucket, Part::Queue, Part::Machine])?);
+    Ok(parts)
+}
+
+impl Deployment {
+    /// A store, a Milvus with empty collections, and an agent with an encrypted archive.
+    fn start(mut random: Rng) -> Result<Self> {
+        let machine = Machine::new("/var/lib/milvus/objects", "/var/lib/archive")?;
+        let key = machine.run("eyrie backup keygen eyrie-backup.key >/dev/null 2>&1; cat eyrie-backup.key")?;
+        let recipient = key.split_whitespace().find(|word| word.starts_with("age1")).context("a public key")?;
+        let queue =
+            format!("milvus: {{address: '127.0.0.1:19530', queue: {{{}}}, ", queue_setting(&machine.path("milvus")));
+        let config = std::fs::read_to_string(machine.path("eyrie.yaml"))?.replace("milvus: {", &queue);
+        std::fs::write(machine.path("eyrie.yaml"), format!("{config}recipients: [{recipient}]\n"))?;
+
+        let variables = Vec::from_iter((random.below(2) == 0).then_some("DATANODE_SEGMENT_SYNCPERIOD=5"));
+        let mut deployment = Self { milvus: None, machine, random, data_dir: DATA_DIR.into(), variables };
+        deployment.machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
+        deployment.restart_milvus()?;
+        deployment.script(&["prepare"])?;
+        deployment.machine.backup = Some(deployment.machine.start("backup.log", "eyrie agent")?);
+        Ok(deployment)
+    }
+
+    fn lose_and_recover(&mut self, parts: &[Part]) -> Result<()> {
+        let writer = self.start_writer()?;
+        self.wait_until_protected()?;
+        for part in parts {
+            std::thread::sleep(Duration::from_millis(self.random.below(5000)));
+            self.destroy(*part)?;
+        }
+        std::thread::sleep(Duration::from_millis(self.random.below(4000)));
+        drop(writer);
+        self.milvus = None;
+        std::thread::sleep(Duration::from_secs(SESSION_TTL_SECS.unsigned_abs() + 2));
+
+        let is_machine_lost = parts.contains(&Part::Machine);
+        let has_queue = !is_machine_lost && !parts.contains(&Part::Queue);
+        let kept_ms = if has_queue { u64::MAX } else { self.find_last_archived_write()? };
+        let said = self.recover(if is_machine_lost { "--archive ./archive" } else { "" })?;
+
+        self.restart_milvus().with_context(|| said.clone())?;
+        self.script(&["flush"]).with_context(|| said.clone())?;
+        self.restart_milvus()?;
+        let found: Value = serde_json::from_str(&self.script(&["compare", "--keep"]).with_context(|| said.clone())?)?;
+        let lost_ms = found["lost_acked_ms"].as_u64();
+        ensure!(lost_ms.is_none_or(|lost_ms| lost_ms >= kept_ms), "writes up to {kept_ms} were left: {found}\n{said}");
+        self.wait_until_protected().context(said)
+    }
+
+    fn destroy(&mut self, part: Part) -> Result<()> {
+        if matches!(part, Part::Queue | Part::Machine) {
+            self.milvus = None;
+        }
+        if matches!(part, Part::Agent | Part::Machine) {
+            self.machine.backup = None;
+        }
+        if matches!(part, Part::Store | Part::StoreData | Part::Machine) {
+            self.machine.store = None;
+            self.machine.run(&format!("rm -rf {}", self.data_dir))?;
+        }
+
+        // a running Milvus writes to the folders that are being removed
+        match part {
+            Part::Store | Part::Agent => Ok(()),
+            Part::StoreData => self.machine.start_store(&format!("eyrie serve --data-dir {}", self.data_dir)),
+            Part::Bucket => {
+                self.machine.run("rm -rf milvus/objects/*_log milvus/objects/index_files || true").map(drop)
+            }
+            Part::Queue => self.machine.run("rm -rf milvus/rocksmq* milvus/objects/wp").map(drop),
+            Part::Machine => self.machine.run("rm -rf milvus/* eyrie eyrie.yaml state *-settings-*").map(drop),
+        }
+    }
+
+    /// The time up to which any timeline with collections has the writes.
+    fn find_last_archived_write(&self) -> Result<u64> {
+        let history = "eyrie backup history --archive ./archive --kind rows.inserted -w json 2>/dev/null | tail -n 1";
+        // a write needs the time tick after it
+        Ok(self.machine.run_json(history)?["before_ms"].as_u64().context("an archived write")? - 1000)
+    }
+
+    /// Runs `recover`, or else the first command that its refusal names, and then the printed steps. Returns the outputs.
+    fn recover(&mut self, flags: &str) -> Result<String> {
+        let (is_done, mut said) = self.machine.try_run(&format!("eyrie backup recover --yes {flags}"))?;
+        if !is_done {
+            let advice = Regex::new("Next: [^`]*`(eyrie backup recover[^`]*)`")?.captures(&said);
+            let advice = format!("{} --yes", &advice.with_context(|| said.clone())?[1]);
+            let advised = self.machine.run(&advice).with_context(|| said.clone())?;
+            said += &advised;
+        }
+        println!("{said}");
+
+        if let Ok(command) = find_store_command(&said) {
+            self.machine.store = None;
+            self.machine.start_store(&command.replacen("etcd ", "eyrie serve ", 1))?;
+            Regex::new(r"--data-dir (\S+)")?.captures(command).context("a directory")?[1]
+                .clone_into(&mut self.data_dir);
+        }
+        if let Some(written) = Regex::new(r"eyrie agent --config (\S+-settings-\S+)")?.captures(&said) {
+            std::fs::copy(&written[1], self.machine.path("eyrie.yaml"))?;
+        }
+        if !self.machine.backup.as_mut().is_some_and(Process::is_running) {
+            self.machine.backup = Some(self.machine.start("backup.log", "eyrie agent")?);
+        }
+        Ok(said)
+    }
+
+    fn restart_milvus(&mut self) -> Result<()> {
+        self.milvus = None;
+        let (dir, place) = (self.machine.path("milvus"), &self.machine.place);
+        self.milvus = Some(Milvus::start_tuned(&dir, place, ENDPOINT, Storage::Folder, &self.variables)?);
+        Ok(())
+    }
+
+    /// Returns when it writes to every collection. A later collection that no backup has seen could not come back.
+    fn start_writer(&self) -> Result<Process> {
+        let count =
+            || Ok::<_, anyhow::Error>(std::fs::read_to_string(self.machine.path("journal"))?.matches("late").count());
+        let before = count()?;
+        let (python, script) = (peers::milvus_python()?, source_dir().join("python/milvus_journal.py"));
+        let line = format!("'{}' -B -W ignore '{}' 127.0.0.1:19530 write journal", python.display(), script.display());
+        let writer = self.machine.start("writer.log", &line)?;
+        self.machine.poll("the first writes", || Ok(count()? > before + 6))?;
+        Ok(writer)
+    }
+
+    fn wait_until_protected(&self) -> Result<()> {
+        let since_ms = now_ms()?;
+        self.machine.poll("the backup is current", || {
+            let checked = self.machine.run_json("eyrie backup check -w json")?;
+            Ok(checked["ok"] == true && checked["row_log"]["until_ms"].as_u64() > Some(since_ms))
+        })
+    }
+
+    fn script(&self, words: &[&str]) -> Result<String> {
+        let journal = self.machine.path("journal").display().to_string();
+        let arguments = [&words[..1], &[&journal], &words[1..]].concat();
+        self.milvus.as_ref().context("Milvus is stopped")?.python("milvus_journal.py", &arguments)
+    }
+}

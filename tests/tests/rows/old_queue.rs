@@ -1,0 +1,87 @@
+//! What a restore does with the queue that Milvus had, and the row log where that queue has dropped messages.
+
+use anyhow::{Result, ensure};
+use eyrie_tests::runbook::RESTORED;
+
+use super::small_queue::SmallQueue;
+
+#[test]
+fn after_a_lost_store_the_writes_that_only_the_old_queue_has_are_restored() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    let archived = queue.insert(3)?;
+    queue.take_ok()?;
+    let later = [queue.insert(4)?, queue.delete(1)?];
+    queue.lose_store()?;
+
+    let report = queue.milvus.backup_ok("recover --yes")?;
+    ensure!(report.contains(RESTORED) && report.contains("7 rows, of which up to 1 are deleted"), "{report}");
+    let all = [&[archived], &later[..]].concat();
+    ensure!(queue.read_writes("rdb_data")? == all, "{report}");
+
+    // the second time, they are in the folder that was moved aside
+    let report = queue.milvus.backup_ok("restore --metadata-only --data-dir second")?;
+    ensure!(queue.read_writes("rdb_data")? == all, "{report}");
+    Ok(())
+}
+
+#[test]
+fn writes_while_only_the_counter_of_the_clock_advances_are_restored() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.take_ok()?;
+    queue.tick()?;
+    queue.is_clock_stopped = true;
+    let writes = [queue.insert(1)?, queue.insert(2)?];
+    queue.take()?;
+
+    let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("new")))?;
+    ensure!(queue.read_writes("new-queue")? == writes, "{report}");
+    Ok(())
+}
+
+#[test]
+fn a_kept_queue_gets_the_keys_of_its_new_segments() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.take_ok()?;
+    queue.insert(4)?;
+    queue.lose_store()?;
+
+    let report = queue.milvus.backup_ok("restore --metadata-only --data-dir new --keep-queue")?;
+    queue.milvus.start_store_on("new")?;
+    let keys = queue.milvus.store.etcdctl_ok(&["get", "--prefix", "--keys-only", "by-dev/meta/datacoord-meta/s/"])?;
+    ensure!(keys.contains("/s/1/2/3"), "{keys}\n{report}");
+    Ok(())
+}
+
+#[test]
+fn the_log_goes_on_when_retention_drops_what_it_has() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    let first = queue.insert(1)?;
+    queue.take_ok()?;
+    queue.drop_earlier_messages()?;
+    let second = queue.insert(2)?;
+    queue.take_ok()?;
+
+    queue.milvus.backup_ok("check")?;
+    queue.milvus.backup_ok(&format!("restore {}", queue.targets("new")))?;
+    ensure!(queue.read_writes("new-queue")? == [first, second]);
+    Ok(())
+}
+
+#[test]
+fn the_log_begins_again_after_a_gap_without_a_flush() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    let before = queue.insert(1)?;
+    queue.take_ok()?;
+    queue.insert(2)?;
+    queue.tick()?;
+    queue.drop_earlier_messages()?;
+    queue.take()?;
+    let after = queue.insert(3)?;
+    queue.take()?;
+
+    let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("new")))?;
+    ensure!(report.contains("the row log has a gap from"), "{report}");
+    ensure!(queue.read_writes("new-queue")? == [before, after], "{report}");
+    ensure!(queue.milvus.backup("check")?.code == 1, "the gap has writes that Milvus has not flushed");
+    Ok(())
+}

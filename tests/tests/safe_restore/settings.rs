@@ -1,0 +1,78 @@
+//! The archive's address, its login and the private key are enough for a restore.
+
+use anyhow::{Context, Result, ensure};
+use eyrie_tests::binaries::Program;
+use eyrie_tests::files::files;
+use eyrie_tests::runbook::{DATA_DIR, Machine, RESTORED};
+
+const MILVUS_SETTINGS: &str = "\
+common: {security: {authorizationEnabled: true, defaultRootPassword: canary}}
+dataCoord: {segment: {maxSize: 77}}
+";
+
+#[test]
+fn an_empty_machine_gets_its_data_and_its_settings_without_their_secrets() -> Result<()> {
+    let mut machine = start()?;
+    let objects = files(&machine.path("objects"))?;
+    machine.run("eyrie backup take")?;
+    ensure!(!machine.try_run("grep -r 'maxSize' archive")?.0, "the settings are not encrypted");
+    machine.stop()?;
+    machine.run(&format!("rm -r {DATA_DIR} objects eyrie eyrie.yaml milvus.yaml"))?;
+
+    let (is_restored, refusal) = machine.try_run("eyrie backup restore --archive ./archive")?;
+    ensure!(!is_restored && refusal.contains("--data-dir") && refusal.contains("--to-bucket"), "{refusal}");
+    let report = machine.run_expecting("eyrie backup recover --archive ./archive --yes", RESTORED)?;
+    ensure!(report.contains("Using the private key in eyrie-backup.key"), "{report}");
+    ensure!(report.contains("common.security.authorizationEnabled: true"), "{report}");
+    ensure!(files(&machine.path("objects"))? == objects, "the objects differ");
+
+    let written = machine.run("cat restored-etcd-settings-*/user.yaml")?;
+    ensure!(
+        written.contains("77") && written.contains("defaultRootPassword") && !written.contains("canary"),
+        "{written}"
+    );
+    machine.start_store("eyrie serve --data-dir restored-etcd")?;
+    machine.run("eyrie backup take --config restored-etcd-settings-*/eyrie.yaml").map(drop)
+}
+
+#[test]
+fn changed_settings_are_archived_while_the_backup_runs() -> Result<()> {
+    let mut machine = start()?;
+    machine.start_backup()?;
+    machine.run("sed -i s/77/88/ milvus.yaml")?;
+    machine.poll("a restore has the new settings", || {
+        let restore = "rm -rf new*; sleep 3; eyrie backup restore --metadata-only --data-dir new >/dev/null";
+        Ok(machine.run(&format!("{restore}; cat new-settings-*/user.yaml"))?.contains("'88'"))
+    })?;
+
+    let log = machine.backup.as_ref().context("the backup")?.output();
+    ensure!(log.matches("has caught up").count() == 1 && log.lines().count() < 8, "{log}");
+    Ok(())
+}
+
+#[test]
+fn commands_say_which_configuration_they_have_found() -> Result<()> {
+    let machine = start()?;
+    machine.run_expecting("eyrie backup take", "Using the configuration ")?;
+    ensure!(!machine.try_run("EYRIE_CONFIG= eyrie backup list")?.0);
+
+    let of_init = "mkdir eyrie-backup; mv eyrie.yaml eyrie-backup; EYRIE_CONFIG= eyrie backup list";
+    machine.run_expecting(of_init, "Using the configuration eyrie-backup/eyrie.yaml")?;
+    let help = machine.run("eyrie backup restore -h")?;
+    ensure!(help.lines().count() <= 45, "{help}");
+    Ok(())
+}
+
+/// A recorded Milvus with its settings, and the configuration of an encrypted archive.
+fn start() -> Result<Machine> {
+    let mut machine = Machine::new("/var/lib/objects", "/var/lib/archive")?;
+    machine.start_store_with_milvus(&Program::under_test()?)?;
+    let key = machine.run("eyrie backup keygen eyrie-backup.key >/dev/null 2>&1; cat eyrie-backup.key")?;
+    let recipient = key.split_whitespace().find(|word| word.starts_with("age1")).context("a public key")?;
+
+    std::fs::write(machine.path("milvus.yaml"), MILVUS_SETTINGS)?;
+    let section = format!("milvus: {{settings: {}, ", machine.path("milvus.yaml").display());
+    let config = std::fs::read_to_string(machine.path("eyrie.yaml"))?.replace("milvus: {", &section);
+    std::fs::write(machine.path("eyrie.yaml"), format!("{config}recipients: [{recipient}]\n"))?;
+    Ok(machine)
+}
