@@ -126,7 +126,7 @@ impl Machine {
     pub fn follow_objects_lost(&self) -> Result<()> {
         let page = Runbook::read("objects-lost.md")?;
         self.run_expecting(&page.block("Check what is missing")?, "copies ")?;
-        self.run_expecting(&page.block("Into Milvus's bucket")?, "start Milvus again")?;
+        self.run_expecting(&page.block("Into Milvus's bucket")?, "Start Milvus again")?;
         self.run(&page.block("confirm that the backup is complete")?).map(drop)
     }
 
@@ -142,9 +142,10 @@ impl Machine {
     fn follow(&mut self, name: &str, flags: &str, queue: Queue) -> Result<()> {
         let page = Runbook::read(name)?;
         self.stop_and_move_aside(&page)?;
-        let report = self.run_expecting(&(page.block_with("## 2. Recover", flags)? + " --yes"), RESTORED)?;
+        let recover = page.block_with("## 2. Recover", &format!("--store eyrie {flags}"))?;
+        let report = self.run_expecting(&format!("{recover} --yes"), RESTORED)?;
 
-        self.start_store(&find_store_command(&report)?.replacen("etcd ", "eyrie serve ", 1))?;
+        self.start_store(find_store_command(&report)?)?;
         if queue == Queue::Empty {
             self.empty_queue()?;
         }
@@ -166,10 +167,11 @@ impl Machine {
 
     /// Starts a store with this command, and waits until it is healthy.
     pub fn start_store(&mut self, command: &str) -> Result<()> {
-        let store = self.start("store.log", command)?;
+        let mut store = self.start("store.log", command)?;
         let url = format!("http://{ENDPOINT}/health");
-        let is_healthy = wait_until(TIMEOUT, || self.place.get(&url).is_some_and(|body| body.contains("true")));
-        ensure!(is_healthy, "`{command}` is not healthy:\n{}", store.output());
+        let is_healthy = || self.place.get(&url).is_some_and(|body| body.contains("true"));
+        wait_until(TIMEOUT, || is_healthy() || !store.is_running());
+        ensure!(is_healthy(), "`{command}` is not healthy:\n{}", store.output());
         self.store = Some(store);
         Ok(())
     }
@@ -301,6 +303,11 @@ impl Machine {
     fn localize(&self, text: &str) -> String {
         text.replace("/var/lib/", &format!("{}/", self.dir.path().display()))
     }
+}
+
+/// The commands of `eyrie backup` that a text proposes, in backticks or on lines of their own.
+pub fn list_advice(text: &str) -> impl Iterator<Item = &str> {
+    text.split(['`', '\n']).map(str::trim).filter(|part| part.starts_with("eyrie backup "))
 }
 
 /// The command that starts the store, among the steps of a report.

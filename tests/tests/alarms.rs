@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use eyrie_tests::backup::value;
 use eyrie_tests::place::wait_until;
 use eyrie_tests::ports;
-use eyrie_tests::small_milvus::{FLUSHED, GROWING, SmallMilvus, collection, log_name};
+use eyrie_tests::small_milvus::{FLUSHED, GROWING, Message, SmallMilvus, collection, log_name};
 use eyrie_tests::store::bounded;
 use regex::Regex;
 use serde_json::{Value, json};
@@ -203,7 +203,9 @@ fn unflushed_rows_are_shown_and_are_no_alarm() -> Result<()> {
 fn large_loss_is_a_warning_until_it_is_acknowledged() -> Result<()> {
     let mut world = World::start()?;
     let before = world.milvus.store.revision()?;
-    world.milvus.store.etcdctl_ok(&["del", &format!("by-dev/meta/{}", collection(1, "birds").0)])?;
+    // the state of a collection that Milvus is dropping
+    let (key, info) = collection(1, "birds");
+    world.milvus.put(&[(key, Message(info).number(13, 2).0)])?;
     let banner = world.alarm("source_lost_data", 200)?;
     world.notices_are(&["source-lost-data"])?;
     let point = format!("--timeline 1 --at {before}");
@@ -216,7 +218,7 @@ fn large_loss_is_a_warning_until_it_is_acknowledged() -> Result<()> {
     world.until("a drill", || !drill().is_null())?;
     ensure!(drill()["ok"] == true && drill()["revision"] == before, "{}", drill());
 
-    world.restart_with(NO_JOBS, "retention: {keep-before-loss: false}")?;
+    world.milvus.backup_ok("acknowledge")?;
     world.protected()?;
     world.notices_are(&["source-lost-data", "alarm-ended"])
 }
@@ -224,10 +226,10 @@ fn large_loss_is_a_warning_until_it_is_acknowledged() -> Result<()> {
 #[test]
 fn source_that_comes_back_empty_is_critical_until_it_is_restored() -> Result<()> {
     let mut world = World::start()?;
-    let point = format!("--timeline 1 --at {}", world.milvus.store.revision()?);
+    let point = "--timeline 1 --at latest";
     world.milvus.start_store_on("empty")?;
     world.logged("taking a new full snapshot")?;
-    ensure!(world.alarm("source_emptied", 503)?["advice"].to_string().contains(&point));
+    ensure!(world.alarm("source_emptied", 503)?["advice"].to_string().contains(point));
 
     world.milvus.backup_ok(&format!("restore {point} --metadata-only --data-dir restored"))?;
     world.milvus.start_store_on("restored")?;

@@ -15,12 +15,12 @@ fn dropping_replaced_collections_is_no_loss_but_dropping_the_one_in_service_is()
         drop_collection(id)?;
     }
     milvus.backup_ok("take")?;
-    milvus.backup_ok("restore --metadata-only --data-dir new --dry-run")?;
+    ensure!(!milvus.backup_ok("restore --metadata-only --data-dir new --dry-run")?.contains("WARNING"));
 
     milvus.put(&[collection(10, "birds_replaced_20261122_120410")])?;
     drop_collection(1)?;
     milvus.backup("take")?;
-    let refused = milvus.backup("restore --metadata-only --data-dir new --dry-run")?;
-    ensure!(refused.text.contains("the source has lost data"), "{}", refused.text);
+    let plan = milvus.backup_ok("restore --metadata-only --data-dir new --dry-run")?;
+    ensure!(plan.contains("the store has lost its collections"), "{plan}");
     Ok(())
 }

@@ -130,7 +130,7 @@ fn objects_lost_leads_to_all_lost_if_the_archive_lacks_an_object() -> Result<()>
     machine.run("rm -r objects")?;
 
     let (_, report) = machine.try_run(&Runbook::read("objects-lost.md")?.block("Into Milvus's bucket")?)?;
-    ensure!(!report.contains("start Milvus again"), "{report}");
+    ensure!(!report.contains("Start Milvus again"), "{report}");
 
     machine.follow_all_lost("")?;
     ensure!(state(&machine)? == before, "the restore differs");

@@ -9,6 +9,7 @@ mod shards;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
+use eyrie_tests::runbook::list_advice;
 use eyrie_tests::small_milvus::{GROWING, Message, Outcome, SmallMilvus, collection, log_name};
 use serde_json::Value;
 
@@ -18,18 +19,21 @@ fn default_point_is_never_an_emptied_source() -> Result<()> {
     milvus.start_store_on("empty")?;
     milvus.backup("take")?;
 
-    let stop = refused(&milvus, "restore --metadata-only --data-dir new")?;
-    ensure!(!milvus.path("new").exists());
-    let earlier = follow(&milvus, &stop, "--timeline 1")?;
-    ensure!(earlier.contains("birds") && !earlier.contains("WARNING"), "{earlier}");
+    let earlier = milvus.backup_ok("restore --metadata-only --data-dir new")?;
+    ensure!(
+        earlier.starts_with("WARNING: the store has lost its collections") && earlier.contains("birds"),
+        "{earlier}"
+    );
 
-    let latest = follow(&milvus, &stop.replace("--data-dir new", "--data-dir latest"), "--at latest")?;
-    ensure!(latest.contains("WARNING") && latest.contains("--timeline 1"), "{latest}");
-    refused(&milvus, "open --listen-etcd 127.0.0.1:0 --listen-s3 127.0.0.1:0")?;
+    let latest = milvus.backup_ok("restore --metadata-only --data-dir latest --at latest")?;
+    ensure!(latest.contains("WARNING") && !latest.contains("birds"), "{latest}");
+    ensure!(
+        follow(&milvus, &latest.replace("--data-dir latest", "--data-dir advised"), "--timeline 1")?.contains("birds")
+    );
 
-    let drill = milvus.backup("drill")?;
-    ensure!(drill.code == 1 && last_drill(&milvus)?["ok"] == false, "{}", drill.text);
-    follow(&milvus, &drill.text, "--timeline 1")?;
+    let drill = milvus.backup_ok("drill")?;
+    ensure!(drill.starts_with("WARNING: the store has lost") && last_drill(&milvus)?["revision"] == 2, "{drill}");
+    ensure!(milvus.backup("check")?.code == 1);
 
     milvus.configure("retention: { keep-before-loss: false }")?;
     let accepted = milvus.backup_ok("restore --metadata-only --data-dir accepted")?;
@@ -121,17 +125,18 @@ fn unflushed_rows_are_reported_and_the_queue_is_explained_first() -> Result<()> 
     ])?;
     milvus.backup_ok("take")?;
 
-    let report = milvus.backup("restore --metadata-only --data-dir new")?.stdout;
+    let report = milvus.backup("restore --metadata-only --data-dir new -v")?.stdout;
     for text in [&report, &milvus.backup_ok("drill")?] {
         let rows = text.find("RPO of rows 1").with_context(|| text.clone())?;
         ensure!(text.find("RPO of metadata") > Some(rows) && text.contains("birds (10 minutes)"), "{text}");
         ensure!(!text.contains("idle") && !text.contains(channel), "{text}");
     }
 
+    let report = milvus.backup("restore --metadata-only --data-dir short")?.stdout;
     let explained = report.find("--keep-queue").with_context(|| report.clone())?;
-    ensure!(report.find("give Milvus an empty") > Some(explained), "{report}");
+    ensure!(report.find("Give Milvus an empty") > Some(explained), "{report}");
     let kept = follow(&milvus, &report, "--keep-queue")?;
-    ensure!(!kept.contains("give Milvus an empty") && kept.contains("start Milvus"), "{kept}");
+    ensure!(!kept.contains("Give Milvus an empty") && kept.contains("Start Milvus"), "{kept}");
     Ok(())
 }
 
@@ -207,7 +212,7 @@ fn refused(milvus: &SmallMilvus, line: &str) -> Result<String> {
 
 /// Runs the first command in `text` that has `flag`. It must succeed; returns its output.
 fn follow(milvus: &SmallMilvus, text: &str, flag: &str) -> Result<String> {
-    let mut commands = text.split('`').filter_map(|part| part.strip_prefix("eyrie backup "));
+    let mut commands = list_advice(text).filter_map(|part| part.strip_prefix("eyrie backup "));
     let command = commands.find(|command| command.contains(flag));
     let command = command.with_context(|| format!("no command with {flag} is proposed:\n{text}"))?;
     ensure!(command.contains("--config eyrie.yaml"), "`{command}` lacks the configuration");

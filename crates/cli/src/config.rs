@@ -33,7 +33,7 @@ pub(crate) fn find() -> Option<&'static PathBuf> {
 
 /// The file of `--config`, or else the one that [`find`] finds.
 pub(crate) fn named_or_found(named: Option<&PathBuf>) -> Result<PathBuf> {
-    named.or_else(|| find()).cloned().ok_or_else(|| {
+    named.cloned().or_else(|| find().cloned()).ok_or_else(|| {
         Error::new(ErrorKind::Request, "no configuration was given or found")
             .advise(format!("add --config FILE, or set {VARIABLE}"))
     })

@@ -126,7 +126,7 @@ fn a_partial_restore_warns_of_a_content_that_only_earlier_revisions_had() -> Res
     put_statistics(&milvus, None)?;
     ensure!(milvus.backup("take")?.code == 1);
     let text = milvus.backup_ok("restore --partial --data-dir new --to-bucket ./new-bucket")?;
-    ensure!(text.contains("may have other content") && !text.contains("start Milvus"), "{text}");
+    ensure!(text.contains("may have other content") && !text.contains("Start Milvus"), "{text}");
     Ok(())
 }
 

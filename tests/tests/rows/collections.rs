@@ -128,7 +128,7 @@ fn messages_that_the_queue_dropped_unread_are_not_claimed() -> Result<()> {
     queue.take()?;
 
     let (plan, found) = export(&queue, "gap", "")?;
-    ensure!(plan.contains("WARNING: default.birds") && plan.contains("no longer has the messages"), "{plan}");
+    ensure!(plan.contains("WARNING: default.birds") && plan.contains("the row log has a gap from"), "{plan}");
     ensure!(plan.contains("1 insert,") && found["100"] == json!(["int64", 1]), "{plan}{found}");
     Ok(())
 }
@@ -180,7 +180,7 @@ fn binlogs_that_are_newer_than_the_row_log_are_not_used() -> Result<()> {
     let to_queue = format!("{restore} --to-queue rocksmq://{}", queue.milvus.path("new-queue").display());
     let plan = queue.milvus.backup_ok(&to_queue)?;
     let earlier = plan.split(" is used instead of").next().and_then(|text| text.rsplit(' ').next()).unwrap_or_default();
-    ensure!(plan.contains(&format!("Restore of revision {earlier} ")) && !plan.contains("WARNING"), "{plan}");
+    ensure!(plan.contains(&format!("(revision {earlier} of timeline 1)")) && !plan.contains("WARNING"), "{plan}");
     let refusal = queue.milvus.backup(&format!("{to_queue} --shard 1/2"))?.text;
     ensure!(refusal.contains(&format!("--at {earlier}`")), "{refusal}");
     let plan = queue.milvus.backup_ok(&format!("{restore} --empty-queue"))?;

@@ -180,7 +180,7 @@ impl Deployment {
 
         if let Ok(command) = find_store_command(&said) {
             self.machine.store = None;
-            self.machine.start_store(&command.replacen("etcd ", "eyrie serve ", 1))?;
+            self.machine.start_store(&command.replacen("etcd ", "eyrie serve --adopt-data ", 1))?;
             Regex::new(r"--data-dir (\S+)")?.captures(command).context("a directory")?[1]
                 .clone_into(&mut self.data_dir);
         }

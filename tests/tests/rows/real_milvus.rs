@@ -241,7 +241,7 @@ impl Deployment {
     fn restore_and_compare(&mut self, ended_ms: u64) -> Result<Found> {
         let shown_ms = self.check()?["rows_until_ms"].as_u64().context("the time up to which rows are safe")?;
         let restore = format!("eyrie backup restore --config eyrie.yaml --identity identity --data-dir {DATA_DIR}");
-        let report = self.machine.run_expecting(&restore, "give Milvus the rebuilt message queue")?;
+        let report = self.machine.run_expecting(&restore, "on the rebuilt message queue")?;
         ensure!(!report.contains("only in the message queue") && !report.contains("empty queue:"), "{report}");
         self.start_store()?;
         self.restart_milvus()?;

@@ -8,7 +8,8 @@ use eyrie_tests::binaries::source_dir;
 use eyrie_tests::milvus::{Milvus, Storage, has_woodpecker};
 use eyrie_tests::minio::{self, Minio};
 use eyrie_tests::peers;
-use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine};
+use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine, RESTORED, Runbook};
+use regex::Regex;
 use serde_json::{Value, json};
 
 /// The first key with this text is that of the first collection.
@@ -82,6 +83,24 @@ fn an_archive_of_an_earlier_release_that_did_not_know_one_key_is_complete() -> R
 }
 
 #[test]
+fn the_runbook_shows_what_recover_prints() -> Result<()> {
+    let mut scene = Scene::unpack("2.6.3-rocksmq", true)?;
+    scene.put_revisions("before")?;
+    scene.put_revisions("from")?;
+    scene.backup("take")?;
+    let page = Runbook::read("etcd-lost.md")?;
+    scene.machine.stop_and_move_aside(&page)?;
+
+    let report = scene.machine.run(&format!("{} --yes 2>/dev/null", page.block("## 2. Recover")?))?;
+    let report = report.replace(&scene.machine.path("").display().to_string(), "/var/lib/");
+    let report = &report[report.find(RESTORED).with_context(|| report.clone())?..];
+    let varying = Regex::new(r"\d{4}-\d\d-\d\dT[\d:.]+Z|\d{10}")?;
+    let shown = page.block("It then reports")?;
+    ensure!(varying.replace_all(&shown, "") == varying.replace_all(report.trim(), ""), "the page must show:\n{report}");
+    Ok(())
+}
+
+#[test]
 #[ignore = "it needs EYRIE_MILVUS_HOME, and writes to the folder that EYRIE_RECORDINGS names"]
 fn record() -> Result<()> {
     let folder = std::env::var("EYRIE_RECORDINGS").context("set EYRIE_RECORDINGS to a folder")?;
@@ -129,15 +148,11 @@ fn archive_and_restore(name: &str) -> Result<()> {
     let plan = scene.plan("--move-queue-aside")?;
     let writes = |name| json!({"collection": name, "inserts": 15, "deletes": 8});
     ensure!(plan["rows"]["collections"] == json!([writes("default.birds"), writes("default.texts")]), "{plan}");
-    ensure!(plan["warnings"].as_array().is_some_and(|all| all.iter().all(is_about_old_queue)), "{}", plan["warnings"]);
+    ensure!(plan["warnings"] == json!([]), "{}", plan["warnings"]);
 
     let exported = scene.backup("export --to exported --name all")?;
     ensure!(exported.contains("from the row log") && !exported.contains("only the writes"), "{exported}");
     scene.backup("drill").map(drop)
-}
-
-fn is_about_old_queue(warning: &Value) -> bool {
-    warning.as_str().is_some_and(|text| text.contains("only in the old message queue, which is intact"))
 }
 
 impl Scene {

@@ -29,7 +29,7 @@ fn a_restore_has_the_writes_up_to_its_time_and_no_later_ones() -> Result<()> {
     ensure!(queue.read_writes("before-queue")? == [insert.as_str()]);
     let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("latest")))?;
     ensure!(queue.read_writes("latest-queue")? == [insert, delete]);
-    ensure!(report.contains("birds: 50000 inserts, 40000 deletes"), "{report}");
+    ensure!(report.contains("birds  50,000 rows, of which up to 40,000 are deleted"), "{report}");
     Ok(())
 }
 
@@ -96,8 +96,7 @@ fn a_queue_in_use_is_not_replaced_unless_asked() -> Result<()> {
     ensure!(queue.milvus.backup_ok(&format!("{restore} --keep-queue --dry-run")).is_ok());
 
     let report = queue.milvus.backup_ok(&format!("{restore} --move-queue-aside"))?;
-    ensure!(report.contains("only in the old message queue"), "{report}");
-    ensure!(queue.read_writes("old")? == [insert.as_str()]);
+    ensure!(queue.read_writes("old")? == [insert.as_str(), later.as_str()], "{report}");
     let kept = queue.milvus.backup("restore --data-dir second --metadata-only --keep-queue")?;
     ensure!(kept.code != 0 && kept.text.contains("cannot be kept"), "{}", kept.text);
     let aside = report.split_whitespace().find(|word| word.contains("old.before-restore")).context("the new place")?;
@@ -106,7 +105,7 @@ fn a_queue_in_use_is_not_replaced_unless_asked() -> Result<()> {
 }
 
 #[test]
-fn a_queue_is_moved_aside_also_without_a_row_log() -> Result<()> {
+fn a_queue_is_moved_aside_and_rebuilt_also_without_a_row_log() -> Result<()> {
     let mut queue = SmallQueue::start("")?;
     let insert = queue.insert(3)?;
     queue.milvus.configure("")?;
@@ -124,28 +123,18 @@ fn a_queue_is_moved_aside_also_without_a_row_log() -> Result<()> {
     let plan = queue.milvus.backup_ok("restore --data-dir new --metadata-only --keep-queue --dry-run")?;
     ensure!(plan.contains("the kept queue is not checked"), "{plan}");
     let plan = queue.milvus.backup_ok(&format!("{} --dry-run", restore(&queue, "new", "old")))?;
-    ensure!(plan.contains("is moved aside") && queue.milvus.path("old").exists(), "{plan}");
+    ensure!(plan.contains("moved aside") && queue.milvus.path("old").exists(), "{plan}");
 
     let report = queue.milvus.backup_ok(&restore(&queue, "new", "old"))?;
-    ensure!(!queue.milvus.path("old").exists() && report.contains("old, which is empty now"), "{report}");
     let aside = report.split_whitespace().find(|word| word.contains("old.before-restore")).context("the new place")?;
-    let aside = aside.trim_end_matches([',', '.', ';']);
-    ensure!(queue.read_writes(aside)? == [insert]);
+    ensure!(queue.read_writes(aside)? == [insert.as_str()] && queue.read_writes("old")? == [insert], "{report}");
 
-    ensure!(report.contains("decide before you start Milvus"), "{report}");
-
-    let again = queue.milvus.backup_ok(&restore(&queue, "second", "old"))?;
-    ensure!(again.contains("nothing is moved aside") && again.contains("move its files back"), "{again}");
-
-    // the advice to keep the queue gives a warning until the queue is back
-    let advice = report.split_once("*.before-restore-*, and use `eyrie backup ").context(report.clone())?.1;
-    let keep = advice.split_once('`').context("the end of the command")?.0.replace("--config eyrie.yaml", "");
-    queue.configure("old", "")?;
-    let plan = queue.milvus.backup_ok(&format!("{keep} --dry-run"))?;
-    ensure!(plan.contains("WARNING: it is not known whether the kept message queue is intact"), "{plan}");
-    std::fs::rename(aside, queue.milvus.path("old"))?;
-    let report = queue.milvus.backup_ok(&keep)?;
-    ensure!(!report.contains("WARNING"), "{report}");
+    // an earlier point in time gets nothing of it
+    let earlier = queue.milvus.store.revision()?;
+    queue.tick()?;
+    queue.milvus.backup_ok("take")?;
+    let report = queue.milvus.backup_ok(&format!("{} --at {earlier}", restore(&queue, "second", "old")))?;
+    ensure!(!queue.milvus.path("old").exists() && report.contains("old, which is empty now"), "{report}");
     Ok(())
 }
 
@@ -204,7 +193,7 @@ fn messages_that_were_dropped_unread_are_a_gap_until_milvus_has_flushed() -> Res
     let checked = check(&queue)?;
     ensure!(checked["ok"] == false && checked["rows_until_ms"].as_u64() <= Some(dropped_ms), "{checked}");
     let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("gap")))?;
-    ensure!(report.contains("no longer has the messages"), "{report}");
+    ensure!(report.contains("the row log has a gap from"), "{report}");
 
     queue.save_checkpoint()?;
     let insert = queue.insert(2)?;
@@ -299,7 +288,7 @@ fn an_l0_segment_that_would_hide_a_replayed_delete_is_dropped() -> Result<()> {
     let deletes = [queue.delete(1)?, queue.delete_into_segment()?];
     queue.take_ok()?;
 
-    let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("new")))?;
+    let report = queue.milvus.backup_ok(&format!("restore -v {}", queue.targets("new")))?;
     ensure!(report.contains("segments of deletes are dropped") && !report.contains("serve deleted rows"), "{report}");
     ensure!(queue.read_writes("new-queue")? == deletes);
     Ok(())
@@ -358,7 +347,7 @@ fn damage_is_refused_and_the_next_backup_reads_the_queue_again() -> Result<()> {
     ensure!(!queue.milvus.path("partial-data").exists() && !queue.milvus.path("partial-queue").exists());
     let partial = queue.milvus.backup(&format!("{restore} --partial"))?;
     let end = partial.text.split_once("the row log ends at ").and_then(|(_, rest)| rest.split_once(" ("));
-    ensure!(end.is_some_and(|(end, _)| partial.text.contains(&format!("up to {end}"))), "{}", partial.text);
+    ensure!(end.is_some_and(|(end, _)| partial.text.contains(&format!("as of {end}"))), "{}", partial.text);
     ensure!(queue.read_writes("partial-queue")? == [first.as_str()]);
 
     ensure!(queue.milvus.backup("verify --read-data")?.code == 1);

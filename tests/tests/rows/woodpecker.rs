@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use eyrie_tests::minio::Minio;
-use eyrie_tests::runbook::{DATA_DIR, Machine};
+use eyrie_tests::runbook::{DATA_DIR, Machine, list_advice};
 use eyrie_tests::small_milvus::{self, Message};
 use serde_json::{Value, json};
 
@@ -56,12 +56,10 @@ fn a_log_on_a_volume_is_moved_aside_only_when_its_writer_has_ended() -> Result<(
     scene.machine.run(&format!("rm -r {DATA_DIR}"))?;
 
     let (is_restored, refusal) = scene.machine.try_run(RESTORE)?;
-    ensure!(!is_restored && refusal.contains("--move-queue-aside") && refusal.contains("--keep-queue"), "{refusal}");
-    let (is_restored, refusal) = scene.machine.try_run(&format!("{RESTORE} --move-queue-aside"))?;
     ensure!(!is_restored && refusal.contains("is in use by Milvus"), "{refusal}");
 
     drop(peer);
-    scene.machine.run_expecting(&format!("{RESTORE} --move-queue-aside"), "wp.before-restore-")?;
+    scene.machine.run_expecting(RESTORE, "wp.before-restore-")?;
     scene.start_and_compare(&written, 2).map(drop)
 }
 
@@ -91,11 +89,12 @@ fn a_restore_of_objects_notices_that_the_log_was_lost_with_the_bucket() -> Resul
     let written = scene.append_inserts(&mut peer, 4)?;
     scene.machine.run("eyrie backup take --config eyrie.yaml")?;
     drop(peer);
-    scene.machine.run_expecting(OBJECTS, "start Milvus again")?;
+    scene.machine.run_expecting(OBJECTS, "Start Milvus again")?;
 
     scene.minio.iter().try_for_each(|minio| minio.delete_bucket("a-bucket"))?;
-    let report = scene.machine.run_expecting(OBJECTS, "keep Milvus stopped")?;
-    let advice = report.split('`').find(|part| part.contains("--metadata-only")).context("no command is proposed")?;
+    let report = scene.machine.run_expecting(OBJECTS, "Keep Milvus stopped")?;
+    let advice =
+        list_advice(&report).find(|part| part.contains("--metadata-only")).context("no command is proposed")?;
 
     scene.machine.store = None;
     scene.machine.run(&format!("rm -r {DATA_DIR}; {}", advice.replace("NEW", DATA_DIR)))?;
@@ -139,7 +138,7 @@ fn write_lose_and_restore(release: &'static str, is_local: bool) -> Result<()> {
         scene.wait_until_protected()?;
         drop(peer);
         scene.lose_everything()?;
-        scene.machine.run_expecting(RESTORE, "give Milvus the rebuilt message queue")?;
+        scene.machine.run_expecting(RESTORE, "on the rebuilt message queue")?;
 
         peer = scene.start_and_compare(&written, ticks)?;
         scene.start_backup()?;

@@ -109,11 +109,9 @@ fn diff_gives_no_size_unless_it_knows_that_of_every_log() -> Result<()> {
     let sized = Message::default().number(1, 10).number(5, 5000).number(6, 1000);
     let logs = Message::default().number(1, 101).bytes(2, sized.0);
     milvus.put(&[("datacoord-meta/binlog/1/2/1/101".into(), logs.0)])?;
-    let diff = || milvus.backup_ok("diff --at latest --to live");
-    ensure!(diff()?.contains("KiB of logs"), "{}", diff()?);
-
     milvus.flush(2)?;
-    ensure!(!diff()?.contains("of logs"), "{}", diff()?);
+    let diff = milvus.backup_ok("diff --at latest --to live")?;
+    ensure!(diff.contains("3 added (size not known)"), "{diff}");
     Ok(())
 }
 

@@ -24,7 +24,7 @@ fn every_refusal_over_a_missing_object_leads_to_a_restore() -> Result<()> {
         let refusal = refused(&milvus, &format!("restore --data-dir new-{number} {flags}"))?;
         let text = follow(&milvus, &refusal, "--partial")?;
         ensure!(text.contains(&format!("birds lacks 1 object: {}", log_name(1, 1000))), "{text}");
-        ensure!(text.contains("WARNING") && !text.contains("start Milvus"), "{text}");
+        ensure!(text.contains("WARNING") && !text.contains("Start Milvus"), "{text}");
     }
     let drill = milvus.backup("drill")?;
     ensure!(
@@ -76,7 +76,7 @@ fn damaged_copy_replaces_nothing_and_partial_restores_the_rest() -> Result<()> {
 
     let text = follow(&milvus, &failed.text, "--partial")?;
     ensure!(
-        text.contains(&format!("birds lacks 1 object: {name} (damaged")) && !text.contains("start Milvus"),
+        text.contains(&format!("birds lacks 1 object: {name} (damaged")) && !text.contains("Start Milvus"),
         "{text}"
     );
     ensure!(fs::read_to_string(milvus.path("bucket").join(&name))? == "y".repeat(len));
@@ -102,7 +102,7 @@ fn damaged_index_does_not_prevent_a_restore() -> Result<()> {
     let text = milvus.backup("restore --data-dir new --into-existing --partial")?.text;
     ensure!(fs::read(milvus.path("bucket").join(&name))? == content, "{text}");
     ensure!(milvus.path("bucket").join(log_name(1, 1001)).exists(), "{text}");
-    ensure!(text.contains("WARNING") && !text.contains("start Milvus"), "{text}");
+    ensure!(text.contains("WARNING") && !text.contains("Start Milvus"), "{text}");
     Ok(())
 }
 
@@ -115,7 +115,7 @@ fn metadata_is_refused_over_an_object_with_other_bytes() -> Result<()> {
 
     let refusal = refused(&milvus, "restore --metadata-only --data-dir new")?;
     let text = follow(&milvus, &refusal, "--into-existing")?;
-    ensure!(fs::read(milvus.path("bucket").join(&name))? == content && text.contains("start Milvus"), "{text}");
+    ensure!(fs::read(milvus.path("bucket").join(&name))? == content && text.contains("Start Milvus"), "{text}");
     Ok(())
 }
 
@@ -136,7 +136,7 @@ fn content_of_another_timeline_is_used_only_with_a_warning() -> Result<()> {
     let text = milvus.backup_ok("restore --partial --data-dir new --to-bucket ./new-bucket")?;
     let warning = text.lines().find(|line| line.contains("another timeline")).with_context(|| text.clone())?;
     ensure!(warning.contains(&log_name(2, 1000)) && warning.contains("birds"), "{text}");
-    ensure!(!text.contains("start Milvus"), "{text}");
+    ensure!(!text.contains("Start Milvus"), "{text}");
     Ok(())
 }
 
@@ -146,17 +146,17 @@ fn start_milvus_is_printed_only_when_its_objects_are_there() -> Result<()> {
     fs::remove_dir_all(milvus.path("bucket"))?;
 
     let snapshot = milvus.backup_ok("restore --to etcd-snapshot back.db --for-milvus")?;
-    ensure!(!snapshot.contains("start Milvus"), "{snapshot}");
+    ensure!(!snapshot.contains("Start Milvus"), "{snapshot}");
     let objects = follow(&milvus, &snapshot, "--objects-only")?;
-    ensure!(objects.contains("start Milvus") && milvus.path("bucket").join(log_name(1, 1000)).exists(), "{objects}");
+    ensure!(objects.contains("Start Milvus") && milvus.path("bucket").join(log_name(1, 1000)).exists(), "{objects}");
 
     // the running store is now ahead of the archive
     milvus.flush(2)?;
     fs::remove_dir_all(milvus.path("bucket"))?;
     let behind = milvus.backup_ok("restore --objects-only")?;
-    ensure!(!behind.contains("start Milvus") && behind.contains(&log_name(2, 1000)), "{behind}");
+    ensure!(!behind.contains("Start Milvus") && behind.contains(&log_name(2, 1000)), "{behind}");
     let metadata = follow(&milvus, &behind, "--metadata-only")?;
-    ensure!(metadata.contains("start Milvus"), "{metadata}");
+    ensure!(metadata.contains("Start Milvus"), "{metadata}");
     Ok(())
 }
 
@@ -204,12 +204,12 @@ fn missing_bucket_is_created() -> Result<()> {
     let restore = "restore --data-dir new --to-bucket s3://new-bucket";
     for _ in 0..2 {
         let plan = milvus.backup_ok(&format!("{restore} --dry-run"))?;
-        ensure!(plan.contains("creates the bucket") && plan.contains("on the server http://"), "{plan}");
+        ensure!(plan.contains("which is created") && plan.contains(" on http://"), "{plan}");
     }
     let refusal = refused(&milvus, &format!("{restore} --metadata-only"))?;
     follow(&milvus, &refusal, "--into-existing")?;
 
     let plan = milvus.backup_ok("restore --objects-only --to-bucket s3://new-bucket --dry-run")?;
-    ensure!(plan.contains("2 of 2 already exist") && !plan.contains("creates the bucket"), "{plan}");
+    ensure!(plan.contains("has 2 of 2") && !plan.contains("is created"), "{plan}");
     Ok(())
 }

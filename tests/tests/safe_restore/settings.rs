@@ -31,7 +31,7 @@ fn an_empty_machine_gets_its_data_and_its_settings_without_their_secrets() -> Re
         written.contains("77") && written.contains("defaultRootPassword") && !written.contains("canary"),
         "{written}"
     );
-    machine.start_store("eyrie serve --data-dir restored-etcd")?;
+    machine.start_store("etcd --data-dir restored-etcd")?;
     machine.run("eyrie backup take --config restored-etcd-settings-*/eyrie.yaml").map(drop)
 }
 

@@ -16,11 +16,11 @@ fn shards_need_a_fixed_point_and_name_the_last_step() -> Result<()> {
     ensure!(!milvus.path("new-bucket").exists());
 
     let first = follow(&milvus, &refusal, "--shard 1/2")?;
-    ensure!(first.contains("Shard 1/2") && first.contains("keep Milvus stopped"), "{first}");
+    ensure!(first.contains("Shard 1/2") && first.contains("Keep Milvus stopped"), "{first}");
     follow(&milvus, &refusal.replace("1/2", "2/2"), "--shard 2/2")?;
     ensure!(!milvus.path("new").exists());
 
-    let last = follow(&milvus, &first, "--data-dir new")?;
+    let last = follow(&milvus, &first.replace("--data-dir", "-v --data-dir"), "--data-dir new")?;
     ensure!(
         last.contains("2 of 2 shards") && last.contains("0 were copied") && last.contains("start Milvus"),
         "{last}"

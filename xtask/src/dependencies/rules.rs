@@ -1,4 +1,5 @@
 //! The allowed dependencies of each crate.
+//! The file is long because it is a table.
 
 /// The allowed dependencies of a crate.
 pub(super) struct Rule {

@@ -203,7 +203,7 @@ impl Outcome<'_> {
         }];
         if to.format == DataDirFormat::Etcd {
             details.push(
-                "`eyrie serve` takes the same flags. For the etcd inside Milvus, this is its etcd.data.dir.".into(),
+                "`eyrie serve --adopt-data` takes the same flags. For the etcd inside Milvus, this is its etcd.data.dir.".into(),
             );
         }
         let commands = to.write.iter().map(|one| serve_command(to, one) + client_urls.as_deref().unwrap_or_default());

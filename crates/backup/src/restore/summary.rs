@@ -174,7 +174,7 @@ fn write_collections(f: &mut Formatter<'_>, all: &[CollectionRows]) -> fmt::Resu
         writeln!(f)?;
     }
     for one in shown {
-        let deletes = if one.deletes == 0 {
+        let deletes = if one.deletes.min(one.rows) == 0 {
             String::new()
         } else {
             format!(", of which up to {} are deleted", number(one.deletes.min(one.rows)))

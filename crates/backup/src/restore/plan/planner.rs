@@ -67,18 +67,15 @@ impl<'p> Planner<'p> {
         let Self { archive, request, point, .. } = self;
         let (source_digest, at_ms) = (read.keys.digest().clone(), UnixMillis(read.at_ms));
         let mut rpo = self.measure_rpo(&read.keys, at_ms);
-
         let Selection { found, left_out, removals, moved, mut objects, is_unchecked } =
             self.select(&read.keys, at_ms, reporter).await?;
         let mut step_context = self.step_context(&found);
-        let PlannedReplay { rows, keys: replay_keys } =
-            self.plan_replay((&read.keys, at_ms), &found, objects.target.as_ref(), &step_context).await?;
+        let replay = self.plan_replay((&read.keys, at_ms), &found, objects.target.as_ref(), &mut step_context);
+        let PlannedReplay { rows, keys: replay_keys } = replay.await?;
         self.warn_of_hidden_deletes(&read.keys, &found, rows.as_ref());
         let (keys, mut changes) = self.change_keys(read.keys, removals, &found, &mut objects, replay_keys.as_ref())?;
         if let Some(rows) = &rows {
             rows::deduct_replayed(rows, &mut changes, &mut rpo);
-            step_context.queue_steps =
-                milvus::queue_steps(found.iter().filter(|one| one.layout.roots.root != rows.keys.root));
         }
         let queue_to_move = self.choose_queue_to_move(rows.as_ref(), &found, &mut step_context).await?;
 

@@ -5,7 +5,7 @@ use eyrie_milvus::wal::HiddenDeletes;
 use eyrie_milvus::{Catalog, Layout, TransformReport};
 
 use super::instances::InstanceSplit;
-use super::milvus::MilvusInstance;
+use super::milvus::{MilvusInstance, queue_steps};
 use super::planner::Planner;
 use super::{Rpo, revisions};
 use crate::Result;
@@ -98,7 +98,7 @@ impl<'p> Planner<'p> {
         (keys, at_ms): (&LiveKeys, UnixMillis),
         found: &[MilvusInstance],
         objects: Option<&ObjectsTarget>,
-        context: &StepContext,
+        context: &mut StepContext,
     ) -> Result<PlannedReplay> {
         let (request, line) = (self.request, self.timeline());
         if let Some(keys) = request.changes.as_ref().and_then(|changes| changes.replay_keys.clone()) {
@@ -134,6 +134,9 @@ impl<'p> Planner<'p> {
             return Ok(PlannedReplay { rows: None, keys });
         }
         let rows = planner.plan(keys, revisions::used_log_id(self.catalog), &mut self.warnings).await?;
+        if let Some(rows) = &rows {
+            context.queue_steps = queue_steps(found.iter().filter(|one| one.layout.roots.root != rows.keys.root));
+        }
         Ok(PlannedReplay { keys: rows.as_ref().map(|rows| rows.keys.clone()), rows })
     }
 }

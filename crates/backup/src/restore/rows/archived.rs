@@ -169,10 +169,10 @@ impl RowSource<'_> {
         let until_ms = if is_complete { wanted_ms } else { until_ms.unwrap_or(checkpoint_ms).min(wanted_ms) };
         let is_overtaken = stored_ms > reach.complete_ms && self.point.revision > reach.log.mark.revision;
         let until_ms = UnixMillis(until_ms.0.saturating_sub_unsigned(skew_ms.unwrap_or(0)));
-        warnings.extend(self.describe_end(&reach, (until_ms, wanted_ms), is_overtaken).filter(|_| !is_complete));
 
         let (seam, mut files) = Seam::find(self, &reach, checkpoint_ms);
-        warnings.extend(seam.as_ref().map(Seam::describe));
+        let end = self.describe_end(&reach, (until_ms, wanted_ms), (is_overtaken, seam.is_some()));
+        warnings.extend(end.filter(|_| !is_complete).into_iter().chain(seam.as_ref().map(Seam::describe)));
         files.extend(LogFile::all_of(&reach, Origin::Archive));
         let is_to_end = wanted_ms == END && reach.gap.is_none() && unread.is_empty();
         Ok(Some(ArchivedRows {
@@ -246,10 +246,11 @@ impl RowSource<'_> {
         &self,
         reach: &RowReach<'_>,
         (until_ms, wanted_ms): (UnixMillis, UnixMillis),
-        is_overtaken: bool,
+        (is_overtaken, has_seam): (bool, bool),
     ) -> Option<String> {
         let is_current = wanted_ms == END && self.at_ms.since(reach.log.mark.until_ms) <= ROWS_CURRENT_MS;
-        let cause = reach.gap.clone().or_else(|| self.gap());
+        // a gap before the log has a warning of its own
+        let cause = reach.gap.clone().or_else(|| self.gap().filter(|_| !has_seam));
         if is_current && !is_overtaken && cause.is_none() {
             return None;
         }

@@ -85,7 +85,7 @@ pub(super) struct Recover {
     /// Continue after you have emptied Kafka, Pulsar or Woodpecker as the command has asked
     #[arg(long, conflicts_with = "keep_queue")]
     queue_is_empty: bool,
-    /// Which server the store is [default: judged by its image; without one, etcd, whose directory Eyrie can use too]
+    /// Which server the store is [default: judged by its image; without one, etcd]
     #[arg(long, value_name = "SERVER", value_parser = ["eyrie", "etcd"])]
     store: Option<String>,
     /// Give up an unfinished recovery, and examine Milvus again

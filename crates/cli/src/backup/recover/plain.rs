@@ -156,7 +156,7 @@ impl Recover {
         let target =
             ObjectsTarget { bucket, at: Some(objects_at.clone()), from: Some(objects_at), into_existing: true };
 
-        // Eyrie converts a directory of etcd, so that one serves both.
+        // Eyrie can adopt a directory of etcd, so that one serves both.
         let format =
             if options.choice.format == Some(StoreFormat::Eyrie) { DataDirFormat::Eyrie } else { DataDirFormat::Etcd };
         let data_dir = self.data_dir.clone().unwrap_or_else(unused_data_dir);

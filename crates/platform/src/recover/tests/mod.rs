@@ -202,6 +202,7 @@ fn healthy() -> Live {
         roots: vec!["by-dev".into()],
         is_running: true,
         is_archived: true,
+        has_row_log: true,
         ..Live::default()
     }
 }
