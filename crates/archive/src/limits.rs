@@ -121,6 +121,8 @@ pub const LOSS_KEYS_MIN: u64 = 100;
 
 /// Drops of collections within this many milliseconds count as one loss, as from a script that drops one after another.
 pub const LOSS_SPAN_MS: u64 = 3600 * 1000;
+/// A restore goes back by default only over deletions of keys that took at most this long.
+pub const LOSS_AT_ONCE_MS: u64 = 5000;
 
 /// Maximum size of a merged file of the row log. It is streamed, but a restore reads all of it for a single message.
 pub const ROWS_MERGE_BYTES_MAX: u64 = 256 << 20;

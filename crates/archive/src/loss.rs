@@ -8,8 +8,8 @@ use serde::Serialize;
 use crate::{
     catalog::{Catalog, Timeline},
     ids::{Revision, TimelineId, UnixMillis},
-    limits::{LOSS_KEYS_FACTOR, LOSS_KEYS_MIN, LOSS_SPAN_MS},
-    record::{Decrease, MilvusSummary},
+    limits::{LOSS_AT_ONCE_MS, LOSS_KEYS_FACTOR, LOSS_KEYS_MIN, LOSS_SPAN_MS},
+    record::{CollectionPeak, Decrease, MilvusSummary},
     resolve::PointInTime,
     spans::point,
 };
@@ -144,8 +144,15 @@ impl Catalog {
     /// The point before the last deletions of keys of collections that were in use.
     fn deleted_keys(&self, now: &MilvusSummary) -> Option<SourceLoss> {
         let line = self.timelines().rev().find(|line| most_collections(line) > 0)?;
-        let deletions = line.peaks.iter().rev().take_while(|peak| peak.cause == Some(Decrease::Deleted));
-        let first = deletions.take_while(|peak| !self.is_acknowledged(line.id, peak.revision)).last()?;
+        let time = |peak: &CollectionPeak| point(line, peak.revision.next()).at_ms.unwrap_or_default();
+        let last_ms = time(line.peaks.last()?);
+        let is_same_loss = |peak: &&CollectionPeak| {
+            let is_recent = last_ms.since(time(peak)) <= LOSS_SPAN_MS;
+            peak.cause == Some(Decrease::Deleted) && is_recent && !self.is_acknowledged(line.id, peak.revision)
+        };
+        // between slower deletions, rows were written, and only the user can weigh them
+        let first = line.peaks.iter().rev().take_while(is_same_loss).last();
+        let first = first.filter(|first| last_ms.since(time(first)) <= LOSS_AT_ONCE_MS)?;
 
         let is_restorable = self.runs(line).iter().any(|run| run.has(first.revision));
         let has = line.summary_at(line.newest_revision()?)?.summary.collections;

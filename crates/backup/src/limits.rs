@@ -327,6 +327,9 @@ pub(crate) const CHUNK_KEYS_KEPT: usize = 256;
 /// A restore takes a store for lost that does not respond in this time. It then moves a stopped Milvus's queue aside.
 pub(crate) const LOST_STORE_LIMIT: Duration = Duration::from_secs(5);
 
+/// The queue of an idle Milvus is up to this far ahead of a backup that is running.
+pub(crate) const RESCUE_UNNOTICED_MS: u64 = 40_000;
+
 /// Segments whose primary keys are in memory at a time while the rows of a collection are counted.
 pub(crate) const SEGMENTS_COUNTED_AT_ONCE: usize = 4;
 

@@ -25,6 +25,40 @@ fn after_a_lost_store_the_writes_that_only_the_old_queue_has_are_restored() -> R
 }
 
 #[test]
+fn writes_since_an_earlier_restore_are_not_given_up_silently() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.insert(3)?;
+    queue.take_ok()?;
+    queue.lose_store()?;
+    queue.milvus.backup_ok("restore --metadata-only --data-dir first")?;
+    queue.write_to("rdb_data")?;
+    queue.insert(4)?;
+    queue.write_to("unused-queue")?;
+
+    let second = "restore --metadata-only --data-dir second";
+    ensure!(queue.milvus.backup(second)?.code == 2);
+    for command in [&format!("{second} --move-queue-aside --dry-run"), "recover --dry-run"] {
+        let plan = queue.milvus.backup_ok(command)?;
+        ensure!(plan.contains("that are NOT RESTORED"), "{plan}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_store_whose_password_cannot_be_read_does_not_count_as_lost() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.take_ok()?;
+    queue.write_to("unused-queue")?;
+    let file = queue.milvus.path("eyrie.yaml");
+    let config = std::fs::read_to_string(&file)?.replace("source: { ", "source: { user: root, password: !env UNSET, ");
+    std::fs::write(file, config)?;
+
+    let refused = queue.milvus.backup("restore --metadata-only --data-dir new")?;
+    ensure!(refused.code == 2 && refused.text.contains("--move-queue-aside"), "{}", refused.text);
+    Ok(())
+}
+
+#[test]
 fn writes_while_only_the_counter_of_the_clock_advances_are_restored() -> Result<()> {
     let mut queue = SmallQueue::start("")?;
     queue.take_ok()?;

@@ -94,7 +94,7 @@ fn the_runbook_shows_what_recover_prints() -> Result<()> {
     let report = scene.machine.run(&format!("{} --yes 2>/dev/null", page.block("## 2. Recover")?))?;
     let report = report.replace(&scene.machine.path("").display().to_string(), "/var/lib/");
     let report = &report[report.find(RESTORED).with_context(|| report.clone())?..];
-    let varying = Regex::new(r"\d{4}-\d\d-\d\dT[\d:.]+Z|\d{10}")?;
+    let varying = Regex::new(r"\d{4}-\d\d-\d\dT[\d:.]+Z|\d{10}|settings-\w+")?;
     let shown = page.block("It then reports")?;
     ensure!(varying.replace_all(&shown, "") == varying.replace_all(report.trim(), ""), "the page must show:\n{report}");
     Ok(())

@@ -150,13 +150,19 @@ impl SmallQueue {
 
     /// Kills the store, and Milvus with its hold on the queue.
     pub(super) fn lose_store(&mut self) -> Result<()> {
-        self.database = RocksDb::open(&self.milvus.path("unused-queue"))?;
+        self.write_to("unused-queue")?;
         self.milvus.store.kill9()
+    }
+
+    /// Milvus closes its queue, and opens the one in this folder.
+    pub(super) fn write_to(&mut self, folder: &str) -> Result<()> {
+        self.database = RocksDb::open(&self.milvus.path(folder))?;
+        Ok(())
     }
 
     /// Milvus continues on the store and the queue that a restore with [`SmallQueue::targets`] has made.
     pub(super) fn continue_on(&mut self, name: &str) -> Result<()> {
-        self.database = RocksDb::open(&self.milvus.path(format!("{name}-queue")))?;
+        self.write_to(&format!("{name}-queue"))?;
         self.milvus.start_store_on(&format!("{name}-data"))
     }
 

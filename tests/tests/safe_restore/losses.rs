@@ -26,6 +26,36 @@ fn a_clean_up_never_moves_the_default_point() -> Result<()> {
 }
 
 #[test]
+fn an_earlier_deletion_of_one_key_does_not_move_the_default_point() -> Result<()> {
+    let milvus = archived_milvus()?;
+    milvus.put(&[collection(7, "stuck")])?;
+    milvus.backup_ok("take")?;
+    delete_key(&milvus, 7)?;
+    milvus.backup_ok("take")?;
+    std::thread::sleep(std::time::Duration::from_secs(6));
+    milvus.flush(2)?;
+    milvus.backup_ok("take")?;
+    delete_key(&milvus, 1)?;
+    milvus.backup("take")?;
+
+    ensure!(refused(&milvus, PLAN)?.contains("the source has lost data"));
+    Ok(())
+}
+
+#[test]
+fn recover_warns_of_a_loss_as_restore_does() -> Result<()> {
+    let milvus = archived_milvus()?;
+    delete_key(&milvus, 1)?;
+    milvus.backup("take")?;
+
+    for (flags, words) in [("", "the last point in time before that"), ("--at latest", "follows a large loss")] {
+        let plan = milvus.backup_ok(&format!("recover --dry-run {flags}"))?;
+        ensure!(plan.contains(words), "{plan}");
+    }
+    Ok(())
+}
+
+#[test]
 fn an_acknowledged_drop_ends_its_alarm_and_not_the_next_one() -> Result<()> {
     let milvus = archived_milvus()?;
     for ids in [[7, 8], [9, 10]] {

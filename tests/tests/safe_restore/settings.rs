@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::Program;
 use eyrie_tests::files::files;
+use eyrie_tests::moto::Moto;
 use eyrie_tests::runbook::{DATA_DIR, Machine, RESTORED};
 
 const MILVUS_SETTINGS: &str = "\
@@ -36,6 +37,26 @@ fn an_empty_machine_gets_its_data_and_its_settings_without_their_secrets() -> Re
 }
 
 #[test]
+fn the_settings_name_the_targets_of_each_restore() -> Result<()> {
+    let mut machine = start()?;
+    machine.run("eyrie backup take")?;
+    let server = Moto::start(&machine.path(""), &machine.place, 19900)?;
+    machine.environment.extend(server.environment());
+
+    for bucket in ["first", "second"] {
+        let report =
+            machine.run(&format!("rm -rf copy; eyrie backup restore --data-dir copy --to-bucket s3://{bucket}"))?;
+        let file =
+            report.split_whitespace().find(|word| word.ends_with("/user.yaml")).with_context(|| report.clone())?;
+        let written =
+            std::fs::read_to_string(file)? + &std::fs::read_to_string(file.replace("user.yaml", "eyrie.yaml"))?;
+        let expected = [&format!("bucketName: {bucket}"), "port: '19900'", "endpoint: http://127.0.0.1:19900"];
+        ensure!(expected.iter().all(|line| written.contains(line)), "{written}");
+    }
+    Ok(())
+}
+
+#[test]
 fn changed_settings_are_archived_while_the_backup_runs() -> Result<()> {
     let mut machine = start()?;
     machine.start_backup()?;
@@ -55,6 +76,10 @@ fn commands_say_which_configuration_they_have_found() -> Result<()> {
     let machine = start()?;
     machine.run_expecting("eyrie backup take", "Using the configuration ")?;
     ensure!(!machine.try_run("EYRIE_CONFIG= eyrie backup list")?.0);
+    ensure!(
+        !machine.try_run("eyrie backup take --etcd 127.0.0.1:2379")?.0,
+        "another store could get into that archive"
+    );
 
     let of_init = "mkdir eyrie-backup; mv eyrie.yaml eyrie-backup; EYRIE_CONFIG= eyrie backup list";
     machine.run_expecting(of_init, "Using the configuration eyrie-backup/eyrie.yaml")?;

@@ -26,6 +26,10 @@ pub struct Invocation {
     pub accepts_loss: bool,
     /// Whether the configuration names Milvus's bucket.
     pub has_bucket: bool,
+    /// The configuration names a store.
+    pub has_source: bool,
+    /// What the caller has found out. Plan and report begin with these.
+    pub warnings: Vec<String>,
     /// The running store. After a restore of objects only, the bucket is checked against its keys.
     pub source: Option<SourceConfig>,
     /// The archive, if the restore is to write settings for Milvus and its backup.
@@ -56,6 +60,8 @@ impl Invocation {
             is_replica: false,
             accepts_loss,
             has_bucket,
+            has_source: !config.source.endpoints.is_empty(),
+            warnings: Vec::new(),
             source: None,
             archive: None,
             queue,

@@ -1,7 +1,8 @@
 //! The settings with which the restored Milvus and its backup start: those in the archive, adapted to the targets.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
+use eyrie_archive::Sha256;
 use eyrie_disk::atomic;
 use eyrie_message_queue::QueueConfig;
 use eyrie_milvus::Description;
@@ -20,10 +21,13 @@ use crate::{Error, Result};
 const MILVUS_FILE: &str = "user.yaml";
 const BACKUP_FILE: &str = "eyrie.yaml";
 /// The settings that decide whether Milvus finds its data, and who may read it.
-const ESSENTIAL: [&str; 9] = [
+const ESSENTIAL: [&str; 12] = [
     "etcd.rootPath",
+    "etcd.data.dir",
     "msgChannel.chanNamePrefix.cluster",
     "common.storageType",
+    "minio.address",
+    "minio.port",
     "minio.bucketName",
     "minio.rootPath",
     "localStorage.path",
@@ -66,14 +70,22 @@ impl RestoredSettings {
         let mut settings = setup.map(|setup| setup.milvus).unwrap_or_default();
         let is_complete = !settings.values.is_empty();
         places.adapt_milvus(&mut settings, milvus);
+        let archived_server = config.as_ref().and_then(|config| config.milvus.as_ref()?.bucket.endpoint.clone());
+        places.adapt_server(&mut settings, archived_server.as_deref());
+        adapt_embedded_store(&mut settings, target);
 
-        let folder = settings_folder(target, places.plan);
-        let (milvus_file, backup_file) = (folder.join(MILVUS_FILE), folder.join(BACKUP_FILE));
         let stated = config.as_ref().and_then(|config| config.milvus.as_ref()?.version.clone());
         let version = stated.filter(|_| milvus.versions.is_empty()).unwrap_or_else(|| milvus.version());
         let secrets: Vec<String> = settings.secrets.iter().cloned().collect();
-        let mut files = vec![(milvus_file.clone(), write_milvus(&settings, &version))];
-        let backup = config.and_then(|config| write_config(&places.adapt_backup(config, &milvus_file)).ok());
+        let (text, mut config) = (write_milvus(&settings, &version), config.map(|config| places.adapt_backup(config)));
+
+        let folder = settings_folder(target, &format!("{text}{config:?}"));
+        let (milvus_file, backup_file) = (folder.join(MILVUS_FILE), folder.join(BACKUP_FILE));
+        if let Some(section) = config.as_mut().and_then(|config| config.milvus.as_mut()) {
+            section.settings = Some(milvus_file.clone());
+        }
+        let mut files = vec![(milvus_file.clone(), text)];
+        let backup = config.and_then(|config| write_config(&config).ok());
         files.extend(backup.map(|text| (backup_file.clone(), text)));
 
         let essential = ESSENTIAL.iter().filter_map(|name| Some(((*name).to_owned(), settings.get(name)?.to_owned())));
@@ -134,7 +146,29 @@ impl Places<'_> {
         }
     }
 
-    fn adapt_backup(&self, mut config: Config, milvus_file: &Path) -> Config {
+    /// Milvus may know the server by another name than the backup did, so that name stays unless the server is another.
+    fn adapt_server(&self, settings: &mut EffectiveSettings, archived: Option<&str>) {
+        let Some((scheme, rest)) = self.other_server(archived).and_then(|server| server.split_once("://")) else {
+            return;
+        };
+        let (is_secure, authority) = (scheme == "https", rest.split('/').next().unwrap_or(rest));
+        let with_port = authority.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+        let (host, port) = with_port.unwrap_or((authority, if is_secure { "443" } else { "80" }));
+
+        settings.set("minio.address", host);
+        settings.set("minio.port", port);
+        settings.set("minio.useSSL", &is_secure.to_string());
+    }
+
+    /// The S3 server of the restored objects, unless it is the one that the backup has read.
+    fn other_server(&self, archived: Option<&str>) -> Option<&str> {
+        let objects = self.plan.objects.as_ref().filter(|objects| objects.to.starts_with("s3://"))?;
+        let server = objects.server.trim_end_matches('/');
+        let is_same = archived.is_some_and(|archived| archived.trim_end_matches('/') == server);
+        (!server.is_empty() && !is_same).then_some(server)
+    }
+
+    fn adapt_backup(&self, mut config: Config) -> Config {
         if let Some(archive) = &self.request.invocation.archive {
             config.replicas.retain(|replica| replica.archive.url != archive.url);
             if archive.url != config.archive.url {
@@ -142,13 +176,15 @@ impl Places<'_> {
             }
         }
         if let Some(section) = &mut config.milvus {
-            section.settings = Some(milvus_file.to_owned());
             section.root = self.root().map(str::to_owned).or(section.root.take());
             section.queue = self.queue.cloned().or(section.queue.take());
             if let Some((url, prefix)) = self.bucket() {
                 let is_same_type = std::mem::discriminant(&url) == std::mem::discriminant(&section.bucket.url);
                 section.bucket =
                     if is_same_type { BucketConfig { url, ..section.bucket.clone() } } else { BucketConfig::new(url) };
+                if let Some(server) = self.other_server(section.bucket.endpoint.as_deref()) {
+                    section.bucket.endpoint = Some(server.to_owned());
+                }
                 prefix.trim_end_matches('/').clone_into(&mut section.root_path);
             }
         }
@@ -166,15 +202,28 @@ impl Places<'_> {
     }
 }
 
-/// A folder beside the metadata, with a name of its own for each point in time.
-fn settings_folder(target: &MetadataTarget, plan: &RestorePlan) -> PathBuf {
+/// The etcd inside Milvus must start on the restored directory. Any other does not read this setting.
+fn adapt_embedded_store(settings: &mut EffectiveSettings, target: &MetadataTarget) {
+    let is_embedded = settings.get("etcd.use.embed").is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    match target {
+        MetadataTarget::Members(to) if is_embedded => {
+            let dir = to.write.first().and_then(|member| std::path::absolute(&member.data_dir).ok());
+            dir.into_iter().for_each(|dir| settings.set("etcd.data.dir", &dir.display().to_string()));
+        }
+        _ if is_embedded => {}
+        _ => settings.values.retain(|name, _| !name.eq_ignore_ascii_case("etcd.data.dir")),
+    }
+}
+
+/// A folder beside the metadata, with a name of its own for each content, since files that exist stay.
+fn settings_folder(target: &MetadataTarget, content: &str) -> PathBuf {
     let path = match target {
         MetadataTarget::Snapshot(file) => Some(file),
         MetadataTarget::Members(to) => to.folder.as_ref().or(to.write.first().map(|member| &member.data_dir)),
     };
     let path = path.and_then(|path| std::path::absolute(path).ok()).unwrap_or_default();
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    atomic::parent_of(&path).join(format!("{name}-settings-{}-{}", plan.timeline, plan.revision))
+    atomic::parent_of(&path).join(format!("{name}-settings-{}", &Sha256::of(content.as_bytes()).to_string()[..8]))
 }
 
 fn write_milvus(settings: &EffectiveSettings, version: &str) -> String {

@@ -119,7 +119,13 @@ impl Display for Headline<'_> {
             Some(version) => write!(f, "Milvus {}", printable(version))?,
             None => f.write_str("the store")?,
         }
-        write!(f, " as of {until_ms} (revision {revision} of timeline {timeline}).")
+        match self.rows.and_then(|rows| rows.keys_until_ms).filter(|keys_until_ms| *keys_until_ms < until_ms) {
+            Some(keys_until_ms) => write!(
+                f,
+                " as of {keys_until_ms} (revision {revision} of timeline {timeline}), with its inserts and deletes up to {until_ms}."
+            ),
+            None => write!(f, " as of {until_ms} (revision {revision} of timeline {timeline})."),
+        }
     }
 }
 

@@ -178,10 +178,10 @@ impl Settings {
         self.replica.is_some()
     }
 
-    /// The configuration file, as named or found.
+    /// The configuration file, as named or found. With flags for another source, a found one could name the wrong archive.
     pub(super) fn config_file(&self) -> Option<&PathBuf> {
         match (&self.config, &self.archive) {
-            (None, None) => crate::config::find(),
+            (None, None) if self.etcd.is_empty() && self.bucket.is_none() => crate::config::find(),
             (named, _) => named.as_ref(),
         }
     }

@@ -22,8 +22,10 @@ impl EffectiveSettings {
     pub fn set(&mut self, name: &str, value: &str) {
         let lowercase = name.to_lowercase();
         let has_secret_name = eyrie_text::suggests_secret(name) && !lowercase.ends_with("length")
-            || ["credential", "authparams"].iter().any(|word| lowercase.contains(word));
-        let is_secret = has_secret_name || value == WITHHELD || eyrie_text::suggests_secret(value);
+            || ["credential", "authparams", "headers"].iter().any(|word| lowercase.contains(word));
+        // a path or a name has no part that could be a secret
+        let has_secret_part = value.contains(['=', ':']) && eyrie_text::suggests_secret(value);
+        let is_secret = has_secret_name || value == WITHHELD || has_secret_part;
 
         self.values.retain(|known, _| !known.eq_ignore_ascii_case(name));
         if is_secret && !value.is_empty() {
@@ -85,5 +87,12 @@ mod tests {
         assert_eq!(Vec::from_iter(&settings.secrets), ["minio.secretAccessKey", "pulsar.address"]);
         assert_eq!(read(&settings.to_yaml_with_marks(), &[]), settings);
         assert!(!settings.to_yaml().contains("secretAccessKey"));
+    }
+
+    #[test]
+    fn a_path_is_no_secret_but_headers_are() {
+        let settings = read("rocksmq: {path: /data/token-search}\ntrace: {otlp: {headers: QmVhcmVy}}", &[]);
+        assert_eq!(settings.get("rocksmq.path"), Some("/data/token-search"));
+        assert_eq!(Vec::from_iter(&settings.secrets), ["trace.otlp.headers"]);
     }
 }

@@ -6,7 +6,7 @@ use eyrie_archive::record::{ChannelMark, RowFile, RowLogStart, RowMark};
 use eyrie_archive::{Revision, TimelineId, UnixMillis};
 use eyrie_message_queue::{Channel, Queue, QueueConfig};
 use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::LogPositions;
+use eyrie_milvus::wal::{Body, LogMessage, LogPositions};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::crypto::Recipients;
 
@@ -60,6 +60,24 @@ impl Rescue<'_> {
             return Ok(None);
         }
         self.read(used.iter().map(|one| begin_channel(kind, &one.name, &one.checkpoints)).collect(), false).await
+    }
+
+    /// The time of the newest write that the queue has in these channels, whoever has written it.
+    pub(crate) async fn find_newest_write(&self) -> Result<Option<HybridTs>> {
+        let (kind, mut reader, mut newest) = (self.config.kind(), self.queue.reader(), None);
+        for used in self.positions.channels(kind) {
+            let (channel, mut from) = (Channel { name: used.name, log_id: used.log_id }, kind.start().to_vec());
+            loop {
+                let batch = reader.read(&channel, &from, ROWS_BATCH_LEN).await?;
+                let decoded = batch.messages.iter().map(|one| LogMessage::decode(&one.properties, &one.payload));
+                newest = newest.max(decoded.filter(|one| one.body != Body::Tick).map(|one| one.time).max());
+                match batch.messages.last().filter(|_| !batch.is_at_end) {
+                    Some(last) => from = last.id.to_vec(),
+                    None => break,
+                }
+            }
+        }
+        Ok(newest)
     }
 
     async fn read(&self, channels: Vec<ChannelMark>, follows_log: bool) -> Result<Option<RescuedRows>> {

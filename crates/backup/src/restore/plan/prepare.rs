@@ -174,7 +174,7 @@ async fn prepare_with(
     let ChosenPoint { chosen, point, mut warnings } = point::choose(bucket, identities, catalog, &request)
         .await
         .map_err(|error| private_keys::name_missing(error, &keys_of_newest(catalog), identities))?;
-    warnings.extend(moved);
+    warnings.extend(moved.into_iter().chain(request.invocation.warnings.iter().cloned()));
     let notes: Vec<String> =
         reading.damage.iter().map(|damage| format!("the archive's catalog is damaged: {damage}")).collect();
     if !notes.is_empty() {

@@ -63,6 +63,8 @@ pub(crate) struct ArchivedRows {
     pub(crate) is_streaming: bool,
     /// When the revision was received.
     pub(super) revision_ms: UnixMillis,
+    /// The keys are known to have been current until then.
+    pub(super) keys_until_ms: UnixMillis,
     /// Later messages are left out.
     pub(crate) cut: HybridTs,
     /// The result has every write that was acknowledged before this time.
@@ -187,6 +189,7 @@ impl RowSource<'_> {
             is_local_woodpecker: reach.log.start.queue == LOCAL_WOODPECKER,
             is_streaming: reach.log.start.is_streaming,
             revision_ms: self.at_ms,
+            keys_until_ms: metadata_ms,
             cut,
             until_ms,
             unread,

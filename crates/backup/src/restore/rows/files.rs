@@ -20,6 +20,7 @@ use eyrie_object_storage::crypto::Identities;
 use super::{ArchivedRows, RowSource};
 use crate::Result;
 use crate::capture::rows::RescuedRows;
+use crate::limits::RESCUE_UNNOTICED_MS;
 use crate::repository::rows::{PartReader, millis_of};
 
 /// A file with messages.
@@ -115,6 +116,7 @@ impl ArchivedRows {
             is_streaming: positions.is_streaming(),
             positions,
             revision_ms: source.at_ms,
+            keys_until_ms: source.line.current_until(source.point.revision).unwrap_or(source.at_ms),
             cut: HybridTs::default(),
             until_ms: UnixMillis::default(),
             unread: BTreeSet::new(),
@@ -136,6 +138,13 @@ impl ArchivedRows {
 
         (self.is_overtaken, self.consistent_revision) = (false, None);
         self.warnings = self.seam.iter().map(Seam::describe).collect();
+        if self.until_ms.since(self.keys_until_ms) > RESCUE_UNNOTICED_MS {
+            self.warnings.push(format!(
+                "the backup ended at {}. Later inserts and deletes come from the old message queue, but later collections, \
+                 partitions, imports and drops are not restored",
+                self.keys_until_ms
+            ));
+        }
         self.rescued = Some(rescued);
     }
 

@@ -106,6 +106,9 @@ pub struct RowsPlan {
     pub is_unverified: bool,
     /// Whether the queue's present content is renamed first.
     pub moves_aside: bool,
+    /// If the old queue was read: the time up to which changes of collections are known.
+    #[serde(skip)]
+    pub keys_until_ms: Option<UnixMillis>,
     /// The old queue, if writes that only it has are among them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rescued_from: Option<String>,

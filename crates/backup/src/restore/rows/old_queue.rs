@@ -5,6 +5,7 @@ use std::sync::Arc;
 use eyrie_archive::{Timeline, UnixMillis};
 use eyrie_message_queue::{Channel, Queue, QueueConfig};
 use eyrie_milvus::census::Census;
+use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::LogPositions;
 use eyrie_milvus::{QueueKind, Roots};
 use eyrie_object_storage::bucket::Bucket;
@@ -17,7 +18,7 @@ use crate::config::Config;
 use crate::limits::LOST_STORE_LIMIT;
 use crate::objects::milvus::MilvusBucket;
 use crate::repository::WritesEnd;
-use crate::repository::rows::last_of;
+use crate::repository::rows::{last_of, millis_of};
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::request::{Changes, Request};
 use crate::source::Source;
@@ -87,7 +88,7 @@ impl Surveyor<'_> {
 
         let content = examine(&old, &positions).await.unwrap_or(QueueContent::Nothing);
         let is_newest = self.source.point.writes == WritesEnd::Newest;
-        let facts = QueueFacts {
+        let mut facts = QueueFacts {
             wish,
             content,
             is_replaceable: old.config.kind() != QueueKind::Kafka,
@@ -95,14 +96,36 @@ impl Surveyor<'_> {
             is_store_lost: is_newest && self.is_store_lost(&positions).await,
             since: self.run_since(),
         };
-        let choice = facts.decide();
 
         let mut rescued = None;
-        if choice.rescues && self.changes.queue != QueueTarget::Empty {
+        if facts.decide().rescues && self.changes.queue != QueueTarget::Empty {
             let found = self.source.find(self.roots, self.keys.pairs()).await?;
             rescued = self.rescue(found.as_ref(), warnings).await;
+
+            let is_read = rescued.as_ref().is_some_and(|rescued| rescued.from == old.config);
+            let ends = [found.map(|found| found.cut), rescued.as_ref().map(|rescued| rescued.end)];
+            let end = ends.into_iter().flatten().max().unwrap_or(last_of(self.source.at_ms));
+            if content != QueueContent::Nothing
+                && !is_read
+                && let Some(warning) = self.describe_later_writes(&old, &positions, end).await
+            {
+                warnings.push(warning);
+                facts.since = RunSince::SameCollections;
+            }
         }
-        Ok(QueueSurvey { choice, is_intact: content == QueueContent::Intact, rescued })
+        Ok(QueueSurvey { choice: facts.decide(), is_intact: content == QueueContent::Intact, rescued })
+    }
+
+    /// The warning if a queue that does not continue the archive has writes after `end`.
+    async fn describe_later_writes(&self, old: &OldQueue, positions: &LogPositions, end: HybridTs) -> Option<String> {
+        let (config, queue) = (&old.config, Queue::new(&old.config, old.bucket.clone()).ok()?);
+        let newest = Rescue { config, queue, positions, scratch: &self.request.scratch }.find_newest_write().await;
+        let newest = newest.ok()?.filter(|newest| *newest > end)?;
+        Some(format!(
+            "the message queue {config} has writes up to {} that are NOT RESTORED, because it does not continue the \
+             archive. If a Milvus has run on it since an earlier restore, start that Milvus's store and the backup instead",
+            millis_of(newest)
+        ))
     }
 
     /// Reads on from the marks of the row log, or else from the checkpoints: in the old queue, or in what earlier restores
@@ -159,7 +182,9 @@ impl Surveyor<'_> {
 
     /// Whether the source does not respond, or has none of the collections.
     async fn is_store_lost(&self, positions: &LogPositions) -> bool {
-        let Some(config) = &self.request.invocation.source else { return true };
+        let invocation = &self.request.invocation;
+        // one whose secrets cannot be read may be intact
+        let Some(config) = &invocation.source else { return !invocation.has_source };
         let read = async {
             let (source, mut census) = (Source::connect(config).await?, Census::default());
             for prefix in LogPositions::prefixes(self.roots) {

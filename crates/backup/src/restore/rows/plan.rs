@@ -79,7 +79,7 @@ impl RowPlanner<'_> {
         let queue = Queue::new(&config, self.bucket()).map_err(refusal)?;
         let queue = queue.with_format(archived.positions.woodpecker_format());
         if config == QueueConfig::Woodpecker && self.survey.choice.action == QueueAction::Replace {
-            self.choose_unused_logs(&queue, &mut channels, used_log_id).await?;
+            warnings.extend(self.choose_unused_logs(&queue, &mut channels, used_log_id).await?);
         }
         let moves_aside = self.check_unused(&queue, &config, &channels).await?;
 
@@ -133,8 +133,14 @@ impl RowPlanner<'_> {
         read.map_err(|error| self.advise_on_damage(error))
     }
 
-    /// Gives the channels logs that have no files. Objects cannot be renamed, so the old logs stay where they are.
-    async fn choose_unused_logs(&self, queue: &Queue, channels: &mut Vec<Channel>, used_log_id: u64) -> Result<()> {
+    /// Gives the channels logs that have no files. Objects cannot be renamed, so the old logs stay where they are. Returns
+    /// a warning if there are logs that no backup has seen.
+    async fn choose_unused_logs(
+        &self,
+        queue: &Queue,
+        channels: &mut Vec<Channel>,
+        used_log_id: u64,
+    ) -> Result<Option<String>> {
         let (mut next, mut last_used) = (channels.clone(), None);
         for first_id in (used_log_id + 1..used_log_id + LOG_IDS_PER_TIMELINE).step_by(LOG_IDS_PER_RESTORE as usize) {
             if queue.is_empty(&next).await.map_err(refusal)? {
@@ -144,8 +150,13 @@ impl RowPlanner<'_> {
             last_used = (first_id > used_log_id + 1).then(|| next.clone());
             next.iter_mut().zip(first_id..).for_each(|(channel, id)| channel.log_id = Some(id));
         }
+        let follows_restore = last_used.is_some() && !self.is_resumed();
         *channels = if self.is_resumed() { last_used.unwrap_or(next) } else { next };
-        Ok(())
+        Ok(follows_restore.then(|| {
+            "an earlier restore has rebuilt the message queue, and no backup has run since. If a Milvus has run on it, its \
+             writes are NOT RESTORED: start that Milvus's store and the backup instead"
+                .to_owned()
+        }))
     }
 
     fn is_resumed(&self) -> bool {
@@ -303,6 +314,7 @@ impl PreparedRows {
             collections: named.collect(),
             is_unverified: false,
             moves_aside: self.moves_aside,
+            keys_until_ms: self.archived.rescued.as_ref().map(|_| self.archived.keys_until_ms),
             rescued_from: rescued.map(|rescued| rescued.from.to_string()),
         }
     }

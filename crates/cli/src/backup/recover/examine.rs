@@ -18,9 +18,10 @@ impl Worker {
     pub(super) async fn examine(&self, point: &Point) -> Result<Findings> {
         // In this order, a store that is behind the archive has gone back.
         let state = ArchiveState::read(&self.config).await?;
+        let replaces_any_store = point.at.is_some() && self.can_stop_milvus;
         let store = match LiveStore::read(&self.config, &self.order.root).await {
             // A store that rejects the agent may be intact.
-            Err(error) if error.kind != ErrorKind::SourceUnavailable && point.at.is_none() => return Err(error),
+            Err(error) if error.kind != ErrorKind::SourceUnavailable && !replaces_any_store => return Err(error),
             store => store,
         };
         let setback = find_setback(store.as_ref().ok(), &state).filter(|_| !point.is_beside);

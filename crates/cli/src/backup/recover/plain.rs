@@ -12,8 +12,8 @@ use eyrie_backup::repository::Archive;
 use eyrie_backup::repository::point_in_time::parse_at_or_label;
 use eyrie_backup::repository::{RequestedPoint, When};
 use eyrie_backup::restore::{
-    Changes, ClusterTarget, Invocation, MetadataTarget, ObjectMode, ObjectsTarget, OldQueue, OldQueueUse, QueueTarget,
-    Request, RestorePlan,
+    Changes, ClusterTarget, MetadataTarget, ObjectMode, ObjectsTarget, OldQueue, OldQueueUse, QueueTarget, Request,
+    RestorePlan,
 };
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_disk::datadir::DataDirFormat;
@@ -53,11 +53,18 @@ impl Recover {
         let worker = self.start_worker(config, &archive, &root, &options, &point);
         let findings = worker.examine(&point).await?;
 
-        match diagnose_plain(&findings, &root, &options).map_err(convert)? {
+        let (diagnosis, warnings) = diagnose_plain(&findings, &root, &options).map_err(convert)?;
+        match diagnosis {
             Diagnosis::Intact => Ok(self.report_intact(findings.live.map_or(0, |live| live.collections.len()))),
             Diagnosis::Objects(lines) => self.heal(&worker, &lines).await,
             Diagnosis::Restore(reason, preview) => {
-                let request = self.request(&worker.config, &archive, &options, &preview).await?;
+                let mut request = self.request(&worker.config, &archive, &options, &preview).await?;
+                request.invocation.warnings = warnings;
+                // the restore then goes back by itself, and says so
+                if point.at.is_none() && self.timeline.is_none() && state.loss.is_some_and(|loss| loss.is_lost_store())
+                {
+                    request.point = RequestedPoint::default();
+                }
                 let mut context = format!("A restore is needed, because {reason}.\n");
                 context += match findings.live {
                     Ok(_) => "Stop that store before you start the restored one.\n\n",
@@ -106,7 +113,7 @@ impl Recover {
             eprintln!("examining the store, the bucket, the queue and the archive");
         }
         let reporter = eyrie_object_storage::progress::Reporter::none();
-        Worker { config, identities: archive.identities.clone(), order, reporter }
+        Worker { config, identities: archive.identities.clone(), order, reporter, can_stop_milvus: false }
     }
 
     async fn heal(&self, worker: &Worker, lines: &[String]) -> Result<i32> {
@@ -182,7 +189,7 @@ impl Recover {
             partial: self.partial,
             scratch: config.temp_dir(),
             disable_auth: false,
-            invocation: Invocation { accepts_loss: true, ..whole::invocation(&self.settings, config, "recover") },
+            invocation: whole::invocation(&self.settings, config, "recover"),
         })
     }
 }

@@ -37,6 +37,8 @@ pub(super) struct Worker {
     pub(super) identities: Identities,
     pub(super) order: Order,
     pub(super) reporter: Reporter,
+    /// Otherwise a store that rejects the login may hide a running Milvus.
+    pub(super) can_stop_milvus: bool,
 }
 
 impl RecoverWorker {
@@ -62,7 +64,13 @@ impl RecoverWorker {
         }
         let given = if order.keys.is_empty() { Identities::default() } else { Identities::parse(&order.keys)? };
         let identities = or_found(given, &config);
-        Ok(Worker { config, identities, order, reporter: Progress::new("recover", Output::Text).reporter() })
+        Ok(Worker {
+            config,
+            identities,
+            order,
+            can_stop_milvus: true,
+            reporter: Progress::new("recover", Output::Text).reporter(),
+        })
     }
 }
 
