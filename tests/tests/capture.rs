@@ -143,7 +143,10 @@ fn the_point_before_an_emptied_source_is_the_end_of_its_timeline() -> Result<()>
 
     milvus.start_store_on("empty")?;
     let take = milvus.backup_ok("take")?;
-    ensure!(take.contains(&format!("--timeline 1 --at {end};")), "{take}");
+    ensure!(
+        take.contains(&format!("revision {end} of timeline 1")) && take.contains("--timeline 1 --at latest;"),
+        "{take}"
+    );
     Ok(())
 }
 

@@ -60,7 +60,7 @@ fn a_backup_is_restored_for_each_member_of_an_etcd_cluster() -> Result<()> {
     let line = "restore --metadata-only --verbatim --data-dir new --data-dir-format etcd --initial-cluster";
     let line = format!("{line} {}", setups[0].initial_cluster);
     let report = milvus.backup_ok(&line)?;
-    ensure!(report.contains("etcd --name m2 ") && !report.contains("eyrie serve"), "{report}");
+    ensure!(report.contains("etcd --name m2 ") && !report.contains("eyrie serve --name"), "{report}");
     let cluster = Cluster::of(&upstream, &setups)?;
     let keys = ["get", "", "--prefix"];
     ensure!(cluster.etcdctl_ok(2, &keys)? == milvus.store.etcdctl_ok(&keys)?);

@@ -78,9 +78,9 @@ fn one_command_protects_a_real_milvus_with_an_embedded_etcd() -> Result<()> {
     for expected in ["The drill succeeded", "on the same disk", "eyrie-backup.key"] {
         ensure!(printed.contains(expected), "no `{expected}` in\n{printed}");
     }
-    machine.backup("show --config eyrie-backup/eyrie.yaml", 1, "this data is encrypted")?;
-    // with the agent's copy of the key
-    machine.backup("drill --config eyrie-backup/eyrie.yaml", 0, "The drill succeeded")?;
+    // with the agent's configuration and its copy of the key
+    machine.backup("show", 0, "birds")?;
+    machine.backup("drill", 0, "The drill succeeded")?;
 
     let installed = || -> Result<_> {
         let config = machine.path("eyrie-backup/eyrie.yaml").metadata()?.modified()?;

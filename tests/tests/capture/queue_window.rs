@@ -64,7 +64,7 @@ fn check_of_an_encrypted_archive_says_how_to_get_the_names_of_unflushed_collecti
     ensure!(check.contains("ID 1 for") && !check.contains("birds"), "{check}");
     let advice = check.split('`').find(|part| part.starts_with("restore")).context(check.clone())?;
     let plan = milvus.backup_ok(&advice.replace("KEY", "key"))?;
-    ensure!(plan.contains("not flushed: birds"), "{plan}");
+    ensure!(plan.contains("default.birds: data written after"), "{plan}");
     Ok(())
 }
 

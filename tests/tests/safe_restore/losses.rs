@@ -44,9 +44,10 @@ fn an_earlier_deletion_of_one_key_does_not_move_the_default_point() -> Result<()
 
 #[test]
 fn recover_warns_of_a_loss_as_restore_does() -> Result<()> {
-    let milvus = archived_milvus()?;
+    let mut milvus = archived_milvus()?;
     delete_key(&milvus, 1)?;
     milvus.backup("take")?;
+    milvus.store.kill9()?;
 
     for (flags, words) in [("", "the last point in time before that"), ("--at latest", "follows a large loss")] {
         let plan = milvus.backup_ok(&format!("recover --dry-run {flags}"))?;
