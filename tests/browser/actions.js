@@ -112,7 +112,10 @@ async function takeBack() {
 /** 600 rows of the collection birds were deleted. */
 async function takeBackDeleted() {
   await page.goto(`${url}/#timeline`);
-  await page.getByRole("link", { name: /600 rows deleted/ }).first().click();
+  await page
+    .getByRole("link", { name: /600 rows deleted/ })
+    .first()
+    .click();
   await press("Take back default.birds");
   await page.getByRole("textbox", { name: "Under another name" }).fill("birds_before");
   await press("Plan again");

@@ -48,9 +48,9 @@ module.exports = async function session(url, steps, routes, token) {
       .replace(/^\/actions\/.*/, "/actions/{verb}");
     const route = definition.paths[path][response.request().method().toLowerCase()];
     unused.delete(path);
+    const nameOf = (one) => definition.components.parameters[one.$ref?.split("/").at(-1)]?.name;
     for (const name of searchParams.keys()) {
-      if (!route.parameters.some((one) => one.$ref?.endsWith("/" + name)))
-        faults.push(`${path} has no parameter ${name}`);
+      if (!route.parameters.some((one) => nameOf(one) === name)) faults.push(`${path} has no parameter ${name}`);
     }
     const schema = (response.ok() ? route.responses[200] : definition.components.responses.Problem).content[
       "application/json"

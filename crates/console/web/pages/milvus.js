@@ -90,7 +90,11 @@ export function open(overview) {
 /** @param {Api["Event"]} event */
 function takeBackButton({ collection, before_revision: revision, timeline }) {
   if (!collection || revision === null) return null;
-  return button("Take back", () => takeBack(collection.name, { at: revision, timeline }), `Take back ${collection.name}`);
+  return button(
+    "Take back",
+    () => takeBack(collection.name, { at: revision, timeline }),
+    `Take back ${collection.name}`,
+  );
 }
 
 /** @param {Api["Collections"]} found */
