@@ -98,6 +98,7 @@ text     backup keygen {dir}/key
 json     backup take --config {dir}/eyrie.yaml
 json     backup check --config {dir}/eyrie.yaml --max-age 1h
 goes-on  backup tail --config {dir}/eyrie.yaml --take-over
+json     backup acknowledge --config {dir}/eyrie.yaml
 json     backup list --config {dir}/eyrie.yaml
 json     backup show --config {dir}/eyrie.yaml
 json     backup history --config {dir}/eyrie.yaml --key a
