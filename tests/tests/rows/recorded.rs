@@ -75,7 +75,7 @@ fn an_archive_of_an_earlier_release_that_did_not_know_one_key_is_complete() -> R
     let (_, said) = scene.machine.try_run(&format!("'{}' backup take --config eyrie.yaml", earlier.display()))?;
     ensure!(said.contains("meta/idTimestamp"), "{said}");
 
-    let restore = "restore --data-dir restored --to-bucket ./objects";
+    let restore = "restore -v --data-dir restored --to-bucket ./objects";
     ensure!(scene.backup(restore)?.contains("objects exist with the correct size and SHA-256"));
     scene.backup("take")?;
     ensure!(!scene.backup("list")?.contains("idTimestamp"));
