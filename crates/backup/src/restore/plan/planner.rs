@@ -82,10 +82,7 @@ impl<'p> Planner<'p> {
         let not_restored = self.describe_losses(&objects, &left_out, &changes, &mut rpo, &step_context);
         let final_revision = revisions::final_revision(self.catalog, request, keys.revision)?;
         let buckets = self.adjust_buckets(read.buckets, &keys, final_revision);
-        self.note_queue(&step_context);
-        self.note_clocks(&changes);
-        self.warn_of_shared_server(objects.plan.as_ref());
-        self.warnings.extend(objects.findings.warning());
+        self.add_last_notes(&step_context, &changes, &objects);
 
         let plan = RestorePlan {
             archive: self.catalog.archive().to_string(),
@@ -159,6 +156,13 @@ impl<'p> Planner<'p> {
         lines.extend(self.describe_unflushed(changes, rpo));
         lines.extend(self.describe_queue_window(rpo, context).filter(|_| !changes.is_empty()));
         lines
+    }
+
+    fn add_last_notes(&mut self, context: &StepContext, changes: &[TransformReport], objects: &ChosenObjects) {
+        self.note_queue(context);
+        self.note_clocks(changes);
+        self.warn_of_shared_server(objects.plan.as_ref());
+        self.warnings.extend(objects.findings.warning());
     }
 
     /// Selects the Milvus instances and the objects to restore.
