@@ -137,7 +137,7 @@ fn the_history_hides_a_secret_in_the_value_of_a_parameter() -> Result<()> {
 #[test]
 fn diff_gives_no_size_unless_it_knows_that_of_every_log() -> Result<()> {
     let milvus = archived_milvus()?;
-    let sized = Message::default().number(1, 10).number(5, 5000).number(6, 1000);
+    let sized = Message::default().number(1, 10).number(5, 5000).number(6, 1000).number(7, 9000);
     let logs = Message::default().number(1, 101).bytes(2, sized.0);
     milvus.put(&[("datacoord-meta/binlog/1/2/1/101".into(), logs.0)])?;
     milvus.flush(2)?;
