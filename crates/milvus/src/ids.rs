@@ -73,8 +73,6 @@ impl fmt::Display for SegmentPath {
 pub struct HybridTs(pub u64);
 
 impl HybridTs {
-    /// Later than every time.
-    pub const END: HybridTs = HybridTs(u64::MAX);
     const COUNTER_BITS: u32 = 18;
 
     /// The first timestamp of a millisecond since the Unix epoch.
