@@ -112,6 +112,19 @@ impl Machine {
         Ok(machine)
     }
 
+    /// Adds settings such as `address: HOST` to the section `milvus` of `eyrie.yaml`.
+    pub fn add_milvus_settings(&self, settings: &str) -> Result<()> {
+        let (file, section) = (self.path("eyrie.yaml"), format!("milvus: {{{settings}, "));
+        Ok(std::fs::write(&file, std::fs::read_to_string(&file)?.replace("milvus: {", &section))?)
+    }
+
+    /// Makes a key pair in this file, and names it in `eyrie.yaml` as the archive's recipient.
+    pub fn encrypt(&self, key_file: &str) -> Result<()> {
+        let key = self.run(&format!("eyrie backup keygen {key_file} >/dev/null 2>&1; cat {key_file}"))?;
+        let recipient = key.split_whitespace().find(|word| word.starts_with("age1")).context("a public key")?;
+        self.run(&format!("echo 'recipients: [{recipient}]' >> eyrie.yaml")).map(drop)
+    }
+
     /// Follows `etcd-lost.md` for one member, until Milvus is to be started. Milvus must be stopped.
     pub fn follow_etcd_lost(&mut self, queue: Queue) -> Result<()> {
         self.follow("etcd-lost.md", if queue == Queue::Keep { "--keep-queue" } else { "" }, queue)

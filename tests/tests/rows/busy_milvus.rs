@@ -166,9 +166,7 @@ impl Deployment {
             Queue::Woodpecker => "type: woodpecker".to_owned(),
             Queue::LocalWoodpecker => format!("type: woodpecker, path: {volume}/objects/wp/files/wp"),
         };
-        let config = std::fs::read_to_string(machine.path("eyrie.yaml"))?;
-        let config = config.replace("milvus: {", &format!("milvus: {{queue: {{{setting}}}, "));
-        std::fs::write(machine.path("eyrie.yaml"), config)?;
+        machine.add_milvus_settings(&format!("queue: {{{setting}}}"))?;
 
         let mut variables = Vec::from_iter((queue != Queue::RocksMq).then_some("MQ_TYPE=woodpecker"));
         variables.extend(syncs_often.then_some("DATANODE_SEGMENT_SYNCPERIOD=8"));

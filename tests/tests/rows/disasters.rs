@@ -94,12 +94,9 @@ impl Deployment {
     /// A store, a Milvus with empty collections, and an agent with an encrypted archive.
     fn start(mut random: Rng) -> Result<Self> {
         let machine = Machine::new("/var/lib/milvus/objects", "/var/lib/archive")?;
-        let key = machine.run("eyrie backup keygen eyrie-backup.key >/dev/null 2>&1; cat eyrie-backup.key")?;
-        let recipient = key.split_whitespace().find(|word| word.starts_with("age1")).context("a public key")?;
-        let queue =
-            format!("milvus: {{address: '127.0.0.1:19530', queue: {{{}}}, ", queue_setting(&machine.path("milvus")));
-        let config = std::fs::read_to_string(machine.path("eyrie.yaml"))?.replace("milvus: {", &queue);
-        std::fs::write(machine.path("eyrie.yaml"), format!("{config}recipients: [{recipient}]\n"))?;
+        let queue = queue_setting(&machine.path("milvus"));
+        machine.add_milvus_settings(&format!("address: '127.0.0.1:19530', queue: {{{queue}}}"))?;
+        machine.encrypt("eyrie-backup.key")?;
 
         let variables = Vec::from_iter((random.below(2) == 0).then_some("DATANODE_SEGMENT_SYNCPERIOD=5"));
         let mut deployment = Self { milvus: None, machine, random, data_dir: DATA_DIR.into(), variables };

@@ -10,9 +10,7 @@ use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine};
 fn the_console_takes_back_a_delete_in_a_real_milvus_and_plans_name_surprises() -> Result<()> {
     let mut machine = Machine::new("/var/lib/milvus/objects", "/var/lib/archive")?;
     let queue = queue_setting(&machine.path("milvus"));
-    let section = format!("milvus: {{address: '127.0.0.1:19530', queue: {{{queue}}}, ");
-    let config = std::fs::read_to_string(machine.path("eyrie.yaml"))?.replace("milvus: {", &section);
-    std::fs::write(machine.path("eyrie.yaml"), config)?;
+    machine.add_milvus_settings(&format!("address: '127.0.0.1:19530', queue: {{{queue}}}"))?;
     machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
     let milvus = Milvus::start_tuned(&machine.path("milvus"), &machine.place, ENDPOINT, Storage::Folder, &[])?;
     let script = |words: &[&str]| milvus.python("milvus_mistakes.py", words);

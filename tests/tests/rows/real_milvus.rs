@@ -139,9 +139,8 @@ impl Deployment {
     /// A store, a Milvus with empty collections, and an agent with an encrypted archive.
     fn start(queue: Queue) -> Result<Self> {
         let machine = Machine::new("/var/lib/milvus/objects", "/var/lib/archive")?;
-        let output = machine.run("eyrie backup keygen identity >/dev/null 2>&1; grep -o 'age1[a-z0-9]*' identity")?;
-        let recipient = output.lines().next().context("a public key")?;
-        machine.run(&format!("echo 'recipients: [{recipient}]' >> eyrie.yaml; cp eyrie.yaml without-queue.yaml"))?;
+        machine.encrypt("identity")?;
+        machine.run("cp eyrie.yaml without-queue.yaml")?;
 
         let mut deployment = Self { milvus: None, broker: None, machine, queue, variables: Vec::new() };
         deployment.provide_queue()?;
@@ -169,9 +168,8 @@ impl Deployment {
                 format!("type: kafka, brokers: ['{address}']")
             }
         };
-        let config = std::fs::read_to_string(self.machine.path("without-queue.yaml"))?;
-        let config = config.replace("milvus: {", &format!("milvus: {{queue: {{{setting}}}, "));
-        Ok(std::fs::write(self.machine.path("eyrie.yaml"), config)?)
+        self.machine.run("cp without-queue.yaml eyrie.yaml")?;
+        self.machine.add_milvus_settings(&format!("queue: {{{setting}}}"))
     }
 
     fn start_store(&mut self) -> Result<()> {

@@ -92,12 +92,9 @@ fn commands_say_which_configuration_they_have_found() -> Result<()> {
 fn start() -> Result<Machine> {
     let mut machine = Machine::new("/var/lib/objects", "/var/lib/archive")?;
     machine.start_store_with_milvus(&Program::under_test()?)?;
-    let key = machine.run("eyrie backup keygen eyrie-backup.key >/dev/null 2>&1; cat eyrie-backup.key")?;
-    let recipient = key.split_whitespace().find(|word| word.starts_with("age1")).context("a public key")?;
 
     std::fs::write(machine.path("milvus.yaml"), MILVUS_SETTINGS)?;
-    let section = format!("milvus: {{settings: {}, ", machine.path("milvus.yaml").display());
-    let config = std::fs::read_to_string(machine.path("eyrie.yaml"))?.replace("milvus: {", &section);
-    std::fs::write(machine.path("eyrie.yaml"), format!("{config}recipients: [{recipient}]\n"))?;
+    machine.add_milvus_settings(&format!("settings: {}", machine.path("milvus.yaml").display()))?;
+    machine.encrypt("eyrie-backup.key")?;
     Ok(machine)
 }
