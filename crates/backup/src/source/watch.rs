@@ -49,6 +49,10 @@ use crate::{Error, ErrorKind, Result};
 /// Progress notifications accepted before the known revision is received; old servers may send them before events.
 const PROGRESS_BEFORE_ANCHOR_MAX: u32 = 3;
 
+/// Consecutive watches that must lack the known revision before the store counts as restored. A stalled server answers
+/// all waiting progress requests before it reads its history.
+const WATCHES_WITHOUT_ANCHOR_MAX: u32 = 4;
+
 /// Consecutive "permission denied" errors that lead to a new login. etcd before 3.5.6 returns this error for an auth
 /// token that it lost, for example in a restart, and a member that is catching up may not know the new token yet.
 const REFUSALS_MAX: u32 = 3;
@@ -104,6 +108,8 @@ pub(super) struct WatchTask {
     pub(super) no_batches_until: Option<Instant>,
     /// Consecutive "permission denied" errors.
     refused: u32,
+    /// Consecutive watches that did not send the known revision, although their member has it.
+    watches_without_anchor: u32,
 }
 
 /// An open watch.
@@ -175,6 +181,7 @@ impl WatchTask {
             traffic: Traffic::default(),
             no_batches_until: None,
             refused: 0,
+            watches_without_anchor: 0,
         }
     }
 
@@ -315,6 +322,7 @@ impl WatchTask {
         if !open.anchored && (completed.again.is_some() || !completed.revisions.is_empty()) {
             self.check_anchor(last, completed.again.as_ref()).await?;
             open.anchored = true;
+            self.watches_without_anchor = 0;
         }
         batch.revisions.extend(completed.revisions);
         Ok(())
@@ -343,8 +351,7 @@ impl WatchTask {
         if !open.anchored {
             open.progress_before_anchor += 1;
             if open.progress_before_anchor >= PROGRESS_BEFORE_ANCHOR_MAX {
-                self.check_anchor(last, None).await?;
-                open.anchored = true;
+                return Err(self.end_watch_without_anchor(store).await);
             }
         }
         self.refused = 0;
@@ -352,6 +359,20 @@ impl WatchTask {
             self.emit(SourceEvent::UpToDate { revision: last, at }).await?;
         }
         Ok(())
+    }
+
+    /// Ends a watch whose member, at revision `store`, has not sent the known revision. That alone shows no other history.
+    async fn end_watch_without_anchor(&mut self, store: Revision) -> End {
+        let last = self.handed;
+        if store >= last {
+            self.watches_without_anchor += 1;
+        }
+        if self.watches_without_anchor >= WATCHES_WITHOUT_ANCHOR_MAX
+            && let Err(end) = self.check_anchor(last, None).await
+        {
+            return end;
+        }
+        CallError::Broken(format!("the member has not sent revision {last} in time")).into()
     }
 
     /// Verifies before a watch is created that the cluster is the same and has the last revision.
