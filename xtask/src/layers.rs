@@ -29,10 +29,11 @@ const BACKUP_ORDER: &[&[&str]] = &[
     &["capture"],
     &["maintenance"],
     &["objects"],
+    &["render"],
     &["repository"],
     &["source"],
     &["config"],
-    &["progress", "change", "without_milvus", "error", "limits", "ports", "scratch", "wording"],
+    &["progress", "change", "without_milvus", "error", "findings", "limits", "point", "ports", "scratch", "wording"],
 ];
 const SERVER_ORDER: &[&[&str]] = &[
     &["lib", "server"],

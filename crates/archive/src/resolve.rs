@@ -91,19 +91,6 @@ pub struct RecoveryPoint {
     pub notes: Vec<String>,
 }
 
-impl RecoveryPoint {
-    /// Says so if the state at the requested time is not known.
-    pub fn uncertainty(&self) -> Option<String> {
-        let Outage { from_ms, to_ms, after, until, .. } = self.outage?;
-        Some(format!(
-            "the state at the requested time is not known: the backup had an outage from {from_ms} to {to_ms}. It is \
-             one of the revisions {after} to {until} of timeline {}; the first is used. `eyrie backup history` shows \
-             what each of them changed; select one with --at REVISION",
-            self.timeline
-        ))
-    }
-}
-
 /// Revisions that a restore to an earlier point in time discards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct DiscardedRevisions {

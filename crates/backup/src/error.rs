@@ -3,8 +3,11 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::path::Path;
+use std::sync::Arc;
 
 use eyrie_object_storage as storage;
+
+use crate::findings::Remedy;
 
 /// Result of this crate's operations.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -138,8 +141,9 @@ impl ErrorKind {
 
 /// A failed operation: its kind, what failed and why, and advice.
 ///
-/// Formats as what failed, what is safe, and on a second line the next step for the user.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Formats as what failed, what is safe, and on a second line the next step for the user. `{:#}` adds the chain of its
+/// sources.
+#[derive(Debug, Clone)]
 pub struct Error {
     /// Kind of error.
     pub kind: ErrorKind,
@@ -149,12 +153,15 @@ pub struct Error {
     pub cause: String,
     /// Overrides the advice of `kind`.
     next: Option<Cow<'static, str>>,
+    /// The ways out, for a [`Renderer`](crate::render::Renderer).
+    remedy: Option<Arc<Remedy>>,
+    source: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
 
 impl Error {
     /// Creates an error with the advice of its kind. The cause has no final full stop.
     pub fn new(kind: ErrorKind, cause: impl Into<String>) -> Self {
-        Self { kind, context: String::new(), cause: cause.into(), next: None }
+        Self { kind, context: String::new(), cause: cause.into(), next: None, remedy: None, source: None }
     }
 
     /// Prepends context: what failed, without a final colon.
@@ -170,7 +177,30 @@ impl Error {
     /// Replaces the advice of the kind by a specific next step, an imperative sentence without a final full stop.
     #[must_use]
     pub fn advise(self, next: impl Into<Cow<'static, str>>) -> Self {
+        Self { next: Some(next.into()), remedy: None, ..self }
+    }
+
+    /// Replaces the advice by a remedy. The operation that returns the error puts that into words.
+    #[must_use]
+    pub(crate) fn with_remedy(self, remedy: Remedy) -> Self {
+        Self { remedy: Some(Arc::new(remedy)), ..self }
+    }
+
+    /// Sets the words of the remedy.
+    #[must_use]
+    pub(crate) fn with_next_step(self, next: String) -> Self {
         Self { next: Some(next.into()), ..self }
+    }
+
+    /// Keeps the error that has led to this one.
+    #[must_use]
+    pub fn caused_by(self, source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        Self { source: Some(source.into().into()), ..self }
+    }
+
+    /// The ways out, if they depend on the request.
+    pub fn remedy(&self) -> Option<&Remedy> {
+        self.remedy.as_deref()
     }
 
     /// A file of the archive that differs from its catalog record.
@@ -179,8 +209,10 @@ impl Error {
     }
 
     /// A failed operation on a local file; `doing` is a verb.
-    pub(crate) fn local(doing: &str, path: &Path, cause: impl fmt::Display) -> Self {
-        Self::new(ErrorKind::LocalFile, cause.to_string()).context(format!("cannot {doing} {}", path.display()))
+    pub(crate) fn local(doing: &str, path: &Path, cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        let cause = cause.into();
+        let error = Self::new(ErrorKind::LocalFile, cause.to_string()).caused_by(cause);
+        error.context(format!("cannot {doing} {}", path.display()))
     }
 
     /// Keeps the advice of the error, and what is safe unless `kind` says that.
@@ -206,11 +238,22 @@ impl Error {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&eyrie_text::error_message(&self.what(), self.kind.safe(), self.next_step()))
+        f.write_str(&eyrie_text::error_message(&self.what(), self.kind.safe(), self.next_step()))?;
+        if f.alternate() {
+            for source in std::iter::successors(std::error::Error::source(self), |error| error.source()) {
+                // a second line is advice
+                write!(f, "\n  Caused by: {}", source.to_string().lines().next().unwrap_or_default())?;
+            }
+        }
+        Ok(())
     }
 }
 
-impl std::error::Error for Error {}
+impl std::error::Error for Error {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        self.source.as_deref().map(|source| source as _)
+    }
+}
 
 impl From<storage::Error> for Error {
     fn from(error: storage::Error) -> Self {
@@ -222,7 +265,7 @@ impl From<storage::Error> for Error {
             }
             _ => error.next_step(),
         }));
-        Self { kind: ErrorKind::Storage(error.kind), context, cause: error.cause, next }
+        Self { context, next, ..Self::new(ErrorKind::Storage(error.kind), &error.cause) }.caused_by(error)
     }
 }
 
@@ -247,7 +290,7 @@ impl From<eyrie_archive::Error> for Error {
             }
         };
         let next = error.next_step().map(|next| next.to_owned().into());
-        Self { next, ..Self::new(kind, error.what) }
+        Self { next, ..Self::new(kind, &error.what) }.caused_by(error)
     }
 }
 
@@ -260,19 +303,25 @@ impl From<eyrie_message_queue::Error> for Error {
             Queue::Denied => ErrorKind::SourceDenied,
             Queue::Damaged | Queue::NotEmpty => ErrorKind::SourceUnusable,
         };
-        Self::new(kind, error.cause).context("Milvus's message queue").advise(error.kind.next_step())
+        Self::new(kind, &error.cause).context("Milvus's message queue").advise(error.kind.next_step()).caused_by(error)
     }
 }
 
 impl From<eyrie_disk::Error> for Error {
     fn from(error: eyrie_disk::Error) -> Self {
-        Self::of_disk(ErrorKind::LocalFile, &error)
+        Self::of_disk(ErrorKind::LocalFile, &error).caused_by(error)
+    }
+}
+
+impl From<eyrie_platform::Error> for Error {
+    fn from(error: eyrie_platform::Error) -> Self {
+        Self::new(ErrorKind::Request, error.cause()).advise(error.next_step().to_owned()).caused_by(error)
     }
 }
 
 impl From<tokio::task::JoinError> for Error {
     fn from(error: tokio::task::JoinError) -> Self {
-        Self::new(ErrorKind::Internal, error.to_string()).context("internal task failed")
+        Self::new(ErrorKind::Internal, error.to_string()).context("internal task failed").caused_by(error)
     }
 }
 
@@ -291,6 +340,18 @@ mod tests {
         assert_eq!(error.what(), "object a: full/1 does not match its catalog record: size mismatch");
         let stored = storage::Error::new(storage::ErrorKind::Full, "no space left").context("disk");
         assert_eq!(Error::from(stored.clone()).to_string(), stored.to_string());
+    }
+
+    #[test]
+    fn the_chain_of_sources_is_kept_and_shown_on_request() {
+        let denied = std::io::Error::from(std::io::ErrorKind::PermissionDenied);
+        let local = Error::local("write", Path::new("/data"), denied);
+        let error = Error::new(ErrorKind::Request, "the target is unusable").caused_by(local).context("restore");
+
+        let chain = std::iter::successors(std::error::Error::source(&error), |error| error.source());
+        assert!(chain.last().unwrap().is::<std::io::Error>());
+        let causes = "\n  Caused by: cannot write /data: permission denied.\n  Caused by: permission denied";
+        assert_eq!(format!("{error:#}"), format!("{error}{causes}"));
     }
 
     #[test]

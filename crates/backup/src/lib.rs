@@ -12,6 +12,7 @@
 //! capture
 //! maintenance
 //! objects
+//! render
 //! repository
 //! source
 //! config
@@ -24,6 +25,7 @@ pub mod collection;
 pub mod config;
 pub mod drill;
 mod error;
+pub mod findings;
 pub mod flush;
 pub mod heal;
 pub mod history;
@@ -32,9 +34,11 @@ pub mod live;
 pub mod maintenance;
 pub mod objects;
 pub mod open;
+mod point;
 mod ports;
 pub mod progress;
 pub mod recovery;
+pub mod render;
 pub mod repository;
 pub mod restore;
 mod scratch;

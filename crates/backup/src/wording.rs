@@ -1,5 +1,8 @@
 //! Periods and counts in sentences, the same for commands, alarms and the console.
 
+use std::collections::BTreeSet;
+
+use eyrie_milvus::logical::CollectionName;
 pub use eyrie_text::plural;
 
 /// A period in its largest useful unit, rounded up, so that a loss is never understated.
@@ -10,6 +13,23 @@ pub fn duration(millis: u64) -> String {
 /// The same, rounded down, for a period that is promised.
 pub fn duration_at_least(millis: u64) -> String {
     in_largest_unit(millis, |millis, unit_ms| millis / unit_ms)
+}
+
+/// Quotes names for a message; only the first ones if there are many.
+pub(crate) fn quoted<S: AsRef<str> + Ord>(names: &[S]) -> String {
+    const NAMED: usize = 10;
+    let names: BTreeSet<&S> = names.iter().collect();
+    let more = names.len().saturating_sub(NAMED);
+    let named: Vec<String> = names.iter().take(NAMED).map(|name| format!("`{}`", name.as_ref())).collect();
+    if more > 0 { format!("{} and {more} more", named.join(", ")) } else { named.join(", ") }
+}
+
+/// The name of a collection, or of one partition of it.
+pub(crate) fn name_part(collection: &CollectionName, partition: Option<&str>) -> String {
+    match partition {
+        Some(partition) => format!("the partition {partition} of {collection}"),
+        None => collection.to_string(),
+    }
 }
 
 fn in_largest_unit(millis: u64, divide: fn(u64, u64) -> u64) -> String {

@@ -3,6 +3,7 @@
 use crate::common;
 
 mod batched_reads;
+mod slow_member;
 
 use std::time::Duration;
 
@@ -12,8 +13,9 @@ use eyrie_archive::{PointInTime, RestoreRequest, Scope};
 use eyrie_backup::capture::tail::commands::channel;
 use eyrie_backup::capture::tail::run::Until;
 use eyrie_backup::objects::read_index;
+use eyrie_backup::repository::Archive;
 use eyrie_backup::repository::archive_reader;
-use eyrie_backup::repository::catalog::{self, OpenOptions};
+use eyrie_backup::repository::catalog::OpenOptions;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use tokio::sync::oneshot;
@@ -153,7 +155,7 @@ async fn a_damaged_index_stops_neither_the_next_run_nor_the_running_one() {
     spoil_index(&archive).await;
     desk.rebuild_index().await;
     for tries in 0.. {
-        let catalog = catalog::read(&archive, None).await.unwrap().catalog;
+        let catalog = Archive::of(&archive).read_catalog().await.unwrap().catalog;
         if read_index(&archive, &catalog).await.is_ok_and(|index| index.len() == objects) {
             break;
         }
@@ -166,7 +168,7 @@ async fn a_damaged_index_stops_neither_the_next_run_nor_the_running_one() {
 }
 
 async fn spoil_index(archive: &Bucket) {
-    let catalog = catalog::read(archive, None).await.unwrap().catalog;
+    let catalog = Archive::of(archive).read_catalog().await.unwrap().catalog;
     let pieces: Vec<String> = catalog.pieces().map(|(_, piece)| piece.stored.path.to_string()).collect();
     assert!(!pieces.is_empty());
     for piece in pieces {

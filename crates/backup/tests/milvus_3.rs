@@ -209,7 +209,11 @@ async fn while_a_key_is_of_an_unknown_kind_everything_below_the_root_is_archived
     for (revision, unexplained) in expected {
         let (done, bucket) = restore_to_memory(&archive, PointInTime::Revision(Revision(revision))).await;
         assert!(!done.lacks_objects);
-        assert_eq!(done.warnings.iter().any(|warning| warning.contains(TASK)), !unexplained.is_empty(), "{done}");
+        assert_eq!(
+            done.warnings.lines().iter().any(|warning| warning.contains(TASK)),
+            !unexplained.is_empty(),
+            "{done}"
+        );
 
         let mut restored = Vec::new();
         for entry in bucket.list("").try_collect::<Vec<_>>().await.unwrap() {

@@ -22,6 +22,7 @@ mod notify;
 mod open_files;
 mod progress;
 mod proxy;
+mod request_log;
 mod run;
 mod serve;
 mod up;

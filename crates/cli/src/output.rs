@@ -22,10 +22,18 @@ static IS_VERBOSE: AtomicBool = AtomicBool::new(false);
 
 pub(crate) fn set_verbose(is_verbose: bool) {
     IS_VERBOSE.store(is_verbose, Ordering::Relaxed);
+    if is_verbose {
+        crate::request_log::enable();
+    }
 }
 
 pub(crate) fn is_verbose() -> bool {
     IS_VERBOSE.load(Ordering::Relaxed)
+}
+
+/// An error as text; with `-v`, also the chain of its sources.
+pub(crate) fn describe_error(error: &dyn std::fmt::Display) -> String {
+    if is_verbose() { format!("{error:#}") } else { error.to_string() }
 }
 
 /// Prints the result of a command that ends with it. If the pipe is closed, the process exits without a message.

@@ -210,9 +210,8 @@ async fn reconcile(backup: &BackupJob, tail: &TailHandle, reporter: &Reporter) -
 
 async fn verify(backup: &BackupJob, tail: &TailHandle, check_depth: CheckDepth) -> Result<JobReport, String> {
     let archive = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default());
-    let options = Options { check_depth, pin: archive.pinned(), ..Options::default() };
-    let report =
-        verify::verify(&backup.archive, &options, &backup.reporter).await.map_err(|error| error.to_string())?;
+    let options = Options { check_depth, ..Options::default() };
+    let report = verify::verify(&archive, &options, &backup.reporter).await.map_err(|error| error.to_string())?;
     let verdicts = report.verdicts.iter().cloned().map(RecordBody::Verified).collect();
     tail.record(verdicts).await.map_err(|error| error.to_string())?;
     if report.is_index_damaged() {

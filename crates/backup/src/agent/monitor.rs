@@ -196,7 +196,8 @@ impl ArchiveFollower {
         let summary = newer.as_ref().map(ArchiveSummary::of);
         self.monitor.status.set_archive(ArchiveCheck { summary, failure, missing: self.missing.clone() });
         self.monitor.archive.send_if_modified(|known| {
-            let has_changed = newer.is_some() || known.failure != error;
+            let has_changed =
+                newer.is_some() || known.failure.as_ref().map(Error::what) != error.as_ref().map(Error::what);
             known.reading = newer.map(Arc::new).or(known.reading.take());
             known.failure = error;
             has_changed

@@ -87,8 +87,8 @@ impl ReplicaKeeper {
         };
         let path = state_file::path(&self.config, "replicas", &replica);
         let options = OpenOptions { pin: Some(self.config.pin(&replica)), ..OpenOptions::default() };
-        let origin_pin = Some(self.config.pin(&origin));
-        let copier = Mutex::new(Copier::new(origin, origin_pin, replica, options));
+        let origin = Archive::in_bucket(&self.config, origin, &Identities::default());
+        let copier = Mutex::new(Copier::new(origin, replica, options));
 
         tokio::select! {
             never = self.copy_regularly(&copier) => never,
@@ -239,9 +239,8 @@ impl ReplicaKeeper {
     async fn verify(&self, check_depth: CheckDepth, copier: &Mutex<Copier>) -> Result<(), String> {
         let bucket = copier.lock().await.bucket().clone();
         let replica = Archive::in_bucket(&self.config, bucket, &Identities::default());
-        let options = Options { check_depth, pin: replica.pinned(), ..Options::default() };
-        let report =
-            verify::verify(&replica.bucket, &options, &Reporter::none()).await.map_err(|error| error.to_string())?;
+        let options = Options { check_depth, ..Options::default() };
+        let report = verify::verify(&replica, &options, &Reporter::none()).await.map_err(|error| error.to_string())?;
 
         // the catalog can't record its own damage
         let unrecorded = (!report.catalog.is_empty() || !report.notes.is_empty()).then(|| first_damage(&report));

@@ -14,6 +14,7 @@ use crate::limits::PACK_FROM_DEFAULT;
 use crate::maintenance::keys;
 use crate::objects::read_index;
 use crate::objects::shards::{self, ShardJob, ShardSummary};
+use crate::repository::Archive;
 use crate::repository::catalog::OpenOptions;
 
 impl BackupJob {
@@ -50,8 +51,7 @@ impl BackupJob {
         let job = ShardJob {
             shard,
             milvus,
-            archive: &self.archive,
-            pin: options.pinned(),
+            archive: &Archive::of_writer(&self.archive, options),
             seal_to: &self.seal_to,
             pack_from: self.config.milvus.as_ref().and_then(|section| section.pack_from).unwrap_or(PACK_FROM_DEFAULT),
             reporter: &self.reporter,
@@ -61,7 +61,7 @@ impl BackupJob {
 
     /// Checks the settings as a backup does. Returns what Milvus references, and what an interrupted backup has recorded.
     async fn begin_shard(&self, options: &OpenOptions) -> Result<(Vec<References>, Index)> {
-        let index = if let Some(catalog) = shards::check_archive(&self.archive, options.pinned()).await? {
+        let index = if let Some(catalog) = shards::check_archive(&Archive::of_writer(&self.archive, options)).await? {
             check_encryption(self, &catalog)?;
             keys::check_recipients(&self.archive, &catalog, &self.seal_to, &self.reporter).await?;
             read_index(&self.archive, &catalog).await?

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eyrie_archive::{Entry, MissingData};
+use eyrie_archive::Entry;
 use eyrie_milvus::logical::bm25::TermField;
 use eyrie_milvus::logical::is_load_wanted;
 use eyrie_milvus::logical::meta::SegmentBackup;
@@ -18,9 +18,11 @@ use super::copy::Binlog;
 use super::metadata::CollectionAtPoint;
 use super::point::Reader;
 use super::{CollectionVerdict, PlannedCollection, TargetAction};
+use crate::findings::{CollectionWarning, Remedy};
 use crate::objects::rebuild::{self, Reading};
+use crate::render::describe_missing_binlogs;
 use crate::repository::download::check_object;
-use crate::wording::{duration, plural};
+use crate::wording::plural;
 use crate::{Error, ErrorKind, Result};
 
 /// The versions of each log in the index, by its name below any root.
@@ -123,33 +125,17 @@ impl Reader<'_> {
             format!("the archive lacks an intact copy of {count}, such as {first}")
         });
         let causes: Vec<String> = missing.into_iter().chain(removed.faults.first().cloned()).collect();
-        let (rows, deletes) = (plural(removed.rows, "row"), plural(removed.deletes, "delete"));
-        let effect = match (removed.rows, removed.deletes) {
-            (_, 0) => format!("It lacks {rows}"),
-            (0, _) => format!("It lacks {deletes}, whose rows come back"),
-            _ => format!("It lacks {rows}, and {deletes}, whose rows come back"),
-        };
         let (name, revision) = (collection.archived.name(), collection.revision);
-        let loss = format!("{name} is incomplete at revision {revision}: {}. {effect}", causes.join("; "));
+        let Removed { rows, deletes, .. } = *removed;
         if self.partial {
-            self.warnings.push(loss);
+            self.warn(&name, CollectionWarning::Incomplete { revision, causes, rows, deletes });
             return Ok(());
         }
 
-        let line = self.catalog.required_timeline(collection.timeline)?;
-        let first = match self.catalog.lack(line, revision) {
-            Some(MissingData::NotKept) => "this timeline archives no objects: use another archive".to_owned(),
-            Some(MissingData::NotMirroredYet) => {
-                format!(
-                    "objects are still being copied: wait, or run {}; then try again",
-                    self.typed.other("take", &[])
-                )
-            }
-            _ => format!("choose another point in time; {} shows them", self.typed.other("list", &[])),
-        };
-        let partial = self.typed.without(&["--replace"]).with(&["--partial"]);
+        let lack = self.catalog.lack(self.catalog.required_timeline(collection.timeline)?, revision);
+        let loss = describe_missing_binlogs(&name, revision, &causes, (rows, deletes));
         Err(Error::new(ErrorKind::ObjectsMissing, format!("{loss}. Nothing was changed"))
-            .advise(format!("{first}. For the rows that exist, run {partial}")))
+            .with_remedy(Remedy::SkipMissingBinlogs(lack)))
     }
 
     /// Warns of what makes an import differ from what the user expects: rows that expire, and repeated primary keys.
@@ -158,15 +144,10 @@ impl Reader<'_> {
         let of_schema = backup.schema.iter().flat_map(|schema| &schema.properties);
         for property in backup.properties.iter().chain(of_schema) {
             match (property.key.as_str(), property.value.parse::<u64>()) {
-                ("collection.ttl.seconds", Ok(secs @ 1..)) => self.warnings.push(format!(
-                    "{name} has a TTL, which is restored too: its rows expire after {}. To keep them, set its property \
-                     collection.ttl.seconds to 0 right after the restore",
-                    duration(secs.saturating_mul(1000))
-                )),
-                ("ttl_field", _) => self.warnings.push(format!(
-                    "the rows of {name} expire at the times in its field {}",
-                    eyrie_text::printable(&property.value)
-                )),
+                ("collection.ttl.seconds", Ok(secs @ 1..)) => {
+                    self.warn(&name, CollectionWarning::Expires(secs.saturating_mul(1000)))
+                }
+                ("ttl_field", _) => self.warn(&name, CollectionWarning::ExpiresByField(property.value.clone())),
                 _ => {}
             }
         }
@@ -177,12 +158,7 @@ impl Reader<'_> {
             && let Ok(count) = contents.count_rows(self.archive, None).await
             && count.repeated > 0
         {
-            self.warnings.push(format!(
-                "{name} has primary keys that were inserted more than once: at least {} with the key of another. All are \
-                 restored, but without their order, so a query may return the older row of such a key. A restore of all \
-                 of Milvus, or `eyrie backup open`, keeps the order",
-                plural(count.repeated, "row")
-            ));
+            self.warn(&name, CollectionWarning::RepeatedKeys(count.repeated));
         }
     }
 
@@ -192,11 +168,7 @@ impl Reader<'_> {
         match (verdict.unflushed_ms, contents.at_point.flushed_until_ms) {
             // if the row log ends early, its own warning says so
             _ if verdict.replayed.is_some() => {}
-            (Some(period_ms), _) => self.warnings.push(format!(
-                "{name} was not flushed: inserts and deletes of the last {} before this point in time were only in \
-                 the message queue, and may be missing",
-                duration(period_ms)
-            )),
+            (Some(period_ms), _) => self.warn(&name, CollectionWarning::Unflushed(period_ms)),
             (None, Some(until)) if until < contents.at_point.at_ms => self.notes.push(format!(
                 "{name} had no unflushed inserts; deletes after {until} may have been only in the message queue"
             )),

@@ -9,8 +9,9 @@ use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
 
 use super::unflushed::TemporaryLog;
+use crate::findings::Remedy;
 use crate::repository::Archive;
-use crate::restore::{CommandLine, copy_object, is_damage};
+use crate::restore::{copy_object, is_damage};
 use crate::{Error, ErrorKind, Result};
 
 /// Where a binlog comes from.
@@ -77,17 +78,10 @@ pub(super) async fn copy_binlogs(
 }
 
 /// Says how to go on if a file of the archive is damaged, or cannot be decrypted.
-pub(super) fn advise_on_archive(error: Error, typed: &CommandLine) -> Error {
-    use eyrie_object_storage::ErrorKind::NoMatchingKey;
+pub(super) fn advise_on_archive(error: Error) -> Error {
     match error.kind {
-        ErrorKind::Storage(NoMatchingKey) => {
-            let list = typed.other("list", &[]);
-            error.advise(format!("add --identity FILE with a private key of the archive; {list} names the recipients"))
-        }
-        _ if is_damage(&error) => {
-            let verify = typed.other("verify", &["--identity"]).with(&["--read-data"]);
-            error.advise(format!("run {verify}, which records the damage; then the same command says what is missing"))
-        }
+        ErrorKind::Storage(eyrie_object_storage::ErrorKind::NoMatchingKey) => error.with_remedy(Remedy::AddIdentity),
+        _ if is_damage(&error) => error.with_remedy(Remedy::RecordBinlogDamage),
         _ => error,
     }
 }

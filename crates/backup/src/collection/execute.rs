@@ -13,7 +13,9 @@ use super::contents::Contents;
 use super::copy::{advise_on_archive, copy_binlogs};
 use super::prepare::PreparedCollections;
 use super::{CollectionReport, RestoredCollection, list_points};
+use crate::findings::Warning;
 use crate::limits::COLLECTIONS_RESTORED_AT_ONCE;
+use crate::render::Findings;
 use crate::{Error, ErrorKind, Result};
 
 impl PreparedCollections {
@@ -23,13 +25,12 @@ impl PreparedCollections {
     /// The first failure, with what is left of it and which collections were restored nevertheless.
     #[boxed(?Send)]
     pub async fn run(self, reporter: &Reporter) -> Result<CollectionReport> {
-        let lease = self.archive.hold(&list_points(&self.plan.collections), reporter).await;
-        let report = self.restore_all(reporter).await;
-        lease.release().await;
-        report
+        let points = list_points(&self.plan.collections);
+        let report = self.archive.holding(&points, reporter, self.restore_all(reporter)).await;
+        report.map_err(|error| self.renderer.complete(error))
     }
 
-    async fn restore_all(self, reporter: &Reporter) -> Result<CollectionReport> {
+    async fn restore_all(&self, reporter: &Reporter) -> Result<CollectionReport> {
         let warnings = Arc::new(Mutex::new(self.plan.warnings.clone()));
         let reporter = &recording(reporter, warnings.clone());
         if let Some((job, _)) = self.jobs.first() {
@@ -78,7 +79,7 @@ impl PreparedCollections {
                 let is_passing = error.kind == ErrorKind::Storage(storage::ErrorKind::Unavailable);
                 let kind = if is_passing { logical::ErrorKind::Unavailable } else { logical::ErrorKind::Damaged };
                 error.cause = format!("{}. {}", error.cause, restore.abandon(kind).await);
-                return Err(advise_on_archive(error, &self.typed));
+                return Err(advise_on_archive(error));
             }
         }
         match restore.complete().await {
@@ -89,11 +90,11 @@ impl PreparedCollections {
 }
 
 /// Passes all events on, and keeps the warnings.
-fn recording(reporter: &Reporter, warnings: Arc<Mutex<Vec<String>>>) -> Reporter {
+fn recording(reporter: &Reporter, warnings: Arc<Mutex<Findings<Warning>>>) -> Reporter {
     let reporter = reporter.clone();
     Reporter::new(move |event: Event| {
         if let Event::Warning(warning) = &event {
-            warnings.lock().unwrap_or_else(PoisonError::into_inner).push(warning.clone());
+            warnings.lock().unwrap_or_else(PoisonError::into_inner).push(Warning::Reported(warning.clone()));
         }
         reporter.report(event);
     })

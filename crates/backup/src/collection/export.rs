@@ -20,8 +20,9 @@ use super::point::{Reader, Wanted};
 use super::text::refusal;
 use super::{PlannedCollection, RestorePoint, Selection};
 use crate::config::Config;
+use crate::findings::{CollectionWarning, Warning};
+use crate::render::{Findings, Renderer};
 use crate::repository::Archive;
-use crate::restore::CommandLine;
 use crate::{Error, ErrorKind, Result};
 
 /// A request to export.
@@ -39,8 +40,8 @@ pub struct ExportRequest {
     pub name: String,
     /// Exports what exists, even if the archive lacks binlogs.
     pub partial: bool,
-    /// The command from which messages derive the commands that they propose.
-    pub command_line: CommandLine,
+    /// Words the findings for the caller's command.
+    pub renderer: Renderer,
 }
 
 /// What an export will write. Formats as text for a terminal.
@@ -55,7 +56,7 @@ pub struct ExportPlan {
     /// The collections, by name.
     pub collections: Vec<PlannedCollection>,
     /// What the user must know before using the result.
-    pub warnings: Vec<String>,
+    pub warnings: Findings<Warning>,
     /// Further notes.
     pub notes: Vec<String>,
 }
@@ -81,6 +82,16 @@ pub async fn prepare_export(
     request: ExportRequest,
     reporter: &Reporter,
 ) -> Result<PreparedExport> {
+    let renderer = request.renderer.clone();
+    plan_export(config, archive, request, reporter).await.map_err(|error| renderer.complete(error))
+}
+
+async fn plan_export(
+    config: &Config,
+    archive: &Archive,
+    request: ExportRequest,
+    reporter: &Reporter,
+) -> Result<PreparedExport> {
     let invalid = |cause: String| Error::new(ErrorKind::Request, cause);
     let name = BackupName::parse(&request.name).map_err(invalid)?;
     let wanted = request.selection.as_ref().map(Wanted::of).transpose()?.unwrap_or_default();
@@ -96,22 +107,18 @@ pub async fn prepare_export(
     }
 
     reporter.step("reading the catalog");
-    let mut reader =
-        Reader::open(config.milvus_root(), archive, wanted, &request.command_line, request.partial).await?;
+    let mut reader = Reader::open(config.milvus_root(), archive, wanted, request.partial).await?;
     let found = reader.read(request.at, request.timeline, None, reporter).await?;
     let contents = reader.find_binlogs(found, reporter).await?;
 
     let Reader { mut warnings, notes, .. } = reader;
     if contents.iter().any(Contents::is_encrypted) {
-        warnings.push("the archive is encrypted, but the exported backup is not".into());
+        warnings.push(Warning::ExportInClear);
     }
     for collection in contents.iter().filter(|collection| collection.lacks_term_vectors()) {
-        warnings.push(format!(
-            "{}: only `eyrie milvus-backup restore` can restore it, because Milvus must analyze the texts of its \
-             unflushed rows",
-            collection.at_point.archived.name()
-        ));
+        warnings.push(Warning::Collection(collection.at_point.archived.name(), CollectionWarning::LacksTermVectors));
     }
+    let warnings = request.renderer.bind(warnings);
     let collections = contents.iter().map(Contents::planned).collect();
     let plan =
         ExportPlan { from: archive.bucket.to_string(), to, name: name.to_string(), collections, warnings, notes };
@@ -130,10 +137,9 @@ impl PreparedExport {
     /// A file of the archive is damaged, or a bucket failed. The backup is then incomplete, and no tool restores it.
     #[boxed(?Send)]
     pub async fn run(&self, reporter: &Reporter) -> Result<()> {
-        let lease = self.archive.hold(&super::list_points(&self.plan.collections), reporter).await;
-        let written = self.write_backup(reporter).await;
-        lease.release().await;
-        written
+        let points = super::list_points(&self.plan.collections);
+        let written = self.archive.holding(&points, reporter, self.write_backup(reporter)).await;
+        written.map_err(|error| self.request.renderer.complete(error))
     }
 
     async fn write_backup(&self, reporter: &Reporter) -> Result<()> {
@@ -143,7 +149,7 @@ impl PreparedExport {
         reporter.step("copying binlogs");
         let binlogs: BTreeMap<_, _> = self.contents.iter().flat_map(|collection| collection.binlogs.clone()).collect();
         let copied = copy_binlogs(&self.archive, &binlogs, writer.folder(), reporter).await;
-        copied.map_err(|error| advise_on_archive(error, &self.request.command_line))?;
+        copied.map_err(advise_on_archive)?;
 
         let objects = binlogs.into_iter().map(|(path, binlog)| {
             let (len, sha256) = binlog.content();

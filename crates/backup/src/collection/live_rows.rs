@@ -21,7 +21,7 @@ use super::unflushed::Until;
 use crate::limits::SEGMENTS_COUNTED_AT_ONCE;
 use crate::repository::rows::millis_of;
 use crate::repository::{Archive, download};
-use crate::restore::{CommandLine, RestorePlan};
+use crate::restore::RestorePlan;
 use crate::{Error, ErrorKind, Result};
 
 /// Reads the logs of one collection.
@@ -46,8 +46,8 @@ struct SegmentRows {
 /// The archive cannot be read.
 #[boxed(?Send)]
 pub(crate) async fn count_restored_rows(archive: &Archive, plan: &RestorePlan) -> Result<BTreeMap<CollectionId, u64>> {
-    let (root, typed) = (plan.milvus.first().map(|milvus| milvus.root.as_str()), CommandLine::default());
-    let mut reader = Reader::open(root, archive, Wanted::default(), &typed, true).await?;
+    let root = plan.milvus.first().map(|milvus| milvus.root.as_str());
+    let mut reader = Reader::open(root, archive, Wanted::default(), true).await?;
     let point = archive.resolve(&reader.catalog, PointInTime::Revision(plan.revision), Some(plan.timeline)).await?;
     let keys = archive.keys(&point).await?;
     let Some(instance) = Instance::find(&keys, plan.timeline, root, &reader.wanted)? else {

@@ -11,6 +11,7 @@ use eyrie_milvus_backup::archived::{ArchivedCollection, StoredMetadata};
 use super::point::Wanted;
 use super::text::refusal;
 use super::unflushed::Unflushed;
+use crate::findings::Warning;
 use crate::live::layouts_of;
 use crate::repository::archive_reader::KeySpace;
 use crate::{Error, ErrorKind, Result};
@@ -87,11 +88,8 @@ impl<'k> Instance<'k> {
     }
 
     /// Says so if keys are of an unknown kind.
-    pub(super) fn warning(&self) -> Option<String> {
-        self.layout
-            .check()
-            .err()
-            .map(|why| format!("this version does not know all metadata of this point in time: {why}"))
+    pub(super) fn warning(&self) -> Option<Warning> {
+        self.layout.check().err().map(|why| Warning::UnknownMetadata { problem: why.to_string(), objects: None })
     }
 
     /// Describes a live collection, or the wanted partition of it.

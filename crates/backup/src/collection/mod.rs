@@ -42,7 +42,8 @@ use serde::Serialize;
 pub use self::export::{ExportPlan, ExportRequest, PreparedExport, prepare_export};
 pub(crate) use self::live_rows::count_restored_rows;
 pub use self::prepare::{PreparedCollections, prepare};
-use crate::restore::CommandLine;
+use crate::findings::Warning;
+use crate::render::{Findings, Renderer};
 
 /// What to restore. A collection is `NAME` or `DATABASE.NAME`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,8 +87,8 @@ pub struct CollectionRequest {
     pub partial: bool,
     /// Milvus's `localStorage.path`, if Milvus sees the folder `milvus.bucket` under another path.
     pub local_path: Option<PathBuf>,
-    /// The command from which messages derive the commands that they propose.
-    pub command_line: CommandLine,
+    /// Words the findings for the caller's command.
+    pub renderer: Renderer,
 }
 
 /// What a restore will do. Formats as text for a terminal.
@@ -100,7 +101,7 @@ pub struct CollectionPlan {
     /// The collections, by name.
     pub collections: Vec<PlannedCollection>,
     /// What the user must know before using the result, such as rows that the point in time lacks.
-    pub warnings: Vec<String>,
+    pub warnings: Findings<Warning>,
     /// Further notes.
     pub notes: Vec<String>,
 }
@@ -197,7 +198,7 @@ pub struct CollectionReport {
     /// The restored collections.
     pub collections: Vec<RestoredCollection>,
     /// The warnings of the plan, and those that arose since.
-    pub warnings: Vec<String>,
+    pub warnings: Findings<Warning>,
     /// Duration in milliseconds, including the plan.
     pub took_ms: u64,
 }
@@ -228,7 +229,7 @@ pub struct RestoredCollection {
 impl CollectionRequest {
     /// A request that replaces nothing and accepts no missing objects.
     pub fn new(selection: Selection, at: RestorePoint) -> Self {
-        let command_line = text::command_line(&selection, at);
+        let renderer = text::default_renderer(&selection, at);
         Self {
             selection,
             at,
@@ -237,7 +238,7 @@ impl CollectionRequest {
             replace: false,
             partial: false,
             local_path: None,
-            command_line,
+            renderer,
         }
     }
 }

@@ -13,10 +13,12 @@ use super::metadata::{self, CollectionAtPoint};
 use super::text::{check_name, refusal};
 use super::unflushed::Until;
 use super::{RestorePoint, Selection};
+use crate::findings::{CollectionWarning, Remedy, Warning};
 use crate::limits::{DROP_SERIES_PAUSE_MS, NAMES_SHOWN_MAX};
-use crate::repository::Archive;
 use crate::repository::archive_reader::KeySpace;
-use crate::restore::{CommandLine, step_back};
+use crate::repository::{Archive, RequestedPoint};
+use crate::restore::step_back;
+use crate::wording::name_part;
 use crate::{Error, ErrorKind, Result};
 
 /// A validated selection. Without a database, it is everything.
@@ -32,8 +34,7 @@ pub(super) struct Reader<'a> {
     pub(super) archive: &'a Archive,
     pub(super) catalog: Catalog,
     pub(super) wanted: Wanted,
-    pub(super) typed: &'a CommandLine,
-    pub(super) warnings: Vec<String>,
+    pub(super) warnings: Vec<Warning>,
     pub(super) notes: Vec<String>,
     /// Whether damage is accepted.
     pub(super) partial: bool,
@@ -66,14 +67,6 @@ impl Wanted {
         }
     }
 
-    /// The name of a collection, or of the wanted partition of it.
-    fn subject(&self, collection: &CollectionName) -> String {
-        match &self.partition {
-            Some(partition) => format!("the partition {partition} of {collection}"),
-            None => collection.to_string(),
-        }
-    }
-
     fn describe(&self) -> String {
         match (&self.database, &self.collection, &self.partition) {
             (Some(database), Some(name), Some(partition)) => format!("partition {partition} of {database}.{name}"),
@@ -96,17 +89,19 @@ impl<'a> Reader<'a> {
         root: Option<&'a str>,
         archive: &'a Archive,
         wanted: Wanted,
-        typed: &'a CommandLine,
         partial: bool,
     ) -> Result<Self> {
         let reading = archive.read_catalog().await?;
         let damage = reading.damage.first();
-        let warning =
-            damage.map(|damage| format!("the archive's catalog is damaged, so newer data may be missing: {damage}"));
+        let warning = damage.map(|damage| Warning::CatalogDamaged { example: Some(damage.to_string()) });
         let warnings = warning.into_iter().collect();
         let catalog = reading.catalog;
         let notes = Vec::new();
-        Ok(Self { archive, catalog, wanted, typed, warnings, notes, partial, used_ids: 0, new_database: None, root })
+        Ok(Self { archive, catalog, wanted, warnings, notes, partial, used_ids: 0, new_database: None, root })
+    }
+
+    pub(super) fn warn(&mut self, collection: &CollectionName, warning: CollectionWarning) {
+        self.warnings.push(Warning::Collection(collection.clone(), warning));
     }
 
     /// The wanted collections, by name; at least one. `milvus` tells of drops that the archive does not have yet.
@@ -127,7 +122,7 @@ impl<'a> Reader<'a> {
                 self.read_before_drop(timeline, milvus).await
             }
         };
-        let mut collections = read.map_err(|error| advise_on_archive(error, self.typed))?;
+        let mut collections = read.map_err(advise_on_archive)?;
         collections.sort_by_key(|collection| collection.archived.name());
         Ok(collections)
     }
@@ -191,10 +186,8 @@ impl<'a> Reader<'a> {
         }
         self.mention_earlier(&drops, &collections);
         if collections.is_empty() {
-            let history = self.typed.other("history", &["--identity"]).with(&["--kind", "dropped"]);
             let cause = format!("the archive knows of no dropped {}", self.wanted.describe());
-            let next = format!("run {history} to see what was dropped; or name a point in time with --at");
-            return Err(Error::new(ErrorKind::NotRestorable, cause).advise(next));
+            return Err(Error::new(ErrorKind::NotRestorable, cause).with_remedy(Remedy::SeeDrops));
         }
         Ok(collections)
     }
@@ -232,7 +225,9 @@ impl<'a> Reader<'a> {
         let instance = metadata::Instance::find(&keys, timeline, Some(&drop.root), &self.wanted)?;
         let instance = instance.filter(|instance| instance.stored.collections().any(|(id, _)| id == drop.id));
         let instance = instance.ok_or_else(|| self.not_found(&keys, Vec::new()))?;
-        self.warnings.extend(instance.warning().filter(|warning| !self.warnings.contains(warning)));
+        if !self.warnings.iter().any(|warning| matches!(warning, Warning::UnknownMetadata { .. })) {
+            self.warnings.extend(instance.warning());
+        }
 
         let mut collection = instance.describe(drop.id, &self.wanted)?;
         let aliases = &mut collection.archived.backup.aliases;
@@ -243,21 +238,14 @@ impl<'a> Reader<'a> {
         self.add_unflushed(&instance, until, std::slice::from_mut(&mut collection)).await?;
 
         let at_ms = drop.at_ms;
-        let name = self.wanted.subject(&drop.name);
-        if drop.is_exact && drops::is_deletion(self.archive, &self.catalog, drop).await? {
-            self.warnings.push(format!(
-                "{name} was not dropped: its key was deleted from etcd at {at_ms}. Milvus serves such a collection until \
-                 its next start, and the rows written meanwhile are not restored. `eyrie milvus-backup salvage` finds \
-                 them in its bucket"
-            ));
-        } else if drop.is_exact {
-            self.notes.push(format!("the backup received the drop of {name} at {at_ms}"));
+        let partition = self.wanted.partition.clone();
+        if !drop.is_exact {
+            self.warn(&drop.name, CollectionWarning::DroppedInGap { partition, from_ms: keys.at_ms, to_ms: at_ms });
+        } else if drops::is_deletion(self.archive, &self.catalog, drop).await? {
+            self.warn(&drop.name, CollectionWarning::KeyDeleted { partition, at_ms });
         } else {
-            self.warnings.push(format!(
-                "the drop of {name} happened in a gap of the change log, between {} and {at_ms}. Changes in that gap \
-                 are not restored",
-                keys.at_ms
-            ));
+            let name = name_part(&drop.name, partition.as_deref());
+            self.notes.push(format!("the backup received the drop of {name} at {at_ms}"));
         }
         Ok(collection)
     }
@@ -290,13 +278,9 @@ impl<'a> Reader<'a> {
             };
             if is_dropped {
                 collections.push(instance.describe(id, &self.wanted)?);
-                let name = self.wanted.subject(&name);
-                self.warnings.push(format!(
-                    "the archive does not have the drop of {name} yet, so its newest point in time is used, of {}. \
-                     Later changes are not restored; if no backup is running, {} archives them while etcd still has them",
-                    keys.at_ms,
-                    self.typed.other("take", &[])
-                ));
+                let partition = self.wanted.partition.clone();
+                let warning = CollectionWarning::DropNotArchived { partition, until_ms: keys.at_ms };
+                self.warnings.push(Warning::Collection(name.clone(), warning));
             }
         }
         self.add_unflushed(&instance, Until::Point(PointInTime::Latest), &mut collections).await?;
@@ -322,25 +306,22 @@ impl<'a> Reader<'a> {
                 self.notes.extend(smaller.insert(name).then_some(note));
             } else {
                 larger.insert(name);
-                let mut command = self.typed.without(&["--database"]).with(&["--collection", &name.to_string()]);
-                if let Some(database) = self.new_database {
-                    command = command.with(&["--as", &format!("{database}.{}", name.name)]);
-                }
                 // writes may have gone on between a release, at which `before` ends, and the drop
                 let moment = match later.unflushed {
                     Some(_) => PointInTime::Time(UnixMillis(at_ms.0 - 1)),
                     None => PointInTime::Revision(*before),
                 };
-                self.warnings.push(format!(
-                    "an earlier collection {name}, dropped at {at_ms}, had more rows: {rows}. For that one, run {}",
-                    command.at_in(*timeline, moment)
-                ));
+                let point = RequestedPoint::named(moment, Some(*timeline));
+                let database = self.new_database.map(str::to_owned);
+                self.warn(
+                    name,
+                    CollectionWarning::EarlierWasLarger { dropped_ms: *at_ms, rows: *rows, point, database },
+                );
             }
         }
 
         if !left_out.is_empty() {
-            let names = Vec::from_iter(left_out).join(", ");
-            self.warnings.push(format!("not restored, because they were dropped earlier than the others: {names}"));
+            self.warnings.push(Warning::DroppedEarlier(Vec::from_iter(left_out)));
         }
     }
 
@@ -373,7 +354,7 @@ impl<'a> Reader<'a> {
 
     async fn keys(&mut self, at: PointInTime, timeline: Option<TimelineId>) -> Result<(TimelineId, KeySpace)> {
         let point = self.archive.resolve(&self.catalog, at, timeline).await?;
-        self.warnings.extend(point.uncertainty());
+        self.warnings.extend(point.outage.map(|outage| Warning::InOutage { timeline: point.timeline, outage }));
         for note in &point.notes {
             if !self.notes.contains(note) {
                 self.notes.push(note.clone());
@@ -388,14 +369,7 @@ impl<'a> Reader<'a> {
         if (1..=NAMES_SHOWN_MAX).contains(&names.len()) {
             cause += &format!(", only {}", eyrie_text::printable(names.join(", ")));
         }
-        let history = self.typed.other("history", &["--identity"]);
-        let next = match self.wanted.database {
-            Some(_) => format!(
-                "if it was dropped, run {}; {history} shows what happened",
-                self.typed.with(&["--at", "before-drop"])
-            ),
-            None => format!("choose another point in time with --at; {history} shows what happened"),
-        };
-        Error::new(ErrorKind::NotRestorable, cause).advise(next)
+        let remedy = Remedy::SeeHistory { has_selection: self.wanted.database.is_some() };
+        Error::new(ErrorKind::NotRestorable, cause).with_remedy(remedy)
     }
 }

@@ -14,8 +14,9 @@ use super::point::{Reader, Wanted, parse_name};
 use super::text::{check_name, refusal};
 use super::{CollectionPlan, CollectionRequest, PlannedCollection, RestorePoint, Selection, TargetAction};
 use crate::config::Config;
-use crate::repository::Archive;
-use crate::restore::CommandLine;
+use crate::findings::{CollectionWarning, PartitionSwap, Remedy, Warning};
+use crate::render::Renderer;
+use crate::repository::{Archive, RequestedPoint};
 use crate::wording::plural;
 use crate::{Error, ErrorKind, Result};
 
@@ -30,7 +31,7 @@ pub struct PreparedCollections {
     pub(super) jobs: Vec<(StagedCollection, Contents)>,
     pub(super) archive: Archive,
     pub(super) milvus: RunningMilvus,
-    pub(super) typed: CommandLine,
+    pub(super) renderer: Renderer,
     pub(super) began: Instant,
 }
 
@@ -60,14 +61,23 @@ pub async fn prepare(
     request: CollectionRequest,
     reporter: &Reporter,
 ) -> Result<PreparedCollections> {
+    let renderer = request.renderer.clone();
+    plan_all(config, archive, request, reporter).await.map_err(|error| renderer.complete(error))
+}
+
+async fn plan_all(
+    config: &Config,
+    archive: &Archive,
+    request: CollectionRequest,
+    reporter: &Reporter,
+) -> Result<PreparedCollections> {
     let began = Instant::now();
     let wanted = Wanted::of(&request.selection)?;
     target_name(&request, &CollectionName::new("", "any"))?;
     let milvus = connect(config, &request).await?;
 
     reporter.step("reading the catalog");
-    let mut reader =
-        Reader::open(config.milvus_root(), archive, wanted, &request.command_line, request.partial).await?;
+    let mut reader = Reader::open(config.milvus_root(), archive, wanted, request.partial).await?;
     if let Selection::Database(_) = request.selection {
         reader.new_database = request.new_name.as_deref();
     }
@@ -84,9 +94,10 @@ pub async fn prepare(
     }
 
     let Reader { warnings, notes, .. } = planner.reader;
+    let warnings = request.renderer.bind(warnings);
     let from = archive.bucket.to_string();
     let plan = CollectionPlan { from, milvus: milvus.place().to_owned(), collections, warnings, notes };
-    Ok(PreparedCollections { plan, jobs, archive: archive.clone(), milvus, typed: request.command_line, began })
+    Ok(PreparedCollections { plan, jobs, archive: archive.clone(), milvus, renderer: request.renderer, began })
 }
 
 async fn connect(config: &Config, request: &CollectionRequest) -> Result<RunningMilvus> {
@@ -133,13 +144,12 @@ impl Planner<'_> {
             }
         }
 
-        let names = existing.join(", ");
         if wanted.is_empty() {
-            let cause = format!("Milvus already has every collection of this database: {names}");
-            return Err(Error::new(ErrorKind::Request, cause).advise(self.advice_on_taken_name()));
+            let cause = format!("Milvus already has every collection of this database: {}", existing.join(", "));
+            return Err(Error::new(ErrorKind::Request, cause).with_remedy(Remedy::RenameOrReplace(self.other_name())));
         }
         if !existing.is_empty() {
-            self.reader.warnings.push(format!("not restored, because Milvus has them (see --replace): {names}"));
+            self.reader.warnings.push(Warning::Existing(existing));
         }
         Ok(wanted)
     }
@@ -165,7 +175,7 @@ impl Planner<'_> {
             replace: self.request.replace,
         };
         let (state, warnings) = self.milvus.inspect(&job).await.map_err(refusal)?;
-        self.reader.warnings.extend(warnings);
+        self.reader.warnings.extend(warnings.into_iter().map(Warning::Reported));
         let mut planned = PlannedCollection { target: job.target.to_string(), ..contents.planned() };
 
         planned.action = match state {
@@ -180,10 +190,7 @@ impl Planner<'_> {
                 if state == TargetState::PartitionBegun { TargetAction::Resume } else { TargetAction::AddPartition }
             }
             TargetState::Renamed => {
-                self.reader.warnings.push(format!(
-                    "an interrupted run has restored {} already; its rows stay as they are now",
-                    job.target
-                ));
+                self.reader.warn(&job.target, CollectionWarning::AlreadyRestored);
                 TargetAction::Resume
             }
             TargetState::PartitionTaken => return Err(self.partition_taken(&job, contents)),
@@ -195,26 +202,19 @@ impl Planner<'_> {
     async fn plan_replacement(&mut self, job: &mut StagedCollection, contents: &Contents) -> Result<bool> {
         let target = &job.target;
         let (rows, is_loaded) = self.milvus.rows_and_load(target).await.map_err(refusal)?;
-        let rows = plural(rows, "flushed row");
         if !self.request.replace {
-            let cause = format!("Milvus already has a collection {target}, with {rows}");
-            return Err(Error::new(ErrorKind::Request, cause).advise(self.advice_on_taken_name()));
+            let cause = format!("Milvus already has a collection {target}, with {}", plural(rows, "flushed row"));
+            return Err(Error::new(ErrorKind::Request, cause).with_remedy(Remedy::RenameOrReplace(self.other_name())));
         }
         if !contents.verdict.is_complete() {
-            let beside = self.request.command_line.without(&["--replace"]).with(&["--as", &self.other_name()]);
             let cause = format!("{target} is not replaced by an incomplete collection");
-            return Err(Error::new(ErrorKind::Request, cause).advise(format!("to restore beside it, run {beside}")));
+            return Err(Error::new(ErrorKind::Request, cause).with_remedy(Remedy::RestoreBeside(self.other_name())));
         }
 
-        self.reader.warnings.push(format!(
-            "the existing {target} has {rows}. It is kept under another name; what was written to it after this point \
-             in time is only there"
-        ));
+        self.reader.warn(target, CollectionWarning::Replaced(rows));
         let backup = &mut job.source.backup;
         if is_loaded && !backup.has_index {
-            self.reader
-                .warnings
-                .push(format!("{target} had no index at this point in time, so it cannot be searched afterwards"));
+            self.reader.warn(target, CollectionWarning::NoIndex);
         } else if is_loaded {
             let partitions = backup.partition_backups.iter_mut().map(|partition| &mut partition.load_state);
             partitions.chain([&mut backup.load_state]).for_each(|state| "Loaded".clone_into(state));
@@ -232,36 +232,21 @@ impl Planner<'_> {
             (RestorePoint::BeforeDrop, Some(rows)) => PointInTime::Time(UnixMillis(rows.writes.until_ms.0 - 1)),
             (_, None) => PointInTime::Revision(point.revision),
         };
-        let typed = self.request.command_line.without(&["--replace", "--as"]);
-        let in_place = match moment {
-            PointInTime::Latest => typed.at(point.timeline, point.revision),
-            moment => typed.at_in(point.timeline, moment),
-        };
-        let beside = in_place.with(&["--as", &self.other_name()]);
+        let moment = if moment == PointInTime::Latest { PointInTime::Revision(point.revision) } else { moment };
+        let point = RequestedPoint::named(moment, Some(point.timeline));
 
-        let mut next = format!("to restore it as a collection of its own, run {beside}");
-        if contents.verdict.is_complete() && partition == DEFAULT_PARTITION {
-            let whole = in_place.without(&["--partition"]).with(&["--replace"]);
-            next += &format!(
-                ". This partition cannot be dropped; to replace the collection with all partitions, run {whole}"
-            );
-        } else if contents.verdict.is_complete() {
-            next += &format!(
-                ". If that has the rows that you want in place of the present ones, release and drop the partition, \
-                 which deletes these, and run {in_place}"
-            );
-        }
+        let swap = match partition {
+            _ if !contents.verdict.is_complete() => PartitionSwap::Never,
+            DEFAULT_PARTITION => PartitionSwap::WithCollection,
+            _ => PartitionSwap::AfterDrop,
+        };
         let cause =
             format!("{} already has a partition {partition}, and Milvus cannot exchange partitions", job.target);
-        Error::new(ErrorKind::Request, cause).advise(next)
-    }
-
-    fn advice_on_taken_name(&self) -> String {
-        let typed = &self.request.command_line;
-        let (beside, replace) = (typed.with(&["--as", &self.other_name()]), typed.with(&["--replace"]));
-        format!(
-            "to restore under another name, run {beside}. To replace, and keep the existing rows under another name, run {replace}"
-        )
+        Error::new(ErrorKind::Request, cause).with_remedy(Remedy::PlacePartition {
+            point,
+            other_name: self.other_name(),
+            swap,
+        })
     }
 
     fn other_name(&self) -> String {

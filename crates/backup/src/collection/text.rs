@@ -11,8 +11,8 @@ use super::{
     Selection, TargetAction,
 };
 use crate::limits::{NAME_LEN_MAX, NAMES_SHOWN_MAX};
+use crate::render::{Operation, Renderer, write_list};
 use crate::repository::point_in_time::{format_at, parse_at_or_label};
-use crate::restore::{CommandLine, write_warnings};
 use crate::wording::{duration, plural};
 use crate::{Error, ErrorKind, Result};
 
@@ -40,17 +40,14 @@ impl fmt::Display for RestorePoint {
     }
 }
 
-/// The command that stands for a request that no user has typed.
-pub(super) fn command_line(selection: &Selection, at: RestorePoint) -> CommandLine {
-    let command = CommandLine::default().with(&["--config", "eyrie.yaml"]);
-    let command = match selection {
-        Selection::Collection(name) => command.with(&["--collection", name]),
-        Selection::Database(name) => command.with(&["--database", name]),
-        Selection::Partition { collection, partition } => {
-            command.with(&["--collection", collection]).with(&["--partition", partition])
-        }
+/// The renderer for a request that no user has typed.
+pub(super) fn default_renderer(selection: &Selection, at: RestorePoint) -> Renderer {
+    let selected = match selection {
+        Selection::Collection(name) => vec!["--collection", name],
+        Selection::Database(name) => vec!["--database", name],
+        Selection::Partition { collection, partition } => vec!["--collection", collection, "--partition", partition],
     };
-    command.with(&["--at", &at.to_string()])
+    Renderer::untyped(Operation::Restore, &[&selected[..], &["--at", &at.to_string()]].concat())
 }
 
 /// Checks a name by Milvus's rules for collections and databases.
@@ -67,14 +64,12 @@ pub(super) fn check_name(name: &str, flag: &str) -> Result<String> {
 
 /// An error of the logical restore, before anything was changed.
 pub(super) fn refusal(error: logical::Error) -> Error {
-    let next = error.next_step().to_owned();
-    let logical::Error { what, .. } = error;
-    Error::new(ErrorKind::Request, what.replace("; nothing was changed", "")).advise(next)
+    Error::new(ErrorKind::Request, &error.what).advise(error.next_step().to_owned()).caused_by(error)
 }
 
 impl fmt::Display for CollectionPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_warnings(f, &self.warnings)?;
+        write!(f, "{}", self.warnings)?;
         writeln!(f, "Restore into Milvus at {}, from the archive in {}", self.milvus, self.from)?;
         for collection in &self.collections {
             write!(f, "\n{collection}")?;
@@ -90,16 +85,16 @@ impl fmt::Display for CollectionPlan {
                 false => writeln!(f, "  counts the rows; they were not loaded, and stay so")?,
             }
         }
-        write_notes(f, &self.notes)
+        write_list(f, "Notes:", &self.notes)
     }
 }
 
 impl fmt::Display for ExportPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_warnings(f, &self.warnings)?;
+        write!(f, "{}", self.warnings)?;
         writeln!(f, "Export as the backup {} in {}, from the archive in {}", self.name, self.to, self.from)?;
         self.collections.iter().try_for_each(|collection| write!(f, "\n{collection}"))?;
-        write_notes(f, &self.notes)
+        write_list(f, "Notes:", &self.notes)
     }
 }
 
@@ -136,7 +131,7 @@ impl fmt::Display for PlannedCollection {
 
 impl fmt::Display for CollectionReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_warnings(f, &self.warnings)?;
+        write!(f, "{}", self.warnings)?;
         self.collections.iter().try_for_each(|collection| write!(f, "{collection}"))?;
         writeln!(f, "This took {}.", duration(self.took_ms))
     }
@@ -164,11 +159,4 @@ impl fmt::Display for RestoredCollection {
         }
         Ok(())
     }
-}
-
-fn write_notes(f: &mut fmt::Formatter<'_>, notes: &[String]) -> fmt::Result {
-    if !notes.is_empty() {
-        writeln!(f, "\nNotes:")?;
-    }
-    notes.iter().try_for_each(|note| writeln!(f, "  {note}"))
 }

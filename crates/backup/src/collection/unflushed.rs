@@ -20,13 +20,13 @@ use super::copy::Binlog;
 use super::drops::FoundDrop;
 use super::metadata::{CollectionAtPoint, Instance};
 use super::point::Reader;
+use crate::findings::{CollectionWarning, Remedy, RowWarning, Warning};
 use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, NAMES_SHOWN_MAX};
 use crate::repository::archive_reader::KeySpace;
 use crate::repository::rows::millis_of;
 use crate::repository::{Archive, Point};
 use crate::restore::{ArchivedRows, LogFile, Requests, RowSource, decode_all, is_damage};
 use crate::scratch::Scratch;
-use crate::wording::plural;
 use crate::{Error, ErrorKind, Result};
 
 /// The end of the writes that are wanted.
@@ -76,7 +76,7 @@ struct Cut {
 /// The messages for a point, or why there may be none to use.
 struct Selected {
     rows: Option<ArchivedRows>,
-    gap: Option<String>,
+    gap: Option<RowGap>,
     is_damaged: bool,
 }
 
@@ -117,16 +117,14 @@ impl Reader<'_> {
         let conversion = loop {
             let Selected { rows, gap, is_damaged } = self.select(&catalog, instance, cut, &wanted).await?;
             if is_damaged && !self.partial {
-                return Err(self.refuse_damage("see `eyrie backup list`"));
+                return Err(refuse_damage("see `eyrie backup list`"));
             }
             for collection in collections.iter_mut() {
                 collection.is_row_log_damaged = is_damaged;
             }
             let Some(rows) = rows else {
                 let names = names_of(collections.iter());
-                self.warnings.extend(
-                    gap.map(|gap| format!("{names}: only the writes that Milvus had flushed are restored: {gap}")),
-                );
+                self.warnings.extend(gap.map(|gap| Warning::RowsOf(names, RowWarning::NoLog(gap))));
                 return Ok(());
             };
 
@@ -135,7 +133,7 @@ impl Reader<'_> {
             match conversion.read().await? {
                 None => break conversion,
                 Some((file, error)) if self.partial => catalog = catalog.with_damage(file.stored.path, error.cause),
-                Some((_, error)) => return Err(self.refuse_damage(&error.what())),
+                Some((_, error)) => return Err(refuse_damage(&error.what())),
             }
         };
         self.used_ids = conversion.builder.used_ids();
@@ -189,12 +187,6 @@ impl Reader<'_> {
         })
     }
 
-    fn refuse_damage(&self, what: &str) -> Error {
-        let cause = format!("a file of the row log is damaged: {what}. Nothing was changed");
-        let partial = self.typed.without(&["--replace"]).with(&["--partial"]);
-        Error::new(ErrorKind::ObjectsMissing, cause).advise(format!("for the writes before that file, run {partial}"))
-    }
-
     /// Selects the files and messages.
     async fn select(
         &self,
@@ -225,11 +217,7 @@ impl Reader<'_> {
         let Some(required) = source.find(roots, pairs.iter().copied()).await? else {
             let gap = source.gap();
             let is_damaged = matches!(gap, Some(RowGap::Damaged { .. }));
-            return Ok(Selected {
-                rows: None,
-                gap: gap.map(|gap| format!("the row log has a gap: {gap}")),
-                is_damaged,
-            });
+            return Ok(Selected { rows: None, gap, is_damaged });
         };
         let is_damaged = required.is_damaged;
         if cut.end == cut.required {
@@ -252,25 +240,19 @@ impl Reader<'_> {
         let (rows, is_partition) = (&conversion.rows, self.wanted.partition.is_some());
         for collection in collections.iter_mut() {
             let (id, name) = (id_of(collection), collection.archived.name());
-            let only_flushed = format!("{name}: only the writes that Milvus had flushed are restored");
             let segments = match conversion.builder.segments(id) {
                 _ if rows.unread.contains(&id) => {
-                    self.warnings.push(format!("{only_flushed}: the row log does not have its messages"));
+                    self.warn(&name, CollectionWarning::Unread);
                     continue;
                 }
                 Err(fault) => {
-                    self.warnings.push(format!(
-                        "{only_flushed}: {}. A second Milvus replays the others; see docs/runbooks/collection-dropped.md",
-                        printable(fault.to_string())
-                    ));
+                    self.warn(&name, CollectionWarning::Unconvertible(fault.to_string()));
                     continue;
                 }
                 Ok(segments) => segments,
             };
             if let Some(later) = conversion.requests.left_out.later_rows.get(&id).filter(|_| !is_partition) {
-                let (later, revision) = (plural(*later, "row"), collection.revision);
-                self.warnings
-                    .push(format!("{name}: left out: {later} of partitions or fields that revision {revision} lacks"));
+                self.warn(&name, CollectionWarning::LaterSchema { rows: *later, revision: collection.revision });
             }
 
             let binlogs = conversion.binlogs.remove(&id).unwrap_or_default();
@@ -284,24 +266,26 @@ impl Reader<'_> {
         }
 
         let names = names_of(collections.iter().filter(|collection| collection.unflushed.is_some()));
-        let mut unusable = conversion.requests.left_out.describe_unusable();
+        let mut unusable = conversion.requests.left_out.list_unusable();
         if conversion.unknown > 0 {
-            let messages = plural(conversion.unknown, "message");
-            unusable.push(format!("left out: {messages} of a type that this version does not know"));
+            unusable.push(RowWarning::UnknownLeftOut(conversion.unknown));
         }
-        let doubtful = (conversion.doubtful > 0).then(|| {
-            format!(
-                "the time of the drop is known only to four seconds, so {} may have followed it. For those rows, use an \
-                 earlier time with --at",
-                plural(conversion.doubtful, "delete")
-            )
-        });
+        let doubtful = (conversion.doubtful > 0).then_some(RowWarning::DeletesNearDrop(conversion.doubtful));
         if !names.is_empty() {
             self.warnings.extend(
-                rows.warnings.iter().chain(&unusable).chain(&doubtful).map(|warning| format!("{names}: {warning}")),
+                rows.warnings
+                    .iter()
+                    .chain(&unusable)
+                    .chain(&doubtful)
+                    .map(|warning| Warning::RowsOf(names.clone(), warning.clone())),
             );
         }
     }
+}
+
+fn refuse_damage(what: &str) -> Error {
+    let cause = format!("a file of the row log is damaged: {what}. Nothing was changed");
+    Error::new(ErrorKind::ObjectsMissing, cause).with_remedy(Remedy::SkipDamagedWrites)
 }
 
 impl<'a> Conversion<'a> {

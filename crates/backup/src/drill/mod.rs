@@ -30,14 +30,16 @@ use self::objects::NeededObjects;
 pub use self::report::{CommandReport, DrillReport};
 use self::store::{Group, Store};
 use crate::collection;
+use crate::findings::Warning;
 use crate::limits::{BUMP_REVISION, DRILL_CACHE_LEN, DRILL_COMMAND_LIMIT};
 use crate::maintenance::requests;
 use crate::open::{self, MEMBER_NAME, OpenRequest, OpenedDirectory};
+use crate::render::{Operation, Renderer};
 use crate::repository::readers::ReaderLease;
 use crate::repository::{Archive, RequestedPoint};
 use crate::restore::{
-    self, Changes, ClusterTarget, CommandLine, Digest, InstanceSelection, Invocation, MetadataTarget, ObjectMode,
-    ObjectsTarget, PreparedRestore, QueueTarget, Request, RestoreReport, Rpo,
+    self, Changes, ClusterTarget, Digest, InstanceSelection, Invocation, MetadataTarget, ObjectMode, ObjectsTarget,
+    PreparedRestore, QueueTarget, Request, RestoreReport, Rpo,
 };
 use crate::scratch::Scratch;
 use crate::{Error, Result};
@@ -80,7 +82,7 @@ impl DrillRequest {
             command: None,
             milvus: None,
             command_limit: DRILL_COMMAND_LIMIT,
-            invocation: Invocation { command_line: CommandLine::of_drill(), ..Invocation::default() },
+            invocation: Invocation { renderer: Renderer::untyped(Operation::Drill, &[]), ..Invocation::default() },
         }
     }
 }
@@ -198,7 +200,7 @@ impl Drill<'_> {
         let has_objects = self.catalog.timeline(plan.timeline).is_some_and(|line| line.source.objects);
         let rpo = Rpo { rows_ms: plan.rpo.rows_ms.filter(|_| has_objects), ..plan.rpo.clone() };
         if plan.rpo.rows_ms.is_some() && !has_objects {
-            report.warnings.push("this archive has only Milvus's metadata: no rows can be restored from it".into());
+            report.warnings.push(Warning::OnlyMetadata);
         }
         report.rpo_ms = Some(rpo.metadata_ms);
         report.rows_rpo_ms = rpo.rows_ms;

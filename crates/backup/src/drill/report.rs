@@ -7,7 +7,9 @@ use eyrie_archive::{RecordBody, Revision, Seq, UnixMillis};
 use serde::Serialize;
 
 use super::MilvusReport;
-use crate::restore::{Digest, RowsPlan, Rpo, write_warnings};
+use crate::findings::Warning;
+use crate::render::Findings;
+use crate::restore::{Digest, RowsPlan, Rpo};
 use crate::wording::duration;
 
 /// Result of a drill.
@@ -36,7 +38,7 @@ pub struct DrillReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rows: Option<RowsPlan>,
     /// What limits the meaning of a success.
-    pub warnings: Vec<String>,
+    pub warnings: Findings<Warning>,
     /// RTO in milliseconds: from the first read of the archive until the store serves requests.
     pub rto_ms: Option<u64>,
     /// The part of `rto_ms` until the data directory was written and verified.
@@ -135,7 +137,7 @@ const DETAIL_CHARS_MAX: usize = 2000;
 impl fmt::Display for DrillReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let secs = |ms: Option<u64>| ms.map_or("-".into(), |ms| format!("{:.1} s", ms as f64 / 1000.0));
-        write_warnings(f, &self.warnings)?;
+        write!(f, "{}", self.warnings)?;
         let verdict = match (self.ok, self.lacks_key) {
             (true, _) => "The drill succeeded.",
             (false, true) => "NOTHING WAS TESTED.",

@@ -4,8 +4,9 @@ use eyrie_archive::SourceLoss;
 
 use super::DrillRequest;
 use crate::config::Config;
+use crate::render::{Operation, Renderer};
 use crate::repository::RequestedPoint;
-use crate::restore::{CommandLine, Invocation};
+use crate::restore::Invocation;
 use crate::{Error, ErrorKind, Result};
 
 impl DrillRequest {
@@ -19,7 +20,7 @@ impl DrillRequest {
             Error::new(ErrorKind::Internal, format!("cannot find the path of the eyrie program: {error}"))
         })?;
         let scratch = config.agent.drill_scratch.clone().unwrap_or_else(|| config.temp_dir());
-        let invocation = Invocation::new(config, CommandLine::of_drill());
+        let invocation = Invocation::new(config, Renderer::untyped(Operation::Drill, &[]));
         let loss = loss.filter(|loss| !invocation.accepts_loss && !loss.is_clean_up());
 
         Ok(Self {

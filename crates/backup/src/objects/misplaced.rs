@@ -6,8 +6,6 @@
 //! A wrong `root-path` looks like the loss of every object. So a sample is checked before anything is archived, and the
 //! error names the setting. An instance that needs no objects yet always passes.
 
-use std::collections::BTreeSet;
-
 use eyrie_milvus::{ObjectName, ObjectRoot, References, find_root};
 use eyrie_milvus_backup::object_roots::ObjectRoots;
 use eyrie_object_storage as storage;
@@ -17,8 +15,10 @@ use tokio::time::timeout;
 
 use super::milvus::{MilvusBucket, MilvusInstances};
 use super::tracker::ObjectTracker;
+use crate::findings::Remedy;
 use crate::limits::{PLACE_CHECK_LIMIT, SAMPLED_OBJECTS, SAMPLED_SHARE_MIN};
 use crate::progress::Reporter;
+use crate::wording::quoted;
 use crate::{Error, ErrorKind, Result};
 
 /// How many objects of a sample exist at the configured location.
@@ -170,6 +170,7 @@ pub(crate) async fn not_there<'r>(
     bucket: &Bucket,
     references: impl Iterator<Item = &'r References>,
     at: &ObjectRoot,
+    if_lost: impl Fn(&'static str) -> Remedy,
 ) -> Option<Error> {
     for references in references {
         let sample = Sample::take(bucket, references, at).await?;
@@ -181,16 +182,13 @@ pub(crate) async fn not_there<'r>(
             continue;
         }
         let setting = setting(at);
-        let next = match &instead.own {
-            Some(own) if at.is_folder() => format!("add `{own}` to the address of {setting}"),
-            Some(own) => format!("set {setting} to `{own}`"),
-            None => format!(
-                "correct {setting}; or, if the objects are lost, restore them, too: leave out --metadata-only, add \
-                 --into-existing"
-            ),
-        };
         let what = sample.describe(bucket, &references.roots().root);
-        return Some(Error::new(ErrorKind::Request, instead.describe()).context(what).advise(next));
+        let error = Error::new(ErrorKind::Request, instead.describe()).context(what);
+        return Some(match &instead.own {
+            Some(own) if at.is_folder() => error.advise(format!("add `{own}` to the address of {setting}")),
+            Some(own) => error.advise(format!("set {setting} to `{own}`")),
+            None => error.with_remedy(if_lost(setting)),
+        });
     }
     None
 }
@@ -325,13 +323,4 @@ fn next_for_several(root: &str, own: Option<&str>, kept: &[References]) -> Strin
 
 fn setting(at: &ObjectRoot) -> &'static str {
     if at.is_folder() { "milvus.bucket" } else { "milvus.root-path (--bucket-root), or milvus.bucket," }
-}
-
-/// Quotes names for a message; only the first ones if there are many.
-pub(crate) fn quoted<S: AsRef<str> + Ord>(names: &[S]) -> String {
-    const NAMED: usize = 10;
-    let names: BTreeSet<&S> = names.iter().collect();
-    let more = names.len().saturating_sub(NAMED);
-    let named: Vec<String> = names.iter().take(NAMED).map(|name| format!("`{}`", name.as_ref())).collect();
-    if more > 0 { format!("{} and {more} more", named.join(", ")) } else { named.join(", ") }
 }

@@ -102,8 +102,11 @@ impl Opened {
 async fn compare(archive: &Archive, request: Request, path: &Path) -> Result<(CheckedObjects, EntryTable, Sha256)> {
     let mut restore = restore::prepare(archive, request, &Reporter::none()).await?;
     let lacks_objects = restore.lacks_objects();
-    let warnings =
-        if lacks_objects { [restore.plan().warnings.clone(), restore.lost_objects()].concat() } else { Vec::new() };
+    let warnings = if lacks_objects {
+        [restore.plan().warnings.lines(), restore.lost_objects().lines()].concat()
+    } else {
+        Vec::new()
+    };
 
     let objects = restore.take_unchanged();
     drop(restore);

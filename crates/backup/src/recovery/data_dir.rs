@@ -20,7 +20,7 @@ const STAGING: &str = ".eyrie-recover";
 const KEPT_PREFIX: &str = "before-recover";
 
 /// Whether a directory has a store, also a damaged one. One that cannot be read counts as a store.
-pub fn has_store(data_dir: &Path) -> bool {
+pub(super) fn has_store(data_dir: &Path) -> bool {
     match DataDir::inspect(data_dir) {
         Ok(Kind::Absent | Kind::Empty | Kind::Unfinished | Kind::UnfinishedRestore | Kind::Foreign { .. }) => false,
         // etcd creates its database before it knows whether it may start

@@ -11,7 +11,8 @@ use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 use futures::TryStreamExt;
 
-use super::{Expected, replaced};
+use super::replaced;
+use super::verify::Expected;
 use crate::capture::rows::has_checkpoints;
 use crate::config::Config;
 use crate::heal::{self, HealReport, HealRequest, PreparedHeal};
@@ -27,7 +28,7 @@ use crate::{Error, ErrorKind, Result};
 
 /// The keys of the running store.
 #[derive(Debug)]
-pub struct LiveStore {
+pub(super) struct LiveStore {
     keys: KeySpace,
     /// The root paths of all instances of Milvus.
     pub roots: Vec<String>,
@@ -37,7 +38,7 @@ pub struct LiveStore {
 
 /// Milvus's bucket.
 #[derive(Debug)]
-pub enum BucketState {
+pub(super) enum BucketState {
     /// It does not exist.
     Missing,
     /// It was compared with the metadata.
@@ -46,7 +47,7 @@ pub enum BucketState {
 
 /// What the catalog says about losses.
 #[derive(Debug)]
-pub struct ArchiveState {
+pub(super) struct ArchiveState {
     /// The current timeline.
     pub current: TimelineId,
     /// The newest timeline that has had collections, or else the current one. Later ones are those of an emptied store.
@@ -77,7 +78,7 @@ impl LiveStore {
     /// # Errors
     /// The store does not respond, or rejects the request.
     #[boxed]
-    pub async fn read(config: &Config, root: &str) -> Result<Self> {
+    pub(super) async fn read(config: &Config, root: &str) -> Result<Self> {
         let keys = KeySpace::of_source(&connect(config).await?).await?;
         let layouts = Layout::detect(keys.iter());
         let roots = layouts.iter().map(|layout| layout.roots.root.clone()).collect();
@@ -86,17 +87,17 @@ impl LiveStore {
     }
 
     /// The revision of the keys.
-    pub fn revision(&self) -> Revision {
+    pub(super) fn revision(&self) -> Revision {
         self.keys.revision
     }
 
     /// Whether a process of Milvus has a session.
-    pub fn is_milvus_running(&self) -> bool {
+    pub(super) fn is_milvus_running(&self) -> bool {
         self.layout.as_ref().is_some_and(|layout| layout.classes.contains_key(Key::Session(String::new()).class()))
     }
 
     /// The collections, with the rows that Milvus has flushed.
-    pub fn collections(&self) -> Vec<Expected> {
+    pub(super) fn collections(&self) -> Vec<Expected> {
         let Some(layout) = &self.layout else { return Vec::new() };
         let catalog = eyrie_milvus::Catalog::read(&layout.roots, self.keys.iter());
         let mut all = Expected::all_of(&Description::of(layout, &catalog), &[]);
@@ -116,7 +117,7 @@ impl LiveStore {
     /// # Errors
     /// The queue cannot be read.
     #[boxed(?Send)]
-    pub async fn has_queue(&self, settings: &Config, config: &QueueConfig) -> Result<bool> {
+    pub(super) async fn has_queue(&self, settings: &Config, config: &QueueConfig) -> Result<bool> {
         let Some(layout) = &self.layout else { return Ok(true) };
         let positions = LogPositions::read(&layout.roots, self.keys.iter());
 
@@ -131,7 +132,7 @@ impl BucketState {
     /// # Errors
     /// One of them cannot be read.
     #[boxed]
-    pub async fn read(config: &Config) -> Result<Self> {
+    pub(super) async fn read(config: &Config) -> Result<Self> {
         if is_missing(&open_bucket(config)?).await? {
             return Ok(Self::Missing);
         }
@@ -145,7 +146,7 @@ impl ArchiveState {
     /// # Errors
     /// There is no archive, or it cannot be read.
     #[boxed]
-    pub async fn read(config: &Config) -> Result<Self> {
+    pub(super) async fn read(config: &Config) -> Result<Self> {
         let catalog = read_catalog(config).await?;
         let at_end = |line: &Timeline| Some(line.summary_at(line.newest_revision()?)?.summary);
         let was_used = |line: &&Timeline| {
@@ -192,7 +193,7 @@ pub fn find_queue_loss(catalog: &Catalog) -> Option<(UnixMillis, String)> {
 /// # Errors
 /// The archive cannot be read.
 #[boxed]
-pub async fn find_writer(config: &Config) -> Result<Option<String>> {
+pub(super) async fn find_writer(config: &Config) -> Result<Option<String>> {
     let first = read_catalog(config).await?.head();
     loop {
         tokio::time::sleep(RECOVERY_POLL).await;
@@ -211,7 +212,7 @@ pub async fn find_writer(config: &Config) -> Result<Option<String>> {
 /// # Errors
 /// It cannot be read.
 #[boxed]
-pub async fn has_rows(config: &Config) -> Result<bool> {
+pub(super) async fn has_rows(config: &Config) -> Result<bool> {
     let milvus = open_bucket(config)?;
     has_any(&milvus, &format!("{}insert_log/", milvus.objects_at.prefix())).await
 }
@@ -237,7 +238,7 @@ pub async fn heal_bucket(
 /// # Errors
 /// As [`heal_bucket`].
 #[boxed]
-pub async fn heal_share(
+pub(super) async fn heal_share(
     config: &Config,
     identities: &Identities,
     label: &str,

@@ -1,6 +1,8 @@
-//! The data work of `eyrie backup recover`, which runs in containers beside Milvus.
+//! The rules and the data work of `eyrie backup recover`.
 //!
 //! ```text
+//! worker    executes one task; `examine` is the first
+//! plain     the decision for a Milvus without containers
 //! live      what the store, the bucket, the queue and the archive have now
 //! point     one point in time: its preview, its objects and queue, and each member
 //! data_dir  replaces the content of a data directory, and keeps the old one
@@ -10,14 +12,14 @@
 //! Whoever calls these has stopped what must not run. Each function can be repeated after an interruption.
 
 mod data_dir;
+mod examine;
 mod live;
+mod plain;
 mod point;
 mod replaced;
 mod verify;
+mod worker;
 
-pub use self::data_dir::has_store;
-pub use self::live::{
-    ArchiveState, BucketState, LiveStore, find_queue_loss, find_writer, has_rows, heal_bucket, heal_share,
-};
-pub use self::point::{RecoveredPoint, Replaced, Replay};
-pub use self::verify::{Expected, archive_rows, await_backup, await_store, check_collections};
+pub use self::live::{find_queue_loss, heal_bucket};
+pub use self::plain::{NeededRestore, PlainRecovery, complete_config, examine_plain};
+pub use self::worker::{MemberTargets, Worker, to_failure};

@@ -29,7 +29,7 @@ use crate::{Error, ErrorKind, Result};
 /// A point in time. As long as the archive does not change, every part gets the same metadata.
 #[derive(Debug)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent")]
-pub struct RecoveredPoint<'a> {
+pub(super) struct RecoveredPoint<'a> {
     /// The agent's configuration.
     pub config: &'a Config,
     /// The private keys.
@@ -54,7 +54,7 @@ pub struct RecoveredPoint<'a> {
 
 /// What a part of a restore has done.
 #[derive(Debug)]
-pub struct Replaced {
+pub(super) struct Replaced {
     /// The plan of the metadata.
     pub plan: RestorePlan,
     /// What the members need to know of the queue.
@@ -73,7 +73,7 @@ pub struct Replaced {
 
 /// What the restore of the queue has found. The workers of the members cannot read the old queue.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Replay {
+pub(super) struct Replay {
     revision: Revision,
     keys: ReplayKeys,
 }
@@ -102,7 +102,7 @@ impl RecoveredPoint<'_> {
     /// # Errors
     /// The point in time cannot be restored.
     #[boxed(?Send)]
-    pub async fn plan(&self) -> Result<RestorePlan> {
+    pub(super) async fn plan(&self) -> Result<RestorePlan> {
         let scratch = self.scratch()?;
         let prepared = self.prepare(&scratch, None, BucketUse::Ignore, self.private_queue(&scratch)).await?;
         Ok(prepared.plan().clone())
@@ -113,7 +113,7 @@ impl RecoveredPoint<'_> {
     /// # Errors
     /// The point in time cannot be restored.
     #[boxed(?Send)]
-    pub async fn plan_afterwards(&self) -> Result<RestorePlan> {
+    pub(super) async fn plan_afterwards(&self) -> Result<RestorePlan> {
         let scratch = self.scratch()?;
         let bucket_use = if self.is_in_bucket { BucketUse::Skip } else { BucketUse::Ignore };
         Ok(self.prepare(&scratch, None, bucket_use, self.private_queue(&scratch)).await?.plan().clone())
@@ -122,7 +122,7 @@ impl RecoveredPoint<'_> {
     /// Replaces `latest` in an archive that still grows by the time at the end of its plan, so that all parts get the same
     /// data. Waits up to `limit` for the archive to pass that time. Returns the new plan; none if nothing was changed.
     #[boxed(?Send)]
-    pub async fn fix_time(&mut self, latest: &RestorePlan, limit: Duration) -> Option<RestorePlan> {
+    pub(super) async fn fix_time(&mut self, latest: &RestorePlan, limit: Duration) -> Option<RestorePlan> {
         let time = latest.rows.as_ref().map_or(latest.at_ms, |rows| rows.until_ms.max(latest.at_ms));
         if await_time(self.config, latest.timeline, (time, latest.rows.is_some()), limit).await.is_err() {
             // The row log may have stopped. If the metadata has, too, `latest` stays the same.
@@ -143,7 +143,7 @@ impl RecoveredPoint<'_> {
     /// # Errors
     /// A temporary file has failed.
     #[boxed(?Send)]
-    pub async fn plan_with_bucket(&self) -> Result<Option<RestorePlan>> {
+    pub(super) async fn plan_with_bucket(&self) -> Result<Option<RestorePlan>> {
         let scratch = self.scratch()?;
         let checked = self.prepare(&scratch, None, BucketUse::Check, self.private_queue(&scratch)).await;
         Ok(checked.ok().map(|prepared| prepared.plan().clone()))
@@ -154,7 +154,7 @@ impl RecoveredPoint<'_> {
     /// # Errors
     /// It does not.
     #[boxed(?Send)]
-    pub async fn check_kept_queue(&self) -> Result<()> {
+    pub(super) async fn check_kept_queue(&self) -> Result<()> {
         if self.keeps_queue {
             let is_in_bucket = self.queue() == Some(QueueConfig::Woodpecker);
             let bucket_use = if is_in_bucket { BucketUse::Fill } else { BucketUse::Ignore };
@@ -165,7 +165,7 @@ impl RecoveredPoint<'_> {
 
     /// Whether a restore would keep Milvus's queue by itself.
     #[boxed(?Send)]
-    pub async fn finds_queue_to_keep(&self) -> bool {
+    pub(super) async fn finds_queue_to_keep(&self) -> bool {
         let Some(queue) = self.queue().filter(|_| !self.can_replace_queue() && !self.is_beside) else { return false };
         let planned = async {
             let scratch = self.scratch()?;
@@ -182,7 +182,7 @@ impl RecoveredPoint<'_> {
     /// # Errors
     /// The archive or the bucket has failed, or the point in time is not fixed.
     #[boxed(?Send)]
-    pub async fn restore_share(&self, share: Shard, label: &str) -> Result<u64> {
+    pub(super) async fn restore_share(&self, share: Shard, label: &str) -> Result<u64> {
         let scratch = self.scratch()?;
         let prepared = self.prepare(&scratch, None, BucketUse::FillShare(share), QueueTarget::Empty).await?;
         Ok(self.write(prepared, label).await?.objects_copied)
@@ -194,7 +194,7 @@ impl RecoveredPoint<'_> {
     /// # Errors
     /// The archive, the bucket or the queue has failed.
     #[boxed(?Send)]
-    pub async fn restore_data(&self, label: &str, follows_shares: bool) -> Result<Replaced> {
+    pub(super) async fn restore_data(&self, label: &str, follows_shares: bool) -> Result<Replaced> {
         let scratch = self.scratch()?;
         let moved = self.move_queue_aside(label).await?;
 
@@ -219,8 +219,8 @@ impl RecoveredPoint<'_> {
             objects_copied: report.objects_copied,
             moved,
             kept_objects,
-            lost: report.not_restored.clone(),
-            warnings: report.warnings.clone(),
+            lost: report.not_restored.lines(),
+            warnings: report.warnings.lines(),
         })
     }
 
@@ -229,7 +229,7 @@ impl RecoveredPoint<'_> {
     /// # Errors
     /// The archive or the directory has failed.
     #[boxed(?Send)]
-    pub async fn restore_member(
+    pub(super) async fn restore_member(
         &self,
         mut cluster: ClusterTarget,
         replay: Option<Replay>,
@@ -260,14 +260,12 @@ impl RecoveredPoint<'_> {
     /// Keeps the objects that a restore replaces, and runs it. A lease holds its point in time against retention.
     async fn write(&self, prepared: PreparedRestore, label: &str) -> Result<RestoreReport> {
         let milvus = open_bucket(self.config)?;
-        let lease = prepared.hold(self.reporter).await;
-        let kept = replaced::keep(&milvus, label, prepared.replaced_names()).await;
-        let report = match kept {
-            Ok(()) => prepared.run_without_lease(self.reporter).await,
-            Err(error) => Err(error),
+        let points = [(prepared.plan().timeline, prepared.plan().revision)];
+        let work = async {
+            replaced::keep(&milvus, label, prepared.replaced_names()).await?;
+            prepared.run_without_lease(self.reporter).await
         };
-        lease.release().await;
-        report
+        self.open_archive()?.holding(&points, self.reporter, work).await
     }
 
     /// The restore that copies nothing, if the bucket has all objects and members get the same keys; with their plan.
@@ -357,12 +355,12 @@ impl RecoveredPoint<'_> {
     }
 
     /// Whether a recovery can give Milvus a new queue without a deletion.
-    pub fn can_replace_queue(&self) -> bool {
+    pub(super) fn can_replace_queue(&self) -> bool {
         self.queue().is_some_and(|queue| queue.kind() != QueueKind::Kafka)
     }
 
     /// Milvus's queue, if it can be rebuilt.
-    pub fn queue(&self) -> Option<QueueConfig> {
+    pub(super) fn queue(&self) -> Option<QueueConfig> {
         let configured = self.config.milvus.as_ref().and_then(|section| section.queue.clone());
         let external = configured.filter(|queue| queue.kind() != QueueKind::RocksMq);
         self.rocksmq.clone().map(|path| QueueConfig::RocksMq { path }).or(external)

@@ -21,7 +21,7 @@ use crate::restore::{ReplayedCollection, RestorePlan};
 
 /// A collection with the rows that it must have.
 #[derive(Debug, Clone)]
-pub struct Expected {
+pub(super) struct Expected {
     /// Its ID in Milvus.
     pub id: i64,
     /// Its name.
@@ -38,7 +38,7 @@ pub struct Expected {
 
 impl Expected {
     /// The collections after a restore.
-    pub fn of_plan(plan: &RestorePlan) -> Vec<Self> {
+    pub(super) fn of_plan(plan: &RestorePlan) -> Vec<Self> {
         let replayed = plan.rows.as_ref().map(|rows| &rows.collections[..]).unwrap_or_default();
         plan.milvus.iter().flat_map(|milvus| Self::all_of(milvus, replayed)).collect()
     }
@@ -92,7 +92,7 @@ impl Expected {
 /// # Errors
 /// Why Milvus does not respond.
 #[boxed(?Send)]
-pub async fn check_collections(
+pub(super) async fn check_collections(
     config: &Config,
     collections: &[Expected],
     limit: Duration,
@@ -129,7 +129,7 @@ pub async fn check_collections(
 /// # Errors
 /// Why it does not.
 #[boxed(?Send)]
-pub async fn await_store(config: &Config, revision: Revision, limit: Duration) -> Result<(), String> {
+pub(super) async fn await_store(config: &Config, revision: Revision, limit: Duration) -> Result<(), String> {
     let read = async || {
         let source = connect(config).await.map_err(|error| error.what())?;
         source.pairs_now(b"eyrie/no-such-key", drop).await.map_err(|error| error.what())
@@ -147,7 +147,7 @@ pub async fn await_store(config: &Config, revision: Revision, limit: Duration) -
 /// # Errors
 /// Why it cannot.
 #[boxed(?Send)]
-pub async fn await_backup(
+pub(super) async fn await_backup(
     config: &Config,
     revision: Revision,
     needs_rows: bool,
@@ -168,7 +168,7 @@ pub async fn await_backup(
 /// # Errors
 /// Why it does not.
 #[boxed(?Send)]
-pub async fn archive_rows(config: &Config, root: &str, limit: Duration) -> Result<(), String> {
+pub(super) async fn archive_rows(config: &Config, root: &str, limit: Duration) -> Result<(), String> {
     let (began, began_ms) = (Instant::now(), UnixMillis::now());
     let section = config.milvus.as_ref().ok_or("the agent's configuration has no section `milvus`")?;
     let (client, limit) = (FlushClient::new(section), limit.min(RECOVERY_FLUSH_LIMIT));

@@ -26,6 +26,8 @@ pub struct Archive {
     /// A folder for temporary files.
     pub scratch: PathBuf,
     pin: Option<PinFile>,
+    /// A record that it must have, instead of the pin's.
+    expected: Option<Link>,
     /// Whether a command that writes to it stops a running backup, instead of asking that to write.
     takes_over: bool,
     /// Gets the warning about an unreadable pin, once.
@@ -55,10 +57,27 @@ impl Archive {
             bucket,
             scratch: std::env::temp_dir(),
             pin: None,
+            expected: None,
             takes_over: false,
             reporter: Reporter::none(),
             pin_warning: Arc::new(Once::new()),
         }
+    }
+
+    /// The same without private keys, which the catalog does not need.
+    pub fn of(bucket: &Bucket) -> Self {
+        Self::without_pin(bucket.clone(), &Identities::default())
+    }
+
+    /// The archive that a writer with these options opens.
+    pub(crate) fn of_writer(bucket: &Bucket, options: &OpenOptions) -> Self {
+        Self { pin: options.pin.clone(), ..Self::of(bucket) }
+    }
+
+    /// The same archive, which must have this record, whatever its pin says from now on.
+    #[must_use]
+    pub fn expecting(&self, record: Option<Link>) -> Self {
+        Self { pin: None, expected: record, ..self.clone() }
     }
 
     /// Sends its warnings to this reporter.
@@ -117,6 +136,19 @@ impl Archive {
         ReaderLease::acquire(&self.bucket, points, reporter).await
     }
 
+    /// Holds these points while `work` runs.
+    pub(crate) async fn holding<T>(
+        &self,
+        points: &[(TimelineId, Revision)],
+        reporter: &Reporter,
+        work: impl Future<Output = T>,
+    ) -> T {
+        let lease = self.hold(points, reporter).await;
+        let result = work.await;
+        lease.release().await;
+        result
+    }
+
     /// The options with which a command becomes its writer, and updates the pin.
     pub fn writer_options(&self) -> OpenOptions {
         OpenOptions { pin: self.pin.clone(), take_over: self.takes_over, ..OpenOptions::default() }
@@ -124,7 +156,8 @@ impl Archive {
 
     /// The newest record that this machine has seen. An unreadable pin is a warning, and counts as absent.
     pub fn pinned(&self) -> Option<Link> {
-        self.pin.as_ref()?.read().unwrap_or_else(|error| {
+        let Some(pin) = &self.pin else { return self.expected };
+        pin.read().unwrap_or_else(|error| {
             self.pin_warning.call_once(|| self.reporter.warn(error.to_string()));
             None
         })

@@ -26,7 +26,7 @@ pub(crate) use self::listing::collect as collect_listing;
 pub(crate) use self::reading::load_history;
 use self::reading::unreadable;
 pub(crate) use self::reading::{copied_records, copy_name, list, read_file, read_record};
-pub use self::reading::{read, read_newer, read_recent};
+pub(super) use self::reading::{read, read_newer, read_recent};
 use crate::limits::{PIN_EVERY, STILL_HERE_EVERY, WRITER_QUIET};
 use crate::repository::pin::PinFile;
 use crate::{Error, ErrorKind, Result};
@@ -53,7 +53,7 @@ pub struct OpenOptions {
 impl OpenOptions {
     /// The newest record seen earlier. An unreadable pin file counts as absent; [`Writer::take_pin_error`] returns
     /// the error.
-    pub fn pinned(&self) -> Option<Link> {
+    fn pinned(&self) -> Option<Link> {
         self.pin.as_ref().and_then(|pin| pin.read().ok().flatten())
     }
 }
@@ -78,7 +78,7 @@ pub struct Writer {
 
 impl Writer {
     /// Opens the archive, or creates one described by `opened`, and becomes its writer. Its catalog is that of
-    /// [`read_recent`] until [`Writer::load_history`] is called, and again after the next checkpoint.
+    /// [`Archive::read_recent_catalog`](super::Archive::read_recent_catalog) until [`Writer::load_history`] is called, and again after the next checkpoint.
     ///
     /// # Errors
     /// The archive can't be used. [`ErrorKind::WriterActive`] if another writer appears to be active, unless

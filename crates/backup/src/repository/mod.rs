@@ -10,7 +10,6 @@ pub mod key_rings;
 pub(crate) mod neighbors;
 pub mod pack;
 pub mod pin;
-mod point;
 pub mod point_in_time;
 pub mod point_objects;
 pub mod readers;
@@ -25,7 +24,7 @@ use eyrie_archive::UnixMillis;
 use eyrie_object_storage::bucket::Stat;
 
 pub use self::archive::Archive;
-pub use self::point::{Point, RequestedPoint, When, WritesEnd};
+pub use crate::point::{Point, RequestedPoint, When, WritesEnd};
 
 pub(crate) fn modified_at(stat: &Stat) -> Option<UnixMillis> {
     let since_epoch = stat.modified?.duration_since(std::time::UNIX_EPOCH).ok()?;

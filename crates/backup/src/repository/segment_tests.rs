@@ -43,7 +43,7 @@ proptest! {
     #[test]
     fn a_segment_round_trips(segment in segment()) {
         let bytes = segment.encode();
-        prop_assert_eq!(Segment::decode(&Bytes::from(bytes)), Ok(segment));
+        prop_assert_eq!(Segment::decode(&Bytes::from(bytes)).unwrap(), segment);
     }
 
     #[test]

@@ -5,22 +5,20 @@ use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use futures::StreamExt;
 
-use super::catalog;
-use super::pin::PinFile;
+use super::{Archive, catalog};
 use crate::{Error, ErrorKind, Result};
 
 /// Whether the archive has a backup, or a trace of one.
 ///
 /// # Errors
 /// It can't be read.
-pub async fn has_backup(archive: &Bucket, pin: &PinFile) -> Result<bool> {
-    match catalog::read_recent(archive, None).await {
+pub async fn has_backup(archive: &Archive) -> Result<bool> {
+    match archive.expecting(None).read_recent_catalog().await {
         // Lost records may have named backups.
         Ok(reading) => Ok(!reading.catalog.fulls().is_empty() || !reading.damage.is_empty()),
         // The catalog may be lost, or its volume not mounted.
         Err(error) if error.kind == ErrorKind::NoArchive => {
-            let is_pinned = pin.read().is_ok_and(|link| link.is_some());
-            Ok(is_pinned || has_snapshot_file(archive).await?)
+            Ok(archive.pinned().is_some() || has_snapshot_file(&archive.bucket).await?)
         }
         Err(error) => Err(error),
     }

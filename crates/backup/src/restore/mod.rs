@@ -12,10 +12,10 @@
 //! A *target* is where data goes; what is restored is a `RecoveryPoint` of the crate `archive`.
 
 mod execute;
-mod findings;
 mod invocation;
 mod live_keys;
 mod next_steps;
+mod object_findings;
 mod plan;
 mod report;
 mod request;
@@ -30,13 +30,12 @@ mod users;
 pub use eyrie_milvus::{ObjectRoot, Release};
 
 pub(crate) use self::execute::{copy_object, is_damage, replace_object};
-pub use self::invocation::{CommandLine, Invocation};
+pub use self::invocation::Invocation;
 pub use self::live_keys::{Digest, Digester};
 pub use self::next_steps::NextStep;
 pub(crate) use self::plan::prepare_unchecked;
 pub use self::plan::{LeftOut, Notes, ObjectsPlan, PreparedRestore, RestorePlan, Rpo, UnflushedCollection, prepare};
 pub use self::report::RestoreReport;
-pub(crate) use self::report::write_warnings;
 pub use self::request::{Changes, InstanceSelection, ObjectMode, ObjectsTarget, Request};
 pub(crate) use self::rows::{ArchivedRows, LogFile, Requests, RowSource, decode_all, step_back};
 pub use self::rows::{OldQueue, OldQueueUse, QueueTarget, ReplayKeys, ReplayedCollection, RowsPlan};

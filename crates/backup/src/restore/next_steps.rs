@@ -5,26 +5,13 @@ use std::fmt;
 use eyrie_disk::datadir::DataDirFormat;
 use eyrie_text::{printable, shell_word};
 
-use super::findings::ObjectFindings;
-use super::invocation::CommandLine;
+use super::object_findings::ObjectFindings;
 use super::plan::{RestorePlan, StoreCheck};
 use super::request::Request;
-use super::rows::{QUEUE_FLAGS, QueueTarget};
+use super::rows::QueueTarget;
 use super::targets::{ClusterTarget, MemberTarget, MetadataTarget};
-
-/// The flags that name Milvus's bucket and the private keys.
-const BUCKET_FLAGS: [&str; 7] = [
-    "--identity",
-    "--bucket",
-    "--bucket-root",
-    "--milvus-root",
-    "--to-bucket",
-    "--to-bucket-config",
-    "--to-bucket-root",
-];
-
-/// When the message queue may be kept.
-pub(super) const KEEP_QUEUE_CONDITION: &str = "the queue is intact, and the backup ran until the store was lost";
+use crate::findings::FollowUp;
+use crate::render::{KEEP_QUEUE_CONDITION, Operation};
 
 /// What the restore has done.
 pub(super) struct Outcome<'a> {
@@ -65,10 +52,6 @@ pub struct NextStep {
 impl NextStep {
     fn new(text: impl Into<String>) -> Self {
         Self { text: text.into(), commands: Vec::new(), details: Vec::new() }
-    }
-
-    fn with_command(text: impl Into<String>, command: &CommandLine) -> Self {
-        Self { commands: vec![command.to_shell()], ..Self::new(text) }
     }
 
     /// Writes it with each command on a line of its own.
@@ -118,11 +101,8 @@ impl Outcome<'_> {
     /// The steps after a restore of objects only.
     pub(super) fn after_objects(&self, store: &StoreCheck) -> Vec<NextStep> {
         let revision = self.plan.revision;
-        let mut metadata = self.on_bucket().with(&["--metadata-only"]).with(&["--data-dir", "NEW"]);
-        if self.request.partial {
-            metadata = metadata.with(&["--partial"]);
-        }
-        let with_metadata = |text: String| NextStep::with_command(text, &metadata);
+        let metadata = FollowUp::RestoreMetadata { point: self.plan.point.into(), is_partial: self.request.partial };
+        let with_metadata = |text: String| self.propose(text, metadata);
         vec![match (self.obstacle(), store) {
             (_, StoreCheck::Complete) => {
                 NextStep::new("start Milvus again: the bucket has every object that its store needs")
@@ -153,30 +133,26 @@ impl Outcome<'_> {
 
     /// The steps after one shard.
     pub(super) fn after_shard(&self) -> Vec<NextStep> {
-        let last = self.typed().without(&["--shard"]);
-        let has_target = ["--data-dir", "--to", "--objects-only"].iter().any(|flag| last.has(flag));
-        let last = if has_target { last } else { last.with(&["--data-dir", "NEW"]) };
         let text = "keep Milvus stopped. When all shards have ended, this checks them and completes the restore";
-        vec![NextStep::with_command(text, &last)]
+        vec![self.propose(text, FollowUp::FinishShards)]
     }
 
     /// Explains what the old message queue still has, before a later step empties it.
     fn queue_choice(&self) -> NextStep {
         let holds = "the old message queue has the only copy of the inserts and deletes that Milvus had not flushed";
-        if !self.context.may_keep_queue || !self.typed().is_restore() {
+        if !self.context.may_keep_queue || self.request.operation() != Operation::Restore {
             return NextStep::new(format!(
                 "{holds}. --keep-queue would replay them, but works only for the newest point in time and the same \
                  Milvus release. Keep a copy of the queue if you may still need it"
             ));
         }
-        let keeping = self.at_same_point(&self.typed().without(&QUEUE_FLAGS)).with_other_target("-keep-queue");
         let (when, keep) = match self.context.may_be_moved_aside {
             true => ("before you start Milvus", "move its files back from the two folders named *.before-restore-*"),
             false => ("first", "leave the queue as it is"),
         };
         let text =
             format!("decide {when}: {holds}. If {KEEP_QUEUE_CONDITION}, {keep}, and use this instead of these steps");
-        NextStep::with_command(text, &keeping.with(&["--keep-queue"]))
+        self.propose(text, FollowUp::KeepQueue(self.plan.point.into()))
     }
 
     fn start_store(&self, metadata: &MetadataTarget) -> NextStep {
@@ -240,23 +216,20 @@ impl Outcome<'_> {
     }
 
     fn unchecked_objects(&self) -> NextStep {
-        let command = self.on_bucket();
-        let has_bucket = self.request.invocation.has_bucket || command.has("--to-bucket");
-        let command = if has_bucket { command } else { command.with(&["--to-bucket", "ADDRESS"]) };
+        let point = self.plan.point.into();
+        let has_bucket = self.request.invocation.has_bucket;
         let stopped = "no objects were restored or checked, so keep Milvus stopped";
         if !self.context.has_archived_objects {
-            let check = command.with(&["--metadata-only"]).with(&["--data-dir", "UNUSED"]).with(&["--dry-run"]);
             let text = format!("{stopped} until you know that its bucket is intact. This checks it");
-            return NextStep::with_command(text, &check);
+            return self.propose(text, FollowUp::CheckBucket { point, has_bucket });
         }
-        let restore = command.with(&["--objects-only"]).with(&["--into-existing"]);
-        let restore = if self.context.is_complete { restore } else { restore.with(&["--partial"]) };
-        NextStep::with_command(format!("{stopped}. This checks its bucket and restores what it lacks"), &restore)
+        let restore = FollowUp::RestoreObjects { point, is_partial: !self.context.is_complete, has_bucket };
+        self.propose(format!("{stopped}. This checks its bucket and restores what it lacks"), restore)
     }
 
     fn start_milvus(&self) -> NextStep {
         if let roots @ [_, ..] = &self.findings.unchecked_roots[..] {
-            let roots = crate::objects::misplaced::quoted(roots);
+            let roots = crate::wording::quoted(roots);
             return NextStep::new(format!(
                 "start Milvus, except for {roots}: check first that their buckets are intact"
             ));
@@ -312,17 +285,8 @@ impl Outcome<'_> {
         step
     }
 
-    /// A restore of the same point in time with the same bucket, and without a target.
-    fn on_bucket(&self) -> CommandLine {
-        self.at_same_point(&self.typed().other("restore", &BUCKET_FLAGS))
-    }
-
-    fn at_same_point(&self, command: &CommandLine) -> CommandLine {
-        command.at_point(self.plan.point)
-    }
-
-    fn typed(&self) -> &CommandLine {
-        &self.request.invocation.command_line
+    fn propose(&self, text: impl Into<String>, command: FollowUp) -> NextStep {
+        NextStep { commands: vec![self.request.invocation.renderer.write_command(command)], ..NextStep::new(text) }
     }
 }
 

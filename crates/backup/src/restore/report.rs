@@ -14,6 +14,8 @@ use super::settings::RestoredSettings;
 use super::shards::Shard;
 use super::summary::CollectionRows;
 use super::targets::RestoreMarkerGuard;
+use crate::findings::{Loss, Warning};
+use crate::render::{Findings, write_list};
 
 /// The result of a verified restore. Formats with all details; see [`RestoreReport::summary`].
 ///
@@ -55,10 +57,10 @@ pub struct RestoreReport {
     /// The age of the restored rows and metadata.
     pub rpo: Rpo,
     /// What the user must know before using the result.
-    pub warnings: Vec<String>,
+    pub warnings: Findings<Warning>,
     /// What was not restored, and why.
     #[serde(rename = "lost")]
-    pub not_restored: Vec<String>,
+    pub not_restored: Findings<Loss>,
     /// Further notes.
     pub notes: Notes,
     /// The next steps, in order.
@@ -88,7 +90,7 @@ impl Drop for RestoreReport {
 
 impl fmt::Display for RestoreReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_warnings(f, &self.warnings)?;
+        write!(f, "{}", self.warnings)?;
         let (revision, at_ms) = (self.revision, self.at_ms);
         match self.shard {
             Some(shard) => writeln!(f, "Shard {shard} of the objects of revision {revision} ({at_ms}) is done.")?,
@@ -108,22 +110,8 @@ impl fmt::Display for RestoreReport {
             writeln!(f, "{verified} objects exist with the correct size and SHA-256; {copied} were copied ({size}).")?;
         }
         writeln!(f, "It took {:.1} s.", self.took_ms as f64 / 1000.0)?;
-        write_list(f, "Not restored:", &self.not_restored)?;
+        write!(f, "{}", self.not_restored)?;
         write_list(f, "Notes:", &self.notes.to_vec())?;
         write_list(f, "Next:", &self.next.iter().map(ToString::to_string).collect::<Vec<_>>())
     }
-}
-
-/// Writes a titled list, or nothing if it is empty.
-pub(super) fn write_list(f: &mut fmt::Formatter<'_>, title: &str, lines: &[String]) -> fmt::Result {
-    if lines.is_empty() {
-        return Ok(());
-    }
-    writeln!(f, "\n{title}")?;
-    lines.iter().try_for_each(|line| writeln!(f, "  {line}"))
-}
-
-/// Writes warnings, each as a paragraph.
-pub(crate) fn write_warnings(f: &mut fmt::Formatter<'_>, warnings: &[String]) -> fmt::Result {
-    warnings.iter().try_for_each(|warning| writeln!(f, "WARNING: {warning}.\n"))
 }

@@ -9,6 +9,7 @@ use super::invocation::Invocation;
 use super::rows::{OldQueue, OldQueueUse, QueueTarget, ReplayKeys};
 use super::shards::Shard;
 use super::targets::MetadataTarget;
+use crate::render::Operation;
 use crate::repository::RequestedPoint;
 
 /// A restore request.
@@ -47,6 +48,12 @@ pub enum ObjectMode {
     Skip,
     /// Not specified: an error if the archive has objects, so that they are not forgotten.
     Unspecified,
+}
+
+impl Request {
+    pub(super) fn operation(&self) -> Operation {
+        self.invocation.renderer.operation()
+    }
 }
 
 impl ObjectMode {

@@ -11,9 +11,10 @@ use eyrie_text::{byte_size, plural, printable};
 use serde::Serialize;
 
 use super::plan::{ObjectsPlan, RestorePlan};
-use super::report::{RestoreReport, write_list, write_warnings};
+use super::report::RestoreReport;
 use super::rows::RowsPlan;
 use crate::limits::SUMMARY_COLLECTIONS_MAX;
+use crate::render::write_list;
 
 /// A restored collection.
 #[derive(Debug, Clone, Serialize)]
@@ -41,7 +42,7 @@ impl RestorePlan {
     /// The plan without its details.
     pub fn summary(&self) -> impl Display {
         fmt::from_fn(|f| {
-            write_warnings(f, &self.warnings)?;
+            write!(f, "{}", self.warnings)?;
             writeln!(f, "{}", self.headline())?;
             write_collections(f, &list_collections(self))?;
 
@@ -52,7 +53,7 @@ impl RestorePlan {
             writeln!(f)?;
             actions.iter().try_for_each(|action| writeln!(f, "  {action}"))?;
 
-            write_list(f, "Not restored:", &self.not_restored)?;
+            write!(f, "{}", self.not_restored)?;
             write_list(f, "Notes:", &[list_tasks(self), self.notes.important.clone()].concat())
         })
     }
@@ -80,7 +81,7 @@ impl RestoreReport {
     pub fn summary(&self) -> impl Display {
         fmt::from_fn(|f| {
             let Self { timeline, revision, at_ms, .. } = *self;
-            write_warnings(f, &self.warnings)?;
+            write!(f, "{}", self.warnings)?;
             let headline = Headline {
                 version: self.milvus_version.as_deref(),
                 timeline,
@@ -103,7 +104,7 @@ impl RestoreReport {
                 }
             }
 
-            write_list(f, "Not restored:", &self.not_restored)?;
+            write!(f, "{}", self.not_restored)?;
             write_list(f, "Notes:", &[&self.tasks[..], &self.notes.important].concat())?;
             writeln!(f, "\nNext:")?;
             self.next.iter().zip(1..).try_for_each(|(step, number)| step.write_numbered(f, number))

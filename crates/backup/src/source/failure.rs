@@ -1,7 +1,7 @@
 //! Errors of requests to the source, with advice on how to resolve them.
 
 use eyrie_api::client::CallError;
-use tonic::Code;
+use tonic::{Code, Status};
 
 use crate::{Error, ErrorKind};
 
@@ -14,6 +14,14 @@ pub(crate) fn unreachable(doing: &str, endpoints: &str, cause: impl Into<String>
 
 /// Classifies a failed request. `doing` is a verb.
 pub(super) fn of_call(doing: &str, endpoints: &str, error: &CallError) -> Error {
+    let classified = classify(doing, endpoints, error);
+    match error {
+        CallError::Status(status) => classified.caused_by(Status::clone(status)),
+        CallError::Deadline(_) | CallError::Broken(_) | CallError::Local(_) => classified.caused_by(error.text()),
+    }
+}
+
+fn classify(doing: &str, endpoints: &str, error: &CallError) -> Error {
     let cause = error.text();
     let denied = |cause: String| Error::new(ErrorKind::SourceDenied, cause).context(format!("etcd refused to {doing}"));
     match error {

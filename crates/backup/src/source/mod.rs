@@ -183,12 +183,25 @@ impl Source {
 
     /// Sends a read request. If access is denied, authenticates again and retries once.
     async fn read<T: Unary + Clone>(&self, message: T) -> Result<T::Response, CallError> {
-        let refused = match self.client.call(soon(), Repeat::Read, message.clone()).await {
+        let refused = match self.call(message.clone()).await {
             Err(error) if self.failed("read", &error).kind == ErrorKind::SourceDenied => error,
             other => return other,
         };
         self.client.log_in().await.map_err(|_| refused)?;
-        self.client.call(soon(), Repeat::Read, message).await
+        self.call(message).await
+    }
+
+    async fn call<T: Unary>(&self, message: T) -> Result<T::Response, CallError> {
+        let began = Instant::now();
+        let response = self.client.call(soon(), Repeat::Read, message).await;
+        log::debug!(
+            "etcd {}: {}: {} after {} ms",
+            self.endpoints,
+            T::PATH,
+            response.as_ref().map_or_else(CallError::text, |_| "ok".to_owned()),
+            began.elapsed().as_millis()
+        );
+        response
     }
 
     /// Classifies a failed request. `doing` is a verb.

@@ -16,7 +16,7 @@ use eyrie_backup::config::{Config, SourceSection, TailSection};
 use eyrie_backup::objects::read_index;
 use eyrie_backup::progress::Reporter;
 use eyrie_backup::repository::Archive;
-use eyrie_backup::repository::catalog::{self, OpenOptions};
+use eyrie_backup::repository::catalog::OpenOptions;
 use eyrie_backup::restore::{ObjectMode, Request};
 use eyrie_backup::source::Source;
 use eyrie_backup::{ErrorKind, Result};
@@ -278,7 +278,7 @@ pub(crate) fn live_pairs(file: &Path) -> BTreeMap<String, Vec<u8>> {
 /// Waits until the archive has this revision.
 pub(crate) async fn wait_for(archive: &Bucket, revision: i64) {
     for _ in 0..600 {
-        if let Ok(reading) = catalog::read(archive, None).await
+        if let Ok(reading) = Archive::of(archive).read_catalog().await
             && reading.catalog.current().tail_head.is_some_and(|head| head.0 >= revision)
         {
             return;
@@ -299,7 +299,7 @@ pub(crate) async fn the_first_of_two_writers_stops(archive: &Bucket) {
     take(&two).await.unwrap();
     etcd.put("a", "x").await;
     let ended = tokio::time::timeout(Duration::from_secs(20), first).await.unwrap().unwrap();
-    let me = catalog::read(archive, None).await.unwrap().catalog.writer().clone();
+    let me = Archive::of(archive).read_catalog().await.unwrap().catalog.writer().clone();
     match ended {
         Err(error) if error.kind == ErrorKind::TakenOver => assert!(error.cause.contains(me.as_str()), "{me}: {error}"),
         other => panic!("the first writer went on: {other:?}"),
@@ -309,7 +309,7 @@ pub(crate) async fn the_first_of_two_writers_stops(archive: &Bucket) {
 
 /// Checks that every file of the archive matches its record; returns the catalog.
 pub(crate) async fn must_be_whole(archive: &Bucket) -> Catalog {
-    let catalog = catalog::read(archive, None).await.unwrap().whole().unwrap();
+    let catalog = Archive::of(archive).read_catalog().await.unwrap().whole().unwrap();
     let mut named: Vec<eyrie_archive::record::Stored> = Vec::new();
     for line in catalog.timelines() {
         named.extend(line.fulls.values().map(|full| full.taken.stored.clone()));

@@ -12,7 +12,8 @@ use eyrie_backup::ErrorKind;
 use eyrie_backup::maintenance::expire::{self, ExpiryResult, delete, expire, prepare};
 use eyrie_backup::maintenance::verify::{CheckDepth, Options, verify};
 use eyrie_backup::progress::Reporter;
-use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
+use eyrie_backup::repository::Archive;
+use eyrie_backup::repository::catalog::{OpenOptions, Writer};
 use eyrie_object_storage::bucket::{Action, Bucket, BucketConfig, BucketUrl};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 
@@ -64,9 +65,9 @@ fn data(contents: &BTreeMap<String, Bytes>) -> BTreeSet<String> {
 /// Checks that the archive is complete and has no leftover files; returns its content.
 async fn settled(bucket: &Bucket) -> (BTreeSet<String>, Catalog) {
     let options = Options { check_depth: CheckDepth::Data, ..Options::default() };
-    let report = verify(bucket, &options, &Reporter::none()).await.unwrap();
+    let report = verify(&Archive::of(bucket), &options, &Reporter::none()).await.unwrap();
     assert!(report.is_well(), "{report:#?}");
-    let catalog = catalog::read(bucket, None).await.unwrap().whole().unwrap();
+    let catalog = Archive::of(bucket).read_catalog().await.unwrap().whole().unwrap();
     let left = prepare(bucket, &catalog, &policy()).await.unwrap();
     assert!(left.is_empty(), "{left:#?}");
     let contents = contents(bucket).await;
@@ -124,7 +125,7 @@ async fn killed_at_any_call_the_next_run_does_the_rest() {
             );
             // everything that is still referenced is intact, whatever was deleted
             let options = Options { check_depth: CheckDepth::Data, ..Options::default() };
-            let report = verify(&bucket, &options, &Reporter::none()).await.unwrap();
+            let report = verify(&Archive::of(&bucket), &options, &Reporter::none()).await.unwrap();
             assert!(report.is_well(), "{death:?} at call {call}: {report:#?}");
             run(&bucket).await.unwrap();
             assert_eq!(settled(&bucket).await.0, expected, "{death:?} at call {call}");
@@ -162,7 +163,7 @@ async fn locked_files_are_reported_and_tried_again() {
     let outcome = run(&bucket).await.unwrap();
     assert!(outcome.unfinished.is_none() && outcome.deleted == 0 && outcome.left.len() > 10, "{outcome:#?}");
     // readers no longer expect the deleted files
-    assert!(verify(&bucket, &Options::default(), &Reporter::none()).await.unwrap().is_well());
+    assert!(verify(&Archive::of(&bucket), &Options::default(), &Reporter::none()).await.unwrap().is_well());
     faults.clear();
     run(&bucket).await.unwrap();
     settled(&bucket).await;

@@ -12,7 +12,8 @@ use eyrie_backup::maintenance::requests;
 use eyrie_backup::maintenance::verify::{CheckDepth, Options, Report, record, verify};
 use eyrie_backup::objects::{read_index, rebuild, repair};
 use eyrie_backup::progress::Reporter;
-use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
+use eyrie_backup::repository::Archive;
+use eyrie_backup::repository::catalog::{OpenOptions, Writer};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
@@ -34,7 +35,7 @@ async fn archive(sample: &mut Sample) {
 
 async fn look(bucket: &Bucket) -> Report {
     let options = Options { check_depth: CheckDepth::Data, ..Options::default() };
-    verify(bucket, &options, &Reporter::none()).await.unwrap()
+    verify(&Archive::of(bucket), &options, &Reporter::none()).await.unwrap()
 }
 
 async fn mended(bucket: &Bucket, keys: &Identities) -> eyrie_backup::Result<(Catalog, Index)> {
@@ -224,7 +225,7 @@ async fn a_checkpoint_of_any_size_is_read() {
     sample.bucket.put(name.as_str(), file).await.unwrap();
     sample.write(record).await;
 
-    let reading = catalog::read(&sample.bucket, None).await.unwrap();
+    let reading = Archive::of(&sample.bucket).read_catalog().await.unwrap();
     assert_eq!(reading.whole().unwrap(), sample.catalog);
 }
 
@@ -237,7 +238,7 @@ async fn a_writer_passes_over_an_unusable_checkpoint() {
 
     let writer = Writer::join(&sample.bucket, &OpenOptions::default()).await.unwrap();
     assert_eq!(writer.catalog().spans(), sample.catalog.spans());
-    assert_eq!(catalog::read(&sample.bucket, None).await.unwrap().damage, []);
+    assert_eq!(Archive::of(&sample.bucket).read_catalog().await.unwrap().damage, []);
 }
 
 #[tokio::test]
@@ -251,7 +252,7 @@ async fn a_backup_continues_after_a_guest_and_does_not_wait_for_one() {
     requests::record(&open_without_keys(&sample.bucket), results.clone()).await.unwrap();
 
     backup.append(results[0].clone()).await.unwrap();
-    let catalog = catalog::read(&sample.bucket, None).await.unwrap().whole().unwrap();
+    let catalog = Archive::of(&sample.bucket).read_catalog().await.unwrap().whole().unwrap();
     assert_eq!(&catalog, backup.catalog());
     assert_eq!(catalog.verifications().len(), 1 + results.len() + 1);
 
@@ -279,7 +280,7 @@ async fn a_takeover_succeeds_against_a_busy_writer() {
 
     // the new writer must repeat its first write, and the busy one uses the pause
     let (slow, faults) = FaultInjector::over(&sample.bucket);
-    catalog::read(&slow, None).await.unwrap();
+    Archive::of(&slow).read_catalog().await.unwrap();
     let reads = faults.calls();
     faults.restart_count();
     (1..=2).for_each(|call| faults.at(reads + call, Fault::Busy));
@@ -308,10 +309,10 @@ async fn a_sealed_archive_needs_a_key_only_for_what_no_piece_names() {
     let before = read_index(&sample.bucket, &sample.catalog).await.unwrap();
     let piece = sample.catalog.pieces().nth(1).unwrap().1.stored.path.to_string();
     sample.bucket.delete(&piece).await.unwrap();
-    let head = catalog::read(&sample.bucket, None).await.unwrap().catalog.head().seq;
+    let head = Archive::of(&sample.bucket).read_catalog().await.unwrap().catalog.head().seq;
     let why = mended(&sample.bucket, &Identities::default()).await.unwrap_err().to_string();
     assert!(why.contains(&piece) && why.contains("--repair --identity"), "{why}");
-    let after = catalog::read(&sample.bucket, None).await.unwrap().catalog;
+    let after = Archive::of(&sample.bucket).read_catalog().await.unwrap().catalog;
     assert_eq!(after.head().seq, head.next(), "nothing but the new writer was recorded");
     let (catalog, index) = mended(&sample.bucket, &keys).await.unwrap();
     must_cover(&index, &before, &catalog);

@@ -17,7 +17,8 @@ use eyrie_archive::{
 };
 use eyrie_backup::maintenance::verify::{self, CheckDepth};
 use eyrie_backup::progress::Reporter;
-use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
+use eyrie_backup::repository::Archive;
+use eyrie_backup::repository::catalog::{OpenOptions, Writer};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::FaultInjector;
 
@@ -74,7 +75,7 @@ async fn readers_of_an_old_archive_make_a_bounded_number_of_requests() {
     for seq in head.seq.0 - 700..head.seq.0 - 600 {
         archive.bucket.delete(names::record(Seq(seq)).as_str()).await.unwrap();
     }
-    assert_eq!(catalog::read_recent(&archive.bucket, None).await.unwrap().catalog.head(), head);
+    assert_eq!(Archive::of(&archive.bucket).read_recent_catalog().await.unwrap().catalog.head(), head);
 }
 
 #[tokio::test]
@@ -85,12 +86,13 @@ async fn an_old_pin_costs_a_request_for_each_checkpoint_and_still_reveals_anothe
     archive.age_to(20).await;
 
     let (counted, calls) = FaultInjector::over(&archive.bucket);
-    let reading = catalog::read_recent(&counted, Some(pin)).await.unwrap();
+    let reading = Archive::of(&counted).expecting(Some(pin)).read_recent_catalog().await.unwrap();
     assert_eq!((reading.damage, reading.catalog.head()), (Vec::new(), archive.catalog.head()));
     let reads = calls.log().iter().filter(|call| call.action == Action::Read).count() as u64;
     assert!(reads < 2 * CHECKPOINT_EVERY + 50 && archive.catalog.head().seq.0 - pin.seq.0 > 4 * reads, "{reads}");
 
-    let damage = async |pin| catalog::read_recent(&archive.bucket, Some(pin)).await.unwrap().damage;
+    let damage =
+        async |pin| Archive::of(&archive.bucket).expecting(Some(pin)).read_recent_catalog().await.unwrap().damage;
     let other = Link { sha256: Sha256::of(b"another history"), ..pin };
     assert_eq!(damage(other).await, [Damage::Rewritten { seq: pin.seq }]);
     for seq in [pin.seq.next(), archive.catalog.checkpoints()[4].0] {
@@ -110,7 +112,7 @@ async fn a_daily_verification_lists_old_records_and_a_complete_one_reads_them() 
     let (counted, calls) = FaultInjector::over(&archive.bucket);
     let find_damage = async |check_depth| -> Vec<String> {
         let options = verify::Options { check_depth, ..verify::Options::default() };
-        let report = verify::verify(&counted, &options, &Reporter::none()).await.unwrap();
+        let report = verify::verify(&Archive::of(&counted), &options, &Reporter::none()).await.unwrap();
         report.catalog.into_iter().map(|finding| finding.what).collect()
     };
 
@@ -157,7 +159,7 @@ async fn history_files_follow_damage_and_retention() {
     let (full, up_to, depth, unnamed) = (Seq(2), Revision(30), Depth::Data, Vec::new());
     let found = Verified { full, up_to, depth, ok: false, files: 1, bytes: 1, damaged, unnamed, took_ms: 1 };
     writer.append(RecordBody::Verified(found)).await.unwrap();
-    let recent = catalog::read_recent(bucket, None).await.unwrap().whole().unwrap();
+    let recent = Archive::of(bucket).read_recent_catalog().await.unwrap().whole().unwrap();
     assert_eq!((recent.runs(recent.current())[0].to, recent.spans()), (Revision(20), writer.catalog().spans()));
 
     reach_checkpoint(&mut writer).await;
@@ -350,7 +352,7 @@ async fn reach_checkpoint(writer: &mut Writer) {
 }
 
 async fn read(bucket: &Bucket) -> Reading {
-    catalog::read(bucket, None).await.unwrap()
+    Archive::of(bucket).read_catalog().await.unwrap()
 }
 
 fn opened() -> Opened {

@@ -15,7 +15,8 @@ use eyrie_backup::capture::tail::resume;
 use eyrie_backup::capture::tail::run::RunSummary;
 use eyrie_backup::config::{Config, SourceSection, TailSection};
 use eyrie_backup::progress::{Event, Reporter};
-use eyrie_backup::repository::catalog::{self, OpenOptions};
+use eyrie_backup::repository::Archive;
+use eyrie_backup::repository::catalog::OpenOptions;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, SecretSource};
 use eyrie_object_storage::progress;
 use tokio::net::{TcpListener, TcpStream};
@@ -109,7 +110,7 @@ impl Tail {
 
     async fn until_archived(&self, revision: i64) {
         let reached = async || {
-            let reading = catalog::read(&self.archive, None).await;
+            let reading = Archive::of(&self.archive).read_catalog().await;
             reading.is_ok_and(|reading| reading.catalog.current().tail_head.is_some_and(|head| head.0 >= revision))
         };
         self.until(&format!("revision {revision}"), reached).await;
@@ -123,7 +124,7 @@ impl Tail {
     async fn stop(self) -> Catalog {
         self.stop.send(()).unwrap();
         let done = tokio::time::timeout(PATIENCE, self.ended).await.expect("it ends").unwrap().unwrap();
-        let catalog = catalog::read(&self.archive, None).await.unwrap().whole().unwrap();
+        let catalog = Archive::of(&self.archive).read_catalog().await.unwrap().whole().unwrap();
         assert_eq!(Some(done.revision), catalog.current().newest_revision().map(|revision| revision.0));
         catalog
     }

@@ -17,6 +17,7 @@ use eyrie_backup::maintenance::repair_from::{repair_from, repair_pack_contents};
 use eyrie_backup::maintenance::requests;
 use eyrie_backup::maintenance::verify::{CheckDepth, Options, Report, verify};
 use eyrie_backup::progress::Reporter;
+use eyrie_backup::repository::Archive;
 use eyrie_backup::repository::catalog::{OpenOptions, Writer};
 use eyrie_backup::repository::index::{read_index, store_sorted};
 use eyrie_backup::repository::pack::PackWriter;
@@ -445,7 +446,7 @@ async fn repair(damaged: &Bucket, other: &Bucket) -> u64 {
 }
 
 async fn check(bucket: &Bucket, check_depth: CheckDepth) -> Report {
-    verify(bucket, &Options { check_depth, ..Options::default() }, &Reporter::none()).await.unwrap()
+    verify(&Archive::of(bucket), &Options { check_depth, ..Options::default() }, &Reporter::none()).await.unwrap()
 }
 
 async fn packs_in_use(bucket: &Bucket) -> BTreeSet<String> {

@@ -19,7 +19,8 @@ use eyrie_backup::objects::milvus::apply;
 use eyrie_backup::objects::tracker::{History, Known, ObjectTracker, Recheck};
 use eyrie_backup::objects::{IndexReads, Mirror, read_index};
 use eyrie_backup::progress::Reporter;
-use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
+use eyrie_backup::repository::Archive;
+use eyrie_backup::repository::catalog::{OpenOptions, Writer};
 use eyrie_backup::repository::segment::Segment;
 use eyrie_backup::repository::{download, upload};
 use eyrie_milvus::{ObjectRoot, References, Roots};
@@ -413,7 +414,7 @@ impl World {
 
     /// Checks that every revision reported as recoverable has every object that the model requires.
     async fn check(&mut self) {
-        let catalog = catalog::read(&self.archive, None).await.unwrap().whole().unwrap();
+        let catalog = Archive::of(&self.archive).read_catalog().await.unwrap().whole().unwrap();
         let index = read_index(&self.archive, &catalog).await.unwrap();
         assert_eq!(index.len() as u64, catalog.totals().objects, "what is counted is what is there");
         let stretches = catalog.spans().into_iter().flat_map(|spans| {

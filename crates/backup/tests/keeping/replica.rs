@@ -10,7 +10,8 @@ use eyrie_backup::maintenance::replica::{Copier, CopyReport};
 use eyrie_backup::maintenance::requests;
 use eyrie_backup::maintenance::verify::{CheckDepth, Options, Report, verify};
 use eyrie_backup::progress::Reporter;
-use eyrie_backup::repository::catalog::{self, OpenOptions};
+use eyrie_backup::repository::Archive;
+use eyrie_backup::repository::catalog::OpenOptions;
 use eyrie_backup::repository::index::read_index;
 use eyrie_backup::repository::upload;
 use eyrie_backup::{ErrorKind, Result};
@@ -39,7 +40,7 @@ async fn killed_at_any_call_the_replica_has_the_old_state_or_the_new_one() {
             faults.at(call, death);
             let _ = copy(&origin.bucket, &deadly).await;
 
-            if let Ok(reading) = catalog::read(&replica, None).await {
+            if let Ok(reading) = Archive::of(&replica).read_catalog().await {
                 let spans = reading.catalog.spans();
                 let is_old = old.as_ref().map_or(reading.catalog.fulls().is_empty(), |old| *old == spans);
                 assert!(is_old || spans == origin.catalog.spans(), "{death:?} at call {call}: {spans:#?}");
@@ -270,11 +271,11 @@ async fn a_lost_record_of_the_replica_takes_back_only_its_round() {
     }
 
     replica.delete(names::record(Seq(old.head().seq.0 + 2)).as_str()).await.unwrap();
-    assert_eq!(catalog::read(&replica, None).await.unwrap().catalog.spans(), old.spans());
+    assert_eq!(Archive::of(&replica).read_catalog().await.unwrap().catalog.spans(), old.spans());
     assert_eq!(copy(&origin.bucket, &replica).await.unwrap_err().kind, ErrorKind::CatalogDamaged);
 
     let options = OpenOptions { accept_damage: true, ..OpenOptions::default() };
-    run(&mut Copier::new(origin.bucket.clone(), None, replica.clone(), options)).await;
+    run(&mut Copier::new(Archive::of(&origin.bucket), replica.clone(), options)).await;
     assert_eq!(state(&read(&replica).await, 40), Completeness::Complete);
     assert_eq!(check(&replica).await.damaged_files, 0);
 }
@@ -352,7 +353,7 @@ pub(super) async fn expire_origin(sample: &mut Sample) {
 }
 
 pub(super) fn copier(origin: &Bucket, replica: &Bucket) -> Copier {
-    Copier::new(origin.clone(), None, replica.clone(), OpenOptions::default())
+    Copier::new(Archive::of(&origin), replica.clone(), OpenOptions::default())
 }
 
 async fn copy(origin: &Bucket, replica: &Bucket) -> Result<CopyReport> {
@@ -364,7 +365,7 @@ pub(super) async fn run(copier: &mut Copier) -> CopyReport {
 }
 
 pub(super) async fn read(bucket: &Bucket) -> Catalog {
-    catalog::read(bucket, None).await.unwrap().whole().unwrap()
+    Archive::of(bucket).read_catalog().await.unwrap().whole().unwrap()
 }
 
 pub(super) fn state(catalog: &Catalog, revision: i64) -> Completeness {
@@ -373,7 +374,7 @@ pub(super) fn state(catalog: &Catalog, revision: i64) -> Completeness {
 
 async fn check(bucket: &Bucket) -> Report {
     let options = Options { check_depth: CheckDepth::Data, ..Options::default() };
-    verify(bucket, &options, &Reporter::none()).await.unwrap()
+    verify(&Archive::of(bucket), &options, &Reporter::none()).await.unwrap()
 }
 
 pub(super) async fn assert_intact(bucket: &Bucket) -> Report {

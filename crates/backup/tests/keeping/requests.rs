@@ -9,8 +9,9 @@ use eyrie_backup::change::{Event, RevisionChanges};
 use eyrie_backup::config::TailSection;
 use eyrie_backup::limits::{FILES_AFTER_PAUSE, IDLE_AGE_MS};
 use eyrie_backup::maintenance::replica::Copier;
+use eyrie_backup::repository::Archive;
 use eyrie_backup::repository::archive_reader;
-use eyrie_backup::repository::catalog::{self, OpenOptions};
+use eyrie_backup::repository::catalog::OpenOptions;
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::crypto::Identities;
@@ -34,7 +35,7 @@ async fn a_segment_costs_one_put_while_changes_arrive() {
 
     // a replica has files; so has the archive after the next start
     let replica = Bucket::memory();
-    let mut copier = Copier::new(archive.clone(), None, replica.clone(), OpenOptions::default());
+    let mut copier = Copier::new(Archive::of(&archive), replica.clone(), OpenOptions::default());
     copier.copy(&Reporter::none()).await.unwrap();
     assert_eq!((count_inline(&must_be_whole(&replica).await), value_of_counter(&replica).await), (0, "9".into()));
 
@@ -169,7 +170,7 @@ fn count_inline(catalog: &Catalog) -> usize {
 }
 
 async fn value_of_counter(archive: &Bucket) -> String {
-    let catalog = catalog::read(archive, None).await.unwrap().whole().unwrap();
+    let catalog = Archive::of(archive).read_catalog().await.unwrap().whole().unwrap();
     let latest = RestoreRequest { at: PointInTime::Latest, timeline: None, scope: Scope::MetadataOnly };
     let (point, scratch) = (catalog.resolve(latest).unwrap(), tempfile::tempdir().unwrap());
     let keys = archive_reader::keys_at(archive, &point, &Identities::default(), scratch.path()).await.unwrap();

@@ -9,7 +9,8 @@ use eyrie_archive::record::Depth;
 use eyrie_archive::{Catalog, Link, MissingData, Revision, RevisionRange};
 use eyrie_backup::maintenance::verify::{CheckDepth, Options, Report, record, verify};
 use eyrie_backup::progress::Reporter;
-use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
+use eyrie_backup::repository::Archive;
+use eyrie_backup::repository::catalog::{OpenOptions, Writer};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 use futures::FutureExt;
@@ -37,7 +38,9 @@ async fn look(bucket: &Bucket, check_depth: CheckDepth) -> Option<Report> {
 }
 
 async fn look_pinned(bucket: &Bucket, check_depth: CheckDepth, pin: Option<Link>) -> Option<Report> {
-    verify(bucket, &Options { check_depth, pin, ..Options::default() }, &Reporter::none()).await.ok()
+    verify(&Archive::of(bucket).expecting(pin), &Options { check_depth, ..Options::default() }, &Reporter::none())
+        .await
+        .ok()
 }
 
 /// Whether the report mentions this file. An archive that can't be read at all counts as detected.
@@ -162,10 +165,10 @@ async fn an_older_state_of_the_bucket_is_noticed_by_the_pin() {
     let mut sample = archive().await;
     let older = copy_of(&contents(&sample.bucket).await).await;
     sample.cut(41, 50).await;
-    let options = Options { pin: Some(sample.head()), ..Options::default() };
-    let report = verify(&older, &options, &Reporter::none()).await.unwrap();
+    let (options, pin) = (Options::default(), Some(sample.head()));
+    let report = verify(&Archive::of(&older).expecting(pin), &options, &Reporter::none()).await.unwrap();
     assert!(report.catalog[0].what.contains("older state"), "{report:#?}");
-    assert!(verify(&sample.bucket, &options, &Reporter::none()).await.unwrap().is_well());
+    assert!(verify(&Archive::of(&sample.bucket).expecting(pin), &options, &Reporter::none()).await.unwrap().is_well());
 }
 
 #[tokio::test]
@@ -187,7 +190,7 @@ async fn what_damage_means_is_reported_and_listed() {
 
     let mut writer = Writer::join(bucket, &OpenOptions::default()).await.unwrap();
     record(&mut writer, &report).await.unwrap();
-    let listed = catalog::read(bucket, None).await.unwrap().catalog;
+    let listed = Archive::of(bucket).read_catalog().await.unwrap().catalog;
     let stretches = listed.spans().remove(0).stretches;
     // only the first full snapshot is left, and its object is missing
     let RevisionRange::Span(span) = &stretches[0] else { panic!("{stretches:#?}") };
@@ -271,7 +274,7 @@ async fn damage_is_reported_and_recorded_whichever_other_request_fails() {
             tokio::task::unconstrained(writing.put(&name, record_bytes.clone())).now_or_never().unwrap().unwrap();
         });
         let options = Options { check_depth: CheckDepth::Data, ..Options::default() };
-        let report = verify(&faulty, &options, &reporter).await;
+        let report = verify(&Archive::of(&faulty), &options, &reporter).await;
         if faults.calls() < call {
             break;
         }

@@ -6,7 +6,8 @@ use eyrie_backup::ErrorKind;
 use eyrie_backup::capture::tail::commands;
 use eyrie_backup::capture::tail::run::Until;
 use eyrie_backup::maintenance::expire::Survey;
-use eyrie_backup::repository::catalog::{self, OpenOptions, Writer};
+use eyrie_backup::repository::Archive;
+use eyrie_backup::repository::catalog::{OpenOptions, Writer};
 use eyrie_object_storage::bucket::{Action, Bucket};
 use eyrie_object_storage::testing::faults::{Fault, FaultInjector};
 
@@ -68,7 +69,7 @@ async fn of_many_that_take_over_at_once_one_continues() {
             Err(error) => panic!("{error}"),
         }
     }
-    let head = catalog::read(&archive, None).await.unwrap().catalog;
+    let head = Archive::of(&archive).read_catalog().await.unwrap().catalog;
     let alive = open.iter().filter(|writer| writer.catalog().head() == head.head()).count();
     assert_eq!(alive, 1, "of {} writers that believed so", open.len());
     must_be_whole(&archive).await;

@@ -68,7 +68,7 @@ impl Archived {
 
     /// Moves all objects into new packs that take them in turn, and deletes their old files, as retention does.
     pub(super) async fn repack(&self, packs: usize) {
-        let catalog = eyrie_backup::repository::catalog::read(&self.archive, None).await.unwrap().catalog;
+        let catalog = eyrie_backup::repository::Archive::of(&self.archive).read_catalog().await.unwrap().catalog;
         let mut writers: Vec<PackWriter> = (0..packs).map(|_| PackWriter::default()).collect();
         let (mut lines, mut old_files) = (Vec::new(), BTreeSet::new());
         for (number, entry) in read_index(&self.archive, &catalog).await.unwrap().entries().enumerate() {

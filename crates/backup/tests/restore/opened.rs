@@ -11,7 +11,6 @@ use eyrie_archive::{Entry, Line, SourcePath, names};
 use eyrie_backup::limits::OPEN_READS_INDEX_MAX;
 use eyrie_backup::open::{Access, OpenRequest, Opened, OpenedDirectory};
 use eyrie_backup::repository::Archive;
-use eyrie_backup::repository::catalog;
 use eyrie_backup::repository::index::read_index;
 use eyrie_backup::restore::{InstanceSelection, Invocation, ObjectRoot};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl, RetryConfig, SecretSource, crc32c_append};
@@ -174,7 +173,7 @@ async fn a_kept_directory_finds_objects_that_have_moved_into_another_pack() {
 }
 
 async fn first_entry(archived: &Archived) -> Entry {
-    let catalog = catalog::read(&archived.archive, None).await.unwrap().catalog;
+    let catalog = Archive::of(&archived.archive).read_catalog().await.unwrap().catalog;
     read_index(&archived.archive, &catalog).await.unwrap().entries().next().unwrap()
 }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use eyrie_archive::{Archived, Catalog};
 use eyrie_backup::ErrorKind;
 use eyrie_backup::capture::snapshot::{BackupJob, MilvusBucket};
-use eyrie_backup::repository::catalog;
+use eyrie_backup::repository::Archive;
 use eyrie_backup::restore::{
     Changes, InstanceSelection, MetadataTarget, ObjectMode, ObjectRoot, ObjectsTarget, Request, RestorePlan, prepare,
 };
@@ -42,7 +42,7 @@ async fn backup(etcd: &Etcd, bucket: &Bucket, archive: &Bucket, root: Option<&st
 }
 
 async fn catalog(archive: &Bucket) -> Catalog {
-    catalog::read(archive, None).await.unwrap().catalog
+    Archive::of(archive).read_catalog().await.unwrap().catalog
 }
 
 fn known(catalog: &Catalog) -> Vec<(String, Archived)> {
@@ -100,7 +100,7 @@ async fn of_two_milvus_the_one_without_objects_is_left_out_unless_it_is_asked_fo
     let left: Vec<&str> = plan.left_out.iter().map(|one| one.root.as_str()).collect();
     assert_eq!(left, ["test"]);
     assert!(
-        plan.not_restored.iter().any(|lost| lost.contains("`test`") && lost.contains("--all-milvus")),
+        plan.not_restored.lines().iter().any(|lost| lost.contains("`test`") && lost.contains("--all-milvus")),
         "{:?}",
         plan.not_restored
     );

@@ -4,11 +4,13 @@ use std::path::PathBuf;
 
 use eyrie_backup::config::Config;
 use eyrie_backup::maintenance::replica::{Copier, CopyReport};
+use eyrie_backup::repository::Archive;
 use eyrie_backup::repository::catalog::OpenOptions;
 use eyrie_backup::wording::plural;
 use eyrie_backup::{ErrorKind, Result};
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::{Bucket, BucketConfig};
+use eyrie_object_storage::crypto::Identities;
 use eyrie_text::byte_size;
 use serde_json::json;
 
@@ -83,8 +85,8 @@ impl CopyArchive {
             };
         let pin = Some(config.pin(&replica));
         let options = OpenOptions { accept_damage: self.accept_damage, pin, ..OpenOptions::default() };
-        let origin_pin = Some(config.pin(&origin));
-        let mut copier = Copier::new(origin, origin_pin, replica, options);
+        let origin = Archive::in_bucket(config, origin, &Identities::default());
+        let mut copier = Copier::new(origin, replica, options);
 
         let progress = Progress::new("copy", self.output);
         let copied = copier.copy(&progress.reporter()).await;

@@ -2,7 +2,9 @@
 
 use eyrie_archive::{PointInTime, TimelineId};
 use eyrie_backup::Result;
+use eyrie_backup::findings::Warning;
 use eyrie_backup::history::Differences;
+use eyrie_backup::render::{Finding, Renderer};
 use eyrie_backup::repository::archive_reader::KeySpace;
 use eyrie_backup::repository::point_in_time::{local_time, parse_at_or_label};
 use eyrie_backup::source::Source;
@@ -54,8 +56,9 @@ impl Diff {
         let catalog = archive.read_catalog().await?.catalog;
         let archived = async |at, timeline| -> Result<_> {
             let point = archive.resolve(&catalog, at, timeline).await?;
-            if let Some(uncertainty) = point.uncertainty() {
-                eprintln!("warning: {uncertainty}");
+            if let Some(outage) = point.outage {
+                let warning = Warning::InOutage { timeline: point.timeline, outage };
+                eprintln!("warning: {}", warning.describe(&Renderer::default()));
             }
             Ok((archive.keys(&point).await?, Some(point.timeline)))
         };

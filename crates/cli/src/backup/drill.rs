@@ -7,14 +7,16 @@ use eyrie_backup::Result;
 use eyrie_backup::capture::snapshot::MilvusBucket;
 use eyrie_backup::config::Config;
 use eyrie_backup::drill::{self, DrillReport, DrillRequest, MilvusCommand};
+use eyrie_backup::render::Operation;
 use eyrie_backup::repository::Archive;
+use eyrie_backup::restore::Invocation;
 use eyrie_backup::restore::{ObjectRoot, ObjectsTarget};
 use eyrie_object_storage::bucket::{Bucket, BucketUrl, SecretSource};
 use serde_json::json;
 
-use super::restore::invocation;
 use super::settings::open_archive;
 use super::settings::{Moment, Settings, or_found, other_bucket};
+use super::whole::renderer;
 use super::{DONE, FAILED, Output, REFUSED, invalid, print_error, stop_signal};
 use crate::output::out;
 use crate::progress::{self, Progress};
@@ -122,7 +124,7 @@ impl Drill {
             objects_to: self.objects_to(&config)?,
             command: self.command.clone(),
             command_limit: Duration::from_secs(self.command_limit),
-            invocation: invocation(&config, "drill"),
+            invocation: Invocation::new(&config, renderer(Operation::Drill)),
             ..DrillRequest::new(program, scratch)
         };
         Ok((archive, request))

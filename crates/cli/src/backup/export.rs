@@ -4,13 +4,14 @@ use std::path::PathBuf;
 
 use eyrie_backup::Result;
 use eyrie_backup::collection::{ExportPlan, ExportRequest, PreparedExport, RestorePoint, prepare_export};
+use eyrie_backup::render::Operation;
 use eyrie_backup::wording::plural;
 use eyrie_object_storage::progress::Reporter;
 use serde_json::json;
 
 use super::collection::SelectionFlags;
-use super::restore::invocation;
 use super::settings::{Moment, Settings, target_bucket};
+use super::whole::renderer;
 use super::{DONE, FAILED, Output, REFUSED, print_error};
 use crate::output::out;
 use crate::progress::{self, Progress};
@@ -98,7 +99,7 @@ impl Export {
             to: target_bucket(&self.to, self.to_config.as_deref(), &config)?,
             name: self.name.clone(),
             partial: self.partial,
-            command_line: invocation(&config, "export").command_line,
+            renderer: renderer(Operation::Export),
         };
         prepare_export(&config, &archive, request, reporter).await
     }

@@ -34,6 +34,7 @@ mod whole;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use crate::output::describe_error;
 use clap::{Parser, Subcommand};
 use eyrie_backup::{Error, ErrorKind, Result};
 
@@ -87,7 +88,7 @@ For check: 0 the newest point in time is restorable and recent, 1 it is not, 2 t
 pub(super) struct Arguments {
     #[command(subcommand)]
     command: Command,
-    /// Print details
+    /// Print details, each request, and the causes of an error
     #[arg(long, short = 'v', global = true)]
     verbose: bool,
 }
@@ -295,19 +296,19 @@ fn print_error(output: Output, error: &dyn std::fmt::Display, code: i32) -> i32 
             let error = crate::advice::complete(&error.to_string());
             crate::progress::json(&serde_json::json!({"event": event, "error": error}));
         }
-        Output::Text => eprintln!("Error: {error}"),
+        Output::Text => eprintln!("Error: {}", describe_error(error)),
     }
     code
 }
 
 /// Prints why nothing was done.
 fn refused(why: &dyn std::fmt::Display) -> i32 {
-    eprintln!("Error: {why}");
+    eprintln!("Error: {}", describe_error(why));
     REFUSED
 }
 
 /// Prints why the command failed.
 fn failed(why: &dyn std::fmt::Display) -> i32 {
-    eprintln!("Error: {why}");
+    eprintln!("Error: {}", describe_error(why));
     FAILED
 }

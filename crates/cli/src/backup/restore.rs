@@ -6,10 +6,11 @@ use eyrie_backup::capture::snapshot::MilvusBucket;
 use eyrie_backup::collection::{CollectionRequest, RestorePoint, Selection};
 use eyrie_backup::config::{Config, QueueConfig};
 use eyrie_backup::limits::BUMP_REVISION;
+use eyrie_backup::render::Operation;
 use eyrie_backup::repository::Archive;
 use eyrie_backup::restore::{
-    Changes, ClusterTarget, CommandLine, InstanceSelection, Invocation, MemberTarget, MetadataTarget, ObjectMode,
-    ObjectRoot, ObjectsTarget, OldQueue, OldQueueUse, QueueTarget, Release, Request, Shard,
+    Changes, ClusterTarget, InstanceSelection, Invocation, MemberTarget, MetadataTarget, ObjectMode, ObjectRoot,
+    ObjectsTarget, OldQueue, OldQueueUse, QueueTarget, Release, Request, Shard,
 };
 use eyrie_backup::{Error, Result};
 use eyrie_disk::datadir::DataDirFormat;
@@ -17,6 +18,7 @@ use eyrie_object_storage::bucket::{Bucket, BucketUrl};
 
 use super::collection::{CollectionRestore, MilvusFlags, SelectionFlags};
 use super::settings::{Moment, Settings, target_bucket};
+use super::whole::renderer;
 use super::{Output, REFUSED, invalid, print_error, whole};
 use crate::utl::cluster::{Bootstrap, parse_cluster};
 
@@ -255,7 +257,7 @@ impl Restore {
             replace: self.milvus.replace,
             partial: self.objects.partial,
             local_path: self.milvus.milvus_local_path.clone(),
-            command_line: invocation(&config, "restore").command_line,
+            renderer: renderer(Operation::Restore),
         };
         Ok(CollectionRestore { config, archive, request })
     }
@@ -380,17 +382,12 @@ impl Restore {
             scratch: self.scratch.clone().unwrap_or_else(|| config.temp_dir()),
             disable_auth: false,
             invocation: Invocation {
+                borrows_server: self.objects.borrows_server(config),
                 raises_above_archive: flags.bump_revision.is_none() && is_raised,
-                ..whole::invocation(&self.settings, config, "restore")
+                ..whole::invocation(&self.settings, config, Operation::Restore)
             },
         })
     }
-}
-
-/// This process's command line, which is `… backup VERB FLAG…`, and the defaults of the configuration.
-pub(super) fn invocation(config: &Config, verb: &str) -> Invocation {
-    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
-    Invocation::new(config, CommandLine::new(verb, words.skip_while(|word| word != verb).skip(1)))
 }
 
 /// Returns a cluster token that is unique within the archive. It stays the same until the archive starts the next
@@ -447,6 +444,10 @@ fn no_target_bucket() -> Error {
 }
 
 impl ObjectFlags {
+    fn borrows_server(&self, config: &Config) -> bool {
+        self.to_bucket.is_some() && self.to_bucket_config.is_none() && config.milvus.is_none()
+    }
+
     fn choose(&self, config: &Config, snapshot: bool) -> Result<ObjectMode> {
         // A plain snapshot is usually restored for inspection, so its objects are restored only on request.
         let uses_configured_bucket = !snapshot || self.metadata_only || self.into_existing;

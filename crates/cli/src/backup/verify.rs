@@ -88,20 +88,19 @@ impl Verify {
             (false, Some(percent)) => CheckDepth::Sample { percent, seed: seed() },
             (false, None) => CheckDepth::Structure,
         };
-        let pinned = archive.pinned();
-        let options = Options { check_depth, pin: pinned, ..Options::default() };
+        let options = Options { check_depth, ..Options::default() };
         let progress = Progress::status(self.output);
         let reporter = progress::backup::reporter(&progress);
         let job = Job { config: &config, archive: &archive, options, reporter };
         if let Some(shard) = self.shard {
-            let verified = shards::verify_shard(&archive.bucket, shard, pinned, &job.reporter).await;
+            let verified = shards::verify_shard(&archive, shard, &job.reporter).await;
             progress.finish();
             return self.print_shard(&archive.bucket, shard, verified);
         }
 
         let mut repairs = Repairs::default();
         let verified = match self.finish_shards {
-            Some(count) => shards::finish(&archive.bucket, count, pinned, &job.reporter).await,
+            Some(count) => shards::finish(&archive, count, &job.reporter).await,
             None if self.repair => self.repair(&job, &mut repairs).await,
             None => job.verify().await,
         };
@@ -242,7 +241,7 @@ impl Verify {
                 Ok(other) => repair_from(job.archive, &other, report).await,
                 Err(error) => Err(error.into()),
             };
-            if repaired != Ok(0) {
+            if !matches!(repaired, Ok(0)) {
                 *report = job.verify().await?;
                 repairs.copies.push((copy.url.to_string(), repaired));
             }
@@ -273,7 +272,7 @@ struct Repairs {
 
 impl Job<'_> {
     async fn verify(&self) -> Result<Report> {
-        verify::verify(&self.archive.bucket, &self.options, &self.reporter).await
+        verify::verify(self.archive, &self.options, &self.reporter).await
     }
 
     /// Records the result in the archive. The error says why nothing was recorded.

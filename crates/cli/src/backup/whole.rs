@@ -1,6 +1,7 @@
 //! Plans, confirms, runs and reports the restore of all of Milvus, for `restore` and `recover`.
 
 use eyrie_backup::config::Config;
+use eyrie_backup::render::{Operation, Renderer};
 use eyrie_backup::repository::Archive;
 use eyrie_backup::restore::{Invocation, Request, RestorePlan, prepare};
 use eyrie_backup::{ErrorKind, Result};
@@ -8,21 +9,27 @@ use serde_json::json;
 
 use super::settings::Settings;
 use super::{DONE, FAILED, Output, REFUSED, print_error};
-use crate::output::{is_verbose, out};
+use crate::output::{describe_error, is_verbose, out};
 use crate::progress::{self, Progress};
 
 /// Gets the plan before anything is written, and may refuse it.
 pub(super) type Confirm<'a> = &'a dyn Fn(&RestorePlan) -> Result<()>;
 
 /// What such a restore knows of this process.
-pub(super) fn invocation(settings: &Settings, config: &Config, verb: &str) -> Invocation {
+pub(super) fn invocation(settings: &Settings, config: &Config, operation: Operation) -> Invocation {
     Invocation {
         source: config.source().ok().filter(|source| !source.endpoints.is_empty()),
         archive: Some(config.archive.clone()),
         config_file: settings.config_file().cloned(),
         is_replica: settings.is_replica(),
-        ..super::restore::invocation(config, verb)
+        ..Invocation::new(config, renderer(operation))
     }
+}
+
+/// The renderer for this process's command line, which is `… backup VERB FLAG…`.
+pub(super) fn renderer(operation: Operation) -> Renderer {
+    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+    Renderer::new(operation, words.skip_while(|word| word != operation.verb()).skip(1))
 }
 
 /// The plan as text.
@@ -72,7 +79,10 @@ pub(super) async fn run(archive: &Archive, request: Request, confirm: Option<Con
         Err(error) if error.kind == ErrorKind::Damaged => print_error(output, &error, FAILED),
         Err(error) => print_error(
             output,
-            &format!("{error}\nUnfinished data is marked as unfinished. Run the same command again to continue."),
+            &format!(
+                "{}\nUnfinished data is marked as unfinished. Run the same command again to continue.",
+                describe_error(&error)
+            ),
             FAILED,
         ),
     }

@@ -3,8 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use eyrie_backup::repository::Archive;
 use eyrie_backup::repository::traces::has_backup;
 use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::crypto::Identities;
 use eyrie_server::ArchiveCheck;
 
 /// A bucket is retried for minutes, and the member does not look for its peers meanwhile.
@@ -29,7 +31,7 @@ async fn describe_backups(config_file: &Path) -> eyrie_backup::Result<Option<Str
     let config = crate::config::read(config_file)?;
     for archive in std::iter::once(&config.archive).chain(config.replicas.iter().map(|replica| &replica.archive)) {
         let bucket = Bucket::open(archive)?;
-        if has_backup(&bucket, &config.pin(&bucket)).await? {
+        if has_backup(&Archive::in_bucket(&config, bucket, &Identities::default())).await? {
             return Ok(Some(format!("the archive {} has a backup", archive.url)));
         }
     }

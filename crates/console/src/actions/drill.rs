@@ -3,6 +3,7 @@
 use eyrie_archive::{Catalog, Completeness, EndBound, PointInTime, Revision, Scope, TimelineId};
 use eyrie_backup::config::Config;
 use eyrie_backup::drill::{self, DrillReport, DrillRequest};
+use eyrie_backup::findings::Warning;
 use eyrie_backup::limits::DRILL_OBJECTS_READ;
 use eyrie_backup::repository::{Archive, RequestedPoint};
 use eyrie_backup::{Error, ErrorKind, Result};
@@ -52,11 +53,10 @@ pub(super) async fn prepare(
     };
 
     let reporter = reporter.clone();
-    let planned_warnings = plan.warnings.clone();
     let work = async move {
         let mut report = drill::drill(&archive, &request, &reporter).await?;
         if is_newest_damaged {
-            report.warnings.extend(planned_warnings);
+            report.warnings.push(Warning::NewestNotTested);
         }
         reporter.step("recording the result in the archive");
         Ok(summarize(&report, drill::record(&archive, &report).await.err()))
@@ -100,5 +100,5 @@ fn summarize(report: &DrillReport, not_recorded: Option<Error>) -> Outcome {
     };
 
     let not_recorded = not_recorded.map(|error| format!("The result was not recorded: {error}"));
-    Outcome::new(state, [headline].into_iter().chain(not_recorded)).with_warnings(&report.warnings)
+    Outcome::new(state, [headline].into_iter().chain(not_recorded)).with_warnings(&report.warnings.lines())
 }

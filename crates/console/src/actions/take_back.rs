@@ -5,8 +5,8 @@ use eyrie_backup::Result;
 use eyrie_backup::collection::{
     self, CollectionPlan, CollectionReport, CollectionRequest, PlannedCollection, RestorePoint, Selection, TargetAction,
 };
+use eyrie_backup::render::{Operation, Renderer};
 use eyrie_backup::repository::Archive;
-use eyrie_backup::restore::CommandLine;
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 
@@ -32,7 +32,7 @@ pub(super) async fn prepare(shared: &Shared, wanted: TakeBack, reporter: &Report
         timeline: wanted.timeline,
         new_name: wanted.new_name.clone(),
         replace: wanted.replace,
-        command_line: command_line(shared, &wanted),
+        renderer: renderer(shared, &wanted),
         ..CollectionRequest::new(Selection::Collection(wanted.name.clone()), wanted.at)
     };
     let prepared = collection::prepare(config, &archive, request, reporter).await?;
@@ -42,7 +42,7 @@ pub(super) async fn prepare(shared: &Shared, wanted: TakeBack, reporter: &Report
         action: ActionKind::TakeBack,
         title: format!("Take back {}", wanted.name),
         lines: describe(planned),
-        warnings: planned.warnings.clone(),
+        warnings: planned.warnings.lines(),
     };
     let details = hash_of(planned);
 
@@ -52,7 +52,7 @@ pub(super) async fn prepare(shared: &Shared, wanted: TakeBack, reporter: &Report
 }
 
 /// The same request for a terminal; advice derives its commands from it.
-fn command_line(shared: &Shared, wanted: &TakeBack) -> CommandLine {
+fn renderer(shared: &Shared, wanted: &TakeBack) -> Renderer {
     let flags = [
         ("--collection", Some(wanted.name.clone())),
         ("--at", Some(wanted.at.to_string())),
@@ -61,7 +61,7 @@ fn command_line(shared: &Shared, wanted: &TakeBack) -> CommandLine {
     ];
     let flags = flags.into_iter().filter_map(|(flag, value)| Some([flag.to_owned(), value?])).flatten();
     let replace = wanted.replace.then(|| "--replace".to_owned());
-    CommandLine::new("restore", shared.commands.words.iter().cloned().chain(flags).chain(replace))
+    Renderer::new(Operation::Restore, shared.commands.words.iter().cloned().chain(flags).chain(replace))
 }
 
 fn describe(plan: &CollectionPlan) -> Vec<String> {
@@ -95,5 +95,5 @@ fn summarize(report: &CollectionReport) -> Outcome {
     let is_complete = report.collections.iter().all(|collection| collection.complete);
     let lines = report.collections.iter().map(|collection| collection.to_string().trim_end().to_owned());
     let outcome = Outcome::new(if is_complete { RunState::Succeeded } else { RunState::Incomplete }, lines);
-    outcome.with_warnings(&report.warnings)
+    outcome.with_warnings(&report.warnings.lines())
 }

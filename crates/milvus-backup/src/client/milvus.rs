@@ -172,6 +172,9 @@ impl Milvus {
             let sent = unary::send(self.channel.clone(), asked, MILVUS_ANSWER_LEN_MAX);
             let sent = tokio::time::timeout(MILVUS_CALL_LIMIT, sent).await;
             let sent = sent.unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")));
+            let outcome = sent.as_ref().map_or_else(Status::message, |_| "answered");
+            log::debug!("Milvus: {name}: {outcome} after {} ms", began.elapsed().as_millis());
+
             // Rate-limited calls were not executed and can always be retried; calls that broke off may have been
             // executed.
             let (failure, limited, passing) = match sent.and_then(&mut *receive) {

@@ -46,6 +46,7 @@ pub use self::write::{Created, Written};
 pub use crate::backends::http::cause;
 use crate::backends::memory::Memory;
 pub use crate::config::BucketConfig;
+use crate::error::Operation;
 pub use crate::key::Key;
 pub use crate::object_store::{ByteRange, Entry, Listed, Stat, UnfinishedUpload};
 use crate::object_store::{ObjectStore, StoreId};
@@ -391,7 +392,16 @@ impl Bucket {
             if let Some(requests) = &self.shared.requests {
                 requests.pass(1).await;
             }
-            match within(limit, attempt()).await {
+            let began = std::time::Instant::now();
+            let outcome = within(limit, attempt()).await;
+            log::debug!(
+                "{}: {} after {} ms",
+                Operation { action, bucket: self.to_string(), key: key.to_owned() },
+                outcome.as_ref().map_or_else(|fault| self.error(fault.clone(), action, key).cause, |_| "ok".to_owned()),
+                began.elapsed().as_millis()
+            );
+
+            match outcome {
                 Ok(answer) => return Ok(answer),
                 Err(fault) => budget.again(fault).await.map_err(|fault| self.error(fault, action, key))?,
             }

@@ -40,16 +40,17 @@ pub(crate) struct Rescue<'a> {
 }
 
 impl Rescue<'_> {
-    /// The messages after the marks of a row log. `None` if the queue does not have the last ones of that log.
-    pub(crate) async fn read_after(&self, marks: &[ChannelMark]) -> Result<Option<RescuedRows>> {
+    /// The messages after the mark of a row log. `None` if the queue does not have the last ones of that log.
+    pub(crate) async fn read_after(&self, log: &RowMark) -> Result<Option<RescuedRows>> {
         let used = self.positions.channels(self.config.kind());
-        let marks = marks.iter().filter(|mark| used.iter().any(|channel| channel.name == mark.name));
+        let marks = log.channels.iter().filter(|mark| used.iter().any(|channel| channel.name == mark.name));
         let marks: Vec<ChannelMark> = marks.cloned().collect();
         // a log that has read nothing fits every queue
         if marks.iter().all(|mark| mark.time.is_none()) {
             return Ok(None);
         }
-        self.read(marks, true).await
+        // the last message of a channel may be a tick that is older than the write before it
+        self.read(RowMark { channels: marks, newest_ms: log.newest_ms, ..RowMark::default() }, true).await
     }
 
     /// The messages after Milvus's checkpoints. `None` if the queue does not have those.
@@ -59,7 +60,8 @@ impl Rescue<'_> {
         if used.is_empty() || !super::has_checkpoints(&self.queue, kind, self.positions).await? {
             return Ok(None);
         }
-        self.read(used.iter().map(|one| begin_channel(kind, &one.name, &one.checkpoints)).collect(), false).await
+        let channels = used.iter().map(|one| begin_channel(kind, &one.name, &one.checkpoints)).collect();
+        self.read(RowMark { channels, ..RowMark::default() }, false).await
     }
 
     /// The time of the newest write that the queue has in these channels, whoever has written it.
@@ -80,7 +82,7 @@ impl Rescue<'_> {
         Ok(newest)
     }
 
-    async fn read(&self, channels: Vec<ChannelMark>, follows_log: bool) -> Result<Option<RescuedRows>> {
+    async fn read(&self, from: RowMark, follows_log: bool) -> Result<Option<RescuedRows>> {
         let folder = Scratch::make(self.scratch, "eyrie-rescue-")?;
         let bucket = Bucket::open(&BucketConfig::new(BucketUrl::File(folder.path().to_owned())))?;
         let start = RowLogStart {
@@ -90,7 +92,7 @@ impl Rescue<'_> {
             is_streaming: self.positions.is_streaming(),
             lacks_until_ms: None,
         };
-        let mut log = LogState::new(start, RowMark { channels, ..RowMark::default() }, self.config.kind());
+        let mut log = LogState::new(start, from, self.config.kind());
 
         let (mut reader, mut files) = (self.queue.reader(), Vec::new());
         for index in 0..log.mark.channels.len() {

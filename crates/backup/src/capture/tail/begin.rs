@@ -29,14 +29,14 @@ use crate::maintenance::{expire, keys};
 use crate::objects::milvus::referenced_after;
 use crate::objects::tracker::{History, Known, ObjectTracker};
 use crate::objects::{IndexReads, Mirror, misplaced, rebuild, shards};
-use crate::repository::catalog::{self, OpenOptions, Writer};
-use crate::repository::traces;
+use crate::repository::catalog::{OpenOptions, Writer};
+use crate::repository::{Archive, traces};
 use crate::source::{ChangeStream, ResumePoint};
 use crate::{Error, ErrorKind, Result};
 
 impl<'a> Run<'a> {
     pub(super) async fn begin(backup: &'a BackupJob, until: Until, options: &OpenOptions) -> Result<Self> {
-        match catalog::read_recent(&backup.archive, options.pinned()).await {
+        match Archive::of_writer(&backup.archive, options).read_recent_catalog().await {
             Ok(reading) => {
                 check_encryption(backup, &reading.catalog)?;
                 keys::check_recipients(&backup.archive, &reading.catalog, &backup.seal_to, &backup.reporter).await?;

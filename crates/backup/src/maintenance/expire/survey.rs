@@ -10,7 +10,7 @@ use eyrie_paged::PagedSet;
 use super::Prepared;
 use crate::maintenance::compute;
 use crate::maintenance::index_changes::apply_changes;
-use crate::repository::catalog::{self};
+use crate::repository::Archive;
 use crate::repository::index::read_index;
 use crate::{Error, ErrorKind, Result};
 
@@ -46,7 +46,7 @@ impl Survey {
     /// A record is lost or damaged. The backup has it in memory, and would plan with files that no restore can find.
     #[boxed]
     pub async fn read(bucket: &Bucket, policy: Policy) -> Result<Self> {
-        let reading = catalog::read(bucket, None).await?;
+        let reading = Archive::of(bucket).read_catalog().await?;
         // the records before an unusable checkpoint have the same state
         if let Some(damage) = reading.damage.iter().find(|damage| !matches!(damage, Damage::Checkpoint { .. })) {
             let cause = format!("retention has deleted nothing, because the catalog is damaged: {damage}");

@@ -51,7 +51,7 @@ pub struct CatalogPlan {
 #[boxed(?Send)]
 pub async fn prepare(archive: &Archive, config: &Config) -> Result<CatalogPlan> {
     let bucket = &archive.bucket;
-    match catalog::read(bucket, None).await.map(|reading| reading.catalog) {
+    match archive.expecting(None).read_catalog().await.map(|reading| reading.catalog) {
         Ok(catalog) if catalog.is_rebuilt() => {
             return Ok(CatalogPlan {
                 catalog,
@@ -107,7 +107,7 @@ pub async fn write(archive: &Archive, plan: &CatalogPlan, reporter: &Reporter) -
     let (bucket, mut catalog) = (&archive.bucket, plan.catalog.clone());
     if !plan.is_written {
         // reading the files may have taken hours
-        if catalog::read_recent(bucket, None).await.is_ok() {
+        if archive.expecting(None).read_recent_catalog().await.is_ok() {
             return Err(has_catalog(bucket));
         }
         let (name, state) = catalog.checkpoint_file();

@@ -18,7 +18,7 @@ use eyrie_archive::holds::Label;
 use eyrie_archive::limits::RECORD_BYTES_MAX;
 use eyrie_archive::record::Opened;
 use eyrie_archive::replica::{self, Unusable};
-use eyrie_archive::{Catalog, Cause, Damage, Link, Policy, Reading, RecordBody, names};
+use eyrie_archive::{Catalog, Cause, Damage, Policy, Reading, RecordBody, names};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use serde::Serialize;
@@ -26,8 +26,8 @@ use serde::Serialize;
 use self::round::{ObjectState, Round};
 use super::expire::{self, ExpiryResult};
 use super::requests::{append_results, is_active};
+use crate::repository::Archive;
 use crate::repository::catalog::{self, OpenOptions, Writer, is_guest};
-use crate::repository::pin::PinFile;
 use crate::{Error, ErrorKind, Result, progress};
 
 /// Time after which files that were damaged in the origin are read again.
@@ -59,8 +59,7 @@ pub struct CopyReport {
 /// that a round compares only what has changed.
 #[derive(Debug)]
 pub struct Copier {
-    origin: Bucket,
-    origin_pin: Option<PinFile>,
+    origin: Archive,
     replica: Bucket,
     options: OpenOptions,
     reading: Option<Reading>,
@@ -72,10 +71,9 @@ pub struct Copier {
 
 impl Copier {
     /// Creates a copier without accessing either bucket. `options` are those of the replica.
-    pub fn new(origin: Bucket, origin_pin: Option<PinFile>, replica: Bucket, options: OpenOptions) -> Self {
+    pub fn new(origin: Archive, replica: Bucket, options: OpenOptions) -> Self {
         Self {
             origin,
-            origin_pin,
             replica,
             options,
             reading: None,
@@ -88,7 +86,8 @@ impl Copier {
 
     /// Continues with other connections, for example after secrets were replaced.
     pub fn reconnect(&mut self, origin: Bucket, replica: Bucket) {
-        (self.origin, self.replica) = (origin, replica);
+        self.origin.reconnect(origin);
+        self.replica = replica;
         (self.reading, self.writer) = (None, None);
     }
 
@@ -126,7 +125,9 @@ impl Copier {
                 }
                 Ok(false) => {}
                 Err(error) if error.kind == ErrorKind::TakenOver => {}
-                Err(error) => return Err(error.context(format!("cannot copy {} to {}", self.origin, self.replica))),
+                Err(error) => {
+                    return Err(error.context(format!("cannot copy {} to {}", self.origin.bucket, self.replica)));
+                }
             }
         }
         let cause = format!("the copy to {} was interrupted {ATTEMPTS_MAX} times by other commands", self.replica);
@@ -167,7 +168,7 @@ impl Copier {
         let mut writer = self.join(origin).await?;
 
         let round = Round {
-            origin: &self.origin,
+            origin: &self.origin.bucket,
             catalog: origin,
             writer: &mut writer,
             objects: &mut self.objects,
@@ -188,8 +189,8 @@ impl Copier {
     /// A catalog with lost records may lack objects without saying so, and is not copied.
     async fn read_origin(&self, known: Option<Reading>) -> Result<Reading> {
         let reading = match known {
-            Some(known) => catalog::read_newer(&self.origin, &known).await?.unwrap_or(known),
-            None => catalog::read(&self.origin, self.pinned_in_origin()).await?,
+            Some(known) => self.origin.read_newer_catalog(&known).await?.unwrap_or(known),
+            None => self.origin.read_catalog().await?,
         };
 
         let damage = reading.damage.iter().find(|damage| !matches!(damage, Damage::Checkpoint { .. }));
@@ -201,8 +202,8 @@ impl Copier {
         }
     }
 
-    fn pinned_in_origin(&self) -> Option<Link> {
-        self.origin_pin.as_ref().and_then(|pin| pin.read().ok().flatten())
+    async fn read_replica(&self) -> Result<Reading> {
+        Archive::of_writer(&self.replica, &self.options).read_catalog().await
     }
 
     /// Becomes the replica's writer. Writes nothing unless the replica belongs to this origin.
@@ -212,7 +213,7 @@ impl Copier {
                 self.check_lineage(origin, writer.catalog()).await?;
                 writer
             }
-            None => match catalog::read(&self.replica, self.options.pinned()).await {
+            None => match self.read_replica().await {
                 Err(error) if error.kind == ErrorKind::NoArchive => self.create(origin).await?,
                 reading => {
                     let reading = reading.map_err(about_replica)?;
@@ -265,7 +266,8 @@ impl Copier {
 
         if let Some(position) = known.position
             && let Some(content) =
-                catalog::read_file(&self.origin, &names::record(position.head.seq), RECORD_BYTES_MAX as u64).await?
+                catalog::read_file(&self.origin.bucket, &names::record(position.head.seq), RECORD_BYTES_MAX as u64)
+                    .await?
         {
             replica::check_pinned_record(replica, &content)?;
         }
@@ -286,7 +288,7 @@ impl Copier {
         if let Some(writer) = self.current_writer().await? {
             return Ok(writer);
         }
-        let reading = catalog::read(&self.replica, self.options.pinned()).await?;
+        let reading = self.read_replica().await?;
         if reading.catalog.replica().is_none() {
             return Err(no_replica().context(&self.replica));
         }
@@ -296,7 +298,7 @@ impl Copier {
 
 /// A copy works on two archives, and the commands in advice would otherwise mean the origin.
 fn about_replica(error: Error) -> Error {
-    if !error.next_step().contains("`eyrie backup ") {
+    if !matches!(error.kind, ErrorKind::CatalogDamaged | ErrorKind::Damaged) {
         return error;
     }
     let next =

@@ -19,7 +19,8 @@ use super::cached_index::{CachedIndex, index_files};
 use super::transfer::{Transfer, transfer_all};
 use super::{CopyReport, about_replica};
 use crate::objects::rebuild;
-use crate::repository::catalog::{self, Writer};
+use crate::repository::Archive;
+use crate::repository::catalog::Writer;
 use crate::repository::index::{read_index, store_sorted};
 use crate::repository::key_rings;
 use crate::{Error, ErrorKind, Result, progress};
@@ -133,7 +134,7 @@ impl Round<'_> {
     async fn plan_objects(&mut self, kept: &[Kept], copied: &PagedSet<StoredPath>) -> Result<Option<ObjectChanges>> {
         if let Err(error) = self.objects.theirs.refresh(self.origin, self.catalog).await {
             let is_replaced = error.kind == ErrorKind::IndexDamaged
-                && !index_files(&catalog::read(self.origin, None).await?.catalog)
+                && !index_files(&Archive::of(self.origin).read_catalog().await?.catalog)
                     .starts_with(&index_files(self.catalog));
             return if is_replaced { Ok(None) } else { Err(error.context("the origin")) };
         }
@@ -188,7 +189,11 @@ impl Round<'_> {
 
     /// Whether the origin's retention explains one of the failures. Fails if the origin is gone.
     async fn has_expired_any(&self, failed: &Unusable) -> Result<bool> {
-        let now = catalog::read(self.origin, Some(self.catalog.head())).await?.whole_but_checkpoints()?;
+        let now = Archive::of(self.origin)
+            .expecting(Some(self.catalog.head()))
+            .read_catalog()
+            .await?
+            .whole_but_checkpoints()?;
         if now.head() == self.catalog.head() {
             return Ok(false);
         }

@@ -21,7 +21,7 @@ use std::time::Instant;
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::record::{Depth, Verified};
 use eyrie_archive::verify::{Coverage, Listing, VerifyPlan, verify_plan};
-use eyrie_archive::{Catalog, Damage, Index, Link, Reading, Seq};
+use eyrie_archive::{Catalog, Damage, Index, Reading, Seq};
 use eyrie_object_storage::bucket::Bucket;
 
 pub(crate) use self::check::find_damage;
@@ -34,9 +34,9 @@ use super::requests::append_results;
 use crate::Result;
 use crate::objects::rebuild;
 use crate::progress::Reporter;
-use crate::repository::catalog::{self, Writer};
+use crate::repository::catalog::Writer;
 use crate::repository::index::dependent_revisions;
-use crate::repository::key_rings;
+use crate::repository::{Archive, key_rings};
 
 /// How thoroughly to check.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -73,13 +73,11 @@ pub struct Options {
     pub check_depth: CheckDepth,
     /// The full snapshots of the chains to verify; empty: all chains.
     pub fulls: Vec<Seq>,
-    /// The newest catalog record seen earlier.
-    pub pin: Option<Link>,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { check_depth: CheckDepth::Structure, fulls: Vec::new(), pin: None }
+        Self { check_depth: CheckDepth::Structure, fulls: Vec::new() }
     }
 }
 
@@ -88,25 +86,28 @@ impl Default for Options {
 /// # Errors
 /// There is no archive, it has no readable start, or its bucket does not respond.
 #[boxed(?Send)]
-pub async fn verify(bucket: &Bucket, options: &Options, reporter: &Reporter) -> Result<Report> {
-    verify_state(bucket, options, None, reporter).await
+pub async fn verify(archive: &Archive, options: &Options, reporter: &Reporter) -> Result<Report> {
+    verify_state(archive, options, None, reporter).await
 }
 
 /// `coverage` takes the place of the options' depth.
 #[boxed(?Send)]
 async fn verify_state(
-    bucket: &Bucket,
+    archive: &Archive,
     options: &Options,
     coverage: Option<Coverage>,
     reporter: &Reporter,
 ) -> Result<Report> {
     let began = Instant::now();
-    let Reading { catalog, mut damage } = catalog::read(bucket, options.pin).await?;
+    // a running backup moves the pin beyond the catalog that is checked
+    let archive = archive.expecting(archive.pinned());
+    let bucket = &archive.bucket;
+    let Reading { catalog, mut damage } = archive.read_catalog().await?;
     let mut seen = Findings::default();
     let reads_all =
         coverage.as_ref().map_or(options.check_depth == CheckDepth::Data, |of| !matches!(of, Coverage::Shard(_)));
     let older = if reads_all { OlderRecords::Read } else { OlderRecords::Listed };
-    for one in (RecordCheck { bucket, catalog: &catalog, seen: &mut seen }).run(options.pin, older).await? {
+    for one in (RecordCheck { bucket, catalog: &catalog, seen: &mut seen }).run(archive.pinned(), older).await? {
         if !damage.contains(&one) {
             damage.push(one);
         }
@@ -124,7 +125,7 @@ async fn verify_state(
 
     if seen.has_damage() || !damage.is_empty() {
         // An expiry may have deleted files meanwhile: a missing file is damage only if the catalog still references it.
-        let again = catalog::read(bucket, options.pin).await?.catalog;
+        let again = archive.read_catalog().await?.catalog;
         damage.retain(|one| !is_expired(one, &again));
         seen.wrong.retain(|path, _| again.counts_on(path));
         let newer = read_changed_index(bucket, &catalog, &again).await;

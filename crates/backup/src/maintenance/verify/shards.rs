@@ -9,13 +9,14 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::limits::RECORD_BYTES_MAX;
 use eyrie_archive::record::Depth;
 use eyrie_archive::verify::{Coverage, ShardResult, ShardsDone};
-use eyrie_archive::{Catalog, Link, Sha256, Shard, names};
+use eyrie_archive::{Catalog, Sha256, Shard, names};
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::Bucket;
 
 use super::{CheckDepth, Options, Report, verify_state};
 use crate::limits::FINDINGS_LISTED_MAX;
 use crate::progress::Reporter;
+use crate::repository::Archive;
 use crate::repository::catalog::{self};
 use crate::{Error, ErrorKind, Result};
 
@@ -31,20 +32,16 @@ const NOT_RUN: &str = "it has not been run";
 /// # Errors
 /// As [`verify`](super::verify); the result can't be stored.
 #[boxed(?Send)]
-pub async fn verify_shard(
-    bucket: &Bucket,
-    shard: Shard,
-    pin: Option<Link>,
-    reporter: &Reporter,
-) -> Result<(Report, bool)> {
+pub async fn verify_shard(archive: &Archive, shard: Shard, reporter: &Reporter) -> Result<(Report, bool)> {
     // nothing is written to an address without an archive
-    catalog::read(bucket, pin).await?;
+    archive.read_catalog().await?;
+    let bucket = &archive.bucket;
     // an earlier result must not stand in for a run that fails; it also shows at once whether results can be written
     bucket.put(&name(shard), "{}").await?;
 
     let began_ms = UnixMillis::now();
-    let options = Options { check_depth: CheckDepth::Data, pin, ..Options::default() };
-    let mut report = verify_state(bucket, &options, Some(Coverage::Shard(shard)), reporter).await?;
+    let options = Options { check_depth: CheckDepth::Data, ..Options::default() };
+    let mut report = verify_state(archive, &options, Some(Coverage::Shard(shard)), reporter).await?;
     // one shard says nothing about a point in time
     report.verdicts.clear();
     report.incomplete.clear();
@@ -71,21 +68,22 @@ pub async fn verify_shard(
 /// # Errors
 /// [`ErrorKind::Request`] if a shard has no usable result; otherwise as [`verify`](super::verify).
 #[boxed(?Send)]
-pub async fn finish(bucket: &Bucket, count: u32, pin: Option<Link>, reporter: &Reporter) -> Result<Report> {
-    let catalog = catalog::read(bucket, pin).await?.catalog;
+pub async fn finish(archive: &Archive, count: u32, reporter: &Reporter) -> Result<Report> {
+    let catalog = archive.read_catalog().await?.catalog;
     let mut results = Vec::new();
     let mut faults = Vec::new();
     for shard in (1..=count).map(|number| Shard { number, count }) {
-        match read_result(bucket, &catalog, shard).await? {
+        match read_result(&archive.bucket, &catalog, shard).await? {
             Ok(result) => results.push(result),
             Err(why) => faults.push((shard, why)),
         }
     }
 
     let Some(done) = ShardsDone::of(&results) else { return Err(incomplete(&catalog, count, &faults)) };
-    let options = Options { check_depth: CheckDepth::Data, pin: Some(catalog.head()), ..Options::default() };
+    let options = Options { check_depth: CheckDepth::Data, ..Options::default() };
     let shard_bytes = done.bytes;
-    let mut report = verify_state(bucket, &options, Some(Coverage::AfterShards(done)), reporter).await?;
+    let archive = archive.expecting(Some(catalog.head()));
+    let mut report = verify_state(&archive, &options, Some(Coverage::AfterShards(done)), reporter).await?;
     report.bytes = report.bytes.saturating_add(shard_bytes);
     Ok(report)
 }

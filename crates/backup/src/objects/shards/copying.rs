@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use eyrie_archive::receipts::{ListedFile, Receipt, ShardCopy};
-use eyrie_archive::{Index, Link, LivedMillis, Shard};
+use eyrie_archive::{Index, LivedMillis, Shard};
 use eyrie_milvus::References;
-use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 use eyrie_paged::PagedList;
 use futures::future::BoxFuture;
@@ -19,6 +18,7 @@ use crate::objects::copy::{Copier, CopyFault, CopyResult, SmallObjects, of_uploa
 use crate::objects::milvus::MilvusBucket;
 use crate::objects::tracker::{Wanted, What};
 use crate::progress::{Count, Event, Reporter};
+use crate::repository::Archive;
 use crate::repository::pack::PackWriter;
 use crate::{Error, ErrorKind, Result};
 
@@ -26,8 +26,7 @@ use crate::{Error, ErrorKind, Result};
 pub(crate) struct ShardJob<'a> {
     pub(crate) shard: Shard,
     pub(crate) milvus: &'a MilvusBucket,
-    pub(crate) archive: &'a Bucket,
-    pub(crate) pin: Option<Link>,
+    pub(crate) archive: &'a Archive,
     pub(crate) seal_to: &'a Recipients,
     /// The number of objects from which small ones are packed; 0 for never.
     pub(crate) pack_from: usize,
@@ -98,7 +97,7 @@ impl ShardJob<'_> {
             () = &mut *stop => return Ok(ShardSummary::default()),
         };
 
-        let (from, to) = (self.milvus.bucket.clone(), self.archive.clone());
+        let (from, to) = (self.milvus.bucket.clone(), self.archive.bucket.clone());
         let is_packing = self.pack_from > 0 && tasks.len() >= self.pack_from;
         let mut copying = Copying {
             job: self,
@@ -126,7 +125,7 @@ impl ShardJob<'_> {
 
     async fn plan(&self, milvus: Vec<References>, index: Index, summary: &mut ShardSummary) -> Result<PagedList<Task>> {
         let sealed_to = self.seal_to.texts();
-        let mut files = receipts::list(self.archive).await?;
+        let mut files = receipts::list(&self.archive.bucket).await?;
         if let Some(other) = files.iter().find(|file| !file.name.is_sealed_to(&sealed_to)) {
             self.reporter.warn(format!(
                 "shard {} has used other recipients. The final step adopts only copies for its own recipients",
@@ -139,7 +138,7 @@ impl ShardJob<'_> {
         let share = share::select(self.shard, &milvus);
         drop(milvus);
         let source = receipts::list_files(&self.milvus.bucket, &[&self.milvus.objects_at.prefix()]).await?;
-        let earlier = receipts::confirm(self.archive, &files, &sealed_to, source.clone()).await?.copies;
+        let earlier = receipts::confirm(&self.archive.bucket, &files, &sealed_to, source.clone()).await?.copies;
 
         let mut tasks = PagedList::new();
         for (path, (len, is_required)) in share {
@@ -269,7 +268,7 @@ impl Copying<'_> {
             return;
         }
         let (pack, objects) = (std::mem::take(&mut self.pack), std::mem::take(&mut self.in_pack));
-        let archive = self.job.archive.clone();
+        let archive = self.job.archive.bucket.clone();
         self.packs_in_flight += 1;
         self.jobs.spawn(async move { Finished::Pack(objects, pack.store(&archive).await.map_err(of_upload)) });
     }
@@ -281,7 +280,7 @@ impl Copying<'_> {
     async fn write_receipt(&mut self, is_last: bool) -> Result<()> {
         let copies = std::mem::take(&mut self.done);
         let receipt = Receipt { shard: self.job.shard, sealed_to: self.job.seal_to.texts(), is_last, copies };
-        receipts::write(self.job.archive, &receipt).await?;
+        receipts::write(&self.job.archive.bucket, &receipt).await?;
 
         let ShardSummary { objects, bytes, .. } = self.summary;
         self.job.reporter.report(Event::Objects(Count { objects, bytes, open: self.remaining, holes: 0 }));
@@ -290,7 +289,7 @@ impl Copying<'_> {
 
     /// A backup reads the receipts once, when it begins. Other errors show in the copies, if they last.
     async fn check_still_useful(&self) -> Result<()> {
-        match check_archive(self.job.archive, self.job.pin).await {
+        match check_archive(self.job.archive).await {
             Err(error) if matches!(error.kind, ErrorKind::Request | ErrorKind::WriterActive) => {
                 let cause = "a backup has begun in this archive, so this shard has stopped";
                 let next = "nothing is needed: that backup copies the remaining objects itself";

@@ -12,8 +12,8 @@ mod copying;
 mod receipts;
 mod share;
 
+use eyrie_archive::Catalog;
 use eyrie_archive::receipts::has_first_backup;
-use eyrie_archive::{Catalog, Link};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Recipients;
 
@@ -21,6 +21,7 @@ pub use self::adoption::AdoptionSummary;
 pub(crate) use self::copying::ShardJob;
 pub use self::copying::ShardSummary;
 pub(crate) use self::receipts::ReceiptFile;
+use crate::repository::Archive;
 use crate::repository::{catalog, traces};
 use crate::{Error, ErrorKind, Result};
 
@@ -36,8 +37,9 @@ pub(crate) async fn pending_receipts(archive: &Bucket, catalog: &Catalog) -> Res
 ///
 /// # Errors
 /// [`ErrorKind::Request`], [`ErrorKind::WriterActive`]; the archive can't be read.
-pub(crate) async fn check_archive(archive: &Bucket, pin: Option<Link>) -> Result<Option<Catalog>> {
-    let catalog = match catalog::read_recent(archive, pin).await {
+pub(crate) async fn check_archive(opened: &Archive) -> Result<Option<Catalog>> {
+    let archive = &opened.bucket;
+    let catalog = match opened.read_recent_catalog().await {
         Err(error) if error.kind == ErrorKind::NoArchive => return traces::check_unused(archive).await.map(|()| None),
         reading => reading?.whole_but_checkpoints()?,
     };

@@ -22,7 +22,7 @@ const COPIES: &str = "holes/";
 /// # Errors
 /// The bucket failed, or there is no readable record. Partial damage is reported in the [`Reading`].
 #[boxed]
-pub async fn read(bucket: &Bucket, pin: Option<Link>) -> Result<Reading> {
+pub(in crate::repository) async fn read(bucket: &Bucket, pin: Option<Link>) -> Result<Reading> {
     read_from_newest(bucket, pin, true).await
 }
 
@@ -32,7 +32,7 @@ pub async fn read(bucket: &Bucket, pin: Option<Link>) -> Result<Reading> {
 /// # Errors
 /// As [`read`].
 #[boxed]
-pub async fn read_recent(bucket: &Bucket, pin: Option<Link>) -> Result<Reading> {
+pub(in crate::repository) async fn read_recent(bucket: &Bucket, pin: Option<Link>) -> Result<Reading> {
     read_from_newest(bucket, pin, false).await
 }
 
@@ -169,7 +169,7 @@ pub(crate) async fn copied_records(bucket: &Bucket) -> Result<Vec<Seq>> {
 /// # Errors
 /// As [`read`].
 #[boxed]
-pub async fn read_newer(bucket: &Bucket, known: &Reading) -> Result<Option<Reading>> {
+pub(in crate::repository) async fn read_newer(bucket: &Bucket, known: &Reading) -> Result<Option<Reading>> {
     let (name, mut newer) = (names::record, None::<Reading>);
     loop {
         let head = newer.as_ref().unwrap_or(known).catalog.head().seq;

@@ -11,7 +11,6 @@ use bytes::{Bytes, BytesMut};
 use eyrie_archive::record::{Plain, RowFile, Stored};
 use eyrie_archive::{Sha256, StoredPath, TimelineId, UnixMillis, names};
 use eyrie_message_queue::Message;
-use eyrie_milvus::ids::HybridTs;
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
 use eyrie_object_storage::crypto::{Compress, Identities, Recipients, open, seal};
 use eyrie_object_storage::ids;
@@ -22,6 +21,7 @@ use sha2::Digest;
 use self::format::FRAME_LEN;
 pub(crate) use self::format::{RowCount, decode_messages, encode_message};
 use crate::limits::{PACK_BLOCK_LEN, ROWS_PART_LEN_MAX, TAIL_FETCHES};
+pub(crate) use crate::point::{last_of, millis_of};
 use crate::repository::download::{self, Check};
 use crate::{Error, ErrorKind, Result};
 
@@ -102,16 +102,6 @@ pub(crate) async fn read_counts(archive: &Bucket, file: &RowFile) -> Result<Vec<
         return Err(Error::damaged(path, "checksum mismatch"));
     }
     format::decode_head(&head).map_err(|error| error.context(path))
-}
-
-/// The millisecond of a time of Milvus.
-pub(crate) fn millis_of(time: HybridTs) -> UnixMillis {
-    UnixMillis(time.unix_ms().cast_signed())
-}
-
-/// The last time of Milvus in a millisecond.
-pub(crate) fn last_of(at_ms: UnixMillis) -> HybridTs {
-    HybridTs::last_of_unix_ms(at_ms.since(UnixMillis(0)))
 }
 
 impl<'a> PartReader<'a> {

@@ -14,12 +14,13 @@ use eyrie_paged::{PagedList, PagedSet};
 use futures::{StreamExt, TryStreamExt};
 
 use super::objects::{self, is_damage};
+use crate::findings::Remedy;
 use crate::limits::{CHECKED_BY_LISTING_MIN, LISTED_PER_REQUEST, RESTORED_AT_ONCE_LEN_MAX};
 use crate::repository::Archive;
 use crate::repository::download;
 use crate::repository::neighbors::{StoredObject, in_reading_order};
 use crate::repository::relocation::CurrentIndex;
-use crate::restore::findings::ObjectFindings;
+use crate::restore::object_findings::ObjectFindings;
 use crate::restore::plan::{Listing, ObjectAction, ObjectTarget, PlannedObject, PreparedRestore, list_existing};
 use crate::restore::request::ObjectMode;
 use crate::restore::shards::Receipt;
@@ -94,7 +95,7 @@ impl Copying<'_> {
             match outcome {
                 Ok(()) => (copied.objects, copied.bytes) = (copied.objects + 1, copied.bytes + entry.len),
                 Err(error) if !is_damage(&error) => return Err(error),
-                Err(error) if !restore.request.partial => return Err(self.advise_on_damage(&error, &entry)),
+                Err(error) if !restore.request.partial => return Err(self.advise_on_damage(error, &entry)),
                 Err(_) => {
                     let collection = restore.owners.name(owner);
                     copied.findings.add_lost(collection, entry.source.as_str(), "damaged in the archive");
@@ -164,21 +165,13 @@ impl Copying<'_> {
         entries.filter(move |entry| !damaged.contains(&entry.source))
     }
 
-    fn advise_on_damage(&self, error: &Error, entry: &Entry) -> Error {
-        let PreparedRestore { request, plan, .. } = self.restore;
-        let typed = &request.invocation.command_line;
+    fn advise_on_damage(&self, error: Error, entry: &Entry) -> Error {
         let cause = format!(
             "the archived copy of {} is damaged: {}. It has replaced nothing in the bucket",
             entry.source,
             error.what()
         );
-        let next = match typed.is_drill() {
-            true => format!("run {}", typed.other("verify", &[]).with(&["--read-data"])),
-            false => {
-                let partial = typed.at_point(plan.point).with(&["--partial"]);
-                format!("for everything except damaged objects, run {partial}")
-            }
-        };
-        Error::new(ErrorKind::Damaged, cause).advise(next)
+        let remedy = Remedy::SkipDamagedObjects(self.restore.plan.point.into());
+        Error::new(ErrorKind::Damaged, cause).with_remedy(remedy).caused_by(error)
     }
 }

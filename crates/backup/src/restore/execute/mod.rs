@@ -14,15 +14,16 @@ use eyrie_basics::UnixMillis;
 use eyrie_object_storage::progress::Reporter;
 
 pub(crate) use self::objects::{copy as copy_object, is_damage, replace as replace_object};
-use super::findings::ObjectFindings;
 use super::live_keys::LiveKeys;
 use super::next_steps::{NextStep, Outcome};
+use super::object_findings::ObjectFindings;
 use super::plan::{PreparedRestore, StoreCheck, check_store};
 use super::report::RestoreReport;
 use super::system_buckets::SystemBuckets;
 use super::targets::MetadataTarget;
 use super::{shards, summary};
 use crate::Result;
+use crate::findings::{Loss, Warning};
 use crate::repository::readers::ReaderLease;
 
 impl PreparedRestore {
@@ -33,10 +34,8 @@ impl PreparedRestore {
     /// start on it.
     #[boxed(?Send)]
     pub async fn run(self, reporter: &Reporter) -> Result<RestoreReport> {
-        let lease = self.hold(reporter).await;
-        let report = self.run_without_lease(reporter).await;
-        lease.release().await;
-        report
+        let archive = self.archive.clone();
+        archive.holding(&[(self.plan.timeline, self.plan.revision)], reporter, self.run_without_lease(reporter)).await
     }
 
     /// Holds its point in time against retention.
@@ -46,7 +45,12 @@ impl PreparedRestore {
 
     /// For an operation that holds the point in time for longer.
     #[boxed(?Send)]
-    pub(crate) async fn run_without_lease(mut self, reporter: &Reporter) -> Result<RestoreReport> {
+    pub(crate) async fn run_without_lease(self, reporter: &Reporter) -> Result<RestoreReport> {
+        let renderer = self.request.invocation.renderer.clone();
+        self.execute(reporter).await.map_err(|error| renderer.complete(error))
+    }
+
+    async fn execute(mut self, reporter: &Reporter) -> Result<RestoreReport> {
         let copied = self.copy_objects(reporter).await?;
         let wanted = self.plan.objects.as_ref().map_or(0, |objects| objects.wanted);
         self.replace_findings(copied.findings);
@@ -105,7 +109,7 @@ impl PreparedRestore {
         if let Some(settings) = &mut self.plan.settings
             && let Err(error) = settings.write()
         {
-            self.plan.warnings.push(format!("the settings are not written: {}", error.what()));
+            self.plan.warnings.push(Warning::SettingsUnwritten(error));
             (settings.milvus_file, settings.backup_file) = (None, None);
         }
     }
@@ -125,15 +129,10 @@ impl PreparedRestore {
 
     /// Changes the plan to what was done, if objects have turned out to be damaged.
     fn replace_findings(&mut self, findings: ObjectFindings) {
-        let planned = std::mem::replace(&mut self.findings, findings);
-        let (planned_lines, lines) = (planned.lost_lines(), self.findings.lost_lines());
-        if lines == planned_lines {
-            return;
-        }
-
-        self.plan.not_restored.retain(|line| !planned_lines.contains(line));
-        self.plan.not_restored.extend(lines);
-        self.plan.warnings.retain(|warning| Some(warning) != planned.warning().as_ref());
+        self.findings = findings;
+        self.plan.not_restored.retain(|loss| !matches!(loss, Loss::Objects(_)));
+        self.plan.not_restored.extend(self.findings.losses());
+        self.plan.warnings.retain(|warning| !matches!(warning, Warning::Incomplete(_)));
         self.plan.warnings.extend(self.findings.warning());
     }
 

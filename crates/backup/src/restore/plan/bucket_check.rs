@@ -17,9 +17,10 @@ use super::milvus::{self, MilvusInstance};
 use super::objects::{self, ExistingObject, Listing, ObjectTarget};
 use crate::Result;
 use crate::capture::rows::has_checkpoints;
+use crate::findings::{ArchivedShare, Remedy};
 use crate::objects::misplaced;
-use crate::restore::findings::ObjectFindings;
 use crate::restore::live_keys::Pairs;
+use crate::restore::object_findings::ObjectFindings;
 use crate::restore::request::{ObjectsTarget, Request};
 use crate::source::{Source, SourceConfig};
 use crate::{Error, ErrorKind};
@@ -75,7 +76,7 @@ impl BucketCheck<'_> {
             }
         }
         if findings.has_lost() && !request.partial {
-            return Err(self.refuse(&usable, request, findings).await);
+            return Err(self.refuse(&usable, findings).await);
         }
         Ok(milvus::keys_to_remove(self.instances, |path| usable.objects.read(path, |existing| existing.len)))
     }
@@ -117,37 +118,32 @@ impl BucketCheck<'_> {
         listing.objects.read(&entry.source, may_differ)?.then_some(entry)
     }
 
-    async fn refuse(&self, listing: &Listing, request: &Request, findings: &ObjectFindings) -> Error {
+    async fn refuse(&self, listing: &Listing, findings: &ObjectFindings) -> Error {
         let archived = self.archived;
-        let typed = request.invocation.command_line.at_point(archived.point);
-        let with_objects = typed.without(&["--metadata-only"]).with(&["--into-existing"]);
-        let as_it_is = format!("to restore the metadata without these objects, run {}", typed.with(&["--partial"]));
-        let next = match archived.catalog.lack(archived.line, archived.point.revision) {
-            _ if !archived.line.source.objects => format!("this archive has no objects; {as_it_is}"),
-            None => format!("to restore the objects, too, run {with_objects}"),
-            Some(_) => format!(
-                "the archive lacks objects, too; to restore those that it has, run {}",
-                with_objects.with(&["--partial"])
-            ),
+        let share = match archived.catalog.lack(archived.line, archived.point.revision) {
+            _ if !archived.line.source.objects => ArchivedShare::Nothing,
+            None => ArchivedShare::All,
+            Some(_) => ArchivedShare::Part,
         };
+        let remedy = |setting| Remedy::RestoreObjectsToo { point: archived.point.into(), archived: share, setting };
 
         let bucket = self.target.bucket;
         if listing.is_bucket_missing {
-            return Error::new(ErrorKind::Request, format!("the bucket {bucket} does not exist")).advise(next);
+            return Error::new(ErrorKind::Request, format!("the bucket {bucket} does not exist"))
+                .with_remedy(remedy(None));
         }
         let references = self.instances.iter().filter_map(|instance| instance.references.as_ref());
-        if let Some(error) = misplaced::not_there(bucket, references, &self.target.at).await {
-            // keeps the advice on the setting
-            let Some((setting, _)) = error.next_step().split_once("; or, if") else { return error };
-            let next = format!("{setting}; or, if the objects are lost: {next}");
-            return error.advise(next);
+        if let Some(error) =
+            misplaced::not_there(bucket, references, &self.target.at, |setting| remedy(Some(setting))).await
+        {
+            return error;
         }
         let cause = format!(
             "this metadata does not match the objects in {bucket}: {}. Milvus would not load these collections, and \
              its garbage collection could delete their remaining objects",
-            findings.lost_lines().join("; ")
+            findings.describe_lost()
         );
-        Error::new(ErrorKind::Request, cause).advise(next)
+        Error::new(ErrorKind::Request, cause).with_remedy(remedy(None))
     }
 }
 
@@ -208,7 +204,7 @@ async fn check_keys(
     }
 
     if findings.has_lost() {
-        return Ok(StoreCheck::Incomplete(findings.lost_lines().join("; ")));
+        return Ok(StoreCheck::Incomplete(findings.describe_lost()));
     }
     Ok(if is_queue_lost { StoreCheck::QueueLost } else { doubt.map_or(StoreCheck::Complete, StoreCheck::Doubtful) })
 }

@@ -20,8 +20,9 @@ use serde::{Deserialize, Serialize};
 
 use super::milvus::{self, MilvusInstance, WantedObject, WantedObjects};
 use super::objects::{self, Listing, ObjectTarget};
+use crate::findings::{ObjectDoubt, Remedy, Warning};
 use crate::repository::Point;
-use crate::restore::findings::{ObjectFindings, Owner, Owners};
+use crate::restore::object_findings::{ObjectFindings, Owner, Owners};
 use crate::restore::request::Request;
 use crate::restore::shards::{Receipt, VerifiedRanges};
 use crate::{Error, ErrorKind, Result};
@@ -76,7 +77,7 @@ pub(super) struct CopyPlan {
     pub(super) existing: u64,
     /// The receipts of shards in the bucket.
     pub(super) receipts: Vec<String>,
-    pub(super) warnings: Vec<String>,
+    pub(super) warnings: Vec<Warning>,
     pub(super) notes: Vec<String>,
     /// The objects that would be copied although their hashes are lost.
     pub(super) unverifiable: Tally,
@@ -226,16 +227,8 @@ impl Comparison<'_> {
     }
 
     fn not_empty(&self, why: &str) -> Error {
-        let typed = &self.request.invocation.command_line;
-        let next = match typed.is_restore() {
-            true => format!(
-                "to add missing objects to this bucket and replace different ones, run {}; or choose an empty bucket \
-                 with --to-bucket",
-                typed.with(&["--into-existing"])
-            ),
-            false => "choose an empty bucket".into(),
-        };
-        Error::new(ErrorKind::Request, format!("{} is not empty: {why}", self.target.bucket)).advise(next)
+        let cause = format!("{} is not empty: {why}", self.target.bucket);
+        Error::new(ErrorKind::Request, cause).with_remedy(Remedy::UseExistingBucket)
     }
 }
 
@@ -319,19 +312,19 @@ impl CopyPlan {
     }
 
     fn describe(&mut self, target: &ObjectTarget<'_>, findings: &mut ObjectFindings) {
-        let doubts = [
-            (&self.of_other_revision, "were archived for another timeline or revision, and may have other content"),
-            (&self.unconfirmed, "cannot be verified, because their hashes were lost with an index file"),
-        ];
-        for (tally, why) in doubts {
+        let doubts =
+            [(&self.of_other_revision, ObjectDoubt::OfOtherRevision), (&self.unconfirmed, ObjectDoubt::HashLost)];
+        for (tally, doubt) in doubts {
             let Some(first) = &tally.first else { continue };
             findings.is_uncertain = true;
             let collections: BTreeSet<&str> = tally.owners.iter().map(|owner| self.owners.name(*owner)).collect();
-            self.warnings.push(format!(
-                "objects are used that {why}: {}, for example {first}. Check the rows of {}",
-                tally.count,
-                eyrie_text::printable(Vec::from_iter(collections).join(", "))
-            ));
+            let collections = collections.into_iter().map(str::to_owned).collect();
+            self.warnings.push(Warning::DoubtfulObjects {
+                doubt,
+                count: tally.count,
+                example: first.clone(),
+                collections,
+            });
         }
         if let Some((first, _)) = self.kept.first() {
             self.notes.push(format!(

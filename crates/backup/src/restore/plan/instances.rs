@@ -5,13 +5,14 @@
 //! includes all instances, since all objects are still in place.
 
 use bytes::Bytes;
-use eyrie_archive::{Archived, Catalog, Timeline, TimelineId};
+use eyrie_archive::{Archived, Timeline};
 use eyrie_milvus::{Layout, find_root};
 use serde::Serialize;
 
-use crate::objects::misplaced::quoted;
+use crate::findings::Loss;
 use crate::restore::live_keys::{Edit, LiveKeys};
 use crate::restore::request::InstanceSelection;
+use crate::wording::quoted;
 use crate::{Error, ErrorKind, Result};
 
 /// A Milvus instance that is in the archive's keys but not restored.
@@ -108,35 +109,9 @@ impl InstanceSplit {
     }
 }
 
-impl std::fmt::Display for LeftOut {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { root, keys, has_objects } = self;
-        write!(f, "Milvus `{root}` ({keys} keys): ")?;
-        if *has_objects {
-            return write!(f, "not selected. To restore this Milvus, too, leave out --milvus-root");
-        }
-        write!(
-            f,
-            "this archive has its keys, but none of its objects. Do not start this Milvus on the restored store: it \
-             would start empty, and its garbage collection would delete the objects in its bucket. `restore` \
-             includes its keys with --all-milvus; Milvus then loads what its bucket still has"
-        )
-    }
-}
-
-/// Extends the advice of an error about missing objects: with several instances, one of them may still be complete.
-pub(super) fn or_select_one(error: Error, catalog: &Catalog, timeline: Option<TimelineId>) -> Error {
-    let timeline = timeline.and_then(|id| catalog.timeline(id)).unwrap_or_else(|| catalog.current());
-    match &timeline.source.milvus_roots[..] {
-        roots @ [_, _, ..] => {
-            let next = format!(
-                "{}; or restore a single Milvus whose objects are complete: --milvus-root with one of {}",
-                error.next_step(),
-                quoted(roots)
-            );
-            error.advise(next)
-        }
-        _ => error,
+impl LeftOut {
+    pub(super) fn to_loss(&self) -> Loss {
+        Loss::Instance { root: self.root.clone(), key_count: self.keys, has_objects: self.has_objects }
     }
 }
 

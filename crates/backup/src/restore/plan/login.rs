@@ -12,6 +12,7 @@ use eyrie_object_storage::crypto::Identities;
 
 use super::metadata::Metadata;
 use crate::Result;
+use crate::findings::Warning;
 use crate::repository::archive_reader::{self, invalid_database};
 use crate::restore::request::Request;
 use crate::restore::system_buckets::SystemBuckets;
@@ -23,7 +24,7 @@ const USERS_ARCHIVED_WITHIN_MS: u64 = 60_000;
 /// What the user must know about the chosen users.
 #[derive(Default)]
 pub(super) struct LoginMessages {
-    pub(super) warnings: Vec<String>,
+    pub(super) warnings: Vec<Warning>,
     pub(super) notes: Vec<String>,
 }
 
@@ -52,11 +53,8 @@ pub(super) async fn restrict(
     let others = match read_users(archive, identities, other, &request.scratch).await {
         Ok(others) => others,
         Err(error) => {
-            messages.warnings.push(format!(
-                "the restored store may allow more than the source did. Its users may have changed before this point in \
-                 time, and {name} cannot be read: {}. Check authentication and users before clients can reach it",
-                error.what()
-            ));
+            let (revision, at_ms) = (other.taken.revision, other.taken.taken_at_ms);
+            messages.warnings.push(Warning::UsersUnknown { revision, at_ms, error });
             return Ok(messages);
         }
     };

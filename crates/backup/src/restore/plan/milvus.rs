@@ -17,13 +17,13 @@ use serde::{Deserialize, Serialize};
 use super::copies::ArchivedObjects;
 use super::instances::is_without_objects;
 use super::milvus_snapshots::MilvusSnapshots;
+use crate::findings::Remedy;
 use crate::limits::SAMPLED_OBJECTS;
-use crate::objects::misplaced::quoted;
-use crate::restore::findings::{Owner, Owners};
-use crate::restore::invocation::CommandLine;
 use crate::restore::live_keys::{Edit, LiveKeys, collisions};
+use crate::restore::object_findings::{Owner, Owners};
 use crate::restore::request::Changes;
 use crate::restore::rows::ReplayKeys;
+use crate::wording::quoted;
 use crate::{Error, ErrorKind, Result};
 
 /// A Milvus instance in the keys.
@@ -191,7 +191,6 @@ pub(super) fn edits(
     found: &[MilvusInstance],
     keys_to_remove: Vec<KeysToRemove>,
     shared: SharedChanges<'_>,
-    typed: &CommandLine,
 ) -> Result<(Vec<Edit>, Vec<TransformReport>)> {
     let SharedChanges { changes, objects, used_log_id, keeps_queue, replay } = shared;
     let to_root = changes.to_root.as_deref().map(clean_root);
@@ -228,7 +227,9 @@ pub(super) fn edits(
         };
         let mut transform = Transform::new(&one.layout, &one.catalog, options);
         for (key, value) in keys.pairs() {
-            let outcome = transform.apply(&key, &value).map_err(|bad| cannot_adapt(bad.to_string(), typed))?;
+            let outcome = transform
+                .apply(&key, &value)
+                .map_err(|bad| Error::new(ErrorKind::Request, bad.to_string()).with_remedy(Remedy::RestoreVerbatim))?;
             let to = match outcome {
                 Outcome::Keep => continue,
                 Outcome::Change { key, value } => Some((Bytes::from(key), Bytes::from(value))),
@@ -250,18 +251,6 @@ pub(super) fn edits(
         }
         None => Ok((edits, reports)),
     }
-}
-
-fn cannot_adapt(cause: String, typed: &CommandLine) -> Error {
-    let verbatim = typed.without(&["--for-milvus", "--to-root-path", "--keep-queue"]).with(&["--verbatim"]);
-    let next = match typed.is_restore() {
-        true => format!(
-            "use a newer version of eyrie; or, to restore the keys unmodified, run {}",
-            verbatim.with(&["--partial"])
-        ),
-        false => "use a newer version of eyrie, or choose an earlier point in time".into(),
-    };
-    Error::new(ErrorKind::Request, cause).advise(next)
 }
 
 /// The instance to which `--to-root-path` applies: the only one, or the only one with objects.

@@ -46,10 +46,11 @@ pub(crate) use self::prepare::prepare_unchecked;
 pub use self::prepare::{PreparedRestore, prepare};
 pub use self::rpo::{Rpo, UnflushedCollection};
 use super::live_keys::Digest;
-use super::report::{write_list, write_warnings};
 use super::rows::RowsPlan;
 use super::settings::RestoredSettings;
 use super::shards::Shard;
+use crate::findings::{Loss, Warning};
+use crate::render::{Findings, write_list};
 use crate::repository::Point;
 use crate::wording::duration;
 
@@ -99,10 +100,10 @@ pub struct RestorePlan {
     /// The age of its rows and metadata.
     pub rpo: Rpo,
     /// What the user must know before using the result.
-    pub warnings: Vec<String>,
+    pub warnings: Findings<Warning>,
     /// What is not restored, and why.
     #[serde(rename = "lost")]
-    pub not_restored: Vec<String>,
+    pub not_restored: Findings<Loss>,
     /// Further notes.
     pub notes: Notes,
     /// The settings that are written for Milvus and its backup.
@@ -144,7 +145,7 @@ pub struct ObjectsPlan {
 
 impl fmt::Display for RestorePlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_warnings(f, &self.warnings)?;
+        write!(f, "{}", self.warnings)?;
         writeln!(f, "Restore of revision {} ({}), timeline {}", self.revision, self.at_ms, self.timeline)?;
         writeln!(f, "  from archive {} in {}", self.archive, self.from)?;
         let tail = match self.segments {
@@ -204,7 +205,7 @@ impl fmt::Display for RestorePlan {
             let lines: Vec<String> = text.lines().map(str::to_owned).collect();
             write_list(f, &format!("Changed in Milvus `{}`:", changes.from_root), &lines)?;
         }
-        write_list(f, "Not restored:", &self.not_restored)?;
+        write!(f, "{}", self.not_restored)?;
         write_list(f, "Notes:", &self.notes.to_vec())
     }
 }

@@ -6,8 +6,9 @@ use eyrie_milvus::TransformReport;
 use super::ObjectsPlan;
 use super::objects::ObjectTarget;
 use super::planner::Planner;
-use crate::restore::Rpo;
-use crate::restore::next_steps::{KEEP_QUEUE_CONDITION, StepContext};
+use crate::findings::{QueueWarning, Warning};
+use crate::render::{KEEP_QUEUE_CONDITION, Operation};
+use crate::restore::next_steps::StepContext;
 use crate::restore::request::ObjectMode;
 use crate::restore::rows::QueueTarget;
 use crate::restore::system_buckets::Adjustment;
@@ -89,36 +90,18 @@ impl Planner<'_> {
         }
     }
 
-    /// The line on the deletes that no checkpoint proves to be in the archive. A kept queue loses none.
-    pub(super) fn describe_queue_window(&self, rpo: &Rpo, context: &StepContext) -> Option<String> {
-        let window = rpo.queue_window.filter(|_| rpo.rows_ms.is_some())?;
-        let until = UnixMillis(window.after_ms.0.saturating_add_unsigned(window.length_ms));
-        let remedy = if context.may_keep_queue && self.request.invocation.command_line.is_restore() {
-            format!(". With --keep-queue, Milvus replays them; use it if {KEEP_QUEUE_CONDITION}")
-        } else {
-            String::new()
-        };
-        Some(format!("any collection: {window} (up to {until}); if there were any, their rows come back{remedy}"))
-    }
-
     /// Warns if the objects go to the archive's server only because no other one was named.
     pub(super) fn warn_of_shared_server(&mut self, objects: Option<&ObjectsPlan>) {
-        let invocation = &self.request.invocation;
-        let is_named = invocation.has_bucket || invocation.command_line.has("--to-bucket-config");
-        let Some(objects) = objects.filter(|objects| !objects.server.is_empty()) else { return };
-        if !is_named && invocation.command_line.has("--to-bucket") && objects.server == self.archive.bucket.server() {
-            self.warnings.push(format!(
-                "{} is taken to be on {}, the server of the archive. If Milvus uses another server, it will not find its \
-                 objects: name that one in a file for --to-bucket-config (docs/buckets.md)",
-                objects.to, objects.server
-            ));
+        let Some(ObjectsPlan { to, server, .. }) = objects else { return };
+        if self.request.invocation.borrows_server && !server.is_empty() && *server == self.archive.bucket.server() {
+            self.warnings.push(Warning::SharedServer { bucket: to.clone(), server: server.clone() });
         }
     }
 
     /// Explains `--keep-queue` before the restore, and warns where it loses rows.
     pub(super) fn note_queue(&mut self, context: &StepContext) {
         let Some(changes) = self.request.changes.as_ref().filter(|_| self.request.metadata.is_some()) else { return };
-        if context.queue_steps.is_empty() || !self.request.invocation.command_line.is_restore() {
+        if context.queue_steps.is_empty() || self.request.operation() != Operation::Restore {
             return;
         }
         match (context.keeps_queue, context.may_keep_queue) {
@@ -126,11 +109,7 @@ impl Planner<'_> {
                 "the keys are prepared for an empty message queue. With --keep-queue, Milvus replays its unflushed \
                  inserts and deletes instead; use it if {KEEP_QUEUE_CONDITION}"
             )),
-            (true, false) => self.warnings.push(
-                "--keep-queue is given, but the source went on after this point in time. Unless the queue is a copy \
-                 from that time, Milvus replays later rows and loses them again at its next restart"
-                    .into(),
-            ),
+            (true, false) => self.warnings.push(Warning::Queue(QueueWarning::KeptButNewer)),
             _ => {}
         }
         if context.keeps_queue && changes.queue == QueueTarget::Unspecified {

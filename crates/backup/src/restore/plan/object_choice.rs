@@ -14,10 +14,12 @@ use super::copies::{ArchivedObjects, Comparison, CopyPlan, ObjectAction, Planned
 use super::milvus::{self, MilvusInstance};
 use super::objects::ObjectTarget;
 use super::planner::Planner;
-use super::point::{partial_command, revision_of};
+use super::point::{restore_in_part, revision_of};
 use super::{ObjectsPlan, private_keys};
+use crate::findings::{Remedy, UnknownObjects, Warning};
 use crate::objects::rebuild;
-use crate::restore::findings::{ObjectFindings, Owners};
+use crate::render::describe_unknown_metadata;
+use crate::restore::object_findings::{ObjectFindings, Owners};
 use crate::restore::request::{ObjectMode, ObjectsTarget};
 use crate::restore::targets::MetadataTarget;
 use crate::{Error, ErrorKind, Result};
@@ -137,34 +139,25 @@ impl Planner<'_> {
     /// release has archived only those of known keys. That needs a partial request, unless nothing is adapted or copied.
     async fn check_unknown_metadata(&mut self, found: &[MilvusInstance]) -> Result<bool> {
         let Some(problem) = found.iter().find_map(MilvusInstance::unknown_metadata) else { return Ok(false) };
-        let cause = format!("this version does not know all metadata of this point in time: {problem}");
         let revision = revision_of(self.point);
         let has_unnamed = |hole: &HoleFound| hole.objects.is_empty() && hole.contains(revision);
         let has_unparsed = found.iter().any(MilvusInstance::has_unparsed);
         if !has_unparsed || !self.timeline().holes.values().any(|hole| has_unnamed(&hole.found)) {
             let objects = match self.request.objects {
-                ObjectMode::Restore(_) => "and so is everything that the archive has from below Milvus's root path",
-                _ => "and objects that only they reference are not checked",
+                ObjectMode::Restore(_) => UnknownObjects::Restored,
+                _ => UnknownObjects::Unchecked,
             };
-            self.warnings.push(format!(
-                "{cause}. Unknown keys are restored unmodified, {objects}. Paths and queue positions in them are not adapted"
-            ));
+            self.warnings.push(Warning::UnknownMetadata { problem, objects: Some(objects) });
             return Ok(false);
         }
 
         let is_untouched = self.request.changes.is_none() && !matches!(self.request.objects, ObjectMode::Restore(_));
         if self.request.partial || is_untouched {
-            self.warnings.push(format!(
-                "{cause}. Unknown keys are restored unmodified; objects that only they reference are neither restored \
-                 nor checked"
-            ));
+            self.warnings.push(Warning::UnknownMetadata { problem, objects: Some(UnknownObjects::Missing) });
             return Ok(true);
         }
-        let mut next = "choose a point in time that this version of eyrie has archived".to_owned();
-        if let Some(partial) = partial_command(self.request, self.chosen).await {
-            next += &format!("; or, for all keys and the objects that known keys reference, run {partial}");
-        }
-        Err(Error::new(ErrorKind::Request, cause).advise(next))
+        let remedy = Remedy::SkipUnknownObjects(restore_in_part(self.request, self.chosen).await);
+        Err(Error::new(ErrorKind::Request, describe_unknown_metadata(&problem)).with_remedy(remedy))
     }
 
     /// Determines the objects to copy into the target.
@@ -208,13 +201,10 @@ impl Planner<'_> {
     }
 
     async fn refuse_incomplete(&self, findings: &ObjectFindings) -> Error {
-        let lost = findings.lost_lines().join("; ");
+        let lost = findings.describe_lost();
         let cause = format!("this point in time cannot be restored completely: {lost}. Nothing was changed");
-        let next = match partial_command(self.request, self.chosen).await {
-            Some(partial) => format!("for everything except these objects, run {partial}"),
-            None => "choose another point in time with --at".into(),
-        };
-        Error::new(ErrorKind::ObjectsMissing, cause).advise(next)
+        let remedy = Remedy::SkipLostObjects(restore_in_part(self.request, self.chosen).await);
+        Error::new(ErrorKind::ObjectsMissing, cause).with_remedy(remedy)
     }
 
     /// Refuses to copy objects that may be damaged without a way to tell.
@@ -226,11 +216,7 @@ impl Planner<'_> {
              example {first}. Their files exist, but cannot be verified. Nothing was changed",
             plan.unverifiable.count
         );
-        let mut next =
-            "if Milvus's bucket still exists, `eyrie backup verify --repair` compares them with it".to_owned();
-        if let Some(partial) = partial_command(self.request, self.chosen).await {
-            next += &format!("; to use them without verification, run {partial}");
-        }
-        Err(Error::new(ErrorKind::ObjectsMissing, cause).advise(next))
+        let remedy = Remedy::UseUnverifiedObjects(restore_in_part(self.request, self.chosen).await);
+        Err(Error::new(ErrorKind::ObjectsMissing, cause).with_remedy(remedy))
     }
 }

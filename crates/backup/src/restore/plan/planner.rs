@@ -18,6 +18,7 @@ use super::point::revision_of;
 use super::rows::PlannedReplay;
 use super::rpo::{self, Rpo};
 use super::{Notes, PreparedRestore, RestorePlan, downgrade, revisions, rows};
+use crate::findings::{Loss, Warning};
 use crate::limits::RATE_BYTES_MIN;
 use crate::repository::{Archive, Point};
 use crate::restore::live_keys::{Edit, LiveKeys};
@@ -26,7 +27,6 @@ use crate::restore::request::{InstanceSelection, ObjectMode, Request};
 use crate::restore::rows::{QueueSurvey, ReplayKeys};
 use crate::restore::system_buckets::SystemBuckets;
 use crate::restore::targets::MetadataTarget;
-use crate::wording::duration;
 use crate::{Error, ErrorKind, Result};
 
 /// State for planning.
@@ -47,7 +47,7 @@ pub(super) struct Planner<'a> {
     /// Those that every restore has.
     pub(super) details: Vec<String>,
     /// What the user must know before using the result.
-    pub(super) warnings: Vec<String>,
+    pub(super) warnings: Vec<Warning>,
 }
 
 /// What is restored of Milvus and its objects.
@@ -79,7 +79,7 @@ impl<'p> Planner<'p> {
         }
         let queue_to_move = self.choose_queue_to_move(rows.as_ref(), &found, &mut step_context).await?;
 
-        let not_restored = self.describe_losses(&objects, &left_out, &changes, &mut rpo, &step_context);
+        let not_restored = self.list_losses(&objects, &left_out, &changes, &mut rpo, &step_context);
         let final_revision = revisions::final_revision(self.catalog, request, keys.revision)?;
         let buckets = self.adjust_buckets(read.buckets, &keys, final_revision);
         self.add_last_notes(&step_context, &changes, &objects);
@@ -103,8 +103,8 @@ impl<'p> Planner<'p> {
             left_out,
             changes,
             rpo,
-            warnings: self.warnings,
-            not_restored,
+            warnings: request.invocation.renderer.bind(self.warnings),
+            not_restored: request.invocation.renderer.bind(not_restored),
             notes: Notes { important: [objects.steps.notes.clone(), self.notes].concat(), routine: self.details },
             settings: None,
             read_bytes: read.stored_bytes,
@@ -142,20 +142,25 @@ impl<'p> Planner<'p> {
         rpo
     }
 
-    /// What is not restored, one line each.
-    fn describe_losses(
+    /// What is not restored.
+    fn list_losses(
         &self,
         objects: &ChosenObjects,
         left_out: &[LeftOut],
         changes: &[TransformReport],
         rpo: &mut Rpo,
         context: &StepContext,
-    ) -> Vec<String> {
-        let mut lines = [objects.steps.lost.clone(), objects.findings.lost_lines()].concat();
-        lines.extend(left_out.iter().map(ToString::to_string));
-        lines.extend(self.describe_unflushed(changes, rpo));
-        lines.extend(self.describe_queue_window(rpo, context).filter(|_| !changes.is_empty()));
-        lines
+    ) -> Vec<Loss> {
+        let mut losses: Vec<Loss> = objects.steps.lost.iter().cloned().map(Loss::OfCatalog).collect();
+        losses.extend(objects.findings.losses());
+        losses.extend(left_out.iter().map(LeftOut::to_loss));
+        losses.extend(self.list_unflushed(changes, rpo));
+
+        // no checkpoint proves these deletes to be in the archive
+        if let (Some(window), Some(_), [_, ..]) = (rpo.queue_window, rpo.rows_ms, changes) {
+            losses.push(Loss::Deletes { window, may_keep_queue: context.may_keep_queue });
+        }
+        losses
     }
 
     fn add_last_notes(&mut self, context: &StepContext, changes: &[TransformReport], objects: &ChosenObjects) {
@@ -214,7 +219,6 @@ impl<'p> Planner<'p> {
         };
         let keys_to_remove = std::mem::take(&mut objects.keys_to_remove);
         let roots = objects.target.as_ref().and_then(|target| target.from.clone().zip(target.at.clone()));
-        let typed = &self.request.invocation.command_line;
         let shared = SharedChanges {
             changes,
             objects: roots,
@@ -222,22 +226,22 @@ impl<'p> Planner<'p> {
             keeps_queue: self.keeps_queue(),
             replay,
         };
-        let (edits, reports) = milvus::edits(&keys, removals, found, keys_to_remove, shared, typed)?;
+        let (edits, reports) = milvus::edits(&keys, removals, found, keys_to_remove, shared)?;
         keys.check_pairs()?;
         Ok((keys.edit(edits)?, reports))
     }
 
-    /// One line for each collection that loses writes with the message queue. A kept queue loses none.
-    fn describe_unflushed(&self, changes: &[TransformReport], rpo: &mut Rpo) -> Vec<String> {
+    /// The writes that each collection loses with the message queue. A kept queue loses none.
+    fn list_unflushed(&self, changes: &[TransformReport], rpo: &mut Rpo) -> Vec<Loss> {
         if self.keeps_queue() {
             rpo.rows_ms = None;
         }
         let windows = changes.iter().flat_map(TransformReport::lost_by_collection);
-        let lines = windows.filter_map(|window| {
+        let losses = windows.filter_map(|window| {
             let unflushed = rpo.unflushed.iter().find(|unflushed| unflushed.id == window.collection_id)?;
-            Some(format!("{window} ({})", duration(unflushed.behind_ms)))
+            Some(Loss::Unflushed { window: window.clone(), behind_ms: unflushed.behind_ms })
         });
-        lines.collect()
+        losses.collect()
     }
 
     /// Adapts leases, alarms and users to the restored store.

@@ -8,9 +8,9 @@ use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use futures::TryStreamExt;
 
-use super::instances;
+use crate::findings::{PartialRestore, Remedy, Warning};
+use crate::render::{Operation, describe_newest};
 use crate::repository::{Point, RequestedPoint, When, point_in_time};
-use crate::restore::invocation::CommandLine;
 use crate::restore::request::{InstanceSelection, ObjectMode, Request};
 use crate::{Error, ErrorKind, Result};
 
@@ -19,17 +19,17 @@ pub(super) struct ChosenPoint {
     pub(super) chosen: Point,
     /// The files of its metadata.
     pub(super) point: RecoveryPoint,
-    pub(super) warnings: Vec<String>,
+    pub(super) warnings: Vec<Warning>,
 }
 
 /// If the store has lost everything, the default is the last point before that. Returns the warning that says so.
-pub(super) fn move_default_before_loss(catalog: &Catalog, request: &mut Request) -> Option<String> {
+pub(super) fn move_default_before_loss(catalog: &Catalog, request: &mut Request) -> Option<Warning> {
     if request.point != RequestedPoint::default() || request.invocation.accepts_loss {
         return None;
     }
     let loss = catalog.source_loss().filter(SourceLoss::is_lost_store)?;
     request.point = RequestedPoint::before(&loss);
-    Some(format!("the store has lost its collections, so the last point in time before that is used: {loss}"))
+    Some(Warning::WentBeforeLoss(loss))
 }
 
 /// Resolves the requested point in time.
@@ -46,7 +46,7 @@ pub(super) async fn choose(
     let choice = Choice { catalog, request, line, asked };
 
     let mut warnings = Vec::from_iter(choice.check_loss()?);
-    warnings.extend(of_metadata.uncertainty());
+    warnings.extend(of_metadata.outage.map(|outage| Warning::InOutage { timeline: line.id, outage }));
 
     let point = match choice.resolve_with_objects() {
         Ok(point) => RecoveryPoint { outage: of_metadata.outage, ..point },
@@ -68,18 +68,16 @@ pub(super) fn revision_of(point: &RecoveryPoint) -> Revision {
     }
 }
 
-/// The command that restores what exists of a revision; `None` for a drill.
-pub(super) async fn partial_command(request: &Request, point: Point) -> Option<CommandLine> {
-    let typed = &request.invocation.command_line;
-    let partial = typed.at_point(point).with(&["--partial"]);
-    let is_in_use = match &request.objects {
-        ObjectMode::Restore(to) if typed.is_restore() => {
+/// The restore of what exists of a point in time.
+pub(super) async fn restore_in_part(request: &Request, point: Point) -> PartialRestore {
+    let is_bucket_used = match &request.objects {
+        ObjectMode::Restore(to) if request.operation() == Operation::Restore => {
             let prefix = to.at.as_ref().map(|root| root.prefix().to_string()).unwrap_or_default();
             matches!(to.bucket.list(&prefix).try_next().await, Ok(Some(_)))
         }
         _ => false,
     };
-    (!typed.is_drill()).then(|| if is_in_use { partial.with(&["--into-existing"]) } else { partial })
+    PartialRestore { point: point.into(), revision: point.revision, is_bucket_used }
 }
 
 /// A request, and the point that it asks for.
@@ -92,49 +90,26 @@ struct Choice<'a> {
 
 impl Choice<'_> {
     /// Stops if the default point in time follows a large loss; returns a warning if the user chose such a point.
-    fn check_loss(&self) -> Result<Option<String>> {
+    fn check_loss(&self) -> Result<Option<Warning>> {
         let loss = self.catalog.source_loss().filter(|loss| self.follows(loss));
         let Some(loss) = loss.filter(|_| !self.request.invocation.accepts_loss) else { return Ok(None) };
 
-        let mut earlier = self.typed().at_in(loss.timeline, loss.at());
+        if loss.is_clean_up() {
+            return Ok(Some(Warning::FollowsCleanUp(loss)));
+        }
         let verdict = self.catalog.verdict(self.catalog.required_timeline(loss.timeline)?, loss.revision);
-        if !verdict.is_restorable() && self.restores_objects() && !earlier.is_drill() {
-            earlier = earlier.with(&["--partial"]);
+        let is_partial = !verdict.is_restorable() && self.restores_objects();
+        if !self.is_default() {
+            return Ok(Some(Warning::FollowsLoss { loss, is_partial }));
         }
 
-        let danger =
-            "A Milvus that runs on this point in time deletes the objects of the lost collections from its bucket";
-        if loss.is_clean_up() {
-            return Ok(Some(format!(
-                "most collections were dropped earlier, and are not restored: {loss}. To get one of them, too, run \
-                 afterwards {}",
-                self.typed()
-                    .other("restore", &["--identity"])
-                    .with(&["--collection", "NAME"])
-                    .with(&["--at", "before-drop"])
-            )));
-        }
-        if !self.is_default() {
-            return Ok(Some(format!(
-                "this point in time follows a large loss at the source: {loss}. {danger}. For the point before the \
-                 loss, run {earlier}"
-            )));
-        }
-        let latest = self.typed().with(&["--at", "latest"]);
         let may_run = self.request.invocation.has_bucket && loss.timeline == self.line.id;
-        let dropped = match loss.what {
-            LostData::Collections { .. } if may_run && self.typed().is_restore() => {
-                let running = self.typed().other("restore", &["--identity"]).with(&["--database", "default"]);
-                let running = running.with(&["--at", "before-drop"]);
-                format!(". If Milvus still runs, {running} restores the dropped collections of a database into it")
-            }
-            _ => String::new(),
+        let remedy = Remedy::ChooseSideOfLoss {
+            before: RequestedPoint::before(&loss),
+            is_partial,
+            may_restore_collections: may_run && matches!(loss.what, LostData::Collections { .. }),
         };
-        Err(Error::new(ErrorKind::NotRestorable, format!("the source has lost data: {loss}")).advise(format!(
-            "for the point before the loss, run {earlier}. If the loss was intended, run {latest}; {} ends \
-             this question{dropped}",
-            self.typed().other("acknowledge", &[])
-        )))
+        Err(Error::new(ErrorKind::NotRestorable, format!("the source has lost data: {loss}")).with_remedy(remedy))
     }
 
     /// Whether the requested revision has suffered the loss.
@@ -183,54 +158,42 @@ impl Choice<'_> {
     }
 
     /// Warns if `latest` is not the newest archived revision. Stops if the default lacks most of its collections.
-    async fn check_fallback(&self, chosen: Revision) -> Result<Option<String>> {
+    async fn check_fallback(&self, chosen: Revision) -> Result<Option<Warning>> {
         let newest = self.line.newest_revision().filter(|newest| *newest > chosen);
         let Some(newest) = newest.filter(|_| self.request.point.at() == PointInTime::Latest) else { return Ok(None) };
         let verdict = self.catalog.verdict(self.line, newest);
-        let time = verdict.at_ms.map_or(String::new(), |at| format!(" ({at})"));
-        let why = format!("the newest one, revision {newest}{time}, {verdict}");
-
-        let partial = partial_command(self.request, self.asked).await.filter(|_| self.asked.revision > chosen);
-        let instead = partial.map_or(String::new(), |partial| {
-            format!("For revision {} with the objects that exist, run {partial}", self.asked.revision)
-        });
+        let partial =
+            if self.asked.revision > chosen { Some(restore_in_part(self.request, self.asked).await) } else { None };
 
         let has = self.collections_at(chosen).unwrap_or(u64::MAX);
         let newest_has = self.collections_at(newest).unwrap_or(0);
         if self.is_default() && verdict.state == Completeness::ObjectsMissing && newest_has > has.saturating_mul(2) {
             let cause = format!(
                 "revision {chosen} is the newest complete point in time, but has only {has} of {newest_has} \
-                 collections; {why}"
+                 collections; {}",
+                describe_newest(newest, &verdict)
             );
-            let next = format!("for revision {chosen}, run {}. {instead}", self.typed().at(self.line.id, chosen));
-            return Err(Error::new(ErrorKind::NotRestorable, cause).advise(next));
+            let point = RequestedPoint::revision(self.line.id, chosen);
+            let remedy = Remedy::ChooseRevision { complete: chosen, point, newer: partial };
+            return Err(Error::new(ErrorKind::NotRestorable, cause).with_remedy(remedy));
         }
-        let warning = format!("revision {chosen} is not the newest point in time; {why}. {instead}");
-        Ok(Some(warning.trim_end_matches(['.', ' ']).to_owned()))
+        Ok(Some(Warning::NotNewest { chosen, newest, verdict: Box::new(verdict), partial }))
     }
 
-    /// Names the commands that work although objects are missing in the archive.
+    /// Adds what works although objects are missing in the archive.
     async fn advise_on_objects(&self, error: Error) -> Error {
-        let typed = self.typed();
-        let mut choices = Vec::new();
         let lack = self.catalog.lack(self.line, self.asked.revision);
         let is_in_bucket = matches!(lack, Some(MissingData::NotKept | MissingData::NotMirroredYet));
-        if is_in_bucket && typed.is_restore() && self.request.metadata.is_some() {
-            let metadata_only = typed.without(&["--into-existing"]).with(&["--metadata-only"]);
-            choices.push(format!("if Milvus's bucket is intact, run {metadata_only}"));
-        }
-        if let Some(partial) = partial_command(self.request, self.asked).await {
-            choices.push(format!("for everything except the missing objects, run {partial}"));
-        }
-
         let mut earlier = self.catalog.timelines().rev().filter(|line| line.id <= self.line.id && line.source.objects);
-        match earlier.find_map(|line| Some((line.id, self.catalog.newest_restorable(line)?))) {
-            Some((timeline, at)) => {
-                choices.push(format!("for the newest complete point in time, run {}", typed.at(timeline, at)));
-            }
-            None => choices.push(format!("to see what the archive has, run {}", typed.other("list", &[]))),
-        }
-        instances::or_select_one(error.advise(choices.join("; ")), self.catalog, Some(self.line.id))
+        let complete =
+            earlier.find_map(|line| Some(RequestedPoint::revision(line.id, self.catalog.newest_restorable(line)?)));
+
+        error.with_remedy(Remedy::AvoidMissingObjects {
+            may_use_bucket: is_in_bucket && self.request.metadata.is_some(),
+            partial: restore_in_part(self.request, self.asked).await,
+            complete,
+            instances: self.line.source.milvus_roots.clone(),
+        })
     }
 
     fn collections_at(&self, revision: Revision) -> Option<u64> {
@@ -244,9 +207,5 @@ impl Choice<'_> {
 
     fn restores_objects(&self) -> bool {
         matches!(self.request.objects, ObjectMode::Restore(_))
-    }
-
-    fn typed(&self) -> &CommandLine {
-        &self.request.invocation.command_line
     }
 }

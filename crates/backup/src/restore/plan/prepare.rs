@@ -14,11 +14,13 @@ use super::objects::ObjectTarget;
 use super::planner::Planner;
 use super::point::{self, ChosenPoint};
 use super::{MovedFiles, ObjectAction, PlannedObjects, RestorePlan, login, metadata, private_keys};
+use crate::findings::{Loss, Remedy, Warning};
+use crate::render::Findings;
 use crate::repository::Archive;
 use crate::restore::execute::is_damage;
-use crate::restore::findings::{ObjectFindings, Owners};
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::next_steps::StepContext;
+use crate::restore::object_findings::{ObjectFindings, Owners};
 use crate::restore::request::{ObjectMode, ObjectsTarget, Request};
 use crate::restore::rows::{PreparedRows, QueueSurvey, QueueTarget, ReplayKeys, step_back};
 use crate::restore::settings::{Places, RestoredSettings};
@@ -81,7 +83,7 @@ impl PreparedRestore {
     async fn plan_settings(&mut self, catalog: &Catalog) {
         let setup =
             self.archive.read_setup(catalog, self.plan.timeline, self.plan.at_ms).await.unwrap_or_else(|error| {
-                self.plan.warnings.push(format!("the settings in the archive cannot be read: {}", error.what()));
+                self.plan.warnings.push(Warning::SettingsUnreadable(error));
                 None
             });
         let named = self.request.changes.as_ref().and_then(|changes| match &changes.queue {
@@ -107,9 +109,9 @@ impl PreparedRestore {
         self.findings.has_lost() || self.findings.is_uncertain
     }
 
-    /// One line for each collection that lacks objects.
-    pub(crate) fn lost_objects(&self) -> Vec<String> {
-        self.findings.lost_lines()
+    /// The loss of each collection that lacks objects.
+    pub(crate) fn lost_objects(&self) -> Findings<Loss> {
+        self.request.invocation.renderer.bind(self.findings.losses().collect())
     }
 
     /// Takes the objects that would be copied unchanged out of the plan, with their names in the target bucket.
@@ -136,7 +138,8 @@ impl PreparedRestore {
 /// # Errors
 /// What is missing, conflicting or wrong, and how to correct the request.
 pub async fn prepare(archive: &Archive, request: Request, reporter: &Reporter) -> Result<PreparedRestore> {
-    prepare_with(archive, request, false, reporter).await
+    let renderer = request.invocation.renderer.clone();
+    prepare_with(archive, request, false, reporter).await.map_err(|error| renderer.complete(error))
 }
 
 /// Like [`prepare`], but a large object index is not read if the catalog calls the point in time complete. See
@@ -146,7 +149,8 @@ pub(crate) async fn prepare_unchecked(
     request: Request,
     reporter: &Reporter,
 ) -> Result<PreparedRestore> {
-    prepare_with(archive, request, true, reporter).await
+    let renderer = request.invocation.renderer.clone();
+    prepare_with(archive, request, true, reporter).await.map_err(|error| renderer.complete(error))
 }
 
 #[boxed(?Send)]
@@ -178,7 +182,7 @@ async fn prepare_with(
     let notes: Vec<String> =
         reading.damage.iter().map(|damage| format!("the archive's catalog is damaged: {damage}")).collect();
     if !notes.is_empty() {
-        warnings.push("the archive's catalog is damaged (see the notes), so newer data may be missing".into());
+        warnings.push(Warning::CatalogDamaged { example: None });
     }
 
     let needed = catalog.keys_needed(catalog.required_timeline(point.timeline)?, point::revision_of(&point), None);
@@ -229,10 +233,8 @@ async fn read_and_plan(mut planner: Planner<'_>, reporter: &Reporter, began: Ins
 
     let request = planner.request;
     if request.shard.is_some() && !request.point.is_fixed() {
-        let fixed = request.invocation.command_line.at_point(chosen);
         let cause = "--shard needs a fixed point in time, because this one would differ between the shards";
-        let next = format!("give all shards and the last step the same point, as in {fixed}");
-        return Err(Error::new(ErrorKind::Request, cause).advise(next));
+        return Err(Error::new(ErrorKind::Request, cause).with_remedy(Remedy::FixPoint(chosen.into())));
     }
 
     if let Some((point, metadata, note)) = earlier {
@@ -261,15 +263,7 @@ impl Planner<'_> {
         let read =
             metadata::read(&self.archive.bucket, point, &self.archive.identities, &self.request.scratch, reporter)
                 .await;
-        read.map_err(|error| {
-            if !is_damage(&error) {
-                return error;
-            }
-            let verify = self.request.invocation.command_line.other("verify", &[]).with(&["--read-data"]);
-            error.advise(format!(
-                "run {verify}, which records the damage; then `latest` is the newest intact point in time"
-            ))
-        })
+        read.map_err(|error| if is_damage(&error) { error.with_remedy(Remedy::RecordMetadataDamage) } else { error })
     }
 
     /// The point to use instead of `newest` if that is ahead of the row log, with its metadata and a note.

@@ -15,7 +15,7 @@ use crate::restore::next_steps::StepContext;
 use crate::restore::request::ObjectsTarget;
 use crate::restore::rows::{
     PreparedRows, QueueAction, QueueSurvey, QueueTarget, ReplayKeys, RowPlanner, RowSource, RowsPlan, Surveyor,
-    describe_hidden_deletes,
+    warn_of_hidden_deletes,
 };
 
 /// What Milvus replays at its start.
@@ -88,7 +88,7 @@ impl<'p> Planner<'p> {
         let is_replayed = |one: &MilvusInstance| rows.is_some_and(|rows| rows.keys.root == one.layout.roots.root);
         for one in found.iter().filter(|one| self.request.metadata.is_some() && !is_replayed(one)) {
             let hidden = HiddenDeletes::of_keys(&one.layout.roots, keys.pairs());
-            self.warnings.extend(describe_hidden_deletes(&one.catalog, &hidden));
+            self.warnings.extend(warn_of_hidden_deletes(&one.catalog, &hidden));
         }
     }
 

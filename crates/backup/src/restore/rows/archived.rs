@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use eyrie_archive::limits::ROWS_CURRENT_MS;
-use eyrie_archive::record::{ChannelMark, RowFile};
+use eyrie_archive::record::{RowFile, RowMark};
 use eyrie_archive::rows::{RowGap, RowReach, RowVerdict};
 use eyrie_archive::{Catalog, Revision, StoredPath, Timeline, UnixMillis};
 use eyrie_message_queue::LOCAL_WOODPECKER;
@@ -17,11 +17,11 @@ use eyrie_object_storage::crypto::Identities;
 use super::files::{LogFile, Origin, Seam};
 use super::{Requests, decode_all};
 use crate::capture::rows::RescuedRows;
+use crate::findings::RowWarning;
 use crate::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use crate::repository::rows::{last_of, millis_of};
 use crate::repository::{Point, WritesEnd, archive_reader};
 use crate::restore::is_damage;
-use crate::wording::{duration, plural};
 use crate::{Error, ErrorKind, Result};
 
 /// The end of the row log, wherever that is.
@@ -53,7 +53,7 @@ pub(crate) struct ArchivedRows {
     /// What the old queue has beyond the archive.
     pub(super) rescued: Option<Arc<RescuedRows>>,
     /// Where the log ends in each channel, if these files reach that end and have all messages before it.
-    pub(super) marks: Option<Vec<ChannelMark>>,
+    pub(super) marks: Option<RowMark>,
     /// The gap in the middle of these files, if there is one.
     pub(super) seam: Option<Seam>,
     /// The queue at the source.
@@ -78,7 +78,7 @@ pub(crate) struct ArchivedRows {
     /// Whether binlogs have later writes than the log, so that its messages prove nothing about single rows.
     pub(super) is_overtaken: bool,
     /// What the user must know before using the result.
-    pub(crate) warnings: Vec<String>,
+    pub(crate) warnings: Vec<RowWarning>,
 }
 
 impl RowSource<'_> {
@@ -100,7 +100,7 @@ impl RowSource<'_> {
             let Some((path, error)) = self.count(&mut rows).await? else { return Ok(Some(rows)) };
             if !is_partial {
                 let cause = format!("a file of the row log is damaged: {}. Nothing was changed", error.what());
-                return Err(Error::new(ErrorKind::Damaged, cause));
+                return Err(Error::new(ErrorKind::Damaged, cause).caused_by(error));
             }
             with_damage = Some(source.catalog.clone().with_damage(path, error.cause));
         }
@@ -155,12 +155,9 @@ impl RowSource<'_> {
         // Binlogs with later writes than the messages could have one half of an upsert.
         let stored_ms = UnixMillis(replay.newest_stored_ms(self.clock_ms.unwrap_or(0)).cast_signed());
         let skew_ms = self.skew_ms().filter(|_| wanted_ms != END);
-        let mut warnings = Vec::from_iter(skew_ms.map(describe_skew));
+        let mut warnings = Vec::from_iter(skew_ms.map(RowWarning::ClockAhead));
         if stored_ms > wanted_ms {
-            warnings.push(format!(
-                "Milvus had flushed writes up to {stored_ms} by its own clock, which is later than the requested time; \
-                 they are included"
-            ));
+            warnings.push(RowWarning::FlushedLater(stored_ms));
             reach = reach_to(stored_ms).unwrap_or(reach);
         }
         let cut = last_of(reach.complete_ms).max(reach.complete_ts.map(HybridTs).unwrap_or_default());
@@ -173,14 +170,14 @@ impl RowSource<'_> {
         let until_ms = UnixMillis(until_ms.0.saturating_sub_unsigned(skew_ms.unwrap_or(0)));
 
         let (seam, mut files) = Seam::find(self, &reach, checkpoint_ms);
-        let end = self.describe_end(&reach, (until_ms, wanted_ms), (is_overtaken, seam.is_some()));
-        warnings.extend(end.filter(|_| !is_complete).into_iter().chain(seam.as_ref().map(Seam::describe)));
+        let end = self.warn_of_end(&reach, (until_ms, wanted_ms), (is_overtaken, seam.is_some()));
+        warnings.extend(end.filter(|_| !is_complete).into_iter().chain(seam.as_ref().map(Seam::to_warning)));
         files.extend(LogFile::all_of(&reach, Origin::Archive));
         let is_to_end = wanted_ms == END && reach.gap.is_none() && unread.is_empty();
         Ok(Some(ArchivedRows {
             earlier_files: list_earlier_files(&reach, &replay, checkpoint_ms),
             rescued: None,
-            marks: is_to_end.then(|| reach.log.mark.channels.clone()),
+            marks: is_to_end.then(|| reach.log.mark.clone()),
             seam,
             positions,
             replay,
@@ -245,24 +242,19 @@ impl RowSource<'_> {
     }
 
     /// The warning about a log that ends before the wanted time; `None` for the end of a log that is current.
-    fn describe_end(
+    fn warn_of_end(
         &self,
         reach: &RowReach<'_>,
         (until_ms, wanted_ms): (UnixMillis, UnixMillis),
         (is_overtaken, has_seam): (bool, bool),
-    ) -> Option<String> {
+    ) -> Option<RowWarning> {
         let is_current = wanted_ms == END && self.at_ms.since(reach.log.mark.until_ms) <= ROWS_CURRENT_MS;
         // a gap before the log has a warning of its own
         let cause = reach.gap.clone().or_else(|| self.gap().filter(|_| !has_seam));
         if is_current && !is_overtaken && cause.is_none() {
             return None;
         }
-
-        let cause = cause.map(|gap| format!(" ({gap})")).unwrap_or_default();
-        Some(format!(
-            "the row log ends at {until_ms}{cause}. Later writes are restored only as far as Milvus had flushed them, so an \
-             upsert may lack its delete or its insert"
-        ))
+        Some(RowWarning::EndsEarly { until_ms, gap: cause })
     }
 
     /// Returns the first damaged file, if there is one.
@@ -277,17 +269,12 @@ impl RowSource<'_> {
 
         let later_rows: u64 = requests.left_out.later_rows.values().sum();
         if later_rows > 0 {
-            rows.warnings.push(format!(
-                "{} of collections, partitions or fields that revision {} does not have yet are left out",
-                plural(later_rows, "row"),
-                self.point.revision
-            ));
+            rows.warnings.push(RowWarning::LaterSchema { rows: later_rows, revision: self.point.revision });
         }
         if unknown > 0 {
-            let messages = plural(unknown, "message");
-            rows.warnings.push(format!("replayed unchanged: {messages} of a type that this version does not know"));
+            rows.warnings.push(RowWarning::UnknownReplayed(unknown));
         }
-        rows.warnings.extend(requests.left_out.describe_unusable());
+        rows.warnings.extend(requests.left_out.list_unusable());
         Ok(None)
     }
 
@@ -334,14 +321,6 @@ fn list_earlier_files(reach: &RowReach<'_>, replay: &Replay, checkpoint_ms: Unix
         .filter(is_earlier)
         .map(|file| LogFile { file: file.clone(), origin: Origin::Archive })
         .collect()
-}
-
-fn describe_skew(skew_ms: u64) -> String {
-    format!(
-        "Milvus's clock was up to {} ahead of the backup's. Writes are selected by Milvus's clock, so those of that \
-         period before the point in time may be missing",
-        duration(skew_ms)
-    )
 }
 
 fn kind_of(queue: &str) -> Result<QueueKind> {

@@ -20,6 +20,7 @@ use eyrie_object_storage::crypto::Identities;
 use super::{ArchivedRows, RowSource};
 use crate::Result;
 use crate::capture::rows::RescuedRows;
+use crate::findings::RowWarning;
 use crate::limits::RESCUE_UNNOTICED_MS;
 use crate::repository::rows::{PartReader, millis_of};
 
@@ -77,12 +78,8 @@ impl Seam {
     }
 
     /// The warning about the gap.
-    pub(super) fn describe(&self) -> String {
-        format!(
-            "the row log has a gap from {} to {}. The writes of that period are restored only as far as Milvus had \
-             flushed them",
-            self.earlier_until_ms, self.gap_end_ms
-        )
+    pub(super) fn to_warning(&self) -> RowWarning {
+        RowWarning::Gap { from_ms: self.earlier_until_ms, to_ms: self.gap_end_ms }
     }
 
     /// Whether a request of this time is taken from a file of this origin.
@@ -137,13 +134,9 @@ impl ArchivedRows {
         self.until_ms = self.until_ms.max(millis_of(rescued.end));
 
         (self.is_overtaken, self.consistent_revision) = (false, None);
-        self.warnings = self.seam.iter().map(Seam::describe).collect();
+        self.warnings = self.seam.iter().map(Seam::to_warning).collect();
         if self.until_ms.since(self.keys_until_ms) > RESCUE_UNNOTICED_MS {
-            self.warnings.push(format!(
-                "the backup ended at {}. Later inserts and deletes come from the old message queue, but later collections, \
-                 partitions, imports and drops are not restored",
-                self.keys_until_ms
-            ));
+            self.warnings.push(RowWarning::RescuedWithoutKeys(self.keys_until_ms));
         }
         self.rescued = Some(rescued);
     }

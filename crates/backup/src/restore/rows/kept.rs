@@ -8,6 +8,7 @@ use super::choice::QueueContent;
 use super::old_queue::{OldQueue, examine};
 use super::plan::RowPlanner;
 use super::{ArchivedRows, QueueTarget, ReplayKeys};
+use crate::findings::{QueueWarning, Remedy, Warning};
 use crate::restore::live_keys::LiveKeys;
 use crate::wording::plural;
 use crate::{Error, ErrorKind, Result};
@@ -21,7 +22,7 @@ impl RowPlanner<'_> {
     pub(in crate::restore) async fn plan_kept(
         &self,
         keys: &LiveKeys,
-        (warnings, notes): (&mut Vec<String>, &mut Vec<String>),
+        (warnings, notes): (&mut Vec<Warning>, &mut Vec<String>),
     ) -> Result<Option<ReplayKeys>> {
         let positions = LogPositions::read(self.roots, keys.pairs());
         // the streaming service registers such segments itself
@@ -43,7 +44,7 @@ impl RowPlanner<'_> {
     }
 
     /// Returns whether the queue is known to be intact.
-    async fn check_kept(&self, positions: &LogPositions, warnings: &mut Vec<String>) -> Result<bool> {
+    async fn check_kept(&self, positions: &LogPositions, warnings: &mut Vec<Warning>) -> Result<bool> {
         let is_woodpecker = self.milvus.queue() == Some(QueueKind::Woodpecker);
         let (config, is_guessed) = match &self.changes.queue {
             _ if positions.shards.is_empty() => return Ok(false),
@@ -55,26 +56,22 @@ impl RowPlanner<'_> {
         let kept = OldQueue { config, bucket: self.bucket() };
         match examine(&kept, positions).await {
             Ok(QueueContent::Intact) => return Ok(true),
-            Ok(QueueContent::Nothing | QueueContent::Other) if is_guessed => warnings.push(
-                "the keys of Woodpecker are kept, but this bucket does not have its files, and the archive has none. Unless \
-                 they are on Milvus's volume, copy the folder wp/ below the old root path here before you start Milvus"
-                    .into(),
-            ),
-            Ok(QueueContent::Nothing | QueueContent::Other) => return Err(self.refuse_to_keep(&kept.config)),
+            Ok(QueueContent::Nothing | QueueContent::Other) if is_guessed => {
+                warnings.push(Warning::Queue(QueueWarning::KeptWithoutFiles));
+            }
+            Ok(QueueContent::Nothing | QueueContent::Other) => return Err(refuse_to_keep(&kept.config)),
             Err(error) => {
-                warnings.push(format!("it is not known whether the kept message queue is intact: {}", error.cause));
+                warnings.push(Warning::Queue(QueueWarning::KeptUnchecked { cause: error.cause }));
             }
         }
         Ok(false)
     }
+}
 
-    fn refuse_to_keep(&self, config: &QueueConfig) -> Error {
-        let cause = format!(
-            "the message queue {config} cannot be kept: it lacks the messages at Milvus's checkpoints. It was emptied, or \
-             a restore has replaced it"
-        );
-        let rebuild = self.request.invocation.command_line.without(&["--keep-queue"]);
-        let next = format!("put the original queue back; or, to rebuild it from the archive, run {rebuild}");
-        Error::new(ErrorKind::Request, cause).advise(next)
-    }
+fn refuse_to_keep(config: &QueueConfig) -> Error {
+    let cause = format!(
+        "the message queue {config} cannot be kept: it lacks the messages at Milvus's checkpoints. It was emptied, or a \
+         restore has replaced it"
+    );
+    Error::new(ErrorKind::Request, cause).with_remedy(Remedy::RebuildQueue)
 }

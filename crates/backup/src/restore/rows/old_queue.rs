@@ -12,9 +12,9 @@ use eyrie_object_storage::bucket::Bucket;
 
 use super::choice::{QueueChoice, QueueContent, QueueFacts, RunSince};
 use super::{ArchivedRows, OldQueueUse, QueueTarget, RowSource};
-use crate::Result;
 use crate::capture::rows::{Rescue, RescuedRows, has_checkpoints};
 use crate::config::Config;
+use crate::findings::{QueueWarning, Warning};
 use crate::limits::LOST_STORE_LIMIT;
 use crate::objects::milvus::MilvusBucket;
 use crate::repository::WritesEnd;
@@ -22,6 +22,7 @@ use crate::repository::rows::{last_of, millis_of};
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::request::{Changes, Request};
 use crate::source::Source;
+use crate::{Error, Result};
 
 /// The queue of the archived Milvus.
 #[derive(Debug, Clone)]
@@ -81,12 +82,13 @@ impl QueueSurvey {
 
 impl Surveyor<'_> {
     /// Decides, and reads what is to be rescued. An old queue that cannot be read is a warning.
-    pub(in crate::restore) async fn survey(&self, warnings: &mut Vec<String>) -> Result<QueueSurvey> {
+    pub(in crate::restore) async fn survey(&self, warnings: &mut Vec<Warning>) -> Result<QueueSurvey> {
         let wish = self.changes.queue_use;
         let Some(old) = self.old_queue() else { return Ok(QueueSurvey::unexamined(wish)) };
         let positions = LogPositions::read(self.roots, self.keys.pairs());
 
-        let content = examine(&old, &positions).await.unwrap_or(QueueContent::Nothing);
+        let examined = examine(&old, &positions).await;
+        let content = examined.as_ref().map_or(QueueContent::Nothing, |content| *content);
         let is_newest = self.source.point.writes == WritesEnd::Newest;
         let mut facts = QueueFacts {
             wish,
@@ -105,27 +107,28 @@ impl Surveyor<'_> {
             let is_read = rescued.as_ref().is_some_and(|rescued| rescued.from == old.config);
             let ends = [found.map(|found| found.cut), rescued.as_ref().map(|rescued| rescued.end)];
             let end = ends.into_iter().flatten().max().unwrap_or(last_of(self.source.at_ms));
-            if content != QueueContent::Nothing
-                && !is_read
-                && let Some(warning) = self.describe_later_writes(&old, &positions, end).await
-            {
-                warnings.push(warning);
-                facts.since = RunSince::SameCollections;
+            if content != QueueContent::Nothing && !is_read {
+                let queue = old.config.clone();
+                match self.find_newest_write(&old, &positions).await {
+                    Ok(Some(newest)) if newest > end => {
+                        warnings
+                            .push(Warning::Queue(QueueWarning::HasLaterWrites { queue, until_ms: millis_of(newest) }));
+                        facts.since = RunSince::SameCollections;
+                    }
+                    Ok(_) => {}
+                    Err(error) => warn_of_unreadable(queue, error, warnings),
+                }
+            }
+            if let (Err(error), false) = (examined, is_read) {
+                warn_of_unreadable(old.config.clone(), error.into(), warnings);
             }
         }
         Ok(QueueSurvey { choice: facts.decide(), is_intact: content == QueueContent::Intact, rescued })
     }
 
-    /// The warning if a queue that does not continue the archive has writes after `end`.
-    async fn describe_later_writes(&self, old: &OldQueue, positions: &LogPositions, end: HybridTs) -> Option<String> {
-        let (config, queue) = (&old.config, Queue::new(&old.config, old.bucket.clone()).ok()?);
-        let newest = Rescue { config, queue, positions, scratch: &self.request.scratch }.find_newest_write().await;
-        let newest = newest.ok()?.filter(|newest| *newest > end)?;
-        Some(format!(
-            "the message queue {config} has writes up to {} that are NOT RESTORED, because it does not continue the \
-             archive. If a Milvus has run on it since an earlier restore, start that Milvus's store and the backup instead",
-            millis_of(newest)
-        ))
+    async fn find_newest_write(&self, old: &OldQueue, positions: &LogPositions) -> Result<Option<HybridTs>> {
+        let queue = Queue::new(&old.config, old.bucket.clone())?;
+        Ok(Rescue { config: &old.config, queue, positions, scratch: &self.request.scratch }.find_newest_write().await?)
     }
 
     /// Reads on from the marks of the row log, or else from the checkpoints: in the old queue, or in what earlier restores
@@ -133,12 +136,12 @@ impl Surveyor<'_> {
     pub(super) async fn rescue(
         &self,
         log: Option<&ArchivedRows>,
-        warnings: &mut Vec<String>,
+        warnings: &mut Vec<Warning>,
     ) -> Option<Arc<RescuedRows>> {
         let old = self.old_queue()?;
         let positions = LogPositions::read(self.roots, self.keys.pairs());
         let kind = old.config.kind();
-        let marks = log.and_then(|log| log.marks.as_deref());
+        let marks = log.and_then(|log| log.marks.as_ref());
         // after a restore, the checkpoints are at the start, which every queue has
         let channels = positions.channels(kind);
         let are_unique = channels.iter().flat_map(|one| &one.checkpoints).any(|(_, id)| id != kind.start());
@@ -159,10 +162,7 @@ impl Surveyor<'_> {
                     return Some(Arc::new(rescued));
                 }
                 Ok(None) => {}
-                Err(error) => warnings.push(format!(
-                    "the old message queue {config} cannot be read, so writes that only it has are not restored: {}",
-                    error.what()
-                )),
+                Err(error) => warn_of_unreadable(config, error, warnings),
             }
         }
         None
@@ -190,7 +190,7 @@ impl Surveyor<'_> {
             for prefix in LogPositions::prefixes(self.roots) {
                 source.pairs_now(prefix.as_bytes(), |pair| census.put(&pair.key, &pair.value)).await?;
             }
-            Ok::<_, crate::Error>(positions.shards.iter().all(|shard| census.name(shard.collection).is_none()))
+            Ok::<_, Error>(positions.shards.iter().all(|shard| census.name(shard.collection).is_none()))
         };
         match tokio::time::timeout(LOST_STORE_LIMIT, read).await {
             Ok(Ok(is_lost)) => is_lost,
@@ -219,6 +219,14 @@ impl Surveyor<'_> {
 
     fn later_timelines(&self) -> impl Iterator<Item = &Timeline> {
         self.source.catalog.timelines().filter(|later| later.id > self.source.line.id)
+    }
+}
+
+/// Warns once of each queue.
+fn warn_of_unreadable(queue: QueueConfig, error: Error, warnings: &mut Vec<Warning>) {
+    let is_known = |warning: &Warning| matches!(warning, Warning::Queue(QueueWarning::Unreadable { queue: known, .. }) if *known == queue);
+    if !warnings.iter().any(is_known) {
+        warnings.push(Warning::Queue(QueueWarning::Unreadable { queue, error }));
     }
 }
 

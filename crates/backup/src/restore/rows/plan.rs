@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use eyrie_message_queue::{Channel, Queue, QueueConfig};
 use eyrie_milvus::ids::CollectionId;
+use eyrie_milvus::value::SegmentLevel;
 use eyrie_milvus::wal::HiddenDeletes;
 use eyrie_milvus::{Catalog, Key, QueueKind, Roots};
 use eyrie_object_storage::bucket::Bucket;
@@ -13,16 +14,13 @@ use super::{
     ArchivedRows, QueueAction, QueueSurvey, QueueTarget, ReplayKeys, ReplayedCollection, RowSource, RowsPlan, Surveyor,
 };
 use crate::capture::rows::RescuedRows;
+use crate::findings::{QueueWarning, Remedy, RowWarning, Warning};
 use crate::limits::{LOG_IDS_PER_RESTORE, LOG_IDS_PER_TIMELINE};
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::request::{Changes, ObjectsTarget, Request};
 use crate::restore::targets::MetadataTarget;
 use crate::scratch::Scratch;
 use crate::{Error, ErrorKind, Result};
-
-/// The flags that choose what happens to the queue.
-pub(in crate::restore) const QUEUE_FLAGS: [&str; 4] =
-    ["--to-queue", "--empty-queue", "--move-queue-aside", "--replay-unverified"];
 
 /// Plans the replay for one Milvus.
 pub(in crate::restore) struct RowPlanner<'a> {
@@ -57,23 +55,24 @@ impl RowPlanner<'_> {
         &self,
         keys: &LiveKeys,
         used_log_id: u64,
-        warnings: &mut Vec<String>,
+        warnings: &mut Vec<Warning>,
     ) -> Result<Option<PreparedRows>> {
         let Some(found) = self.find(keys, self.survey.rescued.clone()).await? else {
-            warnings.extend(self.describe_gap());
+            let gap = self.source.gap().filter(|_| !self.milvus.collections.is_empty());
+            warnings.extend(gap.map(RowWarning::NoLog).map(Warning::Rows));
             return Ok(None);
         };
         let Some(config) = self.choose_queue(&found, warnings)? else { return Ok(None) };
 
         let Some(mut archived) = self.read(keys, found, warnings).await? else {
-            warnings.push("the row log is damaged, so only the writes that Milvus had flushed are restored".into());
+            warnings.push(Warning::Rows(RowWarning::LogDamaged));
             return Ok(None);
         };
         self.source.verify_earlier_files(&mut archived).await?;
-        warnings.extend(archived.warnings.iter().cloned());
-        warnings.extend(self.describe_unread(&archived));
+        warnings.extend(archived.warnings.iter().cloned().map(Warning::Rows));
+        warnings.extend(list_names(self.milvus, &archived.unread).map(RowWarning::Unread).map(Warning::Rows));
         let hidden = archived.replay.hidden_deletes();
-        warnings.extend(describe_hidden_deletes(self.milvus, &hidden));
+        warnings.extend(warn_of_hidden_deletes(self.milvus, &hidden));
 
         let mut channels = list_channels(&archived);
         let queue = Queue::new(&config, self.bucket()).map_err(refusal)?;
@@ -117,7 +116,7 @@ impl RowPlanner<'_> {
         &self,
         keys: &LiveKeys,
         mut found: ArchivedRows,
-        warnings: &mut Vec<String>,
+        warnings: &mut Vec<Warning>,
     ) -> Result<Option<ArchivedRows>> {
         if found.rescued.is_some() {
             if self.source.count(&mut found).await?.is_none() {
@@ -130,7 +129,9 @@ impl RowPlanner<'_> {
             }
         }
         let read = self.source.read(self.roots, keys.pairs(), self.request.partial).await;
-        read.map_err(|error| self.advise_on_damage(error))
+        read.map_err(
+            |error| if error.kind == ErrorKind::Damaged { error.with_remedy(Remedy::SkipDamagedRows) } else { error },
+        )
     }
 
     /// Gives the channels logs that have no files. Objects cannot be renamed, so the old logs stay where they are. Returns
@@ -140,7 +141,7 @@ impl RowPlanner<'_> {
         queue: &Queue,
         channels: &mut Vec<Channel>,
         used_log_id: u64,
-    ) -> Result<Option<String>> {
+    ) -> Result<Option<Warning>> {
         let (mut next, mut last_used) = (channels.clone(), None);
         for first_id in (used_log_id + 1..used_log_id + LOG_IDS_PER_TIMELINE).step_by(LOG_IDS_PER_RESTORE as usize) {
             if queue.is_empty(&next).await.map_err(refusal)? {
@@ -152,35 +153,18 @@ impl RowPlanner<'_> {
         }
         let follows_restore = last_used.is_some() && !self.is_resumed();
         *channels = if self.is_resumed() { last_used.unwrap_or(next) } else { next };
-        Ok(follows_restore.then(|| {
-            "an earlier restore has rebuilt the message queue, and no backup has run since. If a Milvus has run on it, its \
-             writes are NOT RESTORED: start that Milvus's store and the backup instead"
-                .to_owned()
-        }))
+        Ok(follows_restore.then_some(Warning::Queue(QueueWarning::RebuiltBefore)))
     }
 
     fn is_resumed(&self) -> bool {
         self.request.metadata.as_ref().is_some_and(MetadataTarget::is_begun)
     }
 
-    /// The warning about a point in time without messages, although a queue was configured.
-    fn describe_gap(&self) -> Option<String> {
-        let gap = self.source.gap().filter(|_| !self.milvus.collections.is_empty())?;
-        Some(format!("the row log has a gap, so only the writes that Milvus had flushed are restored: {gap}"))
-    }
-
-    fn describe_unread(&self, archived: &ArchivedRows) -> Option<String> {
-        let names = list_names(self.milvus, &archived.unread)?;
-        Some(format!(
-            "the row log does not have the messages of {names}: only writes that Milvus had flushed are restored"
-        ))
-    }
-
-    fn choose_queue(&self, found: &ArchivedRows, warnings: &mut Vec<String>) -> Result<Option<QueueConfig>> {
+    fn choose_queue(&self, found: &ArchivedRows, warnings: &mut Vec<Warning>) -> Result<Option<QueueConfig>> {
         let is_woodpecker = found.kind == QueueKind::Woodpecker;
         let config = match &self.changes.queue {
             QueueTarget::Empty => {
-                warnings.push("the archive has the writes that Milvus had not flushed, but they are left out".into());
+                warnings.push(Warning::Rows(RowWarning::GivenUp));
                 return Ok(None);
             }
             QueueTarget::Opened(_) if is_woodpecker && self.objects.is_some() => QueueConfig::Woodpecker,
@@ -206,7 +190,7 @@ impl RowPlanner<'_> {
         let may_change = to != QueueKind::Woodpecker && (!found.is_streaming || self.changes.queue.is_private());
         if from != to && !may_change {
             let cause = format!("these messages of {} cannot be replayed from {}", from.setting(), to.setting());
-            return Err(Error::new(ErrorKind::Request, cause).advise(format!("run {}", self.without_replay())));
+            return Err(Error::new(ErrorKind::Request, cause).with_remedy(Remedy::EmptyQueue { advice: None }));
         }
         Ok(Some(config))
     }
@@ -217,10 +201,8 @@ impl RowPlanner<'_> {
             return Ok(false);
         }
         let is_empty = queue.is_empty(channels).await.map_err(|error| {
-            let (error, without) = (refusal(error), self.without_replay());
-            let next =
-                format!("{}; or, to give up the writes that Milvus had not flushed, run {without}", error.next_step());
-            error.advise(next)
+            let advice = Some(error.kind.next_step().to_owned());
+            refusal(error).with_remedy(Remedy::EmptyQueue { advice })
         })?;
 
         let may_move = self.survey.choice.action == QueueAction::Replace && config.folder().is_some();
@@ -234,28 +216,11 @@ impl RowPlanner<'_> {
     }
 
     fn in_use(&self, config: &QueueConfig) -> Error {
-        let typed = &self.request.invocation.command_line;
-        let mut choices = Vec::new();
         // only a broker loses what it has when it is replaced
-        if self.may_keep_queue && self.survey.is_intact && config.kind() == QueueKind::Kafka {
-            let keep = typed.without(&QUEUE_FLAGS).with(&["--keep-queue"]);
-            choices.push(format!("to keep it, with the writes that the archive lacks, stop Milvus and run {keep}"));
-        }
-        choices.push(match config {
-            QueueConfig::RocksMq { .. } | QueueConfig::LocalWoodpecker { .. } | QueueConfig::Woodpecker => {
-                format!("to replace it, stop Milvus and run {}", typed.with(&["--move-queue-aside"]))
-            }
-            QueueConfig::Kafka(_) => format!(
-                "to replace it, stop Milvus, delete its topics, and run this again; if the restore of another member has \
-                 just rebuilt it, run {}",
-                typed.with(&["--to-queue", &config.to_string()])
-            ),
-        });
-        choices.push("for a second Milvus, name a new queue with --to-queue".into());
-
+        let may_keep = self.may_keep_queue && self.survey.is_intact && config.kind() == QueueKind::Kafka;
         let cause =
             format!("the message queue {config} is not empty, so it cannot get the writes that Milvus had not flushed");
-        Error::new(ErrorKind::Request, cause).advise(choices.join("; "))
+        Error::new(ErrorKind::Request, cause).with_remedy(Remedy::FreeQueue { queue: config.clone(), may_keep })
     }
 
     /// Writes the messages to a temporary Woodpecker, to get the keys of its logs.
@@ -273,23 +238,6 @@ impl RowPlanner<'_> {
         let target = self.objects?;
         let root = target.at.as_ref().map(|root| root.prefix().trim_end_matches('/').to_owned());
         Some((target.bucket.clone(), root.unwrap_or_default()))
-    }
-
-    fn advise_on_damage(&self, error: Error) -> Error {
-        let typed = &self.request.invocation.command_line;
-        let verify = typed.other("verify", &[]).with(&["--read-data"]);
-        match error.kind {
-            ErrorKind::Damaged if typed.is_drill() => error.advise(format!("run {verify}, which records the damage")),
-            ErrorKind::Damaged => {
-                error.advise(format!("for the writes before that file, run {}", typed.with(&["--partial"])))
-            }
-            _ => error,
-        }
-    }
-
-    fn without_replay(&self) -> String {
-        let typed = self.request.invocation.command_line.without(&QUEUE_FLAGS);
-        if typed.is_restore() { typed.with(&["--empty-queue"]) } else { typed }.to_string()
     }
 }
 
@@ -326,19 +274,17 @@ impl PreparedRows {
 }
 
 /// The warning about collections whose deletes Milvus may ignore at its first load.
-pub(in crate::restore) fn describe_hidden_deletes(milvus: &Catalog, hidden: &HiddenDeletes) -> Option<String> {
-    let names = list_names(milvus, &hidden.collections)?;
-    Some(format!(
-        "Milvus may at first serve deleted rows of {names}: it loads their deletes out of order, and can then ignore \
-         the older ones. No delete is lost. When Milvus has started, flush each of these collections, leave it without \
-         deletes and upserts for two minutes, release it, and load it again"
-    ))
+pub(in crate::restore) fn warn_of_hidden_deletes(milvus: &Catalog, hidden: &HiddenDeletes) -> Option<Warning> {
+    // without L0 segments, as in Milvus 2.3, each segment gets its deletes in order
+    if milvus.segments.values().all(|segment| segment.level != SegmentLevel::L0) {
+        return None;
+    }
+    Some(Warning::Rows(RowWarning::HiddenDeletes(list_names(milvus, &hidden.collections)?)))
 }
 
 /// `None` without collections.
-fn list_names(milvus: &Catalog, collections: &BTreeSet<CollectionId>) -> Option<String> {
-    let names: Vec<String> = collections.iter().map(|id| milvus.name_of(*id)).collect();
-    (!names.is_empty()).then(|| eyrie_text::printable(names.join(", ")))
+fn list_names(milvus: &Catalog, collections: &BTreeSet<CollectionId>) -> Option<Vec<String>> {
+    (!collections.is_empty()).then(|| collections.iter().map(|id| milvus.name_of(*id)).collect())
 }
 
 /// The channels to rebuild. One that Woodpecker has not opened yet has no log, and no messages.
@@ -351,5 +297,5 @@ fn list_channels(archived: &ArchivedRows) -> Vec<Channel> {
 /// A failure of the queue before anything is written.
 pub(in crate::restore) fn refusal(error: eyrie_message_queue::Error) -> Error {
     let error = Error::from(error);
-    Error::new(ErrorKind::Request, error.what()).advise(error.next_step().to_owned())
+    Error::new(ErrorKind::Request, error.what()).advise(error.next_step().to_owned()).caused_by(error)
 }

@@ -11,8 +11,8 @@ use eyrie_milvus::wal::{Body, LogMessage, Request, Transactions};
 
 use super::ArchivedRows;
 use super::files::Origin;
+use crate::findings::RowWarning;
 use crate::repository::rows::millis_of;
-use crate::wording::plural;
 
 /// Reads the messages of one [`ArchivedRows`] once, in their order.
 #[derive(Default)]
@@ -93,16 +93,10 @@ impl ChannelState {
 
 impl LeftOut {
     /// The warnings about messages that could not be used.
-    pub(crate) fn describe_unusable(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
-        if self.unreadable > 0 {
-            warnings.push(format!("left out: {} of the queue that cannot be read", plural(self.unreadable, "message")));
-        }
-        if self.broken > 0 {
-            let requests = plural(self.broken, "request");
-            warnings.push(format!("left out: {requests} whose first messages are not in the row log"));
-        }
-        warnings
+    pub(crate) fn list_unusable(&self) -> Vec<RowWarning> {
+        let undecodable = (self.unreadable > 0).then_some(RowWarning::Undecodable(self.unreadable));
+        let broken = (self.broken > 0).then_some(RowWarning::BrokenRequests(self.broken));
+        undecodable.into_iter().chain(broken).collect()
     }
 
     fn count_later(&mut self, message: &LogMessage<'_>) {

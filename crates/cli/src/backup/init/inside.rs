@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use eyrie_backup::config::{Config, MilvusSection, QueueConfig};
 use eyrie_backup::maintenance::requests::is_backup_running;
-use eyrie_backup::repository::catalog;
+use eyrie_backup::repository::Archive;
 use eyrie_backup::source::Source;
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_milvus::census::Census;
@@ -197,7 +197,7 @@ async fn read_archive(archive: &Bucket, findings: &mut Findings) -> Result<bool>
         }
         _ => {}
     }
-    match catalog::read(archive, None).await {
+    match Archive::of(archive).read_catalog().await {
         Ok(reading) => {
             findings.has_backups = !reading.catalog.fulls().is_empty();
             findings.is_being_written = is_backup_running(&reading.catalog);

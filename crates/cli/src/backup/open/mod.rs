@@ -10,12 +10,14 @@ use eyrie_archive::{EndBound, PointInTime};
 use eyrie_backup::Result;
 use eyrie_backup::config::Config;
 use eyrie_backup::open::{Access, OpenRequest, Opened, OpenedDirectory, OpenedState, Promotion};
+use eyrie_backup::render::Operation;
 use eyrie_backup::repository::Archive;
 use eyrie_backup::restore::InstanceSelection;
+use eyrie_backup::restore::Invocation;
 use eyrie_object_storage::bucket::{Bucket, BucketUrl, SecretSource};
 
-use super::restore::invocation;
 use super::settings::{Moment, Settings, target_bucket};
+use super::whole::renderer;
 use super::{DONE, Output, ended, invalid};
 use crate::progress::Progress;
 
@@ -132,7 +134,7 @@ impl Open {
             partial: self.partial,
             checks_later: self.promote.is_none(),
             disable_auth: false,
-            invocation: invocation(config, "open"),
+            invocation: Invocation::new(config, renderer(Operation::Open)),
         }
     }
 
@@ -141,8 +143,8 @@ impl Open {
         let reporter = progress.reporter();
         let prepared = self.request(config).prepare(archive, directory, &reporter).await?;
         let report = prepared.write(archive, directory, &reporter).await?;
-        report.warnings.iter().for_each(|warning| reporter.warn(warning.clone()));
-        report.not_restored.iter().for_each(|what| reporter.info(format!("Not included: {what}")));
+        report.warnings.lines().into_iter().for_each(|warning| reporter.warn(warning));
+        report.not_restored.lines().iter().for_each(|what| reporter.info(format!("Not included: {what}")));
         progress.finish();
         Ok(())
     }

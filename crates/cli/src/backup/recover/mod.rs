@@ -1,6 +1,5 @@
 //! `recover`: finds out what a Milvus has lost, and restores it where it runs.
 
-mod examine;
 mod plain;
 pub(super) mod worker;
 

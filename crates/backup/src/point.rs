@@ -4,7 +4,6 @@ use eyrie_archive::holds::Label;
 use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Revision, Scope, SourceLoss, TimelineId, UnixMillis};
 use eyrie_milvus::ids::HybridTs;
 
-use super::rows::{last_of, millis_of};
 use crate::Result;
 
 /// The point in time that a user asks for.
@@ -56,6 +55,11 @@ impl RequestedPoint {
     /// A point in time that was named.
     pub fn named(at: PointInTime, timeline: Option<TimelineId>) -> Self {
         Self { when: When::Named(at), timeline }
+    }
+
+    /// A revision of a timeline.
+    pub fn revision(timeline: TimelineId, revision: Revision) -> Self {
+        Self::named(PointInTime::Revision(revision), Some(timeline))
     }
 
     /// What the catalog is asked for.
@@ -121,4 +125,14 @@ impl From<Point> for RequestedPoint {
     fn from(point: Point) -> Self {
         Self::named(point.at(), Some(point.timeline))
     }
+}
+
+/// The millisecond of a time of Milvus.
+pub(crate) fn millis_of(time: HybridTs) -> UnixMillis {
+    UnixMillis(time.unix_ms().cast_signed())
+}
+
+/// The last time of Milvus in a millisecond.
+pub(crate) fn last_of(at_ms: UnixMillis) -> HybridTs {
+    HybridTs::last_of_unix_ms(at_ms.since(UnixMillis(0)))
 }

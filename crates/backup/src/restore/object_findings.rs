@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use eyrie_text::printable;
 use serde::{Deserialize, Serialize};
 
+use crate::findings::{IncompleteCollection, Loss, Warning};
+
 /// Objects that are named for one collection.
 const OBJECTS_SHOWN_MAX: usize = 10;
 
@@ -18,14 +20,7 @@ pub(super) struct ObjectFindings {
     /// Whether objects may be missing or wrong, although none is known to be.
     pub(super) is_uncertain: bool,
     /// The required objects that are missing or wrong, by the name of their collection.
-    lost: BTreeMap<String, LostObjects>,
-}
-
-#[derive(Debug, Clone, Default)]
-struct LostObjects {
-    count: u64,
-    /// The first of them, each with the reason.
-    examples: Vec<String>,
+    lost: BTreeMap<String, IncompleteCollection>,
 }
 
 /// The names of the collections that have objects.
@@ -40,9 +35,10 @@ impl ObjectFindings {
     /// Adds a required object that is missing or wrong.
     pub(super) fn add_lost(&mut self, collection: &str, path: &str, why: &str) {
         let lost = self.lost.entry(collection.to_owned()).or_default();
+        collection.clone_into(&mut lost.name);
         lost.count += 1;
         if lost.examples.len() < OBJECTS_SHOWN_MAX {
-            lost.examples.push(format!("{} ({why})", printable(path)));
+            lost.examples.push((path.to_owned(), why.to_owned()));
         }
     }
 
@@ -56,25 +52,19 @@ impl ObjectFindings {
         self.lost.keys().map(printable).collect::<Vec<_>>().join(", ")
     }
 
-    /// One line for each incomplete collection.
-    pub(super) fn lost_lines(&self) -> Vec<String> {
-        let line = |(collection, lost): (&String, &LostObjects)| {
-            let objects = if lost.count == 1 { "1 object".into() } else { format!("{} objects", lost.count) };
-            let more = match lost.count - lost.examples.len() as u64 {
-                0 => String::new(),
-                more => format!(" and {more} more"),
-            };
-            format!("{} lacks {objects}: {}{more}", printable(collection), lost.examples.join(", "))
-        };
-        self.lost.iter().map(line).collect()
+    /// The loss of each incomplete collection.
+    pub(super) fn losses(&self) -> impl Iterator<Item = Loss> {
+        self.lost.values().cloned().map(Loss::Objects)
+    }
+
+    /// The same for the cause of an error.
+    pub(super) fn describe_lost(&self) -> String {
+        self.lost.values().map(ToString::to_string).collect::<Vec<_>>().join("; ")
     }
 
     /// The warning about incomplete collections, if there are any.
-    pub(super) fn warning(&self) -> Option<String> {
-        self.has_lost().then(|| {
-            let collections = self.incomplete_collections();
-            format!("this restore is incomplete. These collections lack objects and cannot be loaded: {collections}")
-        })
+    pub(super) fn warning(&self) -> Option<Warning> {
+        self.has_lost().then(|| Warning::Incomplete(self.lost.keys().cloned().collect()))
     }
 }
 

@@ -2,19 +2,22 @@
 
 use std::time::Duration;
 
+use async_recursion::async_recursion as boxed;
 use eyrie_archive::PointInTime;
-use eyrie_backup::live::BucketVerdict;
-use eyrie_backup::recovery::{self, ArchiveState, BucketState, Expected, LiveStore};
-use eyrie_backup::repository::RequestedPoint;
-use eyrie_backup::repository::point_in_time::format_at;
-use eyrie_backup::{ErrorKind, Result};
 use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_platform::limits::ARCHIVED_WITHIN;
 use eyrie_platform::recover::task::{Archive, Collection, Damage, Findings, Live, Loss, Point, Preview};
 
-use super::worker::{Worker, failure, own_warnings};
+use super::live::{ArchiveState, BucketState, LiveStore, has_rows};
+use super::verify::{Expected, await_backup, check_collections};
+use super::worker::{Worker, to_failure};
+use crate::live::BucketVerdict;
+use crate::repository::RequestedPoint;
+use crate::repository::point_in_time::format_at;
+use crate::{ErrorKind, Result};
 
 impl Worker {
+    #[boxed(?Send)]
     pub(super) async fn examine(&self, point: &Point) -> Result<Findings> {
         // In this order, a store that is behind the archive has gone back.
         let state = ArchiveState::read(&self.config).await?;
@@ -27,7 +30,7 @@ impl Worker {
         let setback = find_setback(store.as_ref().ok(), &state).filter(|_| !point.is_beside);
         let mut live = match store {
             Ok(store) => Ok(self.examine_live(&store, &state, point).await?),
-            Err(error) => Err(error.what()),
+            Err(error) => Err(error.cause),
         };
         if let Ok(live) = &mut live {
             live.is_archived &= setback.as_ref().is_none_or(|loss| loss.timeline != state.current.0);
@@ -36,8 +39,8 @@ impl Worker {
         let is_needed =
             point.at.is_some() || !live.as_ref().is_ok_and(|live| !live.collections.is_empty() && !live.lacks_queue);
         let preview =
-            if is_needed { Some(self.preview(point, &state).await.map_err(|error| failure(&error))) } else { None };
-        let is_bucket_used = point.is_beside && recovery::has_rows(&self.config).await?;
+            if is_needed { Some(self.preview(point, &state).await.map_err(|error| to_failure(&error))) } else { None };
+        let is_bucket_used = point.is_beside && has_rows(&self.config).await?;
         Ok(Findings { live, archive: self.describe_archive(state, setback), preview, is_bucket_used })
     }
 
@@ -55,7 +58,7 @@ impl Worker {
         };
 
         let checked = match live.is_running {
-            true => recovery::check_collections(&self.config, &collections, Duration::ZERO, &self.reporter).await,
+            true => check_collections(&self.config, &collections, Duration::ZERO, &self.reporter).await,
             false => Err("none of its processes runs".to_owned()),
         };
         live.problem = checked.as_ref().err().cloned();
@@ -87,10 +90,10 @@ impl Worker {
 
     /// Only a running backup notices a queue that was replaced.
     async fn examine_backup(&self, store: &LiveStore, live: &mut Live) {
-        let mut archived = recovery::await_backup(&self.config, store.revision(), false, ARCHIVED_WITHIN).await;
+        let mut archived = await_backup(&self.config, store.revision(), false, ARCHIVED_WITHIN).await;
         live.is_archived = archived.is_ok() && !live.has_other_collections;
         if archived.is_ok() {
-            archived = recovery::await_backup(&self.config, store.revision(), true, Duration::ZERO).await;
+            archived = await_backup(&self.config, store.revision(), true, Duration::ZERO).await;
         }
         live.unchecked.extend(archived.err().map(|why| format!("the backup is not current: {why}")));
     }
@@ -162,8 +165,8 @@ impl Worker {
             is_in_bucket: recovered.is_in_bucket,
             can_replace_queue: recovered.can_replace_queue(),
             keeps_queue: recovered.finds_queue_to_keep().await,
-            warnings: own_warnings(&plan.warnings),
-            lost: plan.not_restored,
+            warnings: plan.warnings.lines(),
+            lost: plan.not_restored.lines(),
         })
     }
 

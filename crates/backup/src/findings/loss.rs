@@ -1,0 +1,47 @@
+//! What a restore does not bring back.
+
+use eyrie_archive::record::QueueWindow;
+use eyrie_milvus::transform::LostWindow;
+
+/// Data that a restore leaves out.
+#[derive(Debug, Clone)]
+pub enum Loss {
+    /// Later revisions, or objects that the point in time is known to lack, as the catalog describes them.
+    OfCatalog(String),
+    /// Objects of one collection.
+    Objects(IncompleteCollection),
+    /// A Milvus in the same store.
+    Instance {
+        /// Its `etcd.rootPath`.
+        root: String,
+        /// The number of its keys.
+        key_count: u64,
+        /// Whether the archive has its objects, so that it is only not selected.
+        has_objects: bool,
+    },
+    /// The writes that one collection had only in the message queue.
+    Unflushed {
+        /// The collection, and when they began.
+        window: LostWindow,
+        /// Their period, in milliseconds.
+        behind_ms: u64,
+    },
+    /// Deletes that no checkpoint proves to be in the archive.
+    Deletes {
+        /// Their period.
+        window: QueueWindow,
+        /// Whether the old queue can belong to the point in time.
+        may_keep_queue: bool,
+    },
+}
+
+/// A collection that cannot be loaded, because required objects are missing or wrong.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct IncompleteCollection {
+    /// Its name.
+    pub name: String,
+    /// The number of those objects.
+    pub count: u64,
+    /// The first of them, each with its fault.
+    pub examples: Vec<(String, String)>,
+}

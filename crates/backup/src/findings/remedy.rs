@@ -1,0 +1,118 @@
+//! What the user can do after a refusal or a restore. Most are changes to the request that was made.
+
+use eyrie_archive::{MissingData, Revision};
+use eyrie_message_queue::QueueConfig;
+
+use crate::point::RequestedPoint;
+
+/// The ways out of an error.
+#[derive(Debug, Clone)]
+#[allow(missing_docs, reason = "the variants explain their fields")]
+pub enum Remedy {
+    /// Restore the point before a loss, or accept the loss. A Milvus that still runs can get the dropped collections.
+    ChooseSideOfLoss { before: RequestedPoint, is_partial: bool, may_restore_collections: bool },
+    /// Restore the last complete revision, or a newer one in part.
+    ChooseRevision { complete: Revision, point: RequestedPoint, newer: Option<PartialRestore> },
+    /// Do without objects that the archive lacks: with Milvus's bucket, in part, at a complete point, or for one of
+    /// several instances.
+    AvoidMissingObjects {
+        may_use_bucket: bool,
+        partial: PartialRestore,
+        complete: Option<RequestedPoint>,
+        instances: Vec<String>,
+    },
+    /// Give all shards this point.
+    FixPoint(RequestedPoint),
+    /// Record damaged metadata, so that `latest` avoids it.
+    RecordMetadataDamage,
+    /// Leave out the objects that turned out to be damaged.
+    SkipDamagedObjects(RequestedPoint),
+    /// Leave out the objects that are known to be missing.
+    SkipLostObjects(PartialRestore),
+    /// Leave out the objects that only unknown keys reference.
+    SkipUnknownObjects(PartialRestore),
+    /// Use objects whose hashes are lost.
+    UseUnverifiedObjects(PartialRestore),
+    /// End the row log before a damaged file.
+    SkipDamagedRows,
+    /// Do not adapt the keys.
+    RestoreVerbatim,
+    /// Use a bucket that has other objects, or choose another.
+    UseExistingBucket,
+    /// Restore the objects that the bucket lacks, unless `setting` only names the wrong place.
+    RestoreObjectsToo { point: RequestedPoint, archived: ArchivedShare, setting: Option<&'static str> },
+    /// Give up the unflushed writes, unless the advice of the queue's own error helps.
+    EmptyQueue { advice: Option<String> },
+    /// Keep or replace a queue that has messages.
+    FreeQueue { queue: QueueConfig, may_keep: bool },
+    /// Rebuild a queue that cannot be kept.
+    RebuildQueue,
+
+    /// Look for the drop in the history.
+    SeeDrops,
+    /// Look for another point in time; with a selection, it may be the one before its drop.
+    SeeHistory { has_selection: bool },
+    /// Give a private key.
+    AddIdentity,
+    /// Record damaged binlogs, so that the plan names them.
+    RecordBinlogDamage,
+    /// Restore a collection without the binlogs that the archive lacks for this reason.
+    SkipMissingBinlogs(Option<MissingData>),
+    /// Restore a collection with the writes before a damaged file of the row log.
+    SkipDamagedWrites,
+    /// Restore a collection under this name, instead of replacing one.
+    RestoreBeside(String),
+    /// Restore a collection under this name, or replace the existing one.
+    RenameOrReplace(String),
+    /// Restore a partition as a collection of this name, or in place of the existing one.
+    PlacePartition { point: RequestedPoint, other_name: String, swap: PartitionSwap },
+}
+
+/// A restore of the objects that exist.
+#[derive(Debug, Clone, Copy)]
+pub struct PartialRestore {
+    /// Its point in time.
+    pub point: RequestedPoint,
+    /// Its revision.
+    pub revision: Revision,
+    /// Whether the target bucket has objects already.
+    pub is_bucket_used: bool,
+}
+
+/// Which objects of a point in time the archive has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ArchivedShare {
+    /// It keeps only metadata.
+    Nothing,
+    /// Some are missing.
+    Part,
+    /// All.
+    All,
+}
+
+/// How a restored partition can take the place of an existing one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PartitionSwap {
+    /// It should not: it is incomplete.
+    Never,
+    /// After the user has dropped the existing one.
+    AfterDrop,
+    /// Only with its collection: the default partition cannot be dropped.
+    WithCollection,
+}
+
+/// A command that completes a restore.
+#[derive(Debug, Clone, Copy)]
+#[allow(missing_docs, reason = "the variants explain their fields")]
+pub enum FollowUp {
+    /// The metadata for restored objects.
+    RestoreMetadata { point: RequestedPoint, is_partial: bool },
+    /// The objects for restored metadata. Without `has_bucket`, the configuration names no bucket.
+    RestoreObjects { point: RequestedPoint, is_partial: bool, has_bucket: bool },
+    /// Only a check of those objects.
+    CheckBucket { point: RequestedPoint, has_bucket: bool },
+    /// The last step after all shards.
+    FinishShards,
+    /// The same restore to a new target, for the old queue.
+    KeepQueue(RequestedPoint),
+}

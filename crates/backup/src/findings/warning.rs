@@ -1,0 +1,171 @@
+//! What the user must know before using the result of a restore.
+
+#![allow(missing_docs, reason = "the variants explain their fields")]
+
+use eyrie_archive::catalog::Outage;
+use eyrie_archive::rows::RowGap;
+use eyrie_archive::{Revision, SourceLoss, SourcePath, TimelineId, UnixMillis, Verdict};
+use eyrie_message_queue::QueueConfig;
+use eyrie_milvus::logical::CollectionName;
+
+use super::PartialRestore;
+use crate::Error;
+use crate::point::RequestedPoint;
+
+/// A warning of a plan or a report.
+#[derive(Debug, Clone)]
+pub enum Warning {
+    /// The store has lost everything, so the default is the point before that.
+    WentBeforeLoss(SourceLoss),
+    /// Most collections were dropped before the point in time.
+    FollowsCleanUp(SourceLoss),
+    /// The user has chosen a point after a large loss. The one before it may be incomplete.
+    FollowsLoss { loss: SourceLoss, is_partial: bool },
+    /// The requested time is within an outage of the backup.
+    InOutage { timeline: TimelineId, outage: Outage },
+    /// `latest` is an earlier revision, because the newest one is incomplete.
+    NotNewest { chosen: Revision, newest: Revision, verdict: Box<Verdict>, partial: Option<PartialRestore> },
+    /// Records of the catalog are damaged. Without an example, the notes name them.
+    CatalogDamaged { example: Option<String> },
+    /// Some keys or values are of an unknown kind.
+    UnknownMetadata { problem: String, objects: Option<UnknownObjects> },
+    /// The users of this full snapshot may be stricter, but it cannot be read.
+    UsersUnknown { revision: Revision, at_ms: UnixMillis, error: Error },
+    /// These collections lack objects.
+    Incomplete(Vec<String>),
+    /// Objects of these collections may have the wrong content.
+    DoubtfulObjects { doubt: ObjectDoubt, count: u64, example: SourcePath, collections: Vec<String> },
+    /// The objects go to the archive's server, because no other was named.
+    SharedServer { bucket: String, server: String },
+    /// The archived settings cannot be read.
+    SettingsUnreadable(Error),
+    /// The settings cannot be written.
+    SettingsUnwritten(Error),
+    /// The archive keeps no objects.
+    OnlyMetadata,
+    /// A drill does not test the newest revision.
+    NewestNotTested,
+    /// An export has no encryption, unlike its archive.
+    ExportInClear,
+    /// About Milvus's old queue.
+    Queue(QueueWarning),
+    /// About the replayed writes.
+    Rows(RowWarning),
+    /// The same, for these collections.
+    RowsOf(String, RowWarning),
+    /// About a collection that is restored by itself.
+    Collection(CollectionName, CollectionWarning),
+    /// These collections are not restored, because they were dropped before the others.
+    DroppedEarlier(Vec<String>),
+    /// These collections are not restored, because Milvus has them.
+    Existing(Vec<String>),
+    /// What Milvus's client or the diagnosis of `recover` has reported, in its words.
+    Reported(String),
+}
+
+/// What happens to the objects that only unknown keys reference.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UnknownObjects {
+    Restored,
+    Unchecked,
+    /// An earlier release has not archived them.
+    Missing,
+}
+
+/// Why an object may have the wrong content.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ObjectDoubt {
+    OfOtherRevision,
+    HashLost,
+}
+
+/// A warning about the queue that Milvus had.
+#[derive(Debug, Clone)]
+pub enum QueueWarning {
+    /// Its writes cannot be rescued.
+    Unreadable { queue: QueueConfig, error: Error },
+    /// It does not continue the archive, and has writes up to this time.
+    HasLaterWrites { queue: QueueConfig, until_ms: UnixMillis },
+    /// An earlier restore has rebuilt it, and no backup has seen it since.
+    RebuiltBefore,
+    /// It is kept, although it is newer than the point in time.
+    KeptButNewer,
+    /// It is kept, but cannot be examined.
+    KeptUnchecked { cause: String },
+    /// Woodpecker's keys are kept, but the bucket lacks its files.
+    KeptWithoutFiles,
+}
+
+/// A warning about the writes that Milvus had not flushed.
+#[derive(Debug, Clone)]
+pub enum RowWarning {
+    /// The user has given them up.
+    GivenUp,
+    /// None is replayed, because the row log is damaged.
+    LogDamaged,
+    /// None is replayed, because of this gap.
+    NoLog(RowGap),
+    /// The row log lacks a period in its middle.
+    Gap { from_ms: UnixMillis, to_ms: UnixMillis },
+    /// The row log ends before the point in time.
+    EndsEarly { until_ms: UnixMillis, gap: Option<RowGap> },
+    /// The backup ended at this time; the old queue has later writes, but not the later keys.
+    RescuedWithoutKeys(UnixMillis),
+    /// The row log lacks the channels of these collections.
+    Unread(Vec<String>),
+    /// Milvus may at first ignore deletes of these collections.
+    HiddenDeletes(Vec<String>),
+    /// Milvus's clock was ahead of the backup's by up to so many milliseconds.
+    ClockAhead(u64),
+    /// The binlogs have writes up to this later time.
+    FlushedLater(UnixMillis),
+    /// So many rows need a schema that this revision does not have.
+    LaterSchema { rows: u64, revision: Revision },
+    /// So many messages of an unknown type are replayed.
+    UnknownReplayed(u64),
+    /// So many messages of an unknown type are left out.
+    UnknownLeftOut(u64),
+    /// So many messages cannot be decoded.
+    Undecodable(u64),
+    /// So many requests lack their first messages.
+    BrokenRequests(u64),
+    /// So many deletes may have followed a drop.
+    DeletesNearDrop(u64),
+}
+
+/// A warning about one collection. A `partition` is the only part of it that is restored.
+#[derive(Debug, Clone)]
+pub enum CollectionWarning {
+    /// Its key was deleted in etcd, without a drop.
+    KeyDeleted { partition: Option<String>, at_ms: UnixMillis },
+    /// It was dropped within a gap of the change log.
+    DroppedInGap { partition: Option<String>, from_ms: UnixMillis, to_ms: UnixMillis },
+    /// The archive ends at this time, before its drop.
+    DropNotArchived { partition: Option<String>, until_ms: UnixMillis },
+    /// An earlier collection of its name had more rows, at this point. `database` is the new name of its database.
+    EarlierWasLarger { dropped_ms: UnixMillis, rows: i64, point: RequestedPoint, database: Option<String> },
+    /// The archive lacks binlogs, so that rows are missing, or deleted ones come back.
+    Incomplete { revision: Revision, causes: Vec<String>, rows: u64, deletes: u64 },
+    /// Its rows expire after so many milliseconds.
+    Expires(u64),
+    /// Its rows expire at the times in this field.
+    ExpiresByField(String),
+    /// At least so many rows have the primary key of another.
+    RepeatedKeys(u64),
+    /// The writes of so many milliseconds were only in the queue.
+    Unflushed(u64),
+    /// The row log lacks its channels.
+    Unread,
+    /// Its messages cannot be turned into binlogs, for this reason.
+    Unconvertible(String),
+    /// So many rows need a schema that this revision does not have.
+    LaterSchema { rows: u64, revision: Revision },
+    /// An interrupted run has restored it.
+    AlreadyRestored,
+    /// The existing one, with so many flushed rows, gets another name.
+    Replaced(u64),
+    /// It had no index, unlike the one that it replaces.
+    NoIndex,
+    /// Only Eyrie can restore its export.
+    LacksTermVectors,
+}

@@ -1,0 +1,226 @@
+//! Executes one task of `recover`.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::{Revision, TimelineId};
+use eyrie_object_storage::crypto::Identities;
+use eyrie_object_storage::progress::Reporter;
+use eyrie_platform::recover::task::{Failure, Member, Order, Point, Restored, StoreFormat, Task, Verified, Written};
+use eyrie_text::{plural, printable};
+use serde_json::{Value, json};
+
+use super::data_dir::has_store;
+use super::live::{BucketState, LiveStore, find_writer, heal_bucket, heal_share};
+use super::point::{RecoveredPoint, Replaced};
+use super::verify::{Expected, archive_rows, await_backup, await_store, check_collections};
+use crate::config::Config;
+use crate::findings::Loss;
+use crate::render::{Operation, Renderer};
+use crate::repository::point_in_time::parse_at_or_label;
+use crate::repository::{RequestedPoint, When};
+use crate::restore::{ClusterTarget, Invocation, Shard};
+use crate::{Error, ErrorKind, Result};
+
+/// What all tasks need.
+pub struct Worker {
+    /// The agent's configuration.
+    pub config: Config,
+    /// The private keys.
+    pub identities: Identities,
+    /// The task, and what is known of Milvus.
+    pub order: Order,
+    /// Receives the progress.
+    pub reporter: Reporter,
+    /// Otherwise a store that rejects the login may hide a running Milvus.
+    pub can_stop_milvus: bool,
+}
+
+/// Computes the IDs of a member, from the list of all members, the cluster's token and the kind of store.
+pub type MemberTargets = fn(&Member, &str, &str, StoreFormat) -> Result<ClusterTarget>;
+
+impl Worker {
+    /// Executes the order, and returns the reply.
+    ///
+    /// # Errors
+    /// The task has failed.
+    #[boxed(?Send)]
+    pub async fn execute(&self, cluster_target: MemberTargets) -> Result<Value> {
+        Ok(match &self.order.task {
+            Task::Examine(point) => json!(self.examine(point).await?),
+            Task::InspectMember { data_dir } => json!(has_store(Path::new(data_dir))),
+            Task::WatchArchive => json!(find_writer(&self.config).await?),
+            Task::ArchiveRows => {
+                json!(archive_rows(&self.config, &self.order.root, self.timeout()).await.err())
+            }
+            Task::Heal { label } => json!(self.heal(label).await?),
+            Task::CopyShare { point, label, number, count } => {
+                let share: Shard = format!("{number}/{count}").parse().map_err(|cause: String| invalid(cause))?;
+                let objects_copied = match point {
+                    Some(point) => self.point(point)?.restore_share(share, label).await?,
+                    None => heal_share(&self.config, &self.identities, label, share, &self.reporter).await?,
+                };
+                self.reporter.info(format!("copied {}", plural(objects_copied, "object")));
+                json!(Written { objects_copied, ..Written::default() })
+            }
+            Task::RestoreData { point, label, follows_shares } => {
+                json!(written(self.point(point)?.restore_data(label, *follows_shares).await?))
+            }
+            Task::RestoreMember { point, label, member, cluster, format, replay } => {
+                let replay = replay.clone().map(serde_json::from_value).transpose();
+                let replay = replay
+                    .map_err(|cause| invalid(format!("the journal is damaged: {cause}")).advise("add --start-over"))?;
+                let target = cluster_target(member, cluster, label, *format)?;
+                json!(written(self.point(point)?.restore_member(target, replay, label).await?))
+            }
+            Task::AwaitStore { revision } => {
+                let awaited = await_store(&self.config, Revision(*revision), self.timeout()).await;
+                awaited.map_err(|why| invalid(format!("the store does not serve the restored data: {why}")))?;
+                Value::Null
+            }
+            Task::Verify(point) => json!(self.verify(point.as_ref()).await?),
+        })
+    }
+
+    /// A point in time that the user has confirmed.
+    pub(super) fn point(&self, point: &Point) -> Result<RecoveredPoint<'_>> {
+        let at = point.at.as_deref().map(parse_at_or_label).transpose().map_err(invalid)?;
+        let typed = point.at.iter().flat_map(|at| ["--at".to_owned(), at.clone()]);
+        let renderer = Renderer::new(Operation::Recover, self.order.flags.iter().cloned().chain(typed));
+        Ok(RecoveredPoint {
+            config: &self.config,
+            identities: &self.identities,
+            point: RequestedPoint {
+                when: at.map_or(When::Default, When::Named),
+                timeline: point.timeline.map(TimelineId),
+            },
+            is_partial: point.is_partial,
+            keeps_queue: point.keeps_queue,
+            rocksmq: point.rocksmq.as_ref().map(PathBuf::from),
+            is_beside: point.is_beside,
+            is_in_bucket: point.is_in_bucket,
+            invocation: Invocation { accepts_loss: true, ..Invocation::new(&self.config, renderer) },
+            reporter: &self.reporter,
+        })
+    }
+
+    async fn heal(&self, label: &str) -> Result<Written> {
+        let (report, kept_objects) = heal_bucket(&self.config, &self.identities, label, &self.reporter).await?;
+        if !report.healed {
+            let cause = format!("the archive cannot repair Milvus's bucket: {}", report.lines().join(" "));
+            return Err(Error::new(ErrorKind::ObjectsMissing, cause)
+                .advise("to go back to the newest complete point in time, add --start-over --at latest"));
+        }
+        Ok(Written { objects_copied: report.files_copied, kept_objects, ..Written::default() })
+    }
+
+    async fn verify(&self, point: Option<&Point>) -> Result<Verified> {
+        // An embedded store starts with Milvus.
+        let _ = await_store(&self.config, Revision(0), self.timeout()).await;
+
+        let mut verified = Verified::default();
+        let mut collections = match point {
+            Some(point) => {
+                let plan = self.point(point)?.plan_afterwards().await?;
+                let mut collections = Expected::of_plan(&plan);
+                for loss in plan.not_restored.iter().filter(|_| point.is_partial) {
+                    let Loss::Objects(incomplete) = loss else { continue };
+                    collections.retain(|collection| collection.name.to_string() != incomplete.name);
+                    verified.failed.push(incomplete.to_string());
+                }
+                collections
+            }
+            None => LiveStore::read(&self.config, &self.order.root).await?.collections(),
+        };
+        verified.failed.extend(self.find_damage(&mut collections).await);
+
+        match check_collections(&self.config, &collections, self.timeout(), &self.reporter).await {
+            Ok(results) => {
+                for (collection, result) in collections.iter().zip(results) {
+                    let name = printable(collection.name.to_string());
+                    match result {
+                        Ok(searched) => verified.passed.push(format!("{name}: {}", describe(collection, &searched))),
+                        Err(why) => verified.failed.push(format!("{name}: {why}")),
+                    }
+                }
+            }
+            Err(why) => {
+                verified.failed.push(why);
+                return Ok(verified);
+            }
+        }
+
+        if point.is_some_and(|point| point.is_beside) {
+            return Ok(verified);
+        }
+        let revision = LiveStore::read(&self.config, &self.order.root).await?.revision();
+        match await_backup(&self.config, revision, true, self.timeout()).await {
+            Ok(()) => verified.passed.push(format!("the backup continues, and has revision {revision}")),
+            Err(why) => verified.failed.push(format!("the backup does not continue: {why}")),
+        }
+        Ok(verified)
+    }
+
+    /// Milvus counts the rows of a collection that is not loaded without looking at its files. Those that cannot load are
+    /// removed from `collections`, so that nothing waits for them.
+    async fn find_damage(&self, collections: &mut Vec<Expected>) -> Vec<String> {
+        match BucketState::read(&self.config).await {
+            Ok(BucketState::Checked(report)) => {
+                for damaged in report.damaged.iter().filter(|damaged| damaged.cannot_load) {
+                    collections.retain(|collection| damaged.id.is_none_or(|id| id.0 != collection.id));
+                }
+                report.damaged.iter().map(ToString::to_string).collect()
+            }
+            Ok(BucketState::Missing) => vec!["Milvus's bucket does not exist".to_owned()],
+            Err(error) => vec![format!("Milvus's bucket cannot be checked: {}", error.what())],
+        }
+    }
+
+    fn timeout(&self) -> Duration {
+        Duration::from_secs(self.order.timeout_secs)
+    }
+}
+
+/// An error in the reply of a worker.
+pub fn to_failure(error: &Error) -> Failure {
+    Failure { what: error.what(), next: error.next_step().to_owned() }
+}
+
+pub(super) fn invalid(cause: impl Into<String>) -> Error {
+    Error::new(ErrorKind::Request, cause)
+}
+
+fn written(replaced: Replaced) -> Written {
+    let Replaced { plan, replay, objects_copied, moved, kept_objects, lost, warnings } = replaced;
+    Written {
+        metadata: Some(Restored {
+            revision: plan.revision.0,
+            time: plan.at_ms.to_string(),
+            rows_until: plan.rows.as_ref().map(|rows| rows.until_ms.to_string()),
+            final_revision: plan.final_revision.0,
+            digest: plan.restored_digest.blake3,
+        }),
+        replay: replay.map(|replay| json!(replay)),
+        objects_copied,
+        moved: moved.iter().map(|path| path.display().to_string()).collect(),
+        kept_objects,
+        lost,
+        warnings,
+    }
+}
+
+fn describe(expected: &Expected, searched: &eyrie_milvus_backup::client::search::Searched) -> String {
+    let known = match expected.deletes {
+        0 => expected.rows.to_string(),
+        deletes => format!("{} to {}", expected.rows.saturating_sub(deletes), expected.rows),
+    };
+    let is_known = (expected.rows.saturating_sub(expected.deletes)..=expected.rows).contains(&searched.rows);
+    let newer = if is_known { "" } else { ", and unflushed or later writes" };
+    let search = match searched.results {
+        Some(count) => format!("a search has {}", plural(count as u64, "result")),
+        None if searched.loaded => "it has no dense vectors to search".to_owned(),
+        None => "it is not loaded, so only flushed rows were counted".to_owned(),
+    };
+    format!("{} (expected: {known}{newer}); {search}", plural(searched.rows, "row"))
+}

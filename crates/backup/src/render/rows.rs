@@ -1,0 +1,105 @@
+//! The words for warnings about the message queue and the replayed writes.
+
+use super::warnings::list_names;
+use super::{Finding, Renderer};
+use crate::findings::{QueueWarning, RowWarning};
+use crate::wording::{duration, plural};
+
+impl Finding for QueueWarning {
+    fn describe(&self, _: &Renderer) -> String {
+        match self {
+            Self::Unreadable { queue, error } => format!(
+                "the old message queue {queue} cannot be read, so writes that only it has are not restored: {}",
+                error.what()
+            ),
+            Self::HasLaterWrites { queue, until_ms } => format!(
+                "the message queue {queue} has writes up to {until_ms} that are NOT RESTORED, because it does not continue \
+                 the archive. If a Milvus has run on it since an earlier restore, start that Milvus's store and the backup \
+                 instead"
+            ),
+            Self::RebuiltBefore => {
+                "an earlier restore has rebuilt the message queue, and no backup has run since. If a Milvus has run on it, \
+                 its writes are NOT RESTORED: start that Milvus's store and the backup instead"
+                    .into()
+            }
+            Self::KeptButNewer => {
+                "--keep-queue is given, but the source went on after this point in time. Unless the queue is a copy from \
+                 that time, Milvus replays later rows and loses them again at its next restart"
+                    .into()
+            }
+            Self::KeptUnchecked { cause } => format!("it is not known whether the kept message queue is intact: {cause}"),
+            Self::KeptWithoutFiles => {
+                "the keys of Woodpecker are kept, but this bucket does not have its files, and the archive has none. Unless \
+                 they are on Milvus's volume, copy the folder wp/ below the old root path here before you start Milvus"
+                    .into()
+            }
+        }
+    }
+}
+
+impl Finding for RowWarning {
+    fn describe(&self, _: &Renderer) -> String {
+        match self {
+            Self::GivenUp => "the archive has the writes that Milvus had not flushed, but they are left out".into(),
+            Self::LogDamaged => {
+                "the row log is damaged, so only the writes that Milvus had flushed are restored".into()
+            }
+            Self::NoLog(gap) => {
+                format!("the row log has a gap, so only the writes that Milvus had flushed are restored: {gap}")
+            }
+            Self::Gap { from_ms, to_ms } => format!(
+                "the row log has a gap from {from_ms} to {to_ms}. The writes of that period are restored only as far as \
+                 Milvus had flushed them"
+            ),
+            Self::EndsEarly { until_ms, gap } => format!(
+                "the row log ends at {until_ms}{}. Later writes are restored only as far as Milvus had flushed them, so an \
+                 upsert may lack its delete or its insert",
+                gap.as_ref().map(|gap| format!(" ({gap})")).unwrap_or_default()
+            ),
+            Self::RescuedWithoutKeys(until_ms) => format!(
+                "the backup ended at {until_ms}. Later inserts and deletes come from the old message queue, but later \
+                 collections, partitions, imports and drops are not restored"
+            ),
+            Self::Unread(names) => format!(
+                "the row log does not have the messages of {}: only writes that Milvus had flushed are restored",
+                list_names(names)
+            ),
+            Self::HiddenDeletes(names) => format!(
+                "Milvus may at first serve deleted rows of {}: it loads their deletes out of order, and can then ignore the \
+                 older ones. No delete is lost. When Milvus has started, flush each of these collections, leave it without \
+                 deletes and upserts for two minutes, release it, and load it again",
+                list_names(names)
+            ),
+            Self::ClockAhead(skew_ms) => format!(
+                "Milvus's clock was up to {} ahead of the backup's. Writes are selected by Milvus's clock, so those of that \
+                 period before the point in time may be missing",
+                duration(*skew_ms)
+            ),
+            Self::FlushedLater(until_ms) => format!(
+                "Milvus had flushed writes up to {until_ms} by its own clock, which is later than the requested time; they \
+                 are included"
+            ),
+            Self::LaterSchema { rows, revision } => format!(
+                "{} of collections, partitions or fields that revision {revision} does not have yet are left out",
+                plural(*rows, "row")
+            ),
+            Self::UnknownReplayed(count) => {
+                format!("replayed unchanged: {} of a type that this version does not know", plural(*count, "message"))
+            }
+            Self::UnknownLeftOut(count) => {
+                format!("left out: {} of a type that this version does not know", plural(*count, "message"))
+            }
+            Self::Undecodable(count) => {
+                format!("left out: {} of the queue that cannot be read", plural(*count, "message"))
+            }
+            Self::BrokenRequests(count) => {
+                format!("left out: {} whose first messages are not in the row log", plural(*count, "request"))
+            }
+            Self::DeletesNearDrop(count) => format!(
+                "the time of the drop is known only to four seconds, so {} may have followed it. For those rows, use an \
+                 earlier time with --at",
+                plural(*count, "delete")
+            ),
+        }
+    }
+}
