@@ -1,4 +1,4 @@
-// Uses the buttons of the console that tests/tests/time_travel/console_actions.rs has prepared.
+// Uses the buttons of a console that tests/tests/time_travel/console_actions.rs or rows/mistakes.rs has prepared.
 //
 // usage: node actions.js URL ADMIN_TOKEN STEP...
 
@@ -109,25 +109,48 @@ async function takeBack() {
   await inspect("take-back-result");
 }
 
-/** 600 rows of the collection birds were deleted. */
-async function takeBackDeleted() {
+/** 600 rows of the collection birds were deleted. `choose` sets an option, whose plan has `planned`. */
+async function takeBackDeleted(choose, planned) {
   await page.goto(`${url}/#timeline`);
   await page
     .getByRole("link", { name: /600 rows deleted/ })
     .first()
     .click();
   await press("Take back default.birds");
-  await page.getByRole("textbox", { name: "Under another name" }).fill("birds_before");
+  await choose();
   await press("Plan again");
-  await sees("Creates default.birds_before", "dialog");
-  await press("Take it back");
+  await sees(planned, "dialog");
 
-  page.setDefaultTimeout(150000);
-  await sees(/(succeeded|incomplete|failed|refused) Take back default.birds/);
-  assert.equal((await runs())[0].state, "succeeded");
+  const before = (await runs()).length;
+  await press("Take it back");
+  const deadline = Date.now() + 150000;
+  let all;
+  while ((all = await runs()).length === before || all[0].state === "running") {
+    assert.ok(Date.now() < deadline, JSON.stringify(all));
+    await page.waitForTimeout(500);
+  }
+  assert.equal(all[0].state, "succeeded", JSON.stringify(all[0]));
 }
 
-const STEPS = { drill, charts, heal, takeBack, takeBackDeleted };
+const takeBackBeside = () =>
+  takeBackDeleted(
+    () => page.getByRole("textbox", { name: "Under another name" }).fill("birds_before"),
+    "Creates default.birds_before",
+  );
+
+const takeBackInPlace = () =>
+  takeBackDeleted(() => page.getByRole("checkbox", { name: /^Replace/ }).check(), "replaces default.birds");
+
+/** The jobs that write to the archive or delete from it. */
+async function changeArchive() {
+  await press("Run full");
+  await page.getByRole("row", { name: /^full .* ok / }).waitFor();
+  await press("Run expire");
+  await page.getByRole("dialog").getByRole("button", { name: "Run expire" }).click();
+  await page.getByRole("row", { name: /^expire .* ok / }).waitFor();
+}
+
+const STEPS = { drill, charts, heal, takeBack, takeBackBeside, takeBackInPlace, changeArchive };
 
 session(
   url,

@@ -2,7 +2,9 @@
 
 usage: milvus_mistakes.py HOST:PORT prepare        `birds`; `twice`, with repeated primary keys; `brief`, with a TTL
        milvus_mistakes.py HOST:PORT delete         600 of the 1,000 birds
-       milvus_mistakes.py HOST:PORT count NAME
+       milvus_mistakes.py HOST:PORT count NAME      loads it first
+       milvus_mistakes.py HOST:PORT release NAME    prints its ID
+       milvus_mistakes.py HOST:PORT drop NAME
 """
 
 import sys
@@ -33,7 +35,13 @@ def main():
     elif command == "delete":
         time.sleep(2)
         Collection("birds").delete(f"id in {list(range(600))}")
+    elif command == "release":
+        Collection(names[0]).release(timeout=TIMEOUT)
+        print(Collection(names[0]).describe()["collection_id"])
+    elif command == "drop":
+        Collection(names[0]).drop(timeout=TIMEOUT)
     else:
+        Collection(names[0]).load(timeout=TIMEOUT)
         print(len(Collection(names[0]).query("id >= 0", consistency_level="Strong", timeout=TIMEOUT)))
 
 

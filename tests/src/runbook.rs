@@ -33,6 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// One page.
 pub struct Runbook {
+    path: PathBuf,
     text: String,
 }
 
@@ -44,7 +45,8 @@ impl Runbook {
 
     /// Reads any page of the manual, such as `upgrade.md`.
     pub fn read_page(name: &str) -> Result<Runbook> {
-        Ok(Runbook { text: std::fs::read_to_string(source_dir().join("../docs").join(name))? })
+        let path = source_dir().join("../docs").join(name);
+        Ok(Runbook { text: std::fs::read_to_string(&path)?, path })
     }
 
     /// The first block of commands after these words.
@@ -54,7 +56,23 @@ impl Runbook {
         Ok(block.trim().to_owned())
     }
 
-    /// The same, with flags added to its last command.
+    /// Checks that the block after these words is this output, apart from times, IDs and revisions. With `EYRIE_BLESS`, it
+    /// writes the output there.
+    pub fn check_transcript(&self, after: &str, output: &str, machine: &Machine) -> Result<()> {
+        let output = output.trim().replace(&machine.path("").display().to_string(), "/var/lib/");
+        let shown = self.block(after)?;
+        let varying =
+            Regex::new(r"\d{4}-\d\d-\d\dT[\d:.]+Z|\d{10,}|settings-\w+|revision \d+|[\d.]+ (s|ms|[KM]?i?B)\b")?;
+        if varying.replace_all(&shown, "") == varying.replace_all(&output, "") {
+            return Ok(());
+        }
+
+        ensure!(std::env::var_os("EYRIE_BLESS").is_some(), "{} must show:\n{output}", self.path.display());
+        let (before, rest) = self.text.split_at(self.text.find(after).context("the words")?);
+        Ok(std::fs::write(&self.path, before.to_owned() + &rest.replacen(&shown, &output, 1))?)
+    }
+
+    /// As [`Runbook::block`], with flags added to its last command.
     pub fn block_with(&self, after: &str, flags: &str) -> Result<String> {
         for flag in flags.split_whitespace().filter(|word| word.starts_with("--")) {
             ensure!(self.text.contains(&format!("`{flag}")), "the page does not mention {flag}");

@@ -137,7 +137,6 @@ fn a_point_in_time_is_restored_in_shards_and_drilled() -> Result<()> {
     let revision = machine.run_json("etcdctl get none -w json")?["header"]["revision"].to_string();
 
     let page = Runbook::read_page("restore.md")?;
-    machine.run_expecting(&page.block("\n## Restore")?, "Nothing was written.")?;
     machine.run("rm -r objects; mkdir objects")?;
     let restore = for_all_shards(&page.block("### Shards")?.replace("4711", &revision))?;
     machine.run_expecting(&restore, RESTORED)?;

@@ -10,5 +10,6 @@ mod real_milvus;
 mod recorded;
 mod scenes;
 mod small_queue;
+mod transcripts;
 mod woodpecker;
 mod woodpecker_peer;

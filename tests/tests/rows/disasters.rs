@@ -1,8 +1,10 @@
 //! A real Milvus is written to while its parts die in a drawn order. The operator then does only what Eyrie prints first.
 //! After a flush and a restart, Milvus must have every write that the archive or a surviving queue held.
 //!
-//! `EYRIE_SEED` names the first seed. The long form (`EYRIE_LONG=1`) runs forty instead of three.
+//! `EYRIE_SEED` names the first seed. The long form (`EYRIE_LONG=1`) runs forty instead of three, or twenty on the Milvus
+//! in `EYRIE_MILVUS_HOME`. `EYRIE_BIN` may be release 0.2.0, whose operator begins with `restore`.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -15,6 +17,11 @@ use regex::Regex;
 use serde_json::Value;
 
 use super::small_queue::now_ms;
+
+/// The seeds that the long form runs at a time.
+const LONG_LANES: usize = 3;
+/// The refusals whose first command the operator follows.
+const REFUSALS_MAX: usize = 4;
 
 /// What can die.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,11 +57,34 @@ struct Deployment {
 }
 
 #[test]
-#[ignore = "each seed takes more than a minute"]
 fn the_first_advice_after_any_disaster_loses_nothing_that_was_left() -> Result<()> {
-    let count = if std::env::var_os("EYRIE_LONG").is_some() { 40 } else { 3 };
+    let (count, lanes) = match (std::env::var_os("EYRIE_LONG"), peers::milvus_home()) {
+        (None, _) => (3, 1),
+        (Some(_), None) => (40, LONG_LANES),
+        (Some(_), Some(_)) => (20, LONG_LANES),
+    };
     let first = std::env::var("EYRIE_SEED").map_or(Ok(1), |seed| seed.parse())?;
-    (first..first + count).try_for_each(|seed| survive(seed).with_context(|| format!("EYRIE_SEED={seed}")))
+
+    let next = AtomicU64::new(first);
+    let run_lane = || {
+        let seeds = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+        seeds.take_while(|seed| *seed < first + count).filter(|seed| !passes(*seed)).collect::<Vec<_>>()
+    };
+    let failed: Vec<u64> = std::thread::scope(|scope| {
+        let lanes: Vec<_> = (0..lanes).map(|_| scope.spawn(run_lane)).collect();
+        lanes.into_iter().flat_map(|lane| lane.join().unwrap()).collect()
+    });
+    ensure!(failed.is_empty(), "these values of EYRIE_SEED fail: {failed:?}");
+    Ok(())
+}
+
+fn passes(seed: u64) -> bool {
+    let result = survive(seed);
+    match &result {
+        Ok(()) => println!("seed {seed} passed"),
+        Err(error) => println!("seed {seed} FAILED: {error:?}"),
+    }
+    result.is_ok()
 }
 
 fn survive(seed: u64) -> Result<()> {
@@ -103,12 +133,13 @@ impl Deployment {
         deployment.machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
         deployment.restart_milvus()?;
         deployment.script(&["prepare"])?;
-        deployment.machine.backup = Some(deployment.machine.start("backup.log", "eyrie agent")?);
+        deployment.machine.backup = Some(deployment.machine.start("backup.log", "eyrie agent --config eyrie.yaml")?);
         Ok(deployment)
     }
 
     fn lose_and_recover(&mut self, parts: &[Part]) -> Result<()> {
         let writer = self.start_writer()?;
+        let began_ms = now_ms()?;
         self.wait_until_protected()?;
         for part in parts {
             std::thread::sleep(Duration::from_millis(self.random.below(5000)));
@@ -121,8 +152,8 @@ impl Deployment {
 
         let is_machine_lost = parts.contains(&Part::Machine);
         let has_queue = !is_machine_lost && !parts.contains(&Part::Queue);
-        let kept_ms = if has_queue { u64::MAX } else { self.find_last_archived_write()? };
-        let said = self.recover(if is_machine_lost { "--archive ./archive" } else { "" })?;
+        let kept_ms = if has_queue { u64::MAX } else { self.find_last_archived_write().unwrap_or(0).max(began_ms) };
+        let said = self.recover(is_machine_lost)?;
 
         self.restart_milvus().with_context(|| said.clone())?;
         self.script(&["flush"]).with_context(|| said.clone())?;
@@ -164,15 +195,28 @@ impl Deployment {
         Ok(self.machine.run_json(history)?["before_ms"].as_u64().context("an archived write")? - 1000)
     }
 
-    /// Runs `recover`, or else the first command that its refusal names, and then the printed steps. Returns the outputs.
-    fn recover(&mut self, flags: &str) -> Result<String> {
-        let (is_done, mut said) = self.machine.try_run(&format!("eyrie backup recover --yes {flags}"))?;
-        if !is_done {
-            let advice = Regex::new("Next: [^`]*`(eyrie backup recover[^`]*)`")?.captures(&said);
-            let advice = format!("{} --yes", &advice.with_context(|| said.clone())?[1]);
-            let advised = self.machine.run(&advice).with_context(|| said.clone())?;
-            said += &advised;
+    /// The command with which the manual begins.
+    fn choose_first_command(&self, is_machine_lost: bool) -> Result<String> {
+        let archive = if is_machine_lost { "--archive ./archive" } else { "" };
+        if self.machine.run("eyrie backup recover --help")?.contains("--data-dir") {
+            return Ok(format!("eyrie backup recover --yes {archive}"));
         }
+        let archive = if is_machine_lost { archive } else { "--config eyrie.yaml" };
+        Ok(format!("eyrie backup restore {archive} --identity eyrie-backup.key --data-dir restored-{}", now_ms()?))
+    }
+
+    /// Runs the first command, then the first one that each refusal names, and then the printed steps. Returns the outputs.
+    fn recover(&mut self, is_machine_lost: bool) -> Result<String> {
+        let advice = Regex::new("Next: [^`]*`(eyrie backup (recover|restore)[^`]*)`")?;
+        let (mut is_done, mut output) = self.machine.try_run(&self.choose_first_command(is_machine_lost)?)?;
+        let mut said = output.clone();
+        for _ in 0..REFUSALS_MAX {
+            let Some(advised) = advice.captures(&output).filter(|_| !is_done) else { break };
+            let confirm = if &advised[2] == "recover" && !advised[1].contains("--yes") { " --yes" } else { "" };
+            (is_done, output) = self.machine.try_run(&format!("{}{confirm}", &advised[1]))?;
+            said += &output;
+        }
+        ensure!(is_done, "no advice has led to a restore:\n{said}");
         println!("{said}");
 
         if let Ok(command) = find_store_command(&said) {
@@ -185,7 +229,7 @@ impl Deployment {
             std::fs::copy(&written[1], self.machine.path("eyrie.yaml"))?;
         }
         if !self.machine.backup.as_mut().is_some_and(Process::is_running) {
-            self.machine.backup = Some(self.machine.start("backup.log", "eyrie agent")?);
+            self.machine.backup = Some(self.machine.start("backup.log", "eyrie agent --config eyrie.yaml")?);
         }
         Ok(said)
     }
@@ -212,7 +256,7 @@ impl Deployment {
     fn wait_until_protected(&self) -> Result<()> {
         let since_ms = now_ms()?;
         self.machine.poll("the backup is current", || {
-            let checked = self.machine.run_json("eyrie backup check -w json")?;
+            let checked = self.machine.run_json("eyrie backup check --config eyrie.yaml -w json")?;
             // nobody has acknowledged the clean-up
             let is_sound = checked["ok"] == true || checked["loss"]["cause"] == "dropped";
             Ok(is_sound && checked["row_log"]["until_ms"].as_u64() > Some(since_ms))

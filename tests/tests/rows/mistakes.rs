@@ -1,13 +1,14 @@
 //! Mistakes in a real Milvus are taken back while it runs.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::source_dir;
+use eyrie_tests::files::files;
 use eyrie_tests::milvus::{Milvus, Storage, queue_setting};
 use eyrie_tests::peers;
-use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine};
+use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine, Runbook};
 
 #[test]
-fn the_console_takes_back_a_delete_in_a_real_milvus_and_plans_name_surprises() -> Result<()> {
+fn the_buttons_of_the_console_bring_back_the_rows_of_a_real_milvus_and_plans_name_surprises() -> Result<()> {
     let mut machine = Machine::new("/var/lib/milvus/objects", "/var/lib/archive")?;
     let queue = queue_setting(&machine.path("milvus"));
     machine.add_milvus_settings(&format!("address: '127.0.0.1:19530', queue: {{{queue}}}"))?;
@@ -27,9 +28,43 @@ fn the_console_takes_back_a_delete_in_a_real_milvus_and_plans_name_surprises() -
     ensure!(brief.contains("has a TTL") && !brief.contains("more than once"), "{brief}");
     ensure!(!birds.contains("WARNING"), "{birds}");
 
-    let (modules, steps) = (peers::browser_tools()?.join("node_modules"), source_dir().join("browser/actions.js"));
-    let arguments = "http://127.0.0.1:9280 \"$(cat eyrie/console-token)\" takeBackDeleted";
-    machine.run(&format!("NODE_PATH='{}' node '{}' {arguments}", modules.display(), steps.display()))?;
+    press(&machine, "changeArchive takeBackBeside")?;
     assert_eq!([script(&["count", "birds"])?, script(&["count", "birds_before"])?], ["400", "1000"]);
+    press(&machine, "takeBackInPlace")?;
+    assert_eq!(script(&["count", "birds"])?, "1000");
+
+    lose_and_heal_a_file(&machine, &milvus)?;
+    follow_the_runbook_after_a_drop(&machine, &milvus)
+}
+
+/// Runs these steps of `actions.js` in a browser.
+fn press(machine: &Machine, steps: &str) -> Result<()> {
+    let (modules, script) = (peers::browser_tools()?.join("node_modules"), source_dir().join("browser/actions.js"));
+    let arguments = format!("http://127.0.0.1:9280 \"$(cat eyrie/console-token)\" {steps}");
+    machine.run(&format!("NODE_PATH='{}' node '{}' {arguments}", modules.display(), script.display())).map(drop)
+}
+
+fn lose_and_heal_a_file(machine: &Machine, milvus: &Milvus) -> Result<()> {
+    let id = milvus.python("milvus_mistakes.py", &["release", "birds"])?;
+    machine.wait_for_backup()?;
+
+    // 100 is the field of the primary keys
+    let logs = machine.path("milvus/objects/insert_log").join(id);
+    let names = files(&logs)?.into_keys();
+    let lost = names.filter(|name| name.contains("/100/") || name.contains("/0/")).max().context("a binlog")?;
+    std::fs::remove_file(logs.join(lost))?;
+
+    press(machine, "heal")?;
+    assert_eq!(milvus.python("milvus_mistakes.py", &["count", "birds"])?, "1000");
     Ok(())
+}
+
+fn follow_the_runbook_after_a_drop(machine: &Machine, milvus: &Milvus) -> Result<()> {
+    milvus.python("milvus_mistakes.py", &["drop", "birds"])?;
+    let page = Runbook::read("collection-dropped.md")?;
+    machine
+        .poll("the drop is archived", || Ok(machine.run("eyrie backup history --kind dropped")?.contains("`birds`")))?;
+    let report = machine.run(&format!("{} 2>errors || (cat errors; false)", page.block("Restore it")?))?;
+    assert_eq!(milvus.python("milvus_mistakes.py", &["count", "birds"])?, "1000");
+    page.check_transcript("It then reports", &report, machine)
 }

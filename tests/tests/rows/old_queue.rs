@@ -25,6 +25,21 @@ fn after_a_lost_store_the_writes_that_only_the_old_queue_has_are_restored() -> R
 }
 
 #[test]
+fn the_last_write_is_restored_although_an_older_tick_follows_it() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.take_ok()?;
+    let last = queue.insert(4)?;
+    queue.tick_late()?;
+    // it archives the write, and waits in vain for a later tick
+    queue.milvus.backup("take")?;
+    queue.lose_store()?;
+
+    let report = queue.milvus.backup_ok("recover --yes")?;
+    ensure!(queue.read_writes("rdb_data")? == [last], "{report}");
+    Ok(())
+}
+
+#[test]
 fn writes_since_an_earlier_restore_are_not_given_up_silently() -> Result<()> {
     let mut queue = SmallQueue::start("")?;
     queue.insert(3)?;

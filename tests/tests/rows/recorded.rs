@@ -8,17 +8,16 @@ use eyrie_tests::binaries::source_dir;
 use eyrie_tests::milvus::{Milvus, Storage, has_woodpecker};
 use eyrie_tests::minio::{self, Minio};
 use eyrie_tests::peers;
-use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine, RESTORED, Runbook};
-use regex::Regex;
+use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine};
 use serde_json::{Value, json};
 
 /// The first key with this text is that of the first collection.
 const FIRST_COLLECTION: &str = "/collection-info/";
 
 /// A store with the keys of a recording, beside its objects and its queue.
-struct Scene {
-    _minio: Option<Minio>,
-    machine: Machine,
+pub(super) struct Scene {
+    minio: Option<Minio>,
+    pub(super) machine: Machine,
 }
 
 #[test]
@@ -83,24 +82,6 @@ fn an_archive_of_an_earlier_release_that_did_not_know_one_key_is_complete() -> R
 }
 
 #[test]
-fn the_runbook_shows_what_recover_prints() -> Result<()> {
-    let mut scene = Scene::unpack("2.6.3-rocksmq", true)?;
-    scene.put_revisions("before")?;
-    scene.put_revisions("from")?;
-    scene.backup("take")?;
-    let page = Runbook::read("etcd-lost.md")?;
-    scene.machine.stop_and_move_aside(&page)?;
-
-    let report = scene.machine.run(&format!("{} --yes 2>/dev/null", page.block("## 2. Recover")?))?;
-    let report = report.replace(&scene.machine.path("").display().to_string(), "/var/lib/");
-    let report = &report[report.find(RESTORED).with_context(|| report.clone())?..];
-    let varying = Regex::new(r"\d{4}-\d\d-\d\dT[\d:.]+Z|\d{10}|settings-\w+")?;
-    let shown = page.block("It then reports")?;
-    ensure!(varying.replace_all(&shown, "") == varying.replace_all(report.trim(), ""), "the page must show:\n{report}");
-    Ok(())
-}
-
-#[test]
 #[ignore = "it needs EYRIE_MILVUS_HOME, and writes to the folder that EYRIE_RECORDINGS names"]
 fn record() -> Result<()> {
     let folder = std::env::var("EYRIE_RECORDINGS").context("set EYRIE_RECORDINGS to a folder")?;
@@ -156,7 +137,7 @@ fn archive_and_restore(name: &str) -> Result<()> {
 }
 
 impl Scene {
-    fn unpack(name: &str, has_queue: bool) -> Result<Self> {
+    pub(super) fn unpack(name: &str, has_queue: bool) -> Result<Self> {
         let is_local = name.ends_with("local");
         let bucket = if is_local { "/var/lib/milvus/objects" } else { "s3://a-bucket" };
         let mut machine = Machine::new(bucket, "/var/lib/archive")?;
@@ -173,17 +154,21 @@ impl Scene {
             machine.run("eyrie mirror milvus/bucket s3://a-bucket")?;
         }
         machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
-        Ok(Self { _minio: minio, machine })
+        Ok(Self { minio, machine })
+    }
+
+    pub(super) fn create_bucket(&self, name: &str) -> Result<()> {
+        self.minio.as_ref().context("the recording has local storage")?.create_bucket(name).map(drop)
     }
 
     /// `side` is `before` or `from` the creation of the first collection.
-    fn put_revisions(&self, side: &str) -> Result<()> {
+    pub(super) fn put_revisions(&self, side: &str) -> Result<()> {
         let script = source_dir().join("python/put_revisions.py");
         let arguments = format!("{ENDPOINT} milvus/revisions.jsonl {side} {FIRST_COLLECTION}");
         self.machine.run(&format!("python3 -B '{}' {arguments}", script.display())).map(drop)
     }
 
-    fn backup(&self, line: &str) -> Result<String> {
+    pub(super) fn backup(&self, line: &str) -> Result<String> {
         self.machine.run(&format!("eyrie backup {line} --config eyrie.yaml"))
     }
 

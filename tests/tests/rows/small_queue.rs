@@ -90,6 +90,13 @@ impl SmallQueue {
         self.milvus.put_keys(&[("by-dev/kv/gid/timestamp".into(), clock_ns.to_be_bytes().into())])
     }
 
+    /// Writes a time tick that got its time before the last write did.
+    pub(super) fn tick_late(&mut self) -> Result<()> {
+        let base = Message::default().number(1, TICK).number(3, self.last - (1 << 18));
+        let payload = encode_hex(&Message::default().bytes(1, base.0).0);
+        self.database.ask(&format!("set {CHANNEL}/{} {payload}", self.last_id() + 1)).map(drop)
+    }
+
     /// Everything so far counts as flushed.
     pub(super) fn save_checkpoint(&mut self) -> Result<()> {
         self.tick()?;
