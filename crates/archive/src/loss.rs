@@ -78,7 +78,7 @@ impl SourceLoss {
         if self.cause == LossCause::StoreEmptied { PointInTime::Latest } else { PointInTime::Revision(self.revision) }
     }
 
-    /// Whether the store has lost all collections without a drop, so that no later point can have newer rows.
+    /// Whether the store has lost all collections without a drop, so that no later revision is worth restoring.
     pub fn is_lost_store(&self) -> bool {
         let is_total = matches!(self.what, LostData::Collections { has: 0, .. });
         is_total && matches!(self.cause, LossCause::StoreEmptied | LossCause::KeysDeleted)

@@ -91,6 +91,11 @@ pub struct RecoveryPoint {
     pub notes: Vec<String>,
 }
 
+impl RecoveryPoint {
+    /// The note on a chain that no `verify` has read. A restore verifies what it uses, so its summary leaves this out.
+    pub const UNVERIFIED: &str = "this snapshot chain has not been verified yet";
+}
+
 /// Revisions that a restore to an earlier point in time discards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct DiscardedRevisions {
@@ -360,7 +365,7 @@ impl Catalog {
     fn notes(&self, line: &Timeline, full: &Full, tail: &[Segment], stop: EndBound) -> Vec<String> {
         let mut notes = Vec::new();
         if full.verified.is_none() {
-            notes.push("this snapshot chain has not been verified yet".into());
+            notes.push(RecoveryPoint::UNVERIFIED.into());
         }
         let back = tail.windows(2).find(|two| two[1].first_at_ms < two[0].last_at_ms);
         if let (Some(two), EndBound::Time { .. }) = (back, stop) {

@@ -1,7 +1,9 @@
 //! A point in time as a user asks for it, and as it is restored.
 
 use eyrie_archive::holds::Label;
-use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Revision, Scope, SourceLoss, TimelineId, UnixMillis};
+use eyrie_archive::{
+    Catalog, LossCause, PointInTime, RestoreRequest, Revision, Scope, SourceLoss, TimelineId, UnixMillis,
+};
 use eyrie_milvus::ids::HybridTs;
 
 use crate::Result;
@@ -95,7 +97,13 @@ impl Point {
     /// # Errors
     /// The catalog does not have the timeline or the hold.
     pub fn new(catalog: &Catalog, asked: PointInTime, timeline: TimelineId, revision: Revision) -> Result<Self> {
-        let is_newest = catalog.required_timeline(timeline)?.newest_revision() == Some(revision);
+        // Milvus does not notice the deletion of its keys, and goes on acknowledging writes.
+        let is_before_deletion =
+            |loss: SourceLoss| loss.is_lost_store() && (loss.timeline, loss.revision) == (timeline, revision);
+        let is_newest = catalog.required_timeline(timeline)?.newest_revision() == Some(revision)
+            || catalog
+                .source_loss()
+                .is_some_and(|loss| loss.cause == LossCause::KeysDeleted && is_before_deletion(loss));
         let (until_ms, hold) = match asked {
             PointInTime::Time(at_ms) => (Some(at_ms), None),
             PointInTime::Held(label) => (catalog.required_hold(label)?.until_ms, Some(label)),

@@ -62,8 +62,6 @@ fn lose_and_heal_a_file(machine: &Machine, milvus: &Milvus) -> Result<()> {
 fn follow_the_runbook_after_a_drop(machine: &Machine, milvus: &Milvus) -> Result<()> {
     milvus.python("milvus_mistakes.py", &["drop", "birds"])?;
     let page = Runbook::read("collection-dropped.md")?;
-    machine
-        .poll("the drop is archived", || Ok(machine.run("eyrie backup history --kind dropped")?.contains("`birds`")))?;
     let report = machine.run(&format!("{} 2>errors || (cat errors; false)", page.block("Restore it")?))?;
     assert_eq!(milvus.python("milvus_mistakes.py", &["count", "birds"])?, "1000");
     page.check_transcript("It then reports", &report, machine)

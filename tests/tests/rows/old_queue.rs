@@ -40,21 +40,55 @@ fn the_last_write_is_restored_although_an_older_tick_follows_it() -> Result<()> 
 }
 
 #[test]
-fn writes_since_an_earlier_restore_are_not_given_up_silently() -> Result<()> {
+fn writes_after_the_deletion_of_milvus_s_keys_are_restored() -> Result<()> {
     let mut queue = SmallQueue::start("")?;
-    queue.insert(3)?;
+    let before = queue.insert(3)?;
     queue.take_ok()?;
+    queue.milvus.store.etcdctl_ok(&["del", "--prefix", "by-dev/meta/root-coord"])?;
+    queue.take()?;
+    let after = queue.insert(4)?;
     queue.lose_store()?;
-    queue.milvus.backup_ok("restore --metadata-only --data-dir first")?;
-    queue.write_to("rdb_data")?;
-    queue.insert(4)?;
-    queue.write_to("unused-queue")?;
 
-    let second = "restore --metadata-only --data-dir second";
-    ensure!(queue.milvus.backup(second)?.code == 2);
-    for command in [&format!("{second} --move-queue-aside --dry-run"), "recover --dry-run"] {
-        let plan = queue.milvus.backup_ok(command)?;
-        ensure!(plan.contains("that are NOT RESTORED"), "{plan}");
+    let report = queue.milvus.backup_ok("recover --yes")?;
+    ensure!(queue.read_writes("rdb_data")? == [before, after], "{report}");
+    Ok(())
+}
+
+#[test]
+fn rows_of_a_collection_that_the_archive_lacks_are_named() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.take_ok()?;
+    queue.insert_elsewhere(500)?;
+    queue.lose_store()?;
+
+    let plan = queue.milvus.backup_ok("recover --dry-run")?;
+    ensure!(plan.contains("has 500 rows of collections that were created after"), "{plan}");
+    Ok(())
+}
+
+#[test]
+fn writes_since_an_earlier_restore_are_not_given_up_silently() -> Result<()> {
+    for is_collection_new in [false, true] {
+        let mut queue = SmallQueue::start("")?;
+        queue.insert(3)?;
+        queue.take_ok()?;
+        queue.lose_store()?;
+        queue.milvus.backup_ok("restore --metadata-only --data-dir first")?;
+        queue.write_to("rdb_data")?;
+        if is_collection_new {
+            queue.insert_elsewhere(4)?
+        } else {
+            drop(queue.insert(4)?)
+        }
+        queue.write_to("unused-queue")?;
+
+        let second = "restore --metadata-only --data-dir second";
+        let refused = queue.milvus.backup(second)?;
+        ensure!(refused.code == 2 && refused.text.contains("would be NOT RESTORED"), "{}", refused.text);
+        for command in [&format!("{second} --move-queue-aside --dry-run"), "recover --dry-run"] {
+            let plan = queue.milvus.backup_ok(command)?;
+            ensure!(plan.contains("that are NOT RESTORED"), "{plan}");
+        }
     }
     Ok(())
 }

@@ -79,6 +79,17 @@ impl SmallQueue {
         })
     }
 
+    /// Inserts into a collection that the keys do not have, in a channel of its own.
+    pub(super) fn insert_elsewhere(&mut self, rows: u64) -> Result<()> {
+        std::thread::sleep(Duration::from_millis(3));
+        self.last = now_ms()? << 18;
+        let base = Message::default().number(1, INSERT).number(3, self.last);
+        let request = Message::default().bytes(1, base.0).number(7, 11).number(8, 12).number(9, 13).number(14, rows);
+        self.database
+            .ask(&format!("set by-dev-rootcoord-dml_1/{} {}", self.last_id(), encode_hex(&request.0)))
+            .map(drop)
+    }
+
     pub(super) fn delete(&mut self, rows: u64) -> Result<String> {
         self.append(DELETE, |request| request.number(7, 1).number(8, u64::MAX).number(11, rows))
     }

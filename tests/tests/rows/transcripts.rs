@@ -19,7 +19,7 @@ fn the_pages_on_a_lost_etcd_show_the_plan_and_the_report() -> Result<()> {
 fn an_empty_machine_is_recovered_from_an_archive_in_s3_as_its_page_shows() -> Result<()> {
     let mut scene = archive_recording()?;
     scene.machine.stop()?;
-    scene.machine.run("rm -r eyrie.yaml eyrie eyrie-store/data milvus/rocksmq*")?;
+    scene.machine.run("rm -r eyrie.yaml eyrie eyrie-store/data milvus/rocksmq* milvus/user.yaml")?;
     scene.machine.run("mkdir nothing; eyrie mirror nothing s3://a-bucket --remove --remove-all-if-source-is-empty")?;
     scene.machine.environment.push(("EYRIE_CONFIG".into(), String::new()));
 
@@ -55,6 +55,8 @@ fn archive_recording() -> Result<Scene> {
     let scene = Scene::unpack("2.6.3-rocksmq", true)?;
     scene.create_bucket("backups")?;
     scene.machine.run("sed -i \"s|^archive: .*|archive: 's3://backups/milvus'|\" eyrie.yaml")?;
+    scene.machine.run("echo 'common: {security: {authorizationEnabled: true}}' > milvus/user.yaml")?;
+    scene.machine.add_milvus_settings(&format!("settings: {}", scene.machine.path("milvus/user.yaml").display()))?;
     scene.put_revisions("before")?;
     scene.put_revisions("from")?;
     scene.backup("take")?;

@@ -34,7 +34,7 @@ fn a_dropped_collection_is_restored_by_one_command_and_exported() -> Result<()> 
     has_all(&fish, &["WARNING: default.fish was not flushed", "creates default.copy", "Nothing was changed"])?;
 
     let command = Runbook::read("collection-dropped.md")?.block("Restore it")?;
-    let (report, plan) = output(&mut world.command(&format!("{command} --identity key"))?, 0)?;
+    let (report, plan) = output(&mut world.command(&format!("{command} --config eyrie.yaml --identity key"))?, 0)?;
     // The number of deletes varies: Milvus writes one to every segment whose bloom filter matches its key.
     has_all(&plan, &["3000 rows in 2 segments, before ", "indexes: IVF_FLAT on vector"])?;
     assert_eq!(plan.contains("aliases: current"), birds::has_alias(), "{plan}");

@@ -1,6 +1,7 @@
 //! Chooses the point in time of each collection, and reads its metadata there.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use eyrie_archive::{Catalog, PointInTime, TimelineId, UnixMillis};
 use eyrie_milvus::logical::CollectionName;
@@ -13,13 +14,19 @@ use super::metadata::{self, CollectionAtPoint};
 use super::text::{check_name, refusal};
 use super::unflushed::Until;
 use super::{RestorePoint, Selection};
-use crate::findings::{CollectionWarning, Remedy, Warning};
+use crate::findings::{CollectionWarning, Remedy, RowWarning, Warning};
 use crate::limits::{DROP_SERIES_PAUSE_MS, NAMES_SHOWN_MAX};
+use crate::maintenance::requests::is_backup_running;
 use crate::repository::archive_reader::KeySpace;
 use crate::repository::{Archive, RequestedPoint};
 use crate::restore::step_back;
 use crate::wording::name_part;
 use crate::{Error, ErrorKind, Result};
+
+/// How long a restore waits for a running backup to archive a drop.
+const DROP_ARCHIVED_WITHIN: Duration = Duration::from_secs(15);
+/// The pause between two looks at the archive.
+const DROP_POLL: Duration = Duration::from_secs(2);
 
 /// A validated selection. Without a database, it is everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -119,7 +126,7 @@ impl<'a> Reader<'a> {
             }
             RestorePoint::BeforeDrop => {
                 reporter.step("searching the history for the drop");
-                self.read_before_drop(timeline, milvus).await
+                self.read_before_archived_drop(timeline, milvus).await
             }
         };
         let mut collections = read.map_err(advise_on_archive)?;
@@ -158,6 +165,34 @@ impl<'a> Reader<'a> {
             return Err(self.not_found(keys, names.map(|(_, name)| name.to_string()).collect()));
         }
         Ok(collections)
+    }
+
+    /// A running backup gets a moment to archive a drop that has just happened, with the writes before it.
+    async fn read_before_archived_drop(
+        &mut self,
+        timeline: Option<TimelineId>,
+        milvus: Option<&RunningMilvus>,
+    ) -> Result<Vec<CollectionAtPoint>> {
+        let (began, warning_count, note_count) = (Instant::now(), self.warnings.len(), self.notes.len());
+        let is_unarchived = |warning: &Warning| {
+            matches!(
+                warning,
+                Warning::Collection(_, CollectionWarning::DropNotArchived { .. })
+                    | Warning::RowsOf(_, RowWarning::EndsEarly { gap: None, .. })
+            )
+        };
+        loop {
+            let collections = self.read_before_drop(timeline, milvus).await?;
+            let may_come = is_backup_running(&self.catalog) && began.elapsed() < DROP_ARCHIVED_WITHIN;
+            if !(may_come && self.warnings.iter().any(is_unarchived)) {
+                return Ok(collections);
+            }
+
+            self.warnings.truncate(warning_count);
+            self.notes.truncate(note_count);
+            tokio::time::sleep(DROP_POLL).await;
+            self.catalog = self.archive.read_catalog().await?.catalog;
+        }
     }
 
     async fn read_before_drop(

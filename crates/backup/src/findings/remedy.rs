@@ -43,8 +43,8 @@ pub enum Remedy {
     RestoreObjectsToo { point: RequestedPoint, archived: ArchivedShare, setting: Option<&'static str> },
     /// Give up the unflushed writes, unless the advice of the queue's own error helps.
     EmptyQueue { advice: Option<String> },
-    /// Keep or replace a queue that has messages.
-    FreeQueue { queue: QueueConfig, may_keep: bool },
+    /// Keep or replace a queue that has messages. Later writes are those of a Milvus that was restored before.
+    FreeQueue { queue: QueueConfig, may_keep: bool, has_later_writes: bool },
     /// Rebuild a queue that cannot be kept.
     RebuildQueue,
 

@@ -86,6 +86,8 @@ pub enum QueueWarning {
     Unreadable { queue: QueueConfig, error: Error },
     /// It does not continue the archive, and has writes up to this time.
     HasLaterWrites { queue: QueueConfig, until_ms: UnixMillis },
+    /// It has so many rows of collections that were created after this time.
+    HasLaterCollections { rows: u64, since_ms: UnixMillis },
     /// An earlier restore has rebuilt it, and no backup has seen it since.
     RebuiltBefore,
     /// It is kept, although it is newer than the point in time.

@@ -65,7 +65,9 @@ impl Finding for Remedy {
             Self::UseExistingBucket => renderer.offer_existing_bucket(),
             Self::RestoreObjectsToo { point, archived, setting } => renderer.offer_objects(*point, *archived, *setting),
             Self::EmptyQueue { advice } => renderer.offer_empty_queue(advice.as_deref()),
-            Self::FreeQueue { queue, may_keep } => renderer.free_queue(queue, *may_keep),
+            Self::FreeQueue { queue, may_keep, has_later_writes } => {
+                renderer.free_queue(queue, *may_keep, *has_later_writes)
+            }
             Self::RebuildQueue => format!(
                 "put the original queue back; or, to rebuild it from the archive, run {}",
                 typed.without(&["--keep-queue"])
@@ -257,8 +259,13 @@ impl Renderer {
         }
     }
 
-    fn free_queue(&self, queue: &QueueConfig, may_keep: bool) -> String {
+    fn free_queue(&self, queue: &QueueConfig, may_keep: bool, has_later_writes: bool) -> String {
         let mut choices = Vec::new();
+        if has_later_writes {
+            choices.push(
+                "to keep these writes, start the store of the earlier restore, its Milvus and the backup".to_owned(),
+            );
+        }
         if may_keep {
             let keep = self.typed.without(&QUEUE_FLAGS).with(&["--keep-queue"]);
             choices.push(format!("to keep it, with the writes that the archive lacks, stop Milvus and run {keep}"));

@@ -17,6 +17,12 @@ impl Finding for QueueWarning {
                  the archive. If a Milvus has run on it since an earlier restore, start that Milvus's store and the backup \
                  instead"
             ),
+            Self::HasLaterCollections { rows, since_ms } => format!(
+                "the old message queue has {} of collections that were created after {since_ms}. They are NOT RESTORED, \
+                 because the archive lacks their schemas. Later deletes in the other collections are applied, also of rows \
+                 that were moved there; for the state before all that, add --at {since_ms}",
+                plural(*rows, "row")
+            ),
             Self::RebuiltBefore => {
                 "an earlier restore has rebuilt the message queue, and no backup has run since. If a Milvus has run on it, \
                  its writes are NOT RESTORED: start that Milvus's store and the backup instead"

@@ -1,5 +1,7 @@
 //! What an archive says about its Milvus and its backup, so that a restore needs no setting from memory.
 
+use std::path::Path;
+
 use bytes::Bytes;
 use eyrie_archive::names::Encoding;
 use eyrie_archive::record::{Inline, StoredSetup};
@@ -101,9 +103,12 @@ impl Setup {
         if needed.is_empty() {
             return Ok(config);
         }
-        let cause =
-            format!("the archive does not have the login of Milvus's bucket {} or of its queue", section.bucket.url);
-        Err(Error::new(ErrorKind::Request, cause).advise(format!("set the variables {}", needed.join(" and "))))
+        let server = section.bucket.endpoint.as_ref().map(|server| format!(" on {server}")).unwrap_or_default();
+        let bucket = format!("Milvus's bucket {}{server}", section.bucket.url);
+        let next =
+            format!("set the variables {}; if that server is lost too, first start an empty one", needed.join(" and "));
+        Err(Error::new(ErrorKind::Request, format!("the archive does not have the login of {bucket} or of its queue"))
+            .advise(next))
     }
 
     fn to_json(&self) -> Bytes {
@@ -160,4 +165,44 @@ pub(crate) fn without_secrets(mut config: Config) -> Config {
     config.agent.notify.retain(|target| target.webhook_from.is_some());
     config.agent.drill_command = None;
     config
+}
+
+/// Replaces the files with secrets that this machine lacks by what a restore from only the archive uses. Returns the secrets
+/// that are still missing.
+pub(crate) fn replace_lost_secrets(config: &mut Config, key_file: Option<&Path>) -> Vec<SecretSource> {
+    let replace = |secret: &mut Option<SecretSource>, by: Option<SecretSource>| {
+        if by.is_some() && matches!(secret, Some(SecretSource::File(path)) if !path.exists()) {
+            *secret = by;
+        }
+    };
+    let variable = |name: &str| Some(SecretSource::Env(name.to_owned()));
+    let key = || key_file.map(|path| SecretSource::File(path.to_owned()));
+    let Config { archive, milvus, source, agent, console, .. } = config;
+    replace(&mut archive.access_key, variable("AWS_ACCESS_KEY_ID"));
+    replace(&mut archive.secret_key, variable("AWS_SECRET_ACCESS_KEY"));
+    replace(&mut agent.drill_identity, key());
+    replace(&mut console.identity, key());
+
+    let mut all = vec![&archive.access_key, &archive.secret_key, &archive.session_token, &source.password];
+    all.extend([&agent.drill_identity, &console.identity, &console.read_token, &console.admin_token]);
+    if let Some(section) = milvus {
+        let bucket = &mut section.bucket;
+        let is_beside_archive = bucket.endpoint == archive.endpoint && std::env::var_os(ACCESS_KEY).is_none();
+        replace(
+            &mut bucket.access_key,
+            if is_beside_archive { archive.access_key.clone() } else { variable(ACCESS_KEY) },
+        );
+        replace(
+            &mut bucket.secret_key,
+            if is_beside_archive { archive.secret_key.clone() } else { variable(SECRET_KEY) },
+        );
+        all.extend([&bucket.access_key, &bucket.secret_key, &bucket.session_token, &section.password]);
+    }
+
+    let is_missing = |secret: &&SecretSource| match secret {
+        SecretSource::File(path) => !path.exists(),
+        SecretSource::Env(name) => std::env::var_os(name).is_none(),
+        SecretSource::Given(_) => false,
+    };
+    all.into_iter().flatten().filter(is_missing).cloned().collect()
 }

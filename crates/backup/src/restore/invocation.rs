@@ -17,6 +17,8 @@ pub struct Invocation {
     pub renderer: Renderer,
     /// The configuration file.
     pub config_file: Option<PathBuf>,
+    /// A file with the private key, for the configuration that the restore writes.
+    pub key_file: Option<PathBuf>,
     /// Whether the archive is a replica of that configuration.
     pub is_replica: bool,
     /// The configuration declares a large loss at the source as intended.
@@ -48,6 +50,7 @@ impl Invocation {
         Self {
             renderer,
             config_file: None,
+            key_file: None,
             is_replica: false,
             accepts_loss,
             has_bucket,

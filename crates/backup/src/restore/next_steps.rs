@@ -242,7 +242,7 @@ impl Outcome<'_> {
             settings.essential.iter().map(|(name, value)| printable(format!("{name}: {value}"))).collect();
         let mut details: Vec<String> = pairs.chunks(2).map(|two| format!("  {}", two.join("    "))).collect();
         if let Some(file) = &settings.milvus_file {
-            details.push(format!("If its own are lost, copy {} beside its milvus.yaml.", file.display()));
+            details.push(format!("If its own are lost, put a link to {} beside its milvus.yaml.", file.display()));
         }
         if !settings.secrets.is_empty() {
             details.push(format!("That file lacks these secrets: {}.", printable(settings.secrets.join(", "))));
@@ -277,10 +277,13 @@ impl Outcome<'_> {
                 step.details.push(format!("Its `milvus.queue` must name {}.", rows.queue))
             }
             (Some(_), _) => {}
-            (None, _) => step.details.push(
-                "First provide the secrets that it names with !file or !env, and add `agent.notify` if you had that."
-                    .into(),
-            ),
+            (None, _) => {
+                let missing = self.plan.settings.iter().flat_map(|settings| &settings.missing_secrets);
+                step.details.extend(missing.map(|secret| printable(format!("First provide the secret in {secret}."))));
+                step.details.push(
+                    "Add `agent.notify` if you had that. Set EYRIE_CONFIG to this file for other commands.".into(),
+                );
+            }
         }
         step
     }

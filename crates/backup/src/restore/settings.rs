@@ -6,7 +6,7 @@ use eyrie_archive::Sha256;
 use eyrie_disk::atomic;
 use eyrie_message_queue::QueueConfig;
 use eyrie_milvus::Description;
-use eyrie_object_storage::bucket::{BucketConfig, BucketUrl};
+use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, SecretSource};
 use eyrie_platform::settings::EffectiveSettings;
 use serde::Serialize;
 
@@ -14,7 +14,7 @@ use super::plan::RestorePlan;
 use super::request::Request;
 use super::targets::MetadataTarget;
 use crate::config::Config;
-use crate::repository::setup::{Setup, without_secrets, write_config};
+use crate::repository::setup::{Setup, replace_lost_secrets, without_secrets, write_config};
 use crate::{Error, Result};
 
 /// The file that overrides Milvus's own `milvus.yaml`, in the same folder.
@@ -51,6 +51,9 @@ pub struct RestoredSettings {
     pub milvus_file: Option<PathBuf>,
     /// The configuration of the backup, if the archive has it.
     pub backup_file: Option<PathBuf>,
+    /// The secrets that the backup's configuration names, and that this machine lacks.
+    #[serde(skip)]
+    pub(super) missing_secrets: Vec<SecretSource>,
     #[serde(skip)]
     files: Vec<(PathBuf, String)>,
 }
@@ -78,6 +81,8 @@ impl RestoredSettings {
         let version = stated.filter(|_| milvus.versions.is_empty()).unwrap_or_else(|| milvus.version());
         let secrets: Vec<String> = settings.secrets.iter().cloned().collect();
         let (text, mut config) = (write_milvus(&settings, &version), config.map(|config| places.adapt_backup(config)));
+        let key_file = places.request.invocation.key_file.as_deref();
+        let missing_secrets = config.as_mut().map(|config| replace_lost_secrets(config, key_file)).unwrap_or_default();
 
         let folder = settings_folder(target, &format!("{text}{config:?}"));
         let (milvus_file, backup_file) = (folder.join(MILVUS_FILE), folder.join(BACKUP_FILE));
@@ -94,6 +99,7 @@ impl RestoredSettings {
             essential: essential.collect(),
             secrets,
             is_complete,
+            missing_secrets,
             backup_file: (files.len() > 1).then_some(backup_file),
             milvus_file: Some(milvus_file),
             files,
@@ -229,7 +235,7 @@ fn settings_folder(target: &MetadataTarget, content: &str) -> PathBuf {
 fn write_milvus(settings: &EffectiveSettings, version: &str) -> String {
     let comment = |line: &str| format!("# {}\n", eyrie_text::printable(line));
     let mut text =
-        comment(&format!("The settings of the restored Milvus {version}. Put this file beside its milvus.yaml."));
+        comment(&format!("The settings of the restored Milvus {version}. Link this file beside its milvus.yaml."));
     text.extend(settings.secrets.iter().map(|name| comment(&format!("Fill in this secret: {name}"))));
     text + &settings.to_yaml()
 }

@@ -68,7 +68,11 @@ impl RestorePlan {
     fn describe_queue(&self) -> Option<String> {
         if let Some(rows) = &self.rows {
             let aside = if rows.moves_aside { ", after its present files were moved aside" } else { "" };
-            let rescued = if rows.rescued_from.is_some() { ", with the writes that only the old one has" } else { "" };
+            let rescued = match &rows.rescued_from {
+                Some(old) if *old == rows.queue => ", with the writes that only the old one has".to_owned(),
+                Some(old) => format!(", with the writes that only {old} has"),
+                None => String::new(),
+            };
             return Some(format!("{} is rebuilt{rescued}{aside}", rows.queue));
         }
         let is_kept = self.changes.first()?.queue_kept;

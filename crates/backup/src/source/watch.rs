@@ -367,7 +367,9 @@ impl WatchTask {
         if store >= last {
             self.watches_without_anchor += 1;
         }
-        if self.watches_without_anchor >= WATCHES_WITHOUT_ANCHOR_MAX
+        // a compaction explains it at once
+        let is_compacted = matches!(self.readable(Revision(last.0 - 1)).await, Ok(Readable::Compacted));
+        if (is_compacted && store >= last || self.watches_without_anchor >= WATCHES_WITHOUT_ANCHOR_MAX)
             && let Err(end) = self.check_anchor(last, None).await
         {
             return end;

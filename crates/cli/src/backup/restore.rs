@@ -384,7 +384,7 @@ impl Restore {
             invocation: Invocation {
                 borrows_server: self.objects.borrows_server(config),
                 raises_above_archive: flags.bump_revision.is_none() && is_raised,
-                ..whole::invocation(&self.settings, config, Operation::Restore)
+                ..whole::invocation(&self.settings, config, &self.moment.identity, Operation::Restore)
             },
         })
     }

@@ -68,7 +68,7 @@ pub(super) struct Moment<At: AtFlag = PointInTime> {
     timeline: Option<u32>,
     /// File with a private key, if the archive is encrypted; may be repeated
     #[arg(long, value_name = "FILE")]
-    identity: Vec<PathBuf>,
+    pub(super) identity: Vec<PathBuf>,
 }
 
 /// A value of `--at`.

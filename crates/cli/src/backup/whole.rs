@@ -1,5 +1,7 @@
 //! Plans, confirms, runs and reports the restore of all of Milvus, for `restore` and `recover`.
 
+use std::path::{Path, PathBuf};
+
 use eyrie_backup::config::Config;
 use eyrie_backup::render::{Operation, Renderer};
 use eyrie_backup::repository::Archive;
@@ -7,6 +9,7 @@ use eyrie_backup::restore::{Invocation, Request, RestorePlan, prepare};
 use eyrie_backup::{ErrorKind, Result};
 use serde_json::json;
 
+use super::init::KEY_FILE;
 use super::settings::Settings;
 use super::{DONE, FAILED, Output, REFUSED, print_error};
 use crate::output::{describe_error, is_verbose, out};
@@ -16,8 +19,15 @@ use crate::progress::{self, Progress};
 pub(super) type Confirm<'a> = &'a dyn Fn(&RestorePlan) -> Result<()>;
 
 /// What such a restore knows of this process.
-pub(super) fn invocation(settings: &Settings, config: &Config, operation: Operation) -> Invocation {
+pub(super) fn invocation(
+    settings: &Settings,
+    config: &Config,
+    key_files: &[PathBuf],
+    operation: Operation,
+) -> Invocation {
+    let key_file = key_files.first().map_or(Path::new(KEY_FILE), PathBuf::as_path);
     Invocation {
+        key_file: std::path::absolute(key_file).ok().filter(|path| path.is_file()),
         source: config.source().ok().filter(|source| !source.endpoints.is_empty()),
         archive: Some(config.archive.clone()),
         config_file: settings.config_file().cloned(),

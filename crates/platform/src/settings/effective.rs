@@ -22,9 +22,10 @@ impl EffectiveSettings {
     pub fn set(&mut self, name: &str, value: &str) {
         let lowercase = name.to_lowercase();
         let has_secret_name = eyrie_text::suggests_secret(name) && !lowercase.ends_with("length")
-            || ["credential", "authparams", "headers"].iter().any(|word| lowercase.contains(word));
+            || ["credential", "authparams", "headers", "key.pem"].iter().any(|word| lowercase.contains(word));
         // a path or a name has no part that could be a secret
-        let has_secret_part = value.contains(['=', ':']) && eyrie_text::suggests_secret(value);
+        let has_secret_part =
+            value.contains(['=', ':']) && eyrie_text::suggests_secret(value) || value.contains("PRIVATE KEY");
         let is_secret = has_secret_name || value == WITHHELD || has_secret_part;
 
         self.values.retain(|known, _| !known.eq_ignore_ascii_case(name));
@@ -94,5 +95,11 @@ mod tests {
         let settings = read("rocksmq: {path: /data/token-search}\ntrace: {otlp: {headers: QmVhcmVy}}", &[]);
         assert_eq!(settings.get("rocksmq.path"), Some("/data/token-search"));
         assert_eq!(Vec::from_iter(&settings.secrets), ["trace.otlp.headers"]);
+    }
+
+    #[test]
+    fn a_private_key_is_a_secret_under_any_name() {
+        let settings = read("kafka: {producer: {ssl.key.pem: QUJD, other: '-----BEGIN EC PRIVATE KEY-----'}}", &[]);
+        assert_eq!(Vec::from_iter(&settings.secrets), ["kafka.producer.other", "kafka.producer.ssl.key.pem"]);
     }
 }

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use eyrie_archive::record::{ChannelMark, RowFile, RowLogStart, RowMark};
 use eyrie_archive::{Revision, TimelineId, UnixMillis};
-use eyrie_message_queue::{Channel, Queue, QueueConfig};
+use eyrie_message_queue::{Channel, Numbering, Queue, QueueConfig};
+use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::{Body, LogMessage, LogPositions};
 use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
@@ -15,6 +16,12 @@ use crate::Result;
 use crate::limits::{ROWS_BATCH_LEN, ROWS_PART_LEN};
 use crate::repository::rows::{self, last_of};
 use crate::scratch::Scratch;
+
+/// The channels above the highest used one that are searched for later collections. Milvus has 16 by default, and takes the
+/// least used ones first.
+const LATER_CHANNELS_MAX: u32 = 16;
+/// How far the clock of rocksmq may be behind that of the backup.
+const CLOCK_DIFFERENCE_MAX_MS: u64 = 3600 * 1000;
 
 /// The rest of a queue. Its files are removed on drop.
 #[derive(Debug)]
@@ -64,22 +71,82 @@ impl Rescue<'_> {
         self.read(RowMark { channels, ..RowMark::default() }, false).await
     }
 
-    /// The time of the newest write that the queue has in these channels, whoever has written it.
-    pub(crate) async fn find_newest_write(&self) -> Result<Option<HybridTs>> {
-        let (kind, mut reader, mut newest) = (self.config.kind(), self.queue.reader(), None);
-        for used in self.positions.channels(kind) {
-            let (channel, mut from) = (Channel { name: used.name, log_id: used.log_id }, kind.start().to_vec());
+    /// The time of the newest write that the queue has in any channel of this Milvus, whoever has written it.
+    pub(crate) async fn find_newest_write(&self, since_ms: UnixMillis) -> Result<Option<HybridTs>> {
+        let used = self.positions.channels(self.config.kind()).into_iter();
+        let used = used.map(|used| Channel { name: used.name, log_id: used.log_id });
+        let mut newest = None;
+        self.scan(used.chain(self.list_unused_channels()), since_ms, |message| {
+            if message.body != Body::Tick {
+                newest = newest.max(Some(message.time));
+            }
+        })
+        .await?;
+        Ok(newest)
+    }
+
+    /// The rows that were inserted after this time in channels that the keys do not use, and so into later collections.
+    pub(crate) async fn count_rows_of_later_collections(&self, since_ms: UnixMillis) -> Result<u64> {
+        let mut count = 0u64;
+        self.scan(self.list_unused_channels().into_iter(), since_ms, |message| {
+            if let (Body::Insert(rows), true) = (message.body, message.time > last_of(since_ms)) {
+                count = count.saturating_add(rows.count);
+            }
+        })
+        .await?;
+        Ok(count)
+    }
+
+    /// The channels that Milvus gives to new collections. Their names differ from the used ones in the final number.
+    fn list_unused_channels(&self) -> Vec<Channel> {
+        let kind = self.config.kind();
+        let used: Vec<String> = self.positions.channels(kind).into_iter().map(|channel| channel.name).collect();
+        let numbered = used.iter().filter_map(|name| {
+            let (prefix, number) = name.rsplit_once('_')?;
+            Some((number.parse::<u32>().ok()?, prefix))
+        });
+        // a topic of Kafka would have to be read from its beginning
+        let Some((highest, prefix)) = numbered.max().filter(|_| kind != QueueKind::Kafka) else { return Vec::new() };
+
+        let names = (0..=highest.saturating_add(LATER_CHANNELS_MAX)).map(|number| format!("{prefix}_{number}"));
+        let unused = names.filter(|name| !used.contains(name));
+        let channels = unused.map(|name| Channel { log_id: self.positions.log_id(&name), name });
+        channels.filter(|channel| channel.log_id.is_some() || kind != QueueKind::Woodpecker).collect()
+    }
+
+    /// Visits at least the messages from this time on.
+    async fn scan(
+        &self,
+        channels: impl Iterator<Item = Channel>,
+        since_ms: UnixMillis,
+        mut visit: impl FnMut(&LogMessage<'_>),
+    ) -> Result<()> {
+        let start = match self.config.kind() {
+            // its IDs are times
+            kind @ QueueKind::RocksMq => {
+                let earlier =
+                    HybridTs::from_unix_ms(since_ms.since(UnixMillis(0)).saturating_sub(CLOCK_DIFFERENCE_MAX_MS));
+                Numbering::new(kind).next_id(earlier, 0).to_vec()
+            }
+            kind => kind.start().to_vec(),
+        };
+
+        let mut reader = self.queue.reader();
+        for channel in channels {
+            let mut from = start.clone();
+            let mut is_first = true;
             loop {
                 let batch = reader.read(&channel, &from, ROWS_BATCH_LEN).await?;
-                let decoded = batch.messages.iter().map(|one| LogMessage::decode(&one.properties, &one.payload));
-                newest = newest.max(decoded.filter(|one| one.body != Body::Tick).map(|one| one.time).max());
+                // a batch begins with the last message of the one before
+                let new = batch.messages.iter().filter(|message| is_first || message.id != from);
+                new.for_each(|message| visit(&LogMessage::decode(&message.properties, &message.payload)));
                 match batch.messages.last().filter(|_| !batch.is_at_end) {
-                    Some(last) => from = last.id.to_vec(),
+                    Some(last) => (from, is_first) = (last.id.to_vec(), false),
                     None => break,
                 }
             }
         }
-        Ok(newest)
+        Ok(())
     }
 
     async fn read(&self, from: RowMark, follows_log: bool) -> Result<Option<RescuedRows>> {

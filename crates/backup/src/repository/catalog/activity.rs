@@ -3,7 +3,7 @@
 //! A *guest* is a command that writes a few records while no backup runs: `verify`, `expire` or `drill`. A backup takes
 //! over from a guest at once, and a backup that a guest took for dead takes the archive back.
 
-use std::path::Path;
+use std::path::PathBuf;
 
 use eyrie_archive::{Catalog, Seq, WriterId, codec, names};
 use eyrie_basics::UnixMillis;
@@ -103,7 +103,15 @@ fn writer_active(by: &WriterId, quiet_secs: i64) -> Error {
 /// Whether the writer was a process of this machine that has exited, or is this process.
 pub(crate) fn is_dead(writer: &WriterId) -> bool {
     let Some((host, pid)) = ids::host_and_pid(writer) else { return false };
-    host == ids::host() && (pid == std::process::id() || !Path::new(&format!("/proc/{pid}")).exists())
+    host == ids::host() && (pid == std::process::id() || has_exited(pid))
+}
+
+/// A process that its parent has not waited for yet is still listed, in the state `Z`.
+fn has_exited(pid: u32) -> bool {
+    let folder = PathBuf::from(format!("/proc/{pid}"));
+    let status = std::fs::read_to_string(folder.join("status")).unwrap_or_default();
+    // other threads may outlive the first
+    !folder.exists() || status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n")
 }
 
 #[cfg(test)]
@@ -112,6 +120,17 @@ mod tests {
     use eyrie_archive::{ArchiveId, UnixMillis};
 
     use super::*;
+
+    #[test]
+    fn a_process_has_exited_before_its_parent_waits_for_it() {
+        let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
+        assert!(!has_exited(child.id()));
+
+        child.kill().unwrap();
+        let pause = || std::thread::sleep(std::time::Duration::from_millis(10));
+        assert!((0..1000).inspect(|_| pause()).any(|_| has_exited(child.id())));
+        child.wait().unwrap();
+    }
 
     #[test]
     fn a_writer_elsewhere_is_left_alone_for_a_minute_by_whatever_clock() {

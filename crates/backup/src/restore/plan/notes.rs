@@ -1,6 +1,6 @@
 //! The notes of a plan on root paths, users, leases, clocks and the message queue.
 
-use eyrie_archive::UnixMillis;
+use eyrie_archive::{RecoveryPoint, UnixMillis};
 use eyrie_milvus::TransformReport;
 
 use super::ObjectsPlan;
@@ -23,6 +23,12 @@ pub struct Notes {
 }
 
 impl Notes {
+    pub(super) fn new(of_point: &[String], important: Vec<String>, routine: Vec<String>) -> Self {
+        let (usual, unusual): (Vec<_>, _) =
+            of_point.iter().cloned().partition(|note| note == RecoveryPoint::UNVERIFIED);
+        Self { important: [unusual, important].concat(), routine: [usual, routine].concat() }
+    }
+
     /// All of them.
     pub fn to_vec(&self) -> Vec<String> {
         [&self.important[..], &self.routine].concat()
@@ -54,8 +60,10 @@ impl Planner<'_> {
         }
         if !self.request.disable_auth {
             self.notes.push(match adjustment.auth {
-                true => "authentication is enabled: clients must log in again, and earlier tokens are invalid".into(),
-                false => "authentication is disabled: the store serves every client without a login".into(),
+                true => {
+                    "etcd's authentication is enabled: clients must log in again, and earlier tokens are invalid".into()
+                }
+                false => "etcd's authentication is disabled: the store serves every client without a login".into(),
             });
         }
         if !self.point.tail.is_empty() {

@@ -105,7 +105,7 @@ impl<'p> Planner<'p> {
             rpo,
             warnings: request.invocation.renderer.bind(self.warnings),
             not_restored: request.invocation.renderer.bind(not_restored),
-            notes: Notes { important: [objects.steps.notes.clone(), self.notes].concat(), routine: self.details },
+            notes: Notes::new(&objects.steps.notes, self.notes, self.details),
             settings: None,
             read_bytes: read.stored_bytes,
             objects_secs: estimated_secs(objects.steps.object_bytes, read.stored_bytes, began),

@@ -39,6 +39,8 @@ pub(in crate::restore) struct QueueSurvey {
     pub(in crate::restore) choice: QueueChoice,
     /// Whether the old queue has the messages at the checkpoints.
     pub(super) is_intact: bool,
+    /// Its newest write, if that is neither in the archive nor rescued.
+    pub(super) later_write_ms: Option<UnixMillis>,
     pub(in crate::restore) rescued: Option<Arc<RescuedRows>>,
 }
 
@@ -99,36 +101,63 @@ impl Surveyor<'_> {
             since: self.run_since(),
         };
 
-        let mut rescued = None;
+        let mut survey = QueueSurvey { is_intact: content == QueueContent::Intact, ..QueueSurvey::default() };
         if facts.decide().rescues && self.changes.queue != QueueTarget::Empty {
             let found = self.source.find(self.roots, self.keys.pairs()).await?;
-            rescued = self.rescue(found.as_ref(), warnings).await;
+            survey.rescued = self.rescue(found.as_ref(), warnings).await;
 
-            let is_read = rescued.as_ref().is_some_and(|rescued| rescued.from == old.config);
-            let ends = [found.map(|found| found.cut), rescued.as_ref().map(|rescued| rescued.end)];
+            let ends = [found.map(|found| found.cut), survey.rescued.as_ref().map(|rescued| rescued.end)];
             let end = ends.into_iter().flatten().max().unwrap_or(last_of(self.source.at_ms));
-            if content != QueueContent::Nothing && !is_read {
-                let queue = old.config.clone();
-                match self.find_newest_write(&old, &positions).await {
-                    Ok(Some(newest)) if newest > end => {
-                        warnings
-                            .push(Warning::Queue(QueueWarning::HasLaterWrites { queue, until_ms: millis_of(newest) }));
-                        facts.since = RunSince::SameCollections;
-                    }
-                    Ok(_) => {}
-                    Err(error) => warn_of_unreadable(queue, error, warnings),
+            let checked = match examined {
+                _ if survey.rescued.as_ref().is_some_and(|rescued| rescued.from == old.config) => {
+                    self.warn_of_later_collections(&old, &positions, warnings).await.map(|()| None)
                 }
-            }
-            if let (Err(error), false) = (examined, is_read) {
-                warn_of_unreadable(old.config.clone(), error.into(), warnings);
+                Ok(QueueContent::Nothing) => Ok(None),
+                Ok(_) => self.find_later_write(&old, &positions, end).await,
+                Err(error) => Err(error.into()),
+            };
+            match checked {
+                Ok(later_ms) => survey.later_write_ms = later_ms,
+                Err(error) => warn_of_unreadable(old.config.clone(), error, warnings),
             }
         }
-        Ok(QueueSurvey { choice: facts.decide(), is_intact: content == QueueContent::Intact, rescued })
+
+        if let Some(until_ms) = survey.later_write_ms {
+            warnings.push(Warning::Queue(QueueWarning::HasLaterWrites { queue: old.config, until_ms }));
+            facts.since = RunSince::SameCollections;
+        }
+        Ok(QueueSurvey { choice: facts.decide(), ..survey })
     }
 
-    async fn find_newest_write(&self, old: &OldQueue, positions: &LogPositions) -> Result<Option<HybridTs>> {
+    /// The time of the newest write after `end`, in a queue that does not continue the archive.
+    async fn find_later_write(
+        &self,
+        old: &OldQueue,
+        positions: &LogPositions,
+        end: HybridTs,
+    ) -> Result<Option<UnixMillis>> {
+        let newest = self.open(old, positions)?.find_newest_write(millis_of(end)).await?;
+        Ok(newest.filter(|newest| *newest > end).map(millis_of))
+    }
+
+    /// The rescue reads only the channels of known collections.
+    async fn warn_of_later_collections(
+        &self,
+        old: &OldQueue,
+        positions: &LogPositions,
+        warnings: &mut Vec<Warning>,
+    ) -> Result<()> {
+        let since_ms = self.source.at_ms;
+        let rows = self.open(old, positions)?.count_rows_of_later_collections(since_ms).await?;
+        if rows > 0 {
+            warnings.push(Warning::Queue(QueueWarning::HasLaterCollections { rows, since_ms }));
+        }
+        Ok(())
+    }
+
+    fn open<'r>(&'r self, old: &'r OldQueue, positions: &'r LogPositions) -> Result<Rescue<'r>> {
         let queue = Queue::new(&old.config, old.bucket.clone())?;
-        Ok(Rescue { config: &old.config, queue, positions, scratch: &self.request.scratch }.find_newest_write().await?)
+        Ok(Rescue { config: &old.config, queue, positions, scratch: &self.request.scratch })
     }
 
     /// Reads on from the marks of the row log, or else from the checkpoints: in the old queue, or in what earlier restores

@@ -218,9 +218,16 @@ impl RowPlanner<'_> {
     fn in_use(&self, config: &QueueConfig) -> Error {
         // only a broker loses what it has when it is replaced
         let may_keep = self.may_keep_queue && self.survey.is_intact && config.kind() == QueueKind::Kafka;
-        let cause =
+        let mut cause =
             format!("the message queue {config} is not empty, so it cannot get the writes that Milvus had not flushed");
-        Error::new(ErrorKind::Request, cause).with_remedy(Remedy::FreeQueue { queue: config.clone(), may_keep })
+        if let Some(later_ms) = self.survey.later_write_ms {
+            cause +=
+                &format!(". It has writes up to {later_ms} that the archive lacks, and that would be NOT RESTORED");
+        }
+
+        let has_later_writes = self.survey.later_write_ms.is_some();
+        let remedy = Remedy::FreeQueue { queue: config.clone(), may_keep, has_later_writes };
+        Error::new(ErrorKind::Request, cause).with_remedy(remedy)
     }
 
     /// Writes the messages to a temporary Woodpecker, to get the keys of its logs.

@@ -293,7 +293,7 @@ fn compare_places(
                 "a folder. Unless another server provides it, it would be lost with this machine"
             }
         }
-        None if is_same_server => "on the same server as Milvus's objects, and would be lost with it",
+        None if is_same_server => "on the same host as Milvus's objects, and would be lost with it",
         None if server.iter().any(IpAddr::is_loopback) => "on this machine, and would be lost with it",
         None => return Ok(None),
     };

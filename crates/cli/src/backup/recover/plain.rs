@@ -51,8 +51,11 @@ impl Recover {
         let format = if self.store.as_deref() == Some("eyrie") { DataDirFormat::Eyrie } else { DataDirFormat::Etcd };
         let data_dir = self.data_dir.clone().unwrap_or_else(unused_data_dir);
         let cluster = ClusterTarget { format, ..single_member(&data_dir, &new_token(archive).await?)? };
-        let request =
-            needed.into_request(config, cluster, whole::invocation(&self.settings, config, Operation::Recover))?;
+        let request = needed.into_request(
+            config,
+            cluster,
+            whole::invocation(&self.settings, config, &self.identity, Operation::Recover),
+        )?;
 
         let confirm = |plan: &RestorePlan| {
             if !self.yes {
