@@ -97,13 +97,8 @@ impl Point {
     /// # Errors
     /// The catalog does not have the timeline or the hold.
     pub fn new(catalog: &Catalog, asked: PointInTime, timeline: TimelineId, revision: Revision) -> Result<Self> {
-        // Milvus does not notice the deletion of its keys, and goes on acknowledging writes.
-        let is_before_deletion =
-            |loss: SourceLoss| loss.is_lost_store() && (loss.timeline, loss.revision) == (timeline, revision);
         let is_newest = catalog.required_timeline(timeline)?.newest_revision() == Some(revision)
-            || catalog
-                .source_loss()
-                .is_some_and(|loss| loss.cause == LossCause::KeysDeleted && is_before_deletion(loss));
+            || precedes_deletion(catalog, timeline, revision);
         let (until_ms, hold) = match asked {
             PointInTime::Time(at_ms) => (Some(at_ms), None),
             PointInTime::Held(label) => (catalog.required_hold(label)?.until_ms, Some(label)),
@@ -133,6 +128,13 @@ impl From<Point> for RequestedPoint {
     fn from(point: Point) -> Self {
         Self::named(point.at(), Some(point.timeline))
     }
+}
+
+/// Whether the keys of all collections were deleted after this revision. Milvus does not notice that, and goes on
+/// acknowledging writes.
+pub(crate) fn precedes_deletion(catalog: &Catalog, timeline: TimelineId, revision: Revision) -> bool {
+    let deletion = catalog.source_loss().filter(|loss| loss.is_lost_store() && loss.cause == LossCause::KeysDeleted);
+    deletion.is_some_and(|loss| (loss.timeline, loss.revision) == (timeline, revision))
 }
 
 /// The millisecond of a time of Milvus.

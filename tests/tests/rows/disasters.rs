@@ -216,7 +216,9 @@ impl Deployment {
             (is_done, output) = self.machine.try_run(&format!("{}{confirm}", &advised[1]))?;
             said += &output;
         }
-        ensure!(is_done, "no advice has led to a restore:\n{said}");
+        // a bucket may have had no file yet
+        let is_only_stopped = output.contains("Next: start what is stopped");
+        ensure!(is_done || is_only_stopped, "no advice has led to a restore:\n{said}");
         println!("{said}");
 
         if let Ok(command) = find_store_command(&said) {

@@ -40,7 +40,7 @@ fn the_last_write_is_restored_although_an_older_tick_follows_it() -> Result<()> 
 }
 
 #[test]
-fn writes_after_the_deletion_of_milvus_s_keys_are_restored() -> Result<()> {
+fn writes_after_the_deletion_of_the_keys_are_restored_or_warned_of() -> Result<()> {
     let mut queue = SmallQueue::start("")?;
     let before = queue.insert(3)?;
     queue.take_ok()?;
@@ -49,8 +49,14 @@ fn writes_after_the_deletion_of_milvus_s_keys_are_restored() -> Result<()> {
     let after = queue.insert(4)?;
     queue.lose_store()?;
 
+    let (folder, hidden) = (queue.milvus.path("rdb_data"), queue.milvus.path("hidden"));
+    std::fs::rename(&folder, &hidden)?;
+    let plan = queue.milvus.backup_ok("recover --dry-run")?;
+    ensure!(plan.contains("Writes that Milvus acknowledged afterwards"), "{plan}");
+    std::fs::rename(hidden, folder)?;
+
     let report = queue.milvus.backup_ok("recover --yes")?;
-    ensure!(queue.read_writes("rdb_data")? == [before, after], "{report}");
+    ensure!(queue.read_writes("rdb_data")? == [before, after] && !report.contains("NOT RESTORED"), "{report}");
     Ok(())
 }
 

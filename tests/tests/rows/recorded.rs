@@ -66,6 +66,30 @@ fn absolute_paths_of_local_storage_follow_the_objects_to_another_folder() -> Res
 }
 
 #[test]
+fn objects_from_s3_are_found_although_the_configuration_names_local_storage() -> Result<()> {
+    let scene = Scene::unpack("2.6.3-rocksmq", false)?;
+    scene.put_revisions("before")?;
+    scene.put_revisions("from")?;
+    scene.backup("take")?;
+
+    scene.machine.run("sed -i 's|s3://a-bucket|/var/lib/local|' eyrie.yaml")?;
+    scene.backup("restore --data-dir new")?;
+    scene.machine.run("diff -r local/insert_log milvus/bucket/files/insert_log").map(drop)
+}
+
+#[test]
+fn keeping_woodpecker_for_a_bucket_without_its_files_is_warned_of() -> Result<()> {
+    let scene = Scene::unpack("2.6.3-local", false)?;
+    scene.put_revisions("before")?;
+    scene.put_revisions("from")?;
+    scene.backup("take")?;
+
+    let report = scene.backup("restore --data-dir new --to-bucket ./elsewhere --keep-queue")?;
+    ensure!(report.contains("copy the folder wp/"), "{report}");
+    Ok(())
+}
+
+#[test]
 fn an_archive_of_an_earlier_release_that_did_not_know_one_key_is_complete() -> Result<()> {
     let scene = Scene::unpack("2.6.3-rocksmq", false)?;
     scene.put_revisions("before")?;

@@ -17,6 +17,8 @@ fn a_clean_up_never_moves_the_default_point() -> Result<()> {
     milvus.backup("take")?;
     let plan = milvus.backup_ok(PLAN)?;
     ensure!(plan.contains("birds  20 rows") && plan.contains("--at before-drop"), "{plan}");
+    let advice = refused(&milvus, "recover --dry-run")?;
+    ensure!(advice.contains("no loss was found") && !advice.contains("--timeline"), "{advice}");
 
     milvus.start_store_on("empty")?;
     milvus.backup("take")?;

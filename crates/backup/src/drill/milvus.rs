@@ -142,7 +142,8 @@ async fn check(
 ) -> Result<Searched, String> {
     let searched = search::load_and_search(milvus, name).await.map_err(|error| error.what)?;
     let rows = searched.rows;
-    let possible = possible_rows(expected, replayed, live, &searched);
+    let possible =
+        possible_rows((expected.rows.unsigned_abs(), expected.deletes.unsigned_abs()), replayed, live, &searched);
     if !possible.contains(&rows) {
         let source = if replayed.inserts > 0 { "metadata and the row log have" } else { "metadata has" };
         let (least, most) = possible.into_inner();
@@ -158,16 +159,15 @@ async fn check(
     Ok(searched)
 }
 
-/// The counts that a sound collection can have.
+/// The counts that a sound collection can have, given the rows and deletes in its binlogs.
 fn possible_rows(
-    expected: &CollectionDescription,
+    (stored, stored_deletes): (u64, u64),
     replayed: &Replayed,
     live: Option<u64>,
     searched: &Searched,
 ) -> RangeInclusive<u64> {
-    let stored = expected.rows.unsigned_abs();
     let inserted = stored.saturating_add(replayed.inserts);
-    let deletes = expected.deletes.unsigned_abs().saturating_add(replayed.deletes);
+    let deletes = stored_deletes.saturating_add(replayed.deletes);
     let (least, most) = match live {
         Some(live) if searched.loaded => (live, live),
         // without queries, only binlogs are counted, and deletes only after a compaction
@@ -198,4 +198,19 @@ pub(crate) async fn compare_keys(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_loaded_collection_may_neither_lack_a_row_nor_ignore_a_delete() {
+        let searched =
+            Searched { collection: "birds".into(), rows: 0, loaded: true, results: None, rows_expire: false };
+        let replayed = Replayed { inserts: 100, deletes: 1, ..Replayed::default() };
+
+        assert_eq!(possible_rows((1000, 9), &replayed, Some(1092), &searched), 1092..=1092);
+        assert_eq!(possible_rows((1000, 9), &replayed, None, &searched), 1090..=1100);
+    }
 }

@@ -113,6 +113,8 @@ pub enum RowWarning {
     EndsEarly { until_ms: UnixMillis, gap: Option<RowGap> },
     /// The backup ended at this time; the old queue has later writes, but not the later keys.
     RescuedWithoutKeys(UnixMillis),
+    /// The row log has ended with the deletion of Milvus's keys, and the old queue does not continue it.
+    EndsWithKeys,
     /// The row log lacks the channels of these collections.
     Unread(Vec<String>),
     /// Milvus may at first ignore deletes of these collections.
@@ -121,8 +123,8 @@ pub enum RowWarning {
     ClockAhead(u64),
     /// The binlogs have writes up to this later time.
     FlushedLater(UnixMillis),
-    /// So many rows need a schema that this revision does not have.
-    LaterSchema { rows: u64, revision: Revision },
+    /// So many rows need a schema that the revision of this time does not have.
+    LaterSchema { rows: u64, revision: Revision, at_ms: UnixMillis },
     /// So many messages of an unknown type are replayed.
     UnknownReplayed(u64),
     /// So many messages of an unknown type are left out.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::PointInTime;
+use eyrie_archive::{PointInTime, SourceLoss};
 use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_platform::limits::ARCHIVED_WITHIN;
 use eyrie_platform::recover::task::{Archive, Collection, Damage, Findings, Live, Loss, Point, Preview};
@@ -172,6 +172,7 @@ impl Worker {
 
     fn describe_archive(&self, state: ArchiveState, setback: Option<Loss>) -> Archive {
         let timeline = state.current.0;
+        let is_clean_up = state.loss.as_ref().is_some_and(SourceLoss::is_clean_up);
         let loss =
             state.loss.map(|loss| Loss { what: loss.to_string(), timeline: loss.timeline.0, at: format_at(loss.at()) });
         Archive {
@@ -183,6 +184,7 @@ impl Worker {
             },
             was_just_written: state.was_just_written,
             loss,
+            is_clean_up,
             setback,
             queue_loss: state.queue_loss.map(|(until_ms, what)| Loss { what, timeline, at: until_ms.to_string() }),
         }

@@ -66,6 +66,11 @@ impl Finding for RowWarning {
                 "the backup ended at {until_ms}. Later inserts and deletes come from the old message queue, but later \
                  collections, partitions, imports and drops are not restored"
             ),
+            Self::EndsWithKeys => {
+                "the row log ends with the deletion of Milvus's keys. Writes that Milvus acknowledged afterwards were only in \
+                 its message queue, and are NOT RESTORED"
+                    .into()
+            }
             Self::Unread(names) => format!(
                 "the row log does not have the messages of {}: only writes that Milvus had flushed are restored",
                 list_names(names)
@@ -85,8 +90,9 @@ impl Finding for RowWarning {
                 "Milvus had flushed writes up to {until_ms} by its own clock, which is later than the requested time; they \
                  are included"
             ),
-            Self::LaterSchema { rows, revision } => format!(
-                "{} of collections, partitions or fields that revision {revision} does not have yet are left out",
+            Self::LaterSchema { rows, revision, at_ms } => format!(
+                "{} of collections, partitions or fields that revision {revision} does not have yet are left out. \
+                 Later deletes are applied, also of rows that were moved there; for the state before all that, add --at {at_ms}",
                 plural(*rows, "row")
             ),
             Self::UnknownReplayed(count) => {

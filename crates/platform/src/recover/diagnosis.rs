@@ -135,7 +135,7 @@ impl Case<'_> {
     /// "Nothing is lost" needs every check to pass.
     fn confirm_intact(&self, live: &Live) -> Result<()> {
         let archive = &self.findings.archive;
-        if let Some(loss) = &archive.loss {
+        if let (Some(loss), false) = (&archive.loss, archive.is_clean_up) {
             return Err(refusal(format!("the store works, but has lost data: {}", loss.what)).advise(format!(
                 "to roll all of Milvus back, run {}; to take back single collections, see `eyrie backup restore --help`. If it was \
                  intended, run {}",
@@ -163,12 +163,21 @@ impl Case<'_> {
 
         let problem = live.problem.iter().map(|problem| format!("Milvus does not work: {problem}"));
         let doubts: Vec<String> = problem.chain(live.unchecked.iter().cloned()).collect();
-        if doubts.is_empty() {
-            return Ok(());
+        if !doubts.is_empty() {
+            let status = &self.layout.status_command;
+            return Err(refusal(format!("no loss was found, but {}", doubts.join("; "))).advise(format!(
+                "start what is stopped, or see why it fails: `{status}`; then run this command again"
+            )));
         }
-        let status = &self.layout.status_command;
-        Err(refusal(format!("no loss was found, but {}", doubts.join("; ")))
-            .advise(format!("start what is stopped, or see why it fails: `{status}`; then run this command again")))
+
+        // a rollback would undo the writes to the collections that are left
+        let Some(loss) = &archive.loss else { return Ok(()) };
+        Err(refusal(format!("Milvus works, but most collections were dropped: {}", loss.what)).advise(format!(
+            "to take them back while it runs, run {}. If it was intended, run {}. To undo all later writes too, run {}",
+            self.command_of_agent("restore --database default --at before-drop"),
+            self.command_of_agent("acknowledge"),
+            self.command_before(loss)
+        )))
     }
 
     /// Checks that a restore is possible, and harms no other Milvus.

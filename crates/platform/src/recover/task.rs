@@ -212,6 +212,9 @@ pub struct Archive {
     pub was_just_written: bool,
     /// A large loss of collections.
     pub loss: Option<Loss>,
+    /// Whether Milvus has dropped these collections, and has gone on with others.
+    #[serde(default)]
+    pub is_clean_up: bool,
     /// The store has recently got older or other data, without a restore.
     pub setback: Option<Loss>,
     /// A recent loss of messages in the queue.

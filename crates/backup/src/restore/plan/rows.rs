@@ -9,6 +9,8 @@ use super::milvus::{MilvusInstance, queue_steps};
 use super::planner::Planner;
 use super::{Rpo, revisions};
 use crate::Result;
+use crate::findings::{RowWarning, Warning};
+use crate::point::{Point, WritesEnd, precedes_deletion};
 use crate::repository::Archive;
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::next_steps::StepContext;
@@ -38,6 +40,12 @@ impl<'p> Planner<'p> {
             let source = self.row_source(at_ms, Catalog::read(&layout.roots, keys.pairs()).clock_ms);
             let surveyor = Surveyor { source, request, changes, roots: &layout.roots, keys };
             self.queue = surveyor.survey(&mut self.warnings).await?;
+
+            let Point { timeline, revision, writes, .. } = self.chosen;
+            let lacks_old_queue = self.queue.rescued.is_none() && !self.keeps_queue();
+            if lacks_old_queue && writes == WritesEnd::Newest && precedes_deletion(self.catalog, timeline, revision) {
+                self.warnings.push(Warning::Rows(RowWarning::EndsWithKeys));
+            }
         }
         Ok(())
     }

@@ -269,7 +269,8 @@ impl RowSource<'_> {
 
         let later_rows: u64 = requests.left_out.later_rows.values().sum();
         if later_rows > 0 {
-            rows.warnings.push(RowWarning::LaterSchema { rows: later_rows, revision: self.point.revision });
+            let (revision, at_ms) = (self.point.revision, self.at_ms);
+            rows.warnings.push(RowWarning::LaterSchema { rows: later_rows, revision, at_ms });
         }
         if unknown > 0 {
             rows.warnings.push(RowWarning::UnknownReplayed(unknown));
