@@ -259,8 +259,10 @@ impl Deployment {
         let since_ms = now_ms()?;
         self.machine.poll("the backup is current", || {
             let checked = self.machine.run_json("eyrie backup check --config eyrie.yaml -w json")?;
-            // nobody has acknowledged the clean-up
-            let is_sound = checked["ok"] == true || checked["loss"]["cause"] == "dropped";
+            // nobody has acknowledged the clean-up, of which release 0.2.0 gives no cause
+            let is_clean_up =
+                checked["loss"].get("cause").map_or(checked["loss"].is_object(), |cause| cause == "dropped");
+            let is_sound = checked["ok"] == true || is_clean_up;
             Ok(is_sound && checked["row_log"]["until_ms"].as_u64() > Some(since_ms))
         })
     }
