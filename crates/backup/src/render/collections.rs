@@ -12,6 +12,7 @@ const ONLY_FLUSHED: &str = "only the writes that Milvus had flushed are restored
 
 impl Renderer {
     pub(super) fn describe_collection(&self, name: &CollectionName, warning: &Warning) -> String {
+        // Long because it is a table.
         match warning {
             Warning::KeyDeleted { partition, at_ms } => format!(
                 "{} was not dropped: its key was deleted from etcd at {at_ms}. Milvus serves such a collection until its next \

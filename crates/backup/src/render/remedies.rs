@@ -23,6 +23,7 @@ const BUCKET_FLAGS: [&str; 7] = [
 
 impl Finding for Remedy {
     fn describe(&self, renderer: &Renderer) -> String {
+        // Long because it is a table.
         let typed = &renderer.typed;
         match self {
             Self::ChooseSideOfLoss { before, is_partial, may_restore_collections } => {

@@ -353,7 +353,7 @@ pub(super) async fn expire_origin(sample: &mut Sample) {
 }
 
 pub(super) fn copier(origin: &Bucket, replica: &Bucket) -> Copier {
-    Copier::new(Archive::of(&origin), replica.clone(), OpenOptions::default())
+    Copier::new(Archive::of(origin), replica.clone(), OpenOptions::default())
 }
 
 async fn copy(origin: &Bucket, replica: &Bucket) -> Result<CopyReport> {
