@@ -22,6 +22,8 @@ use super::small_queue::now_ms;
 const LONG_LANES: usize = 3;
 /// The refusals whose first command the operator follows.
 const REFUSALS_MAX: usize = 4;
+/// The collection with one shard, whose writes are archived in their order.
+const COUNTED: &str = "texts";
 
 /// What can die.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,6 +122,11 @@ fn draw_parts(random: &mut Rng) -> Result<Vec<Part>> {
     Ok(parts)
 }
 
+/// A killed writer may leave half a line.
+fn parse_lines(text: &str) -> Vec<Value> {
+    text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
+}
+
 impl Deployment {
     /// A store, a Milvus with empty collections, and an agent with an encrypted archive.
     fn start(mut random: Rng) -> Result<Self> {
@@ -138,12 +145,17 @@ impl Deployment {
     }
 
     fn lose_and_recover(&mut self, parts: &[Part]) -> Result<()> {
-        let writer = self.start_writer()?;
         let began_ms = now_ms()?;
+        let writer = self.start_writer()?;
+        let protected_ms = now_ms()?;
         self.wait_until_protected()?;
-        for part in parts {
-            std::thread::sleep(Duration::from_millis(self.random.below(5000)));
+        for (index, part) in parts.iter().enumerate() {
+            std::thread::sleep(Duration::from_millis(self.random.below(7000)));
             self.destroy(*part)?;
+            // Milvus goes on to segments that the archive does not know
+            if index == 0 && *part == Part::Agent {
+                self.script(&["flush"])?;
+            }
         }
         std::thread::sleep(Duration::from_millis(self.random.below(4000)));
         drop(writer);
@@ -152,7 +164,7 @@ impl Deployment {
 
         let is_machine_lost = parts.contains(&Part::Machine);
         let has_queue = !is_machine_lost && !parts.contains(&Part::Queue);
-        let kept_ms = if has_queue { u64::MAX } else { self.find_last_archived_write().unwrap_or(0).max(began_ms) };
+        let kept_ms = if has_queue { u64::MAX } else { self.find_last_archived_write(began_ms)?.max(protected_ms) };
         let said = self.recover(is_machine_lost)?;
 
         self.restart_milvus().with_context(|| said.clone())?;
@@ -188,11 +200,28 @@ impl Deployment {
         }
     }
 
-    /// The time up to which any timeline with collections has the writes.
-    fn find_last_archived_write(&self) -> Result<u64> {
-        let history = "eyrie backup history --archive ./archive --kind rows.inserted -w json 2>/dev/null | tail -n 1";
+    /// When the client began the last archived write since `since_ms`. Rows are counted, because Milvus's clock stands still
+    /// without its store.
+    fn find_last_archived_write(&self, since_ms: u64) -> Result<u64> {
+        let history =
+            "eyrie backup history --archive ./archive --identity eyrie-backup.key --kind rows.inserted -w json";
+        let mut events = parse_lines(&self.machine.run(&format!("{history} 2>/dev/null"))?);
+        events.retain(|event| event["name"] == COUNTED && event["at_ms"].as_u64() >= Some(since_ms));
+        let timeline = &events.last().context("an archived write")?["timeline"];
+        let of_timeline = events.iter().filter(|event| event["timeline"] == *timeline);
+        let archived: u64 = of_timeline.filter_map(|event| event["rows"].as_u64()).sum();
+
+        let mut writes = parse_lines(&std::fs::read_to_string(self.machine.path("journal"))?);
+        writes.retain(|write| write["name"] == COUNTED && write["verb"] != "delete" && write["acked_ms"].is_null());
+        writes.retain(|write| write["began_ms"].as_u64() >= Some(since_ms));
+        let mut written = 0;
+        let last = writes.iter().take_while(|write| {
+            written += write["keys"].as_array().map_or(0, Vec::len) as u64;
+            written <= archived
+        });
+
         // a write needs the time tick after it
-        Ok(self.machine.run_json(history)?["before_ms"].as_u64().context("an archived write")? - 1000)
+        Ok(last.last().and_then(|write| write["began_ms"].as_u64()).context("a write in the journal")? - 1000)
     }
 
     /// The command with which the manual begins.

@@ -332,7 +332,8 @@ async fn whoever_reads_how_receives_the_same() {
     let ways = [
         ("listening", &etcd.endpoint, None, 0),
         ("short lanes", &etcd.endpoint, Some(batches(50, 40)), 10),
-        ("whole lanes", &etcd.endpoint, Some(batches(700, 1000)), 2),
+        // also on a slow machine, the load is high for several of these long intervals
+        ("whole lanes", &etcd.endpoint, Some(BatchSettings { busy_rate: 150, ..batches(700, 1000) }), 2),
         ("a line that breaks", &broken, Some(batches(50, 40)), 3),
     ];
     let (tell, goal) = tokio::sync::watch::channel(0);
