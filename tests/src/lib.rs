@@ -38,6 +38,7 @@
 pub mod auth;
 pub mod backup;
 pub mod binaries;
+pub mod broker;
 pub mod caller;
 pub mod certificates;
 pub mod client;

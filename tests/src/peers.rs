@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
+use eyrie_test_support::brokers::Product;
 use eyrie_test_support::folders::target_dir;
 
 pub use self::earlier_release::unpack_source as unpack_earlier_source;
@@ -79,11 +80,13 @@ const BROWSER_PACKAGES: [&str; 6] = [
 /// Fetches all peers; what `scripts/test` runs before the tests, so that no test waits for a download.
 pub fn fetch_all() -> Result<()> {
     type Peer = (&'static str, fn() -> Result<PathBuf>);
-    let peers: [Peer; 18] = [
+    let peers: [Peer; 20] = [
         ("etcd 3.5.1", etcd),
         ("Milvus 2.3.5", milvus),
         ("client of the chosen Milvus", milvus_python),
         ("MinIO", minio),
+        ("Kafka", || Ok(Product::Kafka.fetch()?)),
+        ("Pulsar", || Ok(Product::Pulsar.fetch()?)),
         ("Woodpecker v0.1.6", || woodpecker("v0.1.6")),
         ("Woodpecker v0.1.29", || woodpecker("v0.1.29")),
         ("Python client", python_client),

@@ -74,11 +74,13 @@ pub(crate) fn parse(text: &str) -> Result<Config> {
     Ok(config)
 }
 
-/// Replaces the references to files in `folder` by their content, for the source and the two buckets.
+/// Replaces the references to files in `folder` by their content, for the source, the two buckets and the queue.
 pub(crate) fn give_secrets(config: &mut Config, folder: &Path, secrets: &Secrets) {
-    let buckets = config.milvus.iter_mut().map(|milvus| &mut milvus.bucket).chain([&mut config.archive]);
+    let (bucket, queue) = config.milvus.as_mut().map(|milvus| (&mut milvus.bucket, &mut milvus.queue)).unzip();
+    let buckets = bucket.into_iter().chain([&mut config.archive]);
     let keys = buckets.flat_map(|bucket| [&mut bucket.access_key, &mut bucket.secret_key, &mut bucket.session_token]);
-    for source in keys.chain([&mut config.source.password]).flatten() {
+    let of_queue = queue.and_then(|queue| queue.as_mut()?.secret_mut());
+    for source in keys.chain([&mut config.source.password]).flatten().chain(of_queue) {
         let is_meant = |name: &str| *source == SecretSource::File(folder.join(name));
         if let Some((_, secret)) = secrets.iter().find(|(name, _)| is_meant(name)) {
             *source = SecretSource::Given(Secret::new(secret.as_str()));

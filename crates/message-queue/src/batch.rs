@@ -11,6 +11,8 @@ pub struct Batch {
     pub messages: Vec<Message>,
     /// Whether nothing is left that the queue had acknowledged before the read began.
     pub is_at_end: bool,
+    /// Whether a read from the start has found that the first messages are gone, in a queue whose IDs do not show that.
+    pub lacks_beginning: bool,
 }
 
 /// A batch that is being read.
@@ -19,17 +21,22 @@ pub(crate) struct BatchBuilder {
     max_bytes: usize,
     bytes: usize,
     messages: Vec<Message>,
+    lacks_beginning: bool,
 }
 
 impl BatchBuilder {
     /// `from` is the requested ID, encoded as the reader encodes IDs.
     pub(crate) fn new(from: Bytes, max_bytes: usize) -> Self {
-        Self { from, max_bytes, bytes: 0, messages: Vec::new() }
+        Self { from, max_bytes, bytes: 0, messages: Vec::new(), lacks_beginning: false }
     }
 
     pub(crate) fn push(&mut self, message: Message) {
         self.bytes += message.size();
         self.messages.push(message);
+    }
+
+    pub(crate) fn note_lost_beginning(&mut self) {
+        self.lacks_beginning = true;
     }
 
     pub(crate) fn last(&self) -> Option<&Message> {
@@ -54,11 +61,11 @@ impl BatchBuilder {
 
     /// Ends the batch at the end of the channel.
     pub(crate) fn finish_at_end(self) -> Batch {
-        Batch { messages: self.messages, is_at_end: true }
+        Batch { messages: self.messages, is_at_end: true, lacks_beginning: self.lacks_beginning }
     }
 
     /// Ends the batch where more may follow.
     pub(crate) fn finish_early(self) -> Batch {
-        Batch { messages: self.messages, is_at_end: false }
+        Batch { messages: self.messages, is_at_end: false, lacks_beginning: self.lacks_beginning }
     }
 }

@@ -8,7 +8,7 @@ use eyrie_milvus::QueueKind;
 use eyrie_object_storage::bucket::SecretSource;
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, Result};
+use crate::{BrokerTls, Error, KafkaConfig, KafkaSasl, PulsarConfig, Result};
 
 /// The type of a row log whose queue was Woodpecker on Milvus's volume.
 pub const LOCAL_WOODPECKER: &str = "woodpecker-local";
@@ -24,6 +24,8 @@ pub enum QueueConfig {
     },
     /// Apache Kafka.
     Kafka(KafkaConfig),
+    /// Apache Pulsar.
+    Pulsar(PulsarConfig),
     /// Woodpecker, in Milvus's bucket.
     Woodpecker,
     /// Woodpecker with `woodpecker.storage.type: local`, on Milvus's volume.
@@ -33,66 +35,13 @@ pub enum QueueConfig {
     },
 }
 
-/// How to connect to Kafka.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KafkaConfig {
-    /// `host:port` of one or more brokers; Milvus's `kafka.brokerList`.
-    pub brokers: Vec<String>,
-    /// Present if the brokers expect TLS.
-    pub tls: Option<KafkaTls>,
-    /// Present if the brokers expect a login.
-    pub sasl: Option<KafkaSasl>,
-}
-
-/// Files for TLS; Milvus's `kafka.ssl`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub struct KafkaTls {
-    /// CA certificates that are trusted in addition to those of the system.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ca_file: Option<PathBuf>,
-    /// The client's certificate.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cert_file: Option<PathBuf>,
-    /// The private key of that certificate, without a password.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub key_file: Option<PathBuf>,
-}
-
-/// A login to Kafka.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct KafkaSasl {
-    /// Milvus's `kafka.saslMechanisms`.
-    #[serde(default)]
-    pub mechanism: SaslMechanism,
-    /// Milvus's `kafka.saslUsername`.
-    pub username: String,
-    /// Milvus's `kafka.saslPassword`. It is read again for each connection.
-    pub password: SecretSource,
-}
-
-/// How a password is proved.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SaslMechanism {
-    /// The password is sent as it is.
-    #[default]
-    #[serde(rename = "PLAIN", alias = "plain")]
-    Plain,
-    /// SCRAM with SHA-256.
-    #[serde(rename = "SCRAM-SHA-256", alias = "scram-sha-256")]
-    ScramSha256,
-    /// SCRAM with SHA-512.
-    #[serde(rename = "SCRAM-SHA-512", alias = "scram-sha-512")]
-    ScramSha512,
-}
-
 impl QueueConfig {
     /// The kind of queue.
     pub fn kind(&self) -> QueueKind {
         match self {
             Self::RocksMq { .. } => QueueKind::RocksMq,
             Self::Kafka(_) => QueueKind::Kafka,
+            Self::Pulsar(_) => QueueKind::Pulsar,
             Self::Woodpecker | Self::LocalWoodpecker { .. } => QueueKind::Woodpecker,
         }
     }
@@ -101,7 +50,7 @@ impl QueueConfig {
     pub fn type_name(&self) -> &'static str {
         match self {
             Self::LocalWoodpecker { .. } => LOCAL_WOODPECKER,
-            Self::RocksMq { .. } | Self::Kafka(_) | Self::Woodpecker => self.kind().setting(),
+            Self::RocksMq { .. } | Self::Kafka(_) | Self::Pulsar(_) | Self::Woodpecker => self.kind().setting(),
         }
     }
 
@@ -109,7 +58,7 @@ impl QueueConfig {
     pub fn folder(&self) -> Option<&Path> {
         match self {
             Self::RocksMq { path } | Self::LocalWoodpecker { path } => Some(path),
-            Self::Kafka(_) | Self::Woodpecker => None,
+            Self::Kafka(_) | Self::Pulsar(_) | Self::Woodpecker => None,
         }
     }
 
@@ -118,9 +67,55 @@ impl QueueConfig {
         let at = |path| match self {
             Self::RocksMq { .. } => Some(Self::RocksMq { path }),
             Self::LocalWoodpecker { .. } => Some(Self::LocalWoodpecker { path }),
-            Self::Kafka(_) | Self::Woodpecker => None,
+            Self::Kafka(_) | Self::Pulsar(_) | Self::Woodpecker => None,
         };
         self.folder().into_iter().flat_map(crate::files::list_moved_aside).filter_map(at).collect()
+    }
+
+    /// The password or the token of its login.
+    pub fn secret_mut(&mut self) -> Option<&mut SecretSource> {
+        match self {
+            Self::Kafka(kafka) => kafka.sasl.as_mut().map(|sasl| &mut sasl.password),
+            Self::Pulsar(pulsar) => pulsar.token.as_mut(),
+            Self::RocksMq { .. } | Self::Woodpecker | Self::LocalWoodpecker { .. } => None,
+        }
+    }
+
+    /// The settings beside `mq.type` that make a Milvus use it, by their names in `milvus.yaml`.
+    pub fn list_milvus_settings(&self) -> Vec<(&'static str, String)> {
+        match self {
+            Self::RocksMq { path } => vec![("rocksmq.path", path.display().to_string())],
+            Self::Kafka(kafka) => vec![("kafka.brokerList", kafka.brokers.join(","))],
+            Self::Pulsar(pulsar) => {
+                let (tenant, namespace) = pulsar.namespace.split_once('/').unwrap_or_default();
+                let address = ("pulsar.address", pulsar.service_url());
+                vec![address, ("pulsar.tenant", tenant.to_owned()), ("pulsar.namespace", namespace.to_owned())]
+            }
+            Self::Woodpecker | Self::LocalWoodpecker { .. } => Vec::new(),
+        }
+    }
+
+    /// The command of a broker's own tools that deletes a topic; `None` for other queues.
+    pub fn describe_deletion(&self, topic: &str) -> Option<String> {
+        match self {
+            Self::Kafka(kafka) => {
+                Some(format!("kafka-topics.sh --bootstrap-server {} --delete --topic {topic}", kafka.brokers.join(",")))
+            }
+            Self::Pulsar(pulsar) => Some(format!("pulsar-admin topics delete {}", pulsar.name_topic(topic))),
+            Self::RocksMq { .. } | Self::Woodpecker | Self::LocalWoodpecker { .. } => None,
+        }
+    }
+
+    /// The command of a broker's own tools that lets it keep messages for a week; `None` for other queues.
+    pub fn describe_longer_retention(&self) -> Option<String> {
+        match self {
+            Self::Kafka(kafka) => Some(format!(
+                "kafka-configs.sh --bootstrap-server {} --alter --topic NAME --add-config retention.ms=604800000",
+                kafka.brokers.join(",")
+            )),
+            Self::Pulsar(pulsar) => Some(pulsar.retention_command()),
+            Self::RocksMq { .. } | Self::Woodpecker | Self::LocalWoodpecker { .. } => None,
+        }
     }
 
     /// Checks the settings without reading a file or connecting.
@@ -137,31 +132,15 @@ impl QueueConfig {
                  woodpecker:///var/lib/milvus/data/wp/files/wp",
             )),
             Self::Kafka(kafka) => kafka.check(),
+            Self::Pulsar(pulsar) => pulsar.check(),
             Self::RocksMq { .. } | Self::Woodpecker | Self::LocalWoodpecker { .. } => Ok(()),
         }
     }
 }
 
-impl KafkaConfig {
-    fn check(&self) -> Result<()> {
-        // The address is not quoted, since it may contain a password.
-        if self.brokers.is_empty() || !self.brokers.iter().all(|broker| is_host_and_port(broker)) {
-            return Err(Error::config("Kafka needs one or more brokers, each as host:port, such as kafka:9092"));
-        }
-        if self.tls.as_ref().is_some_and(|tls| tls.cert_file.is_some() != tls.key_file.is_some()) {
-            return Err(Error::config("Kafka's `tls` needs both `cert-file` and `key-file`, or neither"));
-        }
-        if self.sasl.as_ref().is_some_and(|sasl| sasl.username.is_empty()) {
-            return Err(Error::config("Kafka's `sasl.username` is empty"));
-        }
-        Ok(())
-    }
-}
-
-fn is_host_and_port(broker: &str) -> bool {
-    let Some((host, port)) = broker.rsplit_once(':') else { return false };
-    let is_host = !host.is_empty() && host.chars().all(|letter| letter.is_alphanumeric() || ".-_:[]".contains(letter));
-    is_host && port.parse::<u16>().is_ok_and(|port| port > 0)
+/// The kind of queue that [`QueueConfig::type_name`] names.
+pub fn kind_of_type(name: &str) -> Option<QueueKind> {
+    if name == LOCAL_WOODPECKER { Some(QueueKind::Woodpecker) } else { QueueKind::from_setting(name) }
 }
 
 /// Formats the address, which has no secrets.
@@ -170,13 +149,14 @@ impl fmt::Display for QueueConfig {
         match self {
             Self::RocksMq { path } => write!(f, "rocksmq://{}", path.display()),
             Self::Kafka(kafka) => write!(f, "kafka://{}", kafka.brokers.join(",")),
+            Self::Pulsar(pulsar) => pulsar.fmt(f),
             Self::Woodpecker => f.write_str("woodpecker"),
             Self::LocalWoodpecker { path } => write!(f, "woodpecker://{}", path.display()),
         }
     }
 }
 
-/// Parses and checks an address. Kafka is then reached without TLS and SASL.
+/// Parses and checks an address. A broker is then reached without a login.
 impl FromStr for QueueConfig {
     type Err = Error;
 
@@ -187,10 +167,13 @@ impl FromStr for QueueConfig {
                 let brokers = brokers.split(',').map(str::to_owned).collect();
                 Self::Kafka(KafkaConfig { brokers, tls: None, sasl: None })
             }
+            Some(("pulsar", address)) => Self::Pulsar(PulsarConfig::parse(address, false)),
+            Some(("pulsar+ssl", address)) => Self::Pulsar(PulsarConfig::parse(address, true)),
             Some(("woodpecker", path)) => Self::LocalWoodpecker { path: path.into() },
             None if address == "woodpecker" => Self::Woodpecker,
             _ => {
-                let forms = "rocksmq:///PATH, kafka://HOST:PORT,HOST:PORT, woodpecker or woodpecker:///PATH";
+                let forms = "rocksmq:///PATH, kafka://HOST:PORT,HOST:PORT, pulsar://HOST:PORT[/TENANT/NAMESPACE], \
+                             woodpecker or woodpecker:///PATH";
                 return Err(Error::config(format!("a queue is {forms}")));
             }
         };
@@ -203,54 +186,73 @@ impl FromStr for QueueConfig {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Settings {
-    r#type: QueueType,
+    r#type: QueueKind,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     path: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     brokers: Option<Vec<String>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    tls: Option<KafkaTls>,
+    namespace: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    admin: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tls: Option<BrokerTls>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     sasl: Option<KafkaSasl>,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum QueueType {
-    RocksMq,
-    Kafka,
-    Woodpecker,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    token: Option<SecretSource>,
 }
 
 impl TryFrom<Settings> for QueueConfig {
     type Error = &'static str;
 
     fn try_from(settings: Settings) -> Result<Self, &'static str> {
-        let Settings { r#type, path, brokers, tls, sasl } = settings;
-        let has_kafka_settings = brokers.is_some() || tls.is_some() || sasl.is_some();
+        let Settings { r#type, path, brokers, namespace, admin, tls, sasl, token } = settings;
+        let has_pulsar_settings = namespace.is_some() || admin.is_some() || token.is_some();
+        let has_broker_settings = brokers.is_some() || tls.is_some() || sasl.is_some() || has_pulsar_settings;
 
         match (r#type, path, brokers) {
-            (QueueType::RocksMq, Some(path), _) if !has_kafka_settings => Ok(Self::RocksMq { path }),
-            (QueueType::RocksMq, ..) => Err("a queue of type rocksmq needs `path`, and has no other settings"),
-            (QueueType::Kafka, None, Some(brokers)) => Ok(Self::Kafka(KafkaConfig { brokers, tls, sasl })),
-            (QueueType::Kafka, ..) => Err("a queue of type kafka needs `brokers`, and has no `path`"),
-            (QueueType::Woodpecker, None, _) if !has_kafka_settings => Ok(Self::Woodpecker),
-            (QueueType::Woodpecker, Some(path), _) if !has_kafka_settings => Ok(Self::LocalWoodpecker { path }),
-            (QueueType::Woodpecker, ..) => Err("a queue of type woodpecker has no other settings than `path`"),
+            (QueueKind::RocksMq, Some(path), _) if !has_broker_settings => Ok(Self::RocksMq { path }),
+            (QueueKind::RocksMq, ..) => Err("a queue of type rocksmq needs `path`, and has no other settings"),
+            (QueueKind::Kafka, None, Some(brokers)) if !has_pulsar_settings => {
+                Ok(Self::Kafka(KafkaConfig { brokers, tls, sasl }))
+            }
+            (QueueKind::Kafka, ..) => Err("a queue of type kafka needs `brokers`, and may have `tls` and `sasl`"),
+            (QueueKind::Pulsar, None, Some(brokers)) if sasl.is_none() => {
+                let namespace = namespace.unwrap_or_else(|| PulsarConfig::DEFAULT_NAMESPACE.to_owned());
+                Ok(Self::Pulsar(PulsarConfig { brokers, namespace, admin, tls, token }))
+            }
+            (QueueKind::Pulsar, ..) => {
+                Err("a queue of type pulsar needs `brokers`, and may have `namespace`, `admin`, `tls` and `token`")
+            }
+            (QueueKind::Woodpecker, None, _) if !has_broker_settings => Ok(Self::Woodpecker),
+            (QueueKind::Woodpecker, Some(path), _) if !has_broker_settings => Ok(Self::LocalWoodpecker { path }),
+            (QueueKind::Woodpecker, ..) => Err("a queue of type woodpecker has no other settings than `path`"),
         }
     }
 }
 
 impl From<QueueConfig> for Settings {
     fn from(config: QueueConfig) -> Self {
-        let plain = |r#type| Self { r#type, path: None, brokers: None, tls: None, sasl: None };
+        let plain = Self {
+            r#type: config.kind(),
+            path: None,
+            brokers: None,
+            namespace: None,
+            admin: None,
+            tls: None,
+            sasl: None,
+            token: None,
+        };
         match config {
-            QueueConfig::RocksMq { path } => Self { path: Some(path), ..plain(QueueType::RocksMq) },
+            QueueConfig::RocksMq { path } | QueueConfig::LocalWoodpecker { path } => Self { path: Some(path), ..plain },
             QueueConfig::Kafka(KafkaConfig { brokers, tls, sasl }) => {
-                Self { brokers: Some(brokers), tls, sasl, ..plain(QueueType::Kafka) }
+                Self { brokers: Some(brokers), tls, sasl, ..plain }
             }
-            QueueConfig::Woodpecker => plain(QueueType::Woodpecker),
-            QueueConfig::LocalWoodpecker { path } => Self { path: Some(path), ..plain(QueueType::Woodpecker) },
+            QueueConfig::Pulsar(PulsarConfig { brokers, namespace, admin, tls, token }) => {
+                Self { brokers: Some(brokers), namespace: Some(namespace), admin, tls, token, ..plain }
+            }
+            QueueConfig::Woodpecker => plain,
         }
     }
 }

@@ -57,6 +57,10 @@ impl Error {
         Self::new(ErrorKind::Unavailable, cause)
     }
 
+    pub(crate) fn denied(cause: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Denied, cause)
+    }
+
     pub(crate) fn damaged(cause: impl Into<String>) -> Self {
         Self::new(ErrorKind::Damaged, cause)
     }

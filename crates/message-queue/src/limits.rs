@@ -23,17 +23,36 @@ pub(crate) const ROCKSDB_ATTEMPTS: usize = 20;
 /// Size of a page, the unit of rocksmq's retention. It is the default of `rocksmq.rocksmqPageSize`.
 pub(crate) const ROCKSMQ_PAGE_BYTES: usize = 64 << 20;
 
-/// Time for connecting to Kafka, and for a request without messages.
-pub(crate) const KAFKA_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// What a batch of a broker adds to a message, beside [`MESSAGE_OVERHEAD_BYTES`].
+pub(crate) const BATCH_OVERHEAD_BYTES: usize = 1024;
 
-/// Time for a request to Kafka that carries messages, which may have 64 MB.
-pub(crate) const KAFKA_TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
+/// The least that is read from a broker's connection at once, if it has arrived.
+pub(crate) const READ_AHEAD_BYTES: usize = 64 << 10;
 
-/// Time for a new topic to get a leader.
-pub(crate) const KAFKA_NEW_TOPIC_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time for connecting to a broker, and for the login.
+pub(crate) const BROKER_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Pause between requests for the leader of a new topic.
-pub(crate) const KAFKA_NEW_TOPIC_PAUSE: Duration = Duration::from_millis(200);
+/// How long a broker may be silent after any other request. It may have to load a topic, or to wait for replicas.
+pub(crate) const BROKER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// How long a restore waits for a broker that it has reached before: a restart, or the election of a leader.
+pub(crate) const BROKER_OUTAGE_MAX: Duration = Duration::from_secs(120);
+
+/// The pauses between its attempts.
+pub(crate) const BROKER_FIRST_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const BROKER_LONGEST_PAUSE: Duration = Duration::from_secs(2);
+
+/// Time that Kafka gets to replicate a write or to create a topic. It responds before [`BROKER_TRANSFER_TIMEOUT`].
+pub(crate) const KAFKA_OPERATION_TIMEOUT_MS: i32 = 30_000;
+
+/// Most messages that Pulsar may send ahead. They wait in the network, not in this process.
+pub(crate) const PULSAR_PERMITS_MAX: u32 = 1000;
+
+/// Most redirects from one broker of Pulsar to the next. Its own clients follow as many.
+pub(crate) const PULSAR_REDIRECTS_MAX: usize = 20;
+
+/// How long Pulsar may take to notice that the connection of a producer has ended.
+pub(crate) const PULSAR_PRODUCER_LINGERS: Duration = Duration::from_secs(10);
 
 /// Compressed bytes per fetch. They are decompressed at once, so this bounds memory; a larger batch arrives alone.
 pub(crate) const KAFKA_FETCH_BYTES: i32 = 512 << 10;

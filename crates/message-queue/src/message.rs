@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use eyrie_milvus::QueueKind;
 
-use crate::woodpecker::Position;
-use crate::{Error, Result, limits};
+use crate::{Error, Result, limits, pulsar, woodpecker};
 
 /// One message of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,16 +37,32 @@ pub(crate) struct Envelope {
     pub(crate) properties: BTreeMap<String, String>,
 }
 
-/// Compares two IDs of one channel. Returns `None` if one is not an ID of this kind of queue, and for Pulsar.
+/// Compares two IDs of one channel. Returns `None` if one is not an ID of this kind of queue.
 pub fn compare_ids(kind: QueueKind, a: &[u8], b: &[u8]) -> Option<Ordering> {
     match kind {
         QueueKind::RocksMq | QueueKind::Kafka => Some(decode_number(a).ok()?.cmp(&decode_number(b).ok()?)),
-        QueueKind::Woodpecker => Some(Position::from_id(a).ok()?.cmp(&Position::from_id(b).ok()?)),
-        QueueKind::Pulsar => None,
+        QueueKind::Woodpecker => {
+            Some(woodpecker::Position::from_id(a).ok()?.cmp(&woodpecker::Position::from_id(b).ok()?))
+        }
+        QueueKind::Pulsar => Some(pulsar::Position::from_id(a).ok()?.cmp(&pulsar::Position::from_id(b).ok()?)),
     }
 }
 
 impl Message {
+    /// The size that a broker must accept for it, or a little more. Only a large one is compressed to find that out.
+    pub fn estimate_stored_size(&self) -> usize {
+        let plain = self.payload.len();
+        let compressed = (plain > limits::WRITE_BYTES).then(|| zstd::bulk::compress(&self.payload, 0).ok()).flatten();
+        // a writer's own compression may end its blocks elsewhere
+        let payload = compressed.map_or(plain, |compressed| compressed.len() + compressed.len() / 1000);
+        self.size() - plain + payload + limits::BATCH_OVERHEAD_BYTES
+    }
+
+    /// Whether the two are equal apart from their IDs.
+    pub(crate) fn has_content_of(&self, other: &Self) -> bool {
+        self.payload == other.payload && self.properties == other.properties
+    }
+
     /// The memory that it takes, roughly.
     pub(crate) fn size(&self) -> usize {
         let properties: usize = self.properties.iter().map(|(name, value)| name.len() + value.len()).sum();
@@ -72,13 +87,13 @@ pub(crate) fn encode_number(id: i64) -> Bytes {
 }
 
 /// Splits messages into groups for one write each. A large message is alone in its group.
-pub(crate) fn write_groups(mut messages: &[Message]) -> Vec<&[Message]> {
+pub(crate) fn write_groups(mut messages: &[Message], group_bytes: usize) -> Vec<&[Message]> {
     let mut groups = Vec::new();
     while !messages.is_empty() {
         let mut bytes = 0;
         let too_large = messages.iter().position(|message| {
             bytes += message.size();
-            bytes > limits::WRITE_BYTES
+            bytes > group_bytes
         });
         let (group, rest) = messages.split_at(too_large.unwrap_or(messages.len()).max(1));
         groups.push(group);

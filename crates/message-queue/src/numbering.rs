@@ -18,6 +18,8 @@ pub enum Numbering {
     Offset(i64),
     /// With the next position, and the size of its segment so far.
     Segments(i64, i64, usize),
+    /// The broker chooses them. The ID of its start stands for each, since a consumer finds them all from there.
+    Unknown(&'static [u8]),
 }
 
 impl Numbering {
@@ -25,7 +27,8 @@ impl Numbering {
     pub fn new(kind: QueueKind) -> Self {
         match kind {
             QueueKind::RocksMq => Self::Clock(0),
-            QueueKind::Kafka | QueueKind::Pulsar => Self::Offset(0),
+            QueueKind::Kafka => Self::Offset(0),
+            QueueKind::Pulsar => Self::Unknown(kind.start()),
             // The first ID of segment 0 is empty, which Milvus takes for "no position".
             QueueKind::Woodpecker => Self::Segments(1, 0, 0),
         }
@@ -51,6 +54,7 @@ impl Numbering {
                 *filled += len;
                 position.id()
             }
+            Self::Unknown(start) => Bytes::from_static(start),
         }
     }
 }

@@ -1,31 +1,24 @@
-//! One interface to the three queues.
+//! One interface to all queues.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use eyrie_milvus::QueueKind;
-use eyrie_milvus::wal::WoodpeckerFormat;
 use eyrie_object_storage::bucket::Bucket;
 
-use crate::rebuild::{Rebuilder, Sink};
-use crate::woodpecker::{Store, Writer};
-use crate::{Batch, Channel, Error, KafkaConfig, Message, QueueConfig, Result, kafka, rocksmq, woodpecker};
+use crate::backend::Backend;
+use crate::rebuild::Rebuilder;
+use crate::rocksmq::RocksMq;
+use crate::woodpecker::Store;
+use crate::{Batch, Channel, Error, Message, Needs, Preparation, QueueConfig, Result, Retention};
 
 /// Milvus's queue.
 #[derive(Clone, Debug)]
 pub struct Queue {
-    backend: Backend,
-    /// The version in which Woodpecker's files are written.
-    format: WoodpeckerFormat,
-}
-
-#[derive(Clone, Debug)]
-enum Backend {
-    RocksMq(PathBuf),
-    Kafka(KafkaConfig),
-    /// The folder `wp` of Milvus's bucket.
-    Woodpecker(Bucket),
-    LocalWoodpecker(PathBuf),
+    backend: Arc<dyn Backend>,
+    kind: QueueKind,
+    needs: Needs,
 }
 
 /// Follows the channels of a queue, and never changes it.
@@ -47,6 +40,7 @@ pub trait QueueReader: Send {
 #[async_trait]
 pub trait QueueWriter: Send {
     /// Appends messages with their IDs, in the queue's order. Kafka numbers them from 0, as [`crate::Numbering`] does.
+    /// Pulsar chooses others.
     ///
     /// # Errors
     /// [`ErrorKind::NotEmpty`](crate::ErrorKind::NotEmpty) if the channel has other messages. After any error, the
@@ -75,45 +69,36 @@ impl Queue {
     pub fn new(config: &QueueConfig, bucket: Option<(Bucket, String)>) -> Result<Queue> {
         config.check()?;
 
-        let backend = match config {
-            QueueConfig::RocksMq { path } => Backend::RocksMq(path.components().collect()),
-            QueueConfig::Kafka(kafka) => Backend::Kafka(kafka.clone()),
+        let backend: Arc<dyn Backend> = match config {
+            QueueConfig::RocksMq { path } => Arc::new(RocksMq(path.components().collect())),
+            QueueConfig::Kafka(kafka) => Arc::new(kafka.clone()),
+            QueueConfig::Pulsar(pulsar) => Arc::new(pulsar.clone()),
             QueueConfig::Woodpecker => {
                 let (bucket, root) = bucket.ok_or_else(|| Error::config("Woodpecker needs Milvus's bucket"))?;
-                Backend::Woodpecker(bucket.below(&root)?.below("wp")?)
+                Arc::new(Store::Bucket(bucket.below(&root)?.below("wp")?))
             }
-            QueueConfig::LocalWoodpecker { path } => Backend::LocalWoodpecker(path.components().collect()),
+            QueueConfig::LocalWoodpecker { path } => Arc::new(Store::Folder(path.components().collect())),
         };
-        Ok(Self { backend, format: WoodpeckerFormat::default() })
+        Ok(Self { backend, kind: config.kind(), needs: Needs::default() })
     }
 
-    /// Makes a writer of Woodpecker use this version of its files. Readers take all known ones.
+    /// Tells a writer what the restore needs.
     #[must_use]
-    pub fn with_format(self, format: WoodpeckerFormat) -> Self {
-        Self { format, ..self }
+    pub fn with_needs(self, needs: Needs) -> Self {
+        Self { needs, ..self }
     }
 
     /// Returns a reader. Keep it: it remembers connections and positions.
     pub fn reader(&self) -> Box<dyn QueueReader> {
-        match &self.backend {
-            Backend::RocksMq(path) => Box::new(rocksmq::Reader::new(path)),
-            Backend::Kafka(config) => Box::new(kafka::Reader::new(config)),
-            Backend::Woodpecker(bucket) => Box::new(woodpecker::Reader::new(bucket)),
-            Backend::LocalWoodpecker(path) => Box::new(woodpecker::LocalReader::new(path)),
-        }
+        self.backend.reader()
     }
 
-    /// Whether the channels are unused, or do not exist. Of rocksmq, which is rebuilt as a whole, all channels count.
+    /// Whether the channels can be rebuilt without a deletion. Of rocksmq, which is rebuilt as a whole, all channels count.
     ///
     /// # Errors
     /// The queue cannot be reached.
     pub async fn is_empty(&self, channels: &[Channel]) -> Result<bool> {
-        match &self.backend {
-            Backend::RocksMq(path) => rocksmq::is_empty(path).await,
-            Backend::Kafka(config) => kafka::is_empty(config, channels).await,
-            Backend::Woodpecker(bucket) => woodpecker::is_empty(&Store::Bucket(bucket.clone()), channels).await,
-            Backend::LocalWoodpecker(path) => woodpecker::is_empty(&Store::Folder(path.clone()), channels).await,
-        }
+        self.backend.is_empty(channels).await
     }
 
     /// Renames the folders of a queue on a volume to `<name>.<suffix>`, and returns the new names. The files of a rocksmq that
@@ -123,19 +108,7 @@ impl Queue {
     /// [`ErrorKind::NotEmpty`](crate::ErrorKind::NotEmpty) while Milvus runs, if a new name exists, and for other
     /// queues.
     pub async fn move_aside(&self, suffix: &str) -> Result<Vec<PathBuf>> {
-        match &self.backend {
-            Backend::RocksMq(path) => rocksmq::move_aside(path, suffix).await,
-            Backend::LocalWoodpecker(path) => woodpecker::move_aside(path, suffix).await,
-            Backend::Kafka(config) => Err(Error::not_empty(format!(
-                "Kafka's topics cannot be renamed; if their messages are no longer needed, delete each topic of this \
-                 Milvus with `kafka-topics.sh --bootstrap-server {} --delete --topic NAME`",
-                config.brokers.join(",")
-            ))),
-            Backend::Woodpecker(bucket) => Err(Error::not_empty(format!(
-                "Woodpecker's objects cannot be renamed; move everything below {bucket}/ elsewhere, for example with \
-                 `aws s3 mv --recursive` or `mc mv --recursive`"
-            ))),
-        }
+        self.backend.move_aside(suffix).await
     }
 
     /// Returns a writer for these channels.
@@ -143,16 +116,19 @@ impl Queue {
     /// # Errors
     /// [`ErrorKind::NotEmpty`](crate::ErrorKind::NotEmpty) if it is clear already that the queue cannot be continued.
     pub async fn writer(&self, channels: &[Channel]) -> Result<Box<dyn QueueWriter>> {
-        let sink: Box<dyn Sink> = match &self.backend {
-            Backend::RocksMq(path) => Box::new(rocksmq::Writer::open(path, channels).await?),
-            Backend::Kafka(config) => Box::new(kafka::Writer::open(config, channels).await?),
-            Backend::Woodpecker(bucket) => Box::new(Writer::new(Store::Bucket(bucket.clone()), self.format, channels)),
-            Backend::LocalWoodpecker(path) => Box::new(Writer::new(Store::Folder(path.clone()), self.format, channels)),
-        };
+        let sink = self.backend.open_sink(channels, &self.needs).await?;
 
-        // Only now does the writer of rocksmq hold its lock.
+        // Only now do the writers of rocksmq and Pulsar hold their locks.
         let is_empty = self.is_empty(channels).await?;
         Ok(Box::new(Rebuilder::new(self.clone(), sink, channels, is_empty)))
+    }
+
+    /// Checks that the queue exists. A broker gets a request with the login.
+    ///
+    /// # Errors
+    /// It cannot be reached, or refuses the login.
+    pub async fn check_reachable(&self) -> Result<()> {
+        self.backend.check_reachable().await
     }
 
     /// Checks that no Milvus runs on a queue on a volume. Other queues do not show that.
@@ -160,18 +136,27 @@ impl Queue {
     /// # Errors
     /// One does, or the folder can't be written.
     pub async fn check_unlocked(&self) -> Result<()> {
-        match &self.backend {
-            Backend::RocksMq(path) => rocksmq::check_unlocked(path).await,
-            Backend::LocalWoodpecker(path) => woodpecker::check_unlocked(path).await,
-            Backend::Kafka(_) | Backend::Woodpecker(_) => Ok(()),
-        }
+        self.backend.check_unlocked().await
+    }
+
+    /// Checks that a broker would take these channels with their [`Needs`]. Changes nothing.
+    ///
+    /// # Errors
+    /// A right is missing, or a limit is too low.
+    pub async fn check_needs(&self, channels: &[Channel]) -> Result<Vec<Preparation>> {
+        self.backend.check_needs(channels, &self.needs).await
+    }
+
+    /// The shortest retention of these channels of a broker; without any, that of a new one. `None` for a queue whose
+    /// retention is a setting of Milvus.
+    ///
+    /// # Errors
+    /// The broker does not tell.
+    pub async fn read_retention(&self, channels: &[Channel]) -> Result<Option<Retention>> {
+        self.backend.read_retention(channels).await
     }
 
     pub(crate) fn kind(&self) -> QueueKind {
-        match self.backend {
-            Backend::RocksMq(_) => QueueKind::RocksMq,
-            Backend::Kafka(_) => QueueKind::Kafka,
-            Backend::Woodpecker(_) | Backend::LocalWoodpecker(_) => QueueKind::Woodpecker,
-        }
+        self.kind
     }
 }

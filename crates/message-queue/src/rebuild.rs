@@ -9,13 +9,15 @@ use eyrie_milvus::QueueKind;
 use sha2::{Digest, Sha256};
 
 use crate::message::encode_number;
+use crate::network::Retries;
 use crate::woodpecker::Position;
 use crate::{Channel, Error, Message, Queue, QueueReader, QueueWriter, Rebuilt, Result, compare_ids, limits};
 
 /// Stores messages in one kind of queue.
 #[async_trait]
 pub(crate) trait Sink: Send {
-    /// Takes the next messages of a channel, with their final IDs. The queue has the first `present` already.
+    /// Takes the next messages of a channel, with their final IDs if those are known. The queue has the first `present`
+    /// already.
     async fn write(&mut self, channel: &Channel, messages: Vec<Message>, present: usize) -> Result<()>;
 
     /// Makes all messages durable and visible.
@@ -69,23 +71,30 @@ impl QueueWriter for Rebuilder {
         let mut last_present = progress.last_id.clone();
         for message in &mut messages {
             progress.assign_id(kind, message).map_err(|error| error.within(&channel.name))?;
-            progress.record(message);
+            progress.record(kind, message);
         }
 
         let mut present = 0;
         while !progress.is_past_existing && present < messages.len() {
-            let rest = &messages[present..];
+            let rest = &mut messages[present..];
             let max_bytes = rest.iter().map(Message::size).sum::<usize>().min(limits::COMPARE_BYTES);
             let existing = read_after(&mut *self.existing, kind, channel, last_present.as_ref(), max_bytes).await?;
             let count = existing.len().min(rest.len());
-            if existing[..count] != rest[..count] {
-                return Err(other_messages(channel));
+            for (found, message) in existing.iter().zip(rest) {
+                if !found.has_content_of(message) || found.id != message.id && !kind.chooses_ids() {
+                    return Err(other_messages(channel));
+                }
+                message.id = found.id.clone();
             }
             present += count;
             progress.is_past_existing = count == 0;
             last_present = existing[..count].last().map(|message| message.id.clone());
         }
 
+        // that of a message which is not written yet is not asked for
+        if let Some(last) = messages.last() {
+            progress.last_id = Some(last.id.clone());
+        }
         self.sink.write(channel, messages, present).await?;
         self.is_incomplete = false;
         Ok(())
@@ -120,7 +129,8 @@ impl Progress {
         match kind {
             QueueKind::Kafka => message.id = encode_number(self.count),
             QueueKind::Woodpecker => message.id = Position::from_id(&message.id)?.id(),
-            QueueKind::RocksMq | QueueKind::Pulsar => {}
+            QueueKind::RocksMq => {}
+            QueueKind::Pulsar => return Ok(()),
         }
         if self.last_id.as_ref().is_some_and(|last| compare_ids(kind, last, &message.id) != Some(Ordering::Less)) {
             return Err(Error::config("the IDs of the messages to restore do not increase"));
@@ -128,13 +138,14 @@ impl Progress {
         Ok(())
     }
 
-    fn record(&mut self, message: &Message) {
+    fn record(&mut self, kind: QueueKind, message: &Message) {
         self.count += 1;
         self.last_id = Some(message.id.clone());
 
         self.digest.update(message.properties.len().to_le_bytes());
         let properties = message.properties.iter().flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]);
-        for part in properties.chain([&message.id[..], &message.payload[..]]) {
+        let id = if kind.chooses_ids() { &[] } else { &message.id[..] };
+        for part in properties.chain([id, &message.payload[..]]) {
             self.digest.update(part.len().to_le_bytes());
             self.digest.update(part);
         }
@@ -150,7 +161,7 @@ async fn verify(reader: &mut dyn QueueReader, kind: QueueKind, channel: &Channel
             break;
         }
         for message in &messages {
-            read.record(message);
+            read.record(kind, message);
         }
     }
 
@@ -164,14 +175,20 @@ async fn verify(reader: &mut dyn QueueReader, kind: QueueKind, channel: &Channel
 }
 
 /// Reads the messages after `last`, or the first ones. Returns none only at the end of the channel.
-async fn read_after(
+pub(crate) async fn read_after(
     reader: &mut dyn QueueReader,
     kind: QueueKind,
     channel: &Channel,
     last: Option<&Bytes>,
     max_bytes: usize,
 ) -> Result<Vec<Message>> {
-    let mut batch = reader.read(channel, last.map_or(kind.start(), |id| &id[..]), max_bytes).await?;
+    let mut retries = Retries::new();
+    let mut batch = loop {
+        match reader.read(channel, last.map_or(kind.start(), |id| &id[..]), max_bytes).await {
+            Err(error) if kind.is_broker() => retries.pause_after(error).await?,
+            result => break result?,
+        }
+    };
     if let Some(last) = last {
         if batch.messages.first().is_none_or(|first| first.id != *last) {
             return Err(Error::damaged(format!("the channel {} has lost messages during the restore", channel.name)));

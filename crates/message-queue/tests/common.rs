@@ -1,12 +1,13 @@
 //! Messages, reading and writing, and the programs that tests start.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use bytes::Bytes;
-use eyrie_message_queue::{Channel, Message, Queue, QueueReader, Rebuilt, Result};
+use eyrie_message_queue::{Channel, Message, Queue, QueueReader, Rebuilt, Result, compare_ids};
 use eyrie_milvus::QueueKind;
 
 /// An ID that rocksmq has given out.
@@ -36,7 +37,11 @@ pub(crate) fn messages(kind: QueueKind, seed: u8, count: u64) -> Vec<Message> {
         id: match kind {
             QueueKind::RocksMq => number_id(ROCKSMQ_ID + 3 * number),
             QueueKind::Woodpecker => woodpecker_id(number / 7, number % 7),
-            _ => number_id(number),
+            QueueKind::Kafka => number_id(number),
+            // in a ledger that no topic reaches
+            QueueKind::Pulsar => {
+                vec![0x08, 0xff, 0xff, 0x7f, 0x10, (number % 128).try_into().unwrap(), 0x18, 0, 0x20, 0].into()
+            }
         },
         properties: match number % 3 {
             0 => BTreeMap::from([("_t".to_owned(), number.to_string()), ("_lcs".to_owned(), String::new())]),
@@ -53,6 +58,31 @@ pub(crate) async fn write(queue: &Queue, channel: &Channel, messages: &[Message]
         writer.append(channel, part.to_vec()).await?;
     }
     writer.finish().await
+}
+
+/// Checks that a channel has exactly these messages, and returns them with the IDs that they have there.
+pub(crate) async fn expect(kind: QueueKind, queue: &Queue, channel: &Channel, messages: &[Message]) -> Vec<Message> {
+    let stored = read_all(&mut *queue.reader(), channel, kind.start(), 1 << 20).await.unwrap();
+    assert_eq!(stored.len(), messages.len());
+    assert!(stored.is_sorted_by(|one, next| compare_ids(kind, &one.id, &next.id) == Some(Ordering::Less)));
+
+    let mut expected = messages.to_vec();
+    if kind.chooses_ids() {
+        expected.iter_mut().zip(&stored).for_each(|(message, stored)| message.id = stored.id.clone());
+    }
+    assert_same(&stored, &expected);
+    stored
+}
+
+/// Messages of this size that no compression shrinks.
+pub(crate) fn random_messages(kind: QueueKind, count: u64, bytes: usize) -> Vec<Message> {
+    let mut random = std::fs::File::open("/dev/urandom").unwrap();
+    let mut fill = |message: Message| {
+        let mut payload = vec![0; bytes];
+        random.read_exact(&mut payload).unwrap();
+        Message { payload: payload.into(), ..message }
+    };
+    messages(kind, 1, count).into_iter().map(&mut fill).collect()
 }
 
 /// Reads to the end as the agent does, and checks that each batch begins with the last message of the one before.

@@ -3,9 +3,9 @@
 use eyrie_message_queue::{ErrorKind, Message, Queue};
 use eyrie_milvus::QueueKind;
 
-use crate::common::{assert_same, channel, messages, read_all, write};
+use crate::common::{assert_same, channel, expect, messages, read_all, write};
 
-/// Runs all checks, each on a new queue. `large_bytes` is the size of the largest message.
+/// Runs all checks, each on a new queue, or on other channels of a broker. `large_bytes` is the size of the largest message.
 pub(crate) async fn run(kind: QueueKind, large_bytes: usize, mut new_queue: impl FnMut() -> Queue) {
     channels_are_read_back_from_any_message(kind, &new_queue()).await;
     follower_gets_each_message_once(kind, &new_queue()).await;
@@ -28,6 +28,8 @@ async fn channels_are_read_back_from_any_message(kind: QueueKind, queue: &Queue)
     writer.finish().await.unwrap();
     assert!(!queue.is_empty(&channels).await.unwrap());
 
+    let written =
+        [expect(kind, queue, &channels[0], &written[0]).await, expect(kind, queue, &channels[1], &written[1]).await];
     let mut reader = queue.reader();
     for max_bytes in [0, 50_000, usize::MAX] {
         for (channel, written) in channels.iter().zip(&written) {
@@ -55,10 +57,11 @@ async fn follower_gets_each_message_once(kind: QueueKind, queue: &Queue) {
     let mut reader = queue.reader();
 
     for count in 2..=all.len() {
-        write(queue, &channel(1), &all[..count]).await.unwrap();
-        let new = read_all(&mut *reader, &channel(1), &all[count - 2].id, 1 << 20).await.unwrap();
+        write(queue, &channel(4), &all[..count]).await.unwrap();
+        let all = expect(kind, queue, &channel(4), &all[..count]).await;
+        let new = read_all(&mut *reader, &channel(4), &all[count - 2].id, 1 << 20).await.unwrap();
         assert_same(&new, &all[count - 2..count]);
-        let idle = read_all(&mut *reader, &channel(1), &all[count - 1].id, 1 << 20).await.unwrap();
+        let idle = read_all(&mut *reader, &channel(4), &all[count - 1].id, 1 << 20).await.unwrap();
         assert_same(&idle, &all[count - 1..count]);
     }
 }
@@ -66,37 +69,37 @@ async fn follower_gets_each_message_once(kind: QueueKind, queue: &Queue) {
 async fn interrupted_restore_is_continued(kind: QueueKind, queue: &Queue) {
     let all = messages(kind, 1, 30);
     for count in [0, 3, 7, 8, 22] {
-        let mut writer = queue.writer(&[channel(1)]).await.unwrap();
-        writer.append(&channel(1), all[..count].to_vec()).await.unwrap();
+        let mut writer = queue.writer(&[channel(5)]).await.unwrap();
+        writer.append(&channel(5), all[..count].to_vec()).await.unwrap();
     }
 
     let key_names = |keys: Vec<(String, _)>| keys.into_iter().map(|(name, _)| name).collect::<Vec<_>>();
-    let first = write(queue, &channel(1), &all).await.unwrap();
-    let second = write(queue, &channel(1), &all).await.unwrap();
+    let first = write(queue, &channel(5), &all).await.unwrap();
+    let second = write(queue, &channel(5), &all).await.unwrap();
     assert_eq!(key_names(first.keys), key_names(second.keys));
-    assert_same(&read_all(&mut *queue.reader(), &channel(1), kind.start(), 1 << 20).await.unwrap(), &all);
+    expect(kind, queue, &channel(5), &all).await;
 }
 
 async fn other_messages_are_refused_and_kept(kind: QueueKind, queue: &Queue) {
     let existing = messages(kind, 1, 12);
-    write(queue, &channel(1), &existing).await.unwrap();
+    write(queue, &channel(6), &existing).await.unwrap();
 
     let mut changed = messages(kind, 1, 20);
     changed[11].properties.insert("a".into(), "b".into());
     for other in [&messages(kind, 2, 20)[..], &changed, &existing[..11], &existing[1..], &[]] {
-        assert_eq!(write(queue, &channel(1), other).await.unwrap_err().kind, ErrorKind::NotEmpty);
+        assert_eq!(write(queue, &channel(6), other).await.unwrap_err().kind, ErrorKind::NotEmpty);
     }
 
-    let mut writer = queue.writer(&[channel(1)]).await.unwrap();
-    writer.append(&channel(1), existing.clone()).await.unwrap();
-    writer.append(&channel(2), existing.clone()).await.unwrap_err();
+    let mut writer = queue.writer(&[channel(6)]).await.unwrap();
+    writer.append(&channel(6), existing.clone()).await.unwrap();
+    writer.append(&channel(7), existing.clone()).await.unwrap_err();
     writer.finish().await.unwrap_err();
-    assert_same(&read_all(&mut *queue.reader(), &channel(1), kind.start(), 1 << 20).await.unwrap(), &existing);
+    expect(kind, queue, &channel(6), &existing).await;
 }
 
 async fn large_message_is_kept(kind: QueueKind, queue: &Queue, large_bytes: usize) {
     let mut all = messages(kind, 1, 4);
     all[1].payload = vec![7; large_bytes].into();
-    write(queue, &channel(1), &all).await.unwrap();
-    assert_same(&read_all(&mut *queue.reader(), &channel(1), kind.start(), 1 << 20).await.unwrap(), &all);
+    write(queue, &channel(8), &all).await.unwrap();
+    expect(kind, queue, &channel(8), &all).await;
 }

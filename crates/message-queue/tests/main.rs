@@ -1,9 +1,11 @@
-//! Tests of the queues through the public interface. Those in `peer_*` need Python, and the libraries of Milvus.
+//! Tests of the queues through the public interface. Those in `peer_*` need Python and the libraries of Milvus, or Java.
 
+mod broker;
 mod common;
 mod config;
 mod conformance;
 mod peer_kafka;
+mod peer_pulsar;
 mod peer_rocksdb;
 mod peer_woodpecker;
 mod rocksmq;

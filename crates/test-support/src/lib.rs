@@ -1,4 +1,5 @@
 //! What the tests of all crates share. The program does not contain it.
 
+pub mod brokers;
 pub mod folders;
 pub mod ports;

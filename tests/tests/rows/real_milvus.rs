@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::source_dir;
+use eyrie_tests::broker::{CHANNEL_VARIABLES, Product, RunningBroker};
 use eyrie_tests::milvus::{Milvus, Storage, queue_setting};
 use eyrie_tests::peers;
 use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine, Process};
@@ -27,7 +28,7 @@ const CLOCK_STEP_MAX_MS: u64 = 300;
 enum Queue {
     /// A cluster has Woodpecker instead.
     RocksMq,
-    Kafka,
+    Broker(Product),
 }
 
 /// What a restored Milvus has of the journal.
@@ -42,7 +43,7 @@ struct Found {
 
 struct Deployment {
     milvus: Option<Milvus>,
-    broker: Option<Process>,
+    broker: Option<RunningBroker>,
     machine: Machine,
     queue: Queue,
     variables: Vec<String>,
@@ -55,19 +56,30 @@ fn rocksmq_returns_every_acknowledged_row_after_kills_of_agent_milvus_and_store(
 
 #[test]
 fn kafka_returns_every_acknowledged_row() -> Result<()> {
-    write_lose_and_restore(Queue::Kafka, false)
+    write_lose_and_restore(Queue::Broker(Product::Kafka), false)
 }
 
 #[test]
-#[ignore = "the other two combinations run in the short form"]
+fn pulsar_returns_every_acknowledged_row() -> Result<()> {
+    write_lose_and_restore(Queue::Broker(Product::Pulsar), false)
+}
+
+#[test]
+#[ignore = "the other combinations run in the short form"]
+fn pulsar_returns_every_acknowledged_row_after_kills_of_agent_milvus_and_store() -> Result<()> {
+    write_lose_and_restore(Queue::Broker(Product::Pulsar), true)
+}
+
+#[test]
+#[ignore = "the other combinations run in the short form"]
 fn rocksmq_returns_every_acknowledged_row() -> Result<()> {
     write_lose_and_restore(Queue::RocksMq, false)
 }
 
 #[test]
-#[ignore = "the other two combinations run in the short form"]
+#[ignore = "the other combinations run in the short form"]
 fn kafka_returns_every_acknowledged_row_after_kills_of_agent_milvus_and_store() -> Result<()> {
-    write_lose_and_restore(Queue::Kafka, true)
+    write_lose_and_restore(Queue::Broker(Product::Kafka), true)
 }
 
 #[test]
@@ -156,16 +168,10 @@ impl Deployment {
         self.variables = Vec::from_iter((!is_long()).then(|| "DATANODE_SEGMENT_SYNCPERIOD=5".to_owned()));
         let setting = match self.queue {
             Queue::RocksMq => queue_setting(&self.machine.path("milvus")),
-            Queue::Kafka => {
-                let library = peers::milvus()?.join("dist/bin/librdkafka.so.1");
-                let script = source_dir().join("python/kafka_broker.py");
-                let line = format!("(sleep 7200 | python3 '{}' '{}')", script.display(), library.display());
-                let broker = self.broker.insert(self.machine.start("broker.log", &line)?);
-                self.machine.poll("the broker listens", || Ok(broker.output().starts_with("127.0.0.1:")))?;
-
-                let address = broker.output().lines().next().unwrap_or_default().to_owned();
-                self.variables.extend(["MQ_TYPE=kafka".into(), format!("KAFKA_BROKERLIST={address}")]);
-                format!("type: kafka, brokers: ['{address}']")
+            Queue::Broker(product) => {
+                let broker = self.broker.insert(RunningBroker::start(&self.machine, product)?);
+                self.variables.extend(broker.list_variables().into_iter().map(str::to_owned));
+                broker.queue_setting()
             }
         };
         self.machine.run("cp without-queue.yaml eyrie.yaml")?;
@@ -229,8 +235,7 @@ impl Deployment {
         self.machine.backup = None;
         drop(writer);
         (self.milvus, self.machine.store, self.broker) = (None, None, None);
-        self.machine
-            .run(&format!("rm -rf {DATA_DIR} /var/lib/eyrie /var/lib/milvus/objects /var/lib/milvus/rocksmq*"))?;
+        self.machine.run(&format!("rm -rf {DATA_DIR} eyrie broker milvus/objects milvus/rocksmq*"))?;
         self.provide_queue()?;
         Ok(ended_ms)
     }
@@ -270,7 +275,9 @@ impl Deployment {
 
     /// Starts a Milvus on a time of the first timeline, and compares it.
     fn drill(&self, at_ms: u64) -> Result<Found> {
-        self.machine.install("second-milvus", &Milvus::standalone_command_line(&self.machine.path("second"))?)?;
+        let names = self.broker.as_ref().map(|_| format!("export {}", CHANNEL_VARIABLES.join(" "))).unwrap_or_default();
+        let start = Milvus::standalone_command_line(&self.machine.path("second"))?;
+        self.machine.install("second-milvus", &format!("{names}\n{start}"))?;
         self.machine.install("compare", &self.command_line("$EYRIE_MILVUS", "compare")?)?;
         let at = self.machine.run(&format!("date -u -d @{}.{:03} +%FT%T.%3NZ", at_ms / 1000, at_ms % 1000))?;
         let flags = format!("--at {} --milvus second-milvus --command compare --command-limit 100 -w json", at.trim());

@@ -4,3 +4,5 @@ pub(crate) mod rows;
 mod shard;
 pub mod snapshot;
 pub mod tail;
+
+pub use self::rows::QueueRetention;

@@ -44,7 +44,7 @@ pub enum Remedy {
     /// Give up the unflushed writes, unless the advice of the queue's own error helps.
     EmptyQueue { advice: Option<String> },
     /// Keep or replace a queue that has messages. Later writes are those of a Milvus that was restored before.
-    FreeQueue { queue: QueueConfig, may_keep: bool, has_later_writes: bool },
+    FreeQueue { queue: QueueConfig, topics: Vec<String>, may_keep: bool, has_later_writes: bool },
     /// Rebuild a queue that cannot be kept.
     RebuildQueue,
 

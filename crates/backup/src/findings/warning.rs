@@ -5,7 +5,7 @@
 use eyrie_archive::catalog::Outage;
 use eyrie_archive::rows::RowGap;
 use eyrie_archive::{Revision, SourceLoss, SourcePath, TimelineId, UnixMillis, Verdict};
-use eyrie_message_queue::QueueConfig;
+use eyrie_message_queue::{Preparation, QueueConfig};
 use eyrie_milvus::logical::CollectionName;
 
 use super::PartialRestore;
@@ -96,6 +96,8 @@ pub enum QueueWarning {
     KeptUnchecked { cause: String },
     /// Woodpecker's keys are kept, but the bucket lacks its files.
     KeptWithoutFiles,
+    /// The restore changes more of a broker than the rebuilt topics, or cannot find out whether it must.
+    Prepared(Preparation),
 }
 
 /// A warning about the writes that Milvus had not flushed.

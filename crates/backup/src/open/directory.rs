@@ -99,7 +99,7 @@ impl OpenedMilvus {
     /// `rebuilt` is the queue that has its unflushed writes.
     pub(super) fn of(milvus: &Description, changes: &Changes, rebuilt: Option<QueueKind>) -> Self {
         let prefix = milvus.channel_prefix().map(str::to_owned);
-        let queue = rebuilt.unwrap_or(changes.empty_queue(milvus.generation, milvus.queue)).setting().to_owned();
+        let queue = rebuilt.unwrap_or(changes.empty_queue(milvus.queue)).setting().to_owned();
         Self { root: milvus.root.clone(), version: milvus.version(), queue, channel_prefix: prefix }
     }
 }

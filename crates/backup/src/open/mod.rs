@@ -24,7 +24,9 @@ use std::sync::Arc;
 use async_recursion::async_recursion as boxed;
 use eyrie_api::listener::Listener;
 use eyrie_archive::{PointInTime, Scope, Sha256, UnixMillis};
+use eyrie_message_queue::kind_of_type;
 use eyrie_milvus::ObjectRoot;
+use eyrie_milvus::QueueKind;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
@@ -104,14 +106,15 @@ impl OpenRequest {
             false => ObjectMode::Skip,
         };
         let embedded_queue = !self.same_queue_type;
-        let has_kafka =
-            catalog.timeline(timeline).is_some_and(|line| line.rows.logs.iter().any(|log| log.start.queue == "kafka"));
+        let is_broker = |queue: &str| kind_of_type(queue).is_some_and(QueueKind::is_broker);
+        let has_broker =
+            catalog.timeline(timeline).is_some_and(|line| line.rows.logs.iter().any(|log| is_broker(&log.start.queue)));
         let changes = Changes {
             which: self.which,
             beside_source: true,
             one_node: true,
             embedded_queue,
-            queue: if self.same_queue_type && has_kafka {
+            queue: if self.same_queue_type && has_broker {
                 QueueTarget::Empty
             } else {
                 QueueTarget::Opened(into.queue())

@@ -356,7 +356,7 @@ impl RecoveredPoint<'_> {
 
     /// Whether a recovery can give Milvus a new queue without a deletion.
     pub(super) fn can_replace_queue(&self) -> bool {
-        self.queue().is_some_and(|queue| queue.kind() != QueueKind::Kafka)
+        self.queue().is_some_and(|queue| !queue.kind().is_broker())
     }
 
     /// Milvus's queue, if it can be rebuilt.
@@ -380,10 +380,10 @@ impl RecoveredPoint<'_> {
         if is_rebuilt { QueueTarget::Private(scratch.path().join("queue")) } else { QueueTarget::Empty }
     }
 
-    /// A queue that gives the same keys as the real one. Kafka's topics are only compared once they are filled.
+    /// A queue that gives the same keys as the real one. A broker's topics are only compared once they are filled.
     fn unwritten_queue(&self, scratch: &Scratch) -> QueueTarget {
-        let is_kafka = self.queue().is_some_and(|queue| queue.kind() == QueueKind::Kafka);
-        if is_kafka && !self.keeps_queue { self.real_queue() } else { self.private_queue(scratch) }
+        let is_broker = self.queue().is_some_and(|queue| queue.kind().is_broker());
+        if is_broker && !self.keeps_queue { self.real_queue() } else { self.private_queue(scratch) }
     }
 
     /// Returns the folders that this attempt and earlier ones have moved.

@@ -192,8 +192,11 @@ mod tests {
         assert_eq!(command(Operation::Drill), "choose another point in time with --at");
 
         let queue: QueueConfig = "kafka://broker:9092".parse().unwrap();
-        let advice =
-            advise(Operation::Recover, &[], Remedy::FreeQueue { queue, may_keep: true, has_later_writes: false });
+        let advice = advise(
+            Operation::Recover,
+            &[],
+            Remedy::FreeQueue { queue, topics: vec!["dml_0".into()], may_keep: true, has_later_writes: false },
+        );
         assert!(advice.contains("recover --keep-queue") && !advice.contains("--to-queue"), "{advice}");
     }
 

@@ -66,8 +66,8 @@ impl Finding for Remedy {
             Self::UseExistingBucket => renderer.offer_existing_bucket(),
             Self::RestoreObjectsToo { point, archived, setting } => renderer.offer_objects(*point, *archived, *setting),
             Self::EmptyQueue { advice } => renderer.offer_empty_queue(advice.as_deref()),
-            Self::FreeQueue { queue, may_keep, has_later_writes } => {
-                renderer.free_queue(queue, *may_keep, *has_later_writes)
+            Self::FreeQueue { queue, topics, may_keep, has_later_writes } => {
+                renderer.free_queue(queue, topics, *may_keep, *has_later_writes)
             }
             Self::RebuildQueue => format!(
                 "put the original queue back; or, to rebuild it from the archive, run {}",
@@ -260,7 +260,7 @@ impl Renderer {
         }
     }
 
-    fn free_queue(&self, queue: &QueueConfig, may_keep: bool, has_later_writes: bool) -> String {
+    fn free_queue(&self, queue: &QueueConfig, topics: &[String], may_keep: bool, has_later_writes: bool) -> String {
         let mut choices = Vec::new();
         if has_later_writes {
             choices.push(
@@ -271,16 +271,19 @@ impl Renderer {
             let keep = self.typed.without(&QUEUE_FLAGS).with(&["--keep-queue"]);
             choices.push(format!("to keep it, with the writes that the archive lacks, stop Milvus and run {keep}"));
         }
-        choices.push(match queue {
-            QueueConfig::RocksMq { .. } | QueueConfig::LocalWoodpecker { .. } | QueueConfig::Woodpecker => {
+        choices.push(match queue.describe_deletion("NAME") {
+            Some(command) => format!(
+                "to replace it, stop Milvus, delete only {} (`{command}`), and run this again",
+                eyrie_text::printable(&topics.join(", "))
+            ),
+            None => {
                 let restore = if self.is_restore() { self.typed.clone() } else { self.as_restore() };
                 format!("to replace it, stop Milvus and run {}", restore.with(&["--move-queue-aside"]))
             }
-            QueueConfig::Kafka(_) => "to replace it, stop Milvus, delete its topics, and run this again".into(),
         });
 
         if self.is_restore() {
-            if let QueueConfig::Kafka(_) = queue {
+            if queue.kind().is_broker() {
                 let named = self.typed.with(&["--to-queue", &queue.to_string()]);
                 choices.push(format!("if the restore of another member has just rebuilt it, run {named}"));
             }

@@ -4,6 +4,7 @@ use super::warnings::list_names;
 use super::{Finding, Renderer};
 use crate::findings::{QueueWarning, RowWarning};
 use crate::wording::{duration, plural};
+use eyrie_message_queue::Preparation;
 
 impl Finding for QueueWarning {
     fn describe(&self, _: &Renderer) -> String {
@@ -39,7 +40,31 @@ impl Finding for QueueWarning {
                  they are on Milvus's volume, copy the folder wp/ below the old root path here before you start Milvus"
                     .into()
             }
+            Self::Prepared(preparation) => describe_preparation(preparation),
         }
+    }
+}
+
+fn describe_preparation(preparation: &Preparation) -> String {
+    match preparation {
+        Preparation::CreatesTopics(topics) => format!(
+            "the broker may not create topics by itself, so the restore also creates {} that Milvus needs. If \
+             `rootCoord.dmlChannelNum` is above 16, check that each channel has one",
+            crate::wording::plural(topics.len() as u64, "empty topic")
+        ),
+        Preparation::RaisesMessageLimit(bytes) => {
+            format!(
+                "a message is larger than the broker's default allows, so the new topics get `max.message.bytes={bytes}`"
+            )
+        }
+        Preparation::SetsRetention { command } => format!(
+            "the broker has no retention, and would delete the restored writes before Milvus has flushed them. Their topics \
+             get one of a week; for all topics of Milvus, run `{command}`"
+        ),
+        Preparation::RetentionUnknown { cause, command } => format!(
+            "without a retention, the broker deletes the restored writes within minutes, and it is not known whether it has \
+             one: {cause}. Unless you know, first run `{command}`"
+        ),
     }
 }
 

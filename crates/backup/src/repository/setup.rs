@@ -22,6 +22,7 @@ const ACCESS_KEY: &str = "EYRIE_MILVUS_ACCESS_KEY";
 const SECRET_KEY: &str = "EYRIE_MILVUS_SECRET_KEY";
 const ETCD_PASSWORD: &str = "EYRIE_ETCD_PASSWORD";
 const KAFKA_PASSWORD: &str = "EYRIE_KAFKA_PASSWORD";
+const PULSAR_TOKEN: &str = "EYRIE_PULSAR_TOKEN";
 
 /// The settings of a Milvus and of its backup, without secrets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,8 +96,8 @@ impl Setup {
             None if bucket.access_key.is_none() => (None, None, None),
             _ => (Some(variable(ACCESS_KEY)), Some(variable(SECRET_KEY)), None),
         };
-        if let Some(QueueConfig::Kafka(kafka)) = &mut section.queue {
-            kafka.sasl.iter_mut().for_each(|sasl| sasl.password = variable(KAFKA_PASSWORD));
+        if let Some((secret, name)) = section.queue.as_mut().and_then(find_queue_secret) {
+            *secret = variable(name);
         }
 
         needed.retain(|name| std::env::var_os(name).is_none());
@@ -160,11 +161,24 @@ pub(crate) fn without_secrets(mut config: Config) -> Config {
         withhold(&mut section.bucket.access_key, ACCESS_KEY);
         withhold(&mut section.bucket.secret_key, SECRET_KEY);
         withhold(&mut section.bucket.session_token, "EYRIE_MILVUS_SESSION_TOKEN");
+        if let Some((secret @ SecretSource::Given(_), name)) = section.queue.as_mut().and_then(find_queue_secret) {
+            *secret = SecretSource::Env(name.to_owned());
+        }
     }
 
     config.agent.notify.retain(|target| target.webhook_from.is_some());
     config.agent.drill_command = None;
     config
+}
+
+/// The secret of a queue's login, and the variable that stands for it.
+fn find_queue_secret(queue: &mut QueueConfig) -> Option<(&mut SecretSource, &'static str)> {
+    let name = match queue {
+        QueueConfig::Kafka(_) => KAFKA_PASSWORD,
+        QueueConfig::Pulsar(_) => PULSAR_TOKEN,
+        QueueConfig::RocksMq { .. } | QueueConfig::Woodpecker | QueueConfig::LocalWoodpecker { .. } => return None,
+    };
+    Some((queue.secret_mut()?, name))
 }
 
 /// Replaces the files with secrets that this machine lacks by what a restore from only the archive uses. Returns the secrets
@@ -185,7 +199,14 @@ pub(crate) fn replace_lost_secrets(config: &mut Config, key_file: Option<&Path>)
 
     let mut all = vec![&archive.access_key, &archive.secret_key, &archive.session_token, &source.password];
     all.extend([&agent.drill_identity, &console.identity, &console.read_token, &console.admin_token]);
+    let queue_secret;
     if let Some(section) = milvus {
+        queue_secret = section.queue.as_mut().and_then(find_queue_secret).map(|(secret, name)| {
+            if matches!(secret, SecretSource::File(path) if !path.exists()) {
+                *secret = SecretSource::Env(name.to_owned());
+            }
+            secret.clone()
+        });
         let bucket = &mut section.bucket;
         let is_beside_archive = bucket.endpoint == archive.endpoint && std::env::var_os(ACCESS_KEY).is_none();
         replace(
@@ -196,7 +217,7 @@ pub(crate) fn replace_lost_secrets(config: &mut Config, key_file: Option<&Path>)
             &mut bucket.secret_key,
             if is_beside_archive { archive.secret_key.clone() } else { variable(SECRET_KEY) },
         );
-        all.extend([&bucket.access_key, &bucket.secret_key, &bucket.session_token, &section.password]);
+        all.extend([&bucket.access_key, &bucket.secret_key, &bucket.session_token, &section.password, &queue_secret]);
     }
 
     let is_missing = |secret: &&SecretSource| match secret {

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use eyrie_milvus::{Generation, Layout, ObjectRoot, QueueKind, Release};
+use eyrie_milvus::{Layout, ObjectRoot, QueueKind, Release};
 use eyrie_object_storage::bucket::Bucket;
 
 use super::invocation::Invocation;
@@ -100,14 +100,14 @@ pub struct Changes {
     pub beside_source: bool,
     /// Milvus will have a single query node.
     pub one_node: bool,
-    /// Milvus will use rocksmq, if its keys allow that.
+    /// Milvus will use rocksmq instead of a broker.
     pub embedded_queue: bool,
 }
 
 impl Changes {
-    /// The type of the empty message queue. Since 2.6, the keys record the type, so it can't change.
-    pub(crate) fn empty_queue(&self, generation: Generation, at_source: Option<QueueKind>) -> QueueKind {
-        at_source.filter(|_| !self.embedded_queue || generation >= Generation::V2_6).unwrap_or(QueueKind::RocksMq)
+    /// The type of the empty message queue. Woodpecker needs no broker either.
+    pub(crate) fn empty_queue(&self, at_source: Option<QueueKind>) -> QueueKind {
+        at_source.filter(|kind| !(self.embedded_queue && kind.is_broker())).unwrap_or(QueueKind::RocksMq)
     }
 
     /// Whether it knows a queue that may have writes of the old Milvus.

@@ -145,10 +145,8 @@ impl Places<'_> {
         if let Some(kind) = self.queue.map(QueueConfig::kind).or(milvus.queue) {
             settings.set("mq.type", kind.setting());
         }
-        match self.queue {
-            Some(QueueConfig::RocksMq { path }) => settings.set("rocksmq.path", &path.display().to_string()),
-            Some(QueueConfig::Kafka(kafka)) => settings.set("kafka.brokerList", &kafka.brokers.join(",")),
-            Some(QueueConfig::Woodpecker | QueueConfig::LocalWoodpecker { .. }) | None => {}
+        for (name, value) in self.queue.into_iter().flat_map(QueueConfig::list_milvus_settings) {
+            settings.set(name, &value);
         }
     }
 

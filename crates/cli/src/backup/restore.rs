@@ -200,8 +200,8 @@ struct ObjectFlags {
 /// Where the archived messages of Milvus's queue go.
 #[derive(clap::Args)]
 struct QueueFlags {
-    /// Message queue to rebuild with the writes that Milvus had not flushed: rocksmq:///PATH, kafka://HOST:PORT, woodpecker
-    /// or woodpecker:///PATH [default: milvus.queue]
+    /// Message queue to rebuild with the writes that Milvus had not flushed: rocksmq:///PATH, kafka://HOST:PORT,
+    /// pulsar://HOST:PORT[/TENANT/NAMESPACE], woodpecker or woodpecker:///PATH [default: milvus.queue]
     #[arg(long, help_heading = "All of Milvus: message queue", value_name = "ADDRESS")]
     to_queue: Option<QueueConfig>,
     /// Replace the queue in --to-queue or milvus.queue, and keep its files; Milvus must be stopped [default: if the store is lost,

@@ -9,6 +9,7 @@ mod collect;
 mod console;
 mod milvus;
 mod model;
+mod queue;
 mod rules;
 mod unflushed;
 
@@ -109,9 +110,12 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
     };
     let examined = args.subject(has_endpoints).and_then(|subject| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.map_err(|error| format!("cannot start: {error}"))?.block_on(examine(&args, &subject))
+        let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
+        let (seen, bucket) = runtime.block_on(examine(&args, &subject))?;
+        let running = subject.config.as_ref().filter(|_| args.snapshot.is_none());
+        Ok((seen, bucket, running.and_then(|config| runtime.block_on(queue::examine(config)))))
     });
-    let (seen, bucket) = match examined {
+    let (seen, bucket, queue) = match examined {
         Ok(examined) => examined,
         Err(why) => {
             eprintln!("Error: {why}");
@@ -120,7 +124,7 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
     };
 
     let mut found = if args.snapshot.is_some() { Vec::new() } else { findings(&seen) };
-    found.extend(bucket.iter().flat_map(BucketCheck::findings));
+    found.extend(bucket.iter().flat_map(BucketCheck::findings).chain(queue));
     found.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
     match args.output {
         Output::Text => output::out(&text(&seen, bucket.as_ref(), &found)),

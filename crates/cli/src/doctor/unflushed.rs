@@ -6,7 +6,7 @@ use super::model::Metadata;
 use super::rules::{Finding, Severity};
 
 const ADVICE: &str = "Set `milvus.queue` in eyrie.yaml, if you have not: the backup then archives the queue (docs/rows.md). \
-                      With Pulsar, or Milvus 2.6 and later, limit the loss instead. \
+                      Where that is not possible, limit the loss instead. \
                       The cheaper way is `dataNode.segment.syncPeriod: 30` in milvus.yaml (since 2.6, \
                       also lower `streaming.flush.l0.maxLifetime`): it needs a restart of Milvus, and makes more small \
                       files and a segment every 16 minutes. Or set `milvus.max-unflushed: 60s` and `milvus.address` \

@@ -10,7 +10,7 @@ mod rocksdb;
 mod scan;
 mod writer;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
@@ -18,21 +18,21 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use self::database::Database;
-pub(crate) use self::writer::Writer;
+use self::writer::Writer;
+use crate::backend::Backend;
 use crate::files::run_blocking;
 use crate::message::{Envelope, decode_number, encode_number};
-use crate::{Batch, Channel, Error, Message, QueueReader, Result};
+use crate::rebuild::Sink;
+use crate::{Batch, Channel, Error, Message, Needs, Preparation, QueueReader, Result, Retention};
 
 /// Since Milvus 2.6, a value is this prefix and an envelope. Before, it is the payload.
 const ENVELOPE_PREFIX: &[u8] = b"\xff\xfe\xfd\xfcSTREAM";
 
-pub(crate) struct Reader(Arc<Mutex<Database>>);
+/// The rocksmq in this folder.
+#[derive(Debug)]
+pub(crate) struct RocksMq(pub(crate) PathBuf);
 
-impl Reader {
-    pub(crate) fn new(path: &Path) -> Self {
-        Self(Arc::new(Mutex::new(Database::new(path))))
-    }
-}
+struct Reader(Arc<Mutex<Database>>);
 
 #[async_trait]
 impl QueueReader for Reader {
@@ -43,20 +43,45 @@ impl QueueReader for Reader {
     }
 }
 
-pub(crate) async fn is_empty(path: &Path) -> Result<bool> {
-    let path = path.to_owned();
-    run_blocking(move || Ok(writer::written_topics(&path)?.is_some_and(|topics| topics.is_empty()))).await
-}
+#[async_trait]
+impl Backend for RocksMq {
+    fn reader(&self) -> Box<dyn QueueReader> {
+        Box::new(Reader(Arc::new(Mutex::new(Database::new(&self.0)))))
+    }
 
-pub(crate) async fn check_unlocked(path: &Path) -> Result<()> {
-    let path = path.to_owned();
-    run_blocking(move || folder::check_unlocked(&path)).await
-}
+    async fn open_sink(&self, channels: &[Channel], _needs: &Needs) -> Result<Box<dyn Sink>> {
+        Ok(Box::new(Writer::open(&self.0, channels).await?))
+    }
 
-pub(crate) async fn move_aside(path: &Path, suffix: &str) -> Result<Vec<PathBuf>> {
-    let path = path.to_owned();
-    let suffix = suffix.to_owned();
-    run_blocking(move || folder::move_aside(&path, &suffix)).await
+    async fn is_empty(&self, _channels: &[Channel]) -> Result<bool> {
+        let path = self.0.clone();
+        run_blocking(move || Ok(writer::written_topics(&path)?.is_some_and(|topics| topics.is_empty()))).await
+    }
+
+    async fn check_reachable(&self) -> Result<()> {
+        let path = self.0.join("CURRENT");
+        run_blocking(move || std::fs::File::open(&path).map(drop).map_err(|error| Error::io("read", &path, &error)))
+            .await
+    }
+
+    async fn check_unlocked(&self) -> Result<()> {
+        let path = self.0.clone();
+        run_blocking(move || folder::check_unlocked(&path)).await
+    }
+
+    async fn check_needs(&self, _channels: &[Channel], _needs: &Needs) -> Result<Vec<Preparation>> {
+        Ok(Vec::new())
+    }
+
+    async fn move_aside(&self, suffix: &str) -> Result<Vec<PathBuf>> {
+        let path = self.0.clone();
+        let suffix = suffix.to_owned();
+        run_blocking(move || folder::move_aside(&path, &suffix)).await
+    }
+
+    async fn read_retention(&self, _channels: &[Channel]) -> Result<Option<Retention>> {
+        Ok(None)
+    }
 }
 
 /// The lock keeps the state consistent if the caller is canceled while the work goes on.

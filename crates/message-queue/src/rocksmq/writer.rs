@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -97,7 +98,7 @@ impl NewQueue {
     }
 
     fn write(&mut self, topic: &str, messages: &[Message]) -> Result<()> {
-        for group in write_groups(messages) {
+        for group in write_groups(messages, limits::WRITE_BYTES) {
             let mut puts = Vec::with_capacity(group.len());
             for message in group {
                 let id = decode_number(&message.id)?;
@@ -205,5 +206,5 @@ impl Drop for NewDatabase {
 }
 
 fn now_in_secs() -> Bytes {
-    chrono::Utc::now().timestamp().to_string().into()
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs()).to_string().into()
 }

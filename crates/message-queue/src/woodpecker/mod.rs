@@ -9,15 +9,20 @@ mod reader;
 mod store;
 mod writer;
 
+use std::path::PathBuf;
+
+use async_trait::async_trait;
 use bytes::Bytes;
 use prost::Message as _;
 
-pub(crate) use self::local_log::{check_unlocked, move_aside};
-pub(crate) use self::local_reader::LocalReader;
-pub(crate) use self::reader::Reader;
+use self::local_reader::LocalReader;
+use self::reader::Reader;
 pub(crate) use self::store::Store;
-pub(crate) use self::writer::Writer;
-use crate::{Channel, Error, Result};
+use self::writer::Writer;
+use crate::backend::Backend;
+use crate::files::run_blocking;
+use crate::rebuild::Sink;
+use crate::{Channel, Error, Needs, Preparation, QueueReader, Result, Retention};
 
 /// A decoded message ID. Entries count from 0 in each segment.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
@@ -44,12 +49,57 @@ impl Position {
     }
 }
 
-/// Whether the logs have no segments. Even an empty one would make Milvus lose what it writes under that number.
-pub(crate) async fn is_empty(store: &Store, channels: &[Channel]) -> Result<bool> {
-    for id in channels.iter().filter_map(|channel| channel.log_id) {
-        if store.open(id)?.first_segment_from(0).await?.is_some() {
-            return Ok(false);
+#[async_trait]
+impl Backend for Store {
+    fn reader(&self) -> Box<dyn QueueReader> {
+        match self {
+            Self::Bucket(bucket) => Box::new(Reader::new(bucket)),
+            Self::Folder(path) => Box::new(LocalReader::new(path)),
         }
     }
-    Ok(true)
+
+    async fn open_sink(&self, channels: &[Channel], needs: &Needs) -> Result<Box<dyn Sink>> {
+        Ok(Box::new(Writer::new(self.clone(), needs.woodpecker_format, channels)))
+    }
+
+    /// Even an empty segment would make Milvus lose what it writes under that number.
+    async fn is_empty(&self, channels: &[Channel]) -> Result<bool> {
+        for id in channels.iter().filter_map(|channel| channel.log_id) {
+            if self.open(id)?.first_segment_from(0).await?.is_some() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    async fn check_reachable(&self) -> Result<()> {
+        // the bucket is that of Milvus's objects
+        let Self::Folder(path) = self.clone() else { return Ok(()) };
+        run_blocking(move || std::fs::read_dir(&path).map(drop).map_err(|error| Error::io("read", &path, &error))).await
+    }
+
+    async fn check_unlocked(&self) -> Result<()> {
+        match self {
+            Self::Bucket(_) => Ok(()),
+            Self::Folder(path) => local_log::check_unlocked(path).await,
+        }
+    }
+
+    async fn check_needs(&self, _channels: &[Channel], _needs: &Needs) -> Result<Vec<Preparation>> {
+        Ok(Vec::new())
+    }
+
+    async fn move_aside(&self, suffix: &str) -> Result<Vec<PathBuf>> {
+        match self {
+            Self::Folder(path) => local_log::move_aside(path, suffix).await,
+            Self::Bucket(bucket) => Err(Error::not_empty(format!(
+                "Woodpecker's objects cannot be renamed; move everything below {bucket}/ elsewhere, for example with \
+                 `aws s3 mv --recursive` or `mc mv --recursive`"
+            ))),
+        }
+    }
+
+    async fn read_retention(&self, _channels: &[Channel]) -> Result<Option<Retention>> {
+        Ok(None)
+    }
 }

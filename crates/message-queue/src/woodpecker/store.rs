@@ -12,6 +12,7 @@ use crate::Result;
 use crate::files::run_blocking;
 
 /// Where the logs are.
+#[derive(Clone, Debug)]
 pub(crate) enum Store {
     Bucket(Bucket),
     Folder(PathBuf),

@@ -106,7 +106,7 @@ impl Sink for Writer {
         let segment_of = |message: &Message| Position::from_id(&message.id).ok().map(|position| position.segment);
         let runs: Vec<_> = messages[present..].chunk_by(|a, b| segment_of(a) == segment_of(b)).collect();
         for run in runs {
-            for group in write_groups(run) {
+            for group in write_groups(run, crate::limits::WRITE_BYTES) {
                 new_log.write_block(&log, self.format, channel, group).await?;
             }
         }

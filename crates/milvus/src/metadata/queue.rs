@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
+use serde::de::value::StrDeserializer;
 use serde::{Deserialize, Serialize};
 
 use crate::metadata::key::Key;
@@ -146,6 +147,51 @@ impl QueueKind {
             QueueKind::Kafka => "kafka",
             QueueKind::Pulsar => "pulsar",
             QueueKind::Woodpecker => "woodpecker",
+        }
+    }
+
+    /// Converts the value of Milvus's setting `mq.type`.
+    pub fn from_setting(setting: &str) -> Option<QueueKind> {
+        Self::deserialize(StrDeserializer::<serde::de::value::Error>::new(setting)).ok()
+    }
+
+    /// Whether it is a server of its own. Its topics cannot be moved aside, and keep far more than Milvus needs.
+    pub fn is_broker(self) -> bool {
+        match self {
+            QueueKind::Kafka | QueueKind::Pulsar => true,
+            QueueKind::RocksMq | QueueKind::Woodpecker => false,
+        }
+    }
+
+    /// Whether a writer learns the ID of a message only by writing it.
+    pub fn chooses_ids(self) -> bool {
+        match self {
+            QueueKind::Pulsar => true,
+            QueueKind::RocksMq | QueueKind::Kafka | QueueKind::Woodpecker => false,
+        }
+    }
+
+    /// Whether the first message of every channel has the ID [`QueueKind::start`].
+    pub fn has_message_at_start(self) -> bool {
+        match self {
+            QueueKind::Kafka => true,
+            QueueKind::RocksMq | QueueKind::Pulsar | QueueKind::Woodpecker => false,
+        }
+    }
+
+    /// Whether all channels are in the same files, and so are read and rebuilt together.
+    pub fn shares_files(self) -> bool {
+        match self {
+            QueueKind::RocksMq => true,
+            QueueKind::Kafka | QueueKind::Pulsar | QueueKind::Woodpecker => false,
+        }
+    }
+
+    /// Whether it has keys of its own in etcd, without which a channel does not exist.
+    pub fn has_keys(self) -> bool {
+        match self {
+            QueueKind::Woodpecker => true,
+            QueueKind::RocksMq | QueueKind::Kafka | QueueKind::Pulsar => false,
         }
     }
 

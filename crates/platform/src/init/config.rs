@@ -6,7 +6,7 @@ use serde_yaml_ng::value::{Tag, TaggedValue};
 use serde_yaml_ng::{Mapping, Value};
 
 use super::{AgentFiles, Layout, Milvus, Secrets, to_yaml};
-use crate::settings::{Bucket, MilvusSettings, Queue, Storage};
+use crate::settings::{Bucket, MilvusSettings, Pulsar, PulsarLogin, Queue, Storage};
 
 /// The name of the secret with the archive's private key.
 pub const IDENTITY: &str = "identity";
@@ -99,7 +99,7 @@ impl SecretFiles<'_> {
     /// Returns the reference to it.
     fn add(&mut self, name: &str, secret: &str) -> Value {
         self.secrets.insert(name.to_owned(), secret.to_owned());
-        Value::Tagged(Box::new(TaggedValue { tag: Tag::new("file"), value: path_value(&self.folder.join(name)) }))
+        file_reference(&self.folder.join(name))
     }
 }
 
@@ -132,7 +132,8 @@ fn milvus_section(
         Queue::Kafka { brokers } => mapping([("type", "kafka".into()), ("brokers", brokers.clone().into())]),
         Queue::Woodpecker => mapping([("type", "woodpecker".into())]),
         Queue::LocalWoodpecker { path } => mapping([("type", "woodpecker".into()), ("path", path.as_str().into())]),
-        Queue::Pulsar { .. } | Queue::Other(_) => Value::Null,
+        Queue::Pulsar(pulsar) => pulsar_section(pulsar, files),
+        Queue::Other(_) => Value::Null,
     };
     let scheme = if settings.uses_tls { "https://" } else { "" };
 
@@ -142,6 +143,27 @@ fn milvus_section(
         ("root-path", root_path),
         ("queue", queue),
         ("address", optional(host.map(|host| format!("{scheme}{host}:{}", settings.port)))),
+    ])
+}
+
+fn pulsar_section(pulsar: &Pulsar, files: &mut SecretFiles<'_>) -> Value {
+    let mut tls = optional(pulsar.uses_tls.then(Mapping::new));
+    let token = match &pulsar.login {
+        PulsarLogin::None => Value::Null,
+        PulsarLogin::Token(token) => files.add("pulsar-token", token.expose()),
+        PulsarLogin::TokenFile(path) => file_reference(Path::new(path)),
+        PulsarLogin::Certificate { cert_file, key_file } => {
+            tls = mapping([("cert-file", cert_file.as_str().into()), ("key-file", key_file.as_str().into())]);
+            Value::Null
+        }
+    };
+    mapping([
+        ("type", "pulsar".into()),
+        ("brokers", pulsar.brokers.clone().into()),
+        ("namespace", pulsar.namespace.as_str().into()),
+        ("admin", pulsar.admin.as_str().into()),
+        ("tls", tls),
+        ("token", token),
     ])
 }
 
@@ -188,6 +210,10 @@ fn mapping<const N: usize>(entries: [(&str, Value); N]) -> Value {
 
 fn optional(value: Option<impl Into<Value>>) -> Value {
     value.map_or(Value::Null, Into::into)
+}
+
+fn file_reference(path: &Path) -> Value {
+    Value::Tagged(Box::new(TaggedValue { tag: Tag::new("file"), value: path_value(path) }))
 }
 
 fn path_value(path: &Path) -> Value {

@@ -157,8 +157,14 @@ fn find_queue_obstacle(queue: &Queue, choices: &Choices, is_shared: impl Fn(&str
         Queue::Rocksmq { path } | Queue::LocalWoodpecker { path } if !is_shared(path) => {
             Some(format!("{path} is not on a volume that can be shared"))
         }
-        Queue::Rocksmq { .. } | Queue::Kafka { .. } | Queue::Woodpecker | Queue::LocalWoodpecker { .. } => None,
-        Queue::Pulsar { .. } => Some("Eyrie does not read Pulsar".to_owned()),
+        _ if !queue.list_files().into_iter().all(&is_shared) => {
+            Some("the files of its login are not on a volume that can be shared".to_owned())
+        }
+        Queue::Rocksmq { .. }
+        | Queue::Kafka { .. }
+        | Queue::Pulsar(_)
+        | Queue::Woodpecker
+        | Queue::LocalWoodpecker { .. } => None,
         Queue::Other(kind) => Some(format!("Eyrie does not read {kind}")),
     }
 }
@@ -170,7 +176,9 @@ impl Milvus {
         if let Storage::Local { path } = &self.settings.storage {
             paths.push(path.as_str());
         }
-        paths.extend(self.settings.queue.folder().filter(|_| self.queue_obstacle.is_none()));
+        if self.queue_obstacle.is_none() {
+            paths.extend(self.settings.queue.folder().into_iter().chain(self.settings.queue.list_files()));
+        }
         if let Some(tls) = &self.settings.etcd.tls {
             paths.extend([&tls.ca_file, &tls.cert_file, &tls.key_file].map(String::as_str));
         }

@@ -137,7 +137,7 @@ fn shared_store(own: Placed<'_>, other: Placed<'_>) -> Option<String> {
 fn shared_queue(own: Placed<'_>, other: Placed<'_>) -> Option<String> {
     let addresses = |placed: Placed<'_>| match &placed.release.settings.queue {
         Queue::Kafka { brokers } => brokers.clone(),
-        Queue::Pulsar { address } => vec![address.clone()],
+        Queue::Pulsar(pulsar) => pulsar.brokers.clone(),
         Queue::Rocksmq { .. } | Queue::Woodpecker | Queue::LocalWoodpecker { .. } | Queue::Other(_) => Vec::new(),
     };
     let server = common_server((&addresses(own), own.namespace), (&addresses(other), other.namespace))?;

@@ -196,7 +196,7 @@ impl QueueLayout {
             format!("whose names begin with {prefix}-rootcoord-, {prefix}-datacoord- or {prefix}-replicate-msg");
         Self::External(match &settings.queue {
             Queue::Kafka { .. } => format!("delete the topics in Kafka {topics}"),
-            Queue::Pulsar { .. } => format!("delete the topics in Pulsar {topics}"),
+            Queue::Pulsar(_) => format!("delete the topics in Pulsar {topics}"),
             Queue::Woodpecker => "move away the folder wp below Milvus's root path in its bucket".to_owned(),
             Queue::LocalWoodpecker { path } => format!("move away the folder {path} on Milvus's volume"),
             Queue::Rocksmq { .. } => "remove Milvus's container, which has the queue".to_owned(),

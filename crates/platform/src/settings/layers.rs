@@ -9,7 +9,7 @@ use super::EffectiveSettings;
 use crate::{Error, ErrorKind, Result};
 
 /// The settings that installations give as variables.
-const USUAL: [&str; 29] = [
+const USUAL: [&str; 35] = [
     "common.chanNamePrefix.cluster",
     "common.security.authorizationEnabled",
     "common.security.defaultRootPassword",
@@ -37,6 +37,12 @@ const USUAL: [&str; 29] = [
     "mq.type",
     "msgChannel.chanNamePrefix.cluster",
     "pulsar.address",
+    "pulsar.authParams",
+    "pulsar.authPlugin",
+    "pulsar.namespace",
+    "pulsar.port",
+    "pulsar.tenant",
+    "pulsar.webport",
     "rocksmq.path",
     "woodpecker.storage.type",
 ];

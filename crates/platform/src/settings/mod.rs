@@ -153,10 +153,7 @@ pub enum Queue {
         brokers: Vec<String>,
     },
     /// Pulsar.
-    Pulsar {
-        /// `pulsar.address`.
-        address: String,
-    },
+    Pulsar(Pulsar),
     /// Woodpecker, in Milvus's bucket.
     Woodpecker,
     /// Woodpecker, in a folder.
@@ -168,12 +165,56 @@ pub enum Queue {
     Other(String),
 }
 
+/// How Milvus reaches Pulsar.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Pulsar {
+    /// Hosts with their ports.
+    pub brokers: Vec<String>,
+    /// Whether they expect TLS.
+    pub uses_tls: bool,
+    /// `tenant/namespace`.
+    pub namespace: String,
+    /// The URL of its administration.
+    pub admin: String,
+    /// `pulsar.authPlugin` and `pulsar.authParams`.
+    pub login: PulsarLogin,
+}
+
+/// How Milvus logs in to Pulsar.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PulsarLogin {
+    /// It does not.
+    None,
+    /// With this token.
+    Token(Secret),
+    /// With the token in this file.
+    TokenFile(String),
+    /// With a certificate.
+    Certificate {
+        /// The client's certificate.
+        cert_file: String,
+        /// Its private key.
+        key_file: String,
+    },
+}
+
 impl Queue {
+    /// The files of its login.
+    pub(crate) fn list_files(&self) -> Vec<&str> {
+        match self {
+            Self::Pulsar(Pulsar { login: PulsarLogin::TokenFile(path), .. }) => vec![path],
+            Self::Pulsar(Pulsar { login: PulsarLogin::Certificate { cert_file, key_file }, .. }) => {
+                vec![cert_file, key_file]
+            }
+            _ => Vec::new(),
+        }
+    }
+
     /// Its folder, if it is on Milvus's volume.
     pub(crate) fn folder(&self) -> Option<&str> {
         match self {
             Self::Rocksmq { path } | Self::LocalWoodpecker { path } => Some(path),
-            Self::Kafka { .. } | Self::Pulsar { .. } | Self::Woodpecker | Self::Other(_) => None,
+            Self::Kafka { .. } | Self::Pulsar(_) | Self::Woodpecker | Self::Other(_) => None,
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{Bucket, Etcd, EtcdTls, Layers, Login, MilvusSettings, Mode, Queue, Secret, Storage};
+use super::{Bucket, Etcd, EtcdTls, Layers, Login, MilvusSettings, Mode, Pulsar, PulsarLogin, Queue, Secret, Storage};
 use crate::{Error, ErrorKind, Result};
 
 impl Layers {
@@ -92,9 +92,60 @@ impl Layers {
         match kind {
             "rocksmq" => Queue::Rocksmq { path: self.text_or("rocksmq.path", "/var/lib/milvus/rdb_data") },
             "kafka" => Queue::Kafka { brokers: eyrie_text::list(&self.text_or("kafka.brokerList", "")) },
-            "pulsar" => Queue::Pulsar { address: self.text_or("pulsar.address", "localhost") },
+            "pulsar" => self.pulsar(),
             "woodpecker" => self.woodpecker(),
             other => Queue::Other(other.to_owned()),
+        }
+    }
+
+    fn pulsar(&self) -> Queue {
+        let Some(login) = self.pulsar_login() else {
+            return Queue::Other(format!("Pulsar with the login `{}`", self.text_or("pulsar.authPlugin", "")));
+        };
+        let address = self.text_or("pulsar.address", "localhost");
+        let (scheme, hosts) = address.split_once("://").unwrap_or(("pulsar", &address));
+        let with_port = |host: String| {
+            if host.contains(':') { host } else { format!("{host}:{}", self.text_or("pulsar.port", "6650")) }
+        };
+        let brokers: Vec<String> = eyrie_text::list(hosts.trim_end_matches('/')).into_iter().map(with_port).collect();
+        let first_host = brokers.first().and_then(|broker| broker.rsplit_once(':')).map_or("", |(host, _)| host);
+
+        // Milvus always uses plain HTTP for the administration, but a token that travels in TLS must stay there.
+        let uses_tls = scheme.ends_with("+ssl");
+        let web_scheme = if uses_tls { "https" } else { "http" };
+        Queue::Pulsar(Pulsar {
+            admin: format!("{web_scheme}://{first_host}:{}", self.text_or("pulsar.webport", "80")),
+            namespace: format!(
+                "{}/{}",
+                self.text_or("pulsar.tenant", "public"),
+                self.text_or("pulsar.namespace", "default")
+            ),
+            brokers,
+            uses_tls,
+            login,
+        })
+    }
+
+    /// `None` for a plugin that Eyrie does not have.
+    fn pulsar_login(&self) -> Option<PulsarLogin> {
+        let parameters = self.text_or("pulsar.authParams", "");
+        let parameter = |name: &str| {
+            parameters
+                .split(',')
+                .find_map(|pair| pair.split_once(':').filter(|(key, _)| *key == name))
+                .map(|(_, value)| value)
+        };
+        match self.set("pulsar.authPlugin") {
+            None => Some(PulsarLogin::None),
+            Some("token" | "org.apache.pulsar.client.impl.auth.AuthenticationToken") => match parameter("token") {
+                Some(token) => Some(PulsarLogin::Token(Secret::new(token))),
+                None => Some(PulsarLogin::TokenFile(parameter("file")?.to_owned())),
+            },
+            Some("tls" | "org.apache.pulsar.client.impl.auth.AuthenticationTls") => Some(PulsarLogin::Certificate {
+                cert_file: parameter("tlsCertFile")?.to_owned(),
+                key_file: parameter("tlsKeyFile")?.to_owned(),
+            }),
+            Some(_) => None,
         }
     }
 

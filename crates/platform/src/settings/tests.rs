@@ -43,8 +43,26 @@ fn the_default_queue_depends_on_the_mode() {
     assert!(matches!(kafka.resolve(Mode::Standalone).unwrap().queue, Queue::Rocksmq { .. }));
     let brokers = vec!["k0:9092".to_owned(), "k1:9092".to_owned()];
     assert_eq!(kafka.resolve(Mode::Cluster).unwrap().queue, Queue::Kafka { brokers });
-    assert!(matches!(layers(&[], &[]).resolve(Mode::Cluster).unwrap().queue, Queue::Pulsar { .. }));
+    assert!(matches!(layers(&[], &[]).resolve(Mode::Cluster).unwrap().queue, Queue::Pulsar(_)));
     assert_eq!(layers(&[], &[("MQ_TYPE", "woodpecker")]).resolve(Mode::Standalone).unwrap().queue, Queue::Woodpecker);
+}
+
+#[test]
+fn pulsar_has_its_address_namespace_and_login() {
+    let read = |yaml: &str| layers(&[yaml], &[]).resolve(Mode::Cluster).unwrap().queue;
+    let token = "pulsar: {address: 'pulsar+ssl://p:6651', webport: 8443, tenant: shop, authPlugin: token, authParams: 'token:a.b.c'}";
+    let expected = super::Pulsar {
+        brokers: vec!["p:6651".into()],
+        uses_tls: true,
+        namespace: "shop/default".into(),
+        admin: "https://p:8443".into(),
+        login: super::PulsarLogin::Token(super::Secret::new("a.b.c")),
+    };
+    assert_eq!(read(token), Queue::Pulsar(expected));
+
+    let Queue::Pulsar(plain) = read("pulsar: {address: p, port: 7000}") else { panic!("not Pulsar") };
+    assert_eq!((&*plain.brokers[0], &*plain.admin), ("p:7000", "http://p:80"));
+    assert_eq!(read("pulsar: {authPlugin: athenz}"), Queue::Other("Pulsar with the login `athenz`".into()));
 }
 
 #[test]

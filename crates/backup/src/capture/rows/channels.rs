@@ -163,7 +163,7 @@ impl Follower {
 
         let Probe { reader, channel: named, .. } = self.probe(&channel.name)?;
         let batch = reader.read(&named, &channel.id, 1).await?;
-        Ok(!is_replaced && check_first(kind, channel, batch.messages.first()).is_ok())
+        Ok(!is_replaced && !batch.lacks_beginning && check_first(kind, channel, batch.messages.first()).is_ok())
     }
 
     /// Begins at the oldest message. Only after an earlier log: a first one that lacks a checkpoint is on the wrong queue.

@@ -9,6 +9,7 @@ mod channels;
 mod identity;
 mod part;
 mod rescue;
+mod retention;
 mod state;
 
 use std::collections::BTreeMap;
@@ -19,14 +20,15 @@ use bytes::Bytes;
 use eyrie_archive::record::{ChannelMark, RowMark, RowStop, RowsCut, RowsStopped};
 use eyrie_archive::{Catalog, RecordBody, Revision, TimelineId, UnixMillis};
 use eyrie_message_queue::{Channel, Queue, QueueConfig, QueueReader};
+use eyrie_milvus::Roots;
 use eyrie_milvus::wal::{LogPositions, PhysicalChannel};
-use eyrie_milvus::{QueueKind, Roots};
 use tokio::sync::{mpsc, watch};
 
 use self::channels::EarlierLogs;
 use self::identity::Probe;
 pub(crate) use self::identity::has_checkpoints;
 pub(crate) use self::rescue::{Rescue, RescuedRows};
+pub use self::retention::QueueRetention;
 use self::state::{LogState, Round};
 use crate::capture::snapshot::BackupJob;
 use crate::limits::{
@@ -190,7 +192,7 @@ impl Follower {
         self.follow_new_channels().await?;
 
         let mut unread: Vec<usize> = (0..self.log.as_ref().map_or(0, |log| log.mark.channels.len())).collect();
-        let at_once = if self.config.kind() == QueueKind::RocksMq { 1 } else { ROWS_CHANNELS_AT_ONCE };
+        let at_once = if self.config.kind().shares_files() { 1 } else { ROWS_CHANNELS_AT_ONCE };
         while !unread.is_empty() {
             for indexes in std::mem::take(&mut unread).chunks(at_once) {
                 unread.extend(self.read_batches(indexes).await?);
@@ -245,7 +247,7 @@ impl Follower {
         for ((index, mark), (batch, reader)) in indexes.iter().zip(&marks).zip(futures::future::join_all(reads).await) {
             self.readers.insert(self.reader_name(&mark.name), reader);
             let (batch, Some(log)) = (batch?, &mut self.log) else { break };
-            if log.take(*index, batch.messages).is_err() {
+            if batch.lacks_beginning || log.take(*index, batch.messages).is_err() {
                 return Err(Failure::lost_after(mark));
             }
             if log.pending_len() >= ROWS_PART_LEN {
@@ -271,7 +273,7 @@ impl Follower {
 
     /// All channels of rocksmq are in the same files. Those of other queues have a reader each, and are read at once.
     fn reader_name(&self, channel: &str) -> String {
-        if self.config.kind() == QueueKind::RocksMq { String::new() } else { channel.to_owned() }
+        if self.config.kind().shares_files() { String::new() } else { channel.to_owned() }
     }
 
     fn channel(&self, name: &str) -> Channel {

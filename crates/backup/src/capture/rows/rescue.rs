@@ -97,21 +97,16 @@ impl Rescue<'_> {
         Ok(count)
     }
 
-    /// The channels that Milvus gives to new collections. Their names differ from the used ones in the final number.
     fn list_unused_channels(&self) -> Vec<Channel> {
         let kind = self.config.kind();
-        let used: Vec<String> = self.positions.channels(kind).into_iter().map(|channel| channel.name).collect();
-        let numbered = used.iter().filter_map(|name| {
-            let (prefix, number) = name.rsplit_once('_')?;
-            Some((number.parse::<u32>().ok()?, prefix))
-        });
-        // a topic of Kafka would have to be read from its beginning
-        let Some((highest, prefix)) = numbered.max().filter(|_| kind != QueueKind::Kafka) else { return Vec::new() };
+        // a topic would have to be read from its beginning
+        if kind.is_broker() {
+            return Vec::new();
+        }
 
-        let names = (0..=highest.saturating_add(LATER_CHANNELS_MAX)).map(|number| format!("{prefix}_{number}"));
-        let unused = names.filter(|name| !used.contains(name));
-        let channels = unused.map(|name| Channel { log_id: self.positions.log_id(&name), name });
-        channels.filter(|channel| channel.log_id.is_some() || kind != QueueKind::Woodpecker).collect()
+        let names = self.positions.list_unused_channels(|known| known.saturating_add(LATER_CHANNELS_MAX));
+        let channels = names.into_iter().map(|name| Channel { log_id: self.positions.log_id(&name), name });
+        channels.filter(|channel| channel.log_id.is_some() || !kind.has_keys()).collect()
     }
 
     /// Visits at least the messages from this time on.
@@ -128,7 +123,7 @@ impl Rescue<'_> {
                     HybridTs::from_unix_ms(since_ms.since(UnixMillis(0)).saturating_sub(CLOCK_DIFFERENCE_MAX_MS));
                 Numbering::new(kind).next_id(earlier, 0).to_vec()
             }
-            kind => kind.start().to_vec(),
+            kind @ (QueueKind::Kafka | QueueKind::Pulsar | QueueKind::Woodpecker) => kind.start().to_vec(),
         };
 
         let mut reader = self.queue.reader();
@@ -167,7 +162,7 @@ impl Rescue<'_> {
             let channel = Channel { log_id: self.positions.log_id(&name), name };
             loop {
                 let batch = reader.read(&channel, &log.mark.channels[index].id, ROWS_BATCH_LEN).await?;
-                if log.take(index, batch.messages).is_err() {
+                if batch.lacks_beginning || log.take(index, batch.messages).is_err() {
                     return Ok(None);
                 }
                 if (batch.is_at_end || log.pending_len() >= ROWS_PART_LEN)

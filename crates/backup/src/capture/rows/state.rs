@@ -211,14 +211,14 @@ fn earliest_id(kind: QueueKind, positions: &[(HybridTs, Vec<u8>)]) -> &[u8] {
 
 /// Checks the first message that a read from the mark of a channel has returned.
 pub(super) fn check_first(kind: QueueKind, channel: &ChannelMark, first: Option<&Message>) -> Result<(), Dropped> {
-    // A restore sets positions to the start, at which only Kafka has a message.
+    // a restore sets positions to the start
     let is_start = channel.time.is_none() && channel.id == kind.start();
     let is_expected = |first: &Message| {
         let time = LogMessage::decode(&first.properties, &first.payload).time;
         compare_ids(kind, &first.id, &channel.id) == Some(Ordering::Equal)
             && channel.time.is_none_or(|had| had == time.0)
     };
-    let is_continued = first.map_or(is_start, |first| is_expected(first) || is_start && kind != QueueKind::Kafka);
+    let is_continued = first.map_or(is_start, |first| is_expected(first) || is_start && !kind.has_message_at_start());
     if is_continued { Ok(()) } else { Err(Dropped) }
 }
 

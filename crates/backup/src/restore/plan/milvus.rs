@@ -202,7 +202,7 @@ pub(super) fn edits(
         let queue = match replay {
             Some(replay) => replay.rebuilt.map_or(Queue::Kept, Queue::Lost),
             None if keeps_queue => Queue::Kept,
-            None => Queue::Lost(changes.empty_queue(one.layout.generation, one.catalog.queue())),
+            None => Queue::Lost(changes.empty_queue(one.catalog.queue())),
         };
         let replayed = replay.map(|replay| replay.replayed.clone()).unwrap_or_default();
         let superseded = replay.map(|replay| replay.superseded.clone()).unwrap_or_default();

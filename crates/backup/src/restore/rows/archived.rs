@@ -7,7 +7,7 @@ use eyrie_archive::limits::ROWS_CURRENT_MS;
 use eyrie_archive::record::{RowFile, RowMark};
 use eyrie_archive::rows::{RowGap, RowReach, RowVerdict};
 use eyrie_archive::{Catalog, Revision, StoredPath, Timeline, UnixMillis};
-use eyrie_message_queue::LOCAL_WOODPECKER;
+use eyrie_message_queue::{LOCAL_WOODPECKER, kind_of_type};
 use eyrie_milvus::ids::{CollectionId, HybridTs};
 use eyrie_milvus::wal::{Body, LogPositions, Replay, Shard};
 use eyrie_milvus::{QueueKind, Roots};
@@ -77,6 +77,8 @@ pub(crate) struct ArchivedRows {
     pub(crate) is_damaged: bool,
     /// Whether binlogs have later writes than the log, so that its messages prove nothing about single rows.
     pub(super) is_overtaken: bool,
+    /// The size that a broker must accept for the largest message.
+    pub(super) largest_message_bytes: usize,
     /// What the user must know before using the result.
     pub(crate) warnings: Vec<RowWarning>,
 }
@@ -194,6 +196,7 @@ impl RowSource<'_> {
                 .filter(|_| is_overtaken && is_recent(&reach) && !self.promises_more()),
             is_damaged: !is_complete && matches!(reach.gap, Some(RowGap::Damaged { .. })),
             is_overtaken,
+            largest_message_bytes: 0,
             warnings,
         }))
     }
@@ -286,7 +289,7 @@ impl RowSource<'_> {
         while let Some(messages) = parts.next().await? {
             for (channel, message) in messages {
                 let Some(request) = requests.push(rows, file.origin, &channel, message) else { continue };
-                for message in decode_all(&request) {
+                for (message, stored) in decode_all(&request).zip(&request.messages) {
                     rows.replay.learn_segment(&message);
                     if !rows.is_overtaken {
                         rows.replay.sample(&channel, &message);
@@ -294,6 +297,10 @@ impl RowSource<'_> {
                     if rows.replay.accepts(&channel, &message) {
                         rows.replay.count(&channel, &message);
                         unknown += u64::from(message.body == Body::Unknown);
+                        // compression is only tried where it can matter
+                        if stored.payload.len() > rows.largest_message_bytes {
+                            rows.largest_message_bytes = rows.largest_message_bytes.max(stored.estimate_stored_size());
+                        }
                     }
                 }
             }
@@ -325,8 +332,6 @@ fn list_earlier_files(reach: &RowReach<'_>, replay: &Replay, checkpoint_ms: Unix
 }
 
 fn kind_of(queue: &str) -> Result<QueueKind> {
-    let queue = if queue == LOCAL_WOODPECKER { QueueKind::Woodpecker.setting() } else { queue };
-    let kinds = [QueueKind::RocksMq, QueueKind::Kafka, QueueKind::Woodpecker];
     let unknown = || Error::new(ErrorKind::ArchiveNewer, format!("the row log is that of an unknown queue, {queue}"));
-    kinds.into_iter().find(|kind| kind.setting() == queue).ok_or_else(unknown)
+    kind_of_type(queue).ok_or_else(unknown)
 }

@@ -120,6 +120,7 @@ impl ArchivedRows {
             consistent_revision: None,
             is_damaged: false,
             is_overtaken: false,
+            largest_message_bytes: 0,
             warnings: Vec::new(),
         };
         rows.append(rescued);

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use eyrie_archive::{Timeline, UnixMillis};
 use eyrie_message_queue::{Channel, Queue, QueueConfig};
+use eyrie_milvus::Roots;
 use eyrie_milvus::census::Census;
 use eyrie_milvus::ids::HybridTs;
 use eyrie_milvus::wal::LogPositions;
-use eyrie_milvus::{QueueKind, Roots};
 use eyrie_object_storage::bucket::Bucket;
 
 use super::choice::{QueueChoice, QueueContent, QueueFacts, RunSince};
@@ -95,7 +95,7 @@ impl Surveyor<'_> {
         let mut facts = QueueFacts {
             wish,
             content,
-            is_replaceable: old.config.kind() != QueueKind::Kafka,
+            is_replaceable: !old.config.kind().is_broker(),
             is_newest,
             is_store_lost: is_newest && self.is_store_lost(&positions).await,
             since: self.run_since(),

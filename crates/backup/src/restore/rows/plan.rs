@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use eyrie_message_queue::{Channel, Queue, QueueConfig};
+use eyrie_message_queue::{Channel, Needs, Queue, QueueConfig};
 use eyrie_milvus::ids::CollectionId;
 use eyrie_milvus::value::SegmentLevel;
 use eyrie_milvus::wal::HiddenDeletes;
@@ -76,16 +76,18 @@ impl RowPlanner<'_> {
 
         let mut channels = list_channels(&archived);
         let queue = Queue::new(&config, self.bucket()).map_err(refusal)?;
-        let queue = queue.with_format(archived.positions.woodpecker_format());
+        let queue = queue.with_needs(describe_needs(&archived));
         if config == QueueConfig::Woodpecker && self.survey.choice.action == QueueAction::Replace {
             warnings.extend(self.choose_unused_logs(&queue, &mut channels, used_log_id).await?);
         }
         let moves_aside = self.check_unused(&queue, &config, &channels).await?;
+        let preparations = queue.check_needs(&channels).await.map_err(refusal)?;
+        warnings.extend(preparations.into_iter().map(QueueWarning::Prepared).map(Warning::Queue));
 
         let (kind, mut added) = (config.kind(), archived.replay.new_segments());
         let keys = ReplayKeys::new(self.roots, Some(kind), &[]);
         let mut prepared = PreparedRows { archived, config, keys, queue, channels, moves_aside };
-        if kind == QueueKind::Woodpecker {
+        if kind.has_keys() {
             added.extend(self.rehearse(&prepared).await?);
         }
         prepared.keys = ReplayKeys::new(self.roots, Some(kind), &added);
@@ -185,10 +187,9 @@ impl RowPlanner<'_> {
             }
         };
 
-        // Since 2.6, Milvus can keep the type of its queue among its settings in etcd.
+        // nothing shows which format of Woodpecker's files a Milvus reads that has never written any
         let (from, to) = (found.kind, config.kind());
-        let may_change = to != QueueKind::Woodpecker && (!found.is_streaming || self.changes.queue.is_private());
-        if from != to && !may_change {
+        if from != to && to.has_keys() {
             let cause = format!("these messages of {} cannot be replayed from {}", from.setting(), to.setting());
             return Err(Error::new(ErrorKind::Request, cause).with_remedy(Remedy::EmptyQueue { advice: None }));
         }
@@ -207,17 +208,17 @@ impl RowPlanner<'_> {
 
         let may_move = self.survey.choice.action == QueueAction::Replace && config.folder().is_some();
         // each member of a cluster may be restored by a command of its own
-        let is_shared = matches!(self.changes.queue, QueueTarget::Named(_)) && config.kind() != QueueKind::RocksMq;
+        let is_shared = matches!(self.changes.queue, QueueTarget::Named(_)) && !config.kind().shares_files();
         if is_empty || may_move || is_shared {
             queue.check_unlocked().await.map_err(refusal)?;
             return Ok(!is_empty && may_move);
         }
-        Err(self.in_use(config))
+        Err(self.in_use(config, channels))
     }
 
-    fn in_use(&self, config: &QueueConfig) -> Error {
+    fn in_use(&self, config: &QueueConfig, channels: &[Channel]) -> Error {
         // only a broker loses what it has when it is replaced
-        let may_keep = self.may_keep_queue && self.survey.is_intact && config.kind() == QueueKind::Kafka;
+        let may_keep = self.may_keep_queue && self.survey.is_intact && config.kind().is_broker();
         let mut cause =
             format!("the message queue {config} is not empty, so it cannot get the writes that Milvus had not flushed");
         if let Some(later_ms) = self.survey.later_write_ms {
@@ -226,7 +227,8 @@ impl RowPlanner<'_> {
         }
 
         let has_later_writes = self.survey.later_write_ms.is_some();
-        let remedy = Remedy::FreeQueue { queue: config.clone(), may_keep, has_later_writes };
+        let topics = channels.iter().map(|channel| channel.name.clone()).collect();
+        let remedy = Remedy::FreeQueue { queue: config.clone(), topics, may_keep, has_later_writes };
         Error::new(ErrorKind::Request, cause).with_remedy(remedy)
     }
 
@@ -235,7 +237,7 @@ impl RowPlanner<'_> {
         let scratch = Scratch::make(&self.request.scratch, "eyrie-queue-")?;
         let path = std::path::absolute(scratch.path()).map_err(|cause| Error::local("use", scratch.path(), cause))?;
         let queue = Queue::new(&QueueConfig::LocalWoodpecker { path }, None)?;
-        let queue = queue.with_format(prepared.archived.positions.woodpecker_format());
+        let queue = queue.with_needs(describe_needs(&prepared.archived));
 
         let rebuilt = prepared.write_to(&queue, self.source.archive, self.source.identities).await?;
         Ok(rebuilt.keys.into_iter().filter_map(|(key, value)| Some((Key::Woodpecker(key), value?))).collect())
@@ -297,8 +299,16 @@ fn list_names(milvus: &Catalog, collections: &BTreeSet<CollectionId>) -> Option<
 /// The channels to rebuild. One that Woodpecker has not opened yet has no log, and no messages.
 fn list_channels(archived: &ArchivedRows) -> Vec<Channel> {
     let channels = archived.positions.channels(archived.kind).into_iter();
-    let opened = channels.filter(|one| one.log_id.is_some() || archived.kind != QueueKind::Woodpecker);
+    let opened = channels.filter(|one| one.log_id.is_some() || !archived.kind.has_keys());
     opened.map(|one| Channel { name: one.name, log_id: one.log_id }).collect()
+}
+
+fn describe_needs(archived: &ArchivedRows) -> Needs {
+    Needs {
+        woodpecker_format: archived.positions.woodpecker_format(),
+        largest_message_bytes: archived.largest_message_bytes,
+        other_topics: archived.positions.list_other_topics(),
+    }
 }
 
 /// A failure of the queue before anything is written.

@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use eyrie_backup::capture::QueueRetention;
 use eyrie_backup::config::{Config, MilvusSection, QueueConfig};
 use eyrie_backup::maintenance::requests::is_backup_running;
 use eyrie_backup::repository::Archive;
@@ -65,6 +66,9 @@ pub(super) struct Findings {
     pub(super) is_being_written: bool,
     /// The archive's current recipients.
     pub(super) recipients: Vec<String>,
+    /// How long the broker lets the agent be away, unless a warning says that.
+    #[serde(default)]
+    pub(super) retention: Option<String>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -155,7 +159,7 @@ async fn run_checks(config: &Config, request: &Request) -> Result<Findings> {
     }
 
     let objects = check_objects(milvus).await?;
-    check_queue(milvus)?;
+    check_queue(config, &mut findings).await?;
     findings.warnings.extend(compare_places(config, milvus, &archive, &objects)?);
     if is_missing {
         archive.create_bucket().await?;
@@ -237,28 +241,18 @@ async fn check_objects(milvus: &MilvusSection) -> Result<Bucket> {
     }
 }
 
-fn check_queue(milvus: &MilvusSection) -> Result<()> {
-    let problem = match &milvus.queue {
-        Some(QueueConfig::RocksMq { path }) => {
-            std::fs::File::open(path.join("CURRENT")).err().map(|error| format!("{}: {error}", path.display()))
-        }
-        Some(QueueConfig::Kafka(kafka)) => {
-            let mut addresses = kafka.brokers.iter().filter_map(|broker| broker.to_socket_addrs().ok()).flatten();
-            let responds = addresses.any(|address| TcpStream::connect_timeout(&address, CONNECTION_LIMIT).is_ok());
-            (!responds).then(|| format!("no connection to {}", kafka.brokers.join(", ")))
-        }
-        Some(QueueConfig::LocalWoodpecker { path }) => {
-            std::fs::read_dir(path).err().map(|error| format!("{}: {error}", path.display()))
-        }
-        Some(QueueConfig::Woodpecker) | None => None,
-    };
-    match problem {
-        None => Ok(()),
-        Some(problem) => Err(wrong(
-            format!("Milvus's message queue cannot be read: {problem}"),
+async fn check_queue(config: &Config, findings: &mut Findings) -> Result<()> {
+    let retention = QueueRetention::read(config).await.map_err(|error| {
+        wrong(
+            format!("Milvus's message queue cannot be read: {}", error.what()),
             "correct that, or add --no-queue to archive only the rows that Milvus has flushed",
-        )),
+        )
+    })?;
+    match retention {
+        Some(risky) if risky.is_risky() => findings.warnings.push(format!("{}; {}", risky.describe(), risky.advise())),
+        other => findings.retention = other.as_ref().map(QueueRetention::describe),
     }
+    Ok(())
 }
 
 /// Refuses an archive among Milvus's objects, and warns of one that would be lost together with them.

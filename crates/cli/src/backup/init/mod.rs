@@ -278,7 +278,7 @@ fn describe(milvus: &Milvus) -> String {
     let queue = match &settings.queue {
         Queue::Rocksmq { path } => format!("rocksmq in {path}"),
         Queue::Kafka { brokers } => format!("Kafka at {}", brokers.join(",")),
-        Queue::Pulsar { address } => format!("Pulsar at {address}"),
+        Queue::Pulsar(pulsar) => format!("Pulsar at {}, namespace {}", pulsar.brokers.join(","), pulsar.namespace),
         Queue::Woodpecker => "Woodpecker".to_owned(),
         Queue::LocalWoodpecker { path } => format!("Woodpecker in {path}"),
         Queue::Other(kind) => kind.clone(),
@@ -300,7 +300,8 @@ fn describe_findings(findings: &Findings) -> String {
         true => "etcd does not respond, so Milvus's collections are unknown".to_owned(),
         false => format!("Milvus has {}", plural(findings.collections, "collection")),
     };
-    format!("Checked   {milvus}\nArchive   {}; {state}", findings.archive)
+    let retention = findings.retention.as_ref().map(|retention| format!("\nRetention {retention}")).unwrap_or_default();
+    format!("Checked   {milvus}{retention}\nArchive   {}; {state}", findings.archive)
 }
 
 fn invalid(cause: impl Into<String>, next: impl Into<String>) -> Error {

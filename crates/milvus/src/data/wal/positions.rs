@@ -1,6 +1,6 @@
 //! Where each shard is in the queue, according to the keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 
@@ -15,6 +15,11 @@ use crate::proto;
 
 /// Protobuf numbers of the states "dropping" and "dropped" of collections and partitions.
 pub(super) const DROPPED_STATES: [i32; 2] = [2, 3];
+
+/// The default of `rootCoord.dmlChannelNum`.
+const DEFAULT_CHANNELS: u32 = 16;
+/// The further topics of a Milvus before 2.6, after its prefix.
+const FIXED_TOPICS: [&str; 2] = ["replicate-msg", "datacoord-timetick-channel"];
 
 /// The positions of one Milvus.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -148,6 +153,32 @@ impl LogPositions {
             channel.starts.push((shard.created, or_start(shard.start_id.clone())));
         }
         channels.into_values().collect()
+    }
+
+    /// The names of the physical channels that have no shards, and that Milvus gives to new collections. They differ from
+    /// the used ones in their final number, whose limit `highest` derives from the highest known one.
+    pub fn list_unused_channels(&self, highest: impl Fn(u32) -> u32) -> Vec<String> {
+        let used: BTreeSet<&str> = self.shards.iter().map(|shard| shard.physical.as_str()).collect();
+        let numbered = used.iter().copied().chain(self.streaming.keys().map(String::as_str)).filter_map(|name| {
+            let (prefix, number) = name.rsplit_once('_')?;
+            Some((number.parse::<u32>().ok()?, prefix))
+        });
+        let Some((known, prefix)) = numbered.max() else { return Vec::new() };
+
+        let names = (0..=highest(known)).map(|number| format!("{prefix}_{number}"));
+        names.filter(|name| !used.contains(name.as_str())).collect()
+    }
+
+    /// The topics beside those of the shards, without which Milvus does not work on a broker.
+    pub fn list_other_topics(&self) -> Vec<String> {
+        if self.is_streaming() {
+            let known = self.streaming.keys().filter(|name| self.shards.iter().all(|shard| shard.physical != **name));
+            return known.cloned().collect();
+        }
+
+        let prefix = self.shards.iter().find_map(|shard| Some(shard.physical.split_once("-rootcoord-dml_")?.0));
+        let fixed = prefix.into_iter().flat_map(|prefix| FIXED_TOPICS.map(|name| format!("{prefix}-{name}")));
+        self.list_unused_channels(|known| known.max(DEFAULT_CHANNELS - 1)).into_iter().chain(fixed).collect()
     }
 
     /// The ID of a physical channel's log in Woodpecker.

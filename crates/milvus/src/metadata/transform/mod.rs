@@ -128,6 +128,8 @@ pub struct Transform {
     compactions: BTreeSet<TaskId>,
     /// The collections that have a replica so far.
     replicated: BTreeSet<CollectionId>,
+    /// Whether Milvus gets another kind of queue than it had.
+    changes_queue: bool,
     report: TransformReport,
 }
 
@@ -157,6 +159,7 @@ impl Transform {
             imports: catalog.imports.keys().copied().collect(),
             compactions: open.map(|(plan, _)| *plan).collect(),
             replicated: BTreeSet::new(),
+            changes_queue: matches!((options.queue, catalog.queue()), (Queue::Lost(new), Some(old)) if new != old),
             options,
             report,
         }
@@ -227,6 +230,9 @@ impl Transform {
             Key::Session(_) => Some(ChangeReason::Session),
             Key::Release if self.options.downgrade => Some(ChangeReason::NewerRelease),
             Key::Config(name) if self.options.beside_source && is_connection(name) => Some(ChangeReason::Connection),
+            Key::Config(name) if self.changes_queue && normalize_setting(name) == "mqtype" => {
+                Some(ChangeReason::Connection)
+            }
             Key::SnapshotWork(..) => Some(ChangeReason::SnapshotWork),
             Key::Snapshot(..) => {
                 let snapshot: proto::SnapshotInfo = message(key, value)?;
@@ -379,8 +385,7 @@ fn is_compaction_without_result(state: i32) -> bool {
     matches!(state, EXECUTING | PIPELINING | ANALYZING)
 }
 
-/// Whether a setting names storage, a queue or a port. Settings in etcd take precedence over files and variables, and
-/// Milvus ignores case and separators in their names.
+/// Whether a setting names storage, a queue or a port. Settings in etcd take precedence over files and variables.
 fn is_connection(setting: &str) -> bool {
     const SECTIONS: [&str; 10] = [
         "etcd",
@@ -394,7 +399,12 @@ fn is_connection(setting: &str) -> bool {
         "natsmq",
         "woodpecker",
     ];
-    let name = setting.to_ascii_lowercase().replace(['.', '/', '_'], "");
+    let name = normalize_setting(setting);
     SECTIONS.iter().any(|section| name.starts_with(section))
         || ["coordport", "nodeport", "proxyport", "internalport"].iter().any(|port| name.ends_with(port))
+}
+
+/// Milvus ignores case and separators in the name of a setting.
+fn normalize_setting(name: &str) -> String {
+    name.to_ascii_lowercase().replace(['.', '/', '_'], "")
 }

@@ -1,0 +1,99 @@
+//! Checks Milvus's queue, and says how long the backup may be away before the row log gets a gap.
+
+use std::time::Duration;
+
+use eyrie_message_queue::{Channel, Queue, QueueConfig, Retention};
+use eyrie_milvus::Roots;
+use eyrie_milvus::wal::LogPositions;
+use eyrie_text::byte_size;
+
+use crate::Result;
+use crate::config::Config;
+use crate::restore::OldQueue;
+use crate::source::Source;
+use crate::wording::duration;
+
+/// Milvus may leave a write unflushed for ten minutes, and an agent takes minutes to come back.
+const SHORT_TIME: Duration = Duration::from_mins(30);
+/// Milvus's default `etcd.rootPath`.
+const DEFAULT_ROOT: &str = "by-dev";
+
+/// How long a broker keeps the messages that Milvus has read.
+#[derive(Debug, Clone)]
+pub struct QueueRetention {
+    queue: QueueConfig,
+    /// Or why it is unknown.
+    retention: Result<Retention, String>,
+}
+
+impl QueueRetention {
+    /// Reads that of the channels which have collections. `None` without a queue, and for one that is no broker.
+    ///
+    /// # Errors
+    /// The queue cannot be reached, or refuses the login.
+    pub async fn read(config: &Config) -> Result<Option<Self>> {
+        let Some(old) = OldQueue::of(config)? else { return Ok(None) };
+        let queue = Queue::new(&old.config, old.bucket)?;
+        queue.check_reachable().await?;
+        if !old.config.kind().is_broker() {
+            return Ok(None);
+        }
+
+        let positions = read_positions(config).await.unwrap_or_default();
+        let used = positions.channels(old.config.kind()).into_iter();
+        let channels: Vec<Channel> = used.map(|one| Channel { name: one.name, log_id: one.log_id }).collect();
+        let retention = queue.read_retention(&channels).await.map_err(|error| error.cause).transpose();
+        Ok(retention.map(|retention| Self { queue: old.config, retention }))
+    }
+
+    /// Whether it is unknown, or too short for an ordinary outage of the backup.
+    pub fn is_risky(&self) -> bool {
+        let is_short =
+            |retention: &Retention| retention.is_none() || retention.time.is_some_and(|time| time < SHORT_TIME);
+        self.retention.as_ref().map_or(true, is_short)
+    }
+
+    /// What it means for the backup.
+    pub fn describe(&self) -> String {
+        let queue = &self.queue;
+        let retention = match &self.retention {
+            Ok(retention) => retention,
+            Err(cause) => return format!("it is not known how long {queue} keeps messages for the backup: {cause}"),
+        };
+        if retention.is_none() {
+            return format!(
+                "{queue} has no retention: it deletes messages as soon as Milvus has read them. So the backup must never be \
+                 away, its row log can get gaps even then, and a crash of Milvus can lose the rows that it has not flushed"
+            );
+        }
+
+        let time =
+            retention.time.map(|time| format!("for {}", duration(time.as_millis().try_into().unwrap_or(u64::MAX))));
+        let bytes = retention.bytes.map(|bytes| format!("until a channel has got {} more", byte_size(bytes)));
+        match time.into_iter().chain(bytes).collect::<Vec<_>>().join(", or ") {
+            limits if limits.is_empty() => {
+                format!("{queue} keeps all messages, so the backup may be away for any time")
+            }
+            limits => format!("{queue} keeps a message {limits}, so the backup may be away that long without a gap"),
+        }
+    }
+
+    /// How to make it longer.
+    pub fn advise(&self) -> String {
+        let command = self.queue.describe_longer_retention().unwrap_or_default();
+        let condition = if self.retention.is_ok() { "" } else { "if it is short, " };
+        format!("{condition}raise the retention, for example with `{command}`")
+    }
+}
+
+async fn read_positions(config: &Config) -> Result<LogPositions> {
+    let root = config.milvus.as_ref().and_then(|milvus| milvus.root.as_deref()).unwrap_or(DEFAULT_ROOT);
+    let roots = Roots::new(root.trim_end_matches('/'));
+    let source = Source::connect(&config.source()?).await?;
+
+    let mut pairs = Vec::new();
+    for prefix in LogPositions::prefixes(&roots) {
+        source.pairs_now(prefix.as_bytes(), |pair| pairs.push((pair.key, pair.value))).await?;
+    }
+    Ok(LogPositions::read(&roots, pairs))
+}
