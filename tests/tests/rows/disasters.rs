@@ -22,6 +22,8 @@ use super::small_queue::now_ms;
 const LONG_LANES: usize = 3;
 /// The refusals whose first command the operator follows.
 const REFUSALS_MAX: usize = 4;
+/// How long Milvus is written to after its store has died, at least. Its clock stands still after three seconds.
+const WITHOUT_STORE: Duration = Duration::from_secs(5);
 /// The collection with one shard, whose writes are archived in their order.
 const COUNTED: &str = "texts";
 
@@ -95,17 +97,10 @@ fn survive(seed: u64) -> Result<()> {
     let parts = draw_parts(&mut random)?;
     println!("seed {seed}: after {past:?}, these die: {parts:?}");
 
-    let mut deployment = Deployment::start(random)?;
-    match past {
-        Past::Nothing => {}
-        Past::Flush => {
-            let _writer = deployment.start_writer()?;
-            deployment.script(&["flush"])?;
-        }
-        Past::CleanUp => drop(deployment.script(&["clean-up"])?),
-        Past::Restore => deployment.lose_and_recover(&[Part::Store])?,
-    }
-    deployment.lose_and_recover(&parts)
+    let first_parts = if matches!(past, Past::Restore) { &[Part::Store] } else { &parts[..] };
+    let mut deployment = Deployment::start(random, first_parts)?;
+    let survived = deployment.live_through(past, &parts).and_then(|()| deployment.lose_and_recover(&parts, &[]));
+    survived.with_context(|| deployment.keep_files(seed))
 }
 
 fn draw<T: Copy>(random: &mut Rng, choices: &[T]) -> Result<T> {
@@ -128,8 +123,8 @@ fn parse_lines(text: &str) -> Vec<Value> {
 }
 
 impl Deployment {
-    /// A store, a Milvus with empty collections, and an agent with an encrypted archive.
-    fn start(mut random: Rng) -> Result<Self> {
+    /// A store, a Milvus with empty collections, and an agent with an encrypted archive. The parts die first.
+    fn start(mut random: Rng, doomed: &[Part]) -> Result<Self> {
         let machine = Machine::new("/var/lib/milvus/objects", "/var/lib/archive")?;
         let queue = queue_setting(&machine.path("milvus"));
         machine.add_milvus_settings(&format!("address: '127.0.0.1:19530', queue: {{{queue}}}"))?;
@@ -138,13 +133,25 @@ impl Deployment {
         let variables = Vec::from_iter((random.below(2) == 0).then_some("DATANODE_SEGMENT_SYNCPERIOD=5"));
         let mut deployment = Self { milvus: None, machine, random, data_dir: DATA_DIR.into(), variables };
         deployment.machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
-        deployment.restart_milvus()?;
+        deployment.restart_milvus(doomed)?;
         deployment.script(&["prepare"])?;
         deployment.machine.backup = Some(deployment.machine.start("backup.log", "eyrie agent --config eyrie.yaml")?);
         Ok(deployment)
     }
 
-    fn lose_and_recover(&mut self, parts: &[Part]) -> Result<()> {
+    fn live_through(&mut self, past: Past, doomed: &[Part]) -> Result<()> {
+        match past {
+            Past::Nothing => Ok(()),
+            Past::Flush => {
+                let _writer = self.start_writer()?;
+                self.script(&["flush"]).map(drop)
+            }
+            Past::CleanUp => self.script(&["clean-up"]).map(drop),
+            Past::Restore => self.lose_and_recover(&[Part::Store], doomed),
+        }
+    }
+
+    fn lose_and_recover(&mut self, parts: &[Part], doomed_next: &[Part]) -> Result<()> {
         let began_ms = now_ms()?;
         let writer = self.start_writer()?;
         let protected_ms = now_ms()?;
@@ -155,6 +162,9 @@ impl Deployment {
             // Milvus goes on to segments that the archive does not know
             if index == 0 && *part == Part::Agent {
                 self.script(&["flush"])?;
+            }
+            if *part == Part::Store {
+                std::thread::sleep(WITHOUT_STORE);
             }
         }
         std::thread::sleep(Duration::from_millis(self.random.below(4000)));
@@ -167,9 +177,9 @@ impl Deployment {
         let kept_ms = if has_queue { u64::MAX } else { self.find_last_archived_write(began_ms)?.max(protected_ms) };
         let said = self.recover(is_machine_lost)?;
 
-        self.restart_milvus().with_context(|| said.clone())?;
+        self.restart_milvus(&[]).with_context(|| said.clone())?;
         self.script(&["flush"]).with_context(|| said.clone())?;
-        self.restart_milvus()?;
+        self.restart_milvus(doomed_next)?;
         let found: Value = serde_json::from_str(&self.script(&["compare", "--keep"]).with_context(|| said.clone())?)?;
         let lost_ms = found["lost_acked_ms"].as_u64();
         ensure!(lost_ms.is_none_or(|lost_ms| lost_ms >= kept_ms), "writes up to {kept_ms} were left: {found}\n{said}");
@@ -265,11 +275,24 @@ impl Deployment {
         Ok(said)
     }
 
-    fn restart_milvus(&mut self) -> Result<()> {
+    /// A Milvus whose store will die gets its default sessions, with which it goes on for half a minute.
+    fn restart_milvus(&mut self, doomed: &[Part]) -> Result<()> {
         self.milvus = None;
+        let mut variables = self.variables.clone();
+        variables.extend(doomed.contains(&Part::Store).then_some("COMMON_SESSION_TTL=30"));
+
         let (dir, place) = (self.machine.path("milvus"), &self.machine.place);
-        self.milvus = Some(Milvus::start_tuned(&dir, place, ENDPOINT, Storage::Folder, &self.variables)?);
+        self.milvus = Some(Milvus::start_tuned(&dir, place, ENDPOINT, Storage::Folder, &variables)?);
         Ok(())
+    }
+
+    /// Copies the logs and the data, because a seed does not repeat the timing. Returns where they are.
+    fn keep_files(&self, seed: u64) -> String {
+        let kept = std::env::temp_dir().join(format!("eyrie-disaster-{seed}-{}", std::process::id()));
+        match self.machine.run(&format!("cp -a . '{}'", kept.display())) {
+            Ok(_) => format!("its files are in {}", kept.display()),
+            Err(error) => format!("some of its files are in {}: {error}", kept.display()),
+        }
     }
 
     /// Returns when it writes to every collection. A later collection that no backup has seen could not come back.
