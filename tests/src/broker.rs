@@ -1,6 +1,6 @@
 //! A real Kafka or Pulsar on a machine, and the settings that make Milvus and the backup use it.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use eyrie_test_support::brokers::Broker;
 pub use eyrie_test_support::brokers::Product;
 
@@ -42,6 +42,35 @@ impl RunningBroker {
         waited.with_context(|| broker.log_tail())?;
         ensure!(process.is_running(), "the broker has ended:\n{}", broker.log_tail());
         Ok(Self { broker, _process: process })
+    }
+
+    /// The one that `EYRIE_QUEUE` names, if any.
+    pub fn choose() -> Result<Option<Product>> {
+        match std::env::var("EYRIE_QUEUE").as_deref() {
+            Err(_) => Ok(None),
+            Ok("kafka") => Ok(Some(Product::Kafka)),
+            Ok("pulsar") => Ok(Some(Product::Pulsar)),
+            Ok(other) => bail!("EYRIE_QUEUE must be kafka or pulsar, not {other}"),
+        }
+    }
+
+    /// Kills it, runs a command, and starts it again.
+    pub fn restart_after(self, machine: &Machine, command: &str) -> Result<Self> {
+        let product = self.broker.product;
+        drop(self);
+        machine.run(command)?;
+        Self::start(machine, product)
+    }
+
+    /// Makes Pulsar close its topics and their ledgers, as it does to balance its load. Kafka has no such thing.
+    pub fn unload_topics(&self, machine: &Machine) -> Result<()> {
+        match self.broker.product {
+            Product::Kafka => Ok(()),
+            Product::Pulsar => {
+                let url = format!("{}/admin/v2/namespaces/public/default/unload", self.broker.admin_url());
+                machine.run(&format!("curl -sf --noproxy '*' -X PUT {url}")).map(drop)
+            }
+        }
     }
 
     /// The content of the backup's setting `milvus.queue`.

@@ -38,6 +38,8 @@ pub struct Needs {
     pub largest_message_bytes: usize,
     /// The topics that get no messages, but without which Milvus does not work.
     pub other_topics: Vec<String>,
+    /// Whether the plan has promised [`Preparation::SetsRetention`].
+    pub longer_retention: bool,
 }
 
 /// What a writer does to a broker beside writing the channels, or cannot find out about it.
@@ -45,7 +47,7 @@ pub struct Needs {
 pub enum Preparation {
     /// It creates these of [`Needs::other_topics`], because the broker would not.
     CreatesTopics(Vec<String>),
-    /// The topics that it creates take messages of so many bytes, which is more than the broker's default.
+    /// The topics that it creates take messages of so many bytes, because the broker's default may be too low.
     RaisesMessageLimit(usize),
     /// It gives the topics a retention of a week, because the broker would delete their messages before Milvus has read them.
     SetsRetention {

@@ -81,6 +81,20 @@ impl QueueConfig {
         }
     }
 
+    /// The same queue as Milvus 2.6.3 finds it, if that is elsewhere: it ignores `pulsar.tenant` and `pulsar.namespace`.
+    pub fn without_namespace(&self) -> Option<Self> {
+        match self {
+            Self::Pulsar(pulsar) if pulsar.namespace != PulsarConfig::DEFAULT_NAMESPACE => {
+                Some(Self::Pulsar(PulsarConfig { namespace: PulsarConfig::DEFAULT_NAMESPACE.into(), ..pulsar.clone() }))
+            }
+            Self::RocksMq { .. }
+            | Self::Kafka(_)
+            | Self::Pulsar(_)
+            | Self::Woodpecker
+            | Self::LocalWoodpecker { .. } => None,
+        }
+    }
+
     /// The settings beside `mq.type` that make a Milvus use it, by their names in `milvus.yaml`.
     pub fn list_milvus_settings(&self) -> Vec<(&'static str, String)> {
         match self {

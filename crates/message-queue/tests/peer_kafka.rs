@@ -56,7 +56,7 @@ async fn a_restore_creates_the_topics_and_limits_that_the_broker_would_not() {
 
     let preparations = needy.check_needs(&[channel(1)]).await.unwrap();
     let created = Preparation::CreatesTopics(vec!["unused".into()]);
-    assert_eq!(preparations, [created, Preparation::RaisesMessageLimit(largest_message_bytes)]);
+    assert_eq!(preparations, [created, Preparation::RaisesMessageLimit(10 << 20)]);
     assert!(!kafka.broker.dir.join("data/dml_1-0").exists(), "the check has created a topic");
 
     write(&needy, &channel(1), &large).await.unwrap();
@@ -206,6 +206,7 @@ fn describe_secure_listener(kafka: &TestBroker, [cert, key]: [&str; 2], client_c
     let [plain, controller, secure] = kafka.broker.ports;
     let settings = format!(
         "listeners=PLAINTEXT://127.0.0.1:{plain},CONTROLLER://127.0.0.1:{controller},SASL_SSL://127.0.0.1:{secure} \
+         listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL \
          ssl.keystore.type=PEM ssl.keystore.location={store} ssl.truststore.type=PEM ssl.truststore.location={client_cert} \
          listener.name.sasl_ssl.ssl.client.auth=required sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512 \
          authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer super.users=User:ANONYMOUS;User:me"

@@ -57,8 +57,8 @@ fn wait_until(what: &str, mut is_met: impl FnMut() -> bool) {
 
 #[tokio::test]
 async fn pulsar_is_a_queue_and_reading_leaves_no_topic_or_subscription() {
-    let (mut pulsar, config) = start_broker(SHORT_LEDGERS);
-    let queue = queue(&config);
+    let (mut pulsar, config) = start_broker(&format!("{SHORT_LEDGERS} backlogQuotaDefaultLimitGB=10"));
+    let queue = queue(&config).with_needs(Needs { longer_retention: true, ..Needs::default() });
     assert!(queue.read_retention(&[]).await.unwrap().unwrap().is_none());
     let preparations = queue.check_needs(&[channel(3)]).await.unwrap();
     assert!(matches!(preparations[..], [Preparation::SetsRetention { .. }]), "{preparations:?}");

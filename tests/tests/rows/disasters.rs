@@ -2,13 +2,15 @@
 //! After a flush and a restart, Milvus must have every write that the archive or a surviving queue held.
 //!
 //! `EYRIE_SEED` names the first seed. The long form (`EYRIE_LONG=1`) runs forty instead of three, or twenty on the Milvus
-//! in `EYRIE_MILVUS_HOME`. `EYRIE_BIN` may be release 0.2.0, whose operator begins with `restore`.
+//! in `EYRIE_MILVUS_HOME`. `EYRIE_BIN` may be release 0.2.0, whose operator begins with `restore`. With `EYRIE_QUEUE`, the
+//! queue is `kafka` or `pulsar`, which is also restarted or unloads its topics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::source_dir;
+use eyrie_tests::broker::RunningBroker;
 use eyrie_tests::load::Rng;
 use eyrie_tests::milvus::{Milvus, SESSION_TTL_SECS, Storage, queue_setting};
 use eyrie_tests::peers;
@@ -53,6 +55,7 @@ enum Past {
 
 struct Deployment {
     milvus: Option<Milvus>,
+    broker: Option<RunningBroker>,
     machine: Machine,
     random: Rng,
     /// The data directory of the store.
@@ -126,12 +129,15 @@ impl Deployment {
     /// A store, a Milvus with empty collections, and an agent with an encrypted archive. The parts die first.
     fn start(mut random: Rng, doomed: &[Part]) -> Result<Self> {
         let machine = Machine::new("/var/lib/milvus/objects", "/var/lib/archive")?;
-        let queue = queue_setting(&machine.path("milvus"));
+        let broker = RunningBroker::choose()?.map(|product| RunningBroker::start(&machine, product)).transpose()?;
+        let queue =
+            broker.as_ref().map_or_else(|| queue_setting(&machine.path("milvus")), RunningBroker::queue_setting);
         machine.add_milvus_settings(&format!("address: '127.0.0.1:19530', queue: {{{queue}}}"))?;
         machine.encrypt("eyrie-backup.key")?;
 
-        let variables = Vec::from_iter((random.below(2) == 0).then_some("DATANODE_SEGMENT_SYNCPERIOD=5"));
-        let mut deployment = Self { milvus: None, machine, random, data_dir: DATA_DIR.into(), variables };
+        let mut variables = Vec::from_iter((random.below(2) == 0).then_some("DATANODE_SEGMENT_SYNCPERIOD=5"));
+        variables.extend(broker.iter().flat_map(RunningBroker::list_variables));
+        let mut deployment = Self { milvus: None, broker, machine, random, data_dir: DATA_DIR.into(), variables };
         deployment.machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
         deployment.restart_milvus(doomed)?;
         deployment.script(&["prepare"])?;
@@ -154,6 +160,7 @@ impl Deployment {
     fn lose_and_recover(&mut self, parts: &[Part], doomed_next: &[Part]) -> Result<()> {
         let began_ms = now_ms()?;
         let writer = self.start_writer()?;
+        self.disturb_broker()?;
         let protected_ms = now_ms()?;
         self.wait_until_protected()?;
         for (index, part) in parts.iter().enumerate() {
@@ -186,6 +193,16 @@ impl Deployment {
         self.wait_until_protected().context(said)
     }
 
+    fn disturb_broker(&mut self) -> Result<()> {
+        let Some(broker) = &self.broker else { return Ok(()) };
+        if self.random.below(2) == 0 { broker.unload_topics(&self.machine) } else { self.restart_broker("true") }
+    }
+
+    fn restart_broker(&mut self, between: &str) -> Result<()> {
+        self.broker = self.broker.take().map(|broker| broker.restart_after(&self.machine, between)).transpose()?;
+        Ok(())
+    }
+
     fn destroy(&mut self, part: Part) -> Result<()> {
         if matches!(part, Part::Queue | Part::Machine) {
             self.milvus = None;
@@ -196,6 +213,10 @@ impl Deployment {
         if matches!(part, Part::Store | Part::StoreData | Part::Machine) {
             self.machine.store = None;
             self.machine.run(&format!("rm -rf {}", self.data_dir))?;
+        }
+
+        if matches!(part, Part::Queue | Part::Machine) {
+            self.restart_broker("rm -rf broker")?;
         }
 
         // a running Milvus writes to the folders that are being removed

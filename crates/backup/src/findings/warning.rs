@@ -96,6 +96,10 @@ pub enum QueueWarning {
     KeptUnchecked { cause: String },
     /// Woodpecker's keys are kept, but the bucket lacks its files.
     KeptWithoutFiles,
+    /// It is kept, but may drop its messages before Milvus has read them. The command prevents that.
+    KeptWithShortRetention { command: String },
+    /// Milvus may look for the rebuilt topics in this queue instead.
+    NamespaceMayBeIgnored { default: QueueConfig },
     /// The restore changes more of a broker than the rebuilt topics, or cannot find out whether it must.
     Prepared(Preparation),
 }

@@ -40,6 +40,14 @@ impl Finding for QueueWarning {
                  they are on Milvus's volume, copy the folder wp/ below the old root path here before you start Milvus"
                     .into()
             }
+            Self::KeptWithShortRetention { command } => format!(
+                "the kept message queue has a short retention or none, and may delete unflushed writes before Milvus has read \
+                 them. First run `{command}`"
+            ),
+            Self::NamespaceMayBeIgnored { default } => format!(
+                "early releases of Milvus 2.6 ignore Pulsar's namespace. Unless the backup has read this Milvus's topics in the \
+                 configured one, restore with --to-queue {default}"
+            ),
             Self::Prepared(preparation) => describe_preparation(preparation),
         }
     }
@@ -53,12 +61,10 @@ fn describe_preparation(preparation: &Preparation) -> String {
             crate::wording::plural(topics.len() as u64, "empty topic")
         ),
         Preparation::RaisesMessageLimit(bytes) => {
-            format!(
-                "a message is larger than the broker's default allows, so the new topics get `max.message.bytes={bytes}`"
-            )
+            format!("a message is large, so the new topics get `max.message.bytes={bytes}`")
         }
         Preparation::SetsRetention { command } => format!(
-            "the broker has no retention, and would delete the restored writes before Milvus has flushed them. Their topics \
+            "the broker has a short retention or none, and may delete the restored writes before Milvus has flushed them. Their topics \
              get one of a week; for all topics of Milvus, run `{command}`"
         ),
         Preparation::RetentionUnknown { cause, command } => format!(

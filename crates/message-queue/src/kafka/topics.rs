@@ -23,6 +23,9 @@ const CREATION_WITH_DEFAULTS: i16 = 4;
 /// The default of `message.max.bytes`.
 const DEFAULT_MESSAGE_BYTES: usize = 1_048_588;
 
+/// What Milvus's producers may send. A new topic never takes less, since the broker's default may be unknown.
+const MILVUS_MESSAGE_BYTES: usize = 10 << 20;
+
 type Settings = BTreeMap<String, String>;
 
 /// What a restore does to the topics before it writes.
@@ -64,24 +67,28 @@ impl TopicPlan {
             }
         }
         if needs.largest_message_bytes > default_limit && !plan.missing.is_empty() {
-            plan.raised_limit = Some(needs.largest_message_bytes);
+            plan.raised_limit = Some(needs.largest_message_bytes.max(MILVUS_MESSAGE_BYTES));
         }
 
-        if cluster.find_version::<CreateTopicsRequest>().await? < Some(CREATION_WITH_DEFAULTS) {
-            return Ok(Self { raised_limit: None, is_left_to_broker: true, ..plan });
-        }
         let creates_topics: Option<bool> = parse(&broker, "auto.create.topics.enable");
-        match plan.request_creation(cluster, &plan.missing, Mode::Validate).await {
-            // a policy may forbid what the broker does by itself
-            Err(error)
-                if error.kind == ErrorKind::Config && creates_topics == Some(true) && plan.raised_limit.is_none() =>
-            {
-                plan.is_left_to_broker = true;
+        let can_create = cluster.find_version::<CreateTopicsRequest>().await? >= Some(CREATION_WITH_DEFAULTS);
+        let validated = match plan.missing.first() {
+            Some(name) if !can_create => {
+                let topic = cluster.name_topic(name);
+                Err(Error::config(format!("create {topic} and the others by hand; before Kafka 2.4, Eyrie cannot")))
+            }
+            _ => plan.request_creation(cluster, &plan.missing, Mode::Validate).await,
+        };
+        // a policy may forbid what the broker does by itself
+        let is_too_large = plan.raised_limit.is_some() && broker.contains_key("message.max.bytes");
+        match validated {
+            Err(error) if error.kind == ErrorKind::Config && creates_topics != Some(false) && !is_too_large => {
+                return Ok(Self { raised_limit: None, is_left_to_broker: true, ..plan });
             }
             validated => validated?,
         }
 
-        if creates_topics != Some(true) {
+        if can_create && creates_topics != Some(true) {
             let others: Vec<String> = needs.other_topics.iter().filter(|name| is_missing(name)).cloned().collect();
             match plan.request_creation(cluster, &others, Mode::Validate).await {
                 Ok(()) => plan.others = others,

@@ -9,12 +9,13 @@ use serde_json::{Value, json};
 
 use super::PulsarConfig;
 use super::connection::read_credentials;
-use crate::network::Credentials;
+use crate::network::{Credentials, Retries};
 use crate::{BrokerTls, Channel, Error, ErrorKind, Result, Retention, limits};
 
 /// The retention that Milvus's chart sets.
 const CHART_MINUTES: u64 = 7 * 24 * 60;
-const CHART_MEBIBYTES: u64 = 8 << 10;
+const CHART_MEBIBYTES: i64 = 8 << 10;
+const NO_LIMIT: i64 = -1;
 
 pub(super) struct Admin<'c> {
     config: &'c PulsarConfig,
@@ -46,8 +47,12 @@ impl<'c> Admin<'c> {
         let mut needs_default = channels.is_empty();
         for channel in channels {
             let path = format!("{}/retention?applied=true", self.path_of(&channel.name));
-            // topics may be unable to have policies of their own
-            match self.call(Method::GET, &path, None).await.ok().as_ref().and_then(parse_policy) {
+            let policy = match self.call(Method::GET, &path, None).await {
+                // it does not exist, or topics cannot have policies of their own
+                Err(error) if error.kind == ErrorKind::Config => Value::Null,
+                policy => policy?,
+            };
+            match parse_policy(&policy) {
                 Some(retention) => shortest = shortest.min(retention),
                 None => needs_default = true,
             }
@@ -55,10 +60,20 @@ impl<'c> Admin<'c> {
         Ok(if needs_default { shortest.min(self.read_default_retention().await?) } else { shortest })
     }
 
-    /// Gives an existing topic the retention of Milvus's chart.
+    /// Gives an existing topic the retention of Milvus's chart. Pulsar refuses a size that is not above the backlog quota,
+    /// and then gets only the time.
     pub(super) async fn set_retention(&self, channel: &str) -> Result<()> {
-        let policy = json!({"retentionTimeInMinutes": CHART_MINUTES, "retentionSizeInMB": CHART_MEBIBYTES});
-        self.call(Method::POST, &format!("{}/retention", self.path_of(channel)), Some(&policy)).await.map(drop)
+        let path = format!("{}/retention", self.path_of(channel));
+        let mut mebibytes = CHART_MEBIBYTES;
+        let mut retries = Retries::new();
+        loop {
+            let policy = json!({"retentionTimeInMinutes": CHART_MINUTES, "retentionSizeInMB": mebibytes});
+            match self.call(Method::POST, &path, Some(&policy)).await {
+                Ok(_) => return Ok(()),
+                Err(error) if error.kind == ErrorKind::Config && mebibytes != NO_LIMIT => mebibytes = NO_LIMIT,
+                Err(error) => retries.pause_after(error).await?,
+            }
+        }
     }
 
     pub(super) async fn create_topic(&self, channel: &str) -> Result<()> {

@@ -67,7 +67,7 @@ pub(super) async fn check_needs(
 
     let command = config.retention_command();
     Ok(match Admin::new(config).await?.read_retention(channels).await {
-        Ok(retention) if retention.is_none() => vec![Preparation::SetsRetention { command }],
+        Ok(retention) if retention.is_short() => vec![Preparation::SetsRetention { command }],
         Ok(_) => Vec::new(),
         Err(error) => vec![Preparation::RetentionUnknown { cause: error.cause, command }],
     })
@@ -93,7 +93,7 @@ impl Writer {
         }
 
         // Without a retention, Pulsar deletes a topic that has no subscription within minutes.
-        if admin.read_retention(channels).await.is_ok_and(|retention| retention.is_none()) {
+        if needs.longer_retention {
             for Channel { name, .. } in channels {
                 admin.set_retention(name).await.map_err(|error| {
                     let next = config.retention_command();

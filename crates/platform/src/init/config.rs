@@ -161,7 +161,7 @@ fn pulsar_section(pulsar: &Pulsar, files: &mut SecretFiles<'_>) -> Value {
         ("type", "pulsar".into()),
         ("brokers", pulsar.brokers.clone().into()),
         ("namespace", pulsar.namespace.as_str().into()),
-        ("admin", pulsar.admin.as_str().into()),
+        ("admin", optional(pulsar.admin.as_deref())),
         ("tls", tls),
         ("token", token),
     ])

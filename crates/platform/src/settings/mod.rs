@@ -174,8 +174,8 @@ pub struct Pulsar {
     pub uses_tls: bool,
     /// `tenant/namespace`.
     pub namespace: String,
-    /// The URL of its administration.
-    pub admin: String,
+    /// The URL of its administration, if Milvus's settings show it.
+    pub admin: Option<String>,
     /// `pulsar.authPlugin` and `pulsar.authParams`.
     pub login: PulsarLogin,
 }

@@ -113,8 +113,9 @@ impl Layers {
         // Milvus always uses plain HTTP for the administration, but a token that travels in TLS must stay there.
         let uses_tls = scheme.ends_with("+ssl");
         let web_scheme = if uses_tls { "https" } else { "http" };
+        let web_port = self.text_or("pulsar.webport", "80");
         Queue::Pulsar(Pulsar {
-            admin: format!("{web_scheme}://{first_host}:{}", self.text_or("pulsar.webport", "80")),
+            admin: (!uses_tls || web_port != "80").then(|| format!("{web_scheme}://{first_host}:{web_port}")),
             namespace: format!(
                 "{}/{}",
                 self.text_or("pulsar.tenant", "public"),

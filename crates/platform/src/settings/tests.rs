@@ -55,13 +55,13 @@ fn pulsar_has_its_address_namespace_and_login() {
         brokers: vec!["p:6651".into()],
         uses_tls: true,
         namespace: "shop/default".into(),
-        admin: "https://p:8443".into(),
+        admin: Some("https://p:8443".into()),
         login: super::PulsarLogin::Token(super::Secret::new("a.b.c")),
     };
     assert_eq!(read(token), Queue::Pulsar(expected));
 
     let Queue::Pulsar(plain) = read("pulsar: {address: p, port: 7000}") else { panic!("not Pulsar") };
-    assert_eq!((&*plain.brokers[0], &*plain.admin), ("p:7000", "http://p:80"));
+    assert_eq!((&*plain.brokers[0], plain.admin.as_deref()), ("p:7000", Some("http://p:80")));
     assert_eq!(read("pulsar: {authPlugin: athenz}"), Queue::Other("Pulsar with the login `athenz`".into()));
 }
 

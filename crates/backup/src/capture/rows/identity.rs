@@ -39,10 +39,11 @@ pub(super) struct Probe<'a> {
 }
 
 impl Probe<'_> {
-    /// Whether it has the message at which a checkpoint continues. Every queue has its start.
+    /// Whether it has the message at which a checkpoint continues. Every queue has its start, unless it shows that it has
+    /// lost that.
     pub(super) async fn has_checkpoint(&mut self, (time, id): &(HybridTs, Vec<u8>)) -> Result<bool> {
         if id == self.kind.start() {
-            return Ok(true);
+            return Ok(!self.kind.chooses_ids() || !self.reader.read(&self.channel, id, 1).await?.lacks_beginning);
         }
         let Some(message) = self.find(id).await? else { return Ok(false) };
 

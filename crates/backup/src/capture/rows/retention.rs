@@ -1,20 +1,16 @@
 //! Checks Milvus's queue, and says how long the backup may be away before the row log gets a gap.
 
-use std::time::Duration;
-
 use eyrie_message_queue::{Channel, Queue, QueueConfig, Retention};
 use eyrie_milvus::Roots;
 use eyrie_milvus::wal::LogPositions;
 use eyrie_text::byte_size;
 
-use crate::Result;
 use crate::config::Config;
 use crate::restore::OldQueue;
 use crate::source::Source;
 use crate::wording::duration;
+use crate::{Error, ErrorKind, Result};
 
-/// Milvus may leave a write unflushed for ten minutes, and an agent takes minutes to come back.
-const SHORT_TIME: Duration = Duration::from_mins(30);
 /// Milvus's default `etcd.rootPath`.
 const DEFAULT_ROOT: &str = "by-dev";
 
@@ -39,18 +35,33 @@ impl QueueRetention {
             return Ok(None);
         }
 
-        let positions = read_positions(config).await.unwrap_or_default();
+        let Ok(positions) = read_positions(config).await else {
+            let retention = Err("etcd does not respond, so Milvus's topics are unknown".to_owned());
+            return Ok(Some(Self { queue: old.config, retention }));
+        };
         let used = positions.channels(old.config.kind()).into_iter();
         let channels: Vec<Channel> = used.map(|one| Channel { name: one.name, log_id: one.log_id }).collect();
+        if let Some(other) = old.config.without_namespace().filter(|_| positions.is_streaming())
+            && queue.is_empty(&channels).await?
+            && Queue::new(&other, None)?.is_empty(&channels).await.is_ok_and(|is_empty| !is_empty)
+        {
+            let cause = format!(
+                "its topics are in {other}, not in {}: early releases of Milvus 2.6 ignore `pulsar.tenant` and \
+                 `pulsar.namespace`, so remove these from its settings",
+                old.config
+            );
+            return Err(
+                Error::new(ErrorKind::SourceConfig, cause).advise("set `namespace: public/default` in `milvus.queue`")
+            );
+        }
+
         let retention = queue.read_retention(&channels).await.map_err(|error| error.cause).transpose();
         Ok(retention.map(|retention| Self { queue: old.config, retention }))
     }
 
     /// Whether it is unknown, or too short for an ordinary outage of the backup.
     pub fn is_risky(&self) -> bool {
-        let is_short =
-            |retention: &Retention| retention.is_none() || retention.time.is_some_and(|time| time < SHORT_TIME);
-        self.retention.as_ref().map_or(true, is_short)
+        self.retention.as_ref().map_or(true, |retention| retention.is_short())
     }
 
     /// What it means for the backup.

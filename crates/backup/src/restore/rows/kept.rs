@@ -1,6 +1,6 @@
 //! Checks a queue that Milvus keeps, and repairs the keys for it.
 
-use eyrie_message_queue::QueueConfig;
+use eyrie_message_queue::{Channel, Queue, QueueConfig};
 use eyrie_milvus::QueueKind;
 use eyrie_milvus::wal::LogPositions;
 
@@ -55,7 +55,10 @@ impl RowPlanner<'_> {
 
         let kept = OldQueue { config, bucket: self.bucket() };
         match examine(&kept, positions).await {
-            Ok(QueueContent::Intact) => return Ok(true),
+            Ok(QueueContent::Intact) => {
+                warnings.extend(warn_of_short_retention(kept, positions).await);
+                return Ok(true);
+            }
             Ok(QueueContent::Nothing | QueueContent::Other) if is_guessed => {
                 warnings.push(Warning::Queue(QueueWarning::KeptWithoutFiles));
             }
@@ -66,6 +69,14 @@ impl RowPlanner<'_> {
         }
         Ok(false)
     }
+}
+
+async fn warn_of_short_retention(kept: OldQueue, positions: &LogPositions) -> Option<Warning> {
+    let channels = positions.channels(kept.config.kind()).into_iter();
+    let channels: Vec<Channel> = channels.map(|one| Channel { name: one.name, log_id: one.log_id }).collect();
+    let retention = Queue::new(&kept.config, kept.bucket).ok()?.read_retention(&channels).await.ok()??;
+    let command = kept.config.describe_longer_retention().filter(|_| retention.is_short())?;
+    Some(Warning::Queue(QueueWarning::KeptWithShortRetention { command }))
 }
 
 fn refuse_to_keep(config: &QueueConfig) -> Error {

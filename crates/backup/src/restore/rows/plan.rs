@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use eyrie_message_queue::{Channel, Needs, Queue, QueueConfig};
+use eyrie_message_queue::{Channel, Needs, Preparation, Queue, QueueConfig};
 use eyrie_milvus::ids::CollectionId;
 use eyrie_milvus::value::SegmentLevel;
 use eyrie_milvus::wal::HiddenDeletes;
@@ -82,6 +82,8 @@ impl RowPlanner<'_> {
         }
         let moves_aside = self.check_unused(&queue, &config, &channels).await?;
         let preparations = queue.check_needs(&channels).await.map_err(refusal)?;
+        let longer_retention = preparations.iter().any(|one| matches!(one, Preparation::SetsRetention { .. }));
+        let queue = queue.with_needs(Needs { longer_retention, ..describe_needs(&archived) });
         warnings.extend(preparations.into_iter().map(QueueWarning::Prepared).map(Warning::Queue));
 
         let (kind, mut added) = (config.kind(), archived.replay.new_segments());
@@ -193,7 +195,23 @@ impl RowPlanner<'_> {
             let cause = format!("these messages of {} cannot be replayed from {}", from.setting(), to.setting());
             return Err(Error::new(ErrorKind::Request, cause).with_remedy(Remedy::EmptyQueue { advice: None }));
         }
+        self.check_namespace(&config, found, warnings)?;
         Ok(Some(config))
+    }
+
+    /// Only a configuration that the backup has worked with shows that this Milvus looks there.
+    fn check_namespace(&self, config: &QueueConfig, found: &ArchivedRows, warnings: &mut Vec<Warning>) -> Result<()> {
+        let Some(default) = config.without_namespace().filter(|_| found.is_streaming) else { return Ok(()) };
+        if self.changes.old_queue.as_ref().is_some_and(|old| old.config == *config) {
+            warnings.push(Warning::Queue(QueueWarning::NamespaceMayBeIgnored { default }));
+            return Ok(());
+        }
+
+        let cause =
+            format!("early releases of Milvus 2.6 ignore the namespace of {config}, and would not find the writes");
+        let next =
+            format!("use --to-queue {default}; or, if your release is known to use the namespace, set `milvus.queue`");
+        Err(Error::new(ErrorKind::Request, cause).advise(next))
     }
 
     /// Returns whether the queue's content must be moved aside.
@@ -308,6 +326,7 @@ fn describe_needs(archived: &ArchivedRows) -> Needs {
         woodpecker_format: archived.positions.woodpecker_format(),
         largest_message_bytes: archived.largest_message_bytes,
         other_topics: archived.positions.list_other_topics(),
+        longer_retention: false,
     }
 }
 
