@@ -153,7 +153,12 @@ fn archive_and_restore(name: &str) -> Result<()> {
     let plan = scene.plan("--move-queue-aside")?;
     let writes = |name| json!({"collection": name, "inserts": 15, "deletes": 8});
     ensure!(plan["rows"]["collections"] == json!([writes("default.birds"), writes("default.texts")]), "{plan}");
-    ensure!(plan["warnings"] == json!([]), "{}", plan["warnings"]);
+    let warnings = plan["warnings"].as_array().context("warnings")?;
+    let is_about_start = |warning: &Value| warning.as_str().is_some_and(|text| text.contains("skip sync"));
+    ensure!(
+        warnings.len() == usize::from(name.starts_with("2.6")) && warnings.iter().all(is_about_start),
+        "{warnings:?}"
+    );
 
     let exported = scene.backup("export --to exported --name all")?;
     ensure!(exported.contains("from the row log") && !exported.contains("only the writes"), "{exported}");

@@ -125,6 +125,8 @@ pub enum RowWarning {
     Unread(Vec<String>),
     /// Milvus may at first ignore deletes of these collections.
     HiddenDeletes(Vec<String>),
+    /// Milvus may give up its first flush of the replayed rows. They stay in this timeline.
+    FlushMayBeSkipped(TimelineId),
     /// Milvus's clock was ahead of the backup's by up to so many milliseconds.
     ClockAhead(u64),
     /// The binlogs have writes up to this later time.

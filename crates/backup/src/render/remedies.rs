@@ -274,7 +274,7 @@ impl Renderer {
         choices.push(match queue.describe_deletion("NAME") {
             Some(command) => format!(
                 "to replace it, stop Milvus, delete only {} (`{command}`), and run this again",
-                eyrie_text::printable(&topics.join(", "))
+                eyrie_text::printable(topics.join(", "))
             ),
             None => {
                 let restore = if self.is_restore() { self.typed.clone() } else { self.as_restore() };

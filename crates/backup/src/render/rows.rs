@@ -106,6 +106,11 @@ impl Finding for RowWarning {
                 "the row log does not have the messages of {}: only writes that Milvus had flushed are restored",
                 list_names(names)
             ),
+            Self::FlushMayBeSkipped(timeline) => format!(
+                "early releases of Milvus 2.6 can lose the replayed rows of a shard if their store is slow at their start, and \
+                 serve them until the next one. Before you let clients write, search Milvus's log for `skip sync and start \
+                 to drop`. If it is there, stop Milvus, and restore again with --timeline {timeline}"
+            ),
             Self::HiddenDeletes(names) => format!(
                 "Milvus may at first serve deleted rows of {}: it loads their deletes out of order, and can then ignore the \
                  older ones. No delete is lost. When Milvus has started, flush each of these collections, leave it without \

@@ -2,7 +2,7 @@
 
 use eyrie_archive::{PointInTime, Revision, UnixMillis};
 use eyrie_milvus::wal::HiddenDeletes;
-use eyrie_milvus::{Catalog, Layout, TransformReport};
+use eyrie_milvus::{Catalog, Generation, Layout, TransformReport};
 
 use super::instances::InstanceSplit;
 use super::milvus::{MilvusInstance, queue_steps};
@@ -144,6 +144,10 @@ impl<'p> Planner<'p> {
         let rows = planner.plan(keys, revisions::used_log_id(self.catalog), &mut self.warnings).await?;
         if let Some(rows) = &rows {
             context.queue_steps = queue_steps(found.iter().filter(|one| one.layout.roots.root != rows.keys.root));
+            let has_inserts = rows.archived.replay.replayed().values().any(|replayed| replayed.inserts > 0);
+            if has_inserts && one.layout.generation == Generation::V2_6 && !changes.queue.is_private() {
+                self.warnings.push(Warning::Rows(RowWarning::FlushMayBeSkipped(line.id)));
+            }
         }
         Ok(PlannedReplay { keys: rows.as_ref().map(|rows| rows.keys.clone()), rows })
     }

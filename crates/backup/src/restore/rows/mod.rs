@@ -78,7 +78,7 @@ pub enum OldQueueUse {
 
 impl QueueTarget {
     /// Whether it is new, and known to no Milvus.
-    fn is_private(&self) -> bool {
+    pub(super) fn is_private(&self) -> bool {
         matches!(self, Self::Private(_) | Self::Opened(_))
     }
 }
