@@ -76,6 +76,7 @@ fn describe_preparation(preparation: &Preparation) -> String {
 
 impl Finding for RowWarning {
     fn describe(&self, _: &Renderer) -> String {
+        // Long because it is a table.
         match self {
             Self::GivenUp => "the archive has the writes that Milvus had not flushed, but they are left out".into(),
             Self::LogDamaged => {

@@ -6,7 +6,7 @@ use eyrie_milvus::wal::LogPositions;
 use eyrie_text::byte_size;
 
 use crate::config::Config;
-use crate::restore::OldQueue;
+use crate::objects::milvus::MilvusBucket;
 use crate::source::Source;
 use crate::wording::duration;
 use crate::{Error, ErrorKind, Result};
@@ -28,27 +28,28 @@ impl QueueRetention {
     /// # Errors
     /// The queue cannot be reached, or refuses the login.
     pub async fn read(config: &Config) -> Result<Option<Self>> {
-        let Some(old) = OldQueue::of(config)? else { return Ok(None) };
-        let queue = Queue::new(&old.config, old.bucket)?;
+        let Some(section) = &config.milvus else { return Ok(None) };
+        let Some(settings) = section.queue.clone() else { return Ok(None) };
+        let bucket = (settings == QueueConfig::Woodpecker).then(|| MilvusBucket::open(section)).transpose()?;
+        let queue = Queue::new(&settings, bucket.as_ref().map(MilvusBucket::with_root))?;
         queue.check_reachable().await?;
-        if !old.config.kind().is_broker() {
+        if !settings.kind().is_broker() {
             return Ok(None);
         }
 
         let Ok(positions) = read_positions(config).await else {
             let retention = Err("etcd does not respond, so Milvus's topics are unknown".to_owned());
-            return Ok(Some(Self { queue: old.config, retention }));
+            return Ok(Some(Self { queue: settings, retention }));
         };
-        let used = positions.channels(old.config.kind()).into_iter();
+        let used = positions.channels(settings.kind()).into_iter();
         let channels: Vec<Channel> = used.map(|one| Channel { name: one.name, log_id: one.log_id }).collect();
-        if let Some(other) = old.config.without_namespace().filter(|_| positions.is_streaming())
+        if let Some(other) = settings.without_namespace().filter(|_| positions.is_streaming())
             && queue.is_empty(&channels).await?
             && Queue::new(&other, None)?.is_empty(&channels).await.is_ok_and(|is_empty| !is_empty)
         {
             let cause = format!(
-                "its topics are in {other}, not in {}: early releases of Milvus 2.6 ignore `pulsar.tenant` and \
-                 `pulsar.namespace`, so remove these from its settings",
-                old.config
+                "its topics are in {other}, not in {settings}: early releases of Milvus 2.6 ignore `pulsar.tenant` and \
+                 `pulsar.namespace`, so remove these from its settings"
             );
             return Err(
                 Error::new(ErrorKind::SourceConfig, cause).advise("set `namespace: public/default` in `milvus.queue`")
@@ -56,7 +57,7 @@ impl QueueRetention {
         }
 
         let retention = queue.read_retention(&channels).await.map_err(|error| error.cause).transpose();
-        Ok(retention.map(|retention| Self { queue: old.config, retention }))
+        Ok(retention.map(|retention| Self { queue: settings, retention }))
     }
 
     /// Whether it is unknown, or too short for an ordinary outage of the backup.
