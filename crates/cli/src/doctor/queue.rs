@@ -19,7 +19,7 @@ pub(super) async fn examine(config: &Config) -> Option<Finding> {
             format!("if that is too short, {}", retention.advise()),
         ),
         Err(error) => {
-            let what = format!("Milvus's message queue cannot be read: {}", error.what());
+            let what = format!("Milvus's message queue cannot be read: {}", error.cause);
             (Severity::Warning, "queue-unreadable", what, error.next_step().to_owned())
         }
     };

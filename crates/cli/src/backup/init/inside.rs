@@ -69,6 +69,9 @@ pub(super) struct Findings {
     /// How long the broker lets the agent be away, unless a warning says that.
     #[serde(default)]
     pub(super) retention: Option<String>,
+    /// Why Pulsar cannot be read. A new agent then goes without it.
+    #[serde(default)]
+    pub(super) unreadable_queue: Option<String>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -242,12 +245,21 @@ async fn check_objects(milvus: &MilvusSection) -> Result<Bucket> {
 }
 
 async fn check_queue(config: &Config, findings: &mut Findings) -> Result<()> {
-    let retention = QueueRetention::read(config).await.map_err(|error| {
-        wrong(
-            format!("Milvus's message queue cannot be read: {}", error.what()),
-            "correct that, or add --no-queue to archive only the rows that Milvus has flushed",
-        )
-    })?;
+    let queue = config.milvus.as_ref().and_then(|milvus| milvus.queue.as_ref());
+    let retention = match QueueRetention::read(config).await {
+        Ok(retention) => retention,
+        // Release 0.2.0 protects a Milvus on Pulsar without its queue, so the same command must not begin to fail.
+        Err(error) if matches!(queue, Some(QueueConfig::Pulsar(_))) => {
+            findings.unreadable_queue = Some(error.cause);
+            None
+        }
+        Err(error) => {
+            return Err(wrong(
+                format!("Milvus's message queue cannot be read: {}", error.cause),
+                "correct that, or add --no-queue to archive only the rows that Milvus has flushed",
+            ));
+        }
+    };
     match retention {
         Some(risky) if risky.is_risky() => findings.warnings.push(format!("{}; {}", risky.describe(), risky.advise())),
         other => findings.retention = other.as_ref().map(QueueRetention::describe),

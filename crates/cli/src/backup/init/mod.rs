@@ -136,7 +136,7 @@ impl Init {
         line(&describe(site.milvus()));
 
         let (installed, state) = (site.read_files()?, site.state()?);
-        let write = |keys: &Keys| agent_files(site.milvus(), site.layout(), &archive, keys);
+        let write = |milvus: &Milvus, keys: &Keys| agent_files(milvus, site.layout(), &archive, keys);
         let keeps_files = !installed.config.is_empty() && !self.replace;
         let is_same_archive = archive::is_in(&archive, &installed.config);
         if keeps_files && !is_same_archive {
@@ -146,7 +146,7 @@ impl Init {
             Locations::of(&site.milvus().settings).check(&installed.config)?;
         }
 
-        let draft = if keeps_files { installed.clone() } else { write(&Keys::default()) };
+        let draft = if keeps_files { installed.clone() } else { write(site.milvus(), &Keys::default()) };
         let findings = inside::check(site.as_ref(), &draft, keeps_files && state == AgentState::Running)?;
         line(&describe_findings(&findings));
         let situation = Situation { state, keeps_files, is_same_archive, is_confirmed: self.continue_archive };
@@ -160,7 +160,8 @@ impl Init {
         } else {
             self.keys.choose(given, &installed, &findings.recipients)?
         };
-        let fresh = write(&keys);
+        let queue_obstacle = site.milvus().queue_obstacle.clone().or_else(|| findings.unreadable_queue.clone());
+        let fresh = write(&Milvus { queue_obstacle, ..site.milvus().clone() }, &keys);
         let is_different = fresh != installed || self.image.is_some();
         if keeps_files && is_different {
             line("Kept      the installed configuration and image. To write them again, add --replace");
@@ -235,7 +236,10 @@ fn apply(prepared: &Prepared, is_on_host: bool) -> Result<i32> {
 
     let outcome = verify::verify(site.as_ref(), files, plan.starts)?;
     line(&format!("\n{}", outcome.headline));
-    let queue = site.milvus().queue_obstacle.as_deref().unwrap_or("`milvus.queue` is not set");
+    let unreadable =
+        findings.unreadable_queue.as_ref().map(|cause| format!("{cause}; correct that, and add --replace"));
+    let queue = site.milvus().queue_obstacle.as_deref().or(unreadable.as_deref());
+    let queue = queue.unwrap_or("`milvus.queue` is not set");
     let queue = (!outcome.archives_queue).then(|| {
         format!(
             "the message queue is not archived ({queue}), so a restore can lose the rows of the last ten minutes. \
