@@ -107,6 +107,21 @@ fn one_command_protects_a_real_milvus_with_an_embedded_etcd() -> Result<()> {
     machine.backup(INIT, 1, "etcd does not respond, so Milvus's collections are unknown").map(drop)
 }
 
+#[test]
+fn a_pulsar_that_cannot_be_read_is_named_and_left_out() -> Result<()> {
+    let machine = Machine { place: Place::apart()?, dir: tempfile::tempdir()? };
+    let data = format!("ETCD_DATA_DIR={}", machine.path("milvus/etcd").display());
+    let variables = ["ETCD_USE_EMBED=true", data.as_str()];
+    let milvus =
+        Milvus::start_tuned(&machine.path("milvus"), &machine.place, "127.0.0.1:2379", Storage::Folder, &variables)?;
+    milvus.session("small", "birds")?;
+
+    let file = machine.path("milvus/configs/user.yaml");
+    let settings = std::fs::read_to_string(&file).unwrap_or_default().replace("mq: { type: rocksmq }", "");
+    std::fs::write(file, settings + "\nmq: {type: pulsar}\npulsar: {address: 127.0.0.1}")?;
+    machine.backup(INIT, 0, "the message queue is not archived (Pulsar at 127.0.0.1:6650: Connection refused").map(drop)
+}
+
 /// Continues an archive that was begun without a key, and follows the warning back to the encrypted archive.
 fn continue_clear_archive(machine: &Machine) -> Result<()> {
     let objects = machine.path("milvus/objects");

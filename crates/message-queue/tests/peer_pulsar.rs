@@ -1,8 +1,6 @@
 //! Pulsar against the real broker.
 
 use std::process::Command;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use eyrie_message_queue::{BrokerTls, ErrorKind, Needs, Preparation, PulsarConfig, Queue, QueueConfig};
@@ -91,20 +89,14 @@ async fn unloads_repeat_no_message_and_deleted_ledgers_show() {
     let queue = queue(&config);
 
     let all = random_messages(KIND, 120, 100_000);
-    let is_done = Arc::new(AtomicBool::new(false));
-    let unloads = std::thread::spawn({
-        let (config, is_done) = (config.clone(), Arc::clone(&is_done));
-        move || {
-            while !is_done.load(Ordering::Relaxed) {
-                call(&config, "PUT", &format!("{TOPICS}/dml_1/unload"), "");
-                std::thread::sleep(Duration::from_millis(700));
-            }
-        }
-    });
-    let written = write(&queue, &channel(1), &all).await;
-    is_done.store(true, Ordering::Relaxed);
-    unloads.join().unwrap();
-    written.unwrap();
+    let mut writer = queue.writer(&[channel(1)]).await.unwrap();
+    for part in all.chunks(24) {
+        let config = config.clone();
+        let unload = std::thread::spawn(move || call(&config, "PUT", &format!("{TOPICS}/dml_1/unload"), ""));
+        writer.append(&channel(1), part.to_vec()).await.unwrap();
+        unload.join().unwrap();
+    }
+    writer.finish().await.unwrap();
     expect(KIND, &queue, &channel(1), &all).await;
 
     // One reader stays connected while the broker deletes what it has not got yet.
