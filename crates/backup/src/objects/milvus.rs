@@ -15,7 +15,7 @@ use crate::source::DownloadedSnapshot;
 use crate::{Error, ErrorKind, Result};
 
 /// Milvus's default root, expected if no instance has written keys yet.
-const ROOT_DEFAULT: &str = "by-dev";
+pub(crate) const ROOT_DEFAULT: &str = "by-dev";
 
 /// The location of Milvus's objects.
 #[derive(Debug, Clone)]

@@ -11,6 +11,11 @@ use eyrie_milvus::wal::{Body, LogMessage, LogPositions};
 
 use crate::limits::ROWS_CHECKPOINT_LEAD_MAX_MS;
 
+/// The channels that have shards.
+pub(crate) fn list_used_channels(positions: &LogPositions, kind: QueueKind) -> Vec<Channel> {
+    positions.channels(kind).into_iter().map(|used| Channel { name: used.name, log_id: used.log_id }).collect()
+}
+
 /// Whether a queue has the messages at all of Milvus's checkpoints.
 pub(crate) async fn has_checkpoints(queue: &Queue, kind: QueueKind, positions: &LogPositions) -> Result<bool> {
     let mut reader = queue.reader();

@@ -26,7 +26,7 @@ use tokio::sync::{mpsc, watch};
 
 use self::channels::EarlierLogs;
 use self::identity::Probe;
-pub(crate) use self::identity::has_checkpoints;
+pub(crate) use self::identity::{has_checkpoints, list_used_channels};
 pub(crate) use self::rescue::{Rescue, RescuedRows};
 pub use self::retention::QueueRetention;
 use self::state::{LogState, Round};

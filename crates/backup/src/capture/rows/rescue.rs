@@ -73,8 +73,7 @@ impl Rescue<'_> {
 
     /// The time of the newest write that the queue has in any channel of this Milvus, whoever has written it.
     pub(crate) async fn find_newest_write(&self, since_ms: UnixMillis) -> Result<Option<HybridTs>> {
-        let used = self.positions.channels(self.config.kind()).into_iter();
-        let used = used.map(|used| Channel { name: used.name, log_id: used.log_id });
+        let used = super::list_used_channels(self.positions, self.config.kind()).into_iter();
         let mut newest = None;
         self.scan(used.chain(self.list_unused_channels()), since_ms, |message| {
             if message.body != Body::Tick {

@@ -1,18 +1,15 @@
 //! Checks Milvus's queue, and says how long the backup may be away before the row log gets a gap.
 
-use eyrie_message_queue::{Channel, Queue, QueueConfig, Retention};
+use eyrie_message_queue::{Queue, QueueConfig, Retention};
 use eyrie_milvus::Roots;
 use eyrie_milvus::wal::LogPositions;
 use eyrie_text::byte_size;
 
 use crate::config::Config;
-use crate::objects::milvus::MilvusBucket;
+use crate::objects::milvus::{MilvusBucket, ROOT_DEFAULT};
 use crate::source::Source;
 use crate::wording::duration;
 use crate::{Error, ErrorKind, Result};
-
-/// Milvus's default `etcd.rootPath`.
-const DEFAULT_ROOT: &str = "by-dev";
 
 /// How long a broker keeps the messages that Milvus has read.
 #[derive(Debug, Clone)]
@@ -41,8 +38,7 @@ impl QueueRetention {
             let retention = Err("etcd does not respond, so Milvus's topics are unknown".to_owned());
             return Ok(Some(Self { queue: settings, retention }));
         };
-        let used = positions.channels(settings.kind()).into_iter();
-        let channels: Vec<Channel> = used.map(|one| Channel { name: one.name, log_id: one.log_id }).collect();
+        let channels = super::list_used_channels(&positions, settings.kind());
         if let Some(other) = settings.without_namespace().filter(|_| positions.is_streaming())
             && queue.is_empty(&channels).await?
             && Queue::new(&other, None)?.is_empty(&channels).await.is_ok_and(|is_empty| !is_empty)
@@ -99,7 +95,7 @@ impl QueueRetention {
 }
 
 async fn read_positions(config: &Config) -> Result<LogPositions> {
-    let root = config.milvus.as_ref().and_then(|milvus| milvus.root.as_deref()).unwrap_or(DEFAULT_ROOT);
+    let root = config.milvus.as_ref().and_then(|milvus| milvus.root.as_deref()).unwrap_or(ROOT_DEFAULT);
     let roots = Roots::new(root.trim_end_matches('/'));
     let source = Source::connect(&config.source()?).await?;
 

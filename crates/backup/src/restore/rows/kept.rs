@@ -1,6 +1,6 @@
 //! Checks a queue that Milvus keeps, and repairs the keys for it.
 
-use eyrie_message_queue::{Channel, Queue, QueueConfig};
+use eyrie_message_queue::{Queue, QueueConfig};
 use eyrie_milvus::QueueKind;
 use eyrie_milvus::wal::LogPositions;
 
@@ -8,6 +8,7 @@ use super::choice::QueueContent;
 use super::old_queue::{OldQueue, examine};
 use super::plan::RowPlanner;
 use super::{ArchivedRows, QueueTarget, ReplayKeys};
+use crate::capture::rows::list_used_channels;
 use crate::findings::{QueueWarning, Remedy, Warning};
 use crate::restore::live_keys::LiveKeys;
 use crate::wording::plural;
@@ -72,8 +73,7 @@ impl RowPlanner<'_> {
 }
 
 async fn warn_of_short_retention(kept: OldQueue, positions: &LogPositions) -> Option<Warning> {
-    let channels = positions.channels(kept.config.kind()).into_iter();
-    let channels: Vec<Channel> = channels.map(|one| Channel { name: one.name, log_id: one.log_id }).collect();
+    let channels = list_used_channels(positions, kept.config.kind());
     let retention = Queue::new(&kept.config, kept.bucket).ok()?.read_retention(&channels).await.ok()??;
     let command = kept.config.describe_longer_retention().filter(|_| retention.is_short())?;
     Some(Warning::Queue(QueueWarning::KeptWithShortRetention { command }))

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use eyrie_archive::{Timeline, UnixMillis};
-use eyrie_message_queue::{Channel, Queue, QueueConfig};
+use eyrie_message_queue::{Queue, QueueConfig};
 use eyrie_milvus::Roots;
 use eyrie_milvus::census::Census;
 use eyrie_milvus::ids::HybridTs;
@@ -12,7 +12,7 @@ use eyrie_object_storage::bucket::Bucket;
 
 use super::choice::{QueueChoice, QueueContent, QueueFacts, RunSince};
 use super::{ArchivedRows, OldQueueUse, QueueTarget, RowSource};
-use crate::capture::rows::{Rescue, RescuedRows, has_checkpoints};
+use crate::capture::rows::{Rescue, RescuedRows, has_checkpoints, list_used_channels};
 use crate::config::Config;
 use crate::findings::{QueueWarning, Warning};
 use crate::limits::LOST_STORE_LIMIT;
@@ -262,8 +262,7 @@ fn warn_of_unreadable(queue: QueueConfig, error: Error, warnings: &mut Vec<Warni
 /// Compares a queue with the checkpoints.
 pub(super) async fn examine(old: &OldQueue, positions: &LogPositions) -> eyrie_message_queue::Result<QueueContent> {
     let (queue, kind) = (Queue::new(&old.config, old.bucket.clone())?, old.config.kind());
-    let channels = positions.channels(kind).into_iter().map(|one| Channel { name: one.name, log_id: one.log_id });
-    if queue.is_empty(&channels.collect::<Vec<_>>()).await? {
+    if queue.is_empty(&list_used_channels(positions, kind)).await? {
         return Ok(QueueContent::Nothing);
     }
     Ok(if has_checkpoints(&queue, kind, positions).await? { QueueContent::Intact } else { QueueContent::Other })

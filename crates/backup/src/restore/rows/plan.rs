@@ -13,7 +13,7 @@ use eyrie_object_storage::bucket::Bucket;
 use super::{
     ArchivedRows, QueueAction, QueueSurvey, QueueTarget, ReplayKeys, ReplayedCollection, RowSource, RowsPlan, Surveyor,
 };
-use crate::capture::rows::RescuedRows;
+use crate::capture::rows::{RescuedRows, list_used_channels};
 use crate::findings::{QueueWarning, Remedy, RowWarning, Warning};
 use crate::limits::{LOG_IDS_PER_RESTORE, LOG_IDS_PER_TIMELINE};
 use crate::restore::live_keys::LiveKeys;
@@ -316,9 +316,8 @@ fn list_names(milvus: &Catalog, collections: &BTreeSet<CollectionId>) -> Option<
 
 /// The channels to rebuild. One that Woodpecker has not opened yet has no log, and no messages.
 fn list_channels(archived: &ArchivedRows) -> Vec<Channel> {
-    let channels = archived.positions.channels(archived.kind).into_iter();
-    let opened = channels.filter(|one| one.log_id.is_some() || !archived.kind.has_keys());
-    opened.map(|one| Channel { name: one.name, log_id: one.log_id }).collect()
+    let channels = list_used_channels(&archived.positions, archived.kind).into_iter();
+    channels.filter(|one| one.log_id.is_some() || !archived.kind.has_keys()).collect()
 }
 
 fn describe_needs(archived: &ArchivedRows) -> Needs {
