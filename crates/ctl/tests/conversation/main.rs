@@ -67,7 +67,7 @@ fn encrypted_endpoints_need_trust() {
         unchecked,
         only(&["--cert=", "--key"]),
         only(&["--cert="]),
-        own(&["--cacert=/nonexistent"]),
+        own(&["--cacert=/no/such/file.pem"]),
         own(&["--insecure-transport=false"]),
     ] {
         let words = flags.into_iter().chain(own(&["--command-timeout=1s", "member", "list"]));
