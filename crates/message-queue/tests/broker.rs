@@ -1,10 +1,9 @@
 //! Runs a real broker on free ports.
 
-use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use eyrie_test_support::brokers::{Broker, Product};
+use eyrie_test_support::brokers::{Broker, Product, create_certificate, split_settings};
 use eyrie_test_support::ports;
 use tempfile::TempDir;
 
@@ -27,7 +26,7 @@ impl TestBroker {
 
     /// Starts it with these settings, separated by white space, and waits until it is ready.
     pub(crate) fn start(&mut self, settings: &str) {
-        self.start_with_lines(&settings.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
+        self.start_with_lines(&split_settings(settings));
     }
 
     pub(crate) fn start_with_lines(&mut self, settings: &[String]) {
@@ -62,13 +61,7 @@ impl TestBroker {
 
     /// Writes `<name>.pem` and `<name>.key` for 127.0.0.1, and returns their paths.
     pub(crate) fn create_certificate(&self, name: &str) -> [String; 2] {
-        let dir: &Path = self.dir.path();
-        let paths = ["pem", "key"].map(|extension| format!("{}/{name}.{extension}", dir.display()));
-        let mut command = Command::new("openssl");
-        command.args("req -x509 -newkey rsa:2048 -nodes -days 2".split(' '));
-        command.args(["-addext", "subjectAltName=IP:127.0.0.1", "-subj", &format!("/CN={name}")]);
-        assert!(command.args(["-out", &paths[0], "-keyout", &paths[1]]).output().unwrap().status.success());
-        paths
+        create_certificate(self.dir.path(), name).unwrap()
     }
 }
 

@@ -156,9 +156,9 @@ async fn dropped_messages_show() {
 #[tokio::test]
 async fn tls_logins_and_rights_admit_only_who_may_restore() {
     let mut kafka = TestBroker::new(Product::Kafka);
-    let [server_cert, server_key] = kafka.create_certificate("server");
+    let server = kafka.create_certificate("server");
     let [client_cert, client_key] = kafka.create_certificate("client");
-    kafka.start_with_lines(&describe_secure_listener(&kafka, [&server_cert, &server_key], &client_cert));
+    kafka.start_with_lines(&kafka.broker.require_kafka_login(&server, &client_cert).unwrap());
     let alter = format!("--bootstrap-server {} --alter --entity-type users --entity-name me", kafka.broker.address());
     for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
         kafka.run_class(&format!("kafka.admin.ConfigCommand {alter} --add-config '{mechanism}=[password=right]'"));
@@ -166,7 +166,7 @@ async fn tls_logins_and_rights_admit_only_who_may_restore() {
 
     let brokers = vec![format!("127.0.0.1:{}", kafka.broker.ports[2])];
     let tls = BrokerTls {
-        ca_file: Some(server_cert.into()),
+        ca_file: Some(server[0].clone().into()),
         cert_file: Some(client_cert.into()),
         key_file: Some(client_key.into()),
     };
@@ -197,28 +197,4 @@ async fn tls_logins_and_rights_admit_only_who_may_restore() {
     for tls in [Some(tls), None] {
         queue(&KafkaConfig { brokers: brokers.clone(), tls, sasl: None }).check_reachable().await.unwrap_err();
     }
-}
-
-/// A further listener at the third port, where only the user `me` has rights.
-fn describe_secure_listener(kafka: &TestBroker, [cert, key]: [&str; 2], client_cert: &str) -> Vec<String> {
-    let store = format!("{key}.store");
-    std::fs::write(&store, [std::fs::read(key).unwrap(), std::fs::read(cert).unwrap()].concat()).unwrap();
-    let [plain, controller, secure] = kafka.broker.ports;
-    let settings = format!(
-        "listeners=PLAINTEXT://127.0.0.1:{plain},CONTROLLER://127.0.0.1:{controller},SASL_SSL://127.0.0.1:{secure} \
-         listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL \
-         ssl.keystore.type=PEM ssl.keystore.location={store} ssl.truststore.type=PEM ssl.truststore.location={client_cert} \
-         listener.name.sasl_ssl.ssl.client.auth=required sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512 \
-         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer super.users=User:ANONYMOUS;User:me"
-    );
-
-    let module = |mechanism: &str, class: &str| {
-        format!("listener.name.sasl_ssl.{mechanism}.sasl.jaas.config=org.apache.kafka.common.security.{class};")
-    };
-    let logins = [
-        module("plain", "plain.PlainLoginModule required user_me=\"right\" user_guest=\"right\""),
-        module("scram-sha-256", "scram.ScramLoginModule required"),
-        module("scram-sha-512", "scram.ScramLoginModule required"),
-    ];
-    settings.split_whitespace().map(str::to_owned).chain(logins).collect()
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use eyrie_message_queue::{BrokerTls, ErrorKind, Needs, Preparation, PulsarConfig, Queue, QueueConfig};
 use eyrie_milvus::QueueKind;
 use eyrie_object_storage::bucket::{Secret, SecretSource};
-use eyrie_test_support::brokers::Product;
+use eyrie_test_support::brokers::{Broker, PULSAR_TOKEN, Product};
 
 use crate::broker::TestBroker;
 use crate::common::{assert_same, channel, expect, messages, random_messages, read_all, write};
@@ -16,9 +16,6 @@ const KIND: QueueKind = QueueKind::Pulsar;
 const TOPICS: &str = "persistent/public/default";
 /// Each ledger has five entries.
 const SHORT_LEDGERS: &str = "managedLedgerMaxEntriesPerLedger=5 managedLedgerMinLedgerRolloverTimeMinutes=0";
-const SIGNING_KEY: &str = "a key that only signs the token of a test";
-/// That of the role `me`.
-const TOKEN: &str = "eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJtZSJ9.GP3UHekyI2KZBfVmqpyje_MWWl1jjpYSB1onEdJ4Kys";
 
 fn start_broker(settings: &str) -> (TestBroker, PulsarConfig) {
     let mut pulsar = TestBroker::new(Product::Pulsar);
@@ -136,32 +133,27 @@ async fn unloads_repeat_no_message_and_deleted_ledgers_show() {
 #[tokio::test]
 async fn a_tenant_with_tls_a_token_and_large_messages_gets_its_topics() {
     let mut pulsar = TestBroker::new(Product::Pulsar);
-    let [cert, key] = pulsar.create_certificate("server");
-    let signing_key = format!("{key}.signing");
-    std::fs::write(&signing_key, SIGNING_KEY).unwrap();
+    let certificate = pulsar.create_certificate("server");
     let [port, web_port] = [(); 2].map(|()| eyrie_test_support::ports::free().unwrap());
+    let login = Broker::require_pulsar_token(&certificate, [port, web_port]).unwrap().join(" ");
     pulsar.start(&format!(
-        "brokerServicePortTls={port} webServicePortTls={web_port} tlsCertificateFilePath={cert} tlsKeyFilePath={key} \
-         authenticationEnabled=true authenticationProviders=org.apache.pulsar.broker.authentication.AuthenticationProviderToken \
-         tokenSecretKey=file://{signing_key} brokerClientAuthenticationParameters=token:{TOKEN} \
-         brokerClientAuthenticationPlugin=org.apache.pulsar.client.impl.auth.AuthenticationToken \
-         allowAutoTopicCreation=false maxMessageSize=20000000 nettyMaxFrameSizeBytes=21000000"
+        "{login} allowAutoTopicCreation=false maxMessageSize=20000000 nettyMaxFrameSizeBytes=21000000"
     ));
 
     let with_token = |token: &str| PulsarConfig {
         brokers: vec![format!("127.0.0.1:{port}")],
         namespace: "shop/live".into(),
         admin: Some(format!("https://127.0.0.1:{web_port}")),
-        tls: Some(BrokerTls { ca_file: Some(cert.clone().into()), ..BrokerTls::default() }),
+        tls: Some(BrokerTls { ca_file: Some(certificate[0].clone().into()), ..BrokerTls::default() }),
         token: Some(SecretSource::Given(Secret::new(token))),
     };
-    let plain = PulsarConfig { admin: Some(pulsar.broker.admin_url()), ..with_token(TOKEN) };
+    let plain = PulsarConfig { admin: Some(pulsar.broker.admin_url()), ..with_token(PULSAR_TOKEN) };
     call(&plain, "PUT", "tenants/shop", r#"{"allowedClusters":["standalone"]}"#);
     call(&plain, "PUT", "namespaces/shop/live", r#"{"replication_clusters":["standalone"]}"#);
     call(&plain, "POST", "namespaces/shop/live/retention", r#"{"retentionTimeInMinutes":60,"retentionSizeInMB":-1}"#);
 
     let needs = Needs { other_topics: vec!["unused".into()], ..Needs::default() };
-    let queue = queue(&with_token(TOKEN)).with_needs(needs);
+    let queue = queue(&with_token(PULSAR_TOKEN)).with_needs(needs);
     let all = random_messages(KIND, 2, 12 << 20);
     assert_eq!(queue.check_needs(&[channel(1)]).await.unwrap(), []);
     write(&queue, &channel(1), &all).await.unwrap();

@@ -1,4 +1,4 @@
-//! Apache Kafka and Apache Pulsar, from their Maven artifacts: one node each, on 127.0.0.1.
+//! Apache Kafka and Apache Pulsar, from their Maven artifacts, on 127.0.0.1.
 
 use std::fs::{self, File};
 use std::io::{Error, Result};
@@ -26,6 +26,12 @@ const OPENED_FOR_PULSAR: [&str; 9] = [
     "jdk.management/com.sun.management.internal",
 ];
 
+/// The settings with which Milvus's chart makes Pulsar keep messages.
+pub const PULSAR_CHART_RETENTION: [&str; 2] = ["defaultRetentionTimeInMinutes=10080", "defaultRetentionSizeInMB=8192"];
+/// The token of the role `me`, after [`Broker::require_pulsar_token`].
+pub const PULSAR_TOKEN: &str = "eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJtZSJ9.GP3UHekyI2KZBfVmqpyje_MWWl1jjpYSB1onEdJ4Kys";
+const SIGNING_KEY: &str = "a key that only signs the token of a test";
+
 /// A kind of broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Product {
@@ -47,6 +53,19 @@ pub struct Broker {
 }
 
 impl Product {
+    /// The one with this name.
+    pub fn find(name: &str) -> Option<Self> {
+        [Self::Kafka, Self::Pulsar].into_iter().find(|product| product.name() == name)
+    }
+
+    /// As in Milvus's `mq.type`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Kafka => "kafka",
+            Self::Pulsar => "pulsar",
+        }
+    }
+
     /// The folder with its jars, which Maven fills once.
     pub fn fetch(self) -> Result<PathBuf> {
         let name = match self {
@@ -63,7 +82,8 @@ impl Product {
         }
 
         // The further repositories that Pulsar names have nothing that is needed.
-        let mirror = "<mirror><id>none</id><mirrorOf>*,!central</mirrorOf><url>file:///nonexistent</url></mirror>";
+        let empty = format!("<url>file://{}/empty</url>", home.display());
+        let mirror = format!("<mirror><id>none</id><mirrorOf>*,!central</mirrorOf>{empty}</mirror>");
         fs::write(home.join("settings.xml"), format!("<settings><mirrors>{mirror}</mirrors></settings>"))?;
         fs::write(home.join("pom.xml"), self.describe_project())?;
         let mut maven = Command::new("mvn");
@@ -115,6 +135,63 @@ impl Broker {
         format!("http://127.0.0.1:{}", self.ports[1])
     }
 
+    /// The variables that make Milvus use it.
+    pub fn list_milvus_variables(&self) -> Vec<String> {
+        let [client, second, _] = self.ports;
+        let address = match self.product {
+            Product::Kafka => format!("KAFKA_BROKERLIST={}", self.address()),
+            Product::Pulsar => format!("PULSAR_ADDRESS=127.0.0.1 PULSAR_PORT={client} PULSAR_WEBPORT={second}"),
+        };
+        split_settings(&format!("MQ_TYPE={} {address}", self.product.name()))
+    }
+
+    /// The settings of a further listener of Kafka at the third port, with TLS. It asks for this client's certificate, and
+    /// only the user `me` has rights. That and `guest` have the password `right`.
+    pub fn require_kafka_login(&self, [cert, key]: &[String; 2], client_cert: &str) -> Result<Vec<String>> {
+        let store = format!("{key}.store");
+        fs::write(&store, [fs::read(key)?, fs::read(cert)?].concat())?;
+        let [plain, controller, secure] = self.ports;
+        let settings = format!(
+            "listeners=PLAINTEXT://127.0.0.1:{plain},CONTROLLER://127.0.0.1:{controller},SASL_SSL://127.0.0.1:{secure} \
+             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL \
+             ssl.keystore.type=PEM ssl.keystore.location={store} ssl.truststore.type=PEM ssl.truststore.location={client_cert} \
+             listener.name.sasl_ssl.ssl.client.auth=required sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512 \
+             authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer super.users=User:ANONYMOUS;User:me"
+        );
+
+        let module = |mechanism: &str, class: &str| {
+            format!("listener.name.sasl_ssl.{mechanism}.sasl.jaas.config=org.apache.kafka.common.security.{class};")
+        };
+        let logins = [
+            module("plain", "plain.PlainLoginModule required user_me=\"right\" user_guest=\"right\""),
+            module("scram-sha-256", "scram.ScramLoginModule required"),
+            module("scram-sha-512", "scram.ScramLoginModule required"),
+        ];
+        Ok(split_settings(&settings).into_iter().chain(logins).collect())
+    }
+
+    /// The settings with which Pulsar asks for [`PULSAR_TOKEN`], and serves TLS at two further ports.
+    pub fn require_pulsar_token([cert, key]: &[String; 2], [port, web_port]: [u16; 2]) -> Result<Vec<String>> {
+        let signing_key = format!("{key}.signing");
+        fs::write(&signing_key, SIGNING_KEY)?;
+        Ok(split_settings(&format!(
+            "brokerServicePortTls={port} webServicePortTls={web_port} tlsCertificateFilePath={cert} tlsKeyFilePath={key} \
+             authenticationEnabled=true authenticationProviders=org.apache.pulsar.broker.authentication.AuthenticationProviderToken \
+             tokenSecretKey=file://{signing_key} brokerClientAuthenticationParameters=token:{PULSAR_TOKEN} \
+             brokerClientAuthenticationPlugin=org.apache.pulsar.client.impl.auth.AuthenticationToken"
+        )))
+    }
+
+    /// The settings of one of several nodes of Kafka, each of which is a controller too. Every topic is on all of them.
+    pub fn join_kafka_cluster(&self, nodes: &[Self]) -> Vec<String> {
+        let voters: Vec<String> = nodes.iter().map(|node| format!("{0}@127.0.0.1:{0}", node.ports[1])).collect();
+        let (id, voters, count) = (self.ports[1], voters.join(","), nodes.len());
+        split_settings(&format!(
+            "node.id={id} controller.quorum.voters={voters} default.replication.factor={count} min.insync.replicas=2 \
+             offsets.topic.replication.factor={count}"
+        ))
+    }
+
     /// Writes its settings, with these lines of `NAME=VALUE` instead of the defaults. Returns the command that runs it.
     pub fn configure(&self, settings: &[String]) -> Result<String> {
         fs::create_dir_all(&self.dir)?;
@@ -158,8 +235,9 @@ impl Broker {
         match self.product {
             Product::Kafka => log.contains("Kafka Server started"),
             Product::Pulsar => {
-                log.contains("Created namespace pulsar/system")
-                    || log.contains("GET /admin/v2/namespaces/pulsar/system ")
+                let is_restarted =
+                    log.contains("/ledgers already exists") && log.contains("messaging service is ready");
+                is_restarted || log.contains("Created namespace pulsar/system")
             }
         }
     }
@@ -188,8 +266,26 @@ impl Broker {
                  loadManagerClassName=org.apache.pulsar.broker.loadbalance.NoopLoadManager"
             ),
         };
-        settings.split_whitespace().map(str::to_owned).collect()
+        split_settings(&settings)
     }
+}
+
+/// Writes `<name>.pem` and `<name>.key` for 127.0.0.1 unless they exist, and returns their paths.
+pub fn create_certificate(dir: &Path, name: &str) -> Result<[String; 2]> {
+    let paths = ["pem", "key"].map(|extension| format!("{}/{name}.{extension}", dir.display()));
+    let mut command = Command::new("openssl");
+    command.args("req -x509 -newkey rsa:2048 -nodes -days 2".split(' '));
+    command.args(["-addext", "subjectAltName=IP:127.0.0.1", "-subj", &format!("/CN={name}")]);
+    command.args(["-out", &paths[0], "-keyout", &paths[1]]);
+    if !Path::new(&paths[0]).exists() && !command.output()?.status.success() {
+        return Err(Error::other(format!("{command:?} has failed")));
+    }
+    Ok(paths)
+}
+
+/// Splits at white space.
+pub fn split_settings(settings: &str) -> Vec<String> {
+    settings.split_whitespace().map(str::to_owned).collect()
 }
 
 fn read_log(dir: &Path) -> String {

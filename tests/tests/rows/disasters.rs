@@ -1,16 +1,17 @@
 //! A real Milvus is written to while its parts die in a drawn order. The operator then does only what Eyrie prints first.
 //! After a flush and a restart, Milvus must have every write that the archive or a surviving queue held.
 //!
-//! `EYRIE_SEED` names the first seed. The long form (`EYRIE_LONG=1`) runs forty instead of three, or twenty on the Milvus
+//! `EYRIE_SEED` names the first seed, and `EYRIE_SEEDS` their number. The long form (`EYRIE_LONG=1`) runs forty instead of three, or twenty on the Milvus
 //! in `EYRIE_MILVUS_HOME`. `EYRIE_BIN` may be release 0.2.0, whose operator begins with `restore`. With `EYRIE_QUEUE`, the
-//! queue is `kafka` or `pulsar`, which is also restarted or unloads its topics.
+//! queue is a real broker, which is also restarted or unloads its topics: `kafka`, `pulsar`, `kafka-tls`, `pulsar-tls` or
+//! `kafka-cluster`. The long form then runs twenty.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::source_dir;
-use eyrie_tests::broker::RunningBroker;
+use eyrie_tests::broker::{BrokerSetup, RunningBroker};
 use eyrie_tests::load::Rng;
 use eyrie_tests::milvus::{Milvus, SESSION_TTL_SECS, Storage, queue_setting};
 use eyrie_tests::peers;
@@ -60,16 +61,17 @@ struct Deployment {
     random: Rng,
     /// The data directory of the store.
     data_dir: String,
-    variables: Vec<&'static str>,
+    variables: Vec<String>,
 }
 
 #[test]
 fn the_first_advice_after_any_disaster_loses_nothing_that_was_left() -> Result<()> {
-    let (count, lanes) = match (std::env::var_os("EYRIE_LONG"), peers::milvus_home()) {
-        (None, _) => (3, 1),
-        (Some(_), None) => (40, LONG_LANES),
-        (Some(_), Some(_)) => (20, LONG_LANES),
+    let (count, lanes) = match (std::env::var_os("EYRIE_LONG"), peers::milvus_home(), BrokerSetup::choose()?) {
+        (None, ..) => (3, 1),
+        (Some(_), None, None) => (40, LONG_LANES),
+        (Some(_), ..) => (20, LONG_LANES),
     };
+    let count = std::env::var("EYRIE_SEEDS").map_or(Ok(count), |count| count.parse())?;
     let first = std::env::var("EYRIE_SEED").map_or(Ok(1), |seed| seed.parse())?;
 
     let next = AtomicU64::new(first);
@@ -129,13 +131,13 @@ impl Deployment {
     /// A store, a Milvus with empty collections, and an agent with an encrypted archive. The parts die first.
     fn start(mut random: Rng, doomed: &[Part]) -> Result<Self> {
         let machine = Machine::new("/var/lib/milvus/objects", "/var/lib/archive")?;
-        let broker = RunningBroker::choose()?.map(|product| RunningBroker::start(&machine, product)).transpose()?;
+        let broker = BrokerSetup::choose()?.map(|setup| RunningBroker::start(&machine, setup)).transpose()?;
         let queue =
-            broker.as_ref().map_or_else(|| queue_setting(&machine.path("milvus")), RunningBroker::queue_setting);
+            broker.as_ref().map_or_else(|| queue_setting(&machine.path("milvus")), |one| one.queue_setting(&machine));
         machine.add_milvus_settings(&format!("address: '127.0.0.1:19530', queue: {{{queue}}}"))?;
         machine.encrypt("eyrie-backup.key")?;
 
-        let mut variables = Vec::from_iter((random.below(2) == 0).then_some("DATANODE_SEGMENT_SYNCPERIOD=5"));
+        let mut variables = Vec::from_iter((random.below(2) == 0).then(|| "DATANODE_SEGMENT_SYNCPERIOD=5".into()));
         variables.extend(broker.iter().flat_map(RunningBroker::list_variables));
         let mut deployment = Self { milvus: None, broker, machine, random, data_dir: DATA_DIR.into(), variables };
         deployment.machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
@@ -194,13 +196,11 @@ impl Deployment {
     }
 
     fn disturb_broker(&mut self) -> Result<()> {
-        let Some(broker) = &self.broker else { return Ok(()) };
-        if self.random.below(2) == 0 { broker.unload_topics(&self.machine) } else { self.restart_broker("true") }
-    }
-
-    fn restart_broker(&mut self, between: &str) -> Result<()> {
-        self.broker = self.broker.take().map(|broker| broker.restart_after(&self.machine, between)).transpose()?;
-        Ok(())
+        let Some(broker) = &mut self.broker else { return Ok(()) };
+        if self.random.below(2) == 0 && broker.unload_topics(&self.machine)? {
+            return Ok(());
+        }
+        broker.restart(&self.machine, usize::try_from(self.random.below(3))?)
     }
 
     fn destroy(&mut self, part: Part) -> Result<()> {
@@ -215,8 +215,8 @@ impl Deployment {
             self.machine.run(&format!("rm -rf {}", self.data_dir))?;
         }
 
-        if matches!(part, Part::Queue | Part::Machine) {
-            self.restart_broker("rm -rf broker")?;
+        if let (Part::Queue | Part::Machine, Some(broker)) = (part, &mut self.broker) {
+            broker.replace(&self.machine)?;
         }
 
         // a running Milvus writes to the folders that are being removed
@@ -268,12 +268,23 @@ impl Deployment {
     /// Runs the first command, then the first one that each refusal names, and then the printed steps. Returns the outputs.
     fn recover(&mut self, is_machine_lost: bool) -> Result<String> {
         let advice = Regex::new("Next: [^`]*`(eyrie backup (recover|restore)[^`]*)`")?;
-        let (mut is_done, mut output) = self.machine.try_run(&self.choose_first_command(is_machine_lost)?)?;
+        let deletion = Regex::new(r"Next: to replace it, stop Milvus, delete only (.*?) \(")?;
+        let mut command = self.choose_first_command(is_machine_lost)?;
+        let (mut is_done, mut output) = self.machine.try_run(&command)?;
         let mut said = output.clone();
         for _ in 0..REFUSALS_MAX {
-            let Some(advised) = advice.captures(&output).filter(|_| !is_done) else { break };
-            let confirm = if &advised[2] == "recover" && !advised[1].contains("--yes") { " --yes" } else { "" };
-            (is_done, output) = self.machine.try_run(&format!("{}{confirm}", &advised[1]))?;
+            match (advice.captures(&output), deletion.captures(&output).zip(self.broker.as_ref())) {
+                _ if is_done => break,
+                (Some(advised), _) => {
+                    let confirm = if &advised[2] == "recover" && !advised[1].contains("--yes") { " --yes" } else { "" };
+                    command = format!("{}{confirm}", &advised[1]);
+                }
+                (None, Some((named, broker))) => {
+                    broker.delete_topics(&self.machine, &Vec::from_iter(named[1].split(", ")))?
+                }
+                (None, None) => break,
+            }
+            (is_done, output) = self.machine.try_run(&command)?;
             said += &output;
         }
         // a bucket may have had no file yet
@@ -299,7 +310,7 @@ impl Deployment {
     /// A Milvus whose store will die gets its default sessions, with which it goes on for half a minute.
     fn restart_milvus(&mut self, doomed: &[Part]) -> Result<()> {
         self.milvus = None;
-        let mut variables = self.variables.clone();
+        let mut variables = Vec::from_iter(self.variables.iter().map(String::as_str));
         variables.extend(doomed.contains(&Part::Store).then_some("COMMON_SESSION_TTL=30"));
 
         let (dir, place) = (self.machine.path("milvus"), &self.machine.place);

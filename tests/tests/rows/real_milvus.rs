@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::source_dir;
-use eyrie_tests::broker::{CHANNEL_VARIABLES, Product, RunningBroker};
+use eyrie_tests::broker::{BrokerSetup, CHANNEL_VARIABLES, Product, RunningBroker};
 use eyrie_tests::milvus::{Milvus, Storage, queue_setting};
 use eyrie_tests::peers;
 use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine, Process};
@@ -169,9 +169,9 @@ impl Deployment {
         let setting = match self.queue {
             Queue::RocksMq => queue_setting(&self.machine.path("milvus")),
             Queue::Broker(product) => {
-                let broker = self.broker.insert(RunningBroker::start(&self.machine, product)?);
-                self.variables.extend(broker.list_variables().into_iter().map(str::to_owned));
-                broker.queue_setting()
+                let broker = self.broker.insert(RunningBroker::start(&self.machine, BrokerSetup::Open(product))?);
+                self.variables.extend(broker.list_variables());
+                broker.queue_setting(&self.machine)
             }
         };
         self.machine.run("cp without-queue.yaml eyrie.yaml")?;
