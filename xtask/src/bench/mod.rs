@@ -3,6 +3,7 @@
 //! Rounds alternate (upstream, eyrie, upstream, …), so that variations of the machine's speed affect both sides.
 //! Results are medians over the rounds. This is not a test: a missed target is not a failure.
 
+mod broker;
 mod cases;
 mod collection;
 mod floor;

@@ -1,4 +1,4 @@
-//! `cargo xtask bench rows`: how far the row log is behind a real Milvus on rocksmq, and what the agent costs.
+//! `cargo xtask bench rows`: how far the row log is behind a real Milvus, and what the agent costs.
 //!
 //! An insert is safe once the archive has a record whose mark is later than its acknowledgement. Each measurement has a new
 //! Milvus. Client, Milvus and agent share the cores, so the agent's CPU time is deducted from the loss of throughput.
@@ -8,9 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
+use eyrie_test_support::brokers::Product;
 use serde_json::Value;
 
+use super::broker::BenchBroker;
 use super::milvus::Milvus;
 use super::ports::free_address;
 use super::report::median;
@@ -24,6 +26,7 @@ cargo xtask bench rows [options]
   --rounds N      alternating rounds (3)
   --seconds N     how long each part runs (20)
   --rate N        rows a second while the lag is measured (10000)
+  --queue KIND    rocksmq, kafka or pulsar (rocksmq); with a broker, only the lag is measured
   --dir DIR       where Milvus's files and the archive lie (<target>/bench/rows)
 Milvus and upstream's etcd come from <target>/peers. EYRIE_BIN names another binary.";
 
@@ -58,6 +61,8 @@ struct Options {
     rounds: usize,
     seconds: u64,
     rate: u64,
+    /// `None` for rocksmq.
+    broker: Option<Product>,
     dir: PathBuf,
 }
 
@@ -93,7 +98,8 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     let (mut paced, mut alone, mut beside) = (Vec::new(), Vec::new(), Vec::new());
     for round in 1..=options.rounds {
         paced.push(measure(&options, Some(&eyrie), options.rate)?);
-        for has_agent in if round % 2 == 0 { [true, false] } else { [false, true] } {
+        let order = if round % 2 == 0 { [true, false] } else { [false, true] };
+        for has_agent in order.into_iter().filter(|_| options.broker.is_none()) {
             let measured = measure(&options, has_agent.then_some(&eyrie), 0)?;
             eprintln!("round {round} of {}, agent {has_agent}: {:.0} rows/s", options.rounds, measured.rate);
             if has_agent { &mut beside } else { &mut alone }.push(measured);
@@ -102,7 +108,7 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
 
     let of = |runs: &[Measured], part: fn(&Measured) -> f64| median(&runs.iter().map(part).collect::<Vec<_>>());
     println!("medians of {} rounds of {} s, rows of 128 floats:", options.rounds, options.seconds);
-    for runs in [&paced, &beside] {
+    for runs in [&paced, &beside].into_iter().filter(|runs| !runs.is_empty()) {
         println!(
             "  at {:.0} rows/s: behind {:.2} s median, {:.2} s p99; the agent takes {:.1} % of the cores and {:.0} MB",
             of(runs, |run| run.rate),
@@ -113,6 +119,13 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         );
     }
 
+    let p99 = of(&paced, |run| run.lags[run.lags.len() * 99 / 100]);
+    if options.broker.is_some() {
+        println!("  p99 at {} rows/s {}", options.rate, super::judge(p99 <= 3.0, "at most 3 s"));
+        println!("  memory {}", super::judge(of(&paced, |run| run.megabytes) < 300.0, "below 300 MB"));
+        return Ok(());
+    }
+
     let (rate_alone, rest) = (of(&alone, |run| run.rate), 1.0 - of(&beside, |run| run.cpu_share));
     let ratio = of(&beside, |run| run.rate) / rate_alone;
     println!(
@@ -120,7 +133,6 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
         (ratio - 1.0) * 100.0,
         (ratio / rest - 1.0) * 100.0
     );
-    let p99 = of(&paced, |run| run.lags[run.lags.len() * 99 / 100]);
     let megabytes = of(&beside, |run| run.megabytes);
     println!("  p99 at {} rows/s {}", options.rate, super::judge(p99 <= 2.0, "at most 2 s"));
     println!("  loss of throughput beyond the CPU time {}", super::judge(ratio / rest >= 0.95, "at most 5 %"));
@@ -129,7 +141,8 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
 }
 
 fn parse(args: &[String]) -> Result<Option<Options>> {
-    let mut options = Options { rounds: 3, seconds: 20, rate: 10_000, dir: shell::target_dir().join("bench/rows") };
+    let mut options =
+        Options { rounds: 3, seconds: 20, rate: 10_000, broker: None, dir: shell::target_dir().join("bench/rows") };
     let mut args = args.iter();
     while let Some(arg) = args.next() {
         let mut value = || args.next().with_context(|| format!("bench rows: {arg} needs a value\n\n{USAGE}"));
@@ -137,6 +150,11 @@ fn parse(args: &[String]) -> Result<Option<Options>> {
             "--rounds" => options.rounds = value()?.parse().context("--rounds takes a number")?,
             "--seconds" => options.seconds = value()?.parse().context("--seconds takes a number")?,
             "--rate" => options.rate = value()?.parse().context("--rate takes a number")?,
+            "--queue" => {
+                let kind = value()?;
+                options.broker = Product::find(kind);
+                ensure!(options.broker.is_some() || kind == "rocksmq", "--queue takes rocksmq, kafka or pulsar");
+            }
             "--dir" => options.dir = std::path::absolute(value()?)?,
             "--help" | "-h" => return Ok(None),
             other => bail!("bench rows: unknown argument {other}\n\n{USAGE}"),
@@ -154,14 +172,23 @@ fn measure(options: &Options, eyrie: Option<&PathBuf>, rate: u64) -> Result<Meas
     fs::create_dir_all(options.dir.join("objects"))?;
     shell::output("sync", &["-f", &options.dir.display().to_string()])?;
     let etcd = Side::upstream(&Peers::find()?).start(&options.dir.join("etcd"))?;
-    let milvus = Milvus::start(&options.dir, etcd.address, &[])?;
+    let broker = options.broker.map(|product| BenchBroker::start(product, &options.dir.join("broker"))).transpose()?;
+    let variables: Vec<String> = broker.iter().flat_map(|one| one.broker.list_milvus_variables()).collect();
+    let variables: Vec<(&str, &str)> = variables.iter().filter_map(|variable| variable.split_once('=')).collect();
+    let milvus = Milvus::start(&options.dir, etcd.address, &variables)?;
     let write = |seconds: u64| -> Result<(f64, Vec<f64>)> {
         Ok(serde_json::from_str(&milvus.python(WRITE, &[seconds.to_string(), rate.to_string()])?)?)
     };
     write(0)?;
     let Some(eyrie) = eyrie else { return Ok(Measured { rate: write(options.seconds)?.0, ..Measured::default() }) };
 
-    let agent = Agent::start(eyrie, &options.dir, &etcd.address.to_string())?;
+    let queue = match &broker {
+        Some(BenchBroker { broker, .. }) => {
+            format!("type: {}, brokers: ['{}']", broker.product.name(), broker.address())
+        }
+        None => format!("type: rocksmq, path: '{}/rocksmq'", options.dir.display()),
+    };
+    let agent = Agent::start(eyrie, &options.dir, &etcd.address.to_string(), &queue)?;
     agent.await_marks(unix_secs(SystemTime::now())?)?;
     let cpu_before = cpu_of(agent.child.id())?;
     let (rate, acks) = write(options.seconds)?;
@@ -179,7 +206,7 @@ fn measure(options: &Options, eyrie: Option<&PathBuf>, rate: u64) -> Result<Meas
 
 impl Agent {
     /// With an encrypted archive, and otherwise with the defaults.
-    fn start(eyrie: &Path, dir: &Path, etcd: &str) -> Result<Self> {
+    fn start(eyrie: &Path, dir: &Path, etcd: &str, queue: &str) -> Result<Self> {
         let identity = dir.join("identity");
         Command::new(eyrie).args(["backup", "keygen"]).arg(&identity).output()?;
         let keys = fs::read_to_string(identity)?;
@@ -188,7 +215,7 @@ impl Agent {
         let (at, listen) = (dir.display(), free_address()?);
         let config = format!(
             "source: {{endpoints: ['{etcd}']}}\narchive: '{at}/archive'\nstate: '{at}/state'\nrecipients: [{recipient}]\n\
-             milvus: {{bucket: '{at}/objects', queue: {{type: rocksmq, path: '{at}/rocksmq'}}}}\n\
+             milvus: {{bucket: '{at}/objects', queue: {{{queue}}}}}\n\
              agent: {{listen: '{listen}'}}\n"
         );
         fs::write(dir.join("eyrie.yaml"), config)?;

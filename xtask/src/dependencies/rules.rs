@@ -515,8 +515,8 @@ pub(super) const RULES: &[Rule] = &[
     },
     Rule {
         package: "xtask",
-        may_use: &["anyhow", "rustix", "serde_json"],
+        may_use: &["anyhow", "eyrie-test-support", "rustix", "serde_json"],
         tools: &[],
-        reason: "it must build and run when every other crate is broken",
+        reason: "it must build and run when the product's crates are broken",
     },
 ];
