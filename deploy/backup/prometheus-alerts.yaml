@@ -80,6 +80,12 @@ groups:
         annotations:
           summary: Milvus serves a collection whose key was deleted from etcd
           description: Do not restart Milvus. Copy the rows to a new collection first; the agent's /healthz has its ID.
+      - alert: EyrieBackupRowsStoredWrongly
+        expr: eyrie_backup_alarm{alarm="rows_stored_wrongly"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: Milvus has stored rows twice, or has skipped a flush
+          description: Stop its clients. The agent's /healthz names the point in time to go back to.
       - alert: EyrieBackupSourceLostData
         expr: eyrie_backup_alarm{alarm="source_lost_data"} == 1
         labels: {severity: warning}

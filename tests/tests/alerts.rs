@@ -22,7 +22,7 @@ const STEPS: u32 = 90;
 type Course = (&'static str, &'static str);
 
 /// When each alert of the agent must fire.
-const AGENT: [(&str, &[Course]); 29] = [
+const AGENT: [(&str, &[Course]); 30] = [
     ("EyrieBackupAgentDown", &[("-eyrie_backup_up", "")]),
     ("EyrieBackupNotFollowing", &[("eyrie_backup_up", "0+0")]),
     ("EyrieBackupArchiveEmptied", &[("eyrie_backup_alarm{alarm=\"archive_emptied\"}", "1+0")]),
@@ -34,6 +34,7 @@ const AGENT: [(&str, &[Course]); 29] = [
     ("EyrieBackupJobsLate", &[("eyrie_backup_alarm{alarm=\"jobs_late\"}", "1+0")]),
     ("EyrieBackupBucketDamaged", &[("eyrie_backup_alarm{alarm=\"bucket_damaged\"}", "1+0")]),
     ("EyrieBackupSourceEmptied", &[("eyrie_backup_alarm{alarm=\"source_emptied\"}", "1+0")]),
+    ("EyrieBackupRowsStoredWrongly", &[("eyrie_backup_alarm{alarm=\"rows_stored_wrongly\"}", "1+0")]),
     ("EyrieBackupCollectionUnnamed", &[("eyrie_backup_alarm{alarm=\"collection_unnamed\"}", "1+0")]),
     ("EyrieBackupSourceLostData", &[("eyrie_backup_alarm{alarm=\"source_lost_data\"}", "1+0")]),
     ("EyrieBackupQueueNotArchived", &[("eyrie_backup_alarm{alarm=\"queue_not_archived\"}", "1+0")]),

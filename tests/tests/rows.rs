@@ -8,6 +8,7 @@ mod mistakes;
 mod old_queue;
 mod real_milvus;
 mod recorded;
+mod replay_races;
 mod scenes;
 mod small_queue;
 mod transcripts;

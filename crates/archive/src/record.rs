@@ -21,7 +21,8 @@ pub use self::maintenance::{
     Verified,
 };
 pub use self::milvus::{
-    Acknowledged, Collection, CollectionPeak, Decrease, MilvusSummary, QueueWindow, Unflushed, Unnamed,
+    Acknowledged, Collection, CollectionPeak, Decrease, MilvusSummary, QueueWindow, SegmentFault, SegmentFaultKind,
+    Unflushed, Unnamed,
 };
 pub use self::rows::{ChannelMark, RowFile, RowLogStart, RowMark, RowRange, RowStop, RowsCut, RowsMerged, RowsStopped};
 use crate::holds::{Held, Released};
@@ -124,6 +125,8 @@ pub enum RecordBody {
     RowsStopped(RowsStopped),
     /// Milvus writes to collections whose keys were deleted without a drop, or does so no longer.
     Unnamed(Unnamed),
+    /// Milvus has stored the rows of a segment wrongly.
+    SegmentFault(SegmentFault),
     /// The user has confirmed that the source is meant to be without what it has lost so far.
     Acknowledged(Acknowledged),
 }
@@ -161,6 +164,7 @@ impl RecordBody {
         "rows_merged",
         "rows_stopped",
         "unnamed",
+        "segment_fault",
         "acknowledged",
     ];
 }

@@ -11,7 +11,7 @@ use crate::{
     ids::{Revision, TimelineId, UnixMillis},
     limits::ROWS_CURRENT_MS,
     loss::SourceLoss,
-    record::{QueueWindow, Unflushed},
+    record::{QueueWindow, SegmentFault, Unflushed},
     rows::{RowProtection, RowVerdict},
     spans::{Cause, MissingData, RevisionRange, point},
 };
@@ -81,6 +81,9 @@ pub struct Protection {
     /// The IDs of collections that Milvus has written to after their keys were deleted. A restore lacks them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unnamed: Vec<i64>,
+    /// The segments that Milvus has stored wrongly, unless that was acknowledged. A restore has the same faults.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub segment_faults: Vec<SegmentFault>,
     /// The state of the row log; `None` if no queue is configured. While it is current, nothing is only in the queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub row_log: Option<RowProtection>,
@@ -219,6 +222,7 @@ impl Catalog {
             is_unflushed_uncertain: is_earlier,
             loss: self.source_loss(),
             unnamed: line.unnamed.clone(),
+            segment_faults: line.segment_faults.clone(),
             row_log: None,
         };
         protection.add_row_log(self.row_protection(restorable.zip(metadata_until_ms)));

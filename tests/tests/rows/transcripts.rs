@@ -35,6 +35,20 @@ fn the_page_on_lost_objects_shows_what_recover_prints() -> Result<()> {
 }
 
 #[test]
+fn the_page_on_a_corrupt_queue_shows_the_diagnosis_and_the_report() -> Result<()> {
+    let scene = archive_recording()?;
+    scene.machine.run("for role in mixcoord datanode indexnode proxy querynode streamingnode; do etcdctl del --prefix by-dev/meta/session/$role; done")?;
+    scene.backup("take")?;
+    scene.machine.run("for file in milvus/rocksmq/MANIFEST-*; do echo 'not a manifest of RocksDB' > $file; done")?;
+
+    let page = Runbook::read("queue-corrupt.md")?;
+    let (is_intact, refused) = scene.machine.try_run(&page.block("## 1.")?)?;
+    ensure!(!is_intact, "{refused}");
+    page.check_transcript("It changes nothing", &refused, &scene.machine)?;
+    check_output(&scene, &page, "## 2.", "--yes", "It then reports")
+}
+
+#[test]
 fn the_page_on_restore_shows_a_plan_and_verbose_output_has_requests_and_causes() -> Result<()> {
     let scene = archive_recording()?;
     check_output(&scene, &Runbook::read_page("restore.md")?, "For a second Milvus", "", "It prints")?;

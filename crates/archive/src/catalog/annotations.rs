@@ -119,6 +119,7 @@ impl Catalog {
         self.acknowledged = self.acknowledged.max(Some(acknowledged));
         if let Some(line) = self.timelines.get_mut(&acknowledged.timeline) {
             line.unnamed.clear();
+            line.accepted_faults.append(&mut line.segment_faults);
         }
     }
 

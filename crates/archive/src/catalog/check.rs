@@ -199,9 +199,11 @@ impl Catalog {
             RecordBody::HoleClosed(closed) => check_hole_closed(line, closed),
             RecordBody::HoleHealed(healed) => line.holes.get(&healed.hole).map(drop).ok_or(Fault::Unknown(healed.hole)),
             RecordBody::Copied(copied) => self.check_copied(copied),
-            RecordBody::Held(_) | RecordBody::Released(_) | RecordBody::Unnamed(_) | RecordBody::Acknowledged(_) => {
-                Ok(())
-            }
+            RecordBody::Held(_)
+            | RecordBody::Released(_)
+            | RecordBody::Unnamed(_)
+            | RecordBody::SegmentFault(_)
+            | RecordBody::Acknowledged(_) => Ok(()),
             RecordBody::KeysChanged(changed) => self.check_keys_changed(changed),
             RecordBody::Verified(verified) => self.check_verified(verified),
             RecordBody::Drilled(drilled) => self.full(drilled.full).map(drop).ok_or(Fault::Unknown(drilled.full)),

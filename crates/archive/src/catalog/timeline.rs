@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{DatedSummary, Outage};
 use crate::{
     ids::{LivedMillis, Revision, Seq, SourcePath, TimelineId, UnixMillis},
-    record::{Branch, CollectionPeak, Depth, FullTaken, GapFound, HoleFound, Segment, Source},
+    record::{Branch, CollectionPeak, Depth, FullTaken, GapFound, HoleFound, Segment, SegmentFault, Source},
     rows::RowLogs,
 };
 
@@ -49,6 +49,12 @@ pub struct Timeline {
     /// The IDs of collections that Milvus has written to after their keys were deleted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unnamed: Vec<i64>,
+    /// The segments that Milvus has stored wrongly, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub segment_faults: Vec<SegmentFault>,
+    /// Those that the user has acknowledged.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub accepted_faults: Vec<SegmentFault>,
     /// Periods in which the backup did not follow the source, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outages: Vec<Outage>,

@@ -97,6 +97,55 @@ pub struct Unnamed {
     pub collections: Vec<i64>,
 }
 
+/// A segment whose binlogs differ from what Milvus's queue had for it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SegmentFault {
+    /// What is wrong.
+    pub kind: SegmentFaultKind,
+    /// Its collection.
+    pub collection: Collection,
+    /// Its ID in Milvus.
+    pub segment: i64,
+    /// A revision shortly before the fault; absent if the backup has not seen one with all writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub before: Option<Revision>,
+}
+
+/// What Milvus has done wrong with a segment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SegmentFaultKind {
+    /// It has stored the same messages twice.
+    Doubled,
+    /// It has moved its checkpoint past inserts that it has not stored.
+    Skipped,
+}
+
+impl SegmentFault {
+    /// Whether both are the same finding.
+    pub fn is_same(&self, other: &Self) -> bool {
+        (self.kind, self.segment) == (other.kind, other.segment)
+    }
+}
+
+impl fmt::Display for SegmentFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { collection, segment, .. } = self;
+        match self.kind {
+            SegmentFaultKind::Doubled => write!(
+                f,
+                "Milvus has stored rows of the collection {collection} twice (segment {segment}), so its counts and \
+                 queries become wrong"
+            ),
+            SegmentFaultKind::Skipped => write!(
+                f,
+                "Milvus has skipped a flush of the collection {collection} (segment {segment}), and loses those rows at \
+                 its next start"
+            ),
+        }
+    }
+}
+
 /// See [`RecordBody::Acknowledged`](super::RecordBody::Acknowledged).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Acknowledged {

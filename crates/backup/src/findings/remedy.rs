@@ -42,7 +42,7 @@ pub enum Remedy {
     /// Restore the objects that the bucket lacks, unless `setting` only names the wrong place.
     RestoreObjectsToo { point: RequestedPoint, archived: ArchivedShare, setting: Option<&'static str> },
     /// Give up the unflushed writes, unless the advice of the queue's own error helps.
-    EmptyQueue { advice: Option<String> },
+    EmptyQueue { advice: String },
     /// Keep or replace a queue that has messages. Later writes are those of a Milvus that was restored before.
     FreeQueue { queue: QueueConfig, topics: Vec<String>, may_keep: bool, has_later_writes: bool },
     /// Rebuild a queue that cannot be kept.

@@ -3,6 +3,7 @@
 #![allow(missing_docs, reason = "the variants explain their fields")]
 
 use eyrie_archive::catalog::Outage;
+use eyrie_archive::record::SegmentFault;
 use eyrie_archive::rows::RowGap;
 use eyrie_archive::{Revision, SourceLoss, SourcePath, TimelineId, UnixMillis, Verdict};
 use eyrie_message_queue::{Preparation, QueueConfig};
@@ -21,6 +22,8 @@ pub enum Warning {
     FollowsCleanUp(SourceLoss),
     /// The user has chosen a point after a large loss. The one before it may be incomplete.
     FollowsLoss { loss: SourceLoss, is_partial: bool },
+    /// Milvus had stored this segment wrongly by then.
+    FollowsSegmentFault(SegmentFault),
     /// The requested time is within an outage of the backup.
     InOutage { timeline: TimelineId, outage: Outage },
     /// `latest` is an earlier revision, because the newest one is incomplete.

@@ -8,7 +8,7 @@ use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_platform::limits::ARCHIVED_WITHIN;
 use eyrie_platform::recover::task::{Archive, Collection, Damage, Findings, Live, Loss, Point, Preview};
 
-use super::live::{ArchiveState, BucketState, LiveStore, has_rows};
+use super::live::{ArchiveState, BucketState, LiveStore, find_wrong_rows, has_rows};
 use super::verify::{Expected, await_backup, check_collections};
 use super::worker::{Worker, to_failure};
 use crate::live::BucketVerdict;
@@ -78,6 +78,7 @@ impl Worker {
             if let Some(queue) = self.point(point)?.queue() {
                 match store.has_queue(&self.config, &queue).await {
                     Ok(has_queue) => live.lacks_queue = !has_queue,
+                    Err(error) if error.kind == ErrorKind::SourceUnusable => live.queue_damage = Some(error.cause),
                     Err(error) => live.unchecked.push(format!("the message queue cannot be read: {}", error.what())),
                 }
             }
@@ -85,6 +86,7 @@ impl Worker {
         if live.damage.is_none() || live.lacks_queue {
             self.examine_backup(store, &mut live).await;
         }
+        live.wrong_rows = find_wrong_rows(&self.config).await;
         Ok(live)
     }
 

@@ -9,10 +9,12 @@ use eyrie_milvus::wal::LogPositions;
 use eyrie_milvus::{Description, Key, Layout};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
+use eyrie_platform::recover::task::Failure;
 use futures::TryStreamExt;
 
 use super::replaced;
 use super::verify::Expected;
+use crate::agent::alarms::WrongRows;
 use crate::capture::rows::has_checkpoints;
 use crate::config::Config;
 use crate::heal::{self, HealReport, HealRequest, PreparedHeal};
@@ -186,6 +188,12 @@ pub fn find_queue_loss(catalog: &Catalog) -> Option<(UnixMillis, String)> {
 
     let mut recent = logs.iter().enumerate().rev().filter(|(_, log)| now.since(log.mark.until_ms) < RECOVERY_LOSS_MS);
     recent.find_map(|(at, log)| Some((end_of(log), log.lost.clone().filter(|_| !is_upgraded(at))?)))
+}
+
+/// The rows that the backup has seen Milvus store wrongly, with what to do about them.
+pub(super) async fn find_wrong_rows(config: &Config) -> Option<Failure> {
+    let wrong = WrongRows::of(&read_catalog(config).await.ok()?.protection())?;
+    Some(Failure { what: wrong.to_string(), next: wrong.advise(|words| format!("`eyrie backup {words}`")) })
 }
 
 /// Watches the archive until an agent writes to it, and returns that agent; or until the last one counts as stopped.

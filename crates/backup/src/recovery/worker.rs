@@ -12,7 +12,7 @@ use eyrie_text::{plural, printable};
 use serde_json::{Value, json};
 
 use super::data_dir::has_store;
-use super::live::{BucketState, LiveStore, find_writer, heal_bucket, heal_share};
+use super::live::{BucketState, LiveStore, find_writer, find_wrong_rows, heal_bucket, heal_share};
 use super::point::{RecoveredPoint, Replaced};
 use super::verify::{Expected, archive_rows, await_backup, await_store, check_collections};
 use crate::config::Config;
@@ -159,6 +159,9 @@ impl Worker {
             Ok(()) => verified.passed.push(format!("the backup continues, and has revision {revision}")),
             Err(why) => verified.failed.push(format!("the backup does not continue: {why}")),
         }
+        verified
+            .failed
+            .extend(find_wrong_rows(&self.config).await.map(|wrong| format!("{}. {}", wrong.what, wrong.next)));
         Ok(verified)
     }
 

@@ -65,7 +65,7 @@ impl Finding for Remedy {
             Self::RestoreVerbatim => renderer.offer_verbatim(),
             Self::UseExistingBucket => renderer.offer_existing_bucket(),
             Self::RestoreObjectsToo { point, archived, setting } => renderer.offer_objects(*point, *archived, *setting),
-            Self::EmptyQueue { advice } => renderer.offer_empty_queue(advice.as_deref()),
+            Self::EmptyQueue { advice } => renderer.offer_empty_queue(advice),
             Self::FreeQueue { queue, topics, may_keep, has_later_writes } => {
                 renderer.free_queue(queue, topics, *may_keep, *has_later_writes)
             }
@@ -248,16 +248,12 @@ impl Renderer {
         }
     }
 
-    fn offer_empty_queue(&self, advice: Option<&str>) -> String {
-        let command = self.typed.without(&QUEUE_FLAGS).with(&["--empty-queue"]);
-        match (advice, self.is_restore()) {
-            (Some(advice), true) => {
-                format!("{advice}; or, to give up the writes that Milvus had not flushed, run {command}")
-            }
-            (Some(advice), false) => advice.to_owned(),
-            (None, true) => format!("run {command}"),
-            (None, false) => "set `milvus.queue` to a queue of the archived kind".into(),
+    fn offer_empty_queue(&self, advice: &str) -> String {
+        if !self.is_restore() {
+            return advice.to_owned();
         }
+        let command = self.typed.without(&QUEUE_FLAGS).with(&["--empty-queue"]);
+        format!("{advice}; or, to give up the writes that Milvus had not flushed, run {command}")
     }
 
     fn free_queue(&self, queue: &QueueConfig, topics: &[String], may_keep: bool, has_later_writes: bool) -> String {

@@ -16,6 +16,10 @@ impl Finding for Warning {
             }
             Self::FollowsCleanUp(loss) => renderer.describe_clean_up(loss),
             Self::FollowsLoss { loss, is_partial } => renderer.describe_loss(loss, *is_partial),
+            Self::FollowsSegmentFault(fault) => {
+                let earlier = fault.before.map(|revision| format!(", unlike revision {revision}")).unwrap_or_default();
+                format!("{fault}. This point in time may have the same fault{earlier}")
+            }
             Self::InOutage { timeline, outage } => describe_outage(*timeline, *outage),
             Self::NotNewest { chosen, newest, verdict, partial } => {
                 renderer.describe_fallback(*chosen, &describe_newest(*newest, verdict), *partial)

@@ -91,10 +91,12 @@ impl Outcome<'_> {
         if empties_queue {
             steps.extend(self.context.queue_steps.iter().map(NextStep::new));
         }
-        if changes.is_some() {
-            steps.push(self.obstacle().unwrap_or_else(|| self.start_milvus()));
+        let milvus = changes.map(|_| self.obstacle().unwrap_or_else(|| self.start_milvus()));
+        // only a backup that has read the rebuilt queue can check what Milvus stores of it
+        match self.plan.rows {
+            Some(_) => steps.extend([self.continue_backup()].into_iter().chain(milvus)),
+            None => steps.extend(milvus.into_iter().chain([self.continue_backup()])),
         }
-        steps.push(self.continue_backup());
         steps
     }
 

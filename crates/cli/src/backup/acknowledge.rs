@@ -3,7 +3,7 @@
 use eyrie_archive::record::Acknowledged;
 use eyrie_archive::{Protection, RecordBody};
 use eyrie_backup::Result;
-use eyrie_backup::agent::alarms::Problem;
+use eyrie_backup::agent::alarms::{Problem, WrongRows};
 use eyrie_backup::maintenance::requests;
 use serde_json::json;
 
@@ -24,8 +24,10 @@ pub(super) struct Acknowledge {
 impl Acknowledge {
     pub(super) async fn run(self) -> i32 {
         match (self.record().await, self.output) {
-            (Ok(Protection { loss, unnamed, .. }), Output::Json) => {
-                progress::json(&json!({"event": "acknowledged", "loss": loss, "unnamed": unnamed}));
+            (Ok(Protection { loss, unnamed, segment_faults, .. }), Output::Json) => {
+                progress::json(
+                    &json!({"event": "acknowledged", "loss": loss, "unnamed": unnamed, "segment_faults": segment_faults}),
+                );
             }
             (Ok(protection), Output::Text) => out(&describe(protection)),
             (Err(error), _) => return ended(self.output, &error),
@@ -38,7 +40,7 @@ impl Acknowledge {
         let (_, archive) = self.settings.archive()?;
         let protection = archive.read_catalog().await?.catalog.protection();
         if let Some(newest) = &protection.newest
-            && (protection.loss.is_some() || !protection.unnamed.is_empty())
+            && (protection.loss.is_some() || !protection.unnamed.is_empty() || !protection.segment_faults.is_empty())
         {
             let seen = Acknowledged { timeline: newest.timeline, revision: newest.revision };
             requests::record(&archive, vec![RecordBody::Acknowledged(seen)]).await?;
@@ -47,9 +49,11 @@ impl Acknowledge {
     }
 }
 
-fn describe(Protection { loss, unnamed, .. }: Protection) -> String {
+fn describe(protection: Protection) -> String {
+    let wrong = WrongRows::of(&protection).map(|wrong| wrong.to_string());
+    let Protection { loss, unnamed, .. } = protection;
     let unnamed = (!unnamed.is_empty()).then(|| Problem::Unnamed(unnamed).to_string());
-    let losses: Vec<String> = loss.iter().map(ToString::to_string).chain(unnamed).collect();
+    let losses: Vec<String> = loss.iter().map(ToString::to_string).chain(unnamed).chain(wrong).collect();
     if losses.is_empty() {
         return "The source has lost nothing that needs to be acknowledged.\n".into();
     }

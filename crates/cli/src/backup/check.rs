@@ -44,6 +44,7 @@ impl Check {
         let mut text = protection::text(&verdict, now, &advisor);
         text.extend(found.iter().filter_map(|problem| match problem {
             Problem::Unnamed(_) => Some(format!("Next: {UNNAMED_ADVICE} {}.\n", advisor.command("acknowledge"))),
+            Problem::WrongRows(wrong) => Some(format!("Next: {}.\n", wrong.advise(|words| advisor.command(words)))),
             Problem::DrillFailed { .. } => Some(format!(
                 "Next: resolve the cause of the failed test, and repeat it: {}.\n",
                 advisor.command("drill")

@@ -89,6 +89,8 @@ struct Instance {
     checkpoints: BTreeMap<String, HybridTs>,
     /// The channel of each growing or sealed segment.
     open_segments: BTreeMap<(CollectionId, SegmentId), String>,
+    /// The segments with two binlogs that begin at the same time.
+    repeating_segments: BTreeMap<(CollectionId, SegmentId), ()>,
 }
 
 /// The classes of keys that the census reads.
@@ -98,6 +100,8 @@ enum CensusKey<'k> {
     Collection(Option<DatabaseId>, CollectionId),
     Checkpoint(&'k str),
     Segment(CollectionId, SegmentId),
+    /// The binlogs of a segment's first field, or of its first group of columns.
+    FirstBinlogs(CollectionId, SegmentId),
 }
 
 impl WriteState {
@@ -141,6 +145,21 @@ impl Census {
             }
             _ => None,
         }
+    }
+
+    /// The growing and sealed segments that have the same messages twice. Compactions and imports may put rows of one time
+    /// into several binlogs, but each flush of a queue begins after the one before.
+    pub fn list_doubled_segments(&self) -> impl Iterator<Item = (CollectionId, SegmentId)> {
+        self.instances.values().flat_map(|instance| {
+            instance.repeating_segments.keys().copied().filter(|ids| instance.open_segments.contains_key(ids))
+        })
+    }
+
+    /// The segment that becomes one of those with this put. The same revision may go on to close it.
+    pub fn doubled_by(&self, key: &[u8], value: &[u8]) -> Option<(CollectionId, SegmentId)> {
+        let (prefix, CensusKey::FirstBinlogs(collection, id)) = classify(key)? else { return None };
+        let is_open = self.instances.get(prefix)?.open_segments.contains_key(&(collection, id));
+        (is_open && repeats_a_beginning(value)).then_some((collection, id))
     }
 
     /// The number of live collections: those that are neither dropped nor being dropped.
@@ -267,6 +286,10 @@ impl Census {
                 let channel = segment.filter(is_open).map(|segment| segment.insert_channel);
                 set(&mut self.instance(prefix).open_segments, (collection, id), channel);
             }
+            CensusKey::FirstBinlogs(collection, id) => {
+                let repeats = value.is_some_and(repeats_a_beginning).then_some(());
+                set(&mut self.instance(prefix).repeating_segments, (collection, id), repeats);
+            }
         }
     }
 
@@ -340,9 +363,18 @@ impl Instance {
 }
 
 /// Whether a segment gets rows from the message queue that may not be in object storage yet.
-fn is_open(segment: &proto::SegmentInfo) -> bool {
+pub(crate) fn is_open(segment: &proto::SegmentInfo) -> bool {
     let state = SegmentState::from_number(segment.state);
     matches!(state, SegmentState::Growing | SegmentState::Sealed) && !segment.is_importing && !segment.is_fake
+}
+
+/// Whether two of these binlogs begin at the same time. Early releases leave that time out.
+fn repeats_a_beginning(binlogs: &[u8]) -> bool {
+    let logs = proto::FieldBinlog::decode(binlogs).unwrap_or_default().binlogs;
+    let mut dated =
+        logs.iter().filter(|log| log.entries_num > 0 && (1..=log.timestamp_to).contains(&log.timestamp_from));
+    let mut beginnings = BTreeSet::new();
+    !dated.all(|log| beginnings.insert(log.timestamp_from))
 }
 
 /// Splits a key into its prefix and its class. It reads from the end, because the root path is not known.
@@ -370,9 +402,14 @@ fn classify(key: &[u8]) -> Option<(&str, CensusKey<'_>)> {
         return Some((prefix, CensusKey::Collection(Some(DatabaseId(parent)), CollectionId(id))));
     }
 
-    let (folder, collection) = split_number(folder)?;
-    let prefix = folder.strip_suffix("/datacoord-meta/s")?;
-    Some((prefix, CensusKey::Segment(CollectionId(collection), SegmentId(id))))
+    let (folder, grandparent) = split_number(folder)?;
+    if let Some(prefix) = folder.strip_suffix("/datacoord-meta/s") {
+        return Some((prefix, CensusKey::Segment(CollectionId(grandparent), SegmentId(id))));
+    }
+
+    let (folder, collection) = split_number(folder).filter(|_| id == 0)?;
+    let prefix = folder.strip_suffix("/datacoord-meta/binlog")?;
+    Some((prefix, CensusKey::FirstBinlogs(CollectionId(collection), SegmentId(parent))))
 }
 
 fn split_number(path: &str) -> Option<(&str, i64)> {

@@ -97,6 +97,11 @@ impl Case<'_> {
         if live.lacks_queue {
             return self.diagnose_lost_queue(live);
         }
+        if let Some(damage) = &live.queue_damage {
+            return Err(refusal(format!("the message queue is damaged: {damage}")).advise(format!(
+                "if Milvus still works, flush its collections first. To give it a new queue with the archived writes, run {latest}"
+            )));
+        }
         if let Some(damage) = &live.damage {
             if !damage.lacks_copies {
                 return Ok(Diagnosis::Objects(damage.lines.clone()));
@@ -159,6 +164,10 @@ impl Case<'_> {
                 "check the rows that were written shortly before; to get them back, and undo all later writes, run {}",
                 self.command_before(loss)
             )));
+        }
+
+        if let Some(wrong) = &live.wrong_rows {
+            return Err(refusal(wrong.what.clone()).advise(wrong.next.clone()));
         }
 
         let problem = live.problem.iter().map(|problem| format!("Milvus does not work: {problem}"));

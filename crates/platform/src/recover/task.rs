@@ -173,6 +173,12 @@ pub struct Live {
     pub damage: Option<Damage>,
     /// The queue lacks the messages at Milvus's checkpoints.
     pub lacks_queue: bool,
+    /// The damage of the queue's files, if there is any.
+    #[serde(default)]
+    pub queue_damage: Option<String>,
+    /// The rows that Milvus has stored twice or not at all, if the backup has seen any.
+    #[serde(default)]
+    pub wrong_rows: Option<Failure>,
     /// The checks that were not possible, each with its cause.
     pub unchecked: Vec<String>,
 }

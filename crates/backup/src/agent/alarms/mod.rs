@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::facts::{ArchiveFailure, ArchiveSummary, Damage, Facts, JobFacts, JobQueue, Phase, WaitingJob};
 pub use self::facts::{CriticalFinding, SourceReport};
-pub use self::problems::{CheckLimits, Problem, UNNAMED_ADVICE, find_problems};
+pub use self::problems::{CheckLimits, Problem, UNNAMED_ADVICE, WrongRows, find_problems};
 pub use self::replicas::ReplicaStatus;
 pub(super) use self::replicas::{ReplicaFacts, ReplicaFailure};
 pub(super) use self::tracker::NoticeTracker;
@@ -112,6 +112,8 @@ pub enum AlarmKind {
     SourceEmptied,
     /// Milvus writes to a collection whose key was deleted.
     CollectionUnnamed,
+    /// Milvus has stored rows twice, or not at all.
+    RowsStoredWrongly,
     /// No point in time can be restored yet.
     NeverBackedUp,
     /// The newest restorable point in time is too old.
@@ -150,7 +152,7 @@ pub enum AlarmKind {
 
 impl AlarmKind {
     /// All kinds.
-    pub const ALL: [Self; 26] = [
+    pub const ALL: [Self; 27] = [
         Self::ArchiveEmptied,
         Self::ArchiveUnreachable,
         Self::Damaged,
@@ -160,6 +162,7 @@ impl AlarmKind {
         Self::SourceUnreachable,
         Self::SourceEmptied,
         Self::CollectionUnnamed,
+        Self::RowsStoredWrongly,
         Self::NeverBackedUp,
         Self::Behind,
         Self::DrillFailed,
@@ -216,6 +219,7 @@ impl AlarmKind {
                 ("source-lost-data", severity, "The loss was undone or acknowledged, or has expired.")
             }
             Self::CollectionUnnamed => ("source-lost-data", Critical, "The key is back, or its loss was acknowledged."),
+            Self::RowsStoredWrongly => ("source-lost-data", Critical, "The wrong rows were undone or acknowledged."),
             Self::QueueNotArchived => ("queue-not-archived", Warning, "The message queue is archived again."),
             Self::FlushFailed => ("flush-failed", Warning, "No flush is failing any more."),
             Self::RowsBehind => ("rows-behind", Warning, "No rows are overdue for a flush any more."),

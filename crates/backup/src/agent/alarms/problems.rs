@@ -4,11 +4,11 @@
 use std::fmt;
 
 use eyrie_archive::catalog::Past;
-use eyrie_archive::record::Drilled;
-use eyrie_archive::{Completeness, Period, Protection, Reading, Revision, SourceLoss, UnixMillis, Verdict};
+use eyrie_archive::record::{Drilled, SegmentFault};
+use eyrie_archive::{Completeness, Period, Protection, Reading, Revision, SourceLoss, TimelineId, UnixMillis, Verdict};
 
 use crate::config::Config;
-use crate::wording::duration;
+use crate::wording::{duration, plural};
 
 /// A reason why the backup cannot be relied on.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,6 +25,8 @@ pub enum Problem {
     SourceLostData,
     /// Milvus writes to these collections, whose keys were deleted.
     Unnamed(Vec<i64>),
+    /// Milvus has stored rows twice, or not at all.
+    WrongRows(WrongRows),
     /// The last drill has failed.
     DrillFailed {
         /// The revision that it tested.
@@ -43,6 +45,16 @@ pub enum Problem {
     },
     /// Writes that are older than this limit may be lost.
     RowsBehind(Period),
+}
+
+/// The segments of the current timeline that Milvus has stored wrongly.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WrongRows {
+    first: SegmentFault,
+    others: u64,
+    /// A revision before all of them.
+    before: Option<Revision>,
+    earlier_timeline: Option<TimelineId>,
 }
 
 /// The limits of one check.
@@ -70,6 +82,7 @@ pub fn find_problems(
     problems.extend(protection.row_log_problem().map(|_| Problem::QueueNotArchived));
     problems.extend(unaccepted_loss(protection, !config.retention.keep_before_loss).map(|_| Problem::SourceLostData));
     problems.extend(unnamed(protection));
+    problems.extend(WrongRows::of(protection).map(Problem::WrongRows));
     problems.extend(failed_drill(reading.catalog.drills().last()));
 
     // a running backup is always copying the objects of its newest revisions; the age shows if it falls behind
@@ -109,6 +122,47 @@ pub(super) fn failed_drill(last: Option<&Past<Drilled>>) -> Option<Problem> {
 pub const UNNAMED_ADVICE: &str = "Do not restart Milvus: first copy the rows to a new collection with a client. Then, or if \
                                   they are not needed, run";
 
+impl WrongRows {
+    /// `None` if there is none.
+    pub fn of(protection: &Protection) -> Option<Self> {
+        let (first, others) = protection.segment_faults.split_first()?;
+        let timeline = protection.newest.as_ref().map(|newest| newest.timeline.0);
+        Some(Self {
+            first: first.clone(),
+            others: others.len() as u64,
+            before: protection.segment_faults.iter().map(|fault| fault.before).min()?,
+            earlier_timeline: timeline.filter(|id| *id > 1).map(|id| TimelineId(id - 1)),
+        })
+    }
+
+    /// What to do, without a full stop. `command` completes the words after `eyrie backup`.
+    pub fn advise(&self, command: impl Fn(&str) -> String) -> String {
+        let undo = match (self.before, self.earlier_timeline) {
+            (Some(revision), _) => {
+                format!(
+                    "To go back to the moment before, without later writes, run {}",
+                    command(&format!("recover --at {revision}"))
+                )
+            }
+            (None, Some(timeline)) => format!(
+                "If it was just restored, repeat that restore; for its newest point in time, run {}",
+                command(&format!("recover --timeline {timeline} --at latest"))
+            ),
+            (None, None) => format!("{} shows the times to which you can go back", command("history")),
+        };
+        format!("Stop Milvus's clients. {undo}. To keep the rows as they are, run {}", command("acknowledge"))
+    }
+}
+
+impl fmt::Display for WrongRows {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.others {
+            0 => write!(f, "{}", self.first),
+            others => write!(f, "{}; it has also stored {} wrongly", self.first, plural(others, "other segment")),
+        }
+    }
+}
+
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -126,6 +180,7 @@ impl fmt::Display for Problem {
                     ids.join(", ")
                 )
             }
+            Self::WrongRows(wrong) => wrong.fmt(f),
             Self::DrillFailed { revision, detail } => {
                 write!(f, "the last test of a restore failed (revision {revision}: {})", detail.trim_end_matches('.'))
             }

@@ -3,7 +3,7 @@
 use eyrie_archive::{LossCause, MissingData, Verdict};
 
 use super::facts::{ArchiveFailure, Damage, Facts, JobFacts, Phase, WaitingJob};
-use super::problems::{self, Problem, UNNAMED_ADVICE};
+use super::problems::{self, Problem, UNNAMED_ADVICE, WrongRows};
 use super::wording::unflushed_collections;
 use super::{Alarm, AlarmKind, Health, Level};
 use crate::agent::job_history::JobResult;
@@ -53,6 +53,7 @@ impl Health {
             rules.jobs_late(),
             rules.source_lost_data(),
             rules.collection_unnamed(),
+            rules.rows_stored_wrongly(),
             rules.metadata_only(),
             rules.queue_not_archived(),
             rules.flush_failed(),
@@ -321,6 +322,12 @@ impl Rules<'_> {
         let sentence = format!("The source has lost data: {}.", problems::unnamed(self.health.protection.as_ref()?)?);
         let alarm = Alarm::new(AlarmKind::CollectionUnnamed, sentence, format!("{UNNAMED_ADVICE}:"));
         Some(alarm.with_command("backup acknowledge"))
+    }
+
+    fn rows_stored_wrongly(&self) -> Option<Alarm> {
+        let wrong = WrongRows::of(self.health.protection.as_ref()?)?;
+        let advice = wrong.advise(|words| format!("`eyrie backup {words}`"));
+        Some(Alarm::new(AlarmKind::RowsStoredWrongly, format!("{wrong}."), format!("{advice}.")))
     }
 
     fn metadata_only(&self) -> Option<Alarm> {

@@ -34,6 +34,7 @@ fn healthy() -> Facts {
         is_unflushed_uncertain: false,
         loss: None,
         unnamed: Vec::new(),
+        segment_faults: Vec::new(),
         row_log: None,
     };
     let archive = ArchiveSummary { written_at: NOW, has_milvus: true, archives_objects: true, ..Default::default() };
@@ -131,6 +132,10 @@ fn cause_of(kind: AlarmKind) -> Facts {
         }
         AlarmKind::Stopped => Facts { phase: Phase::Failed, ..healthy() },
         AlarmKind::SourceUnreachable => with_dead_source(10_000),
+        AlarmKind::RowsStoredWrongly => with_protection(|known| {
+            let fault = r#"{"kind": "doubled", "collection": {"id": 7}, "segment": 8}"#;
+            known.segment_faults = vec![serde_json::from_str(fault).unwrap()];
+        }),
         AlarmKind::CollectionUnnamed => with_protection(|known| known.unnamed = vec![7]),
         AlarmKind::SourceEmptied => with_protection(|known| {
             known.loss = with_loss().protection.unwrap().loss;

@@ -6,6 +6,7 @@
 //! It runs as a task of its own: a slow or failing queue delays neither the change log nor the objects.
 
 mod channels;
+mod flushes;
 mod identity;
 mod part;
 mod rescue;
@@ -37,6 +38,7 @@ use crate::limits::{
 };
 use crate::objects::milvus::MilvusBucket;
 use crate::repository::rows::{self, millis_of};
+use crate::source::Source;
 use crate::{Error, ErrorKind, Result};
 
 /// How far the tail has received the source's changes.
@@ -76,6 +78,8 @@ pub(super) struct Follower {
     /// For each channel, the ID of the last checkpoint that was found in it.
     checked: BTreeMap<String, Vec<u8>>,
     positions: Option<Positions>,
+    /// The revision of the last checkpoints that were compared with the flushes.
+    flushes_checked_at: Option<Revision>,
     log: Option<LogState>,
     /// The last recorded mark, and when it was cut.
     recorded: Option<(RowMark, Instant)>,
@@ -161,6 +165,7 @@ impl Follower {
             readers: BTreeMap::new(),
             checked: BTreeMap::new(),
             positions: None,
+            flushes_checked_at: None,
             log: log.map(|log| LogState::new(log.start.clone(), log.mark.clone(), kind)),
             recorded: None,
             proven_at: Instant::now(),
@@ -200,6 +205,7 @@ impl Follower {
         }
 
         self.check_checkpoints().await?;
+        self.check_flushes().await?;
         if let (Some(log), Some(positions)) = (&mut self.log, &self.positions) {
             // a channel without collections is dropped once a record shows that it was read
             let recorded = self.recorded.as_ref().map(|(mark, _)| &mark.channels[..]).unwrap_or_default();
@@ -217,7 +223,7 @@ impl Follower {
         let is_outdated =
             |known: &Positions| needs > known.revisions.0 || known.read_at.elapsed() > ROWS_CHECKPOINTS_EVERY;
         if self.log.is_none() || self.positions.as_ref().is_none_or(is_outdated) {
-            self.positions = Some(Positions::read(&self.backup, &self.roots, &self.config).await.ok()?);
+            self.positions = Some(Positions::read(&self.backup.source, &self.roots, &self.config).await.ok()?);
         }
 
         let (key, mut clock_ns) = (LogPositions::clock_key(&self.roots), 0);
@@ -371,10 +377,10 @@ impl Follower {
 }
 
 impl Positions {
-    async fn read(backup: &BackupJob, roots: &Roots, config: &QueueConfig) -> Result<Self> {
+    async fn read(source: &Source, roots: &Roots, config: &QueueConfig) -> Result<Self> {
         let (mut pairs, mut revisions) = (Vec::new(), Vec::new());
         for prefix in LogPositions::prefixes(roots) {
-            let read = backup.source.pairs_now(prefix.as_bytes(), |pair| pairs.push((pair.key, pair.value)));
+            let read = source.pairs_now(prefix.as_bytes(), |pair| pairs.push((pair.key, pair.value)));
             revisions.push(Revision(read.await?.0));
         }
 

@@ -5,8 +5,10 @@ use eyrie_milvus::Roots;
 use eyrie_milvus::wal::LogPositions;
 use eyrie_text::byte_size;
 
+use super::Positions;
 use crate::config::Config;
-use crate::objects::milvus::{MilvusBucket, ROOT_DEFAULT};
+use crate::objects::milvus::ROOT_DEFAULT;
+use crate::restore::OldQueue;
 use crate::source::Source;
 use crate::wording::duration;
 use crate::{Error, ErrorKind, Result};
@@ -25,16 +27,14 @@ impl QueueRetention {
     /// # Errors
     /// The queue cannot be reached, or refuses the login.
     pub async fn read(config: &Config) -> Result<Option<Self>> {
-        let Some(section) = &config.milvus else { return Ok(None) };
-        let Some(settings) = section.queue.clone() else { return Ok(None) };
-        let bucket = (settings == QueueConfig::Woodpecker).then(|| MilvusBucket::open(section)).transpose()?;
-        let queue = Queue::new(&settings, bucket.as_ref().map(MilvusBucket::with_root))?;
+        let Some(OldQueue { config: settings, bucket }) = OldQueue::of(config)? else { return Ok(None) };
+        let queue = Queue::new(&settings, bucket)?;
         queue.check_reachable().await?;
         if !settings.kind().is_broker() {
             return Ok(None);
         }
 
-        let Ok(positions) = read_positions(config).await else {
+        let Ok(positions) = read_positions(config, &settings).await else {
             let retention = Err("etcd does not respond, so Milvus's topics are unknown".to_owned());
             return Ok(Some(Self { queue: settings, retention }));
         };
@@ -94,14 +94,9 @@ impl QueueRetention {
     }
 }
 
-async fn read_positions(config: &Config) -> Result<LogPositions> {
+async fn read_positions(config: &Config, queue: &QueueConfig) -> Result<LogPositions> {
     let root = config.milvus.as_ref().and_then(|milvus| milvus.root.as_deref()).unwrap_or(ROOT_DEFAULT);
     let roots = Roots::new(root.trim_end_matches('/'));
     let source = Source::connect(&config.source()?).await?;
-
-    let mut pairs = Vec::new();
-    for prefix in LogPositions::prefixes(&roots) {
-        source.pairs_now(prefix.as_bytes(), |pair| pairs.push((pair.key, pair.value))).await?;
-    }
-    Ok(LogPositions::read(&roots, pairs))
+    Ok(Positions::read(&source, &roots, queue).await?.keys)
 }

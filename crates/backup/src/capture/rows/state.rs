@@ -12,7 +12,7 @@ use eyrie_archive::{Revision, UnixMillis};
 use eyrie_message_queue::{Message, compare_ids};
 use eyrie_milvus::QueueKind;
 use eyrie_milvus::ids::HybridTs;
-use eyrie_milvus::wal::{Body, LogMessage, Transactions};
+use eyrie_milvus::wal::{Body, LogMessage, PendingInserts, Transactions};
 
 use super::Followed;
 use super::part::PartBuilder;
@@ -25,6 +25,8 @@ pub(super) struct LogState {
     pub(super) start: RowLogStart,
     /// Includes the messages of `part`.
     pub(super) mark: RowMark,
+    /// Of those that this process has read.
+    pub(super) inserts: PendingInserts,
     kind: QueueKind,
     part: PartBuilder,
     /// The time of the newest message before `part`.
@@ -71,9 +73,22 @@ pub(super) struct Dropped;
 
 impl LogState {
     pub(super) fn new(start: RowLogStart, mark: RowMark, kind: QueueKind) -> Self {
-        let (part, held, ticks, newest, transactions, rounds) = Default::default();
+        let (inserts, part, held, ticks, newest, transactions, rounds) = Default::default();
         let (before_ms, was_cut_before_tick) = (mark.newest_ms, false);
-        Self { start, mark, kind, part, before_ms, held, ticks, newest, was_cut_before_tick, transactions, rounds }
+        Self {
+            start,
+            mark,
+            inserts,
+            kind,
+            part,
+            before_ms,
+            held,
+            ticks,
+            newest,
+            was_cut_before_tick,
+            transactions,
+            rounds,
+        }
     }
 
     /// The size of the messages that are not cut yet.
@@ -183,6 +198,7 @@ impl LogState {
         let transactions = self.transactions.entry(channel.to_owned()).or_default();
         if let Some(request) = transactions.push(decoded, decoded.body) {
             self.part.count(&request);
+            self.inserts.add(channel, &request);
         }
 
         // of several ticks in a row, a replay needs only the last

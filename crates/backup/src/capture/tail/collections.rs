@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use eyrie_archive::limits::COLLECTIONS_NAMED_MAX;
-use eyrie_archive::record::{CollectionPeak, Decrease, MilvusSummary, Unnamed};
+use eyrie_archive::record::{CollectionPeak, Decrease, MilvusSummary, SegmentFault, Unnamed};
 use eyrie_archive::{RecordBody, Revision, TimelineId};
 use eyrie_milvus::census::{Census, WriteState};
 use eyrie_milvus::ids::CollectionId;
@@ -12,6 +12,7 @@ use eyrie_milvus::wal::{is_beyond_log, is_collection};
 use eyrie_milvus::{RootFinder, Roots};
 
 use super::run::Run;
+use super::segment_faults::describe_doubled;
 use crate::Result;
 use crate::change::RevisionChanges;
 use crate::limits::ROWS_CREATED_MAX;
@@ -29,6 +30,8 @@ pub(super) struct Collections {
     peaks: Vec<CollectionPeak>,
     /// Those whose keys were deleted without a drop, and whether Milvus has written to each since.
     deleted: BTreeMap<CollectionId, bool>,
+    /// Segments with the same messages twice, which no record may have yet.
+    pub(super) doubled: Vec<SegmentFault>,
     finder: RootFinder,
     /// The last revision at which a Milvus appeared that no full snapshot has yet.
     pub(super) appeared_at: Option<Revision>,
@@ -46,13 +49,17 @@ pub(crate) struct CollectionWrites {
 
 impl Collections {
     pub(super) fn new(census: Census, revision: Revision) -> Self {
-        Self { census, revision, beyond_log_at: revision, ..Self::default() }
+        let doubled = census.list_doubled_segments().map(|ids| describe_doubled(ids, None)).collect();
+        Self { census, revision, beyond_log_at: revision, doubled, ..Self::default() }
     }
 
     /// Applies the next revision. Returns all Milvus instances that were seen, if this one is the first to show one.
     fn follow(&mut self, changes: &RevisionChanges) -> Vec<Roots> {
         let collections = self.census.count_in_service();
         let instances = self.finder.count();
+        let doubled = changes.events.iter().filter_map(|event| self.census.doubled_by(event.key(), event.value()?));
+        self.doubled.extend(doubled.map(|ids| describe_doubled(ids, Some(changes.revision.before()))));
+
         let mut deleted = Vec::new();
         for event in &changes.events {
             if event.value().is_none() {

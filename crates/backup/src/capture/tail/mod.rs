@@ -17,5 +17,6 @@ mod resume_point;
 pub mod retry_policy;
 mod rows;
 pub mod run;
+mod segment_faults;
 mod setup;
 mod source_timeout;

@@ -87,6 +87,7 @@ impl Run<'_> {
     pub(super) async fn take_in_rows(&mut self, news: RowNews) -> Result<()> {
         match news {
             RowNews::Record(RecordBody::RowsStopped(stopped)) => self.stop_rows(stopped).await,
+            RowNews::Record(RecordBody::SegmentFault(fault)) => self.record_segment_fault(fault).await,
             RowNews::Record(RecordBody::RowsCut(cut)) if self.is_renewal(&cut) => {
                 self.rows.renewal = Some(cut);
                 Ok(())

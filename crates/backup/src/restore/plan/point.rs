@@ -1,5 +1,6 @@
 //! Chooses the point in time. Stops where the default would lose data, and warns where the choice may surprise.
 
+use eyrie_archive::record::SegmentFault;
 use eyrie_archive::{
     Catalog, Completeness, EndBound, LostData, MissingData, PointInTime, RecoveryPoint, RestoreRequest, Revision,
     Scope, SourceLoss, Timeline,
@@ -58,6 +59,8 @@ pub(super) async fn choose(
     warnings.extend(choice.check_fallback(revision_of(&point)).await?);
     let mut chosen = asked;
     chosen.revision = revision_of(&point);
+    let is_included = |fault: &&SegmentFault| fault.before.is_none_or(|before| before < chosen.revision);
+    warnings.extend(choice.line.segment_faults.iter().filter(is_included).cloned().map(Warning::FollowsSegmentFault));
     Ok(ChosenPoint { chosen, point, warnings })
 }
 

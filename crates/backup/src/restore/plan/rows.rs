@@ -132,6 +132,7 @@ impl<'p> Planner<'p> {
             request,
             changes,
             roots: &one.layout.roots,
+            generation: one.layout.generation,
             milvus: &one.catalog,
             objects,
             may_keep_queue: context.may_keep_queue,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use eyrie_message_queue::{Channel, Needs, Preparation, Queue, QueueConfig};
 use eyrie_milvus::ids::CollectionId;
 use eyrie_milvus::value::SegmentLevel;
-use eyrie_milvus::wal::HiddenDeletes;
-use eyrie_milvus::{Catalog, Key, QueueKind, Roots};
+use eyrie_milvus::wal::{HiddenDeletes, NewWoodpecker};
+use eyrie_milvus::{Catalog, Generation, Key, QueueKind, Roots};
 use eyrie_object_storage::bucket::Bucket;
 
 use super::{
@@ -28,6 +28,7 @@ pub(in crate::restore) struct RowPlanner<'a> {
     pub(in crate::restore) request: &'a Request,
     pub(in crate::restore) changes: &'a Changes,
     pub(in crate::restore) roots: &'a Roots,
+    pub(in crate::restore) generation: Generation,
     pub(in crate::restore) milvus: &'a Catalog,
     /// Milvus's bucket, if objects are restored or checked.
     pub(in crate::restore) objects: Option<&'a ObjectsTarget>,
@@ -74,28 +75,38 @@ impl RowPlanner<'_> {
         let hidden = archived.replay.hidden_deletes();
         warnings.extend(warn_of_hidden_deletes(self.milvus, &hidden));
 
+        let woodpecker = self.find_new_woodpecker(&archived, &config)?;
+        let mut needs = describe_needs(&archived);
         let mut channels = list_channels(&archived);
-        let queue = Queue::new(&config, self.bucket()).map_err(refusal)?;
-        let queue = queue.with_needs(describe_needs(&archived));
-        if config == QueueConfig::Woodpecker && self.survey.choice.action == QueueAction::Replace {
+        if let Some(woodpecker) = &woodpecker {
+            needs.woodpecker_format = woodpecker.format;
+            channels.iter_mut().zip(used_log_id + 1..).for_each(|(channel, id)| channel.log_id = Some(id));
+        }
+
+        let queue = Queue::new(&config, self.bucket()).map_err(refusal)?.with_needs(needs.clone());
+        let needs_new_logs = woodpecker.is_some() || self.survey.choice.action == QueueAction::Replace;
+        if config == QueueConfig::Woodpecker && needs_new_logs {
             warnings.extend(self.choose_unused_logs(&queue, &mut channels, used_log_id).await?);
         }
         let moves_aside = self.check_unused(&queue, &config, &channels).await?;
         let preparations = queue.check_needs(&channels).await.map_err(refusal)?;
-        let longer_retention = preparations.iter().any(|one| matches!(one, Preparation::SetsRetention { .. }));
-        let queue = queue.with_needs(Needs { longer_retention, ..describe_needs(&archived) });
+        needs.longer_retention = preparations.iter().any(|one| matches!(one, Preparation::SetsRetention { .. }));
         warnings.extend(preparations.into_iter().map(QueueWarning::Prepared).map(Warning::Queue));
 
         let (kind, mut added) = (config.kind(), archived.replay.new_segments());
-        let keys = ReplayKeys::new(self.roots, Some(kind), &[]);
+        let last_log_id = channels.iter().filter_map(|channel| channel.log_id).max().unwrap_or(0);
+        let (keys, queue) = (ReplayKeys::new(self.roots, Some(kind), &[]), queue.with_needs(needs.clone()));
         let mut prepared = PreparedRows { archived, config, keys, queue, channels, moves_aside };
         if kind.has_keys() {
-            added.extend(self.rehearse(&prepared).await?);
+            added.extend(self.rehearse(&prepared, needs).await?);
         }
-        prepared.keys = ReplayKeys::new(self.roots, Some(kind), &added);
+        added.extend(woodpecker.iter().flat_map(|new| new.list_first_keys(last_log_id)));
+
+        let roots = woodpecker.as_ref().map_or(self.roots, |new| &new.roots);
+        prepared.keys = ReplayKeys::new(roots, Some(kind), &added);
         prepared.keys.replayed = prepared.archived.replay.written_segments();
         prepared.keys.superseded = hidden.superseded;
-        prepared.keys.last_log_id = prepared.channels.iter().filter_map(|channel| channel.log_id).max().unwrap_or(0);
+        prepared.keys.last_log_id = last_log_id;
         Ok(Some(prepared))
     }
 
@@ -189,14 +200,25 @@ impl RowPlanner<'_> {
             }
         };
 
-        // nothing shows which format of Woodpecker's files a Milvus reads that has never written any
-        let (from, to) = (found.kind, config.kind());
-        if from != to && to.has_keys() {
-            let cause = format!("these messages of {} cannot be replayed from {}", from.setting(), to.setting());
-            return Err(Error::new(ErrorKind::Request, cause).with_remedy(Remedy::EmptyQueue { advice: None }));
-        }
         self.check_namespace(&config, found, warnings)?;
         Ok(Some(config))
+    }
+
+    /// The Woodpecker that replaces a queue of another kind, if that is the target.
+    fn find_new_woodpecker(&self, rows: &ArchivedRows, config: &QueueConfig) -> Result<Option<NewWoodpecker>> {
+        if !config.kind().has_keys() || rows.kind.has_keys() {
+            return Ok(None);
+        }
+        let found = NewWoodpecker::of(self.generation, self.roots).filter(|_| rows.is_streaming);
+        found.map(Some).ok_or_else(|| {
+            let cause = format!(
+                "only a Milvus 2.6 can change from {} to Woodpecker: earlier releases have none, and the files of later \
+                 ones are not known",
+                rows.kind.setting()
+            );
+            let advice = "name a queue of another kind".to_owned();
+            Error::new(ErrorKind::Request, cause).with_remedy(Remedy::EmptyQueue { advice })
+        })
     }
 
     /// Only a configuration that the backup has worked with shows that this Milvus looks there.
@@ -220,7 +242,7 @@ impl RowPlanner<'_> {
             return Ok(false);
         }
         let is_empty = queue.is_empty(channels).await.map_err(|error| {
-            let advice = Some(error.kind.next_step().to_owned());
+            let advice = error.kind.next_step().to_owned();
             refusal(error).with_remedy(Remedy::EmptyQueue { advice })
         })?;
 
@@ -251,11 +273,10 @@ impl RowPlanner<'_> {
     }
 
     /// Writes the messages to a temporary Woodpecker, to get the keys of its logs.
-    async fn rehearse(&self, prepared: &PreparedRows) -> Result<Vec<(Key, Vec<u8>)>> {
+    async fn rehearse(&self, prepared: &PreparedRows, needs: Needs) -> Result<Vec<(Key, Vec<u8>)>> {
         let scratch = Scratch::make(&self.request.scratch, "eyrie-queue-")?;
         let path = std::path::absolute(scratch.path()).map_err(|cause| Error::local("use", scratch.path(), cause))?;
-        let queue = Queue::new(&QueueConfig::LocalWoodpecker { path }, None)?;
-        let queue = queue.with_needs(describe_needs(&prepared.archived));
+        let queue = Queue::new(&QueueConfig::LocalWoodpecker { path }, None)?.with_needs(needs);
 
         let rebuilt = prepared.write_to(&queue, self.source.archive, self.source.identities).await?;
         Ok(rebuilt.keys.into_iter().filter_map(|(key, value)| Some((Key::Woodpecker(key), value?))).collect())

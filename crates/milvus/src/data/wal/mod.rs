@@ -8,6 +8,7 @@
 mod columns;
 mod delete_order;
 mod message;
+mod pending_inserts;
 mod positions;
 mod replay;
 mod sample;
@@ -18,10 +19,11 @@ mod woodpecker;
 
 pub use self::delete_order::HiddenDeletes;
 pub use self::message::{Body, LogMessage, NewSegment, Rows, Transaction};
+pub use self::pending_inserts::PendingInserts;
 pub use self::positions::{LogPositions, PhysicalChannel, Shard, is_beyond_log, is_collection};
 pub use self::replay::{Replay, Replayed};
 pub use self::sample::KeySample;
 pub use self::segments::{NewLog, SegmentBuilder};
 pub use self::streaming::{Properties, confirm_from, describe_tick};
 pub use self::transactions::{Request, Transactions};
-pub use self::woodpecker::{EMBEDDED_NODE, WoodpeckerFormat};
+pub use self::woodpecker::{EMBEDDED_NODE, NewWoodpecker, WoodpeckerFormat};

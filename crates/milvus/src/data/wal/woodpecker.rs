@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::metadata::key::Key;
+use crate::metadata::layout::Generation;
 use crate::metadata::roots::{Part, Roots};
 use crate::metadata::wire::{read_bytes, read_number};
 
@@ -17,11 +19,21 @@ const NODES_OF_QUORUM: u32 = 5;
 /// The version of Woodpecker's files. Each release of Woodpecker reads only its own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WoodpeckerFormat {
-    /// That of v0.1.6, in Milvus 2.6.3.
+    /// That of v0.1.3 to v0.1.14, in Milvus 2.6.0 to 2.6.23.
     V5,
     /// That of v0.1.29. Its keys of segments name their servers.
     #[default]
     V6,
+}
+
+/// The Woodpecker of a Milvus that had another queue.
+#[derive(Clone, Debug)]
+pub struct NewWoodpecker {
+    /// The version of files that it reads.
+    pub format: WoodpeckerFormat,
+    /// That Milvus's roots, with the prefix of Woodpecker's keys.
+    pub roots: Roots,
+    has_keys: bool,
 }
 
 /// The logs of one Milvus, and of those that share its etcd, by name.
@@ -43,6 +55,31 @@ pub(super) struct Log {
 enum Writer {
     Embedded(WoodpeckerFormat),
     Service,
+}
+
+impl NewWoodpecker {
+    /// `None` for a release without Woodpecker, and for one whose Woodpecker is not known.
+    pub fn of(generation: Generation, roots: &Roots) -> Option<Self> {
+        let woodpecker = Some(SHARED_PREFIX.to_owned());
+        (generation == Generation::V2_6).then(|| Self {
+            format: WoodpeckerFormat::V5,
+            has_keys: roots.woodpecker == woodpecker,
+            roots: Roots { woodpecker, ..roots.clone() },
+        })
+    }
+
+    /// The keys that it would write at its first start, unless they exist. With its own, new logs would get the IDs of the
+    /// rebuilt ones.
+    pub fn list_first_keys(&self, last_log_id: u64) -> Vec<(Key, Vec<u8>)> {
+        let keys = [
+            ("instance", format!("00000000-0000-4000-8000-{last_log_id:012x}").into_bytes()),
+            // the major version 1, as a protobuf
+            ("version", vec![8, 1]),
+            ("logidgen", last_log_id.to_string().into_bytes()),
+            ("quorumidgen", b"0".to_vec()),
+        ];
+        keys.into_iter().filter(|_| !self.has_keys).map(|(name, value)| (Key::Woodpecker(name.into()), value)).collect()
+    }
 }
 
 impl WoodpeckerLogs {

@@ -1,0 +1,80 @@
+//! Notices a checkpoint that has passed inserts which no binlog has.
+//!
+//! Milvus saves a segment's binlogs, with the position at which they end, before it moves the channel's checkpoint. So
+//! a segment that is read after a checkpoint reaches at least to its last insert before that checkpoint.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use prost::Message;
+
+use super::{Body, LogPositions, Request};
+use crate::ids::{HybridTs, SegmentPath};
+use crate::metadata::census::is_open;
+use crate::proto;
+
+/// Only one insert in so many milliseconds is remembered for each segment.
+const SAMPLED_EVERY_MS: u64 = 1000;
+
+/// The inserts of a queue that are not known to be in binlogs yet.
+#[derive(Debug, Default)]
+pub struct PendingInserts {
+    segments: BTreeMap<SegmentPath, PendingSegment>,
+}
+
+#[derive(Debug)]
+struct PendingSegment {
+    physical: String,
+    /// Oldest first, and never empty.
+    times: VecDeque<HybridTs>,
+}
+
+impl PendingInserts {
+    /// Takes a request of this physical channel.
+    pub fn add(&mut self, physical: &str, request: &Request<Body>) {
+        for body in request.messages.iter().filter(|_| request.is_whole) {
+            let Body::Insert(rows) = body else { continue };
+            let new = || PendingSegment { physical: physical.to_owned(), times: VecDeque::new() };
+            if rows.count > 0 {
+                let times = &mut self.segments.entry(rows.path).or_insert_with(new).times;
+                if times.back().is_none_or(|last| request.time.unix_ms() >= last.unix_ms() + SAMPLED_EVERY_MS) {
+                    times.push_back(request.time);
+                }
+            }
+        }
+    }
+
+    /// The segments with inserts before their shard's checkpoint, each with that checkpoint. Forgets those without a shard.
+    pub fn list_passed(&mut self, positions: &LogPositions) -> Vec<(SegmentPath, HybridTs)> {
+        if self.segments.is_empty() {
+            return Vec::new();
+        }
+        let shards = positions.shards.iter();
+        let checkpoints: BTreeMap<_, _> =
+            shards.map(|shard| ((shard.collection, shard.physical.as_str()), shard.checkpoint)).collect();
+
+        let mut passed = Vec::new();
+        self.segments.retain(|path, segment| {
+            let Some(checkpoint) = checkpoints.get(&(path.collection, segment.physical.as_str())) else { return false };
+            if segment.times.front().is_some_and(|oldest| oldest < checkpoint) {
+                passed.push((*path, *checkpoint));
+            }
+            true
+        });
+        passed
+    }
+
+    /// Whether the segment lacks inserts from before this checkpoint, which are then forgotten. `value` is that of its key,
+    /// and must be read after the checkpoint.
+    pub fn settle(&mut self, path: SegmentPath, checkpoint: HybridTs, value: Option<&[u8]>) -> bool {
+        let info = value.and_then(|value| proto::SegmentInfo::decode(value).ok()).filter(is_open);
+        let (Some(mut segment), Some(info)) = (self.segments.remove(&path), info) else { return false };
+
+        let stored_until = HybridTs(info.dml_position.map_or(0, |position| position.timestamp));
+        let passed = segment.times.partition_point(|time| *time < checkpoint);
+        let is_lacking = segment.times.drain(..passed).any(|time| time > stored_until);
+        if !segment.times.is_empty() {
+            self.segments.insert(path, segment);
+        }
+        is_lacking
+    }
+}
