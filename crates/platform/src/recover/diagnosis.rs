@@ -1,8 +1,10 @@
 //! Decides what is lost. Where rolling back could lose newer data, the user decides with `--at`.
 
+use std::collections::BTreeSet;
+
 use eyrie_text::{plural, printable};
 
-use super::task::{Findings, Live, Loss, Preview};
+use super::task::{Collection, Findings, Live, Loss, Preview};
 use super::{Layout, Options, QueueLayout};
 use crate::{AGENT_CONFIG, Error, ErrorKind, Result};
 
@@ -98,8 +100,10 @@ impl Case<'_> {
             return self.diagnose_lost_queue(live);
         }
         if let Some(damage) = &live.queue_damage {
-            return Err(refusal(format!("the message queue is damaged: {damage}")).advise(format!(
-                "if Milvus still works, flush its collections first. To give it a new queue with the archived writes, run {latest}"
+            let writes =
+                if live.has_row_log { "with the writes that the archive has" } else { "WITHOUT its unflushed writes" };
+            return Err(refusal(format!("the files of the message queue cannot be used: {damage}")).advise(format!(
+                "if Milvus still works, flush its collections. If it does not, this gives it a new queue, {writes}: {latest}"
             )));
         }
         if let Some(damage) = &live.damage {
@@ -228,7 +232,7 @@ impl Case<'_> {
             return Err(refusal(
                 "the queue cannot be kept: it is newer than this point in time, or ends with Milvus's pod",
             )
-            .advise("leave out --keep-queue"));
+            .advise("leave out --keep-queue, and replace the queue as the command then says"));
         }
         Ok(Diagnosis::Restore(reason, preview.clone()))
     }
@@ -248,8 +252,16 @@ impl Case<'_> {
     fn can_keep_queue(&self) -> bool {
         let goes_back = self.options.choice.at.as_ref().is_some_and(|at| at != "latest");
         let is_in_store = self.findings.live.as_ref().is_ok_and(|live| live.roots.contains(&self.layout.root));
-        let has_run = is_in_store && !self.is_half_restored;
+        let has_run = is_in_store && !self.is_half_restored && !self.has_same_collections();
         !goes_back && !has_run && self.layout.queue != QueueLayout::Temporary
+    }
+
+    /// Whether Milvus has gone on with the collections of the point in time. Its queue then continues that point, as
+    /// after a lost store, and may have the only copy of later rows.
+    fn has_same_collections(&self) -> bool {
+        let (Ok(live), Some(Ok(preview))) = (&self.findings.live, &self.findings.preview) else { return false };
+        let list_ids = |all: &[Collection]| all.iter().map(|one| one.id).collect::<BTreeSet<_>>();
+        self.findings.archive.setback.is_none() && list_ids(&live.collections) == list_ids(&preview.collections)
     }
 
     /// Another command that needs the agent's configuration.

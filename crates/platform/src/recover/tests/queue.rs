@@ -35,6 +35,17 @@ fn keeping_a_broker_is_offered_before_its_deletion_but_not_in_a_rollback() {
 }
 
 #[test]
+fn a_broker_can_be_kept_for_the_newest_point_of_a_store_that_has_the_same_collections() {
+    let mut keeping = options(Some("latest"));
+    keeping.choice.keeps_queue = true;
+    assert!(with_broker(Live { is_archived: false, ..healthy() }).recover(&keeping).unwrap().is_some());
+
+    let collections = vec![birds(3), Collection { id: 99, ..birds(1) }];
+    let refusal = with_broker(Live { collections, ..healthy() }).refusal(&keeping);
+    assert!(refusal.contains("cannot be kept"), "{refusal}");
+}
+
+#[test]
 fn a_milvus_without_a_row_log_is_flushed_before_a_rollback() {
     for has_row_log in [false, true] {
         let mut site = FakeSite::new(Ok(Live { has_row_log, ..healthy() }));
