@@ -10,6 +10,7 @@ mod real_milvus;
 mod recorded;
 mod replay_races;
 mod scenes;
+mod segment_faults;
 mod small_queue;
 mod transcripts;
 mod woodpecker;

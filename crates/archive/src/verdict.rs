@@ -84,6 +84,9 @@ pub struct Protection {
     /// The segments that Milvus has stored wrongly, unless that was acknowledged. A restore has the same faults.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub segment_faults: Vec<SegmentFault>,
+    /// The newest point in time without them: a timeline, and a revision or else its end.
+    #[serde(skip)]
+    pub before_faults: Option<(TimelineId, Option<Revision>)>,
     /// The state of the row log; `None` if no queue is configured. While it is current, nothing is only in the queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub row_log: Option<RowProtection>,
@@ -223,6 +226,7 @@ impl Catalog {
             loss: self.source_loss(),
             unnamed: line.unnamed.clone(),
             segment_faults: line.segment_faults.clone(),
+            before_faults: self.find_point_before_faults(),
             row_log: None,
         };
         protection.add_row_log(self.row_protection(restorable.zip(metadata_until_ms)));

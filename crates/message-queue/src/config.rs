@@ -95,8 +95,9 @@ impl QueueConfig {
         }
     }
 
-    /// The settings beside `mq.type` that make a Milvus use it, by their names in `milvus.yaml`.
-    pub fn list_milvus_settings(&self) -> Vec<(&'static str, String)> {
+    /// The settings beside `mq.type` that make a Milvus use it, by their names in `milvus.yaml`. `objects_root` is its
+    /// `minio.rootPath`. Woodpecker on a volume gets no `rootPath` if none leads to its folder.
+    pub fn list_milvus_settings(&self, objects_root: &str) -> Vec<(&'static str, String)> {
         match self {
             Self::RocksMq { path } => vec![("rocksmq.path", path.display().to_string())],
             Self::Kafka(kafka) => vec![("kafka.brokerList", kafka.brokers.join(","))],
@@ -105,7 +106,13 @@ impl QueueConfig {
                 let address = ("pulsar.address", pulsar.service_url());
                 vec![address, ("pulsar.tenant", tenant.to_owned()), ("pulsar.namespace", namespace.to_owned())]
             }
-            Self::Woodpecker | Self::LocalWoodpecker { .. } => Vec::new(),
+            Self::Woodpecker => vec![("woodpecker.storage.type", "minio".into())],
+            Self::LocalWoodpecker { path } => {
+                let below = Path::new(objects_root.trim_matches('/')).join("wp");
+                let root = path.ancestors().nth(below.components().count()).filter(|_| path.ends_with(&below));
+                let root = root.map(|root| ("woodpecker.storage.rootPath", root.display().to_string()));
+                [("woodpecker.storage.type", "local".into())].into_iter().chain(root).collect()
+            }
         }
     }
 
@@ -124,7 +131,7 @@ impl QueueConfig {
     pub fn describe_longer_retention(&self) -> Option<String> {
         match self {
             Self::Kafka(kafka) => Some(format!(
-                "kafka-configs.sh --bootstrap-server {} --alter --topic NAME --add-config retention.ms=604800000",
+                "kafka-configs.sh --bootstrap-server {} --alter --topic NAME --add-config retention.ms=604800000,retention.bytes=-1",
                 kafka.brokers.join(",")
             )),
             Self::Pulsar(pulsar) => Some(pulsar.retention_command()),

@@ -49,6 +49,11 @@ impl Error {
         Self { kind, cause: cause.into() }
     }
 
+    /// An ID that is not one of the `expected` queue.
+    pub(crate) fn foreign_id(id: &[u8], expected: &str) -> Self {
+        Self::config(format!("Milvus uses another kind of queue: its position {id:02x?} is not one of {expected}"))
+    }
+
     pub(crate) fn config(cause: impl Into<String>) -> Self {
         Self::new(ErrorKind::Config, cause)
     }

@@ -76,8 +76,7 @@ impl Message {
 
 /// Decodes an ID of rocksmq or Kafka.
 pub(crate) fn decode_number(id: &[u8]) -> Result<i64> {
-    let bytes =
-        id.try_into().map_err(|_| Error::config(format!("{id:02x?} is not a message ID of rocksmq or Kafka")))?;
+    let bytes = id.try_into().map_err(|_| Error::foreign_id(id, "rocksmq or Kafka"))?;
     Ok(i64::from_le_bytes(bytes))
 }
 

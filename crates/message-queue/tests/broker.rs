@@ -30,10 +30,18 @@ impl TestBroker {
     }
 
     pub(crate) fn start_with_lines(&mut self, settings: &[String]) {
-        let command = format!("exec {}", self.broker.configure(settings).unwrap());
-        let child = self.child.insert(Command::new("sh").args(["-c", &command]).stdin(Stdio::null()).spawn().unwrap());
+        self.spawn(settings);
+        self.wait_until_ready();
+    }
 
-        let began = Instant::now();
+    /// Does not wait: no node of a cluster is ready before a majority runs.
+    pub(crate) fn spawn(&mut self, settings: &[String]) {
+        let command = format!("exec {}", self.broker.configure(settings).unwrap());
+        self.child = Some(Command::new("sh").args(["-c", &command]).stdin(Stdio::null()).spawn().unwrap());
+    }
+
+    pub(crate) fn wait_until_ready(&mut self) {
+        let (child, began) = (self.child.as_mut().unwrap(), Instant::now());
         while !self.broker.is_ready() {
             let is_running = child.try_wait().unwrap().is_none();
             assert!(

@@ -198,3 +198,31 @@ async fn tls_logins_and_rights_admit_only_who_may_restore() {
         queue(&KafkaConfig { brokers: brokers.clone(), tls, sasl: None }).check_reachable().await.unwrap_err();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_loss_of_a_leader_repeats_no_message_and_fails_no_write() {
+    let mut nodes = [(); 3].map(|()| TestBroker::new(Product::Kafka));
+    let all_nodes = nodes.each_ref().map(|node| node.broker.clone());
+    let quick = ["broker.heartbeat.interval.ms=500", "broker.session.timeout.ms=5000"].map(str::to_owned);
+    for node in &mut nodes {
+        node.spawn(&[&node.broker.join_kafka_cluster(&all_nodes), &quick[..]].concat());
+    }
+    nodes.iter_mut().for_each(TestBroker::wait_until_ready);
+    let queue = queue(&KafkaConfig { brokers: all_nodes.map(|node| node.address()).to_vec(), tls: None, sasl: None });
+
+    // so many that each node leads some
+    let (channels, all) = (Vec::from_iter((1..=15).map(channel)), messages(KIND, 1, 20));
+    let mut writer = queue.writer(&channels).await.unwrap();
+    for (number, part) in all.chunks(10).enumerate() {
+        if number == 1 {
+            nodes[0].kill();
+        }
+        for channel in &channels {
+            writer.append(channel, part.to_vec()).await.unwrap();
+        }
+    }
+    writer.finish().await.unwrap();
+    for channel in &channels {
+        expect(KIND, &queue, channel, &all).await;
+    }
+}

@@ -38,7 +38,7 @@ fn queue(config: &PulsarConfig) -> Queue {
 fn call(config: &PulsarConfig, method: &str, path: &str, body: &str) -> String {
     let mut curl = Command::new("curl");
     curl.args(["-s", "--noproxy", "*", "-m", "60", "-X", method, "-H", "Content-Type: application/json", "-d", body]);
-    curl.args(["--oauth2-bearer", TOKEN]).arg(format!("{}/admin/v2/{path}", config.admin.as_deref().unwrap()));
+    curl.args(["--oauth2-bearer", PULSAR_TOKEN]).arg(format!("{}/admin/v2/{path}", config.admin.as_deref().unwrap()));
     String::from_utf8(curl.output().unwrap().stdout).unwrap()
 }
 

@@ -11,6 +11,8 @@ use eyrie_tests::peers;
 use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine};
 use serde_json::{Value, json};
 
+use super::woodpecker_peer::WoodpeckerPeer;
+
 /// The first key with this text is that of the first collection.
 const FIRST_COLLECTION: &str = "/collection-info/";
 
@@ -163,6 +165,36 @@ fn archive_and_restore(name: &str) -> Result<()> {
     let exported = scene.backup("export --to exported --name all")?;
     ensure!(exported.contains("from the row log") && !exported.contains("only the writes"), "{exported}");
     scene.backup("drill").map(drop)
+}
+
+#[test]
+fn rocksmq_becomes_a_woodpecker_that_its_own_module_reads_at_the_printed_settings() -> Result<()> {
+    let mut scene = Scene::unpack("2.6.3-rocksmq", true)?;
+    scene.put_revisions("before")?;
+    scene.put_revisions("from")?;
+    scene.backup("take")?;
+    let restore = |name: &str, folder: &str| {
+        scene.backup(&format!("restore --metadata-only --data-dir {name} --to-queue woodpecker:///var/lib/{folder}"))
+    };
+
+    let report = restore("unused", "elsewhere")?;
+    ensure!(report.contains("FIRST move or mount"), "{report}");
+    let report = restore("new", "milvus/wp/files/wp")?;
+    let root = format!("woodpecker.storage.rootPath: {}", scene.machine.path("milvus/wp").display());
+    let words = ["woodpecker.storage.type: local", &root, r#"the new queue: {"type":"woodpecker""#];
+    ensure!(words.iter().all(|words| report.contains(words)) && !report.contains("FIRST"), "{report}");
+
+    scene.machine.store = None;
+    scene.machine.start_store("eyrie serve --data-dir new")?;
+    let read_counter = || scene.machine.run("etcdctl get woodpecker/logidgen --print-value-only");
+    let last_id: u64 = read_counter()?.trim().parse()?;
+    let messages = WoodpeckerPeer::start(&scene.machine, "v0.1.6", true, "by-dev-rootcoord-dml_0")?.read(3)?;
+    ensure!(messages.len() == 3, "{messages:?}");
+
+    // a new log does not get the folder of a rebuilt one
+    WoodpeckerPeer::start(&scene.machine, "v0.1.6", true, "by-dev-rootcoord-dml_15")?;
+    ensure!(read_counter()?.trim().parse::<u64>()? == last_id + 1 && last_id > 1);
+    Ok(())
 }
 
 impl Scene {

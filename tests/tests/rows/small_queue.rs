@@ -155,6 +155,26 @@ impl SmallQueue {
         self.milvus.put(&[("datacoord-meta/deltalog/1/2/3/0".into(), logs.0)])
     }
 
+    /// The hybrid timestamp of the last message.
+    pub(super) fn last_time(&self) -> u64 {
+        self.last
+    }
+
+    /// Puts the segment of the inserts in this state, with binlogs from and to these times.
+    pub(super) fn put_segment(&self, state: u64, binlogs: &[(u64, u64)]) -> Result<()> {
+        let end = Message::default().number(4, binlogs.last().map_or(0, |(_, to)| *to));
+        let info = Message::default().number(1, 3).number(2, 1).number(3, 2).bytes(4, format!("{CHANNEL}_1v0"));
+        let mut pairs = vec![("datacoord-meta/s/1/2/3".to_owned(), info.number(6, state).bytes(10, end.0).0)];
+
+        let mut logs = Message::default();
+        for (id, (from, to)) in (50..).zip(binlogs) {
+            self.milvus.write_object(&format!("insert_log/1/2/3/0/{id}"), "rows")?;
+            logs = logs.bytes(2, Message::default().number(1, 4).number(2, *from).number(3, *to).number(6, id).0);
+        }
+        pairs.extend((!binlogs.is_empty()).then(|| ("datacoord-meta/binlog/1/2/3/0".to_owned(), logs.0)));
+        self.milvus.put(&pairs)
+    }
+
     /// It gets the time of the last message.
     fn put_checkpoint(&self, id: u64) -> Result<()> {
         let position = Message::default().bytes(1, CHANNEL).bytes(2, id.to_le_bytes()).number(4, self.last);

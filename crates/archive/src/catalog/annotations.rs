@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Catalog, Timeline};
 use crate::{
-    ids::{Revision, UnixMillis},
+    ids::{Revision, TimelineId, UnixMillis},
     limits::{OUTAGE_AFTER_RESTART_MS, OUTAGE_MS, SUMMARIES_MAX},
-    record::{Acknowledged, MilvusSummary, TailCut},
+    record::{Acknowledged, MilvusSummary, SegmentFault, TailCut},
 };
 
 /// The collections at a revision.
@@ -114,7 +114,37 @@ impl Timeline {
     }
 }
 
+impl Timeline {
+    /// The segments that Milvus has stored wrongly, acknowledged or not.
+    pub fn all_segment_faults(&self) -> impl Iterator<Item = &SegmentFault> {
+        self.accepted_faults.iter().chain(&self.segment_faults)
+    }
+
+    pub(super) fn add_segment_fault(&mut self, fault: &SegmentFault) {
+        if fault.is_mended {
+            self.segment_faults.retain(|known| !known.is_same(fault));
+        } else {
+            self.segment_faults.push(fault.clone());
+        }
+    }
+}
+
 impl Catalog {
+    /// The newest point in time before the current timeline's open faults: a timeline, and a revision or else its end.
+    /// The archive does not know what a timeline was restored from, so this passes over those that began with a fault.
+    pub(crate) fn find_point_before_faults(&self) -> Option<(TimelineId, Option<Revision>)> {
+        let current = self.current();
+        if let Some(revision) = current.segment_faults.iter().map(|fault| fault.before).min()? {
+            return Some((current.id, Some(revision)));
+        }
+        self.timelines().rev().skip(1).find_map(|line| {
+            match line.all_segment_faults().map(|fault| fault.before).min() {
+                None => Some((line.id, None)),
+                Some(before) => before.map(|revision| (line.id, Some(revision))),
+            }
+        })
+    }
+
     pub(super) fn acknowledge(&mut self, acknowledged: Acknowledged) {
         self.acknowledged = self.acknowledged.max(Some(acknowledged));
         if let Some(line) = self.timelines.get_mut(&acknowledged.timeline) {

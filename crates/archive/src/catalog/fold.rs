@@ -132,7 +132,7 @@ impl Catalog {
             RecordBody::Held(held) => self.add_hold(*held, at_ms),
             RecordBody::Released(released) => _ = self.holds.remove(&released.label),
             RecordBody::Unnamed(unnamed) => self.line().unnamed.clone_from(&unnamed.collections),
-            RecordBody::SegmentFault(fault) => self.line().segment_faults.push(fault.clone()),
+            RecordBody::SegmentFault(fault) => self.line().add_segment_fault(fault),
             RecordBody::Acknowledged(acknowledged) => self.acknowledge(*acknowledged),
             RecordBody::KeysChanged(changed) => self.change_keys(seq, changed),
             RecordBody::Verified(verified) => self.verified(seq, at_ms, verified),

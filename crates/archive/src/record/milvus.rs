@@ -109,6 +109,12 @@ pub struct SegmentFault {
     /// A revision shortly before the fault; absent if the backup has not seen one with all writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<Revision>,
+    /// The hybrid timestamp of an insert that was skipped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped_ts: Option<u64>,
+    /// Whether this record ends an earlier one: a later flush has stored that insert.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_mended: bool,
 }
 
 /// What Milvus has done wrong with a segment.

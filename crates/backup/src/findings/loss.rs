@@ -1,5 +1,6 @@
 //! What a restore does not bring back.
 
+use eyrie_archive::UnixMillis;
 use eyrie_archive::record::QueueWindow;
 use eyrie_milvus::transform::LostWindow;
 
@@ -8,6 +9,8 @@ use eyrie_milvus::transform::LostWindow;
 pub enum Loss {
     /// Later revisions, or objects that the point in time is known to lack, as the catalog describes them.
     OfCatalog(String),
+    /// The unflushed writes after the end of the row log, which is earlier than the point in time.
+    LaterWrites(UnixMillis),
     /// Objects of one collection.
     Objects(IncompleteCollection),
     /// A Milvus in the same store.

@@ -79,7 +79,10 @@ impl Worker {
                 match store.has_queue(&self.config, &queue).await {
                     Ok(has_queue) => live.lacks_queue = !has_queue,
                     Err(error) if error.kind == ErrorKind::SourceUnusable => live.queue_damage = Some(error.cause),
-                    Err(error) => live.unchecked.push(format!("the message queue cannot be read: {}", error.what())),
+                    Err(error) => live.unchecked.push(format!(
+                        "the message queue cannot be read (to replace it, see docs/runbooks/queue-corrupt.md): {}",
+                        error.what()
+                    )),
                 }
             }
         }

@@ -13,6 +13,9 @@ impl Finding for Loss {
     fn describe(&self, renderer: &Renderer) -> String {
         match self {
             Self::OfCatalog(description) => description.clone(),
+            Self::LaterWrites(until_ms) => {
+                format!("inserts and deletes after {until_ms} that Milvus had not flushed: the row log ends there")
+            }
             Self::Objects(collection) => collection.to_string(),
             Self::Instance { root, key_count, has_objects: true } => format!(
                 "Milvus `{root}` ({key_count} keys): not selected. To restore this Milvus, too, leave out --milvus-root"

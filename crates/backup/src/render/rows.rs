@@ -109,8 +109,8 @@ impl Finding for RowWarning {
             ),
             Self::FlushMayBeSkipped(timeline) => format!(
                 "early releases of Milvus 2.6 can lose the replayed rows of a shard if their store is slow at their start, and \
-                 serve them until the next one. A backup that runs before Milvus starts notices that: let clients write when \
-                 `eyrie backup check` still passes after two minutes. If not, restore again with --timeline {timeline} --at latest"
+                 serve them until the next one. A backup that runs before Milvus starts notices that: let clients write \
+                 if `eyrie backup check` passes two minutes after Milvus is ready. If not, restore again with --timeline {timeline} --at latest"
             ),
             Self::HiddenDeletes(names) => format!(
                 "Milvus may at first serve deleted rows of {}: it loads their deletes out of order, and can then ignore the \

@@ -179,6 +179,9 @@ impl Outcome<'_> {
                 "Add its other flags, such as --listen-client-urls, --advertise-client-urls and those for TLS.".into()
             }
         }];
+        if client_urls.is_some() && self.request.operation() == Operation::Restore {
+            details.push("If the old store runs at this address, stop it first.".into());
+        }
         if to.format == DataDirFormat::Etcd {
             details.push(
                 "`eyrie serve --adopt-data` takes the same flags. For the etcd inside Milvus, this is its etcd.data.dir.".into(),
@@ -243,6 +246,7 @@ impl Outcome<'_> {
         let pairs: Vec<String> =
             settings.essential.iter().map(|(name, value)| printable(format!("{name}: {value}"))).collect();
         let mut details: Vec<String> = pairs.chunks(2).map(|two| format!("  {}", two.join("    "))).collect();
+        details.extend(settings.misplaced_queue.iter().map(printable));
         if let Some(file) = &settings.milvus_file {
             details.push(format!("If its own are lost, put a link to {} beside its milvus.yaml.", file.display()));
         }
@@ -272,11 +276,12 @@ impl Outcome<'_> {
 
         let mut step = NextStep::new("continue the backup, unless its agent still runs");
         step.commands.push(format!("eyrie agent --config {}", shell_word(file.as_os_str().as_encoded_bytes())));
-        let is_named =
-            self.request.changes.as_ref().is_some_and(|changes| matches!(changes.queue, QueueTarget::Named(_)));
-        match (&invocation.config_file, &self.plan.rows) {
-            (Some(_), Some(rows)) if is_named => {
-                step.details.push(format!("Its `milvus.queue` must name {}.", rows.queue))
+        let target = self.request.changes.as_ref().map(|changes| &changes.queue).filter(|_| self.plan.rows.is_some());
+        match (&invocation.config_file, target) {
+            (Some(_), Some(QueueTarget::Named(queue))) if invocation.queue.as_ref() != Some(queue) => {
+                step.text = "start the backup again; stop its agent first, if that still runs".into();
+                let setting = serde_json::to_string(queue).unwrap_or_default();
+                step.details.push(format!("Its `milvus.queue` must name the new queue: {setting}"));
             }
             (Some(_), _) => {}
             (None, _) => {

@@ -21,7 +21,7 @@ use crate::{Error, Result};
 const MILVUS_FILE: &str = "user.yaml";
 const BACKUP_FILE: &str = "eyrie.yaml";
 /// The settings that decide whether Milvus finds its data, and who may read it.
-const ESSENTIAL: [&str; 12] = [
+const ESSENTIAL: [&str; 18] = [
     "etcd.rootPath",
     "etcd.data.dir",
     "msgChannel.chanNamePrefix.cluster",
@@ -33,8 +33,19 @@ const ESSENTIAL: [&str; 12] = [
     "localStorage.path",
     "mq.type",
     "rocksmq.path",
+    "kafka.brokerList",
+    "pulsar.address",
+    "pulsar.tenant",
+    "pulsar.namespace",
+    "woodpecker.storage.type",
+    "woodpecker.storage.rootPath",
     "common.security.authorizationEnabled",
 ];
+
+/// The values of `mq.type` that are also the beginning of a queue's own settings.
+const QUEUES: [&str; 4] = ["rocksmq", "kafka", "pulsar", "woodpecker"];
+/// Milvus's default `minio.rootPath`.
+const OBJECTS_ROOT: &str = "files";
 
 /// The settings of a restored Milvus.
 #[derive(Debug, Clone, Serialize)]
@@ -54,6 +65,9 @@ pub struct RestoredSettings {
     /// The secrets that the backup's configuration names, and that this machine lacks.
     #[serde(skip)]
     pub(super) missing_secrets: Vec<SecretSource>,
+    /// What is wrong with the place of the rebuilt queue, if Milvus cannot be set to it.
+    #[serde(skip)]
+    pub(super) misplaced_queue: Option<String>,
     #[serde(skip)]
     files: Vec<(PathBuf, String)>,
 }
@@ -93,10 +107,10 @@ impl RestoredSettings {
         let backup = config.and_then(|config| write_config(&config).ok());
         files.extend(backup.map(|text| (backup_file.clone(), text)));
 
-        let essential = ESSENTIAL.iter().filter_map(|name| Some(((*name).to_owned(), settings.get(name)?.to_owned())));
         Some(Self {
             version,
-            essential: essential.collect(),
+            essential: list_essential(&settings),
+            misplaced_queue: places.queue.and_then(|queue| describe_misplaced(queue, &settings)),
             secrets,
             is_complete,
             missing_secrets,
@@ -145,7 +159,8 @@ impl Places<'_> {
         if let Some(kind) = self.queue.map(QueueConfig::kind).or(milvus.queue) {
             settings.set("mq.type", kind.setting());
         }
-        for (name, value) in self.queue.into_iter().flat_map(QueueConfig::list_milvus_settings) {
+        let objects_root = settings.get("minio.rootPath").unwrap_or(OBJECTS_ROOT).to_owned();
+        for (name, value) in self.queue.into_iter().flat_map(|queue| queue.list_milvus_settings(&objects_root)) {
             settings.set(name, &value);
         }
     }
@@ -204,6 +219,31 @@ impl Places<'_> {
         let objects = self.plan.objects.as_ref()?;
         Some((BucketUrl::parse(&objects.to).ok()?.absolute(), &objects.prefix))
     }
+}
+
+/// Leaves out those of other queues than Milvus's.
+fn list_essential(settings: &EffectiveSettings) -> Vec<(String, String)> {
+    let used = settings.get("mq.type").filter(|used| QUEUES.contains(used));
+    let is_needed = |name: &&&str| {
+        let queue = QUEUES.into_iter().find(|queue| name.starts_with(queue));
+        queue.is_none_or(|queue| used.unwrap_or("rocksmq") == queue)
+    };
+    let pairs = ESSENTIAL.iter().filter(is_needed);
+    pairs.filter_map(|name| Some(((*name).to_owned(), settings.get(name)?.to_owned()))).collect()
+}
+
+/// Milvus adds two folders to the one in its settings. On an empty Woodpecker, it starts without a word.
+fn describe_misplaced(queue: &QueueConfig, settings: &EffectiveSettings) -> Option<String> {
+    let QueueConfig::LocalWoodpecker { path } = queue else { return None };
+    let objects_root = settings.get("minio.rootPath").unwrap_or(OBJECTS_ROOT);
+    let has_root = queue.list_milvus_settings(objects_root).iter().any(|(name, _)| name.ends_with("rootPath"));
+    (!has_root).then(|| {
+        format!(
+            "FIRST move or mount {} at <woodpecker.storage.rootPath>/{objects_root}/wp. Otherwise Milvus starts without the \
+             unflushed writes.",
+            path.display()
+        )
+    })
 }
 
 /// The etcd inside Milvus must start on the restored directory. Any other does not read this setting.

@@ -124,6 +124,8 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
     };
 
     let mut found = if args.snapshot.is_some() { Vec::new() } else { findings(&seen) };
+    // only a configured queue has a finding of its own
+    found.retain(|finding| finding.kind != unflushed::KIND || queue.is_none());
     found.extend(bucket.iter().flat_map(BucketCheck::findings).chain(queue));
     found.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
     match args.output {

@@ -5,6 +5,7 @@ use eyrie_backup::wording::{duration, plural};
 use super::model::Metadata;
 use super::rules::{Finding, Severity};
 
+pub(super) const KIND: &str = "milvus-unflushed";
 const ADVICE: &str = "Set `milvus.queue` in eyrie.yaml, if you have not: the backup then archives the queue (docs/rows.md). \
                       Where that is not possible, limit the loss instead. \
                       The cheaper way is `dataNode.segment.syncPeriod: 30` in milvus.yaml (since 2.6, \
@@ -22,11 +23,5 @@ pub(super) fn finding(milvus: &Metadata) -> Option<Finding> {
         milvus.root,
         plural(milvus.unflushed_ms.len() as u64, "collection")
     );
-    Some(Finding {
-        severity: Severity::Note,
-        kind: "milvus-unflushed",
-        about: "cluster".into(),
-        what,
-        then: ADVICE.into(),
-    })
+    Some(Finding { severity: Severity::Note, kind: KIND, about: "cluster".into(), what, then: ADVICE.into() })
 }

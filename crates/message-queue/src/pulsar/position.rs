@@ -22,7 +22,7 @@ impl Position {
     pub(crate) fn from_id(id: &[u8]) -> Result<Self> {
         // the decoder does not insist on the ledger and the entry
         let decoded = MessageIdData::decode(id).ok().filter(|decoded| decoded.encoded_len() == id.len());
-        Ok(Self::of(&decoded.ok_or_else(|| Error::config(format!("{id:02x?} is not a message ID of Pulsar")))?))
+        Ok(Self::of(&decoded.ok_or_else(|| Error::foreign_id(id, "Pulsar"))?))
     }
 
     pub(super) fn of(id: &MessageIdData) -> Self {

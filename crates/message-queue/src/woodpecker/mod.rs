@@ -41,7 +41,7 @@ impl Position {
             id.len() <= position.encoded_len() + 2 * zeros
         };
         let position = Self::decode(id).ok().filter(is_exact);
-        position.ok_or_else(|| Error::config(format!("{id:02x?} is not a message ID of Woodpecker")))
+        position.ok_or_else(|| Error::foreign_id(id, "Woodpecker"))
     }
 
     pub(crate) fn id(self) -> Bytes {

@@ -155,11 +155,20 @@ impl Census {
         })
     }
 
-    /// The segment that becomes one of those with this put. The same revision may go on to close it.
-    pub fn doubled_by(&self, key: &[u8], value: &[u8]) -> Option<(CollectionId, SegmentId)> {
+    /// The segment that gets the same messages twice with this put. A closed one counts only if the key had a value before,
+    /// and the repeated binlogs span a period: those of a compaction are put at once, and those of an import have one time.
+    pub fn doubled_by(&self, key: &[u8], value: &[u8], is_new_key: bool) -> Option<(CollectionId, SegmentId)> {
         let (prefix, CensusKey::FirstBinlogs(collection, id)) = classify(key)? else { return None };
-        let is_open = self.instances.get(prefix)?.open_segments.contains_key(&(collection, id));
-        (is_open && repeats_a_beginning(value)).then_some((collection, id))
+        let (instance, ids) = (self.instances.get(prefix)?, (collection, id));
+        let repeated = find_repeated_binlog(value).filter(|_| !instance.repeating_segments.contains_key(&ids))?;
+        let is_appended = !is_new_key && repeated.timestamp_from < repeated.timestamp_to;
+        (is_appended || instance.open_segments.contains_key(&ids)).then_some(ids)
+    }
+
+    /// Whether this put gives a segment a binlog with the rows of this time.
+    pub fn stores_rows_of(key: &[u8], value: &[u8], segment: SegmentId, time: HybridTs) -> bool {
+        let is_of_segment = matches!(classify(key), Some((_, CensusKey::FirstBinlogs(_, id))) if id == segment);
+        is_of_segment && list_dated_binlogs(value).any(|log| (log.timestamp_from..=log.timestamp_to).contains(&time.0))
     }
 
     /// The number of live collections: those that are neither dropped nor being dropped.
@@ -287,7 +296,7 @@ impl Census {
                 set(&mut self.instance(prefix).open_segments, (collection, id), channel);
             }
             CensusKey::FirstBinlogs(collection, id) => {
-                let repeats = value.is_some_and(repeats_a_beginning).then_some(());
+                let repeats = value.and_then(find_repeated_binlog).map(drop);
                 set(&mut self.instance(prefix).repeating_segments, (collection, id), repeats);
             }
         }
@@ -368,13 +377,16 @@ pub(crate) fn is_open(segment: &proto::SegmentInfo) -> bool {
     matches!(state, SegmentState::Growing | SegmentState::Sealed) && !segment.is_importing && !segment.is_fake
 }
 
-/// Whether two of these binlogs begin at the same time. Early releases leave that time out.
-fn repeats_a_beginning(binlogs: &[u8]) -> bool {
-    let logs = proto::FieldBinlog::decode(binlogs).unwrap_or_default().binlogs;
-    let mut dated =
-        logs.iter().filter(|log| log.entries_num > 0 && (1..=log.timestamp_to).contains(&log.timestamp_from));
+/// A binlog that begins at the same time as an earlier one.
+fn find_repeated_binlog(binlogs: &[u8]) -> Option<proto::Binlog> {
     let mut beginnings = BTreeSet::new();
-    !dated.all(|log| beginnings.insert(log.timestamp_from))
+    list_dated_binlogs(binlogs).find(|log| !beginnings.insert(log.timestamp_from))
+}
+
+/// Early releases leave the times out.
+fn list_dated_binlogs(binlogs: &[u8]) -> impl Iterator<Item = proto::Binlog> {
+    let logs = proto::FieldBinlog::decode(binlogs).unwrap_or_default().binlogs;
+    logs.into_iter().filter(|log| log.entries_num > 0 && (1..=log.timestamp_to).contains(&log.timestamp_from))
 }
 
 /// Splits a key into its prefix and its class. It reads from the end, because the root path is not known.

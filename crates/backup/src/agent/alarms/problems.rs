@@ -4,7 +4,7 @@
 use std::fmt;
 
 use eyrie_archive::catalog::Past;
-use eyrie_archive::record::{Drilled, SegmentFault};
+use eyrie_archive::record::{Drilled, SegmentFault, SegmentFaultKind};
 use eyrie_archive::{Completeness, Period, Protection, Reading, Revision, SourceLoss, TimelineId, UnixMillis, Verdict};
 
 use crate::config::Config;
@@ -52,9 +52,10 @@ pub enum Problem {
 pub struct WrongRows {
     first: SegmentFault,
     others: u64,
-    /// A revision before all of them.
-    before: Option<Revision>,
-    earlier_timeline: Option<TimelineId>,
+    /// Whether a flush may mend all of them.
+    are_skipped: bool,
+    /// The flags that name a point in time before them.
+    before: Option<String>,
 }
 
 /// The limits of one check.
@@ -126,31 +127,34 @@ impl WrongRows {
     /// `None` if there is none.
     pub fn of(protection: &Protection) -> Option<Self> {
         let (first, others) = protection.segment_faults.split_first()?;
-        let timeline = protection.newest.as_ref().map(|newest| newest.timeline.0);
+        let name = |(timeline, revision): (TimelineId, Option<Revision>)| match revision {
+            Some(revision) => format!("--timeline {timeline} --at {revision}"),
+            None => format!("--timeline {timeline} --at latest"),
+        };
         Some(Self {
             first: first.clone(),
             others: others.len() as u64,
-            before: protection.segment_faults.iter().map(|fault| fault.before).min()?,
-            earlier_timeline: timeline.filter(|id| *id > 1).map(|id| TimelineId(id - 1)),
+            are_skipped: protection.segment_faults.iter().all(|fault| fault.kind == SegmentFaultKind::Skipped),
+            before: protection.before_faults.map(name),
         })
     }
 
     /// What to do, without a full stop. `command` completes the words after `eyrie backup`.
     pub fn advise(&self, command: impl Fn(&str) -> String) -> String {
-        let undo = match (self.before, self.earlier_timeline) {
-            (Some(revision), _) => {
-                format!(
-                    "To go back to the moment before, without later writes, run {}",
-                    command(&format!("recover --at {revision}"))
-                )
+        let first = match self.are_skipped {
+            true => {
+                "Do not restart Milvus. Flush that collection, which can end this. If it does not, stop the clients"
             }
-            (None, Some(timeline)) => format!(
-                "If it was just restored, repeat that restore; for its newest point in time, run {}",
-                command(&format!("recover --timeline {timeline} --at latest"))
-            ),
-            (None, None) => format!("{} shows the times to which you can go back", command("history")),
+            false => "Stop Milvus's clients",
         };
-        format!("Stop Milvus's clients. {undo}. To keep the rows as they are, run {}", command("acknowledge"))
+        let undo = match &self.before {
+            Some(flags) => format!(
+                "The newest point in time before the fault lacks all later writes; to see it, and to go back, run {}",
+                command(&format!("recover {flags}"))
+            ),
+            None => format!("{} shows the times to which you can go back", command("history")),
+        };
+        format!("{first}. {undo}. To keep the rows as they are, run {}", command("acknowledge"))
     }
 }
 

@@ -35,6 +35,7 @@ fn healthy() -> Facts {
         loss: None,
         unnamed: Vec::new(),
         segment_faults: Vec::new(),
+        before_faults: None,
         row_log: None,
     };
     let archive = ArchiveSummary { written_at: NOW, has_milvus: true, archives_objects: true, ..Default::default() };

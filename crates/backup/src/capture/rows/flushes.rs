@@ -27,12 +27,15 @@ impl Follower {
                 return Ok(());
             }
 
-            if self.log.as_mut().is_some_and(|log| log.inserts.settle(path, checkpoint, value.as_deref())) {
+            if let Some(time) = self.log.as_mut().and_then(|log| log.inserts.settle(path, checkpoint, value.as_deref()))
+            {
                 let fault = SegmentFault {
                     kind: SegmentFaultKind::Skipped,
                     collection: Collection { id: path.collection.0, name: None },
                     segment: path.segment.0,
                     before: self.flushes_checked_at,
+                    skipped_ts: Some(time.0),
+                    is_mended: false,
                 };
                 self.send(RecordBody::SegmentFault(fault)).await.map_err(Failure::Fatal)?;
             }

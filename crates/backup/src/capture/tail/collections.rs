@@ -14,7 +14,7 @@ use eyrie_milvus::{RootFinder, Roots};
 use super::run::Run;
 use super::segment_faults::describe_doubled;
 use crate::Result;
-use crate::change::RevisionChanges;
+use crate::change::{Event, RevisionChanges};
 use crate::limits::ROWS_CREATED_MAX;
 
 /// The collections at the newest received revision.
@@ -30,8 +30,8 @@ pub(super) struct Collections {
     peaks: Vec<CollectionPeak>,
     /// Those whose keys were deleted without a drop, and whether Milvus has written to each since.
     deleted: BTreeMap<CollectionId, bool>,
-    /// Segments with the same messages twice, which no record may have yet.
-    pub(super) doubled: Vec<SegmentFault>,
+    /// Faults of segments, and their ends, which no record may have yet.
+    pub(super) faults: Vec<SegmentFault>,
     finder: RootFinder,
     /// The last revision at which a Milvus appeared that no full snapshot has yet.
     pub(super) appeared_at: Option<Revision>,
@@ -49,16 +49,19 @@ pub(crate) struct CollectionWrites {
 
 impl Collections {
     pub(super) fn new(census: Census, revision: Revision) -> Self {
-        let doubled = census.list_doubled_segments().map(|ids| describe_doubled(ids, None)).collect();
-        Self { census, revision, beyond_log_at: revision, doubled, ..Self::default() }
+        let faults = census.list_doubled_segments().map(|ids| describe_doubled(ids, None)).collect();
+        Self { census, revision, beyond_log_at: revision, faults, ..Self::default() }
     }
 
     /// Applies the next revision. Returns all Milvus instances that were seen, if this one is the first to show one.
     fn follow(&mut self, changes: &RevisionChanges) -> Vec<Roots> {
         let collections = self.census.count_in_service();
         let instances = self.finder.count();
-        let doubled = changes.events.iter().filter_map(|event| self.census.doubled_by(event.key(), event.value()?));
-        self.doubled.extend(doubled.map(|ids| describe_doubled(ids, Some(changes.revision.before()))));
+        let doubled = changes.events.iter().filter_map(|event| match event {
+            Event::Put { key, value, version, .. } => self.census.doubled_by(key, value, *version == 1),
+            Event::Delete { .. } => None,
+        });
+        self.faults.extend(doubled.map(|ids| describe_doubled(ids, Some(changes.revision.before()))));
 
         let mut deleted = Vec::new();
         for event in &changes.events {
@@ -115,6 +118,7 @@ impl Run<'_> {
     /// Follows the collections. A Milvus whose objects must be archived, and are not, requests a full snapshot.
     pub(super) fn follow_collections(&mut self, changes: &RevisionChanges) {
         let seen = self.collections.follow(changes);
+        self.find_mended_segments(changes);
         let (Some(mirror), Some(milvus)) = (&mut self.mirror, &self.backup.milvus) else { return };
         let tracked = mirror.tracker().references();
         let Some(new) = seen.iter().find(|roots| milvus.is_untracked(roots, tracked)) else { return };

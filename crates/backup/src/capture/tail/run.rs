@@ -254,7 +254,7 @@ impl Run<'_> {
         self.merge_if_due();
         self.follow_rows().await?;
         self.record_unnamed().await?;
-        self.record_doubled_segments().await?;
+        self.record_segment_faults().await?;
         self.serve_requests().await?;
         self.is_source_known |= self.anchored;
         if let Some(mirror) = &mut self.mirror

@@ -3,10 +3,12 @@
 use eyrie_archive::limits::COLLECTIONS_NAMED_MAX;
 use eyrie_archive::record::{Collection, SegmentFault, SegmentFaultKind};
 use eyrie_archive::{RecordBody, Revision};
-use eyrie_milvus::ids::{CollectionId, SegmentId};
+use eyrie_milvus::census::Census;
+use eyrie_milvus::ids::{CollectionId, HybridTs, SegmentId};
 
 use super::run::Run;
 use crate::Result;
+use crate::change::RevisionChanges;
 use crate::progress::Event;
 
 /// A segment that has the same messages twice, but not yet at the revision `before`.
@@ -15,25 +17,49 @@ pub(super) fn describe_doubled(
     before: Option<Revision>,
 ) -> SegmentFault {
     let collection = Collection { id: collection.0, name: None };
-    SegmentFault { kind: SegmentFaultKind::Doubled, collection, segment: segment.0, before }
+    SegmentFault {
+        kind: SegmentFaultKind::Doubled,
+        collection,
+        segment: segment.0,
+        before,
+        skipped_ts: None,
+        is_mended: false,
+    }
 }
 
 impl Run<'_> {
-    /// Records those that the change log has shown.
-    pub(super) async fn record_doubled_segments(&mut self) -> Result<()> {
+    /// Milvus 2.6 names all binlogs of a segment with each flush, so a later one makes up for one that was skipped.
+    pub(super) fn find_mended_segments(&mut self, changes: &RevisionChanges) {
+        let is_mended = |fault: &&SegmentFault| {
+            let Some(time) = fault.skipped_ts.map(HybridTs) else { return false };
+            let mut puts = changes.events.iter().filter_map(|event| Some((event.key(), event.value()?)));
+            puts.any(|(key, value)| Census::stores_rows_of(key, value, SegmentId(fault.segment), time))
+        };
+        let mended = self.writer.catalog().current().segment_faults.iter().filter(is_mended);
+        self.collections.faults.extend(mended.map(|fault| SegmentFault { is_mended: true, ..fault.clone() }));
+    }
+
+    /// Records what the change log has shown.
+    pub(super) async fn record_segment_faults(&mut self) -> Result<()> {
         if !self.anchored || self.is_state_unknown {
             return Ok(());
         }
-        for fault in std::mem::take(&mut self.collections.doubled) {
-            self.record_segment_fault(fault).await?;
+        for fault in std::mem::take(&mut self.collections.faults) {
+            match fault.is_mended {
+                true => self.writer.append(RecordBody::SegmentFault(fault)).await?,
+                false => self.record_segment_fault(fault).await?,
+            }
         }
         Ok(())
     }
 
     /// Records it, unless it is known, or so many others are that it changes nothing.
     pub(super) async fn record_segment_fault(&mut self, mut fault: SegmentFault) -> Result<()> {
-        let line = self.writer.catalog().current();
-        let is_known = line.segment_faults.iter().chain(&line.accepted_faults).any(|known| known.is_same(&fault));
+        let (catalog, line) = (self.writer.catalog(), self.writer.catalog().current());
+        // one that a snapshot shows may have been restored with the keys
+        let accepted =
+            catalog.timelines().flat_map(|earlier| &earlier.accepted_faults).filter(|_| fault.before.is_none());
+        let is_known = line.all_segment_faults().chain(accepted).any(|known| known.is_same(&fault));
         if is_known || line.segment_faults.len() >= COLLECTIONS_NAMED_MAX {
             return Ok(());
         }

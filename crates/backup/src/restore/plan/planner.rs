@@ -18,7 +18,7 @@ use super::point::revision_of;
 use super::rows::PlannedReplay;
 use super::rpo::{self, Rpo};
 use super::{Notes, PreparedRestore, RestorePlan, downgrade, revisions, rows};
-use crate::findings::{Loss, Warning};
+use crate::findings::{Loss, RowWarning, Warning};
 use crate::limits::RATE_BYTES_MIN;
 use crate::repository::{Archive, Point};
 use crate::restore::live_keys::{Edit, LiveKeys};
@@ -152,6 +152,10 @@ impl<'p> Planner<'p> {
         context: &StepContext,
     ) -> Vec<Loss> {
         let mut losses: Vec<Loss> = objects.steps.lost.iter().cloned().map(Loss::OfCatalog).collect();
+        losses.extend(self.warnings.iter().filter_map(|warning| match warning {
+            Warning::Rows(RowWarning::EndsEarly { until_ms, .. }) => Some(Loss::LaterWrites(*until_ms)),
+            _ => None,
+        }));
         losses.extend(objects.findings.losses());
         losses.extend(left_out.iter().map(LeftOut::to_loss));
         losses.extend(self.list_unflushed(changes, rpo));

@@ -60,7 +60,7 @@ pub(super) async fn choose(
     let mut chosen = asked;
     chosen.revision = revision_of(&point);
     let is_included = |fault: &&SegmentFault| fault.before.is_none_or(|before| before < chosen.revision);
-    warnings.extend(choice.line.segment_faults.iter().filter(is_included).cloned().map(Warning::FollowsSegmentFault));
+    warnings.extend(choice.line.all_segment_faults().filter(is_included).cloned().map(Warning::FollowsSegmentFault));
     Ok(ChosenPoint { chosen, point, warnings })
 }
 

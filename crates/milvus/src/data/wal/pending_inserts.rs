@@ -3,7 +3,7 @@
 //! Milvus saves a segment's binlogs, with the position at which they end, before it moves the channel's checkpoint. So
 //! a segment that is read after a checkpoint reaches at least to its last insert before that checkpoint.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use prost::Message;
 
@@ -12,7 +12,7 @@ use crate::ids::{HybridTs, SegmentPath};
 use crate::metadata::census::is_open;
 use crate::proto;
 
-/// Only one insert in so many milliseconds is remembered for each segment.
+/// Of each segment, the newest insert is remembered, and an earlier one in so many milliseconds.
 const SAMPLED_EVERY_MS: u64 = 1000;
 
 /// The inserts of a queue that are not known to be in binlogs yet.
@@ -25,7 +25,7 @@ pub struct PendingInserts {
 struct PendingSegment {
     physical: String,
     /// Oldest first, and never empty.
-    times: VecDeque<HybridTs>,
+    times: Vec<HybridTs>,
 }
 
 impl PendingInserts {
@@ -33,12 +33,15 @@ impl PendingInserts {
     pub fn add(&mut self, physical: &str, request: &Request<Body>) {
         for body in request.messages.iter().filter(|_| request.is_whole) {
             let Body::Insert(rows) = body else { continue };
-            let new = || PendingSegment { physical: physical.to_owned(), times: VecDeque::new() };
+            let new = || PendingSegment { physical: physical.to_owned(), times: Vec::new() };
             if rows.count > 0 {
                 let times = &mut self.segments.entry(rows.path).or_insert_with(new).times;
-                if times.back().is_none_or(|last| request.time.unix_ms() >= last.unix_ms() + SAMPLED_EVERY_MS) {
-                    times.push_back(request.time);
+                if let [.., kept, newest] = times[..]
+                    && newest.unix_ms() < kept.unix_ms() + SAMPLED_EVERY_MS
+                {
+                    times.pop();
                 }
+                times.push(request.time);
             }
         }
     }
@@ -55,7 +58,7 @@ impl PendingInserts {
         let mut passed = Vec::new();
         self.segments.retain(|path, segment| {
             let Some(checkpoint) = checkpoints.get(&(path.collection, segment.physical.as_str())) else { return false };
-            if segment.times.front().is_some_and(|oldest| oldest < checkpoint) {
+            if segment.times.first().is_some_and(|oldest| oldest < checkpoint) {
                 passed.push((*path, *checkpoint));
             }
             true
@@ -63,18 +66,18 @@ impl PendingInserts {
         passed
     }
 
-    /// Whether the segment lacks inserts from before this checkpoint, which are then forgotten. `value` is that of its key,
-    /// and must be read after the checkpoint.
-    pub fn settle(&mut self, path: SegmentPath, checkpoint: HybridTs, value: Option<&[u8]>) -> bool {
-        let info = value.and_then(|value| proto::SegmentInfo::decode(value).ok()).filter(is_open);
-        let (Some(mut segment), Some(info)) = (self.segments.remove(&path), info) else { return false };
+    /// Forgets the segment's inserts before this checkpoint, and returns the time of one that it lacks. `value` is that of
+    /// its key, and must be read after the checkpoint.
+    pub fn settle(&mut self, path: SegmentPath, checkpoint: HybridTs, value: Option<&[u8]>) -> Option<HybridTs> {
+        let mut segment = self.segments.remove(&path)?;
+        let info = proto::SegmentInfo::decode(value?).ok().filter(is_open)?;
 
         let stored_until = HybridTs(info.dml_position.map_or(0, |position| position.timestamp));
         let passed = segment.times.partition_point(|time| *time < checkpoint);
-        let is_lacking = segment.times.drain(..passed).any(|time| time > stored_until);
+        let lacking = segment.times.drain(..passed).find(|time| *time > stored_until);
         if !segment.times.is_empty() {
             self.segments.insert(path, segment);
         }
-        is_lacking
+        lacking
     }
 }

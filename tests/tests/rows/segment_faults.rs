@@ -1,0 +1,83 @@
+//! What `check` says about segments whose binlogs differ from the queue. `replay_races` has the same with a real Milvus.
+
+use anyhow::{Result, ensure};
+use eyrie_tests::small_milvus::FLUSHED;
+
+use super::small_queue::SmallQueue;
+
+const GROWING: u64 = 2;
+const TWICE: &str = "has stored rows of the collection birds twice";
+const SKIPPED: &str = "has skipped a flush of the collection birds";
+
+/// The output of `check` after a `take`.
+fn take_and_check(queue: &mut SmallQueue) -> Result<String> {
+    queue.take()?;
+    Ok(queue.milvus.backup("check")?.text)
+}
+
+#[test]
+fn a_repeated_binlog_is_noticed_in_an_open_and_in_a_closed_segment() -> Result<()> {
+    for state in [GROWING, FLUSHED] {
+        let mut queue = SmallQueue::start("")?;
+        queue.put_segment(state, &[(10, 20), (21, 30)])?;
+        let checked = take_and_check(&mut queue)?;
+        ensure!(checked.starts_with("OK"), "{checked}");
+
+        queue.put_segment(state, &[(10, 20), (21, 30), (21, 30)])?;
+        let checked = take_and_check(&mut queue)?;
+        ensure!(checked.contains(TWICE) && checked.contains("recover --timeline 1 --at "), "{checked}");
+    }
+    Ok(())
+}
+
+#[test]
+fn the_binlogs_of_a_compaction_or_an_import_may_begin_at_the_same_time() -> Result<()> {
+    for (first, second) in [(&[(10, 20), (10, 30)][..], &[(10, 20), (10, 30)]), (&[(10, 10)], &[(10, 10), (10, 10)])] {
+        let mut queue = SmallQueue::start("")?;
+        queue.take_ok()?;
+        queue.put_segment(FLUSHED, first)?;
+        queue.put_segment(FLUSHED, second)?;
+        let checked = take_and_check(&mut queue)?;
+        ensure!(checked.starts_with("OK"), "{checked}");
+    }
+    Ok(())
+}
+
+#[test]
+fn an_acknowledged_fault_is_a_warning_of_a_restore_and_no_alarm_after_it() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.put_segment(GROWING, &[(10, 20), (10, 20)])?;
+    ensure!(take_and_check(&mut queue)?.contains(TWICE));
+    queue.milvus.backup_ok("acknowledge")?;
+    ensure!(take_and_check(&mut queue)?.starts_with("OK"));
+
+    let report = queue.milvus.backup_ok(&format!("restore {}", queue.targets("new")))?;
+    ensure!(report.contains(TWICE), "{report}");
+    queue.continue_on("new")?;
+    queue.configure("new-queue", "")?;
+    let checked = take_and_check(&mut queue)?;
+    ensure!(!checked.contains(TWICE), "{checked}");
+    Ok(())
+}
+
+#[test]
+fn a_checkpoint_beyond_an_insert_without_a_binlog_fails_until_a_flush_stores_it() -> Result<()> {
+    let mut queue = SmallQueue::start("")?;
+    queue.put_segment(GROWING, &[])?;
+    queue.take_ok()?;
+
+    // only the newest of a second shows the fault
+    queue.insert(4)?;
+    let stored = (queue.last_time(), queue.last_time());
+    queue.insert(4)?;
+    let skipped = (queue.last_time(), queue.last_time());
+    queue.put_segment(GROWING, &[stored])?;
+    queue.save_checkpoint()?;
+    let checked = take_and_check(&mut queue)?;
+    ensure!(checked.contains(SKIPPED) && checked.contains("Flush that collection"), "{checked}");
+
+    queue.put_segment(GROWING, &[stored, skipped])?;
+    let checked = take_and_check(&mut queue)?;
+    ensure!(checked.starts_with("OK"), "{checked}");
+    Ok(())
+}
