@@ -10,7 +10,7 @@ use eyrie_object_storage::bucket::{Bucket, BucketUrl};
 use eyrie_paged::PagedMap;
 
 use crate::change::Event;
-use crate::config::MilvusSection;
+use crate::config::{MilvusSection, QueueConfig};
 use crate::source::DownloadedSnapshot;
 use crate::{Error, ErrorKind, Result};
 
@@ -179,6 +179,12 @@ pub fn apply(references: &mut References, event: &Event) -> Change {
         Event::Put { key, value, .. } => references.put(key, value),
         Event::Delete { key } => references.delete(key),
     }
+}
+
+/// Milvus's bucket with its root path, if its queue is there.
+pub(crate) fn open_queue_bucket(section: &MilvusSection) -> Result<Option<(Bucket, String)>> {
+    let is_in_bucket = section.queue == Some(QueueConfig::Woodpecker);
+    is_in_bucket.then(|| Ok(MilvusBucket::open(section)?.with_root())).transpose()
 }
 
 #[cfg(test)]

@@ -7,8 +7,7 @@ use eyrie_text::byte_size;
 
 use super::Positions;
 use crate::config::Config;
-use crate::objects::milvus::ROOT_DEFAULT;
-use crate::restore::OldQueue;
+use crate::objects::milvus::{ROOT_DEFAULT, open_queue_bucket};
 use crate::source::Source;
 use crate::wording::duration;
 use crate::{Error, ErrorKind, Result};
@@ -27,8 +26,9 @@ impl QueueRetention {
     /// # Errors
     /// The queue cannot be reached, or refuses the login.
     pub async fn read(config: &Config) -> Result<Option<Self>> {
-        let Some(OldQueue { config: settings, bucket }) = OldQueue::of(config)? else { return Ok(None) };
-        let queue = Queue::new(&settings, bucket)?;
+        let Some(section) = &config.milvus else { return Ok(None) };
+        let Some(settings) = section.queue.clone() else { return Ok(None) };
+        let queue = Queue::new(&settings, open_queue_bucket(section)?)?;
         queue.check_reachable().await?;
         if !settings.kind().is_broker() {
             return Ok(None);

@@ -16,7 +16,7 @@ use crate::capture::rows::{Rescue, RescuedRows, has_checkpoints, list_used_chann
 use crate::config::Config;
 use crate::findings::{QueueWarning, Warning};
 use crate::limits::LOST_STORE_LIMIT;
-use crate::objects::milvus::MilvusBucket;
+use crate::objects::milvus::open_queue_bucket;
 use crate::repository::WritesEnd;
 use crate::repository::rows::{last_of, millis_of};
 use crate::restore::live_keys::LiveKeys;
@@ -61,9 +61,7 @@ impl OldQueue {
     pub fn of(config: &Config) -> Result<Option<Self>> {
         let Some(section) = &config.milvus else { return Ok(None) };
         let Some(queue) = section.queue.clone() else { return Ok(None) };
-        let is_in_bucket = queue == QueueConfig::Woodpecker;
-        let bucket = is_in_bucket.then(|| MilvusBucket::open(section)).transpose()?;
-        Ok(Some(Self { config: queue, bucket: bucket.as_ref().map(MilvusBucket::with_root) }))
+        Ok(Some(Self { config: queue, bucket: open_queue_bucket(section)? }))
     }
 }
 
