@@ -1,11 +1,12 @@
 //! What `check` says about segments whose binlogs differ from the queue. `replay_races` has the same with a real Milvus.
 
 use anyhow::{Result, ensure};
-use eyrie_tests::small_milvus::FLUSHED;
+use eyrie_tests::small_milvus::{FLUSHED, Message};
 
 use super::small_queue::SmallQueue;
 
 const GROWING: u64 = 2;
+const IS_IMPORTING: u32 = 17;
 const TWICE: &str = "has stored rows of the collection birds twice";
 const SKIPPED: &str = "has skipped a flush of the collection birds";
 
@@ -19,11 +20,11 @@ fn take_and_check(queue: &mut SmallQueue) -> Result<String> {
 fn a_repeated_binlog_is_noticed_in_an_open_and_in_a_closed_segment() -> Result<()> {
     for state in [GROWING, FLUSHED] {
         let mut queue = SmallQueue::start("")?;
-        queue.put_segment(state, &[(10, 20), (21, 30)])?;
+        queue.put_segment(state, &[(10, 20), (30, 30)])?;
         let checked = take_and_check(&mut queue)?;
         ensure!(checked.starts_with("OK"), "{checked}");
 
-        queue.put_segment(state, &[(10, 20), (21, 30), (21, 30)])?;
+        queue.put_segment(state, &[(10, 20), (30, 30), (30, 30)])?;
         let checked = take_and_check(&mut queue)?;
         ensure!(checked.contains(TWICE) && checked.contains("recover --timeline 1 --at "), "{checked}");
     }
@@ -32,11 +33,13 @@ fn a_repeated_binlog_is_noticed_in_an_open_and_in_a_closed_segment() -> Result<(
 
 #[test]
 fn the_binlogs_of_a_compaction_or_an_import_may_begin_at_the_same_time() -> Result<()> {
-    for (first, second) in [(&[(10, 20), (10, 30)][..], &[(10, 20), (10, 30)]), (&[(10, 10)], &[(10, 10), (10, 10)])] {
+    let binlogs = [(10, 20), (10, 30)];
+    // an import adds its binlogs one by one
+    for (is_importing, first) in [(0, &binlogs[..]), (1, &binlogs[..1])] {
         let mut queue = SmallQueue::start("")?;
         queue.take_ok()?;
-        queue.put_segment(FLUSHED, first)?;
-        queue.put_segment(FLUSHED, second)?;
+        queue.put_segment_with(Message::default().number(6, FLUSHED).number(IS_IMPORTING, is_importing), first)?;
+        queue.put_segment(FLUSHED, &binlogs)?;
         let checked = take_and_check(&mut queue)?;
         ensure!(checked.starts_with("OK"), "{checked}");
     }
@@ -76,8 +79,14 @@ fn a_checkpoint_beyond_an_insert_without_a_binlog_fails_until_a_flush_stores_it(
     let checked = take_and_check(&mut queue)?;
     ensure!(checked.contains(SKIPPED) && checked.contains("Flush that collection"), "{checked}");
 
+    let status: serde_json::Value = serde_json::from_str(&queue.milvus.backup("check -w json")?.text)?;
+
     queue.put_segment(GROWING, &[stored, skipped])?;
     let checked = take_and_check(&mut queue)?;
     ensure!(checked.starts_with("OK"), "{checked}");
+    for (at, has_fault) in [(status["newest"]["revision"].to_string(), true), ("latest".to_owned(), false)] {
+        let plan = queue.milvus.backup_ok(&format!("restore --dry-run --at {at} {}", queue.targets("new")))?;
+        ensure!(plan.contains(SKIPPED) == has_fault, "{plan}");
+    }
     Ok(())
 }

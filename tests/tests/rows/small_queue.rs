@@ -162,9 +162,14 @@ impl SmallQueue {
 
     /// Puts the segment of the inserts in this state, with binlogs from and to these times.
     pub(super) fn put_segment(&self, state: u64, binlogs: &[(u64, u64)]) -> Result<()> {
+        self.put_segment_with(Message::default().number(6, state), binlogs)
+    }
+
+    /// The same with these fields in its value.
+    pub(super) fn put_segment_with(&self, fields: Message, binlogs: &[(u64, u64)]) -> Result<()> {
         let end = Message::default().number(4, binlogs.last().map_or(0, |(_, to)| *to));
-        let info = Message::default().number(1, 3).number(2, 1).number(3, 2).bytes(4, format!("{CHANNEL}_1v0"));
-        let mut pairs = vec![("datacoord-meta/s/1/2/3".to_owned(), info.number(6, state).bytes(10, end.0).0)];
+        let info = fields.number(1, 3).number(2, 1).number(3, 2).bytes(4, format!("{CHANNEL}_1v0"));
+        let mut pairs = vec![("datacoord-meta/s/1/2/3".to_owned(), info.bytes(10, end.0).0)];
 
         let mut logs = Message::default();
         for (id, (from, to)) in (50..).zip(binlogs) {

@@ -45,7 +45,8 @@ fn the_page_on_a_corrupt_queue_shows_the_diagnosis_and_the_report() -> Result<()
     let (is_intact, refused) = scene.machine.try_run(&page.block("## 1.")?)?;
     ensure!(!is_intact, "{refused}");
     page.check_transcript("It changes nothing", &refused, &scene.machine)?;
-    check_output(&scene, &page, "## 2.", "--yes", "It then reports")
+    // the page may have been renewed
+    check_output(&scene, &Runbook::read("queue-corrupt.md")?, "## 2.", "--yes", "It then reports")
 }
 
 #[test]

@@ -115,14 +115,15 @@ impl Timeline {
 }
 
 impl Timeline {
-    /// The segments that Milvus has stored wrongly, acknowledged or not.
+    /// The segments that Milvus has stored wrongly and not mended, acknowledged or not.
     pub fn all_segment_faults(&self) -> impl Iterator<Item = &SegmentFault> {
         self.accepted_faults.iter().chain(&self.segment_faults)
     }
 
     pub(super) fn add_segment_fault(&mut self, fault: &SegmentFault) {
-        if fault.is_mended {
+        if fault.mended_at.is_some() {
             self.segment_faults.retain(|known| !known.is_same(fault));
+            self.mended_faults.push(fault.clone());
         } else {
             self.segment_faults.push(fault.clone());
         }

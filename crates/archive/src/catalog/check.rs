@@ -148,6 +148,7 @@ impl Fault {
 impl Catalog {
     /// Checks whether `record` may come next. The caller checks its hash of the previous record.
     pub(super) fn check(&self, record: &Record) -> Result<(), Fault> {
+        // Long because it is a table.
         self.check_frame(record)?;
         let line = self.current();
         match &record.what {

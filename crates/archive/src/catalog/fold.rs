@@ -367,6 +367,7 @@ impl Timeline {
             unnamed: Vec::new(),
             segment_faults: Vec::new(),
             accepted_faults: Vec::new(),
+            mended_faults: Vec::new(),
             outages: Vec::new(),
             is_resumed: false,
             rows: RowLogs::default(),

@@ -55,6 +55,9 @@ pub struct Timeline {
     /// Those that the user has acknowledged.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub accepted_faults: Vec<SegmentFault>,
+    /// Those that Milvus has mended. Some revisions still have them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mended_faults: Vec<SegmentFault>,
     /// Periods in which the backup did not follow the source, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outages: Vec<Outage>,

@@ -112,9 +112,12 @@ pub struct SegmentFault {
     /// The hybrid timestamp of an insert that was skipped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped_ts: Option<u64>,
-    /// Whether this record ends an earlier one: a later flush has stored that insert.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_mended: bool,
+    /// The ID of the binlog that repeats another.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub binlog: Option<i64>,
+    /// If this record ends an earlier one: the revision at which a later flush has stored the skipped insert.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mended_at: Option<Revision>,
 }
 
 /// What Milvus has done wrong with a segment.
@@ -130,7 +133,12 @@ pub enum SegmentFaultKind {
 impl SegmentFault {
     /// Whether both are the same finding.
     pub fn is_same(&self, other: &Self) -> bool {
-        (self.kind, self.segment) == (other.kind, other.segment)
+        (self.kind, self.segment, self.binlog) == (other.kind, other.segment, other.binlog)
+    }
+
+    /// Whether a revision of its timeline may have it.
+    pub fn may_affect(&self, revision: Revision) -> bool {
+        self.before.is_none_or(|before| before < revision) && self.mended_at.is_none_or(|mended| revision < mended)
     }
 }
 

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost::Message;
 
 use crate::data::logical::CollectionName;
-use crate::ids::{CollectionId, DatabaseId, HybridTs, SegmentId, canonical_number};
+use crate::ids::{CollectionId, DatabaseId, HybridTs, LogId, SegmentId, canonical_number};
 use crate::metadata::catalog::DEFAULT_DATABASE;
 use crate::metadata::roots::{Part, Roots};
 use crate::metadata::value::{SegmentState, TOMBSTONE};
@@ -66,6 +66,17 @@ pub struct WriteState {
     pub has_open_segment: bool,
 }
 
+/// A segment that has the same messages twice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DoubledSegment {
+    /// Its collection.
+    pub collection: CollectionId,
+    /// Its ID.
+    pub segment: SegmentId,
+    /// The first binlog that repeats another.
+    pub binlog: LogId,
+}
+
 /// Identifies the etcd key of a collection. A restored copy under another root path has the same ID.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct CollectionKey {
@@ -89,8 +100,10 @@ struct Instance {
     checkpoints: BTreeMap<String, HybridTs>,
     /// The channel of each growing or sealed segment.
     open_segments: BTreeMap<(CollectionId, SegmentId), String>,
-    /// The segments with two binlogs that begin at the same time.
-    repeating_segments: BTreeMap<(CollectionId, SegmentId), ()>,
+    /// For each segment that has one, the first binlog that begins at the same time as an earlier one.
+    repeated_binlogs: BTreeMap<(CollectionId, SegmentId), LogId>,
+    /// The channel of each segment that is being imported.
+    importing_segments: BTreeMap<(CollectionId, SegmentId), String>,
 }
 
 /// The classes of keys that the census reads.
@@ -149,20 +162,25 @@ impl Census {
 
     /// The growing and sealed segments that have the same messages twice. Compactions and imports may put rows of one time
     /// into several binlogs, but each flush of a queue begins after the one before.
-    pub fn list_doubled_segments(&self) -> impl Iterator<Item = (CollectionId, SegmentId)> {
+    pub fn list_doubled_segments(&self) -> impl Iterator<Item = DoubledSegment> {
         self.instances.values().flat_map(|instance| {
-            instance.repeating_segments.keys().copied().filter(|ids| instance.open_segments.contains_key(ids))
+            let open = instance.repeated_binlogs.iter().filter(|(ids, _)| instance.open_segments.contains_key(ids));
+            open.map(|(&(collection, segment), &binlog)| DoubledSegment { collection, segment, binlog })
         })
     }
 
     /// The segment that gets the same messages twice with this put. A closed one counts only if the key had a value before,
-    /// and the repeated binlogs span a period: those of a compaction are put at once, and those of an import have one time.
-    pub fn doubled_by(&self, key: &[u8], value: &[u8], is_new_key: bool) -> Option<(CollectionId, SegmentId)> {
-        let (prefix, CensusKey::FirstBinlogs(collection, id)) = classify(key)? else { return None };
-        let (instance, ids) = (self.instances.get(prefix)?, (collection, id));
-        let repeated = find_repeated_binlog(value).filter(|_| !instance.repeating_segments.contains_key(&ids))?;
-        let is_appended = !is_new_key && repeated.timestamp_from < repeated.timestamp_to;
-        (is_appended || instance.open_segments.contains_key(&ids)).then_some(ids)
+    /// since the binlogs of a compaction are put at once.
+    pub fn doubled_by(&self, key: &[u8], value: &[u8], is_new_key: bool) -> Option<DoubledSegment> {
+        let (prefix, CensusKey::FirstBinlogs(collection, segment)) = classify(key)? else { return None };
+        let (instance, ids) = (self.instances.get(prefix)?, (collection, segment));
+        let binlog = find_repeated_binlog(value).filter(|_| !instance.repeated_binlogs.contains_key(&ids))?;
+        let is_appended = !is_new_key && !instance.importing_segments.contains_key(&ids);
+        (is_appended || instance.open_segments.contains_key(&ids)).then_some(DoubledSegment {
+            collection,
+            segment,
+            binlog,
+        })
     }
 
     /// Whether this put gives a segment a binlog with the rows of this time.
@@ -292,12 +310,19 @@ impl Census {
             }
             CensusKey::Segment(collection, id) => {
                 let segment = value.and_then(|value| proto::SegmentInfo::decode(value).ok());
-                let channel = segment.filter(is_open).map(|segment| segment.insert_channel);
-                set(&mut self.instance(prefix).open_segments, (collection, id), channel);
+                let channel_if = |test: fn(&proto::SegmentInfo) -> bool| {
+                    segment.as_ref().filter(|segment| test(segment)).map(|segment| segment.insert_channel.clone())
+                };
+                let instance = self.instance(prefix);
+                set(&mut instance.open_segments, (collection, id), channel_if(is_open));
+                set(&mut instance.importing_segments, (collection, id), channel_if(|segment| segment.is_importing));
             }
             CensusKey::FirstBinlogs(collection, id) => {
-                let repeats = value.and_then(find_repeated_binlog).map(drop);
-                set(&mut self.instance(prefix).repeating_segments, (collection, id), repeats);
+                set(
+                    &mut self.instance(prefix).repeated_binlogs,
+                    (collection, id),
+                    value.and_then(find_repeated_binlog),
+                );
             }
         }
     }
@@ -378,9 +403,9 @@ pub(crate) fn is_open(segment: &proto::SegmentInfo) -> bool {
 }
 
 /// A binlog that begins at the same time as an earlier one.
-fn find_repeated_binlog(binlogs: &[u8]) -> Option<proto::Binlog> {
+fn find_repeated_binlog(binlogs: &[u8]) -> Option<LogId> {
     let mut beginnings = BTreeSet::new();
-    list_dated_binlogs(binlogs).find(|log| !beginnings.insert(log.timestamp_from))
+    list_dated_binlogs(binlogs).find(|log| !beginnings.insert(log.timestamp_from)).map(|log| LogId(log.log_id))
 }
 
 /// Early releases leave the times out.

@@ -261,7 +261,10 @@ impl Case<'_> {
     fn has_same_collections(&self) -> bool {
         let (Ok(live), Some(Ok(preview))) = (&self.findings.live, &self.findings.preview) else { return false };
         let list_ids = |all: &[Collection]| all.iter().map(|one| one.id).collect::<BTreeSet<_>>();
-        self.findings.archive.setback.is_none() && list_ids(&live.collections) == list_ids(&preview.collections)
+        // a restore keeps the IDs
+        let is_same_timeline =
+            preview.timeline == self.findings.archive.timeline && self.findings.archive.setback.is_none();
+        is_same_timeline && list_ids(&live.collections) == list_ids(&preview.collections)
     }
 
     /// Another command that needs the agent's configuration.

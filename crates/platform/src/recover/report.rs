@@ -181,7 +181,8 @@ pub(super) fn list_undone(case: &Case<'_>, preview: &Preview) -> Vec<String> {
         Some(then) => Some(format!("{} has {} now, and goes back to {}", printable(&now.name), rows(now), rows(then))),
         None => Some(format!("{} with its {} did not exist then", printable(&now.name), rows(now))),
     };
-    let live = case.findings.live.iter().flat_map(|live| &live.collections);
+    // a kept queue brings the later writes back
+    let live = case.findings.live.iter().filter(|_| !case.keeps_queue(preview)).flat_map(|live| &live.collections);
     shorten(live.filter_map(compare).collect())
 }
 
@@ -224,8 +225,10 @@ pub(super) fn list_warnings(case: &Case<'_>, preview: &Preview) -> Vec<String> {
 
 /// Why and how to keep a queue that the archive does not have.
 pub(super) fn offer_queue(options: &Options, flags: &[&str]) -> String {
+    let timeline = options.choice.timeline.map(|timeline| timeline.to_string());
     let at = options.choice.at.iter().flat_map(|at| ["--at", at.as_str()]);
-    let flags: Vec<&str> = flags.iter().copied().chain(at).chain(["--keep-queue"]).collect();
+    let timeline = timeline.iter().flat_map(|timeline| ["--timeline", timeline.as_str()]);
+    let flags: Vec<&str> = flags.iter().copied().chain(timeline).chain(at).chain(["--keep-queue"]).collect();
     format!(
         "It may have the only copy of the last ten minutes of writes. If it is intact, and the backup ran until the store \
          was lost, keep it: {}",

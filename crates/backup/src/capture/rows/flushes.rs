@@ -35,7 +35,8 @@ impl Follower {
                     segment: path.segment.0,
                     before: self.flushes_checked_at,
                     skipped_ts: Some(time.0),
-                    is_mended: false,
+                    binlog: None,
+                    mended_at: None,
                 };
                 self.send(RecordBody::SegmentFault(fault)).await.map_err(Failure::Fatal)?;
             }

@@ -49,7 +49,7 @@ pub(crate) struct CollectionWrites {
 
 impl Collections {
     pub(super) fn new(census: Census, revision: Revision) -> Self {
-        let faults = census.list_doubled_segments().map(|ids| describe_doubled(ids, None)).collect();
+        let faults = census.list_doubled_segments().map(|found| describe_doubled(found, None)).collect();
         Self { census, revision, beyond_log_at: revision, faults, ..Self::default() }
     }
 
@@ -61,7 +61,7 @@ impl Collections {
             Event::Put { key, value, version, .. } => self.census.doubled_by(key, value, *version == 1),
             Event::Delete { .. } => None,
         });
-        self.faults.extend(doubled.map(|ids| describe_doubled(ids, Some(changes.revision.before()))));
+        self.faults.extend(doubled.map(|found| describe_doubled(found, Some(changes.revision.before()))));
 
         let mut deleted = Vec::new();
         for event in &changes.events {

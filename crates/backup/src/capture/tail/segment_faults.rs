@@ -3,7 +3,7 @@
 use eyrie_archive::limits::COLLECTIONS_NAMED_MAX;
 use eyrie_archive::record::{Collection, SegmentFault, SegmentFaultKind};
 use eyrie_archive::{RecordBody, Revision};
-use eyrie_milvus::census::Census;
+use eyrie_milvus::census::{Census, DoubledSegment};
 use eyrie_milvus::ids::{CollectionId, HybridTs, SegmentId};
 
 use super::run::Run;
@@ -12,18 +12,15 @@ use crate::change::RevisionChanges;
 use crate::progress::Event;
 
 /// A segment that has the same messages twice, but not yet at the revision `before`.
-pub(super) fn describe_doubled(
-    (collection, segment): (CollectionId, SegmentId),
-    before: Option<Revision>,
-) -> SegmentFault {
-    let collection = Collection { id: collection.0, name: None };
+pub(super) fn describe_doubled(doubled: DoubledSegment, before: Option<Revision>) -> SegmentFault {
     SegmentFault {
         kind: SegmentFaultKind::Doubled,
-        collection,
-        segment: segment.0,
+        collection: Collection { id: doubled.collection.0, name: None },
+        segment: doubled.segment.0,
         before,
         skipped_ts: None,
-        is_mended: false,
+        binlog: Some(doubled.binlog.0),
+        mended_at: None,
     }
 }
 
@@ -36,7 +33,9 @@ impl Run<'_> {
             puts.any(|(key, value)| Census::stores_rows_of(key, value, SegmentId(fault.segment), time))
         };
         let mended = self.writer.catalog().current().segment_faults.iter().filter(is_mended);
-        self.collections.faults.extend(mended.map(|fault| SegmentFault { is_mended: true, ..fault.clone() }));
+        self.collections
+            .faults
+            .extend(mended.map(|fault| SegmentFault { mended_at: Some(changes.revision), ..fault.clone() }));
     }
 
     /// Records what the change log has shown.
@@ -45,9 +44,9 @@ impl Run<'_> {
             return Ok(());
         }
         for fault in std::mem::take(&mut self.collections.faults) {
-            match fault.is_mended {
-                true => self.writer.append(RecordBody::SegmentFault(fault)).await?,
-                false => self.record_segment_fault(fault).await?,
+            match fault.mended_at {
+                Some(_) => self.writer.append(RecordBody::SegmentFault(fault)).await?,
+                None => self.record_segment_fault(fault).await?,
             }
         }
         Ok(())

@@ -1,6 +1,5 @@
 //! Chooses the point in time. Stops where the default would lose data, and warns where the choice may surprise.
 
-use eyrie_archive::record::SegmentFault;
 use eyrie_archive::{
     Catalog, Completeness, EndBound, LostData, MissingData, PointInTime, RecoveryPoint, RestoreRequest, Revision,
     Scope, SourceLoss, Timeline,
@@ -59,8 +58,9 @@ pub(super) async fn choose(
     warnings.extend(choice.check_fallback(revision_of(&point)).await?);
     let mut chosen = asked;
     chosen.revision = revision_of(&point);
-    let is_included = |fault: &&SegmentFault| fault.before.is_none_or(|before| before < chosen.revision);
-    warnings.extend(choice.line.all_segment_faults().filter(is_included).cloned().map(Warning::FollowsSegmentFault));
+    let faults = choice.line.all_segment_faults().chain(&choice.line.mended_faults);
+    warnings
+        .extend(faults.filter(|fault| fault.may_affect(chosen.revision)).cloned().map(Warning::FollowsSegmentFault));
     Ok(ChosenPoint { chosen, point, warnings })
 }
 

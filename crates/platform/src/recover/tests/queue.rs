@@ -40,6 +40,10 @@ fn a_broker_can_be_kept_for_the_newest_point_of_a_store_that_has_the_same_collec
     keeping.choice.keeps_queue = true;
     assert!(with_broker(Live { is_archived: false, ..healthy() }).recover(&keeping).unwrap().is_some());
 
+    let mut restored = with_broker(healthy());
+    restored.findings.archive.timeline = 2;
+    assert!(restored.refusal(&keeping).contains("cannot be kept"));
+
     let collections = vec![birds(3), Collection { id: 99, ..birds(1) }];
     let refusal = with_broker(Live { collections, ..healthy() }).refusal(&keeping);
     assert!(refusal.contains("cannot be kept"), "{refusal}");
