@@ -140,6 +140,12 @@ impl RunningBroker {
         }
     }
 
+    /// The variables with the secrets of the logins, which an archive does not keep.
+    pub fn list_secrets() -> [(String, String); 2] {
+        [("EYRIE_KAFKA_PASSWORD", "right"), ("EYRIE_PULSAR_TOKEN", PULSAR_TOKEN)]
+            .map(|(name, value)| (name.into(), value.into()))
+    }
+
     /// Milvus's settings, as variables. It does without TLS, and with Kafka also without a login.
     pub fn list_variables(&self) -> Vec<String> {
         let mut variables = self.nodes[0].list_milvus_variables();

@@ -282,6 +282,9 @@ impl Deployment {
                 (None, Some((named, broker))) => {
                     broker.delete_topics(&self.machine, &Vec::from_iter(named[1].split(", ")))?
                 }
+                (None, None) if output.contains("Next: set the variables EYRIE_") => {
+                    self.machine.environment.extend(RunningBroker::list_secrets());
+                }
                 (None, None) => break,
             }
             (is_done, output) = self.machine.try_run(&command)?;
