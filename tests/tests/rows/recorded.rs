@@ -156,7 +156,8 @@ fn archive_and_restore(name: &str) -> Result<()> {
     let writes = |name| json!({"collection": name, "inserts": 15, "deletes": 8});
     ensure!(plan["rows"]["collections"] == json!([writes("default.birds"), writes("default.texts")]), "{plan}");
     let warnings = plan["warnings"].as_array().context("warnings")?;
-    let is_about_start = |warning: &Value| warning.as_str().is_some_and(|text| text.contains("skip sync"));
+    let is_about_start =
+        |warning: &Value| warning.as_str().is_some_and(|text| text.contains("can lose the replayed rows"));
     ensure!(
         warnings.len() == usize::from(name.starts_with("2.6")) && warnings.iter().all(is_about_start),
         "{warnings:?}"
