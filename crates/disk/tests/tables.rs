@@ -226,6 +226,8 @@ fn defragmentation_gives_room_back_while_writes_continue() {
         });
         tables.stage(change(chunk as u64 + 1, ops.collect())).unwrap();
     }
+    // A record that is dropped in the commit that adds it never takes room in the file.
+    tables.flush().unwrap();
     let drops =
         (2..100).flat_map(|main| (0..500).map(move |sub| TableOp::DropRecord { at: at(main, sub), tombstone: false }));
     tables.stage(Change { applied: None, ops: drops.collect() }).unwrap();
