@@ -14,6 +14,7 @@ use reqsign_file_read_tokio::TokioFileRead;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use super::other_clouds::{Alibaba, Tencent};
 use crate::ErrorKind;
 use crate::backends::http::{chain, local_client};
 use crate::bucket::BucketConfig;
@@ -172,6 +173,8 @@ impl Machine {
                     Box::new(AssumeRoleWithWebIdentityCredentialProvider::default()),
                 ),
                 ("the container's credentials service", Box::new(ECSCredentialProvider::default())),
+                ("the identity of the variables ALIBABA_CLOUD_*", Box::new(Alibaba)),
+                ("the role of TKE_ROLE_ARN", Box::new(Tencent)),
             ],
             own: IMDSv2CredentialProvider::default(),
             responded,

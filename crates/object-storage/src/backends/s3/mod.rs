@@ -12,6 +12,7 @@ mod client;
 mod delete;
 mod identity;
 mod lock;
+mod other_clouds;
 mod place;
 mod response;
 #[cfg(test)]

@@ -30,11 +30,12 @@ impl BucketAddress {
         let given = |value: Option<String>| value.filter(|value| !value.is_empty());
         let first = |names: &[&str]| names.iter().find_map(|name| given(env(name)));
         let endpoint = given(config.endpoint.clone()).or_else(|| first(&ENDPOINTS));
-        let endpoint = endpoint.map(|endpoint| endpoint.trim_end_matches('/').to_owned());
+        let endpoint = endpoint.map(|endpoint| without_default_port(endpoint.trim_end_matches('/')).to_owned());
         let region = given(config.region.clone())
             .or_else(|| endpoint.as_deref().and_then(region_of).map(str::to_owned))
             .or_else(|| first(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
-        let by_host = endpoint.as_deref().is_some_and(|endpoint| BY_HOST.iter().any(|host| endpoint.ends_with(host)));
+        let host = endpoint.as_deref().and_then(host_of).unwrap_or_default();
+        let by_host = BY_HOST.iter().any(|domain| host.ends_with(domain));
         // The wildcard certificate *.s3.amazonaws.com does not cover bucket names that contain a dot.
         let path_style = config.path_style.unwrap_or((endpoint.is_some() && !by_host) || bucket.contains('.'));
         (Self { endpoint, bucket: bucket.to_owned(), path_style }, region)
@@ -65,11 +66,22 @@ impl BucketAddress {
     }
 }
 
-/// The region in an AWS or Alibaba host name: `s3.eu-west-1.amazonaws.com`, `s3-eu-west-1.…`,
+fn host_of(endpoint: &str) -> Option<&str> {
+    endpoint.split_once("://")?.1.split([':', '/']).next()
+}
+
+/// The header `Host` is sent without it, and so must be signed without it.
+fn without_default_port(endpoint: &str) -> &str {
+    endpoint.strip_suffix(if endpoint.starts_with("https://") { ":443" } else { ":80" }).unwrap_or(endpoint)
+}
+
+/// The region in an AWS, Alibaba or Tencent host name: `s3.eu-west-1.amazonaws.com`, `s3-eu-west-1.…`,
 /// `s3.dualstack.eu-west-1.…`, `oss-cn-beijing-internal.aliyuncs.com`.
 fn region_of(endpoint: &str) -> Option<&str> {
-    let (_, host) = endpoint.split_once("://")?;
-    let host = host.split([':', '/']).next()?;
+    let host = host_of(endpoint)?;
+    if let Some(name) = host.strip_suffix(".myqcloud.com") {
+        return name.strip_prefix("cos.");
+    }
     if let Some(name) = host.strip_suffix(".aliyuncs.com") {
         return name.rsplit('.').next().map(|name| name.trim_end_matches("-internal"));
     }
@@ -109,6 +121,7 @@ mod tests {
             ("https://s3.cn-north-1.amazonaws.com.cn", Some("cn-north-1")),
             ("https://s3.amazonaws.com", None),
             ("https://oss-cn-hangzhou-internal.aliyuncs.com", Some("oss-cn-hangzhou")),
+            ("https://cos.ap-beijing.myqcloud.com:443", Some("ap-beijing")),
             ("https://s3.oss-cn-beijing.aliyuncs.com", Some("oss-cn-beijing")),
             ("http://minio-1:9000", None),
         ] {
@@ -128,7 +141,7 @@ mod tests {
         assert_eq!(amazon.address("cn-north-1", "c", &[]), "https://b.s3.cn-north-1.amazonaws.com.cn/c");
         let (dotted, _) = place("my.bucket", None, &[]);
         assert_eq!(dotted.address("eu-west-1", "c", &[]), "https://s3.eu-west-1.amazonaws.com/my.bucket/c");
-        let (alibaba, _) = place("b", Some("https://oss-cn-beijing.aliyuncs.com"), &[]);
+        let (alibaba, _) = place("b", Some("https://oss-cn-beijing.aliyuncs.com:443"), &[]);
         assert_eq!(alibaba.address("x", "c", &[]), "https://b.oss-cn-beijing.aliyuncs.com/c");
         assert!(no_address("a/../b").is_some() && no_address("./a").is_some() && no_address("a..b/.c").is_none());
     }
