@@ -26,6 +26,10 @@ pub(crate) trait Backend: Debug + Send + Sync {
 
     async fn move_aside(&self, suffix: &str) -> Result<Vec<PathBuf>>;
 
+    async fn list_topics(&self) -> Result<Vec<String>>;
+
+    async fn delete_topics(&self, names: &[String]) -> Result<()>;
+
     async fn read_retention(&self, channels: &[Channel]) -> Result<Option<Retention>>;
 }
 

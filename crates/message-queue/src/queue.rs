@@ -8,6 +8,7 @@ use eyrie_milvus::QueueKind;
 use eyrie_object_storage::bucket::Bucket;
 
 use crate::backend::Backend;
+use crate::network::Retries;
 use crate::rebuild::Rebuilder;
 use crate::rocksmq::RocksMq;
 use crate::woodpecker::Store;
@@ -109,6 +110,30 @@ impl Queue {
     /// queues.
     pub async fn move_aside(&self, suffix: &str) -> Result<Vec<PathBuf>> {
         self.backend.move_aside(suffix).await
+    }
+
+    /// The names of all topics of a broker, in Pulsar those of the namespace. Other queues have none.
+    ///
+    /// # Errors
+    /// The broker cannot be reached, or refuses.
+    pub async fn list_topics(&self) -> Result<Vec<String>> {
+        self.backend.list_topics().await
+    }
+
+    /// Deletes topics of a broker with all their messages, and waits until they are gone. They need not exist.
+    ///
+    /// # Errors
+    /// The broker refuses, or this is another queue.
+    pub async fn delete_topics(&self, names: &[String]) -> Result<()> {
+        self.backend.delete_topics(names).await?;
+
+        let mut retries = Retries::new();
+        while let Some(left) = self.list_topics().await?.into_iter().find(|name| names.contains(name)) {
+            retries
+                .pause_after(Error::unavailable(format!("the topic {left} still exists; a client may use it")))
+                .await?;
+        }
+        Ok(())
     }
 
     /// Returns a writer for these channels.

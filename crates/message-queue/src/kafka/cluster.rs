@@ -105,6 +105,17 @@ impl Cluster {
         Ok(response)
     }
 
+    /// With `ZooKeeper`, only the controller creates and deletes topics.
+    pub(super) async fn call_controller<R: Request + Sync>(&mut self, request: &R) -> Result<R::Response> {
+        let metadata = self.describe(&[]).await?;
+        if let Some(address) = find_address(&metadata, metadata.controller_id)
+            && let Ok(response) = self.call_at(&address, request).await
+        {
+            return Ok(response);
+        }
+        self.call_any(request).await
+    }
+
     /// The address of a topic's leader; `None` if the topic does not exist.
     pub(super) async fn find_leader(&mut self, topic: &str) -> Result<Option<String>> {
         if let Some(leader) = self.leaders.get(topic) {

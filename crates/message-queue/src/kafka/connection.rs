@@ -16,13 +16,14 @@ use crate::network::{Credentials, Socket};
 use crate::{Error, ErrorKind, Result, limits};
 
 /// The newest versions that are used. Later ones name topics by IDs, or add nothing that is needed here.
-const VERSIONS: [(ApiKey, i16); 9] = [
+const VERSIONS: [(ApiKey, i16); 10] = [
     (ApiKey::Produce, 8),
     (ApiKey::Fetch, 11),
     (ApiKey::ListOffsets, 2),
     (ApiKey::Metadata, 8),
     (ApiKey::SaslHandshake, 1),
     (ApiKey::CreateTopics, 4),
+    (ApiKey::DeleteTopics, 3),
     (ApiKey::InitProducerId, 1),
     (ApiKey::DescribeConfigs, 2),
     (ApiKey::SaslAuthenticate, 0),

@@ -3,6 +3,7 @@
 mod cluster;
 mod config;
 mod connection;
+mod deletion;
 mod reader;
 mod records;
 mod topics;
@@ -56,6 +57,14 @@ impl Backend for KafkaConfig {
 
     async fn move_aside(&self, _suffix: &str) -> Result<Vec<PathBuf>> {
         Err(Error::not_empty("Kafka's topics cannot be renamed"))
+    }
+
+    async fn list_topics(&self) -> Result<Vec<String>> {
+        deletion::list_topics(&mut Cluster::connect(self).await?).await
+    }
+
+    async fn delete_topics(&self, names: &[String]) -> Result<()> {
+        deletion::delete_topics(&mut Cluster::connect(self).await?, names).await
     }
 
     async fn read_retention(&self, channels: &[Channel]) -> Result<Option<Retention>> {

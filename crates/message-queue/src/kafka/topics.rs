@@ -148,18 +148,7 @@ impl TopicPlan {
             .with_timeout_ms(limits::KAFKA_OPERATION_TIMEOUT_MS)
             .with_validate_only(mode == Mode::Validate);
 
-        // with ZooKeeper, only the controller creates topics
-        let metadata = cluster.describe(&[]).await?;
-        let controller = find_address(&metadata, metadata.controller_id);
-        let at_controller = match controller {
-            Some(address) => cluster.call_at(&address, &request).await.ok(),
-            None => None,
-        };
-        let response = match at_controller {
-            Some(response) => response,
-            None => cluster.call_any(&request).await?,
-        };
-
+        let response = cluster.call_controller(&request).await?;
         for topic in response.topics.iter().filter(|topic| topic.error_code != ResponseError::TopicAlreadyExists.code())
         {
             let reason = topic.error_message.as_ref().map(|text| format!(" ({text})")).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The few calls of Pulsar's administration that its binary protocol lacks: retention, and the creation of topics.
+//! The few calls of Pulsar's administration that its binary protocol lacks: retention, and the list of topics and its changes.
 
 use std::time::Duration;
 
@@ -78,6 +78,19 @@ impl<'c> Admin<'c> {
 
     pub(super) async fn create_topic(&self, channel: &str) -> Result<()> {
         self.call(Method::PUT, &self.path_of(channel), Some(&json!({}))).await.map(drop)
+    }
+
+    /// The names of the namespace's topics, without the namespace.
+    pub(super) async fn list_topics(&self) -> Result<Vec<String>> {
+        let listed = self.call(Method::GET, &format!("persistent/{}", self.config.namespace), None).await?;
+        let names =
+            listed.as_array().ok_or_else(|| Error::config("Pulsar's administration does not list its topics"))?;
+        Ok(names.iter().filter_map(|name| name.as_str()?.rsplit('/').next().map(str::to_owned)).collect())
+    }
+
+    /// Also deletes the subscriptions that a killed Milvus has left.
+    pub(super) async fn delete_topic(&self, channel: &str) -> Result<()> {
+        self.call(Method::DELETE, &format!("{}?force=true", self.path_of(channel)), None).await.map(drop)
     }
 
     async fn read_default_retention(&self) -> Result<Retention> {

@@ -64,6 +64,18 @@ impl Backend for PulsarConfig {
         Err(Error::not_empty("Pulsar's topics cannot be renamed"))
     }
 
+    async fn list_topics(&self) -> Result<Vec<String>> {
+        Admin::new(self).await?.list_topics().await
+    }
+
+    async fn delete_topics(&self, names: &[String]) -> Result<()> {
+        let admin = Admin::new(self).await?;
+        for name in admin.list_topics().await?.iter().filter(|name| names.contains(name)) {
+            admin.delete_topic(name).await?;
+        }
+        Ok(())
+    }
+
     async fn read_retention(&self, channels: &[Channel]) -> Result<Option<Retention>> {
         Admin::new(self).await?.read_retention(channels).await.map(Some)
     }

@@ -79,6 +79,14 @@ impl Backend for RocksMq {
         run_blocking(move || folder::move_aside(&path, &suffix)).await
     }
 
+    async fn list_topics(&self) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+
+    async fn delete_topics(&self, _names: &[String]) -> Result<()> {
+        Err(crate::Error::config("rocksmq has no topics to delete"))
+    }
+
     async fn read_retention(&self, _channels: &[Channel]) -> Result<Option<Retention>> {
         Ok(None)
     }

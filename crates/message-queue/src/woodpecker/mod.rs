@@ -99,6 +99,14 @@ impl Backend for Store {
         }
     }
 
+    async fn list_topics(&self) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+
+    async fn delete_topics(&self, _names: &[String]) -> Result<()> {
+        Err(crate::Error::config("Woodpecker has no topics to delete"))
+    }
+
     async fn read_retention(&self, _channels: &[Channel]) -> Result<Option<Retention>> {
         Ok(None)
     }
