@@ -80,6 +80,12 @@ groups:
         annotations:
           summary: Milvus serves a collection whose key was deleted from etcd
           description: Do not restart Milvus. Copy the rows to a new collection first; the agent's /healthz has its ID.
+      - alert: EyrieBackupMilvusMoved
+        expr: eyrie_backup_alarm{alarm="milvus_moved"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: Milvus uses another store, bucket or queue than its backup
+          description: Its new data is not backed up. Run `eyrie backup init` with --replace.
       - alert: EyrieBackupRowsStoredWrongly
         expr: eyrie_backup_alarm{alarm="rows_stored_wrongly"} == 1
         labels: {severity: critical}

@@ -34,6 +34,7 @@ const AGENT: [(&str, &[Course]); 30] = [
     ("EyrieBackupJobsLate", &[("eyrie_backup_alarm{alarm=\"jobs_late\"}", "1+0")]),
     ("EyrieBackupBucketDamaged", &[("eyrie_backup_alarm{alarm=\"bucket_damaged\"}", "1+0")]),
     ("EyrieBackupSourceEmptied", &[("eyrie_backup_alarm{alarm=\"source_emptied\"}", "1+0")]),
+    ("EyrieBackupMilvusMoved", &[("eyrie_backup_alarm{alarm=\"milvus_moved\"}", "1+0")]),
     ("EyrieBackupRowsStoredWrongly", &[("eyrie_backup_alarm{alarm=\"rows_stored_wrongly\"}", "1+0")]),
     ("EyrieBackupCollectionUnnamed", &[("eyrie_backup_alarm{alarm=\"collection_unnamed\"}", "1+0")]),
     ("EyrieBackupSourceLostData", &[("eyrie_backup_alarm{alarm=\"source_lost_data\"}", "1+0")]),

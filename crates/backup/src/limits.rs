@@ -480,6 +480,14 @@ pub(crate) const RECOVERY_STORE_LIMIT: Duration = Duration::from_secs(20);
 pub(crate) const RECOVERY_CALL_LIMIT: Duration = Duration::from_secs(120);
 /// Pause between two such attempts. Each may read the catalog.
 pub(crate) const RECOVERY_POLL: Duration = Duration::from_secs(2);
+/// Time in which a store or a Milvus that should be stopped would respond.
+pub(crate) const RECOVERY_SILENCE_LIMIT: Duration = Duration::from_secs(3);
+/// Time limit of a request to Milvus's port for health checks, and of a connection to its API.
+pub(crate) const MILVUS_PROBE_LIMIT: Duration = Duration::from_secs(5);
+/// Pause between two comparisons of the running Milvus with what the agent follows. Milvus logs each request.
+pub(crate) const MILVUS_WATCH_PAUSE: Duration = Duration::from_secs(30);
+/// Age up to which `check` believes the agent's last finding that Milvus has moved.
+pub(crate) const MILVUS_MOVE_VALID_MS: u64 = 5 * 60_000;
 /// How long a recovery reports lost messages of the queue, and a store that has gone back. After a day, a rollback would
 /// lose more than it restores.
 pub(crate) const RECOVERY_LOSS_MS: u64 = 24 * 3600 * 1000;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use eyrie_backup::config::Config;
+use eyrie_backup::config::{Config, QueueConfig};
 use eyrie_backup::{Error, ErrorKind, Result};
 use eyrie_object_storage::bucket::{Secret, SecretSource};
 use eyrie_platform::init::Secrets;
@@ -74,13 +74,18 @@ pub(crate) fn parse(text: &str) -> Result<Config> {
     Ok(config)
 }
 
-/// Replaces the references to files in `folder` by their content, for the source, the two buckets and the queue.
+/// Replaces the references to files in `folder` by their content, for all connections.
 pub(crate) fn give_secrets(config: &mut Config, folder: &Path, secrets: &Secrets) {
-    let (bucket, queue) = config.milvus.as_mut().map(|milvus| (&mut milvus.bucket, &mut milvus.queue)).unzip();
-    let buckets = bucket.into_iter().chain([&mut config.archive]);
-    let keys = buckets.flat_map(|bucket| [&mut bucket.access_key, &mut bucket.secret_key, &mut bucket.session_token]);
-    let of_queue = queue.and_then(|queue| queue.as_mut()?.secret_mut());
-    for source in keys.chain([&mut config.source.password]).flatten().chain(of_queue) {
+    let mut buckets = vec![&mut config.archive];
+    let mut all: Vec<&mut SecretSource> = config.source.password.iter_mut().collect();
+    if let Some(milvus) = &mut config.milvus {
+        buckets.push(&mut milvus.bucket);
+        all.extend(milvus.password.iter_mut().chain(milvus.queue.as_mut().and_then(QueueConfig::secret_mut)));
+    }
+    let keys = buckets.into_iter().flat_map(|one| [&mut one.access_key, &mut one.secret_key, &mut one.session_token]);
+    all.extend(keys.flatten().chain(config.agent.notify.iter_mut().filter_map(|target| target.webhook_from.as_mut())));
+
+    for source in all {
         let is_meant = |name: &str| *source == SecretSource::File(folder.join(name));
         if let Some((_, secret)) = secrets.iter().find(|(name, _)| is_meant(name)) {
             *source = SecretSource::Given(Secret::new(secret.as_str()));
@@ -94,8 +99,6 @@ fn invalid(cause: impl Into<String>) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use eyrie_backup::config::QueueConfig;
-
     use super::*;
 
     const MILVUS: &str =

@@ -23,5 +23,7 @@ pub use tool::{Output, Tool};
 pub const AGENT_NAME: &str = "eyrie-agent";
 /// The label of the agent's workload in Kubernetes. Its value is the name of Milvus's release.
 pub const AGENT_LABEL: &str = "eyrie.io/backup-of";
+/// The working directory of Milvus's image.
+const MILVUS_HOME: &str = "/milvus";
 /// The agent's configuration file, in its container.
 pub const AGENT_CONFIG: &str = "/etc/eyrie/eyrie.yaml";

@@ -8,6 +8,8 @@ pub const REQUEST_TIMEOUT_FLAG: &str = "--request-timeout=60s";
 pub const ERROR_LINES_MAX: usize = 8;
 /// Maximum length of a name in Kubernetes that is also used as a label or in DNS.
 pub const NAME_BYTES_MAX: usize = 63;
+/// Maximum length of the full name of a setting of Milvus. Each name repeats those of its sections.
+pub const SETTING_NAME_BYTES_MAX: usize = 1024;
 /// Time in which the pod for the checks of `init` must start. It may have to pull its image.
 pub const CHECK_POD_START_LIMIT: std::time::Duration = std::time::Duration::from_secs(240);
 /// Seconds after which that pod ends by itself, if `init` was killed before it could delete it.
@@ -22,6 +24,14 @@ pub const POLL_FIRST: Duration = Duration::from_millis(500);
 pub const POLL_MAX: Duration = Duration::from_secs(3);
 /// Time that Milvus gets to stop. It often hangs then, and a kill loses no acknowledged write.
 pub const MILVUS_STOP_GRACE: Duration = Duration::from_secs(15);
+/// Time after that in which the kubelet ends a pod, if it accepts a shorter grace period at all.
+pub const KUBELET_KILL_LIMIT: Duration = Duration::from_secs(8);
+/// Time in which an agent ends after SIGTERM. It first stores what it has read.
+pub const AGENT_STOP_LIMIT: Duration = Duration::from_secs(90);
+/// Seconds after which a worker that gets its order through `kubectl exec` ends by itself.
+pub const WAITING_WORKER_LIFE_SECS: u32 = 3600;
+/// Seconds for which a store that the user restores is awaited, before the command says how to do that.
+pub const OWN_STORE_WAIT_SECS: u64 = 5;
 /// Time in which the agent archives Milvus's last writes, which takes it two seconds, before it is stopped.
 pub const AGENT_CATCH_UP: Duration = Duration::from_secs(5);
 /// Time in which a worker must start and get its order, including the pull of its image and the attachment of volumes.

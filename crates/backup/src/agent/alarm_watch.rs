@@ -50,7 +50,7 @@ impl AlarmWatch {
                         self.agent.jobs.request(Job::Reconcile);
                     }
                 }
-                self.notices.send(change.event, change.severity, change.text, Some(change.kind));
+                self.notices.send(change.event, change.severity, change.text, Some((change.kind, change.subject)));
             }
             if let Err(why) = state_file::write(&self.path, &tracker) {
                 self.reporter.warn(format!("{why}; notices may be repeated after a restart"));

@@ -22,6 +22,7 @@ mod job_history;
 mod jobs;
 mod lock_keeper;
 mod metrics;
+mod milvus_watch;
 mod monitor;
 mod notify;
 mod replicas;
@@ -51,6 +52,7 @@ use self::http::Pages;
 use self::job_history::JobHistory;
 pub use self::job_history::{JobResult, JobState};
 pub use self::jobs::Job;
+pub use self::milvus_watch::{Followed, locate};
 pub use self::monitor::{KnownArchive, Monitor, SourceCheck};
 use self::notify::Notifications;
 pub use self::notify::{Notice, Severity, send_test_notice};
@@ -172,11 +174,13 @@ impl Agent {
             reporter: reporter.clone(),
         };
         let reporter = notifying(reporter, notices.clone());
+        let status = agent.status.clone();
         let supervisor =
             Supervisor { config: config.clone(), options, reporter: reporter.clone(), agent, notices, stopped };
         let outcome = tokio::select! {
             outcome = supervisor.run(history) => outcome,
             never = watch.run() => match never {},
+            never = milvus_watch::watch(&config, &status, &reporter) => match never {},
             never = lock_keeper::keep_locks(&config, &reporter) => match never {},
         };
 

@@ -150,6 +150,11 @@ impl MilvusSection {
         })
     }
 
+    /// Those of `address`, if it is set.
+    pub(crate) fn host_and_port(&self) -> Option<(String, u16)> {
+        self.api_address().ok().map(|address| (address.host, address.port))
+    }
+
     /// Errors do not repeat the address, since it may contain a password.
     fn api_address(&self) -> Result<ApiAddress> {
         let Some(address) = self.address.as_deref().map(str::trim) else {

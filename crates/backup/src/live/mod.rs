@@ -6,6 +6,7 @@
 //! Milvus writes a file before the key that names it, and marks a segment as dropped before it deletes its files. So
 //! a file that is absent between two readings of the keys that both need it is lost.
 
+mod api;
 mod archived;
 mod check;
 mod metadata;
@@ -15,6 +16,7 @@ mod usage;
 
 use std::path::Path;
 
+pub use self::api::{ApiState, RunningMilvus};
 use async_recursion::async_recursion as boxed;
 pub use eyrie_milvus::damage::{DamagedCollection, DamagedFile, DamagedSegment, Fault};
 

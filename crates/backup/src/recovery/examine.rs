@@ -6,14 +6,16 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::{PointInTime, SourceLoss};
 use eyrie_object_storage::bucket::BucketUrl;
 use eyrie_platform::limits::ARCHIVED_WITHIN;
+use eyrie_platform::recover::parse_release;
 use eyrie_platform::recover::task::{Archive, Collection, Damage, Findings, Live, Loss, Point, Preview};
 
-use super::live::{ArchiveState, BucketState, LiveStore, find_wrong_rows, has_rows};
+use super::live::{ArchiveState, BucketState, LiveStore, find_wrong_rows, has_rows, read_catalog};
 use super::verify::{Expected, await_backup, check_collections};
 use super::worker::{Worker, to_failure};
 use crate::live::BucketVerdict;
 use crate::repository::RequestedPoint;
 use crate::repository::point_in_time::format_at;
+use crate::restore::RestorePlan;
 use crate::{ErrorKind, Result};
 
 impl Worker {
@@ -89,7 +91,7 @@ impl Worker {
         if live.damage.is_none() || live.lacks_queue {
             self.examine_backup(store, &mut live).await;
         }
-        live.wrong_rows = find_wrong_rows(&self.config).await;
+        live.wrong_rows = find_wrong_rows(&read_catalog(&self.config).await?);
         Ok(live)
     }
 
@@ -169,6 +171,9 @@ impl Worker {
             has_objects,
             is_in_bucket: recovered.is_in_bucket,
             can_replace_queue: recovered.can_replace_queue(),
+            has_broker: recovered.queue().is_some_and(|queue| queue.kind().is_broker()),
+            topic_prefix: plan.milvus.iter().find_map(|milvus| milvus.channel_prefix()).map(str::to_owned),
+            version: find_newest_release(&plan),
             keeps_queue: recovered.finds_queue_to_keep().await,
             warnings: plan.warnings.lines(),
             lost: plan.not_restored.lines(),
@@ -205,6 +210,13 @@ fn find_setback(store: Option<&LiveStore>, state: &ArchiveState) -> Option<Loss>
         _ => state.replaced.clone()?,
     };
     Some(Loss { what, timeline: timeline.0, at: "latest".to_owned() })
+}
+
+/// That of a running Milvus, or else the oldest that can have written the keys.
+fn find_newest_release(plan: &RestorePlan) -> Option<String> {
+    let all =
+        plan.milvus.iter().flat_map(|milvus| milvus.versions.iter().cloned().chain([milvus.generation.to_string()]));
+    all.max_by_key(|release| parse_release(release))
 }
 
 fn collection(expected: &Expected) -> Collection {

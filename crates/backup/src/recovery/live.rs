@@ -191,8 +191,8 @@ pub fn find_queue_loss(catalog: &Catalog) -> Option<(UnixMillis, String)> {
 }
 
 /// The rows that the backup has seen Milvus store wrongly, with what to do about them.
-pub(super) async fn find_wrong_rows(config: &Config) -> Option<Failure> {
-    let wrong = WrongRows::of(&read_catalog(config).await.ok()?.protection())?;
+pub(super) fn find_wrong_rows(catalog: &Catalog) -> Option<Failure> {
+    let wrong = WrongRows::of(&catalog.protection())?;
     Some(Failure { what: wrong.to_string(), next: wrong.advise(|words| format!("`eyrie backup {words}`")) })
 }
 

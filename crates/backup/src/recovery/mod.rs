@@ -7,6 +7,8 @@
 //! point     one point in time: its preview, its objects and queue, and each member
 //! data_dir  replaces the content of a data directory, and keeps the old one
 //! replaced  keeps the content of objects that are replaced
+//! stopped   proves that what was stopped does not respond
+//! topics    deletes the topics of a broker whose writes are archived; `old_topics` decides that without containers
 //! verify    rows, searches and the backup after the start
 //! ```
 //! Whoever calls these has stopped what must not run. Each function can be repeated after an interruption.
@@ -14,12 +16,16 @@
 mod data_dir;
 mod examine;
 mod live;
+mod old_topics;
 mod plain;
 mod point;
 mod replaced;
+mod stopped;
+mod topics;
 mod verify;
 mod worker;
 
 pub use self::live::{find_queue_loss, heal_bucket};
-pub use self::plain::{NeededRestore, PlainRecovery, complete_config, examine_plain};
+pub use self::old_topics::OldTopics;
+pub use self::plain::{NeededRestore, PlainRecovery, complete_config, examine_plain, rehearse_plain};
 pub use self::worker::{MemberTargets, Worker, to_failure};

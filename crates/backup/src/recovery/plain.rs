@@ -1,5 +1,7 @@
 //! Decides how a Milvus is recovered that runs as plain processes, or no longer anywhere.
 
+use std::time::Duration;
+
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::{SourceLoss, TimelineId, UnixMillis};
 use eyrie_object_storage::progress::Reporter;
@@ -8,6 +10,7 @@ use eyrie_platform::recover::task::{Order, PROTOCOL, Point, Preview, Task};
 use eyrie_platform::recover::{Diagnosis, Options, diagnose_plain};
 
 use super::live::{ArchiveState, open_bucket};
+use super::old_topics::OldTopics;
 use super::worker::{Worker, invalid};
 use crate::Result;
 use crate::config::{Config, QueueConfig};
@@ -42,6 +45,8 @@ pub struct NeededRestore {
     pub reason: String,
     /// Whether the old store still runs.
     pub does_store_respond: bool,
+    /// The topics that must be deleted first, if the archive has all their writes.
+    pub old_topics: Option<OldTopics>,
     point: RequestedPoint,
     queue_use: OldQueueUse,
     is_in_bucket: bool,
@@ -84,7 +89,8 @@ pub async fn examine_plain(config: &Config, archive: &Archive, options: &Options
         rocksmq: rocksmq_of(config),
         ..Point::default()
     };
-    let findings = create_worker(config, archive, root, options, &point).examine(&point).await?;
+    let findings =
+        create_worker(config, archive, root, (&options.flags, options.timeout), &point).examine(&point).await?;
 
     let (diagnosis, warnings) = diagnose_plain(&findings, root, options)?;
     Ok(match diagnosis {
@@ -93,6 +99,7 @@ pub async fn examine_plain(config: &Config, archive: &Archive, options: &Options
         Diagnosis::Restore(reason, preview) => PlainRecovery::Restore(Box::new(NeededRestore {
             reason: reason.to_string(),
             does_store_respond: findings.live.is_ok(),
+            old_topics: OldTopics::find(config, &findings, &point, &preview).await,
             point: choose_point(&point, &preview, state.loss.as_ref())?,
             queue_use: match (point.keeps_queue, preview.can_replace_queue) {
                 (true, _) => OldQueueUse::Keep,
@@ -104,6 +111,22 @@ pub async fn examine_plain(config: &Config, archive: &Archive, options: &Options
             warnings: warnings.into_iter().map(Warning::Reported).collect(),
         })),
     })
+}
+
+/// Plans a restore of the newest point in time, and changes nothing. Returns why the rows of the running Milvus cannot be
+/// checked, if they cannot.
+///
+/// # Errors
+/// No such restore would be possible.
+#[boxed(?Send)]
+pub async fn rehearse_plain(config: &Config, archive: &Archive) -> Result<Option<String>> {
+    let point = Point { at: Some("latest".to_owned()), rocksmq: rocksmq_of(config), ..Point::default() };
+    let root = config.milvus_root().unwrap_or(DEFAULT_ROOT);
+    let findings = create_worker(config, archive, root, (&[], Duration::ZERO), &point).examine(&point).await?;
+    if let Some(Err(failure)) = findings.preview {
+        return Err(invalid(failure.what).advise(failure.next));
+    }
+    Ok(findings.live.ok().filter(|live| live.is_running).and_then(|live| live.problem))
 }
 
 impl NeededRestore {
@@ -147,15 +170,22 @@ fn choose_point(asked: &Point, preview: &Preview, loss: Option<&SourceLoss>) -> 
     Ok(RequestedPoint { when, timeline: Some(TimelineId(preview.timeline)) })
 }
 
-fn create_worker(config: &Config, archive: &Archive, root: &str, options: &Options, point: &Point) -> Worker {
+fn create_worker(
+    config: &Config,
+    archive: &Archive,
+    root: &str,
+    (flags, timeout): (&[String], Duration),
+    point: &Point,
+) -> Worker {
     let order = Order {
         protocol: PROTOCOL,
         keys: String::new(),
-        flags: options.flags.clone(),
+        flags: flags.to_vec(),
         root: root.to_owned(),
         locations: Locations::default(),
         address: None,
-        timeout_secs: options.timeout.as_secs(),
+        timeout_secs: timeout.as_secs(),
+        stopped: Vec::new(),
         task: Task::Examine(point.clone()),
     };
     let identities = archive.identities.clone();

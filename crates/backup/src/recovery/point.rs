@@ -26,6 +26,9 @@ use crate::restore::{
 use crate::scratch::Scratch;
 use crate::{Error, ErrorKind, Result};
 
+/// The temporary file with the metadata, where no member is written.
+const SNAPSHOT: &str = "db";
+
 /// A point in time. As long as the archive does not change, every part gets the same metadata.
 #[derive(Debug)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent")]
@@ -257,6 +260,21 @@ impl RecoveredPoint<'_> {
         })
     }
 
+    /// The metadata as a snapshot of etcd. `replay` is that of [`Self::restore_data`].
+    ///
+    /// # Errors
+    /// The archive or a temporary file has failed.
+    #[boxed(?Send)]
+    pub(super) async fn restore_snapshot(&self, replay: Option<Replay>) -> Result<(RestorePlan, Vec<u8>)> {
+        let scratch = self.scratch()?;
+        let prepared = self.prepare_member(&scratch, None, replay).await?;
+        let plan = prepared.plan().clone();
+        drop(prepared.without_copies().run(self.reporter).await?);
+
+        let path = scratch.path().join(SNAPSHOT);
+        Ok((plan, std::fs::read(&path).map_err(|cause| Error::local("read", &path, cause))?))
+    }
+
     /// Keeps the objects that a restore replaces, and runs it. A lease holds its point in time against retention.
     async fn write(&self, prepared: PreparedRestore, label: &str) -> Result<RestoreReport> {
         let milvus = open_bucket(self.config)?;
@@ -337,7 +355,8 @@ impl RecoveredPoint<'_> {
         Ok(Request {
             point: self.point,
             metadata: Some(
-                cluster.map_or_else(|| MetadataTarget::Snapshot(scratch.path().join("db")), MetadataTarget::Members),
+                cluster
+                    .map_or_else(|| MetadataTarget::Snapshot(scratch.path().join(SNAPSHOT)), MetadataTarget::Members),
             ),
             objects: match bucket_use {
                 BucketUse::Skip => ObjectMode::Skip,

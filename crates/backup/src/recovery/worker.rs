@@ -7,20 +7,24 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::{Revision, TimelineId};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
-use eyrie_platform::recover::task::{Failure, Member, Order, Point, Restored, StoreFormat, Task, Verified, Written};
+use eyrie_platform::recover::task::{
+    Failure, Member, Order, Point, Restored, Snapshot, StoreFormat, Task, Verified, Written,
+};
 use eyrie_text::{plural, printable};
 use serde_json::{Value, json};
 
 use super::data_dir::has_store;
-use super::live::{BucketState, LiveStore, find_writer, find_wrong_rows, heal_bucket, heal_share};
-use super::point::{RecoveredPoint, Replaced};
+use super::live::{BucketState, LiveStore, find_writer, find_wrong_rows, heal_bucket, heal_share, read_catalog};
+use super::point::{RecoveredPoint, Replaced, Replay};
+use super::stopped::prove_stopped;
+use super::topics::{Topics, find_archived_end};
 use super::verify::{Expected, archive_rows, await_backup, await_store, check_collections};
 use crate::config::Config;
 use crate::findings::Loss;
 use crate::render::{Operation, Renderer};
 use crate::repository::point_in_time::parse_at_or_label;
 use crate::repository::{RequestedPoint, When};
-use crate::restore::{ClusterTarget, Invocation, Shard};
+use crate::restore::{ClusterTarget, Invocation, RestorePlan, Shard};
 use crate::{Error, ErrorKind, Result};
 
 /// What all tasks need.
@@ -47,6 +51,7 @@ impl Worker {
     /// The task has failed.
     #[boxed(?Send)]
     pub async fn execute(&self, cluster_target: MemberTargets) -> Result<Value> {
+        prove_stopped(&self.config, &self.order.stopped).await?;
         Ok(match &self.order.task {
             Task::Examine(point) => json!(self.examine(point).await?),
             Task::InspectMember { data_dir } => json!(has_store(Path::new(data_dir))),
@@ -64,19 +69,20 @@ impl Worker {
                 self.reporter.info(format!("copied {}", plural(objects_copied, "object")));
                 json!(Written { objects_copied, ..Written::default() })
             }
+            Task::ClearQueue { point, topic_prefix } => json!(self.clear_queue(point, topic_prefix).await?),
             Task::RestoreData { point, label, follows_shares } => {
                 json!(written(self.point(point)?.restore_data(label, *follows_shares).await?))
             }
             Task::RestoreMember { point, label, member, cluster, format, replay } => {
-                let replay = replay.clone().map(serde_json::from_value).transpose();
-                let replay = replay
-                    .map_err(|cause| invalid(format!("the journal is damaged: {cause}")).advise("add --start-over"))?;
                 let target = cluster_target(member, cluster, label, *format)?;
-                json!(written(self.point(point)?.restore_member(target, replay, label).await?))
+                json!(written(self.point(point)?.restore_member(target, parse_replay(replay.as_ref())?, label).await?))
+            }
+            Task::WriteSnapshot { point, replay } => {
+                let (plan, file) = self.point(point)?.restore_snapshot(parse_replay(replay.as_ref())?).await?;
+                json!(Snapshot::new(identify(plan), &file))
             }
             Task::AwaitStore { revision } => {
-                let awaited = await_store(&self.config, Revision(*revision), self.timeout()).await;
-                awaited.map_err(|why| invalid(format!("the store does not serve the restored data: {why}")))?;
+                await_store(&self.config, Revision(*revision), self.timeout()).await.map_err(invalid)?;
                 Value::Null
             }
             Task::Verify(point) => json!(self.verify(point.as_ref()).await?),
@@ -103,6 +109,16 @@ impl Worker {
             invocation: Invocation { accepts_loss: true, ..Invocation::new(&self.config, renderer) },
             reporter: &self.reporter,
         })
+    }
+
+    /// Returns why the topics were not deleted, if they were not.
+    async fn clear_queue(&self, point: &Point, prefix: &str) -> Result<Option<String>> {
+        let Some(config) = self.point(point)?.queue() else { return Ok(Some("the agent knows no queue".to_owned())) };
+        let catalog = read_catalog(&self.config).await?;
+        // with --partial, the row log may be damaged
+        let timeline = point.timeline.map(TimelineId).filter(|_| !point.is_partial);
+        let archived = timeline.and_then(|timeline| find_archived_end(&catalog, timeline));
+        Ok(Topics { config: &config, prefix, archived }.clear(self.timeout(), &self.reporter).await)
     }
 
     async fn heal(&self, label: &str) -> Result<Written> {
@@ -159,9 +175,8 @@ impl Worker {
             Ok(()) => verified.passed.push(format!("the backup continues, and has revision {revision}")),
             Err(why) => verified.failed.push(format!("the backup does not continue: {why}")),
         }
-        verified
-            .failed
-            .extend(find_wrong_rows(&self.config).await.map(|wrong| format!("{}. {}", wrong.what, wrong.next)));
+        let wrong = find_wrong_rows(&read_catalog(&self.config).await?);
+        verified.failed.extend(wrong.map(|wrong| format!("{}. {}", wrong.what, wrong.next)));
         Ok(verified)
     }
 
@@ -194,16 +209,25 @@ pub(super) fn invalid(cause: impl Into<String>) -> Error {
     Error::new(ErrorKind::Request, cause)
 }
 
+fn parse_replay(replay: Option<&Value>) -> Result<Option<Replay>> {
+    let replay = replay.cloned().map(serde_json::from_value).transpose();
+    replay.map_err(|cause| invalid(format!("the journal is damaged: {cause}")).advise("add --start-over"))
+}
+
+fn identify(plan: RestorePlan) -> Restored {
+    Restored {
+        revision: plan.revision.0,
+        time: plan.at_ms.to_string(),
+        rows_until: plan.rows.as_ref().map(|rows| rows.until_ms.to_string()),
+        final_revision: plan.final_revision.0,
+        digest: plan.restored_digest.blake3,
+    }
+}
+
 fn written(replaced: Replaced) -> Written {
     let Replaced { plan, replay, objects_copied, moved, kept_objects, lost, warnings } = replaced;
     Written {
-        metadata: Some(Restored {
-            revision: plan.revision.0,
-            time: plan.at_ms.to_string(),
-            rows_until: plan.rows.as_ref().map(|rows| rows.until_ms.to_string()),
-            final_revision: plan.final_revision.0,
-            digest: plan.restored_digest.blake3,
-        }),
+        metadata: Some(identify(plan)),
         replay: replay.map(|replay| json!(replay)),
         objects_copied,
         moved: moved.iter().map(|path| path.display().to_string()).collect(),

@@ -180,7 +180,10 @@ impl Outcome<'_> {
             }
         }];
         if client_urls.is_some() && self.request.operation() == Operation::Restore {
-            details.push("If the old store runs at this address, stop it first.".into());
+            details.push(
+                "If the old store runs at this address, stop it first; for a second Milvus, choose another address."
+                    .into(),
+            );
         }
         if to.format == DataDirFormat::Etcd {
             details.push(

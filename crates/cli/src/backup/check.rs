@@ -1,7 +1,7 @@
 //! `check`: the verdict on the newest point in time and its age, as an exit code for monitoring.
 
 use eyrie_archive::{Period, UnixMillis};
-use eyrie_backup::agent::alarms::{CheckLimits, Problem, UNNAMED_ADVICE, find_problems};
+use eyrie_backup::agent::alarms::{CheckLimits, MOVED_ADVICE, Problem, UNNAMED_ADVICE, find_problems};
 use serde_json::json;
 
 use super::settings::Settings;
@@ -44,6 +44,7 @@ impl Check {
         let mut text = protection::text(&verdict, now, &advisor);
         text.extend(found.iter().filter_map(|problem| match problem {
             Problem::Unnamed(_) => Some(format!("Next: {UNNAMED_ADVICE} {}.\n", advisor.command("acknowledge"))),
+            Problem::MilvusMoved(_) => Some(format!("Next: {MOVED_ADVICE}.\n")),
             Problem::WrongRows(wrong) => Some(format!("Next: {}.\n", wrong.advise(|words| advisor.command(words)))),
             Problem::DrillFailed { .. } => Some(format!(
                 "Next: resolve the cause of the failed test, and repeat it: {}.\n",

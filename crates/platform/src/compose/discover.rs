@@ -1,38 +1,107 @@
 //! Finds Milvus by its command, and its store by Milvus's settings.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::{Compose, Project, Service, unescape};
-use crate::json::{fields, items, text};
-use crate::settings::{FILES, Layers, Mode, read_file, version_of_image};
+use super::container::Container;
+use super::service::unescape;
+use super::{AGENT_FILE, Compose, Project, Service, mounts};
+use crate::init::{Record, read_record};
+use crate::json::{fields, items, remove_fields, text};
+use crate::settings::{FILES, Layers, Mode, Overrides, find_role, read_file, version_of_image};
 use crate::{AGENT_NAME, Error, ErrorKind, Result};
 
-/// Finds the Milvus of a project. No container needs to run.
+const CONFIG: [&str; 3] = ["config", "--format", "json"];
+
+/// Finds the Milvus of a project, and completes its origin. No container needs to exist.
 ///
 /// # Errors
-/// The project has no Milvus, or its settings cannot be read.
-pub fn discover(compose: &Compose) -> Result<Project> {
-    let config = compose.tool().json(&["config", "--format", "json"])?;
-    project_of(&config, |path| path.is_file().then(|| read_file(path)).transpose())
+/// The project has no Milvus, its settings cannot be read, or its containers have other folders than its files name.
+pub(crate) fn discover(compose: &mut Compose, overrides: &Overrides) -> Result<Project> {
+    let config = if compose.is_single { read_single(compose)? } else { read_with_profiles(compose)? };
+    let mut record = read_record(compose.folder());
+    record.overrides = record.overrides.with(overrides);
+
+    let mut project = project_of(&config, &compose.containers, record, read_if_present)?;
+    if compose.is_single {
+        project.milvus[0].is_behind_ports = compose.containers[0].is_behind_ports();
+        project.declarations = config;
+        remove_fields(&mut project.declarations, &["name", "services"]);
+        return Ok(project);
+    }
+    project.store.iter().chain(&project.milvus).try_for_each(mounts::check)?;
+    Ok(project)
+}
+
+/// Whether a new container of Milvus would require a login.
+pub(super) fn requires_login_by_files(compose: &Compose, project: &Project) -> Result<bool> {
+    if project.milvus[0].container.is_none() {
+        return Ok(project.settings.requires_login);
+    }
+    let of_files = project_of(&compose.tool().json(&CONFIG)?, &[], project.record.clone(), read_if_present)?;
+    Ok(of_files.settings.requires_login)
+}
+
+fn read_if_present(path: &Path) -> Result<Option<String>> {
+    path.is_file().then(|| read_file(path)).transpose()
+}
+
+/// The container as a project, with the agent that was installed beside it.
+fn read_single(compose: &Compose) -> Result<Value> {
+    let mut config = compose.containers[0].to_project();
+    if compose.folder().join(AGENT_FILE).exists() {
+        let installed = compose.tool().json(&CONFIG)?;
+        config["services"][AGENT_NAME] = installed["services"][AGENT_NAME].clone();
+    }
+    Ok(config)
+}
+
+/// No label names the profiles. They are those of the services that have containers, or else those of Milvus.
+fn read_with_profiles(compose: &mut Compose) -> Result<Value> {
+    let config = compose.tool().json(&CONFIG)?;
+    let name = text(&config["name"]).to_owned();
+    compose.containers.retain(|container| container.label("project") == name);
+    compose.origin.name = Some(name).filter(|name| !name.is_empty());
+
+    let is_missing = |one: &Container| config["services"][one.label("service")].is_null();
+    let has_milvus = list_services(&config, &[]).iter().any(|service| role(service).is_some());
+    let all = if has_milvus && !compose.containers.iter().any(is_missing) {
+        config.clone()
+    } else {
+        compose.tool().with(["--profile=*"]).json(&CONFIG).unwrap_or_else(|_| config.clone())
+    };
+
+    let services = list_services(&all, &compose.containers);
+    let has_started = services.iter().any(|service| service.container.is_some() && role(service).is_some());
+    let is_used = |service: &&Service| {
+        let is_active = !config["services"][&service.name].is_null();
+        service.container.is_some() || role(service).is_some() && !has_started && (is_active || !has_milvus)
+    };
+    let known = compose.origin.profiles.len();
+    for service in services.iter().filter(is_used) {
+        let profiles: Vec<&str> = items(&service.definition["profiles"]).iter().map(text).collect();
+        if !profiles.iter().any(|profile| compose.origin.profiles.iter().any(|known| known == profile)) {
+            compose.origin.profiles.extend(profiles.first().map(|profile| (*profile).to_owned()));
+        }
+    }
+    if compose.origin.profiles.len() == known { Ok(config) } else { compose.tool().json(&CONFIG) }
 }
 
 /// Interprets the output of `docker compose config`. `read` returns a file of the host, if it exists.
-///
-/// # Errors
-/// As [`discover`].
-pub fn project_of(config: &Value, read: impl Fn(&Path) -> Result<Option<String>>) -> Result<Project> {
-    let service =
-        |(name, definition): (&String, &Value)| Service { name: name.clone(), definition: definition.clone() };
-    let services: Vec<Service> = fields(&config["services"]).map(service).collect();
-
+pub(crate) fn project_of(
+    config: &Value,
+    containers: &[Container],
+    record: Record,
+    read: impl Fn(&Path) -> Result<Option<String>>,
+) -> Result<Project> {
+    let services = list_services(config, containers);
     let mut milvus: Vec<Service> = services.iter().filter(|service| role(service).is_some()).cloned().collect();
     milvus.sort_by_key(|service| !matches!(role(service).as_deref(), Some("standalone" | "proxy")));
     let standalone_count = milvus.iter().filter(|service| role(service).as_deref() == Some("standalone")).count();
     let Some(front) = milvus.first() else {
         return Err(Error::new(ErrorKind::NotFound, "no service of this project has the command `milvus run`")
-            .advise("name the Compose file that starts Milvus"));
+            .advise("name the Compose file that starts Milvus, or Milvus's container with --container"));
     };
     if standalone_count > 0 && milvus.len() > 1 {
         return Err(Error::new(ErrorKind::Unsupported, "this project has more than one Milvus")
@@ -42,12 +111,13 @@ pub fn project_of(config: &Value, read: impl Fn(&Path) -> Result<Option<String>>
     let mut layers = Layers::default();
     for name in FILES {
         if let Some(text) = settings_file(config, front, name, &read)? {
-            layers.add_yaml(&format!("{name} of {}", front.name), &text)?;
+            layers.add_file(name, &format!("{name} of {}", front.name), &text)?;
         }
     }
     for (name, value) in front.variables() {
         layers.add_variable(&name, &value);
     }
+    layers.add_overrides(&record.overrides);
     let settings = layers.resolve(if standalone_count > 0 { Mode::Standalone } else { Mode::Cluster })?;
 
     let is_store = |service: &&Service| {
@@ -58,17 +128,28 @@ pub fn project_of(config: &Value, read: impl Fn(&Path) -> Result<Option<String>>
         version: version_of_image(text(&front.definition["image"])),
         store: services.iter().filter(is_store).cloned().collect(),
         agent: services.iter().find(|service| service.name == AGENT_NAME).cloned(),
+        declarations: json!({}),
+        record,
         settings,
         milvus,
     })
 }
 
-/// The word after `milvus run`.
+/// The agent is created from its file each time, so its container does not count.
+fn list_services(config: &Value, containers: &[Container]) -> Vec<Service> {
+    let describe = |(name, definition): (&String, &Value)| {
+        let is_its =
+            |one: &&Container| one.label("service") == name || one.label("service").is_empty() && one.name() == name;
+        let container = containers.iter().find(is_its).filter(|_| name != AGENT_NAME).cloned();
+        let mut definition = definition.clone();
+        container.iter().for_each(|container| container.apply_to(&mut definition));
+        Service { name: name.clone(), definition, container, is_behind_ports: false }
+    };
+    fields(&config["services"]).map(describe).collect()
+}
+
 fn role(service: &Service) -> Option<String> {
-    let line = service.command().join(" ");
-    let words: Vec<&str> = line.split_whitespace().collect();
-    let call = words.windows(3).find(|call| Path::new(call[0]).ends_with("milvus") && call[1] == "run")?;
-    Some(call[2].to_owned())
+    find_role(&service.command().join(" "))
 }
 
 /// The content of one of Milvus's files, if the project provides it.
@@ -90,17 +171,16 @@ fn settings_file(
     }
 
     let Some(mount) = service.mount_of(&path) else { return Ok(None) };
-    if mount["type"] != "bind" {
-        let cause =
-            format!("Milvus's {path} is in the volume {}, which cannot be read from here", text(&mount["source"]));
-        return Err(
-            Error::new(ErrorKind::Unsupported, cause).advise("mount Milvus's configuration from a file of the host")
-        );
+    match service.find_on_host(&path) {
+        Some(source) => read(&source),
+        None if service.container.as_ref().is_some_and(Container::is_running) => Ok(service.read_file(&path)),
+        None => {
+            let cause =
+                format!("Milvus's {path} is in the volume {}, and no container runs on it", text(&mount["source"]));
+            Err(Error::new(ErrorKind::Unsupported, cause)
+                .advise("start Milvus's container, or mount its configuration from a file of the host"))
+        }
     }
-    let inner = Path::new(&path).components().skip(Path::new(text(&mount["target"])).components().count());
-    let mut source = PathBuf::from(text(&mount["source"]));
-    source.extend(inner);
-    read(&source)
 }
 
 /// Whether a URL names this service, or its client port in a shared network.

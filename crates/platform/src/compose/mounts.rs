@@ -7,27 +7,21 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::{Compose, Service};
+use super::Service;
 use crate::json::{items, text};
-use crate::{Error, ErrorKind, Result, Tool};
+use crate::{Error, ErrorKind, Result};
 
-/// Refuses a service whose container has other volumes. A container that can't be inspected is not compared.
-pub(super) fn check(compose: &Compose, service: &Service) -> Result<()> {
-    let containers = compose.tool().run(&["ps", "--all", "--quiet", "--", &service.name]).unwrap_or_default();
-    for container in containers.split_whitespace() {
-        let printed = Tool::new("docker").run(&["inspect", "--", container]).unwrap_or_default();
-        let inspected: Value = serde_json::from_str(&printed).unwrap_or_default();
-        let Some(difference) = find_difference(&service.definition["volumes"], &inspected[0]["Mounts"]) else {
-            continue;
-        };
+/// Refuses a service whose container has other volumes.
+pub(super) fn check(service: &Service) -> Result<()> {
+    let Some(container) = &service.container else { return Ok(()) };
+    let Some(difference) = find_difference(&service.definition["volumes"], &container.0["Mounts"]) else {
+        return Ok(());
+    };
 
-        let cause = format!("the container of the service {} has {difference}", eyrie_text::printable(&service.name));
-        return Err(Error::new(ErrorKind::Unsupported, cause).safe("Nothing was changed").advise(
-            "name every file with which the project was started, and set the same variables. If the files are right, \
-             remove that container",
-        ));
-    }
-    Ok(())
+    let cause = format!("the container of the service {} has {difference}", eyrie_text::printable(&service.name));
+    Err(Error::new(ErrorKind::Unsupported, cause)
+        .safe("Nothing was changed")
+        .advise("set the variables with which the project was started. If the files are right, remove that container"))
 }
 
 fn find_difference(configured: &Value, actual: &Value) -> Option<String> {

@@ -7,17 +7,18 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use super::{Compose, Project, Service, discover, mounts};
-use crate::init::Locations;
+use super::container::{Container, docker};
+use super::inner_store::InnerStore;
+use super::{Compose, Project, Service, discover};
 use crate::json::{fields, items, remove_fields, text};
 use crate::limits::{AGENT_CATCH_UP, MILVUS_STOP_GRACE};
-use crate::recover::task::{Member, Order, RECEIVED, Reply, StoreFormat, WORKER_COMMAND};
+use crate::recover::task::{Member, Order, RECEIVED, Reply, StoreFormat, Task, WORKER_COMMAND};
 use crate::recover::{
     Access, Journal, Layout, Neighbor, Part, Progress, QueueLayout, Replicas, Site, StoreLayout, StoreProcess,
     cluster_of,
 };
-use crate::settings::{Queue, Storage};
-use crate::{Error, ErrorKind, Result, Tool};
+use crate::settings::{Overrides, Queue, Storage};
+use crate::{Error, ErrorKind, Result};
 
 const JOURNAL_FILE: &str = "eyrie-recovery.json";
 const WORKER_SERVICE: &str = "eyrie-recover";
@@ -32,12 +33,18 @@ pub struct ComposeSite {
     project: Project,
     agent: Service,
     layout: Layout,
-    /// The entry of `volumes` of each member.
-    member_mounts: Vec<Value>,
-    /// The folder of the first file.
-    folder: PathBuf,
+    members: Vec<MemberData>,
     /// Keeps other commands out, as long as it is open.
     _lock: File,
+}
+
+/// Where a member has its data.
+#[derive(Debug, Clone)]
+struct MemberData {
+    /// The entry of `volumes` for a worker.
+    mount: Value,
+    /// Present if it is on no volume.
+    inner: Option<InnerStore>,
 }
 
 impl ComposeSite {
@@ -45,49 +52,58 @@ impl ComposeSite {
     ///
     /// # Errors
     /// Milvus or its agent is not in the project, or another command works on it.
-    pub fn open(compose: Compose) -> Result<Self> {
-        let project = discover(&compose)?;
-        let first = compose.files().first().cloned().unwrap_or_default();
+    pub fn open(mut compose: Compose) -> Result<Self> {
+        let project = discover(&mut compose, &Overrides::default())?;
         let Some(agent) = project.agent.clone() else {
-            let file = eyrie_text::shell_word(first.as_os_str().as_encoded_bytes());
-            return Err(Error::new(
-                ErrorKind::NotFound,
-                "this project has no backup agent, whose settings name the archive",
-            )
-            .advise(format!("run `eyrie backup init --compose {file} --archive ADDRESS` with the existing archive")));
+            let cause = format!("{} has no backup agent, whose settings name the archive", project.name);
+            return Err(Error::new(ErrorKind::NotFound, cause)
+                .advise("run `eyrie backup init` with the same flag for Milvus, and with the existing --archive"));
         };
-
-        let folder = first.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new(".")).to_owned();
-        let lock = File::open(&folder).map_err(|error| local("open", &folder, &error))?;
+        let lock = File::open(compose.folder()).map_err(|error| local("open", compose.folder(), &error))?;
         if matches!(lock.try_lock(), Err(std::fs::TryLockError::WouldBlock)) {
             return Err(Error::new(ErrorKind::Failed, "another `eyrie backup recover` works on this project")
                 .advise("let it finish"));
         }
 
-        project.store.iter().chain(&project.milvus).try_for_each(|service| mounts::check(&compose, service))?;
-
         let front = &project.milvus[0];
-        let host = if front.definition["network_mode"] == "host" { "127.0.0.1" } else { front.name.as_str() };
-        let store = read_store(&project, &agent);
-        let member_mounts = store.as_ref().map(|(_, mounts)| mounts.clone()).unwrap_or_default();
+        let store = read_store(&compose, &project, &agent);
+        let members = store.as_ref().map(|(_, members)| members.clone()).unwrap_or_default();
+        let is_created_again = front.container.is_none() || members.iter().any(|member| member.inner.is_some());
+        if is_created_again {
+            check_login(&compose, &project)?;
+        }
+
         let layout = Layout {
             name: project.name.clone(),
             root: project.settings.etcd.root_path.clone(),
-            locations: Locations::of(&project.settings),
-            address: Some(format!("{host}:{}", project.settings.port)),
+            version: project.version.clone(),
+            topic_prefix: project.settings.topic_prefix.clone(),
+            locations: project.record.list_accepted(&project.settings),
+            address: front.reach(project.settings.port).ok().map(|(host, port)| format!("{host}:{port}")),
             store: store.map(|(store, _)| store),
             is_embedded: project.settings.etcd.embedded_dir.is_some(),
             queue: match &project.settings.queue {
-                Queue::Rocksmq { path } if persistent_mount(front, path).is_some() => {
-                    QueueLayout::Rocksmq(path.clone())
-                }
+                Queue::Rocksmq { path } if front.shared_mount(path).is_some() => QueueLayout::Rocksmq(path.clone()),
                 _ => QueueLayout::external(&project.settings),
             },
             replicas: Replicas::new(),
             one_worker_because: Some(ONE_MACHINE),
-            status_command: compose.tool().command_line(&["logs", "--tail=20"]),
+            status_command: match compose.is_single {
+                true => docker().command_line(&["logs", "--tail=20", &project.name]),
+                false => compose.tool().command_line(&["logs", "--tail=20"]),
+            },
         };
-        Ok(Self { compose, project, agent, layout, member_mounts, folder, _lock: lock })
+        Ok(Self { compose, project, agent, layout, members, _lock: lock })
+    }
+
+    /// The data directory of a member, if it is on no volume, and so is lost whenever its container is replaced.
+    pub fn find_data_without_volume(&self) -> Option<&str> {
+        self.members.iter().find(|member| member.inner.is_some()).map(|member| text(&member.mount["target"]))
+    }
+
+    /// The container of a part that Compose does not know.
+    fn single_container(&self, part: Part) -> Option<&str> {
+        (self.compose.is_single && part == Part::Milvus).then_some(self.project.name.as_str())
     }
 
     fn names(&self, part: Part) -> Vec<&str> {
@@ -115,13 +131,41 @@ impl ComposeSite {
         self.run_on(&["up", "--detach", "--no-deps", "--no-recreate"], &others).map(drop)
     }
 
+    fn run_container(&self, access: Access, order: &Order, progress: Progress<'_>) -> Result<Reply> {
+        let name = format!(".{WORKER_SERVICE}.json");
+        let path = self.compose.folder().join(&name);
+        write_atomically(
+            self.compose.folder(),
+            &name,
+            &json!({"services": {WORKER_SERVICE: self.worker_service(access)}}),
+        )?;
+
+        let tool = self.compose.tool().with([Path::new("--file"), &path]);
+        let args = ["run", "--rm", "--no-TTY", "--no-deps", WORKER_SERVICE];
+        let mut has_order = false;
+        let show = |line: &str| {
+            if has_order {
+                progress(&format!("  {line}"));
+            }
+            has_order |= line == RECEIVED;
+        };
+        let output = tool.stream(&args, format!("{}\n", json!(order)).as_bytes(), show);
+        let _ = std::fs::remove_file(&path);
+
+        let output = output?;
+        Reply::find(&output.stdout).ok_or_else(|| {
+            Error::new(ErrorKind::Failed, format!("the worker has no result: {}", output.error_summary()))
+                .advise("check that the agent's image has this release of eyrie; then run this command again")
+        })
+    }
+
     /// The agent's service with another command, and with the volumes that a task needs.
     fn worker_service(&self, access: Access) -> Value {
         let mut added: Vec<Value> = match access {
             Access::Archive => Vec::new(),
             Access::ReadMilvus | Access::WriteMilvus => milvus_mounts(&self.project),
             Access::ReadMember(index) | Access::WriteMember(index) => {
-                let mut mount = self.member_mounts[index].clone();
+                let mut mount = self.members[index].mount.clone();
                 mount["target"] = StoreLayout::MOUNT.into();
                 vec![mount]
             }
@@ -156,7 +200,7 @@ impl Site for ComposeSite {
     }
 
     fn read_journal(&mut self) -> Result<Option<Journal>> {
-        let path = self.folder.join(JOURNAL_FILE);
+        let path = self.compose.folder().join(JOURNAL_FILE);
         match std::fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|error| {
                 local("read the unfinished recovery in", &path, &error)
@@ -168,11 +212,11 @@ impl Site for ComposeSite {
     }
 
     fn write_journal(&mut self, journal: &Journal) -> Result<()> {
-        write_atomically(&self.folder, JOURNAL_FILE, &json!(journal))
+        write_atomically(self.compose.folder(), JOURNAL_FILE, &json!(journal))
     }
 
     fn delete_journal(&mut self) -> Result<()> {
-        let path = self.folder.join(JOURNAL_FILE);
+        let path = self.compose.folder().join(JOURNAL_FILE);
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(local("delete", &path, &error)),
             _ => Ok(()),
@@ -180,20 +224,40 @@ impl Site for ComposeSite {
     }
 
     fn is_started(&self, part: Part) -> Result<bool> {
-        Ok(!self.run_on(&["ps", "--quiet"], &self.names(part))?.trim().is_empty())
+        let Some(name) = self.single_container(part) else {
+            return Ok(!self.run_on(&["ps", "--quiet"], &self.names(part))?.trim().is_empty());
+        };
+        let missing = || Error::new(ErrorKind::NotFound, format!("cannot inspect the container {name}"));
+        Container::inspect(&[name])?.first().map(Container::is_running).ok_or_else(missing)
+    }
+
+    fn advise_pause(&self, _: Part) -> String {
+        "pause what has started it, such as a unit of systemd, Portainer or Watchtower, and run this command again"
+            .into()
     }
 
     fn stop(&mut self, part: Part) -> Result<()> {
-        let grace = format!("--timeout={}", MILVUS_STOP_GRACE.as_secs());
+        let grace = MILVUS_STOP_GRACE.as_secs().to_string();
+        if let Some(name) = self.single_container(part) {
+            return docker().run(&["stop", "-t", &grace, "--", name]).map(drop);
+        }
         if part == Part::Agent && self.is_started(part)? {
             std::thread::sleep(AGENT_CATCH_UP);
         }
+        let grace = format!("--timeout={grace}");
         let command = if part == Part::Milvus { vec!["stop", grace.as_str()] } else { vec!["stop"] };
         self.run_on(&command, &self.names(part)).map(drop)
     }
 
     fn start(&mut self, part: Part, _replicas: &Replicas) -> Result<()> {
-        if part == Part::Agent && self.is_started(part)? {
+        if let Some(name) = self.single_container(part) {
+            return docker().run(&["start", "--", name]).map(drop);
+        }
+        if part != Part::Agent {
+            // The plan was made for these containers, whatever the files say now.
+            return self.run_on(&["up", "--detach", "--no-deps", "--no-recreate"], &self.names(part)).map(drop);
+        }
+        if self.is_started(part)? {
             // Its mounts may be those of folders that were deleted.
             self.run_on(&["stop"], &self.names(part))?;
         }
@@ -201,7 +265,7 @@ impl Site for ComposeSite {
     }
 
     fn end_workers(&mut self) -> Result<()> {
-        let docker = Tool::new("docker");
+        let docker = docker();
         let filter = format!("--filter=label={RECOVERY_LABEL}={}", self.project.name);
         let list = || docker.run(&["ps", "--all", "--quiet", &filter]);
         for container in list()?.split_whitespace() {
@@ -217,7 +281,7 @@ impl Site for ComposeSite {
 
     fn has_volume(&self, member: usize) -> Result<bool> {
         // Compose creates what is missing, and the folder may be on the host of a remote engine.
-        Ok(member < self.member_mounts.len())
+        Ok(member < self.members.len())
     }
 
     fn neighbors(&self, _named: Option<&str>) -> Result<Vec<Neighbor>> {
@@ -232,36 +296,44 @@ impl Site for ComposeSite {
         if access == Access::WriteMilvus {
             self.start_dependencies()?;
         }
-        let name = format!(".{WORKER_SERVICE}.json");
-        let path = self.folder.join(&name);
-        write_atomically(&self.folder, &name, &json!({"services": {WORKER_SERVICE: self.worker_service(access)}}))?;
-
-        let tool = self.compose.tool().clone().with([Path::new("--file"), &path]);
-        let args = ["run", "--rm", "--no-TTY", "--no-deps", WORKER_SERVICE];
-        let mut has_order = false;
-        let show = |line: &str| {
-            if has_order {
-                progress(&format!("  {line}"));
-            }
-            has_order |= line == RECEIVED;
+        let inner = match access {
+            Access::ReadMember(index) | Access::WriteMember(index) => self.members[index].inner.as_ref(),
+            Access::Archive | Access::ReadMilvus | Access::WriteMilvus => None,
         };
-        let output = tool.stream(&args, format!("{}\n", json!(order)).as_bytes(), show);
-        let _ = std::fs::remove_file(&path);
+        let run = || self.run_container(access, order, progress);
+        let Some(inner) = inner else { return run() };
+        let Task::RestoreMember { label, .. } = &order.task else { return inner.inspect(&self.compose, run) };
 
-        let output = output?;
-        Reply::find(&output.stdout).ok_or_else(|| {
-            Error::new(ErrorKind::Failed, format!("the worker has no result: {}", output.error_summary()))
-                .advise("check that the agent's image has this release of eyrie; then run this command again")
-        })
+        let mut reply = Reply { eyrie_recover: Ok(Value::Null) };
+        let kept = inner.replace(&self.compose, label, || {
+            reply = run()?;
+            Ok(reply.eyrie_recover.is_ok())
+        })?;
+        if let Ok(written) = &mut reply.eyrie_recover {
+            written["moved"] = json!(Vec::from_iter(kept));
+        }
+        Ok(reply)
     }
 }
 
-/// The members with their entries of `volumes`, or why their data cannot be replaced.
-fn read_store(project: &Project, agent: &Service) -> Result<(StoreLayout, Vec<Value>), String> {
+/// A container that is created from the files must not lose its login, which a variable of the shell may have set.
+fn check_login(compose: &Compose, project: &Project) -> Result<()> {
+    if !project.record.requires_login || super::discover::requires_login_by_files(compose, project)? {
+        return Ok(());
+    }
+    Err(Error::new(ErrorKind::Unsupported, "Milvus required a login, and these files would start it without one")
+        .safe("Nothing was changed")
+        .advise("set the variables with which the project was started. If no login is needed, run `eyrie backup init` again"))
+}
+
+/// The members with the places of their data, or why that cannot be replaced.
+fn read_store(compose: &Compose, project: &Project, agent: &Service) -> Result<(StoreLayout, Vec<MemberData>), String> {
     let mut format = StoreFormat::Etcd;
     let mut found: Vec<(Member, &Service)> = Vec::new();
     if let Some(data_dir) = &project.settings.etcd.embedded_dir {
-        found.push((Member::embedded(data_dir), &project.milvus[0]));
+        let front = &project.milvus[0];
+        let data_dir: PathBuf = Path::new(front.working_dir()).join(data_dir).components().collect();
+        found.push((Member::embedded(&data_dir.display().to_string()), front));
     }
     for service in &project.store {
         let image = text(&service.definition["image"]).to_owned();
@@ -276,13 +348,16 @@ fn read_store(project: &Project, agent: &Service) -> Result<(StoreLayout, Vec<Va
         return Err("it is not a service of this project".to_owned());
     }
 
-    let mounts = found.iter().map(|(member, service)| persistent_mount(service, &member.data_dir).cloned());
-    let mounts: Vec<Value> =
-        mounts.collect::<Option<_>>().ok_or("its data directory is on no named volume or folder of the host")?;
+    let locate = |(member, service): &(Member, &Service)| match service.shared_mount(&member.data_dir) {
+        Some(mount) => Ok(MemberData { mount: mount.clone(), inner: None }),
+        None => InnerStore::new(compose, service, &member.data_dir)
+            .map(|inner| MemberData { mount: inner.mount(), inner: Some(inner) }),
+    };
+    let data: Vec<MemberData> = found.iter().map(locate).collect::<Result<_, String>>()?;
     let members: Vec<Member> = found.into_iter().map(|(member, _)| member).collect();
     cluster_of(&members)?;
-    let mount_paths = mounts.iter().map(|mount| text(&mount["target"]).to_owned()).collect();
-    Ok((StoreLayout { members, mount_paths, format }, mounts))
+    let mount_paths = data.iter().map(|data| text(&data.mount["target"]).to_owned()).collect();
+    Ok((StoreLayout { members, mount_paths, format }, data))
 }
 
 /// The mounts of Milvus that have its queue and its objects.
@@ -299,17 +374,12 @@ fn milvus_mounts(project: &Project) -> Vec<Value> {
     }
 
     let mut mounts: Vec<Value> = Vec::new();
-    for mount in paths.iter().filter_map(|path| persistent_mount(&project.milvus[0], path)) {
+    for mount in paths.iter().filter_map(|path| project.milvus[0].shared_mount(path)) {
         if !mounts.contains(mount) {
             mounts.push(mount.clone());
         }
     }
     mounts
-}
-
-/// A mount that another container can have, too.
-fn persistent_mount<'a>(service: &'a Service, path: &str) -> Option<&'a Value> {
-    service.mount_of(path).filter(|mount| mount["source"].is_string())
 }
 
 /// Writes a file that only its owner can read: the agent's service may have secrets.

@@ -1,9 +1,78 @@
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
+use super::container::Container;
 use super::*;
-use crate::settings::Storage;
+use crate::settings::{BucketAccess, Storage};
+
+fn read_project(config: &Value, containers: &[Container]) -> crate::Result<Project> {
+    project_of(config, containers, Record::default(), |_| Ok(None))
+}
+
+/// That of Milvus, in a project that was started with these files.
+fn container(project: &str, files: &[&PathBuf]) -> Container {
+    let files: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
+    let labels = json!({"com.docker.compose.project": project, "com.docker.compose.service": "m",
+        "com.docker.compose.project.config_files": files.join(",")});
+    Container(json!({"Config": {"Labels": labels, "Cmd": ["milvus", "run", "standalone"], "Image": "milvus:v2.6.3",
+        "Env": ["COMMON_SECURITY_AUTHORIZATIONENABLED=true"]}}))
+}
+
+#[test]
+fn a_container_says_more_than_the_files() {
+    let config = json!({"services": {"m": {"image": "milvus:v2.3.5", "command": "milvus run standalone"}}});
+    let project = read_project(&config, &[container("p", &[])]).unwrap();
+    assert_eq!((project.version.as_deref(), project.settings.requires_login), (Some("2.6.3"), true));
+}
+
+#[test]
+fn name_and_files_come_from_the_labels_and_then_from_the_record() {
+    let folder = tempfile::tempdir().unwrap();
+    let [main, extra, automatic] =
+        ["compose.yaml", "login.yaml", "compose.override.yaml"].map(|name| folder.path().join(name));
+    for file in [&main, &extra, &automatic] {
+        std::fs::write(file, "").unwrap();
+    }
+    let choose = |containers: Vec<Container>| Compose::choose(std::slice::from_ref(&main), containers, None);
+    assert_eq!(choose(Vec::new()).unwrap().origin.files, ["compose.yaml", "compose.override.yaml"].map(PathBuf::from));
+    assert!(choose(vec![container("a", &[&main]), container("b", &[&main])]).is_err());
+
+    let origin = choose(vec![container("shop", &[&main, &extra]), container("other", &[&extra])]).unwrap().origin;
+    assert_eq!(
+        (origin.name.as_deref(), &origin.files[..]),
+        (Some("shop"), &["compose.yaml", "login.yaml"].map(PathBuf::from)[..])
+    );
+
+    let secrets = folder.path().join("eyrie-backup/secrets");
+    std::fs::create_dir_all(&secrets).unwrap();
+    std::fs::write(secrets.join(Record::NAME), Record { project: Some(origin.clone()), ..Record::default() }.to_text())
+        .unwrap();
+    assert_eq!(choose(vec![container("test", &[&main])]).unwrap().origin, origin);
+
+    std::fs::remove_file(&extra).unwrap();
+    assert!(choose(Vec::new()).unwrap_err().to_string().contains("login.yaml, which does not exist"));
+}
+
+#[test]
+fn a_single_container_is_reached_through_its_ports_or_its_network() {
+    let mut inspected = json!({"Name": "/m", "Config": {"Cmd": ["milvus", "run", "standalone"]},
+        "HostConfig": {"NetworkMode": "bridge", "PortBindings": {"2379/tcp": [{"HostIp": "", "HostPort": "12379"}]}},
+        "Mounts": [{"Type": "volume", "Name": "data", "Destination": "/data"},
+            {"Type": "volume", "Name": "0a".repeat(32), "Destination": "/anonymous"}]});
+    let read = |inspected: &Value| {
+        let container = Container(inspected.clone());
+        let service = read_project(&container.to_project(), std::slice::from_ref(&container)).unwrap().milvus.remove(0);
+        Service { is_behind_ports: container.is_behind_ports(), ..service }
+    };
+    let service = read(&inspected);
+    assert_eq!(service.reach_url("http://localhost:2379").unwrap(), "http://127.0.0.1:12379");
+    assert!(service.reach(19530).unwrap_err().to_string().contains("docker network connect"));
+    assert!(service.shared_mount("/data/etcd").is_some() && service.shared_mount("/anonymous").is_none());
+
+    inspected["NetworkSettings"]["Networks"] = json!({"bridge": {}, "milvus": {}});
+    assert_eq!(read(&inspected).reach(19530).unwrap(), ("m".to_owned(), 19530));
+}
 
 #[test]
 fn the_services_of_the_usual_file_are_found() {
@@ -14,11 +83,11 @@ fn the_services_of_the_usual_file_are_found() {
             "environment": {"ETCD_ENDPOINTS": "etcd:2379", "MINIO_ADDRESS": "minio:9000", "MINIO_SECRET_ACCESS_KEY": "a$$b"},
             "volumes": [{"type": "bind", "source": "/host/mine.yaml", "target": "/milvus/configs/user.yaml"}]}}});
     let read = |path: &Path| Ok((path == Path::new("/host/mine.yaml")).then(|| "minio: {bucketName: mine}".to_owned()));
-    let project = project_of(&config, read).unwrap();
+    let project = project_of(&config, &[], Record::default(), read).unwrap();
 
     let Storage::Bucket(bucket) = &project.settings.storage else { panic!("{project:?}") };
     assert_eq!([&bucket.endpoint, &bucket.name], ["http://minio:9000", "mine"]);
-    assert_eq!(bucket.keys.as_ref().unwrap().secret.expose(), "a$b");
+    assert!(matches!(&bucket.access, BucketAccess::S3(Some(keys)) if keys.secret.expose() == "a$b"));
     assert_eq!(project.store.iter().map(|service| service.name.as_str()).collect::<Vec<_>>(), ["etcd"]);
     assert_eq!(project.version.as_deref(), Some("2.4.0"));
 }
@@ -27,13 +96,13 @@ fn the_services_of_the_usual_file_are_found() {
 fn a_store_in_the_network_of_the_host_is_found_by_its_port() {
     let etcd = |port: u16| json!({"network_mode": "host", "command": ["etcd", "-listen-client-urls", format!("http://0.0.0.0:{port}")]});
     let config = json!({"services": {"a": etcd(12379), "b": etcd(2379), "m": {"command": "milvus run standalone"}}});
-    let project = project_of(&config, |_| Ok(None)).unwrap();
+    let project = read_project(&config, &[]).unwrap();
     assert_eq!(project.store.iter().map(|service| service.name.as_str()).collect::<Vec<_>>(), ["b"]);
 }
 
 #[test]
 fn a_project_needs_exactly_one_milvus() {
     let milvus = json!({"command": ["milvus", "run", "standalone"]});
-    assert!(project_of(&json!({"services": {"a": {}}}), |_| Ok(None)).is_err());
-    assert!(project_of(&json!({"services": {"a": milvus, "b": milvus}}), |_| Ok(None)).is_err());
+    assert!(read_project(&json!({"services": {"a": {}}}), &[]).is_err());
+    assert!(read_project(&json!({"services": {"a": milvus, "b": milvus}}), &[]).is_err());
 }

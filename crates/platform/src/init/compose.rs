@@ -1,14 +1,13 @@
-//! Installs the agent as a further service of Milvus's Compose project.
+//! Installs the agent as a further service of Milvus's Compose project. A single container gets a project with only that.
 
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
 use super::folder::{self, CONFIG, FOLDER, SECRETS};
-use super::{
-    AgentFiles, AgentState, CONTAINER_STATE, Choices, IMAGE_DEFAULT, Layout, Milvus, Site, find_queue_obstacle, to_yaml,
-};
-use crate::compose::{AGENT_FILE, Compose, Project, Service, discover};
+use super::milvus::MilvusFiles;
+use super::{AgentFiles, AgentState, CONTAINER_STATE, Choices, Layout, Milvus, Record, Site, to_yaml};
+use crate::compose::{AGENT_FILE, Compose, Origin, Project, discover};
 use crate::json::{fields, text};
 use crate::limits::AGENT_LOG_LINES;
 use crate::{AGENT_CONFIG, AGENT_NAME, Output, Result, Tool};
@@ -17,59 +16,59 @@ use crate::{AGENT_CONFIG, AGENT_NAME, Output, Result, Tool};
 const CHECK_SERVICE: &str = "eyrie-check";
 const CHECK_FILE: &str = ".eyrie-check.yaml";
 
-/// A Milvus in a Compose project.
+/// A Milvus in a Compose project, or in a single container.
 pub struct ComposeSite {
-    /// The user's files.
-    files: Vec<PathBuf>,
+    compose: Compose,
     milvus: Milvus,
     layout: Layout,
     /// The agent's service without its command and its own volumes.
     service: Value,
+    /// The networks and volumes that it uses, and that no file of the project declares.
+    declarations: Value,
     archive_folder: Option<PathBuf>,
 }
 
 impl ComposeSite {
-    /// Finds the Milvus of the project with these files, of which there is at least one.
+    /// Finds the Milvus of a project.
     ///
     /// # Errors
     /// There is none, or an agent could not read it.
-    pub fn find(files: &[PathBuf], choices: &Choices) -> Result<Self> {
-        let absolute = |file: &PathBuf| std::path::absolute(file).map_err(|error| folder::failed("find", file, &error));
-        let files = files.iter().map(absolute).collect::<Result<Vec<_>>>()?;
-        let project = discover(&Compose::new(&files))?;
-        Self::new(files, &project, choices)
+    pub fn find(mut compose: Compose, choices: &Choices) -> Result<Self> {
+        let project = discover(&mut compose, &choices.overrides)?;
+        Self::new(compose, &project, choices)
     }
 
-    pub(super) fn new(files: Vec<PathBuf>, project: &Project, choices: &Choices) -> Result<Self> {
+    pub(super) fn new(compose: Compose, project: &Project, choices: &Choices) -> Result<Self> {
         let front = &project.milvus[0];
-        let has_own_network = front.definition["network_mode"].is_null();
-        let host = if has_own_network { front.name.as_str() } else { "127.0.0.1" };
-        let mut settings = project.settings.clone();
-        if settings.etcd.embedded_dir.is_some() {
-            let with_host = |url: &String| url.replace("localhost", host).replace("127.0.0.1", host);
-            settings.etcd.endpoints = settings.etcd.endpoints.iter().map(with_host).collect();
-        }
-
-        let is_shared = |path: &str| shared_mount(front, path).is_some();
-        let milvus = Milvus {
-            name: project.name.clone(),
-            version: project.version.clone(),
-            queue_obstacle: find_queue_obstacle(&settings.queue, choices, is_shared),
-            host: Some(host.to_owned()),
-            settings,
-        };
-        milvus.check_paths(is_shared)?;
-
         let layout = Layout {
             config: AGENT_CONFIG.into(),
             secrets: Path::new(AGENT_CONFIG).with_file_name(SECRETS),
             state: CONTAINER_STATE.into(),
             // the status pages have no authentication
-            listen: if has_own_network { "0.0.0.0:9180" } else { "127.0.0.1:9180" },
+            listen: if front.has_own_network() { "0.0.0.0:9180" } else { "127.0.0.1:9180" },
             milvus_config: None,
         };
-        let service = base_service(project, &milvus, choices);
-        Ok(Self { files, milvus, layout, service, archive_folder: choices.archive_folder.clone() })
+
+        let mut settings = project.settings.clone();
+        let host;
+        (host, settings.port) = front.reach(settings.port)?;
+        if settings.etcd.embedded_dir.is_some() {
+            settings.etcd.endpoints =
+                settings.etcd.endpoints.iter().map(|url| front.reach_url(url)).collect::<Result<_>>()?;
+        }
+        let files = MilvusFiles {
+            working_dir: front.working_dir().into(),
+            is_shared: &|path| front.shared_mount(path).is_some(),
+            read: &|path| front.read_file(path),
+            installed: &folder::read_files(&compose.folder().join(FOLDER))?.secrets,
+            secrets: &layout.secrets,
+        };
+        let mut milvus = Milvus::new(project.name.clone(), settings, project.record.overrides.clone())
+            .reach_files(&files, choices)?;
+        (milvus.version, milvus.host) = (project.version.clone(), Some(host));
+
+        let (service, declarations) = (base_service(project, &milvus, choices), project.declarations.clone());
+        Ok(Self { compose, milvus, layout, service, declarations, archive_folder: choices.archive_folder.clone() })
     }
 
     /// The content of [`AGENT_FILE`].
@@ -79,20 +78,28 @@ impl ComposeSite {
         service["restart"] = json!("unless-stopped");
         service["stop_grace_period"] = json!("90s");
         if let Some(volumes) = service["volumes"].as_array_mut() {
-            let source = format!("./{FOLDER}");
+            let source = self.compose.name_beside(FOLDER);
             volumes.push(json!({"type": "bind", "source": source, "target": "/etc/eyrie", "read_only": true}));
             volumes.push(json!({"type": "volume", "source": "eyrie-state", "target": CONTAINER_STATE}));
         }
-        json!({"services": {AGENT_NAME: service}, "volumes": {"eyrie-state": {}}})
+        let mut file = self.file_with(AGENT_NAME, service);
+        file["volumes"]["eyrie-state"] = json!({});
+        file
+    }
+
+    fn file_with(&self, name: &str, service: Value) -> Value {
+        let mut file = self.declarations.clone();
+        file["services"][name] = service;
+        file
     }
 
     fn beside(&self, name: &str) -> PathBuf {
-        self.files[0].with_file_name(name)
+        self.compose.folder().join(name)
     }
 
     /// With the agent's file, once that exists.
     fn compose(&self) -> Tool {
-        Compose::new(&self.files).tool().clone()
+        self.compose.tool()
     }
 }
 
@@ -107,13 +114,18 @@ impl Site for ComposeSite {
 
     fn describe(&self) -> Vec<String> {
         let (file, folder) = (self.beside(AGENT_FILE), self.beside(FOLDER));
+        let place = format!(
+            "The agent is the service {AGENT_NAME} in {}, with its files in {}.",
+            file.display(),
+            folder.display()
+        );
+        let up = self.compose().command_line(&["up", "--detach"]);
         vec![
-            format!(
-                "The agent is the service {AGENT_NAME} in {}, with its files in {}.",
-                file.display(),
-                folder.display()
-            ),
-            format!("From now on, start the project with it: {}", self.compose().command_line(&["up", "--detach"])),
+            place,
+            match self.compose.origin() {
+                Some(_) => format!("From now on, start the project with it: {up}"),
+                None => format!("Docker starts it after a reboot. To start it by hand: {up}"),
+            },
         ]
     }
 
@@ -150,7 +162,7 @@ impl Site for ComposeSite {
             folder::create(archive)?;
         }
         let file = self.beside(CHECK_FILE);
-        folder::write(&file, &to_yaml(&json!({"services": {CHECK_SERVICE: self.service}})))?;
+        folder::write(&file, &to_yaml(&self.file_with(CHECK_SERVICE, self.service.clone())))?;
 
         let compose = self.compose().with([Path::new("--file"), file.as_path()]);
         let output = compose.with(["run", "--rm", "-T", "--no-deps", CHECK_SERVICE, "eyrie"]).output(args, stdin);
@@ -161,6 +173,14 @@ impl Site for ComposeSite {
     fn install(&self, files: &AgentFiles) -> Result<()> {
         folder::write_files(&self.beside(FOLDER), files)?;
         folder::write(&self.beside(AGENT_FILE), &to_yaml(&self.agent_file()))
+    }
+
+    fn write_record(&self, record: &Record) -> Result<()> {
+        folder::write_record(&self.beside(FOLDER), record)
+    }
+
+    fn origin(&self) -> Option<&Origin> {
+        self.compose.origin()
     }
 
     fn start(&self) -> Result<()> {
@@ -181,7 +201,7 @@ impl Site for ComposeSite {
 fn base_service(project: &Project, milvus: &Milvus, choices: &Choices) -> Value {
     let front = &project.milvus[0];
     let mut volumes: Vec<Value> = Vec::new();
-    for mount in milvus.paths().into_iter().filter_map(|path| shared_mount(front, path)) {
+    for mount in milvus.paths.iter().filter_map(|path| front.shared_mount(path)) {
         let volume =
             json!({"type": mount["type"], "source": mount["source"], "target": mount["target"], "read_only": true});
         if !volumes.contains(&volume) {
@@ -194,7 +214,7 @@ fn base_service(project: &Project, milvus: &Milvus, choices: &Choices) -> Value 
     }
 
     let installed = project.agent.as_ref().map(|agent| text(&agent.definition["image"]));
-    let image = choices.image.as_deref().or(installed).unwrap_or(IMAGE_DEFAULT);
+    let image = choices.image.as_deref().or(installed).unwrap_or(&choices.own_image);
     let mut service = json!({"image": image, "volumes": volumes});
     if front.definition["network_mode"].is_string() {
         service["network_mode"] = front.definition["network_mode"].clone();
@@ -203,13 +223,11 @@ fn base_service(project: &Project, milvus: &Milvus, choices: &Choices) -> Value 
         let networks: Vec<&String> = fields(&front.definition["networks"]).map(|(name, _)| name).collect();
         service["networks"] = json!(networks);
     }
-    if let Some(hosts) = front.definition.get("extra_hosts") {
-        service["extra_hosts"] = hosts.clone();
+    for field in ["extra_hosts", "dns", "dns_search"].into_iter().filter(|field| !front.definition[field].is_null()) {
+        service[field] = front.definition[field].clone();
+    }
+    for (name, value) in &milvus.settings.variables {
+        service["environment"][name] = value.replace('$', "$$").into();
     }
     service
-}
-
-/// An anonymous volume and a `tmpfs` have no source, and belong to one container.
-fn shared_mount<'a>(milvus: &'a Service, path: &str) -> Option<&'a Value> {
-    milvus.mount_of(path).filter(|mount| mount["source"].is_string())
 }

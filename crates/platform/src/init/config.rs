@@ -5,8 +5,11 @@ use std::path::Path;
 use serde_yaml_ng::value::{Tag, TaggedValue};
 use serde_yaml_ng::{Mapping, Value};
 
-use super::{AgentFiles, Layout, Milvus, Secrets, to_yaml};
-use crate::settings::{Bucket, MilvusSettings, Pulsar, PulsarLogin, Queue, Storage};
+use super::milvus::SERVER_CERTIFICATES;
+use super::{AgentFiles, Layout, Milvus, Secrets, parse_config, to_yaml};
+use crate::settings::{
+    Bucket, BucketAccess, Kafka, Login, MilvusSettings, Pulsar, PulsarLogin, Queue, Secret, Storage, TlsFiles,
+};
 
 /// The name of the secret with the archive's private key.
 pub const IDENTITY: &str = "identity";
@@ -14,7 +17,12 @@ pub const IDENTITY: &str = "identity";
 const SETTINGS: &str = "milvus-settings.yaml";
 /// After the nightly verification.
 const DRILL_SCHEDULE: &str = "40 4 * * *";
-const HEADER: &str = "# Written by `eyrie backup init`, which keeps your changes unless it is run with --replace.\n";
+/// The bound on unflushed writes where the queue is not archived.
+const MAX_UNFLUSHED: &str = "60s";
+const MILVUS_PASSWORD: &str = "milvus-password";
+/// The beginning of the names of the secrets with the addresses of `--notify`.
+const WEBHOOK: &str = "notify-";
+pub(super) const HEADER: &str = "# Written by `eyrie backup init`, which keeps your changes.\n";
 
 /// The section `archive`, and the secrets that it refers to.
 #[derive(Clone)]
@@ -34,35 +42,62 @@ pub struct Keys {
     pub identity: Option<String>,
 }
 
-/// The files of an agent for this Milvus.
-pub fn agent_files(milvus: &Milvus, layout: &Layout, archive: &Archive, keys: &Keys) -> AgentFiles {
-    let mut files = SecretFiles { folder: &layout.secrets, secrets: archive.secrets.clone() };
-    let has_queue = milvus.queue_obstacle.is_none();
-    let (source, section) = match &layout.milvus_config {
-        Some(path) => {
-            let mut section = mapping([("config", path_value(path))]);
-            if !has_queue {
-                section["queue"] = Value::Null;
-            }
-            (Value::Null, section)
-        }
-        None => {
-            let source = source_section(&milvus.settings, &mut files);
-            let mut section = milvus_section(&milvus.settings, milvus.host.as_deref(), has_queue, &mut files);
-            files.add(SETTINGS, &milvus.settings.effective.to_yaml_with_marks());
-            section["settings"] = path_value(&layout.secrets.join(SETTINGS));
-            if let Some(version) = &milvus.version {
-                section["version"] = version.as_str().into();
-            }
-            (source, section)
-        }
-    };
+/// What Milvus's settings do not say.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Access {
+    /// A user of Milvus.
+    pub login: Option<Login>,
+    /// The name in Milvus's certificate.
+    pub server_name: Option<String>,
+    /// The webhooks that get notices.
+    pub webhooks: Vec<Secret>,
+}
 
+impl Access {
+    /// The login and the webhooks that an earlier run has installed.
+    pub fn of(installed: &AgentFiles) -> Self {
+        let config = parse_config(&super::Record::of(&installed.secrets).written);
+        let login = config["milvus"]["user"].as_str().zip(installed.secrets.get(MILVUS_PASSWORD));
+        let count = config["agent"]["notify"].as_sequence().map_or(0, Vec::len);
+        let webhooks = (1..=count).filter_map(|number| installed.secrets.get(&format!("{WEBHOOK}{number}")));
+        Self {
+            login: login.map(|(name, password)| Login { name: name.to_owned(), secret: Secret::new(password) }),
+            server_name: None,
+            webhooks: webhooks.map(|address| Secret::new(address)).collect(),
+        }
+    }
+}
+
+/// The files of an agent for this Milvus.
+pub fn agent_files(milvus: &Milvus, layout: &Layout, archive: &Archive, keys: &Keys, access: &Access) -> AgentFiles {
+    let mut files = SecretFiles { folder: &layout.secrets, secrets: archive.secrets.clone() };
+    files.secrets.extend(milvus.copies().clone());
+    let has_queue = milvus.queue_obstacle.is_none();
+    let (source, mut section) = if let Some(path) = &layout.milvus_config {
+        (Value::Null, referring_section(path, &milvus.settings, has_queue))
+    } else {
+        let source = source_section(&milvus.settings, &mut files);
+        let mut section = milvus_section(&milvus.settings, milvus.host.as_deref(), has_queue, &mut files);
+        files.add(SETTINGS, &milvus.settings.effective.to_yaml_with_marks());
+        let version = optional(milvus.version.as_deref());
+        add_missing(
+            &mut section,
+            mapping([("settings", path_value(&layout.secrets.join(SETTINGS))), ("version", version)]),
+        );
+        (source, section)
+    };
+    add_missing(&mut section, api_settings(milvus, access, &mut files));
+
+    let mut add_webhook = |(at, address): (usize, &Secret)| {
+        mapping([("webhook-from", files.add(&format!("{WEBHOOK}{}", at + 1), address.expose()))])
+    };
+    let notify: Vec<Value> = access.webhooks.iter().enumerate().map(&mut add_webhook).collect();
     let identity = keys.identity.as_ref().map(|key| files.add(IDENTITY, key));
     let agent = mapping([
         ("listen", layout.listen.into()),
         ("drill", optional(identity.as_ref().map(|_| DRILL_SCHEDULE))),
         ("drill-identity", optional(identity)),
+        ("notify", optional((!notify.is_empty()).then_some(notify))),
     ]);
     let config = mapping([
         ("source", source),
@@ -80,14 +115,20 @@ pub fn agent_files(milvus: &Milvus, layout: &Layout, archive: &Archive, keys: &K
 pub fn fill_in(config: &mut Value, settings: &MilvusSettings, folder: &Path) -> Secrets {
     let mut files = SecretFiles { folder, secrets: Secrets::new() };
     let source = source_section(settings, &mut files);
-    let milvus = milvus_section(settings, Some("127.0.0.1"), true, &mut files);
+    let mut milvus = milvus_section(settings, Some("127.0.0.1"), true, &mut files);
+    if let (Some(section), false) = (milvus.as_mapping_mut(), has_root_path(settings)) {
+        // `milvus.root-path` has a default of its own, on which released configurations rely
+        section.remove("root-path");
+    }
     add_missing(config, mapping([("source", source), ("milvus", milvus)]));
     files.secrets
 }
 
-/// Whether Milvus's bucket is reached through the S3 protocol. With keys, Google's is.
-pub fn speaks_s3(bucket: &Bucket) -> bool {
-    scheme(bucket) == "s3"
+/// The sections `source` and `milvus` for these settings, without their secrets.
+pub(super) fn describe_milvus(settings: &MilvusSettings) -> Value {
+    let mut files = SecretFiles { folder: Path::new(""), secrets: Secrets::new() };
+    let source = source_section(settings, &mut files);
+    mapping([("source", source), ("milvus", milvus_section(settings, None, true, &mut files))])
 }
 
 struct SecretFiles<'a> {
@@ -104,15 +145,53 @@ impl SecretFiles<'_> {
 }
 
 fn source_section(settings: &MilvusSettings, files: &mut SecretFiles<'_>) -> Value {
-    let (tls, login) = (settings.etcd.tls.as_ref(), settings.etcd.login.as_ref());
-    let file = |path: Option<&String>| optional(path.filter(|path| !path.is_empty()).cloned());
-    mapping([
+    let login = settings.etcd.login.as_ref();
+    let mut section = mapping([
         ("endpoints", settings.etcd.endpoints.clone().into()),
-        ("ca-file", file(tls.map(|tls| &tls.ca_file))),
-        ("cert-file", file(tls.map(|tls| &tls.cert_file))),
-        ("key-file", file(tls.map(|tls| &tls.key_file))),
         ("user", optional(login.map(|login| login.name.as_str()))),
         ("password", optional(login.map(|login| files.add("etcd-password", login.secret.expose())))),
+    ]);
+    add_missing(&mut section, optional(settings.etcd.tls.as_ref().map(tls_settings)));
+    section
+}
+
+fn tls_settings(tls: &TlsFiles) -> Value {
+    mapping([
+        ("ca-file", optional(tls.ca_file.as_deref())),
+        ("cert-file", optional(tls.cert_file.as_deref())),
+        ("key-file", optional(tls.key_file.as_deref())),
+    ])
+}
+
+/// The section `milvus` of a configuration that follows Milvus's own file.
+fn referring_section(path: &Path, settings: &MilvusSettings, has_queue: bool) -> Value {
+    let mut section =
+        mapping([("config", path_value(path)), ("root-path", optional((!has_root_path(settings)).then_some("")))]);
+    if !has_queue {
+        section["queue"] = Value::Null;
+    }
+    section
+}
+
+fn has_root_path(settings: &MilvusSettings) -> bool {
+    !matches!(settings.storage, Storage::Bucket(Bucket { has_root_path: false, .. }))
+}
+
+/// The keys of the section `milvus` that concern its API.
+fn api_settings(milvus: &Milvus, access: &Access, files: &mut SecretFiles<'_>) -> Value {
+    let trusted = milvus.server_certificates().map(|_| path_value(&files.folder.join(SERVER_CERTIFICATES)));
+    let identity =
+        milvus.settings.tls.as_ref().and_then(|tls| Some((tls.cert_file.as_str(), tls.key_file.as_deref()?)));
+    let needs_flushes = milvus.queue_obstacle.is_some() && milvus.host.is_some();
+    let login = access.login.as_ref();
+    mapping([
+        ("max-unflushed", optional(needs_flushes.then_some(MAX_UNFLUSHED))),
+        ("user", optional(login.map(|login| login.name.as_str()))),
+        ("password", optional(login.map(|login| files.add(MILVUS_PASSWORD, login.secret.expose())))),
+        ("ca-file", optional(trusted)),
+        ("cert-file", optional(identity.map(|(certificate, _)| certificate))),
+        ("key-file", optional(identity.map(|(_, key)| key))),
+        ("server-name", optional(access.server_name.as_deref())),
     ])
 }
 
@@ -129,13 +208,13 @@ fn milvus_section(
     let queue = match &settings.queue {
         _ if !has_queue => Value::Null,
         Queue::Rocksmq { path } => mapping([("type", "rocksmq".into()), ("path", path.as_str().into())]),
-        Queue::Kafka { brokers } => mapping([("type", "kafka".into()), ("brokers", brokers.clone().into())]),
+        Queue::Kafka(kafka) => kafka_section(kafka, files),
         Queue::Woodpecker => mapping([("type", "woodpecker".into())]),
         Queue::LocalWoodpecker { path } => mapping([("type", "woodpecker".into()), ("path", path.as_str().into())]),
         Queue::Pulsar(pulsar) => pulsar_section(pulsar, files),
         Queue::Other(_) => Value::Null,
     };
-    let scheme = if settings.uses_tls { "https://" } else { "" };
+    let scheme = if settings.tls.is_some() { "https://" } else { "" };
 
     mapping([
         ("root", settings.etcd.root_path.as_str().into()),
@@ -143,6 +222,22 @@ fn milvus_section(
         ("root-path", root_path),
         ("queue", queue),
         ("address", optional(host.map(|host| format!("{scheme}{host}:{}", settings.port)))),
+    ])
+}
+
+fn kafka_section(kafka: &Kafka, files: &mut SecretFiles<'_>) -> Value {
+    let sasl = kafka.sasl.as_ref().map(|(mechanism, login)| {
+        mapping([
+            ("mechanism", mechanism.as_str().into()),
+            ("username", login.name.as_str().into()),
+            ("password", files.add("kafka-password", login.secret.expose())),
+        ])
+    });
+    mapping([
+        ("type", "kafka".into()),
+        ("brokers", kafka.brokers.clone().into()),
+        ("tls", optional(kafka.tls.as_ref().map(tls_settings))),
+        ("sasl", optional(sasl)),
     ])
 }
 
@@ -168,26 +263,22 @@ fn pulsar_section(pulsar: &Pulsar, files: &mut SecretFiles<'_>) -> Value {
 }
 
 fn bucket_section(bucket: &Bucket, files: &mut SecretFiles<'_>) -> Value {
-    let is_s3 = speaks_s3(bucket);
-    // Google's own API takes a service account, not these keys.
-    let keys = bucket.keys.as_ref().filter(|_| scheme(bucket) != "gs");
+    let (scheme, name, secret) = match &bucket.access {
+        BucketAccess::S3(keys) => ("s3", keys.as_ref().map(|keys| &keys.name), keys.as_ref().map(|keys| &keys.secret)),
+        BucketAccess::Google(account) => ("gs", None, account.as_ref()),
+        BucketAccess::Azure { account, key } => ("az", Some(account), key.as_ref()),
+    };
+    let is_s3 = scheme == "s3";
+    let is_default_server = scheme == "gs" && bucket.endpoint.contains("://storage.googleapis.com");
     mapping([
-        ("url", format!("{}://{}", scheme(bucket), bucket.name).into()),
-        ("endpoint", optional(is_s3.then_some(bucket.endpoint.as_str()))),
+        ("url", format!("{scheme}://{}", bucket.name).into()),
+        ("endpoint", optional((!is_default_server).then_some(bucket.endpoint.as_str()))),
         ("region", optional(bucket.region.as_deref().filter(|_| is_s3))),
         ("path-style", optional((is_s3 && bucket.uses_virtual_host).then_some(false))),
-        ("access-key", optional(keys.map(|keys| files.add("milvus-access-key", &keys.name)))),
-        ("secret-key", optional(keys.map(|keys| files.add("milvus-secret-key", keys.secret.expose())))),
+        ("access-key", optional(name.map(|name| files.add("milvus-access-key", name)))),
+        ("secret-key", optional(secret.map(|secret| files.add("milvus-secret-key", secret.expose())))),
+        ("ca-file", optional(bucket.ca_file.as_deref())),
     ])
-}
-
-fn scheme(bucket: &Bucket) -> &'static str {
-    match bucket.provider.as_str() {
-        "azure" => "az",
-        "gcpnative" => "gs",
-        "gcp" if bucket.keys.is_none() => "gs",
-        _ => "s3",
-    }
 }
 
 /// A key that is present stays, also as null. A queue is taken as a whole, since its keys depend on its type.

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
-use super::AgentFiles;
+use super::{AgentFiles, Record};
 use crate::{Error, ErrorKind, Result};
 
 /// The name of the folder.
@@ -29,6 +29,16 @@ pub(super) fn read_files(folder: &Path) -> Result<AgentFiles> {
         }
     }
     Ok(files)
+}
+
+/// The record of the agent whose folder is in this one; the default if there is none, or if it cannot be read.
+pub(crate) fn read_record(parent: &Path) -> Record {
+    Record::of(&read_files(&parent.join(FOLDER)).unwrap_or_default().secrets)
+}
+
+pub(super) fn write_record(folder: &Path, record: &Record) -> Result<()> {
+    create(&folder.join(SECRETS))?;
+    write(&folder.join(SECRETS).join(Record::NAME), &record.to_text())
 }
 
 /// Writes the configuration last, so that its secrets exist whenever it does.

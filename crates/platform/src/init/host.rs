@@ -11,9 +11,12 @@ use std::process::{Command, Stdio};
 use eyrie_text::shell_word;
 
 use super::folder::{self, CONFIG, FOLDER, SECRETS};
-use super::{AgentFiles, AgentState, Choices, Layout, Milvus, Site, find_queue_obstacle, to_yaml};
-use crate::limits::AGENT_LOG_LINES;
-use crate::settings::read_settings;
+use super::milvus::MilvusFiles;
+use super::{AgentFiles, AgentState, Choices, Layout, Milvus, Record, Site, to_yaml};
+use crate::compose::Origin;
+use crate::limits::{AGENT_LOG_LINES, AGENT_STOP_LIMIT};
+use crate::recover::wait_until;
+use crate::settings::{Mode, read_layers};
 use crate::{Error, ErrorKind, Output, Result, Tool};
 
 const LOG: &str = "agent.log";
@@ -35,28 +38,59 @@ impl HostSite {
     pub fn find(config: &Path, program: PathBuf, choices: &Choices) -> Result<Self> {
         let absolute = |path: &Path| std::path::absolute(path).map_err(|error| folder::failed("find", path, &error));
         let (config, folder) = (absolute(config)?, absolute(Path::new(FOLDER))?);
-        let settings = read_settings(&config)?;
-        let milvus = Milvus {
-            name: config.display().to_string(),
-            version: None,
-            host: None,
-            queue_obstacle: find_queue_obstacle(&settings.queue, choices, |_| true),
-            settings,
-        };
-        if let Some(path) = milvus.paths().into_iter().find(|path| Path::new(path).is_relative()) {
-            let cause =
-                format!("Milvus's configuration has the relative path {path}, and its working directory is unknown");
-            return Err(Error::new(ErrorKind::Unsupported, cause).advise("write the absolute path there"));
-        }
+        let installed = folder::read_files(&folder)?.secrets;
+        let overrides = Record::of(&installed).overrides.with(&choices.overrides);
+        let mut layers = read_layers(&config)?;
+        layers.add_overrides(&overrides);
 
         let layout = Layout {
             config: folder.join(CONFIG),
             secrets: folder.join(SECRETS),
             state: folder.join("state"),
             listen: "127.0.0.1:9180",
-            milvus_config: Some(config),
+            // with overrides, the file no longer says what Milvus uses
+            milvus_config: overrides.is_empty().then(|| config.clone()),
         };
+        // Milvus finds its own certificate from the folder above its configuration, if it is started as usual
+        let home = config.ancestors().nth(2).unwrap_or(Path::new("/"));
+        let files = MilvusFiles {
+            working_dir: PathBuf::new(),
+            is_shared: &|_| true,
+            read: &|path| std::fs::read_to_string(home.join(path)).ok(),
+            installed: &installed,
+            secrets: &layout.secrets,
+        };
+        let mut settings = layers.resolve(Mode::Standalone)?;
+        if let Some(tls) = &mut settings.tls {
+            for path in std::iter::once(&mut tls.cert_file).chain(&mut tls.key_file) {
+                *path = home.join(&path).display().to_string();
+            }
+        }
+
+        let mut milvus = Milvus::new(config.display().to_string(), settings, overrides).reach_files(&files, choices)?;
+        milvus.host = Some("127.0.0.1".to_owned());
+        if let Some(path) = milvus.paths.iter().find(|path| Path::new(path).is_relative()) {
+            let cause =
+                format!("Milvus's configuration has the relative path {path}, and its working directory is unknown");
+            return Err(Error::new(ErrorKind::Unsupported, cause)
+                .advise("write the absolute path there, or state it with --set"));
+        }
         Ok(Self { program, folder, milvus, layout })
+    }
+
+    /// Ends an agent that `init` or the user has started. One of systemd would be started again at any time.
+    fn stop_agent(&self) -> Result<()> {
+        let Some(id) = self.find_process() else { return Ok(()) };
+        let group = std::fs::read_to_string(format!("/proc/{id}/cgroup")).unwrap_or_default();
+        let is_service = group.lines().any(|line| line.ends_with(".service") && line.contains("eyrie"));
+        if is_service || Tool::new("sh").run(&["-c", "kill \"$0\"", &id.to_string()]).is_err() {
+            return Err(Error::new(ErrorKind::Unsupported, "the agent is running with the old configuration").advise(
+                format!("stop it (`kill {id}`, or with systemctl), then repeat this with --continue-archive"),
+            ));
+        }
+        wait_until(AGENT_STOP_LIMIT, || {
+            Ok(self.find_process().map_or(Ok(()), |id| Err(format!("the agent, process {id}, has not ended"))))
+        })
     }
 
     /// The ID of the agent's process, whoever has started it.
@@ -121,15 +155,19 @@ impl Site for HostSite {
     }
 
     fn install(&self, files: &AgentFiles) -> Result<()> {
-        if let Some(id) = self.find_process() {
-            return Err(Error::new(ErrorKind::Unsupported, "the agent is running with the old configuration").advise(
-                format!("stop it (`kill {id}`, or with systemctl), then repeat this with --continue-archive"),
-            ));
-        }
+        self.stop_agent()?;
         folder::create(&self.layout.state)?;
         let owner = self.folder.metadata().map_err(|error| folder::failed("read", &self.folder, &error))?.uid();
         folder::write(&self.folder.join(UNIT), &self.unit(owner))?;
         folder::write_files(&self.folder, files)
+    }
+
+    fn write_record(&self, record: &Record) -> Result<()> {
+        folder::write_record(&self.folder, record)
+    }
+
+    fn origin(&self) -> Option<&Origin> {
+        None
     }
 
     fn start(&self) -> Result<()> {

@@ -3,12 +3,12 @@
 use std::time::Instant;
 
 use base64::Engine;
-use serde_json::Value;
 
 use super::manifests::{Manifests, SECRETS, pod_state};
-use super::{AgentFiles, AgentState, CONTAINER_STATE, Choices, Layout, Milvus, Site, to_yaml};
-use crate::json::{fields, text};
-use crate::kubernetes::{Kubectl, ReleaseName, discover};
+use super::{AgentFiles, AgentState, CONTAINER_STATE, Choices, Layout, Milvus, Record, Site, to_yaml};
+use crate::compose::Origin;
+use crate::json::text;
+use crate::kubernetes::{Kubectl, ReleaseName, discover_with, read_agent_secrets};
 use crate::limits::{AGENT_LOG_LINES, CHECK_POD_POLL, CHECK_POD_START_LIMIT, REQUEST_TIMEOUT_FLAG};
 use crate::{AGENT_CONFIG, AGENT_LABEL, AGENT_NAME, Error, ErrorKind, Output, Result, Tool};
 
@@ -27,8 +27,14 @@ impl KubernetesSite {
     /// There is none, or an agent could not read it.
     pub fn find(name: &ReleaseName, context: Option<&str>, choices: &Choices) -> Result<Self> {
         let kubectl = Kubectl::new(&name.namespace, context);
-        let release = discover(&kubectl, &name.name)?;
-        let mut manifests = Manifests::new(&release, &name.namespace, choices)?;
+        let release = discover_with(&kubectl, &name.name, &choices.overrides)?;
+        let front = &release.milvus[0];
+        let read = |path: &str| {
+            let target = format!("deployment/{}", front.name);
+            let of_pod = || kubectl.tool().run(&["exec", &target, REQUEST_TIMEOUT_FLAG, "--", "cat", path]).ok();
+            front.read_mounted_file(&kubectl, path).or_else(of_pod)
+        };
+        let mut manifests = Manifests::new(&release, &kubectl, choices, &read)?;
         if let Some(other) =
             release.agent.iter().find(|agent| agent.kind != "Deployment" || agent.name != manifests.name)
         {
@@ -75,7 +81,7 @@ impl KubernetesSite {
                 }
             };
             let next = if why.contains("Image") {
-                "build Eyrie's image (docs/install.md), push it to a registry of yours, and name it with --image"
+                "copy Eyrie's image (docs/install.md) to a registry that the nodes can reach, and name it with --image"
             } else {
                 "check that Milvus is running. If no second pod may mount its volume, add --no-queue"
             };
@@ -106,15 +112,8 @@ impl Site for KubernetesSite {
 
     fn read_files(&self) -> Result<AgentFiles> {
         let config = self.kubectl.get("configmap", &self.manifests.name)?.unwrap_or_default();
-        let secret = self.kubectl.get("secret", &self.manifests.name)?.unwrap_or_default();
-        let decode = |(name, value): (&String, &Value)| {
-            let bytes = base64::engine::general_purpose::STANDARD.decode(text(value)).ok()?;
-            Some((name.clone(), String::from_utf8(bytes).ok()?))
-        };
-        Ok(AgentFiles {
-            config: text(&config["data"]["eyrie.yaml"]).to_owned(),
-            secrets: fields(&secret["data"]).filter_map(decode).collect(),
-        })
+        let secrets = read_agent_secrets(&self.kubectl, &self.release)?;
+        Ok(AgentFiles { config: text(&config["data"]["eyrie.yaml"]).to_owned(), secrets })
     }
 
     fn state(&self) -> Result<AgentState> {
@@ -163,6 +162,16 @@ impl Site for KubernetesSite {
             self.kubectl.submit(if exists { "replace" } else { "create" }, object)?;
         }
         Ok(())
+    }
+
+    fn write_record(&self, record: &Record) -> Result<()> {
+        let Some(mut secret) = self.kubectl.get("secret", &self.manifests.name)? else { return Ok(()) };
+        secret["data"][Record::NAME] = base64::engine::general_purpose::STANDARD.encode(record.to_text()).into();
+        self.kubectl.submit("replace", &secret).map(drop)
+    }
+
+    fn origin(&self) -> Option<&Origin> {
+        None
     }
 
     fn start(&self) -> Result<()> {

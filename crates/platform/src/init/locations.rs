@@ -6,7 +6,7 @@ use eyrie_text::printable;
 use serde::{Deserialize, Serialize};
 use serde_yaml_ng::Value;
 
-use super::config;
+use super::{Record, config, parse_config};
 use crate::settings::MilvusSettings;
 use crate::{Error, ErrorKind, Result};
 
@@ -26,12 +26,21 @@ const KEYS: [&str; 8] = [
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Locations(BTreeMap<String, Vec<String>>);
 
+/// A setting that has no common value in two sets of locations.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Difference {
+    /// Its key in `eyrie.yaml`.
+    pub key: String,
+    /// The value in the first set, as text for the user.
+    pub own: String,
+    /// That in the other.
+    pub other: String,
+}
+
 impl Locations {
     /// Those of Milvus's present settings.
     pub fn of(settings: &MilvusSettings) -> Self {
-        let mut written = Value::Mapping(serde_yaml_ng::Mapping::new());
-        config::fill_in(&mut written, settings, "".as_ref());
-        let mut locations = Self::read(&written);
+        let mut locations = Self::read(&config::describe_milvus(settings));
         if settings.etcd.embedded_dir.is_some() {
             // an agent reaches it under another name than Milvus
             locations.0.remove(KEYS[0]);
@@ -39,27 +48,87 @@ impl Locations {
         locations
     }
 
-    /// Compares them with the text of an `eyrie.yaml`. Of a list of addresses, one common address is enough.
+    /// Those that the text of an `eyrie.yaml` names.
+    pub fn of_config(config: &str) -> Self {
+        Self::read(&parse_config(config))
+    }
+
+    /// Only those that are the same from wherever they are reached: no addresses, and no folders.
+    #[must_use]
+    pub fn keep_names(mut self) -> Self {
+        let is_name = |key: &str, value: &str| match key {
+            "milvus.bucket.url" => value.contains("://") && !value.starts_with("file:"),
+            _ => ["milvus.root", "milvus.root-path", "milvus.queue.type"].contains(&key),
+        };
+        self.0.retain(|key, values| values.iter().all(|value| is_name(key, value)));
+        self
+    }
+
+    /// The settings that both have, with other values. Of a list of addresses, one common address is enough.
+    pub fn compare(&self, other: &Self) -> Vec<Difference> {
+        let describe = |(key, own): (&String, &Vec<String>)| {
+            let others = other.0.get(key)?;
+            let is_same = own.iter().any(|own| others.iter().any(|other| simplify(own) == simplify(other)));
+            let [own, other] = [own, others].map(|values| match values.join(",") {
+                text if text.is_empty() => "empty".to_owned(),
+                text => printable(text).to_string(),
+            });
+            (!is_same).then(|| Difference { key: key.clone(), own, other })
+        };
+        self.0.iter().filter_map(describe).collect()
+    }
+
+    /// The differences from an agent's locations that have arisen since Milvus had the `earlier` ones.
+    pub fn find_moves(&self, earlier: &Self, agent: &Self) -> Vec<Difference> {
+        let changed = self.compare(earlier);
+        let mut moves = self.compare(agent);
+        moves.retain(|difference| changed.iter().any(|change| change.key == difference.key));
+        moves
+    }
+
+    /// Compares Milvus's with the text of an `eyrie.yaml`.
     ///
     /// # Errors
     /// It names another location.
     pub fn check(&self, config: &str) -> Result<()> {
-        let installed = Self::read(&serde_yaml_ng::from_str(config).unwrap_or_default());
-        let describe = |(key, used): (&String, &Vec<String>)| {
-            let known = installed.0.get(key)?;
-            let is_same = known.iter().any(|known| used.iter().any(|used| simplify(known) == simplify(used)));
-            let [known, used] = [known, used].map(|values| printable(values.join(",")));
-            (!is_same).then(|| format!("its `{key}` is {known}, and Milvus uses {used}"))
-        };
-        let differences: Vec<String> = self.0.iter().filter_map(describe).collect();
-        if differences.is_empty() {
-            return Ok(());
-        }
+        refuse(&self.compare(&Self::of_config(config))).map_err(|error| {
+            error.advise(
+                "if Milvus has moved, run `eyrie backup init` with --replace. If you have changed the agent's eyrie.yaml, \
+                 run `init` without that flag, which tests the change and accepts it",
+            )
+        })
+    }
 
-        let cause = format!("the agent does NOT back up the data of this Milvus: {}", differences.join("; "));
-        Err(Error::new(ErrorKind::Unsupported, cause).advise(
-            "run `eyrie backup init` with --replace; or correct these settings in the agent's eyrie.yaml, and restart it",
-        ))
+    /// Compares Milvus's with the text of an installed `eyrie.yaml`, and returns the differences that the user has made.
+    ///
+    /// # Errors
+    /// Milvus has moved since the last run of `init`, and the configuration has not followed.
+    pub fn find_edits(&self, config: &str, record: &Record) -> Result<Vec<Difference>> {
+        let installed = Self::of_config(config);
+        // beside a reference to Milvus's own file, every location is the user's
+        let is_known = !record.written.is_empty() || !parse_config(config)["milvus"]["config"].is_null();
+        let has_moved = |key: &String| {
+            let is_same = |first: &Self, second: &Self| first.0.get(key) == second.0.get(key);
+            !is_known || !is_same(self, &record.milvus) && is_same(&installed, &record.agent)
+        };
+
+        let (moves, edits): (Vec<_>, Vec<_>) =
+            self.compare(&installed).into_iter().partition(|one| has_moved(&one.key));
+        refuse(&moves).map_err(|error| {
+            error.advise(
+                "add --replace. If the agent is right and Milvus's settings are misread, also state them with --set",
+            )
+        })?;
+        Ok(edits)
+    }
+
+    /// Also accepts what an agent has named while Milvus had the same locations as now.
+    pub(super) fn with_substitutes(mut self, milvus: &Self, agent: &Self) -> Self {
+        for (key, values) in self.0.iter_mut().filter(|(key, values)| milvus.0.get(*key) == Some(values)) {
+            let substitutes = agent.0.get(key).into_iter().flatten().filter(|value| !values.contains(value));
+            values.extend(substitutes.cloned().collect::<Vec<_>>());
+        }
+        self
     }
 
     fn read(config: &Value) -> Self {
@@ -75,6 +144,17 @@ impl Locations {
         };
         Self(KEYS.into_iter().filter_map(find).collect())
     }
+}
+
+/// The differences are those of Milvus from its agent.
+fn refuse(differences: &[Difference]) -> Result<()> {
+    if differences.is_empty() {
+        return Ok(());
+    }
+    let describe = |one: &Difference| format!("its `{}` is {}, and Milvus uses {}", one.key, one.other, one.own);
+    let differences: Vec<String> = differences.iter().map(describe).collect();
+    let cause = format!("the agent does NOT back up the data of this Milvus: {}", differences.join("; "));
+    Err(Error::new(ErrorKind::Unsupported, cause))
 }
 
 fn simplify(location: &str) -> &str {
@@ -106,5 +186,30 @@ mod tests {
         }
         let other_server = "milvus: {bucket: {url: 's3://new', endpoint: 'http://t:9000', secret-key: !file k}}";
         assert!(check(milvus, other_server).unwrap_err().contains("milvus.bucket.endpoint"));
+    }
+
+    #[test]
+    fn an_edit_is_accepted_until_milvus_moves() {
+        let at = |path: &str| format!("milvus: {{root-path: {path}}}");
+        let locations = |path: &str| Locations::of_config(&at(path));
+        let first = Record { written: at("a"), milvus: locations("a"), agent: locations("a"), ..Record::default() };
+        assert_eq!(locations("a").find_edits(&at("mine"), &first).unwrap().len(), 1);
+        assert!(locations("b").find_edits(&at("a"), &first).is_err());
+        assert!(locations("a").find_edits(&at("mine"), &Record::default()).is_err());
+
+        let tested = Record { agent: locations("mine"), ..first.clone() };
+        let accepted = |now: &str, record: &Record| locations(now).with_substitutes(&record.milvus, &record.agent);
+        assert!(accepted("a", &first).check(&at("mine")).is_err());
+        assert!(accepted("a", &tested).check(&at("mine")).is_ok());
+        assert!(accepted("b", &tested).check(&at("mine")).is_err());
+        assert!(locations("b").find_edits(&at("mine"), &tested).is_err());
+    }
+
+    #[test]
+    fn another_name_for_the_same_place_is_no_move() {
+        let at = |endpoint: &str| Locations::of_config(&format!("source: {{endpoints: ['{endpoint}']}}"));
+        assert!(at("etcd:2379").find_moves(&at("etcd:2379"), &at("localhost:2379")).is_empty());
+        assert!(at("localhost:2379").find_moves(&at("etcd:2379"), &at("localhost:2379")).is_empty());
+        assert_eq!(at("new:2379").find_moves(&at("etcd:2379"), &at("localhost:2379")).len(), 1);
     }
 }

@@ -5,9 +5,10 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use base64::Engine;
 use serde_json::{Map, Value, json};
 
-use super::{AgentFiles, AgentState, CONTAINER_STATE, Choices, IMAGE_DEFAULT, Milvus, find_queue_obstacle};
-use crate::json::{items, text};
-use crate::kubernetes::{Mount, Release, Workload};
+use super::milvus::MilvusFiles;
+use super::{AgentFiles, AgentState, CONTAINER_STATE, Choices, Milvus};
+use crate::json::{fields, items, text};
+use crate::kubernetes::{Mount, Objects, Release, Workload, read_agent_secrets};
 use crate::limits::CHECK_POD_LIFE_SECS;
 use crate::{AGENT_CONFIG, AGENT_LABEL, AGENT_NAME, Error, ErrorKind, Result};
 
@@ -17,6 +18,20 @@ pub(super) const SECRETS: &str = "/etc/eyrie-secrets";
 const NOBODY: u64 = 65532;
 /// Reasons for which a container waits only until it starts.
 const STARTING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
+
+/// The beginnings of the labels and annotations of a pod that make a cloud give it an identity.
+const IDENTITY_MARKS: [&str; 7] = [
+    "azure.workload.identity/",
+    "aadpodidbinding",
+    "eks.amazonaws.com/",
+    "iam.amazonaws.com/",
+    "pod-identity.alibabacloud.com/",
+    "tke.cloud.tencent.com/",
+    "iam.gke.io/",
+];
+/// The fields of Milvus's pod that the agent's has too.
+const SHARED_FIELDS: [&str; 6] =
+    ["serviceAccountName", "imagePullSecrets", "nodeSelector", "tolerations", "hostAliases", "dnsConfig"];
 
 /// Everything that the manifests depend on, except the agent's files.
 pub(super) struct Manifests {
@@ -29,10 +44,18 @@ pub(super) struct Manifests {
     release: String,
     image: String,
     front: Workload,
+    /// The entries of `env`.
+    variables: Vec<Value>,
 }
 
 impl Manifests {
-    pub(super) fn new(release: &Release, namespace: &str, choices: &Choices) -> Result<Self> {
+    /// `read` returns a file of Milvus's container.
+    pub(super) fn new(
+        release: &Release,
+        objects: &impl Objects,
+        choices: &Choices,
+        read: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<Self> {
         if release.settings.etcd.embedded_dir.is_some() {
             let cause = "this Milvus has an embedded etcd, which no other pod can reach";
             return Err(Error::new(ErrorKind::Unsupported, cause)
@@ -46,16 +69,19 @@ impl Manifests {
             .advise("pass --archive s3://BUCKET/FOLDER"));
         }
 
-        let front = release.milvus[0].clone();
-        let is_shared = |path: &str| shared_mount(&front, path).is_some();
-        let milvus = Milvus {
-            name: format!("{namespace}/{}", release.name),
-            version: release.version.clone(),
-            settings: release.settings.clone(),
-            host: release.service.clone(),
-            queue_obstacle: find_queue_obstacle(&release.settings.queue, choices, is_shared),
+        let (front, namespace) = (release.milvus[0].clone(), objects.namespace());
+        let files = MilvusFiles {
+            working_dir: front.container()["workingDir"].as_str().unwrap_or(crate::MILVUS_HOME).into(),
+            is_shared: &|path| shared_mount(&front, path).is_some(),
+            read,
+            installed: &read_agent_secrets(objects, &release.name)?,
+            secrets: SECRETS.as_ref(),
         };
-        milvus.check_paths(is_shared)?;
+        let name = format!("{namespace}/{}", release.name);
+        let mut milvus = Milvus::new(name, release.settings.clone(), release.record.overrides.clone())
+            .reach_files(&files, choices)?;
+        (milvus.version, milvus.host) = (release.version.clone(), release.service.clone());
+        let variables = front.copy_variables(objects, &milvus.settings.variables)?;
 
         let installed = release.agent.as_ref().map(|agent| text(&agent.container()["image"]));
         Ok(Self {
@@ -64,8 +90,9 @@ impl Manifests {
             storage_class: None,
             namespace: namespace.to_owned(),
             release: release.name.clone(),
-            image: choices.image.as_deref().or(installed).unwrap_or(IMAGE_DEFAULT).to_owned(),
+            image: choices.image.as_deref().or(installed).unwrap_or(&choices.own_image).to_owned(),
             front,
+            variables,
         })
     }
 
@@ -82,13 +109,17 @@ impl Manifests {
 
         let mut checksum = DefaultHasher::new();
         files.config.hash(&mut checksum);
-        let annotations = json!({"checksum/config": format!("{:016x}", checksum.finish())});
+        let mut of_pod = self.identity_metadata();
+        of_pod["annotations"]["checksum/config"] = format!("{:016x}", checksum.finish()).into();
+        for (name, value) in fields(&self.labels()) {
+            of_pod["labels"][name] = value.clone();
+        }
         let deployment = json!({
             "replicas": replicas,
             // only one agent writes to an archive
             "strategy": {"type": "Recreate"},
             "selector": {"matchLabels": {AGENT_LABEL: self.release}},
-            "template": {"metadata": {"labels": self.labels(), "annotations": annotations}, "spec": self.agent_pod()},
+            "template": {"metadata": of_pod, "spec": self.agent_pod()},
         });
 
         [
@@ -105,8 +136,20 @@ impl Manifests {
         pod["containers"][0]["command"] = json!(["sleep", CHECK_POD_LIFE_SECS.to_string()]);
         pod["restartPolicy"] = json!("Never");
         pod["terminationGracePeriodSeconds"] = json!(1);
-        let metadata = json!({"name": format!("{}-check", self.name), "namespace": self.namespace});
+        let mut metadata = self.identity_metadata();
+        metadata["name"] = format!("{}-check", self.name).into();
+        metadata["namespace"] = self.namespace.as_str().into();
         json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": pod})
+    }
+
+    /// The labels and annotations to which Milvus's pod owes its identity.
+    fn identity_metadata(&self) -> Value {
+        let select = |kind: &str| -> Map<String, Value> {
+            let all = fields(&self.front.object["spec"]["template"]["metadata"][kind]);
+            let marks = all.filter(|(name, _)| IDENTITY_MARKS.iter().any(|mark| name.starts_with(mark)));
+            marks.map(|(name, value)| (name.clone(), value.clone())).collect()
+        };
+        json!({"labels": select("labels"), "annotations": select("annotations")})
     }
 
     fn labels(&self) -> Value {
@@ -144,6 +187,7 @@ impl Manifests {
             "name": "agent",
             "image": self.image,
             "imagePullPolicy": "IfNotPresent",
+            "env": self.variables,
             "resources": {"requests": {"cpu": "100m", "memory": "256Mi"}, "limits": {"memory": "2Gi"}},
             "securityContext": {
                 "allowPrivilegeEscalation": false,
@@ -160,7 +204,7 @@ impl Manifests {
             "enableServiceLinks": false,
         });
 
-        for field in ["serviceAccountName", "imagePullSecrets", "nodeSelector", "tolerations"] {
+        for field in SHARED_FIELDS {
             if let Some(value) = self.front.pod().get(field) {
                 pod[field] = value.clone();
             }
@@ -176,9 +220,7 @@ impl Manifests {
     /// Mounts and volumes, at Milvus's paths.
     fn milvus_volumes(&self) -> (Vec<Value>, Vec<Value>) {
         let (mut mounts, mut volumes) = (Vec::new(), Vec::new());
-        for (mut mount, mut volume) in
-            self.milvus.paths().into_iter().filter_map(|path| shared_mount(&self.front, path))
-        {
+        for (mut mount, mut volume) in self.milvus.paths.iter().filter_map(|path| shared_mount(&self.front, path)) {
             mount["readOnly"] = json!(true);
             // Otherwise the kubelet would give Milvus's files to the agent's group.
             if let Some(claim) = volume.get_mut("persistentVolumeClaim") {

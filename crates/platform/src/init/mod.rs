@@ -7,11 +7,14 @@
 
 mod compose;
 pub mod config;
+mod edits;
 mod folder;
 mod host;
 mod kubernetes;
 mod locations;
 mod manifests;
+mod milvus;
+mod record;
 #[cfg(test)]
 mod tests;
 
@@ -19,15 +22,18 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 pub use compose::ComposeSite;
+pub use edits::{Edits, carry_over};
+pub(crate) use folder::read_record;
 pub use host::HostSite;
 pub use kubernetes::KubernetesSite;
-pub use locations::Locations;
+pub use locations::{Difference, Locations};
+pub use milvus::Milvus;
+pub use record::Record;
 
-use crate::settings::{MilvusSettings, Queue, Storage};
-use crate::{Error, ErrorKind, Output, Result, Tool};
+use crate::compose::Origin;
+use crate::settings::Overrides;
+use crate::{Output, Result, Tool};
 
-/// The image that `deploy/store/Dockerfile` is built as.
-const IMAGE_DEFAULT: &str = "eyrie:latest";
 /// The agent's local state, in its container.
 const CONTAINER_STATE: &str = "/var/lib/eyrie";
 
@@ -37,27 +43,16 @@ pub type Secrets = BTreeMap<String, String>;
 /// What the user has chosen.
 #[derive(Debug, Clone, Default)]
 pub struct Choices {
-    /// The agent's image. Default: that of an installed agent, or else `eyrie:latest`.
+    /// The agent's image. Default: that of an installed agent, or else `own_image`.
     pub image: Option<String>,
+    /// The image of this build.
+    pub own_image: String,
+    /// The values of `--set`. They change those of earlier runs.
+    pub overrides: Overrides,
     /// Leaves Milvus's message queue alone.
     pub skips_queue: bool,
     /// The archive, if it is a folder.
     pub archive_folder: Option<PathBuf>,
-}
-
-/// A Milvus as its agent sees it.
-#[derive(Debug, Clone)]
-pub struct Milvus {
-    /// What the user calls it.
-    pub name: String,
-    /// Its release, if that is known.
-    pub version: Option<String>,
-    /// Its settings, with addresses that the agent can reach.
-    pub settings: MilvusSettings,
-    /// The host of its API.
-    pub host: Option<String>,
-    /// Why its message queue is not archived; `None` if it is.
-    pub queue_obstacle: Option<String>,
 }
 
 /// Where the agent finds its files, and where it listens.
@@ -134,8 +129,17 @@ pub trait Site {
     /// Installs the agent, or replaces its files. They take effect with [`Site::start`].
     ///
     /// # Errors
-    /// The platform refuses. With [`ErrorKind::Unsupported`], nothing was changed.
+    /// The platform refuses. With [`ErrorKind::Unsupported`](crate::ErrorKind::Unsupported), nothing was changed.
     fn install(&self, files: &AgentFiles) -> Result<()>;
+
+    /// Replaces the record among the secrets of an installed agent, which goes on running.
+    ///
+    /// # Errors
+    /// The platform refuses.
+    fn write_record(&self, record: &Record) -> Result<()>;
+
+    /// How the Compose project was started, if this is one.
+    fn origin(&self) -> Option<&Origin>;
 
     /// Starts the installed agent. A container that exists is replaced, so that it does not wait for its next attempt.
     ///
@@ -150,54 +154,10 @@ pub trait Site {
     fn log(&self) -> String;
 }
 
-/// Why a queue is not archived. `is_shared` tells whether the agent can read a path of Milvus.
-fn find_queue_obstacle(queue: &Queue, choices: &Choices, is_shared: impl Fn(&str) -> bool) -> Option<String> {
-    match queue {
-        _ if choices.skips_queue => Some("--no-queue was given".to_owned()),
-        Queue::Rocksmq { path } | Queue::LocalWoodpecker { path } if !is_shared(path) => {
-            Some(format!("{path} is not on a volume that can be shared"))
-        }
-        _ if !queue.list_files().into_iter().all(&is_shared) => {
-            Some("the files of its login are not on a volume that can be shared".to_owned())
-        }
-        Queue::Rocksmq { .. }
-        | Queue::Kafka { .. }
-        | Queue::Pulsar(_)
-        | Queue::Woodpecker
-        | Queue::LocalWoodpecker { .. } => None,
-        Queue::Other(kind) => Some(format!("Eyrie does not read {kind}")),
-    }
-}
-
-impl Milvus {
-    /// The folders and files of Milvus that the agent reads.
-    fn paths(&self) -> Vec<&str> {
-        let mut paths = Vec::new();
-        if let Storage::Local { path } = &self.settings.storage {
-            paths.push(path.as_str());
-        }
-        if self.queue_obstacle.is_none() {
-            paths.extend(self.settings.queue.folder().into_iter().chain(self.settings.queue.list_files()));
-        }
-        if let Some(tls) = &self.settings.etcd.tls {
-            paths.extend([&tls.ca_file, &tls.cert_file, &tls.key_file].map(String::as_str));
-        }
-        paths.retain(|path| !path.is_empty());
-        paths
-    }
-
-    /// Fails unless the agent can read all of [`Milvus::paths`].
-    fn check_paths(&self, is_shared: impl Fn(&str) -> bool) -> Result<()> {
-        match self.paths().into_iter().find(|path| !is_shared(path)) {
-            None => Ok(()),
-            Some(path) => {
-                let cause =
-                    format!("the backup must read Milvus's {path}, which is not on a volume that can be shared");
-                Err(Error::new(ErrorKind::Unsupported, cause)
-                    .advise("move it to a volume, then run the same command again"))
-            }
-        }
-    }
+/// The content of an `eyrie.yaml`; null if it cannot be read within the limits of all files.
+pub fn parse_config(text: &str) -> serde_yaml_ng::Value {
+    let checked = eyrie_text::yaml::parse_data::<serde::de::IgnoredAny>(text).ok();
+    checked.and_then(|_| serde_yaml_ng::from_str(text).ok()).unwrap_or_default()
 }
 
 fn to_yaml(value: &impl serde::Serialize) -> String {

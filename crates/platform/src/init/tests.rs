@@ -1,9 +1,10 @@
 use serde_json::{Value, json};
 
-use super::config::{Archive, Keys, agent_files};
+use super::config::{Access, Archive, Keys, agent_files};
 use super::manifests::{Manifests, pod_state};
 use super::*;
-use crate::compose::project_of;
+use crate::compose::{Compose, project_of};
+use crate::kubernetes::tests::Namespace;
 use crate::kubernetes::{Release, Workload};
 use crate::settings::{Layers, Mode};
 
@@ -22,7 +23,22 @@ fn release(settings: &str, volume: Value) -> Release {
         store: None,
         agent: None,
         service: Some("r-milvus".to_owned()),
+        record: Record::default(),
     }
+}
+
+/// Milvus's container has one file that is on no volume.
+fn plan(release: &Release, choices: &Choices) -> Result<Manifests> {
+    Manifests::new(release, &Namespace(Vec::new()), choices, &|path| {
+        (path == "/milvus/ca.pem").then(|| "PEM".to_owned())
+    })
+}
+
+fn write_files(milvus: &Milvus, keys: &Keys) -> AgentFiles {
+    let layout =
+        Layout { config: "/c".into(), secrets: "/s".into(), state: "/v".into(), listen: "", milvus_config: None };
+    let archive = Archive { section: "s3://backups".into(), secrets: Secrets::new() };
+    agent_files(milvus, &layout, &archive, keys, &Access::default())
 }
 
 fn claim() -> Value {
@@ -30,7 +46,7 @@ fn claim() -> Value {
 }
 
 fn agent_pod(release: &Release, choices: &Choices) -> Value {
-    let [.., deployment] = Manifests::new(release, "ns", choices).unwrap().agent(&AgentFiles::default(), 1);
+    let [.., deployment] = plan(release, choices).unwrap().agent(&AgentFiles::default(), 1);
     deployment["spec"]["template"]["spec"].clone()
 }
 
@@ -52,11 +68,11 @@ fn the_volume_of_milvus_is_mounted_once_read_only_and_on_its_node() {
 #[test]
 fn a_private_volume_costs_the_queue_but_must_not_cost_the_objects() {
     let private = || json!({"name": "data", "emptyDir": {}});
-    let manifests = Manifests::new(&release("a: b", private()), "ns", &Choices::default()).unwrap();
+    let manifests = plan(&release("a: b", private()), &Choices::default()).unwrap();
     assert!(manifests.milvus.queue_obstacle.unwrap().contains("rdb_data"));
 
     let local = release("common: {storageType: local}", private());
-    assert!(Manifests::new(&local, "ns", &Choices::default()).is_err());
+    assert!(plan(&local, &Choices::default()).is_err());
 }
 
 #[test]
@@ -68,19 +84,55 @@ fn without_the_queue_the_agent_is_free_of_milvus() {
 #[test]
 fn secrets_are_only_referred_to() {
     let settings = "minio: {secretAccessKey: hunter2}\netcd: {auth: {enabled: true, userName: u, password: hunter3}}";
-    let milvus = Manifests::new(&release(settings, claim()), "ns", &Choices::default()).unwrap().milvus;
-    let layout =
-        Layout { config: "/c".into(), secrets: "/s".into(), state: "/v".into(), listen: "", milvus_config: None };
-    let archive = Archive { section: "s3://backups".into(), secrets: Secrets::new() };
+    let milvus = plan(&release(settings, claim()), &Choices::default()).unwrap().milvus;
     let keys = Keys { recipients: vec!["age1".to_owned()], identity: Some("hunter4".to_owned()) };
 
-    let files = agent_files(&milvus, &layout, &archive, &keys);
+    let files = write_files(&milvus, &keys);
     assert!(!files.config.contains("hunter"), "{}", files.config);
     assert!(files.config.contains("drill-identity: !file /s/identity") && files.config.contains("drill: "));
     assert_eq!(files.secrets.values().filter(|secret| secret.starts_with("hunter")).count(), 3);
 
-    let without_key = agent_files(&milvus, &layout, &archive, &Keys { identity: None, ..keys });
+    let without_key = write_files(&milvus, &Keys { identity: None, ..keys });
     assert!(!without_key.config.contains("drill"));
+}
+
+#[test]
+fn a_file_of_a_connection_is_mounted_or_else_copied() {
+    let with_ca = |path: &str| release(&format!("minio: {{useSSL: true, ssl.tlsCACert: {path}}}"), claim());
+    let write =
+        |path: &str| plan(&with_ca(path), &Choices::default()).map(|plan| write_files(&plan.milvus, &Keys::default()));
+
+    assert!(write("/var/lib/milvus/ca.pem").unwrap().config.contains("ca-file: /var/lib/milvus/ca.pem"));
+    let copied = write("ca.pem").unwrap();
+    assert!(copied.config.contains("ca-file: /etc/eyrie-secrets/bucket-ca.pem"), "{}", copied.config);
+    assert_eq!(copied.secrets["bucket-ca.pem"], "PEM");
+    assert!(write("/missing.pem").is_err_and(|error| error.to_string().contains("/missing.pem")));
+}
+
+#[test]
+fn the_agent_gets_the_identity_of_milvus_and_no_copy_of_its_secret() {
+    let mut release = release("minio: {useIAM: true}", claim());
+    let reference = json!({"name": "AWS_SECRET_ACCESS_KEY", "valueFrom": {"secretKeyRef": {"name": "s", "key": "k"}}});
+    let template = &mut release.milvus[0].object["spec"]["template"];
+    template["metadata"]["labels"] = json!({"azure.workload.identity/use": "true", "component": "standalone"});
+    template["spec"]["containers"][0]["env"] = json!([reference]);
+    release.settings.variables.insert("AWS_SECRET_ACCESS_KEY".into(), "hunter2".into());
+
+    let manifests = plan(&release, &Choices::default()).unwrap();
+    let [.., deployment] = manifests.agent(&AgentFiles::default(), 1);
+    for pod in [&deployment["spec"]["template"], &manifests.check_pod()] {
+        assert_eq!(pod["metadata"]["labels"]["azure.workload.identity/use"], "true");
+        assert!(pod["metadata"]["labels"]["component"].is_null());
+        assert_eq!(pod["spec"]["containers"][0]["env"], json!([reference]));
+    }
+}
+
+#[test]
+fn a_queue_that_is_not_archived_is_bounded_by_flushes() {
+    for (settings, is_bounded) in [("mq.type: natsmq", true), ("mq.type: rocksmq", false)] {
+        let milvus = plan(&release(settings, claim()), &Choices::default()).unwrap().milvus;
+        assert_eq!(write_files(&milvus, &Keys::default()).config.contains("max-unflushed: 60s"), is_bounded);
+    }
 }
 
 #[test]
@@ -97,8 +149,9 @@ fn an_embedded_etcd_is_reached_by_the_name_of_its_service() {
         "environment": {"ETCD_USE_EMBED": "true", "COMMON_STORAGETYPE": "local"},
         "networks": {"default": {"aliases": ["db"]}},
         "volumes": [{"type": "bind", "source": "/host/milvus", "target": "/var/lib/milvus"}]}}});
-    let project = project_of(&config, |_| Ok(None)).unwrap();
-    let site = ComposeSite::new(vec!["/p/compose.yaml".into()], &project, &Choices::default()).unwrap();
+    let project = project_of(&config, &[], Record::default(), |_| Ok(None)).unwrap();
+    let compose = Compose::choose(&["/p/compose.yaml".into()], Vec::new(), None).unwrap();
+    let site = ComposeSite::new(compose, &project, &Choices::default()).unwrap();
 
     assert_eq!(site.milvus().settings.etcd.endpoints, ["http://milvus:2379"]);
     let service = &site.agent_file()["services"]["eyrie-agent"];

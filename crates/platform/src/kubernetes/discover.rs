@@ -4,12 +4,15 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::{Release, Workload};
+use super::workload::decode_entries;
+use super::{Release, Workload, bitnami};
+use crate::init::{Record, Secrets};
 use crate::json::{fields, items, text};
-use crate::settings::{FILES, Layers, MilvusSettings, Mode, version_of_image};
-use crate::{AGENT_LABEL, Error, ErrorKind, Result};
+use crate::settings::{FILES, Layers, Mode, Overrides, version_of_image};
+use crate::{AGENT_LABEL, AGENT_NAME, Error, ErrorKind, Result};
 
 const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
+const NAME_LABEL: &str = "app.kubernetes.io/name";
 
 /// Reads the objects of one namespace.
 pub trait Objects {
@@ -34,12 +37,18 @@ pub trait Objects {
 /// # Errors
 /// There is no such Milvus, or its settings cannot be read.
 pub fn discover(objects: &impl Objects, release: &str) -> Result<Release> {
+    discover_with(objects, release, &Overrides::default())
+}
+
+/// The same, with further overrides of its settings.
+pub(crate) fn discover_with(objects: &impl Objects, release: &str, overrides: &Overrides) -> Result<Release> {
     let all = objects.all("deployments,statefulsets,services")?;
     let (services, workloads): (Vec<Value>, Vec<Value>) =
         all.into_iter().partition(|object| object["kind"] == "Service");
     let workloads: Vec<Workload> = workloads.into_iter().map(Workload::new).collect();
 
-    let is_of_release = |workload: &&Workload| is_milvus(workload) && workload.label(INSTANCE_LABEL) == release;
+    let is_of_release =
+        |workload: &&Workload| is_milvus(workload, &workloads) && workload.label(INSTANCE_LABEL) == release;
     let mut milvus: Vec<Workload> = workloads.iter().filter(is_of_release).cloned().collect();
     milvus.sort_by_key(|workload| (!matches!(component(workload), "standalone" | "proxy"), workload.replicas == 0));
     // The operator keeps an unused standalone Deployment beside a cluster.
@@ -47,7 +56,14 @@ pub fn discover(objects: &impl Objects, release: &str) -> Result<Release> {
     milvus.sort_by_key(|workload| is_cluster && component(workload) == "standalone");
     let Some(front) = milvus.first() else { return Err(not_found(objects.namespace(), release, &workloads)) };
 
-    let settings = read_settings(objects, front, if is_cluster { Mode::Cluster } else { Mode::Standalone })?;
+    let agent = workloads.iter().find(|workload| workload.label(AGENT_LABEL) == release).cloned();
+    let mut record =
+        if agent.is_some() { Record::of(&read_agent_secrets(objects, release)?) } else { Record::default() };
+    record.overrides = record.overrides.with(overrides);
+    let mut layers = read_layers(objects, front)?;
+    layers.add_overrides(&record.overrides);
+
+    let settings = layers.resolve(if is_cluster { Mode::Cluster } else { Mode::Standalone })?;
     let is_store = |workload: &&Workload| {
         workload.kind == "StatefulSet"
             && settings.etcd.embedded_dir.is_none()
@@ -66,18 +82,35 @@ pub fn discover(objects: &impl Objects, release: &str) -> Result<Release> {
         version: version_of_image(text(&front.container()["image"])),
         is_operated: owners.iter().any(|owner| owner["kind"] == "Milvus"),
         store: workloads.iter().find(is_store).cloned(),
-        agent: workloads.iter().find(|workload| workload.label(AGENT_LABEL) == release).cloned(),
+        agent,
+        record,
         service: services.iter().find(is_for_clients).map(|service| text(&service["metadata"]["name"]).to_owned()),
         settings,
         milvus,
     })
 }
 
-fn is_milvus(workload: &Workload) -> bool {
+/// The secrets of the agent that `init` has installed for a release; none if there is none.
+pub(crate) fn read_agent_secrets(objects: &impl Objects, release: &str) -> Result<Secrets> {
+    let secret = objects.get("secret", &format!("{release}-{AGENT_NAME}"))?;
+    Ok(decode_entries("secret", &secret.unwrap_or_default()))
+}
+
+/// The chart's `nameOverride` changes the name in the labels of all components.
+fn is_milvus(workload: &Workload, all: &[Workload]) -> bool {
+    let is_sibling = |other: &Workload| {
+        [NAME_LABEL, INSTANCE_LABEL]
+            .iter()
+            .all(|name| !other.label(name).is_empty() && other.label(name) == workload.label(name))
+    };
+    let runs_milvus = |one: &Workload| crate::settings::find_role(&one.command().join(" ")).is_some();
+    let is_named = workload.label(NAME_LABEL) == "milvus"
+        || workload.label("app.kubernetes.io/part-of") == "milvus" && bitnami::is_milvus(workload);
+
     // Attu, the chart's web interface, has the same labels.
     workload.kind == "Deployment"
-        && workload.label("app.kubernetes.io/name") == "milvus"
         && component(workload) != "attu"
+        && (is_named || runs_milvus(workload) || all.iter().any(|other| is_sibling(other) && runs_milvus(other)))
 }
 
 fn component(workload: &Workload) -> &str {
@@ -89,18 +122,19 @@ fn component(workload: &Workload) -> &str {
         .unwrap_or_default()
 }
 
-fn read_settings(objects: &impl Objects, workload: &Workload, mode: Mode) -> Result<MilvusSettings> {
+fn read_layers(objects: &impl Objects, workload: &Workload) -> Result<Layers> {
     let mut layers = Layers::default();
+    bitnami::add_settings(objects, workload, &mut layers)?;
     let files = workload.mounted_files(objects, &FILES)?;
     for name in FILES {
         if let Some(text) = files.get(name) {
-            layers.add_yaml(&format!("{name} of {}", workload.name), text)?;
+            layers.add_file(name, &format!("{name} of {}", workload.name), text)?;
         }
     }
     for (name, value) in workload.variables(objects, &workload.name)? {
         layers.add_variable(&name, &value);
     }
-    layers.resolve(mode)
+    Ok(layers)
 }
 
 /// Whether the host of a URL is a pod of this `StatefulSet`, or a Service in front of it.
@@ -130,10 +164,9 @@ fn selects(service: &Value, workload: &Workload) -> bool {
 
 fn not_found(namespace: &str, release: &str, workloads: &[Workload]) -> Error {
     let others: BTreeSet<&str> =
-        workloads.iter().filter(|other| is_milvus(other)).map(|other| other.label(INSTANCE_LABEL)).collect();
+        workloads.iter().filter(|other| is_milvus(other, workloads)).map(|other| other.label(INSTANCE_LABEL)).collect();
     let next = if others.is_empty() {
-        "list all with `kubectl get deployments --all-namespaces -l app.kubernetes.io/name=milvus --show-labels`"
-            .to_owned()
+        "list all with `helm list --all-namespaces`, or with `kubectl get milvus --all-namespaces`".to_owned()
     } else {
         format!("use one of those in that namespace: {}", Vec::from_iter(others).join(", "))
     };

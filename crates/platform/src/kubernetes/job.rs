@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{Mount, Workload};
 use crate::json::{fields, items, remove_fields, text};
-use crate::limits::JOB_KEPT_SECS;
+use crate::limits::{JOB_KEPT_SECS, WAITING_WORKER_LIFE_SECS};
 use crate::recover::task::WORKER_COMMAND;
 
 /// The label of workers and of the journal. Its value is the name of Milvus's release.
@@ -64,6 +64,11 @@ impl WorkerPod {
         let labels = fields(&template["labels"]).filter(|(name, _)| selector[name.as_str()].is_null());
         let labels: serde_json::Map<_, _> = labels.map(|(name, value)| (name.clone(), value.clone())).collect();
         Self { spec, metadata: json!({"labels": labels, "annotations": template["annotations"]}) }
+    }
+
+    /// Makes the container wait for `kubectl exec`, whose output goes to no log.
+    pub(super) fn wait_for_exec(&mut self) {
+        self.spec["containers"][0]["command"] = json!(["sleep", WAITING_WORKER_LIFE_SECS.to_string()]);
     }
 
     /// Mounts a volume of another workload at `path`, in place of what is there.

@@ -1,23 +1,27 @@
 //! A Milvus in Kubernetes, from its Helm chart or its operator.
 
+mod bitnami;
 mod discover;
 mod job;
 mod kubectl;
 mod layout;
 mod neighbors;
 mod site;
+mod stop;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod worker;
 mod workload;
 
 use std::str::FromStr;
 
 pub use discover::{Objects, discover};
+pub(crate) use discover::{discover_with, read_agent_secrets};
 pub use kubectl::Kubectl;
 pub use site::KubernetesSite;
 pub use workload::{Mount, Workload};
 
+use crate::init::Record;
 use crate::limits::NAME_BYTES_MAX;
 use crate::settings::MilvusSettings;
 
@@ -71,6 +75,8 @@ pub struct Release {
     pub agent: Option<Workload>,
     /// The Service for Milvus's clients.
     pub service: Option<String>,
+    /// What `init` remembers, with the overrides that `settings` include.
+    pub record: Record,
 }
 
 /// Whether this is a name that cannot be mistaken for a flag, or for a part of a label selector.

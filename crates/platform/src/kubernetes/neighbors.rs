@@ -99,7 +99,7 @@ fn archives_of(objects: &impl Objects, agent: &Workload) -> Vec<Place> {
 }
 
 fn config_of(objects: &impl Objects, agent: &Workload) -> Option<serde_yaml_ng::Value> {
-    serde_yaml_ng::from_str(&agent.mounted_files(objects, &["eyrie.yaml"]).ok()?.remove("eyrie.yaml")?).ok()
+    Some(crate::init::parse_config(&agent.mounted_files(objects, &["eyrie.yaml"]).ok()?.remove("eyrie.yaml")?))
 }
 
 fn place_of(bucket: &serde_yaml_ng::Value, namespace: &str) -> Option<Place> {
@@ -136,7 +136,7 @@ fn shared_store(own: Placed<'_>, other: Placed<'_>) -> Option<String> {
 /// Other prefixes don't help, since the restored collections keep the names of their topics.
 fn shared_queue(own: Placed<'_>, other: Placed<'_>) -> Option<String> {
     let addresses = |placed: Placed<'_>| match &placed.release.settings.queue {
-        Queue::Kafka { brokers } => brokers.clone(),
+        Queue::Kafka(kafka) => kafka.brokers.clone(),
         Queue::Pulsar(pulsar) => pulsar.brokers.clone(),
         Queue::Rocksmq { .. } | Queue::Woodpecker | Queue::LocalWoodpecker { .. } | Queue::Other(_) => Vec::new(),
     };

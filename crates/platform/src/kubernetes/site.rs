@@ -1,15 +1,15 @@
 //! Stops and starts the parts of a release, and keeps the journal of its recovery in a `ConfigMap`.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::job::{RECOVERY_LABEL, WorkerPod, claim_of};
 use super::layout::{self, MemberVolume, key_of};
+use super::stop::{self, Remains};
 use super::{Kubectl, Mount, Release, Workload, discover, neighbors, worker};
-use crate::init::Locations;
-use crate::json::{fields, text};
-use crate::limits::{AGENT_CATCH_UP, MILVUS_STOP_GRACE, REQUEST_TIMEOUT_FLAG};
+use crate::json::text;
+use crate::limits::{AGENT_CATCH_UP, REQUEST_TIMEOUT_FLAG};
 use crate::recover::task::{Order, Reply};
 use crate::recover::{Access, Journal, Layout, Neighbor, Part, Progress, Replicas, Site, StoreLayout, wait_until};
 use crate::settings::Storage;
@@ -62,7 +62,9 @@ impl KubernetesSite {
         let layout = Layout {
             name: full_name,
             root: release.settings.etcd.root_path.clone(),
-            locations: Locations::of(&release.settings),
+            version: release.version.clone(),
+            topic_prefix: release.settings.topic_prefix.clone(),
+            locations: release.record.list_accepted(&release.settings),
             address: release.service.as_ref().map(|service| format!("{service}:{}", release.settings.port)),
             store: store.map(|(store, _)| store),
             is_embedded: release.settings.etcd.embedded_dir.is_some(),
@@ -82,20 +84,6 @@ impl KubernetesSite {
             Part::Agent => self.release.agent.as_slice(),
             Part::Store => self.release.store.as_slice(),
         }
-    }
-
-    /// The names of the pods of a part that may still have processes.
-    fn pods_of(&self, part: Part) -> Result<Vec<String>> {
-        let is_of_part = |pod: &&Value| {
-            let has_labels = |workload: &Workload| {
-                let mut selector = fields(&workload.object["spec"]["selector"]["matchLabels"]).peekable();
-                selector.peek().is_some() && selector.all(|(name, value)| pod["metadata"]["labels"][name] == *value)
-            };
-            self.workloads(part).iter().any(has_labels)
-                && !matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed")
-        };
-        let pods = self.kubectl.list("pods", "")?;
-        Ok(pods.iter().filter(is_of_part).map(|pod| text(&pod["metadata"]["name"]).to_owned()).collect())
     }
 
     fn scale(&self, workload: &Workload, replicas: u32) -> Result<()> {
@@ -208,9 +196,12 @@ impl Site for KubernetesSite {
     }
 
     fn is_started(&self, part: Part) -> Result<bool> {
-        let keys: Vec<String> = self.workloads(part).iter().map(key_of).collect();
-        let all = self.kubectl.list("deployments,statefulsets", "")?.into_iter().map(Workload::new);
-        Ok(all.into_iter().any(|workload| workload.replicas > 0 && keys.contains(&key_of(&workload))))
+        Ok(!Remains::read(&self.kubectl, self.workloads(part))?.is_empty())
+    }
+
+    fn advise_pause(&self, part: Part) -> String {
+        let advise = |workload| stop::advise_pause(self.kubectl.namespace(), workload);
+        self.workloads(part).first().map(advise).unwrap_or_default()
     }
 
     fn stop(&mut self, part: Part) -> Result<()> {
@@ -221,18 +212,7 @@ impl Site for KubernetesSite {
         for workload in self.workloads(part) {
             self.scale(workload, 0)?;
         }
-
-        let began = Instant::now();
-        let stopped = wait_until(self.timeout, || {
-            let pods = self.pods_of(part)?;
-            if part == Part::Milvus && !pods.is_empty() && began.elapsed() > MILVUS_STOP_GRACE {
-                let mut args = vec!["delete", "pods", "--grace-period=1", "--wait=false", "--ignore-not-found"];
-                args.extend(pods.iter().map(String::as_str));
-                self.kubectl.tool().run(&args)?;
-            }
-            Ok(if pods.is_empty() { Ok(()) } else { Err(format!("these pods still exist: {}", pods.join(", "))) })
-        });
-        stopped.map_err(|error| error.advise("if their node is lost, delete that node; then run this command again"))
+        stop::await_stop(&self.kubectl, self.workloads(part), part == Part::Milvus, self.timeout)
     }
 
     fn start(&mut self, part: Part, replicas: &Replicas) -> Result<()> {
@@ -271,7 +251,11 @@ impl Site for KubernetesSite {
         if let Access::WriteMember(index) = access {
             self.ensure_claim(&self.member_volumes[index])?;
         }
-        let job = self.worker_pod(access, archive_folder)?.into_job(&self.release.name, 1);
+        let mut pod = self.worker_pod(access, archive_folder)?;
+        if order.task.has_private_reply() {
+            pod.wait_for_exec();
+        }
+        let job = pod.into_job(&self.release.name, 1);
         Ok(worker::run(&self.kubectl, &job, std::slice::from_ref(order), progress)?.remove(0))
     }
 }

@@ -1,9 +1,9 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::settings::{Mode, Queue, Storage};
+use crate::settings::{BucketAccess, Kafka, Mode, Queue, Storage};
 
-struct Namespace(Vec<Value>);
+pub(crate) struct Namespace(pub(crate) Vec<Value>);
 
 impl Objects for Namespace {
     fn namespace(&self) -> &'static str {
@@ -77,11 +77,65 @@ fn a_cluster_of_the_operator_is_found() {
     let release = discover(&namespace("r-etcd.ns:2379", deployments.to_vec()), "r").unwrap();
 
     let Storage::Bucket(bucket) = &release.settings.storage else { panic!("{release:?}") };
-    assert_eq!(bucket.keys.as_ref().unwrap().secret.expose(), "secret");
+    assert!(matches!(&bucket.access, BucketAccess::S3(Some(keys)) if keys.secret.expose() == "secret"));
     assert_eq!(release.settings.etcd.root_path, "ns-$(NS)-$(OTHER)");
     assert_eq!(release.settings.mode, Mode::Cluster);
     assert_eq!(release.milvus[0].name, "r-milvus-proxy");
     assert!(release.is_operated && release.store.is_some());
+}
+
+#[test]
+fn all_components_are_found_under_another_name() {
+    let mut front = chart_container();
+    front["args"] = json!(["milvus", "run", "proxy"]);
+    let mut deployments =
+        vec![deployment("proxy", &front), deployment("cdc", &json!({})), deployment("tei", &json!({}))];
+    for (one, name) in deployments.iter_mut().zip(["vectors", "vectors", "tei"]) {
+        one["metadata"]["labels"]["app.kubernetes.io/name"] = name.into();
+    }
+    let release = discover(&namespace("r-etcd:2379", deployments), "r").unwrap();
+    assert_eq!(
+        release.milvus.iter().map(|one| one.name.as_str()).collect::<Vec<_>>(),
+        ["r-milvus-proxy", "r-milvus-cdc"]
+    );
+}
+
+#[test]
+fn the_settings_of_bitnamis_chart_are_assembled() {
+    let mut proxy = deployment("proxy", &json!({"args": ["run", "proxy"]}));
+    let pod = &mut proxy["spec"]["template"]["spec"];
+    pod["initContainers"] = json!([{
+        "command": ["bash", "-ec", "yq 'del(.pulsar)' a > b\n  yq e -i '.minio.bucketName = \"scripted\"' b"],
+        "env": [{"name": "KEY_FILE", "value": "/secrets/secretkey"}],
+        "volumeMounts": [{"name": "parts", "mountPath": "/bitnami/milvus/conf/00_default"}, {"name": "keys", "mountPath": "/secrets"}],
+    }]);
+    pod["volumes"] = json!([{"name": "parts", "configMap": {"name": "parts"}},
+        {"name": "keys", "projected": {"sources": [{"secret": {"name": "r-minio"}}]}}]);
+    let parts = json!({"00.yaml": "minio: {secretAccessKey: '{{ KEY }}'}\nkafka.brokerList: [a:1]", "01.yaml": "kafka.brokerList: [b:1]"});
+    let map = json!({"kind": "ConfigMap", "metadata": {"name": "parts"}, "data": parts});
+    let settings = discover(&namespace("", vec![proxy, map]), "r").unwrap().settings;
+
+    let Storage::Bucket(bucket) = &settings.storage else { panic!("{settings:?}") };
+    assert!(matches!(&bucket.access, BucketAccess::S3(Some(keys)) if keys.secret.expose() == "secret"));
+    assert_eq!(bucket.name, "scripted");
+    assert!(matches!(settings.queue, Queue::Kafka(kafka) if kafka.brokers == ["b:1"]));
+}
+
+#[test]
+fn the_advice_names_the_controller_that_has_left_its_marks() {
+    let flux = json!({"helm.toolkit.fluxcd.io/name": "milvus", "helm.toolkit.fluxcd.io/namespace": "flux"});
+    for (kind, marks, expected) in [
+        ("labels", flux, "`flux suspend helmrelease milvus --namespace flux`"),
+        (
+            "annotations",
+            json!({"argocd.argoproj.io/tracking-id": "db:apps/Deployment:ns/r"}),
+            "`argocd app set db --sync",
+        ),
+        ("labels", json!({}), "--show-managed-fields"),
+    ] {
+        let advice = stop::advise_pause("ns", &Workload::new(json!({"metadata": {kind: marks}})));
+        assert!(advice.contains(expected), "{advice}");
+    }
 }
 
 #[test]
@@ -137,7 +191,8 @@ fn what_two_releases_share_is_found_under_any_name_of_a_service() {
     assert_eq!(shared(&old, "new", &external), ["the etcd r-etcd.ns"]);
 
     let mut on_kafka = old.clone();
-    on_kafka.settings.queue = Queue::Kafka { brokers: vec!["kafka.example.com:9092".into()] };
+    on_kafka.settings.queue =
+        Queue::Kafka(Kafka { brokers: vec!["kafka.example.com:9092".into()], tls: None, sasl: None });
     let other_prefix = |new: &mut Release| new.settings.topic_prefix = "new".into();
     assert_eq!(shared(&on_kafka, "new", &other_prefix), ["the topics on kafka.example.com"]);
 }

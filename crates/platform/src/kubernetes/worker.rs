@@ -10,7 +10,7 @@ use super::Kubectl;
 use super::job::CONTAINER;
 use crate::json::{items, text};
 use crate::limits::{LOG_TAIL_FLAG, REQUEST_TIMEOUT_FLAG, WAIT_REPORTED_AFTER, WORKER_START_LIMIT};
-use crate::recover::task::{Order, RECEIVED, Reply};
+use crate::recover::task::{Order, RECEIVED, Reply, WORKER_COMMAND};
 use crate::recover::{Progress, wait_until};
 use crate::{Error, ErrorKind, Result};
 
@@ -135,6 +135,13 @@ fn converse(kubectl: &Kubectl, pod: &str, order: &Order, progress: Progress<'_>)
         }
     };
     let input = format!("{}\n", json!(order));
+    if order.task.has_private_reply() {
+        let args = [&["exec", "--stdin", &container, pod, "--"], &WORKER_COMMAND[..]].concat();
+        let ended = kubectl.tool().stream(&args, input.as_bytes(), show)?;
+        let cause = || format!("the worker {pod} has no result: {}", ended.error_summary());
+        return Reply::find(&ended.stdout).ok_or_else(|| Error::new(ErrorKind::Failed, cause()));
+    }
+
     let attached = kubectl.tool().stream(&["attach", "--stdin", "--quiet", &container, pod], input.as_bytes(), show)?;
     if let Some(reply) = Reply::find(&attached.stdout) {
         return Ok(reply);

@@ -1,9 +1,10 @@
 //! A Deployment or a `StatefulSet`: its container, mounts, files and environment.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
 use base64::Engine;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::Objects;
 use crate::json::{fields, innermost_mount, items, text};
@@ -114,7 +115,7 @@ impl Workload {
             let single = [file_name, sub_path].into_iter().find(|name| names.contains(name));
             // Other Secrets, such as certificates, may be unreadable for this user.
             let is_wanted = if sub_path.is_empty() {
-                volume["secret"].is_null() || path.contains("config")
+                volume["configMap"].is_object() || path.contains("config")
             } else {
                 single.is_some()
             };
@@ -128,6 +129,59 @@ impl Workload {
                     files.extend(entries.remove(sub_path).map(|text| (name.to_owned(), text)))
                 }
                 _ => files.extend(entries.into_iter().filter(|(name, _)| names.contains(&name.as_str()))),
+            }
+        }
+        Ok(files)
+    }
+
+    /// The entries of `env` that give another container these variables of the first one. Secrets stay references.
+    pub(crate) fn copy_variables(
+        &self,
+        objects: &impl Objects,
+        wanted: &BTreeMap<String, String>,
+    ) -> Result<Vec<Value>> {
+        let mut entries: BTreeMap<&str, Value> = wanted
+            .iter()
+            .map(|(name, value)| (name.as_str(), json!({"name": name, "value": value.replace('$', "$$")})))
+            .collect();
+        for source in items(&self.container()["envFrom"]).iter().filter(|_| !wanted.is_empty()) {
+            for key in read_entries(objects, "secret", &source["secretRef"], "name")?.into_keys() {
+                let name = text(&source["prefix"]).to_owned() + &key;
+                if let Some(entry) = entries.get_mut(name.as_str()) {
+                    let reference = json!({"name": source["secretRef"]["name"], "key": key});
+                    *entry = json!({"name": name, "valueFrom": {"secretKeyRef": reference}});
+                }
+            }
+        }
+        for variable in items(&self.container()["env"]) {
+            let name = text(&variable["name"]);
+            if let (Some(entry), Some(value)) = (entries.get_mut(name), wanted.get(name)) {
+                let literal = json!({"name": name, "value": value.replace('$', "$$")});
+                *entry = if variable["valueFrom"].is_object() { variable.clone() } else { literal };
+            }
+        }
+        Ok(entries.into_values().collect())
+    }
+
+    /// The content of a file that the first container mounts from a `ConfigMap` or a Secret, if it can be read.
+    pub(crate) fn read_mounted_file(&self, objects: &impl Objects, path: &str) -> Option<String> {
+        let Mount { mount, volume } = self.mount_of(path)?;
+        let inner = Path::new(path).strip_prefix(text(&mount["mountPath"])).ok()?;
+        let name: PathBuf = Path::new(text(&mount["subPath"])).join(inner).components().collect();
+        volume_entries(objects, &volume?).ok()?.remove(name.to_str()?)
+    }
+
+    /// The files of the `ConfigMap`s that the first container mounts below a folder, by their paths.
+    pub(super) fn read_files_below(&self, objects: &impl Objects, folder: &str) -> Result<BTreeMap<String, String>> {
+        let mut files = BTreeMap::new();
+        for mount in items(&self.container()["volumeMounts"]) {
+            let path = text(&mount["mountPath"]);
+            if let Some(volume) =
+                self.volume(mount).filter(|volume| path.starts_with(folder) && volume["secret"].is_null())
+            {
+                files.extend(
+                    volume_entries(objects, volume)?.into_iter().map(|(name, text)| (format!("{path}/{name}"), text)),
+                );
             }
         }
         Ok(files)
@@ -161,14 +215,15 @@ pub(crate) fn expand(template: &str, variables: &BTreeMap<String, String>) -> St
 /// The files of a volume, by their path in it.
 fn volume_entries(objects: &impl Objects, volume: &Value) -> Result<BTreeMap<String, String>> {
     let mut files = BTreeMap::new();
-    for (field, kind, name_field) in [("configMap", "configmap", "name"), ("secret", "secret", "secretName")] {
-        let mut entries = read_entries(objects, kind, &volume[field], name_field)?;
-        match items(&volume[field]["items"]) {
-            [] => files.append(&mut entries),
-            chosen => {
-                files.extend(chosen.iter().filter_map(|item| {
-                    Some((text(&item["path"]).to_owned(), entries.get(text(&item["key"]))?.clone()))
-                }))
+    let projected = items(&volume["projected"]["sources"]).iter().map(|source| (source, "name"));
+    for (source, secret_name) in [(volume, "secretName")].into_iter().chain(projected) {
+        for (field, kind, name_field) in [("configMap", "configmap", "name"), ("secret", "secret", secret_name)] {
+            let mut entries = read_entries(objects, kind, &source[field], name_field)?;
+            let choose =
+                |item: &Value| Some((text(&item["path"]).to_owned(), entries.get(text(&item["key"]))?.clone()));
+            match items(&source[field]["items"]) {
+                [] => files.append(&mut entries),
+                chosen => files.extend(chosen.iter().filter_map(choose)),
             }
         }
     }
@@ -192,9 +247,14 @@ fn read_entries(
         return Err(Error::new(ErrorKind::NotFound, cause).advise("install it again, for example with `helm upgrade`"));
     };
 
+    Ok(decode_entries(kind, &object))
+}
+
+/// The entries of a `ConfigMap` or a Secret that are text.
+pub(super) fn decode_entries(kind: &str, object: &Value) -> BTreeMap<String, String> {
     let decode = |value: &Value| match kind {
         "secret" => String::from_utf8(base64::engine::general_purpose::STANDARD.decode(text(value)).ok()?).ok(),
         _ => Some(text(value).to_owned()),
     };
-    Ok(fields(&object["data"]).filter_map(|(key, value)| Some((key.clone(), decode(value)?))).collect())
+    fields(&object["data"]).filter_map(|(key, value)| Some((key.clone(), decode(value)?))).collect()
 }

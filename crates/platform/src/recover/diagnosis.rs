@@ -64,7 +64,8 @@ impl Case<'_> {
 
     fn diagnose_silent_store(&self, why: &str) -> Result<Diagnosis> {
         let store = self.layout.store.as_ref().map_err(|cause| {
-            unsupported_store(cause).safe(format!("It does not respond ({why}). Nothing was changed"))
+            refusal(format!("the store does not respond ({why}), and whether it has data cannot be seen: {cause}"))
+                .advise(format!("start it. If its data is lost, run {}", self.options.command(&["--at", "latest"])))
         })?;
         if store.members.is_empty() {
             return self.restore(format!("the store does not respond ({why})"));
@@ -196,13 +197,26 @@ impl Case<'_> {
     /// Checks that a restore is possible, and harms no other Milvus.
     fn restore(&self, reason: String) -> Result<Diagnosis> {
         let because = |error: Error| error.safe(format!("A restore is needed, because {reason}. Nothing was changed"));
-        self.layout.store.as_ref().map_err(|cause| because(unsupported_store(cause)))?;
+        if let (Err(cause), true) = (&self.layout.store, self.layout.is_embedded) {
+            return Err(because(unsupported_store(cause))
+                .advise("start Milvus with that folder on a volume, and run this again"));
+        }
         let preview = match &self.findings.preview {
             Some(Ok(preview)) => preview,
             Some(Err(failure)) => return Err(because(failure.clone().into())),
             None => return Err(because(refusal("the archive was not read").advise("add --at latest"))),
         };
 
+        if let (Some(own), Some(archived)) = (&self.layout.version, &preview.version)
+            && is_older(own, archived)
+        {
+            let archived = printable(archived);
+            let cause = format!("this Milvus has release {own}, and may not read the data that {archived} has written");
+            return Err(because(refusal(cause)).advise(format!(
+                "give it the image of {archived} or a later one, and run this again; or choose a time before the upgrade \
+                 with --at"
+            )));
+        }
         if let [archived] = &preview.roots[..]
             && *archived != self.layout.root
         {
@@ -278,6 +292,18 @@ impl Case<'_> {
     fn command_before(&self, loss: &Loss) -> String {
         self.options.command(&["--timeline", &loss.timeline.to_string(), "--at", &loss.at])
     }
+}
+
+/// Compares the numbers that both releases have, so that 2.6 is not older than 2.6.3.
+fn is_older(release: &str, other: &str) -> bool {
+    let pairs = parse_release(release).into_iter().zip(parse_release(other));
+    pairs.map(|(own, other)| own.cmp(&other)).find(|order| order.is_ne()).is_some_and(std::cmp::Ordering::is_lt)
+}
+
+/// The numbers at the beginning of a release such as `2.6.0-rc1`.
+pub fn parse_release(release: &str) -> Vec<u32> {
+    let numbers = release.trim_start_matches('v').split(['-', '+', ' ']).next().unwrap_or_default();
+    numbers.split('.').map_while(|number| number.parse().ok()).collect()
 }
 
 pub(super) fn refusal(cause: impl Into<String>) -> Error {

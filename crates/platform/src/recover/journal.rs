@@ -56,6 +56,9 @@ pub struct Journal {
     /// Whether `--keep-queue` is possible, and was neither given nor found to be safe.
     #[serde(default)]
     pub may_keep_queue: bool,
+    /// The file with the snapshot for a store that the user restores.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<String>,
     /// The objects that were copied.
     pub objects_copied: u64,
     /// Where previous files are kept.
@@ -72,6 +75,8 @@ pub enum Step {
     Stop(Part),
     /// Ends the command, unless the user has emptied the queue by this imperative sentence.
     AwaitEmptyQueue(String),
+    /// Deletes Milvus's topics if the archive has all their writes; otherwise the same.
+    ClearQueue(String),
     /// Lets several workers copy the objects. The next step completes their work.
     CopyShares {
         /// Their number.
@@ -85,6 +90,10 @@ pub enum Step {
     RestoreData,
     /// Replaces the data of the member with this name.
     RestoreMember(String),
+    /// Saves the metadata as a snapshot, for a store whose data cannot be replaced from here.
+    SaveSnapshot,
+    /// Ends the command, unless the user has restored that snapshot.
+    AwaitOwnRestore,
     /// Starts a part.
     Start(Part),
     /// Waits until the store serves the restored data.
@@ -119,6 +128,7 @@ impl Journal {
             restored: None,
             replay: None,
             may_keep_queue: false,
+            snapshot: None,
             objects_copied: 0,
             moved: Vec::new(),
         };
@@ -160,8 +170,14 @@ impl Journal {
         self.warnings = report::list_warnings(case, preview);
         self.may_keep_queue = case.may_offer_queue(preview);
 
-        let must_empty_queue = !point.keeps_queue && !preview.can_replace_queue;
-        self.steps = restoring_steps(layout, &options.choice, must_empty_queue);
+        let queue_step = match &layout.queue {
+            _ if point.keeps_queue || preview.can_replace_queue => None,
+            // two addresses may lead to the broker of the old Milvus
+            QueueLayout::External(how) if preview.has_broker && !point.is_beside => Some(Step::ClearQueue(how.clone())),
+            QueueLayout::External(how) => Some(Step::AwaitEmptyQueue(how.clone())),
+            QueueLayout::Rocksmq(_) | QueueLayout::Temporary => None,
+        };
+        self.steps = restoring_steps(layout, &options.choice, queue_step);
         let has_unarchived_rows = live.is_some_and(|live| live.is_running && !live.has_row_log);
         if self.undo_timeline.is_some() && has_unarchived_rows {
             self.steps.insert(0, Step::ArchiveRows);
@@ -187,6 +203,15 @@ impl Journal {
     /// Whether a step has been reached, so that it may be partly done.
     pub(super) fn has_reached(&self, step: &Step) -> bool {
         self.steps.iter().take(self.done + 1).any(|reached| reached == step)
+    }
+
+    /// The parts that were stopped, and have not been started again.
+    pub(super) fn list_stopped(&self) -> Vec<Part> {
+        let stopped = self.steps.iter().take(self.done).filter_map(|step| match step {
+            Step::Stop(part) => Some(*part),
+            _ => None,
+        });
+        stopped.filter(|part| !self.has_reached(&Step::Start(*part))).collect()
     }
 
     /// Whether a step that writes data has been reached.
@@ -275,24 +300,22 @@ fn healing_steps(layout: &Layout) -> Vec<Step> {
     steps
 }
 
-fn restoring_steps(layout: &Layout, choice: &Choice, must_empty_queue: bool) -> Vec<Step> {
+fn restoring_steps(layout: &Layout, choice: &Choice, queue_step: Option<Step>) -> Vec<Step> {
     let mut steps = vec![Step::Stop(Part::Milvus), Step::Stop(Part::Agent)];
-    if let QueueLayout::External(instruction) = &layout.queue
-        && must_empty_queue
-    {
-        steps.push(Step::AwaitEmptyQueue(instruction.clone()));
+    steps.extend(queue_step);
+    match &layout.store {
+        Ok(store) => {
+            steps.extend((!layout.is_embedded).then_some(Step::Stop(Part::Store)));
+            steps.push(Step::RestoreData);
+            steps.extend(store.members.iter().map(|member| Step::RestoreMember(member.name.clone())));
+            if !layout.is_embedded {
+                steps.extend([Step::Start(Part::Store), Step::AwaitStore]);
+            }
+        }
+        Err(_) => steps.extend([Step::RestoreData, Step::SaveSnapshot, Step::AwaitOwnRestore]),
     }
-    steps.extend((!layout.is_embedded).then_some(Step::Stop(Part::Store)));
-
-    steps.push(Step::RestoreData);
-    let members = layout.store.iter().flat_map(|store| &store.members);
-    steps.extend(members.map(|member| Step::RestoreMember(member.name.clone())));
-
-    if !layout.is_embedded {
-        steps.extend([Step::Start(Part::Store), Step::AwaitStore]);
-    }
-    steps.push(Step::Start(Part::Milvus));
+    // only an agent that has read the rebuilt queue can check what Milvus stores of it
     steps.extend(choice.beside.is_none().then_some(Step::Start(Part::Agent)));
-    steps.push(Step::Verify);
+    steps.extend([Step::Start(Part::Milvus), Step::Verify]);
     steps
 }

@@ -8,6 +8,8 @@ use super::task::{Member, StoreFormat};
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 /// The data directory of Eyrie's image, if none is named.
 const EYRIE_DATA_DIR: &str = "/etcd-data";
+/// That of Bitnami's, whose start script supplies it.
+const BITNAMI_DATA_DIR: &str = "/bitnami/etcd/data";
 
 /// How a member is started.
 pub(crate) struct StoreProcess {
@@ -38,7 +40,10 @@ impl StoreProcess {
             None if listed.is_empty() => DEFAULT_PEER_URL.to_owned(),
             None => listed.join(","),
         };
-        let default_dir = (format == StoreFormat::Eyrie).then(|| EYRIE_DATA_DIR.to_owned());
+        let default_dir = match format {
+            StoreFormat::Eyrie => Some(EYRIE_DATA_DIR.to_owned()),
+            StoreFormat::Etcd => self.is_of_bitnami().then(|| BITNAMI_DATA_DIR.to_owned()),
+        };
         let data_dir = self.setting("data-dir").or(default_dir).filter(|path| path.starts_with('/'));
         let data_dir = data_dir.ok_or("its members name no absolute data directory")?;
 
@@ -51,6 +56,14 @@ impl StoreProcess {
     /// The number of members in `--initial-cluster`.
     pub(crate) fn listed_count(&self) -> usize {
         self.listed().into_iter().map(|(name, _)| name).collect::<BTreeSet<_>>().len()
+    }
+
+    /// Milvus's own image of etcd is made from Bitnami's. A command that starts etcd itself bypasses their script.
+    fn is_of_bitnami(&self) -> bool {
+        let has_name = ["bitnami", "milvusdb/etcd"].iter().any(|name| self.image.contains(name));
+        let words = || self.command.iter().flat_map(|word| word.split_whitespace());
+        let has_script = words().any(|word| word.starts_with("/opt/bitnami/scripts/"));
+        (has_name || has_script) && !words().any(|word| word == "etcd" || word.ends_with("/bin/etcd"))
     }
 
     fn listed(&self) -> Vec<(String, String)> {

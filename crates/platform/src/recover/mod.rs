@@ -11,6 +11,7 @@ mod diagnosis;
 mod journal;
 mod member;
 mod neighbors;
+mod own_store;
 mod plain;
 mod report;
 mod run;
@@ -21,7 +22,7 @@ mod tests;
 
 use std::time::Duration;
 
-pub use diagnosis::Diagnosis;
+pub use diagnosis::{Diagnosis, parse_release};
 pub use journal::{Journal, Step};
 pub(crate) use member::{StoreProcess, cluster_of};
 pub use neighbors::Neighbor;
@@ -47,6 +48,8 @@ pub struct Options {
     pub is_queue_empty: bool,
     /// Gives up an unfinished recovery, and plans a new one.
     pub starts_over: bool,
+    /// Where a snapshot is saved for a store that the user restores.
+    pub snapshot_folder: std::path::PathBuf,
     /// The limit of each wait.
     pub timeout: Duration,
     /// The text of the private keys.

@@ -16,6 +16,8 @@ pub fn diagnose_plain(findings: &Findings, root: &str, options: &Options) -> Res
     let layout = Layout {
         name: "Milvus".to_owned(),
         root: root.to_owned(),
+        version: None,
+        topic_prefix: String::new(),
         locations: Locations::default(),
         address: None,
         store: Ok(StoreLayout { members: Vec::new(), mount_paths: Vec::new(), format: StoreFormat::Etcd }),

@@ -112,6 +112,11 @@ impl fmt::Display for Step {
             Self::Stop(part) => write!(f, "stop {}", name(part)),
             Self::Start(part) => write!(f, "start {}", name(part)),
             Self::AwaitEmptyQueue(instruction) => write!(f, "wait for you to {instruction}"),
+            Self::ClearQueue(_) => {
+                f.write_str("delete Milvus's topics if the archive has all their writes, or else wait for you")
+            }
+            Self::SaveSnapshot => f.write_str("save the metadata as a snapshot of etcd in this folder"),
+            Self::AwaitOwnRestore => f.write_str("wait for you to restore that snapshot into etcd"),
             Self::CopyShares { workers, .. } => write!(f, "copy objects with {workers} workers"),
             Self::Heal => f.write_str("copy the missing objects from the archive"),
             Self::RestoreData => f.write_str("restore missing objects, and prepare the message queue"),
@@ -149,12 +154,17 @@ pub(super) fn summarize_restore(
         (QueueLayout::Rocksmq(_), None) => "moved aside; Milvus gets an empty one".to_owned(),
         (_, None) => "Milvus gets an empty one".to_owned(),
     };
-    let members = case.layout.store.as_ref().map_or(0, |store| store.members.len() as u64);
+    let store = match &case.layout.store {
+        Ok(store) => {
+            format!("{} of {}", plural(store.members.len() as u64, "member"), format.unwrap_or(StoreFormat::Etcd))
+        }
+        Err(cause) => format!("you restore it from a snapshot, since {cause}"),
+    };
 
     let mut summary = vec![
         format!("{} is restored, because {reason}.", case.layout.name),
         format!("  point in time  {}, revision {} of timeline {}", preview.time, preview.revision, preview.timeline),
-        format!("  store          {} of {}", plural(members, "member"), format.unwrap_or(StoreFormat::Etcd)),
+        format!("  store          {store}"),
         format!("  objects        {objects}"),
         format!("  message queue  {queue}"),
     ];
@@ -201,7 +211,8 @@ pub(super) fn list_warnings(case: &Case<'_>, preview: &Preview) -> Vec<String> {
             loss.what, loss.timeline
         ));
     }
-    if case.may_offer_queue(preview) {
+    // the topics of a broker that the workers reach are deleted only if nothing is lost by that
+    if case.may_offer_queue(preview) && !preview.has_broker {
         warnings.push(format!("this plan empties the message queue. {}", offer_queue(case.options, &[])));
     }
     if case.members_with_data > 0 {

@@ -4,8 +4,11 @@ use serde::de::DeserializeOwned;
 
 use super::diagnosis::{Case, refusal, unsupported_store};
 use super::journal::requested_point;
-use super::task::{Findings, Order, PROTOCOL, Point, Restored, Task, Verified, Written};
-use super::{Access, Journal, Options, Part, Progress, Report, Site, Step, StoreLayout, cluster_of, neighbors, report};
+use super::task::{Findings, Order, PROTOCOL, Point, Restored, Snapshot, Task, Verified, Written};
+use super::{
+    Access, Journal, Options, Part, Progress, Report, Site, Step, StoreLayout, cluster_of, neighbors, own_store, report,
+};
+use crate::limits::OWN_STORE_WAIT_SECS;
 use crate::{Error, ErrorKind, Result};
 
 /// One command's work on a Milvus.
@@ -81,6 +84,20 @@ impl Recovery<'_> {
         Ok(Prepared::Plan(Box::new(journal)))
     }
 
+    /// Plans a restore of the newest point in time, which `options` must ask for, and changes nothing. Returns why the
+    /// rows of the running Milvus cannot be checked, if they cannot.
+    ///
+    /// # Errors
+    /// No such restore would be possible.
+    pub fn rehearse(&mut self) -> Result<Option<String>> {
+        let point = requested_point(self.site.layout(), self.options);
+        let findings: Findings = self.ask(Access::ReadMilvus, None, Task::Examine(point))?;
+        let layout = self.site.layout();
+        Case { findings: &findings, layout, options: self.options, members_with_data: 0, is_half_restored: false }
+            .diagnose()?;
+        Ok(findings.live.ok().filter(|live| live.is_running).and_then(|live| live.problem))
+    }
+
     /// Executes the remaining steps. The journal stays until [`Site::delete_journal`], so that the report is not lost.
     ///
     /// # Errors
@@ -99,7 +116,8 @@ impl Recovery<'_> {
                 Step::ArchiveRows => self.archive_rows(&mut journal)?,
                 Step::Stop(part) => self.site.stop(*part)?,
                 Step::Start(part) => self.site.start(*part, &journal.replicas)?,
-                Step::AwaitEmptyQueue(instruction) => self.check_queue_empty(&mut journal, instruction)?,
+                Step::AwaitEmptyQueue(instruction) => self.check_queue_empty(&mut journal, instruction, None)?,
+                Step::ClearQueue(instruction) => self.clear_queue(&mut journal, instruction)?,
                 Step::CopyShares { workers, revision } => self.copy_shares(&mut journal, *workers, *revision)?,
                 Step::Heal => {
                     let task = Task::Heal { label: journal.label() };
@@ -111,6 +129,8 @@ impl Recovery<'_> {
                     self.write_data(&mut journal, task)?;
                 }
                 Step::RestoreMember(name) => self.restore_member(&mut journal, name)?,
+                Step::SaveSnapshot => self.save_snapshot(&mut journal)?,
+                Step::AwaitOwnRestore => self.check_own_restore(&journal)?,
                 Step::AwaitStore => self.await_store(&journal)?,
                 Step::Verify => {
                     let task = Task::Verify(journal.point.clone());
@@ -145,18 +165,28 @@ impl Recovery<'_> {
 
     /// Stops what must be stopped now, since another tool may have started it between two commands.
     fn stop_again(&mut self, journal: &Journal) -> Result<()> {
-        for step in journal.steps.iter().take(journal.done) {
-            if let Step::Stop(part) = step
-                && !journal.has_reached(&Step::Start(*part))
-                && self.site.is_started(*part)?
-            {
-                self.site.stop(*part)?;
+        for part in journal.list_stopped() {
+            if self.site.is_started(part)? {
+                self.site.stop(part)?;
             }
         }
         Ok(())
     }
 
-    fn check_queue_empty(&mut self, journal: &mut Journal, instruction: &str) -> Result<()> {
+    fn clear_queue(&mut self, journal: &mut Journal, instruction: &str) -> Result<()> {
+        if self.options.is_queue_empty && journal.has_paused {
+            return Ok(());
+        }
+        let task =
+            Task::ClearQueue { point: point_of(journal)?, topic_prefix: self.site.layout().topic_prefix.clone() };
+        match self.ask_while_stopped::<Option<String>>(journal, Access::WriteMilvus, task)? {
+            Some(obstacle) => self.check_queue_empty(journal, instruction, Some(&obstacle)),
+            None => Ok(()),
+        }
+    }
+
+    /// `obstacle` says why the topics were not deleted.
+    fn check_queue_empty(&mut self, journal: &mut Journal, instruction: &str, obstacle: Option<&str>) -> Result<()> {
         // before the pause, Milvus could still write to the queue
         if self.options.is_queue_empty && journal.has_paused {
             return Ok(());
@@ -164,7 +194,12 @@ impl Recovery<'_> {
         journal.has_paused = true;
         self.site.write_journal(journal)?;
 
-        let cause = "Milvus is stopped now, and needs an empty message queue, which this command cannot move aside";
+        let cause = match obstacle {
+            Some(why) => format!("Milvus is stopped now, and needs an empty message queue, but {why}"),
+            None => {
+                "Milvus is stopped now, and needs an empty message queue, which this command cannot move aside".into()
+            }
+        };
         let empty = format!("{instruction}; then run this command again with --queue-is-empty");
         let next = match journal.may_keep_queue {
             true => {
@@ -203,7 +238,8 @@ impl Recovery<'_> {
         // Each worker must see the same objects, so `latest` won't do.
         let point = journal.point.clone().map(|point| Point { at: revision.map(|at| at.to_string()), ..point });
         let task = |number| Task::CopyShare { point: point.clone(), label: journal.label(), number, count };
-        let orders: Vec<Order> = (1..=count).map(|number| self.order(task(number))).collect();
+        let orders: Vec<Order> =
+            (1..=count).map(|number| Order { stopped: journal.list_stopped(), ..self.order(task(number)) }).collect();
 
         for reply in self.site.run_workers(&orders, self.progress)? {
             journal.objects_copied += reply.parse::<Written>()?.objects_copied;
@@ -212,8 +248,7 @@ impl Recovery<'_> {
     }
 
     fn write_data(&mut self, journal: &mut Journal, task: Task) -> Result<()> {
-        self.check_stopped(journal)?;
-        let written: Written = self.ask(Access::WriteMilvus, journal.archive_folder.as_deref(), task)?;
+        let written: Written = self.ask_while_stopped(journal, Access::WriteMilvus, task)?;
 
         (journal.restored, journal.replay) = (written.metadata, written.replay);
         journal.objects_copied += written.objects_copied;
@@ -230,7 +265,6 @@ impl Recovery<'_> {
     }
 
     fn restore_member(&mut self, journal: &mut Journal, name: &str) -> Result<()> {
-        self.check_stopped(journal)?;
         let store: StoreLayout = self.site.layout().store.clone().map_err(|cause| unsupported_store(&cause))?;
         let planned = journal.steps.iter().filter(|step| matches!(step, Step::RestoreMember(_))).count();
         let index = store.members.iter().position(|member| member.name == name);
@@ -246,12 +280,32 @@ impl Recovery<'_> {
             format: journal.format.unwrap_or(store.format),
             replay: journal.replay.clone(),
         };
-        let written: Written = self.ask(Access::WriteMember(index), journal.archive_folder.as_deref(), task)?;
+        let written: Written = self.ask_while_stopped(journal, Access::WriteMember(index), task)?;
         if !written.metadata.zip(journal.restored.as_ref()).is_some_and(|(own, planned)| own.has_keys_of(planned)) {
             return Err(self.outdated("the archive has changed, so the members would get different data"));
         }
         journal.moved.extend(written.moved.iter().map(|path| format!("{name}: {}", store.path_in_member(index, path))));
         Ok(())
+    }
+
+    fn save_snapshot(&mut self, journal: &mut Journal) -> Result<()> {
+        let task = Task::WriteSnapshot { point: point_of(journal)?, replay: journal.replay.clone() };
+        let snapshot: Snapshot = self.ask_while_stopped(journal, Access::Archive, task)?;
+        if !journal.restored.as_ref().is_some_and(|planned| snapshot.metadata.has_keys_of(planned)) {
+            return Err(self.outdated("the archive has changed, so the snapshot would not fit the objects"));
+        }
+        let path = own_store::save(&snapshot, &self.options.snapshot_folder, &journal.label())?;
+        journal.snapshot = Some(path.display().to_string());
+        Ok(())
+    }
+
+    fn check_own_restore(&mut self, journal: &Journal) -> Result<()> {
+        self.check_stopped(journal)?;
+        let revision = journal.restored.as_ref().map_or(i64::MAX, |restored| restored.final_revision);
+        let order = Order { timeout_secs: OWN_STORE_WAIT_SECS, ..self.order(Task::AwaitStore { revision }) };
+        let reply = self.site.run_worker(Access::Archive, None, &order, self.progress)?;
+        let snapshot = journal.snapshot.as_deref().unwrap_or_default();
+        reply.eyrie_recover.map(drop).map_err(|failure| own_store::hand_over(snapshot, &failure.what))
     }
 
     fn await_store(&mut self, journal: &Journal) -> Result<()> {
@@ -263,21 +317,27 @@ impl Recovery<'_> {
                 journal.format.map(|format| format.to_string()).unwrap_or_default(),
                 self.options.command(&["--start-over", "--store", "SERVER"])
             );
-            error.advise(next)
+            let cause = format!("the store does not serve the restored data: {}", error.cause());
+            Error::new(error.kind, cause).advise(next)
         })
     }
 
     /// Data is written only while nothing runs that was stopped for it.
     fn check_stopped(&self, journal: &Journal) -> Result<()> {
-        for step in journal.steps.iter().take(journal.done) {
-            if let Step::Stop(part) = step
-                && self.site.is_started(*part)?
-            {
-                return Err(Error::new(ErrorKind::Failed, format!("another program has undone the step \"{step}\""))
-                    .advise("pause Helm, Argo CD, Flux or whatever manages it, and run this command again"));
+        for part in journal.list_stopped() {
+            if self.site.is_started(part)? {
+                let cause = format!("another program has undone the step \"{}\"", Step::Stop(part));
+                return Err(Error::new(ErrorKind::Failed, cause).advise(self.site.advise_pause(part)));
             }
         }
         Ok(())
+    }
+
+    /// The platform must say that these parts are stopped, and the worker must get no response from them.
+    fn ask_while_stopped<T: DeserializeOwned>(&mut self, journal: &Journal, access: Access, task: Task) -> Result<T> {
+        self.check_stopped(journal)?;
+        let order = Order { stopped: journal.list_stopped(), ..self.order(task) };
+        self.site.run_worker(access, journal.archive_folder.as_deref(), &order, self.progress)?.parse()
     }
 
     fn outdated(&self, cause: &str) -> Error {
@@ -298,6 +358,7 @@ impl Recovery<'_> {
             Task::InspectMember { .. }
                 | Task::WatchArchive
                 | Task::ArchiveRows
+                | Task::ClearQueue { .. }
                 | Task::AwaitStore { .. }
                 | Task::Verify(None)
         );
@@ -312,6 +373,7 @@ impl Recovery<'_> {
             locations: layout.locations.clone(),
             address: layout.address.clone(),
             timeout_secs: self.options.timeout.as_secs(),
+            stopped: Vec::new(),
             task,
         }
     }

@@ -46,6 +46,9 @@ pub trait Site {
     /// The platform does not respond.
     fn is_started(&self, part: Part) -> Result<bool>;
 
+    /// How to keep another program from starting a part, as an imperative sentence.
+    fn advise_pause(&self, part: Part) -> String;
+
     /// Stops a part, and waits until none of its processes is left.
     ///
     /// # Errors
@@ -129,11 +132,15 @@ pub struct Layout {
     pub name: String,
     /// Milvus's `etcd.rootPath`.
     pub root: String,
+    /// Milvus's release, if the tag of its image names one.
+    pub version: Option<String>,
+    /// The beginning of the names of its topics.
+    pub topic_prefix: String,
     /// Where Milvus has its data.
     pub locations: Locations,
     /// Milvus's API, as a worker reaches it.
     pub address: Option<String>,
-    /// The store, or why a recovery cannot replace its data.
+    /// The store, or why a recovery cannot replace its data. Unless it is embedded, the user then restores a snapshot.
     pub store: Result<StoreLayout, String>,
     /// Whether the store runs inside Milvus.
     pub is_embedded: bool,
@@ -195,7 +202,7 @@ impl QueueLayout {
         let topics =
             format!("whose names begin with {prefix}-rootcoord-, {prefix}-datacoord- or {prefix}-replicate-msg");
         Self::External(match &settings.queue {
-            Queue::Kafka { .. } => format!("delete the topics in Kafka {topics}"),
+            Queue::Kafka(_) => format!("delete the topics in Kafka {topics}"),
             Queue::Pulsar(_) => format!("delete the topics in Pulsar {topics}"),
             Queue::Woodpecker => "move away the folder wp below Milvus's root path in its bucket".to_owned(),
             Queue::LocalWoodpecker { path } => format!("move away the folder {path} on Milvus's volume"),

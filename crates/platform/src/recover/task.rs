@@ -3,11 +3,12 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::Part;
 use crate::init::Locations;
 use crate::{Error, ErrorKind, Result};
 
 /// The version of these messages. A worker refuses any other.
-pub const PROTOCOL: u32 = 4;
+pub const PROTOCOL: u32 = 5;
 /// The command of a worker. It reads an [`Order`] from its standard input.
 pub const WORKER_COMMAND: [&str; 5] = ["eyrie", "backup", "recover-worker", "--config", crate::AGENT_CONFIG];
 /// The line that a worker logs when it has its order.
@@ -30,6 +31,8 @@ pub struct Order {
     pub address: Option<String>,
     /// The limit of each wait.
     pub timeout_secs: u64,
+    /// The parts that must not respond, or else the task is refused.
+    pub stopped: Vec<Part>,
     /// What to do.
     pub task: Task,
 }
@@ -65,6 +68,13 @@ pub enum Task {
         /// The number of shares.
         count: u32,
     },
+    /// Deletes Milvus's topics if the archive has all their writes. Replies with null, or with why it has not.
+    ClearQueue {
+        /// What is restored.
+        point: Point,
+        /// The beginning of their names.
+        topic_prefix: String,
+    },
     /// Restores objects and queue. Replies with [`Written`].
     RestoreData {
         /// What is restored.
@@ -86,6 +96,13 @@ pub enum Task {
         cluster: String,
         /// The server that will start on it.
         format: StoreFormat,
+        /// [`Written::replay`].
+        replay: Option<serde_json::Value>,
+    },
+    /// Writes the metadata as a snapshot of etcd. Replies with [`Snapshot`].
+    WriteSnapshot {
+        /// What is restored.
+        point: Point,
         /// [`Written::replay`].
         replay: Option<serde_json::Value>,
     },
@@ -265,7 +282,13 @@ pub struct Preview {
     pub is_in_bucket: bool,
     /// Whether the workers can give Milvus a new queue without a deletion.
     pub can_replace_queue: bool,
-    /// Whether they cannot, but the present queue is intact and belongs to this point in time.
+    /// Whether they can reach a broker whose topics would have to be deleted.
+    pub has_broker: bool,
+    /// The beginning of the names of the topics, if the keys name any.
+    pub topic_prefix: Option<String>,
+    /// The release of Milvus that has written it; without a running one, the oldest that may have.
+    pub version: Option<String>,
+    /// Whether they cannot replace it, but the present queue is intact and belongs to this point in time.
     pub keeps_queue: bool,
     /// What is not restored.
     pub lost: Vec<String>,
@@ -290,6 +313,15 @@ pub struct Written {
     pub lost: Vec<String>,
     /// What the user must know.
     pub warnings: Vec<String>,
+}
+
+/// A snapshot of etcd.
+#[derive(Serialize, Deserialize)]
+pub struct Snapshot {
+    /// What it has.
+    pub metadata: Restored,
+    /// The file, in base64.
+    pub content: String,
 }
 
 /// Identifies restored metadata. It must be equal for all members.
@@ -330,6 +362,20 @@ pub struct Failure {
 pub struct Reply {
     /// The result of the task.
     pub eyrie_recover: Result<serde_json::Value, Failure>,
+}
+
+impl Task {
+    /// Whether its reply has decrypted data, which must go to no log.
+    pub(crate) fn has_private_reply(&self) -> bool {
+        matches!(self, Self::WriteSnapshot { .. })
+    }
+}
+
+impl Snapshot {
+    /// Encodes the content of a file.
+    pub fn new(metadata: Restored, file: &[u8]) -> Self {
+        Self { metadata, content: base64::Engine::encode(&base64::engine::general_purpose::STANDARD, file) }
+    }
 }
 
 impl Restored {

@@ -2,14 +2,25 @@
 
 mod effective;
 mod layers;
+mod overrides;
+mod queue;
 mod resolve;
+mod running;
+mod storage;
+mod table;
 #[cfg(test)]
 mod tests;
+mod yaml;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 pub use effective::EffectiveSettings;
 pub use layers::Layers;
+pub use overrides::Overrides;
+pub use queue::{Kafka, Pulsar, PulsarLogin, Queue};
+pub use running::RunningSettings;
+pub use storage::{Bucket, BucketAccess, Storage};
 
 use crate::{Error, ErrorKind, Result};
 
@@ -35,8 +46,14 @@ pub struct MilvusSettings {
     pub health_port: u16,
     /// Whether clients must log in.
     pub requires_login: bool,
-    /// Whether clients must use TLS.
-    pub uses_tls: bool,
+    /// The password that the user `root` got at the first start.
+    pub first_root_password: Secret,
+    /// Present if clients must use TLS.
+    pub tls: Option<ServerTls>,
+    /// The variables through which Milvus reaches its bucket: proxies, and its identity.
+    pub variables: BTreeMap<String, String>,
+    /// The settings of its connections that have a value, and that Eyrie does not follow.
+    pub not_understood: Vec<String>,
     /// All settings, for the archive.
     pub effective: EffectiveSettings,
 }
@@ -57,23 +74,36 @@ pub struct Etcd {
     pub endpoints: Vec<String>,
     /// `etcd.rootPath`.
     pub root_path: String,
+    /// `etcd.metaSubPath`.
+    pub meta_path: String,
     /// The data directory, if etcd runs inside Milvus.
     pub embedded_dir: Option<String>,
     /// The files for TLS, if it is used.
-    pub tls: Option<EtcdTls>,
+    pub tls: Option<TlsFiles>,
     /// User and password, if they are used.
     pub login: Option<Login>,
 }
 
-/// Paths of the files with which Milvus connects to etcd.
+/// Paths of the files with which Milvus connects to a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EtcdTls {
+pub struct TlsFiles {
     /// The CA's certificate.
-    pub ca_file: String,
+    pub ca_file: Option<String>,
     /// The client's certificate.
-    pub cert_file: String,
+    pub cert_file: Option<String>,
     /// The client's private key.
-    pub key_file: String,
+    pub key_file: Option<String>,
+}
+
+/// Paths of the files with which Milvus serves its clients.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServerTls {
+    /// The CA's certificate. The file need not exist.
+    pub ca_file: String,
+    /// Milvus's certificate.
+    pub cert_file: String,
+    /// Its private key, if clients need a certificate too.
+    pub key_file: Option<String>,
 }
 
 /// A user name with its password, or an access key with its secret key.
@@ -108,114 +138,11 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// Where Milvus stores its objects.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Storage {
-    /// A folder.
-    Local {
-        /// `localStorage.path`.
-        path: String,
-    },
-    /// A bucket.
-    Bucket(Bucket),
-}
-
-/// Milvus's bucket.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Bucket {
-    /// The server's URL, with scheme and port.
-    pub endpoint: String,
-    /// `minio.bucketName`.
-    pub name: String,
-    /// `minio.rootPath`.
-    pub root_path: String,
-    /// `minio.region`.
-    pub region: Option<String>,
-    /// `minio.cloudProvider`.
-    pub provider: String,
-    /// The keys; none with `minio.useIAM`.
-    pub keys: Option<Login>,
-    /// Whether the bucket's name is a part of the host name.
-    pub uses_virtual_host: bool,
-}
-
-/// Milvus's message queue.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Queue {
-    /// `RocksDB`'s files in a folder.
-    Rocksmq {
-        /// `rocksmq.path`.
-        path: String,
-    },
-    /// Kafka.
-    Kafka {
-        /// Hosts with their ports.
-        brokers: Vec<String>,
-    },
-    /// Pulsar.
-    Pulsar(Pulsar),
-    /// Woodpecker, in Milvus's bucket.
-    Woodpecker,
-    /// Woodpecker, in a folder.
-    LocalWoodpecker {
-        /// The folder with its logs.
-        path: String,
-    },
-    /// Another `mq.type`, or another storage of Woodpecker.
-    Other(String),
-}
-
-/// How Milvus reaches Pulsar.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Pulsar {
-    /// Hosts with their ports.
-    pub brokers: Vec<String>,
-    /// Whether they expect TLS.
-    pub uses_tls: bool,
-    /// `tenant/namespace`.
-    pub namespace: String,
-    /// The URL of its administration, if Milvus's settings show it.
-    pub admin: Option<String>,
-    /// `pulsar.authPlugin` and `pulsar.authParams`.
-    pub login: PulsarLogin,
-}
-
-/// How Milvus logs in to Pulsar.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PulsarLogin {
-    /// It does not.
-    None,
-    /// With this token.
-    Token(Secret),
-    /// With the token in this file.
-    TokenFile(String),
-    /// With a certificate.
-    Certificate {
-        /// The client's certificate.
-        cert_file: String,
-        /// Its private key.
-        key_file: String,
-    },
-}
-
-impl Queue {
-    /// The files of its login.
-    pub(crate) fn list_files(&self) -> Vec<&str> {
-        match self {
-            Self::Pulsar(Pulsar { login: PulsarLogin::TokenFile(path), .. }) => vec![path],
-            Self::Pulsar(Pulsar { login: PulsarLogin::Certificate { cert_file, key_file }, .. }) => {
-                vec![cert_file, key_file]
-            }
-            _ => Vec::new(),
-        }
-    }
-
-    /// Its folder, if it is on Milvus's volume.
-    pub(crate) fn folder(&self) -> Option<&str> {
-        match self {
-            Self::Rocksmq { path } | Self::LocalWoodpecker { path } => Some(path),
-            Self::Kafka { .. } | Self::Pulsar(_) | Self::Woodpecker | Self::Other(_) => None,
-        }
+impl TlsFiles {
+    /// Its paths, each with a name for a copy.
+    pub(crate) fn list_files(&mut self, peer: &str) -> Vec<(String, &mut String)> {
+        let all = [("ca", &mut self.ca_file), ("cert", &mut self.cert_file), ("key", &mut self.key_file)];
+        all.into_iter().filter_map(|(role, path)| Some((format!("{peer}-{role}.pem"), path.as_mut()?))).collect()
     }
 }
 
@@ -225,16 +152,27 @@ impl Queue {
 /// # Errors
 /// A file cannot be read, or a setting is invalid.
 pub fn read_settings(path: &Path) -> Result<MilvusSettings> {
-    let is_standard = FILES.iter().any(|name| path.ends_with(name));
-    let mut paths = if is_standard { Vec::new() } else { vec![path.to_owned()] };
-    let beside = FILES.iter().skip(usize::from(!is_standard)).map(|name| path.with_file_name(name));
-    paths.extend(beside.filter(|other| other == path || other.exists()));
+    read_layers(path)?.resolve(Mode::Standalone)
+}
 
+/// The files of [`read_settings`]. One with another name takes the place of `milvus.yaml`.
+pub(crate) fn read_layers(path: &Path) -> Result<Layers> {
+    let is_standard = FILES.iter().any(|name| path.ends_with(name));
     let mut layers = Layers::default();
-    for path in paths {
-        layers.add_yaml(&path.display().to_string(), &read_file(&path)?)?;
+    for name in FILES {
+        let file = if name == FILES[0] && !is_standard { path.to_owned() } else { path.with_file_name(name) };
+        if file == path || file.exists() {
+            layers.add_file(name, &file.display().to_string(), &read_file(&file)?)?;
+        }
     }
-    layers.resolve(Mode::Standalone)
+    Ok(layers)
+}
+
+/// The word after `milvus run` in a command line, which may be a script.
+pub(crate) fn find_role(line: &str) -> Option<String> {
+    let words: Vec<&str> = line.split_whitespace().map(|word| word.trim_matches(['"', '\'', ';'])).collect();
+    let call = words.windows(3).find(|call| Path::new(call[0]).ends_with("milvus") && call[1] == "run")?;
+    Some(call[2].to_owned())
 }
 
 /// The release in the tag of an image, without its `v`: `2.5.4` of `milvusdb/milvus:v2.5.4-gpu`.
@@ -246,8 +184,16 @@ pub fn version_of_image(image: &str) -> Option<String> {
 }
 
 pub(crate) fn read_file(path: &Path) -> Result<String> {
-    std::fs::read_to_string(path).map_err(|error| {
-        Error::new(ErrorKind::NotFound, format!("cannot read {}: {error}", path.display()))
-            .advise("check the path and its permissions")
-    })
+    match eyrie_text::read(path) {
+        Ok(text) => Ok(text),
+        // Milvus accepts an empty file
+        Err(_) if is_blank(path) => Ok(String::new()),
+        Err(error) => Err(Error::new(ErrorKind::NotFound, format!("cannot read {}: {error}", path.display()))
+            .advise("check the path and its permissions")),
+    }
+}
+
+fn is_blank(path: &Path) -> bool {
+    let is_small = path.metadata().is_ok_and(|file| file.is_file() && file.len() <= eyrie_text::TEXT_BYTES_MAX);
+    is_small && std::fs::read_to_string(path).is_ok_and(|text| text.trim_start_matches('\u{feff}').trim().is_empty())
 }

@@ -1,9 +1,9 @@
-//! Interprets merged settings. The defaults are those of the `milvus.yaml` in Milvus's image.
+//! Interprets merged settings: the store, and Milvus's own API.
 
-use std::path::{Path, PathBuf};
-
-use super::{Bucket, Etcd, EtcdTls, Layers, Login, MilvusSettings, Mode, Pulsar, PulsarLogin, Queue, Secret, Storage};
+use super::{Etcd, Layers, Login, MilvusSettings, Mode, Queue, Secret, ServerTls, Storage, TlsFiles};
 use crate::{Error, ErrorKind, Result};
+
+const DEFAULT_TOPIC_PREFIX: &str = "by-dev";
 
 impl Layers {
     /// Interprets the settings.
@@ -11,179 +11,80 @@ impl Layers {
     /// # Errors
     /// A port is invalid, or the metadata is not in etcd.
     pub fn resolve(&self, mode: Mode) -> Result<MilvusSettings> {
-        let store = self.text_or("metastore.type", "etcd");
+        let store = self.get_or("metastore.type", "etcd");
         if store != "etcd" {
             let cause =
                 format!("this Milvus keeps its metadata in {store} (metastore.type), and Eyrie backs up only etcd");
             return Err(Error::new(ErrorKind::Unsupported, cause).advise("use `eyrie milvus-backup` for it"));
         }
 
-        let prefix = self.set("msgChannel.chanNamePrefix.cluster").or(self.set("common.chanNamePrefix.cluster"));
+        let (storage, queue) = (self.resolve_storage()?, self.resolve_queue(mode));
         Ok(MilvusSettings {
             mode,
-            etcd: self.etcd(),
-            storage: self.storage()?,
-            queue: self.queue(mode),
-            topic_prefix: prefix.unwrap_or("by-dev").to_owned(),
-            port: self.port("proxy.port", 19530)?,
-            health_port: self.port("METRICS_PORT", 9091)?,
+            etcd: self.resolve_etcd(),
+            topic_prefix: self.resolve_topic_prefix(),
+            port: self.get_port("proxy.port", 19530)?,
+            health_port: self.get_port("metrics.port", self.get_port("common.MetricsPort", 9091)?)?,
             requires_login: self.is_on("common.security.authorizationEnabled"),
-            uses_tls: self.text_or("common.security.tlsMode", "0") != "0",
+            first_root_password: Secret::new(&self.get_or("common.security.defaultRootPassword", "Milvus")),
+            tls: self.resolve_server_tls(),
+            variables: self.list_storage_variables(&storage),
+            not_understood: self.list_not_understood(&list_used_sections(&storage, &queue)),
             effective: self.effective(),
+            storage,
+            queue,
         })
     }
 
-    fn etcd(&self) -> Etcd {
-        let tls = self.is_on("etcd.ssl.enabled").then(|| EtcdTls {
-            ca_file: self.text_or("etcd.ssl.tlsCACert", ""),
-            cert_file: self.text_or("etcd.ssl.tlsCert", ""),
-            key_file: self.text_or("etcd.ssl.tlsKey", ""),
+    fn resolve_etcd(&self) -> Etcd {
+        let tls = self.is_on("etcd.ssl.enabled").then(|| TlsFiles {
+            ca_file: self.get_path("etcd.ssl.tlsCACert"),
+            cert_file: self.get_path("etcd.ssl.tlsCert"),
+            key_file: self.get_path("etcd.ssl.tlsKey"),
         });
         let scheme = if tls.is_some() { "https" } else { "http" };
         let with_scheme =
             |address: String| if address.contains("://") { address } else { format!("{scheme}://{address}") };
-        let addresses = eyrie_text::list(&self.text_or("etcd.endpoints", "localhost:2379"));
+        let addresses = eyrie_text::list(&self.get_or("etcd.endpoints", "localhost:2379"));
 
         Etcd {
             endpoints: addresses.into_iter().map(with_scheme).collect(),
-            root_path: self.text_or("etcd.rootPath", "by-dev"),
-            embedded_dir: self.is_on("etcd.use.embed").then(|| self.text_or("etcd.data.dir", "default.etcd")),
+            root_path: self.get_or("etcd.rootPath", "by-dev"),
+            meta_path: self.get_or("etcd.metaSubPath", "meta"),
+            embedded_dir: self.is_on("etcd.use.embed").then(|| self.get_or("etcd.data.dir", "default.etcd")),
             tls,
             login: self.is_on("etcd.auth.enabled").then(|| Login {
-                name: self.text_or("etcd.auth.userName", ""),
-                secret: Secret::new(&self.text_or("etcd.auth.password", "")),
+                name: self.get_or("etcd.auth.userName", ""),
+                secret: Secret::new(&self.get_or("etcd.auth.password", "")),
             }),
         }
     }
 
-    fn storage(&self) -> Result<Storage> {
-        if self.set("common.storageType") == Some("local") {
-            return Ok(Storage::Local { path: self.text_or("localStorage.path", "/var/lib/milvus/data/") });
-        }
-
-        let address = self.text_or("minio.address", "localhost");
-        let address =
-            if address.contains(':') { address } else { format!("{address}:{}", self.port("minio.port", 9000)?) };
-        let scheme = if self.is_on("minio.useSSL") { "https" } else { "http" };
-        let keys = (!self.is_on("minio.useIAM")).then(|| Login {
-            name: self.text_or("minio.accessKeyID", "minioadmin"),
-            secret: Secret::new(&self.text_or("minio.secretAccessKey", "minioadmin")),
-        });
-
-        Ok(Storage::Bucket(Bucket {
-            endpoint: format!("{scheme}://{address}"),
-            name: self.text_or("minio.bucketName", "a-bucket"),
-            // an empty root path is valid
-            root_path: self.get("minio.rootPath").unwrap_or("files").to_owned(),
-            region: self.set("minio.region").map(str::to_owned),
-            provider: self.text_or("minio.cloudProvider", "aws"),
-            keys,
-            uses_virtual_host: self.is_on("minio.useVirtualHost"),
-        }))
+    /// The old name also counts while the new one has its default.
+    fn resolve_topic_prefix(&self) -> String {
+        let chosen = self.get_filled("msgChannel.chanNamePrefix.cluster").filter(|name| *name != DEFAULT_TOPIC_PREFIX);
+        chosen.map_or_else(|| self.get_or("common.chanNamePrefix.cluster", DEFAULT_TOPIC_PREFIX), str::to_owned)
     }
 
-    fn queue(&self, mode: Mode) -> Queue {
-        let kind = match self.set("mq.type").unwrap_or("default") {
-            "default" if mode == Mode::Standalone && self.get("rocksmq.path") != Some("") => "rocksmq",
-            "default" if self.set("pulsar.address").is_none() && self.set("kafka.brokerList").is_some() => "kafka",
-            "default" => "pulsar",
-            named => named,
-        };
-        match kind {
-            "rocksmq" => Queue::Rocksmq { path: self.text_or("rocksmq.path", "/var/lib/milvus/rdb_data") },
-            "kafka" => Queue::Kafka { brokers: eyrie_text::list(&self.text_or("kafka.brokerList", "")) },
-            "pulsar" => self.pulsar(),
-            "woodpecker" => self.woodpecker(),
-            other => Queue::Other(other.to_owned()),
-        }
-    }
-
-    fn pulsar(&self) -> Queue {
-        let Some(login) = self.pulsar_login() else {
-            return Queue::Other(format!("Pulsar with the login `{}`", self.text_or("pulsar.authPlugin", "")));
-        };
-        let address = self.text_or("pulsar.address", "localhost");
-        let (scheme, hosts) = address.split_once("://").unwrap_or(("pulsar", &address));
-        let with_port = |host: String| {
-            if host.contains(':') { host } else { format!("{host}:{}", self.text_or("pulsar.port", "6650")) }
-        };
-        let brokers: Vec<String> = eyrie_text::list(hosts.trim_end_matches('/')).into_iter().map(with_port).collect();
-        let first_host = brokers.first().and_then(|broker| broker.rsplit_once(':')).map_or("", |(host, _)| host);
-
-        // Milvus always uses plain HTTP for the administration, but a token that travels in TLS must stay there.
-        let uses_tls = scheme.ends_with("+ssl");
-        let web_scheme = if uses_tls { "https" } else { "http" };
-        let web_port = self.text_or("pulsar.webport", "80");
-        Queue::Pulsar(Pulsar {
-            admin: (!uses_tls || web_port != "80").then(|| format!("{web_scheme}://{first_host}:{web_port}")),
-            namespace: format!(
-                "{}/{}",
-                self.text_or("pulsar.tenant", "public"),
-                self.text_or("pulsar.namespace", "default")
-            ),
-            brokers,
-            uses_tls,
-            login,
+    fn resolve_server_tls(&self) -> Option<ServerTls> {
+        let mode = self.get("common.security.tlsMode").filter(|mode| ["1", "2"].contains(mode))?;
+        Some(ServerTls {
+            ca_file: self.get_or("tls.caPemPath", "configs/cert/ca.pem"),
+            cert_file: self.get_or("tls.serverPemPath", "configs/cert/server.pem"),
+            key_file: (mode == "2").then(|| self.get_or("tls.serverKeyPath", "configs/cert/server.key")),
         })
     }
+}
 
-    /// `None` for a plugin that Eyrie does not have.
-    fn pulsar_login(&self) -> Option<PulsarLogin> {
-        let parameters = self.text_or("pulsar.authParams", "");
-        let parameter = |name: &str| {
-            parameters
-                .split(',')
-                .find_map(|pair| pair.split_once(':').filter(|(key, _)| *key == name))
-                .map(|(_, value)| value)
-        };
-        match self.set("pulsar.authPlugin") {
-            None => Some(PulsarLogin::None),
-            Some("token" | "org.apache.pulsar.client.impl.auth.AuthenticationToken") => match parameter("token") {
-                Some(token) => Some(PulsarLogin::Token(Secret::new(token))),
-                None => Some(PulsarLogin::TokenFile(parameter("file")?.to_owned())),
-            },
-            Some("tls" | "org.apache.pulsar.client.impl.auth.AuthenticationTls") => Some(PulsarLogin::Certificate {
-                cert_file: parameter("tlsCertFile")?.to_owned(),
-                key_file: parameter("tlsKeyFile")?.to_owned(),
-            }),
-            Some(_) => None,
-        }
-    }
-
-    fn woodpecker(&self) -> Queue {
-        match self.set("woodpecker.storage.type").unwrap_or("minio") {
-            "minio" | "default" => Queue::Woodpecker,
-            "local" => {
-                let below_storage = || format!("{}/wp", self.text_or("localStorage.path", "/var/lib/milvus/data/"));
-                let root = self.set("woodpecker.storage.rootPath").filter(|root| *root != "default");
-                let root = root.map_or_else(below_storage, str::to_owned);
-                let path = format!("{root}/{}/wp", self.get("minio.rootPath").unwrap_or("files"));
-                let path: PathBuf = Path::new(&path).components().collect();
-                Queue::LocalWoodpecker { path: path.display().to_string() }
-            }
-            other => Queue::Other(format!("Woodpecker in its mode `{other}`")),
-        }
-    }
-
-    /// The value of a setting, unless it is empty.
-    fn set(&self, name: &str) -> Option<&str> {
-        self.get(name).filter(|value| !value.is_empty())
-    }
-
-    fn text_or(&self, name: &str, default: &str) -> String {
-        self.set(name).unwrap_or(default).to_owned()
-    }
-
-    /// Whether a setting is true for Go's `ParseBool`.
-    fn is_on(&self, name: &str) -> bool {
-        matches!(self.get(name), Some("1" | "t" | "T" | "true" | "True" | "TRUE"))
-    }
-
-    fn port(&self, name: &str, default: u16) -> Result<u16> {
-        let Some(text) = self.set(name) else { return Ok(default) };
-        text.parse().map_err(|_| {
-            Error::new(ErrorKind::Unsupported, format!("Milvus's setting {name} is {text:?}, which is not a port"))
-                .advise("correct it in Milvus's configuration")
-        })
-    }
+/// The sections with the settings of the connections that Milvus makes.
+fn list_used_sections(storage: &Storage, queue: &Queue) -> Vec<&'static str> {
+    let of_queue: &[&str] = match queue {
+        Queue::Rocksmq { .. } => &["rocksmq"],
+        Queue::Kafka(_) => &["kafka"],
+        Queue::Pulsar(_) => &["pulsar"],
+        Queue::Woodpecker | Queue::LocalWoodpecker { .. } => &["woodpecker.meta", "woodpecker.storage"],
+        Queue::Other(_) => &[],
+    };
+    let of_storage = matches!(storage, Storage::Bucket(_)).then_some("minio");
+    ["etcd", "tls"].into_iter().chain(of_storage).chain(of_queue.iter().copied()).collect()
 }

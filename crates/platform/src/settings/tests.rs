@@ -11,10 +11,116 @@ fn layers(files: &[&str], variables: &[(&str, &str)]) -> Layers {
     layers
 }
 
+fn resolve(text: &str, variables: &[(&str, &str)]) -> MilvusSettings {
+    layers(&[text], variables).resolve(Mode::Standalone).unwrap()
+}
+
+fn as_main_file(text: &str) -> MilvusSettings {
+    let mut layers = Layers::default();
+    layers.add_file(FILES[0], "a file", text).unwrap();
+    layers.resolve(Mode::Standalone).unwrap()
+}
+
+fn bucket_of(settings: MilvusSettings) -> Bucket {
+    let Storage::Bucket(bucket) = settings.storage else { panic!("{settings:?}") };
+    bucket
+}
+
+#[test]
+fn a_replaced_main_file_leaves_the_built_in_defaults() {
+    assert_eq!(bucket_of(resolve("minio: {address: m}", &[])).root_path, "files");
+    assert_eq!(bucket_of(as_main_file("minio: {address: m}")).root_path, "");
+}
+
+#[test]
+fn an_old_name_counts_while_the_new_one_has_its_default() {
+    let prefix = |new: &str| {
+        resolve(&format!("msgChannel.chanNamePrefix.cluster: {new}\ncommon.chanNamePrefix.cluster: old"), &[])
+            .topic_prefix
+    };
+    assert_eq!([prefix("by-dev"), prefix("new")], ["old", "new"]);
+}
+
+#[test]
+fn each_cloud_is_addressed_as_milvus_does() {
+    for text in ["cloudProvider: aliyun", "cloudProvider: tencent", "address: oss-cn-beijing.aliyuncs.com"] {
+        assert!(bucket_of(resolve(&format!("minio: {{{text}}}"), &[])).uses_virtual_host, "{text}");
+    }
+
+    let azure = "minio: {cloudProvider: azure, address: core.windows.net, port: 443, accessKeyID: birds";
+    let identified = resolve(&format!("{azure}, useIAM: on}}"), &[("AZURE_CLIENT_ID", "id"), ("AWS_REGION", "r")]);
+    assert_eq!(Vec::from_iter(identified.variables.keys()), ["AZURE_CLIENT_ID"]);
+    let bucket = bucket_of(identified);
+    assert_eq!(bucket.endpoint, "https://birds.blob.core.windows.net");
+    assert_eq!(bucket.access, BucketAccess::Azure { account: "birds".into(), key: None });
+
+    let string = [("AZURE_STORAGE_CONNECTION_STRING", "AccountName=a;AccountKey=az==;BlobEndpoint=http://b:1/a;")];
+    let bucket = bucket_of(resolve(&format!("{azure}}}"), &string));
+    assert_eq!(bucket.endpoint, "http://b:1/a");
+    assert_eq!(bucket.access, BucketAccess::Azure { account: "a".into(), key: Some(Secret::new("az==")) });
+
+    let google = bucket_of(resolve("minio: {cloudProvider: gcpnative, gcpCredentialJSON: '{}'}", &[]));
+    assert_eq!(google.access, BucketAccess::Google(Some(Secret::new("{}"))));
+}
+
+#[test]
+fn the_placeholder_of_a_certificate_is_no_file() {
+    let read = |path: &str| bucket_of(resolve(&format!("minio: {{useSSL: true, ssl.tlsCACert: {path}}}"), &[])).ca_file;
+    assert_eq!((read("/path/to/public.crt"), read("/certs/ca.pem").as_deref()), (None, Some("/certs/ca.pem")));
+}
+
+#[test]
+fn kafka_has_its_login_and_its_certificates() {
+    let read = |more: &str| {
+        let common = "brokerList: k:1, securityProtocol: sasl_ssl, saslUsername: u, saslPassword: p";
+        resolve(&format!("mq.type: kafka\nkafka: {{{common}, {more}}}"), &[]).queue
+    };
+    let Queue::Kafka(kafka) = read("ssl: {enabled: true, tlsCaCert: /ca}, consumer.sasl.mechanisms: SCRAM-SHA-512")
+    else {
+        panic!("not Kafka")
+    };
+    assert_eq!(kafka.tls.unwrap().ca_file.as_deref(), Some("/ca"));
+    assert_eq!(kafka.sasl, Some(("SCRAM-SHA-512".into(), Login { name: "u".into(), secret: Secret::new("p") })));
+
+    assert_eq!(read("saslMechanisms: GSSAPI"), Queue::Other("Kafka with the login `GSSAPI`".into()));
+    assert!(matches!(read("ssl: {enabled: true, tlsKey: /k, tlsKeyPassword: x}"), Queue::Other(_)));
+}
+
+#[test]
+fn a_setting_of_a_used_connection_that_is_not_followed_is_named() {
+    let text = "mq.type: kafka\nminio: {newLogin: x, logLevel: info, unset: }\npulsar: {newLogin: x}\n\
+                kafka: {consumer: {ssl.cipher.suites: x, fetch.wait.max.ms: 5}}";
+    let variables = [("MINIO_IAM_ENDPOINT", "x"), ("MINIO_ROOT_USER", "x"), ("MILVUS_CONF_ETCD_NEW", "x")];
+    let expected = ["ETCD_NEW", "kafka.consumer.ssl.cipher.suites", "minio.iamEndpoint", "minio.newLogin"];
+    assert_eq!(resolve(text, &variables).not_understood, expected);
+}
+
+#[test]
+fn an_override_counts_until_its_name_alone_is_given() {
+    let parse = |text: &str| Overrides::parse(&[text.to_owned()]);
+    let mut layers = layers(&[], &[("MILVUS_CONF_ETCD_ROOTPATH", "of-variable")]);
+    let first = parse("etcd.rootpath=mine").unwrap();
+    layers.add_overrides(&first);
+
+    assert_eq!(layers.resolve(Mode::Standalone).unwrap().etcd.root_path, "mine");
+    assert!(first.with(&parse("etcd.rootPath").unwrap()).is_empty());
+    assert!(parse("minio.secret:hunter2").is_err_and(|error| !error.to_string().contains("hunter2")));
+}
+
+#[test]
+fn the_report_of_a_running_milvus_is_read_without_its_secrets() {
+    let report = br#"{"etcdendpoints": "e:1[EnvironmentSource]", "etcdrootpath": "r[FileSource]",
+        "pulsarauthparams": "token:hunter2[FileSource]", "miniosecretaccesskey": "*****"}"#;
+    let running = RunningSettings::parse(report).unwrap();
+    assert_eq!(running.resolve(Mode::Standalone).unwrap().etcd.endpoints, ["http://e:1"]);
+    assert!(!format!("{running:?}").contains("hunter2"));
+    assert_eq!(RunningSettings::parse(br#"{"etcdendpoints": "*****"}"#), None);
+}
+
 #[test]
 fn variables_override_later_files_which_override_earlier_ones() {
     let files = [
-        "etcd: {endpoints: [a:1, b:2], rootPath: first}\nminio: {address: one, port: 9001, secretAccessKey: 00123}",
+        "etcd: {endpoints: [a:1, b:2], rootPath: first}\nminio: {address: one, port: 9001, secretAccessKey: '00123'}",
         "etcd.rootPath: second\nminio: {address: two} # a no-break\u{a0}space",
     ];
     let settings = layers(&files, &[("MINIO_ADDRESS", "three")]).resolve(Mode::Standalone).unwrap();
@@ -23,7 +129,7 @@ fn variables_override_later_files_which_override_earlier_ones() {
     assert_eq!(settings.etcd.root_path, "second");
     let Storage::Bucket(bucket) = &settings.storage else { panic!("{settings:?}") };
     assert_eq!(bucket.endpoint, "http://three:9001");
-    assert_eq!(bucket.keys.as_ref().unwrap().secret.expose(), "00123");
+    assert!(matches!(&bucket.access, BucketAccess::S3(Some(keys)) if keys.secret.expose() == "00123"));
     assert!(!format!("{settings:?}").contains("00123"));
 }
 
@@ -39,10 +145,12 @@ fn one_container_has_embedded_etcd_and_local_storage() {
 
 #[test]
 fn the_default_queue_depends_on_the_mode() {
-    let kafka = layers(&["kafka: {brokerList: 'k0:9092,k1:9092'}"], &[]);
-    assert!(matches!(kafka.resolve(Mode::Standalone).unwrap().queue, Queue::Rocksmq { .. }));
+    let kafka = "kafka: {brokerList: 'k0:9092,k1'}";
+    assert!(matches!(layers(&[kafka], &[]).resolve(Mode::Standalone).unwrap().queue, Queue::Rocksmq { .. }));
+    // the image's file has an address for Pulsar, which comes first
+    assert!(matches!(layers(&[kafka], &[]).resolve(Mode::Cluster).unwrap().queue, Queue::Pulsar(_)));
     let brokers = vec!["k0:9092".to_owned(), "k1:9092".to_owned()];
-    assert_eq!(kafka.resolve(Mode::Cluster).unwrap().queue, Queue::Kafka { brokers });
+    assert_eq!(as_main_file(kafka).queue, Queue::Kafka(Kafka { brokers, tls: None, sasl: None }));
     assert!(matches!(layers(&[], &[]).resolve(Mode::Cluster).unwrap().queue, Queue::Pulsar(_)));
     assert_eq!(layers(&[], &[("MQ_TYPE", "woodpecker")]).resolve(Mode::Standalone).unwrap().queue, Queue::Woodpecker);
 }
@@ -70,6 +178,9 @@ fn user_yaml_beside_a_file_overrides_it() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("milvus.yaml"), "etcd: {rootPath: a, endpoints: 'e:1'}").unwrap();
     std::fs::write(dir.path().join("user.yaml"), "etcd: {rootPath: b}").unwrap();
+
+    std::fs::write(dir.path().join("empty.yaml"), "").unwrap();
+    assert_eq!(read_settings(&dir.path().join("empty.yaml")).unwrap().etcd.root_path, "b");
 
     for name in ["milvus.yaml", "user.yaml"] {
         let etcd = read_settings(&dir.path().join(name)).unwrap().etcd;

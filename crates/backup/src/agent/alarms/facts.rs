@@ -57,6 +57,8 @@ pub(in crate::agent) struct Facts {
     pub jobs: Vec<JobFacts>,
     pub queue: JobQueue,
     pub replicas: Vec<ReplicaFacts>,
+    /// How Milvus has moved away from what the agent follows.
+    pub milvus_move: Option<String>,
     /// Why `milvus.max-unflushed` does not hold.
     pub flush_trouble: Option<Trouble>,
 }

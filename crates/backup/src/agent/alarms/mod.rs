@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::facts::{ArchiveFailure, ArchiveSummary, Damage, Facts, JobFacts, JobQueue, Phase, WaitingJob};
 pub use self::facts::{CriticalFinding, SourceReport};
-pub use self::problems::{CheckLimits, Problem, UNNAMED_ADVICE, WrongRows, find_problems};
+pub use self::problems::{CheckLimits, MOVED_ADVICE, Problem, UNNAMED_ADVICE, WrongRows, find_problems};
 pub use self::replicas::ReplicaStatus;
 pub(super) use self::replicas::{ReplicaFacts, ReplicaFailure};
 pub(super) use self::tracker::NoticeTracker;
@@ -98,6 +98,8 @@ pub enum AlarmKind {
     ArchiveEmptied,
     /// The archive can't be read.
     ArchiveUnreachable,
+    /// Milvus uses another store, bucket or queue than the agent.
+    MilvusMoved,
     /// Files of the archive are damaged or missing.
     Damaged,
     /// Milvus's bucket lacks files that Milvus needs.
@@ -152,9 +154,10 @@ pub enum AlarmKind {
 
 impl AlarmKind {
     /// All kinds.
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 28] = [
         Self::ArchiveEmptied,
         Self::ArchiveUnreachable,
+        Self::MilvusMoved,
         Self::Damaged,
         Self::BucketDamaged,
         Self::ObjectsMissing,
@@ -198,6 +201,7 @@ impl AlarmKind {
         let (event, severity, resolution) = match self {
             Self::ArchiveEmptied => ("archive-emptied", Critical, "The archive's catalog is there again."),
             Self::ArchiveUnreachable => ("archive-unreachable", Critical, "The archive can be read again."),
+            Self::MilvusMoved => ("milvus-moved", Critical, "The agent follows what Milvus uses again."),
             Self::Damaged => {
                 ("archive-damaged", Critical, "No known damage affects the newest point in time any more.")
             }

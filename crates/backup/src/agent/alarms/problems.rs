@@ -7,6 +7,7 @@ use eyrie_archive::catalog::Past;
 use eyrie_archive::record::{Drilled, SegmentFault, SegmentFaultKind};
 use eyrie_archive::{Completeness, Period, Protection, Reading, Revision, SourceLoss, TimelineId, UnixMillis, Verdict};
 
+use crate::agent::Followed;
 use crate::config::Config;
 use crate::wording::{duration, plural};
 
@@ -15,6 +16,8 @@ use crate::wording::{duration, plural};
 pub enum Problem {
     /// The catalog has this damage.
     CatalogDamaged(String),
+    /// Milvus has moved in this way, which only its agent knows.
+    MilvusMoved(String),
     /// Waiting for running copies does not complete the newest revision.
     NewestIncomplete,
     /// Milvus's bucket is configured, but not archived.
@@ -77,6 +80,8 @@ pub fn find_problems(
     let mut problems: Vec<Problem> =
         reading.damage.iter().map(|damage| Problem::CatalogDamaged(damage.to_string())).collect();
 
+    problems.extend(Followed::read(config).find_move(now).map(Problem::MilvusMoved));
+
     let is_metadata_only = protection.newest.as_ref().is_some_and(|newest| newest.state == Completeness::MetadataOnly);
     problems.extend(incomplete_point(protection).map(|_| Problem::NewestIncomplete));
     problems.extend((is_metadata_only && config.milvus.is_some()).then_some(Problem::MetadataOnly));
@@ -118,6 +123,10 @@ pub(super) fn failed_drill(last: Option<&Past<Drilled>>) -> Option<Problem> {
     let Drilled { revision, detail, .. } = &last.filter(|drill| !drill.what.ok)?.what;
     Some(Problem::DrillFailed { revision: *revision, detail: detail.clone() })
 }
+
+/// What to do about [`Problem::MilvusMoved`].
+pub const MOVED_ADVICE: &str = "Run `eyrie backup init` with --replace; or write Milvus's new addresses into the agent's \
+                                configuration, and restart it";
 
 /// What to do about [`Problem::Unnamed`]. It introduces the command `backup acknowledge`.
 pub const UNNAMED_ADVICE: &str = "Do not restart Milvus: first copy the rows to a new collection with a client. Then, or if \
@@ -171,6 +180,7 @@ impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::CatalogDamaged(damage) => f.write_str(damage),
+            Self::MilvusMoved(how) => write!(f, "Milvus has moved, and its new data is NOT backed up: {how}"),
             Self::NewestIncomplete => f.write_str("the newest revision cannot be restored completely"),
             Self::MetadataOnly => f.write_str("Milvus's bucket is configured, but the archive has only metadata"),
             Self::QueueNotArchived => f.write_str("the newest writes in Milvus's message queue are not archived"),

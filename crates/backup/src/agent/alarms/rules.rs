@@ -3,7 +3,7 @@
 use eyrie_archive::{LossCause, MissingData, Verdict};
 
 use super::facts::{ArchiveFailure, Damage, Facts, JobFacts, Phase, WaitingJob};
-use super::problems::{self, Problem, UNNAMED_ADVICE, WrongRows};
+use super::problems::{self, MOVED_ADVICE, Problem, UNNAMED_ADVICE, WrongRows};
 use super::wording::unflushed_collections;
 use super::{Alarm, AlarmKind, Health, Level};
 use crate::agent::job_history::JobResult;
@@ -44,6 +44,7 @@ impl Health {
         let rules = Rules { facts, health: &health };
         let single = [
             rules.archive_failure(),
+            rules.milvus_moved(),
             rules.damaged(),
             rules.objects_missing(),
             rules.stopped(),
@@ -97,6 +98,11 @@ impl Rules<'_> {
                 format!("Cause: {cause}"),
             ),
         })
+    }
+
+    fn milvus_moved(&self) -> Option<Alarm> {
+        let problem = Problem::MilvusMoved(self.facts.milvus_move.clone()?);
+        Some(Alarm::new(AlarmKind::MilvusMoved, format!("{problem}."), format!("{MOVED_ADVICE}.")))
     }
 
     fn damaged(&self) -> Option<Alarm> {

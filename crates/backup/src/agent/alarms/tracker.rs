@@ -28,6 +28,7 @@ struct OpenAlarm {
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::agent) struct AlarmChange {
     pub kind: AlarmKind,
+    pub subject: String,
     pub event: &'static str,
     pub severity: Severity,
     pub text: String,
@@ -55,7 +56,13 @@ impl NoticeTracker {
                 if is_remainder { ("history-damaged", Severity::Warning) } else { (texts.event, texts.severity) };
             let sentence = alarm.sentence.clone();
             self.open.push(OpenAlarm { kind, subject: alarm.subject.to_string(), sentence, absent_since_ms: None });
-            changes.push(AlarmChange { kind, event, severity, text: alarm.text(config) });
+            changes.push(AlarmChange {
+                kind,
+                subject: alarm.subject.to_string(),
+                event,
+                severity,
+                text: alarm.text(config),
+            });
         }
 
         self.open.retain_mut(|open| {
@@ -85,7 +92,13 @@ impl OpenAlarm {
         let texts = self.kind.notices()?;
         let others = health.alarms.first().map(|other| format!(" Another alarm continues: {}", other.sentence));
         let text = format!("{} (The alarm was: {}){}", texts.resolution, self.sentence, others.unwrap_or_default());
-        Some(AlarmChange { kind: self.kind, event: texts.end_event, severity: Severity::Info, text })
+        Some(AlarmChange {
+            kind: self.kind,
+            subject: self.subject.clone(),
+            event: texts.end_event,
+            severity: Severity::Info,
+            text,
+        })
     }
 }
 

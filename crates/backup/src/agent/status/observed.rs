@@ -34,6 +34,7 @@ pub(super) struct Observed {
     replicas_since_ms: Option<u64>,
     has_seen_milvus: bool,
     flush_trouble: Option<Trouble>,
+    milvus_move: Option<String>,
 }
 
 /// The result of an attempt to read the archive.
@@ -83,6 +84,10 @@ impl Status {
 
     pub(in crate::agent) fn set_queue(&self, queue: JobQueue) {
         self.observed().queue = queue;
+    }
+
+    pub(in crate::agent) fn set_milvus_move(&self, how: Option<String>) {
+        self.observed().milvus_move = how;
     }
 
     pub(in crate::agent) fn set_flush_trouble(&self, trouble: Option<Trouble>) {
@@ -177,6 +182,7 @@ impl Status {
             jobs: Job::ALL.map(job_facts).into(),
             queue: observed.queue.clone(),
             replicas: observed.replicas.iter().map(with_lag).collect(),
+            milvus_move: observed.milvus_move.clone(),
             flush_trouble: observed.flush_trouble.clone(),
         }
     }

@@ -3,11 +3,10 @@
 use std::path::Path;
 
 use eyrie_object_storage::bucket::{BucketConfig, BucketUrl, Secret, SecretSource};
-use eyrie_platform::init::Secrets;
-use eyrie_platform::init::config::{Archive, speaks_s3};
-use eyrie_platform::settings::Storage;
+use eyrie_platform::init::config::Archive;
+use eyrie_platform::init::{Secrets, parse_config};
+use eyrie_platform::settings::{Bucket, BucketAccess, Storage};
 use eyrie_platform::{Error, Result};
-use serde_yaml_ng::Value;
 
 use super::invalid;
 
@@ -48,10 +47,11 @@ pub(super) fn find_server(
             (bucket.endpoint, bucket.region) = (endpoint, first(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
             (bucket.access_key, bucket.secret_key) = (given(&access), given(&secret));
         }
-        (None, None, Storage::Bucket(own)) if endpoint.is_none() && speaks_s3(own) => {
+        (None, None, Storage::Bucket(own @ Bucket { access: BucketAccess::S3(keys), .. })) if endpoint.is_none() => {
             (bucket.endpoint, bucket.region) = (Some(own.endpoint.clone()), own.region.clone());
             bucket.path_style = own.uses_virtual_host.then_some(false);
-            if let Some(keys) = &own.keys {
+            bucket.ca_file = own.ca_file.as_ref().map(Into::into);
+            if let Some(keys) = keys {
                 (bucket.access_key, bucket.secret_key) = (given(&keys.name), given(keys.secret.expose()));
             }
         }
@@ -60,8 +60,8 @@ pub(super) fn find_server(
     Ok(())
 }
 
-/// Reads the secrets, and names them as files in `folder`.
-pub(super) fn for_agent(mut bucket: BucketConfig, folder: &Path) -> Result<Archive> {
+/// Reads the secrets, and names them as files in `folder`. With `is_of_user`, also the CA's file is on this machine.
+pub(super) fn for_agent(mut bucket: BucketConfig, folder: &Path, is_of_user: bool) -> Result<Archive> {
     let wrong = |cause: String| invalid(cause, "correct --archive-config");
     let mut secrets = Secrets::new();
     for (name, source) in [
@@ -73,7 +73,7 @@ pub(super) fn for_agent(mut bucket: BucketConfig, folder: &Path) -> Result<Archi
         secrets.insert(name.to_owned(), source.resolve().map_err(|error| wrong(error.cause))?.reveal().to_owned());
         *source = SecretSource::File(folder.join(name));
     }
-    if let Some(path) = &mut bucket.ca_file {
+    if let Some(path) = bucket.ca_file.as_mut().filter(|_| is_of_user) {
         let pem = eyrie_text::read(path).map_err(|error| wrong(format!("{}: {error}", path.display())))?;
         secrets.insert(CA_FILE.to_owned(), pem);
         *path = folder.join(CA_FILE);
@@ -106,8 +106,7 @@ pub(super) fn another_is_installed(config: &str) -> Error {
 }
 
 fn archive_of(config: &str) -> Option<BucketConfig> {
-    let config: Value = serde_yaml_ng::from_str(config).ok()?;
-    eyrie_text::yaml::parse(&serde_yaml_ng::to_string(config.get("archive")?).ok()?).ok()
+    eyrie_text::yaml::parse(&serde_yaml_ng::to_string(parse_config(config).get("archive")?).ok()?).ok()
 }
 
 #[cfg(test)]
@@ -124,7 +123,7 @@ mod tests {
         let variable =
             |name: &str| variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned());
         find_server(&mut bucket, &milvus.storage, variable)?;
-        for_agent(bucket, Path::new("/secrets"))
+        for_agent(bucket, Path::new("/secrets"), false)
     }
 
     #[test]

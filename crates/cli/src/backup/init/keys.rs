@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::crypto::{Identities, Recipients, keygen};
 use eyrie_platform::Result;
-use eyrie_platform::init::AgentFiles;
 use eyrie_platform::init::config::{IDENTITY, Keys};
+use eyrie_platform::init::{AgentFiles, parse_config};
 use serde::Deserialize;
 
 use super::invalid;
@@ -105,7 +105,7 @@ impl KeyFlags {
 
 /// The recipients in the text of an `eyrie.yaml`.
 pub(super) fn configured(config: &str) -> Vec<String> {
-    serde_yaml_ng::from_str::<Configured>(config).unwrap_or_default().recipients
+    serde_yaml_ng::from_value::<Configured>(parse_config(config)).unwrap_or_default().recipients
 }
 
 /// `fixed` are the recipients that are already in use, if any.

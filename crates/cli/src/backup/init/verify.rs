@@ -104,7 +104,7 @@ fn wait_for_point(site: &dyn Site, files: &AgentFiles) -> Result<(Value, String)
         if critical_states(&status).any(|state| state == "source_emptied") {
             return Err(Error::new(ErrorKind::Failed, alarms(&status).join("; "))
                 .safe("The archive keeps what was lost")
-                .advise("to restore Milvus, run `eyrie backup recover` with the same --kubernetes or --compose"));
+                .advise("to restore Milvus, run `eyrie backup recover` with the same flag for Milvus"));
         }
         let pending = match pending {
             Some(pending) => pending,

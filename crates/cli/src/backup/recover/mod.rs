@@ -11,7 +11,7 @@ use eyrie_archive::{Period, PointInTime};
 use eyrie_backup::repository::point_in_time::parse_at_or_label;
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::SecretSource;
-use eyrie_platform::compose::{Compose, ComposeSite};
+use eyrie_platform::compose::ComposeSite;
 use eyrie_platform::kubernetes::{Kubectl, KubernetesSite, ReleaseName};
 use eyrie_platform::limits::WORKERS_MAX;
 use eyrie_platform::recover::task::StoreFormat;
@@ -20,7 +20,7 @@ use eyrie_platform::settings::Secret;
 use eyrie_platform::{Error, ErrorKind, Result};
 use serde_json::json;
 
-use super::init::KEY_FILE;
+use super::init::{KEY_FILE, find_project};
 use super::settings::{Settings, identities};
 use super::{DONE, FAILED, Output, REFUSED, print_error};
 use crate::output::out;
@@ -33,6 +33,7 @@ Common tasks (docs/recover.md has more):
   On an empty machine:     eyrie backup recover --archive s3://backups/milvus --identity eyrie-backup.key
   In Kubernetes:           eyrie backup recover --kubernetes milvus/my-release --identity eyrie-backup.key
   In Compose:              eyrie backup recover --compose docker-compose.yml --identity eyrie-backup.key
+  In a single container:   eyrie backup recover --container milvus-standalone --identity eyrie-backup.key
   Only show the plan:      … --dry-run
   Roll all of Milvus back: … --at 10:42:06
   Into a new namespace:    eyrie backup recover --kubernetes new/my-release --beside milvus/my-release --identity …
@@ -42,7 +43,7 @@ docker. Elsewhere, it ends with the commands that start it.
 
 Exit code: 0 recovered and checked, or nothing is lost; 1 unfinished (run the same command again to continue), or a check
 has failed; 2 nothing was changed.")]
-#[command(group = clap::ArgGroup::new("site").args(["kubernetes", "compose"]).conflicts_with_all(["Settings", "data_dir"]))]
+#[command(group = clap::ArgGroup::new("site").args(["kubernetes", "compose", "container"]).conflicts_with_all(["Settings", "data_dir"]))]
 #[allow(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(super) struct Recover {
     /// Milvus's Helm release, or its resource of Milvus's operator
@@ -54,9 +55,12 @@ pub(super) struct Recover {
     /// Milvus's Compose file; may be repeated
     #[arg(long, value_name = "FILE")]
     compose: Vec<PathBuf>,
+    /// Milvus's container, in Compose or by itself
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["context", "beside"])]
+    container: Option<String>,
     #[command(flatten)]
     settings: Settings,
-    /// Without --kubernetes and --compose: the store's new data directory [default: ./restored-etcd]
+    /// For a Milvus without containers: the store's new data directory [default: ./restored-etcd]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// File with a private key, if the archive is encrypted; may be repeated
@@ -106,7 +110,7 @@ pub(super) struct Recover {
 
 impl Recover {
     pub(super) async fn run(&self) -> i32 {
-        if self.kubernetes.is_none() && self.compose.is_empty() {
+        if self.kubernetes.is_none() && self.compose.is_empty() && self.container.is_none() {
             return self.recover_plain().await.unwrap_or_else(|error| print_error(self.output, &error, REFUSED));
         }
         self.recover().unwrap_or_else(|error| print_error(self.output, &error, REFUSED))
@@ -124,7 +128,7 @@ impl Recover {
                 let kubectl = Kubectl::new(&release.namespace, self.context.as_deref());
                 Box::new(KubernetesSite::open(kubectl, &release.name, options.timeout)?)
             }
-            None => Box::new(ComposeSite::open(Compose::new(&self.compose))?),
+            None => Box::new(ComposeSite::open(find_project(&self.compose, self.container.as_deref())?)?),
         };
         let output = self.output;
         let show = move |line: &str| match output {
@@ -166,7 +170,8 @@ impl Recover {
         let report = match recovery.execute(journal) {
             Ok(report) => report,
             Err(error) => {
-                let safe = "The recovery is unfinished, and Milvus may be stopped. No data was deleted";
+                let safe =
+                    "The recovery is unfinished, and Milvus may be stopped. No data was deleted that the archive lacks";
                 return print_error(self.output, &error.safe(safe).or_advise("run the same command again"), FAILED);
             }
         };
@@ -214,6 +219,7 @@ impl Recover {
         let flags = (self.kubernetes.iter().map(|release| ("--kubernetes", release.to_string())))
             .chain(self.context.iter().map(|context| ("--context", context.clone())))
             .chain(self.compose.iter().map(|file| ("--compose", path(file))))
+            .chain(self.container.iter().map(|name| ("--container", name.clone())))
             .chain(self.settings.archive_flags())
             .chain(self.data_dir.iter().map(|dir| ("--data-dir", path(dir))))
             .chain(self.identity.iter().map(|file| ("--identity", path(file))));
@@ -233,6 +239,7 @@ impl Recover {
             absolute_at,
             is_queue_empty: self.queue_is_empty,
             starts_over: self.start_over,
+            snapshot_folder: std::env::current_dir().unwrap_or_default(),
             timeout: Duration::from_millis(self.timeout.millis()),
             keys: Secret::new(&keys),
             flags: flags.flat_map(|(flag, value)| [flag.to_owned(), value]).collect(),

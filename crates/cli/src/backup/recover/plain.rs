@@ -47,6 +47,22 @@ impl Recover {
         };
         self.print_text(&format!("A restore is needed, because {}.\n{hint}\n\n", needed.reason));
 
+        let is_confirmed = self.yes || needed.old_topics.is_some();
+        if let Some(topics) = &needed.old_topics {
+            self.print(
+                &json!({"event": "plan", "plan": {"summary": [topics.to_string()], "steps": ["clear_queue"]}}),
+                &format!("{topics}\n\n"),
+            );
+            if self.dry_run {
+                self.print_text("Nothing was changed.\n");
+                return Ok(DONE);
+            }
+            self.confirm()?;
+            if let Err(error) = topics.delete(config, &Progress::new("recover", self.output).reporter()).await {
+                return Ok(crate::backup::print_error(self.output, &error, FAILED));
+            }
+        }
+
         // Eyrie can adopt a directory of etcd, so that one serves both.
         let format = if self.store.as_deref() == Some("eyrie") { DataDirFormat::Eyrie } else { DataDirFormat::Etcd };
         let data_dir = self.data_dir.clone().unwrap_or_else(unused_data_dir);
@@ -58,9 +74,10 @@ impl Recover {
         )?;
 
         let confirm = |plan: &RestorePlan| {
-            if !self.yes {
-                self.print_text(&format!("{}\n", whole::describe(plan)));
+            if is_confirmed {
+                return Ok(());
             }
+            self.print_text(&format!("{}\n", whole::describe(plan)));
             Ok(self.confirm()?)
         };
         Ok(whole::run(archive, request, if self.dry_run { None } else { Some(&confirm) }, self.output).await)

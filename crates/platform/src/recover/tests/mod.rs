@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::json;
 
 use super::task::{
-    Archive, Collection, Damage, Findings, Live, Loss, Member, Order, Preview, Reply, Restored, Verified, Written,
+    Archive, Collection, Damage, Findings, Live, Loss, Member, Order, Preview, Reply, Restored, Snapshot, Verified,
+    Written,
 };
 use super::*;
 use crate::{Error, ErrorKind, Result};
 
 mod beside;
+mod own_store;
 mod queue;
 mod workers;
 
@@ -33,6 +35,10 @@ struct FakeSite {
     other_writer: Option<String>,
     /// The tasks of all workers, in order.
     tasks: Vec<Task>,
+    /// Why the topics must stay.
+    unarchived_write: Option<String>,
+    /// Whether the store serves the restored data once it runs.
+    is_store_restored: bool,
 }
 
 impl FakeSite {
@@ -55,6 +61,8 @@ impl FakeSite {
         let layout = Layout {
             name: "ns/r".into(),
             root: "by-dev".into(),
+            version: Some("2.6.3".into()),
+            topic_prefix: "by-dev".into(),
             address: None,
             store: Ok(store),
             is_embedded: false,
@@ -78,6 +86,8 @@ impl FakeSite {
             neighbors: Vec::new(),
             other_writer: None,
             tasks: Vec::new(),
+            unarchived_write: None,
+            is_store_restored: true,
         }
     }
 
@@ -103,7 +113,8 @@ impl FakeSite {
     }
 
     fn restore(&mut self, name: &str) -> Written {
-        assert!(self.started.is_empty(), "{name} is written while {:?} runs", self.started);
+        let may_run = |part: &Part| *part == Part::Store && self.layout.store.is_err();
+        assert!(self.started.iter().all(may_run), "{name} is written while {:?} runs", self.started);
         self.written.push(name.to_owned());
         let metadata = Some(Restored { revision: self.revision, ..Restored::default() });
         Written { metadata, moved: vec![format!("{}/d/old", StoreLayout::MOUNT)], ..Written::default() }
@@ -131,6 +142,10 @@ impl Site for FakeSite {
 
     fn is_started(&self, part: Part) -> Result<bool> {
         Ok(self.started.contains(&part))
+    }
+
+    fn advise_pause(&self, _: Part) -> String {
+        "pause it".into()
     }
 
     fn stop(&mut self, part: Part) -> Result<()> {
@@ -182,7 +197,20 @@ impl Site for FakeSite {
                 self.written.push("objects".into());
                 json!(Written { kept_objects: Some(label.clone()), ..Written::default() })
             }
-            Task::RestoreData { .. } => json!(self.restore("data")),
+            Task::ClearQueue { .. } => {
+                assert!(order.stopped.contains(&Part::Milvus) && !self.started.contains(&Part::Milvus));
+                json!(self.unarchived_write)
+            }
+            Task::RestoreData { .. } => {
+                assert!(order.stopped.contains(&Part::Milvus));
+                json!(self.restore("data"))
+            }
+            Task::WriteSnapshot { .. } => json!(Snapshot::new(self.restore("snapshot").metadata.unwrap(), b"keys")),
+            Task::AwaitStore { .. } if !self.is_store_restored => {
+                return Ok(Reply {
+                    eyrie_recover: Err(task::Failure { what: "it is empty".into(), next: String::new() }),
+                });
+            }
             Task::RestoreMember { member, .. } => json!(self.restore(&member.name)),
             Task::AwaitStore { .. } => json!(null),
             Task::Verify(_) => json!(Verified::default()),
@@ -213,6 +241,7 @@ fn options(at: Option<&str>) -> Options {
         absolute_at: at.map(Into::into),
         is_queue_empty: false,
         starts_over: false,
+        snapshot_folder: "/nowhere".into(),
         timeout: Duration::ZERO,
         keys: Secret::new("AGE-SECRET-KEY-1CANARY"),
         flags: vec!["--kubernetes".into(), "ns/r".into()],
@@ -400,6 +429,44 @@ fn members_are_read_from_flags_and_variables() {
     for command in ["etcd --name ${HOSTNAME} --data-dir /d", "etcd --config-file /f", "etcd"] {
         assert!(process(command, &[]).member(StoreFormat::Etcd).is_err(), "{command}");
     }
+}
+
+#[test]
+fn bitnamis_image_has_its_own_data_directory() {
+    let find_data_dir = |image: &str, command: &str| {
+        let process = StoreProcess { image: image.into(), command: vec![command.into()], variables: BTreeMap::new() };
+        process.member(StoreFormat::Etcd).ok().map(|member| member.data_dir)
+    };
+    assert_eq!(find_data_dir("bitnamilegacy/etcd:3.5", "").as_deref(), Some("/bitnami/etcd/data"));
+    assert!(find_data_dir("mirror/etcd", "bash -c exec /opt/bitnami/scripts/etcd/run.sh").is_some());
+    assert_eq!(find_data_dir("bitnami/etcd", "etcd --name a"), None);
+}
+
+#[test]
+fn an_older_milvus_is_refused() {
+    let with_archived = |version: &str| {
+        let mut site = FakeSite::new(Ok(Live::default()));
+        site.findings.preview.as_mut().unwrap().as_mut().unwrap().version = Some(version.into());
+        site
+    };
+    for newer in ["2.6.10", "3.0"] {
+        assert!(with_archived(newer).refusal(&options(None)).contains(&format!("the image of {newer}")));
+    }
+    for other in ["2.6.3-dev", "2.6", "2.5.27"] {
+        assert!(with_archived(other).recover(&options(None)).unwrap().is_some());
+    }
+}
+
+#[test]
+fn a_rehearsal_changes_nothing_and_finds_what_a_recovery_would_refuse() {
+    let rehearse =
+        |site: &mut FakeSite| Recovery { site, options: &options(Some("latest")), progress: &|_| {} }.rehearse();
+    let mut site = FakeSite::new(Ok(healthy()));
+    assert_eq!(rehearse(&mut site).unwrap(), None);
+    assert!(site.journal.is_none() && site.written.is_empty() && site.started.len() == 3);
+
+    site.findings.live.as_mut().unwrap().roots.push("other".into());
+    assert!(rehearse(&mut site).unwrap_err().to_string().contains("root path other"));
 }
 
 #[test]

@@ -18,6 +18,21 @@ fn an_external_queue_must_be_emptied_while_milvus_is_stopped() {
 }
 
 #[test]
+fn topics_are_deleted_without_a_pause_unless_they_have_the_only_copy_of_a_write() {
+    let reached = || {
+        let mut site = with_broker(healthy());
+        site.findings.preview.as_mut().unwrap().as_mut().unwrap().has_broker = true;
+        site
+    };
+    assert!(reached().recover(&options(Some("7"))).unwrap().is_some());
+
+    let mut site = FakeSite { unarchived_write: Some("dml_0 has a write".into()), ..reached() };
+    let pause = site.recover(&options(Some("7"))).unwrap_err().to_string();
+    assert!(pause.contains("dml_0 has a write") && pause.contains("--queue-is-empty"), "{pause}");
+    assert!(site.written.is_empty());
+}
+
+#[test]
 fn keeping_a_broker_is_offered_before_its_deletion_but_not_in_a_rollback() {
     let mut site = with_broker(Live::default());
     let pause = site.recover(&options(None)).unwrap_err().to_string();

@@ -3,6 +3,8 @@
 //! Notifications never delay a backup: each receiver has a bounded queue; when it is full, they are counted and
 //! dropped.
 
+mod services;
+
 use std::io::Write;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -15,6 +17,7 @@ use futures::future::join_all;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
+use self::services::Service;
 use super::alarms::AlarmKind;
 use super::status::Status;
 use crate::config::{Config, Target};
@@ -39,6 +42,9 @@ pub struct Notice {
     /// The alarm that begins or ends with it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub alarm: Option<AlarmKind>,
+    /// Distinguishes alarms of one kind.
+    #[serde(skip)]
+    subject: String,
 }
 
 /// Severity of a notification.
@@ -71,6 +77,7 @@ impl Notice {
             host: ids::host().to_owned(),
             at_ms: UnixMillis::now().unsigned(),
             alarm: None,
+            subject: String::new(),
         }
     }
 }
@@ -93,9 +100,17 @@ impl Notifications {
         (Self { queues, archive, status: status.clone() }, tokio::spawn(join_all(deliveries)))
     }
 
-    /// Queues a notification without blocking.
-    pub(super) fn send(&self, event: &'static str, severity: Severity, text: String, alarm: Option<AlarmKind>) {
-        let notice = Notice { alarm, ..Notice::new(event, severity, text, self.archive.clone()) };
+    /// Queues a notification without blocking. An alarm comes with its subject.
+    pub(super) fn send(
+        &self,
+        event: &'static str,
+        severity: Severity,
+        text: String,
+        alarm: Option<(AlarmKind, String)>,
+    ) {
+        let (alarm, subject) = alarm.unzip();
+        let subject = subject.unwrap_or_default();
+        let notice = Notice { alarm, subject, ..Notice::new(event, severity, text, self.archive.clone()) };
         for queue in &self.queues {
             if queue.try_send(notice.clone()).is_err() {
                 self.status.notice_failed();
@@ -122,7 +137,9 @@ async fn deliver_all(target: Target, mut waiting: mpsc::Receiver<Notice>, status
 
 /// Names a receiver without the parts that may be secret: the path of a webhook, and the arguments of a program.
 fn describe(target: &Target) -> String {
-    let url = target.webhook.as_deref().and_then(|address| reqwest::Url::parse(address).ok());
+    let secret = target.webhook_from.as_ref().and_then(|source| source.resolve().ok());
+    let address = target.webhook.as_deref().or(secret.as_ref().map(|secret| secret.reveal()));
+    let url = address.and_then(|address| reqwest::Url::parse(address).ok());
     match (url, target.command.first()) {
         (Some(url), _) => format!("the webhook at {}", url.origin().ascii_serialization()),
         (None, Some(program)) => format!("the command {program}"),
@@ -137,7 +154,7 @@ async fn deliver(target: &Target, notice: &Notice) -> Result<(), String> {
     for attempt in 1..=NOTICE_ATTEMPTS {
         let outcome = match &target.webhook {
             None if target.webhook_from.is_none() => command(&target.command, &body, notice).await,
-            _ => post(target, body.clone()).await,
+            _ => post(target, &body, notice).await,
         };
         match outcome {
             Ok(()) => return Ok(()),
@@ -150,7 +167,7 @@ async fn deliver(target: &Target, notice: &Notice) -> Result<(), String> {
     Err(last)
 }
 
-async fn post(target: &Target, body: Vec<u8>) -> Result<(), String> {
+async fn post(target: &Target, plain: &[u8], notice: &Notice) -> Result<(), String> {
     let secret;
     let address = match (&target.webhook, &target.webhook_from) {
         (Some(address), _) => address.as_str(),
@@ -160,14 +177,42 @@ async fn post(target: &Target, body: Vec<u8>) -> Result<(), String> {
         }
         (None, None) => return Err("no webhook address is set".into()),
     };
+    let mut url = reqwest::Url::parse(address.trim()).map_err(|_| "its address is not a URL")?;
+    let service = Service::of(&url);
+    let body = match service {
+        Some(service) => service.prepare(&mut url, notice, UnixMillis::now().unsigned())?.to_string().into_bytes(),
+        None => plain.to_vec(),
+    };
+
     // the client's errors contain the URL, which may be a secret
     let failed = |error: reqwest::Error| cause(error);
     // an error means that a provider is already installed
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let client = reqwest::Client::builder().timeout(NOTICE_LIMIT).build().map_err(failed)?;
-    let request = client.post(address).header("content-type", "application/json").body(body);
-    let response = request.send().await.map_err(failed)?;
-    if response.status().is_success() { Ok(()) } else { Err(format!("it returned {}", response.status())) }
+    let client = reqwest::Client::builder().timeout(NOTICE_LIMIT).redirect(keeping_body()).build().map_err(failed)?;
+    let response =
+        client.post(url).header("content-type", "application/json").body(body).send().await.map_err(failed)?;
+
+    let status = response.status();
+    let refusal = match service {
+        Some(service) => service.find_refusal(&response.text().await.map_err(failed)?),
+        None => None,
+    };
+    match refusal {
+        Some(why) => Err(format!("it returned {status}, with the error: {why}")),
+        None if status.is_redirection() => {
+            Err(format!("it returned {status}, which drops the notice; name the new address"))
+        }
+        None if status.is_success() => Ok(()),
+        None => Err(format!("it returned {status}")),
+    }
+}
+
+/// After any other redirect, the request would be repeated without its body.
+fn keeping_body() -> reqwest::redirect::Policy {
+    reqwest::redirect::Policy::custom(|attempt| match attempt.status().as_u16() {
+        307 | 308 => reqwest::redirect::Policy::default().redirect(attempt),
+        _ => attempt.stop(),
+    })
 }
 
 /// Runs the program on a separate thread, and kills it at the time limit.

@@ -1,0 +1,33 @@
+//! Proves that the parts which a recovery has stopped are those that the agent's configuration leads to.
+
+use eyrie_platform::recover::Part;
+use tokio::time::timeout;
+
+use super::live::connect;
+use super::worker::invalid;
+use crate::Result;
+use crate::config::Config;
+use crate::limits::RECOVERY_SILENCE_LIMIT;
+use crate::live::{ApiState, RunningMilvus};
+
+/// Fails if one of these parts responds. A connection proves nothing, since a proxy may accept it.
+pub(super) async fn prove_stopped(config: &Config, parts: &[Part]) -> Result<()> {
+    let does_milvus_respond = async {
+        let Some(section) = config.milvus.as_ref().filter(|_| parts.contains(&Part::Milvus)) else { return false };
+        let state = timeout(RECOVERY_SILENCE_LIMIT, RunningMilvus(section).check_api()).await;
+        matches!(state, Ok(ApiState::Ready | ApiState::Denied(_)))
+    };
+    let does_store_respond = async {
+        parts.contains(&Part::Store) && matches!(timeout(RECOVERY_SILENCE_LIMIT, connect(config)).await, Ok(Ok(_)))
+    };
+
+    let (name, address) = match tokio::join!(does_milvus_respond, does_store_respond) {
+        (true, _) => ("Milvus", config.milvus.as_ref().and_then(|section| section.address.clone()).unwrap_or_default()),
+        (_, true) => ("the store", config.source.endpoints.join(",")),
+        (false, false) => return Ok(()),
+    };
+    Err(invalid(format!("{name} was stopped, but still responds at {address}, so this step has written nothing"))
+        .advise(
+            "find out what serves that address, and stop it if it belongs to this Milvus; then run this command again",
+        ))
+}

@@ -1,0 +1,109 @@
+//! Finds what Milvus's settings do not say: its login, the name in its certificate, and who gets notices.
+
+use std::io::IsTerminal;
+
+use eyrie_platform::init::config::Access;
+use eyrie_platform::init::{AgentFiles, Milvus};
+use eyrie_platform::settings::{Login, Secret};
+use eyrie_platform::{Result, Tool};
+use x509_parser::extensions::GeneralName;
+use x509_parser::pem::parse_x509_pem;
+
+use super::invalid;
+
+const PASSWORD_VARIABLE: &str = "MILVUS_PASSWORD";
+/// How a user gives the login.
+pub(super) const LOGIN_ADVICE: &str =
+    "run this again with --milvus-user NAME, and with its password in MILVUS_PASSWORD";
+
+#[derive(clap::Args)]
+#[allow(clippy::doc_markdown, reason = "the comments are the help")]
+pub(super) struct AccessFlags {
+    /// A user of Milvus; its password is in $MILVUS_PASSWORD, or is asked for [default: root, with Milvus's first password]
+    #[arg(long, value_name = "NAME")]
+    milvus_user: Option<String>,
+    /// Send alarms to this webhook: Slack, Teams, Feishu, Lark, DingTalk, PagerDuty, or any other; may be repeated
+    #[arg(long, value_name = "URL")]
+    notify: Vec<String>,
+}
+
+impl AccessFlags {
+    /// Whether the user has named receivers, which then get a test.
+    pub(super) fn has_receivers(&self) -> bool {
+        !self.notify.is_empty()
+    }
+
+    /// The login of the flag and the variable, if one of them is given and Milvus needs one.
+    pub(super) fn read_login(&self, milvus: &Milvus) -> Result<Option<Login>> {
+        let password = std::env::var(PASSWORD_VARIABLE).ok().filter(|password| !password.is_empty());
+        let name = self.milvus_user.as_deref();
+        match (name, password) {
+            (None, _) if !milvus.settings.requires_login => Ok(None),
+            (None, None) => Ok(None),
+            (_, Some(password)) => {
+                Ok(Some(Login { name: name.unwrap_or("root").into(), secret: Secret::new(&password) }))
+            }
+            (Some(name), None) => ask_login(Some(name)).map(Some).ok_or_else(|| {
+                invalid("--milvus-user needs a password", format!("put it into the variable {PASSWORD_VARIABLE}"))
+            }),
+        }
+    }
+
+    /// What an earlier run has installed, changed by the flags.
+    pub(super) fn choose(&self, milvus: &Milvus, installed: &AgentFiles, login: Option<Login>) -> Result<Access> {
+        let is_web = |address: &&String| ["https://", "http://"].iter().any(|scheme| address.starts_with(scheme));
+        if !self.notify.iter().all(|address| is_web(&address)) {
+            return Err(invalid("--notify is not a URL", "name a webhook that begins with https://"));
+        }
+
+        let mut access = Access::of(installed);
+        if self.has_receivers() {
+            access.webhooks = self.notify.iter().map(|address| Secret::new(address)).collect();
+        }
+        access.login = login.or(access.login);
+        access.server_name = milvus.server_certificates().and_then(find_server_name);
+        Ok(access)
+    }
+}
+
+/// The login with which Milvus began.
+pub(super) fn first_login(milvus: &Milvus) -> Option<Login> {
+    let settings = &milvus.settings;
+    settings.requires_login.then(|| Login { name: "root".to_owned(), secret: settings.first_root_password.clone() })
+}
+
+/// `None` without a terminal, or for an empty password.
+pub(super) fn ask_login(name: Option<&str>) -> Option<Login> {
+    if !std::io::stdin().is_terminal() {
+        return None;
+    }
+    let name = match name {
+        Some(name) => name.to_owned(),
+        None => ask("Milvus requires a login. User [root]: ").unwrap_or_else(|| "root".to_owned()),
+    };
+
+    let set_echo = |mode: &str| Tool::new("stty").run(&["-F", "/dev/tty", mode]);
+    let is_hidden = set_echo("-echo").is_ok();
+    let password = ask(&format!("Password of {name} in Milvus: "));
+    if is_hidden && set_echo("echo").is_ok() {
+        eprintln!();
+    }
+    Some(Login { name, secret: Secret::new(&password?) })
+}
+
+fn ask(prompt: &str) -> Option<String> {
+    eprint!("{prompt}");
+    std::io::stdin().lines().next()?.ok().filter(|line| !line.is_empty())
+}
+
+/// A name for which the first certificate is valid. The agent often reaches Milvus under another one.
+fn find_server_name(certificates: &str) -> Option<String> {
+    let (_, pem) = parse_x509_pem(certificates.as_bytes()).ok()?;
+    let certificate = pem.parse_x509().ok()?;
+    let names = &certificate.subject_alternative_name().ok()??.value.general_names;
+    names.iter().find_map(|name| match name {
+        GeneralName::DNSName(name) => Some(name.replace('*', "milvus")),
+        GeneralName::IPAddress(bytes) => Some(std::net::IpAddr::from(<[u8; 4]>::try_from(*bytes).ok()?).to_string()),
+        _ => None,
+    })
+}

@@ -1,0 +1,252 @@
+//! Sends a real request over each connection of the agent, from where it runs.
+
+use std::net::{IpAddr, ToSocketAddrs};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use eyrie_backup::agent::{Followed, locate, send_test_notice};
+use eyrie_backup::capture::QueueRetention;
+use eyrie_backup::config::{Config, MilvusSection, QueueConfig};
+use eyrie_backup::live::{ApiState, RunningMilvus};
+use eyrie_backup::maintenance::requests::is_backup_running;
+use eyrie_backup::repository::Archive;
+use eyrie_backup::source::Source;
+use eyrie_backup::{Error, ErrorKind, Result};
+use eyrie_milvus::census::Census;
+use eyrie_object_storage::bucket::{Bucket, BucketConfig, BucketUrl};
+
+use super::inside::{CONNECTION_LIMIT, Checks, Findings};
+
+/// Attempts of a request to a bucket. A wrong address should be reported in seconds.
+const ATTEMPTS: u32 = 3;
+/// Pause between two requests to a Milvus that does not work yet.
+const API_PAUSE: Duration = Duration::from_secs(2);
+
+pub(super) async fn run_checks(config: &Config, checks: Checks) -> Result<Findings> {
+    let Some(milvus) = &config.milvus else {
+        return Err(wrong(
+            "the installed eyrie.yaml has no section `milvus`, so no rows are archived",
+            "add --replace",
+        ));
+    };
+    if checks.in_agent {
+        check_followed(config)?;
+    }
+    let archive = open(config.archive.clone())?;
+    let mut findings = Findings { archive: name(&archive), locations: locate(config), ..Findings::default() };
+    let is_missing = read_archive(&archive, &mut findings).await?;
+
+    let root = milvus.root.as_deref().unwrap_or("by-dev").trim_end_matches('/');
+    let counted = match count_collections(config, milvus, root).await {
+        // members that have lost their data may wait for the recovery
+        Err(error) if error.kind == ErrorKind::SourceUnavailable && findings.has_backups => {
+            findings.is_etcd_down = true;
+            None
+        }
+        counted => counted.map_err(|error| {
+            error
+                .context("Milvus's etcd cannot be read")
+                .advise("check that it runs, and that the address above is its own")
+        })?,
+    };
+    findings.collections = counted.unwrap_or(0);
+    // After a loss, Milvus's parts may be missing, and the agent is installed for the recovery.
+    if findings.has_backups && findings.collections == 0 {
+        return Ok(findings);
+    }
+    if counted.is_none() {
+        let cause = format!("etcd has no Milvus at the root path {root}");
+        return Err(wrong(cause, "start Milvus once. If it runs, it uses other settings than those above"));
+    }
+
+    let objects = check_objects(milvus).await?;
+    check_queue(config, &mut findings).await?;
+    findings.warnings.extend(compare_places(config, milvus, &archive, &objects)?);
+    findings.api = Some(check_api(milvus).await);
+    findings.running = RunningMilvus(milvus).read_running_settings().await;
+    if checks.tests_notices {
+        check_notices(config).await?;
+    }
+    if is_missing {
+        archive.create_bucket().await?;
+        findings.is_created = true;
+    }
+    if !findings.has_backups {
+        archive.is_conditional().await.map_err(|error| Error::from(error).context("the archive cannot be written"))?;
+    }
+    Ok(findings)
+}
+
+/// An agent reads its configuration, and Milvus's own, only at its start.
+fn check_followed(config: &Config) -> Result<()> {
+    let Some(first) = Followed::read(config).compare(config).into_iter().next() else { return Ok(()) };
+    let cause = format!(
+        "the running agent does NOT back up the data of this Milvus: its `{}` is {}, and that has changed to {}",
+        first.key, first.own, first.other
+    );
+    Err(wrong(cause, "add --replace, which starts it again and keeps your changes"))
+}
+
+/// A Milvus that has just been started listens before it works.
+async fn check_api(milvus: &MilvusSection) -> ApiState {
+    let began = Instant::now();
+    loop {
+        match RunningMilvus(milvus).check_api().await {
+            ApiState::Failed(_) if began.elapsed() < CONNECTION_LIMIT => tokio::time::sleep(API_PAUSE).await,
+            _ if milvus.address.is_none() => return ApiState::Down("`milvus.address` is not set".to_owned()),
+            state => return state,
+        }
+    }
+}
+
+async fn check_notices(config: &Config) -> Result<()> {
+    for (receiver, result) in send_test_notice(config).await {
+        let undelivered = |why| format!("a test notice was not delivered to {receiver}: {why}");
+        result
+            .map_err(|why| wrong(undelivered(why), "correct --notify; the agent's place must be able to reach it"))?;
+    }
+    Ok(())
+}
+
+fn open(mut settings: BucketConfig) -> Result<Bucket> {
+    (settings.retry.attempts, settings.timeout_secs) = (ATTEMPTS, CONNECTION_LIMIT.as_secs());
+    Ok(Bucket::open(&settings)?)
+}
+
+/// Returns whether the bucket is missing.
+async fn read_archive(archive: &Bucket, findings: &mut Findings) -> Result<bool> {
+    match archive.folders().await {
+        Err(error) if error.is_missing_bucket() => return Ok(true),
+        Err(error) if !error.is_not_found() => {
+            return Err(Error::from(error).context("the archive cannot be read").advise(
+                "correct its server or keys (see --help); the agent's place must be able to reach that server",
+            ));
+        }
+        _ => {}
+    }
+    match Archive::of(archive).read_catalog().await {
+        Ok(reading) => {
+            findings.has_backups = !reading.catalog.fulls().is_empty();
+            findings.is_being_written = is_backup_running(&reading.catalog);
+            findings.recipients = reading.catalog.sealed_to().to_vec();
+        }
+        Err(error) if error.kind == ErrorKind::NoArchive => {}
+        Err(error) => return Err(error),
+    }
+    Ok(false)
+}
+
+/// `None` if no Milvus has ever run at this root path.
+async fn count_collections(config: &Config, milvus: &MilvusSection, root: &str) -> Result<Option<u64>> {
+    let meta = RunningMilvus(milvus).read_file().map_or_else(|| "meta".to_owned(), |settings| settings.etcd.meta_path);
+    let source = Source::connect(&config.source()?).await?;
+    source.fit_members().await?;
+    let (mut census, mut has_keys) = (Census::default(), false);
+    for folder in ["session", "root-coord/database/collection-info", "root-coord/collection"] {
+        let prefix = format!("{root}/{meta}/{folder}/");
+        let read = source.pairs_now(prefix.as_bytes(), |pair| {
+            census.put(&pair.key, &pair.value);
+            has_keys = true;
+        });
+        read.await?;
+    }
+    Ok(has_keys.then(|| census.count()))
+}
+
+/// Whether the objects that the metadata names are there is left to the agent's first run.
+async fn check_objects(milvus: &MilvusSection) -> Result<Bucket> {
+    let objects = open(milvus.bucket.clone())?;
+    match objects.folders().await {
+        // Milvus creates its folder at the first flush
+        Err(error) if !error.is_not_found() => Err(Error::from(error)
+            .context("Milvus's objects cannot be read")
+            .advise("check that Milvus's storage is running, and that Milvus itself works with the settings above")),
+        _ => Ok(objects),
+    }
+}
+
+async fn check_queue(config: &Config, findings: &mut Findings) -> Result<()> {
+    let queue = config.milvus.as_ref().and_then(|milvus| milvus.queue.as_ref());
+    let retention = match QueueRetention::read(config).await {
+        Ok(retention) => retention,
+        // Release 0.2.0 protects a Milvus on Pulsar without its queue, so the same command must not begin to fail.
+        Err(error) if matches!(queue, Some(QueueConfig::Pulsar(_))) => {
+            findings.unreadable_queue = Some(error.cause);
+            None
+        }
+        Err(error) => {
+            return Err(wrong(
+                format!("Milvus's message queue cannot be read: {}", error.cause),
+                "correct that, or add --no-queue to archive only the rows that Milvus has flushed",
+            ));
+        }
+    };
+    match retention {
+        Some(risky) if risky.is_risky() => findings.warnings.push(format!("{}; {}", risky.describe(), risky.advise())),
+        other => findings.retention = other.as_ref().map(QueueRetention::describe),
+    }
+    Ok(())
+}
+
+/// Refuses an archive among Milvus's objects, and warns of one that would be lost together with them.
+fn compare_places(
+    config: &Config,
+    milvus: &MilvusSection,
+    archive: &Bucket,
+    objects: &Bucket,
+) -> Result<Option<String>> {
+    let folder_of = |bucket: &BucketConfig| match &bucket.url {
+        BucketUrl::File(path) => Some(path.clone()),
+        _ => None,
+    };
+    let (server, of_milvus) = (addresses(&archive.server()), addresses(&objects.server()));
+    let is_same_server = archive.server() == objects.server() || server.iter().any(|one| of_milvus.contains(one));
+    let own = match folder_of(&milvus.bucket) {
+        Some(_) => milvus.bucket.url.clone(),
+        None => milvus.bucket.url.join(&milvus.root_path),
+    };
+    if is_same_server && config.archive.url.overlaps(&own) {
+        let cause = format!("the archive overlaps {own}, where Milvus deletes files");
+        return Err(wrong(cause, "name another bucket or folder in --archive"));
+    }
+
+    let shared = match folder_of(&config.archive) {
+        Some(folder) => {
+            let queue = milvus.queue.as_ref().and_then(QueueConfig::folder).map(Path::to_owned);
+            let mut of_milvus = folder_of(&milvus.bucket).into_iter().chain(queue);
+            if of_milvus.any(|path| device(&path) == device(&folder)) {
+                "on the same disk as Milvus's data, and would be lost with it"
+            } else {
+                "a folder. Unless another server provides it, it would be lost with this machine"
+            }
+        }
+        None if is_same_server => "on the same host as Milvus's objects, and would be lost with it",
+        None if server.iter().any(IpAddr::is_loopback) => "on this machine, and would be lost with it",
+        None => return Ok(None),
+    };
+    Ok(Some(format!("the archive is {shared}. Prefer a bucket elsewhere, or add a replica (docs/replicas.md)")))
+}
+
+/// The addresses of the host in a URL.
+fn addresses(url: &str) -> Vec<IpAddr> {
+    let authority = url.split_once("://").map_or(url, |(_, rest)| rest).split('/').next().unwrap_or_default();
+    let found = authority.to_socket_addrs().or_else(|_| format!("{authority}:0").to_socket_addrs());
+    found.into_iter().flatten().map(|address| address.ip()).collect()
+}
+
+/// The file system of a path that need not exist yet.
+fn device(path: &Path) -> Option<u64> {
+    path.ancestors().find_map(|path| path.metadata().ok()).map(|metadata| metadata.dev())
+}
+
+fn name(bucket: &Bucket) -> String {
+    match bucket.server() {
+        server if server.is_empty() => bucket.to_string(),
+        server => format!("{bucket} at {server}"),
+    }
+}
+
+fn wrong(cause: impl Into<String>, next: &'static str) -> Error {
+    Error::new(ErrorKind::Config, cause).advise(next)
+}

@@ -1,0 +1,212 @@
+//! Decides which files the agent gets, and tests them before anything is installed.
+
+use eyrie_backup::live::ApiState;
+use eyrie_platform::Result;
+use eyrie_platform::init::config::{Access, Archive, Keys, agent_files};
+use eyrie_platform::init::{AgentFiles, AgentState, Edits, Locations, Milvus, Record, Site, carry_over, parse_config};
+use eyrie_text::printable;
+
+use super::access::{LOGIN_ADVICE, ask_login, first_login};
+use super::inside::{self, Checks, Findings};
+use super::plan::{self, Plan, Situation};
+use super::{Init, archive, invalid, keys, report};
+use crate::output::line;
+
+/// What is known before anything is installed.
+pub(super) struct Prepared {
+    pub(super) site: Box<dyn Site>,
+    pub(super) plan: Plan,
+    /// The files to install, or those that stay.
+    pub(super) files: AgentFiles,
+    /// The record to store once the backup has been tested.
+    pub(super) record: Record,
+    pub(super) findings: Findings,
+    pub(super) warnings: Vec<String>,
+    /// Where the private key is, for the user.
+    pub(super) key_advice: String,
+}
+
+/// What the agent's files depend on, apart from its keys.
+struct Draft<'a> {
+    site: &'a dyn Site,
+    archive: &'a Archive,
+    installed: &'a AgentFiles,
+    milvus: Milvus,
+    access: Access,
+    /// Whether the installed configuration stays as it is.
+    keeps_files: bool,
+}
+
+impl Draft<'_> {
+    /// New files with the user's changes, and with their record.
+    fn write(&self, keys: &Keys) -> (AgentFiles, Edits) {
+        let mut files = agent_files(&self.milvus, self.site.layout(), self.archive, keys, &self.access);
+        let written = files.config.clone();
+        let edits = carry_over(self.installed, &mut files);
+        files.secrets.insert(Record::NAME.to_owned(), self.record(written, &files.config).to_text());
+        (files, edits)
+    }
+
+    fn record(&self, written: String, config: &str) -> Record {
+        Record {
+            overrides: self.milvus.overrides.clone(),
+            written,
+            milvus: Locations::of(&self.milvus.settings),
+            agent: Locations::of_config(config),
+            requires_login: self.milvus.settings.requires_login,
+            project: self.site.origin().cloned(),
+        }
+    }
+
+    fn check(&self, state: &AgentState, tests_notices: bool) -> Result<Findings> {
+        let files = if self.keeps_files { self.installed.clone() } else { self.write(&Keys::default()).0 };
+        let in_agent = self.keeps_files && *state == AgentState::Running;
+        inside::check(self.site, &files, Checks { in_agent, tests_notices })
+    }
+
+    /// Tries Milvus's first password, unless there is another.
+    fn guess_login(&mut self) -> bool {
+        let has_own = self.access.login.is_some() || parse_config(&self.installed.config)["milvus"]["user"].is_string();
+        if !has_own && !self.keeps_files {
+            self.access.login = first_login(&self.milvus);
+        }
+        !has_own
+    }
+}
+
+impl Init {
+    /// The files for `--print`, and where their private key is.
+    pub(super) fn draft_files(&self, site: &dyn Site, archive: &Archive) -> Result<(AgentFiles, String)> {
+        let installed = site.read_files()?;
+        let (keys, advice) = self.keys.choose(self.keys.read()?, &installed, &[])?;
+        let access = self.access.choose(site.milvus(), &installed, self.access.read_login(site.milvus())?)?;
+        let mut draft =
+            Draft { site, archive, installed: &installed, milvus: site.milvus().clone(), access, keeps_files: false };
+        draft.guess_login();
+        Ok((draft.write(&keys).0, advice))
+    }
+
+    pub(super) fn prepare(&self) -> Result<Prepared> {
+        let (site, archive) = self.find()?;
+        let given = self.keys.read()?;
+        line(&report::describe(site.milvus()));
+
+        let (installed, state) = (site.read_files()?, site.state()?);
+        let is_same_archive = archive::is_in(&archive, &installed.config);
+        let mut warnings = self.compare_installed(site.milvus(), &installed, is_same_archive)?;
+        let (mut draft, findings) = self.draft_and_check(site.as_ref(), &archive, &installed, &state)?;
+        line(&report::describe_findings(&findings));
+
+        let keeps_files = draft.keeps_files;
+        let situation = Situation { state, keeps_files, is_same_archive, is_confirmed: self.continue_archive };
+        let plan = plan::decide(&situation, &findings)?;
+        let is_clear = !installed.config.is_empty() && !self.replace && keys::configured(&installed.config).is_empty();
+        let (keys, key_advice) = if is_clear {
+            let advice = "Warning: the installed eyrie.yaml has no `recipients`, so the backup is NOT ENCRYPTED.";
+            (Keys::default(), advice.to_owned())
+        } else {
+            self.keys.choose(given, &installed, &findings.recipients)?
+        };
+
+        draft.milvus.queue_obstacle = draft.milvus.queue_obstacle.take().or_else(|| findings.unreadable_queue.clone());
+        let (fresh, edits) = draft.write(&keys);
+        let (files, record) = if keeps_files {
+            if !has_same_content(&fresh, &installed) || self.image.is_some() {
+                line("Kept      the installed configuration and image. To write them again, add --replace");
+            }
+            let record = draft.record(Record::of(&installed.secrets).written, &installed.config);
+            (installed.clone(), record)
+        } else {
+            if !edits.kept.is_empty() {
+                line(&format!("Kept      your changes of {}", printable(edits.kept.join(", "))));
+            }
+            warnings
+                .extend(edits.dropped.iter().map(|key| format!("your change of `{}` was replaced", printable(key))));
+            let record = Record::of(&fresh.secrets);
+            (fresh, record)
+        };
+        Ok(Prepared { site, plan, files, record, findings, warnings, key_advice })
+    }
+
+    /// Refuses what only `--replace` may change, and returns the warnings about Milvus's settings.
+    fn compare_installed(&self, milvus: &Milvus, installed: &AgentFiles, is_same_archive: bool) -> Result<Vec<String>> {
+        let mut warnings = Vec::new();
+        if !milvus.settings.not_understood.is_empty() {
+            let names = printable(milvus.settings.not_understood.join(", "));
+            warnings.push(format!("Milvus sets {names}, which Eyrie does not follow (docs/milvus-settings.md)"));
+        }
+        if installed.config.is_empty() || self.replace {
+            return Ok(warnings);
+        }
+        if !is_same_archive {
+            return Err(archive::another_is_installed(&installed.config));
+        }
+
+        let record = Record::of(&installed.secrets);
+        if milvus.overrides == record.overrides {
+            let edits = Locations::of(&milvus.settings).find_edits(&installed.config, &record)?;
+            warnings.extend(edits.iter().map(|edit| {
+                format!("you have set `{}` to {}, where Milvus's settings say {}", edit.key, edit.other, edit.own)
+            }));
+        }
+        Ok(warnings)
+    }
+
+    /// A flag with a new value changes an installed agent, also without `--replace`.
+    fn draft_and_check<'a>(
+        &self,
+        site: &'a dyn Site,
+        archive: &'a Archive,
+        installed: &'a AgentFiles,
+        state: &AgentState,
+    ) -> Result<(Draft<'a>, Findings)> {
+        let milvus = site.milvus().clone();
+        let login = self.access.read_login(&milvus)?;
+        let mut is_login_given = login.is_some();
+        let (access, before) = (self.access.choose(&milvus, installed, login)?, Access::of(installed));
+        let is_unchanged = (&access.login, &access.webhooks) == (&before.login, &before.webhooks)
+            && milvus.overrides == Record::of(&installed.secrets).overrides;
+        let keeps_files = !installed.config.is_empty() && !self.replace && is_unchanged;
+
+        let mut draft = Draft { site, archive, installed, milvus, access, keeps_files };
+        let is_guessed = draft.guess_login();
+        let mut findings = draft.check(state, self.access.has_receivers())?;
+        if matches!(findings.api, Some(ApiState::Denied(_))) && !is_login_given {
+            match ask_login(None) {
+                Some(login) => {
+                    (draft.access.login, draft.keeps_files, is_login_given) = (Some(login), false, true);
+                    findings = Findings { is_created: findings.is_created, ..draft.check(state, false)? };
+                }
+                None if is_guessed => draft.access.login = None,
+                None => {}
+            }
+        }
+        if let (Some(ApiState::Denied(why)), true) = (&findings.api, is_login_given) {
+            return Err(invalid(format!("Milvus rejects this login: {why}"), LOGIN_ADVICE));
+        }
+
+        compare_running(&draft.milvus, &findings)?;
+        Ok((draft, findings))
+    }
+}
+
+/// Refuses a Milvus that reports other names than the agent would use.
+fn compare_running(milvus: &Milvus, findings: &Findings) -> Result<()> {
+    let Some(running) = findings.running.as_ref().and_then(|running| running.resolve(milvus.settings.mode)) else {
+        return Ok(());
+    };
+    // what the user has stated, with a flag or in the agent's file, counts
+    let (running, read) = (Locations::of(&running).keep_names(), Locations::of(&milvus.settings));
+    let differences = running.find_moves(&read, &findings.locations);
+    let Some(first) = differences.first().filter(|_| milvus.overrides.is_empty()) else { return Ok(()) };
+    Err(invalid(
+        format!("Milvus runs with {} as its `{}`, and its settings say {}", first.own, first.key, first.other),
+        "if you have changed them, restart Milvus first. If it gets that value in a way that cannot be seen from here, \
+         state it with --set (docs/milvus-settings.md)",
+    ))
+}
+
+fn has_same_content(first: &AgentFiles, second: &AgentFiles) -> bool {
+    let list_secrets = |files: &AgentFiles| files.secrets.clone().into_iter().filter(|(name, _)| name != Record::NAME);
+    parse_config(&first.config) == parse_config(&second.config) && list_secrets(first).eq(list_secrets(second))
+}

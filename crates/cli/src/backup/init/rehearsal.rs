@@ -1,0 +1,99 @@
+//! Plans a recovery as `recover` would, and does not carry it out.
+
+use std::time::Duration;
+
+use eyrie_platform::compose::ComposeSite;
+use eyrie_platform::init::config::IDENTITY;
+use eyrie_platform::kubernetes::{Kubectl, KubernetesSite};
+use eyrie_platform::recover::{Choice, Options, Recovery, Site};
+use eyrie_platform::settings::Secret;
+use eyrie_platform::{Error, ErrorKind, Result};
+
+use super::prepare::Prepared;
+use super::{Init, find_project, inside};
+use crate::output::line;
+
+/// The limit of each wait of the worker.
+const WAIT_LIMIT: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub(super) struct Rehearsal {
+    /// Why a recovery would fail.
+    pub(super) failure: Option<Error>,
+    /// Why the rows of the running Milvus cannot be checked.
+    pub(super) unchecked_rows: Option<String>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl Init {
+    pub(super) fn rehearse(&self, prepared: &Prepared) -> Rehearsal {
+        let mut rehearsal = Rehearsal::default();
+        let has_key = prepared.files.secrets.contains_key(IDENTITY);
+        let planned = match self.open_site(&mut rehearsal.warnings) {
+            Err(error) => Err(error),
+            Ok(_) if !has_key => {
+                line("Recovery  not planned, since the agent has no private key");
+                return rehearsal;
+            }
+            Ok(Some(mut site)) => Recovery { site: site.as_mut(), options: &latest(), progress: &|_| {} }.rehearse(),
+            Ok(None) => inside::rehearse(prepared.site.as_ref(), &prepared.files),
+        };
+        match planned {
+            Ok(unchecked) => {
+                line("Recovery  planned, and not carried out");
+                Rehearsal { unchecked_rows: unchecked, ..rehearsal }
+            }
+            Err(error) => Rehearsal { failure: Some(error), ..rehearsal },
+        }
+    }
+
+    /// `None` for a Milvus without containers.
+    fn open_site(&self, warnings: &mut Vec<String>) -> Result<Option<Box<dyn Site>>> {
+        let site: Box<dyn Site> = match &self.kubernetes {
+            _ if self.from.is_some() => return Ok(None),
+            Some(release) => {
+                let kubectl = Kubectl::new(&release.namespace, self.context.as_deref());
+                Box::new(KubernetesSite::open(kubectl, &release.name, WAIT_LIMIT)?)
+            }
+            None => {
+                let site = ComposeSite::open(find_project(&self.compose, self.container.as_deref())?)?;
+                warnings.extend(site.find_data_without_volume().map(|path| {
+                    format!(
+                        "etcd has its data in {path}, which is on no volume. Whenever its container is replaced, as for \
+                         a new image, Milvus loses ALL collections, and needs `eyrie backup recover`"
+                    )
+                }));
+                Box::new(site)
+            }
+        };
+
+        match &site.layout().store {
+            Ok(_) => {}
+            Err(cause) if site.layout().is_embedded => {
+                return Err(Error::new(ErrorKind::Unsupported, format!("it cannot replace the data of etcd: {cause}")).advise(
+                    "stop Milvus, copy that folder out with `docker cp`, and start Milvus with the copy mounted there; \
+                     then run this again",
+                ));
+            }
+            Err(cause) => warnings.push(format!(
+                "`recover` cannot replace the data of etcd, since {cause}. It restores all else, and gives you a snapshot \
+                 to restore there"
+            )),
+        }
+        Ok(Some(site))
+    }
+}
+
+fn latest() -> Options {
+    Options {
+        choice: Choice { at: Some("latest".to_owned()), ..Choice::default() },
+        absolute_at: Some("latest".to_owned()),
+        is_queue_empty: false,
+        starts_over: false,
+        snapshot_folder: std::path::PathBuf::new(),
+        timeout: WAIT_LIMIT,
+        keys: Secret::new(""),
+        flags: Vec::new(),
+        now_secs: 0,
+    }
+}

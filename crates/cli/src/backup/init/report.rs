@@ -1,0 +1,162 @@
+//! What `init` tells the user.
+
+use eyrie_backup::live::ApiState;
+use eyrie_platform::init::config::IDENTITY;
+use eyrie_platform::init::{Milvus, parse_config};
+use eyrie_platform::settings::{Queue, Storage};
+use eyrie_text::{plural, printable};
+
+use super::access::LOGIN_ADVICE;
+use super::inside::Findings;
+use super::prepare::Prepared;
+use super::rehearsal::Rehearsal;
+use super::verify::Outcome;
+use crate::output::line;
+
+pub(super) fn describe(milvus: &Milvus) -> String {
+    let settings = &milvus.settings;
+    let version = milvus.version.as_ref().map(|version| format!(", release {version}")).unwrap_or_default();
+    let embedded = if settings.etcd.embedded_dir.is_some() { " (embedded)" } else { "" };
+    let objects = match &settings.storage {
+        Storage::Local { path } => path.clone(),
+        Storage::Bucket(bucket) => format!("{}/{} at {}", bucket.name, bucket.root_path, bucket.endpoint),
+    };
+    let queue = match &settings.queue {
+        Queue::Rocksmq { path } => format!("rocksmq in {path}"),
+        Queue::Kafka(kafka) => format!("Kafka at {}", kafka.brokers.join(",")),
+        Queue::Pulsar(pulsar) => format!("Pulsar at {}, namespace {}", pulsar.brokers.join(","), pulsar.namespace),
+        Queue::Woodpecker => "Woodpecker".to_owned(),
+        Queue::LocalWoodpecker { path } => format!("Woodpecker in {path}"),
+        Queue::Other(kind) => kind.clone(),
+    };
+    let (endpoints, root) = (settings.etcd.endpoints.join(","), &settings.etcd.root_path);
+    format!(
+        "Milvus    {}{version}\netcd      {endpoints}{embedded}, root path {root}\nObjects   {objects}\nQueue     {queue}",
+        milvus.name
+    )
+}
+
+pub(super) fn describe_findings(findings: &Findings) -> String {
+    let state = match (findings.is_created, findings.has_backups) {
+        (true, _) => "the bucket was created",
+        (false, true) => "it has backups",
+        (false, false) => "it is new",
+    };
+    let milvus = match findings.is_etcd_down {
+        true => "etcd does not respond, so Milvus's collections are unknown".to_owned(),
+        false => format!("Milvus has {}", plural(findings.collections, "collection")),
+    };
+    let retention = findings.retention.as_ref().map(|retention| format!("\nRetention {retention}")).unwrap_or_default();
+    format!("Checked   {milvus}{retention}\nArchive   {}; {state}", findings.archive)
+}
+
+/// For an agent that stays stopped.
+pub(super) fn describe_awaited_recovery(prepared: &Prepared, is_on_host: bool) -> String {
+    let config = eyrie_text::shell_word(prepared.site.layout().config.as_os_str().as_encoded_bytes());
+    let restore = match is_on_host {
+        true => format!("run `eyrie backup recover --config {config}`"),
+        false => "run `eyrie backup recover`; with --beside, if their Milvus still exists".to_owned(),
+    };
+    let (state, otherwise) = match prepared.findings.is_etcd_down {
+        true => ("Milvus's etcd does not respond", "If etcd still has its data, start it and run this again"),
+        false => {
+            ("this Milvus has no collections", "To continue the archive with this empty Milvus, add --continue-archive")
+        }
+    };
+    format!(
+        "NOT PROTECTED: the archive has backups, and {state}. The agent is installed, but stopped.\n  \
+         Next: to restore these backups, {restore}. {otherwise}. For another Milvus, name another archive and add \
+         --replace."
+    )
+}
+
+/// Prints the verdict, and returns whether Milvus is protected.
+pub(super) fn conclude(prepared: &Prepared, outcome: &Outcome, rehearsal: &Rehearsal) -> bool {
+    let (bound, queue_warning) = describe_bound(prepared, outcome.archives_queue);
+    line(&format!("Loss      {bound}"));
+
+    let obstacle = find_obstacle(&prepared.findings, rehearsal).filter(|_| outcome.is_healthy);
+    match &obstacle {
+        Some((cause, next)) => {
+            line(&format!("\nNOT PROTECTED YET: the backup is running, but {cause}.\n  Next: {next}."))
+        }
+        None => line(&format!("\n{}", outcome.headline)),
+    }
+
+    let unchecked = match (&prepared.findings.api, &rehearsal.unchecked_rows) {
+        (Some(ApiState::Down(why)), _) => {
+            Some(format!("Milvus does not respond ({why}), so its login was not tested. Run this again once it does"))
+        }
+        (Some(ApiState::Ready), Some(why)) => Some(format!("the checks of `recover` would fail now: {why}")),
+        _ => None,
+    };
+    let of_steps = [&prepared.warnings, &prepared.findings.warnings, &rehearsal.warnings, &outcome.warnings];
+    for warning in of_steps.into_iter().flatten().chain(&queue_warning).chain(&unchecked) {
+        line(&format!("Warning: {warning}."));
+    }
+    outcome.is_healthy && obstacle.is_none()
+}
+
+/// Prints where the agent is, and what can be done with it.
+pub(super) fn describe_agent(prepared: &Prepared, is_on_host: bool) {
+    let Prepared { site, files, .. } = prepared;
+    let config = site.layout().config.to_string_lossy();
+    line(&format!("\n{}", site.describe().join("\n")));
+    line(&format!("To check it: {}", site.eyrie().command_line(&["backup", "check", "--config", &config])));
+    if is_on_host && files.secrets.contains_key(IDENTITY) {
+        let key = site.layout().secrets.join(IDENTITY);
+        let console = ["console", "--config", &config, "--identity", &key.to_string_lossy()];
+        line(&format!("For a console with events and buttons: {}", site.eyrie().command_line(&console)));
+    } else if files.secrets.contains_key(IDENTITY) {
+        line("For events and buttons in the console, set `console.identity` to the value of `agent.drill-identity`.");
+    }
+    if parse_config(&files.config)["agent"]["notify"].is_null() {
+        line("To be told of alarms, run this again with --notify URL, or scrape its /metrics (docs/agent.md).");
+    }
+}
+
+/// Why `recover` would fail, and what to do.
+fn find_obstacle(findings: &Findings, rehearsal: &Rehearsal) -> Option<(String, String)> {
+    let unchecked = |why: &str| format!("`recover` could not check the restored rows: {}", printable(why));
+    match (&findings.api, &rehearsal.failure) {
+        (Some(ApiState::Denied(why)), _) => Some((unchecked(why), LOGIN_ADVICE.to_owned())),
+        (Some(ApiState::Failed(why)), _) => {
+            let next = "if Milvus is starting, run this again; if it has a new certificate, with --replace. Otherwise \
+                        correct `milvus.address` and its certificates in the agent's eyrie.yaml (docs/backup.md)";
+            Some((unchecked(why), next.to_owned()))
+        }
+        (_, Some(error)) => {
+            let next =
+                Some(error.next_step()).filter(|next| !next.is_empty()).unwrap_or("resolve that, and run this again");
+            Some((format!("`recover` would fail: {}", error.cause()), next.to_owned()))
+        }
+        (_, None) => None,
+    }
+}
+
+/// What a restore can lose, and a warning if that is more than seconds.
+fn describe_bound(prepared: &Prepared, archives_queue: bool) -> (String, Option<String>) {
+    if archives_queue {
+        return ("a restore can lose the writes of the last few seconds".to_owned(), None);
+    }
+    let unreadable =
+        prepared.findings.unreadable_queue.as_ref().map(|cause| format!("{cause}; correct that, and add --replace"));
+    let cause = prepared.site.milvus().queue_obstacle.clone().or(unreadable);
+    let cause =
+        format!("the message queue is not archived ({})", cause.as_deref().unwrap_or("`milvus.queue` is not set"));
+
+    let can_flush = !matches!(prepared.findings.api, Some(ApiState::Denied(_) | ApiState::Failed(_)));
+    match parse_config(&prepared.files.config)["milvus"]["max-unflushed"].as_str().filter(|_| can_flush) {
+        Some(limit) => (
+            format!("a restore can lose the writes of the last {limit}, and of the seconds that a flush takes"),
+            Some(format!(
+                "{cause}, so the agent flushes a written collection every {limit}. Each flush makes a small segment in \
+                 each written shard and partition, which Milvus must compact and index. docs/backup.md has a cheaper way"
+            )),
+        ),
+        None => (
+            "a restore can lose the writes of the last TEN MINUTES".to_owned(),
+            Some(format!("{cause}. To limit the loss to a minute, add --replace; docs/backup.md says what that costs")),
+        ),
+    }
+}

@@ -1,0 +1,144 @@
+//! Carries the user's changes of `eyrie.yaml` over into a new one.
+
+use serde_yaml_ng::{Mapping, Value};
+
+use super::config::HEADER;
+use super::{AgentFiles, Record, parse_config, to_yaml};
+
+/// The sections that describe one connection each. Changes of one are dropped when it leads somewhere else.
+const CONNECTIONS: [&str; 4] = ["source", "archive", "milvus.bucket", "milvus.queue"];
+/// With the connections, all keys that release 0.2.0 may have written. It has left no record.
+const ALWAYS_WRITTEN: [&str; 11] = [
+    "recipients",
+    "state",
+    "milvus.config",
+    "milvus.root",
+    "milvus.root-path",
+    "milvus.address",
+    "milvus.settings",
+    "milvus.version",
+    "agent.listen",
+    "agent.drill",
+    "agent.drill-identity",
+];
+
+/// The keys that the user had changed.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Edits {
+    /// Those that the new configuration has too.
+    pub kept: Vec<String>,
+    /// Those that have got a new value from Milvus's settings or from a flag.
+    pub dropped: Vec<String>,
+}
+
+/// Changes `fresh` as the user has changed `installed`, and keeps the secrets that these changes refer to.
+pub fn carry_over(installed: &AgentFiles, fresh: &mut AgentFiles) -> Edits {
+    let (edited, mut merged) = (parse_config(&installed.config), parse_config(&fresh.config));
+    let mut written = parse_config(&Record::of(&installed.secrets).written);
+    if written.is_null() {
+        written = guess_written("", &edited);
+    }
+
+    let mut edits = Edits::default();
+    edits.merge("", &written, &edited, &mut merged);
+    if !edits.kept.is_empty() {
+        fresh.config = format!("{HEADER}{}", to_yaml(&merged));
+    }
+    for (name, secret) in installed.secrets.iter().filter(|(name, _)| fresh.config.contains(&format!("/{name}\n"))) {
+        fresh.secrets.entry(name.clone()).or_insert_with(|| secret.clone());
+    }
+    edits
+}
+
+impl Edits {
+    fn merge(&mut self, section: &str, written: &Value, edited: &Value, fresh: &mut Value) {
+        let (Value::Mapping(edited), Value::Mapping(fresh)) = (edited, fresh) else { return };
+        for (key, value) in edited {
+            let (name, before) = (join(section, key), written.get(key));
+            if before == Some(value) || fresh.get(key) == Some(value) {
+                continue;
+            }
+
+            let is_unchanged = fresh.get(key) == before;
+            let may_merge = value.is_mapping() && (is_unchanged || !CONNECTIONS.contains(&name.as_str()));
+            match fresh.get_mut(key) {
+                Some(inner) if may_merge && inner.is_mapping() => {
+                    self.merge(&name, before.unwrap_or(&Value::Null), value, inner);
+                }
+                _ if is_unchanged => {
+                    fresh.insert(key.clone(), value.clone());
+                    self.kept.push(name);
+                }
+                // the user's receivers stay beside those of a flag
+                Some(Value::Sequence(new)) if name == "agent.notify" => {
+                    let was_written =
+                        |one: &Value| before.and_then(Value::as_sequence).is_some_and(|all| all.contains(one));
+                    let added =
+                        value.as_sequence().into_iter().flatten().filter(|one| !was_written(one) && !new.contains(one));
+                    new.extend(added.cloned().collect::<Vec<_>>());
+                    self.kept.push(name);
+                }
+                _ => self.dropped.push(name),
+            }
+        }
+    }
+}
+
+/// The part of a configuration that `init` may have written.
+fn guess_written(section: &str, edited: &Value) -> Value {
+    let mut written = Mapping::new();
+    for (key, value) in edited.as_mapping().into_iter().flatten() {
+        let name = join(section, key);
+        if CONNECTIONS.iter().chain(&ALWAYS_WRITTEN).any(|known| *known == name) {
+            written.insert(key.clone(), value.clone());
+        } else if ["milvus", "agent"].contains(&name.as_str()) {
+            written.insert(key.clone(), guess_written(&name, value));
+        }
+    }
+    written.into()
+}
+
+fn join(section: &str, key: &Value) -> String {
+    format!("{section}.{}", key.as_str().unwrap_or_default()).trim_start_matches('.').to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WRITTEN: &str = "source: {endpoints: [old]}\nmilvus: {bucket: {url: b}, root: r}\nagent: {drill: nightly}";
+    const EDITED: &str = "source: {endpoints: [old], user: u}\nmilvus: {bucket: {url: b, ca-file: /s/mine}, root: r}\n\
+                          agent: {drill: never, notify: [{webhook: w}]}\nretention: {tail: 90d}";
+    const MOVED: &str = "source: {endpoints: [new]}\nmilvus: {bucket: {url: b}, root: r}\nagent: {drill: nightly}";
+
+    fn replace(written: &str, fresh: &str) -> (Edits, Value, AgentFiles) {
+        let record = Record { written: written.to_owned(), ..Record::default() };
+        let secrets = [(Record::NAME, record.to_text()), ("mine", "pem".into()), ("unused", "old".into())];
+        let installed =
+            AgentFiles { config: EDITED.into(), secrets: secrets.map(|(name, text)| (name.into(), text)).into() };
+        let mut fresh = AgentFiles { config: fresh.into(), ..AgentFiles::default() };
+        (carry_over(&installed, &mut fresh), parse_config(&fresh.config), fresh)
+    }
+
+    #[test]
+    fn edits_stay_unless_their_connection_has_moved() {
+        let (edits, config, files) = replace(WRITTEN, MOVED);
+        assert_eq!(edits.kept, ["milvus.bucket.ca-file", "agent.drill", "agent.notify", "retention"]);
+        assert_eq!(edits.dropped, ["source"]);
+        assert_eq!(config, parse_config(&EDITED.replace("[old], user: u", "[new]")));
+        assert_eq!(Vec::from_iter(files.secrets.keys()), ["mine"]);
+    }
+
+    #[test]
+    fn without_a_record_the_keys_that_init_never_wrote_stay() {
+        let (edits, config, _) = replace("", MOVED);
+        assert_eq!(edits.kept, ["agent.notify", "retention"]);
+        assert_eq!(config["source"], parse_config(MOVED)["source"]);
+    }
+
+    #[test]
+    fn a_new_receiver_is_added_to_those_of_the_user() {
+        let (_, config, _) = replace(WRITTEN, &MOVED.replace("nightly", "nightly, notify: [{webhook: new}]"));
+        assert_eq!(config["agent"]["notify"], parse_config("[{webhook: new}, {webhook: w}]"));
+    }
+}

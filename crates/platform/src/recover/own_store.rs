@@ -1,0 +1,42 @@
+//! Hands the metadata to the user, for a store whose data a recovery cannot replace.
+
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use base64::Engine;
+
+use super::task::Snapshot;
+use crate::{Error, ErrorKind, Result};
+
+/// Writes a file that only its owner can read, and returns its path.
+pub(super) fn save(snapshot: &Snapshot, folder: &Path, label: &str) -> Result<PathBuf> {
+    let path = folder.join(format!("{}.db", label.replace("before-recover", "eyrie-snapshot")));
+    let write = || {
+        let content =
+            base64::engine::general_purpose::STANDARD.decode(&snapshot.content).map_err(std::io::Error::other)?;
+        let mut file = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
+        file.write_all(&content)?;
+        file.sync_all()
+    };
+    write().map_err(|error| {
+        Error::new(ErrorKind::Failed, format!("cannot write {}: {error}", path.display()))
+            .advise("run this command again in a folder that you can write to")
+    })?;
+    Ok(path)
+}
+
+/// The end of a command that waits for the user. `found` says what the store has now.
+pub(super) fn hand_over(snapshot: &str, found: &str) -> Error {
+    let file = eyrie_text::shell_word(snapshot);
+    let cause = format!(
+        "the objects and the queue are restored, and the metadata is in {file}, which etcd does not serve yet ({found})"
+    );
+    Error::new(ErrorKind::Failed, cause).advise(format!(
+        "keep Milvus stopped, and restore that file into etcd, which replaces ALL its keys, also those of other programs:\n    \
+         1. Stop all members, and rename their data directories.\n    \
+         2. On each, with its own values: etcdutl snapshot restore {file} --data-dir DIR --name NAME \
+         --initial-cluster LIST --initial-advertise-peer-urls URL\n    \
+         3. Start all members, and run this command again. Then delete the file, which is not encrypted"
+    ))
+}

@@ -1,0 +1,205 @@
+//! Reads a file as Milvus does, which follows YAML 1.1: the last of two equal keys counts, `yes` is true, and `010` is 8.
+
+use std::collections::BTreeMap;
+
+use serde::de::{DeserializeSeed, Deserializer, EnumAccess, IgnoredAny, MapAccess, SeqAccess, VariantAccess, Visitor};
+
+use crate::limits::SETTING_NAME_BYTES_MAX;
+
+enum Item {
+    Scalar(String),
+    List(Vec<Item>),
+    Map(BTreeMap<String, Item>),
+}
+
+/// The settings of a file by their full names. The items of a list are separated by commas.
+pub(super) fn read_values(text: &str) -> Result<Vec<(String, String)>, String> {
+    let text = first_document(text.trim_start_matches('\u{feff}'));
+    // it has the limits of all other files, and words the errors
+    eyrie_text::yaml::parse_data::<IgnoredAny>(text)?;
+
+    let mut values = Vec::new();
+    match Reader(text).deserialize(serde_yaml_ng::Deserializer::from_str(text)).map_err(|error| error.to_string())? {
+        Item::Map(entries) => flatten("", entries, &mut values)?,
+        Item::Scalar(text) if text.is_empty() => {}
+        _ => return Err("no line has the form `key: value`".to_owned()),
+    }
+    Ok(values)
+}
+
+/// Milvus ignores all further ones.
+fn first_document(text: &str) -> &str {
+    let (mut end, mut has_content) = (0, false);
+    for line in text.split_inclusive('\n') {
+        let is_marker = ["---", "..."].contains(&line.split_whitespace().next().unwrap_or_default())
+            && !line.starts_with(char::is_whitespace);
+        if is_marker && has_content {
+            break;
+        }
+        has_content |= is_marker || !(line.trim().is_empty() || line.trim_start().starts_with(['#', '%']));
+        end += line.len();
+    }
+    &text[..end]
+}
+
+fn flatten(section: &str, entries: BTreeMap<String, Item>, values: &mut Vec<(String, String)>) -> Result<(), String> {
+    for (key, item) in entries {
+        let name = if section.is_empty() { key } else { format!("{section}.{key}") };
+        if name.len() > SETTING_NAME_BYTES_MAX {
+            return Err(format!("the name of a setting has more than {SETTING_NAME_BYTES_MAX} bytes"));
+        }
+        match item {
+            Item::Scalar(text) => values.push((name, text)),
+            Item::List(items) => {
+                values.push((name, items.into_iter().filter_map(Item::into_text).collect::<Vec<_>>().join(",")));
+            }
+            Item::Map(inner) => flatten(&name, inner, values)?,
+        }
+    }
+    Ok(())
+}
+
+impl Item {
+    fn into_text(self) -> Option<String> {
+        match self {
+            Self::Scalar(text) => Some(text),
+            Self::List(_) | Self::Map(_) => None,
+        }
+    }
+
+    /// Adds what a merge key names. Of a list, the first map takes precedence.
+    fn merge_into(self, entries: &mut BTreeMap<String, Item>) {
+        match self {
+            Self::Map(others) => entries.extend(others),
+            Self::List(maps) => maps.into_iter().rev().for_each(|map| map.merge_into(entries)),
+            Self::Scalar(_) => {}
+        }
+    }
+}
+
+/// The value of a word without quotes that only YAML 1.1 takes for a boolean or a number.
+fn resolve_word(word: &str) -> Option<String> {
+    match word {
+        "y" | "Y" | "yes" | "Yes" | "YES" | "on" | "On" | "ON" => Some("true".to_owned()),
+        "n" | "N" | "no" | "No" | "NO" | "off" | "Off" | "OFF" => Some("false".to_owned()),
+        _ if word.starts_with(|first: char| first.is_ascii_digit()) => {
+            let digits = word.replace('_', "");
+            let octal = digits.strip_prefix('0').and_then(|rest| u64::from_str_radix(rest, 8).ok());
+            octal.or_else(|| digits.parse().ok()).map(|number| number.to_string())
+        }
+        _ => None,
+    }
+}
+
+/// Reads a value of this text.
+#[derive(Clone, Copy)]
+struct Reader<'t>(&'t str);
+
+impl<'de> DeserializeSeed<'de> for Reader<'de> {
+    type Value = Item;
+
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Item, D::Error> {
+        from.deserialize_any(self)
+    }
+}
+
+macro_rules! scalars {
+    ($($method:ident($kind:ty),)*) => {$(
+        fn $method<E>(self, value: $kind) -> Result<Item, E> {
+            Ok(Item::Scalar(value.to_string()))
+        }
+    )*};
+}
+
+impl<'de> Visitor<'de> for Reader<'de> {
+    type Value = Item;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("any value")
+    }
+
+    scalars! {
+        visit_bool(bool), visit_i64(i64), visit_u64(u64), visit_i128(i128), visit_u128(u128), visit_f64(f64),
+        visit_str(&str),
+    }
+
+    /// The parser does not say whether a value had quotes, but its place in the text does.
+    fn visit_borrowed_str<E>(self, value: &'de str) -> Result<Item, E> {
+        let before = value.as_ptr().addr().checked_sub(self.0.as_ptr().addr()).and_then(|at| self.0.get(..at));
+        let is_plain = before.is_some_and(|before| !before.ends_with(['"', '\'']));
+        Ok(Item::Scalar(resolve_word(value).filter(|_| is_plain).unwrap_or_else(|| value.to_owned())))
+    }
+
+    fn visit_unit<E>(self) -> Result<Item, E> {
+        Ok(Item::Scalar(String::new()))
+    }
+
+    fn visit_none<E>(self) -> Result<Item, E> {
+        Ok(Item::Scalar(String::new()))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Item, A::Error> {
+        let mut items = Vec::new();
+        while let Some(item) = list.next_element_seed(self)? {
+            items.push(item);
+        }
+        Ok(Item::List(items))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Item, A::Error> {
+        let mut entries = BTreeMap::new();
+        while let Some((key, item)) = map.next_entry_seed(self, self)? {
+            match key.into_text() {
+                Some(key) if key == "<<" => item.merge_into(&mut entries),
+                Some(key) => drop(entries.insert(key, item)),
+                None => {}
+            }
+        }
+        Ok(Item::Map(entries))
+    }
+
+    fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<Item, A::Error> {
+        let (IgnoredAny, content) = tagged.variant()?;
+        content.newtype_variant_seed(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::read_values;
+
+    fn read(text: &str) -> Vec<String> {
+        read_values(text).unwrap().into_iter().map(|(name, value)| format!("{name}={value}")).collect()
+    }
+
+    #[test]
+    fn the_last_of_two_equal_keys_replaces_the_first() {
+        assert_eq!(read("mq: {type: pulsar, size: 1}\nother: a\nmq:\n  type: rocksmq"), ["mq.type=rocksmq", "other=a"]);
+    }
+
+    #[test]
+    fn only_words_without_quotes_become_booleans_and_numbers() {
+        let values = read("a: yes\nb: 'yes'\nc: Off\nd: 0123\ne: \"0123\"\nf: 1_000\ng: 1.30\nh: 089\ni: 0a\nj:");
+        let expected = ["a=true", "b=yes", "c=false", "d=83", "e=0123", "f=1000", "g=1.3", "h=89", "i=0a", "j="];
+        assert_eq!(values, expected);
+    }
+
+    #[test]
+    fn files_are_read_as_editors_and_charts_save_them() {
+        for text in ["\u{feff}a: [b, c]\r\n", "# x\n---\na:\n- b\n- c\n---\nd: e\n", "a: b,c # no\u{a0}break\n...\n"] {
+            assert_eq!(read(text), ["a=b,c"], "{text:?}");
+        }
+        assert_eq!(read("x: &x {b: 1, c: 1}\na: {<<: *x, c: 2}"), ["a.b=1", "a.c=2", "x.b=1", "x.c=1"]);
+        assert!(read("# nothing\n").is_empty() && read("").is_empty());
+    }
+
+    #[test]
+    fn costly_files_are_refused() {
+        let aliases = format!("a: &a {}\nb: [{}]", "x".repeat(200_000), "*a,".repeat(20_000));
+        let brackets = format!("a: {}{}", "[".repeat(100_000), "]".repeat(100_000));
+        let names = format!("? {}\n: {{b: 1, c: 2}}", "x".repeat(100_000));
+        for (text, cause) in [(aliases, "repeat too much"), (brackets, "brackets are open"), (names, "more than")] {
+            assert!(read_values(&text).unwrap_err().contains(cause), "{cause}");
+        }
+    }
+}
