@@ -5,10 +5,15 @@ WORKDIR /src
 COPY . .
 # The sources come without .git.
 ARG EYRIE_COMMIT
+# The name under which the image is published. `eyrie backup init` gives it to the agent.
+ARG EYRIE_IMAGE
 RUN cargo build --release --locked -p eyrie
 
-FROM debian:bookworm-slim
+FROM debian:bookworm-slim AS base
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
+
+# With --build-context, `build` can be a folder with a finished program, and `base` another image.
+FROM base
 COPY --from=build /src/target/release/eyrie /usr/local/bin/eyrie
 COPY deploy/store/entrypoint.sh /usr/local/bin/eyrie-entrypoint
 # What Milvus's Helm chart runs in an etcd pod.

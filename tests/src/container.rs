@@ -75,8 +75,6 @@ impl Image {
             let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
             match word {
                 "COPY" => image.copy(&source, rest)?,
-                // Debian's packages are this machine's.
-                "RUN" if rest.starts_with("apt-get") => {}
                 "RUN" => {
                     let run = Run {
                         command: ["sh", "-ec", rest].map(str::to_owned).into(),

@@ -32,6 +32,7 @@ const MINIO_PACKAGE: &str = "minio-server=2025.01.20.14.49.07";
 /// The conda-forge packages of Helm, and of the API server of Kubernetes.
 const HELM_PACKAGE: &str = "kubernetes-helm=4.2.0";
 const API_SERVER_PACKAGE: &str = "kubernetes-server=1.34.3";
+const ACTIONLINT_PACKAGE: &str = "actionlint=1.7.12";
 
 /// The conda-forge package of the checker of licenses and sources. `xtask verify` looks for its folder.
 const CARGO_DENY_PACKAGE: &str = "cargo-deny=0.19.0";
@@ -80,7 +81,7 @@ const BROWSER_PACKAGES: [&str; 6] = [
 /// Fetches all peers; what `scripts/test` runs before the tests, so that no test waits for a download.
 pub fn fetch_all() -> Result<()> {
     type Peer = (&'static str, fn() -> Result<PathBuf>);
-    let peers: [Peer; 20] = [
+    let peers: [Peer; 22] = [
         ("etcd 3.5.1", etcd),
         ("Milvus 2.3.5", milvus),
         ("client of the chosen Milvus", milvus_python),
@@ -99,6 +100,8 @@ pub fn fetch_all() -> Result<()> {
         ("schemas of Kubernetes", kubernetes),
         ("Helm", helm),
         ("API server of Kubernetes", api_server),
+        ("Kubernetes node, Podman and Compose", pods),
+        ("actionlint", actionlint),
         ("cargo-deny", || conda_program("cargo-deny", CARGO_DENY_PACKAGE, "EYRIE_CARGO_DENY")),
         ("the earlier release of Eyrie", earlier_eyrie),
     ];
@@ -225,8 +228,12 @@ pub fn api_server() -> Result<PathBuf> {
     conda_program("kube-apiserver", API_SERVER_PACKAGE, "EYRIE_KUBE_APISERVER")
 }
 
-/// A folder with the programs of a Kubernetes node, Podman and Compose. Only long tests need it, so [`fetch_all`] leaves
-/// it out.
+/// The linter of workflows: the program that `EYRIE_ACTIONLINT` names, else conda-forge's.
+pub fn actionlint() -> Result<PathBuf> {
+    conda_program("actionlint", ACTIONLINT_PACKAGE, "EYRIE_ACTIONLINT")
+}
+
+/// A folder with the programs of a Kubernetes node, Podman and Compose.
 pub fn pods() -> Result<PathBuf> {
     once("pods", |dir| run(Command::new(source_dir().join("pods/fetch")).arg(dir)))
 }

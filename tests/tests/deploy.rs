@@ -55,6 +55,14 @@ fn the_services_run_with_the_rights_of_their_units() -> Verdict {
     Ok(units()?)
 }
 
+#[test]
+fn the_workflows_pass_their_linter() -> Verdict {
+    let workflows =
+        ["milvus", "release", "test"].map(|name| source_dir().join(format!("../.github/workflows/{name}.yaml")));
+    said(Command::new(peers::actionlint()?).args(workflows))?;
+    Ok(())
+}
+
 /// Everything that the agent's files name: a store, and an S3 server with the buckets.
 struct Surroundings {
     dir: tempfile::TempDir,
