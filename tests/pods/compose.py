@@ -5,7 +5,6 @@ Runs within `cluster compose`.
 
 import json
 import os
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -58,9 +57,15 @@ def write_project(name, services):
     return folder
 
 
-def session(what):
+def run_as_user(folder):
+    """The options with which `run` starts a command as the owner of the containers."""
+    variables = {"HOME": str(HOME), "DOCKER_HOST": os.environ["DOCKER_HOST"], "PATH": str(HOME / "bin")}
+    return dict(user=USER, group=USER, extra_groups=[], cwd=folder, env=variables)
+
+
+def session(what, **options):
     python = Path(os.environ["PODS_PEERS"], "milvus/bin/python")
-    run(python, "-B", "-W", "ignore", HERE / "../python/milvus_session.py", "127.0.0.1:19530", what, "birds")
+    return run(python, "-B", "-W", "ignore", HERE / "../python/milvus_session.py", "127.0.0.1:19530", what, "birds", **options)
 
 
 def is_milvus_healthy():
@@ -69,8 +74,7 @@ def is_milvus_healthy():
 
 def test(name, services, archive, warning):
     folder = write_project(name, services)
-    variables = {"HOME": str(HOME), "DOCKER_HOST": os.environ["DOCKER_HOST"], "PATH": os.path.dirname(shutil.which("docker"))}
-    as_user = dict(user=USER, group=USER, extra_groups=[], cwd=folder, env=variables)
+    as_user = run_as_user(folder)
     compose = ["docker", "compose", "-f", "docker-compose.yml"]
     run(*compose, "up", "--detach", **as_user)
     wait_until("Milvus is healthy", is_milvus_healthy)

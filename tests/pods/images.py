@@ -1,7 +1,7 @@
 """Writes the cluster's images as one archive for `ctr images import`, or with --runtime-spec the base of every container.
 
 The images are small: this machine's shell and core utilities, and links into /programs, which every container mounts read-only.
-Eyrie's has the paths, scripts and entry point of deploy/store/Dockerfile.
+`base` is what deploy/store/Dockerfile is built on; `eyrie:other` has the same paths, with a program that can be exchanged.
 """
 
 import hashlib
@@ -17,8 +17,6 @@ from pathlib import Path
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy/store"
 PATH = "PATH=/usr/local/bin:/usr/bin:/bin:/milvus/bin"
 BITNAMI = "opt/bitnami/scripts/etcd"
-# `cluster program FILE TAG` puts a build behind each of these tags.
-EYRIE_TAGS = ["latest", "other"]
 
 
 def output(*command):
@@ -42,19 +40,19 @@ def layer(entries):
     return data.getvalue()
 
 
-def base():
-    files = output("dpkg", "-L", "coreutils", "dash", "bash", "tar", "grep", "sed", "findutils").split()
+def base(*packages):
+    files = output("dpkg", "-L", "coreutils", "dash", "bash", "tar", "grep", "sed", "findutils", *packages).split()
     programs = [name for name in files if re.fullmatch("(/usr)?/bin/[^/]+", name) and os.path.isfile(name)]
     libraries = set(re.findall(r"(/\S+) \(0x", output("ldd", *programs)))
     folder = os.path.dirname(next(name for name in libraries if name.endswith("/libc.so.6")))
     libraries |= {f"{folder}/{name}" for name in ["libm.so.6", "libdl.so.2", "libpthread.so.0", "librt.so.1", "libgcc_s.so.1"]}
-    entries = {"tmp": 0o1777, "root": 0o700, "usr/bin": 0o755, "bin": "usr/bin", "etc/passwd": b"root:x:0:0::/root:/bin/sh\n"}
+    entries = {"tmp": 0o1777, "root": 0o700, "usr/bin": 0o755, "usr/local/bin": 0o755, "bin": "usr/bin", "etc/passwd": b"root:x:0:0::/root:/bin/sh\n"}
     entries |= {"usr/bin/" + os.path.basename(name): Path(name).read_bytes() for name in programs}
     return layer(entries | {name: Path(name).read_bytes() for name in sorted(libraries)})
 
 
-def eyrie(tag):
-    entries = {f"usr/local/bin/{name}": f"/programs/eyrie/{tag}" for name in ["eyrie", "etcd", "etcdctl", "etcdutl", "milvus-backup"]}
+def other_eyrie():
+    entries = {f"usr/local/bin/{name}": "/programs/eyrie/other" for name in ["eyrie", "etcd", "etcdctl", "etcdutl", "milvus-backup"]}
     entries["usr/local/bin/eyrie-entrypoint"] = (DEPLOY / "entrypoint.sh").read_bytes()
     entries |= {f"{BITNAMI}/{name}": (DEPLOY / name).read_bytes() for name in ["healthcheck.sh", "prestop.sh"]}
     config = {"Entrypoint": ["eyrie-entrypoint"], "Cmd": ["etcd"], "Env": [PATH, "EYRIE_DEFAULT_DATA_DIR=/etcd-data"]}
@@ -68,7 +66,12 @@ def images():
     # There is no cloud's metadata service for Milvus's S3 client to ask.
     variables = [PATH, "LD_LIBRARY_PATH=/programs/milvus", "MILVUSCONF=/milvus/configs", "AWS_EC2_METADATA_DISABLED=true"]
     minio = {"usr/bin/minio": "/programs/minio/" + os.path.basename(os.environ["PODS_MINIO"])}
-    return {f"eyrie:{tag}": eyrie(tag) for tag in EYRIE_TAGS} | {
+    # As in Bitnami's image, only the start script knows the data directory.
+    script = {f"{BITNAMI}/run.sh": b"#!/bin/sh\nexec etcd --data-dir /bitnami/etcd/data\n"}
+    return {
+        "localhost/base:latest": ({"etc": 0o755}, {}),
+        "eyrie:other": other_eyrie(),
+        "bitnami/etcd:3.5": (etcd | script, {"Cmd": [f"/{BITNAMI}/run.sh"]}),
         "pause:1": ({"pause": Path(os.environ["PODS_PEERS"], "pods/root/usr/bin/catatonit").read_bytes()}, {"Entrypoint": ["/pause", "-P"]}),
         "milvusdb/etcd:3.5.1": (etcd, {"Cmd": ["etcd"]}),
         "milvusdb/milvus:v2.3.5": (milvus, {"Env": variables, "WorkingDir": "/milvus"}),
@@ -76,7 +79,7 @@ def images():
     }
 
 
-def write_images():
+def write_images(all_images, common):
     files, manifest = {}, []
 
     def add(data):
@@ -84,9 +87,9 @@ def write_images():
         files[digest] = data
         return digest
 
-    shared = add(base())
+    shared = add(common)
     machine = output("dpkg", "--print-architecture").strip()
-    for name, (entries, config) in images().items():
+    for name, (entries, config) in all_images.items():
         layers = [shared, add(layer(entries))]
         root = {"type": "layers", "diff_ids": [f"sha256:{digest}" for digest in layers]}
         image = {"architecture": machine, "os": "linux", "config": {"Env": [PATH]} | config, "rootfs": root}
@@ -121,7 +124,8 @@ def write_runtime_spec():
     json.dump(spec, sys.stdout)
 
 
-if sys.argv[1:] == ["--runtime-spec"]:
-    write_runtime_spec()
-else:
-    write_images()
+if __name__ == "__main__":
+    if sys.argv[1:] == ["--runtime-spec"]:
+        write_runtime_spec()
+    else:
+        write_images(images(), base())

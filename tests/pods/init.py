@@ -80,14 +80,15 @@ def test_edits_and_keys():
     config["data"]["eyrie.yaml"] += "tail: {segment-age-ms: 900}\n"
     kubectl("replace", "-f", "-", input=json.dumps(config))
     before, key = installed(), kubectl("get", "secret/r-eyrie-agent", "-o", "jsonpath={.data.identity}")
-    init(says="add --replace")
+    init(says="Milvus is protected")
     assert installed() == before
 
     with tempfile.TemporaryDirectory() as elsewhere:
         printed = init("--replace", "--no-queue", cwd=elsewhere, says="Milvus is protected")
         assert "the message queue is not archived" in printed and not os.listdir(elsewhere), printed
     assert kubectl("get", "secret/r-eyrie-agent", "-o", "jsonpath={.data.identity}") == key
-    passed("edits stay; --replace keeps the private key")
+    assert "segment-age-ms" in kubectl("get", "configmap/r-eyrie-agent", "-o", "json")
+    passed("edits and the private key stay, also with --replace")
 
 
 def test_lost_archive_is_reported():

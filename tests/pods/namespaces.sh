@@ -41,13 +41,32 @@ protect_machine() {
 # Every container sees /run/programs as /programs, where the links in the images lead.
 share_programs() {
   step="the folder of programs"
-  for pair in "milvus:$peers/milvus/dist/bin" "etcd:$peers/etcd" "minio:$(dirname "$PODS_MINIO")" "eyrie:$state/programs"; do
+  for pair in "milvus:$peers/milvus/dist/bin" "etcd:$peers/etcd" "minio:$(dirname "$PODS_MINIO")" "eyrie:$state/programs" ${PODS_PROGRAMS-}; do
     mkdir -p "/run/programs/${pair%%:*}"
     mount --bind "${pair#*:}" "/run/programs/${pair%%:*}"
     make_read_only "/run/programs/${pair%%:*}"
   done
   # Shared within this namespace alone, whose mounts were made private.
   mount --make-rshared /
+}
+
+# Writes eyrie.tar by the last stage of the Dockerfile. No registry can be reached, so the program under test
+# stands for the stage `build`, and this machine's utilities for `base`.
+build_image() {
+  step="Eyrie's image (logs: $state/logs)"
+  mkdir -p "$state/built/src/target/release"
+  ln "$state/programs/latest" "$state/built/src/target/release/eyrie"
+  local podman=(podman --root "$state/built/storage" --runroot /run/builder --tmpdir /run/builder-state
+    --storage-driver vfs --cgroup-manager cgroupfs --events-backend none)
+  {
+    "${podman[@]}" load --quiet --input "$state/images.tar"
+    "${podman[@]}" build --isolation chroot --network host --pull-never --format docker --layers=false \
+      --build-context build="$state/built" --build-context base=container-image://localhost/base:latest \
+      --file "$here/../../deploy/store/Dockerfile" --tag docker.io/library/eyrie:latest "$here/../.."
+    "${podman[@]}" save --quiet --output "$state/eyrie.tar" docker.io/library/eyrie:latest
+  } >"$state/logs/build.log" 2>&1
+  rm -r "$state/built"
+  images=("$state/images.tar" "$state/eyrie.tar" ${PODS_IMAGES-})
 }
 
 start() { local name=$1; shift; "$@" >"$state/logs/$name.log" 2>&1 & }

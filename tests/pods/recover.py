@@ -80,7 +80,9 @@ def lose_queue():
     """Milvus is stopped afterwards."""
     volume = kubectl("get", "pvc/r-milvus", "-o", "jsonpath={.spec.volumeName}")
     kubectl("scale", MILVUS, "--replicas=0")
-    kubectl("delete", "pods", "--grace-period=1", "-l", "component=standalone")
+    for pod in kubectl("get", "pods", "-l", "component=standalone", "-o", "name").split():
+        kubectl("exec", pod, "--", "sh", "-c", "kill -ABRT 1", code=(0, 1, 137))
+    wait_until("Milvus has ended", lambda: not kubectl("get", "pods", "-l", "component=standalone", "-o", "name"))
     for folder in Path(os.environ["PODS_STATE"], "volumes", volume.removeprefix("volume-")).iterdir():
         run("rm", "-r", folder)
 

@@ -6,23 +6,16 @@ Runs within `cluster compose`: recover_compose.py [three-services|embedded]
 import json
 import os
 import re
-import shutil
 import signal
 import subprocess
 import sys
 import time
-from pathlib import Path
 
-from compose import EYRIE, HOME, ONE_SERVICE, THREE_SERVICES, USER, is_milvus_healthy, write_project
-from kube import CHECK, HERE, await_archived, passed, run, wait_until
+from compose import EYRIE, HOME, ONE_SERVICE, THREE_SERVICES, is_milvus_healthy, run_as_user, session, write_project
+from kube import CHECK, await_archived, passed, run, wait_until
 
 COMPOSE = ["docker", "compose", "-f", "docker-compose.yml", "-f", "eyrie-compose.yaml"]
 RECOVER = [EYRIE, "backup", "recover", "--compose", "docker-compose.yml", "--identity", "eyrie-backup.key", "--timeout", "8m", "--yes"]
-
-
-def session(what):
-    python = Path(os.environ["PODS_PEERS"], "milvus/bin/python")
-    return run(python, "-B", "-W", "ignore", HERE / "../python/milvus_session.py", "127.0.0.1:19530", what, "birds")
 
 
 class Project:
@@ -30,8 +23,7 @@ class Project:
 
     def __init__(self, name, services):
         self.folder = write_project(name, services)
-        variables = {"HOME": str(HOME), "DOCKER_HOST": os.environ["DOCKER_HOST"], "PATH": os.path.dirname(shutil.which("docker"))}
-        self.as_user = dict(user=USER, group=USER, extra_groups=[], cwd=self.folder, env=variables)
+        self.as_user = run_as_user(self.folder)
         self.run(*COMPOSE[:4], "up", "--detach")
         wait_until("Milvus is healthy", is_milvus_healthy)
         session("small")

@@ -1,15 +1,18 @@
 """A small life on a real Milvus: one collection, filled, indexed and searched.
 
-usage: milvus_session.py HOST:PORT create|small|more|unflushed|thin|refill|compact|alter|drop|digest NAME
+usage: milvus_session.py HOST:PORT create|small|more|unflushed|flush|thin|refill|compact|alter|drop|digest NAME
        milvus_session.py HOST:PORT state any
 
 Every row is a function of its primary key, so any run can tell whether any row is right. `digest` prints one line of JSON: equal
 lines mean equal collections, rows and search results. `state` prints the same of every collection.
+
+MILVUS_PASSWORD is that of root, and MILVUS_CA the CA of a Milvus whose certificate is for localhost.
 """
 
 import hashlib
 import json
 import logging
+import os
 import sys
 import time
 
@@ -171,6 +174,10 @@ def main():
     host, port = address.split(":")
     # A grant needs the name of a user, even if Milvus asks for none.
     login = {"user": "root", "password": "Milvus"} if what == "alter" else {}
+    if "MILVUS_PASSWORD" in os.environ:
+        login = {"user": "root", "password": os.environ["MILVUS_PASSWORD"]}
+    if "MILVUS_CA" in os.environ:
+        login |= {"secure": True, "server_pem_path": os.environ["MILVUS_CA"], "server_name": "localhost"}
     connections.connect(host=host, port=port, timeout=60, **login)
     if what == "create":
         create(name)
@@ -180,6 +187,8 @@ def main():
         more(name)
     elif what == "unflushed":
         unflushed(name)
+    elif what == "flush":
+        Collection(name).flush(timeout=PATIENCE)
     elif what == "thin":
         thin(name)
     elif what == "refill":

@@ -14,49 +14,55 @@ const START_LIMIT: Duration = Duration::from_secs(600);
 const SCRIPT_LIMIT: Duration = Duration::from_secs(3600);
 
 #[test]
-#[ignore = "needs root, and takes minutes"]
+fn a_milvus_in_pods_is_protected_and_recovered() -> Result<()> {
+    run_in_cluster("round_trip.py")
+}
+
+#[test]
+fn a_milvus_in_compose_is_protected_and_recovered() -> Result<()> {
+    run_beside_compose("round_trip_compose.py")
+}
+
+#[test]
+#[ignore = "takes many minutes"]
 fn init_protects_a_milvus_in_pods() -> Result<()> {
     run_in_cluster("init.py")
 }
 
 #[test]
-#[ignore = "needs root, and takes minutes"]
+#[ignore = "takes many minutes"]
 fn the_store_scales_and_replaces_volumes_without_a_lost_write() -> Result<()> {
     run_in_cluster("membership.py")
 }
 
 #[test]
-#[ignore = "needs root and Docker's client, and takes minutes"]
+#[ignore = "takes many minutes"]
 fn init_protects_a_milvus_in_compose() -> Result<()> {
-    let state = tempfile::tempdir()?;
-    let mut command = cluster(state.path())?;
-    run_script(command.arg("compose").arg(&Program::under_test()?.serve[0]), "compose.py")
+    run_beside_compose("compose.py")
 }
 
 #[test]
-#[ignore = "needs root, and takes minutes"]
+#[ignore = "takes many minutes"]
 fn recover_restores_a_milvus_on_etcd_in_pods() -> Result<()> {
     run_in_cluster("recover.py")
 }
 
 #[test]
-#[ignore = "needs root, and takes minutes"]
+#[ignore = "takes many minutes"]
 fn recover_restores_a_milvus_on_eyrie_in_pods() -> Result<()> {
     run_in_cluster("recover_eyrie.py")
 }
 
 #[test]
-#[ignore = "needs root, and takes minutes"]
+#[ignore = "takes many minutes"]
 fn recover_restores_into_a_new_namespace() -> Result<()> {
     run_in_cluster("recover_beside.py")
 }
 
 #[test]
-#[ignore = "needs root and Docker's client, and takes minutes"]
+#[ignore = "takes many minutes"]
 fn recover_restores_a_milvus_in_compose() -> Result<()> {
-    let state = tempfile::tempdir()?;
-    let mut command = cluster(state.path())?;
-    run_script(command.arg("compose").arg(&Program::under_test()?.serve[0]), "recover_compose.py")
+    run_beside_compose("recover_compose.py")
 }
 
 /// Everything in the cluster ends with this process.
@@ -79,6 +85,12 @@ fn run_in_cluster(script: &str) -> Result<()> {
     }
 
     run_script(cluster(state.path())?.arg("exec"), script)
+}
+
+fn run_beside_compose(script: &str) -> Result<()> {
+    let state = tempfile::tempdir()?;
+    let mut command = cluster(state.path())?;
+    run_script(command.arg("compose").arg(&Program::under_test()?.serve[0]), script)
 }
 
 fn run_script(command: &mut Command, script: &str) -> Result<()> {

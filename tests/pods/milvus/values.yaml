@@ -1,3 +1,6 @@
+nameOverride: ""
+# Whether clients must log in.
+login: false
 etcd:
   enabled: true
   replicaCount: 1

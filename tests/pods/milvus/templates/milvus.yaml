@@ -1,5 +1,6 @@
 {{- $release := .Release.Name }}
-{{- $name := printf "%s-milvus" $release }}
+{{- $application := .Values.nameOverride | default "milvus" }}
+{{- $name := printf "%s-%s" $release $application }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -28,6 +29,9 @@ data:
       useIAM: false
       useVirtualHost: false
     mq:
+      type: default
+    # Milvus's chart writes this key twice, and the last counts.
+    mq:
       type: rocksmq
     messageQueue: rocksmq
     rocksmq:
@@ -47,6 +51,8 @@ data:
       storageType: remote
       # Shorter than Milvus's own, so that a restart takes seconds.
       session: {ttl: 15}
+      security:
+        authorizationEnabled: {{ .Values.login }}
   user.yaml: |
     # Nothing is overridden.
 ---
@@ -55,7 +61,7 @@ kind: PersistentVolumeClaim
 metadata:
   name: {{ $name }}
   annotations: {helm.sh/resource-policy: keep}
-  labels: {app.kubernetes.io/name: milvus, app.kubernetes.io/instance: {{ $release }}}
+  labels: {app.kubernetes.io/name: {{ $application }}, app.kubernetes.io/instance: {{ $release }}}
 spec:
   accessModes: [ReadWriteOnce]
   resources:
@@ -65,7 +71,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
-  labels: &labels {app.kubernetes.io/name: milvus, app.kubernetes.io/instance: {{ $release }}, component: standalone}
+  labels: &labels {app.kubernetes.io/name: {{ $application }}, app.kubernetes.io/instance: {{ $release }}, component: standalone}
 spec:
   selector: *labels
   ports:
@@ -76,7 +82,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $name }}-standalone
-  labels: &labels {app.kubernetes.io/name: milvus, app.kubernetes.io/instance: {{ $release }}, component: standalone}
+  labels: &labels {app.kubernetes.io/name: {{ $application }}, app.kubernetes.io/instance: {{ $release }}, component: standalone}
 spec:
   replicas: 1
   strategy: {type: Recreate}
@@ -86,8 +92,8 @@ spec:
     metadata:
       labels: *labels
     spec:
-      # This version does not end when it is asked to.
-      terminationGracePeriodSeconds: 2
+      # That of Milvus's operator: a month. And this release of Milvus does not end when it is asked to.
+      terminationGracePeriodSeconds: 2592000
       containers:
         - name: standalone
           image: milvusdb/milvus:v2.3.5
