@@ -108,7 +108,7 @@ fn one_command_protects_a_real_milvus_with_an_embedded_etcd() -> Result<()> {
 }
 
 #[test]
-fn a_pulsar_that_cannot_be_read_is_named_and_left_out() -> Result<()> {
+fn a_pulsar_that_cannot_be_read_is_left_out_until_a_setting_is_stated() -> Result<()> {
     let machine = Machine { place: Place::apart()?, dir: tempfile::tempdir()? };
     let data = format!("ETCD_DATA_DIR={}", machine.path("milvus/etcd").display());
     let variables = ["ETCD_USE_EMBED=true", data.as_str()];
@@ -119,7 +119,21 @@ fn a_pulsar_that_cannot_be_read_is_named_and_left_out() -> Result<()> {
     let file = machine.path("milvus/configs/user.yaml");
     let settings = std::fs::read_to_string(&file).unwrap_or_default().replace("mq: { type: rocksmq }", "");
     std::fs::write(file, settings + "\nmq: {type: pulsar}\npulsar: {address: 127.0.0.1}")?;
-    machine.backup(INIT, 0, "the message queue is not archived (Pulsar at 127.0.0.1:6650: Connection refused").map(drop)
+    let printed =
+        machine.backup(INIT, 0, "the message queue is not archived (Pulsar at 127.0.0.1:6650: Connection refused")?;
+    ensure!(printed.contains("a restore can lose the writes of the last 60s"), "{printed}");
+
+    keep_edits_and_overrides(&machine)
+}
+
+fn keep_edits_and_overrides(machine: &Machine) -> Result<()> {
+    let file = machine.path("eyrie-backup/eyrie.yaml");
+    std::fs::write(&file, std::fs::read_to_string(&file)?.replace("max-unflushed: 60s", "max-unflushed: 90s"))?;
+    machine.backup(&format!("{INIT} --replace"), 0, "the writes of the last 90s")?;
+
+    machine.backup(&format!("{INIT} --set mq.type=rocksmq"), 0, "the writes of the last few seconds")?;
+    machine.backup(&format!("{INIT} --replace"), 0, "the writes of the last few seconds")?;
+    machine.backup(&format!("{INIT} --notify http://127.0.0.1:9/hook"), 2, "a test notice was not delivered").map(drop)
 }
 
 /// Continues an archive that was begun without a key, and follows the warning back to the encrypted archive.

@@ -12,6 +12,7 @@ pub(crate) async fn run(kind: QueueKind, large_bytes: usize, mut new_queue: impl
     interrupted_restore_is_continued(kind, &new_queue()).await;
     other_messages_are_refused_and_kept(kind, &new_queue()).await;
     large_message_is_kept(kind, &new_queue(), large_bytes).await;
+    only_the_named_topics_of_a_broker_are_deleted(kind, &new_queue()).await;
 }
 
 async fn channels_are_read_back_from_any_message(kind: QueueKind, queue: &Queue) {
@@ -102,4 +103,24 @@ async fn large_message_is_kept(kind: QueueKind, queue: &Queue, large_bytes: usiz
     all[1].payload = vec![7; large_bytes].into();
     write(queue, &channel(8), &all).await.unwrap();
     expect(kind, queue, &channel(8), &all).await;
+}
+
+async fn only_the_named_topics_of_a_broker_are_deleted(kind: QueueKind, queue: &Queue) {
+    let (deleted, kept, old) = (channel(9), channel(90), messages(kind, 1, 5));
+    write(queue, &deleted, &old).await.unwrap();
+    let names = [deleted.name.clone(), channel(99).name];
+    if !matches!(kind, QueueKind::Kafka | QueueKind::Pulsar) {
+        queue.delete_topics(&names).await.unwrap_err();
+        expect(kind, queue, &deleted, &old).await;
+        return;
+    }
+
+    write(queue, &kept, &old).await.unwrap();
+    assert!(queue.list_topics().await.unwrap().contains(&deleted.name));
+    queue.delete_topics(&names).await.unwrap();
+    expect(kind, queue, &kept, &old).await;
+
+    let new = messages(kind, 2, 3);
+    write(queue, &deleted, &new).await.unwrap();
+    expect(kind, queue, &deleted, &new).await;
 }

@@ -178,9 +178,10 @@ impl Supervisor {
         };
         if after.result == JobResult::Failed && !has_alarm {
             let message = format!("{}: {}", job.name(), after.detail.as_deref().unwrap_or_default());
-            self.notices.send("job-failed", Severity::Warning, message, None);
+            self.notices.send_of_job("job-failed", Severity::Warning, message, job.name());
         } else if after.result == JobResult::Ok && was_notified {
-            self.notices.send("job-recovered", Severity::Info, format!("{} succeeds again", job.name()), None);
+            let message = format!("{} succeeds again", job.name());
+            self.notices.send_of_job("job-recovered", Severity::Info, message, job.name());
         }
     }
 

@@ -248,7 +248,7 @@ impl Drill<'_> {
         store.wait_until_it_serves().await?;
         report.rto_ms = Some(millis(self.began.elapsed()));
         self.reporter.step("comparing the store's data");
-        let served = served(&store, restored.final_revision).await.map_err(text)?;
+        let served = Digest::read(&store.source, restored.final_revision).await.map_err(text)?;
         if served.as_ref() != Some(&restored.restored_digest) {
             let found = served.as_ref().map_or("nothing".into(), ToString::to_string);
             report.wrong.push(format!("the store has {found}, expected {}", restored.restored_digest));
@@ -313,15 +313,6 @@ impl Drill<'_> {
             invocation: request.invocation.clone(),
         }
     }
-}
-
-/// Digest of all keys that the store serves.
-async fn served(store: &Store, revision: Revision) -> Result<Option<Digest>> {
-    let mut digester = restore::Digester::default();
-    let is_readable = store.source.pairs_at(revision, |kv| {
-        digester.take(&kv.key, &kv.value, [kv.create_revision, kv.mod_revision, kv.version, kv.lease]);
-    });
-    Ok(is_readable.await?.then(|| digester.finish()))
 }
 
 /// Records the result of a drill in the catalog, through the running backup if there is one. A replica is left

@@ -16,7 +16,7 @@ use crate::Result;
 use crate::config::{Config, QueueConfig};
 
 /// The topics of a stopped Milvus that is rolled back.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct OldTopics {
     queue: QueueConfig,
     prefix: String,

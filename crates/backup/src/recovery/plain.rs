@@ -45,7 +45,7 @@ pub struct NeededRestore {
     pub reason: String,
     /// Whether the old store still runs.
     pub does_store_respond: bool,
-    /// The topics that must be deleted first, if the archive has all their writes.
+    /// The topics that must be deleted between the plan and the restore, if the archive has all their writes.
     pub old_topics: Option<OldTopics>,
     point: RequestedPoint,
     queue_use: OldQueueUse,
@@ -140,7 +140,7 @@ impl NeededRestore {
             ObjectsTarget { bucket, at: Some(objects_at.clone()), from: Some(objects_at), into_existing: true };
         let changes = Changes {
             queue: invocation.queue.clone().map_or(QueueTarget::Unspecified, QueueTarget::Configured),
-            queue_use: self.queue_use,
+            queue_use: if self.old_topics.is_some() { OldQueueUse::Delete } else { self.queue_use },
             old_queue: OldQueue::of(config)?,
             ..Changes::default()
         };

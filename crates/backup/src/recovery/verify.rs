@@ -14,9 +14,11 @@ use eyrie_milvus_backup::client::search::{self, Searched};
 use eyrie_object_storage::progress::Reporter;
 
 use super::live::{LiveStore, connect, read_catalog};
+use super::worker::invalid;
 use crate::config::Config;
 use crate::flush::FlushClient;
 use crate::limits::{RECOVERY_CALL_LIMIT, RECOVERY_FLUSH_LIMIT, RECOVERY_POLL};
+use crate::restore::Digest;
 use crate::restore::{ReplayedCollection, RestorePlan};
 
 /// A collection with the rows that it must have.
@@ -139,6 +141,22 @@ pub(super) async fn await_store(config: &Config, revision: Revision, limit: Dura
         return Err(format!("it is at revision {}, but was restored with {revision}, so it uses other data", found.0));
     }
     Ok(())
+}
+
+/// Checks that the store has begun at this revision with the keys of `digest`, and that no Milvus has run on it since.
+///
+/// # Errors
+/// It has other keys, or cannot be read.
+#[boxed(?Send)]
+pub(super) async fn compare_store(config: &Config, root: &str, revision: Revision, digest: &str) -> crate::Result<()> {
+    let source = connect(config).await?;
+    if Digest::read(&source, revision).await?.is_none_or(|served| served.blake3 != digest) {
+        return Err(invalid("it has the keys of another snapshot"));
+    }
+
+    let (prefix, mut is_changed) = (format!("{}/", root.trim_end_matches('/')), false);
+    source.pairs_now(prefix.as_bytes(), |pair| is_changed |= pair.mod_revision > revision.0).await?;
+    if is_changed { Err(invalid("a Milvus has run on it since it was restored")) } else { Ok(()) }
 }
 
 /// Waits until the current timeline can be restored at this revision or a later one; with `needs_rows`, also until its

@@ -18,7 +18,7 @@ use super::live::{BucketState, LiveStore, find_writer, find_wrong_rows, heal_buc
 use super::point::{RecoveredPoint, Replaced, Replay};
 use super::stopped::prove_stopped;
 use super::topics::{Topics, find_archived_end};
-use super::verify::{Expected, archive_rows, await_backup, await_store, check_collections};
+use super::verify::{Expected, archive_rows, await_backup, await_store, check_collections, compare_store};
 use crate::config::Config;
 use crate::findings::Loss;
 use crate::render::{Operation, Renderer};
@@ -81,8 +81,11 @@ impl Worker {
                 let (plan, file) = self.point(point)?.restore_snapshot(parse_replay(replay.as_ref())?).await?;
                 json!(Snapshot::new(identify(plan), &file))
             }
-            Task::AwaitStore { revision } => {
+            Task::AwaitStore { revision, digest } => {
                 await_store(&self.config, Revision(*revision), self.timeout()).await.map_err(invalid)?;
+                if let Some(digest) = digest {
+                    compare_store(&self.config, &self.order.root, Revision(*revision), digest).await?;
+                }
                 Value::Null
             }
             Task::Verify(point) => json!(self.verify(point.as_ref()).await?),

@@ -266,7 +266,8 @@ impl Restore {
         match self.open().await {
             Ok((archive, request)) => {
                 let confirm = |_: &_| Ok(());
-                whole::run(&archive, request, if self.dry_run { None } else { Some(&confirm) }, self.output).await
+                let confirm: Option<whole::Confirm<'_>> = (!self.dry_run).then_some(&confirm);
+                whole::run(&archive, request, confirm, std::future::ready(Ok(())), self.output).await
             }
             Err(error) => print_error(self.output, &error, REFUSED),
         }

@@ -47,8 +47,14 @@ pub(super) fn describe(plan: &RestorePlan) -> String {
     if is_verbose() { plan.to_string() } else { plan.summary().to_string() }
 }
 
-/// Returns the exit code. Without `confirm`, it only prints the plan.
-pub(super) async fn run(archive: &Archive, request: Request, confirm: Option<Confirm<'_>>, output: Output) -> i32 {
+/// Returns the exit code. Without `confirm`, it only prints the plan. `make_room` is the first step of a confirmed one.
+pub(super) async fn run(
+    archive: &Archive,
+    request: Request,
+    confirm: Option<Confirm<'_>>,
+    make_room: impl Future<Output = Result<()>>,
+    output: Output,
+) -> i32 {
     let progress = Progress::new("restore", output);
     let prepared = prepare(archive, request, &progress.reporter()).await;
     progress.finish();
@@ -67,6 +73,9 @@ pub(super) async fn run(archive: &Archive, request: Request, confirm: Option<Con
     };
     if let Err(error) = confirm(plan) {
         return print_error(output, &error, REFUSED);
+    }
+    if let Err(error) = make_room.await {
+        return print_error(output, &error, FAILED);
     }
 
     let progress = Progress::new("restore", output);

@@ -61,6 +61,10 @@ impl Container {
         ["Running", "Restarting", "Paused"].iter().any(|state| self.0["State"][state] == true)
     }
 
+    pub(super) fn is_removed_at_stop(&self) -> bool {
+        self.0["HostConfig"]["AutoRemove"] == true
+    }
+
     pub(super) fn is_milvus(&self) -> bool {
         let words = ["Entrypoint", "Cmd"].into_iter().flat_map(|field| self.list_words(field));
         find_role(&words.collect::<Vec<_>>().join(" ")).is_some()

@@ -34,13 +34,12 @@ pub(crate) fn discover(compose: &mut Compose, overrides: &Overrides) -> Result<P
     Ok(project)
 }
 
-/// Whether a new container of Milvus would require a login.
-pub(super) fn requires_login_by_files(compose: &Compose, project: &Project) -> Result<bool> {
+/// The project as new containers would have it; `None` if Milvus has no container, so that it was read that way.
+pub(super) fn read_by_files(compose: &Compose, project: &Project) -> Result<Option<Project>> {
     if project.milvus[0].container.is_none() {
-        return Ok(project.settings.requires_login);
+        return Ok(None);
     }
-    let of_files = project_of(&compose.tool().json(&CONFIG)?, &[], project.record.clone(), read_if_present)?;
-    Ok(of_files.settings.requires_login)
+    project_of(&compose.tool().json(&CONFIG)?, &[], project.record.clone(), read_if_present).map(Some)
 }
 
 fn read_if_present(path: &Path) -> Result<Option<String>> {

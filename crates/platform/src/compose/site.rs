@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::container::{Container, docker};
 use super::inner_store::InnerStore;
 use super::{Compose, Project, Service, discover};
+use crate::init::Locations;
 use crate::json::{fields, items, remove_fields, text};
 use crate::limits::{AGENT_CATCH_UP, MILVUS_STOP_GRACE};
 use crate::recover::task::{Member, Order, RECEIVED, Reply, StoreFormat, Task, WORKER_COMMAND};
@@ -66,17 +67,23 @@ impl ComposeSite {
         }
 
         let front = &project.milvus[0];
+        if front.container.as_ref().is_some_and(Container::is_removed_at_stop) {
+            return Err(Error::new(
+                ErrorKind::Unsupported,
+                "Milvus's container was started with --rm, so a stop would remove it",
+            )
+            .safe("Nothing was changed")
+            .advise("check that its data is on volumes, start it again without --rm, and run this again"));
+        }
         let store = read_store(&compose, &project, &agent);
         let members = store.as_ref().map(|(_, members)| members.clone()).unwrap_or_default();
         let is_created_again = front.container.is_none() || members.iter().any(|member| member.inner.is_some());
-        if is_created_again {
-            check_login(&compose, &project)?;
-        }
+        let version = if is_created_again { check_files(&compose, &project)? } else { project.version.clone() };
 
         let layout = Layout {
             name: project.name.clone(),
             root: project.settings.etcd.root_path.clone(),
-            version: project.version.clone(),
+            version,
             topic_prefix: project.settings.topic_prefix.clone(),
             locations: project.record.list_accepted(&project.settings),
             address: front.reach(project.settings.port).ok().map(|(host, port)| format!("{host}:{port}")),
@@ -134,11 +141,11 @@ impl ComposeSite {
     fn run_container(&self, access: Access, order: &Order, progress: Progress<'_>) -> Result<Reply> {
         let name = format!(".{WORKER_SERVICE}.json");
         let path = self.compose.folder().join(&name);
-        write_atomically(
-            self.compose.folder(),
-            &name,
-            &json!({"services": {WORKER_SERVICE: self.worker_service(access)}}),
-        )?;
+        let mut service = self.worker_service(access);
+        if order.task.has_private_reply() {
+            service["logging"] = json!({"driver": "none"});
+        }
+        write_atomically(self.compose.folder(), &name, &json!({"services": {WORKER_SERVICE: service}}))?;
 
         let tool = self.compose.tool().with([Path::new("--file"), &path]);
         let args = ["run", "--rm", "--no-TTY", "--no-deps", WORKER_SERVICE];
@@ -316,14 +323,22 @@ impl Site for ComposeSite {
     }
 }
 
-/// A container that is created from the files must not lose its login, which a variable of the shell may have set.
-fn check_login(compose: &Compose, project: &Project) -> Result<()> {
-    if !project.record.requires_login || super::discover::requires_login_by_files(compose, project)? {
-        return Ok(());
-    }
-    Err(Error::new(ErrorKind::Unsupported, "Milvus required a login, and these files would start it without one")
-        .safe("Nothing was changed")
-        .advise("set the variables with which the project was started. If no login is needed, run `eyrie backup init` again"))
+/// A container that is created from the files must not lose what a variable of the shell has set. Returns its release.
+fn check_files(compose: &Compose, project: &Project) -> Result<Option<String>> {
+    let of_files = super::discover::read_by_files(compose, project)?;
+    let new = of_files.as_ref().unwrap_or(project);
+    let moved = Locations::of(&project.settings).compare(&Locations::of(&new.settings)).into_iter().next();
+    let cause = match moved {
+        Some(moved) => format!("Milvus has {} as its `{}`, and these files name {}", moved.own, moved.key, moved.other),
+        None if project.record.requires_login && !new.settings.requires_login => {
+            "Milvus required a login, and these files would start it without one".to_owned()
+        }
+        None => return Ok(new.version.clone()),
+    };
+    Err(Error::new(ErrorKind::Unsupported, cause).safe("Nothing was changed").advise(
+        "set the variables with which the project was started. If the change is intended, start Milvus so, and run \
+         `eyrie backup init` again",
+    ))
 }
 
 /// The members with the places of their data, or why that cannot be replaced.

@@ -54,12 +54,14 @@ pub struct Access {
 }
 
 impl Access {
-    /// The login and the webhooks that an earlier run has installed.
+    /// The login and the webhooks that an earlier run has installed, unless the user has deleted them.
     pub fn of(installed: &AgentFiles) -> Self {
         let config = parse_config(&super::Record::of(&installed.secrets).written);
-        let login = config["milvus"]["user"].as_str().zip(installed.secrets.get(MILVUS_PASSWORD));
+        let read_used =
+            |name: &str| installed.secrets.get(name).filter(|_| installed.config.contains(&format!("/{name}")));
+        let login = config["milvus"]["user"].as_str().zip(read_used(MILVUS_PASSWORD));
         let count = config["agent"]["notify"].as_sequence().map_or(0, Vec::len);
-        let webhooks = (1..=count).filter_map(|number| installed.secrets.get(&format!("{WEBHOOK}{number}")));
+        let webhooks = (1..=count).filter_map(|number| read_used(&format!("{WEBHOOK}{number}")));
         Self {
             login: login.map(|(name, password)| Login { name: name.to_owned(), secret: Secret::new(password) }),
             server_name: None,

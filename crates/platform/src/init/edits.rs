@@ -7,20 +7,12 @@ use super::{AgentFiles, Record, parse_config, to_yaml};
 
 /// The sections that describe one connection each. Changes of one are dropped when it leads somewhere else.
 const CONNECTIONS: [&str; 4] = ["source", "archive", "milvus.bucket", "milvus.queue"];
-/// With the connections, all keys that release 0.2.0 may have written. It has left no record.
-const ALWAYS_WRITTEN: [&str; 11] = [
-    "recipients",
-    "state",
-    "milvus.config",
-    "milvus.root",
-    "milvus.root-path",
-    "milvus.address",
-    "milvus.settings",
-    "milvus.version",
-    "agent.listen",
-    "agent.drill",
-    "agent.drill-identity",
-];
+/// The keys that a flag can remove. Without a record, they do not count as the user's.
+const OF_FLAGS: [&str; 4] = ["recipients", "milvus.queue", "agent.drill", "agent.drill-identity"];
+/// The keys whose values were the same in every file of release 0.2.0, which has left no record.
+const CONSTANT: [&str; 2] = ["agent.listen", "agent.drill"];
+/// The keys that a new file has only if a flag or the installed file has them.
+const ASKED_FOR: [&str; 3] = ["milvus.user", "milvus.password", "agent.notify"];
 
 /// The keys that the user had changed.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -35,11 +27,11 @@ pub struct Edits {
 pub fn carry_over(installed: &AgentFiles, fresh: &mut AgentFiles) -> Edits {
     let (edited, mut merged) = (parse_config(&installed.config), parse_config(&fresh.config));
     let mut written = parse_config(&Record::of(&installed.secrets).written);
+    let mut edits = Edits::default();
     if written.is_null() {
-        written = guess_written("", &edited);
+        written = edits.guess_written("", &edited, &merged);
     }
 
-    let mut edits = Edits::default();
     edits.merge("", &written, &edited, &mut merged);
     if !edits.kept.is_empty() {
         fresh.config = format!("{HEADER}{}", to_yaml(&merged));
@@ -51,8 +43,37 @@ pub fn carry_over(installed: &AgentFiles, fresh: &mut AgentFiles) -> Edits {
 }
 
 impl Edits {
+    /// The part of a configuration that `init` may have written. Its values that change count as dropped.
+    fn guess_written(&mut self, section: &str, edited: &Value, fresh: &Value) -> Value {
+        let mut written = Mapping::new();
+        for (key, value) in edited.as_mapping().into_iter().flatten() {
+            let name = join(section, key);
+            let guess = match fresh.get(key) {
+                None if !OF_FLAGS.contains(&name.as_str()) => continue,
+                Some(_) if name == "agent.notify" => continue,
+                Some(new) if new.is_mapping() && value.is_mapping() => self.guess_written(&name, value, new),
+                Some(new) if new == value || CONSTANT.contains(&name.as_str()) => new.clone(),
+                _ => {
+                    self.dropped.push(name);
+                    value.clone()
+                }
+            };
+            written.insert(key.clone(), guess);
+        }
+        written.into()
+    }
+
     fn merge(&mut self, section: &str, written: &Value, edited: &Value, fresh: &mut Value) {
         let (Value::Mapping(edited), Value::Mapping(fresh)) = (edited, fresh) else { return };
+        // whole sections come back
+        for (key, before) in written.as_mapping().into_iter().flatten().filter(|_| !section.is_empty()) {
+            let name = join(section, key);
+            if !edited.contains_key(key) && fresh.get(key) == Some(before) && !ASKED_FOR.contains(&name.as_str()) {
+                fresh.shift_remove(key);
+                self.kept.push(name);
+            }
+        }
+
         for (key, value) in edited {
             let (name, before) = (join(section, key), written.get(key));
             if before == Some(value) || fresh.get(key) == Some(value) {
@@ -82,20 +103,6 @@ impl Edits {
             }
         }
     }
-}
-
-/// The part of a configuration that `init` may have written.
-fn guess_written(section: &str, edited: &Value) -> Value {
-    let mut written = Mapping::new();
-    for (key, value) in edited.as_mapping().into_iter().flatten() {
-        let name = join(section, key);
-        if CONNECTIONS.iter().chain(&ALWAYS_WRITTEN).any(|known| *known == name) {
-            written.insert(key.clone(), value.clone());
-        } else if ["milvus", "agent"].contains(&name.as_str()) {
-            written.insert(key.clone(), guess_written(&name, value));
-        }
-    }
-    written.into()
 }
 
 fn join(section: &str, key: &Value) -> String {
@@ -130,9 +137,19 @@ mod tests {
     }
 
     #[test]
-    fn without_a_record_the_keys_that_init_never_wrote_stay() {
+    fn a_deleted_key_stays_deleted() {
+        let with_flushes = WRITTEN.replace("root: r", "root: r, max-unflushed: 60s");
+        let (edits, config, _) = replace(&with_flushes, &with_flushes);
+        assert_eq!((config, edits.dropped), (parse_config(EDITED), Vec::new()));
+    }
+
+    #[test]
+    fn without_a_record_every_value_stays_or_is_named() {
+        let (edits, config, _) = replace("", WRITTEN);
+        assert_eq!((config, edits.dropped), (parse_config(EDITED), Vec::new()));
+
         let (edits, config, _) = replace("", MOVED);
-        assert_eq!(edits.kept, ["agent.notify", "retention"]);
+        assert_eq!(edits.dropped, ["source.endpoints", "source"]);
         assert_eq!(config["source"], parse_config(MOVED)["source"]);
     }
 

@@ -11,7 +11,7 @@ use crate::settings::MilvusSettings;
 use crate::{Error, ErrorKind, Result};
 
 /// The settings of `eyrie.yaml` that say where Milvus has its data.
-const KEYS: [&str; 8] = [
+const KEYS: [&str; 9] = [
     "source.endpoints",
     "milvus.root",
     "milvus.bucket.url",
@@ -20,6 +20,7 @@ const KEYS: [&str; 8] = [
     "milvus.queue.type",
     "milvus.queue.path",
     "milvus.queue.brokers",
+    "milvus.queue.namespace",
 ];
 
 /// The values that these settings must have for a Milvus. It has no secrets.

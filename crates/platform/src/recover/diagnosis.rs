@@ -214,7 +214,7 @@ impl Case<'_> {
             let cause = format!("this Milvus has release {own}, and may not read the data that {archived} has written");
             return Err(because(refusal(cause)).advise(format!(
                 "give it the image of {archived} or a later one, and run this again; or choose a time before the upgrade \
-                 with --at"
+                 with --at. If the image's tag is not Milvus's release, tag it anew"
             )));
         }
         if let [archived] = &preview.roots[..]

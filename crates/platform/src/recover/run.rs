@@ -302,7 +302,9 @@ impl Recovery<'_> {
     fn check_own_restore(&mut self, journal: &Journal) -> Result<()> {
         self.check_stopped(journal)?;
         let revision = journal.restored.as_ref().map_or(i64::MAX, |restored| restored.final_revision);
-        let order = Order { timeout_secs: OWN_STORE_WAIT_SECS, ..self.order(Task::AwaitStore { revision }) };
+        // the snapshots of other points in time begin at the same revision
+        let digest = journal.restored.as_ref().map(|restored| restored.digest.clone());
+        let order = Order { timeout_secs: OWN_STORE_WAIT_SECS, ..self.order(Task::AwaitStore { revision, digest }) };
         let reply = self.site.run_worker(Access::Archive, None, &order, self.progress)?;
         let snapshot = journal.snapshot.as_deref().unwrap_or_default();
         reply.eyrie_recover.map(drop).map_err(|failure| own_store::hand_over(snapshot, &failure.what))
@@ -310,7 +312,7 @@ impl Recovery<'_> {
 
     fn await_store(&mut self, journal: &Journal) -> Result<()> {
         let revision = journal.restored.as_ref().map_or(i64::MAX, |restored| restored.final_revision);
-        self.ask::<()>(Access::Archive, None, Task::AwaitStore { revision }).map_err(|error| {
+        self.ask::<()>(Access::Archive, None, Task::AwaitStore { revision, digest: None }).map_err(|error| {
             let next = format!(
                 "see why with `{}`, and run this command again. If the store is not {}, run {}",
                 self.site.layout().status_command,

@@ -110,6 +110,8 @@ pub enum Task {
     AwaitStore {
         /// The revision of the restored store.
         revision: i64,
+        /// The hash of its keys at that revision, after which Milvus must not have changed any.
+        digest: Option<String>,
     },
     /// Counts and searches each collection, and waits for the backup. Replies with [`Verified`].
     Verify(Option<Point>),

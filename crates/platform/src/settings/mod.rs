@@ -175,12 +175,13 @@ pub(crate) fn find_role(line: &str) -> Option<String> {
     Some(call[2].to_owned())
 }
 
-/// The release in the tag of an image, without its `v`: `2.5.4` of `milvusdb/milvus:v2.5.4-gpu`.
+/// The release in the tag of an image, without its `v`: `2.5.4` of `milvusdb/milvus:v2.5.4-gpu`. A number that no
+/// supported release has is that of a team's own image.
 pub fn version_of_image(image: &str) -> Option<String> {
     let name = image.split('@').next()?.rsplit('/').next()?;
     let tag = name.split_once(':')?.1.trim_start_matches('v');
     let version: String = tag.chars().take_while(|letter| letter.is_ascii_digit() || *letter == '.').collect();
-    version.contains('.').then_some(version)
+    matches!(crate::recover::parse_release(&version)[..], [2, 2..=9, ..] | [3, _, ..]).then_some(version)
 }
 
 pub(crate) fn read_file(path: &Path) -> Result<String> {

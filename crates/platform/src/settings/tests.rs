@@ -193,5 +193,7 @@ fn user_yaml_beside_a_file_overrides_it() {
 fn versions_come_from_tags() {
     assert_eq!(version_of_image("registry:5000/milvusdb/milvus:v2.5.4-gpu@sha256:12").as_deref(), Some("2.5.4"));
     assert_eq!(version_of_image("registry:5000/milvus"), None);
-    assert_eq!(version_of_image("milvus:latest"), None);
+    for own_tag in ["milvus:latest", "team/milvus:1.4.0", "team/milvus:2.0.7", "team/milvus:2026.12"] {
+        assert_eq!(version_of_image(own_tag), None);
+    }
 }

@@ -42,7 +42,7 @@ pub struct Notice {
     /// The alarm that begins or ends with it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub alarm: Option<AlarmKind>,
-    /// Distinguishes alarms of one kind.
+    /// Distinguishes alarms of one kind, and jobs.
     #[serde(skip)]
     subject: String,
 }
@@ -110,7 +110,15 @@ impl Notifications {
     ) {
         let (alarm, subject) = alarm.unzip();
         let subject = subject.unwrap_or_default();
-        let notice = Notice { alarm, subject, ..Notice::new(event, severity, text, self.archive.clone()) };
+        self.enqueue(&Notice { alarm, subject, ..Notice::new(event, severity, text, self.archive.clone()) });
+    }
+
+    /// The same for a result of a job that no alarm reports.
+    pub(super) fn send_of_job(&self, event: &'static str, severity: Severity, text: String, job: &str) {
+        self.enqueue(&Notice { subject: job.to_owned(), ..Notice::new(event, severity, text, self.archive.clone()) });
+    }
+
+    fn enqueue(&self, notice: &Notice) {
         for queue in &self.queues {
             if queue.try_send(notice.clone()).is_err() {
                 self.status.notice_failed();

@@ -105,7 +105,7 @@ fn prepare_event(url: &mut Url, notice: &Notice, text: &str) -> Result<Value, St
 
     let name = match (notice.alarm, notice.event) {
         (Some(alarm), _) => format!("{} {}", alarm.name(), notice.subject),
-        (None, "job-recovered") => "job-failed".to_owned(),
+        (None, "job-failed" | "job-recovered") => format!("job {}", notice.subject),
         (None, event) => event.to_owned(),
     };
     let is_end = notice.severity == Severity::Info && notice.event != "test";

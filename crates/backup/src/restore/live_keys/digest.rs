@@ -1,8 +1,11 @@
 //! A hash of all live keys, by which a restored store is compared with its source.
 
+use eyrie_archive::Revision;
 use serde::Serialize;
 
+use crate::Result;
 use crate::limits::HASHED_AT_ONCE_BYTES;
+use crate::source::Source;
 
 /// The number of keys, and a hash of everything that etcd returns for each: equal digests mean equal key spaces.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -20,6 +23,17 @@ pub struct Digester {
     /// Buffered input: BLAKE3 is several times faster on large blocks.
     next: Vec<u8>,
     keys: u64,
+}
+
+impl Digest {
+    /// That of all keys which a store serves at a revision; `None` if it does not have that revision.
+    pub(crate) async fn read(source: &Source, revision: Revision) -> Result<Option<Self>> {
+        let mut digester = Digester::default();
+        let is_readable = source.pairs_at(revision, |kv| {
+            digester.take(&kv.key, &kv.value, [kv.create_revision, kv.mod_revision, kv.version, kv.lease]);
+        });
+        Ok(is_readable.await?.then(|| digester.finish()))
+    }
 }
 
 impl Digester {

@@ -78,7 +78,7 @@ impl QueueFacts {
             // a rebuilt queue leaves out later changes of collections, which the keys do not know
             OldQueueUse::Automatic if self.is_replaceable => QueueAction::Replace,
             OldQueueUse::Automatic if may_keep => QueueAction::Keep,
-            OldQueueUse::Automatic | OldQueueUse::Untouched => QueueAction::Fill,
+            OldQueueUse::Automatic | OldQueueUse::Untouched | OldQueueUse::Delete => QueueAction::Fill,
         };
 
         // the queue of a running Milvus has no end

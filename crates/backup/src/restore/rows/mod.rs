@@ -74,6 +74,8 @@ pub enum OldQueueUse {
     Keep,
     /// It makes room for a new one, and is not deleted.
     MoveAside,
+    /// The caller deletes its topics between the plan and the restore.
+    Delete,
 }
 
 impl QueueTarget {

@@ -10,6 +10,7 @@ use eyrie_milvus::wal::{HiddenDeletes, NewWoodpecker};
 use eyrie_milvus::{Catalog, Generation, Key, QueueKind, Roots};
 use eyrie_object_storage::bucket::Bucket;
 
+use super::OldQueueUse;
 use super::{
     ArchivedRows, QueueAction, QueueSurvey, QueueTarget, ReplayKeys, ReplayedCollection, RowSource, RowsPlan, Surveyor,
 };
@@ -238,7 +239,7 @@ impl RowPlanner<'_> {
 
     /// Returns whether the queue's content must be moved aside.
     async fn check_unused(&self, queue: &Queue, config: &QueueConfig, channels: &[Channel]) -> Result<bool> {
-        if self.is_resumed() || self.changes.queue.is_private() {
+        if self.is_resumed() || self.changes.queue.is_private() || self.changes.queue_use == OldQueueUse::Delete {
             return Ok(false);
         }
         let is_empty = queue.is_empty(channels).await.map_err(|error| {

@@ -120,8 +120,9 @@ impl Init {
             if !edits.kept.is_empty() {
                 line(&format!("Kept      your changes of {}", printable(edits.kept.join(", "))));
             }
-            warnings
-                .extend(edits.dropped.iter().map(|key| format!("your change of `{}` was replaced", printable(key))));
+            warnings.extend(
+                edits.dropped.iter().map(|key| format!("the former value of `{}` was replaced", printable(key))),
+            );
             let record = Record::of(&fresh.secrets);
             (fresh, record)
         };
@@ -195,14 +196,16 @@ fn compare_running(milvus: &Milvus, findings: &Findings) -> Result<()> {
     let Some(running) = findings.running.as_ref().and_then(|running| running.resolve(milvus.settings.mode)) else {
         return Ok(());
     };
-    // what the user has stated, with a flag or in the agent's file, counts
     let (running, read) = (Locations::of(&running).keep_names(), Locations::of(&milvus.settings));
-    let differences = running.find_moves(&read, &findings.locations);
-    let Some(first) = differences.first().filter(|_| milvus.overrides.is_empty()) else { return Ok(()) };
+    let mut differences = running.find_moves(&read, &findings.locations);
+    // the report has the names as they are, but the kind of queue is derived from it
+    let states_queue = milvus.overrides.iter().any(|(name, _)| name == "mq.type");
+    differences.retain(|difference| !states_queue || difference.key != "milvus.queue.type");
+    let Some(first) = differences.first() else { return Ok(()) };
     Err(invalid(
         format!("Milvus runs with {} as its `{}`, and its settings say {}", first.own, first.key, first.other),
         "if you have changed them, restart Milvus first. If it gets that value in a way that cannot be seen from here, \
-         state it with --set (docs/milvus-settings.md)",
+         or if you have stated another, correct it with --set (docs/milvus-settings.md)",
     ))
 }
 

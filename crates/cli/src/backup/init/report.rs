@@ -84,7 +84,7 @@ pub(super) fn conclude(prepared: &Prepared, outcome: &Outcome, rehearsal: &Rehea
     }
 
     let unchecked = match (&prepared.findings.api, &rehearsal.unchecked_rows) {
-        (Some(ApiState::Down(why)), _) => {
+        (Some(ApiState::Down(why)), None) => {
             Some(format!("Milvus does not respond ({why}), so its login was not tested. Run this again once it does"))
         }
         (Some(ApiState::Ready), Some(why)) => Some(format!("the checks of `recover` would fail now: {why}")),
@@ -125,6 +125,11 @@ fn find_obstacle(findings: &Findings, rehearsal: &Rehearsal) -> Option<(String, 
                         correct `milvus.address` and its certificates in the agent's eyrie.yaml (docs/backup.md)";
             Some((unchecked(why), next.to_owned()))
         }
+        (Some(ApiState::Down(why)), _) if rehearsal.unchecked_rows.is_some() => {
+            let next = "if Milvus is starting, run this again. Otherwise let the agent reach that address, as with a \
+                        NetworkPolicy, or correct `milvus.address` in its eyrie.yaml";
+            Some((unchecked(why), next.to_owned()))
+        }
         (_, Some(error)) => {
             let next =
                 Some(error.next_step()).filter(|next| !next.is_empty()).unwrap_or("resolve that, and run this again");
@@ -145,18 +150,19 @@ fn describe_bound(prepared: &Prepared, archives_queue: bool) -> (String, Option<
     let cause =
         format!("the message queue is not archived ({})", cause.as_deref().unwrap_or("`milvus.queue` is not set"));
 
-    let can_flush = !matches!(prepared.findings.api, Some(ApiState::Denied(_) | ApiState::Failed(_)));
-    match parse_config(&prepared.files.config)["milvus"]["max-unflushed"].as_str().filter(|_| can_flush) {
-        Some(limit) => (
-            format!("a restore can lose the writes of the last {limit}, and of the seconds that a flush takes"),
-            Some(format!(
-                "{cause}, so the agent flushes a written collection every {limit}. Each flush makes a small segment in \
-                 each written shard and partition, which Milvus must compact and index. docs/backup.md has a cheaper way"
-            )),
-        ),
-        None => (
-            "a restore can lose the writes of the last TEN MINUTES".to_owned(),
-            Some(format!("{cause}. To limit the loss to a minute, add --replace; docs/backup.md says what that costs")),
-        ),
-    }
+    let config = parse_config(&prepared.files.config);
+    let Some(limit) = config["milvus"]["max-unflushed"].as_str() else {
+        let next = "To limit the loss, set `milvus.max-unflushed: 60s` in the agent's eyrie.yaml";
+        let warning = format!("{cause}. {next}; docs/backup.md says what that costs");
+        return ("a restore can lose the writes of the last TEN MINUTES".to_owned(), Some(warning));
+    };
+    let bound = match prepared.findings.api {
+        Some(ApiState::Ready) => format!("the last {limit}, and of the seconds that a flush takes"),
+        _ => format!("the last TEN MINUTES; once the agent can call Milvus, of the last {limit}"),
+    };
+    let warning = format!(
+        "{cause}, so the agent flushes a written collection every {limit}. Each flush makes a small segment in each \
+         written shard and partition, which Milvus must compact and index. docs/backup.md has a cheaper way"
+    );
+    (format!("a restore can lose the writes of {bound}"), Some(warning))
 }

@@ -47,20 +47,9 @@ impl Recover {
         };
         self.print_text(&format!("A restore is needed, because {}.\n{hint}\n\n", needed.reason));
 
-        let is_confirmed = self.yes || needed.old_topics.is_some();
-        if let Some(topics) = &needed.old_topics {
-            self.print(
-                &json!({"event": "plan", "plan": {"summary": [topics.to_string()], "steps": ["clear_queue"]}}),
-                &format!("{topics}\n\n"),
-            );
-            if self.dry_run {
-                self.print_text("Nothing was changed.\n");
-                return Ok(DONE);
-            }
-            self.confirm()?;
-            if let Err(error) = topics.delete(config, &Progress::new("recover", self.output).reporter()).await {
-                return Ok(crate::backup::print_error(self.output, &error, FAILED));
-            }
+        let old_topics = needed.old_topics.clone();
+        if let Some(topics) = &old_topics {
+            self.print(&json!({"event": "topics", "topics": topics.to_string()}), &format!("{topics}\n\n"));
         }
 
         // Eyrie can adopt a directory of etcd, so that one serves both.
@@ -74,13 +63,17 @@ impl Recover {
         )?;
 
         let confirm = |plan: &RestorePlan| {
-            if is_confirmed {
+            if self.yes {
                 return Ok(());
             }
             self.print_text(&format!("{}\n", whole::describe(plan)));
             Ok(self.confirm()?)
         };
-        Ok(whole::run(archive, request, if self.dry_run { None } else { Some(&confirm) }, self.output).await)
+        let delete_topics = async {
+            let Some(topics) = &old_topics else { return Ok(()) };
+            topics.delete(config, &Progress::new("recover", self.output).reporter()).await
+        };
+        Ok(whole::run(archive, request, (!self.dry_run).then_some(&confirm), delete_topics, self.output).await)
     }
 
     async fn heal(&self, config: &Config, archive: &Archive, lines: &[String]) -> Result<i32> {
