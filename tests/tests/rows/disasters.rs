@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::source_dir;
-use eyrie_tests::broker::{BrokerSetup, RunningBroker};
+use eyrie_tests::broker::{BrokerSetup, Product, RunningBroker};
 use eyrie_tests::load::Rng;
 use eyrie_tests::milvus::{Milvus, SESSION_TTL_SECS, Storage, queue_setting};
 use eyrie_tests::peers;
@@ -87,6 +87,26 @@ fn the_first_advice_after_any_disaster_loses_nothing_that_was_left() -> Result<(
     Ok(())
 }
 
+#[test]
+fn a_rollback_deletes_the_topics_only_once_it_is_planned() -> Result<()> {
+    let broker = BrokerSetup::choose()?.unwrap_or(BrokerSetup::Open(Product::Kafka));
+    let mut deployment = Deployment::start(Rng::new(1), Some(broker), &[])?;
+    drop(deployment.start_writer()?);
+    deployment.milvus = None;
+    std::thread::sleep(Duration::from_secs(SESSION_TTL_SECS.unsigned_abs() + 5));
+
+    let (rollback, deletion) = ("eyrie backup recover --at latest --yes", Regex::new(r"deleted \d+ topic")?);
+    let (is_done, said) = deployment.machine.try_run(&format!("{rollback} --data-dir {DATA_DIR}"))?;
+    ensure!(!is_done && said.contains("already holds a store") && !deletion.is_match(&said), "{said}");
+
+    let said = deployment.recover(rollback.to_owned())?;
+    ensure!(deletion.is_match(&said), "{said}");
+    deployment.restart_milvus(&[])?;
+    let found: Value = serde_json::from_str(&deployment.script(&["compare", "--keep"])?)?;
+    ensure!(found["lost_acked_ms"].is_null(), "{found}\n{said}");
+    Ok(())
+}
+
 fn passes(seed: u64) -> bool {
     let result = survive(seed);
     match &result {
@@ -103,7 +123,7 @@ fn survive(seed: u64) -> Result<()> {
     println!("seed {seed}: after {past:?}, these die: {parts:?}");
 
     let first_parts = if matches!(past, Past::Restore) { &[Part::Store] } else { &parts[..] };
-    let mut deployment = Deployment::start(random, first_parts)?;
+    let mut deployment = Deployment::start(random, BrokerSetup::choose()?, first_parts)?;
     let survived = deployment.live_through(past, &parts).and_then(|()| deployment.lose_and_recover(&parts, &[]));
     survived.with_context(|| deployment.keep_files(seed))
 }
@@ -129,9 +149,9 @@ fn parse_lines(text: &str) -> Vec<Value> {
 
 impl Deployment {
     /// A store, a Milvus with empty collections, and an agent with an encrypted archive. The parts die first.
-    fn start(mut random: Rng, doomed: &[Part]) -> Result<Self> {
+    fn start(mut random: Rng, broker: Option<BrokerSetup>, doomed: &[Part]) -> Result<Self> {
         let machine = Machine::new("/var/lib/milvus/objects", "/var/lib/archive")?;
-        let broker = BrokerSetup::choose()?.map(|setup| RunningBroker::start(&machine, setup)).transpose()?;
+        let broker = broker.map(|setup| RunningBroker::start(&machine, setup)).transpose()?;
         let queue =
             broker.as_ref().map_or_else(|| queue_setting(&machine.path("milvus")), |one| one.queue_setting(&machine));
         machine.add_milvus_settings(&format!("address: '127.0.0.1:19530', queue: {{{queue}}}"))?;
@@ -184,7 +204,7 @@ impl Deployment {
         let is_machine_lost = parts.contains(&Part::Machine);
         let has_queue = !is_machine_lost && !parts.contains(&Part::Queue);
         let kept_ms = if has_queue { u64::MAX } else { self.find_last_archived_write(began_ms)?.max(protected_ms) };
-        let said = self.recover(is_machine_lost)?;
+        let said = self.recover(self.choose_first_command(is_machine_lost)?)?;
 
         self.restart_milvus(&[]).with_context(|| said.clone())?;
         self.script(&["flush"]).with_context(|| said.clone())?;
@@ -266,10 +286,9 @@ impl Deployment {
     }
 
     /// Runs the first command, then the first one that each refusal names, and then the printed steps. Returns the outputs.
-    fn recover(&mut self, is_machine_lost: bool) -> Result<String> {
+    fn recover(&mut self, mut command: String) -> Result<String> {
         let advice = Regex::new("Next: [^`]*`(eyrie backup (recover|restore)[^`]*)`")?;
         let deletion = Regex::new(r"Next: to replace it, stop Milvus, delete only (.*?) \(")?;
-        let mut command = self.choose_first_command(is_machine_lost)?;
         let (mut is_done, mut output) = self.machine.try_run(&command)?;
         let mut said = output.clone();
         for _ in 0..REFUSALS_MAX {

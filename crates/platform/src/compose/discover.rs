@@ -192,8 +192,9 @@ fn serves(service: &Service, url: &str) -> bool {
         let command = service.command();
         let flag = command.iter().position(|word| word.contains("-listen-client-urls"));
         let of_flag = flag.and_then(|at| if command[at].contains('=') { command.get(at) } else { command.get(at + 1) });
-        let urls =
-            of_flag.cloned().or_else(|| service.variables().remove("ETCD_LISTEN_CLIENT_URLS")).unwrap_or_default();
+        let is_etcd = text(&definition["image"]).rsplit('/').next().is_some_and(|name| name.starts_with("etcd"));
+        let stated = of_flag.cloned().or_else(|| service.variables().remove("ETCD_LISTEN_CLIENT_URLS"));
+        let urls = stated.or(is_etcd.then(|| "http://localhost:2379".to_owned())).unwrap_or_default();
         return definition["network_mode"].is_string() && urls.split(',').any(|url| url.ends_with(&format!(":{port}")));
     }
     let mut aliases = fields(&definition["networks"]).flat_map(|(_, network)| items(&network["aliases"]));

@@ -91,6 +91,7 @@ impl ComposeSite {
             is_embedded: project.settings.etcd.embedded_dir.is_some(),
             queue: match &project.settings.queue {
                 Queue::Rocksmq { path } if front.shared_mount(path).is_some() => QueueLayout::Rocksmq(path.clone()),
+                Queue::Rocksmq { .. } if front.container.is_none() => QueueLayout::Temporary,
                 _ => QueueLayout::external(&project.settings),
             },
             replicas: Replicas::new(),

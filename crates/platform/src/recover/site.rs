@@ -170,7 +170,7 @@ pub struct StoreLayout {
 pub enum QueueLayout {
     /// It can move this folder aside, and rebuild it.
     Rocksmq(String),
-    /// Nothing: the queue ends with Milvus's pod.
+    /// Nothing: the queue ends with Milvus's pod, or has ended with its container.
     Temporary,
     /// The user must empty it, by this imperative sentence.
     External(String),

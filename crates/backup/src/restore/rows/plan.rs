@@ -10,9 +10,9 @@ use eyrie_milvus::wal::{HiddenDeletes, NewWoodpecker};
 use eyrie_milvus::{Catalog, Generation, Key, QueueKind, Roots};
 use eyrie_object_storage::bucket::Bucket;
 
-use super::OldQueueUse;
 use super::{
-    ArchivedRows, QueueAction, QueueSurvey, QueueTarget, ReplayKeys, ReplayedCollection, RowSource, RowsPlan, Surveyor,
+    ArchivedRows, OldQueueUse, QueueAction, QueueSurvey, QueueTarget, ReplayKeys, ReplayedCollection, RowSource,
+    RowsPlan, Surveyor,
 };
 use crate::capture::rows::{RescuedRows, list_used_channels};
 use crate::findings::{QueueWarning, Remedy, RowWarning, Warning};

@@ -212,7 +212,10 @@ impl Site for FakeSite {
                 });
             }
             Task::RestoreMember { member, .. } => json!(self.restore(&member.name)),
-            Task::AwaitStore { .. } => json!(null),
+            Task::AwaitStore { digest, .. } => {
+                assert_eq!(digest.is_some(), self.layout.store.is_err(), "the user may restore another snapshot");
+                json!(null)
+            }
             Task::Verify(_) => json!(Verified::default()),
         };
         self.survive()?;
