@@ -101,7 +101,10 @@ def test(name, services, archive, warning):
     history = "backup history --config /etc/eyrie/eyrie.yaml --identity /etc/eyrie/secrets/identity".split()
     wait_until("the rows are archived", lambda: "20 rows inserted" in run(*compose, "exec", "-T", "eyrie-agent", "eyrie", *history, **as_user))
 
+    service = folder / "eyrie-compose.yaml"
+    service.write_text(service.read_text().replace("    restart:", "    cpu_shares: 0\n    restart:"))
     run(*init, "--replace", says="Milvus is protected", **as_user)
+    assert "cpu_shares" in service.read_text(), "--replace has dropped an edit"
     assert installed()[0] != before[0], "--replace has left the container"
     run(*compose, "down", **as_user)
     passed(name)

@@ -6,7 +6,7 @@ use async_recursion::async_recursion as boxed;
 use eyrie_archive::{SourceLoss, TimelineId, UnixMillis};
 use eyrie_object_storage::progress::Reporter;
 use eyrie_platform::init::Locations;
-use eyrie_platform::recover::task::{Order, PROTOCOL, Point, Preview, Task};
+use eyrie_platform::recover::task::{Order, PROTOCOL, Point, Preview, Rehearsed, Task};
 use eyrie_platform::recover::{Diagnosis, Options, diagnose_plain};
 
 use super::live::{ArchiveState, open_bucket};
@@ -113,20 +113,19 @@ pub async fn examine_plain(config: &Config, archive: &Archive, options: &Options
     })
 }
 
-/// Plans a restore of the newest point in time, and changes nothing. Returns why the rows of the running Milvus cannot be
-/// checked, if they cannot.
+/// Plans a restore of the newest point in time, and changes nothing.
 ///
 /// # Errors
 /// No such restore would be possible.
 #[boxed(?Send)]
-pub async fn rehearse_plain(config: &Config, archive: &Archive) -> Result<Option<String>> {
+pub async fn rehearse_plain(config: &Config, archive: &Archive) -> Result<Rehearsed> {
     let point = Point { at: Some("latest".to_owned()), rocksmq: rocksmq_of(config), ..Point::default() };
     let root = config.milvus_root().unwrap_or(DEFAULT_ROOT);
     let findings = create_worker(config, archive, root, (&[], Duration::ZERO), &point).examine(&point).await?;
-    if let Some(Err(failure)) = findings.preview {
+    if let Some(Err(failure)) = findings.preview.clone() {
         return Err(invalid(failure.what).advise(failure.next));
     }
-    Ok(findings.live.ok().filter(|live| live.is_running).and_then(|live| live.problem))
+    Ok(findings.into())
 }
 
 impl NeededRestore {

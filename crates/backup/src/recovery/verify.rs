@@ -105,7 +105,8 @@ pub(super) async fn check_collections(
     let settings = section.connection().map_err(|error| error.what())?;
     let connect = async || match search::connect_ready(&settings).await {
         Err(error) if error.kind == eyrie_milvus_backup::ErrorKind::Denied => Ok(Err(format!(
-            "its rows cannot be checked without a login ({}): set `milvus.user` and `milvus.password` in the agent's \
+            "its rows cannot be checked without a login ({}). A restored Milvus has the passwords of its point in time: \
+             give one to `eyrie backup init --milvus-user`, or set `milvus.user` and `milvus.password` in the agent's \
              eyrie.yaml",
             error.what
         ))),

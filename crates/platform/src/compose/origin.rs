@@ -73,6 +73,17 @@ impl Compose {
         Ok(Self { folder, origin, containers: vec![container], is_single: true })
     }
 
+    /// The flag that names the Milvus of an agent's configuration, if that agent is a service.
+    pub fn find_flag(config: &Path) -> Option<String> {
+        let folder = config.parent()?.parent().filter(|folder| folder.join(AGENT_FILE).exists())?;
+        Some(match read_record(folder).project.and_then(|origin| origin.files.into_iter().next()) {
+            Some(file) => {
+                format!("--compose {}", eyrie_text::shell_word(folder.join(file).as_os_str().as_encoded_bytes()))
+            }
+            None => "--compose FILE, or --container NAME".to_owned(),
+        })
+    }
+
     pub(crate) fn choose(files: &[PathBuf], mut all: Vec<Container>, wanted: Option<&str>) -> Result<Self> {
         let folder = files[0].parent().unwrap_or(Path::new("/")).to_owned();
         let uses_file =

@@ -6,15 +6,20 @@ use serde_json::{Value, json};
 
 use super::folder::{self, CONFIG, FOLDER, SECRETS};
 use super::milvus::MilvusFiles;
-use super::{AgentFiles, AgentState, CONTAINER_STATE, Choices, Layout, Milvus, Record, Site, to_yaml};
+use super::{
+    AgentFiles, AgentState, CONTAINER_STATE, Choices, Edits, Layout, Milvus, Record, Site, parse_config, to_yaml,
+};
 use crate::compose::{AGENT_FILE, Compose, Origin, Project, discover};
-use crate::json::{fields, text};
+use crate::json::{fields, remove_fields, text};
 use crate::limits::AGENT_LOG_LINES;
 use crate::{AGENT_CONFIG, AGENT_NAME, Output, Result, Tool};
 
 /// The service that runs the checks, and the file that defines it meanwhile.
 const CHECK_SERVICE: &str = "eyrie-check";
 const CHECK_FILE: &str = ".eyrie-check.yaml";
+/// The folder of the agent's files in its container.
+const AGENT_FOLDER: &str = "/etc/eyrie";
+const STATE_VOLUME: &str = "eyrie-state";
 
 /// A Milvus in a Compose project, or in a single container.
 pub struct ComposeSite {
@@ -26,6 +31,8 @@ pub struct ComposeSite {
     /// The networks and volumes that it uses, and that no file of the project declares.
     declarations: Value,
     archive_folder: Option<PathBuf>,
+    /// The installed [`AGENT_FILE`] as it was written, and as it is now.
+    installed: [String; 2],
 }
 
 impl ComposeSite {
@@ -68,10 +75,33 @@ impl ComposeSite {
         (milvus.version, milvus.host) = (project.version.clone(), Some(host));
 
         let (service, declarations) = (base_service(project, &milvus, choices), project.declarations.clone());
-        Ok(Self { compose, milvus, layout, service, declarations, archive_folder: choices.archive_folder.clone() })
+        let edited = eyrie_text::read(&compose.folder().join(AGENT_FILE)).unwrap_or_default();
+        let (installed, archive_folder) =
+            ([project.record.written_service.clone(), edited], choices.archive_folder.clone());
+        Ok(Self { compose, milvus, layout, service, declarations, archive_folder, installed })
     }
 
-    /// The content of [`AGENT_FILE`].
+    /// The content of [`AGENT_FILE`] with the user's changes.
+    fn edited_file(&self) -> (Value, Edits) {
+        let mut file = parse_config(&to_yaml(&self.agent_file()));
+        let edits = Edits::apply(&self.installed[0], &self.installed[1], &mut file);
+        (serde_json::to_value(file).unwrap_or_else(|_| self.agent_file()), edits)
+    }
+
+    /// The content of [`CHECK_FILE`]: the agent's service without its command, its names, its ports and its own volumes.
+    fn check_file(&self) -> Value {
+        let (mut file, _) = self.edited_file();
+        let mut service = file["services"][AGENT_NAME].take();
+        remove_fields(&mut service, &["command", "restart", "container_name", "ports", "healthcheck"]);
+        if let Some(volumes) = service["volumes"].as_array_mut() {
+            volumes.retain(|mount| ![AGENT_FOLDER, CONTAINER_STATE].contains(&text(&mount["target"])));
+        }
+        remove_fields(&mut file["volumes"], &[STATE_VOLUME]);
+        file["services"] = json!({CHECK_SERVICE: service});
+        file
+    }
+
+    /// The content of [`AGENT_FILE`] without them.
     pub(super) fn agent_file(&self) -> Value {
         let mut service = self.service.clone();
         service["command"] = json!(["eyrie", "agent", "--config", AGENT_CONFIG, "--standby"]);
@@ -79,17 +109,12 @@ impl ComposeSite {
         service["stop_grace_period"] = json!("90s");
         if let Some(volumes) = service["volumes"].as_array_mut() {
             let source = self.compose.name_beside(FOLDER);
-            volumes.push(json!({"type": "bind", "source": source, "target": "/etc/eyrie", "read_only": true}));
-            volumes.push(json!({"type": "volume", "source": "eyrie-state", "target": CONTAINER_STATE}));
+            volumes.push(json!({"type": "bind", "source": source, "target": AGENT_FOLDER, "read_only": true}));
+            volumes.push(json!({"type": "volume", "source": STATE_VOLUME, "target": CONTAINER_STATE}));
         }
-        let mut file = self.file_with(AGENT_NAME, service);
-        file["volumes"]["eyrie-state"] = json!({});
-        file
-    }
-
-    fn file_with(&self, name: &str, service: Value) -> Value {
         let mut file = self.declarations.clone();
-        file["services"][name] = service;
+        file["services"][AGENT_NAME] = service;
+        file["volumes"][STATE_VOLUME] = json!({});
         file
     }
 
@@ -131,7 +156,7 @@ impl Site for ComposeSite {
 
     fn print(&self, files: &AgentFiles) -> String {
         let secrets = to_yaml(&files.secrets);
-        let (service, config) = (to_yaml(&self.agent_file()), &files.config);
+        let (service, config) = (to_yaml(&self.edited_file().0), &files.config);
         format!(
             "# {AGENT_FILE}\n{service}---\n# {FOLDER}/{CONFIG}\n{config}---\n# The files in {FOLDER}/{SECRETS}/\n{secrets}"
         )
@@ -162,7 +187,7 @@ impl Site for ComposeSite {
             folder::create(archive)?;
         }
         let file = self.beside(CHECK_FILE);
-        folder::write(&file, &to_yaml(&self.file_with(CHECK_SERVICE, self.service.clone())))?;
+        folder::write(&file, &to_yaml(&self.check_file()))?;
 
         let compose = self.compose().with([Path::new("--file"), file.as_path()]);
         let output = compose.with(["run", "--rm", "-T", "--no-deps", CHECK_SERVICE, "eyrie"]).output(args, stdin);
@@ -172,7 +197,7 @@ impl Site for ComposeSite {
 
     fn install(&self, files: &AgentFiles) -> Result<()> {
         folder::write_files(&self.beside(FOLDER), files)?;
-        folder::write(&self.beside(AGENT_FILE), &to_yaml(&self.agent_file()))
+        folder::write(&self.beside(AGENT_FILE), &to_yaml(&self.edited_file().0))
     }
 
     fn write_record(&self, record: &Record) -> Result<()> {
@@ -181,6 +206,10 @@ impl Site for ComposeSite {
 
     fn origin(&self) -> Option<&Origin> {
         self.compose.origin()
+    }
+
+    fn describe_service(&self) -> (String, Edits) {
+        (to_yaml(&self.agent_file()), self.edited_file().1)
     }
 
     fn start(&self) -> Result<()> {

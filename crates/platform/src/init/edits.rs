@@ -1,4 +1,4 @@
-//! Carries the user's changes of `eyrie.yaml` over into a new one.
+//! Carries the user's changes of `eyrie.yaml`, and of the agent's Compose file, over into new ones.
 
 use serde_yaml_ng::{Mapping, Value};
 
@@ -15,7 +15,7 @@ const CONSTANT: [&str; 2] = ["agent.listen", "agent.drill"];
 const ASKED_FOR: [&str; 3] = ["milvus.user", "milvus.password", "agent.notify"];
 
 /// The keys that the user had changed.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Edits {
     /// Those that the new configuration has too.
     pub kept: Vec<String>,
@@ -25,14 +25,8 @@ pub struct Edits {
 
 /// Changes `fresh` as the user has changed `installed`, and keeps the secrets that these changes refer to.
 pub fn carry_over(installed: &AgentFiles, fresh: &mut AgentFiles) -> Edits {
-    let (edited, mut merged) = (parse_config(&installed.config), parse_config(&fresh.config));
-    let mut written = parse_config(&Record::of(&installed.secrets).written);
-    let mut edits = Edits::default();
-    if written.is_null() {
-        written = edits.guess_written("", &edited, &merged);
-    }
-
-    edits.merge("", &written, &edited, &mut merged);
+    let mut merged = parse_config(&fresh.config);
+    let edits = Edits::apply(&Record::of(&installed.secrets).written, &installed.config, &mut merged);
     if !edits.kept.is_empty() {
         fresh.config = format!("{HEADER}{}", to_yaml(&merged));
     }
@@ -43,6 +37,17 @@ pub fn carry_over(installed: &AgentFiles, fresh: &mut AgentFiles) -> Edits {
 }
 
 impl Edits {
+    /// Makes the changes from the text `written` to `edited` in `fresh`. `written` is empty if it is not known.
+    pub(super) fn apply(written: &str, edited: &str, fresh: &mut Value) -> Self {
+        let (mut edits, edited) = (Self::default(), parse_config(edited));
+        let written = match parse_config(written) {
+            Value::Null => edits.guess_written("", &edited, fresh),
+            known => known,
+        };
+        edits.merge("", &written, &edited, fresh);
+        edits
+    }
+
     /// The part of a configuration that `init` may have written. Its values that change count as dropped.
     fn guess_written(&mut self, section: &str, edited: &Value, fresh: &Value) -> Value {
         let mut written = Mapping::new();

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{Choices, Secrets};
+use super::{Choices, Record, Secrets};
 use crate::settings::{MilvusSettings, Overrides, Queue, Storage};
 use crate::{Error, ErrorKind, Result};
 
@@ -24,6 +24,8 @@ pub struct Milvus {
     pub host: Option<String>,
     /// Why its message queue is not archived; `None` if it is.
     pub queue_obstacle: Option<String>,
+    /// Whether the user has asked for that.
+    pub skips_queue: bool,
     /// The folders and files that the agent mounts.
     pub(super) paths: Vec<String>,
     copies: Copies,
@@ -51,7 +53,17 @@ impl Milvus {
     /// A Milvus without a known release, whose files have not been looked at.
     pub(super) fn new(name: String, settings: MilvusSettings, overrides: Overrides) -> Self {
         let (paths, copies) = Default::default();
-        Self { name, version: None, settings, overrides, host: None, queue_obstacle: None, paths, copies }
+        Self {
+            name,
+            version: None,
+            settings,
+            overrides,
+            host: None,
+            queue_obstacle: None,
+            skips_queue: false,
+            paths,
+            copies,
+        }
     }
 
     /// The certificate with which it serves its clients, followed by others, if it has one.
@@ -85,7 +97,8 @@ impl Milvus {
         for (_, path) in settings.variables.iter_mut().filter(|(name, _)| names_file(name)) {
             let _ = self.mount(path, files);
         }
-        self.queue_obstacle = self.reach_queue(&mut settings.queue, files, choices).err();
+        self.skips_queue = choices.skips_queue || !choices.replaces && Record::of(files.installed).skips_queue;
+        self.queue_obstacle = self.reach_queue(&mut settings.queue, files).err();
 
         if let Some(tls) = &mut settings.tls {
             let [own, issuer] = [&tls.cert_file, &tls.ca_file].map(|path| (files.read)(&files.locate(path)));
@@ -104,9 +117,9 @@ impl Milvus {
     }
 
     /// Returns why the queue is not archived.
-    fn reach_queue(&mut self, queue: &mut Queue, files: &MilvusFiles<'_>, choices: &Choices) -> Result<(), String> {
+    fn reach_queue(&mut self, queue: &mut Queue, files: &MilvusFiles<'_>) -> Result<(), String> {
         match queue {
-            _ if choices.skips_queue => Err("--no-queue was given".to_owned()),
+            _ if self.skips_queue => Err("--no-queue was given".to_owned()),
             Queue::Other(kind) => Err(format!("Eyrie does not read {kind}")),
             Queue::Rocksmq { path } | Queue::LocalWoodpecker { path } => {
                 self.mount(path, files).ok_or_else(|| format!("{path} is not on a volume that can be shared"))

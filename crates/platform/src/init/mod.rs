@@ -51,6 +51,8 @@ pub struct Choices {
     pub overrides: Overrides,
     /// Leaves Milvus's message queue alone.
     pub skips_queue: bool,
+    /// Whether that choice of an earlier run ends.
+    pub replaces: bool,
     /// The archive, if it is a folder.
     pub archive_folder: Option<PathBuf>,
 }
@@ -140,6 +142,11 @@ pub trait Site {
 
     /// How the Compose project was started, if this is one.
     fn origin(&self) -> Option<&Origin>;
+
+    /// The agent's Compose file without the user's changes, and these; empty elsewhere.
+    fn describe_service(&self) -> (String, Edits) {
+        Default::default()
+    }
 
     /// Starts the installed agent. A container that exists is replaced, so that it does not wait for its next attempt.
     ///

@@ -14,6 +14,10 @@ pub struct Record {
     pub overrides: Overrides,
     /// `eyrie.yaml` as `init` would have written it without the user's changes.
     pub written: String,
+    /// The same for the agent's Compose file.
+    pub written_service: String,
+    /// Whether `--no-queue` was given.
+    pub skips_queue: bool,
     /// Where Milvus had its data, by its settings.
     pub milvus: Locations,
     /// The same by the agent's `eyrie.yaml`, with which the backup was tested.

@@ -4,7 +4,7 @@ use serde::de::DeserializeOwned;
 
 use super::diagnosis::{Case, refusal, unsupported_store};
 use super::journal::requested_point;
-use super::task::{Findings, Order, PROTOCOL, Point, Restored, Snapshot, Task, Verified, Written};
+use super::task::{Findings, Order, PROTOCOL, Point, Rehearsed, Restored, Snapshot, Task, Verified, Written};
 use super::{
     Access, Journal, Options, Part, Progress, Report, Site, Step, StoreLayout, cluster_of, neighbors, own_store, report,
 };
@@ -84,18 +84,17 @@ impl Recovery<'_> {
         Ok(Prepared::Plan(Box::new(journal)))
     }
 
-    /// Plans a restore of the newest point in time, which `options` must ask for, and changes nothing. Returns why the
-    /// rows of the running Milvus cannot be checked, if they cannot.
+    /// Plans a restore of the newest point in time, which `options` must ask for, and changes nothing.
     ///
     /// # Errors
     /// No such restore would be possible.
-    pub fn rehearse(&mut self) -> Result<Option<String>> {
+    pub fn rehearse(&mut self) -> Result<Rehearsed> {
         let point = requested_point(self.site.layout(), self.options);
         let findings: Findings = self.ask(Access::ReadMilvus, None, Task::Examine(point))?;
         let layout = self.site.layout();
         Case { findings: &findings, layout, options: self.options, members_with_data: 0, is_half_restored: false }
             .diagnose()?;
-        Ok(findings.live.ok().filter(|live| live.is_running).and_then(|live| live.problem))
+        Ok(findings.into())
     }
 
     /// Executes the remaining steps. The journal stays until [`Site::delete_journal`], so that the report is not lost.

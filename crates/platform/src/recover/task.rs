@@ -171,6 +171,22 @@ pub struct Findings {
     pub is_bucket_used: bool,
 }
 
+/// What the plan of a recovery has found out about the running Milvus.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rehearsed {
+    /// Why its rows cannot be checked.
+    pub unchecked_rows: Option<String>,
+    /// One sentence for each collection that has lost files.
+    pub damage: Vec<String>,
+}
+
+impl From<Findings> for Rehearsed {
+    fn from(findings: Findings) -> Self {
+        let live = findings.live.unwrap_or_default();
+        Self { unchecked_rows: live.problem.filter(|_| live.is_running), damage: live.damage.unwrap_or_default().lines }
+    }
+}
+
 /// Milvus according to its running store.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Live {

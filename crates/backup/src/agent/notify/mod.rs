@@ -196,7 +196,13 @@ async fn post(target: &Target, plain: &[u8], notice: &Notice) -> Result<(), Stri
     let failed = |error: reqwest::Error| cause(error);
     // an error means that a provider is already installed
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let client = reqwest::Client::builder().timeout(NOTICE_LIMIT).redirect(keeping_body()).build().map_err(failed)?;
+    let builder = || reqwest::Client::builder().timeout(NOTICE_LIMIT).redirect(keeping_body());
+    // it fails on a system without certificates, which plain HTTP does not need
+    let client = match builder().build() {
+        Err(_) if url.scheme() == "http" => builder().tls_certs_only([]).build(),
+        built => built,
+    };
+    let client = client.map_err(failed)?;
     let response =
         client.post(url).header("content-type", "application/json").body(body).send().await.map_err(failed)?;
 

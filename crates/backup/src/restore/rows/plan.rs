@@ -239,7 +239,8 @@ impl RowPlanner<'_> {
 
     /// Returns whether the queue's content must be moved aside.
     async fn check_unused(&self, queue: &Queue, config: &QueueConfig, channels: &[Channel]) -> Result<bool> {
-        if self.is_resumed() || self.changes.queue.is_private() || self.changes.queue_use == OldQueueUse::Delete {
+        let is_deleted = self.changes.queue_use == OldQueueUse::Delete && self.survey.later_write_ms.is_none();
+        if self.is_resumed() || self.changes.queue.is_private() || is_deleted {
             return Ok(false);
         }
         let is_empty = queue.is_empty(channels).await.map_err(|error| {

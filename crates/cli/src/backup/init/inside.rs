@@ -13,6 +13,7 @@ use eyrie_object_storage::crypto::Identities;
 use eyrie_platform::Output;
 use eyrie_platform::init::config::IDENTITY;
 use eyrie_platform::init::{AgentFiles, Locations, Secrets, Site};
+use eyrie_platform::recover::task::Rehearsed;
 use eyrie_platform::settings::RunningSettings;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -106,8 +107,8 @@ pub(super) fn status(site: &dyn Site, files: &AgentFiles) -> eyrie_platform::Res
     parse(&site.eyrie().output(&["backup", "init", "--inside=status"], &request(site, files, Checks::default()))?)
 }
 
-/// Returns why the rows of the running Milvus cannot be checked, if they cannot.
-pub(super) fn rehearse(site: &dyn Site, files: &AgentFiles) -> eyrie_platform::Result<Option<String>> {
+/// Plans the recovery of a Milvus without containers.
+pub(super) fn rehearse(site: &dyn Site, files: &AgentFiles) -> eyrie_platform::Result<Rehearsed> {
     parse(&site.eyrie().output(&["backup", "init", "--inside=rehearse"], &request(site, files, Checks::default()))?)
 }
 

@@ -89,7 +89,7 @@ pub(super) struct Init {
     /// Eyrie's container image [default: that of the installed agent, or that of this build]
     #[arg(long, value_name = "IMAGE", conflicts_with = "from")]
     image: Option<String>,
-    /// Do not archive Milvus's message queue; the agent then makes Milvus flush every minute
+    /// Do not archive Milvus's message queue, until a --replace without this flag; the agent then makes Milvus flush every minute
     #[arg(long)]
     no_queue: bool,
     /// Print manifests and configuration, with their secrets, instead of applying them
@@ -177,6 +177,7 @@ impl Init {
             own_image: OWN_IMAGE.to_owned(),
             overrides: Overrides::parse(&self.set)?,
             skips_queue: self.no_queue,
+            replaces: self.replace,
             archive_folder,
         };
 

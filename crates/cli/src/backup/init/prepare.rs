@@ -42,7 +42,9 @@ impl Draft<'_> {
     fn write(&self, keys: &Keys) -> (AgentFiles, Edits) {
         let mut files = agent_files(&self.milvus, self.site.layout(), self.archive, keys, &self.access);
         let written = files.config.clone();
-        let edits = carry_over(self.installed, &mut files);
+        let (mut edits, (_, of_service)) = (carry_over(self.installed, &mut files), self.site.describe_service());
+        edits.kept.extend(of_service.kept);
+        edits.dropped.extend(of_service.dropped);
         files.secrets.insert(Record::NAME.to_owned(), self.record(written, &files.config).to_text());
         (files, edits)
     }
@@ -51,6 +53,8 @@ impl Draft<'_> {
         Record {
             overrides: self.milvus.overrides.clone(),
             written,
+            written_service: self.site.describe_service().0,
+            skips_queue: self.milvus.skips_queue,
             milvus: Locations::of(&self.milvus.settings),
             agent: Locations::of_config(config),
             requires_login: self.milvus.settings.requires_login,
@@ -114,8 +118,8 @@ impl Init {
             if !has_same_content(&fresh, &installed) || self.image.is_some() {
                 line("Kept      the installed configuration and image. To write them again, add --replace");
             }
-            let record = draft.record(Record::of(&installed.secrets).written, &installed.config);
-            (installed.clone(), record)
+            let Record { written, written_service, skips_queue, .. } = Record::of(&installed.secrets);
+            (installed.clone(), Record { written_service, skips_queue, ..draft.record(written, &installed.config) })
         } else {
             if !edits.kept.is_empty() {
                 line(&format!("Kept      your changes of {}", printable(edits.kept.join(", "))));

@@ -5,6 +5,7 @@ use std::time::Duration;
 use eyrie_platform::compose::ComposeSite;
 use eyrie_platform::init::config::IDENTITY;
 use eyrie_platform::kubernetes::{Kubectl, KubernetesSite};
+use eyrie_platform::recover::task::Rehearsed;
 use eyrie_platform::recover::{Choice, Options, Recovery, Site};
 use eyrie_platform::settings::Secret;
 use eyrie_platform::{Error, ErrorKind, Result};
@@ -20,8 +21,7 @@ const WAIT_LIMIT: Duration = Duration::from_secs(60);
 pub(super) struct Rehearsal {
     /// Why a recovery would fail.
     pub(super) failure: Option<Error>,
-    /// Why the rows of the running Milvus cannot be checked.
-    pub(super) unchecked_rows: Option<String>,
+    pub(super) found: Rehearsed,
     pub(super) warnings: Vec<String>,
 }
 
@@ -39,9 +39,9 @@ impl Init {
             Ok(None) => inside::rehearse(prepared.site.as_ref(), &prepared.files),
         };
         match planned {
-            Ok(unchecked) => {
+            Ok(found) => {
                 line("Recovery  planned, and not carried out");
-                Rehearsal { unchecked_rows: unchecked, ..rehearsal }
+                Rehearsal { found, ..rehearsal }
             }
             Err(error) => Rehearsal { failure: Some(error), ..rehearsal },
         }

@@ -30,8 +30,13 @@ pub(super) fn describe(milvus: &Milvus) -> String {
         Queue::Other(kind) => kind.clone(),
     };
     let (endpoints, root) = (settings.etcd.endpoints.join(","), &settings.etcd.root_path);
+    let stated: Vec<&str> = milvus.overrides.iter().map(|(name, _)| name).collect();
+    let stated = match stated[..] {
+        [] => String::new(),
+        _ => format!("\nStated    {}; --set with only the name ends that", stated.join(", ")),
+    };
     format!(
-        "Milvus    {}{version}\netcd      {endpoints}{embedded}, root path {root}\nObjects   {objects}\nQueue     {queue}",
+        "Milvus    {}{version}\netcd      {endpoints}{embedded}, root path {root}\nObjects   {objects}\nQueue     {queue}{stated}",
         milvus.name
     )
 }
@@ -83,7 +88,7 @@ pub(super) fn conclude(prepared: &Prepared, outcome: &Outcome, rehearsal: &Rehea
         None => line(&format!("\n{}", outcome.headline)),
     }
 
-    let unchecked = match (&prepared.findings.api, &rehearsal.unchecked_rows) {
+    let unchecked = match (&prepared.findings.api, &rehearsal.found.unchecked_rows) {
         (Some(ApiState::Down(why)), None) => {
             Some(format!("Milvus does not respond ({why}), so its login was not tested. Run this again once it does"))
         }
@@ -117,6 +122,11 @@ pub(super) fn describe_agent(prepared: &Prepared, is_on_host: bool) {
 
 /// Why `recover` would fail, and what to do.
 fn find_obstacle(findings: &Findings, rehearsal: &Rehearsal) -> Option<(String, String)> {
+    if !rehearsal.found.damage.is_empty() {
+        let cause = format!("MILVUS HAS LOST FILES: {}", printable(rehearsal.found.damage.join("; ")));
+        return Some((cause, "run `eyrie backup recover` with the same flag for Milvus".to_owned()));
+    }
+
     let unchecked = |why: &str| format!("`recover` could not check the restored rows: {}", printable(why));
     match (&findings.api, &rehearsal.failure) {
         (Some(ApiState::Denied(why)), _) => Some((unchecked(why), LOGIN_ADVICE.to_owned())),
@@ -125,7 +135,7 @@ fn find_obstacle(findings: &Findings, rehearsal: &Rehearsal) -> Option<(String, 
                         correct `milvus.address` and its certificates in the agent's eyrie.yaml (docs/backup.md)";
             Some((unchecked(why), next.to_owned()))
         }
-        (Some(ApiState::Down(why)), _) if rehearsal.unchecked_rows.is_some() => {
+        (Some(ApiState::Down(why)), _) if rehearsal.found.unchecked_rows.is_some() => {
             let next = "if Milvus is starting, run this again. Otherwise let the agent reach that address, as with a \
                         NetworkPolicy, or correct `milvus.address` in its eyrie.yaml";
             Some((unchecked(why), next.to_owned()))

@@ -125,7 +125,8 @@ fn wait_for_point(site: &dyn Site, files: &AgentFiles) -> Result<(Value, String)
         }
         if pending != shown && shown_at.is_none_or(|at| at.elapsed() > PROGRESS_INTERVAL) {
             shown_at = Some(Instant::now());
-            line(&format!("Waiting   {pending}"));
+            // the agent's advice is for its own flags
+            line(&format!("Waiting   {}", pending.lines().next().unwrap_or_default()));
             shown = pending;
         }
         std::thread::sleep(POLL);

@@ -11,7 +11,7 @@ use eyrie_archive::{Period, PointInTime};
 use eyrie_backup::repository::point_in_time::parse_at_or_label;
 use eyrie_basics::UnixMillis;
 use eyrie_object_storage::bucket::SecretSource;
-use eyrie_platform::compose::ComposeSite;
+use eyrie_platform::compose::{Compose, ComposeSite};
 use eyrie_platform::kubernetes::{Kubectl, KubernetesSite, ReleaseName};
 use eyrie_platform::limits::WORKERS_MAX;
 use eyrie_platform::recover::task::StoreFormat;
@@ -111,6 +111,14 @@ pub(super) struct Recover {
 impl Recover {
     pub(super) async fn run(&self) -> i32 {
         if self.kubernetes.is_none() && self.compose.is_empty() && self.container.is_none() {
+            if let Some(flag) = self.settings.config_file().and_then(|config| Compose::find_flag(config)) {
+                let error = Error::new(ErrorKind::Unsupported, "the Milvus of this configuration runs in containers");
+                return print_error(
+                    self.output,
+                    &error.safe("Nothing was changed").advise(format!("add {flag}")),
+                    REFUSED,
+                );
+            }
             return self.recover_plain().await.unwrap_or_else(|error| print_error(self.output, &error, REFUSED));
         }
         self.recover().unwrap_or_else(|error| print_error(self.output, &error, REFUSED))

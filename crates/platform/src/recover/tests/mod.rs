@@ -465,7 +465,7 @@ fn a_rehearsal_changes_nothing_and_finds_what_a_recovery_would_refuse() {
     let rehearse =
         |site: &mut FakeSite| Recovery { site, options: &options(Some("latest")), progress: &|_| {} }.rehearse();
     let mut site = FakeSite::new(Ok(healthy()));
-    assert_eq!(rehearse(&mut site).unwrap(), None);
+    assert_eq!(rehearse(&mut site).unwrap(), task::Rehearsed::default());
     assert!(site.journal.is_none() && site.written.is_empty() && site.started.len() == 3);
 
     site.findings.live.as_mut().unwrap().roots.push("other".into());
