@@ -161,3 +161,27 @@ fn an_embedded_etcd_is_reached_by_the_name_of_its_service() {
         json!({"type": "bind", "source": "/host/milvus", "target": "/var/lib/milvus", "read_only": true})
     );
 }
+
+#[test]
+fn the_users_changes_of_the_service_stay() {
+    let folder = tempfile::tempdir().unwrap();
+    let open = |record: Record, image: &str| {
+        let config = json!({"name": "p", "services": {"milvus": {"command": ["milvus", "run", "standalone"]}}});
+        let project = project_of(&config, &[], record, |_| Ok(None)).unwrap();
+        let compose = Compose::choose(&[folder.path().join("compose.yaml")], Vec::new(), None).unwrap();
+        ComposeSite::new(compose, &project, &Choices { image: Some(image.into()), ..Choices::default() }).unwrap()
+    };
+    let (written_service, _) = open(Record::default(), "eyrie:old").describe_service();
+    let edited = written_service.replace("    restart:", "    mem_limit: 2g\n    restart:");
+
+    // release 0.2.0 has left no record
+    for record in [Record { written_service, ..Record::default() }, Record::default()] {
+        let path = folder.path().join(crate::compose::AGENT_FILE);
+        std::fs::write(&path, &edited).unwrap();
+        open(record, "eyrie:new").install(&AgentFiles::default()).unwrap();
+        assert_eq!(
+            parse_config(&std::fs::read_to_string(path).unwrap()),
+            parse_config(&edited.replace(":old", ":new"))
+        );
+    }
+}
