@@ -209,12 +209,13 @@ fn invalid(error: impl std::fmt::Display) -> Error {
 /// Converts a GCS listing page: names that need one become tokens, and common prefixes with such names are omitted.
 fn google_listing(text: &[u8]) -> serde_json::Result<Vec<u8>> {
     let mut page: serde_json::Value = serde_json::from_slice(text)?;
-    for object in page["items"].as_array_mut().into_iter().flatten() {
+    // Google omits empty lists, and an index would add them as null
+    for object in page.get_mut("items").and_then(serde_json::Value::as_array_mut).into_iter().flatten() {
         if let Some(name) = object["name"].as_str() {
             object["name"] = passed(name).into();
         }
     }
-    if let Some(folders) = page["prefixes"].as_array_mut() {
+    if let Some(folders) = page.get_mut("prefixes").and_then(serde_json::Value::as_array_mut) {
         folders.retain(|folder| folder.as_str().is_some_and(|folder| passed_prefix(folder) == folder));
     }
     serde_json::to_vec(&page)
@@ -271,6 +272,6 @@ mod tests {
         let page: serde_json::Value = serde_json::from_slice(&page).unwrap();
         assert_eq!((&page["items"][0]["size"], &page["prefixes"]), (&"1".into(), &serde_json::json!(["a/"])));
         assert_eq!(true_name(page["items"][1]["name"].as_str().unwrap()), "/c");
-        assert!(google_listing(b"{}").is_ok());
+        assert_eq!(google_listing(b"{}").unwrap(), b"{}");
     }
 }

@@ -161,7 +161,14 @@ impl Temporary {
             }
             // Some network file systems don't support this flag but support hard links.
             Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {
-                fs::linkat(folder, self.name.as_str(), folder, name.as_str(), AtFlags::empty())
+                match fs::linkat(folder, self.name.as_str(), folder, name.as_str(), AtFlags::empty()) {
+                    Err(Errno::PERM | Errno::NOSYS | Errno::OPNOTSUPP) => {
+                        let cause = "this file system has neither hard links nor a rename that refuses to replace, so two \
+                                     writers could overwrite each other; use another one, or the bucket behind this mount";
+                        return Err(StoreError::permanent(ErrorKind::Config, cause));
+                    }
+                    linked => linked,
+                }
             }
             Err(errno) => Err(errno),
         };

@@ -235,6 +235,12 @@ pub(super) fn stat(headers: &HeaderMap) -> Result<Stat, StoreError> {
     Ok(Stat { len, etag: header("etag").map(str::to_owned), modified })
 }
 
+/// Whether a response has these bytes of an object of `len` bytes. Some stores send a part with the status 200.
+pub(super) fn has_range(status: u16, headers: &HeaderMap, asked: std::ops::Range<u64>, len: u64) -> bool {
+    let exact = format!("bytes {}-{}/{len}", asked.start, asked.end.saturating_sub(1));
+    status == 206 || asked == (0..len) || headers.get("content-range").is_some_and(|range| *range == *exact)
+}
+
 fn time(read: reqsign_core::Result<Timestamp>) -> Option<SystemTime> {
     read.ok().map(Timestamp::as_system_time)
 }
@@ -246,6 +252,13 @@ mod tests {
     fn refusal(status: u16, code: &str, message: &str) -> ErrorResponse {
         let body = format!("<?xml version=\"1.0\"?><Error><Code>{code}</Code><Message>{message}</Message></Error>");
         ErrorResponse::read(status, &HeaderMap::new(), &body)
+    }
+
+    #[test]
+    fn a_part_with_the_status_of_a_whole_needs_its_exact_range() {
+        let with = |range: &str| HeaderMap::from_iter([("content-range".parse().unwrap(), range.parse().unwrap())]);
+        assert!(has_range(200, &with("bytes 5-9/20"), 5..10, 20));
+        assert!(!has_range(200, &with("bytes 0-19/20"), 5..10, 20) && !has_range(200, &HeaderMap::new(), 5..10, 20));
     }
 
     #[test]

@@ -14,7 +14,7 @@ use reqwest::Method;
 
 use super::client::{Call, Client, Failure};
 use super::place::no_address;
-use super::response::{Page, stat};
+use super::response::{Page, has_range, stat};
 use super::upload::Upload;
 use crate::ErrorKind;
 use crate::backends::http::{PATH, broken};
@@ -134,7 +134,7 @@ impl ObjectStore for S3 {
                 response => response?,
             };
             let (stat, server) = (stat(response.headers())?, self.client.server());
-            if response.status().as_u16() != 206 && range.within(stat.len) != (0..stat.len) {
+            if !has_range(response.status().as_u16(), response.headers(), range.within(stat.len), stat.len) {
                 return Err(StoreError::permanent(ErrorKind::Config, "the store does not support range requests"));
             }
             let bytes = response.bytes_stream().map_err(move |error| broken(&server, error));

@@ -52,10 +52,12 @@ impl Upload {
         call.query = vec![("uploads", "")];
         call.headers = headers;
         let text = client.text(&call).await?;
+        // rclone has another name for the root element
+        let of_rclone = |error| value(&text, "InitiateMultipartUpload", "UploadId").or(Err(error));
         Ok(Self {
             client: client.clone(),
             key: key.clone(),
-            id: value(&text, "InitiateMultipartUploadResult", "UploadId")?,
+            id: value(&text, "InitiateMultipartUploadResult", "UploadId").or_else(of_rclone)?,
             attempts,
             sending: JoinSet::new(),
             arrived: BTreeMap::new(),
