@@ -73,18 +73,22 @@ fn missing_objects_are_known_without_their_record() -> Result<()> {
 }
 
 #[test]
-fn only_old_orphans_are_deleted() -> Result<()> {
+fn only_old_orphans_with_the_names_of_a_backup_are_deleted() -> Result<()> {
     let milvus = SmallMilvus::start()?;
     milvus.configure(SHORT_RETENTION)?;
     back_up_segment(&milvus, 1)?;
-    for name in ["old", "new"] {
-        fs::write(milvus.path("archive/objects").join(name), "left by a killed writer")?;
+    let (old, new) = ("objects/insert_log/old", "objects/insert_log/new");
+    let of_others = ["objects/photos.tar", "full/monday.dump", "index/words.jsonl"];
+    for name in [old, new].iter().chain(&of_others) {
+        fs::write(milvus.path("archive").join(name), "no record names this")?;
     }
-    backdate(&milvus, "objects/old")?;
+    [old].iter().chain(&of_others).try_for_each(|name| backdate(&milvus, name))?;
 
+    let planned = milvus.backup("expire --dry-run")?;
+    assert!(planned.text.contains(old), "{planned:?}");
     milvus.backup_ok("expire")?;
-    assert!(!milvus.path("archive/objects/old").exists());
-    assert!(milvus.path("archive/objects/new").exists());
+    assert!(!milvus.path("archive").join(old).exists());
+    assert!([new].iter().chain(&of_others).all(|name| milvus.path("archive").join(name).exists()));
     Ok(())
 }
 

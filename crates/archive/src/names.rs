@@ -316,6 +316,27 @@ pub fn object_source(name: &StoredPath) -> Option<SourcePath> {
     (again.as_ref() == Ok(name)).then_some(source)
 }
 
+/// Whether a name has the form of a full snapshot, a segment, a file of a row log, an index file, a checkpoint or a pack.
+pub fn is_data_file(name: &str) -> bool {
+    let inner = strip(strip(name, ".age").0, ".zst").0;
+    let Some((stem, ending)) = inner.rsplit_once('.') else { return false };
+    let is_number = |text: &str, digits: usize| text.len() >= digits && text.bytes().all(|byte| byte.is_ascii_digit());
+    let has_numbers = |text: &str, count: usize| {
+        let Some((numbers, nonce)) = text.rsplit_once('-') else { return false };
+        word(nonce).is_ok() && numbers.split('-').count() == count && numbers.split('-').all(|one| is_number(one, 12))
+    };
+
+    match (&stem.split('/').collect::<Vec<_>>()[..], ending) {
+        (["full", timeline, file], "snap") => is_number(timeline, 4) && has_numbers(file, 1),
+        (["tail", timeline, file], "tail") | (["rows", timeline, file], "rows") => {
+            is_number(timeline, 4) && has_numbers(file, 2)
+        }
+        (["index", file], "jsonl" | "parts") => has_numbers(file, 1),
+        (["index", list, part], "jsonl") => has_numbers(list, 1) && is_number(part, 6),
+        _ => checkpoint_seq(name).is_some() || pack_id(name).is_some(),
+    }
+}
+
 fn seq_of(name: &str, folder: &str) -> Option<Seq> {
     let digits = name.strip_prefix(folder)?.strip_suffix(".json")?;
     if digits.len() < 12 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -340,4 +361,29 @@ fn word(nonce: &str) -> Result<&str, Error> {
         ));
     }
     Ok(nonce)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_of_others_in_the_same_folders_are_told_apart() {
+        let (line, wrap) = (TimelineId(1), Encoding { zstd: true, age: true });
+        for own in [
+            full(line, Revision(7), "a1", wrap),
+            tail(line, Revision(7), Revision(9), "a1", Encoding::default()),
+            rows(line, 1, 2, "a1"),
+            index(Seq(3), "a1", wrap),
+            index_list(Seq(3), "a1"),
+            index_part(Seq(3), "a1", 1, wrap),
+        ] {
+            assert!(is_data_file(own.as_ref().unwrap().as_str()), "{own:?}");
+        }
+        for other in
+            ["full/monday.dump", "full/2026/12-28.snap", "index/words.jsonl", "rows/0001/a.rows", "packs/a.pack"]
+        {
+            assert!(!is_data_file(other), "{other}");
+        }
+    }
 }

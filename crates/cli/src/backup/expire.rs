@@ -145,6 +145,9 @@ impl Expire {
         }
         if prepared.orphans > 0 {
             page += &format!("{} orphaned files of interrupted runs\n", prepared.orphans);
+            for name in prepared.list_orphans() {
+                page += &format!("  {}\n", eyrie_text::printable(name.as_str()));
+            }
         }
         if prepared.repacked.packs > 0 {
             let packs = plural(prepared.repacked.packs, "mostly unused pack");

@@ -82,6 +82,11 @@ pub struct Gone {
 }
 
 impl Prepared {
+    /// The names of the orphans; none if another process has made the plan.
+    pub fn list_orphans(&self) -> impl Iterator<Item = StoredPath> {
+        self.orphan_names.iter()
+    }
+
     /// Whether there is nothing to delete.
     pub fn is_empty(&self) -> bool {
         self.plan.is_empty() && self.objects.count == 0 && self.orphans == 0 && self.unswept.is_empty()

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use eyrie_archive::packs::packs_in_use;
-use eyrie_archive::{Catalog, Index, Policy, StoredPath, UnixMillis, names, retention};
+use eyrie_archive::{Catalog, Index, Policy, SourcePath, StoredPath, UnixMillis, names, retention};
+use eyrie_milvus::object::ObjectRoot;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::{PagedList, PagedMap, Sorter};
 use futures::StreamExt;
@@ -44,6 +45,7 @@ pub(super) async fn find_orphans(
             packs.extend(names::pack_id(&entry.key));
             if modified_at(&entry.stat).is_some_and(|at| now.since(at) >= min_age_ms)
                 && let Ok(path) = StoredPath::new(entry.key)
+                && has_own_name(&path)
             {
                 old.push(path, ());
             }
@@ -64,4 +66,11 @@ pub(super) async fn find_orphans(
         orphans
     })
     .await
+}
+
+/// Others may have files in folders of the same names. An object counts if it has a nonce, or is in a folder of Milvus.
+fn has_own_name(path: &StoredPath) -> bool {
+    let is_of_milvus = |source: SourcePath| ObjectRoot::of_object(source.as_str()).is_some();
+    names::is_data_file(path.as_str())
+        || names::object_source(path).is_some_and(|source| names::object_nonce(path).is_some() || is_of_milvus(source))
 }
