@@ -95,6 +95,11 @@ fn one_command_protects_a_real_milvus_with_an_embedded_etcd() -> Result<()> {
     wait_until(LIMIT, || has_rows().is_ok());
     has_rows()?;
 
+    let (logs, away) = (machine.path("milvus/objects/stats_log"), machine.path("milvus/away"));
+    std::fs::rename(&logs, &away)?;
+    machine.backup(INIT, 1, "MILVUS HAS LOST FILES")?;
+    std::fs::rename(&away, &logs)?;
+
     end_agent(&machine)?;
     machine.backup(INIT, 2, "--continue-archive")?;
     machine.backup(&format!("{INIT} --continue-archive"), 0, "Milvus is protected")?;

@@ -92,6 +92,8 @@ fn a_rollback_deletes_the_topics_only_once_it_is_planned() -> Result<()> {
     let broker = BrokerSetup::choose()?.unwrap_or(BrokerSetup::Open(Product::Kafka));
     let mut deployment = Deployment::start(Rng::new(1), Some(broker), &[])?;
     drop(deployment.start_writer()?);
+    // topics with writes after the last time tick would stay
+    deployment.wait_until_protected()?;
     deployment.milvus = None;
     std::thread::sleep(Duration::from_secs(SESSION_TTL_SECS.unsigned_abs() + 5));
 

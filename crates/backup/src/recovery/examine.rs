@@ -14,6 +14,7 @@ use super::verify::{Expected, await_backup, check_collections};
 use super::worker::{Worker, to_failure};
 use crate::live::BucketVerdict;
 use crate::repository::RequestedPoint;
+use crate::repository::WritesEnd;
 use crate::repository::point_in_time::format_at;
 use crate::restore::RestorePlan;
 use crate::{ErrorKind, Result};
@@ -75,9 +76,9 @@ impl Worker {
             return Ok(live);
         }
 
-        if point.at.is_none() {
+        if point.at.is_none() || point.is_rehearsal {
             self.examine_bucket(&mut live).await;
-            if let Some(queue) = self.point(point)?.queue() {
+            if let Some(queue) = self.point(point)?.queue().filter(|_| !point.is_rehearsal) {
                 match store.has_queue(&self.config, &queue).await {
                     Ok(has_queue) => live.lacks_queue = !has_queue,
                     Err(error) if error.kind == ErrorKind::SourceUnusable => live.queue_damage = Some(error.cause),
@@ -169,6 +170,7 @@ impl Worker {
             object_count: plan.objects.as_ref().map_or(0, |objects| objects.wanted),
             object_bytes: plan.objects.as_ref().map_or(0, |objects| objects.copy_bytes),
             has_objects,
+            is_newest: plan.point.writes == WritesEnd::Newest,
             is_in_bucket: recovered.is_in_bucket,
             can_replace_queue: recovered.can_replace_queue(),
             has_broker: recovered.queue().is_some_and(|queue| queue.kind().is_broker()),

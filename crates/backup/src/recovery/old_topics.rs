@@ -21,8 +21,7 @@ pub struct OldTopics {
     queue: QueueConfig,
     prefix: String,
     timeline: TimelineId,
-    /// The time that Milvus goes back to.
-    time: String,
+    is_newest: bool,
 }
 
 impl OldTopics {
@@ -39,7 +38,7 @@ impl OldTopics {
             queue: config.milvus.as_ref()?.queue.clone()?,
             prefix: preview.topic_prefix.clone()?,
             timeline: TimelineId(preview.timeline),
-            time: preview.rows_until.clone().unwrap_or_else(|| preview.time.clone()),
+            is_newest: preview.is_newest,
         };
         let catalog = read_catalog(config).await.ok()?;
         found.select(&catalog).can_be_cleared().await.then_some(found)
@@ -60,20 +59,15 @@ impl OldTopics {
     }
 
     fn select<'a>(&'a self, catalog: &'a Catalog) -> Topics<'a> {
-        Topics { config: &self.queue, prefix: &self.prefix, archived: find_archived_end(catalog, self.timeline) }
+        let archived = find_archived_end(catalog, self.timeline);
+        Topics { config: &self.queue, prefix: &self.prefix, archived, is_newest: self.is_newest }
     }
 }
 
 /// Formats as a part of the plan.
 impl std::fmt::Display for OldTopics {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "Milvus goes back to {}, and loses all later writes. First, its topics {}-* in {} are deleted; the archive has all \
-             their writes.",
-            self.time,
-            eyrie_text::printable(&self.prefix),
-            self.queue
-        )
+        let (prefix, queue) = (eyrie_text::printable(&self.prefix), &self.queue);
+        write!(f, "First, Milvus's topics {prefix}-* in {queue} are deleted; the archive has all their writes.")
     }
 }

@@ -119,7 +119,8 @@ pub async fn examine_plain(config: &Config, archive: &Archive, options: &Options
 /// No such restore would be possible.
 #[boxed(?Send)]
 pub async fn rehearse_plain(config: &Config, archive: &Archive) -> Result<Rehearsed> {
-    let point = Point { at: Some("latest".to_owned()), rocksmq: rocksmq_of(config), ..Point::default() };
+    let point =
+        Point { at: Some("latest".to_owned()), is_rehearsal: true, rocksmq: rocksmq_of(config), ..Point::default() };
     let root = config.milvus_root().unwrap_or(DEFAULT_ROOT);
     let findings = create_worker(config, archive, root, (&[], Duration::ZERO), &point).examine(&point).await?;
     if let Some(Err(failure)) = findings.preview.clone() {

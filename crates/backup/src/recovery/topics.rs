@@ -29,6 +29,8 @@ pub(super) struct Topics<'a> {
     pub(super) prefix: &'a str,
     /// The end of the row log that has their writes. Without one, they must have none.
     pub(super) archived: Option<&'a RowMark>,
+    /// Whether the restore is meant to have the newest of these writes.
+    pub(super) is_newest: bool,
 }
 
 impl Topics<'_> {
@@ -74,6 +76,12 @@ impl Topics<'_> {
     async fn survey(&self, queue: &Queue) -> Result<Result<Vec<String>, String>> {
         let mut names = queue.list_topics().await?;
         names.retain(|name| self.is_own(name));
+        // a restore ends at the last time tick
+        let unfinished = self.archived.filter(|log| self.is_newest && log.newest_ms > log.complete_ms);
+        if let Some(log) = unfinished.filter(|_| !names.is_empty()) {
+            return Ok(Err(format!("it has writes after {} that the archive cannot restore", log.complete_ms)));
+        }
+
         for name in names.iter().filter(|name| self.has_number(name, ROW_TOPIC)) {
             if let Some(time) = self.find_unarchived_write(queue, name).await? {
                 return Ok(Err(format!(

@@ -121,12 +121,9 @@ impl Worker {
         // with --partial, the row log may be damaged
         let timeline = point.timeline.map(TimelineId).filter(|_| !point.is_partial);
         let archived = timeline.and_then(|timeline| find_archived_end(&catalog, timeline));
-        // a restore ends at the last time tick, and the members' workers cannot read the old queue
-        let is_newest = point.at.as_deref().is_none_or(|at| at == "latest");
-        if let Some(log) = archived.filter(|log| is_newest && log.newest_ms > log.complete_ms) {
-            return Ok(Some(format!("it has writes after {} that the archive cannot restore", log.complete_ms)));
-        }
-        Ok(Topics { config: &config, prefix, archived }.clear(self.timeout(), &self.reporter).await)
+        Ok(Topics { config: &config, prefix, archived, is_newest: point.is_newest }
+            .clear(self.timeout(), &self.reporter)
+            .await)
     }
 
     async fn heal(&self, label: &str) -> Result<Written> {

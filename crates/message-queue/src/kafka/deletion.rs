@@ -5,6 +5,7 @@ use kafka_protocol::messages::{DeleteTopicsRequest, MetadataRequest};
 
 use super::cluster::{Cluster, exists, to_name};
 use super::connection::check;
+use super::topics::check_creatable;
 use crate::{Result, limits};
 
 /// Those that the user may describe.
@@ -18,6 +19,8 @@ pub(super) async fn delete_topics(cluster: &mut Cluster, names: &[String]) -> Re
     if names.is_empty() {
         return Ok(());
     }
+    check_creatable(cluster, names).await?;
+
     let request = DeleteTopicsRequest::default()
         .with_topic_names(names.iter().map(|name| to_name(name)).collect())
         .with_timeout_ms(limits::KAFKA_OPERATION_TIMEOUT_MS);

@@ -29,6 +29,7 @@ const MILVUS_MESSAGE_BYTES: usize = 10 << 20;
 type Settings = BTreeMap<String, String>;
 
 /// What a restore does to the topics before it writes.
+#[derive(Default)]
 pub(super) struct TopicPlan {
     /// The channels whose topics do not exist.
     missing: Vec<String>,
@@ -156,6 +157,18 @@ impl TopicPlan {
         }
         Ok(())
     }
+}
+
+/// Checks that these topics could be created again after their deletion.
+pub(super) async fn check_creatable(cluster: &mut Cluster, names: &[String]) -> Result<()> {
+    let broker = or_unknown(read_broker_settings(cluster).await)?;
+    if parse(&broker, "auto.create.topics.enable") == Some(true) {
+        return Ok(());
+    }
+    if cluster.find_version::<CreateTopicsRequest>().await? < Some(CREATION_WITH_DEFAULTS) {
+        return Err(Error::config("before Kafka 2.4, Eyrie could not create them again"));
+    }
+    TopicPlan::default().request_creation(cluster, names, Mode::Validate).await
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

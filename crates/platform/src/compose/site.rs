@@ -77,7 +77,8 @@ impl ComposeSite {
         }
         let store = read_store(&compose, &project, &agent);
         let members = store.as_ref().map(|(_, members)| members.clone()).unwrap_or_default();
-        let is_created_again = front.container.is_none() || members.iter().any(|member| member.inner.is_some());
+        let is_created_again = front.container.is_none()
+            || project.settings.etcd.embedded_dir.is_some() && members.iter().any(|member| member.inner.is_some());
         let version = if is_created_again { check_files(&compose, &project)? } else { project.version.clone() };
 
         let layout = Layout {
@@ -331,7 +332,7 @@ fn check_files(compose: &Compose, project: &Project) -> Result<Option<String>> {
     let moved = Locations::of(&project.settings).compare(&Locations::of(&new.settings)).into_iter().next();
     let cause = match moved {
         Some(moved) => format!("Milvus has {} as its `{}`, and these files name {}", moved.own, moved.key, moved.other),
-        None if project.record.requires_login && !new.settings.requires_login => {
+        None if (project.record.requires_login || project.settings.requires_login) && !new.settings.requires_login => {
             "Milvus required a login, and these files would start it without one".to_owned()
         }
         None => return Ok(new.version.clone()),

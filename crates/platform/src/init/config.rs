@@ -57,8 +57,9 @@ impl Access {
     /// The login and the webhooks that an earlier run has installed, unless the user has deleted them.
     pub fn of(installed: &AgentFiles) -> Self {
         let config = parse_config(&super::Record::of(&installed.secrets).written);
+        let without_comments = to_yaml(&parse_config(&installed.config));
         let read_used =
-            |name: &str| installed.secrets.get(name).filter(|_| installed.config.contains(&format!("/{name}")));
+            |name: &str| installed.secrets.get(name).filter(|_| without_comments.contains(&format!("/{name}\n")));
         let login = config["milvus"]["user"].as_str().zip(read_used(MILVUS_PASSWORD));
         let count = config["agent"]["notify"].as_sequence().map_or(0, Vec::len);
         let webhooks = (1..=count).filter_map(|number| read_used(&format!("{WEBHOOK}{number}")));

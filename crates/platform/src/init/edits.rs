@@ -10,7 +10,8 @@ const CONNECTIONS: [&str; 4] = ["source", "archive", "milvus.bucket", "milvus.qu
 /// The keys that a flag can remove. Without a record, they do not count as the user's.
 const OF_FLAGS: [&str; 4] = ["recipients", "milvus.queue", "agent.drill", "agent.drill-identity"];
 /// The keys whose values were the same in every file of release 0.2.0, which has left no record.
-const CONSTANT: [&str; 2] = ["agent.listen", "agent.drill"];
+const CONSTANT: [&str; 4] =
+    ["agent.listen", "agent.drill", "services.eyrie-agent.restart", "services.eyrie-agent.stop_grace_period"];
 /// The keys that a new file has only if a flag or the installed file has them.
 const ASKED_FOR: [&str; 3] = ["milvus.user", "milvus.password", "agent.notify"];
 
@@ -21,6 +22,8 @@ pub struct Edits {
     pub kept: Vec<String>,
     /// Those that have got a new value from Milvus's settings or from a flag.
     pub dropped: Vec<String>,
+    /// Those that are new, and that the user may have deleted before there was a record.
+    pub added: Vec<String>,
 }
 
 /// Changes `fresh` as the user has changed `installed`, and keeps the secrets that these changes refer to.
@@ -57,6 +60,11 @@ impl Edits {
                 None if !OF_FLAGS.contains(&name.as_str()) => continue,
                 Some(_) if name == "agent.notify" => continue,
                 Some(new) if new.is_mapping() && value.is_mapping() => self.guess_written(&name, value, new),
+                // the mounts that a new file lacks may be the user's
+                Some(Value::Sequence(new)) if key == "volumes" => {
+                    let is_replaced = |old: &&Value| new.iter().any(|mount| mount["target"] == old["target"]);
+                    value.as_sequence().into_iter().flatten().filter(is_replaced).cloned().collect()
+                }
                 Some(new) if new == value || CONSTANT.contains(&name.as_str()) => new.clone(),
                 _ => {
                     self.dropped.push(name);
@@ -65,6 +73,13 @@ impl Edits {
             };
             written.insert(key.clone(), guess);
         }
+
+        let new_keys = fresh
+            .as_mapping()
+            .into_iter()
+            .flatten()
+            .filter(|(key, _)| edited.is_mapping() && edited.get(key).is_none());
+        self.added.extend(new_keys.map(|(key, _)| join(section, key)));
         written.into()
     }
 
@@ -95,12 +110,16 @@ impl Edits {
                     fresh.insert(key.clone(), value.clone());
                     self.kept.push(name);
                 }
-                // the user's receivers stay beside those of a flag
-                Some(Value::Sequence(new)) if name == "agent.notify" => {
+                // the user's receivers and mounts stay beside the new ones
+                Some(Value::Sequence(new)) if name == "agent.notify" || key == "volumes" => {
                     let was_written =
                         |one: &Value| before.and_then(Value::as_sequence).is_some_and(|all| all.contains(one));
+                    let is_taken = |one: &Value| {
+                        new.iter()
+                            .any(|other| other == one || one["target"].is_string() && other["target"] == one["target"])
+                    };
                     let added =
-                        value.as_sequence().into_iter().flatten().filter(|one| !was_written(one) && !new.contains(one));
+                        value.as_sequence().into_iter().flatten().filter(|one| !was_written(one) && !is_taken(one));
                     new.extend(added.cloned().collect::<Vec<_>>());
                     self.kept.push(name);
                 }

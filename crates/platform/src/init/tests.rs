@@ -173,6 +173,7 @@ fn the_users_changes_of_the_service_stay() {
     };
     let (written_service, _) = open(Record::default(), "eyrie:old").describe_service();
     let edited = written_service.replace("    restart:", "    mem_limit: 2g\n    restart:");
+    let edited = edited.replacen("    volumes:\n", "    volumes:\n    - /mnt/replica:/replica\n", 1);
 
     // release 0.2.0 has left no record
     for record in [Record { written_service, ..Record::default() }, Record::default()] {

@@ -158,6 +158,7 @@ impl Journal {
             at: preview.fixed_at.clone().or_else(|| options.absolute_at.clone()),
             timeline: Some(preview.timeline),
             is_in_bucket: preview.is_in_bucket,
+            is_newest: preview.is_newest,
             keeps_queue: case.keeps_queue(preview),
             ..requested_point(layout, options)
         };
@@ -288,6 +289,8 @@ pub(super) fn requested_point(layout: &Layout, options: &Options) -> Point {
         },
         is_beside: options.choice.beside.is_some(),
         is_in_bucket: false,
+        is_newest: false,
+        is_rehearsal: false,
     }
 }
 

@@ -89,7 +89,7 @@ impl Recovery<'_> {
     /// # Errors
     /// No such restore would be possible.
     pub fn rehearse(&mut self) -> Result<Rehearsed> {
-        let point = requested_point(self.site.layout(), self.options);
+        let point = Point { is_rehearsal: true, ..requested_point(self.site.layout(), self.options) };
         let findings: Findings = self.ask(Access::ReadMilvus, None, Task::Examine(point))?;
         let layout = self.site.layout();
         Case { findings: &findings, layout, options: self.options, members_with_data: 0, is_half_restored: false }

@@ -133,8 +133,14 @@ pub struct Point {
     pub rocksmq: Option<String>,
     /// The archive stays that of another Milvus, which may be running.
     pub is_beside: bool,
+    /// It will not be restored, so Milvus's own files matter.
+    #[serde(default)]
+    pub is_rehearsal: bool,
     /// Milvus's bucket has all its objects, and the archive does not.
     pub is_in_bucket: bool,
+    /// Whether it has the newest writes of its timeline.
+    #[serde(default)]
+    pub is_newest: bool,
 }
 
 /// A member of the store.
@@ -298,6 +304,9 @@ pub struct Preview {
     pub has_objects: bool,
     /// Whether only the bucket does; their number and size are then unknown.
     pub is_in_bucket: bool,
+    /// Whether it has the newest writes of its timeline.
+    #[serde(default)]
+    pub is_newest: bool,
     /// Whether the workers can give Milvus a new queue without a deletion.
     pub can_replace_queue: bool,
     /// Whether they can reach a broker whose topics would have to be deleted.

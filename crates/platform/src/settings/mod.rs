@@ -176,12 +176,17 @@ pub(crate) fn find_role(line: &str) -> Option<String> {
 }
 
 /// The release in the tag of an image, without its `v`: `2.5.4` of `milvusdb/milvus:v2.5.4-gpu`. A number that no
-/// supported release has is that of a team's own image.
+/// supported release has counts only for Milvus's own image.
 pub fn version_of_image(image: &str) -> Option<String> {
     let name = image.split('@').next()?.rsplit('/').next()?;
     let tag = name.split_once(':')?.1.trim_start_matches('v');
     let version: String = tag.chars().take_while(|letter| letter.is_ascii_digit() || *letter == '.').collect();
-    matches!(crate::recover::parse_release(&version)[..], [2, 2..=9, ..] | [3, _, ..]).then_some(version)
+    let is_release = match crate::recover::parse_release(&version)[..] {
+        [2, 2..=9, ..] | [3, _, ..] => true,
+        [_, _, ..] => image.contains("milvusdb/milvus:"),
+        _ => false,
+    };
+    is_release.then_some(version)
 }
 
 pub(crate) fn read_file(path: &Path) -> Result<String> {

@@ -104,6 +104,7 @@ fn with_replica(change: impl FnOnce(&mut ReplicaFacts)) -> Facts {
 fn cause_of(kind: AlarmKind) -> Facts {
     match kind {
         AlarmKind::ArchiveEmptied => Facts { archive_failure: Some(ArchiveFailure::Emptied("x".into())), ..healthy() },
+        AlarmKind::MilvusMoved => Facts { milvus_move: Some("x".into()), ..healthy() },
         AlarmKind::ArchiveUnreachable => {
             Facts { archive_failure: Some(ArchiveFailure::Unreachable("x".into())), ..healthy() }
         }

@@ -82,7 +82,7 @@ impl QueueFacts {
         };
 
         // the queue of a running Milvus has no end
-        let has_ended = self.is_store_lost || matches!(self.wish, OldQueueUse::MoveAside | OldQueueUse::Delete);
+        let has_ended = self.is_store_lost || self.wish == OldQueueUse::MoveAside;
         QueueChoice { action, rescues: action != QueueAction::Keep && self.is_newest && has_ended }
     }
 }
@@ -125,7 +125,6 @@ mod tests {
         ] {
             assert_eq!(decide(facts).0, Fill, "{facts:?}");
             assert_eq!(decide(QueueFacts { wish: OldQueueUse::MoveAside, ..facts }), (Replace, facts.is_newest));
-            assert_eq!(decide(QueueFacts { wish: OldQueueUse::Delete, ..facts }), (Fill, facts.is_newest));
         }
     }
 

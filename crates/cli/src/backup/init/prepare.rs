@@ -121,6 +121,9 @@ impl Init {
             let Record { written, written_service, skips_queue, .. } = Record::of(&installed.secrets);
             (installed.clone(), Record { written_service, skips_queue, ..draft.record(written, &installed.config) })
         } else {
+            if !edits.added.is_empty() {
+                line(&format!("Added     {}", printable(edits.added.join(", "))));
+            }
             if !edits.kept.is_empty() {
                 line(&format!("Kept      your changes of {}", printable(edits.kept.join(", "))));
             }
