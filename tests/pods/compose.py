@@ -111,5 +111,5 @@ def test(name, services, archive, warning):
 
 
 if __name__ == "__main__":
-    test("three-services", THREE_SERVICES, "s3://backups/milvus", "on the same server")
+    test("three-services", THREE_SERVICES, "s3://backups/milvus", "on the same host")
     test("embedded", ONE_SERVICE, HOME / "archive", "on the same disk")

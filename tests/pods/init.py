@@ -61,7 +61,7 @@ def test_refusals_leave_nothing():
 def test_first_and_second_run():
     before = owners()
     printed = init(says="Milvus is protected")
-    assert "on the same server" in printed and "The drill succeeded" in printed and "AGE-SECRET" not in printed, printed
+    assert "on the same host" in printed and "The drill succeeded" in printed and "AGE-SECRET" not in printed, printed
     assert owners() == before, "the agent's pod has changed Milvus's volume"
 
     before = installed()
@@ -106,7 +106,7 @@ def test_second_milvus_on_eyrie():
     run(HERE / "session", SECOND, "r", "small", "birds")
     init(namespace=SECOND, variables=ON_FIRST_MINIO, code=2, says="another backup")
     printed = init("--replace", namespace=SECOND, archive="s3://backups/second", variables=ON_FIRST_MINIO, says="Milvus is protected")
-    assert "same server" not in printed, printed
+    assert "same host" not in printed, printed
     kubectl("delete", "namespace", SECOND, "--wait=false")
     passed("another Milvus, on Eyrie, never writes to the first one's archive")
 
