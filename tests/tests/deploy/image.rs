@@ -186,7 +186,8 @@ fn image_and_chart_have_the_version_of_the_workspace() -> Result<()> {
     ensure!(dockerfile.contains(&label), "the Dockerfile lacks {label}");
     // An argument is known only in a stage that has declared it.
     let stages: Vec<&str> = dockerfile.split("\nFROM ").skip(1).collect();
-    for (stage, user) in stages.iter().zip(["cargo build", "org.opencontainers.image.revision=\"$EYRIE_COMMIT\""]) {
+    let users = ["cargo build", "org.opencontainers.image.revision=\"$EYRIE_COMMIT\""];
+    for (stage, user) in [stages[0], stages[stages.len() - 1]].into_iter().zip(users) {
         let is_declared = stage.split_once("\nARG EYRIE_COMMIT\n").is_some_and(|(_, rest)| rest.contains(user));
         ensure!(is_declared, "{user} does not get EYRIE_COMMIT");
     }
