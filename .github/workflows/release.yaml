@@ -82,8 +82,8 @@ jobs:
         run: |
           for architecture in amd64 arm64; do
             name=eyrie-$VERSION-linux-$architecture image=$REPOSITORY:$VERSION-$architecture
-            mkdir -p "target/$architecture/src/target/release"
-            tar -xf "target/dist/$name.tar.gz" -C "target/$architecture/src/target/release" --strip-components 2 "$name/bin/eyrie"
+            mkdir -p "target/$architecture/src/target/shipped"
+            tar -xf "target/dist/$name.tar.gz" -C "target/$architecture/src/target/shipped" --strip-components 2 "$name/bin/eyrie"
             docker buildx build --file deploy/store/Dockerfile --platform "linux/$architecture" --load --tag "$image" \
               --build-context "build=target/$architecture" --build-arg "EYRIE_COMMIT=$GITHUB_SHA" .
             docker run --rm --platform "linux/$architecture" "$image" eyrie --version | grep -F "$VERSION"

@@ -7,14 +7,14 @@ COPY . .
 ARG EYRIE_COMMIT
 # The name under which the image is published. `eyrie backup init` gives it to the agent.
 ARG EYRIE_IMAGE
-RUN cargo build --release --locked -p eyrie
+RUN cargo build --profile shipped --locked -p eyrie
 
 FROM debian:bookworm-slim AS base
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
 
 # With --build-context, `build` can be a folder with a finished program, and `base` another image.
 FROM base
-COPY --from=build /src/target/release/eyrie /usr/local/bin/eyrie
+COPY --from=build /src/target/shipped/eyrie /usr/local/bin/eyrie
 COPY deploy/store/entrypoint.sh /usr/local/bin/eyrie-entrypoint
 # What Milvus's Helm chart runs in an etcd pod.
 COPY deploy/store/healthcheck.sh /opt/bitnami/scripts/etcd/healthcheck.sh

@@ -54,8 +54,8 @@ share_programs() {
 # stands for the stage `build`, and this machine's utilities for `base`.
 build_image() {
   step="Eyrie's image (logs: $state/logs)"
-  mkdir -p "$state/built/src/target/release"
-  ln "$state/programs/latest" "$state/built/src/target/release/eyrie"
+  mkdir -p "$state/built/src/target/shipped"
+  ln "$state/programs/latest" "$state/built/src/target/shipped/eyrie"
   local podman=(podman --root "$state/built/storage" --runroot /run/builder --tmpdir /run/builder-state
     --storage-driver vfs --cgroup-manager cgroupfs --events-backend none)
   {

@@ -22,7 +22,7 @@ cargo xtask bench mirror [options]
   --parallel N    copies at once, for both (16)
   --dir DIR       where the folder lies (<target>/bench/mirror)
 rclone must be installed (Debian: apt-get install rclone); the S3 server is moto of <target>/peers. EYRIE_BIN names another
-binary; without it, `cargo build --release -p eyrie` makes it.";
+binary; without it, `cargo build --profile shipped -p eyrie` makes it.";
 
 const OBJECT_BYTES: usize = 100_000;
 /// Time for the server to start listening.

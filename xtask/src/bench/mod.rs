@@ -67,7 +67,7 @@ cargo xtask bench [options]
   transfer --help instead: backup and restore of large and small objects on MinIO, beside rclone and restic
   trace --help    instead: every system call and wait of one put
 Upstream's binaries come from <target>/peers/etcd or ETCD_PEERS_DIR. EYRIE_BIN names another binary to stand in
-Eyrie's place; without it, `cargo build --release -p eyrie` makes it.";
+Eyrie's place; without it, `cargo build --profile shipped -p eyrie` makes it.";
 
 struct Options {
     rounds: usize,
@@ -190,8 +190,8 @@ fn eyrie_binary() -> Result<PathBuf> {
     if let Some(binary) = std::env::var_os("EYRIE_BIN") {
         return Ok(PathBuf::from(binary));
     }
-    shell::run("cargo", &["build", "--release", "--locked", "-p", "eyrie"], &[])?;
-    Ok(shell::target_dir().join("release/eyrie"))
+    shell::run("cargo", &["build", "--profile", "shipped", "--locked", "-p", "eyrie"], &[])?;
+    Ok(shell::target_dir().join("shipped/eyrie"))
 }
 
 /// Summarizes versions, machine and targets.

@@ -93,10 +93,10 @@ fn build() -> Result<PathBuf> {
     ];
     shell::run(
         "cargo",
-        &["build", "--release", "--locked", "-p", "eyrie", "--target-dir", text(&target)?],
+        &["build", "--profile", "shipped", "--locked", "-p", "eyrie", "--target-dir", text(&target)?],
         &variables,
     )?;
-    Ok(target.join("release/eyrie"))
+    Ok(target.join("shipped/eyrie"))
 }
 
 fn tar(archive: &Path, folder: &Path, member: &str) -> Result<()> {
