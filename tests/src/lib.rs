@@ -70,4 +70,4 @@ pub mod surface;
 pub mod verdict;
 pub mod watching;
 
-pub use eyrie_test_support::ports;
+pub use eyrie_test_support::{distance, object_servers, ports};

@@ -12,6 +12,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, bail};
 use eyrie_test_support::brokers::Product;
 use eyrie_test_support::folders::target_dir;
+use eyrie_test_support::object_servers;
 
 pub use self::earlier_release::unpack_source as unpack_earlier_source;
 use crate::binaries::source_dir;
@@ -47,23 +48,15 @@ exec node \"$(dirname \"$0\")/node_modules/azurite/dist/src/blob/main.js\" --blo
   --location azurite --skipApiVersionCheck --disableTelemetry
 ";
 
-/// An emulator of Google's store, a package of PyPI. It has neither conditional writes nor parts.
-const GCS_PACKAGES: [&str; 1] = ["gcp-storage-emulator==2026.7.19"];
-/// Starts it: the port, then a bucket to begin with. Google takes empty objects, and never says `null`.
-const GCS_RUN: &str = "\
-#!/bin/sh
-exec \"$(dirname \"$0\")/bin/python\" -c \"
-import sys
-from gcp_storage_emulator import __main__, server
-from gcp_storage_emulator.handlers import objects
-told = objects._content_type_from_request
-objects._content_type_from_request = lambda request, default=None: told(request, default) or 'application/octet-stream'
-read = server._read_data
-server._read_data = lambda request, query: read(request, query) or b''
-port, bucket = sys.argv[1:]
-__main__.main(['start', '--in-memory', '--host', '127.0.0.1', '--port', port, '--default-bucket', bucket])
-\" \"$@\"
-";
+/// The Go module of an emulator of Google's store.
+const FAKE_GCS_MODULE: &str = "github.com/fsouza/fake-gcs-server@v1.56.1";
+
+/// Without optimization, the first build takes a third of the time.
+const UNOPTIMIZED_GO: &str = "-gcflags=all=-N -l -dwarf=false";
+
+/// The conda-forge packages of two further S3 servers.
+const SEAWEEDFS_PACKAGE: &str = "seaweedfs=4.18";
+const RCLONE_PACKAGE: &str = "rclone=1.73.3";
 
 /// The schemas of Kubernetes, and what compares objects with them.
 const KUBERNETES_PACKAGES: [&str; 1] = ["kubernetes-validate==1.37.0"];
@@ -81,7 +74,7 @@ const BROWSER_PACKAGES: [&str; 6] = [
 /// Fetches all peers; what `scripts/test` runs before the tests, so that no test waits for a download.
 pub fn fetch_all() -> Result<()> {
     type Peer = (&'static str, fn() -> Result<PathBuf>);
-    let peers: [Peer; 22] = [
+    let peers: [Peer; 25] = [
         ("etcd 3.5.1", etcd),
         ("Milvus 2.3.5", milvus),
         ("client of the chosen Milvus", milvus_python),
@@ -95,8 +88,11 @@ pub fn fetch_all() -> Result<()> {
         ("S3 server (moto)", moto),
         ("S3 client (minio-go)", s3_client),
         ("browser tools", browser_tools),
-        ("Azure server (azurite)", azurite),
-        ("GCS server (gcp-storage-emulator)", gcs),
+        ("MinIO, as an object server", || object_server(object_servers::Product::Minio)),
+        ("SeaweedFS", || object_server(object_servers::Product::SeaweedFs)),
+        ("rclone", || object_server(object_servers::Product::Rclone)),
+        ("Azurite", || object_server(object_servers::Product::Azurite)),
+        ("fake-gcs-server", || object_server(object_servers::Product::FakeGcs)),
         ("schemas of Kubernetes", kubernetes),
         ("Helm", helm),
         ("API server of Kubernetes", api_server),
@@ -161,8 +157,7 @@ pub fn woodpecker(release: &str) -> Result<PathBuf> {
     let (_lock, program) = (lock(&name)?, peers_dir()?.join(&name));
     let mut build = Command::new("go");
     build.current_dir(source_dir().join("woodpecker-peer")).env("GOTOOLCHAIN", "auto");
-    // Without optimization, the first build takes a third of the time.
-    build.args(["build", "-buildvcs=false", "-gcflags=all=-N -l -dwarf=false", &format!("-modfile={release}.mod")]);
+    build.args(["build", "-buildvcs=false", UNOPTIMIZED_GO, &format!("-modfile={release}.mod")]);
     run(build.arg("-o").arg(&program)).context("it needs Go 1.21 or later, and the network once")?;
     Ok(program)
 }
@@ -197,19 +192,38 @@ pub fn minio() -> Result<PathBuf> {
     Ok(home.join("env/bin/minio"))
 }
 
+/// The link by which tests start this object server.
+pub fn object_server(product: object_servers::Product) -> Result<PathBuf> {
+    let program = match product {
+        object_servers::Product::Minio => minio()?,
+        object_servers::Product::SeaweedFs => conda_program("weed", SEAWEEDFS_PACKAGE, "EYRIE_WEED")?,
+        object_servers::Product::Rclone => conda_program("rclone", RCLONE_PACKAGE, "EYRIE_RCLONE")?,
+        object_servers::Product::Azurite => azurite()?.join("run"),
+        object_servers::Product::FakeGcs => fake_gcs()?.join("fake-gcs-server"),
+    };
+
+    let (_lock, link) = (lock("object-servers")?, product.link()?);
+    if std::fs::read_link(&link).ok().as_ref() != Some(&program) {
+        std::fs::create_dir_all(link.parent().context("its folder")?)?;
+        let _ = std::fs::remove_file(&link);
+        std::os::unix::fs::symlink(program, &link)?;
+    }
+    Ok(link)
+}
+
 /// A folder with `run PORT ACCOUNT:KEY`, an Azure blob server with its files in the working folder.
-pub fn azurite() -> Result<PathBuf> {
+fn azurite() -> Result<PathBuf> {
     once("azurite", |dir| {
         npm_install(dir, &[AZURITE_PACKAGE])?;
         script(dir, AZURITE_RUN)
     })
 }
 
-/// A folder with `run PORT BUCKET`, an emulator of GCS that keeps everything in memory.
-pub fn gcs() -> Result<PathBuf> {
-    once("gcs", |dir| {
-        venv(dir, &GCS_PACKAGES)?;
-        script(dir, GCS_RUN)
+fn fake_gcs() -> Result<PathBuf> {
+    once("fake-gcs-server", |dir| {
+        let mut build = Command::new("go");
+        build.current_dir(dir).env("GOTOOLCHAIN", "auto").env("GOBIN", dir);
+        run(build.args(["install", UNOPTIMIZED_GO, FAKE_GCS_MODULE]))
     })
 }
 

@@ -1,5 +1,7 @@
 //! What the tests of all crates share. The program does not contain it.
 
 pub mod brokers;
+pub mod distance;
 pub mod folders;
+pub mod object_servers;
 pub mod ports;

@@ -1,7 +1,8 @@
 //! `cargo xtask bench transfer`: backs up and restores large and small objects on a real MinIO, beside rclone and restic.
 //!
 //! In each round, rclone copies the objects within the MinIO through the client. That is the work of a backup and of a
-//! restore, so its time counts for both.
+//! restore, so its time counts for both. At a distance, the archive is behind a relay and Milvus's bucket is near, and
+//! rclone copies in both directions.
 
 use std::fs;
 use std::io::Read;
@@ -11,6 +12,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use eyrie_test_support::distance::Relay;
 
 use super::ports::free_address;
 use super::report::median;
@@ -23,11 +25,12 @@ use crate::shell;
 const USAGE: &str = "\
 cargo xtask bench transfer [options]
   --rounds N      rounds (2)
-  --large N       objects of 64 MiB; 0: none (16)
+  --large N       objects of 64 MiB; 0: none (24)
   --small N       objects of 10 kB; 0: none (10000)
+  --round-trips MS,..  distances of the archive, as milliseconds of a round trip (0,50)
   --dir DIR       the data lies in its folder `transfer` (<target>/bench)
 minio, rclone and restic must be on the PATH (`micromamba create -p DIR -c conda-forge minio-server rclone restic` puts them
-into DIR/bin); EYRIE_MINIO names another minio. EYRIE_BIN names another binary; without it, `cargo build --release -p eyrie`
+into DIR/bin); EYRIE_MINIO names another minio. EYRIE_BIN names another binary; without it, `cargo build --profile shipped -p eyrie`
 makes it.";
 
 const LARGE_BYTES: u64 = 64 << 20;
@@ -52,7 +55,7 @@ struct Case {
 const LARGE: [Case; 3] = [
     Case { name: "64 MiB", is_encrypted: false, is_inside_server: false, targets: [1.1, 1.1] },
     Case { name: "64 MiB, inside the server", is_encrypted: false, is_inside_server: true, targets: [1.4, 1.4] },
-    Case { name: "64 MiB, encrypted", is_encrypted: true, is_inside_server: false, targets: [0.9, 0.9] },
+    Case { name: "64 MiB, encrypted", is_encrypted: true, is_inside_server: false, targets: [1.0, 1.0] },
 ];
 const SMALL: [Case; 1] = [Case { name: "10 kB", is_encrypted: false, is_inside_server: false, targets: [4.0, 2.5] }];
 
@@ -60,6 +63,7 @@ struct Options {
     rounds: usize,
     large: u64,
     small: u64,
+    round_trips_ms: Vec<u64>,
     dir: PathBuf,
 }
 
@@ -68,6 +72,8 @@ struct Bench {
     eyrie: PathBuf,
     dir: PathBuf,
     minio: SocketAddr,
+    /// The way to the archive, if it is at a distance.
+    relay: Option<Relay>,
     recipient: String,
 }
 
@@ -101,27 +107,35 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
 
     let created = Command::new(&eyrie).args(["backup", "keygen", "key"]).current_dir(&dir).output()?;
     let recipient = String::from_utf8(created.stdout)?.lines().next().context("keygen printed no key")?.to_owned();
-    let bench = Bench { eyrie, dir, minio: free_address()?, recipient };
+    let mut bench = Bench { eyrie, dir, minio: free_address()?, relay: None, recipient };
     let minio = bench.start_minio()?;
 
     let mut table = String::new();
     for (count, bytes, cases) in [(options.large, LARGE_BYTES, &LARGE[..]), (options.small, SMALL_BYTES, &SMALL[..])] {
         if count > 0 {
             let (_store, objects) = bench.prepare(count, bytes)?;
-            table += &bench.measure(&objects, cases, options.rounds)?;
+            for &round_trip_ms in &options.round_trips_ms {
+                let start_relay = || Relay::start(bench.minio, Duration::from_millis(round_trip_ms));
+                bench.relay = (round_trip_ms > 0).then(start_relay).transpose()?;
+                table += &bench.measure(&objects, cases, options.rounds, round_trip_ms)?;
+            }
         }
     }
     drop(minio);
     fs::remove_dir_all(&bench.dir)?;
 
     println!("{}. Medians of {} rounds; memory is the largest resident set.\n", super::machine()?, options.rounds);
-    println!("| objects | | rclone | time | rclone by it | target | memory |\n|---|---|---|---|---|---|---|\n{table}");
+    println!(
+        "| objects | round trip | | rclone | time | rclone by it | target | memory |\n{}|\n{table}",
+        "|---".repeat(8)
+    );
     println!("restic reads from a local folder and restores to one, so MinIO does less work for it.");
     Ok(())
 }
 
 fn parse(args: &[String]) -> Result<Option<Options>> {
-    let mut options = Options { rounds: 2, large: 16, small: 10_000, dir: shell::target_dir().join("bench") };
+    let dir = shell::target_dir().join("bench");
+    let mut options = Options { rounds: 2, large: 24, small: 10_000, round_trips_ms: vec![0, 50], dir };
     let mut args = args.iter();
     while let Some(arg) = args.next() {
         let mut value = || args.next().with_context(|| format!("bench transfer: {arg} needs a value\n\n{USAGE}"));
@@ -129,6 +143,10 @@ fn parse(args: &[String]) -> Result<Option<Options>> {
             "--rounds" => options.rounds = value()?.parse().context("--rounds takes a number")?,
             "--large" => options.large = value()?.parse().context("--large takes a number")?,
             "--small" => options.small = value()?.parse().context("--small takes a number")?,
+            "--round-trips" => {
+                let numbers = value()?.split(',').map(str::parse).collect::<Result<_, _>>();
+                options.round_trips_ms = numbers.context("--round-trips takes numbers")?;
+            }
             "--dir" => options.dir = PathBuf::from(value()?),
             "--help" | "-h" => return Ok(None),
             other => bail!("bench transfer: unknown argument {other}\n\n{USAGE}"),
@@ -191,33 +209,49 @@ impl Bench {
     }
 
     /// Returns the rows of the table.
-    fn measure(&self, objects: &Objects, cases: &[Case], rounds: usize) -> Result<String> {
+    fn measure(&self, objects: &Objects, cases: &[Case], rounds: usize, round_trip_ms: u64) -> Result<String> {
+        let is_near = self.relay.is_none();
+        let cases: Vec<&Case> = cases.iter().filter(|case| is_near || !case.is_inside_server).collect();
         let (mut rclone, mut restic, mut eyrie) = (Vec::new(), Vec::new(), vec![Vec::new(); cases.len()]);
         for round in 1..=rounds {
-            let name = format!("{}-{round}", objects.bytes);
-            let source = format!("minio:bench/source-{}", objects.bytes);
-            let copy = format!("copy --transfers 16 --checkers 16 --disable copy {source} minio:bench/rclone-{name}");
-            rclone.push(self.time(objects, "rclone", &copy)?.seconds);
-            self.free(objects, &format!("rclone-{name}"))?;
-
+            let name = format!("{}-{round_trip_ms}-{round}", objects.bytes);
+            rclone.push(self.run_rclone(objects, &format!("rclone-{name}"))?);
             for (number, (case, results)) in cases.iter().zip(&mut eyrie).enumerate() {
                 results.push(self.run_eyrie(objects, case, &format!("eyrie-{name}-{number}"))?);
             }
-            if cases.iter().any(|case| case.is_encrypted) {
+            if is_near && cases.iter().any(|case| case.is_encrypted) {
                 restic.push(self.run_restic(objects, &format!("restic-{name}"))?);
             }
-            eprintln!("{} objects: round {round} of {rounds}", objects.count);
+            eprintln!("{} objects, {round_trip_ms} ms: round {round} of {rounds}", objects.count);
         }
 
-        let (rclone, count) = (median(&rclone), objects.count);
-        let own = cases.iter().zip(&eyrie);
-        let mut table: String = own
-            .map(|(case, results)| rows(&format!("{count} of {}", case.name), rclone, results, Some(case)))
-            .collect();
+        let rclone = [0, 1].map(|step| median(&rclone.iter().map(|round| round[step]).collect::<Vec<_>>()));
+        let mut table = String::new();
+        for (case, results) in cases.iter().zip(&eyrie) {
+            let name = format!("{} of {} | {round_trip_ms} ms", objects.count, case.name);
+            table += &rows(&name, rclone, results, Some(*case).filter(|case| is_near || case.is_encrypted));
+        }
         if !restic.is_empty() {
-            table += &rows("the same with restic", rclone, &restic, None);
+            table += &rows("the same with restic | 0 ms", rclone, &restic, None);
         }
         Ok(table)
+    }
+
+    /// The seconds for the way to the archive, and for the way back.
+    fn run_rclone(&self, objects: &Objects, name: &str) -> Result<[f64; 2]> {
+        let copy = |from: &str, to: &str| {
+            let line = format!("copy --transfers 16 --checkers 16 --disable copy {from} {to}");
+            self.time(objects, "rclone", &line).map(|usage| usage.seconds)
+        };
+        let archive = format!("far:bench/{name}/archive");
+        let there = copy(&format!("minio:bench/source-{}", objects.bytes), &archive)?;
+        let back = if self.relay.is_some() { copy(&archive, &format!("minio:bench/{name}/restored"))? } else { there };
+        self.free(objects, name)?;
+        Ok([there, back])
+    }
+
+    fn archive_address(&self) -> SocketAddr {
+        self.relay.as_ref().map_or(self.minio, |relay| relay.address)
     }
 
     fn run_eyrie(&self, objects: &Objects, case: &Case, name: &str) -> Result<[Usage; 2]> {
@@ -231,7 +265,7 @@ impl Bench {
             objects.store,
             objects.bytes,
             self.minio,
-            self.minio.port(),
+            self.archive_address().port(),
             self.dir.join("state").display(),
             if case.is_encrypted { self.recipient.as_str() } else { "" },
         );
@@ -291,9 +325,12 @@ impl Bench {
         command.envs([("AWS_ACCESS_KEY_ID", CREDENTIAL), ("AWS_SECRET_ACCESS_KEY", CREDENTIAL)]);
         command.envs([("AWS_REGION", "us-east-1"), ("AWS_EC2_METADATA_DISABLED", "true")]);
 
-        let endpoint = format!("http://{}", self.minio);
-        for (name, value) in [("TYPE", "s3"), ("PROVIDER", "Minio"), ("ENV_AUTH", "true"), ("ENDPOINT", &endpoint)] {
-            command.env(format!("RCLONE_CONFIG_MINIO_{name}"), value);
+        for (remote, address) in [("MINIO", self.minio), ("FAR", self.archive_address())] {
+            let endpoint = format!("http://{address}");
+            for (name, value) in [("TYPE", "s3"), ("PROVIDER", "Minio"), ("ENV_AUTH", "true"), ("ENDPOINT", &endpoint)]
+            {
+                command.env(format!("RCLONE_CONFIG_{remote}_{name}"), value);
+            }
         }
         command
     }
@@ -327,10 +364,11 @@ fn retry(request: impl Fn() -> Result<()>) -> Result<()> {
 }
 
 /// The rows for backup and restore.
-fn rows(name: &str, rclone: f64, rounds: &[[Usage; 2]], case: Option<&Case>) -> String {
+fn rows(name: &str, rclone: [f64; 2], rounds: &[[Usage; 2]], case: Option<&Case>) -> String {
     let row = |(step, verb): (usize, &str)| {
         let seconds = median(&rounds.iter().map(|round| round[step].seconds).collect::<Vec<_>>());
         let memory = rounds.iter().map(|round| round[step].memory).fold(0.0, f64::max) / 1e6;
+        let rclone = rclone[step];
         let ratio = rclone / seconds;
         let target = case.map(|case| case.targets[step]);
         let target = target.map(|least| format!("≥ {least}: {}", if ratio >= least { "met" } else { "missed" }));
