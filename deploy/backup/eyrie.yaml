@@ -17,6 +17,8 @@ archive:
   secret-key: !env ARCHIVE_SECRET_KEY
 # The public key that `eyrie backup keygen` prints. Without it, whoever reads the bucket reads everything.
 # recipients: [age1...]
+# every moment for 7 days, and snapshots for up to 90; without this section, nothing expires
+retention: {tail: 7d}
 state: /var/lib/eyrie
 agent:
   # A published port arrives at the container's own address, not at its loopback.

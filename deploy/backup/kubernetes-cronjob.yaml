@@ -24,6 +24,8 @@ data:
       secret-key: !file /etc/eyrie-secrets/archive-secret-key
     # the public key of `eyrie backup keygen`
     # recipients: [age1...]
+    # every moment for 7 days, and snapshots for up to 90; without this section, nothing expires
+    retention: {tail: 7d}
     state: /var/lib/eyrie
 ---
 apiVersion: v1

@@ -4,6 +4,8 @@ source:
   endpoints: [http://127.0.0.1:2379]
 # For a first try. An archive belongs on other hardware: s3://backups/milvus
 archive: /var/lib/eyrie/archive
+# Every moment for 7 days, and snapshots for up to 90. Without this section, nothing expires.
+retention: {tail: 7d}
 # The public key that `eyrie backup keygen` prints.
 # recipients: [age1...]
 # Without this section, only metadata is archived.

@@ -52,9 +52,10 @@ impl Error {
     pub(crate) fn new(kind: ErrorKind, what: impl Into<String>) -> Self {
         let next = match kind {
             ErrorKind::Newer => Some("use that newer version of eyrie"),
-            ErrorKind::NoBeginning => {
-                Some("restore the catalog files from a copy of the bucket, or run `eyrie backup rebuild --dry-run`")
-            }
+            ErrorKind::NoBeginning => Some(
+                "in a bucket with versions, add --as-of with an earlier time; otherwise restore the catalog files from a copy of the bucket, \
+ or run `eyrie backup rebuild --dry-run`",
+            ),
             ErrorKind::TakenOver => Some("only one writer may be active: stop one of the two"),
             ErrorKind::Occupied => Some("restore into an empty bucket or under another root path"),
             _ => None,

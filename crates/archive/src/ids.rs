@@ -57,6 +57,9 @@ impl Seq {
 }
 
 impl LivedMillis {
+    /// An age that no archive reaches. An object that has it never gets old enough for retention.
+    pub const NEVER: Self = Self(1 << 52);
+
     /// Milliseconds from this age to `now`.
     pub fn age(self, now: Self) -> u64 {
         now.0.saturating_sub(self.0)

@@ -25,8 +25,14 @@ pub const PATH_BYTES_MAX: usize = 1024;
 /// Maximum length of an id or key fingerprint in bytes.
 pub const WORD_BYTES_MAX: usize = 200;
 
-/// Maximum number of names in one record (missing objects, damaged files). Further names are only counted.
+/// Maximum number of names in one record (missing objects, damaged files).
 pub const NAMED_MAX: usize = 100;
+
+/// Repaired files that one record names: it has room for this many of the longest names.
+pub const REPAIRED_NAMED_MAX: usize = 800;
+
+/// Damaged objects that one verification names: about 30 MB in each checkpoint. Of further ones, it records the revisions.
+pub const DAMAGED_NAMED_MAX: usize = 100_000;
 
 /// Records between two checkpoints. This bounds the number of small files that a reader fetches.
 pub const CHECKPOINT_EVERY: u64 = 512;
@@ -53,7 +59,7 @@ pub const SHARD_AGE_MAX_MS: u64 = 7 * 24 * 3600 * 1000;
 pub const PROBE_AHEAD: u64 = 4;
 
 /// Maximum number of names that [`Load`](crate::Load) requests per step.
-pub const WANT_MAX: usize = 64;
+pub const WANT_MAX: usize = 1024;
 
 /// Restore drills and verifications kept in the catalog state.
 pub const REMEMBERED_MAX: usize = 32;

@@ -256,6 +256,9 @@ pub struct WriterTookOver {
     /// See [`Opened::program`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub program: Option<String>,
+    /// The retention policy that was chosen for the archive; absent if it stays as it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<crate::Policy>,
 }
 
 /// See [`RecordBody::FullTaken`].

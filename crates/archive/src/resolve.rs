@@ -3,6 +3,7 @@
 
 use serde::Serialize;
 
+use crate::record::Stored;
 use crate::{
     Error, ErrorKind,
     catalog::{Catalog, Full, Outage, Timeline},
@@ -91,7 +92,22 @@ pub struct RecoveryPoint {
     pub notes: Vec<String>,
 }
 
+impl Catalog {
+    /// The files of the row log that a restore of this point may need.
+    pub fn row_files_of(&self, point: &RecoveryPoint) -> Vec<Stored> {
+        let Some(line) = self.timeline(point.timeline) else { return Vec::new() };
+        let (EndBound::Revision(revision) | EndBound::Time { first: revision, .. }) = point.stop;
+        let last = point.tail.last().map_or(revision, |segment| segment.last);
+        line.rows.needed(revision, last).map(|one| one.file.stored.clone()).collect()
+    }
+}
+
 impl RecoveryPoint {
+    /// The files of its change log. Other segments are in their records.
+    pub fn tail_files(&self) -> impl Iterator<Item = &Stored> + Clone {
+        self.tail.iter().filter(|segment| segment.inline.is_none()).map(|segment| &segment.stored)
+    }
+
     /// The note on a chain that no `verify` has read. A restore verifies what it uses, so its summary leaves this out.
     pub const UNVERIFIED: &str = "this snapshot chain has not been verified yet";
 }
@@ -357,7 +373,11 @@ impl Catalog {
             tail,
             lacks,
             gives_up: (last.revision > newest).then(|| DiscardedRevisions { from: newest.next(), to: last }),
-            known_until_ms: line.seen.map(|seen| seen.at_ms),
+            // later revisions that cannot be restored are lost too
+            known_until_ms: match line.newest_revision() {
+                Some(known) if known > last.revision => last.at_ms,
+                _ => line.seen.map(|seen| seen.at_ms),
+            },
             outage: None,
         })
     }

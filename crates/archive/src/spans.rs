@@ -260,41 +260,53 @@ impl Catalog {
 
     /// What is missing to restore a revision completely.
     pub fn lack(&self, line: &Timeline, revision: Revision) -> Option<MissingData> {
+        self.lack_with(line, revision, &self.damaged_objects_at(line.id, revision).collect())
+    }
+
+    /// `objects` are the revision's damaged objects.
+    fn lack_with(&self, line: &Timeline, revision: Revision, objects: &BTreeSet<&StoredPath>) -> Option<MissingData> {
         if !line.source.objects {
             return Some(MissingData::NotKept);
         }
         // what is known to be missing counts more than what is still being copied
-        let known = missing_at(line, revision).or_else(|| self.damaged_at(line, revision));
+        let known = missing_at(line, revision).or_else(|| self.damaged_at(line, revision, objects));
         known.or_else(|| line.mirrored_to.is_none_or(|to| revision > to).then_some(MissingData::NotMirroredYet))
     }
 
     /// Damaged parts of the object mirror that affect a revision.
-    fn damaged_at(&self, line: &Timeline, revision: Revision) -> Option<MissingData> {
+    fn damaged_at(&self, line: &Timeline, revision: Revision, objects: &BTreeSet<&StoredPath>) -> Option<MissingData> {
         if self.damaged.is_empty() && self.damaged_unnamed.is_empty() {
             return None;
         }
-        let needs = |uses: &Vec<ReferencedRange>| uses.iter().any(|one| one.meets(line.id, revision, revision));
-        let affecting = self.damaged_uses.iter().filter(|(_, uses)| needs(uses)).map(|(path, _)| path);
-        let mut named = affecting.clone().filter(|path| path.as_str().starts_with(OBJECTS));
-        if let Some(path) = named.next() {
-            let what = self.damaged.get(path).cloned().unwrap_or_default();
+        if let Some(path) = objects.first() {
+            let what = self.damaged.get(*path).cloned().unwrap_or_default();
             return Some(MissingData::DamagedObjects {
-                path: Some(path.clone()),
+                path: Some((*path).clone()),
                 what,
-                count: 1 + named.count() as u64,
+                count: objects.len() as u64,
             });
         }
-        if self.damaged_unnamed.values().any(needs) {
-            let what = "more objects are damaged than the catalog can list; run: eyrie backup verify".into();
-            return Some(MissingData::DamagedObjects { path: None, what, count: 0 });
+        // a later timeline goes on using objects that it does not know to be damaged
+        let may_need = |one: &ReferencedRange| one.meets(line.id, revision, revision) || one.timeline < line.id;
+        if self.damaged_unnamed.values().flatten().any(may_need) {
+            let what =
+                "more objects are damaged than the catalog can list; run: eyrie backup verify --read-data --repair";
+            return Some(MissingData::DamagedObjects { path: None, what: what.into(), count: 0 });
         }
 
+        // the names of index files and records sort before those of objects
+        let others = self.damaged_uses.iter().take_while(|(path, _)| !path.as_str().starts_with(OBJECTS));
+        let needs = |uses: &Vec<ReferencedRange>| uses.iter().any(|one| one.meets(line.id, revision, revision));
+        let affecting = others.filter(|(_, uses)| needs(uses)).map(|(path, _)| path);
         // An index file without recorded revisions may affect all. No revision needs a list of removals.
         let additions = self.pieces.values().filter(|piece| !piece.removes).map(|piece| &piece.stored.path);
         let unbounded = additions.filter(|path| self.is_damaged(path) && !self.damaged_uses.contains_key(*path));
-        let piece = affecting.chain(unbounded).next()?;
-        let what = self.damaged.get(piece).cloned().unwrap_or_default();
-        Some(MissingData::DamagedIndex { path: piece.clone(), what })
+        // until a rebuild of the index has found out what it named
+        let lost = self.first_loss.filter(|(_, timeline, from)| (line.id, revision) >= (*timeline, *from));
+        let lost = lost.and_then(|(first, ..)| self.lost_records().find(|seq| *seq >= first)).map(crate::names::record);
+        let path = affecting.chain(unbounded).next().cloned().or(lost)?;
+        let what = self.damaged.get(&path).cloned().unwrap_or_default();
+        Some(MissingData::DamagedIndex { path, what })
     }
 
     pub(crate) fn stretches(&self, line: &Timeline) -> Vec<RevisionRange> {
@@ -348,6 +360,7 @@ impl Catalog {
     fn split(&self, line: &Timeline, run: Run) -> Vec<Span> {
         let mut starts = vec![run.from];
         starts.extend(line.mirrored_to.map(Revision::next));
+        starts.extend(self.first_loss.filter(|(_, timeline, _)| *timeline == line.id).map(|(.., from)| from));
         for hole in line.holes.values() {
             starts.push(hole.found.from);
             starts.extend(hole.found.to.map(Revision::next));
@@ -360,16 +373,55 @@ impl Catalog {
         starts.retain(|start| run.has(*start));
         starts.sort_unstable();
         starts.dedup();
+
         let mut spans: Vec<Span> = Vec::new();
+        let mut damaged = DamagedObjects::of(self, line.id);
+        let is_damaged = |lacks: &Option<MissingData>| matches!(lacks, Some(MissingData::DamagedObjects { .. }));
         for (at, from) in starts.iter().enumerate() {
             let to = starts.get(at + 1).map_or(run.to, |next| next.before());
-            let lacks = self.lack(line, *from);
+            let lacks = self.lack_with(line, *from, damaged.advance_to(*from));
+            // the number of damaged objects can change with every flush
+            let is_one_of_many = spans.len() >= NAMED_MAX && is_damaged(&lacks);
             match spans.last_mut() {
-                Some(before) if before.lacks == lacks => before.to = point(line, to),
+                Some(before) if before.lacks == lacks || is_one_of_many && is_damaged(&before.lacks) => {
+                    before.to = point(line, to);
+                }
                 _ => spans.push(Span { from: point(line, *from), to: point(line, to), lacks }),
             }
         }
         spans
+    }
+}
+
+/// The damaged objects of one revision after another, in one pass over all.
+struct DamagedObjects<'a> {
+    /// The revisions at which a use of an object begins or has ended, the last first.
+    changes: Vec<(Revision, &'a StoredPath, &'a [ReferencedRange])>,
+    timeline: TimelineId,
+    needed: BTreeSet<&'a StoredPath>,
+}
+
+impl<'a> DamagedObjects<'a> {
+    fn of(catalog: &'a Catalog, timeline: TimelineId) -> Self {
+        let mut changes = Vec::new();
+        for (path, uses) in catalog.damaged_uses.iter().filter(|(path, _)| path.as_str().starts_with(OBJECTS)) {
+            let own = uses.iter().filter(|one| one.timeline == timeline);
+            let ends = own.flat_map(|one| [Some(one.from), one.to.map(Revision::next)]).flatten();
+            changes.extend(ends.map(|revision| (revision, path, &uses[..])));
+        }
+        changes.sort_by_key(|(revision, ..)| std::cmp::Reverse(*revision));
+        Self { changes, timeline, needed: BTreeSet::new() }
+    }
+
+    fn advance_to(&mut self, revision: Revision) -> &BTreeSet<&'a StoredPath> {
+        while let Some((_, path, uses)) = self.changes.pop_if(|(at, ..)| *at <= revision) {
+            if uses.iter().any(|one| one.meets(self.timeline, revision, revision)) {
+                self.needed.insert(path);
+            } else {
+                self.needed.remove(path);
+            }
+        }
+        &self.needed
     }
 }
 

@@ -129,7 +129,7 @@ fn beginnings() -> impl Strategy<Value = RecordBody> {
         (any::<u64>(), words(), vec(words(), 0..3), option::of(words())).prop_map(
             |(fence, why, sealed_to, program)| {
                 let was = WriterId::new("host-1:2").unwrap();
-                RecordBody::WriterTookOver(WriterTookOver { fence, was, why, sealed_to, program })
+                RecordBody::WriterTookOver(WriterTookOver { fence, was, why, sealed_to, program, retention: None })
             }
         ),
     ]
@@ -230,7 +230,19 @@ fn endings() -> impl Strategy<Value = RecordBody> {
         (any::<(u64, i64, bool)>(), depth(), any::<(u64, u64, u64)>(), vec(damaged, 0..3), vec(one_use(), 0..2))
             .prop_map(|((full, up_to, ok), depth, (files, bytes, took_ms), damaged, unnamed)| {
                 let (full, up_to) = (Seq(full), Revision(up_to));
-                RecordBody::Verified(Verified { full, up_to, depth, ok, files, bytes, damaged, unnamed, took_ms })
+                let addendum = None;
+                RecordBody::Verified(Verified {
+                    full,
+                    up_to,
+                    depth,
+                    ok,
+                    files,
+                    bytes,
+                    damaged,
+                    unnamed,
+                    addendum,
+                    took_ms,
+                })
             }),
         (any::<(u64, i64, bool, u64, u64)>(), words()).prop_map(|((full, revision, ok, rpo_ms, rto_ms), detail)| {
             let (full, revision) = (Seq(full), Revision(revision));

@@ -232,6 +232,7 @@ fn a_damaged_file_breaks_the_span_until_it_is_found_well() {
             bytes: 4,
             damaged,
             unnamed: Vec::new(),
+            addendum: None,
             took_ms: 1,
         })
     };
@@ -425,6 +426,7 @@ fn random_step(archive: &mut Archive, chance: &mut Chance, newest: &mut i64) {
                 bytes: 0,
                 damaged,
                 unnamed: Vec::new(),
+                addendum: None,
                 took_ms: 1,
             }));
         }

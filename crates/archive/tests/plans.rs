@@ -108,13 +108,13 @@ fn a_verification_looks_at_each_file_once_and_tells_each_chain() {
     assert!(some.contains(&5), "a seed draws an object that is needed");
     assert!(reads(Coverage::Sample { objects: 9, seed: 1 }) == 7);
 
-    let none = plan.verdicts(&BTreeMap::new(), std::iter::empty(), 3);
+    let (none, _) = plan.verdicts(&BTreeMap::new(), std::iter::empty(), 3);
     assert!(none.iter().all(|one| one.ok && one.depth == Depth::Data));
     // The first chain does not need the second full snapshot.
     assert_eq!((none[0].files, none[1].files), (6, 4));
     // Only the first chain needs object 1.
     let wrong = plan.single.iter().take(1).map(|check| (check, "hash differs".to_string()));
-    let told = plan.verdicts(&BTreeMap::new(), wrong, 3);
+    let (told, _) = plan.verdicts(&BTreeMap::new(), wrong, 3);
     assert_eq!((told[0].ok, told[1].ok), (false, true));
     assert_eq!(told[0].damaged[0].path, entries[1].stored.path);
     for verified in told.into_iter().chain(none) {

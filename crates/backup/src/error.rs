@@ -198,6 +198,12 @@ impl Error {
         Self { source: Some(source.into().into()), ..self }
     }
 
+    /// Whether a file is in an archive tier, and must be thawed first.
+    pub(crate) fn is_frozen(&self) -> bool {
+        let source = self.source.as_deref().and_then(|source| source.downcast_ref::<storage::Error>());
+        source.is_some_and(storage::Error::is_frozen)
+    }
+
     /// The ways out, if they depend on the request.
     pub fn remedy(&self) -> Option<&Remedy> {
         self.remedy.as_deref()

@@ -168,10 +168,23 @@ pub const INLINE_STORED_AT_ONCE: usize = 600;
 pub const REQUESTS_POLL_EVERY: Duration = Duration::from_secs(2);
 /// Largest segment that is decoded: a revision is never split, and a request has at most some MiB.
 pub const SEGMENT_LEN_MAX: usize = 512 << 20;
-/// Records that are listed from the start, in ten requests. With more, a search for the newest needs fewer bytes.
-pub const RECORDS_LISTED_MAX: usize = 10_000;
-/// Catalog records read in parallel.
-pub const CATALOG_READS: usize = 16;
+/// Records that are listed from the start, in two requests. With more, a search for the newest is quicker.
+pub const RECORDS_LISTED_MAX: usize = 2000;
+/// Records of other commands that a running backup writes before it continues its own work.
+pub(crate) const RECORDS_APPENDED_AT_ONCE: usize = 32;
+/// Largest file that is read ahead: a larger one takes longer to transfer than to request.
+pub(crate) const PREFETCHED_FILE_LEN_MAX: u64 = 1 << 20;
+/// Bytes that are read ahead at once.
+pub(crate) const PREFETCHED_LEN_MAX: u64 = 32 << 20;
+/// Time for which the steps of one command share their reading of the catalog; replaced files last longer.
+pub(crate) const READING_SHARED_FOR: Duration = Duration::from_secs(10);
+/// Files of each kind that `check` and `take` look up: segments, files of the row log, and the oldest, the newest and
+/// the largest objects.
+pub(crate) const PROBED_OF_EACH_KIND: usize = 8;
+/// Stored bytes of index files that they read for that.
+pub(crate) const PROBED_INDEX_LEN_MAX: u64 = 16 << 20;
+/// Names in each folder that are examined for the remains of an archive: one request.
+pub(crate) const REMAINS_LISTED_MAX: usize = 1000;
 /// A writer whose last record is older than this counts as inactive. A tail writes at least every
 /// [`PROGRESS_RECORD_EVERY`].
 pub const WRITER_QUIET: Duration = Duration::from_secs(60);

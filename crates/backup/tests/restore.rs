@@ -350,7 +350,9 @@ async fn a_changed_byte_anywhere_is_refused_or_harmless() {
                 }
                 let outcome = match prepare(&open_archive(&archive, &keys), asked, &Reporter::none()).await {
                     Ok(prepared) => {
-                        told = prepared.plan().notes.to_vec().iter().any(|note| note.contains(file.as_str()));
+                        let said =
+                            format!("{:?} {:?}", prepared.plan().notes.to_vec(), prepared.plan().warnings.to_vec());
+                        told = said.contains(file.as_str());
                         prepared.run(&Reporter::none()).await.map(drop)
                     }
                     Err(error) => Err(error),
@@ -363,7 +365,8 @@ async fn a_changed_byte_anywhere_is_refused_or_harmless() {
                     assert!(outcome.is_ok() && told, "{file} byte {at}: {outcome:?}");
                     assert_eq!(contents(&target).await, expected, "{file} byte {at}");
                 } else {
-                    assert!(outcome.is_err(), "{file} byte {at} was changed, and nobody noticed");
+                    let is_avoided = told && contents(&target).await == expected;
+                    assert!(outcome.is_err() || is_avoided, "{file} byte {at} was changed, and nobody noticed");
                 }
             }
             archive.put(file, bytes).await.unwrap();

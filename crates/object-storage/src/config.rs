@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock, Mutex};
+use std::time::SystemTime;
 
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
@@ -10,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::backends::file::Folder;
 use crate::backends::memory::Memory;
 use crate::backends::remote::Remote;
-use crate::backends::s3::S3;
+use crate::backends::s3::{EarlierState, S3};
 use crate::bucket::retry::RetryConfig;
 use crate::bucket::{Bucket, BucketUrl};
 use crate::limits;
@@ -88,6 +89,9 @@ pub struct BucketConfig {
     /// Large files of a folder are read without the page cache. For callers with a cache of their own; not a setting.
     #[serde(skip)]
     pub bypass_page_cache: bool,
+    /// A versioned bucket of S3 is read as it was at this time, and can't be changed. Not a setting.
+    #[serde(skip)]
+    pub as_of: Option<SystemTime>,
 }
 
 impl Serialize for BucketConfig {
@@ -158,6 +162,7 @@ impl BucketConfig {
             kms_key: None,
             format: None,
             bypass_page_cache: false,
+            as_of: None,
         }
     }
 
@@ -173,7 +178,10 @@ impl BucketConfig {
         let bucket = match &self.url {
             BucketUrl::File(path) => Bucket::over(Arc::new(Folder::new(path, self.bypass_page_cache)), root, self),
             BucketUrl::Memory { bucket, .. } => Bucket::over(memory_named(bucket), root, self),
-            BucketUrl::S3 { bucket, .. } => Bucket::over(Arc::new(S3::new(self, bucket).map_err(wrong)?), root, self),
+            BucketUrl::S3 { bucket, .. } => match self.as_of {
+                Some(at) => Bucket::over(Arc::new(EarlierState::new(self, bucket, at).map_err(wrong)?), root, self),
+                None => Bucket::over(Arc::new(S3::new(self, bucket).map_err(wrong)?), root, self),
+            },
             BucketUrl::Gcs { .. } | BucketUrl::Azure { .. } => {
                 Bucket::over(Arc::new(Remote::new(self).map_err(wrong)?), root, self)
             }
@@ -194,6 +202,9 @@ impl BucketConfig {
         }
         if self.parallel > limits::PARALLEL_MAX {
             return Err(format!("`parallel` is {}, more than {}", self.parallel, limits::PARALLEL_MAX));
+        }
+        if self.as_of.is_some() && !matches!(self.url, BucketUrl::S3 { .. }) {
+            return Err("--as-of needs a bucket of S3 that keeps versions".into());
         }
         WriteSettings::of(self).check(&self.url)?;
         match &self.endpoint {

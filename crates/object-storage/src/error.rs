@@ -200,6 +200,11 @@ impl Error {
         self.kind == ErrorKind::NotFound
     }
 
+    /// Whether the object is in an archive tier, and must be thawed first.
+    pub fn is_frozen(&self) -> bool {
+        self.next == Some(crate::store_error::THAW)
+    }
+
     /// Name of the object that the failed operation concerns. Empty if it concerns no object.
     pub fn key(&self) -> &str {
         self.operation.as_ref().map_or("", |operation| &operation.key)

@@ -70,12 +70,18 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 pub const LOCAL_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout of one call to a credentials service.
 pub const CREDENTIALS_CALL_LIMIT: Duration = Duration::from_secs(10);
+/// Time for the program of `credential_process`, which may wait for a person.
+pub const CREDENTIALS_PROCESS_LIMIT: Duration = Duration::from_secs(50);
 /// Minimum interval between requests to a credentials service after a rejection.
 pub const CREDENTIALS_PAUSE: Duration = Duration::from_secs(10);
 /// Largest store response that is not object data, in bytes: a listing page has 1000 escaped names of up to 1024 bytes.
 pub const RESPONSE_BYTES_MAX: usize = 8 << 20;
 /// Default number of concurrent calls: enough to hide the latency of a remote store.
 pub const PARALLEL: usize = 16;
+/// Small reads that run at once for each of these calls. They hold little memory, and mostly wait.
+pub const SMALL_READS_PER_CALL: usize = 16;
+/// Versions whose IDs are kept for the earlier state of a bucket: about 30 MB. Any other takes one more request.
+pub const VERSIONS_REMEMBERED_MAX: usize = 100_000;
 /// Most concurrent calls, to limit sockets and memory. Each may hold a part.
 pub const PARALLEL_MAX: usize = 256;
 /// Plain bytes per step of encryption or decryption: they stay in the processor's cache between hash and cipher.

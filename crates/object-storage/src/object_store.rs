@@ -17,7 +17,7 @@ use crate::store_error::StoreError;
 use crate::write_settings::ObjectLock;
 
 /// Metadata of an object.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Stat {
     /// Length in bytes.
     pub len: u64,
@@ -25,6 +25,11 @@ pub struct Stat {
     pub etag: Option<String>,
     /// Time of the last write by the store's clock.
     pub modified: Option<SystemTime>,
+    /// Whether it is in an archive tier, such as Glacier, and must be thawed before it can be read. A listing also says
+    /// so of one that has been thawed.
+    pub is_frozen: bool,
+    /// Whether the entity tag is known to be no hash of the content, as with SSE-KMS. A listing does not tell.
+    pub is_etag_opaque: bool,
 }
 
 /// An item of a listing.
@@ -171,6 +176,10 @@ pub(crate) trait ObjectStore: Send + Sync + 'static {
         &'a self,
         prefix: &'a str,
     ) -> BoxFuture<'a, Result<BoxStream<'static, Result<Listed, StoreError>>, StoreError>>;
+    /// Whether any name starts with `prefix`. Returns `None` if the store has no cheaper way than a listing.
+    fn has_any<'a>(&'a self, _prefix: &'a str) -> StoreFuture<'a, Option<bool>> {
+        Box::pin(async { Ok(None) })
+    }
     /// Lists the folders directly under `prefix`, which is empty or ends in `/`. Returns `None` if the store can't do
     /// this.
     fn folders<'a>(&'a self, _prefix: &'a str) -> BoxFuture<'a, Result<Option<Vec<String>>, StoreError>> {
@@ -195,7 +204,7 @@ pub(crate) trait ObjectStore: Send + Sync + 'static {
     fn copy<'a>(&'a self, from: CopySource<'a>, key: &'a Key) -> BoxFuture<'a, Result<bool, StoreError>>;
     /// Creates the bucket itself.
     fn create_bucket(&self) -> StoreFuture<'_, ()> {
-        let cause = "the bucket does not exist, and only S3 buckets are created automatically";
+        let cause = "this store has no buckets to create";
         Box::pin(async move { Err(StoreError::permanent(ErrorKind::Config, cause)) })
     }
     /// Returns why the store can't hold this name, if known. A write may reveal further restrictions.

@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use crate::error::{Error, ErrorKind};
 
+/// Advice for an object that is frozen.
+pub(crate) const THAW: &str = "have the store restore the object from its archive tier (Glacier) first, then run again";
+
 /// The operation that failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {

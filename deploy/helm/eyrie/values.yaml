@@ -73,6 +73,8 @@ backup:
       region: eu-central-1
       access-key: !file /etc/eyrie-secrets/archive-access-key
       secret-key: !file /etc/eyrie-secrets/archive-secret-key
+    # every moment for 7 days, and snapshots for up to 90; without this section, nothing expires
+    retention: {tail: 7d}
     state: /var/lib/eyrie
     agent:
       listen: 0.0.0.0:9180

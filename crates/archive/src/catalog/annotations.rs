@@ -158,7 +158,7 @@ impl Catalog {
     pub(super) fn without_annotations(&self) -> Self {
         let mut state = self.clone();
         state.earlier_keys.clear();
-        state.traffic = None;
+        (state.traffic, state.retention) = (None, None);
         state.unload_history();
         state.damaged.retain(|path, _| !super::is_history_file(path));
         for line in state.timelines.values_mut() {

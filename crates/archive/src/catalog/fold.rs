@@ -60,7 +60,11 @@ impl Catalog {
             history: super::history::History::default(),
             traffic: None,
             replica: None,
+            retention: None,
             names: BTreeSet::new(),
+            stranded: Vec::new(),
+            first_loss: None,
+            skips_row_gaps: false,
         })
     }
 
@@ -92,6 +96,7 @@ impl Catalog {
                 self.line().is_resumed |= is_other;
                 self.writer = record.writer.clone();
                 self.fence = took.fence;
+                self.retention = took.retention.clone().or(self.retention.take());
                 self.change_recipients(seq, &took.sealed_to);
             }
             RecordBody::FullTaken(full) => {

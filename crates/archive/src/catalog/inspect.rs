@@ -43,7 +43,11 @@ impl Catalog {
         let read = Self::replay_with_history(begin, &history, records.iter().map(|(seq, bytes)| (*seq, *bytes)), pin);
         let whole = match read {
             Ok(reading) => {
-                let same = reading.catalog.without_annotations() == self.without_annotations();
+                // checkpoints have what the original first record said
+                let first = records.get(&Seq::FIRST).and_then(|bytes| codec::decode_record(bytes).ok());
+                let is_comparable =
+                    start > Seq::FIRST || !first.as_ref().is_some_and(super::first_record::is_replacement);
+                let same = !is_comparable || reading.catalog.without_annotations() == self.without_annotations();
                 damage.extend(reading.damage);
                 same
             }

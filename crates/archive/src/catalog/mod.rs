@@ -11,6 +11,7 @@
 mod annotations;
 mod check;
 mod file_names;
+mod first_record;
 mod fold;
 mod history;
 mod inline;
@@ -29,6 +30,7 @@ pub use self::{
     annotations::{DatedSummary, Outage},
     check::Fault,
     file_names::{parse_full_name, parse_segment_name},
+    first_record::{UNKNOWN_CLUSTER, UNKNOWN_RECIPIENT},
     fold::copied::Replica,
     history::{Closing, HistoryFiles, is_history_file},
     rebuild::{FoundSegment, Remains},
@@ -37,7 +39,7 @@ pub use self::{
     traffic::MonthlyTraffic,
 };
 use crate::{
-    Error, ErrorKind, codec,
+    Error, ErrorKind, Policy, codec,
     encryption::KeyPeriod,
     holds::{Hold, Label},
     ids::{ArchiveId, LivedMillis, Seq, Sha256, StoredPath, TimelineId, UnixMillis, WriterId},
@@ -46,7 +48,7 @@ use crate::{
     limits::{CHECKPOINT_EVERY, FORMAT, SILENCE_MAX},
     merge::MergedRange,
     names,
-    record::{Acknowledged, Checkpoint, Drilled, Link, Opened, Record, RecordBody, Stored, Verified},
+    record::{Acknowledged, Checkpoint, Copied, Drilled, Link, Opened, Record, RecordBody, Stored, Verified},
 };
 
 /// The combined state of all records up to [`Catalog::head`].
@@ -110,9 +112,21 @@ pub struct Catalog {
     /// Set if the archive is or was a replica.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) replica: Option<Replica>,
+    /// The retention policy that was last chosen.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) retention: Option<Policy>,
     /// All names in use; each name is used only once.
     #[serde(skip)]
     pub(crate) names: BTreeSet<StoredPath>,
+    /// What a replica has copied in rounds that do not count, because a record was lost.
+    #[serde(skip)]
+    pub(crate) stranded: Vec<(Seq, Copied)>,
+    /// The first lost record, and the first point in time whose objects it may have named.
+    #[serde(skip)]
+    pub(crate) first_loss: Option<(Seq, TimelineId, crate::Revision)>,
+    /// Whether the messages of a row log go on after a damaged or missing file.
+    #[serde(skip)]
+    pub(crate) skips_row_gaps: bool,
 }
 
 fn first_format() -> u32 {
@@ -410,6 +424,10 @@ impl Catalog {
     /// Fingerprints of the recipients for which new files are encrypted.
     pub fn sealed_to(&self) -> &[String] {
         &self.sealed_to
+    }
+    /// The retention policy that was last chosen for the archive.
+    pub fn retention(&self) -> Option<&Policy> {
+        self.retention.as_ref()
     }
     /// The current timeline.
     pub fn current(&self) -> &Timeline {

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Catalog, Fault, HistoryFiles};
+use super::{Catalog, Fault, HistoryFiles, first_record};
 use crate::{
     Error, ErrorKind, codec,
     ids::{ArchiveId, Seq, Sha256},
@@ -171,7 +171,17 @@ impl Catalog {
         let mut damage = Vec::new();
         let mut good = decode_all(&files, &mut damage)?;
         distrust(&mut good, head, pin, &mut damage);
+        if start == Start::First
+            && !good.contains_key(&first)
+            && let Some(inferred) = first_record::infer(good.values().map(|(record, _)| record))
+        {
+            note_missing(first, first.next(), &mut damage);
+            good.insert(first, (inferred, Sha256::of(b"")));
+        }
         let mut catalog = fold_all((start, history), first, head, good, &mut damage)?;
+        if pin.is_some_and(|pin| head < pin.seq) {
+            catalog.strand_round();
+        }
         missing_behind(from, first, &files, catalog.records_from, &mut damage);
         // A writer must continue after the newest existing record, even if that one is damaged.
         catalog.head =
@@ -240,7 +250,8 @@ pub(super) fn distrust(good: &mut Good, head: Seq, pin: Option<Link>, damage: &m
     let seqs: Vec<Seq> = good.keys().rev().copied().collect();
     for seq in seqs {
         let (record, hash) = &good[&seq];
-        if trusted_hashes.get(&seq).is_some_and(|expected| expected != hash) {
+        let is_repaired = seq == Seq::FIRST && first_record::is_replacement(record);
+        if trusted_hashes.get(&seq).is_some_and(|expected| expected != hash) && !is_repaired {
             good.remove(&seq);
             damage.push(Damage::Replaced { seq });
             continue;
@@ -281,7 +292,12 @@ fn fold_all(
     };
     damage.extend(catalog.load_history(history).into_iter().map(|what| Damage::Checkpoint { seq: first, what }));
     let mut expected = first.next();
-    let mut lost = false;
+    // a replacement does not know the first writer, nor the first format
+    let mut lost = first_record::is_replacement(record);
+    if let Some((second, _)) = good.get(&expected).filter(|_| lost) {
+        catalog.format = second.v.saturating_sub(matches!(second.what, RecordBody::Migrated(_)).into());
+    }
+    let mut has_gap = false;
     for (seq, (record, hash)) in good.range(expected..) {
         let (seq, link) = (*seq, Link { seq: *seq, sha256: *hash });
         if record.archive != catalog.archive {
@@ -292,7 +308,11 @@ fn fold_all(
         if seq > expected {
             note_missing(expected, seq, damage);
             catalog.note_lost(expected);
-            lost = true;
+            catalog.strand_round();
+            (lost, has_gap) = (true, true);
+        }
+        if has_gap && let RecordBody::Copied(copied) = &record.what {
+            catalog.stranded.push((seq, copied.clone()));
         }
         expected = seq.next();
         if lost {
@@ -312,6 +332,7 @@ fn fold_all(
     if expected <= head {
         note_missing(expected, head.next(), damage);
         catalog.note_lost(expected);
+        catalog.strand_round();
     }
     Ok(catalog)
 }

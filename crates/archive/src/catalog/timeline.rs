@@ -155,6 +155,11 @@ impl Timeline {
     pub fn missing_objects(&self) -> impl Iterator<Item = &SourcePath> {
         self.holes.values().flat_map(|hole| &hole.found.objects)
     }
+    /// Whether more objects are missing than [`Timeline::missing_objects`] names.
+    pub fn lacks_more_than_named(&self) -> bool {
+        let mut holes = self.holes.values().map(|hole| &hole.found);
+        holes.any(|found| !found.objects.is_empty() && found.count > found.objects.len() as u64)
+    }
     /// Whether any revision is known to lack this object.
     pub fn lacks(&self, object: &SourcePath) -> bool {
         self.missing_objects().any(|missing| missing == object)

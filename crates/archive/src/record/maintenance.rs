@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{RowRange, Stored};
 use crate::ids::{LivedMillis, Revision, Seq, StoredPath, TimelineId};
 use crate::index::ReferencedRange;
+use crate::limits::{NAMED_MAX, REPAIRED_NAMED_MAX};
 
 /// How thoroughly a verification checks the files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -33,13 +34,38 @@ pub struct Verified {
     pub files: u64,
     /// Bytes read.
     pub bytes: u64,
-    /// Damaged files, at most [`crate::limits::NAMED_MAX`].
+    /// Damaged files, at most [`NAMED_MAX`]. Addenda have the others.
     pub damaged: Vec<DamagedFile>,
-    /// Revisions that reference further damaged objects, beyond the limit of `damaged`.
+    /// Revisions that reference damaged objects which no addendum names either.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unnamed: Vec<ReferencedRange>,
     /// Duration in milliseconds.
     pub took_ms: u64,
+    /// Set if the record is no result for its chain, and only continues the lists of a verification: it has more
+    /// damaged files, or here those that were known as damaged and are intact.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub addendum: Option<Vec<StoredPath>>,
+}
+
+impl Verified {
+    /// Records that continue this one, with any number of damaged files and of files that are intact again.
+    pub fn addenda(&self, damaged: &[DamagedFile], intact: &[StoredPath]) -> Vec<Self> {
+        let empty = Self {
+            // the only depth that withdraws no finding by itself
+            depth: Depth::Structure,
+            ok: false,
+            files: 0,
+            bytes: 0,
+            damaged: Vec::new(),
+            unnamed: Vec::new(),
+            addendum: Some(Vec::new()),
+            ..*self
+        };
+        let more = damaged.chunks(NAMED_MAX).map(|files| Self { damaged: files.to_vec(), ..empty.clone() });
+        let fewer =
+            intact.chunks(REPAIRED_NAMED_MAX).map(|paths| Self { addendum: Some(paths.to_vec()), ..empty.clone() });
+        more.chain(fewer).collect()
+    }
 }
 
 /// A file that does not match its record.

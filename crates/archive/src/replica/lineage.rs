@@ -63,7 +63,10 @@ fn find_setback(origin: &Catalog, replica: &Catalog, position: Position) -> Opti
         return Some(format!("it ends with record {}, but record {} was copied", origin.head.seq, position.head.seq));
     }
     replica.timelines().filter(|own| own.id <= position.timeline).find_map(|own| {
-        let is_same = |theirs: &&Timeline| theirs.began_at_ms == own.began_at_ms && continues(theirs, own, position);
+        // the first one began with the archive, at a time that a repair of the first record does not know
+        let has_same_beginning =
+            |theirs: &Timeline| own.id == crate::TimelineId(1) || theirs.began_at_ms == own.began_at_ms;
+        let is_same = |theirs: &&Timeline| has_same_beginning(theirs) && continues(theirs, own, position);
         let sign = || format!("its timeline {} does not continue the one that was copied", own.id);
         origin.timeline(own.id).filter(is_same).is_none().then(sign)
     })

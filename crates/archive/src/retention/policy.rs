@@ -153,6 +153,24 @@ fn invalid(why: &str) -> Error {
 }
 
 impl Policy {
+    /// What applies while nobody has chosen a policy: no point in time expires.
+    pub fn keeping_all() -> Self {
+        let forever = Period(PERIOD_MAX);
+        Self {
+            fulls: vec![Rule { every: Period(SECOND), keep: forever }],
+            keep_last: KEEP_LAST_MAX,
+            tail: forever,
+            ..Self::default()
+        }
+    }
+
+    /// Whether somebody has chosen it, and a record can have it: the text of a period is never zero.
+    pub fn is_storable(&self) -> bool {
+        let of_rules = self.fulls.iter().flat_map(|rule| [rule.every, rule.keep]);
+        let mut periods = of_rules.chain([self.tail, self.min_age, self.superseded]);
+        *self != Self::keeping_all() && periods.all(|period| period.0 > 0)
+    }
+
     /// Validates the policy.
     ///
     /// # Errors
@@ -184,6 +202,9 @@ impl Policy {
 
 impl fmt::Display for Policy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if *self == Self::keeping_all() {
+            return f.write_str("none was chosen, so every point in time is kept");
+        }
         for rule in &self.fulls {
             write!(f, "a full every {} for {}, ", rule.every, rule.keep)?;
         }

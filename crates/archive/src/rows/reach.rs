@@ -23,9 +23,17 @@ pub struct RowReach<'a> {
     pub complete_ts: Option<u64>,
     /// The files that are missing or damaged after that time.
     pub gap: Option<RowGap>,
+    /// The periods before that time whose files were left out; see [`Catalog::skipping_row_gaps`].
+    pub skipped: Vec<(UnixMillis, UnixMillis)>,
 }
 
 impl Catalog {
+    /// The state for a reader that wants the messages after a damaged or missing file too.
+    #[must_use]
+    pub fn skipping_row_gaps(self) -> Self {
+        Self { skips_row_gaps: true, ..self }
+    }
+
     /// The messages for a restore of a revision: those from `checkpoint_ms`, the oldest channel checkpoint in its keys, up
     /// to `to_ms`. `None` if no log serves the revision.
     pub fn row_reach<'a>(
@@ -96,22 +104,32 @@ impl RowLog {
         let earlier = start.checked_sub(1).map(|at| &self.files[at]);
         let mut next = earlier.map_or(0, |one| one.file.last.saturating_add(1));
         let complete_ms = earlier.map_or(UnixMillis(0), |one| one.complete_ms);
-        let mut reach = RowReach { log: self, files: Vec::new(), complete_ms, complete_ts: None, gap: None };
+        let mut reach =
+            RowReach { log: self, files: Vec::new(), complete_ms, complete_ts: None, gap: None, skipped: Vec::new() };
 
         // A replay warns if it needs a transaction whose beginning is in a file that is not there.
         let lead = &self.files[self.first_needed(after_ms)..start];
         let intact = lead.iter().rev().take_while(|one| !catalog.is_damaged(&one.file.stored.path)).count();
         reach.files.extend(&lead[lead.len() - intact..]);
 
-        for one in &self.files[start..] {
-            let file = &one.file;
+        let is_usable = |one: &RowLogFile| one.file.oldest_ms <= to_ms && !catalog.is_damaged(&one.file.stored.path);
+        let last_usable = if catalog.skips_row_gaps { self.files.iter().rposition(is_usable) } else { None };
+
+        for (at, one) in self.files.iter().enumerate().skip(start) {
+            let (file, may_skip) = (&one.file, Some(at) <= last_usable);
             if file.first != next && file.before_ms >= after_ms && reach.complete_ms < to_ms {
-                return RowReach { gap: Some(RowGap::Missing), ..reach };
+                if !may_skip {
+                    return RowReach { gap: Some(RowGap::Missing), ..reach };
+                }
+                reach.skipped.push((reach.complete_ms.max(after_ms), file.before_ms));
             }
             next = file.last.saturating_add(1);
 
             // a file may be older than the mark before it, if it has the first messages of a new channel
-            if file.oldest_ms <= to_ms {
+            if file.oldest_ms <= to_ms && may_skip && !is_usable(one) {
+                let from_ms = reach.complete_ms.max(after_ms).min(UnixMillis(file.oldest_ms.0.saturating_sub(1)));
+                reach.skipped.push((from_ms, file.newest_ms));
+            } else if file.oldest_ms <= to_ms {
                 if let Some(what) = catalog.damaged.get(&file.stored.path) {
                     let gap = RowGap::Damaged { path: file.stored.path.clone(), what: what.clone() };
                     let complete_ms = reach.complete_ms.min(UnixMillis(file.oldest_ms.0.saturating_sub(1)));

@@ -57,7 +57,7 @@ impl Coverage {
         let is_rows = matches!(is, Part::Rows(..));
         let is_damaged = catalog.is_damaged(&stored.path);
         match self {
-            Self::Structure => is_rows && is_damaged,
+            Self::Structure => is_damaged,
             // files of a row log are as large as the objects, so a sample has only some of them
             Self::Sample { seed, .. } => {
                 !is_rows || is_damaged || (stored.sha256.0[0] ^ seed.to_le_bytes()[0]).is_multiple_of(ROWS_SAMPLED)

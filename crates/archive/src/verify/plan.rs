@@ -11,7 +11,7 @@ use crate::{
     catalog::{Catalog, Full, Timeline},
     ids::{Revision, Seq, StoredPath, TimelineId},
     index::{Index, ReferencedRange},
-    limits::NAMED_MAX,
+    limits::{DAMAGED_NAMED_MAX, NAMED_MAX},
     names::{self, PackId},
     packs::{ByPack, pack_of},
     record::{DamagedFile, Depth, Stored, Verified},
@@ -169,29 +169,37 @@ impl VerifyPlan {
         ranges
     }
 
-    /// The result for each chain as catalog records. `wrong` has the damaged ones of [`VerifyPlan::checks`], and
-    /// `objects` the damaged objects, each with a description of the damage.
+    /// The result for each chain as catalog records, and the damaged objects for which those have no room. `wrong` has
+    /// the damaged ones of [`VerifyPlan::checks`], and `objects` the damaged objects, each with its damage.
     pub fn verdicts(
         &self,
         wrong: &BTreeMap<StoredPath, String>,
         objects: impl Iterator<Item = (Check, String)>,
         took_ms: u64,
-    ) -> Vec<Verified> {
-        // metadata first, so that mostly objects exceed the limit of names
+    ) -> (Vec<Verified>, Vec<DamagedFile>) {
+        let mut others = BTreeMap::new();
         let mut results: Vec<Verified> =
-            self.chains.iter().map(|chain| self.verdict_on_metadata(chain, wrong, took_ms)).collect();
+            self.chains.iter().map(|chain| self.verdict_on_metadata(chain, wrong, &mut others, took_ms)).collect();
         for (check, what) in objects {
-            for at in self.chains_needing(&check.uses).into_iter().flatten() {
-                let chain = &self.chains[at];
-                let all = [ReferencedRange { timeline: chain.timeline, from: chain.from, to: Some(chain.up_to) }];
-                let uses = if check.uses.is_empty() { &all[..] } else { &check.uses[..] };
-                add_damage(&mut results[at], &check.stored.path, &what, uses);
-            }
+            let chains: Vec<usize> = self.chains_needing(&check.uses).into_iter().flatten().collect();
+            let whole = |at: &usize| {
+                let chain = &self.chains[*at];
+                ReferencedRange { timeline: chain.timeline, from: chain.from, to: Some(chain.up_to) }
+            };
+            let uses = if check.uses.is_empty() { chains.iter().map(whole).collect() } else { check.uses };
+            let file = DamagedFile { path: check.stored.path, what, uses };
+            chains.into_iter().for_each(|at| add_damage(&mut results[at], &mut others, &file));
         }
-        results
+        (results, others.into_values().collect())
     }
 
-    fn verdict_on_metadata(&self, chain: &Chain, wrong: &BTreeMap<StoredPath, String>, took_ms: u64) -> Verified {
+    fn verdict_on_metadata(
+        &self,
+        chain: &Chain,
+        wrong: &BTreeMap<StoredPath, String>,
+        others: &mut Others,
+        took_ms: u64,
+    ) -> Verified {
         let mut result = Verified {
             full: chain.full,
             up_to: chain.up_to,
@@ -201,13 +209,16 @@ impl VerifyPlan {
             bytes: chain.objects.bytes,
             damaged: Vec::new(),
             unnamed: Vec::new(),
+            addendum: None,
             took_ms,
         };
         for check in self.checks.iter().filter(|check| chain.files.contains(&check.stored.path)) {
             result.files += 1;
             result.bytes = result.bytes.saturating_add(check.read_bytes());
             if let Some(what) = wrong.get(&check.stored.path) {
-                add_damage(&mut result, &check.stored.path, what, &check.uses);
+                let file =
+                    DamagedFile { path: check.stored.path.clone(), what: what.clone(), uses: check.uses.clone() };
+                add_damage(&mut result, others, &file);
             }
         }
         result
@@ -257,14 +268,21 @@ impl Count {
     }
 }
 
-/// Names the file; beyond the limit of names, merges its revisions into one range per timeline.
-fn add_damage(result: &mut Verified, path: &StoredPath, what: &str, uses: &[ReferencedRange]) {
+/// The damaged files for addenda.
+type Others = BTreeMap<StoredPath, DamagedFile>;
+
+/// Names the file in the result or in `others`. Beyond both limits, merges its revisions into one range per timeline.
+fn add_damage(result: &mut Verified, others: &mut Others, file: &DamagedFile) {
     result.ok = false;
     if result.damaged.len() < NAMED_MAX {
-        result.damaged.push(DamagedFile { path: path.clone(), what: what.to_owned(), uses: uses.to_vec() });
-        return;
+        return result.damaged.push(file.clone());
     }
-    for one in uses {
+    // a result of all data replaces the earlier findings, which would be forgotten if its addenda were not written
+    result.depth = Depth::Structure;
+    if others.len() < DAMAGED_NAMED_MAX {
+        others.entry(file.path.clone()).or_insert_with(|| file.clone());
+    }
+    for one in file.uses.iter().filter(|_| !others.contains_key(&file.path)) {
         match result.unnamed.binary_search_by_key(&one.timeline, |all| all.timeline) {
             Ok(at) => {
                 let all = &mut result.unnamed[at];

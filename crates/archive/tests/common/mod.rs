@@ -168,6 +168,7 @@ impl Archive {
         let was = std::mem::replace(&mut self.writer, WriterId::new(writer).unwrap());
         let fence = self.catalog.fence() + 1;
         self.write(RecordBody::WriterTookOver(WriterTookOver {
+            retention: None,
             fence,
             was,
             why: "a test".into(),
@@ -186,6 +187,7 @@ impl Archive {
             bytes: 1,
             damaged: Vec::new(),
             unnamed: Vec::new(),
+            addendum: None,
             took_ms: 1,
         }))
     }

@@ -128,6 +128,7 @@ impl RandomHistory {
             bytes: 1,
             damaged,
             unnamed: Vec::new(),
+            addendum: None,
             took_ms: 1,
         }));
     }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use eyrie_archive::record::Drilled;
-use eyrie_archive::{RecordBody, names};
+use eyrie_archive::{Policy, names};
 use eyrie_basics::UnixMillis;
 use eyrie_milvus_backup::scheduled::{self, ScheduledRun};
 use eyrie_object_storage::crypto::Identities;
@@ -18,7 +18,7 @@ use crate::capture::tail::commands::TailHandle;
 use crate::config::AgentSection;
 use crate::config::When;
 use crate::drill::{self, DrillRequest};
-use crate::maintenance::expire::{ExpiryResult, Survey};
+use crate::maintenance::expire::{CHOOSE_POLICY, ExpiryResult, Survey};
 use crate::maintenance::locks;
 use crate::maintenance::repair_from::repair_pack_contents;
 use crate::maintenance::verify::{self, CheckDepth, Options, Report};
@@ -212,8 +212,7 @@ async fn verify(backup: &BackupJob, tail: &TailHandle, check_depth: CheckDepth) 
     let archive = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default());
     let options = Options { check_depth, ..Options::default() };
     let report = verify::verify(&archive, &options, &backup.reporter).await.map_err(|error| error.to_string())?;
-    let verdicts = report.verdicts.iter().cloned().map(RecordBody::Verified).collect();
-    tail.record(verdicts).await.map_err(|error| error.to_string())?;
+    tail.record(report.records()).await.map_err(|error| error.to_string())?;
     if report.is_index_damaged() {
         tail.rebuild_index().await;
     }
@@ -234,7 +233,14 @@ async fn verify(backup: &BackupJob, tail: &TailHandle, check_depth: CheckDepth) 
 }
 
 async fn expire(backup: &BackupJob, tail: &TailHandle) -> Result<JobReport, String> {
-    let survey = Survey::read(&backup.archive, backup.config.retention.clone()).await;
+    let reading = Archive::of(&backup.archive).read_recent_catalog().await.map_err(|error| error.to_string())?;
+    let policy = backup.config.policy_for(&reading.catalog);
+    if policy == Policy::keeping_all() {
+        backup
+            .reporter
+            .warn(format!("no point in time expires, because no retention policy was chosen. Next: {CHOOSE_POLICY}"));
+    }
+    let survey = Survey::read(&backup.archive, policy).await;
     let outcome = tail.expire(survey.map_err(|error| error.to_string())?).await;
     let outcome = outcome.map_err(|error| error.to_string())?;
     match &outcome.unfinished {

@@ -16,6 +16,7 @@ use super::alarms::{ArchiveFailure, ArchiveSummary, CriticalFinding, Damage, Pha
 use super::status::{ArchiveCheck, Status};
 use crate::config::Config;
 use crate::repository::Archive;
+use crate::repository::download::FROZEN;
 use crate::{Error, ErrorKind, Result};
 
 /// Interval at which new records are read for a console.
@@ -162,14 +163,15 @@ impl ArchiveFollower {
     async fn probe_snapshot(&mut self, catalog: &Catalog) -> Result<()> {
         self.probed_at = Instant::now();
         let newest = catalog.current().newest_full().map(|full| &full.taken.stored.path);
-        self.missing = match newest {
-            Some(path) if self.archive.bucket.stat(path.as_str()).await?.is_none() => Some(Damage {
-                is_urgent: true,
-                files: 1,
-                example: format!("{path}: the newest full snapshot is missing"),
-            }),
-            _ => None,
+        let Some(path) = newest else {
+            self.missing = None;
+            return Ok(());
         };
+        let fault = match self.archive.bucket.stat(path.as_str()).await? {
+            None => Some("the newest full snapshot is missing"),
+            Some(stat) => stat.is_frozen.then_some(FROZEN),
+        };
+        self.missing = fault.map(|what| Damage { is_urgent: true, files: 1, example: format!("{path}: {what}") });
         Ok(())
     }
 

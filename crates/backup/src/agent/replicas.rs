@@ -228,8 +228,11 @@ impl ReplicaKeeper {
             Job::Verify => self.verify(CheckDepth::Sample { percent, seed: Now::read().wall.unsigned() }, copier).await,
             Job::VerifyData => self.verify(CheckDepth::Data, copier).await,
             _ => {
-                let policy = self.section.retention.as_ref().unwrap_or(&self.config.retention);
-                let outcome = copier.lock().await.expire(policy).await.map_err(|error| error.to_string())?;
+                let mut copier = copier.lock().await;
+                let reading =
+                    Archive::of(copier.bucket()).read_recent_catalog().await.map_err(|error| error.to_string())?;
+                let policy = self.config.of_replica(&self.section).policy_for(&reading.catalog);
+                let outcome = copier.expire(&policy).await.map_err(|error| error.to_string())?;
                 outcome.unfinished.map_or(Ok(()), Err)
             }
         }

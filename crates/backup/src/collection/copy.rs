@@ -11,6 +11,7 @@ use futures::{StreamExt, TryStreamExt};
 use super::unflushed::TemporaryLog;
 use crate::findings::Remedy;
 use crate::repository::Archive;
+use crate::repository::relocation::CurrentIndex;
 use crate::restore::{copy_object, is_damage};
 use crate::{Error, ErrorKind, Result};
 
@@ -48,7 +49,7 @@ pub(super) async fn copy_binlogs(
     }
 
     // After a failure, no copy begins, but the running ones end: the caller may delete the folder's files next.
-    let has_failed = Cell::new(false);
+    let (has_failed, index) = (Cell::new(false), &CurrentIndex::new(archive));
     let copies =
         futures::stream::iter(binlogs.iter().take_while(|_| !has_failed.get())).map(|(path, binlog)| async move {
             let (len, sha256) = binlog.content();
@@ -59,7 +60,10 @@ pub(super) async fn copy_binlogs(
                 }
                 match binlog {
                     Binlog::Archived(entry) => {
-                        copy_object(&archive.bucket, &archive.identities, entry, folder, path).await?;
+                        let copy = |from: Bucket, entry: Entry| async move {
+                            copy_object(&from, &archive.identities, &entry, folder, path).await
+                        };
+                        index.read_anywhere(entry, copy).await?;
                     }
                     Binlog::Replayed(log) => folder.put(path, log.read()?).await?,
                 }

@@ -19,6 +19,7 @@ use super::metadata::Instance;
 use super::point::{Reader, Wanted};
 use super::unflushed::Until;
 use crate::limits::SEGMENTS_COUNTED_AT_ONCE;
+use crate::repository::relocation::CurrentIndex;
 use crate::repository::rows::millis_of;
 use crate::repository::{Archive, download};
 use crate::restore::RestorePlan;
@@ -147,7 +148,8 @@ impl Counter<'_> {
     async fn read(&self, path: &str) -> Result<Bytes> {
         match self.contents.binlogs.get(path) {
             Some(Binlog::Archived(entry)) => {
-                download::object(&self.archive.bucket, &self.archive.identities, entry).await
+                let read = |from, entry| async move { download::object(&from, &self.archive.identities, &entry).await };
+                CurrentIndex::new(self.archive).read_anywhere(entry, read).await
             }
             Some(Binlog::Replayed(log)) => Ok(log.read()?.into()),
             None => Err(unreadable("a log is missing")),

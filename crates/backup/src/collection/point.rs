@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use eyrie_archive::{Catalog, PointInTime, TimelineId, UnixMillis};
+use eyrie_archive::{Catalog, PointInTime, RestoreRequest, Scope, TimelineId, UnixMillis};
 use eyrie_milvus::logical::CollectionName;
 use eyrie_milvus_backup::restore::staged::{RunningMilvus, StagedCollection};
 use eyrie_object_storage::progress::Reporter;
@@ -18,6 +18,7 @@ use crate::findings::{CollectionWarning, Remedy, RowWarning, Warning};
 use crate::limits::{DROP_SERIES_PAUSE_MS, NAMES_SHOWN_MAX};
 use crate::maintenance::requests::is_backup_running;
 use crate::repository::archive_reader::KeySpace;
+use crate::repository::detour::Detour;
 use crate::repository::{Archive, RequestedPoint};
 use crate::restore::step_back;
 use crate::wording::name_part;
@@ -388,7 +389,14 @@ impl<'a> Reader<'a> {
     }
 
     async fn keys(&mut self, at: PointInTime, timeline: Option<TimelineId>) -> Result<(TimelineId, KeySpace)> {
-        let point = self.archive.resolve(&self.catalog, at, timeline).await?;
+        let mut detour = Detour::new(
+            self.archive,
+            self.catalog.clone(),
+            RestoreRequest { at, timeline, scope: Scope::MetadataOnly },
+        );
+        detour.review_known_damage().await?;
+        let point = detour.archive.resolve(&detour.catalog, at, timeline).await?;
+        self.catalog = detour.catalog;
         self.warnings.extend(point.outage.map(|outage| Warning::InOutage { timeline: point.timeline, outage }));
         for note in &point.notes {
             if !self.notes.contains(note) {

@@ -10,6 +10,7 @@ mod schedule;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use eyrie_archive::Catalog;
 use eyrie_archive::Policy;
 use eyrie_milvus_backup::scheduled::LogicalSection;
 use eyrie_object_storage::bucket::{BucketConfig, SecretSource};
@@ -49,9 +50,9 @@ pub struct Config {
     /// Size and age limits of the change log.
     #[serde(default)]
     pub tail: TailSection,
-    /// The retention policy for `expire`.
-    #[serde(default)]
-    pub retention: Policy,
+    /// The retention policy; default: the one that is stored in the archive, or else none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<Policy>,
     /// Logical backups, taken by the agent and shown by `list`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub logical: Option<LogicalSection>,
@@ -170,6 +171,16 @@ impl Config {
         Ok(config)
     }
 
+    /// The retention policy for an archive with this catalog.
+    pub fn policy_for(&self, catalog: &Catalog) -> Policy {
+        self.retention.as_ref().or(catalog.retention()).cloned().unwrap_or_else(Policy::keeping_all)
+    }
+
+    /// Whether a large loss at the source counts until it is acknowledged.
+    pub fn keeps_before_loss(&self) -> bool {
+        self.retention.as_ref().is_none_or(|policy| policy.keep_before_loss)
+    }
+
     /// Lets the large tables of this process use `source.temp-dir`.
     pub fn apply_temp_dir(&self) {
         eyrie_paged::set_directory(self.temp_dir());
@@ -202,7 +213,7 @@ impl Config {
             return Err(invalid("only one of `console.cert-file` and `console.key-file` is set; set both or neither"));
         }
         self.milvus.iter().try_for_each(MilvusSection::check)?;
-        self.retention.check()?;
+        self.retention.iter().try_for_each(Policy::check)?;
         self.check_replicas()?;
         if let Some(logical) = &self.logical {
             logical.check().map_err(invalid)?;
@@ -262,7 +273,7 @@ impl Config {
             recipients: Vec::new(),
             allow_unencrypted: false,
             tail: TailSection::default(),
-            retention: Policy::default(),
+            retention: None,
             logical: None,
             agent: AgentSection::default(),
             console: ConsoleSection::default(),

@@ -56,7 +56,7 @@ impl Config {
     /// The configuration with a replica in the place of the archive.
     #[must_use]
     pub fn of_replica(&self, replica: &ReplicaSection) -> Self {
-        let retention = replica.retention.clone().unwrap_or_else(|| self.retention.clone());
+        let retention = replica.retention.clone().or_else(|| self.retention.clone());
         Self {
             archive: replica.archive.clone(),
             append_only: replica.append_only,

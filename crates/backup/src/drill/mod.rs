@@ -93,7 +93,7 @@ impl DrillRequest {
 /// The archive can't be read, or the temporary directory failed. Problems of the backup are in the report.
 #[boxed(?Send)]
 pub async fn drill(archive: &Archive, request: &DrillRequest, reporter: &Reporter) -> Result<DrillReport> {
-    let began = Instant::now();
+    let (began, archive) = (Instant::now(), &archive.as_it_is());
     let catalog = archive.read_catalog().await?.catalog;
     let scratch = Scratch::make(&request.scratch, "eyrie-drill-")?;
     let lease = Cell::new(None);

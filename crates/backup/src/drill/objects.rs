@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use eyrie_archive::Entry;
 use eyrie_archive::index::ReferencedRange;
-use eyrie_archive::limits::NAMED_MAX;
+use eyrie_archive::limits::{DAMAGED_NAMED_MAX, NAMED_MAX};
 use eyrie_archive::names::{self, PackId};
 use eyrie_archive::record::DamagedFile;
 use eyrie_object_storage::bucket::Bucket;
@@ -62,22 +62,26 @@ impl Drill<'_> {
         });
         let ordered = in_reading_order(unconfirmed);
 
-        let index = &CurrentIndex::new(&self.archive.bucket);
+        let index = &CurrentIndex::new(self.archive);
         let checks = ordered.map(|(object, read)| async move {
             let outcome = self.check_object(&object, read).await;
             // retention may have moved it into another pack
-            let again = |moved: Entry| async move { self.check_object(&StoredObject::alone(moved), read).await };
-            index.follow(object.entry, outcome, again).await
+            let again = |_, moved: Entry| async move { self.check_object(&StoredObject::alone(moved), read).await };
+            let (entry, outcome) = index.follow(object.entry, outcome, again).await;
+            let Err(error) = outcome else { return None };
+            // the cause may also be a wrong key, or the bucket
+            let damage = verify::find_damage(&self.archive.bucket, &entry.stored).await;
+            Some((entry, error, damage))
         });
         let (mut checks, mut failed) =
             (futures::stream::iter(checks).buffer_unordered(self.archive.bucket.parallel()), 0);
-        while let Some((entry, checked)) = checks.next().await {
-            let Err(error) = checked else { continue };
+        while let Some(checked) = checks.next().await {
+            let Some((entry, error, damage)) = checked else { continue };
             failed += 1;
             if failed <= NAMED_MAX {
                 report.wrong.push(format!("object {}: {error}", entry.source));
             }
-            self.note_damage(&entry, report).await;
+            damage.into_iter().for_each(|what| self.note_damage(&entry, what, report));
         }
         if failed > NAMED_MAX {
             report.wrong.push(format!("{} more objects have failed their check", failed - NAMED_MAX));
@@ -95,11 +99,11 @@ impl Drill<'_> {
         if len == entry.len { Ok(()) } else { Err(Error::damaged(&entry.stored.path, "size mismatch")) }
     }
 
-    /// Adds an object that failed its check to the damaged ones, unless the cause is a wrong key or the bucket.
-    async fn note_damage(&self, entry: &Entry, report: &mut DrillReport) {
+    fn note_damage(&self, entry: &Entry, what: String, report: &mut DrillReport) {
         let (Some(full), Some(revision)) = (report.full, report.revision) else { return };
-        let Some((line, _)) = self.catalog.full(full).filter(|_| report.damaged.len() < NAMED_MAX) else { return };
-        let Some(what) = verify::find_damage(&self.archive.bucket, &entry.stored).await else { return };
+        let Some((line, _)) = self.catalog.full(full).filter(|_| report.damaged.len() < DAMAGED_NAMED_MAX) else {
+            return;
+        };
 
         let mut uses = entry.uses.clone();
         if !uses.iter().any(|one| one.meets(line.id, revision, revision)) {
@@ -115,6 +119,7 @@ impl ListedFiles {
         let mut listing = archive.list(names::PACKS).chain(archive.list(names::OBJECTS));
         while let Some(file) = listing.try_next().await? {
             match names::pack_id(&file.key) {
+                _ if file.stat.is_frozen => None,
                 Some(id) => files.packs.insert(id, file.stat.len),
                 None => files.singles.insert(file.key, file.stat.len),
             };

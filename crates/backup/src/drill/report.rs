@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use eyrie_archive::limits::NAMED_MAX;
 use eyrie_archive::record::{DamagedFile, Depth, Drilled, Verified};
 use eyrie_archive::{RecordBody, Revision, Seq, UnixMillis};
 use serde::Serialize;
@@ -90,6 +91,7 @@ impl DrillReport {
     /// All catalog records: the damage that was found, so that every verdict shows it, and the drill itself.
     pub fn records(&self) -> Vec<RecordBody> {
         let Some(drilled) = self.record() else { return Vec::new() };
+        let (first, others) = self.damaged.split_at(self.damaged.len().min(NAMED_MAX));
         let damage = (!self.damaged.is_empty()).then(|| Verified {
             full: drilled.full,
             up_to: drilled.revision,
@@ -98,11 +100,13 @@ impl DrillReport {
             ok: false,
             files: self.objects,
             bytes: 0,
-            damaged: self.damaged.clone(),
+            damaged: first.to_vec(),
             unnamed: Vec::new(),
+            addendum: None,
             took_ms: self.took_ms,
         });
-        damage.map(RecordBody::Verified).into_iter().chain([RecordBody::Drilled(drilled)]).collect()
+        let addenda = damage.as_ref().map(|damage| damage.addenda(others, &[])).unwrap_or_default();
+        damage.into_iter().chain(addenda).map(RecordBody::Verified).chain([RecordBody::Drilled(drilled)]).collect()
     }
 
     /// The result of a successful drill on one line.

@@ -105,7 +105,9 @@ impl Copier<'_> {
         }
 
         // never a copy within the store: Milvus could read that before it is verified
-        match replace_object(&self.archived.bucket, self.identities, entry, bucket, &copy.path).await {
+        let replace =
+            |from, entry| async move { replace_object(&from, self.identities, &entry, bucket, &copy.path).await };
+        match self.archived.places.read_anywhere(entry, replace).await {
             Ok(()) => Ok((copy, CopyOutcome::Written)),
             Err(error) if is_damage(&error) => Ok((copy, CopyOutcome::Damaged)),
             Err(error) => Err(error),

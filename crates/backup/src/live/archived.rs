@@ -8,12 +8,15 @@ use eyrie_object_storage::bucket::Bucket;
 use crate::config::Config;
 use crate::repository::Archive;
 use crate::repository::index::read_index;
+use crate::repository::relocation::CurrentIndex;
 use crate::{ErrorKind, Result};
 use eyrie_object_storage::crypto::Identities;
 
 /// The catalog and the object index of an archive.
 #[derive(Debug)]
 pub(crate) struct ArchivedFiles {
+    /// Reads objects wherever they are intact.
+    pub(crate) places: CurrentIndex,
     pub(crate) bucket: Bucket,
     pub(crate) catalog: Catalog,
     index: Index,
@@ -28,7 +31,7 @@ impl ArchivedFiles {
             reading => reading?.catalog,
         };
         let index = read_index(&archive.bucket, &catalog).await?;
-        Ok(Some(Self { bucket: archive.bucket, catalog, index }))
+        Ok(Some(Self { places: CurrentIndex::new(&archive), bucket: archive.bucket, catalog, index }))
     }
 
     /// The archived contents of a name, oldest first.

@@ -26,6 +26,20 @@ const REPAIR_LIMIT: Duration = Duration::from_secs(60);
 /// Interval at which it looks for new records.
 const RECORD_POLL: Duration = Duration::from_millis(250);
 
+/// Writes the first record again if it is missing or cannot be decoded. Returns whether that was necessary.
+///
+/// # Errors
+/// The catalog can't be read, or the record can't be written.
+#[boxed(?Send)]
+pub async fn first_record(archive: &Archive, recipients: Vec<String>) -> Result<bool> {
+    if catalog::read_record(&archive.bucket, Seq::FIRST).await?.is_some() {
+        return Ok(false);
+    }
+    let draft = archive.read_catalog().await?.catalog.draft_replacement_of_first(recipients)?;
+    archive.bucket.put(draft.name().as_str(), draft.bytes().to_vec()).await?;
+    Ok(true)
+}
+
 /// Rebuilds the object index if it is damaged. `from` is Milvus's bucket.
 ///
 /// # Errors

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::index::encode_piece;
-use eyrie_archive::limits::NAMED_MAX;
+use eyrie_archive::limits::REPAIRED_NAMED_MAX;
 use eyrie_archive::names::PackId;
 use eyrie_archive::packs::pack_of;
 use eyrie_archive::record::ObjectsMirrored;
@@ -112,7 +112,7 @@ async fn readable_index(bucket: &Bucket, catalog: &Catalog) -> Result<Index> {
 /// Withdraws the catalog's reports of damage. The files keep their names and hashes, so the index file is empty.
 async fn record(archive: &Archive, catalog: &Catalog, repaired: &[StoredPath]) -> Result<()> {
     let mut records = Vec::new();
-    for paths in repaired.chunks(NAMED_MAX) {
+    for paths in repaired.chunks(REPAIRED_NAMED_MAX) {
         let nonce = ids::random_hex(4);
         let name = |encoding| names::index(catalog.head().seq, &nonce, encoding);
         let piece = upload::bytes(&archive.bucket, &Recipients::none(), name, encode_piece(&[]).into()).await?.stored;

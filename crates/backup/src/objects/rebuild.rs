@@ -37,7 +37,9 @@ use crate::limits::{INDEX_PARTS_AT_ONCE, INDEX_READS};
 use crate::progress::Reporter;
 use crate::repository::catalog::Writer;
 use crate::repository::download;
-use crate::repository::index::{decode_lines, dependent_revisions, files_with_lines, is_damage, unusable_index};
+use crate::repository::index::{
+    decode_lines, dependent_revisions, files_with_lines, is_damage, prefetch_index, unusable_index,
+};
 use crate::{ErrorKind, Result};
 
 /// An object index, and what had to be reconstructed.
@@ -106,8 +108,9 @@ pub async fn read(bucket: &Bucket, catalog: &Catalog, from: Option<&Bucket>, key
     let mut reading = Reading::default();
     let mut removed = PagedSet::new();
     let mut lost_files = Vec::new();
+    let prefetched = prefetch_index(bucket, catalog).await;
     for (seq, piece) in catalog.pieces() {
-        if let Some(what) = reading.apply_file(bucket, &piece.stored, &mut removed).await? {
+        if let Some(what) = reading.apply_file(&prefetched, &piece.stored, &mut removed).await? {
             reading.damaged.push((piece.stored.path.clone(), what));
             lost_files.push((seq, piece));
         }
@@ -141,10 +144,17 @@ pub async fn read(bucket: &Bucket, catalog: &Catalog, from: Option<&Bucket>, key
     reading.follow_moves(&candidates);
     // files that no lost record can have named are orphans
     if !reading.dependent.is_empty() {
-        let mut candidates = packs::leave_out_known(candidates, &reading.known_packs);
-        candidates.retain(|content, _| !removed.contains(content) && entry_of(&reading.index, content).is_none());
+        let unindexed = |mut candidates: Candidates, index: &Index| {
+            candidates.retain(|content, _| !removed.contains(content) && entry_of(index, content).is_none());
+            candidates
+        };
         let adoption = Adoption { bucket, catalog, from, keys, lost_files: &lost_additions };
-        adoption.run(candidates, &mut reading).await?;
+        let unknown = packs::leave_out_known(candidates.clone(), &reading.known_packs);
+        adoption.run(unindexed(unknown, &reading.index), &mut reading).await?;
+        // the index files of a replica name single objects of a pack
+        if catalog.was_replica() && (reading.index.len() as u64) < catalog.totals().objects + unrecorded {
+            adoption.run(unindexed(candidates, &reading.index), &mut reading).await?;
+        }
         // only now can the uses in such files be added to objects that have moved to another pack
         for (_, lines) in unrecorded::read(bucket, &without_record, &reading.index).await? {
             reading.index.take(lines);

@@ -2,7 +2,7 @@
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::index::encode_piece;
-use eyrie_archive::limits::NAMED_MAX;
+use eyrie_archive::limits::REPAIRED_NAMED_MAX;
 use eyrie_archive::record::{ObjectsMirrored, Stored};
 use eyrie_archive::{Catalog, Line, RecordBody, ReferencedRange, Revision, SourcePath, TimelineId, names};
 use eyrie_basics::UnixMillis;
@@ -107,7 +107,7 @@ impl Mirror {
             .filter(|entry| entry.version().is_some() || self.tracker.content(entry.source.as_str()).is_none());
         let (objects, bytes, stored_bytes) =
             new.fold((0, 0, 0), |sum, entry| (sum.0 + 1, sum.1 + entry.len, sum.2 + entry.stored.len));
-        let repaired = self.repaired.split_off(self.repaired.len().saturating_sub(NAMED_MAX));
+        let repaired = self.repaired.split_off(self.repaired.len().saturating_sub(REPAIRED_NAMED_MAX));
         let (repaired, repairs): (Vec<_>, Vec<_>) =
             repaired.into_iter().map(|(damaged, one)| (damaged, one.entry(lived_ms, Vec::new()))).unzip();
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::limits::NAMED_MAX;
+use eyrie_archive::limits::REPAIRED_NAMED_MAX;
 use eyrie_archive::record::ObjectsMirrored;
 use eyrie_archive::{Entry, Line, RecordBody, StoredPath};
 use eyrie_basics::UnixMillis;
@@ -60,7 +60,7 @@ pub async fn objects(writer: &mut Writer, from: &Bucket, parallel: usize, files:
             Err(CopyFault::Missed(_)) => repaired.gone.push(entry.source.to_string()),
             Err(CopyFault::Transient(error) | CopyFault::Permanent(error)) => repaired.failed.push(error.to_string()),
         }
-        if done.len() >= NAMED_MAX {
+        if done.len() >= REPAIRED_NAMED_MAX {
             repaired.copied += record(writer, std::mem::take(&mut done)).await?;
         }
     }

@@ -157,7 +157,7 @@ impl PreparedOpen {
         let report = restore.run_without_lease(reporter).await?;
         let failed = |cause| Error::local("write", &into.bucket(), cause);
         LayeredBucket::create(&into.bucket()).map_err(failed)?;
-        let nothing = ArchivedObjects::new(archive, ServedObjects::complete(&archive.bucket, EntryTable::default()), 0);
+        let nothing = ArchivedObjects::new(archive, ServedObjects::complete(archive, EntryTable::default()), 0);
         let bucket = LayeredBucket::open(&into.bucket(), Arc::new(nothing), 0).map_err(failed)?;
         for object in self.rewritten.list("").try_collect::<Vec<_>>().await? {
             let content = self.rewritten.read_max(&object.key, object.stat.len).await?;
@@ -195,8 +195,8 @@ impl Opened {
         let state = directory.state()?.ok_or_else(|| directory.damaged("it is incomplete"))?;
         directory.check_store()?;
         let served = match &state.unchecked {
-            Some(unchecked) => ServedObjects::on_demand(&archive.bucket, &state, unchecked.prefix.clone()),
-            None => ServedObjects::complete(&archive.bucket, directory.objects(&state)?),
+            Some(unchecked) => ServedObjects::on_demand(archive, &state, unchecked.prefix.clone()),
+            None => ServedObjects::complete(archive, directory.objects(&state)?),
         };
 
         let objects = Arc::new(ArchivedObjects::new(archive, served, state.at_ms.since(UnixMillis(0))));

@@ -16,7 +16,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 
 use super::served::ServedObjects;
-use crate::limits::CHUNK_KEYS_KEPT;
+use crate::limits::{CHUNK_KEYS_KEPT, SMALL_OBJECT_LEN_MAX};
 use crate::repository::Archive;
 use crate::repository::download::Check;
 use crate::repository::{blocks, download};
@@ -42,31 +42,33 @@ impl ArchivedObjects {
     }
 
     pub(super) async fn read_archived(&self, key: &str) -> Result<Content> {
-        self.at_current_place(key, |entry| async move {
-            let file = download::open_object(&self.archive.bucket, &entry).await?;
+        self.at_current_place(key, |archive, entry| async move {
+            let file = download::open_object(&archive, &entry).await?;
             let content = download::decoded(file, &entry, &self.archive.identities).await?;
-            Ok(verified(content, entry.stored.path.to_string(), entry))
+            let is_small = blocks::of_entry(&entry).is_none() && entry.len <= SMALL_OBJECT_LEN_MAX;
+            let content = verified(content, entry.stored.path.to_string(), entry);
+            // damage that shows only at the end would come too late for another copy
+            Ok(if is_small { futures::stream::iter([Ok(download::joined(content).await?)]).boxed() } else { content })
         })
         .await
     }
 
     /// Copies an object to a bucket, and verifies it.
     pub(super) async fn copy(&self, key: &str, to: &Bucket) -> Result<()> {
-        let Archive { bucket, identities, .. } = &self.archive;
-        self.at_current_place(
-            key,
-            |entry| async move { restore::copy_object(bucket, identities, &entry, to, key).await },
-        )
+        let identities = &self.archive.identities;
+        self.at_current_place(key, |archive, entry| async move {
+            restore::copy_object(&archive, identities, &entry, to, key).await
+        })
         .await
     }
 
     /// Calls `read` with the entry of an object, and again if the object has moved within the archive.
-    async fn at_current_place<T, F>(&self, key: &str, read: impl Fn(Entry) -> F) -> Result<T>
+    async fn at_current_place<T, F>(&self, key: &str, read: impl Fn(Bucket, Entry) -> F) -> Result<T>
     where
         F: Future<Output = Result<T>>,
     {
         let entry = self.served.get(key)?;
-        let (place, outcome) = (entry.stored.path.clone(), read(entry.clone()).await);
+        let (place, outcome) = (entry.stored.path.clone(), read(self.archive.bucket.clone(), entry.clone()).await);
         let (entry, outcome) = self.served.index.follow(entry, outcome, read).await;
         if outcome.is_ok() && entry.stored.path != place {
             self.served.replace(entry);
@@ -85,41 +87,36 @@ impl ArchivedObjects {
         Ok(bytes)
     }
 
-    async fn read_archived_block(&self, entry: Entry, block: &Range<u64>) -> Result<Bytes> {
+    async fn read_archived_block(&self, archive: Bucket, entry: Entry, block: &Range<u64>) -> Result<Bytes> {
         let path = &entry.stored.path;
         let bytes = if Encoding::of(path).age {
             let layout = ChunkLayout::of(entry.stored.len, entry.len);
             let layout = layout.ok_or_else(|| Error::damaged(path, "size mismatch"))?;
-            let (key, stored) =
-                futures::try_join!(self.chunk_key(path, layout), self.read_stored(path, layout.stored(block)))?;
+            let (key, stored) = futures::try_join!(
+                self.chunk_key(&archive, path, layout),
+                read_stored(&archive, path, layout.stored(block))
+            )?;
             key.decrypt(block, stored)?
         } else {
-            self.read_stored(path, block.clone()).await?.into()
+            read_stored(&archive, path, block.clone()).await?.into()
         };
         blocks::verify(&entry, block, std::slice::from_ref(&bytes), path.as_str())?;
         Ok(bytes)
     }
 
-    async fn chunk_key(&self, path: &StoredPath, layout: ChunkLayout) -> Result<Arc<ChunkKey>> {
+    async fn chunk_key(&self, archive: &Bucket, path: &StoredPath, layout: ChunkLayout) -> Result<Arc<ChunkKey>> {
         let kept = || self.chunk_keys.lock().unwrap_or_else(PoisonError::into_inner);
         let known = kept().iter().find(|(of, _)| of == path).map(|(_, key)| key.clone());
         if let Some(key) = known {
             return Ok(key);
         }
 
-        let header = self.read_stored(path, layout.header()).await?;
+        let header = read_stored(archive, path, layout.header()).await?;
         let key = Arc::new(layout.unlock(header.into(), &self.archive.identities).await?);
         let mut kept = kept();
         kept.truncate(CHUNK_KEYS_KEPT - 1);
         kept.push_front((path.clone(), key.clone()));
         Ok(key)
-    }
-
-    /// Reads a range of the stored bytes of an object, whether they are a file or a part of a pack.
-    async fn read_stored(&self, path: &StoredPath, range: Range<u64>) -> Result<Vec<u8>> {
-        let (file, offset) = names::packed_at(path).map_or((path.clone(), 0), |at| (names::pack(at.pack), at.offset));
-        let range = range.start.saturating_add(offset)..range.end.saturating_add(offset);
-        read_range(&self.archive.bucket, file.as_str(), range).await
     }
 
     fn describe(&self, entry: Entry) -> OriginObject {
@@ -160,7 +157,7 @@ impl Origin for ArchivedObjects {
     fn read_block<'a>(&'a self, key: &'a str, block: Range<u64>, exported: bool) -> BoxFuture<'a, io::Result<Bytes>> {
         Box::pin(async move {
             let block = &block;
-            let archived = self.at_current_place(key, |entry| self.read_archived_block(entry, block));
+            let archived = self.at_current_place(key, |archive, entry| self.read_archived_block(archive, entry, block));
             let bytes = match self.copies.get().filter(|_| exported) {
                 Some(bucket) => match self.read_copied_block(bucket, key, block).await {
                     Err(error) => archived.await.map_err(|_| error),
@@ -179,6 +176,12 @@ fn verified(content: Content, name: String, entry: Entry) -> Content {
         Some(_) => blocks::verified(content, entry, name),
         None => download::verified(content, name, Check::hash(&entry)),
     }
+}
+
+/// Reads a range of the stored bytes of an object, whether they are a file or a part of a pack.
+async fn read_stored(archive: &Bucket, path: &StoredPath, range: Range<u64>) -> Result<Vec<u8>> {
+    let (file, offset) = names::packed_at(path).map_or((path.clone(), 0), |at| (names::pack(at.pack), at.offset));
+    read_range(archive, file.as_str(), range.start.saturating_add(offset)..range.end.saturating_add(offset)).await
 }
 
 async fn read_range(bucket: &Bucket, name: &str, range: Range<u64>) -> Result<Vec<u8>> {

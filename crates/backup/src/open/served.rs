@@ -6,11 +6,11 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Instant;
 
 use eyrie_archive::{Entry, Revision, SourcePath, TimelineId};
-use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::PagedMap;
 use eyrie_s3_endpoint::Selection;
 
 use super::directory::OpenedState;
+use crate::repository::Archive;
 use crate::repository::index::{Lookup, is_damage};
 use crate::repository::relocation::CurrentIndex;
 use crate::{Error, ErrorKind, Result};
@@ -67,19 +67,19 @@ impl EntryTable {
 
 impl ServedObjects {
     /// All objects.
-    pub(super) fn complete(archive: &Bucket, table: EntryTable) -> Self {
+    pub(super) fn complete(archive: &Archive, table: EntryTable) -> Self {
         Self::new(archive, Known { table, point: None, listed: None })
     }
 
     /// None yet. In the archive, their names begin with `archived_prefix`.
-    pub(super) fn on_demand(archive: &Bucket, state: &OpenedState, archived_prefix: String) -> Self {
+    pub(super) fn on_demand(archive: &Archive, state: &OpenedState, archived_prefix: String) -> Self {
         let root_path = state.root_path.as_deref().filter(|path| !path.is_empty());
         let served_prefix = root_path.map(|path| format!("{path}/")).unwrap_or_default();
         let point = IndexedPoint { timeline: state.timeline, revision: state.revision, served_prefix, archived_prefix };
         Self::new(archive, Known { table: EntryTable::default(), point: Some(point), listed: None })
     }
 
-    fn new(archive: &Bucket, known: Known) -> Self {
+    fn new(archive: &Archive, known: Known) -> Self {
         let (index, index_for_listings) = (CurrentIndex::new(archive), CurrentIndex::new(archive));
         Self { known: RwLock::new(known), index, index_for_listings }
     }

@@ -172,7 +172,7 @@ impl ArchiveState {
             root: last_used.source.milvus_roots.first().cloned(),
             collection_count: summary.as_ref().map_or(0, |summary| summary.collections),
             collection_ids: summary.map(|summary| summary.ids).unwrap_or_default(),
-            loss: if config.retention.keep_before_loss { catalog.source_loss() } else { None },
+            loss: if config.keeps_before_loss() { catalog.source_loss() } else { None },
             queue_loss: find_queue_loss(&catalog),
             has_row_log: catalog.protection().row_log.is_some_and(|log| log.gap.is_none() && log.until_ms.is_some()),
             was_just_written: is_backup_running(&catalog),

@@ -61,7 +61,7 @@ impl Finding for Remedy {
             Self::SkipDamagedRows if renderer.is_drill() => {
                 format!("run {}, which records the damage", renderer.verify(&[]))
             }
-            Self::SkipDamagedRows => format!("for the writes before that file, run {}", typed.with(&["--partial"])),
+            Self::SkipDamagedRows => format!("for the writes in the other files, run {}", typed.with(&["--partial"])),
             Self::RestoreVerbatim => renderer.offer_verbatim(),
             Self::UseExistingBucket => renderer.offer_existing_bucket(),
             Self::RestoreObjectsToo { point, archived, setting } => renderer.offer_objects(*point, *archived, *setting),
@@ -141,7 +141,7 @@ impl Renderer {
         self.typed.without(&["--replace"]).with(&["--partial"])
     }
 
-    fn verify(&self, kept_flags: &[&str]) -> CommandLine {
+    pub(super) fn verify(&self, kept_flags: &[&str]) -> CommandLine {
         self.typed.other("verify", kept_flags).with(&["--read-data"])
     }
 

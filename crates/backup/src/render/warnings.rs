@@ -30,6 +30,12 @@ impl Finding for Warning {
             Self::CatalogDamaged { example: Some(damage) } => {
                 format!("the archive's catalog is damaged, so newer data may be missing: {damage}")
             }
+            Self::DamageAvoided(findings) => {
+                let more =
+                    if findings.len() > 1 { format!(" (and {} more)", findings.len() - 1) } else { String::new() };
+                let first = findings.first().map_or("", String::as_str);
+                format!("{first}{more}. Afterwards, repair the archive: {}", renderer.verify(&[]).with(&["--repair"]))
+            }
             Self::UnknownMetadata { problem, objects } => {
                 describe_unknown_metadata(problem) + objects.map_or("", describe_unknown_objects)
             }

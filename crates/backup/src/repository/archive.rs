@@ -2,19 +2,22 @@
 
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Mutex, Once, PoisonError};
+use std::time::Instant;
 
 use eyrie_archive::{Link, PointInTime, Reading, Revision, TimelineId};
-use eyrie_object_storage::bucket::Bucket;
+use eyrie_object_storage::bucket::{Bucket, BucketConfig};
 use eyrie_object_storage::crypto::Identities;
 use eyrie_object_storage::progress::Reporter;
 
 use super::catalog::{self, OpenOptions};
-use super::key_rings;
+use super::copies::OtherCopies;
 use super::pin::PinFile;
 use super::readers::ReaderLease;
-use crate::Result;
+use super::{download, key_rings};
 use crate::config::Config;
+use crate::limits::READING_SHARED_FOR;
+use crate::{Error, Result};
 
 /// An archive with everything that is needed to read it. Clones are cheap.
 #[derive(Clone)]
@@ -33,7 +36,16 @@ pub struct Archive {
     /// Gets the warning about an unreadable pin, once.
     reporter: Reporter,
     pin_warning: Arc<Once>,
+    /// Where an intact copy of a damaged file may be.
+    pub(super) copies: Arc<OtherCopies>,
+    /// Whether a reader uses other files in the place of a damaged one.
+    avoids_damage: bool,
+    /// Set if the steps of a command share one reading of the catalog.
+    shared: Option<SharedReading>,
 }
+
+/// The last reading of a catalog, and when it began.
+pub(super) type SharedReading = Arc<Mutex<Option<(Instant, Reading)>>>;
 
 impl Archive {
     /// The archive of a configuration. Makes no request.
@@ -41,12 +53,18 @@ impl Archive {
     /// # Errors
     /// Its settings are invalid.
     pub fn open(config: &Config, identities: &Identities) -> Result<Self> {
-        Ok(Self::in_bucket(config, Bucket::open(&config.archive)?, identities))
+        let archive = Self::in_bucket(config, Bucket::open(&config.archive)?, identities);
+        // an earlier state is older than the replicas
+        if config.archive.as_of.is_some() {
+            return Ok(archive);
+        }
+        Ok(archive.with_copies(config.replicas.iter().map(|replica| replica.archive.clone()).collect()))
     }
 
     /// The archive in this bucket, with the pin and the temporary folder of a configuration.
     pub fn in_bucket(config: &Config, bucket: Bucket, identities: &Identities) -> Self {
-        let pin = Some(config.pin(&bucket));
+        // an earlier state lacks the newest record that this machine has seen
+        let pin = config.archive.as_of.is_none().then(|| config.pin(&bucket));
         Self { pin, scratch: config.temp_dir(), ..Self::without_pin(bucket, identities) }
     }
 
@@ -61,6 +79,9 @@ impl Archive {
             takes_over: false,
             reporter: Reporter::none(),
             pin_warning: Arc::new(Once::new()),
+            copies: Arc::default(),
+            avoids_damage: true,
+            shared: None,
         }
     }
 
@@ -77,13 +98,47 @@ impl Archive {
     /// The same archive, which must have this record, whatever its pin says from now on.
     #[must_use]
     pub fn expecting(&self, record: Option<Link>) -> Self {
-        Self { pin: None, expected: record, ..self.clone() }
+        Self { pin: None, expected: record, shared: None, ..self.clone() }
     }
 
     /// Sends its warnings to this reporter.
     #[must_use]
     pub fn reporting_to(self, reporter: Reporter) -> Self {
         Self { reporter, ..self }
+    }
+
+    /// Lets readers use these archives for files that are damaged in this one.
+    #[must_use]
+    pub fn with_copies(self, copies: Vec<BucketConfig>) -> Self {
+        Self { copies: Arc::new(OtherCopies::new(copies)), ..self }
+    }
+
+    /// The same archive for a test of it: damage is an error, even if other files have the same data.
+    pub(crate) fn as_it_is(&self) -> Self {
+        Self { copies: Arc::default(), avoids_damage: false, ..self.clone() }
+    }
+
+    /// Lets the steps of a command that only reads share one reading of the catalog, for some seconds.
+    #[must_use]
+    pub fn sharing_catalog(self) -> Self {
+        let shared = SharedReading::default();
+        let identities = key_rings::attach_shared(&self.identities, &self.bucket, shared.clone());
+        Self { identities, shared: Some(shared), ..self }
+    }
+
+    /// Whether readers use other files in the place of damaged ones.
+    pub(crate) fn avoids_damage(&self) -> bool {
+        self.avoids_damage
+    }
+
+    /// Whether other files might help with this error. A damaged header looks like one for other keys.
+    pub(crate) fn may_avoid(&self, error: &Error) -> bool {
+        let may_be_header = download::is_for_other_keys(error) && !self.identities.is_empty();
+        self.avoids_damage && (download::is_unusable(error) || may_be_header)
+    }
+
+    pub(super) fn warn(&self, warning: String) {
+        self.reporter.warn(warning);
     }
 
     /// Lets commands take it over from a writer that seems active.
@@ -111,7 +166,14 @@ impl Archive {
     /// # Errors
     /// As [`Archive::read_catalog`].
     pub async fn read_recent_catalog(&self) -> Result<Reading> {
-        catalog::read_recent(&self.bucket, self.pinned()).await
+        let Some(shared) = &self.shared else { return catalog::read_recent(&self.bucket, self.pinned()).await };
+        let last = || shared.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, reading)) = last().as_ref().filter(|(at, _)| at.elapsed() < READING_SHARED_FOR) {
+            return Ok(reading.clone());
+        }
+        let reading = catalog::read_recent(&self.bucket, self.pinned()).await?;
+        *last() = Some((Instant::now(), reading.clone()));
+        Ok(reading)
     }
 
     /// Reads as much of the catalog as a restore of this point in time needs.
@@ -131,9 +193,19 @@ impl Archive {
         catalog::read_newer(&self.bucket, known).await
     }
 
+    /// Whether it is a replica, by any reading that it has.
+    pub(super) async fn is_replica(&self) -> Result<bool> {
+        let of = |reading: &Reading| reading.catalog.replica().is_some();
+        let last = self.shared.as_ref().and_then(|shared| Some(of(&shared.lock().ok()?.as_ref()?.1)));
+        match last {
+            Some(is_replica) => Ok(is_replica),
+            None => Ok(of(&catalog::read_recent(&self.bucket, None).await?)),
+        }
+    }
+
     /// Holds these points against retention. If that is not possible, the reporter is told, and the lease is empty.
     pub async fn hold(&self, points: &[(TimelineId, Revision)], reporter: &Reporter) -> ReaderLease {
-        ReaderLease::acquire(&self.bucket, points, reporter).await
+        ReaderLease::acquire(self, points, reporter).await
     }
 
     /// Holds these points while `work` runs.

@@ -28,6 +28,7 @@ use sha2::{Digest, Sha256};
 use crate::change::{Event, RevisionChanges};
 use crate::limits::TAIL_FETCHES;
 use crate::repository::Archive;
+use crate::repository::detour::Detour;
 use crate::repository::download;
 use crate::repository::point_in_time;
 use crate::repository::segment::Segment;
@@ -82,6 +83,30 @@ impl Archive {
     /// As [`full`] and [`tail`].
     #[boxed]
     pub async fn visit(&self, point: &RecoveryPoint, visit: &mut dyn Visitor) -> Result<(Revision, UnixMillis)> {
+        let error = match self.visit_files(point, visit).await {
+            Err(error) if self.may_avoid(&error) => error,
+            visited => return visited,
+        };
+        let EndBound::Revision(revision) = point.stop else { return Err(error) };
+
+        // other files of the same revision have all changes again that were visited so far
+        let at = PointInTime::Revision(revision);
+        let request = RestoreRequest { at, timeline: Some(point.timeline), scope: Scope::MetadataOnly };
+        let mut detour = Detour::new(self, self.read_catalog().await?.catalog, request);
+        while detour.find_way().await? {
+            let Ok(point) = detour.catalog.resolve(request) else { break };
+            match detour.archive.visit_files(&point, visit).await {
+                Err(error) if self.may_avoid(&error) => {}
+                visited => {
+                    detour.findings.into_iter().for_each(|finding| self.warn(finding));
+                    return visited;
+                }
+            }
+        }
+        Err(error)
+    }
+
+    async fn visit_files(&self, point: &RecoveryPoint, visit: &mut dyn Visitor) -> Result<(Revision, UnixMillis)> {
         let taken = &point.full.taken;
         self.snapshot(taken).await?.visit(&mut *visit)?;
         let mut last = (taken.revision, taken.taken_at_ms);
@@ -215,6 +240,7 @@ pub async fn tail(
     identities: &Identities,
     mut visit: impl FnMut(RevisionChanges) -> Result<()>,
 ) -> Result<()> {
+    let bucket = &download::prefetch(bucket, point.tail_files().cloned().collect()).await;
     let mut before = None;
     let fetches: Vec<_> = point.tail.iter().map(|segment| change_log_segment(bucket, segment, identities)).collect();
     let mut fetched = futures::stream::iter(fetches).buffered(TAIL_FETCHES);

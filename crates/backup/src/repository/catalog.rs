@@ -16,7 +16,9 @@ use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::record::{Opened, WriterTookOver};
-use eyrie_archive::{ArchiveId, Catalog, Damage, Link, Reading, RecordBody, Sha256, StoredPath, UnixMillis, WriterId};
+use eyrie_archive::{
+    ArchiveId, Catalog, Damage, Link, Policy, Reading, RecordBody, Sha256, StoredPath, UnixMillis, WriterId,
+};
 use eyrie_object_storage::bucket::{Bucket, Created};
 use eyrie_object_storage::ids;
 
@@ -124,7 +126,9 @@ impl Writer {
         let damaged = !reading.damage.is_empty();
         // the records before an unusable checkpoint have the same state
         let is_harmless = reading.damage.iter().all(|damage| matches!(damage, Damage::Checkpoint { .. }));
-        let catalog = if is_harmless || options.accept_damage {
+        let catalog = if options.accept_damage && !is_harmless && !is_guest(&me) {
+            reading.catalog.promoted_with_stranded_copies()
+        } else if is_harmless || options.accept_damage {
             reading.catalog
         } else {
             reading.whole().map_err(|cause| unreadable(bucket, &cause))?
@@ -162,13 +166,30 @@ impl Writer {
     }
 
     fn take_over_record(&self, why: &str, sealed_to: Vec<String>) -> RecordBody {
-        RecordBody::WriterTookOver(WriterTookOver {
+        RecordBody::WriterTookOver(self.takeover(why, sealed_to))
+    }
+
+    fn takeover(&self, why: &str, sealed_to: Vec<String>) -> WriterTookOver {
+        WriterTookOver {
             fence: self.catalog.fence().saturating_add(1),
             was: self.catalog.writer().clone(),
             why: why.into(),
             sealed_to,
             program: Some(eyrie_text::build::name()),
-        })
+            retention: None,
+        }
+    }
+
+    /// Stores the policy that was chosen for the archive, unless it has that one.
+    ///
+    /// # Errors
+    /// As [`Writer::append`].
+    pub(crate) async fn store_policy(&mut self, policy: &Policy) -> Result<()> {
+        if self.catalog.retention() == Some(policy) || !policy.is_storable() {
+            return Ok(());
+        }
+        let took = self.takeover("stores the retention policy", self.catalog.sealed_to().to_vec());
+        self.append(RecordBody::WriterTookOver(WriterTookOver { retention: Some(policy.clone()), ..took })).await
     }
 
     /// Creates an archive as a guest.
@@ -200,6 +221,7 @@ impl Writer {
     pub async fn append(&mut self, what: RecordBody) -> Result<()> {
         self.write(what).await?;
         if self.catalog.checkpoint_due() {
+            self.check_not_emptied().await?;
             self.close_history().await?;
             self.checkpoint().await?;
         }
@@ -269,6 +291,23 @@ impl Writer {
         load_history(&self.bucket, &mut self.catalog).await
     }
 
+    /// A checkpoint would give an emptied archive a catalog again, which names files that are gone.
+    async fn check_not_emptied(&mut self) -> Result<()> {
+        let Some((_, full)) = self.catalog.fulls().pop() else { return Ok(()) };
+        for name in [eyrie_archive::names::record(eyrie_archive::Seq::FIRST), full.taken.stored.path.clone()] {
+            if self.bucket.stat(name.as_str()).await?.is_some() {
+                return Ok(());
+            }
+        }
+        let cause = format!(
+            "the files of the archive in {} were deleted while it was written, so it protects nothing",
+            self.bucket
+        );
+        Err(self.stop_writing(Error::new(ErrorKind::ArchiveVanished, cause).advise(
+            "back up to a new, empty place now. In a bucket with versions, --as-of reads the archive as it was (docs/buckets.md)",
+        )))
+    }
+
     async fn close_history(&mut self) -> Result<()> {
         if !self.closes_history {
             return Ok(());
@@ -304,7 +343,8 @@ impl Writer {
             }
             self.follow_guest().await?;
             if let RecordBody::WriterTookOver(took) = what {
-                what = self.take_over_record(&took.why, took.sealed_to);
+                let again = self.takeover(&took.why, took.sealed_to);
+                what = RecordBody::WriterTookOver(WriterTookOver { retention: took.retention, ..again });
             }
         }
         Err(self.stop_writing(Error::new(ErrorKind::Internal, "other commands keep writing to the archive")))

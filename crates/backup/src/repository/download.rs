@@ -14,8 +14,72 @@ use futures::stream::{BoxStream, poll_fn};
 use futures::{Stream, StreamExt, TryStreamExt};
 use sha2::Digest;
 
-use crate::limits::UNPACK_LEN_MAX;
+use crate::limits::{PREFETCHED_FILE_LEN_MAX, PREFETCHED_LEN_MAX, UNPACK_LEN_MAX};
 use crate::{Error, Result};
+
+/// What is wrong with a file that the store has moved to an archive tier.
+pub(crate) const FROZEN: &str = "it is in an archive tier, such as Glacier, and cannot be read before it is thawed";
+
+/// The bucket with the first of these files in memory, as far as they are small and intact. Many are requested at once,
+/// so that a caller who reads one after another does not wait for each.
+pub(crate) async fn prefetch(bucket: &Bucket, files: Vec<Stored>) -> Bucket {
+    let mut room = PREFETCHED_LEN_MAX;
+    let is_wanted =
+        |file: &Stored| file.len <= PREFETCHED_FILE_LEN_MAX && bucket.find_substitute(file.path.as_str()).is_none();
+    let fits = |file: &Stored| room.checked_sub(file.len).map(|left| room = left).is_some();
+    let files: Vec<Stored> = files.into_iter().filter(is_wanted).take_while(fits).collect();
+
+    let (memory, mut prefetched) = (Bucket::memory().with_any_name(), bucket.clone());
+    if files.len() < 2 {
+        return prefetched;
+    }
+    let read = |file: Stored| async move { (stored_bytes(bucket, &file).await, file.path) };
+    let mut reads = futures::stream::iter(files).map(read).buffer_unordered(bucket.parallel_small_reads());
+    while let Some((content, path)) = reads.next().await {
+        // the caller's own read reports a failure
+        match content {
+            Ok(bytes) if memory.put(path.as_str(), bytes.clone()).await.is_ok() => {
+                prefetched.substitute(path.as_str(), &memory, path.as_str());
+            }
+            Err(error) if !is_unusable(&error) => break,
+            _ => {}
+        }
+    }
+    prefetched
+}
+
+/// Reads a file or a packed object, and returns why it can't be used; `None` if it is intact.
+///
+/// # Errors
+/// The bucket failed.
+pub(crate) async fn find_fault(bucket: &Bucket, stored: &Stored) -> Result<Option<String>> {
+    let read = async {
+        let content = open_stored(bucket, stored).await?.bytes.map_err(Error::from).boxed();
+        let check = Check::Hash(stored.sha256, sha2::Sha256::new());
+        verified(content, stored.path.to_string(), check).try_for_each(|_| std::future::ready(Ok(()))).await
+    };
+    match read.await {
+        Ok(()) => Ok(None),
+        Err(error) if is_unusable(&error) => Ok(Some(describe_fault(error))),
+        Err(error) => Err(error),
+    }
+}
+
+/// What is wrong with the file of an error that [`is_unusable`].
+pub(crate) fn describe_fault(error: Error) -> String {
+    match error.kind {
+        crate::ErrorKind::Storage(eyrie_object_storage::ErrorKind::NotFound) => "it is missing".into(),
+        _ if error.is_frozen() => FROZEN.into(),
+        _ => error.cause,
+    }
+}
+
+/// Whether a read failed because of the file itself, so that another copy of it would help.
+pub(crate) fn is_unusable(error: &Error) -> bool {
+    is_damage(error)
+        || error.is_frozen()
+        || error.kind == crate::ErrorKind::Storage(eyrie_object_storage::ErrorKind::Damaged)
+}
 
 /// Downloads a small unencrypted file.
 ///

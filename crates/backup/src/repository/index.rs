@@ -29,11 +29,16 @@ const RECORDS_SEARCHED_MAX: usize = 1000;
 /// [`ErrorKind::IndexDamaged`]: an index file is missing or damaged. Errors of the bucket.
 #[boxed]
 pub async fn read_index(bucket: &Bucket, catalog: &Catalog) -> Result<Index> {
-    let mut index = Index::new();
+    let (bucket, mut index) = (&prefetch_index(bucket, catalog).await, Index::new());
     for (_, piece) in catalog.pieces() {
         apply_file(bucket, &piece.stored, &mut index).await?;
     }
     Ok(index)
+}
+
+/// The bucket with the small index files in memory.
+pub(crate) async fn prefetch_index(bucket: &Bucket, catalog: &Catalog) -> Bucket {
+    download::prefetch(bucket, catalog.pieces().map(|(_, piece)| piece.stored.clone()).collect()).await
 }
 
 /// Applies one index file. Fails like [`read_index`].

@@ -6,8 +6,9 @@ use eyrie_archive::{Catalog, StoredPath};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::{Identities, Recipient, ring_file};
-use futures::FutureExt;
+use futures::{FutureExt, StreamExt, TryStreamExt};
 
+use super::archive::SharedReading;
 use super::catalog;
 use crate::limits::KEY_FILE_LEN_MAX;
 use crate::{Error, ErrorKind, Result};
@@ -20,10 +21,16 @@ const REMOVED: &str = ".removed";
 /// The keys with which to read this archive: these, and those that its rings give them. Makes no request until no key
 /// matches a file.
 pub fn attach(identities: &Identities, bucket: &Bucket) -> Identities {
+    attach_shared(identities, bucket, SharedReading::default())
+}
+
+/// The same, with the rings of a catalog that was read already.
+pub(super) fn attach_shared(identities: &Identities, bucket: &Bucket, shared: SharedReading) -> Identities {
     let bucket = bucket.clone();
     identities.with_rings(move || {
         let bucket = bucket.clone();
-        async move { read_rings(&bucket).await.map_err(|error| storage_error(&error)) }.boxed()
+        let known = shared.lock().ok().and_then(|last| Some(last.as_ref()?.1.catalog.key_state().rings.clone()));
+        async move { read_rings(&bucket, known).await.map_err(|error| storage_error(&error)) }.boxed()
     })
 }
 
@@ -92,18 +99,25 @@ fn files_of(ring: &KeyRing) -> [(String, Bytes); 2] {
 }
 
 /// Every copy of every ring, so that one intact copy is enough.
-async fn read_rings(bucket: &Bucket) -> Result<Vec<Bytes>> {
-    let mut described = match catalog::read(bucket, None).await {
-        Ok(reading) => reading.catalog.key_state().rings.clone(),
-        Err(error) if matches!(error.kind, ErrorKind::Storage(_)) => return Err(error),
-        Err(_) => Vec::new(),
+async fn read_rings(bucket: &Bucket, of_catalog: Option<Vec<KeyRing>>) -> Result<Vec<Bytes>> {
+    let mut described = match of_catalog {
+        Some(rings) => rings,
+        None => match catalog::read_recent(bucket, None).await {
+            Ok(reading) => reading.catalog.key_state().rings.clone(),
+            Err(error) if matches!(error.kind, ErrorKind::Storage(_)) => return Err(error),
+            Err(_) => Vec::new(),
+        },
     };
+
+    let names = list(bucket).await?.into_iter().filter(|name| name.ends_with(RING) || name.ends_with(DESCRIPTION));
+    let reads = names.map(|name| async move { read(bucket, &name).await.map(|file| (name, file)) });
+    let mut files = futures::stream::iter(reads.collect::<Vec<_>>()).buffer_unordered(bucket.parallel());
     let mut rings: Vec<Bytes> = Vec::new();
-    for name in list(bucket).await? {
+    while let Some((name, file)) = files.try_next().await? {
         if name.ends_with(RING) {
-            rings.extend(read(bucket, &name).await?.map(Bytes::from));
-        } else if name.ends_with(DESCRIPTION) {
-            described.extend(read(bucket, &name).await?.and_then(|file| serde_json::from_slice::<KeyRing>(&file).ok()));
+            rings.extend(file.map(Bytes::from));
+        } else {
+            described.extend(file.and_then(|file| serde_json::from_slice::<KeyRing>(&file).ok()));
         }
     }
 

@@ -85,7 +85,7 @@ impl StoredObject {
             return Err(Error::damaged(&self.entry.stored.path, "size mismatch"));
         }
         let (len, bytes) = (end - start, all.slice(start as usize..end as usize));
-        let stat = Stat { len, etag: None, modified: None };
+        let stat = Stat { len, ..Stat::default() };
         Ok(Reading { stat, len, bytes: futures::stream::iter([Ok(bytes)]).boxed() })
     }
 }

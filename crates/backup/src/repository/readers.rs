@@ -13,7 +13,7 @@ use eyrie_object_storage::ids;
 use eyrie_object_storage::progress::Reporter;
 use tokio::task::JoinSet;
 
-use super::modified_at;
+use super::{Archive, modified_at};
 use crate::Result;
 use crate::repository::catalog;
 
@@ -37,15 +37,15 @@ impl ReaderLease {
     /// Holds these points, unless the archive is a replica. If it can't be written, the user is notified, and the
     /// command continues.
     #[boxed]
-    pub(super) async fn acquire(bucket: &Bucket, points: &[(TimelineId, Revision)], reporter: &Reporter) -> Self {
+    pub(super) async fn acquire(archive: &Archive, points: &[(TimelineId, Revision)], reporter: &Reporter) -> Self {
         let nonce = ids::random_hex(8);
         let mut names: Vec<String> =
             points.iter().map(|(timeline, revision)| format!("{FOLDER}{timeline}-{revision}-{nonce}")).collect();
         names.sort();
         names.dedup();
-        let mut lease = Self { bucket: bucket.clone(), names, renewal: JoinSet::new() };
+        let mut lease = Self { bucket: archive.bucket.clone(), names, renewal: JoinSet::new() };
 
-        let why = match tokio::time::timeout(WAIT_LIMIT, lease.begin()).await {
+        let why = match tokio::time::timeout(WAIT_LIMIT, lease.begin(archive)).await {
             Ok(Ok(true)) => return lease,
             Ok(Ok(false)) => "a replica is not changed".to_owned(),
             Ok(Err(error)) => error.what(),
@@ -70,8 +70,8 @@ impl ReaderLease {
     }
 
     /// Returns `false` for a replica.
-    async fn begin(&mut self) -> Result<bool> {
-        if catalog::read_recent(&self.bucket, None).await?.catalog.replica().is_some() {
+    async fn begin(&mut self, archive: &Archive) -> Result<bool> {
+        if archive.is_replica().await? {
             return Ok(false);
         }
         write(&self.bucket, &self.names).await?;

@@ -1,25 +1,30 @@
 //! Finds objects that have moved since their entries were read: retention rewrites packs, and a repair stores a new file.
+//! A damaged one is read from another copy of the archive.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use eyrie_archive::{Entry, StoredPath, names};
 use eyrie_object_storage::bucket::Bucket;
 use tokio::sync::Mutex;
 
-use super::catalog;
-use super::download::is_damage;
+use super::download::{is_damage, is_unusable};
 use super::index::Lookup;
+use super::{Archive, catalog};
 use crate::limits::{MOVES_CHECKED_EVERY, MOVES_FOLLOWED_MAX};
 use crate::{ErrorKind, Result};
 
 /// The object index, which is read only as far as needed, and again when it is outdated.
+#[derive(Debug)]
 pub(crate) struct CurrentIndex {
-    archive: Bucket,
+    archive: Archive,
+    /// Objects that were read from another copy.
+    taken_elsewhere: AtomicU64,
     state: Mutex<State>,
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct State {
     /// With the time before its catalog was read.
     lookup: Option<(Arc<Lookup>, Instant)>,
@@ -29,8 +34,13 @@ struct State {
 
 impl CurrentIndex {
     /// Reads nothing yet.
-    pub(crate) fn new(archive: &Bucket) -> Self {
-        Self { archive: archive.clone(), state: Mutex::default() }
+    pub(crate) fn new(archive: &Archive) -> Self {
+        Self { archive: archive.clone(), taken_elsewhere: AtomicU64::new(0), state: Mutex::default() }
+    }
+
+    /// How many objects were damaged, and were read from another copy of the archive.
+    pub(crate) fn count_taken_elsewhere(&self) -> u64 {
+        self.taken_elsewhere.load(Ordering::Relaxed)
     }
 
     /// The index of a catalog that was read at any time, or after `not_before`.
@@ -40,26 +50,26 @@ impl CurrentIndex {
             return Ok(lookup.clone());
         }
 
-        let read_at = Instant::now();
-        let lookup = Arc::new(Lookup::new(&self.archive, &catalog::read(&self.archive, None).await?.catalog));
+        let (read_at, bucket) = (Instant::now(), &self.archive.bucket);
+        let lookup = Arc::new(Lookup::new(bucket, &catalog::read_recent(bucket, None).await?.catalog));
         state.lookup = Some((lookup.clone(), read_at));
         Ok(lookup)
     }
 
     /// If `outcome` says that the file of an entry is missing or damaged, repeats `read` where the same content is now.
-    /// Returns the last entry that was tried, and its outcome.
+    /// Returns the last entry that was tried in this archive, and the outcome.
     pub(crate) async fn follow<T, F: Future<Output = Result<T>>>(
         &self,
         mut entry: Entry,
         mut outcome: Result<T>,
-        read: impl Fn(Entry) -> F,
+        read: impl Fn(Bucket, Entry) -> F,
     ) -> (Entry, Result<T>) {
         for _ in 0..MOVES_FOLLOWED_MAX {
             if !outcome.as_ref().is_err_and(is_damage) {
                 break;
             }
             match self.find_moved(&entry).await {
-                Ok(Some(moved)) => (entry, outcome) = (moved.clone(), read(moved).await),
+                Ok(Some(moved)) => (entry, outcome) = (moved.clone(), read(self.archive.bucket.clone(), moved).await),
                 // the object is not known to be damaged
                 Err(error) if matches!(error.kind, ErrorKind::Storage(_)) && !is_damage(&error) => {
                     return (entry, Err(error));
@@ -67,7 +77,25 @@ impl CurrentIndex {
                 Ok(None) | Err(_) => break,
             }
         }
+        if outcome.as_ref().is_err_and(is_unusable) {
+            for copy in self.archive.other_copies().await {
+                if let Ok(value) = read(copy.bucket.clone(), copy.locate(&entry).await).await {
+                    self.taken_elsewhere.fetch_add(1, Ordering::Relaxed);
+                    return (entry, Ok(value));
+                }
+            }
+        }
         (entry, outcome)
+    }
+
+    /// Calls `read` for an object, and [follows](Self::follow) it if that fails.
+    pub(crate) async fn read_anywhere<T, F: Future<Output = Result<T>>>(
+        &self,
+        entry: &Entry,
+        read: impl Fn(Bucket, Entry) -> F,
+    ) -> Result<T> {
+        let outcome = read(self.archive.bucket.clone(), entry.clone()).await;
+        self.follow(entry.clone(), outcome, read).await.1
     }
 
     async fn find_moved(&self, entry: &Entry) -> Result<Option<Entry>> {

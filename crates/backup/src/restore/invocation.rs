@@ -44,7 +44,7 @@ pub struct Invocation {
 impl Invocation {
     /// The defaults for a command with this configuration.
     pub fn new(config: &Config, renderer: Renderer) -> Self {
-        let accepts_loss = !config.retention.keep_before_loss;
+        let accepts_loss = !config.keeps_before_loss();
         let has_bucket = config.milvus.is_some();
         let queue = config.milvus.as_ref().and_then(|milvus| milvus.queue.clone());
         Self {

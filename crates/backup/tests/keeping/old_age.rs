@@ -157,7 +157,8 @@ async fn history_files_follow_damage_and_retention() {
     let path = whole.current().tail[&Revision(21)].segment.stored.path.clone();
     let damaged = vec![DamagedFile { path, what: "a test".into(), uses: Vec::new() }];
     let (full, up_to, depth, unnamed) = (Seq(2), Revision(30), Depth::Data, Vec::new());
-    let found = Verified { full, up_to, depth, ok: false, files: 1, bytes: 1, damaged, unnamed, took_ms: 1 };
+    let found =
+        Verified { full, up_to, depth, ok: false, files: 1, bytes: 1, damaged, unnamed, addendum: None, took_ms: 1 };
     writer.append(RecordBody::Verified(found)).await.unwrap();
     let recent = Archive::of(bucket).read_recent_catalog().await.unwrap().whole().unwrap();
     assert_eq!((recent.runs(recent.current())[0].to, recent.spans()), (Revision(20), writer.catalog().spans()));

@@ -310,7 +310,8 @@ impl World {
         let Some((line, full)) = writer.catalog().fulls().last().copied() else { return };
         let (full, up_to) = (full.seq, line.chain(full).last().map_or(full.taken.revision, |last| last.segment.last));
         let (depth, ok, damaged, unnamed) = (Depth::Data, true, Vec::new(), Vec::new());
-        let verified = Verified { full, up_to, depth, ok, files: 1, bytes: 1, damaged, unnamed, took_ms: 1 };
+        let verified =
+            Verified { full, up_to, depth, ok, files: 1, bytes: 1, damaged, unnamed, addendum: None, took_ms: 1 };
         writer.append(RecordBody::Verified(verified)).await.unwrap();
         let hour = Period::hours(1);
         let policy = Policy {

@@ -221,6 +221,7 @@ impl Sample {
             bytes: 1,
             damaged: Vec::new(),
             unnamed: Vec::new(),
+            addendum: None,
             took_ms: 1,
         }))
         .await

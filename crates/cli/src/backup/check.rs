@@ -35,15 +35,22 @@ impl Check {
         };
 
         let now = UnixMillis::now();
+        let unusable = match archive.probe(&reading.catalog).await {
+            Ok(unusable) => unusable,
+            Err(error) => return print_error(self.output, &error, REFUSED),
+        };
         let verdict = protection::read(&archive.bucket, &reading.catalog).await;
         let limits = CheckLimits { max_age: self.max_age, max_row_age: self.max_row_age };
-        let found = find_problems(&config, (&reading, &verdict), limits, now);
+        let mut found = find_problems(&config, (&reading, &verdict), limits, now);
+        found.extend(unusable.clone().map(Problem::FilesUnusable));
         let problems: Vec<String> = found.iter().map(ToString::to_string).collect();
 
         let advisor = self.settings.advisor(Some(&reading.catalog));
-        let mut text = protection::text(&verdict, now, &advisor);
+        // the verdict is only that of the catalog
+        let mut text = if unusable.is_some() { String::new() } else { protection::text(&verdict, now, &advisor) };
         text.extend(found.iter().filter_map(|problem| match problem {
             Problem::Unnamed(_) => Some(format!("Next: {UNNAMED_ADVICE} {}.\n", advisor.command("acknowledge"))),
+            Problem::FilesUnusable(files) => Some(format!("Next: {}.\n", files.advise(|words| advisor.command(words)))),
             Problem::MilvusMoved(_) => Some(format!("Next: {MOVED_ADVICE}.\n")),
             Problem::WrongRows(wrong) => Some(format!("Next: {}.\n", wrong.advise(|words| advisor.command(words)))),
             Problem::DrillFailed { .. } => Some(format!(

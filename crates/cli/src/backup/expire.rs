@@ -1,6 +1,6 @@
 //! `expire`: deletes data according to the retention policy and shows the reasons. Extends the locks of what stays.
 
-use eyrie_archive::retention::{Decision, PlannedItem, RetainedItem};
+use eyrie_archive::retention::{Decision, PlannedItem, Policy, RetainedItem};
 use eyrie_backup::maintenance::expire::{self, ExpiryResult, Prepared};
 use eyrie_backup::maintenance::locks;
 use eyrie_backup::wording::plural;
@@ -39,16 +39,14 @@ impl Expire {
             Ok(opened) => opened,
             Err(why) => return refused(&why),
         };
-        if let Err(error) = config.retention.check() {
-            return refused(&Error::from(error));
-        }
         let archive = archive.taking_over(self.take_over);
         let reading = match archive.read_catalog().await {
             Ok(reading) => reading,
             Err(error) => return refused(&error),
         };
+        let policy = config.policy_for(&reading.catalog);
         if self.dry_run {
-            return match expire::prepare(&archive.bucket, &reading.catalog, &config.retention).await {
+            return match expire::prepare(&archive.bucket, &reading.catalog, &policy).await {
                 Ok(prepared) => self.plan(&prepared),
                 Err(error) => refused(&error),
             };
@@ -57,7 +55,7 @@ impl Expire {
 
         let progress = Progress::status(self.output);
         let reporter = progress::backup::reporter(&progress);
-        let outcome = expire::run(&archive, &config.retention, &reporter).await;
+        let outcome = expire::run(&archive, &policy, &reporter).await;
         progress.finish();
         let code = match outcome {
             Ok(outcome) => self.done(&outcome),
@@ -93,6 +91,7 @@ impl Expire {
             Output::Json => {
                 let mut value = serde_json::to_value(prepared).unwrap_or_default();
                 value["event"] = "plan".into();
+                value["orphan_names"] = prepared.list_orphans().map(|name| name.to_string()).collect();
                 out(&format!("{value}\n"));
             }
             Output::Text => {
@@ -127,6 +126,9 @@ impl Expire {
     fn text(&self, prepared: &Prepared) -> String {
         let plan = &prepared.plan;
         let mut page = format!("Policy: {}\n", plan.policy);
+        if plan.policy == Policy::keeping_all().to_string() {
+            page += &format!("To free space, {}.\n", expire::CHOOSE_POLICY);
+        }
         if let Some(until) = plan.ages_until_ms {
             page +=
                 &format!("Ages are counted up to {until}: after it, the backup paused for days or the clock jumped.\n");

@@ -275,6 +275,7 @@ impl Restore {
 
     async fn open(&self) -> Result<(Archive, Request)> {
         let (config, archive) = self.settings.archive_with(&self.moment.identities()?)?;
+        let archive = archive.sharing_catalog();
         self.refuse_open_decisions(&config, &archive).await?;
         let token = match &self.metadata.initial_cluster_token {
             Some(token) => token.clone(),

@@ -1,8 +1,9 @@
 //! The source and the archive, from eyrie.yaml or from flags.
 
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
-use eyrie_archive::{Catalog, PointInTime, TimelineId};
+use eyrie_archive::{Catalog, PointInTime, TimelineId, UnixMillis};
 use eyrie_backup::collection::RestorePoint;
 use eyrie_backup::config::{Config, MilvusSection, check_endpoints};
 use eyrie_backup::maintenance::requests::is_backup_running;
@@ -53,6 +54,9 @@ pub(super) struct Settings {
         hide_short_help = true
     )]
     replica: Option<String>,
+    /// Read the archive as it was at this time, before its files were deleted or overwritten (S3 with versions)
+    #[arg(long, help_heading = "Archive and source", value_name = "TIME", value_parser = parse_time, hide_short_help = true)]
+    as_of: Option<UnixMillis>,
     /// Public key to encrypt the archive for; may be repeated
     #[arg(long, help_heading = "Archive and source", value_name = "age1...", hide_short_help = true)]
     recipient: Vec<String>,
@@ -139,6 +143,13 @@ impl<At: AtFlag> Moment<At> {
     }
 }
 
+fn parse_time(text: &str) -> Result<UnixMillis, String> {
+    match parse_at_or_label(text) {
+        Ok(PointInTime::Time(at)) => Ok(at),
+        _ => Err("use a time such as 10:42:06, '15m ago' or 2026-11-22T12:04:05Z".into()),
+    }
+}
+
 /// Reads the private keys in these files.
 pub(super) fn identities(files: &[PathBuf]) -> Result<Identities> {
     let files: Vec<SecretSource> = files.iter().cloned().map(SecretSource::File).collect();
@@ -196,7 +207,10 @@ impl Settings {
     /// The configuration and the archive; without `identities`, with the private key that [`or_found`] finds.
     pub(super) fn archive_with(&self, identities: &Identities) -> Result<(Config, Archive)> {
         let config = self.config()?;
-        let archive = open_archive(&config, &or_found(identities.clone(), &config))?;
+        let mut archive = open_archive(&config, &or_found(identities.clone(), &config))?;
+        if self.archive.is_some() || self.replica.is_some() {
+            archive = archive.with_copies(self.other_copies(&config.archive)?);
+        }
         Ok((config, archive))
     }
 
@@ -210,7 +224,8 @@ impl Settings {
     pub(super) fn archive_flags(&self) -> impl Iterator<Item = (&'static str, String)> {
         let config = self.config.iter().map(|path| ("--config", path.display().to_string()));
         let archive = self.archive.iter().map(|address| ("--archive", address.clone()));
-        config.chain(archive).chain(self.replica.iter().map(|name| ("--replica", name.clone())))
+        let replica = self.replica.iter().map(|name| ("--replica", name.clone()));
+        config.chain(archive).chain(replica).chain(self.as_of.map(|at| ("--as-of", at.to_string())))
     }
 
     /// Words advice with the flags that were typed. `catalog` tells whether a backup is running.
@@ -245,7 +260,9 @@ impl Settings {
 
     /// The archive and the replicas of the configuration file, except the one in use.
     pub(super) fn other_copies(&self, in_use: &BucketConfig) -> Result<Vec<BucketConfig>> {
-        let Some(path) = self.config_file().filter(|_| self.archive.is_none()) else { return Ok(Vec::new()) };
+        let Some(path) = self.config_file().filter(|_| self.archive.is_none() && self.as_of.is_none()) else {
+            return Ok(Vec::new());
+        };
         let config = crate::config::read(path)?;
         let all = std::iter::once(config.archive).chain(config.replicas.into_iter().map(|replica| replica.archive));
         Ok(all.filter(|bucket| bucket != in_use).collect())
@@ -274,6 +291,7 @@ impl Settings {
         if let Some(name) = &self.replica {
             config = config.of_replica(config.replica(name)?);
         }
+        config.archive.as_of = self.as_of.map(|at| UNIX_EPOCH + Duration::from_millis(at.unsigned()));
         if let Some(address) = &self.bucket {
             let bucket = bucket(address)?;
             let others = config.milvus.take().unwrap_or_else(|| MilvusSection::of_bucket(bucket.clone()));

@@ -120,7 +120,8 @@ impl Writing {
             Ok(backup) => backup,
             Err(error) => return refused(&error),
         };
-        let archive = Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default());
+        let archive =
+            Archive::in_bucket(&backup.config, backup.archive.clone(), &Identities::default()).sharing_catalog();
         let (take_over, accept_damage) = (self.take_over, self.accept_damage);
         let options = OpenOptions { take_over, accept_damage, ..archive.writer_options() };
         let done = match mode {
@@ -137,6 +138,11 @@ impl Writing {
 
         match done {
             Ok((done, flush)) => {
+                if mode != Mode::Tail
+                    && let Err(error) = self.check_files(&archive, &done).await
+                {
+                    return failed(&error);
+                }
                 self.print_result(&done, flush.as_ref(), kept, &archive).await;
                 // Stopping `tail` is a success; `take` succeeds only if what it took can be restored.
                 let is_taken = !done.fulls.is_empty() && done.verdict.as_ref().is_some_and(Verdict::is_restorable);
@@ -147,6 +153,18 @@ impl Writing {
             Err(error) if matches!(error.kind, ErrorKind::Config | ErrorKind::UnsupportedLayout) => refused(&error),
             Err(error) => failed(&error),
         }
+    }
+
+    /// A run copies only what the catalog lacks, so it does not notice files that the bucket has lost.
+    async fn check_files(&self, archive: &Archive, done: &RunSummary) -> eyrie_backup::Result<()> {
+        if done.fulls.is_empty() {
+            return Ok(());
+        }
+        let catalog = archive.read_recent_catalog().await?.catalog;
+        let Some(files) = archive.probe(&catalog).await? else { return Ok(()) };
+        let advisor = self.settings.advisor(None);
+        let error = eyrie_backup::Error::new(ErrorKind::Damaged, format!("a snapshot was taken, but {files}"));
+        Err(error.advise(files.advise(|words| advisor.command(words))))
     }
 
     /// Returns the exit code.

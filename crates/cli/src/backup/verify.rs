@@ -114,7 +114,8 @@ impl Verify {
     async fn record_and_print(&self, job: &Job<'_>, report: &Report, repairs: &Repairs) -> i32 {
         let Job { config, archive: Archive { bucket, .. }, .. } = *job;
         let is_kept_unchanged = report.is_replica && !self.record && !self.repair;
-        let recorded = if self.no_record {
+        let is_earlier_state = config.archive.as_of.is_some();
+        let recorded = if self.no_record || is_earlier_state {
             Err("nothing was to be recorded".into())
         } else if is_kept_unchanged {
             Err("a replica is changed only with --record".into())
@@ -135,6 +136,7 @@ impl Verify {
                 let has_copies = self.settings.other_copies(&config.archive).is_ok_and(|copies| !copies.is_empty());
                 let repair = match self.finish_shards {
                     Some(_) => "run this command again with --repair in place of --finish-shards",
+                    None if is_earlier_state => "run this command again with an earlier time in --as-of",
                     None => "run this command again with --repair",
                 };
                 let conclusion = conclusion(report, (!self.repair).then_some(repair), has_copies, &advisor);
@@ -142,7 +144,9 @@ impl Verify {
                 if self.repair && job.options.check_depth == CheckDepth::Structure {
                     out("Only names and lengths were checked. To find and repair wrong contents, add --read-data.\n");
                 }
-                if let Err(why) = &recorded {
+                if let Err(why) = &recorded
+                    && !is_earlier_state
+                {
                     out(&format!("Result not recorded in the catalog: {why}\n"));
                 }
             }
@@ -192,6 +196,7 @@ impl Verify {
         let with_keys = open_archive(job.config, &identities(&self.identity)?)?;
         let milvus = job.config.milvus.as_ref().map(MilvusBucket::open).transpose()?;
         let from = milvus.as_ref().map(|milvus| &milvus.bucket);
+        repairs.has_first_record = repair::first_record(job.archive, job.config.recipients.clone()).await?;
         let rebuilt = repair::index(&with_keys, from, &job.reporter).await;
         repairs.error = rebuilt.err().map(|error| error.to_string());
 
@@ -266,6 +271,8 @@ struct Repairs {
     copies: Vec<(String, Result<u64>)>,
     /// Packs that got a new table of contents from the object index.
     packs: u64,
+    /// Whether the first record was written again.
+    has_first_record: bool,
     /// Why it stopped.
     error: Option<String>,
 }
@@ -304,7 +311,7 @@ fn exit_code(report: &Report) -> i32 {
 }
 
 fn repair_text(repairs: &Repairs) -> String {
-    let mut text = String::new();
+    let mut text = String::from(if repairs.has_first_record { "Wrote the first record again\n" } else { "" });
     for (address, repaired) in &repairs.copies {
         text += &match repaired {
             Ok(files) => format!("Repaired {} from {address}\n", plural(*files, "file")),
@@ -405,6 +412,7 @@ fn conclusion(report: &Report, repair: Option<&str>, has_copies: bool, advisor: 
         || !report.damaged_objects().is_empty()
         || !report.damaged_packs().is_empty()
         || report.has_damaged_key_files
+        || report.lacks_first_record
         || (has_copies && report.damaged_files > 0);
     let next = if is_repairable && let Some(repair) = repair {
         repair.into()

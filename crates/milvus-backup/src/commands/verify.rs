@@ -7,7 +7,7 @@ use eyrie_basics::hex;
 use eyrie_milvus::logical::manifest::Object;
 use eyrie_milvus::logical::meta::BackupInfo;
 use eyrie_milvus::logical::{BackupName, Grouping, Manifest, incomplete_segments, layout};
-use eyrie_object_storage::bucket::{Bucket, ByteRange};
+use eyrie_object_storage::bucket::{Bucket, ByteRange, Stat};
 use eyrie_object_storage::progress::Reporter;
 use futures::{StreamExt, TryStreamExt};
 use md5::{Digest, Md5};
@@ -248,10 +248,15 @@ async fn content(
     }
     if let (Some(written), Some(is)) = (&object.etag, &stat.etag)
         && written != is
+        && Some(written) != mark_of(&stat).as_ref()
     {
         // The ETag of a copy in another bucket may differ, so compare the content.
         let Some(wanted) = md5_in(written) else { return Ok((None, None)) };
         if md5_of(folder, key).await? != wanted {
+            // earlier releases recorded an ETag of SSE-KMS like any other
+            if stat.is_etag_opaque {
+                return Ok((None, None));
+            }
             return Ok((Some(format!("{key} does not match the MD5 hash (ETag) recorded when it was copied")), None));
         }
     }
@@ -260,6 +265,11 @@ async fn content(
     }
     let (len, hash) = folder.hash(key, HASH).await?;
     Ok((None, (len == object.len).then(|| hex(&hash))))
+}
+
+/// The ETag for a manifest. One of SSE-KMS looks like an MD5 hash, so it gets a suffix.
+pub(crate) fn mark_of(stat: &Stat) -> Option<String> {
+    stat.etag.as_ref().map(|etag| if stat.is_etag_opaque { format!("{etag}-opaque") } else { etag.clone() })
 }
 
 /// The MD5 hash in an ETag. Not available for multipart uploads, whose ETag contains a dash, nor for GCS, Azure and
@@ -319,5 +329,13 @@ mod tests {
             assert_eq!(said("rows", 4, etag, true).await, (None, None), "{etag}");
             assert_eq!(said("rows", 5, etag, true).await.0.unwrap(), "log has 4 bytes instead of 5");
         }
+    }
+
+    #[test]
+    fn an_etag_of_a_kms_key_is_not_taken_for_an_md5_hash() {
+        let plain = Stat { etag: Some(format!("\"{}\"", "0a".repeat(16))), ..Stat::default() };
+        let with_kms = Stat { is_etag_opaque: true, ..plain.clone() };
+        let has_md5 = |stat: &Stat| md5_in(&mark_of(stat).unwrap()).is_some();
+        assert_eq!([&plain, &with_kms].map(has_md5), [true, false]);
     }
 }

@@ -20,6 +20,9 @@ use super::xml;
 /// Prefix of an authorization header that is signed with an account key.
 const SCHEME: &str = "SharedKey ";
 
+/// Replaces the content type of a blob in the archive tier, since the library passes on no tier.
+pub(crate) const FROZEN: &str = "application/x-eyrie-frozen";
+
 /// The key of a storage account.
 pub(crate) struct SharedKey(Vec<u8>);
 
@@ -108,12 +111,13 @@ fn signed_text(parts: &Parts, account: &str) -> String {
 struct Blob {
     name: String,
     is_folder: bool,
+    is_frozen: bool,
     /// Names and values of the properties that the library reads.
     properties: Vec<(&'static str, String)>,
 }
 
 /// Properties that are passed to the library.
-const PROPERTIES: [&str; 5] = ["Last-Modified", "Etag", "Content-Length", "Content-Type", "Content-MD5"];
+const PROPERTIES: [&str; 4] = ["Last-Modified", "Etag", "Content-Length", "Content-MD5"];
 
 /// Converts a listing page for the library: names that it would change become tokens. Folders are omitted; accounts
 /// with a hierarchical namespace list them as empty blobs.
@@ -128,6 +132,7 @@ pub(crate) fn listing(text: &str) -> Result<String, String> {
         }
         ("Blob" | "BlobPrefix", "Name") => blob.name = element.text,
         ("Properties", "ResourceType") => blob.is_folder |= element.text == "directory",
+        ("Properties", "AccessTier") => blob.is_frozen = element.text == "Archive",
         ("Metadata", name) if name.eq_ignore_ascii_case("hdi_isfolder") => {
             blob.is_folder |= element.text.eq_ignore_ascii_case("true");
         }
@@ -158,7 +163,9 @@ impl Blob {
             return String::new();
         }
         let property = |(name, value): &(&str, String)| format!("<{name}>{}</{name}>", escape(value));
-        let properties: String = self.properties.iter().map(property).collect();
+        let content_type =
+            ("Content-Type", if self.is_frozen { FROZEN } else { "application/octet-stream" }.to_owned());
+        let properties: String = self.properties.iter().chain([&content_type]).map(property).collect();
         format!("<Blob><Name>{}</Name><Properties>{properties}</Properties></Blob>", escape(&*passed(&self.name)))
     }
 }

@@ -10,7 +10,7 @@ use reqwest::redirect::Policy;
 
 use crate::ErrorKind;
 use crate::config::BucketConfig;
-use crate::limits::{CONNECT_TIMEOUT, LOCAL_CONNECT_TIMEOUT};
+use crate::limits::{CONNECT_TIMEOUT, LOCAL_CONNECT_TIMEOUT, PARALLEL_MAX};
 use crate::store_error::StoreError;
 
 /// Percent-encoding for queries, and for names with escaped slashes, as request signatures require it.
@@ -34,7 +34,7 @@ pub(crate) fn client(config: &BucketConfig, redirects: Policy) -> Result<reqwest
         .redirect(redirects)
         // No read timeout: it would include the upload time. `Bucket` limits each call by its size.
         .connect_timeout(CONNECT_TIMEOUT)
-        .pool_max_idle_per_host(config.parallel);
+        .pool_max_idle_per_host(PARALLEL_MAX);
     builder.build().map_err(|error| format!("cannot create an HTTP client: {}", chain(&error)))
 }
 

@@ -33,7 +33,7 @@ impl Kept {
     fn put(&mut self, key: &Key, bytes: Bytes) {
         self.writes += 1;
         let etag = Some(format!("\"memory-{}\"", self.writes));
-        let stat = Stat { len: bytes.len() as u64, etag, modified: Some(SystemTime::now()) };
+        let stat = Stat { len: bytes.len() as u64, etag, modified: Some(SystemTime::now()), ..Stat::default() };
         self.objects.insert(key.as_str().to_owned(), (stat, bytes));
     }
 }

@@ -15,9 +15,9 @@ use opendal::options::{ListOptions, WriteOptions};
 use opendal::{HttpTransporter, Metadata, OperationContext, Operator, Writer, services};
 use opendal_http_transport_reqwest::ReqwestTransport;
 
-use super::azure::SharedKey;
+use super::azure::{FROZEN, SharedKey};
 use super::http::{chain, client};
-use super::remote_names::{Cloud, ExactNames, passed, passed_prefix, true_name};
+use super::remote_names::{CONTAINER, Cloud, ExactNames, NO_GENERATION, passed, passed_prefix, true_name};
 use super::s3::no_address;
 use crate::ErrorKind;
 use crate::bucket::{BucketUrl, RetryConfig};
@@ -28,7 +28,7 @@ use crate::object_store::{
     ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreFuture, StoreId,
     empty,
 };
-use crate::store_error::StoreError;
+use crate::store_error::{StoreError, THAW};
 
 /// A GCS bucket or an Azure container.
 pub(crate) struct Remote {
@@ -212,7 +212,10 @@ impl ObjectStore for Remote {
     fn write<'a>(&'a self, key: &'a Key, _part: usize) -> StoreFuture<'a, Box<dyn Parts>> {
         async move {
             // Without a chunk size, each push is one part.
-            let options = WriteOptions { concurrent: PARTS_AT_ONCE, ..WriteOptions::default() };
+            let mut options = WriteOptions { concurrent: PARTS_AT_ONCE, ..WriteOptions::default() };
+            if matches!(self.store, StoreId::Other { scheme: "gs", .. }) {
+                options.if_version_not_match = Some(NO_GENERATION.into());
+            }
             let writer = self.again.writer_options(&path(key)?, options).await.map_err(|error| fault(&error))?;
             Ok(Box::new(RemoteParts { writer }) as Box<dyn Parts>)
         }
@@ -276,6 +279,22 @@ impl ObjectStore for Remote {
         .boxed()
     }
 
+    fn create_bucket(&self) -> StoreFuture<'_, ()> {
+        async move {
+            if !matches!(self.store, StoreId::Other { scheme: "az", .. }) {
+                return Err(StoreError::permanent(
+                    ErrorKind::Config,
+                    "Google creates a bucket only for a named project",
+                ));
+            }
+            match self.once.write(CONTAINER, Bytes::new()).await {
+                Err(error) if ErrorMessage::of(&error).code != "ContainerAlreadyExists" => Err(fault(&error)),
+                _ => Ok(()),
+            }
+        }
+        .boxed()
+    }
+
     fn cannot_hold(&self, key: &Key) -> Option<&'static str> {
         no_address(key.as_str())
     }
@@ -312,6 +331,8 @@ fn stat_of(metadata: &Metadata) -> Stat {
         len: metadata.content_length(),
         etag: metadata.etag().map(str::to_owned),
         modified: metadata.last_modified().map(Into::into),
+        is_frozen: metadata.content_type() == Some(FROZEN),
+        is_etag_opaque: false,
     }
 }
 
@@ -332,6 +353,9 @@ fn fault(error: &opendal::Error) -> StoreError {
     if text == NO_CREDENTIALS {
         // The credentials service may have failed temporarily.
         return StoreError { passing: true, ..StoreError::permanent(ErrorKind::Denied, text) };
+    }
+    if code == "BlobArchived" {
+        return StoreError::permanent(ErrorKind::Config, text).advising(THAW);
     }
     if let Some(kind) = kind_of(&code, &text) {
         return StoreError::permanent(kind, text);

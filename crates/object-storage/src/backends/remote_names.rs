@@ -19,6 +19,11 @@ use crate::limits::STORE_COPY_ASKED_EVERY;
 
 /// A token consists of this prefix, the name in base64 and a dot.
 const TOKEN: &str = "eyrie-name.";
+/// Stands for an Azure container itself. It is neither a name nor a token.
+pub(crate) const CONTAINER: &str = "eyrie-name.container";
+/// A condition of a write to GCS that is never sent. Only with a condition does the library make a resumable upload;
+/// its uploads in parts need further permissions, and emulators lack them.
+pub(crate) const NO_GENERATION: &str = "none";
 const COPY_SOURCE: &str = "x-ms-copy-source";
 const COPY_STATUS: &str = "x-ms-copy-status";
 
@@ -92,9 +97,12 @@ impl<T: HttpTransport> HttpTransport for ExactNames<T> {
         let (mut parts, body) = request.into_parts();
         let is_listing = self.cloud.prepare(&mut parts)?;
         let sent = parts.clone();
-        let response = self.sender.fetch(Request::from_parts(parts, body)).await?;
+        let mut response = self.sender.fetch(Request::from_parts(parts, body)).await?;
         if !response.status().is_success() {
             return Ok(response);
+        }
+        if response.headers().get("x-ms-access-tier").is_some_and(|tier| tier == "Archive") {
+            response.headers_mut().insert("content-type", HeaderValue::from_static(azure::FROZEN));
         }
         if is_listing {
             return self.cloud.listing(response).await;
@@ -143,6 +151,12 @@ fn status_of_copy<B>(response: &Response<B>) -> Option<&str> {
 impl Cloud {
     /// Replaces tokens with names and returns whether the request is a listing.
     fn prepare(&self, parts: &mut Parts) -> opendal::Result<bool> {
+        if parts.uri.path().ends_with(CONTAINER) {
+            return self.address_container(parts).map(|()| false);
+        }
+        if let Some(address) = parts.uri.to_string().strip_suffix(&format!("&ifGenerationNotMatch={NO_GENERATION}")) {
+            parts.uri = address.parse().map_err(invalid)?;
+        }
         let query = parts.uri.query().unwrap_or_default();
         let (is_listing, path_set) = match self {
             Self::Google => (parts.method == http::Method::GET && parts.uri.path().ends_with("/o"), QUERY),
@@ -169,6 +183,15 @@ impl Cloud {
         }
         self.sign(parts)?;
         Ok(is_listing)
+    }
+
+    /// Turns the upload of an empty blob into the creation of its container, for which the library has no call.
+    fn address_container(&self, parts: &mut Parts) -> opendal::Result<()> {
+        let address = parts.uri.to_string().replacen(&format!("/{CONTAINER}"), "", 1);
+        let separator = if parts.uri.query().is_some() { '&' } else { '?' };
+        parts.uri = format!("{address}{separator}restype=container").parse().map_err(invalid)?;
+        parts.headers.remove("x-ms-blob-type");
+        self.sign(parts)
     }
 
     /// Whether the request can be signed again after a change, if that is necessary.

@@ -17,7 +17,7 @@ impl Bucket {
     /// Creates the bucket itself, with the store's default settings. Succeeds if the caller owns it already.
     ///
     /// # Errors
-    /// The store is not S3, or refuses.
+    /// The store is neither S3 nor Azure, or refuses.
     pub async fn create_bucket(&self) -> Result<()> {
         let advice = "create the bucket with the tools of its provider, then run the same command again";
         let created = self.attempts(Action::Create, "", || self.shared.body.create_bucket()).await;

@@ -22,8 +22,10 @@ mod missing;
 mod rate_limit;
 mod read;
 pub(crate) mod retry;
+mod substitutes;
 mod write;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -70,6 +72,8 @@ pub struct Bucket {
     prefix: String,
     /// Whether objects may be written under names that not every store supports.
     any_name: bool,
+    /// By full name: the objects that are read elsewhere, each with its bucket and its name there.
+    substitutes: Arc<BTreeMap<String, (Bucket, String)>>,
 }
 
 pub(crate) struct Shared {
@@ -135,7 +139,7 @@ impl Bucket {
             meter: None,
             conditional: OnceCell::new(),
         };
-        Self { shared: Arc::new(shared), prefix: String::new(), any_name: false }
+        Self { shared: Arc::new(shared), prefix: String::new(), any_name: false, substitutes: Arc::default() }
     }
 
     /// Returns a bucket for the objects under `prefix`.
@@ -202,7 +206,7 @@ impl Bucket {
             conditional: s.conditional.clone(),
         };
         change(&mut shared);
-        Self { shared: Arc::new(shared), prefix: self.prefix.clone(), any_name: self.any_name }
+        Self { shared: Arc::new(shared), ..self.clone() }
     }
 
     /// Timeout of one attempt that sends `bytes` bytes, long enough for slow connections.
@@ -213,6 +217,11 @@ impl Bucket {
     /// Recommended number of concurrent calls.
     pub fn parallel(&self) -> usize {
         self.shared.parallel
+    }
+
+    /// Recommended number of concurrent reads of small objects.
+    pub fn parallel_small_reads(&self) -> usize {
+        (self.shared.parallel * limits::SMALL_READS_PER_CALL).min(limits::PARALLEL_MAX)
     }
 
     /// Reads an object of at most [`limits::READ_BYTES_MAX`] bytes.
@@ -270,6 +279,22 @@ impl Bucket {
                 Listed::Unsupported { .. } => Ok(None),
             })
             .boxed()
+    }
+
+    /// Whether any name starts with `prefix`.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    #[boxed]
+    pub async fn has_any(&self, prefix: &str) -> Result<bool> {
+        let wanted = format!("{}{prefix}", self.prefix);
+        if let Some(has_any) = self.attempts(Action::List, prefix, || self.shared.body.has_any(&wanted)).await? {
+            return Ok(has_any);
+        }
+        match self.list_all(prefix).try_next().await {
+            Err(error) if error.is_not_found() => Ok(false),
+            first => Ok(first?.is_some()),
+        }
     }
 
     /// Returns the sorted names of the folders directly under this bucket's prefix. Stores that can't list folders

@@ -57,6 +57,9 @@ impl Bucket {
 
     #[boxed]
     async fn read_range(&self, key: &str, range: ByteRange) -> Result<Reading> {
+        if let Some((other, name)) = self.find_substitute(key) {
+            return other.read_range(name, range).await;
+        }
         let full = self.key(key, Action::Read)?;
         let opened = self.attempts(Action::Read, key, || self.shared.body.read(&full, range)).await?;
         let span = range.within(opened.stat.len);

@@ -99,7 +99,7 @@ mod tests {
     use crate::bucket::Stat;
 
     fn entries(keys: &[&str]) -> Vec<Entry> {
-        let stat = |len| Stat { len, etag: None, modified: None };
+        let stat = |len| Stat { len, ..Stat::default() };
         keys.iter()
             .map(|key| Entry { key: (*key).to_owned(), stat: stat(u64::from(!key.starts_with("empty"))) })
             .collect()

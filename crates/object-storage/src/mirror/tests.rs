@@ -345,6 +345,7 @@ proptest! {
     ) {
         let stat = |(len, time): (u64, u64)| Stat {
             len, etag: None, modified: Some(SystemTime::UNIX_EPOCH + Duration::from_secs(time)),
+            ..Stat::default()
         };
         let entries = |side: &BTreeMap<String, (u64, u64)>| -> Vec<Entry> {
             side.iter().map(|(key, value)| Entry { key: key.clone(), stat: stat(*value) }).collect()

@@ -1,14 +1,12 @@
 //! Injected faults for tests, and the tests that every store must pass.
 
 #[cfg(test)]
-pub(crate) mod azure_tests;
-#[cfg(test)]
 pub(crate) mod cloud_tests;
 #[cfg(test)]
 pub(crate) mod conformance;
 pub mod faults;
 #[cfg(test)]
-pub(crate) mod gcs_tests;
+mod foreign_tests;
 #[cfg(test)]
 pub(crate) mod s3_tests;
 pub(crate) mod self_signed;

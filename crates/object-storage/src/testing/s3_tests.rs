@@ -49,7 +49,7 @@ async fn s3_is_a_bucket() {
     a_copy_in_parts_is_whole(&moto).await;
     a_wrong_bucket_says_so(&moto).await;
     a_batch_deletes_exactly_its_names(&moto).await;
-    super::server_tests::a_folder_goes_there_and_back(&moto.0, &moto.bucket("s3://two/mirror")).await;
+    super::server_tests::a_folder_goes_there_and_back(moto.0.dir.path(), &moto.bucket("s3://two/mirror")).await;
 }
 
 async fn copies_between_buckets_are_the_stores_work(moto: &Moto) {

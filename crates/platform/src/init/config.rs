@@ -31,6 +31,8 @@ pub struct Archive {
     pub section: Value,
     /// Its secrets.
     pub secrets: Secrets,
+    /// Whether the configuration names no retention policy, so that the archive keeps the one that it has, or none.
+    pub keeps_policy: bool,
 }
 
 /// The archive's keys.
@@ -71,6 +73,11 @@ impl Access {
     }
 }
 
+/// The retention policy that a new archive gets.
+pub fn first_policy() -> Value {
+    mapping([("tail", "7d".into())])
+}
+
 /// The files of an agent for this Milvus.
 pub fn agent_files(milvus: &Milvus, layout: &Layout, archive: &Archive, keys: &Keys, access: &Access) -> AgentFiles {
     let mut files = SecretFiles { folder: &layout.secrets, secrets: archive.secrets.clone() };
@@ -107,6 +114,7 @@ pub fn agent_files(milvus: &Milvus, layout: &Layout, archive: &Archive, keys: &K
         ("milvus", section),
         ("archive", archive.section.clone()),
         ("recipients", keys.recipients.clone().into()),
+        ("retention", optional((!archive.keeps_policy).then(first_policy))),
         ("state", path_value(&layout.state)),
         ("agent", agent),
     ]);

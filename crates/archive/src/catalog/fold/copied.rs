@@ -31,6 +31,11 @@ impl Catalog {
         self.replica.as_ref().filter(|replica| replica.promoted.is_none())
     }
 
+    /// Whether the archive is a replica, or was one before a backup continued it.
+    pub fn was_replica(&self) -> bool {
+        self.replica.is_some()
+    }
+
     /// Whether it has never had a revision.
     pub(crate) fn is_blank(&self) -> bool {
         self.current == TimelineId(1) && self.current().newest_revision().is_none()
@@ -69,10 +74,48 @@ impl Catalog {
         replica.staged.extend(copied.item.clone().map(|item| (seq, item)));
 
         if let Some(commit) = &copied.commit {
+            self.stranded.clear();
             replica.position = Some(commit.position);
             let items = std::mem::take(&mut replica.staged);
             self.commit_round(commit, items);
         }
+    }
+
+    /// Keeps the items of the round that was under way when a record was lost.
+    pub(in crate::catalog) fn strand_round(&mut self) {
+        let Some(replica) = self.replica.as_ref().filter(|_| self.stranded.is_empty()) else { return };
+        let as_record = |(seq, item): &(Seq, CopiedItem)| {
+            (*seq, Copied { of: replica.of.clone(), round: replica.round, item: Some(item.clone()), commit: None })
+        };
+        self.stranded = replica.staged.iter().map(as_record).collect();
+    }
+
+    /// The state with all that a replica has copied since it lost a record; `None` if there is nothing. It may call a
+    /// point complete that is not, so its user must check the objects, as after any lost record.
+    pub fn with_stranded_copies(&self) -> Option<Self> {
+        if self.stranded.is_empty() || self.replica().is_none() {
+            return None;
+        }
+        let mut state = self.clone();
+        let mut items = Vec::new();
+        for (seq, copied) in std::mem::take(&mut state.stranded) {
+            items.extend(copied.item.map(|item| (seq, item)));
+            if let Some(commit) = &copied.commit {
+                state.commit_round(commit, std::mem::take(&mut items));
+            }
+        }
+        state.apply_items(items);
+        Some(state)
+    }
+
+    /// The state in which a backup continues a replica that has lost a record. Without the later copies, retention would
+    /// take their files for orphans.
+    #[must_use]
+    pub fn promoted_with_stranded_copies(self) -> Self {
+        let Some(mut state) = self.with_stranded_copies() else { return self };
+        let next = state.head.seq.next();
+        state.replica.iter_mut().for_each(|replica| (replica.promoted, replica.staged) = (Some(next), Vec::new()));
+        state
     }
 
     /// Ends the role of a replica if the record comes from a backup.

@@ -8,7 +8,7 @@ use crate::{
     index::ReferencedRange,
     limits::{NAMED_MAX, REMEMBERED_MAX},
     names::{self, OBJECTS},
-    record::{Depth, Drilled, Expired, Verified},
+    record::{DamagedFile, Depth, Drilled, Expired, Verified},
 };
 
 impl Catalog {
@@ -28,6 +28,25 @@ impl Catalog {
         self
     }
 
+    /// The state without the reports about these files, which a reader has found intact, here or in another copy.
+    #[must_use]
+    pub fn without_damage<'a>(mut self, paths: impl IntoIterator<Item = &'a StoredPath>) -> Self {
+        paths.into_iter().for_each(|path| self.found_well(path));
+        self
+    }
+
+    /// Whether it has this report already.
+    pub fn knows_damage(&self, file: &DamagedFile) -> bool {
+        self.is_damaged(&file.path) && self.damaged_uses.get(&file.path).map_or(&[][..], Vec::as_slice) == file.uses
+    }
+
+    /// The objects of a revision that are known to be damaged.
+    pub fn damaged_objects_at(&self, timeline: TimelineId, revision: Revision) -> impl Iterator<Item = &StoredPath> {
+        let is_needed = move |uses: &[ReferencedRange]| uses.iter().any(|one| one.meets(timeline, revision, revision));
+        let objects = self.damaged_uses.iter().filter(|(path, _)| path.as_str().starts_with(OBJECTS));
+        objects.filter(move |(_, uses)| is_needed(uses)).map(|(path, _)| path)
+    }
+
     /// The first record of each range that was lost since the object index was last rebuilt. They may have named index
     /// files, so the index may lack objects.
     pub fn lost_records(&self) -> impl Iterator<Item = Seq> {
@@ -37,7 +56,11 @@ impl Catalog {
 
     /// Notes that the records from `seq` on are lost, up to the next one that is applied.
     pub(in crate::catalog) fn note_lost(&mut self, seq: Seq) {
+        // it may have had a policy that keeps more
+        self.retention = None;
         if self.current().source.objects {
+            let from = self.current().mirrored_to.map_or(Revision(1), Revision::next);
+            self.first_loss.get_or_insert((seq, self.current, from));
             self.damaged.insert(names::record(seq), "the record is lost; it may have named an index file".into());
         }
     }
@@ -57,6 +80,9 @@ impl Catalog {
             if !file.uses.is_empty() {
                 self.damaged_uses.insert(file.path.clone(), file.uses.clone());
             }
+        }
+        if let Some(intact) = &verified.addendum {
+            return intact.iter().for_each(|path| self.found_well(path));
         }
         if !verified.unnamed.is_empty() {
             self.damaged_unnamed.insert(verified.full, verified.unnamed.clone());

@@ -9,6 +9,7 @@ use eyrie_archive::{Completeness, Period, Protection, Reading, Revision, SourceL
 
 use crate::agent::Followed;
 use crate::config::Config;
+use crate::repository::probe::UnusableFiles;
 use crate::wording::{duration, plural};
 
 /// A reason why the backup cannot be relied on.
@@ -16,6 +17,8 @@ use crate::wording::{duration, plural};
 pub enum Problem {
     /// The catalog has this damage.
     CatalogDamaged(String),
+    /// The bucket lacks files that the catalog names.
+    FilesUnusable(UnusableFiles),
     /// Milvus has moved in this way, which only its agent knows.
     MilvusMoved(String),
     /// Waiting for running copies does not complete the newest revision.
@@ -86,7 +89,7 @@ pub fn find_problems(
     problems.extend(incomplete_point(protection).map(|_| Problem::NewestIncomplete));
     problems.extend((is_metadata_only && config.milvus.is_some()).then_some(Problem::MetadataOnly));
     problems.extend(protection.row_log_problem().map(|_| Problem::QueueNotArchived));
-    problems.extend(unaccepted_loss(protection, !config.retention.keep_before_loss).map(|_| Problem::SourceLostData));
+    problems.extend(unaccepted_loss(protection, !config.keeps_before_loss()).map(|_| Problem::SourceLostData));
     problems.extend(unnamed(protection));
     problems.extend(WrongRows::of(protection).map(Problem::WrongRows));
     problems.extend(failed_drill(reading.catalog.drills().last()));
@@ -180,6 +183,7 @@ impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::CatalogDamaged(damage) => f.write_str(damage),
+            Self::FilesUnusable(files) => files.fmt(f),
             Self::MilvusMoved(how) => write!(f, "Milvus has moved, and its new data is NOT backed up: {how}"),
             Self::NewestIncomplete => f.write_str("the newest revision cannot be restored completely"),
             Self::MetadataOnly => f.write_str("Milvus's bucket is configured, but the archive has only metadata"),

@@ -134,8 +134,8 @@ impl Rules<'_> {
         let sentence = format!("The archive has {files}, which the newest point in time does not need.{lost}");
         let advice = format!(
             "First: {}. This warning ends when the files are repaired or retention deletes them: the change log after {} \
-             (`retention.tail`), other files with their last full snapshot. Only objects that Milvus's bucket still has \
-             can be repaired, which `reconcile` does. See what can be restored:",
+             (`retention.tail`), other files with their last full snapshot. Without a replica, only objects that Milvus's bucket \
+             still has can be repaired, which `reconcile` does. See what can be restored:",
             damage.example,
             duration(self.facts.tail_kept_ms)
         );
@@ -385,7 +385,7 @@ impl Rules<'_> {
     }
 
     fn unverified(&self) -> Option<Alarm> {
-        (self.facts.now.since(self.facts.verification_due?) > JOB_WAIT_MAX_MS).then(|| {
+        (self.facts.now.since(self.facts.verification_due?) > JOB_WAIT_MAX_MS && !is_verifying(self.facts)).then(|| {
             Alarm::new(AlarmKind::Unverified, "The archive was not verified on time.", "Verify it now:")
                 .with_command("backup verify --sample 5%")
         })
@@ -442,12 +442,18 @@ fn bucket_damaged(known: &JobFacts) -> Option<Alarm> {
     Some(Alarm::new(AlarmKind::BucketDamaged, sentence, advice).with_command("backup heal --dry-run"))
 }
 
-/// A job is late if it has missed a further run while no job made progress, or if it has waited very long.
+/// Whether a verification runs and makes progress. One of all data can take days.
+fn is_verifying(facts: &Facts) -> bool {
+    matches!(facts.queue.running, Some(Job::Verify | Job::VerifyData)) && facts.queue.idle_ms <= JOB_WAIT_MAX_MS
+}
+
+/// A job is late if it has missed a further run while no job made progress, or if it has waited very long for anything
+/// but a verification.
 fn late_jobs(facts: &Facts) -> Vec<Job> {
     let queue = &facts.queue;
     let is_late = |waiting: &&WaitingJob| {
         let allowed_ms = waiting.period_ms.clamp(JOB_WAIT_MIN_MS, JOB_WAIT_MAX_MS);
-        waiting.waited_ms > JOB_WAIT_MAX_MS || waiting.waited_ms.min(queue.idle_ms) > allowed_ms
+        waiting.waited_ms > JOB_WAIT_MAX_MS && !is_verifying(facts) || waiting.waited_ms.min(queue.idle_ms) > allowed_ms
     };
     let stuck = if queue.idle_ms > JOB_WAIT_MAX_MS { queue.running } else { None };
     stuck.into_iter().chain(queue.waiting.iter().filter(is_late).map(|waiting| waiting.job)).collect()

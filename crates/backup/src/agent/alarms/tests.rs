@@ -192,6 +192,14 @@ fn each_cause_raises_its_alarm_alone_with_one_notice_at_each_end() {
 }
 
 #[test]
+fn a_verification_of_days_raises_no_alarm_while_it_makes_progress() {
+    let long = |idle_ms| Facts { verification_due: Some(UnixMillis(0)), ..with_waiting_job(5000 * MINUTE, idle_ms) };
+    assert_eq!(kinds(&long(1000)), []);
+    let stuck = kinds(&long(5000 * MINUTE));
+    assert!(stuck.contains(&AlarmKind::JobsLate) && stuck.contains(&AlarmKind::Unverified), "{stuck:?}");
+}
+
+#[test]
 fn normal_delays_raise_no_alarm() {
     let accepted_loss = Facts { is_loss_accepted: true, ..with_loss() };
     let behind_a_busy_job = with_waiting_job(300 * MINUTE, 1000);

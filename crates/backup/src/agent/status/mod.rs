@@ -141,8 +141,8 @@ impl Default for Status {
 
 impl Status {
     pub(super) fn new(config: &Config, phase: Phase) -> Self {
-        let is_loss_accepted = !config.retention.keep_before_loss;
-        let tail_kept_ms = config.retention.tail.millis();
+        let is_loss_accepted = !config.keeps_before_loss();
+        let tail_kept_ms = config.retention.clone().unwrap_or_default().tail.millis();
         let status = Self { section: config.agent.clone(), is_loss_accepted, tail_kept_ms, ..Self::default() };
         status.state().phase = phase;
         status.observed().replicas = config.replicas.iter().map(ReplicaFacts::new).collect();

@@ -56,7 +56,7 @@ impl<'a> Run<'a> {
                 }
             }
             Err(error) if error.kind == ErrorKind::NoArchive && !options.must_exist => {
-                traces::check_unused(&backup.archive).await?;
+                traces::check_unused(&backup.archive, false).await?;
                 check_encryption_of_shards(backup).await?;
                 Self::with_full(backup, until, options).await
             }
@@ -77,9 +77,16 @@ impl<'a> Run<'a> {
     async fn begin_with(backup: &'a BackupJob, writer: Writer, until: Until, full: FullSnapshot) -> Result<Self> {
         let mut run = Self::new(backup, writer, backup.follow(anchor_of(&full)));
         run.goal = (until == Until::CaughtUp).then_some(full.downloaded.revision);
+        run.store_policy().await?;
         run.finish_sweeps().await?;
         run.continue_from(full, None).await?;
         Ok(run)
+    }
+
+    /// Commands without this configuration then apply the same policy.
+    async fn store_policy(&mut self) -> Result<()> {
+        let policy = self.backup.config.policy_for(self.writer.catalog());
+        self.writer.store_policy(&policy).await
     }
 
     fn new(backup: &'a BackupJob, writer: Writer, follow: ChangeStream) -> Self {
@@ -144,6 +151,7 @@ impl<'a> Run<'a> {
         let anchor = ResumePoint { cluster, revision: base, digest };
         let mut run = Self::new(backup, writer, backup.follow(anchor));
         (run.skip_to, run.skip_end, run.previous) = (head, end, previous);
+        run.store_policy().await?;
         run.finish_sweeps().await?;
         match state {
             Some(state) => run.resume_tracking(state, &roots, until).await?,
@@ -225,7 +233,8 @@ impl<'a> Run<'a> {
             let modified_since = tracker.has_any_in_use().then_some(last_complete);
             let mut tracker = begun(tracker, revision, History::AfterGap).await?;
             resume_unchanged_absences(&mut tracker, &full)?;
-            if let Some(restored_to) = restored_to {
+            let are_losses_named = !self.writer.catalog().timelines().any(Timeline::lacks_more_than_named);
+            if let Some(restored_to) = restored_to.filter(|_| are_losses_named) {
                 let mut anew = referenced_after(&full.downloaded, tracker.references(), |_| Some(restored_to))?;
                 // the restored point may have lacked an object, while an earlier timeline has one of that name
                 let missing = self.writer.catalog().timelines().flat_map(Timeline::missing_objects);
@@ -397,6 +406,8 @@ pub(in crate::capture) fn check_encryption(backup: &BackupJob, catalog: &Catalog
     if recipients.is_empty() || !backup.seal_to.is_empty() || backup.config.allow_unencrypted {
         return Ok(());
     }
+    let placeholder = ["PUBLIC-KEY".to_owned()];
+    let recipients = if recipients == [eyrie_archive::catalog::UNKNOWN_RECIPIENT] { &placeholder } else { recipients };
     let cause = "the archive is encrypted, but no recipients are set, so new data would be written in clear";
     Err(Error::new(ErrorKind::Config, cause).advise(format!(
         "add `recipients: [{}]` to the configuration, or --recipient {}; to write without encryption from now on, add \

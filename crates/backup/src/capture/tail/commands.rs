@@ -18,6 +18,7 @@ use tokio::task::JoinHandle;
 use super::collections::CollectionWrites;
 use super::run::Run;
 use crate::limits::COMMANDS_WAITING;
+use crate::limits::RECORDS_APPENDED_AT_ONCE;
 use crate::maintenance::expire::{self, Background, Deleted, ExpiryResult, Prepared, Repacking, Survey, Sweep};
 use crate::maintenance::requests;
 use crate::objects::Mirror;
@@ -84,9 +85,12 @@ impl TailHandle {
     /// The archive could not be written.
     #[boxed]
     pub async fn record(&self, records: Vec<RecordBody>) -> Result<()> {
-        let (response, outcome) = oneshot::channel();
-        self.0.send(TailCommand::Record(records, response)).await.map_err(stopped)?;
-        outcome.await.map_err(stopped)?
+        for portion in records.chunks(RECORDS_APPENDED_AT_ONCE) {
+            let (response, outcome) = oneshot::channel();
+            self.0.send(TailCommand::Record(portion.to_vec(), response)).await.map_err(stopped)?;
+            outcome.await.map_err(stopped)??;
+        }
+        Ok(())
     }
 
     /// Runs retention, with the policy of this survey; returns when all files are deleted.
@@ -232,7 +236,7 @@ impl Run<'_> {
     /// Deletes the files that merges have replaced, if that is due. Every checkpoint lists them, so without an `expire`
     /// checkpoints would grow by a name per second.
     pub(super) async fn clean_up_if_due(&mut self) -> Result<()> {
-        let policy = &self.backup.config.retention;
+        let policy = &self.backup.config.policy_for(self.writer.catalog());
         let interval = Duration::from_millis(policy.superseded.millis()).min(CLEANUP_EVERY);
         let due_at = self.requests.expiries.cleanup_at.get_or_insert_with(Instant::now);
         // `take` would not wait for the deletions
@@ -322,6 +326,7 @@ impl Run<'_> {
         survey: &mut Survey,
         expired: Option<Expired>,
     ) -> Result<Vec<Sweep>> {
+        self.writer.store_policy(survey.policy()).await?;
         if let Some(expired) = expired {
             expire::record_expired(&mut self.writer, expired).await?;
             if let Some(mirror) = &mut self.mirror {

@@ -10,6 +10,7 @@
 
 mod background;
 mod deferred;
+mod kept;
 pub(crate) mod marker;
 mod orphans;
 mod repack;
@@ -42,6 +43,10 @@ use crate::repository::index::{read_index, store_sorted};
 use crate::repository::modified_at;
 use crate::repository::readers::with_readers;
 use crate::{Error, ErrorKind, Result};
+
+/// What to do if an archive has no retention policy.
+pub const CHOOSE_POLICY: &str = "add the section `retention` to eyrie.yaml; `retention: {}` keeps every moment for 7 days, \
+                                 and snapshots for up to 90 (docs/maintenance.md)";
 
 /// How far this machine's clock may be ahead of the store's; S3 itself allows 15 minutes.
 const CLOCK_AHEAD_MAX_MS: u64 = 10 * 60 * 1000;
@@ -142,6 +147,7 @@ async fn prepare_at(
 ) -> Result<Prepared> {
     let with_readers = with_readers(bucket, catalog, now).await?;
     let mut prepared = plan(&with_readers, index.as_ref().map_err(Clone::clone), policy, now)?;
+    kept::check_snapshots(bucket, catalog, &prepared.plan).await?;
     if let Ok(index) = index {
         let until = prepared.plan.ages_until_ms.unwrap_or(now);
         prepared.orphan_names = orphans::find_orphans(bucket, catalog, index, policy, until).await?;
@@ -271,6 +277,7 @@ pub async fn expire(writer: &mut Writer, policy: &Policy, reporter: &Reporter) -
 
     let now = trusted_time(writer).await?;
     let mut prepared = prepare_at(&bucket, writer.catalog(), &index, policy, now).await?;
+    writer.store_policy(policy).await?;
     // A silent backup may have uploaded an orphan. The record makes it start again instead of recording that file.
     let of_orphans = || (prepared.orphans > 0).then(|| prepared.plan.record());
     if let Some(expired) = store_removals(writer, &prepared).await?.or_else(of_orphans) {

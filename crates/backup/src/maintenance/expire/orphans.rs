@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use eyrie_archive::names::Encoding;
 use eyrie_archive::packs::packs_in_use;
-use eyrie_archive::{Catalog, Index, Policy, SourcePath, StoredPath, UnixMillis, names, retention};
+use eyrie_archive::{Catalog, Index, Policy, StoredPath, UnixMillis, names, retention};
 use eyrie_milvus::object::ObjectRoot;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_paged::{PagedList, PagedMap, Sorter};
@@ -45,7 +46,7 @@ pub(super) async fn find_orphans(
             packs.extend(names::pack_id(&entry.key));
             if modified_at(&entry.stat).is_some_and(|at| now.since(at) >= min_age_ms)
                 && let Ok(path) = StoredPath::new(entry.key)
-                && has_own_name(&path)
+                && is_own(&path, index)
             {
                 old.push(path, ());
             }
@@ -68,9 +69,15 @@ pub(super) async fn find_orphans(
     .await
 }
 
-/// Others may have files in folders of the same names. An object counts if it has a nonce, or is in a folder of Milvus.
-fn has_own_name(path: &StoredPath) -> bool {
-    let is_of_milvus = |source: SourcePath| ObjectRoot::of_object(source.as_str()).is_some();
-    names::is_data_file(path.as_str())
-        || names::object_source(path).is_some_and(|source| names::object_nonce(path).is_some() || is_of_milvus(source))
+/// Others may have files in folders of the same names, even another Milvus. An object with a plain name counts only if
+/// the archive has others of its collection, whose ID no other Milvus has.
+fn is_own(path: &StoredPath, index: &Index) -> bool {
+    let Some(source) = names::object_source(path) else { return names::is_data_file(path.as_str()) };
+    if names::object_nonce(path).is_some() || names::object_version(path).is_some() {
+        return true;
+    }
+    let Some(root) = ObjectRoot::of_object(source.as_str()) else { return false };
+    let prefix = root.prefix();
+    let below: String = source.as_str().get(prefix.len()..).unwrap_or_default().split_inclusive('/').take(2).collect();
+    Encoding::of(path).age || below.ends_with('/') && index.below(&format!("{prefix}{below}")).next().is_some()
 }

@@ -55,6 +55,11 @@ pub(super) async fn select(
     if !catalog.is_format_2() || catalog.last_verified().is_none() {
         return Ok(PagedList::new());
     }
+    // what a rebuilt index lacks may be among the objects of a pack that look unused
+    let mut holes = catalog.timelines().flat_map(|line| line.holes.values());
+    if holes.any(|hole| hole.found.cause.starts_with(eyrie_archive::replica::INDEX_FILE_LOST)) {
+        return Ok(PagedList::new());
+    }
     let listed = catalog::list(bucket, names::PACKS).await?.into_iter();
     let lengths: BTreeMap<_, _> = listed.filter_map(|file| Some((names::pack_id(&file.key)?, file.stat.len))).collect();
     if lengths.is_empty() {

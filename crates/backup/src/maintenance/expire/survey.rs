@@ -61,6 +61,7 @@ impl Survey {
 
         let index = read_index(bucket, &catalog).await?;
         let plan = retention::plan(&catalog, &policy, UnixMillis::now())?;
+        super::kept::check_snapshots(bucket, &catalog, &plan).await?;
         let references = ByUse { current: catalog.current().id };
         let as_of = catalog.head().seq;
         compute(move || {
@@ -69,6 +70,10 @@ impl Survey {
             Self { policy, index, as_of, candidates, young, locked }
         })
         .await
+    }
+
+    pub(crate) fn policy(&self) -> &Policy {
+        &self.policy
     }
 
     /// Applies the index files that the writer has recorded since.

@@ -11,7 +11,7 @@ mod files;
 use std::collections::BTreeSet;
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::catalog::Remains;
+use eyrie_archive::catalog::{Remains, UNKNOWN_CLUSTER};
 use eyrie_archive::record::Source;
 use eyrie_archive::{ArchiveId, Catalog, Seq, StoredPath, names};
 use eyrie_basics::UnixMillis;
@@ -26,9 +26,6 @@ use crate::repository::Archive;
 use crate::repository::catalog::{self, guest_id, is_dead};
 use crate::repository::key_rings;
 use crate::{Error, ErrorKind, Result};
-
-/// No cluster has this ID.
-const UNKNOWN_CLUSTER: &str = "0000000000000000";
 
 /// A catalog that was built, or that an interrupted run has written.
 #[derive(Debug)]

@@ -26,8 +26,8 @@ use serde::Serialize;
 use self::round::{ObjectState, Round};
 use super::expire::{self, ExpiryResult};
 use super::requests::{append_results, is_active};
-use crate::repository::Archive;
 use crate::repository::catalog::{self, OpenOptions, Writer, is_guest};
+use crate::repository::{Archive, traces};
 use crate::{Error, ErrorKind, Result, progress};
 
 /// Time after which files that were damaged in the origin are read again.
@@ -232,6 +232,7 @@ impl Copier {
     }
 
     async fn create(&self, origin: &Catalog) -> Result<Writer> {
+        traces::check_unused(&self.replica, false).await.map_err(about_replica)?;
         let source = origin.current().source.clone();
         let opened =
             Opened { source, sealed_to: origin.sealed_to().to_vec(), program: Some(eyrie_text::build::name()) };

@@ -24,6 +24,8 @@ pub(super) enum CheckResult {
     Wrong(String),
     /// The file has the recorded length, and this hash.
     OtherHash(Sha256),
+    /// The file must be thawed before it can be read.
+    Frozen,
     /// The file could not be checked.
     Nothing(String),
 }
@@ -33,6 +35,7 @@ impl CheckResult {
     pub(super) fn into_damage(self, stored: &Stored) -> Option<String> {
         match self {
             Self::Wrong(what) => Some(what),
+            Self::Frozen => Some(download::FROZEN.into()),
             Self::OtherHash(found) => Some(format!("checksum mismatch: its SHA-256 is {found}, not {}", stored.sha256)),
             Self::Well | Self::Nothing(_) => None,
         }
@@ -110,6 +113,7 @@ async fn ask(bucket: &Bucket, stored: &Stored) -> CheckResult {
     match bucket.stat(stored.path.as_str()).await {
         Ok(None) => CheckResult::Wrong("it is missing".into()),
         Ok(Some(stat)) if stat.len != stored.len => CheckResult::Wrong(other_length(stored, stat.len)),
+        Ok(Some(stat)) if stat.is_frozen => CheckResult::Frozen,
         Ok(Some(_)) => CheckResult::Well,
         Err(error) => failed(error.into()),
     }
@@ -144,6 +148,7 @@ fn other_length(stored: &Stored, len: u64) -> String {
 /// The result of a check that failed: only some errors mean that the file is damaged.
 pub(super) fn failed(error: Error) -> CheckResult {
     match error.kind {
+        _ if error.is_frozen() => CheckResult::Frozen,
         ErrorKind::Storage(storage::ErrorKind::NotFound) => CheckResult::Wrong("it is missing".into()),
         ErrorKind::Damaged | ErrorKind::IndexDamaged | ErrorKind::Storage(storage::ErrorKind::Damaged) => {
             CheckResult::Wrong(error.cause)

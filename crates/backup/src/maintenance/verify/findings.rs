@@ -12,6 +12,7 @@ use eyrie_paged::PagedList;
 use super::check::CheckResult;
 use crate::Result;
 use crate::limits::FINDINGS_LISTED_MAX;
+use crate::repository::download::FROZEN;
 
 /// Findings so far.
 #[derive(Debug, Default)]
@@ -28,6 +29,10 @@ pub(super) struct Findings {
     pub(super) more_unseen: u64,
     /// Positions of the chains that need an object which could not be checked.
     pub(super) unseen_chains: BTreeSet<usize>,
+    /// The files that the catalog calls damaged, and that have not been found intact.
+    pub(super) known: BTreeSet<StoredPath>,
+    /// Those that have.
+    pub(super) intact: Vec<StoredPath>,
     /// Whether every index file was read and is valid.
     pub(super) index_is_whole: bool,
     /// The hashes that the first files with another content have.
@@ -52,6 +57,9 @@ impl Findings {
     pub(super) fn take(&mut self, stored: &Stored, result: CheckResult) {
         if let CheckResult::Nothing(why) = result {
             self.unseen.insert(stored.path.clone(), why);
+        } else if let CheckResult::Frozen = result {
+            // retention would delete a damaged one
+            self.unseen.insert(stored.path.clone(), FROZEN.into());
         } else if let Some(what) = self.note_damage(stored, result) {
             self.wrong.entry(stored.path.clone()).or_insert(what);
         }
@@ -59,7 +67,9 @@ impl Findings {
 
     /// Takes the result of any check of the plan.
     pub(super) fn take_check(&mut self, plan: &VerifyPlan, check: Check, result: CheckResult) {
-        if !matches!(check.is, Part::Object(_)) {
+        if check.read && matches!(result, CheckResult::Well) {
+            self.intact.extend(self.known.take(&check.stored.path));
+        } else if !matches!(check.is, Part::Object(_)) {
             self.take(&check.stored, result);
         } else if let CheckResult::Nothing(why) = result {
             self.unseen_chains.extend(plan.chains_needing(&check.uses).into_iter().flatten());

@@ -21,6 +21,8 @@ pub(super) async fn list_files(bucket: &Bucket) -> Result<Listing> {
         let mut entries = bucket.list(folder);
         while let Some(Ok(entry)) = entries.next().await {
             match names::pack_id(&entry.key) {
+                // only a request for the file tells whether it has been thawed
+                _ if entry.stat.is_frozen => {}
                 Some(pack) => _ = packs.insert(pack, entry.stat.len),
                 None => files.push(entry.key, entry.stat.len),
             }

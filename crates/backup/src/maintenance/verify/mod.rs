@@ -21,7 +21,7 @@ use std::time::Instant;
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::record::{Depth, Verified};
 use eyrie_archive::verify::{Coverage, Listing, VerifyPlan, verify_plan};
-use eyrie_archive::{Catalog, Damage, Index, Reading, Seq};
+use eyrie_archive::{Catalog, Damage, Index, Reading, Seq, StoredPath};
 use eyrie_object_storage::bucket::Bucket;
 
 pub(crate) use self::check::find_damage;
@@ -104,6 +104,7 @@ async fn verify_state(
     let bucket = &archive.bucket;
     let Reading { catalog, mut damage } = archive.read_catalog().await?;
     let mut seen = Findings::default();
+    seen.known.extend(catalog.damaged().map(|(path, _)| path.clone()));
     let reads_all =
         coverage.as_ref().map_or(options.check_depth == CheckDepth::Data, |of| !matches!(of, Coverage::Shard(_)));
     let older = if reads_all { OlderRecords::Read } else { OlderRecords::Listed };
@@ -148,11 +149,11 @@ async fn verify_state(
 
     let is_index_known = seen.index_is_whole && report.notes.is_empty();
     report.checked = (is_index_known && report.unseen.is_empty()).then(|| CheckedState::of(&catalog, &plan));
-    report.verdicts = results(&plan, &seen, is_index_known, report.took_ms);
+    (report.verdicts, report.addenda) = results(&catalog, &plan, &seen, is_index_known, report.took_ms);
     if let Coverage::AfterShards(done) = &coverage {
         report.verdicts = report.verdicts.into_iter().map(|result| done.limit(result)).collect();
     }
-    report.add_verdict(&catalog.with_results(&report.verdicts));
+    report.add_verdict(&catalog.with_results(&report.verdicts).with_results(&report.addenda));
     Ok(report)
 }
 
@@ -182,10 +183,16 @@ async fn read_changed_index(bucket: &Bucket, before: &Catalog, now: &Catalog) ->
     seen.index_is_whole.then_some(index)
 }
 
-/// The results to record. Damage is always recorded; a chain that was not checked completely is neither confirmed as
+/// The results to record, and their addenda. Damage is always recorded; a chain that was not checked completely is neither confirmed as
 /// intact, nor are earlier reports about its files withdrawn.
-fn results(plan: &VerifyPlan, seen: &Findings, is_index_known: bool, took_ms: u64) -> Vec<Verified> {
-    let verdicts = plan.verdicts(&seen.wrong, seen.wrong_objects.iter(), took_ms);
+fn results(
+    catalog: &Catalog,
+    plan: &VerifyPlan,
+    seen: &Findings,
+    is_index_known: bool,
+    took_ms: u64,
+) -> (Vec<Verified>, Vec<Verified>) {
+    let (verdicts, mut others) = plan.verdicts(&seen.wrong, seen.wrong_objects.iter(), took_ms);
     let results = plan.chains.iter().zip(verdicts).enumerate().filter_map(|(at, (chain, result))| {
         let has_unseen =
             seen.unseen_chains.contains(&at) || chain.files.iter().any(|path| seen.unseen.contains_key(path));
@@ -197,7 +204,15 @@ fn results(plan: &VerifyPlan, seen: &Findings, is_index_known: bool, took_ms: u6
         };
         (!result.ok).then_some(Verified { depth, ..result })
     });
-    results.collect()
+    let results: Vec<Verified> = results.collect();
+
+    // addenda have only what the results leave to be said
+    let after = catalog.clone().with_results(&results);
+    others.retain(|file| !after.knows_damage(file));
+    let is_news = |path: &&StoredPath| after.is_damaged(path) && !seen.wrong.contains_key(*path);
+    let intact: Vec<StoredPath> = seen.intact.iter().filter(is_news).cloned().collect();
+    let addenda = results.last().map(|newest| newest.addenda(&others, &intact));
+    (results, addenda.unwrap_or_default())
 }
 
 /// What is wrong with an index whose files are all intact.

@@ -36,6 +36,7 @@ pub(super) async fn check_pack(bucket: &Bucket, pack: PackId, checks: Vec<Check>
         };
     }
     match bucket.stat(names::pack(pack).as_str()).await {
+        Ok(Some(stat)) if stat.is_frozen => of_all(checks, CheckResult::Frozen),
         Ok(Some(stat)) => Ok(compare_lengths(pack, stat.len, checks)),
         Ok(None) => of_all(checks, missing),
         Err(error) => of_all(checks, failed(error.into())),

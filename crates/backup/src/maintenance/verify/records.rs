@@ -105,7 +105,7 @@ impl RecordCheck<'_> {
         for seq in self.checkpoints_in(range) {
             let Some(file) = find_checkpoint_file(files, seq) else { continue };
             match read(self.bucket, &file).await {
-                unseen @ CheckResult::Nothing(_) => self.seen.take(&file, unseen),
+                unseen @ (CheckResult::Nothing(_) | CheckResult::Frozen) => self.seen.take(&file, unseen),
                 result => damage.extend(result.into_damage(&file).map(|what| Damage::Checkpoint { seq, what })),
             }
         }

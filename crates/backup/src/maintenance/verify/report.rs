@@ -58,6 +58,12 @@ pub struct Report {
     /// Whether files of key rings are among the findings of the catalog.
     #[serde(skip)]
     pub has_damaged_key_files: bool,
+    /// Whether the first record is missing or cannot be decoded.
+    #[serde(skip)]
+    pub lacks_first_record: bool,
+    /// The records that follow the results.
+    #[serde(skip)]
+    pub(super) addenda: Vec<Verified>,
     /// All damaged files but objects and packs.
     #[serde(skip)]
     wrong: Vec<StoredPath>,
@@ -145,6 +151,8 @@ impl Report {
             restorable: None,
             incomplete: Vec::new(),
             has_damaged_key_files: false,
+            lacks_first_record: false,
+            addenda: Vec::new(),
             wrong: Vec::new(),
             wrong_objects: PagedList::new(),
             wrong_packs: Vec::new(),
@@ -196,7 +204,7 @@ impl Report {
 
     /// The results as catalog records.
     pub fn records(&self) -> Vec<RecordBody> {
-        self.verdicts.iter().cloned().map(RecordBody::Verified).collect()
+        self.verdicts.iter().chain(&self.addenda).cloned().map(RecordBody::Verified).collect()
     }
 
     /// `catalog` includes the results of this verification.
@@ -225,6 +233,9 @@ impl Report {
 
     pub(super) fn add_damage(&mut self, catalog: &Catalog, damage: Vec<Damage>) {
         let begins = catalog.checkpoint().map_or(Seq::FIRST, |link| link.seq);
+        let is_first =
+            |one: &Damage| one.place() == Seq::FIRST && matches!(one, Damage::Missing { .. } | Damage::Changed { .. });
+        self.lacks_first_record = damage.iter().any(is_first);
         self.catalog = damage
             .into_iter()
             .map(|one| {
@@ -235,6 +246,9 @@ impl Report {
                     }
                     Damage::Checkpoint { .. } => {
                         "an older checkpoint is used instead; nothing is lost as long as that one exists"
+                    }
+                    Damage::Missing { to: Seq::FIRST, .. } | Damage::Changed { seq: Seq::FIRST, .. } => {
+                        "nothing is lost, since the first record names no file"
                     }
                     _ if one.place() < begins => {
                         "restores begin at a later checkpoint, which has this record's content unless it was damaged \

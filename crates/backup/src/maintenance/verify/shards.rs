@@ -44,6 +44,7 @@ pub async fn verify_shard(archive: &Archive, shard: Shard, reporter: &Reporter) 
     let mut report = verify_state(archive, &options, Some(Coverage::Shard(shard)), reporter).await?;
     // one shard says nothing about a point in time
     report.verdicts.clear();
+    report.addenda.clear();
     report.incomplete.clear();
     (report.newest, report.restorable) = (None, None);
     let Some(state) = report.checked.take() else { return Ok((report, false)) };

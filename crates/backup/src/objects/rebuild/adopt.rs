@@ -5,15 +5,18 @@
 //! | an index file from before a lost merge lists it | adopted with the recorded hashes |
 //! | Milvus's bucket has the same content | adopted |
 //! | Milvus's bucket has another content under a name that it may have written again | judged as below, for the revisions that were complete |
+//! | Milvus's bucket has only a shorter content, or the file's own checksum was verified | adopted as unconfirmed |
 //! | Milvus's bucket has another content otherwise, and the archive no later version | left out, and kept |
 //! | it is compressed, encrypted or in a pack, so its own checksum was verified | adopted |
 //! | none | adopted as unconfirmed |
+//!
+//! Retention never deletes an unconfirmed file: it may be the only copy of an object, or belong to somebody else.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use eyrie_archive::names::{self, Encoding};
 use eyrie_archive::record::Stored;
-use eyrie_archive::{Catalog, Entry, Index, Line, ReferencedRange, Seq, Sha256, SourcePath, StoredPath};
+use eyrie_archive::{Catalog, Entry, Index, Line, LivedMillis, ReferencedRange, Seq, Sha256, SourcePath, StoredPath};
 use eyrie_basics::UnixMillis;
 use eyrie_milvus::object::is_written_again;
 use eyrie_object_storage as storage;
@@ -169,7 +172,7 @@ impl Adoption<'_> {
             *range = ReferencedRange { from: range.from.min(to), to: Some(to), ..*range };
         }
         reading.unconfirmed.insert(entry.source.clone());
-        self.add_with(entry, uses, reading);
+        reading.adopt(Entry { uses, lived_ms: LivedMillis::NEVER, ..entry });
     }
 
     /// The revisions that may reference a file.
@@ -196,12 +199,8 @@ impl Adoption<'_> {
         self.possible_ranges(entry).into_iter().filter_map(complete).collect()
     }
 
-    fn add_with(&self, mut entry: Entry, uses: Vec<ReferencedRange>, reading: &mut Reading) {
-        reading.has_adopted_packed |= names::packed_at(&entry.stored.path).is_some();
-        entry.uses = uses;
-        entry.lived_ms = self.catalog.lived_at(UnixMillis::now());
-        reading.index.take(vec![Line::Mirrored(entry)]);
-        reading.found += 1;
+    fn add_with(&self, entry: Entry, uses: Vec<ReferencedRange>, reading: &mut Reading) {
+        reading.adopt(Entry { uses, lived_ms: self.catalog.lived_at(UnixMillis::now()), ..entry });
     }
 
     /// The place of the oldest lost index file that a merge may have made. Its lines may include removals.
@@ -242,9 +241,13 @@ impl Adoption<'_> {
         });
         let is_confirmed = has_checksum && entries.iter().all(|entry| entry.sha256 == first.sha256);
 
-        if !is_replaced && let Some(sha256) = self.hash_at_source(&source).await? {
+        if !is_replaced && let Some((len, sha256)) = self.hash_at_source(&source).await? {
             return Ok(match entries.into_iter().find(|entry| entry.sha256 == sha256) {
                 Some(equal) => Judgement::Confirmed(equal),
+                // the damage may be in Milvus's bucket
+                None if !is_written_again(source.as_str()) && (is_confirmed || len < first.len) => {
+                    Judgement::Unconfirmed(first)
+                }
                 None if !is_written_again(source.as_str()) => Judgement::Unusable(source),
                 None if is_confirmed => Judgement::Outdated(first),
                 None => Judgement::Unconfirmed(first),
@@ -257,11 +260,11 @@ impl Adoption<'_> {
         Ok(if is_confirmed { Judgement::Confirmed(first) } else { Judgement::Unconfirmed(first) })
     }
 
-    async fn hash_at_source(&self, source: &SourcePath) -> Result<Option<Sha256>> {
+    async fn hash_at_source(&self, source: &SourcePath) -> Result<Option<(u64, Sha256)>> {
         let Some(from) = self.from else { return Ok(None) };
         match from.sha256(source.as_str()).await {
             Err(error) if error.is_not_found() => Ok(None),
-            hashed => Ok(Some(Sha256(hashed?.1))),
+            hashed => Ok(Some(hashed.map(|(len, hash)| (len, Sha256(hash)))?)),
         }
     }
 
@@ -290,6 +293,14 @@ impl Adoption<'_> {
             Err(error) if is_damage(&error) => Ok(None),
             Err(error) => Err(error),
         }
+    }
+}
+
+impl Reading {
+    fn adopt(&mut self, entry: Entry) {
+        self.has_adopted_packed |= names::packed_at(&entry.stored.path).is_some();
+        self.index.take(vec![Line::Mirrored(entry)]);
+        self.found += 1;
     }
 }
 

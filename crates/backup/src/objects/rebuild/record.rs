@@ -158,6 +158,7 @@ impl Reading {
             bytes: 0,
             damaged: vec![DamagedFile { path: self.damaged.first()?.0.clone(), what, uses }],
             unnamed: Vec::new(),
+            addendum: None,
             took_ms: 0,
         })
     }

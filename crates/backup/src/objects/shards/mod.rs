@@ -40,7 +40,9 @@ pub(crate) async fn pending_receipts(archive: &Bucket, catalog: &Catalog) -> Res
 pub(crate) async fn check_archive(opened: &Archive) -> Result<Option<Catalog>> {
     let archive = &opened.bucket;
     let catalog = match opened.read_recent_catalog().await {
-        Err(error) if error.kind == ErrorKind::NoArchive => return traces::check_unused(archive).await.map(|()| None),
+        Err(error) if error.kind == ErrorKind::NoArchive => {
+            return traces::check_unused(archive, true).await.map(|()| None);
+        }
         reading => reading?.whole_but_checkpoints()?,
     };
     if has_first_backup(&catalog) {

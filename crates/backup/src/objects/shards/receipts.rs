@@ -161,7 +161,7 @@ async fn read(archive: Bucket, file: ReceiptFile) -> Result<(ReceiptFile, Option
     Ok((file, plain.and_then(|plain| Receipt::decode(&plain).ok())))
 }
 
-fn listed(Stat { len, etag, modified }: Stat) -> ListedFile {
+fn listed(Stat { len, etag, modified, .. }: Stat) -> ListedFile {
     let modified_ns = modified.and_then(|at| u64::try_from(at.duration_since(UNIX_EPOCH).ok()?.as_nanos()).ok());
     ListedFile { len, etag, modified_ns }
 }

@@ -30,7 +30,7 @@ pub(super) async fn list_all(bucket: &Bucket) -> Result<Listing> {
     Ok(Listing { names: list(bucket, names::CATALOG, usize::MAX).await?, is_partial: false })
 }
 
-/// Lists at least the newest record, with at most 74 requests.
+/// Lists at least the newest record, with 66 requests in 10 round trips at most.
 pub(super) async fn list_newest(bucket: &Bucket) -> Result<Listing> {
     if !lists_by_prefix(bucket) {
         return list_all(bucket).await;
@@ -53,12 +53,10 @@ pub(super) async fn list_newest(bucket: &Bucket) -> Result<Listing> {
 
 /// The highest digit that follows `prefix` in any name; 0 if there is no other.
 async fn find_highest_digit(bucket: &Bucket, prefix: &str) -> Result<char> {
-    for digit in ('1'..='9').rev() {
-        if !list(bucket, &format!("{prefix}{digit}"), 1).await?.is_empty() {
-            return Ok(digit);
-        }
-    }
-    Ok('0')
+    let ask =
+        |digit: char| async move { bucket.has_any(&format!("{prefix}{digit}")).await.map(|has| has.then_some(digit)) };
+    let found = futures::future::try_join_all(('1'..='9').map(ask)).await?;
+    Ok(found.into_iter().flatten().max().unwrap_or('0'))
 }
 
 /// Includes links, so that a record that can't be read does not count as never written.

@@ -12,7 +12,6 @@ use futures::{StreamExt, TryStreamExt};
 
 use super::reading::read_file;
 use crate::Result;
-use crate::limits::CATALOG_READS;
 
 /// Whether a catalog that was read without the pin continues the pinned record. `false` does not say what is wrong.
 pub(super) async fn continues(bucket: &Bucket, catalog: &Catalog, pin: Link) -> Result<bool> {
@@ -30,7 +29,7 @@ pub(super) async fn continues(bucket: &Bucket, catalog: &Catalog, pin: Link) -> 
     chain.reverse();
 
     let mut expected = catalog.checkpoint();
-    let mut records = futures::stream::iter(chain).map(read).buffered(CATALOG_READS);
+    let mut records = futures::stream::iter(chain).map(read).buffered(bucket.parallel_small_reads());
     while let Some((seq, Some(bytes))) = records.try_next().await? {
         let found = Link { seq, sha256: Sha256::of(&bytes) };
         if Some(found) != expected || seq == pin.seq {

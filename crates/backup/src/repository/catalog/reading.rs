@@ -10,7 +10,7 @@ use eyrie_object_storage::bucket::{Bucket, ByteRange, Entry};
 use futures::{StreamExt, TryStreamExt};
 
 use super::{listing, old_pin};
-use crate::limits::{CATALOG_READS, PIN_BEHIND_MAX};
+use crate::limits::PIN_BEHIND_MAX;
 use crate::repository::pin::PinFile;
 use crate::{Error, ErrorKind, Result};
 
@@ -38,8 +38,9 @@ pub(in crate::repository) async fn read_recent(bucket: &Bucket, pin: Option<Link
 
 /// Reads the history files that a catalog has not loaded.
 pub(crate) async fn load_history(bucket: &Bucket, catalog: &mut Catalog) -> Result<()> {
-    let mut files = HistoryFiles::new();
-    for file in catalog.unloaded_history().cloned().collect::<Vec<_>>() {
+    let (mut files, unloaded) = (HistoryFiles::new(), catalog.unloaded_history().cloned().collect::<Vec<_>>());
+    let bucket = &crate::repository::download::prefetch(bucket, unloaded.clone()).await;
+    for file in unloaded {
         let content = read_file(bucket, &file.path, file.len).await?;
         files.insert(file.path, content);
     }
@@ -112,7 +113,7 @@ async fn complete_load(bucket: &Bucket, load: &mut Load) -> Result<Reading> {
             read_file(bucket, &name, len_max).await.map(|content| (name, content))
         });
 
-        let mut contents = futures::stream::iter(reads).buffer_unordered(CATALOG_READS);
+        let mut contents = futures::stream::iter(reads).buffer_unordered(bucket.parallel_small_reads());
         while let Some((name, content)) = contents.try_next().await? {
             load.give(&name, content);
         }
@@ -195,7 +196,7 @@ pub(super) fn unreadable(bucket: &Bucket, cause: &eyrie_archive::Error) -> Error
         return error;
     }
     error.advise(format!(
-        "check the address; in a bucket with versions or Object Lock, undelete the archive (docs/buckets.md); if only \
+        "check the address; in a bucket with versions or Object Lock, add --as-of with a time before the loss (docs/buckets.md); if only \
          its catalog is lost, run `eyrie backup rebuild`; if the archive was really deleted, remove {} from the folder `pins` in `state` (by default ~/.local/state/eyrie) to start a new one",
         PinFile::name(bucket)
     ))

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 
 use async_recursion::async_recursion as boxed;
-use eyrie_archive::index::{PartList, apply_line};
+use eyrie_archive::index::{Part, PartList, apply_line};
 use eyrie_archive::record::Stored;
 use eyrie_archive::{Catalog, Entry, Index, Line, SourcePath, StoredPath};
 use eyrie_object_storage::bucket::Bucket;
@@ -12,6 +12,7 @@ use tokio::sync::Mutex;
 
 use super::{of_index, read_lines, read_part_list};
 use crate::Result;
+use crate::repository::download;
 
 /// The index of one state of the catalog. A search reads one part of each index file, and nothing twice.
 #[derive(Debug)]
@@ -72,23 +73,53 @@ impl Lookup {
         Ok(index)
     }
 
+    /// The entries of some neighboring paths, for which it reads few parts; all entries if no index file has parts.
+    /// `choice` selects the paths.
+    ///
+    /// # Errors
+    /// Those of a download, and as [`Lookup::versions`].
+    #[boxed]
+    pub(crate) async fn sample(&self, choice: usize) -> Result<Index> {
+        let mut fetched = self.fetched.lock().await;
+        self.fetch(&mut fetched, &|_| Vec::new()).await?;
+        let longest = fetched.lists.values().flatten().max_by_key(|list| list.parts.len());
+        let part = longest.and_then(|list| list.parts.get(choice % list.parts.len().max(1)));
+        let range = part.map(|part| part.first.clone()..=part.last.clone());
+
+        if let Some(range) = &range {
+            let overlaps = |part: &&Part| part.first <= *range.end() && part.last >= *range.start();
+            let needed = |list: &PartList| list.parts.iter().filter(overlaps).map(|part| part.stored.clone()).collect();
+            self.fetch(&mut fetched, &needed).await?;
+        }
+        let lines = fetched.lines.iter().flat_map(|(_, lines)| lines.into_values().flatten());
+        let mut index = Index::new();
+        index.take(lines.filter(|line| range.as_ref().is_none_or(|range| range.contains(line.source()))));
+        Ok(index)
+    }
+
     /// Reads the index files without parts, and the `needed` parts of the others.
     async fn fetch(&self, fetched: &mut Fetched, needed: &(dyn Fn(&PartList) -> Vec<Stored> + Sync)) -> Result<()> {
+        let unseen = self.files.iter().enumerate().filter(|(position, _)| !fetched.lists.contains_key(position));
+        let bucket = download::prefetch(&self.bucket, unseen.map(|(_, file)| file.clone()).collect()).await;
+
+        let mut wanted = Vec::new();
         for (position, file) in self.files.iter().enumerate() {
             if let btree_map::Entry::Vacant(unread) = fetched.lists.entry(position) {
-                unread.insert(read_part_list(&self.bucket, file).await?);
+                unread.insert(read_part_list(&bucket, file).await?);
             }
             let files = match &fetched.lists[&position] {
                 Some(list) => needed(list),
                 None if fetched.files.contains(&file.path) => continue,
                 None => vec![file.clone()],
             };
+            wanted.extend(
+                files.into_iter().filter(|file| !fetched.files.contains(&file.path)).map(|file| (position, file)),
+            );
+        }
 
-            for file in files {
-                if !fetched.files.contains(&file.path) {
-                    fetched.read(&self.bucket, position, file).await?;
-                }
-            }
+        let bucket = download::prefetch(&bucket, wanted.iter().map(|(_, file)| file.clone()).collect()).await;
+        for (position, file) in wanted {
+            fetched.read(&bucket, position, file).await?;
         }
         Ok(())
     }

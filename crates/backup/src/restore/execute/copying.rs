@@ -9,6 +9,7 @@
 //! If there are many, one listing at the end confirms them all. Otherwise each is confirmed after its write.
 
 use eyrie_archive::{Entry, SourcePath, names};
+use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::progress::Reporter;
 use eyrie_paged::{PagedList, PagedSet};
 use futures::{StreamExt, TryStreamExt};
@@ -32,6 +33,8 @@ pub(super) struct Copied {
     pub(super) bytes: u64,
     /// The objects that a partial restore has skipped, because they are damaged.
     pub(super) damaged: PagedSet<SourcePath>,
+    /// The damaged objects that another copy of the archive has provided.
+    pub(super) taken_elsewhere: u64,
     /// Those of the plan, and these objects.
     pub(super) findings: ObjectFindings,
 }
@@ -47,7 +50,13 @@ struct Copying<'a> {
 impl PreparedRestore {
     /// Copies the missing objects.
     pub(super) async fn copy_objects(&self, reporter: &Reporter) -> Result<Copied> {
-        let mut copied = Copied { objects: 0, bytes: 0, damaged: PagedSet::new(), findings: self.findings.clone() };
+        let mut copied = Copied {
+            objects: 0,
+            bytes: 0,
+            damaged: PagedSet::new(),
+            taken_elsewhere: 0,
+            findings: self.findings.clone(),
+        };
         let (ObjectMode::Restore(_), Some(to), Some(plan)) = (&self.request.objects, &self.target, &self.plan.objects)
         else {
             return Ok(copied);
@@ -61,13 +70,14 @@ impl PreparedRestore {
         let copying = Copying {
             restore: self,
             target: ObjectTarget::of_resolved(to),
-            index: CurrentIndex::new(&self.archive.bucket),
+            index: CurrentIndex::new(&self.archive),
             is_confirmed_by_listing: is_many || self.request.shard.is_some(),
         };
         if plan.copy > 0 && !self.objects.is_empty() {
             reporter.step("copying objects");
             reporter.found(plan.copy, plan.copy_bytes);
             copying.copy_all(&mut copied, reporter).await?;
+            copied.taken_elsewhere = copying.index.count_taken_elsewhere();
         }
         if copying.is_confirmed_by_listing && (copied.objects > 0 || self.request.shard.is_some()) {
             reporter.step("checking that the bucket has the objects");
@@ -106,18 +116,16 @@ impl Copying<'_> {
         Ok(())
     }
 
-    /// Retention may move an object into another pack at any time.
+    /// Retention may move an object into another pack at any time, and a replica may have one that is damaged.
     async fn copy_from_any_place(&self, object: &StoredObject, action: ObjectAction) -> Result<()> {
-        let outcome = self.copy(object, action).await;
-        if outcome.is_ok() || names::packed_at(&object.entry.stored.path).is_none() {
-            return outcome;
-        }
-        let again = |moved: Entry| async move { self.copy(&StoredObject::alone(moved), action).await };
+        let outcome = self.copy(&self.restore.archive.bucket, object, action).await;
+        let again =
+            |archive: Bucket, entry| async move { self.copy(&archive, &StoredObject::alone(entry), action).await };
         self.index.follow(object.entry.clone(), outcome, again).await.1
     }
 
-    async fn copy(&self, object: &StoredObject, action: ObjectAction) -> Result<()> {
-        let PreparedRestore { archive: Archive { bucket: archive, identities, .. }, moved, .. } = self.restore;
+    async fn copy(&self, archive: &Bucket, object: &StoredObject, action: ObjectAction) -> Result<()> {
+        let PreparedRestore { archive: Archive { identities, .. }, moved, .. } = self.restore;
         let (entry, to) = (&object.entry, self.target.bucket);
         let name = self.target.name(&entry.source);
         if let Some(file) = moved.get(&entry.source) {

@@ -25,6 +25,7 @@ use super::{shards, summary};
 use crate::Result;
 use crate::findings::{Loss, Warning};
 use crate::repository::readers::ReaderLease;
+use crate::wording::plural;
 
 impl PreparedRestore {
     /// Executes the plan and verifies the result. After an interruption, the same request completes the rest.
@@ -54,6 +55,13 @@ impl PreparedRestore {
         let copied = self.copy_objects(reporter).await?;
         let wanted = self.plan.objects.as_ref().map_or(0, |objects| objects.wanted);
         self.replace_findings(copied.findings);
+        if copied.taken_elsewhere > 0 {
+            let what = format!(
+                "another copy of the archive has provided {}",
+                plural(copied.taken_elsewhere, "damaged object")
+            );
+            self.plan.warnings.push(Warning::DamageAvoided(vec![what]));
+        }
         self.write_settings();
         let (lacks_objects, next) = (self.lacks_objects(), self.next_steps(reporter).await);
         // Copying can take hours. A store that another restore has written meanwhile has the same IDs as this one.

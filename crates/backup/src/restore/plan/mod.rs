@@ -10,6 +10,7 @@ mod bucket_check;
 mod copies;
 mod documents;
 mod downgrade;
+mod fallback;
 mod instances;
 mod login;
 mod metadata;

@@ -154,6 +154,9 @@ impl<'p> Planner<'p> {
         let mut losses: Vec<Loss> = objects.steps.lost.iter().cloned().map(Loss::OfCatalog).collect();
         losses.extend(self.warnings.iter().filter_map(|warning| match warning {
             Warning::Rows(RowWarning::EndsEarly { until_ms, .. }) => Some(Loss::LaterWrites(*until_ms)),
+            Warning::Rows(RowWarning::Gap { from_ms, to_ms }) => Some(Loss::OfCatalog(format!(
+                "inserts and deletes from {from_ms} to {to_ms} that Milvus had not flushed: the row log has a gap there"
+            ))),
             _ => None,
         }));
         losses.extend(objects.findings.losses());

@@ -4,11 +4,12 @@ use std::time::Instant;
 
 use async_recursion::async_recursion as boxed;
 use eyrie_archive::{
-    Catalog, Entry, KeysNeeded, PointInTime, RecoveryPoint, RestoreRequest, Revision, Scope, Seq, UnixMillis,
+    Catalog, Damage, Entry, KeysNeeded, PointInTime, RecoveryPoint, RestoreRequest, Revision, Scope, Seq, UnixMillis,
 };
 use eyrie_message_queue::Queue;
 use eyrie_object_storage::progress::Reporter;
 
+use super::fallback::Attempt;
 use super::metadata::Metadata;
 use super::objects::ObjectTarget;
 use super::planner::Planner;
@@ -17,6 +18,7 @@ use super::{MovedFiles, ObjectAction, PlannedObjects, RestorePlan, login, metada
 use crate::findings::{Loss, Remedy, Warning};
 use crate::render::Findings;
 use crate::repository::Archive;
+use crate::repository::detour::Detour;
 use crate::restore::execute::is_damage;
 use crate::restore::live_keys::LiveKeys;
 use crate::restore::next_steps::StepContext;
@@ -161,7 +163,6 @@ async fn prepare_with(
     reporter: &Reporter,
 ) -> Result<PreparedRestore> {
     let began = Instant::now();
-    let Archive { bucket, identities, .. } = archive;
     if request.shard.is_some() {
         restrict_to_shard(&mut request)?;
     } else if let Some(to) = &request.metadata {
@@ -174,13 +175,29 @@ async fn prepare_with(
     if moved.is_some() {
         reading = archive.read_catalog_for(request.point.at(), request.point.timeline).await?;
     }
-    let catalog = &reading.catalog;
-    let ChosenPoint { chosen, point, mut warnings } = point::choose(bucket, identities, catalog, &request)
+    request.invocation.warnings.splice(..0, moved);
+
+    let attempt = Attempt { request: &request, may_skip_index, reporter, began };
+    let prepared = attempt.plan_in_any_copy(archive, reading).await?;
+    if let Some(to) = &request.metadata {
+        to.has_marker(&prepared.plan)?;
+    }
+    Ok(prepared)
+}
+
+/// Plans with the files that a detour has chosen so far. `damage` is that of the catalog's records.
+#[boxed(?Send)]
+pub(super) async fn plan_once(attempt: &Attempt<'_>, detour: &Detour, damage: &[Damage]) -> Result<PreparedRestore> {
+    let Attempt { request, may_skip_index, reporter, began } = *attempt;
+    let Detour { archive, catalog, .. } = detour;
+    let Archive { bucket, identities, .. } = archive;
+    let ChosenPoint { chosen, point, mut warnings } = point::choose(bucket, identities, catalog, request)
         .await
         .map_err(|error| private_keys::name_missing(error, &keys_of_newest(catalog), identities))?;
-    warnings.extend(moved.into_iter().chain(request.invocation.warnings.iter().cloned()));
+    warnings.extend(request.invocation.warnings.iter().cloned());
+    warnings.extend((!detour.findings.is_empty()).then(|| Warning::DamageAvoided(detour.findings.clone())));
     let notes: Vec<String> =
-        reading.damage.iter().map(|damage| format!("the archive's catalog is damaged: {damage}")).collect();
+        damage.iter().map(|damage| format!("the archive's catalog is damaged: {damage}")).collect();
     if !notes.is_empty() {
         warnings.push(Warning::CatalogDamaged { example: None });
     }
@@ -189,7 +206,7 @@ async fn prepare_with(
     let may_skip_index = may_skip_index && notes.is_empty();
     let planner = Planner {
         archive,
-        request: &request,
+        request,
         catalog,
         chosen,
         point: &point,
@@ -203,10 +220,6 @@ async fn prepare_with(
     let mut prepared = planned.map_err(|error| private_keys::name_missing(error, &needed, identities))?;
     if request.invocation.archive.is_some() {
         prepared.plan_settings(catalog).await;
-    }
-
-    if let Some(to) = &request.metadata {
-        to.has_marker(&prepared.plan)?;
     }
     Ok(prepared)
 }

@@ -20,7 +20,7 @@ use crate::capture::rows::RescuedRows;
 use crate::findings::RowWarning;
 use crate::limits::MILVUS_CLOCK_LEAD_MAX_MS;
 use crate::repository::rows::{last_of, millis_of};
-use crate::repository::{Point, WritesEnd, archive_reader};
+use crate::repository::{Point, WritesEnd, archive_reader, download};
 use crate::restore::is_damage;
 use crate::{Error, ErrorKind, Result};
 
@@ -50,12 +50,16 @@ pub(crate) struct ArchivedRows {
     pub(crate) files: Vec<LogFile>,
     /// Those before them that may have deletes to repeat. Nothing is lost without them.
     pub(super) earlier_files: Vec<LogFile>,
+    /// The archive with the small ones of these files in memory.
+    pub(super) prefetched: Option<Bucket>,
     /// What the old queue has beyond the archive.
     pub(super) rescued: Option<Arc<RescuedRows>>,
     /// Where the log ends in each channel, if these files reach that end and have all messages before it.
     pub(super) marks: Option<RowMark>,
     /// The gap in the middle of these files, if there is one.
     pub(super) seam: Option<Seam>,
+    /// The periods whose files are damaged or missing, although later ones are used.
+    pub(crate) skipped: Vec<(UnixMillis, UnixMillis)>,
     /// The queue at the source.
     pub(crate) kind: QueueKind,
     /// Whether that was Woodpecker on Milvus's volume.
@@ -73,7 +77,7 @@ pub(crate) struct ArchivedRows {
     pub(crate) unread: BTreeSet<CollectionId>,
     /// The newest revision whose binlogs have nothing that the log lacks, if this one has more by a few seconds.
     pub(crate) consistent_revision: Option<Revision>,
-    /// Whether the messages end early because of a damaged file.
+    /// Whether messages are lacking because of a damaged file.
     pub(crate) is_damaged: bool,
     /// Whether binlogs have later writes than the log, so that its messages prove nothing about single rows.
     pub(super) is_overtaken: bool,
@@ -85,7 +89,7 @@ pub(crate) struct ArchivedRows {
 
 impl RowSource<'_> {
     /// Reads the messages for the keys of the Milvus at `roots` once, to verify and count them. `None` if there are none
-    /// to replay. With `is_partial`, they end before a damaged file.
+    /// to replay. With `is_partial`, damaged and missing files are left out.
     ///
     /// # Errors
     /// A file is damaged or can't be decrypted, or the bucket failed.
@@ -95,7 +99,7 @@ impl RowSource<'_> {
         pairs: impl Iterator<Item = (B, B)> + Clone,
         is_partial: bool,
     ) -> Result<Option<ArchivedRows>> {
-        let mut with_damage: Option<Catalog> = None;
+        let mut with_damage = is_partial.then(|| self.catalog.clone().skipping_row_gaps());
         loop {
             let source = RowSource { catalog: with_damage.as_ref().unwrap_or(self.catalog), ..*self };
             let Some(mut rows) = source.find(roots, pairs.clone()).await? else { return Ok(None) };
@@ -174,13 +178,17 @@ impl RowSource<'_> {
         let (seam, mut files) = Seam::find(self, &reach, checkpoint_ms);
         let end = self.warn_of_end(&reach, (until_ms, wanted_ms), (is_overtaken, seam.is_some()));
         warnings.extend(end.filter(|_| !is_complete).into_iter().chain(seam.as_ref().map(Seam::to_warning)));
+        warnings.extend(warn_of_skipped(&reach.skipped));
         files.extend(LogFile::all_of(&reach, Origin::Archive));
-        let is_to_end = wanted_ms == END && reach.gap.is_none() && unread.is_empty();
+        let has_skipped = !reach.skipped.is_empty();
+        let is_to_end = wanted_ms == END && reach.gap.is_none() && unread.is_empty() && !has_skipped;
         Ok(Some(ArchivedRows {
             earlier_files: list_earlier_files(&reach, &replay, checkpoint_ms),
+            prefetched: None,
             rescued: None,
             marks: is_to_end.then(|| reach.log.mark.clone()),
             seam,
+            skipped: reach.skipped.clone(),
             positions,
             replay,
             files,
@@ -194,7 +202,7 @@ impl RowSource<'_> {
             unread,
             consistent_revision: Some(reach.log.mark.revision)
                 .filter(|_| is_overtaken && is_recent(&reach) && !self.promises_more()),
-            is_damaged: !is_complete && matches!(reach.gap, Some(RowGap::Damaged { .. })),
+            is_damaged: has_skipped || !is_complete && matches!(reach.gap, Some(RowGap::Damaged { .. })),
             is_overtaken,
             largest_message_bytes: 0,
             warnings,
@@ -262,6 +270,10 @@ impl RowSource<'_> {
 
     /// Returns the first damaged file, if there is one.
     pub(super) async fn count(&self, rows: &mut ArchivedRows) -> Result<Option<(StoredPath, Error)>> {
+        let archived = rows.files.iter().chain(&rows.earlier_files).filter(|file| file.origin != Origin::Rescued);
+        let files = archived.map(|file| file.file.stored.clone()).collect();
+        rows.prefetched = Some(download::prefetch(rows.prefetched.as_ref().unwrap_or(self.archive), files).await);
+
         let (mut requests, mut unknown) = (Requests::default(), 0);
         for file in rows.files.clone() {
             match self.count_file(&file, rows, &mut requests).await {
@@ -291,7 +303,7 @@ impl RowSource<'_> {
                 let Some(request) = requests.push(rows, file.origin, &channel, message) else { continue };
                 for (message, stored) in decode_all(&request).zip(&request.messages) {
                     rows.replay.learn_segment(&message);
-                    if !rows.is_overtaken {
+                    if !rows.is_overtaken && rows.skipped.is_empty() {
                         rows.replay.sample(&channel, &message);
                     }
                     if rows.replay.accepts(&channel, &message) {
@@ -315,6 +327,10 @@ fn is_complete(reach: &RowReach<'_>, wanted_ms: UnixMillis) -> bool {
     // A later message in one channel of the streaming service says nothing about the others.
     let has_later_messages = reach.complete_ms >= wanted_ms && (was_read_later || !reach.log.start.is_streaming);
     has_later_messages || was_read_later && reach.gap.is_none()
+}
+
+pub(super) fn warn_of_skipped(periods: &[(UnixMillis, UnixMillis)]) -> impl Iterator<Item = RowWarning> {
+    periods.iter().map(|&(from_ms, to_ms)| RowWarning::Gap { from_ms, to_ms })
 }
 
 fn list_earlier_files(reach: &RowReach<'_>, replay: &Replay, checkpoint_ms: UnixMillis) -> Vec<LogFile> {

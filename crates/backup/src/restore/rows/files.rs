@@ -17,6 +17,7 @@ use eyrie_milvus::wal::{LogPositions, Replay};
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 
+use super::archived::warn_of_skipped;
 use super::{ArchivedRows, RowSource};
 use crate::Result;
 use crate::capture::rows::RescuedRows;
@@ -105,9 +106,11 @@ impl ArchivedRows {
             replay: Replay::new(roots, pairs, positions.shards.clone()),
             files: Vec::new(),
             earlier_files: Vec::new(),
+            prefetched: None,
             rescued: None,
             marks: None,
             seam: None,
+            skipped: Vec::new(),
             kind: rescued.from.kind(),
             is_local_woodpecker: matches!(rescued.from, QueueConfig::LocalWoodpecker { .. }),
             is_streaming: positions.is_streaming(),
@@ -135,7 +138,7 @@ impl ArchivedRows {
         self.until_ms = self.until_ms.max(millis_of(rescued.end));
 
         (self.is_overtaken, self.consistent_revision) = (false, None);
-        self.warnings = self.seam.iter().map(Seam::to_warning).collect();
+        self.warnings = self.seam.iter().map(Seam::to_warning).chain(warn_of_skipped(&self.skipped)).collect();
         if self.until_ms.since(self.keys_until_ms) > RESCUE_UNNOTICED_MS {
             self.warnings.push(RowWarning::RescuedWithoutKeys(self.keys_until_ms));
         }
@@ -151,7 +154,7 @@ impl ArchivedRows {
     ) -> Result<PartReader<'f>> {
         let bucket = match (file.origin, &self.rescued) {
             (Origin::Rescued, Some(rescued)) => &rescued.bucket,
-            _ => archive,
+            _ => self.prefetched.as_ref().unwrap_or(archive),
         };
         PartReader::open(bucket, identities, &file.file).await
     }

@@ -84,7 +84,7 @@ pub(super) fn for_agent(mut bucket: BucketConfig, folder: &Path, is_of_user: boo
     if let Some(settings) = section.as_mapping_mut() {
         settings.retain(|key, value| *key == "url" || defaults.get(key) != Some(&*value));
     }
-    Ok(Archive { section, secrets })
+    Ok(Archive { section, secrets, keeps_policy: false })
 }
 
 /// Whether this text of an `eyrie.yaml` names the same address on the same server.

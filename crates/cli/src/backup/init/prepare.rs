@@ -35,12 +35,16 @@ struct Draft<'a> {
     access: Access,
     /// Whether the installed configuration stays as it is.
     keeps_files: bool,
+    /// Whether the archive is known to have backups.
+    has_backups: bool,
 }
 
 impl Draft<'_> {
     /// New files with the user's changes, and with their record.
     fn write(&self, keys: &Keys) -> (AgentFiles, Edits) {
-        let mut files = agent_files(&self.milvus, self.site.layout(), self.archive, keys, &self.access);
+        let has_written_policy = !parse_config(&Record::of(&self.installed.secrets).written)["retention"].is_null();
+        let archive = Archive { keeps_policy: self.has_backups && !has_written_policy, ..self.archive.clone() };
+        let mut files = agent_files(&self.milvus, self.site.layout(), &archive, keys, &self.access);
         let written = files.config.clone();
         let (mut edits, (_, of_service)) = (carry_over(self.installed, &mut files), self.site.describe_service());
         edits.kept.extend(of_service.kept);
@@ -84,8 +88,15 @@ impl Init {
         let installed = site.read_files()?;
         let (keys, advice) = self.keys.choose(self.keys.read()?, &installed, &[])?;
         let access = self.access.choose(site.milvus(), &installed, self.access.read_login(site.milvus())?)?;
-        let mut draft =
-            Draft { site, archive, installed: &installed, milvus: site.milvus().clone(), access, keeps_files: false };
+        let mut draft = Draft {
+            site,
+            archive,
+            installed: &installed,
+            milvus: site.milvus().clone(),
+            access,
+            keeps_files: false,
+            has_backups: false,
+        };
         draft.guess_login();
         Ok((draft.write(&keys).0, advice))
     }
@@ -113,6 +124,7 @@ impl Init {
         };
 
         draft.milvus.queue_obstacle = draft.milvus.queue_obstacle.take().or_else(|| findings.unreadable_queue.clone());
+        draft.has_backups = findings.has_backups;
         let (fresh, edits) = draft.write(&keys);
         let (files, record) = if keeps_files {
             if !has_same_content(&fresh, &installed) || self.image.is_some() {
@@ -176,7 +188,7 @@ impl Init {
             && milvus.overrides == Record::of(&installed.secrets).overrides;
         let keeps_files = !installed.config.is_empty() && !self.replace && is_unchanged;
 
-        let mut draft = Draft { site, archive, installed, milvus, access, keeps_files };
+        let mut draft = Draft { site, archive, installed, milvus, access, keeps_files, has_backups: false };
         let is_guessed = draft.guess_login();
         let mut findings = draft.check(state, self.access.has_receivers())?;
         if matches!(findings.api, Some(ApiState::Denied(_))) && !is_login_given {

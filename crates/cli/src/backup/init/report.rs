@@ -1,7 +1,7 @@
 //! What `init` tells the user.
 
 use eyrie_backup::live::ApiState;
-use eyrie_platform::init::config::IDENTITY;
+use eyrie_platform::init::config::{IDENTITY, first_policy};
 use eyrie_platform::init::{Milvus, parse_config};
 use eyrie_platform::settings::{Queue, Storage};
 use eyrie_text::{plural, printable};
@@ -79,6 +79,13 @@ pub(super) fn describe_awaited_recovery(prepared: &Prepared, is_on_host: bool) -
 pub(super) fn conclude(prepared: &Prepared, outcome: &Outcome, rehearsal: &Rehearsal) -> bool {
     let (bound, queue_warning) = describe_bound(prepared, outcome.archives_queue);
     line(&format!("Loss      {bound}"));
+    match &parse_config(&prepared.files.config)["retention"] {
+        policy if policy.is_null() => line("Keeps     by the archive's stored policy; without one, everything"),
+        policy if *policy == first_policy() => {
+            line("Keeps     every moment for 7 days, and snapshots for up to 90; see `retention` in eyrie.yaml")
+        }
+        _ => {}
+    }
 
     let obstacle = find_obstacle(&prepared.findings, rehearsal).filter(|_| outcome.is_healthy);
     match &obstacle {

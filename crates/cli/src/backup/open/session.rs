@@ -30,6 +30,7 @@ pub(super) async fn run(flags: &Open) -> Result<()> {
     let (config, mut archive) = flags.settings.archive_with(&flags.moment.identities()?)?;
     archive.reconnect(Bucket::open(&BucketConfig { bypass_page_cache: true, ..config.archive.clone() })?);
     archive.scratch = flags.scratch.clone().unwrap_or(archive.scratch);
+    let archive = archive.sharing_catalog();
     let secret_key = flags.secret_key()?;
     let (reserved, etcd, listener) = listen(flags).await?;
     let (opened, promotion) = tokio::select! {

@@ -186,6 +186,10 @@ pub async fn create(clients: &Clients, settings: &Settings, options: &Options, r
         reporter.info(format!("skipping {name}: it is an external collection, whose rows are not stored in Milvus"));
     }
     let is_export = options.format.is_export(milvus, settings, options).await?;
+    if store.bucket().has_any(&format!("{name}/")).await.is_err_and(|error| error.is_missing_bucket()) {
+        reporter.info(format!("creating the bucket of {}", store.bucket()));
+        store.bucket().create_bucket().await?;
+    }
     let base = if options.incremental { base(store, &options.recipients, reporter).await? } else { None };
     let counted = counted_in(base.as_ref(), store).await;
     let extra = match options.index_extra {

@@ -322,7 +322,7 @@ impl Run<'_> {
             let check = if self.settings.server_side_copy { CopyCheck::Length } else { CopyCheck::Streamed };
             let copied = self.target.copy_hashed(&self.source, &job.from, &job.to, check, HASH).await?;
             done.copied = (1, copied.len);
-            let etag = copied.hash.is_none().then_some(copied.stat.etag).flatten();
+            let etag = copied.hash.is_none().then(|| crate::commands::verify::mark_of(&copied.stat)).flatten();
             let blake3 = copied.hash.map(|hash| hex(&hash));
             Object { len: copied.len, blake3, etag, ..Object::default() }
         };

@@ -193,7 +193,7 @@ fn stat_of(stat: &rustix::fs::Stat) -> Option<Stat> {
         .map(|secs| SystemTime::UNIX_EPOCH + Duration::new(secs, u32::try_from(stat.st_mtime_nsec).unwrap_or(0)));
     let len = u64::try_from(stat.st_size).unwrap_or(0);
     let etag = format!("\"{:x}-{:x}.{:x}-{len:x}\"", stat.st_ino, stat.st_mtime, stat.st_mtime_nsec);
-    Some(Stat { len, etag: Some(etag), modified })
+    Some(Stat { len, etag: Some(etag), modified, ..Stat::default() })
 }
 
 fn io_fault(error: &std::io::Error) -> StoreError {

@@ -7,9 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use reqsign_aws_v4::{
     AssumeRoleWithWebIdentityCredentialProvider, Credential, ECSCredentialProvider, EnvCredentialProvider,
-    IMDSv2CredentialProvider, ProfileCredentialProvider, SSOCredentialProvider,
+    IMDSv2CredentialProvider, ProcessCredentialProvider, ProfileCredentialProvider, SSOCredentialProvider,
 };
-use reqsign_core::{Context, Env, HttpSend, OsEnv, ProvideCredentialDyn, SigningCredential};
+use reqsign_core::{
+    CommandExecute, CommandOutput, Context, Env, HttpSend, OsEnv, ProvideCredentialDyn, SigningCredential,
+};
 use reqsign_file_read_tokio::TokioFileRead;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -18,7 +20,7 @@ use super::other_clouds::{Alibaba, Tencent};
 use crate::ErrorKind;
 use crate::backends::http::{chain, local_client};
 use crate::bucket::BucketConfig;
-use crate::limits::{CREDENTIALS_CALL_LIMIT, CREDENTIALS_PAUSE};
+use crate::limits::{CREDENTIALS_CALL_LIMIT, CREDENTIALS_PAUSE, CREDENTIALS_PROCESS_LIMIT};
 use crate::secret::SecretSource;
 use crate::store_error::StoreError;
 
@@ -158,8 +160,12 @@ pub(super) struct Machine {
 impl Machine {
     pub(super) fn new(http: &reqwest::Client, env: impl Env) -> Result<Self, String> {
         let responded = Arc::<AtomicBool>::default();
-        let sender = Sender { http: http.clone(), local: local_client()?, responded: responded.clone() };
+        let sts = env.var("AWS_ENDPOINT_URL_STS").filter(|url| !url.is_empty());
+        let sts =
+            sts.map(|url| url.parse().map_err(|_| format!("AWS_ENDPOINT_URL_STS is not a URL: {url}"))).transpose()?;
+        let sender = Sender { http: http.clone(), local: local_client()?, responded: responded.clone(), sts };
         let context = Context::new().with_file_read(TokioFileRead).with_env(env).with_http_send(sender);
+        let context = context.with_command_execute(Shell);
         Ok(Self {
             context,
             local: vec![
@@ -168,6 +174,7 @@ impl Machine {
                 ("the single sign-on", Box::new(SSOCredentialProvider::default())),
             ],
             named: vec![
+                ("the program of `credential_process`", Box::new(ProcessCredentialProvider::new())),
                 (
                     "the role of AWS_WEB_IDENTITY_TOKEN_FILE",
                     Box::new(AssumeRoleWithWebIdentityCredentialProvider::default()),
@@ -222,11 +229,35 @@ fn failed(what: &str, error: &reqsign_core::Error) -> StoreError {
     }
 }
 
+/// Runs the program of `credential_process`.
+#[derive(Debug)]
+struct Shell;
+
+impl CommandExecute for Shell {
+    async fn command_execute(&self, program: &str, args: &[&str]) -> reqsign_core::Result<CommandOutput> {
+        // the library has split the line at all spaces, also at those in quotes
+        let line = [&[program], args].concat().join(" ");
+        let mut command = tokio::process::Command::new("sh");
+        let run = command.args(["-c", &line]).kill_on_drop(true).output();
+        let output = match tokio::time::timeout(CREDENTIALS_PROCESS_LIMIT, run).await {
+            Ok(output) => output.map_err(|error| reqsign_core::Error::config_invalid(error.to_string()))?,
+            Err(_) => return Err(reqsign_core::Error::config_invalid("it did not end in time")),
+        };
+        if !output.status.success() {
+            let said = String::from_utf8_lossy(&output.stderr);
+            return Err(reqsign_core::Error::config_invalid(format!("{}: {}", output.status, said.trim())));
+        }
+        Ok(CommandOutput { status: 0, stdout: output.stdout, stderr: output.stderr })
+    }
+}
+
 /// Sends the requests of the credential providers.
 struct Sender {
     http: reqwest::Client,
     local: reqwest::Client,
     responded: Arc<AtomicBool>,
+    /// Takes the place of AWS's token service.
+    sts: Option<http::Uri>,
 }
 
 impl fmt::Debug for Sender {
@@ -236,9 +267,15 @@ impl fmt::Debug for Sender {
 }
 
 impl HttpSend for Sender {
-    async fn http_send(&self, request: http::Request<Bytes>) -> reqsign_core::Result<http::Response<Bytes>> {
+    async fn http_send(&self, mut request: http::Request<Bytes>) -> reqsign_core::Result<http::Response<Bytes>> {
         let wrong =
             |error: reqwest::Error| reqsign_core::Error::unexpected(chain(&error.without_url())).set_retryable(true);
+        let is_for_sts =
+            request.uri().host().is_some_and(|host| host.starts_with("sts.") && host.contains(".amazonaws."));
+        if let Some(sts) = self.sts.as_ref().filter(|_| is_for_sts) {
+            request.uri_mut().clone_from(sts);
+        }
+
         // Services of the machine or the cluster use plain HTTP; those of AWS don't.
         let is_local = request.uri().scheme_str() == Some("http");
         let client = if is_local { &self.local } else { &self.http };

@@ -10,6 +10,7 @@
 
 mod client;
 mod delete;
+mod earlier;
 mod identity;
 mod lock;
 mod other_clouds;
@@ -23,5 +24,6 @@ mod tests;
 mod unfinished;
 mod upload;
 
+pub(crate) use self::earlier::EarlierState;
 pub(crate) use self::place::no_address;
 pub(crate) use self::store::S3;

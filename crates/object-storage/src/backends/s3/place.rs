@@ -44,7 +44,7 @@ impl BucketAddress {
     /// The server, for messages and comparisons.
     pub(super) fn server(&self, region: &str) -> String {
         match &self.endpoint {
-            Some(endpoint) => endpoint.clone(),
+            Some(endpoint) => in_region(endpoint, region),
             None if region.starts_with("cn-") => format!("https://s3.{region}.amazonaws.com.cn"),
             None => format!("https://s3.{region}.amazonaws.com"),
         }
@@ -64,6 +64,21 @@ impl BucketAddress {
         }
         address
     }
+}
+
+/// A public endpoint of AWS serves only the buckets of its own region. Any other is used as it is.
+fn in_region(endpoint: &str, region: &str) -> String {
+    let Some(host) = host_of(endpoint).filter(|host| host.starts_with("s3") && host.contains(".amazonaws.com")) else {
+        return endpoint.to_owned();
+    };
+    let moved = match region_of(endpoint) {
+        Some(own) if own == region => return endpoint.to_owned(),
+        // newer regions have no host with a dash
+        Some(own) => host.replacen(&format!("s3-{own}"), &format!("s3.{own}"), 1).replacen(own, region, 1),
+        None if host == "s3.amazonaws.com" && region != "us-east-1" => format!("s3.{region}.amazonaws.com"),
+        None => return endpoint.to_owned(),
+    };
+    endpoint.replacen(host, &moved, 1)
 }
 
 fn host_of(endpoint: &str) -> Option<&str> {
@@ -128,6 +143,19 @@ mod tests {
             assert_eq!(place("b", Some(endpoint), &[("AWS_REGION", "")]).1.as_deref(), region, "{endpoint}");
         }
         assert_eq!(place("b", None, &[("AWS_DEFAULT_REGION", "eu-west-3")]).1.as_deref(), Some("eu-west-3"));
+    }
+
+    #[test]
+    fn a_public_endpoint_of_aws_follows_the_region_of_the_bucket() {
+        for (endpoint, server) in [
+            ("https://s3.us-west-2.amazonaws.com", "https://s3.eu-south-2.amazonaws.com"),
+            ("https://s3-us-west-2.amazonaws.com", "https://s3.eu-south-2.amazonaws.com"),
+            ("https://s3.dualstack.us-west-2.amazonaws.com", "https://s3.dualstack.eu-south-2.amazonaws.com"),
+            ("https://s3.amazonaws.com", "https://s3.eu-south-2.amazonaws.com"),
+            ("https://s3.example.org", "https://s3.example.org"),
+        ] {
+            assert_eq!(place("b", Some(endpoint), &[]).0.server("eu-south-2"), server);
+        }
     }
 
     #[test]

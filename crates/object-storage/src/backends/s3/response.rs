@@ -9,7 +9,7 @@ use reqwest::header::HeaderMap;
 use crate::ErrorKind;
 use crate::backends::xml;
 use crate::object_store::{Entry, Stat};
-use crate::store_error::StoreError;
+use crate::store_error::{StoreError, THAW};
 
 /// An error response.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -130,14 +130,13 @@ fn is_busy(code: &str) -> bool {
 /// Returns the kind for an error code, and specific advice if the kind's is insufficient.
 fn kind_of(code: &str) -> Option<(ErrorKind, Option<&'static str>)> {
     const CLOCK: &str = "set this machine's clock (`timedatectl` shows whether it is synchronized), then run again";
-    const ARCHIVED: &str = "have the store restore the object from its archive tier (Glacier) first, then run again";
     Some(match code {
         "NoSuchBucket" | "InvalidBucketName" | "AllAccessDisabled" => (ErrorKind::Config, None),
         "ExpiredToken" | "ExpiredTokenException" | "TokenRefreshRequired" | "InvalidToken" | "RequestExpired" => {
             (ErrorKind::Expired, None)
         }
         "RequestTimeTooSkewed" => (ErrorKind::Config, Some(CLOCK)),
-        "InvalidObjectState" => (ErrorKind::Config, Some(ARCHIVED)),
+        "InvalidObjectState" => (ErrorKind::Config, Some(THAW)),
         "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "AuthorizationHeaderMalformed" | "AccountProblem" => {
             (ErrorKind::Denied, None)
         }
@@ -167,20 +166,19 @@ impl Page {
     /// # Errors
     /// If the text is not a complete listing.
     pub(super) fn read(text: &str) -> Result<Self, String> {
-        let (mut page, mut key, mut stat) =
-            (Self::default(), String::new(), Stat { len: 0, etag: None, modified: None });
+        let (mut page, mut key, mut stat) = (Self::default(), String::new(), Stat::default());
         let (mut is_escaped, mut is_cut, mut wrong) = (false, false, None);
         xml::read(text, "ListBucketResult", |element| match (element.parent(), element.name) {
             ("Contents", "Key") => key = element.text,
             ("Contents", "ETag") => stat.etag = Some(element.text),
             ("Contents", "LastModified") => stat.modified = time(element.text.parse()),
+            ("Contents", "StorageClass") => stat.is_frozen = is_archive_tier(&element.text),
             ("Contents", "Size") => match element.text.trim().parse() {
                 Ok(len) => stat.len = len,
                 Err(_) => wrong = Some(format!("an object has the length `{}`", element.text)),
             },
             ("ListBucketResult", "Contents") => {
-                let stat = std::mem::replace(&mut stat, Stat { len: 0, etag: None, modified: None });
-                page.objects.push(Entry { key: std::mem::take(&mut key), stat });
+                page.objects.push(Entry { key: std::mem::take(&mut key), stat: std::mem::take(&mut stat) });
             }
             ("CommonPrefixes", "Prefix") => page.folders.push(element.text),
             ("ListBucketResult", "EncodingType") => is_escaped = element.text == "url",
@@ -205,7 +203,7 @@ impl Page {
 }
 
 /// Decodes a form-encoded name.
-fn unescaped(name: &str) -> Result<String, String> {
+pub(super) fn unescaped(name: &str) -> Result<String, String> {
     let spaced = name.replace('+', " ");
     let plain = percent_decode_str(&spaced).decode_utf8().map_err(|_| format!("the name {name} is not UTF-8"))?;
     Ok(plain.into_owned())
@@ -232,7 +230,24 @@ pub(super) fn stat(headers: &HeaderMap) -> Result<Stat, StoreError> {
     let len = whole.or_else(|| header("content-length")).and_then(|len| len.parse().ok());
     let len = len.ok_or_else(|| StoreError::transient("the store did not report the object's size"))?;
     let modified = header("last-modified").and_then(|at| time(Timestamp::parse_rfc2822(at)));
-    Ok(Stat { len, etag: header("etag").map(str::to_owned), modified })
+
+    let is_archived =
+        header("x-amz-storage-class").is_some_and(is_archive_tier) || header("x-amz-archive-status").is_some();
+    let is_thawed = header("x-amz-restore").is_some_and(|state| state.contains("ongoing-request=\"false\""));
+    let is_etag_opaque = header("x-amz-server-side-encryption").is_some_and(|kind| kind != "AES256");
+    Ok(Stat {
+        len,
+        etag: header("etag").map(str::to_owned),
+        modified,
+        is_frozen: is_archived && !is_thawed,
+        is_etag_opaque,
+    })
+}
+
+/// Whether objects of this storage class of AWS, Alibaba or Tencent must be thawed. Google's `ARCHIVE` need not be, so
+/// Tencent's class of that name is noticed only by a read.
+pub(super) fn is_archive_tier(class: &str) -> bool {
+    matches!(class, "GLACIER" | "DEEP_ARCHIVE" | "Archive" | "ColdArchive" | "DeepColdArchive")
 }
 
 /// Whether a response has these bytes of an object of `len` bytes. Some stores send a part with the status 200.
@@ -241,7 +256,7 @@ pub(super) fn has_range(status: u16, headers: &HeaderMap, asked: std::ops::Range
     status == 206 || asked == (0..len) || headers.get("content-range").is_some_and(|range| *range == *exact)
 }
 
-fn time(read: reqsign_core::Result<Timestamp>) -> Option<SystemTime> {
+pub(super) fn time(read: reqsign_core::Result<Timestamp>) -> Option<SystemTime> {
     read.ok().map(Timestamp::as_system_time)
 }
 

@@ -118,49 +118,67 @@ pub(super) async fn content_md5(bytes: &Bytes) -> Result<String, StoreError> {
     })
 }
 
+/// Opens a version of an object, by default the current one. Returns `None` if the range has no bytes.
+pub(super) async fn read_version(
+    client: &Client,
+    key: &Key,
+    version: Option<&str>,
+    range: ByteRange,
+) -> Result<Option<ObjectReader>, StoreError> {
+    if range.end.is_some_and(|end| end <= range.start) {
+        return Ok(None);
+    }
+    let mut call = Call::new(Method::GET, key.as_str());
+    call.query.extend(version.map(|id| ("versionId", id)));
+    if range != ByteRange::ALL {
+        let end = range.end.map(|end| (end - 1).to_string()).unwrap_or_default();
+        call.headers = vec![("range", format!("bytes={}-{end}", range.start))];
+    }
+    let response = match client.send(&call).await {
+        Err(Failure::Refused(refusal)) if refusal.status == 416 => return Ok(None),
+        response => response?,
+    };
+
+    let (stat, server) = (stat(response.headers())?, client.server());
+    if !has_range(response.status().as_u16(), response.headers(), range.within(stat.len), stat.len) {
+        return Err(StoreError::permanent(ErrorKind::Config, "the store does not support range requests"));
+    }
+    let bytes = response.bytes_stream().map_err(move |error| broken(&server, error));
+    Ok(Some(ObjectReader { stat, bytes: bytes.try_filter(|piece| std::future::ready(!piece.is_empty())).boxed() }))
+}
+
+/// The metadata of a version of an object, by default the current one.
+pub(super) async fn stat_version(
+    client: &Client,
+    key: &Key,
+    version: Option<&str>,
+) -> Result<Option<Stat>, StoreError> {
+    let mut call = Call::new(Method::HEAD, key.as_str());
+    call.query.extend(version.map(|id| ("versionId", id)));
+    let response = match client.send(&call).await {
+        Err(Failure::Refused(refusal)) if refusal.status == 404 => return Ok(None),
+        // Only the response to a GET contains the reason.
+        Err(Failure::Refused(refusal)) if refusal.code.is_empty() && refusal.status < 500 => {
+            client.send(&Call { method: Method::GET, headers: vec![("range", "bytes=0-0".into())], ..call }).await?
+        }
+        response => response?,
+    };
+    stat(response.headers()).map(Some)
+}
+
 impl ObjectStore for S3 {
     fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> StoreFuture<'a, ObjectReader> {
         async move {
-            if range.end.is_some_and(|end| end <= range.start) {
-                return empty(self, key).await;
+            match read_version(&self.client, key, None, range).await? {
+                Some(reader) => Ok(reader),
+                None => empty(self, key).await,
             }
-            let mut call = Call::new(Method::GET, key.as_str());
-            if range != ByteRange::ALL {
-                let end = range.end.map(|end| (end - 1).to_string()).unwrap_or_default();
-                call.headers = vec![("range", format!("bytes={}-{end}", range.start))];
-            }
-            let response = match self.client.send(&call).await {
-                Err(Failure::Refused(refusal)) if refusal.status == 416 => return empty(self, key).await,
-                response => response?,
-            };
-            let (stat, server) = (stat(response.headers())?, self.client.server());
-            if !has_range(response.status().as_u16(), response.headers(), range.within(stat.len), stat.len) {
-                return Err(StoreError::permanent(ErrorKind::Config, "the store does not support range requests"));
-            }
-            let bytes = response.bytes_stream().map_err(move |error| broken(&server, error));
-            Ok(ObjectReader { stat, bytes: bytes.try_filter(|piece| std::future::ready(!piece.is_empty())).boxed() })
         }
         .boxed()
     }
 
     fn stat<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stat>> {
-        async move {
-            match self.client.send(&Call::new(Method::HEAD, key.as_str())).await {
-                Ok(response) => stat(response.headers()).map(Some),
-                Err(Failure::Refused(refusal)) if refusal.status == 404 => Ok(None),
-                Err(Failure::Refused(refusal)) if refusal.code.is_empty() && refusal.status < 500 => {
-                    // Only the response to a GET contains the reason.
-                    let mut call = Call::new(Method::GET, key.as_str());
-                    call.headers = vec![("range", "bytes=0-0".into())];
-                    match self.client.send(&call).await {
-                        Ok(response) => stat(response.headers()).map(Some),
-                        Err(failure) => Err(failure.into()),
-                    }
-                }
-                Err(failure) => Err(failure.into()),
-            }
-        }
-        .boxed()
+        stat_version(&self.client, key, None).boxed()
     }
 
     fn put<'a>(&'a self, key: &'a Key, bytes: Bytes) -> StoreFuture<'a, ()> {
@@ -191,7 +209,7 @@ impl ObjectStore for S3 {
 
     fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, BoxStream<'static, Result<Listed, StoreError>>> {
         async move {
-            let mut first = page(&self.client, prefix, false, None).await?;
+            let mut first = page(&self.client, prefix, None, None).await?;
             let (client, prefix, attempts) = (self.client.clone(), prefix.to_owned(), self.attempts);
             let objects = |page: &mut Page| std::mem::take(&mut page.objects).into_iter().collect::<VecDeque<_>>();
             let state = (objects(&mut first), first.next);
@@ -203,7 +221,7 @@ impl ObjectStore for S3 {
                             return Ok(Some((Listed::Object(entry), (waiting, next))));
                         }
                         let Some(token) = next.take() else { return Ok(None) };
-                        let mut page = attempts.run(|| page(&client, &prefix, false, Some(&token))).await?;
+                        let mut page = attempts.run(|| page(&client, &prefix, None, Some(&token))).await?;
                         if page.next.as_ref() == Some(&token) {
                             return Err(repeated_page());
                         }
@@ -216,11 +234,21 @@ impl ObjectStore for S3 {
         .boxed()
     }
 
+    fn has_any<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Option<bool>> {
+        async move {
+            let first = page(&self.client, prefix, Some(("max-keys", "1")), None).await?;
+            // a page may be empty although more follow
+            Ok(Some(!first.objects.is_empty()).filter(|has_any| *has_any || first.next.is_none()))
+        }
+        .boxed()
+    }
+
     fn folders<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, Option<Vec<String>>> {
         async move {
             let (mut folders, mut next) = (Vec::new(), None::<String>);
             loop {
-                let page = self.attempts.run(|| page(&self.client, prefix, true, next.as_deref())).await?;
+                let page =
+                    self.attempts.run(|| page(&self.client, prefix, Some(("delimiter", "/")), next.as_deref())).await?;
                 let names = page.folders.iter().filter_map(|name| name.strip_prefix(prefix)?.strip_suffix('/'));
                 folders.extend(names.filter(|name| !name.is_empty()).map(str::to_owned));
                 match page.next {
@@ -319,11 +347,16 @@ pub(super) fn repeated_page() -> StoreError {
     StoreError::permanent(ErrorKind::Damaged, "the store's listing repeats the same page")
 }
 
-/// Requests one listing page. With `folders`, only items directly below the prefix are listed.
-async fn page(client: &Client, prefix: &str, folders: bool, token: Option<&str>) -> Result<Page, StoreError> {
+/// Requests one listing page. `option` is a further parameter.
+async fn page(
+    client: &Client,
+    prefix: &str,
+    option: Option<(&str, &str)>,
+    token: Option<&str>,
+) -> Result<Page, StoreError> {
     let mut call = Call::new(Method::GET, "");
     call.query = vec![("encoding-type", "url"), ("list-type", "2"), ("prefix", prefix)];
-    call.query.extend(folders.then_some(("delimiter", "/")));
+    call.query.extend(option);
     call.query.extend(token.map(|token| ("continuation-token", token)));
     let text = match client.text(&call).await {
         // A proxy without a route, or a lost continuation: this does not mean that there are no objects.

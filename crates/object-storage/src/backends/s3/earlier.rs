@@ -1,0 +1,233 @@
+//! A versioned bucket as it was at an earlier time, whatever was deleted or overwritten since. It is only read.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use futures::stream::{BoxStream, try_unfold};
+use futures::{FutureExt, StreamExt, TryStreamExt};
+use reqwest::Method;
+
+use super::client::{Call, Client};
+use super::response::{is_archive_tier, time, unescaped};
+use super::store::{read_version, repeated_page, stat_version};
+use crate::ErrorKind;
+use crate::backends::xml;
+use crate::bucket::BucketConfig;
+use crate::bucket::retry::Attempts;
+use crate::key::Key;
+use crate::limits::VERSIONS_REMEMBERED_MAX;
+use crate::object_store::{
+    ByteRange, Conditional, CopySource, Entry, Listed, ObjectReader, ObjectStore, Parts, Stat, StoreFuture, StoreId,
+    empty,
+};
+use crate::store_error::StoreError;
+
+/// See the module. Clones share what they have found.
+#[derive(Clone)]
+pub(crate) struct EarlierState {
+    client: Client,
+    bucket: String,
+    at: SystemTime,
+    attempts: Attempts,
+    /// The IDs of the versions that listings have shown, by name.
+    known: Arc<Mutex<HashMap<String, String>>>,
+}
+
+/// A version of an object, or the marker of its deletion.
+#[derive(Debug, Default)]
+struct Version {
+    key: String,
+    id: String,
+    stat: Stat,
+    is_deletion: bool,
+}
+
+/// A listing under way. The versions of one name may be on several pages.
+#[derive(Default)]
+struct Search {
+    prefix: String,
+    /// The name and the version after which the next page begins.
+    after: Option<(String, String)>,
+    /// The name whose versions may continue on the next page. The marker does not tell, since MinIO adds its own text.
+    open: Option<String>,
+    is_done: bool,
+    /// The best version so far of each name that has not been returned.
+    found: BTreeMap<String, Version>,
+}
+
+impl EarlierState {
+    /// Creates the store without sending a request.
+    ///
+    /// # Errors
+    /// A description of the invalid setting or secret.
+    pub(crate) fn new(config: &BucketConfig, bucket: &str, at: SystemTime) -> Result<Self, String> {
+        let client = Client::new(config, bucket)?;
+        Ok(Self { client, bucket: bucket.to_owned(), at, attempts: Attempts::of(config), known: Arc::default() })
+    }
+
+    /// The ID of the version that was current; `None` if the object did not exist.
+    async fn find_version(&self, key: &Key) -> Result<Option<String>, StoreError> {
+        if let Some(id) = self.known().get(key.as_str()) {
+            return Ok(Some(id.clone()));
+        }
+        // a name sorts before all others that begin with it
+        let mut search = Search { prefix: key.as_str().to_owned(), ..Search::default() };
+        loop {
+            let existing = self.next_page(&mut search).await?;
+            if search.is_done || search.open.as_ref().is_some_and(|name| name != key.as_str()) {
+                return Ok(existing.into_iter().find(|version| version.key == key.as_str()).map(|version| version.id));
+            }
+        }
+    }
+
+    /// Reads one page, and returns the objects that existed, of the names whose versions are all known now.
+    async fn next_page(&self, search: &mut Search) -> Result<Vec<Version>, StoreError> {
+        let mut call = Call::new(Method::GET, "");
+        call.query = vec![("encoding-type", "url"), ("prefix", &search.prefix), ("versions", "")];
+        if let Some((key, id)) = &search.after {
+            call.query.push(("key-marker", key));
+            call.query.extend(Some(("version-id-marker", id.as_str())).filter(|_| !id.is_empty()));
+        }
+        let request = || async {
+            let unreadable = |why| StoreError::transient(format!("the store's list of versions cannot be read: {why}"));
+            parse_page(&self.client.text(&call).await?).map_err(unreadable)
+        };
+        let (versions, next) = self.attempts.run(request).await?;
+        if next.is_some() && next == search.after {
+            return Err(repeated_page());
+        }
+
+        search.open = versions.iter().map(|version| version.key.clone()).max().or(search.open.take());
+
+        // Stores list the newest version first. Times may have only seconds, and then a version counts before a deletion.
+        let rank = |version: &Version| (version.stat.modified, !version.is_deletion);
+        for version in versions.into_iter().filter(|version| version.stat.modified.is_some_and(|at| at <= self.at)) {
+            if search.found.get(&version.key).is_none_or(|best| rank(best) < rank(&version)) {
+                search.found.insert(version.key.clone(), version);
+            }
+        }
+        (search.is_done, search.after) = (next.is_none(), next);
+
+        let is_complete = |key: &String| search.is_done || search.open.as_ref() != Some(key);
+        let complete = search.found.extract_if(.., |key, _| is_complete(key)).map(|(_, version)| version);
+        let existing: Vec<Version> = complete.filter(|version| !version.is_deletion).collect();
+        self.remember(&existing);
+        Ok(existing)
+    }
+
+    fn remember(&self, versions: &[Version]) {
+        let mut known = self.known();
+        if known.len() >= VERSIONS_REMEMBERED_MAX {
+            known.clear();
+        }
+        known.extend(versions.iter().map(|version| (version.key.clone(), version.id.clone())));
+    }
+
+    fn known(&self) -> MutexGuard<'_, HashMap<String, String>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl ObjectStore for EarlierState {
+    fn read<'a>(&'a self, key: &'a Key, range: ByteRange) -> StoreFuture<'a, ObjectReader> {
+        async move {
+            let missing = || StoreError::permanent(ErrorKind::NotFound, "the object did not exist at that time");
+            let id = self.find_version(key).await?.ok_or_else(missing)?;
+            match read_version(&self.client, key, Some(&id), range).await? {
+                Some(reader) => Ok(reader),
+                None => empty(self, key).await,
+            }
+        }
+        .boxed()
+    }
+
+    fn stat<'a>(&'a self, key: &'a Key) -> StoreFuture<'a, Option<Stat>> {
+        async move {
+            let Some(id) = self.find_version(key).await? else { return Ok(None) };
+            stat_version(&self.client, key, Some(&id)).await
+        }
+        .boxed()
+    }
+
+    fn list<'a>(&'a self, prefix: &'a str) -> StoreFuture<'a, BoxStream<'static, Result<Listed, StoreError>>> {
+        let search = Search { prefix: prefix.to_owned(), ..Search::default() };
+        let pages = try_unfold((self.clone(), search), |(store, mut search)| async move {
+            if search.is_done {
+                return Ok::<_, StoreError>(None);
+            }
+            let listed = |Version { key, stat, .. }| Ok(Listed::Object(Entry { key, stat }));
+            let existing = store.next_page(&mut search).await?;
+            Ok(Some((futures::stream::iter(existing).map(listed), (store, search))))
+        });
+        std::future::ready(Ok(pages.try_flatten().boxed())).boxed()
+    }
+
+    fn put<'a>(&'a self, _key: &'a Key, _bytes: Bytes) -> StoreFuture<'a, ()> {
+        refuse_change()
+    }
+
+    fn create<'a>(&'a self, _key: &'a Key, _bytes: Bytes) -> StoreFuture<'a, bool> {
+        refuse_change()
+    }
+
+    fn write<'a>(&'a self, _key: &'a Key, _part: usize) -> StoreFuture<'a, Box<dyn Parts>> {
+        refuse_change()
+    }
+
+    fn delete<'a>(&'a self, _key: &'a Key) -> StoreFuture<'a, ()> {
+        refuse_change()
+    }
+
+    fn copy<'a>(&'a self, _from: CopySource<'a>, _key: &'a Key) -> StoreFuture<'a, bool> {
+        refuse_change()
+    }
+
+    fn conditional(&self) -> Conditional {
+        Conditional::Guaranteed
+    }
+
+    /// Not that of S3, whose own copies would take the current version.
+    fn store(&self) -> StoreId {
+        StoreId::Other { scheme: "s3", endpoint: self.client.server(), bucket: self.bucket.clone() }
+    }
+}
+
+fn refuse_change<'a, T>() -> StoreFuture<'a, T> {
+    let advice = "leave out --as-of; or first copy that state to a new archive, with `eyrie backup copy`";
+    Box::pin(async move {
+        Err(StoreError::permanent(ErrorKind::Config, "an earlier state of a bucket can only be read").advising(advice))
+    })
+}
+
+/// The versions on a page, and the name and the version after which the next one begins.
+type VersionsPage = (Vec<Version>, Option<(String, String)>);
+
+fn parse_page(text: &str) -> Result<VersionsPage, String> {
+    let (mut versions, mut version, mut next) = (Vec::new(), Version::default(), (String::new(), String::new()));
+    let (mut is_escaped, mut is_cut) = (false, false);
+    xml::read(text, "ListVersionsResult", |element| match (element.parent(), element.name) {
+        ("Version" | "DeleteMarker", "Key") => version.key = element.text,
+        ("Version" | "DeleteMarker", "VersionId") => version.id = element.text,
+        ("Version" | "DeleteMarker", "LastModified") => version.stat.modified = time(element.text.parse()),
+        ("Version", "ETag") => version.stat.etag = Some(element.text),
+        ("Version", "Size") => version.stat.len = element.text.trim().parse().unwrap_or_default(),
+        ("Version", "StorageClass") => version.stat.is_frozen = is_archive_tier(&element.text),
+        ("ListVersionsResult", kind @ ("Version" | "DeleteMarker")) => {
+            versions.push(Version { is_deletion: kind == "DeleteMarker", ..std::mem::take(&mut version) });
+        }
+        ("ListVersionsResult", "NextKeyMarker") => next.0 = element.text,
+        ("ListVersionsResult", "NextVersionIdMarker") => next.1 = element.text,
+        ("ListVersionsResult", "EncodingType") => is_escaped = element.text == "url",
+        ("ListVersionsResult", "IsTruncated") => is_cut = element.text == "true",
+        _ => {}
+    })?;
+
+    if is_escaped {
+        for name in versions.iter_mut().map(|version| &mut version.key).chain([&mut next.0]) {
+            *name = unescaped(name)?;
+        }
+    }
+    Ok((versions, is_cut.then_some(next)))
+}
