@@ -104,6 +104,19 @@ impl SmallMilvus {
         Ok(std::fs::write(self.path("eyrie.yaml"), text)?)
     }
 
+    /// The same with these settings of the archive, in place of the folder.
+    pub fn configure_archive(&self, archive: &str, more: &str) -> Result<()> {
+        self.configure(more)?;
+        self.move_archive(archive)
+    }
+
+    /// Replaces the folder `archive` in `eyrie.yaml` by these settings.
+    pub fn move_archive(&self, archive: &str) -> Result<()> {
+        let (file, folder) = (self.path("eyrie.yaml"), format!("\narchive: {}\n", self.path("archive").display()));
+        let text = std::fs::read_to_string(&file)?.replace(&folder, &format!("\narchive: {archive}\n"));
+        Ok(std::fs::write(file, text)?)
+    }
+
     /// Runs `eyrie backup` with the configuration, in the installation's folder. Words are separated by spaces.
     pub fn backup(&self, line: &str) -> Result<Outcome> {
         let words: Vec<&str> = line.split_whitespace().chain(["--config", "eyrie.yaml"]).collect();
@@ -154,18 +167,38 @@ impl SmallMilvus {
         self.put_segment(segment, FLUSHED)
     }
 
-    /// Writes only the keys of such a segment.
+    /// The same with `count` objects.
+    pub fn flush_many(&self, segment: u64, count: u64) -> Result<()> {
+        for log in 1000..1000 + count {
+            self.write_object(&log_name(segment, log), format!("rows of {segment}, log {log}"))?;
+        }
+        self.put_segment_with(segment, FLUSHED, count)
+    }
+
+    /// Writes only the keys of a segment with two objects.
     pub fn put_segment(&self, segment: u64, state: u64) -> Result<()> {
+        self.put_segment_with(segment, state, 2)
+    }
+
+    fn put_segment_with(&self, segment: u64, state: u64, count: u64) -> Result<()> {
         let info = Message::default().number(1, segment).number(2, 1).number(3, 2);
         let info = info.bytes(4, "by-dev-rootcoord-dml_0_1v0").number(5, 10).number(6, state);
         let log = |id| Message::default().number(1, 10).number(6, id).0;
-        let logs = Message::default().number(1, 100).bytes(2, log(1000)).bytes(2, log(1001));
+        let logs = (1000..1000 + count).fold(Message::default().number(1, 100), |logs, id| logs.bytes(2, log(id)));
         self.put(&[
             ("session/version".into(), b"2.6.22".to_vec()),
             collection(1, "birds"),
             (format!("datacoord-meta/s/1/2/{segment}"), info.0),
             (format!("datacoord-meta/binlog/1/2/{segment}/100"), logs.0),
         ])
+    }
+
+    /// Deletes the keys of a segment, as Milvus does some time after it has dropped it.
+    pub fn collect_segment(&self, segment: u64) -> Result<()> {
+        for key in [format!("s/1/2/{segment}"), format!("binlog/1/2/{segment}/100")] {
+            self.store.etcdctl_ok(&["del", &format!("{}/meta/datacoord-meta/{key}", self.root)])?;
+        }
+        Ok(())
     }
 
     /// Writes a file of the bucket.

@@ -76,14 +76,18 @@ fn missing_object_is_one_alarm_across_a_restart() -> Result<()> {
 fn emptied_archive_is_an_alarm_although_the_writer_continues() -> Result<()> {
     let world = World::start()?;
     // as in a bucket that is emptied while records are appended
-    let records = fs::read_dir(world.milvus.path("archive/catalog"))?.map(|entry| Ok(entry?.path()));
-    let first = records.collect::<Result<Vec<_>>>()?.into_iter().min().context("a record")?;
-    fs::rename(&first, world.milvus.path("record"))?;
+    let move_first_records = |from: &str, to: &str| {
+        let names = ["000000000002.json", "000000000001.json"];
+        names
+            .iter()
+            .try_for_each(|name| fs::rename(world.milvus.path(from).join(name), world.milvus.path(to).join(name)))
+    };
+    move_first_records("archive/catalog", "")?;
     world.alarm("archive_emptied", 503)?;
     ensure!(world.overview()["rpo_ms"].is_null());
     world.notices_are(&["archive-emptied"])?;
 
-    fs::rename(world.milvus.path("record"), first)?;
+    move_first_records("", "archive/catalog")?;
     world.protected()?;
     world.notices_are(&["archive-emptied", "alarm-ended"])
 }

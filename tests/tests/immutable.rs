@@ -235,10 +235,7 @@ fn bucket(milvus: &SmallMilvus, minio: &Minio, name: &str, user: &str, more: &st
 }
 
 fn configure(milvus: &SmallMilvus, archive: &str, more: &str) -> Result<()> {
-    milvus.configure(&format!("state: {}\n{more}", milvus.path("state").display()))?;
-    let folder = format!("archive: {}\n", milvus.path("archive").display());
-    let config = fs::read_to_string(milvus.path("eyrie.yaml"))?.replace(&folder, &format!("archive: {archive}\n"));
-    Ok(fs::write(milvus.path("eyrie.yaml"), config)?)
+    milvus.configure_archive(archive, &format!("state: {}\n{more}", milvus.path("state").display()))
 }
 
 fn snapshots(minio: &Minio, bucket: &str) -> Result<usize> {

@@ -36,3 +36,17 @@ fn a_replica_keeps_its_complete_points_when_the_origin_forgets() -> Verdict {
     ];
     Ok(Campaign::from_env()?.with_histories(&histories.join(";"))?.run()?)
 }
+
+/// The newest snapshot is lost after its verification; a replica loses its index; a rebuilt index meets a file of others,
+/// and an object that Milvus's bucket has cut short.
+#[test]
+fn nothing_that_is_needed_is_deleted_after_damage() -> Verdict {
+    let histories = [
+        "flush take verify take verify damage-metadata:0 expire:1",
+        "flush take verify take verify damage-metadata:3 expire:1",
+        "flush-without-object insert take damage-lone-replica:21",
+        "flush take add-foreign-file:1 damage-index repair flush take verify expire:1 flush take verify expire:1",
+        "flush-many take damage-index shorten-object:61 take",
+    ];
+    Ok(Campaign::from_env()?.with_histories(&histories.join(";"))?.run()?)
+}

@@ -77,7 +77,7 @@ fn only_old_orphans_with_the_names_of_a_backup_are_deleted() -> Result<()> {
     let milvus = SmallMilvus::start()?;
     milvus.configure(SHORT_RETENTION)?;
     back_up_segment(&milvus, 1)?;
-    let (old, new) = ("objects/insert_log/old", "objects/insert_log/new");
+    let (old, new) = ("objects/insert_log/1/old", "objects/insert_log/1/new");
     let of_others = ["objects/photos.tar", "full/monday.dump", "index/words.jsonl"];
     for name in [old, new].iter().chain(&of_others) {
         fs::write(milvus.path("archive").join(name), "no record names this")?;

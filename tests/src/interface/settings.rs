@@ -185,9 +185,14 @@ fn etcdctl(session: &Session, given: &[(&str, &str)]) -> Result<Value> {
         .into())
 }
 
-/// Lists an archive, and shows the periods of the retention policy.
+/// Lists an archive, and shows the periods of the retention policy. Without that section, earlier releases applied the
+/// policy of an empty one, and the present one deletes nothing (`docs/upgrade.md`).
 fn archive(session: &Session, file: &Path) -> Result<Value> {
     accepted(session.command(&format!("backup list --config {}", file.display())))?;
+    let text = std::fs::read_to_string(file)?;
+    if !text.contains("retention") {
+        std::fs::write(file, format!("{text}\nretention: {{}}\n"))?;
+    }
     let plan = session.command(&format!("backup expire --dry-run --output json --config {}", file.display()));
     let plan: Value = serde_json::from_str(&accepted(plan)?)?;
     let policy = plan["plan"]["policy"].as_str().context("a policy")?;

@@ -1,6 +1,6 @@
 //! Damage to the archive, and the commands that verify, repair, delete and test it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
@@ -80,32 +80,35 @@ impl World {
             FileKind::Record => &["catalog"],
         };
         let mut paths: Vec<PathBuf> = folders.iter().flat_map(|folder| self.archive_files(folder)).collect();
-        // without its first record, an archive can't be told from a folder with other files
-        paths.retain(|path| !path.ends_with("000000000001.json"));
         paths.retain(|path| self.damage.files.iter().all(|file| file.path != *path));
         let Some(path) = choose(paths, choice / 3) else { return Ok(()) };
         let Ok(original) = std::fs::read(&path) else { return Ok(()) };
 
-        let middle = original.len() / 2;
-        let shown = path.display();
-        if choice.is_multiple_of(3) || original.is_empty() {
-            self.shell.record(format!("rm {shown}"));
-            std::fs::remove_file(&path)?;
-        } else if choice % 3 == 1 {
-            let mut bytes = original.clone();
-            bytes[middle] ^= 1;
-            self.shell
-                .record(format!("printf '\\x{:02x}' | dd of={shown} bs=1 seek={middle} conv=notrunc", bytes[middle]));
-            std::fs::write(&path, bytes)?;
-        } else {
-            self.shell.record(format!("truncate -s {middle} {shown}"));
-            std::fs::write(&path, &original[..middle])?;
-        }
-
+        self.spoil(&path, &original, choice)?;
         self.damage.files.push(DamagedFile { kind, path, original, is_seen: false });
         self.damage.has_lost_record |= kind == FileKind::Record;
         self.damage.has_lost_index_file |= kind == FileKind::Index;
         self.check_after_damage(kind)
+    }
+
+    /// Does one of these three things to a file with this content.
+    pub(super) fn spoil(&self, path: &Path, original: &[u8], choice: usize) -> Result<()> {
+        let middle = original.len() / 2;
+        let shown = path.display();
+        if choice.is_multiple_of(3) || original.is_empty() {
+            self.shell.record(format!("rm {shown}"));
+            std::fs::remove_file(path)?;
+        } else if choice % 3 == 1 {
+            let mut bytes = original.to_vec();
+            bytes[middle] ^= 1;
+            self.shell
+                .record(format!("printf '\\x{:02x}' | dd of={shown} bs=1 seek={middle} conv=notrunc", bytes[middle]));
+            std::fs::write(path, bytes)?;
+        } else {
+            self.shell.record(format!("truncate -s {middle} {shown}"));
+            std::fs::write(path, &original[..middle])?;
+        }
+        Ok(())
     }
 
     /// Verifies, usually every byte; half of the time by a job if an agent runs.

@@ -181,8 +181,11 @@ impl Campaign {
                 executed.push(*step);
                 shell.record(format!("\n# step {}: {step}", executed.len()));
                 world.hold_before(*step)?;
+                let reachable = world.find_reachable_before(*step)?;
                 world.execute(*step)?;
                 world.check_after(*step)?;
+                world.check_still_reachable(reachable)?;
+                world.check_foreign_files()?;
                 world.check_holds()?;
                 world.migrate_after(*step)?;
                 world.copy_after(*step)?;

@@ -10,6 +10,9 @@ use crate::small_milvus::{DROPPED, FLUSHED, GROWING};
 /// Values of `etcd.rootPath`.
 const ROOTS: [&str; 3] = ["by-dev", "by-dev", "prod/milvus"];
 
+/// The least number of objects in a large segment.
+const MANY_OBJECTS: usize = 220;
+
 /// What happens to the last object of a flush.
 #[derive(Clone, Copy)]
 pub(super) enum Upload {
@@ -55,6 +58,17 @@ impl World {
         let again = growing.iter().copied().find(|id| self.model.was_flushed(*id));
         let id = again.or(choose(growing, choice)).unwrap_or_else(|| self.add_segment(&mut state, choice));
         self.finish_segment(&mut state, id, upload)?;
+        self.commit(state)
+    }
+
+    /// Flushes a new segment with so many objects that a record cannot name them all.
+    pub(super) fn flush_many(&mut self, choice: usize) -> Result<()> {
+        let mut state = self.model.current().clone();
+        let id = self.add_segment(&mut state, choice);
+        for _ in 0..MANY_OBJECTS + choice {
+            self.add_object(&mut state, id, LogKind::Insert, Upload::Complete)?;
+        }
+        self.finish_segment(&mut state, id, Upload::Complete)?;
         self.commit(state)
     }
 

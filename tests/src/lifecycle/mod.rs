@@ -8,7 +8,7 @@
 //! steps         the kinds of steps, their names, and the generator
 //! world         one installation, and what the test knows about it
 //!   milvus_steps, source_steps, backup_steps, archive_steps, keys   execute the steps
-//!   oracle, probe, pages                                        check the invariants
+//!   oracle, probe, pages, reachable, foreign_files              check the invariants
 //!   holds, replica, migration                                   hold points, copy and migrate the archive between steps
 //! model         the true keys and objects of every revision
 //! source        the store and Milvus's bucket
@@ -19,6 +19,7 @@
 mod archive_steps;
 mod backup_steps;
 mod campaign;
+mod foreign_files;
 mod holds;
 mod keys;
 mod listing;
@@ -29,6 +30,7 @@ mod oracle;
 mod pages;
 mod probe;
 mod program;
+mod reachable;
 mod replica;
 mod snapshot_file;
 mod source;

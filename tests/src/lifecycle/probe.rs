@@ -1,5 +1,7 @@
 //! Restores a point in time to a scratch folder, and compares keys and objects with the model.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, Result};
 
 use super::listing::Point;
@@ -23,6 +25,8 @@ pub(super) struct Restored {
     pub(super) content: StoreContent,
     /// The required objects that are missing or wrong. Empty except after `--partial`.
     pub(super) wrong_objects: Vec<String>,
+    /// The versions of the other required objects.
+    pub(super) right_objects: BTreeSet<u64>,
     pub(super) summary: String,
 }
 
@@ -67,7 +71,7 @@ impl World {
 
     fn restore_completely(&mut self, flags: &str) -> Result<Probe> {
         let probe = self.restore_to_scratch(flags)?;
-        if let Probe::Restored(Restored { point, state, content, wrong_objects, summary }) = &probe {
+        if let Probe::Restored(Restored { point, state, content, wrong_objects, summary, .. }) = &probe {
             let listing = &self.oracle.listing;
             require!(
                 wrong_objects.is_empty(),
@@ -81,13 +85,14 @@ impl World {
         Ok(probe)
     }
 
-    fn restore_to_scratch(&mut self, flags: &str) -> Result<Probe> {
+    /// Restores with these flags, each after a space.
+    pub(super) fn restore_to_scratch(&mut self, flags: &str) -> Result<Probe> {
         let scratch = self.shell.dir.join("scratch");
         let _ = std::fs::remove_dir_all(&scratch);
         std::fs::create_dir(&scratch)?;
         let targets = format!("--verbatim --to etcd-snapshot scratch/keys.db --to-bucket {}/bucket", scratch.display());
-        let outcome =
-            self.shell.run_unrecorded(&format!("backup restore --config eyrie.yaml -w json {targets}{flags}"))?;
+        let config = if flags.contains("--config") { "" } else { " --config eyrie.yaml" };
+        let outcome = self.shell.run_unrecorded(&format!("backup restore{config} -w json {targets}{flags}"))?;
         let report = &outcome.event("done")["done"];
         if outcome.code != 0 && !(flags.contains("--partial") && report.is_object()) {
             return Ok(Probe::Failed(outcome.summary));
@@ -107,15 +112,15 @@ impl World {
                 content.keys
             );
         };
-        let mut wrong_objects = Vec::new();
+        let (mut wrong_objects, mut right_objects) = (Vec::new(), BTreeSet::new());
         for object in state.required_objects() {
             match std::fs::read(scratch.join("bucket").join(&object.name)) {
-                Ok(bytes) if self.model.accepts(object, &bytes) => {}
+                Ok(bytes) if self.model.accepts(object, &bytes) => right_objects.extend([object.version]),
                 Ok(bytes) => wrong_objects.push(format!("`{}` for `{}`", bytes.escape_ascii(), object.text())),
                 Err(_) => wrong_objects.push(format!("nothing for `{}`", object.text())),
             }
         }
-        Ok(Probe::Restored(Restored { point, state, content, wrong_objects, summary }))
+        Ok(Probe::Restored(Restored { point, state, content, wrong_objects, right_objects, summary }))
     }
 
     fn listed_identities(&self) -> String {

@@ -17,6 +17,7 @@ pub(super) enum Action {
     DropCollection,
     Insert,
     Flush,
+    FlushMany,
     DeleteRows,
     CompactSegments,
     CollectGarbage,
@@ -47,6 +48,8 @@ pub(super) enum Action {
     DamageIndex,
     DamageMetadata,
     DamageRecord,
+    DamageLoneReplica,
+    AddForeignFile,
     Verify,
     Repair,
     Expire,
@@ -67,10 +70,11 @@ pub(super) enum Theme {
     Clock,
     Damage,
     Retention,
+    LargePacks,
 }
 
 /// Each action with its name, theme and weight.
-const ACTIONS: [(Action, &str, Theme, u64); 39] = [
+const ACTIONS: [(Action, &str, Theme, u64); 42] = [
     (Action::CreateCollection, "create-collection", Theme::Always, 2),
     (Action::DropCollection, "drop-collection", Theme::Always, 1),
     (Action::Insert, "insert", Theme::Always, 8),
@@ -110,6 +114,9 @@ const ACTIONS: [(Action, &str, Theme, u64); 39] = [
     (Action::DamageMetadata, "damage-metadata", Theme::Damage, 1),
     (Action::DamageRecord, "damage-record", Theme::Damage, 1),
     (Action::Repair, "repair", Theme::Damage, 6),
+    (Action::DamageLoneReplica, "damage-lone-replica", Theme::Damage, 2),
+    (Action::AddForeignFile, "add-foreign-file", Theme::Retention, 3),
+    (Action::FlushMany, "flush-many", Theme::LargePacks, 3),
 ];
 
 /// Further weights of actions that every history has.
@@ -117,7 +124,7 @@ const EMPHASES: [(Action, Theme, u64); 3] =
     [(Action::Verify, Theme::Retention, 5), (Action::Expire, Theme::Retention, 7), (Action::Verify, Theme::Damage, 2)];
 
 /// Each theme, with the percentage of histories that have it.
-const THEMES: [(Theme, u64); 9] = [
+const THEMES: [(Theme, u64); 10] = [
     (Theme::Objects, 50),
     (Theme::Source, 40),
     (Theme::Restores, 50),
@@ -127,6 +134,7 @@ const THEMES: [(Theme, u64); 9] = [
     (Theme::Clock, 30),
     (Theme::Damage, 40),
     (Theme::Retention, 50),
+    (Theme::LargePacks, 20),
 ];
 
 /// One step. Its text form is `NAME:CHOICE`, with a `+` at the end if it is hurried.
@@ -189,6 +197,12 @@ pub(super) fn format(steps: &[Step]) -> String {
 }
 
 impl Action {
+    /// Whether it runs a command that may change the archive.
+    pub(super) fn is_command(self) -> bool {
+        use Action::*;
+        matches!(self, Take | KillTake | StartTail | StartAgent | ChangeRecipients | Verify | Repair | Expire | Drill)
+    }
+
     fn is_write_of_milvus(self) -> bool {
         use Action::*;
         matches!(self, CreateCollection | Insert | Flush | DeleteRows | CompactSegments | FlushWithoutObject)
@@ -205,6 +219,7 @@ impl Situation {
             SetSourceBack => self.has_saved_source,
             Restore | Verify | Repair | Expire | RestoreLatest | Drill => self.has_archive,
             DamageObject | DamageIndex | DamageMetadata | DamageRecord | EmptySource => self.has_archive,
+            DamageLoneReplica | AddForeignFile => self.has_archive,
             _ => true,
         }
     }

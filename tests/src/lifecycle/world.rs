@@ -18,6 +18,10 @@ use super::source::{PASSWORD, Source};
 use super::steps::{Action, Step};
 use crate::ports;
 
+/// The policy that deletes the most.
+pub(super) const RETENTION: &str =
+    "retention: { fulls: [{ every: 1s, keep: 2s }], keep-last: 1, tail: 1m, min-age: 1s, superseded: 1s }";
+
 /// The ports of one history at a time.
 pub(super) struct Ports {
     client: u16,
@@ -76,6 +80,8 @@ pub(super) struct World {
     pub(super) replica: Listing,
     /// Whether a copy has met a damaged file of the archive.
     pub(super) has_copied_damage: bool,
+    /// The files of others among those of the archive.
+    pub(super) foreign_files: Vec<PathBuf>,
 }
 
 impl Ports {
@@ -113,6 +119,7 @@ impl World {
             held: Vec::new(),
             replica: Listing::default(),
             has_copied_damage: false,
+            foreign_files: Vec::new(),
         };
 
         world.shell.record(format!("mkdir bucket; printf {CONSOLE_TOKEN} > token; printf {PASSWORD} > password"));
@@ -136,6 +143,7 @@ impl World {
             Action::DropCollection => self.drop_collection(choice),
             Action::Insert => self.insert(choice),
             Action::Flush => self.flush(choice, Upload::Complete),
+            Action::FlushMany => self.flush_many(choice),
             Action::FlushWithoutObject => self.flush(choice, Upload::Missing),
             Action::FlushShortObject => self.flush(choice, Upload::Short),
             Action::DeleteRows => self.delete_rows(choice),
@@ -172,6 +180,8 @@ impl World {
             Action::DamageIndex => self.damage_file(FileKind::Index, choice),
             Action::DamageMetadata => self.damage_file(FileKind::Metadata, choice),
             Action::DamageRecord => self.damage_file(FileKind::Record, choice),
+            Action::DamageLoneReplica => self.damage_lone_replica(choice),
+            Action::AddForeignFile => self.add_foreign_file(choice),
             Action::Verify => self.verify(choice),
             Action::Repair => self.repair(),
             Action::Expire => self.expire(choice),
@@ -196,7 +206,7 @@ milvus: {{ bucket: {dir}/bucket{packs} }}
 archive: {{ url: {dir}/archive{format} }}
 state: {dir}/state
 tail: {{ segment-age-ms: {segment_age_ms} }}
-retention: {{ fulls: [{{ every: 1s, keep: 2s }}], keep-last: 1, tail: 1m, min-age: 1s, superseded: 1s }}
+{RETENTION}
 agent: {{ listen: \"127.0.0.1:{agent}\", healthy-lag-secs: 10, notify: [{{ command: [sh, -c, \"echo >> notices\"] }}],
   full: \"0 * * * *\", reconcile: never, verify: never, verify-data: never, expire: never{bucket_job} }}
 console: {{ listen: \"127.0.0.1:{console}\", admin-token: !file {dir}/token }}
@@ -232,7 +242,7 @@ console: {{ listen: \"127.0.0.1:{console}\", admin-token: !file {dir}/token }}
         self.writer.is_none() || self.can_be_archived()
     }
 
-    /// The files below a folder of the archive, sorted, without unfinished uploads.
+    /// The files below a folder of the archive, sorted, without unfinished uploads and those of others.
     pub(super) fn archive_files(&self, folder: &str) -> Vec<PathBuf> {
         let mut files = Vec::new();
         let mut folders = vec![self.shell.dir.join("archive").join(folder)];
@@ -243,6 +253,7 @@ console: {{ listen: \"127.0.0.1:{console}\", admin-token: !file {dir}/token }}
                 if is_folder { &mut folders } else { &mut files }.push(entry.path());
             }
         }
+        files.retain(|file| !self.foreign_files.contains(file));
         files.sort();
         files
     }

@@ -19,7 +19,7 @@ const FLAGS_OF: [(&str, &[&str]); 7] = [
     ("crates/milvus-backup/", &["milvus-backup"]),
     ("crates/cli/src/milvus_backup/", &["milvus-backup"]),
     ("crates/cli/src/mirror.rs", &["mirror"]),
-    ("crates/object-storage/", &["mirror"]),
+    ("crates/object-storage/", &["mirror", "backup"]),
     ("crates/archive/", &["backup"]),
     ("crates/backup/", &["backup", "agent", "serve"]),
     ("crates/cli/src/backup/", &["backup", "serve"]),

@@ -1,0 +1,189 @@
+//! Damage to an archive: how long it is remembered, and who notices it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use eyrie_tests::files::paths_below;
+use eyrie_tests::small_milvus::SmallMilvus;
+
+use crate::holds::SHORT_RETENTION;
+use crate::replicas::{keygen, restore};
+
+/// Objects of one segment, in one pack: more than a record names.
+const OBJECTS: u64 = 450;
+
+#[test]
+fn a_lost_pack_counts_with_all_its_objects_on_every_timeline_until_it_is_repaired() -> Result<()> {
+    let mut milvus = SmallMilvus::start()?;
+    milvus.flush_many(1, OBJECTS)?;
+    milvus.flush(999)?;
+    milvus.backup_ok("take")?;
+    milvus.backup_ok("restore --data-dir restored --to-bucket bucket")?;
+    fs::remove_file(only_file(&milvus.path("archive/packs"))?)?;
+    ensure!(milvus.backup("verify")?.code == 1);
+
+    // only the objects with the last names are still needed, and Milvus has lost them too
+    fs::rename(milvus.path("bucket"), milvus.path("away"))?;
+    fs::create_dir(milvus.path("bucket"))?;
+    milvus.start_store_on("restored")?;
+    milvus.collect_segment(1)?;
+    ensure!(milvus.backup("take")?.code != 0);
+    for line in ["check", "verify", "restore --timeline 2 --data-dir new --to-bucket ./new-bucket"] {
+        let outcome = milvus.backup(line)?;
+        ensure!(outcome.code != 0, "{line}: {outcome:?}");
+    }
+
+    fs::rename(milvus.path("away"), milvus.path("bucket"))?;
+    ensure!(milvus.backup("verify --repair")?.text.contains("452 damaged objects were copied again"));
+    milvus.backup_ok("take")?;
+    milvus.backup_ok("check")?;
+    restore(&milvus, "--at latest", &[999])
+}
+
+#[test]
+fn a_file_that_is_put_back_is_no_longer_damage() -> Result<()> {
+    for folder in ["packs", "full"] {
+        let milvus = SmallMilvus::start()?;
+        milvus.flush_many(1, OBJECTS)?;
+        milvus.backup_ok("take")?;
+        let file = only_file(&milvus.path("archive").join(folder))?;
+        fs::rename(&file, milvus.path("away"))?;
+        ensure!(milvus.backup("verify")?.code == 1 && milvus.backup("check")?.code != 0);
+
+        fs::rename(milvus.path("away"), &file)?;
+        milvus.backup_ok("restore --data-dir new --to-bucket ./new-bucket")?;
+        ensure!(paths_below(&milvus.path("new-bucket/insert_log"))?.len() as u64 == OBJECTS);
+        milvus.backup_ok("verify")?;
+        milvus.backup_ok("check")?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_damaged_first_record_is_repaired() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.configure(&format!("recipients: [{}]", keygen(&milvus)?))?;
+    milvus.flush(1)?;
+    milvus.backup_ok("take")?;
+    milvus.backup_ok("copy --to ./replica")?;
+    fs::write(milvus.path("archive/catalog/000000000001.json"), "other bytes")?;
+    restore(&milvus, "--identity key", &[1])?;
+    let found = milvus.backup("verify")?;
+    ensure!(found.code == 1 && found.text.contains("--repair"), "{found:?}");
+
+    milvus.backup_ok("verify --repair")?;
+    milvus.flush(2)?;
+    for line in ["take", "verify --read-data", "check", "copy --to ./replica"] {
+        let said = milvus.backup_ok(line)?;
+        ensure!(!said.contains("unknown recipient"), "{said}");
+    }
+    restore(&milvus, "--identity key", &[1, 2])
+}
+
+#[test]
+fn a_backup_that_continues_a_replica_keeps_what_was_copied_after_a_lost_record() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    let mut lost = PathBuf::new();
+    for segment in 1..=3 {
+        milvus.flush(segment)?;
+        milvus.backup_ok("take")?;
+        milvus.backup_ok("copy --to ./replica")?;
+        if segment == 1 {
+            let next = paths_below(&milvus.path("replica/catalog"))?.len() + 2;
+            lost = milvus.path(format!("replica/catalog/{next:012}.json"));
+        }
+    }
+    let revision = milvus.store.revision()?;
+    fs::remove_file(lost)?;
+
+    milvus.collect_segment(3)?;
+    milvus.compact()?;
+    milvus.backup_ok("take --archive ./replica --take-over --accept-damage")?;
+    restore(&milvus, &format!("--archive ./replica --timeline 1 --at {revision}"), &[1, 2, 3])
+}
+
+#[test]
+fn a_replica_that_is_behind_does_not_stand_in_with_another_point() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.configure(&format!("replicas: [{{name: far, archive: {}}}]", milvus.path("replica").display()))?;
+    milvus.flush(1)?;
+    for line in ["take", "hold good", "copy", "release good"] {
+        milvus.backup_ok(line)?;
+    }
+    milvus.flush(2)?;
+    for line in ["take", "hold good"] {
+        milvus.backup_ok(line)?;
+    }
+    for folder in ["full", "tail"] {
+        fs::remove_dir_all(milvus.path("archive").join(folder))?;
+    }
+
+    let refused = milvus.backup("restore --at good --data-dir new --to-bucket ./new-bucket")?;
+    ensure!(refused.code == 2 && refused.text.contains("full/0001/"), "{refused:?}");
+    let earlier = milvus.backup_ok("restore --data-dir new --to-bucket ./new-bucket")?;
+    ensure!(earlier.contains("is not the newest point in time"), "{earlier}");
+    Ok(())
+}
+
+#[test]
+fn a_point_is_not_called_complete_while_a_record_of_its_objects_is_lost() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.flush(1)?;
+    milvus.backup_ok("take")?;
+    milvus.backup_ok("take")?;
+    for record in paths_below(&milvus.path("archive/catalog"))? {
+        if fs::read_to_string(&record)?.contains("index/") {
+            fs::remove_file(record)?;
+        }
+    }
+    ["index", "objects"].iter().try_for_each(|folder| fs::remove_dir_all(milvus.path("archive").join(folder)))?;
+
+    for line in ["list", "verify --no-record", "check"] {
+        let outcome = milvus.backup(line)?;
+        ensure!(outcome.code != 0 && !outcome.text.contains(", can be restored completely"), "{line}: {outcome:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_lost_record_does_not_bring_back_a_policy_that_keeps_less() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.flush(1)?;
+    for policy in [SHORT_RETENTION, "retention: {tail: 300d}"] {
+        milvus.configure(policy)?;
+        milvus.backup_ok("take")?;
+    }
+    let has_policy = |path: &PathBuf| fs::read_to_string(path).is_ok_and(|record| record.contains("300d"));
+    fs::remove_file(paths_below(&milvus.path("archive/catalog"))?.into_iter().find(has_policy).context("its record")?)?;
+
+    milvus.configure("")?;
+    milvus.backup_ok("take --accept-damage")?;
+    let plan = milvus.backup_ok("expire --dry-run")?;
+    ensure!(plan.contains("none was chosen"), "{plan}");
+    Ok(())
+}
+
+#[test]
+fn check_and_take_notice_files_that_are_gone() -> Result<()> {
+    for folder in ["objects", "index", "full"] {
+        let milvus = SmallMilvus::start()?;
+        milvus.flush(1)?;
+        milvus.backup_ok("take")?;
+        fs::remove_dir_all(milvus.path("archive").join(folder))?;
+        let checked = milvus.backup("check")?;
+        ensure!(checked.code != 0 && checked.text.contains("verify --repair"), "{folder}: {checked:?}");
+
+        milvus.flush(2)?;
+        if milvus.backup("take")?.code == 0 {
+            restore(&milvus, "--at latest", &[1, 2]).context(folder)?;
+        }
+    }
+    Ok(())
+}
+
+fn only_file(folder: &Path) -> Result<PathBuf> {
+    let mut files = paths_below(folder)?;
+    ensure!(files.len() == 1, "{files:?}");
+    Ok(files.remove(0))
+}
