@@ -81,6 +81,7 @@ impl Catalog {
     }
 
     fn fold_body(&mut self, record: &Record, link: Link) {
+        // Long because it is a table.
         let (seq, at_ms, lived) = (record.seq, record.at_ms, self.lived);
         match &record.what {
             RecordBody::Opened(_) | RecordBody::Migrated(_) => {}

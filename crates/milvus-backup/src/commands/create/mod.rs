@@ -186,10 +186,7 @@ pub async fn create(clients: &Clients, settings: &Settings, options: &Options, r
         reporter.info(format!("skipping {name}: it is an external collection, whose rows are not stored in Milvus"));
     }
     let is_export = options.format.is_export(milvus, settings, options).await?;
-    if store.bucket().has_any(&format!("{name}/")).await.is_err_and(|error| error.is_missing_bucket()) {
-        reporter.info(format!("creating the bucket of {}", store.bucket()));
-        store.bucket().create_bucket().await?;
-    }
+    create_missing_bucket(store.bucket(), &name, reporter).await?;
     let base = if options.incremental { base(store, &options.recipients, reporter).await? } else { None };
     let counted = counted_in(base.as_ref(), store).await;
     let extra = match options.index_extra {
@@ -251,6 +248,14 @@ pub async fn create(clients: &Clients, settings: &Settings, options: &Options, r
     let copied = done.iter().fold((0, 0), |sum, done| (sum.0 + done.copied.0, sum.1 + done.copied.1));
     let (kept, held) = done.iter().fold((0, 0), |sum, done| (sum.0 + done.kept, sum.1 + done.held));
     Ok(Created { name, info, failed, copied, kept, held })
+}
+
+async fn create_missing_bucket(bucket: &Bucket, name: &BackupName, reporter: &Reporter) -> Result<()> {
+    if bucket.has_any(&format!("{name}/")).await.is_err_and(|error| error.is_missing_bucket()) {
+        reporter.info(format!("creating the bucket of {bucket}"));
+        bucket.create_bucket().await?;
+    }
+    Ok(())
 }
 
 fn failed_collection((name, why): (CollectionName, Error)) -> FailedCollection {
