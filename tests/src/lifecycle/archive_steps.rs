@@ -164,11 +164,18 @@ impl World {
         Ok(())
     }
 
-    /// Restores without `--at`, to a scratch folder.
+    /// Restores without `--at`, to a scratch folder. After the loss of all collections, that is the last point before it.
     pub(super) fn restore_latest(&mut self) -> Result<()> {
         self.refresh_listing()?;
         let expected = self.oracle.listing.newest_complete();
         let probe = self.probe_latest()?;
+        let is_before_loss = match (&probe, expected) {
+            (Probe::Restored(restored), Some(newest)) if restored.point < newest => {
+                matches!(self.probe(newest)?, Probe::Restored(newest) if newest.state.collections.is_empty())
+                    && !restored.state.collections.is_empty()
+            }
+            _ => false,
+        };
         self.refresh_listing()?;
         let listing = &self.oracle.listing;
 
@@ -177,7 +184,7 @@ impl World {
                 let summary = &restored.summary;
                 let is_newest = Some(restored.point) >= expected;
                 require!(
-                    is_newest || !self.damage.is_all_seen(),
+                    is_newest || is_before_loss || !self.damage.is_all_seen(),
                     "latest is not the newest point",
                     "{summary}{listing}"
                 );
