@@ -44,6 +44,11 @@ impl OpenCalls {
         self.0.push((call, tokio::spawn(async move { (work.await, Instant::now()) })));
     }
 
+    /// How many were begun.
+    pub fn count(&self) -> usize {
+        self.0.len()
+    }
+
     /// Calls that have ended already.
     pub fn ended(&self) -> Vec<&'static str> {
         self.0.iter().filter(|(_, task)| task.is_finished()).map(|(call, _)| *call).collect()

@@ -303,16 +303,23 @@ fn calls_without_quorum_end() -> Result<()> {
         }
         let endpoint = cluster.members[survivor].endpoint();
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+        let place = &cluster.members[survivor].setup.place;
+        let before = count_calls(place, &endpoint);
         let calls = runtime.block_on(open_calls::without_quorum(&endpoint))?;
         let mut gateway = Client::start(curl(&endpoint, "kv/put", r#"{"key":"YQ=="}"#))?;
-        std::thread::sleep(Duration::from_millis(500));
+        // A call that has not arrived is not waiting. One more comes through the gateway.
+        let has_all = || count_calls(place, &endpoint) > before + calls.count();
+        ensure!(wait_until(RESUME_LIMIT, has_all), "not all calls have arrived");
+
         let refused = calls.ended();
         println!("answered at once: {refused:?}");
         cluster.members[survivor].signal(Signal::TERM)?;
         let (mut waited, all) = (0, runtime.block_on(calls.end(RESUME_LIMIT))?);
         for Ended { call, status, .. } in all.iter().filter(|ended| !refused.contains(&ended.call)) {
             println!("{call}: {status}");
-            ensure!(status.code() == Code::Unavailable, "{call}: {status:?}");
+            // this answer needs no quorum, and may still be on its way
+            let is_refusal = *call == "member update" && status.code() == Code::NotFound;
+            ensure!(status.code() == Code::Unavailable || is_refusal, "{call}: {status:?}");
             waited += 1;
         }
         ensure!(waited > 8, "hardly any call waited: {all:?}");
@@ -324,6 +331,13 @@ fn calls_without_quorum_end() -> Result<()> {
         cluster.wait_ready()?;
     }
     Ok(())
+}
+
+/// The calls that a member has begun to handle.
+fn count_calls(place: &Place, endpoint: &str) -> usize {
+    let page = place.get(&format!("http://{endpoint}/metrics")).unwrap_or_default();
+    let counters = page.lines().filter(|line| line.starts_with("grpc_server_started_total"));
+    counters.filter_map(|line| line.rsplit(' ').next()?.parse::<usize>().ok()).sum()
 }
 
 /// A request to the JSON gateway; after a single answer the HTTP status stands in a line of its own.
