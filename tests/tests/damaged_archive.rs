@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use eyrie_tests::files::paths_below;
 use eyrie_tests::small_milvus::SmallMilvus;
 
-use crate::holds::SHORT_RETENTION;
+use crate::holds::{SHORT_RETENTION, snapshot_with};
 use crate::replicas::{keygen, restore};
 
 /// Objects of one segment, in one pack: more than a record names.
@@ -83,6 +83,37 @@ fn a_damaged_first_record_is_repaired() -> Result<()> {
 
 #[test]
 fn a_backup_that_continues_a_replica_keeps_what_was_copied_after_a_lost_record() -> Result<()> {
+    let (milvus, revision) = lose_record_of_replica()?;
+    milvus.backup_ok("take --archive ./replica --take-over --accept-damage")?;
+    restore(&milvus, &format!("--archive ./replica --timeline 1 --at {revision}"), &[1, 2, 3])
+}
+
+#[test]
+fn a_copy_does_not_drop_revisions_that_only_the_damaged_replica_has() -> Result<()> {
+    let (milvus, revision) = lose_record_of_replica()?;
+    snapshot_with(&milvus, 4)?;
+    for line in ["verify --read-data", &format!("forget --at {revision}")] {
+        milvus.backup_ok(line)?;
+    }
+    ensure!(milvus.backup(&format!("restore --at {revision} --dry-run --data-dir new --to-bucket ./new"))?.code != 0);
+
+    let refused = milvus.backup("copy --to ./replica --accept-damage")?;
+    ensure!(refused.code != 0 && refused.text.contains("which the origin no longer has"), "{refused:?}");
+    restore(&milvus, &format!("--archive ./replica --at {revision}"), &[1, 2, 3])
+}
+
+#[test]
+fn a_copy_continues_after_a_lost_record_while_the_origin_has_everything() -> Result<()> {
+    let (milvus, revision) = lose_record_of_replica()?;
+    let found = milvus.backup("verify --archive ./replica --repair")?;
+    ensure!(found.code == 1 && found.text.contains("copy --accept-damage"), "{found:?}");
+
+    milvus.backup_ok("copy --to ./replica --accept-damage")?;
+    restore(&milvus, &format!("--archive ./replica --at {revision}"), &[1, 2, 3])
+}
+
+/// Three copies, of which the second has lost a record. Milvus then drops what the third has, whose revision is returned.
+fn lose_record_of_replica() -> Result<(SmallMilvus, i64)> {
     let milvus = SmallMilvus::start()?;
     let mut lost = PathBuf::new();
     for segment in 1..=3 {
@@ -99,8 +130,45 @@ fn a_backup_that_continues_a_replica_keeps_what_was_copied_after_a_lost_record()
 
     milvus.collect_segment(3)?;
     milvus.compact()?;
-    milvus.backup_ok("take --archive ./replica --take-over --accept-damage")?;
-    restore(&milvus, &format!("--archive ./replica --timeline 1 --at {revision}"), &[1, 2, 3])
+    Ok((milvus, revision))
+}
+
+#[test]
+fn a_replica_that_stands_in_for_latest_says_that_the_archive_had_a_newer_point() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.configure(&format!("replicas: [{{name: far, archive: {}}}]", milvus.path("replica").display()))?;
+    snapshot_with(&milvus, 1)?;
+    let second = snapshot_with(&milvus, 2)?;
+    milvus.backup_ok("copy")?;
+    snapshot_with(&milvus, 3)?;
+
+    // the archive no longer has the second snapshot, and has lost the third
+    for line in ["verify --read-data", &format!("forget --at {second}")] {
+        milvus.backup_ok(line)?;
+    }
+    fs::remove_file(paths_below(&milvus.path("archive/full"))?.into_iter().max().context("a snapshot")?)?;
+
+    let said = milvus.backup_ok("restore --data-dir new --to-bucket ./new-bucket")?;
+    ensure!(said.contains("restored from its replica") && said.contains("is not the newest point in time"), "{said}");
+    Ok(())
+}
+
+#[test]
+fn a_replica_that_is_behind_is_named_if_it_is_complete_and_the_restore_is_not() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    milvus.configure(&format!("replicas: [{{name: far, archive: {}}}]", milvus.path("replica").display()))?;
+    milvus.flush(1)?;
+    for line in ["take", "copy"] {
+        milvus.backup_ok(line)?;
+    }
+    milvus.flush(2)?;
+    milvus.backup_ok("take")?;
+    fs::remove_dir_all(milvus.path("archive/objects"))?;
+    ensure!(milvus.backup("verify")?.code == 1);
+
+    let partial = milvus.backup("restore --partial --data-dir new --to-bucket ./new-bucket")?;
+    ensure!(partial.text.contains("a replica MAY HAVE ROWS that this restore lacks"), "{partial:?}");
+    Ok(())
 }
 
 #[test]

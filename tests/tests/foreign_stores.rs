@@ -47,8 +47,11 @@ fn every_reading_command_uses_the_archive_as_it_was_before_an_attack() -> Result
     let milvus = SmallMilvus::start()?;
     let server = start_server(&milvus, Product::Minio)?;
     let enable = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-    server.request("PUT", &format!("{BUCKET}?versioning="), &["-d", enable])?;
     milvus.configure_archive(&server.settings("archive"), &format!("recipients: [{}]", keygen(&milvus)?))?;
+    let too_early = "list --as-of 2020-01-01T00:00:00Z";
+    ensure!(milvus.backup(too_early)?.text.contains("has never kept versions"));
+    server.request("PUT", &format!("{BUCKET}?versioning="), &["-d", enable])?;
+    ensure!(milvus.backup(too_early)?.text.contains("no archive at that time"));
     for segment in [1, 2] {
         milvus.flush(segment)?;
         milvus.backup_ok("take")?;

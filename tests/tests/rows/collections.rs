@@ -118,6 +118,23 @@ fn damage_is_refused_and_a_partial_export_says_where_it_ends() -> Result<()> {
 }
 
 #[test]
+fn a_partial_export_has_the_writes_after_a_damaged_file() -> Result<()> {
+    let mut queue = start()?;
+    let mut second_file = None;
+    for key in [1, 2, 3] {
+        insert(&mut queue, DEFAULT_PARTITION, &[key], Vec::new())?;
+        queue.take_ok()?;
+        second_file = if key == 2 { row_files(&queue).pop() } else { second_file };
+    }
+    std::fs::remove_file(second_file.context("a file of the row log")?)?;
+
+    let (plan, found) = export(&queue, "partial", "--partial")?;
+    ensure!(plan.contains("WARNING: default.birds:"), "{plan}");
+    ensure!(found["100"] == json!(["int64", 1, 3]), "{found}");
+    Ok(())
+}
+
+#[test]
 fn messages_that_the_queue_dropped_unread_are_not_claimed() -> Result<()> {
     let mut queue = start()?;
     insert(&mut queue, DEFAULT_PARTITION, &[1], Vec::new())?;

@@ -7,7 +7,31 @@ use crate::{
     codec,
     ids::Sha256,
     record::Position,
+    spans::subtract,
 };
+
+/// Checks that a replica that has lost a record can do without what it has copied since. A round copies that again, as
+/// far as the origin still has it.
+///
+/// # Errors
+/// [`ErrorKind::Occupied`] if those copies are the only ones of any revision.
+pub fn check_stranded_copies(origin: &Catalog, replica: &Catalog) -> Result<(), Error> {
+    let Some(with_copies) = replica.with_stranded_copies() else { return Ok(()) };
+    for line in with_copies.timelines() {
+        let runs_in = |other: &Catalog| other.timeline(line.id).map(|line| other.runs(line)).unwrap_or_default();
+        let elsewhere = runs_in(origin).into_iter().chain(runs_in(replica));
+        let Some(run) = subtract(with_copies.runs(line), elsewhere).into_iter().next() else { continue };
+
+        let what = format!(
+            "it has lost a record, and a further copy would drop revisions {} to {} of timeline {}, which the origin no \
+             longer has",
+            run.from, run.to, line.id
+        );
+        let next = "keep it: a restore from it still gives them. Choose an empty bucket or folder for a new replica";
+        return Err(Error::new(ErrorKind::Occupied, what).advise(next));
+    }
+    Ok(())
+}
 
 /// Checks that a round may copy `origin` to `replica`.
 ///

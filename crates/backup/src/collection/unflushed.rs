@@ -113,7 +113,7 @@ impl Reader<'_> {
         let cut = self.cut_of(instance, until).await?;
         let wanted = collections.iter().map(id_of).collect();
 
-        let mut catalog = self.catalog.clone();
+        let mut catalog = if self.partial { self.catalog.clone().skipping_row_gaps() } else { self.catalog.clone() };
         let conversion = loop {
             let Selected { rows, gap, is_damaged } = self.select(&catalog, instance, cut, &wanted).await?;
             if is_damaged && !self.partial {

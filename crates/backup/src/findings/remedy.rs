@@ -58,7 +58,7 @@ pub enum Remedy {
     RecordBinlogDamage,
     /// Restore a collection without the binlogs that the archive lacks for this reason.
     SkipMissingBinlogs(Option<MissingData>),
-    /// Restore a collection with the writes before a damaged file of the row log.
+    /// Restore a collection without the writes in a damaged file of the row log.
     SkipDamagedWrites,
     /// Restore a collection under this name, instead of replacing one.
     RestoreBeside(String),

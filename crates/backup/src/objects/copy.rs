@@ -164,7 +164,7 @@ impl Copier {
             source,
             len: written.len,
             sha256: content.sha256,
-            crc32c: Some(written.crc32c),
+            crc32c: written.crc32c,
             blocks: written.blocks,
             stored,
         })

@@ -86,7 +86,7 @@ impl Finding for Remedy {
             ),
             Self::SkipMissingBinlogs(lack) => renderer.skip_missing_binlogs(lack.as_ref()),
             Self::SkipDamagedWrites => {
-                format!("for the writes before that file, run {}", renderer.repeat_collection_in_part())
+                format!("for the writes in all other files, run {}", renderer.repeat_collection_in_part())
             }
             Self::RestoreBeside(name) => {
                 format!("to restore beside it, run {}", typed.without(&["--replace"]).with(&["--as", name]))

@@ -2,7 +2,6 @@
 
 use eyrie_archive::{StoredPath, names};
 use eyrie_milvus::ObjectRoot;
-use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use futures::StreamExt;
 
@@ -49,10 +48,7 @@ pub(crate) async fn check_unused(archive: &Bucket, is_shard: bool) -> Result<()>
 }
 
 async fn list_first(archive: &Bucket, folder: &str, count: usize) -> Result<Vec<eyrie_object_storage::bucket::Entry>> {
-    match catalog::collect_listing(|| archive.list(folder).take(count)).await {
-        Err(error) if error.is_not_found() => Ok(Vec::new()),
-        listed => Ok(listed?),
-    }
+    Ok(catalog::collect_listing(|| archive.list_if_any(folder).take(count)).await?)
 }
 
 /// A name in this folder that a backup could have written.
@@ -65,8 +61,5 @@ async fn find_remains(archive: &Bucket, folder: &str) -> Result<Option<StoredPat
 }
 
 async fn has_snapshot_file(archive: &Bucket) -> Result<bool> {
-    match catalog::collect_listing(|| archive.list(names::FULL).take(1)).await {
-        Err(error) if error.kind == storage::ErrorKind::NotFound => Ok(false),
-        first => Ok(!first?.is_empty()),
-    }
+    Ok(!list_first(archive, names::FULL, 1).await?.is_empty())
 }

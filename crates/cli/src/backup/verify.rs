@@ -416,6 +416,17 @@ fn conclusion(report: &Report, repair: Option<&str>, has_copies: bool, advisor: 
         || (has_copies && report.damaged_files > 0);
     let next = if is_repairable && let Some(repair) = repair {
         repair.into()
+    } else if report.has_lost_records {
+        let command = if report.is_replica {
+            "`eyrie backup copy --accept-damage` on its origin".into()
+        } else {
+            advisor.command("take --accept-damage")
+        };
+        format!(
+            "a lost record cannot be repaired. Put it back from a copy of the bucket, or continue without it: {command}. {} \
+             shows what can be restored",
+            advisor.command("list")
+        )
     } else if report.is_newest_restorable() {
         format!("run {} to see what can be restored", advisor.command("list"))
     } else if report.is_replica {

@@ -32,7 +32,7 @@ pub struct Copied {
     pub len: u64,
     /// Hash of the content. `None` only for server-side copies with [`CopyCheck::Length`].
     pub hash: Option<[u8; 32]>,
-    /// CRC-32C of the content, if it was hashed.
+    /// CRC-32C of the content, if it was hashed with [`Hash::Sha256WithBlocks`].
     pub crc32c: Option<u32>,
     /// Hashes of its blocks, if it was hashed with [`Hash::Sha256WithBlocks`].
     pub blocks: Option<Blocks>,
@@ -117,7 +117,8 @@ impl Bucket {
                 CopyCheck::Length | CopyCheck::Streamed => None,
                 CopyCheck::Hash => Some(self.read_back(to, hash).await?),
             };
-            let (hash, crc32c) = read.as_ref().map(|read| (read.hash, read.crc32c)).unzip();
+            let hash = read.as_ref().map(|read| read.hash);
+            let crc32c = read.as_ref().and_then(|read| read.crc32c);
             let blocks = read.and_then(|read| read.blocks);
             return Ok(Copied { len, hash, crc32c, blocks, server_side: true, stat });
         }
@@ -128,7 +129,7 @@ impl Bucket {
         Ok(Copied {
             len: written.len,
             hash: Some(written.hash),
-            crc32c: Some(written.crc32c),
+            crc32c: written.crc32c,
             blocks: written.blocks,
             server_side: false,
             stat,

@@ -10,7 +10,7 @@ use super::write::Written;
 pub enum Hash {
     /// SHA-256, which standard tools can verify.
     Sha256,
-    /// SHA-256, and beside it the hashes of blocks of this many bytes.
+    /// SHA-256, and beside it a CRC-32C and the hashes of blocks of this many bytes.
     Sha256WithBlocks(u64),
     /// BLAKE3, several times faster on processors without SHA-256 instructions.
     Blake3,
@@ -30,7 +30,7 @@ impl Hash {
             Self::Blake3 => State::Blake3(Box::default()),
         };
         let blocks = if let Self::Sha256WithBlocks(len) = self { Some(BlockHasher::new(len)) } else { None };
-        Hasher { state, len: 0, crc32c: 0, blocks }
+        Hasher { state, len: 0, crc32c: blocks.is_some().then_some(0), blocks }
     }
 }
 
@@ -46,7 +46,7 @@ pub fn crc32c_append(sum: u32, bytes: &[u8]) -> u32 {
 pub(crate) struct Hasher {
     state: State,
     len: u64,
-    crc32c: u32,
+    crc32c: Option<u32>,
     blocks: Option<BlockHasher>,
 }
 
@@ -58,14 +58,14 @@ enum State {
 }
 
 impl Hasher {
-    /// Computes only length and checksum; the hash is zeros.
+    /// Computes only the length; the hash is zeros.
     pub(crate) fn without_hash() -> Self {
-        Self { state: State::None, len: 0, crc32c: 0, blocks: None }
+        Self { state: State::None, len: 0, crc32c: None, blocks: None }
     }
 
     pub(crate) fn update(&mut self, bytes: &[u8]) {
         self.len += bytes.len() as u64;
-        self.crc32c = crc32c_append(self.crc32c, bytes);
+        self.crc32c = self.crc32c.map(|sum| crc32c_append(sum, bytes));
         self.blocks.iter_mut().for_each(|blocks| blocks.update(bytes));
         match &mut self.state {
             State::Sha256(hasher) => hasher.update(bytes),

@@ -19,6 +19,7 @@ mod copy;
 mod delete;
 pub(crate) mod hash;
 mod missing;
+mod part_buffers;
 mod rate_limit;
 mod read;
 pub(crate) mod retry;
@@ -90,6 +91,7 @@ pub(crate) struct Shared {
     meter: Option<Arc<AtomicU64>>,
     /// Whether the store enforces create-if-absent; set by the first check.
     conditional: OnceCell<bool>,
+    is_earlier_state: bool,
 }
 
 impl Shared {
@@ -138,8 +140,14 @@ impl Bucket {
             requests: config.requests_per_sec.map(RateLimiter::new),
             meter: None,
             conditional: OnceCell::new(),
+            is_earlier_state: config.as_of.is_some(),
         };
         Self { shared: Arc::new(shared), prefix: String::new(), any_name: false, substitutes: Arc::default() }
+    }
+
+    /// Whether it shows a versioned bucket as it was at an earlier time.
+    pub fn is_earlier_state(&self) -> bool {
+        self.shared.is_earlier_state
     }
 
     /// Returns a bucket for the objects under `prefix`.
@@ -195,6 +203,7 @@ impl Bucket {
     fn changed(&self, change: impl FnOnce(&mut Shared)) -> Self {
         let s = &self.shared;
         let mut shared = Shared {
+            is_earlier_state: s.is_earlier_state,
             body: s.body.clone(),
             place: s.place.clone(),
             retry: s.retry,
@@ -268,6 +277,11 @@ impl Bucket {
     /// The order depends on the store. A listing can be stale and, if it ends with an error, incomplete.
     pub fn list(&self, prefix: &str) -> BoxStream<'static, Result<Entry>> {
         self.list_with_desktop_files(prefix).try_filter(|entry| std::future::ready(!entry.is_desktop_file())).boxed()
+    }
+
+    /// Like [`Bucket::list`], but a folder or bucket that does not exist is empty.
+    pub fn list_if_any(&self, prefix: &str) -> BoxStream<'static, Result<Entry>> {
+        self.list(prefix).filter(|entry| std::future::ready(!entry.as_ref().is_err_and(Error::is_not_found))).boxed()
     }
 
     /// Like [`Bucket::list`], but includes the files of file managers: to empty a folder, or to know what another

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use eyrie_archive::index::Blocks;
 use futures::{Stream, StreamExt, TryStreamExt};
 
 use super::Bucket;
 use super::hash::{Hash, Hasher};
+use super::part_buffers::PartBuffers;
 use super::retry::{Budget, within};
 use crate::ids;
 use crate::key::Key;
@@ -38,8 +39,8 @@ pub struct Written {
     pub len: u64,
     /// Hash of the content.
     pub hash: [u8; 32],
-    /// CRC-32C of the content.
-    pub crc32c: u32,
+    /// CRC-32C of the content, with [`Hash::Sha256WithBlocks`].
+    pub crc32c: Option<u32>,
     /// Hashes of its blocks, with [`Hash::Sha256WithBlocks`].
     pub blocks: Option<Blocks>,
 }
@@ -271,7 +272,8 @@ struct StreamWriter<'a> {
     key: Key,
     expected: Option<u64>,
     part_len: usize,
-    gathered: BytesMut,
+    buffers: PartBuffers,
+    gathered: Vec<u8>,
     parts: Option<Box<dyn Parts>>,
     hash: Hasher,
     len: u64,
@@ -280,10 +282,9 @@ struct StreamWriter<'a> {
 impl<'a> StreamWriter<'a> {
     fn new(bucket: &'a Bucket, shown: &'a str, key: Key, expected: Option<u64>, hash: Hasher) -> Self {
         let part_len = part_len(bucket.shared.body.part_len(), expected);
-        let room = expected.map_or(0, |len| part_len.min(usize::try_from(len).unwrap_or(part_len)));
-        // Untouched pages of this allocation use no memory.
-        let gathered = BytesMut::with_capacity(room);
-        Self { bucket, shown, key, expected, part_len, gathered, parts: None, hash, len: 0 }
+        let small_len = expected.and_then(|len| usize::try_from(len).ok()).filter(|len| *len <= BUFFER_BYTES);
+        let (buffers, gathered) = (PartBuffers::join(), Vec::with_capacity(small_len.unwrap_or(0)));
+        Self { bucket, shown, key, expected, part_len, buffers, gathered, parts: None, hash, len: 0 }
     }
 
     #[boxed]
@@ -300,17 +301,23 @@ impl<'a> StreamWriter<'a> {
                 continue;
             }
             let piece = bytes.split_to(bytes.len().min(self.part_len - self.gathered.len()));
-            if self.len > BUFFER_BYTES as u64 && self.gathered.len() + piece.len() > self.gathered.capacity() {
-                // Takes back the buffer of a part that was sent. Growing step by step would copy each part again.
-                self.gathered.reserve(self.part_len - self.gathered.len());
+            let is_large = self.expected.unwrap_or(self.len) > BUFFER_BYTES as u64;
+            if is_large && self.gathered.capacity() < self.part_len {
+                // Growing step by step would copy each part again.
+                let begun = std::mem::replace(&mut self.gathered, self.buffers.take(self.part_len));
+                self.gathered.extend_from_slice(&begun);
             }
             self.gathered.extend_from_slice(&piece);
             if self.gathered.len() == self.part_len {
-                let part = self.gathered.split().freeze();
+                let part = self.take_gathered();
                 self.send_part(part).await?;
             }
         }
         Ok(())
+    }
+
+    fn take_gathered(&mut self) -> Bytes {
+        self.buffers.lend(std::mem::take(&mut self.gathered))
     }
 
     /// Uploads a part and hashes it concurrently. The first part starts the upload.
@@ -344,7 +351,7 @@ impl<'a> StreamWriter<'a> {
             return Err(self.fail(fault).await);
         }
         if self.parts.is_none() {
-            let whole = self.gathered.split().freeze();
+            let whole = self.take_gathered();
             let hashing = hashed(self.hash.clone(), whole.clone());
             let (put, hash) = futures::join!(self.bucket.put(self.shown, whole), hashing);
             put?;
@@ -352,7 +359,7 @@ impl<'a> StreamWriter<'a> {
             return Ok(hash.finish());
         }
         if !self.gathered.is_empty() {
-            let part = self.gathered.split().freeze();
+            let part = self.take_gathered();
             self.send_part(part).await?;
         }
         let time_limit = self.time_limit();

@@ -57,15 +57,16 @@ where
     let cause = move |error: Error| {
         source_error.lock().unwrap_or_else(PoisonError::into_inner).take().unwrap_or_else(|| E::from(error))
     };
-    let outer: Box<dyn Read + Send> = if encoding.age {
+    let content = if encoding.age {
         let (stored, key) = unlock(stored, keys).await.map_err(&cause)?;
-        Box::new(Payload::new(stored, key))
+        Content::Chunks(Box::new(Payload::new(stored, key)))
     } else {
-        Box::new(stored)
+        Content::Reader(Box::new(stored))
     };
 
     tokio::task::spawn_blocking(move || {
-        let sent = decompressed(outer, encoding).and_then(|plain| send_blocks(plain, limit, &plain_sender));
+        let plain = if encoding.zstd { content.decompress() } else { Ok(content) };
+        let sent = plain.and_then(|plain| send_blocks(plain, limit, &plain_sender));
         if let Err(error) = sent {
             let _ = plain_sender.blocking_send(Err(cause(error)));
         }
@@ -95,24 +96,52 @@ async fn unlock<E: Send + 'static>(
     }
 }
 
-fn decompressed(outer: Box<dyn Read + Send>, encoding: Encoding) -> Result<Box<dyn Read + Send>> {
-    if !encoding.zstd {
-        return Ok(outer);
+/// The bytes inside the outer layers of a file.
+enum Content<E> {
+    /// They are decrypted without a further copy.
+    Chunks(Box<Payload<StoredReader<E>>>),
+    Reader(Box<dyn Read + Send>),
+}
+
+impl<E: Send + 'static> Content<E> {
+    fn decompress(self) -> Result<Self> {
+        let compressed: Box<dyn Read + Send> = match self {
+            Self::Chunks(payload) => payload,
+            Self::Reader(reader) => reader,
+        };
+        let mut decoder = zstd::stream::read::Decoder::new(compressed).map_err(failed)?;
+        decoder.set_parameter(DParameter::WindowLogMax(ZSTD_WINDOW_LOG_MAX)).map_err(failed)?;
+        Ok(Self::Reader(Box::new(decoder)))
     }
-    let mut decoder = zstd::stream::read::Decoder::new(outer).map_err(failed)?;
-    decoder.set_parameter(DParameter::WindowLogMax(ZSTD_WINDOW_LOG_MAX)).map_err(failed)?;
-    Ok(Box::new(decoder))
+
+    /// The next `len` bytes, rounded up to a whole chunk; fewer only at the end.
+    fn read_block(&mut self, len: usize) -> io::Result<Vec<u8>> {
+        let mut block = Vec::new();
+        match self {
+            Self::Chunks(payload) => payload.append_chunks(&mut block, len)?,
+            Self::Reader(reader) => {
+                block.reserve_exact(len);
+                reader.take(len as u64).read_to_end(&mut block)?;
+            }
+        }
+        if block.len() < len {
+            block.shrink_to_fit();
+        }
+        Ok(block)
+    }
 }
 
 /// Sends all blocks. Ends early without an error if the receiver is dropped.
-fn send_blocks<E>(mut plain: impl Read, limit: u64, blocks: &mpsc::Sender<Result<Bytes, E>>) -> Result<()> {
+fn send_blocks<E: Send + 'static>(
+    mut plain: Content<E>,
+    limit: u64,
+    blocks: &mpsc::Sender<Result<Bytes, E>>,
+) -> Result<()> {
     let mut total = 0;
     loop {
         // one byte beyond the limit shows that the data is too long
         let room = (limit - total).saturating_add(1).min(SEAL_BLOCK_BYTES as u64);
-        let mut block = Vec::with_capacity(room as usize);
-        plain.by_ref().take(room).read_to_end(&mut block).map_err(damaged)?;
-        block.shrink_to_fit();
+        let block = plain.read_block(room as usize).map_err(damaged)?;
 
         total += block.len() as u64;
         if total > limit {

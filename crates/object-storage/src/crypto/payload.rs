@@ -107,7 +107,7 @@ impl<R: BufRead> Payload<R> {
 
     /// Reads the chunks that follow a header.
     pub(super) fn new(stored: R, key: LessSafeKey) -> Self {
-        Self { stored, key, next: Some(0), chunk: Vec::with_capacity(CHUNK_LEN), unread: 0..0 }
+        Self { stored, key, next: Some(0), chunk: Vec::new(), unread: 0..0 }
     }
 
     /// The key of the chunks.
@@ -115,25 +115,38 @@ impl<R: BufRead> Payload<R> {
         self.key
     }
 
-    fn decrypt(&mut self, number: u64) -> io::Result<()> {
-        self.chunk.clear();
+    /// Appends whole chunks to `plain` until it has `len` bytes or the file ends. Each is decrypted where it stays.
+    pub(super) fn append_chunks(&mut self, plain: &mut Vec<u8>, len: usize) -> io::Result<()> {
+        plain.reserve_exact(len.saturating_sub(plain.len()) + TAG_LEN);
+        while plain.len() < len
+            && let Some(number) = self.next
+        {
+            self.append_chunk(plain, number)?;
+        }
+        Ok(())
+    }
+
+    fn append_chunk(&mut self, bytes: &mut Vec<u8>, number: u64) -> io::Result<()> {
+        let start = bytes.len();
         // A chunk is the last one if no byte follows it.
         let is_last = loop {
-            let (available, wanted) = (self.stored.fill_buf()?, CHUNK_LEN - self.chunk.len());
+            let (available, wanted) = (self.stored.fill_buf()?, start + CHUNK_LEN - bytes.len());
             let len = available.len().min(wanted);
             if len == 0 {
                 break available.is_empty();
             }
-            self.chunk.extend_from_slice(&available[..len]);
+            bytes.extend_from_slice(&available[..len]);
             self.stored.consume(len);
         };
-        let plain = self.key.open_in_place(nonce(number, is_last), Aad::empty(), &mut self.chunk);
+
+        let plain = self.key.open_in_place(nonce(number, is_last), Aad::empty(), &mut bytes[start..]);
         match plain.map(|plain| plain.len()) {
             Err(_) if is_last => Err(invalid("the file is truncated, or its last chunk is not authentic")),
             Err(_) => Err(invalid(format!("chunk {number} is not authentic"))),
             Ok(0) if number > 0 => Err(invalid("the last chunk is empty")),
             Ok(len) => {
-                (self.unread, self.next) = (0..len, (!is_last).then_some(number + 1));
+                bytes.truncate(start + len);
+                self.next = (!is_last).then_some(number + 1);
                 Ok(())
             }
         }
@@ -143,7 +156,10 @@ impl<R: BufRead> Payload<R> {
 impl<R: BufRead> Read for Payload<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         if let Some(number) = self.next.filter(|_| self.unread.is_empty()) {
-            self.decrypt(number)?;
+            let mut chunk = std::mem::take(&mut self.chunk);
+            chunk.clear();
+            self.append_chunk(&mut chunk, number)?;
+            (self.unread, self.chunk) = (0..chunk.len(), chunk);
         }
         let len = (&self.chunk[self.unread.clone()]).read(into)?;
         self.unread.start += len;

@@ -110,7 +110,6 @@ async fn streams_of_every_length(bucket: &Bucket) {
         let written = written.unwrap();
         assert_eq!(written.len, len as u64);
         assert_eq!(written.hash[..], sha2::Sha256::digest(&body)[..]);
-        assert_eq!(written.crc32c, crc32c::crc32c(&body));
         assert!(bucket.read("stream").await.unwrap() == body, "{len}");
         assert_eq!(bucket.sha256("stream").await.unwrap(), (len as u64, written.hash));
         let other = Hash::Blake3;
@@ -137,9 +136,11 @@ async fn copies_are_equal(bucket: &Bucket) {
         assert_eq!(bucket.read(to).await.unwrap(), "content");
         if check == CopyCheck::Hash {
             assert_eq!(copied.hash.unwrap()[..], sha2::Sha256::digest("content")[..]);
-            assert_eq!(copied.crc32c, Some(crc32c::crc32c(b"content")));
         }
     }
+    let copied = bucket.copy_hashed(bucket, "copy/from", "copy/to", CopyCheck::Hash, Hash::Sha256WithBlocks(4)).await;
+    assert_eq!(copied.unwrap().crc32c, Some(crc32c::crc32c(b"content")));
+
     let other = Bucket::memory();
     other.copy_from(bucket, "copy/from", "x", CopyCheck::Length).await.unwrap();
     bucket.copy_from(&other, "x", "copy/back", CopyCheck::Length).await.unwrap();

@@ -260,6 +260,7 @@ impl Copier {
 
     async fn check_lineage(&self, origin: &Catalog, replica: &Catalog) -> Result<()> {
         replica::check_origin(origin, replica)?;
+        replica::check_stranded_copies(origin, replica)?;
         let Some(known) = replica.replica() else {
             // a backup is about to record its first snapshot here
             return if is_guest(replica.writer()) { Ok(()) } else { Err(no_replica()) };

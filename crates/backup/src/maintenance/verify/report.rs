@@ -61,6 +61,9 @@ pub struct Report {
     /// Whether the first record is missing or cannot be decoded.
     #[serde(skip)]
     pub lacks_first_record: bool,
+    /// Whether records are damaged that nothing replaces, so that a writer must accept the damage.
+    #[serde(skip)]
+    pub has_lost_records: bool,
     /// The records that follow the results.
     #[serde(skip)]
     pub(super) addenda: Vec<Verified>,
@@ -152,6 +155,7 @@ impl Report {
             incomplete: Vec::new(),
             has_damaged_key_files: false,
             lacks_first_record: false,
+            has_lost_records: false,
             addenda: Vec::new(),
             wrong: Vec::new(),
             wrong_objects: PagedList::new(),
@@ -236,6 +240,8 @@ impl Report {
         let is_first =
             |one: &Damage| one.place() == Seq::FIRST && matches!(one, Damage::Missing { .. } | Damage::Changed { .. });
         self.lacks_first_record = damage.iter().any(is_first);
+        let is_lost = |one: &Damage| matches!(one, Damage::Missing { .. } | Damage::Changed { .. });
+        self.has_lost_records = damage.iter().any(|one| is_lost(one) && one.place() > begins);
         self.catalog = damage
             .into_iter()
             .map(|one| {
@@ -252,7 +258,7 @@ impl Report {
                     }
                     _ if one.place() < begins => {
                         "restores begin at a later checkpoint, which has this record's content unless it was damaged \
-                         before. Retention will remove the record"
+                         before. The finding stays until a retention policy removes that record"
                     }
                     _ => "the content of this record is unknown: a snapshot or change log that it named cannot be used",
                 };

@@ -23,7 +23,7 @@ use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::{Bucket, ByteRange};
 use eyrie_object_storage::crypto::{Identities, open};
 use eyrie_paged::{PagedList, PagedMap, PagedSet};
-use futures::{Stream, StreamExt, TryStreamExt};
+use futures::{StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 use sha2::Digest;
 
@@ -66,7 +66,7 @@ enum Judgement {
 /// Lists all files of objects, and the contents of all packs.
 pub(super) async fn list(bucket: &Bucket) -> Result<Candidates> {
     let mut candidates = Candidates::new();
-    let mut files = list_folder(bucket, names::OBJECTS);
+    let mut files = bucket.list_if_any(names::OBJECTS);
     while let Some(file) = files.try_next().await? {
         if let Ok(path) = StoredPath::new(file.key)
             && let Some(source) = names::object_source(&path)
@@ -75,7 +75,7 @@ pub(super) async fn list(bucket: &Bucket) -> Result<Candidates> {
         }
     }
 
-    let mut packs = list_folder(bucket, names::PACKS);
+    let mut packs = bucket.list_if_any(names::PACKS);
     while let Some(file) = packs.try_next().await? {
         let Some(id) = names::pack_id(&file.key) else { continue };
         let entries = match pack::read_contents(bucket, id, file.stat.len).await {
@@ -88,14 +88,6 @@ pub(super) async fn list(bucket: &Bucket) -> Result<Candidates> {
         }
     }
     Ok(candidates)
-}
-
-/// A folder that does not exist is empty.
-fn list_folder(
-    bucket: &Bucket,
-    folder: &str,
-) -> impl Stream<Item = Result<storage::bucket::Entry, storage::Error>> + Unpin {
-    bucket.list(folder).filter(|file| std::future::ready(!file.as_ref().is_err_and(storage::Error::is_not_found)))
 }
 
 impl Adoption<'_> {

@@ -147,10 +147,7 @@ pub(crate) async fn read_record(bucket: &Bucket, seq: Seq) -> Result<Option<Reco
 
 /// The files in a folder of the archive. A directory that does not exist yet is empty.
 pub(crate) async fn list(bucket: &Bucket, folder: &str) -> Result<Vec<Entry>> {
-    match listing::collect(|| bucket.list(folder)).await {
-        Err(error) if error.is_not_found() => Ok(Vec::new()),
-        listed => Ok(listed?),
-    }
+    Ok(listing::collect(|| bucket.list_if_any(folder)).await?)
 }
 
 /// The name of a record's second copy.
@@ -191,6 +188,9 @@ pub(super) fn unreadable(bucket: &Bucket, cause: &eyrie_archive::Error) -> Error
             "run `eyrie backup verify` to see the damage; to continue despite it, run `eyrie backup take \
              --accept-damage`, or for a replica `eyrie backup copy` with that flag; intact data stays usable",
         );
+    }
+    if error.kind == ErrorKind::NoArchive && bucket.is_earlier_state() {
+        return error.advise("there was no archive at that time: give --as-of a later one, or check the address");
     }
     if error.kind != ErrorKind::ArchiveVanished {
         return error;

@@ -24,6 +24,7 @@ mod point;
 mod prepare;
 mod private_keys;
 mod queue_move;
+mod replica_plan;
 mod revisions;
 mod rows;
 mod rpo;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::stream::{BoxStream, try_unfold};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use reqwest::Method;
+use tokio::sync::OnceCell;
 
 use super::client::{Call, Client};
 use super::response::{is_archive_tier, time, unescaped};
@@ -33,6 +34,8 @@ pub(crate) struct EarlierState {
     attempts: Attempts,
     /// The IDs of the versions that listings have shown, by name.
     known: Arc<Mutex<HashMap<String, String>>>,
+    /// Whether the store has said that the bucket never kept versions.
+    lacks_versions: Arc<OnceCell<bool>>,
 }
 
 /// A version of an object, or the marker of its deletion.
@@ -64,7 +67,26 @@ impl EarlierState {
     /// A description of the invalid setting or secret.
     pub(crate) fn new(config: &BucketConfig, bucket: &str, at: SystemTime) -> Result<Self, String> {
         let client = Client::new(config, bucket)?;
-        Ok(Self { client, bucket: bucket.to_owned(), at, attempts: Attempts::of(config), known: Arc::default() })
+        let (known, lacks_versions) = Default::default();
+        Ok(Self { client, bucket: bucket.to_owned(), at, attempts: Attempts::of(config), known, lacks_versions })
+    }
+
+    /// Refuses a bucket that never kept versions. Whoever may not ask for this setting may still read versions.
+    async fn check_versioning(&self) -> Result<(), StoreError> {
+        let ask = || async {
+            let mut call = Call::new(Method::GET, "");
+            call.query = vec![("versioning", "")];
+            let Ok(text) = self.client.text(&call).await else { return false };
+            let mut has_status = false;
+            xml::read(&text, "VersioningConfiguration", |element| has_status |= element.name == "Status").is_ok()
+                && !has_status
+        };
+        if !*self.lacks_versions.get_or_init(ask).await {
+            return Ok(());
+        }
+        let cause = "this bucket has never kept versions, so it has no earlier state";
+        Err(StoreError::permanent(ErrorKind::Config, cause)
+            .advising("leave out --as-of; a replica may have what this bucket has lost"))
     }
 
     /// The ID of the version that was current; `None` if the object did not exist.
@@ -84,6 +106,7 @@ impl EarlierState {
 
     /// Reads one page, and returns the objects that existed, of the names whose versions are all known now.
     async fn next_page(&self, search: &mut Search) -> Result<Vec<Version>, StoreError> {
+        self.check_versioning().await?;
         let mut call = Call::new(Method::GET, "");
         call.query = vec![("encoding-type", "url"), ("prefix", &search.prefix), ("versions", "")];
         if let Some((key, id)) = &search.after {

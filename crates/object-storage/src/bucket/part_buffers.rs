@@ -1,0 +1,89 @@
+//! The memory of parts is used again for as long as any streamed write is under way. The kernel would clear each page of
+//! new memory, which takes about as long as the cipher.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use bytes::Bytes;
+
+use crate::limits::{BUFFER_BYTES, FREE_PARTS_MAX};
+
+type FreeList = Mutex<Vec<Vec<u8>>>;
+
+/// The free buffers of the writes that are under way.
+static CURRENT: Mutex<Weak<FreeList>> = Mutex::new(Weak::new());
+
+/// A share in the free buffers, which are released with the last share.
+pub(super) struct PartBuffers(Arc<FreeList>);
+
+impl PartBuffers {
+    pub(super) fn join() -> Self {
+        let mut current = lock(&CURRENT);
+        let free = current.upgrade().unwrap_or_default();
+        *current = Arc::downgrade(&free);
+        Self(free)
+    }
+
+    /// An empty buffer with room for `len` bytes.
+    pub(super) fn take(&self, len: usize) -> Vec<u8> {
+        let reused = lock(&self.0).pop().filter(|buffer| buffer.capacity() >= len);
+        reused.unwrap_or_else(|| Vec::with_capacity(len))
+    }
+
+    /// The content of a buffer. A large one is free again when nobody uses the result any more.
+    pub(super) fn lend(&self, buffer: Vec<u8>) -> Bytes {
+        if buffer.capacity() <= 2 * BUFFER_BYTES {
+            return buffer.into();
+        }
+        Bytes::from_owner(Lent { buffer, free: Arc::downgrade(&self.0) })
+    }
+}
+
+struct Lent {
+    buffer: Vec<u8>,
+    free: Weak<FreeList>,
+}
+
+impl AsRef<[u8]> for Lent {
+    fn as_ref(&self) -> &[u8] {
+        &self.buffer
+    }
+}
+
+impl Drop for Lent {
+    fn drop(&mut self) {
+        let Some(free) = self.free.upgrade() else { return };
+        let mut free = lock(&free);
+        if free.len() < FREE_PARTS_MAX {
+            self.buffer.clear();
+            free.push(std::mem::take(&mut self.buffer));
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::PART_BYTES;
+
+    #[test]
+    fn a_buffer_is_used_again_only_after_its_last_reader_and_is_empty_then() {
+        let buffers = PartBuffers(Arc::default());
+        let mut first = buffers.take(PART_BYTES);
+        first.extend_from_slice(b"part");
+        let address = first.as_ptr();
+        let part = buffers.lend(first);
+        let retried = part.clone();
+
+        drop(part);
+        assert_ne!(buffers.take(PART_BYTES).as_ptr(), address);
+        assert_eq!(retried, "part");
+
+        drop(retried);
+        let again = buffers.take(PART_BYTES);
+        assert!(again.as_ptr() == address && again.is_empty());
+    }
+}
