@@ -103,6 +103,18 @@ fn missing_snapshot_is_an_alarm_whose_command_names_it() -> Result<()> {
 }
 
 #[test]
+fn lost_objects_are_an_alarm_without_a_verification() -> Result<()> {
+    let world = World::start()?;
+    fs::rename(world.milvus.path("archive/objects"), world.milvus.path("away"))?;
+    let is_unhealthy = || get(world.agent_port, "/healthz").is_ok_and(|(code, _)| code == 503);
+    ensure!(wait_until(TIMEOUT + 2 * ALARM_LIMIT, is_unhealthy), "the agent stays healthy");
+    ensure!(world.alarm("damaged", 503)?.to_string().contains("objects/"));
+
+    fs::rename(world.milvus.path("away"), world.milvus.path("archive/objects"))?;
+    world.protected()
+}
+
+#[test]
 fn damaged_change_log_is_replaced_by_a_snapshot_and_is_then_a_warning() -> Result<()> {
     let world = World::start()?;
     world.milvus.flush(4)?;

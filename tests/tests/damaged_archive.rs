@@ -109,6 +109,8 @@ fn a_copy_continues_after_a_lost_record_while_the_origin_has_everything() -> Res
     ensure!(found.code == 1 && found.text.contains("copy --accept-damage"), "{found:?}");
 
     milvus.backup_ok("copy --to ./replica --accept-damage")?;
+    milvus.backup_ok("verify --archive ./replica --read-data")?;
+    restore(&milvus, &format!("--archive ./replica --at {}", revision - 1), &[1, 2])?;
     restore(&milvus, &format!("--archive ./replica --at {revision}"), &[1, 2, 3])
 }
 
@@ -212,6 +214,64 @@ fn a_point_is_not_called_complete_while_a_record_of_its_objects_is_lost() -> Res
         ensure!(outcome.code != 0 && !outcome.text.contains(", can be restored completely"), "{line}: {outcome:?}");
     }
     Ok(())
+}
+
+#[test]
+fn a_lost_record_is_no_longer_damage_once_it_is_accepted() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    for segment in 1..=3 {
+        milvus.flush(segment)?;
+        milvus.backup_ok("take")?;
+    }
+    let remove = |seq: u64| fs::remove_file(milvus.path(format!("archive/catalog/{seq:012}.json")));
+    remove(6)?;
+    let found = milvus.backup("verify --repair")?;
+    ensure!(found.code == 1 && found.text.contains("take --accept-damage"), "{found:?}");
+
+    for line in ["take --accept-damage", "verify", "verify --read-data", "check"] {
+        milvus.backup_ok(line)?;
+    }
+    restore(&milvus, "--at latest", &[1, 2, 3])?;
+    remove(7)?;
+    ensure!(milvus.backup("verify")?.code == 1, "nobody has accepted this loss");
+    Ok(())
+}
+
+#[test]
+fn a_copy_notices_that_the_replica_has_lost_its_files_and_copies_them_again() -> Result<()> {
+    for folder in ["objects", "full", "index"] {
+        let milvus = SmallMilvus::start()?;
+        milvus.flush(1)?;
+        milvus.backup_ok("take")?;
+        milvus.backup_ok("copy --to ./replica")?;
+        fs::remove_dir_all(milvus.path("replica").join(folder))?;
+
+        milvus.backup_ok("copy --to ./replica")?;
+        milvus.flush(2)?;
+        milvus.backup_ok("take")?;
+        milvus.backup_ok("copy --to ./replica")?;
+        restore(&milvus, "--archive ./replica", &[1, 2]).context(folder)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_new_machine_restores_from_the_replica_if_the_archive_has_lost_its_newest_records() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    let replicas = format!("replicas: [{{name: far, archive: {}}}]", milvus.path("replica").display());
+    milvus.configure(&replicas)?;
+    milvus.flush(1)?;
+    milvus.backup_ok("take")?;
+    let earlier = paths_below(&milvus.path("archive/catalog"))?;
+    milvus.flush(2)?;
+    for line in ["take", "copy"] {
+        milvus.backup_ok(line)?;
+    }
+
+    let mut records = paths_below(&milvus.path("archive/catalog"))?.into_iter();
+    records.try_for_each(|record| if earlier.contains(&record) { Ok(()) } else { fs::remove_file(record) })?;
+    fs::remove_dir_all(milvus.path("state"))?;
+    restore(&milvus, "", &[1, 2])
 }
 
 #[test]

@@ -82,6 +82,9 @@ fn every_reading_command_uses_the_archive_as_it_was_before_an_attack() -> Result
     }
     open(&milvus, &as_of)?;
     restore(&milvus, &format!("{as_of} --identity key"), &[1, 2])?;
+    let report =
+        milvus.backup_ok(&format!("restore {as_of} --identity key --data-dir other --to-bucket ./other-bucket"))?;
+    ensure!(report.contains("Do NOT continue the backup in this archive"), "{report}");
     restore(&milvus, "--archive ./saved --identity key", &[1, 2])?;
     ensure!(milvus.backup(&format!("take {as_of}"))?.code != 0);
     ensure!(server.request("GET", &format!("{BUCKET}?versions="), &[])? == versions, "the bucket was changed");

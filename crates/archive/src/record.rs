@@ -259,6 +259,9 @@ pub struct WriterTookOver {
     /// The retention policy that was chosen for the archive; absent if it stays as it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<crate::Policy>,
+    /// The first and the last of each range of lost records that the user has chosen to do without.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub accepted: Vec<(Seq, Seq)>,
 }
 
 /// See [`RecordBody::FullTaken`].

@@ -107,6 +107,9 @@ impl std::fmt::Display for MissingData {
                 write!(f, "{count} of the objects are damaged, including {path}: {what}")
             }
             Self::DamagedObjects { path: None, what, .. } => f.write_str(what),
+            Self::DamagedIndex { path, what } if crate::names::record_seq(path.as_str()).is_some() => {
+                write!(f, "{path}: {what}")
+            }
             Self::DamagedIndex { path, what } => write!(f, "the index file {path} is damaged: {what}"),
         }
     }

@@ -129,7 +129,15 @@ fn beginnings() -> impl Strategy<Value = RecordBody> {
         (any::<u64>(), words(), vec(words(), 0..3), option::of(words())).prop_map(
             |(fence, why, sealed_to, program)| {
                 let was = WriterId::new("host-1:2").unwrap();
-                RecordBody::WriterTookOver(WriterTookOver { fence, was, why, sealed_to, program, retention: None })
+                RecordBody::WriterTookOver(WriterTookOver {
+                    fence,
+                    was,
+                    why,
+                    sealed_to,
+                    program,
+                    accepted: Vec::new(),
+                    retention: None,
+                })
             }
         ),
     ]

@@ -17,7 +17,7 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
     /// Records are missing.
-    #[error("catalog records {from} to {to} are missing")]
+    #[error("{}", describe_missing(*from, *to))]
     Missing {
         /// First missing record.
         from: Seq,
@@ -191,7 +191,24 @@ impl Catalog {
     }
 }
 
+fn describe_missing(from: Seq, to: Seq) -> String {
+    if from == to {
+        format!("catalog record {from} is missing")
+    } else {
+        format!("catalog records {from} to {to} are missing")
+    }
+}
+
 impl Damage {
+    /// The first and the last record, if their content is lost.
+    pub fn lost_range(&self) -> Option<(Seq, Seq)> {
+        match self {
+            Self::Missing { from, to } => Some((*from, *to)),
+            Self::Changed { seq, .. } => Some((*seq, *seq)),
+            _ => None,
+        }
+    }
+
     /// The affected record, or the first of several.
     pub fn place(&self) -> Seq {
         match self {

@@ -168,6 +168,7 @@ impl Archive {
         let was = std::mem::replace(&mut self.writer, WriterId::new(writer).unwrap());
         let fence = self.catalog.fence() + 1;
         self.write(RecordBody::WriterTookOver(WriterTookOver {
+            accepted: Vec::new(),
             retention: None,
             fence,
             was,

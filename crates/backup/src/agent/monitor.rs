@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use eyrie_archive::{Catalog, Reading, Seq, names};
+use eyrie_archive::{Catalog, Reading, Seq, UnixMillis, names};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
@@ -23,6 +23,10 @@ use crate::{Error, ErrorKind, Result};
 const REFRESH_EVERY: Duration = Duration::from_secs(2);
 /// Interval at which the files that every restore needs are looked up; without a console, also that of new records.
 const PROBE_EVERY: Duration = Duration::from_secs(5);
+/// Interval at which a sample of the other files is looked up, as by `check`: about 50 requests.
+const SAMPLE_EVERY: Duration = Duration::from_secs(60);
+/// The records since the checkpoint in such a sample.
+const SAMPLED_RECORDS: u64 = 5;
 /// Interval at which a damaged catalog is read again from its start, to see a repair.
 const REREAD_EVERY: Duration = Duration::from_secs(60);
 /// Time after which an archive that does not respond counts as unreachable.
@@ -72,7 +76,9 @@ impl Monitor {
             archive: Archive::open(config, &Identities::default())?,
             read_at: None,
             probed_at: Instant::now(),
+            sampled_at: Instant::now(),
             missing: None,
+            unusable: None,
         };
 
         let no_thread = |cause: std::io::Error| Error::new(ErrorKind::Internal, cause.to_string());
@@ -94,7 +100,7 @@ impl Monitor {
     }
 }
 
-/// Reads the new records of the catalog, and checks that the archive still has its beginning.
+/// Reads the new records of the catalog, and checks that the archive still has its files.
 struct ArchiveFollower {
     monitor: Monitor,
     config: Config,
@@ -104,6 +110,9 @@ struct ArchiveFollower {
     probed_at: Instant,
     /// The newest full snapshot, if it does not exist.
     missing: Option<Damage>,
+    sampled_at: Instant,
+    /// What the last sample has found.
+    unusable: Option<Damage>,
 }
 
 impl ArchiveFollower {
@@ -146,7 +155,35 @@ impl ArchiveFollower {
             return self.read().await.map(Some);
         }
         self.probe_snapshot(&reading.catalog).await?;
+
+        // after a finding, a repair is to be seen soon
+        if self.sampled_at.elapsed() >= SAMPLE_EVERY / if self.unusable.is_some() { 4 } else { 1 } {
+            self.probe_sample(&reading.catalog).await?;
+            if reading.damage.is_empty() && self.lacks_records(&reading.catalog).await? {
+                return self.read().await.map(Some);
+            }
+        }
         Ok(newer)
+    }
+
+    async fn probe_sample(&mut self, catalog: &Catalog) -> Result<()> {
+        let found = self.archive.probe(catalog).await?;
+        self.unusable =
+            found.map(|files| Damage { is_urgent: true, files: files.count(), example: files.describe_first() });
+        self.sampled_at = Instant::now();
+        Ok(())
+    }
+
+    /// Whether any of a few records that a reader needs is gone. Each call looks at other ones.
+    async fn lacks_records(&self, catalog: &Catalog) -> Result<bool> {
+        let (first, head) = (catalog.checkpoint().map_or(Seq::FIRST, |link| link.seq).0, catalog.head().seq.0);
+        let step = (head - first).div_ceil(SAMPLED_RECORDS).max(1);
+        for seq in (first + UnixMillis::now().unsigned() % step..head).step_by(step as usize) {
+            if self.archive.bucket.stat(names::record(Seq(seq)).as_str()).await?.is_none() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     async fn read(&mut self) -> Result<Reading> {
@@ -196,7 +233,8 @@ impl ArchiveFollower {
         }
 
         let summary = newer.as_ref().map(ArchiveSummary::of);
-        self.monitor.status.set_archive(ArchiveCheck { summary, failure, missing: self.missing.clone() });
+        let missing = self.missing.clone().or(self.unusable.clone());
+        self.monitor.status.set_archive(ArchiveCheck { summary, failure, missing });
         self.monitor.archive.send_if_modified(|known| {
             let has_changed =
                 newer.is_some() || known.failure.as_ref().map(Error::what) != error.as_ref().map(Error::what);

@@ -87,7 +87,7 @@ impl Finding for RowWarning {
             }
             Self::Gap { from_ms, to_ms } => format!(
                 "the row log has a gap from {from_ms} to {to_ms}. The writes of that period are restored only as far as \
-                 Milvus had flushed them"
+                 Milvus had flushed them, so rows that were deleted in it may be back"
             ),
             Self::EndsEarly { until_ms, gap } => format!(
                 "the row log ends at {until_ms}{}. Later writes are restored only as far as Milvus had flushed them, so an \

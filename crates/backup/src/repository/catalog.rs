@@ -124,6 +124,8 @@ impl Writer {
         options: &OpenOptions,
     ) -> Result<Self> {
         let damaged = !reading.damage.is_empty();
+        let accepted =
+            reading.damage.iter().filter_map(Damage::lost_range).take(eyrie_archive::limits::NAMED_MAX).collect();
         // the records before an unusable checkpoint have the same state
         let is_harmless = reading.damage.iter().all(|damage| matches!(damage, Damage::Checkpoint { .. }));
         let catalog = if options.accept_damage && !is_harmless && !is_guest(&me) {
@@ -139,7 +141,9 @@ impl Writer {
         let sealed_to = sealed_to.unwrap_or(&catalog.sealed_to().to_vec()).clone();
         let mut writer = Self::new(bucket, catalog, me, options);
         let why = if options.take_over { "asked to take over" } else { "a new run" };
-        writer.append(writer.take_over_record(why, sealed_to)).await?;
+        writer
+            .append(RecordBody::WriterTookOver(WriterTookOver { accepted, ..writer.takeover(why, sealed_to) }))
+            .await?;
         if damaged {
             writer.checkpoint().await?;
         }
@@ -177,6 +181,7 @@ impl Writer {
             sealed_to,
             program: Some(eyrie_text::build::name()),
             retention: None,
+            accepted: Vec::new(),
         }
     }
 
@@ -344,7 +349,11 @@ impl Writer {
             self.follow_guest().await?;
             if let RecordBody::WriterTookOver(took) = what {
                 let again = self.takeover(&took.why, took.sealed_to);
-                what = RecordBody::WriterTookOver(WriterTookOver { retention: took.retention, ..again });
+                what = RecordBody::WriterTookOver(WriterTookOver {
+                    accepted: took.accepted.clone(),
+                    retention: took.retention,
+                    ..again
+                });
             }
         }
         Err(self.stop_writing(Error::new(ErrorKind::Internal, "other commands keep writing to the archive")))

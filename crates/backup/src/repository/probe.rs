@@ -25,6 +25,14 @@ use crate::{ErrorKind, Result};
 pub struct UnusableFiles(BTreeMap<String, String>);
 
 impl UnusableFiles {
+    pub(crate) fn count(&self) -> u64 {
+        self.0.len() as u64
+    }
+
+    pub(crate) fn describe_first(&self) -> String {
+        self.0.first_key_value().map(|(name, what)| format!("{name}: {what}")).unwrap_or_default()
+    }
+
     /// What to do, without a full stop. `command` completes the words after `eyrie backup`.
     pub fn advise(&self, command: impl Fn(&str) -> String) -> String {
         let repair = command("verify --repair");
@@ -38,11 +46,11 @@ impl UnusableFiles {
 
 impl fmt::Display for UnusableFiles {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some((name, what)) = self.0.first_key_value() else { return Ok(()) };
         write!(
             f,
-            "at least {} of the archive cannot be used, such as {name}: {what}",
-            plural(self.0.len() as u64, "file")
+            "at least {} of the archive cannot be used, such as {}",
+            plural(self.count(), "file"),
+            self.describe_first()
         )
     }
 }

@@ -267,6 +267,12 @@ impl Outcome<'_> {
 
     fn continue_backup(&self) -> NextStep {
         let invocation = &self.request.invocation;
+        if invocation.archive.as_ref().is_some_and(|archive| archive.as_of.is_some()) {
+            return NextStep::new(
+                "do NOT continue the backup in this archive: copy its earlier state to a new bucket (`eyrie backup copy` with \
+                 --as-of and --to), and make that the `archive` of the agent (docs/buckets.md)",
+            );
+        }
         if invocation.is_replica {
             return NextStep::new(
                 "continue the backup as before; if its archive is lost, first make this replica the archive (docs/replicas.md)",

@@ -108,7 +108,10 @@ pub(crate) fn diverged(last: Revision) -> Error {
 
 /// The endpoints belong to cluster `now` instead of `archived`.
 pub(super) fn other_cluster(archived: u64, now: u64) -> Error {
-    let cause = format!("the ID of the store's cluster changed from {archived:x} to {now:x}");
+    let cause = match archived {
+        0 => "the ID of the archived cluster was lost with the archive's first record".to_owned(),
+        _ => format!("the ID of the store's cluster changed from {archived:x} to {now:x}"),
+    };
     Error::new(ErrorKind::HistoryReplaced, cause)
 }
 

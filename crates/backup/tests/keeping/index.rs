@@ -259,6 +259,7 @@ async fn a_backup_continues_after_a_guest_and_does_not_wait_for_one() {
     // a guest on another machine has just written
     let guest = WriterId::new("elsewhere:2:b:guest").unwrap();
     let took_over = WriterTookOver {
+        accepted: Vec::new(),
         retention: None,
         fence: catalog.fence() + 1,
         was: backup.me().clone(),

@@ -26,12 +26,15 @@ use serde::Serialize;
 use self::round::{ObjectState, Round};
 use super::expire::{self, ExpiryResult};
 use super::requests::{append_results, is_active};
+use super::verify;
 use crate::repository::catalog::{self, OpenOptions, Writer, is_guest};
 use crate::repository::{Archive, traces};
 use crate::{Error, ErrorKind, Result, progress};
 
 /// Time after which files that were damaged in the origin are read again.
 const UNUSABLE_RETRY_AFTER: Duration = Duration::from_secs(600);
+/// Interval at which a sample of the replica's files is looked up.
+const PROBE_EVERY: Duration = Duration::from_secs(300);
 /// Rounds in a row that the origin's retention or another command may interrupt.
 const ATTEMPTS_MAX: u32 = 8;
 
@@ -67,6 +70,10 @@ pub struct Copier {
     objects: ObjectState,
     unusable: Unusable,
     unusable_since: Instant,
+    /// When the replica's files were last looked up.
+    probed_at: Option<Instant>,
+    /// What was wrong with them, and could not be repaired.
+    fault: Option<String>,
 }
 
 impl Copier {
@@ -81,6 +88,8 @@ impl Copier {
             objects: ObjectState::default(),
             unusable: Unusable::new(),
             unusable_since: Instant::now(),
+            probed_at: None,
+            fault: None,
         }
     }
 
@@ -113,9 +122,19 @@ impl Copier {
         }
 
         let mut report = CopyReport::default();
+        let mut has_verified = false;
         for _ in 0..ATTEMPTS_MAX {
             match self.attempt(&mut report, reporter).await {
                 Ok(true) => {
+                    if self.probed_at.is_none_or(|at| at.elapsed() >= PROBE_EVERY) {
+                        self.probe().await?;
+                        if self.fault.is_some() && !std::mem::replace(&mut has_verified, true) {
+                            self.record_lost_files(reporter).await?;
+                            continue;
+                        }
+                        self.probed_at = Some(Instant::now());
+                    }
+                    report.lacking.extend(self.fault.clone());
                     for (label, description) in self.catalog().into_iter().flat_map(find_lost_holds) {
                         report.lost_holds.push(label);
                         report.lacking.push(description);
@@ -132,6 +151,23 @@ impl Copier {
         }
         let cause = format!("the copy to {} was interrupted {ATTEMPTS_MAX} times by other commands", self.replica);
         Err(Error::new(ErrorKind::Internal, cause))
+    }
+
+    /// A round only compares catalogs, so it does not notice that the replica's bucket was emptied.
+    async fn probe(&mut self) -> Result<()> {
+        let Some(catalog) = self.catalog() else { return Ok(()) };
+        let found = Archive::of_writer(&self.replica, &self.options).probe(catalog).await.map_err(about_replica)?;
+        self.fault = found.map(|files| format!("in the replica, {files}"));
+        Ok(())
+    }
+
+    /// Records all files that the replica has lost, so that the next round copies them again.
+    async fn record_lost_files(&mut self, reporter: &Reporter) -> Result<()> {
+        self.fault.iter().for_each(|fault| reporter.warn(format!("{fault}; all its files are checked now")));
+        let replica = Archive::of_writer(&self.replica, &self.options);
+        let options = verify::Options { check_depth: verify::CheckDepth::Structure, ..verify::Options::default() };
+        let report = verify::verify(&replica, &options, &progress::Reporter::none()).await.map_err(about_replica)?;
+        self.record(report.records()).await
     }
 
     /// Records the results of a verification of the replica.

@@ -240,8 +240,7 @@ impl Report {
         let is_first =
             |one: &Damage| one.place() == Seq::FIRST && matches!(one, Damage::Missing { .. } | Damage::Changed { .. });
         self.lacks_first_record = damage.iter().any(is_first);
-        let is_lost = |one: &Damage| matches!(one, Damage::Missing { .. } | Damage::Changed { .. });
-        self.has_lost_records = damage.iter().any(|one| is_lost(one) && one.place() > begins);
+        self.has_lost_records = damage.iter().filter_map(Damage::lost_range).any(|(from, _)| from > begins);
         self.catalog = damage
             .into_iter()
             .map(|one| {

@@ -50,11 +50,18 @@ pub(super) async fn read(bucket: &Bucket, paths: &[StoredPath], index: &Index) -
 async fn is_record_lost(bucket: &Bucket, catalog: &Catalog, path: &StoredPath) -> Result<bool> {
     let number = path.as_str().trim_start_matches(names::INDEX).split('-').next();
     let Some(after) = number.and_then(|digits| digits.parse::<u64>().ok()) else { return Ok(false) };
-    for seq in after.saturating_add(1)..=catalog.head().seq.0 {
-        match read_record(bucket, Seq(seq)).await?.map(|record| record.what) {
+    let mut round = None;
+    for seq in (after.saturating_add(1)..=catalog.head().seq.0).map(Seq) {
+        match read_record(bucket, seq).await?.map(|record| record.what) {
             None => return Ok(true),
             // these may come between an index file and its record
             Some(RecordBody::HoleFound(_) | RecordBody::Checkpoint(_)) => {}
+            // The round of a replica counts with its last record, unless an earlier round has lost one.
+            Some(RecordBody::Copied(copied)) if *round.get_or_insert(copied.round) == copied.round => {
+                if copied.commit.is_some() {
+                    return Ok(catalog.lost_records().any(|lost| lost < seq));
+                }
+            }
             Some(_) => break,
         }
     }

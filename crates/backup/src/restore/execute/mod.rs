@@ -57,7 +57,7 @@ impl PreparedRestore {
         self.replace_findings(copied.findings);
         if copied.taken_elsewhere > 0 {
             let what = format!(
-                "another copy of the archive has provided {}",
+                "intact copies of {} were read from a replica or its origin",
                 plural(copied.taken_elsewhere, "damaged object")
             );
             self.plan.warnings.push(Warning::DamageAvoided(vec![what]));

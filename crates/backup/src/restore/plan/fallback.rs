@@ -1,9 +1,9 @@
 //! Plans a restore with whatever is intact: first with other files of the archive or of its copies, then with a whole
 //! replica if that gives more.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use eyrie_archive::{Catalog, Reading, Scope};
+use eyrie_archive::{Catalog, PointInTime, Reading, Scope, names};
 use eyrie_object_storage::progress::Reporter;
 
 use super::prepare::{PreparedRestore, plan_once};
@@ -13,6 +13,9 @@ use crate::repository::Archive;
 use crate::repository::detour::Detour;
 use crate::restore::request::Request;
 use crate::{Error, ErrorKind, Result};
+
+/// How long a restore from an archive without known damage waits for the catalogs of the replicas.
+const REPLICAS_LIMIT: Duration = Duration::from_secs(5);
 
 /// A request that is being planned.
 pub(super) struct Attempt<'a> {
@@ -35,7 +38,14 @@ impl Attempt<'_> {
             _ => has_lost_records || catalog.damaged().next().is_some(),
         };
         // an opened point goes on reading its archive, and whoever names a replica does not want its origin
-        if !is_affected || self.request.operation() == Operation::Open || catalog.replica().is_some() {
+        if self.request.operation() == Operation::Open || catalog.replica().is_some() {
+            return best;
+        }
+        let may_be_later = match &best {
+            Ok(_) => self.request.point.at() == PointInTime::Latest,
+            Err(error) => error.kind == ErrorKind::NotRestorable,
+        };
+        if !(is_affected || may_be_later && has_lost_its_end(archive, &catalog).await) {
             return best;
         }
 
@@ -94,5 +104,17 @@ impl Attempt<'_> {
             }
             first_error = first_error.or(planned.err());
         }
+    }
+}
+
+/// Whether a replica has copied later records than the archive has. A machine without a pin has no other way to know.
+async fn has_lost_its_end(archive: &Archive, catalog: &Catalog) -> bool {
+    let Ok(copies) = tokio::time::timeout(REPLICAS_LIMIT, archive.other_copies()).await else { return false };
+    let replicas = copies.iter().filter_map(|copy| copy.reading.catalog.replica());
+    let positions = replicas.filter(|replica| replica.of == *catalog.archive()).filter_map(|replica| replica.position);
+    match positions.map(|position| position.head.seq).max().filter(|seq| *seq > catalog.head().seq) {
+        // a running backup may have written it since the catalog was read
+        Some(seq) => matches!(archive.bucket.stat(names::record(seq).as_str()).await, Ok(None)),
+        None => false,
     }
 }
