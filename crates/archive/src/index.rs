@@ -270,6 +270,22 @@ impl Entry {
         versions.into_iter().max_by_key(|entry| entry.used_since(timeline, revision))
     }
 
+    /// The versions of a path, oldest first, with only the uses for which [`Entry::version_at`] gives them. One that has
+    /// none left is omitted: it was copied while Milvus was still writing it.
+    pub fn keep_chosen(versions: Vec<Self>) -> Vec<Self> {
+        if versions.len() < 2 {
+            return versions;
+        }
+        let chosen = |(at, entry): (usize, &Self)| {
+            let later = || versions[at + 1..].iter().flat_map(|later| &later.uses);
+            let is_own =
+                |one: &&ReferencedRange| later().all(|other| (other.timeline, other.from) != (one.timeline, one.from));
+            let uses: Vec<ReferencedRange> = entry.uses.iter().filter(is_own).copied().collect();
+            (entry.uses.is_empty() || !uses.is_empty()).then(|| Self { uses, ..entry.clone() })
+        };
+        versions.iter().enumerate().filter_map(chosen).collect()
+    }
+
     /// First revision of the latest range that begins at or before `revision`.
     fn used_since(&self, timeline: TimelineId, revision: Revision) -> Option<Revision> {
         let before = self.uses.iter().filter(|one| one.timeline == timeline && one.from <= revision);

@@ -260,7 +260,9 @@ impl World {
 
         if let Some(before) = self.oracle.before_loss {
             let is_kept = |range: &Range| range.last.timeline == before.timeline && range.last >= before;
-            let is_kept = listing.ranges_with(Claim::Complete).any(is_kept);
+            let is_doubted =
+                self.damage.affects_catalog_or_index() && listing.ranges_with(Claim::Doubtful).any(is_kept);
+            let is_kept = is_doubted || listing.ranges_with(Claim::Complete).any(is_kept);
             require!(is_kept, "the last point before a loss is deleted", "{before}\n{listing}");
         }
         Ok(())

@@ -28,10 +28,11 @@ impl World {
         let copied = self.shell.run("backup copy --config eyrie.yaml --to ./replica")?;
         let is_intact = self.damage.is_without_trace();
         // the replica still lists a file that was damaged before it was copied, also after the archive has expired it
-        let lacks_file = copied.stdout.contains("lacks an intact copy") && !copied.stdout.contains("DAMAGE");
-        let has_old_damage = self.has_copied_damage && copied.code == 1 && lacks_file;
+        let damage = || copied.stdout.lines().filter(|line| line.contains("DAMAGE")).map(str::to_owned);
+        let is_old = !self.copied_damage.is_empty() && damage().all(|line| self.copied_damage.contains(&line));
+        let has_old_damage = is_old && copied.code == 1 && copied.stdout.contains("lacks an intact copy");
         require!(copied.code == 0 || !is_intact || has_old_damage, "copy fails", "{}", copied.summary);
-        self.has_copied_damage |= copied.stdout.contains("DAMAGE");
+        self.copied_damage.extend(damage());
 
         let listed = self.shell.run_unrecorded("backup list --config eyrie.yaml --archive ./replica -w json")?;
         let now = Listing::parse(&listed.stdout).unwrap_or_default();

@@ -78,8 +78,8 @@ pub(super) struct World {
     pub(super) held: Vec<Point>,
     /// The output of `list` on the replica, after the last copy.
     pub(super) replica: Listing,
-    /// Whether a copy has met a damaged file of the archive.
-    pub(super) has_copied_damage: bool,
+    /// The lines with which copies have reported damaged files of the archive.
+    pub(super) copied_damage: std::collections::BTreeSet<String>,
     /// The files of others among those of the archive.
     pub(super) foreign_files: Vec<PathBuf>,
 }
@@ -118,7 +118,7 @@ impl World {
             has_failed_drill: false,
             held: Vec::new(),
             replica: Listing::default(),
-            has_copied_damage: false,
+            copied_damage: Default::default(),
             foreign_files: Vec::new(),
         };
 

@@ -45,7 +45,12 @@ impl Index {
         self.paths.values().flatten()
     }
 
-    /// The same for the paths that begin with `prefix`.
+    /// The same without what no restore uses; see [`Entry::keep_chosen`].
+    pub fn chosen_entries(&self) -> impl Iterator<Item = Entry> + Send {
+        self.paths.values().flat_map(|versions| Entry::keep_chosen(versions.into_vec()))
+    }
+
+    /// The entries of the paths that begin with `prefix`.
     pub fn below(&self, prefix: &str) -> impl Iterator<Item = Entry> + Send {
         let paths = self.paths.iter_from(prefix).take_while(move |(source, _)| source.as_str().starts_with(prefix));
         paths.flat_map(|(_, versions)| versions)

@@ -174,6 +174,8 @@ fn timeline_item(theirs: &Timeline, own: Option<&Timeline>) -> CopiedItem {
     let mut line = theirs.without_lists();
     if let Some(own) = own.filter(|own| own.seen.is_some()) {
         line.expired_to = own.expired_to;
+        // an origin that has lost a record may know less than the replica
+        line.mirrored_to = line.mirrored_to.max(own.mirrored_to);
     }
     CopiedItem::Timeline(Box::new(line))
 }

@@ -113,12 +113,15 @@ impl ObjectPlanner<'_> {
         let mut versions: Vec<Entry> =
             alone.map(|(_, entry)| Entry { uses: self.merge_uses(&entry.uses, &[]), ..(*entry).clone() }).collect();
 
+        let chosen = Entry::keep_chosen(theirs.iter().copied().cloned().collect());
         for (at, (entry, partner)) in theirs.iter().zip(&partners).enumerate() {
+            // damage to a version that no restore uses must not count against the replica
+            let is_chosen = chosen.iter().any(|one| one.stored == entry.stored);
             // retention keeps the newest version as long as any other
             let completes_path = at + 1 == theirs.len() && !versions.is_empty();
             if let Some(partner) = partner {
                 versions.push(self.update(own[*partner], entry)?);
-            } else if completes_path || self.is_needed(entry) {
+            } else if completes_path || is_chosen && self.is_needed(entry) {
                 let version = free_version(entry, &versions, own);
                 versions.push(self.add(entry, version)?);
             }

@@ -230,7 +230,7 @@ impl VerifyPlan {
         // by the first chain that needs them and the one after the last
         let mut counts: BTreeMap<(usize, usize), Count> = BTreeMap::new();
 
-        for entry in index.entries() {
+        for entry in index.chosen_entries() {
             let read = selection.reads(&entry, listing);
             let chains = self.chains_needing(&entry.uses);
             if chains.is_empty() || !coverage.includes(&entry.stored) {

@@ -5,17 +5,19 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use eyrie_archive::{Catalog, Reading, Seq, UnixMillis, names};
+use eyrie_archive::{Catalog, Reading, Seq, names};
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
 use eyrie_object_storage::crypto::Identities;
 use futures::future::BoxFuture;
+use futures::{StreamExt, TryStreamExt};
 use tokio::sync::{Notify, watch};
 
 use super::alarms::{ArchiveFailure, ArchiveSummary, CriticalFinding, Damage, Phase, SourceReport};
 use super::status::{ArchiveCheck, Status};
 use crate::config::Config;
 use crate::repository::Archive;
+use crate::repository::catalog::read_record;
 use crate::repository::download::FROZEN;
 use crate::{Error, ErrorKind, Result};
 
@@ -25,8 +27,8 @@ const REFRESH_EVERY: Duration = Duration::from_secs(2);
 const PROBE_EVERY: Duration = Duration::from_secs(5);
 /// Interval at which a sample of the other files is looked up, as by `check`: about 50 requests.
 const SAMPLE_EVERY: Duration = Duration::from_secs(60);
-/// The records since the checkpoint in such a sample.
-const SAMPLED_RECORDS: u64 = 5;
+/// The records since the checkpoint that are read again with it, at most. The writer has them in memory, but no reader has.
+const SAMPLED_RECORDS: u64 = 100;
 /// Interval at which a damaged catalog is read again from its start, to see a repair.
 const REREAD_EVERY: Duration = Duration::from_secs(60);
 /// Time after which an archive that does not respond counts as unreachable.
@@ -77,6 +79,7 @@ impl Monitor {
             read_at: None,
             probed_at: Instant::now(),
             sampled_at: Instant::now(),
+            samples: 0,
             missing: None,
             unusable: None,
         };
@@ -111,6 +114,7 @@ struct ArchiveFollower {
     /// The newest full snapshot, if it does not exist.
     missing: Option<Damage>,
     sampled_at: Instant,
+    samples: u64,
     /// What the last sample has found.
     unusable: Option<Damage>,
 }
@@ -174,16 +178,17 @@ impl ArchiveFollower {
         Ok(())
     }
 
-    /// Whether any of a few records that a reader needs is gone. Each call looks at other ones.
-    async fn lacks_records(&self, catalog: &Catalog) -> Result<bool> {
+    /// Whether any record of a sample is missing or damaged. Successive samples cover all that a reader needs.
+    async fn lacks_records(&mut self, catalog: &Catalog) -> Result<bool> {
         let (first, head) = (catalog.checkpoint().map_or(Seq::FIRST, |link| link.seq).0, catalog.head().seq.0);
-        let step = (head - first).div_ceil(SAMPLED_RECORDS).max(1);
-        for seq in (first + UnixMillis::now().unsigned() % step..head).step_by(step as usize) {
-            if self.archive.bucket.stat(names::record(Seq(seq)).as_str()).await?.is_none() {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        let step = (head - first + 1).div_ceil(SAMPLED_RECORDS);
+        self.samples += 1;
+
+        let bucket = &self.archive.bucket;
+        let sample = (first + self.samples % step..=head).step_by(step as usize);
+        let reads =
+            futures::stream::iter(sample).map(|seq| read_record(bucket, Seq(seq))).buffer_unordered(bucket.parallel());
+        reads.try_any(|record| std::future::ready(record.is_none())).await
     }
 
     async fn read(&mut self) -> Result<Reading> {

@@ -23,7 +23,8 @@ use eyrie_archive::names::{self, PackId, Version};
 use eyrie_archive::packs::pack_of;
 use eyrie_archive::retention::{ByUse, Kept};
 use eyrie_archive::{
-    Catalog, Entry, Index, Line, ReferencedRange, References, Revision, Seq, SourcePath, StoredPath, record::Stored,
+    Catalog, Entry, Index, Line, ReferencedRange, References, Revision, Seq, SourcePath, StoredPath, TimelineId,
+    record::Stored,
 };
 use eyrie_object_storage as storage;
 use eyrie_object_storage::bucket::Bucket;
@@ -139,7 +140,7 @@ pub async fn read(bucket: &Bucket, catalog: &Catalog, from: Option<&Bucket>, key
         reading.leave_out_expired(catalog, &candidates);
     }
     if !lost_additions.is_empty() {
-        reading.assume_later_uses(catalog);
+        reading.assume_later_uses(catalog, find_last_timeline(bucket, catalog, &lost_additions).await?);
     }
     reading.follow_moves(&candidates);
     // files that no lost record can have named are orphans
@@ -166,6 +167,16 @@ pub async fn read(bucket: &Bucket, catalog: &Catalog, from: Option<&Bucket>, key
     }
     reading.missing += reading.without_pack;
     Ok(reading)
+}
+
+/// The last timeline of which the index files of these records can have said anything; `None` if that is unknown.
+async fn find_last_timeline(bucket: &Bucket, catalog: &Catalog, lost_files: &[Seq]) -> Result<Option<TimelineId>> {
+    match lost_files.iter().max() {
+        Some(seq) if !catalog.was_replica() && catalog.lost_records().next().is_none() => {
+            Ok(crate::repository::catalog::read_record(bucket, *seq).await?.map(|record| record.timeline))
+        }
+        _ => Ok(None),
+    }
 }
 
 /// Why an index that was read without errors may lack objects; `None` if it is complete.
@@ -288,8 +299,12 @@ impl Reading {
     }
 
     /// The first index files of a timeline say which earlier objects it references. If one is lost, all may be needed.
-    fn assume_later_uses(&mut self, catalog: &Catalog) {
-        for range in self.dependent.iter().filter(|range| range.from == Revision(1) && range.to.is_none()) {
+    /// Timelines after `last` still have theirs; an assumed use would certify an old content under a name that they reuse.
+    fn assume_later_uses(&mut self, catalog: &Catalog, last: Option<TimelineId>) {
+        let is_whole = |range: &&ReferencedRange| range.from == Revision(1) && range.to.is_none();
+        for range in
+            self.dependent.iter().filter(is_whole).filter(|range| last.is_none_or(|last| range.timeline <= last))
+        {
             // what the timeline has not compared with the source, or did not find there, may have another content
             let Some(line) = catalog.timeline(range.timeline).filter(|line| line.mirrored_to.is_some()) else {
                 continue;

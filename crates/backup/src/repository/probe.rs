@@ -135,7 +135,7 @@ async fn choose_objects(bucket: &Bucket, catalog: &Catalog, choice: usize) -> Re
     let revision = line.newest_revision().unwrap_or_default();
     let is_needed = |entry: &Entry| entry.uses.iter().any(|one| one.meets(line.id, revision, revision));
     let (mut oldest, mut newest, mut largest) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-    for (number, entry) in index.entries().filter(is_needed).enumerate() {
+    for (number, entry) in index.chosen_entries().filter(is_needed).enumerate() {
         keep_first(&mut oldest, (entry.lived_ms, number), &entry);
         keep_first(&mut newest, Reverse((entry.lived_ms, number)), &entry);
         keep_first(&mut largest, (Reverse(entry.len), number), &entry);

@@ -73,7 +73,7 @@ pub(crate) fn check_inactive(catalog: &Catalog) -> Result<()> {
     let now = UnixMillis::now();
     let quiet = now.since(catalog.head_at_ms());
     let by = catalog.writer();
-    if u128::from(quiet) >= WRITER_QUIET.as_millis() || is_dead(by) || is_guest(by) {
+    if u128::from(quiet) >= WRITER_QUIET.as_millis() || is_dead(by) || is_guest(by) || has_successor(by, quiet) {
         return Ok(());
     }
     let quiet_secs = now.0.saturating_sub(catalog.head_at_ms().0) / 1000;
@@ -106,12 +106,32 @@ pub(crate) fn is_dead(writer: &WriterId) -> bool {
     host == ids::host() && (pid == std::process::id() || has_exited(pid))
 }
 
+/// Whether the process with the writer's number is another one, since it began after the writer's last record.
+fn has_successor(writer: &WriterId, quiet_ms: u64) -> bool {
+    /// Both times are rounded, and are read one after the other.
+    const MARGIN_MS: u64 = 200;
+    let local = ids::host_and_pid(writer).filter(|(host, _)| *host == ids::host());
+    local.and_then(|(_, pid)| read_age_ms(pid)).is_some_and(|age_ms| age_ms + MARGIN_MS < quiet_ms)
+}
+
+fn read_age_ms(pid: u32) -> Option<u64> {
+    /// The start is the 20th field after the name, in hundredths of a second since the boot.
+    const START: usize = 19;
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let start: u64 = stat.rsplit_once(')')?.1.split_whitespace().nth(START)?.parse().ok()?;
+    let uptime = std::fs::read_to_string("/proc/uptime").ok()?;
+    let now: u64 = uptime.split_whitespace().next()?.replace('.', "").parse().ok()?;
+    Some(now.checked_sub(start)? * 10)
+}
+
 /// A process that its parent has not waited for yet is still listed, in the state `Z`.
 fn has_exited(pid: u32) -> bool {
     let folder = PathBuf::from(format!("/proc/{pid}"));
     let status = std::fs::read_to_string(folder.join("status")).unwrap_or_default();
+    // the number may have gone to a thread of another process
+    let is_thread = status.contains("\nTgid:") && !status.contains(&format!("\nTgid:\t{pid}\n"));
     // other threads may outlive the first
-    !folder.exists() || status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n")
+    !folder.exists() || is_thread || status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n")
 }
 
 #[cfg(test)]
@@ -120,6 +140,23 @@ mod tests {
     use eyrie_archive::{ArchiveId, UnixMillis};
 
     use super::*;
+
+    #[test]
+    fn a_process_that_began_after_the_last_record_is_not_its_writer() {
+        let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
+        let writer = WriterId::new(format!("{}:{}:0", ids::host(), child.id())).unwrap();
+        assert!(has_successor(&writer, 50_000) && !has_successor(&writer, 0));
+        child.kill().and_then(|()| child.wait()).unwrap();
+    }
+
+    #[test]
+    fn the_number_of_a_thread_is_no_running_writer() {
+        let is_taken_for_exited = || {
+            let own = std::fs::read_link("/proc/thread-self").unwrap();
+            has_exited(own.file_name().unwrap().to_str().unwrap().parse().unwrap())
+        };
+        assert!(std::thread::spawn(is_taken_for_exited).join().unwrap());
+    }
 
     #[test]
     fn a_process_has_exited_before_its_parent_waits_for_it() {
