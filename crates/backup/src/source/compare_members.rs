@@ -49,9 +49,8 @@ impl Source {
     /// Two hashes differ at the same compacted revision.
     #[boxed]
     pub async fn agree(&self, file: &HashKv, members: &[Member]) -> Result<MemberComparison> {
-        let revision = Revision(file.revision);
         let until = Instant::now() + AGREE_LIMIT;
-        let asked = members.iter().map(|member| self.digest(member, revision, until));
+        let asked = members.iter().map(|member| self.digest(member, file, until));
         let (mut digests, mut not_compared) = (Vec::new(), Vec::new());
         for (member, response) in members.iter().zip(futures::future::join_all(asked).await) {
             match response {
@@ -62,12 +61,19 @@ impl Source {
         compare(file, digests, not_compared)
     }
 
-    async fn digest(&self, member: &Member, revision: Revision, until: Instant) -> Result<MemberDigest, CallError> {
+    async fn digest(&self, member: &Member, file: &HashKv, until: Instant) -> Result<MemberDigest, CallError> {
         let client = self.at(member);
+        // For a compacted revision by its number, etcd gives the hash from before the compaction, or none.
+        let mut revision = if file.revision == file.compact_revision { 0 } else { file.revision };
         loop {
-            let request = HashKvRequest { revision: revision.0 };
-            let response = client.call(soon(), Repeat::Read, request).await;
+            let response = client.call(soon(), Repeat::Read, HashKvRequest { revision }).await;
             match response {
+                Ok(response)
+                    if revision == 0
+                        && response.header.as_ref().is_none_or(|header| header.revision != file.revision) =>
+                {
+                    revision = file.revision;
+                }
                 Ok(response) => {
                     return Ok(MemberDigest {
                         member: member.id,
