@@ -79,7 +79,8 @@ mod tests {
         let retried = part.clone();
 
         drop(part);
-        assert_ne!(buffers.take(PART_BYTES).as_ptr(), address);
+        let other = buffers.take(PART_BYTES);
+        assert_ne!(other.as_ptr(), address);
         assert_eq!(retried, "part");
 
         drop(retried);
