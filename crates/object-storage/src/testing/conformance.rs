@@ -106,10 +106,12 @@ async fn streams_of_every_length(bucket: &Bucket) {
             let pieces: Vec<_> = body.chunks(1_000_003).map(|piece| Ok(Bytes::copy_from_slice(piece))).collect();
             futures::stream::iter(pieces)
         };
-        let written: Result<_, Error> = bucket.write_stream("stream", stream(&body), Some(len as u64)).await;
+        let hash = Hash::Sha256WithBlocks(1 << 20);
+        let written: Result<_, Error> = bucket.write_hashed("stream", stream(&body), Some(len as u64), hash).await;
         let written = written.unwrap();
         assert_eq!(written.len, len as u64);
         assert_eq!(written.hash[..], sha2::Sha256::digest(&body)[..]);
+        assert_eq!(written.crc32c, Some(crc32c::crc32c(&body)));
         assert!(bucket.read("stream").await.unwrap() == body, "{len}");
         assert_eq!(bucket.sha256("stream").await.unwrap(), (len as u64, written.hash));
         let other = Hash::Blake3;
