@@ -66,6 +66,11 @@ impl Program {
         self.name != "eyrie"
     }
 
+    /// A release of upstream etcd, such as one of [`peers::ETCD_RELEASES`].
+    pub fn etcd(release: &str) -> Result<Program> {
+        Ok(Program::siblings(&peers::etcd_release(release)?))
+    }
+
     fn eyrie(bin: &Path) -> Program {
         let call = |word: &str| vec![bin.as_os_str().to_owned(), OsString::from(word)];
         Program { name: "eyrie", serve: call("serve"), ctl: call("ctl"), utl: call("utl") }

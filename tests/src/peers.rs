@@ -48,6 +48,9 @@ exec node \"$(dirname \"$0\")/node_modules/azurite/dist/src/blob/main.js\" --blo
   --location azurite --skipApiVersionCheck --disableTelemetry
 ";
 
+/// The newest release of each line of etcd that is maintained.
+pub const ETCD_RELEASES: [&str; 3] = ["3.5.36", "3.6.17", "3.7.4"];
+
 /// The Go module of an emulator of Google's store.
 const FAKE_GCS_MODULE: &str = "github.com/fsouza/fake-gcs-server@v1.56.1";
 
@@ -74,8 +77,11 @@ const BROWSER_PACKAGES: [&str; 6] = [
 /// Fetches all peers; what `scripts/test` runs before the tests, so that no test waits for a download.
 pub fn fetch_all() -> Result<()> {
     type Peer = (&'static str, fn() -> Result<PathBuf>);
-    let peers: [Peer; 25] = [
+    let peers: [Peer; 28] = [
         ("etcd 3.5.1", etcd),
+        ("etcd 3.5", || etcd_release(ETCD_RELEASES[0])),
+        ("etcd 3.6", || etcd_release(ETCD_RELEASES[1])),
+        ("etcd 3.7", || etcd_release(ETCD_RELEASES[2])),
         ("Milvus 2.3.5", milvus),
         ("client of the chosen Milvus", milvus_python),
         ("MinIO", minio),
@@ -122,6 +128,22 @@ pub fn etcd() -> Result<PathBuf> {
             std::fs::set_permissions(&to, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
         }
         Ok(std::fs::remove_dir_all(wheels)?)
+    })
+}
+
+/// A folder with `etcd`, `etcdctl` and `etcdutl` of this release, built from its Go modules.
+pub fn etcd_release(release: &str) -> Result<PathBuf> {
+    once(&format!("etcd-{release}"), |dir| {
+        let go = |words: &[&str]| run(Command::new("go").current_dir(dir).env("GOTOOLCHAIN", "auto").args(words));
+        let programs = [("etcd", "server"), ("etcdctl", "etcdctl"), ("etcdutl", "etcdutl")];
+        let programs = programs.map(|(program, module)| (program, format!("go.etcd.io/etcd/{module}/v3")));
+        let versions = programs.each_ref().map(|(_, module)| format!("{module}@v{release}"));
+
+        go(&["mod", "init", "peer"])?;
+        go(&["get", &versions[0], &versions[1], &versions[2]])?;
+        programs
+            .iter()
+            .try_for_each(|(program, module)| go(&["build", "-mod=mod", "-buildvcs=false", "-o", program, module]))
     })
 }
 

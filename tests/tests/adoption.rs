@@ -1,13 +1,15 @@
 //! `--adopt-data`: Eyrie takes the place of a real etcd on its data directory.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::Program;
 use eyrie_tests::caller::retry;
 use eyrie_tests::cluster::Cluster;
 use eyrie_tests::files::files;
+use eyrie_tests::small_disk::SmallDisk;
 use eyrie_tests::store::{Setup, Store};
 
 use crate::etcd_format::{restore, save};
@@ -29,7 +31,7 @@ fn a_killed_etcd_is_adopted_on_request_and_there_is_a_way_back() -> Result<()> {
     let mut eyrie = adopting(&etcd)?.start()?;
     ensure!(!eyrie.log_tail(usize::MAX).contains("\"log-entries-after-database\":0"), "nothing was only in the log");
     ensure!(eyrie.etcdctl_ok(&ALL_KEYS)? == "a\n1\nb\n2\n");
-    ensure!(files(&etcd.data.join("before-adoption"))? == before, "etcd's files have changed");
+    ensure!(kept_files(&etcd)? == before, "etcd's files have changed");
 
     eyrie.etcdctl_ok(&["put", "c", "3"])?;
     eyrie.restart()?;
@@ -65,7 +67,7 @@ fn an_adoption_continues_after_a_kill_at_any_call() -> Result<()> {
 
         let eyrie = adopting(&etcd)?.start()?;
         ensure!(eyrie.caller()?.get("b")? == Some(b"2".to_vec()), "after call {nth}");
-        ensure!(files(&etcd.data.join("before-adoption"))? == before, "after call {nth}");
+        ensure!(kept_files(&etcd)? == before, "after call {nth}");
         ensure!(!etcd.data.join("adopting").exists() && etcd.data.join("member").is_file(), "after call {nth}");
         drop(eyrie);
         std::fs::remove_dir_all(&etcd.data)?;
@@ -159,6 +161,56 @@ fn an_adoption_never_yields_an_empty_or_a_lone_store() -> Result<()> {
     let (_, log) = Setup { initial_cluster, ..adopting(&etcd)? }.run_to_end(LIMIT)?;
     ensure!(log.contains("only member of its cluster") && files(&etcd.data)? == before, "{log}");
     Ok(())
+}
+
+#[test]
+fn a_second_adoption_never_serves_the_data_of_the_first() -> Result<()> {
+    for is_moved_back in [false, true] {
+        let dir = tempfile::tempdir()?;
+        let etcd = Setup { flags: vec![], ..killed_etcd(dir.path())? };
+        adopting(&etcd)?.start()?.stop()?;
+        let kept = Setup { data: etcd.data.join("before-adoption"), ..etcd.clone() };
+        kept.start()?.stop()?;
+        adopting(&etcd)?.start().context("a look at etcd's files changes nothing")?.stop()?;
+
+        if is_moved_back {
+            std::fs::remove_file(etcd.data.join("member"))?;
+            std::fs::rename(kept.data.join("member"), etcd.data.join("member"))?;
+        }
+        if is_moved_back { &etcd } else { &kept }.start()?.etcdctl_ok(&["put", "c", "3"])?;
+        let (_, log) = adopting(&etcd)?.run_to_end(LIMIT)?;
+        ensure!(log.contains("has two stores"), "{log}");
+
+        let command = log.split('`').nth(1).context("a command")?.replace("\\\"", "\"");
+        ensure!(std::process::Command::new("sh").args(["-c", &command]).status()?.success(), "{command}");
+        ensure!(adopting(&etcd)?.start()?.etcdctl_ok(&ALL_KEYS)? == "a\n1\nb\n2\nc\n3\n");
+    }
+    Ok(())
+}
+
+#[test]
+fn nothing_is_moved_unless_the_new_store_can_serve() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let disk = SmallDisk::mount(&dir.path().join("disk"), 48)?;
+    let etcd = killed_etcd(dir.path())?;
+    let on_small_disk = Setup { data: disk.path().join("data"), ..adopting(&etcd)? };
+    ensure!(std::process::Command::new("cp").arg("-a").arg(&etcd.data).arg(&on_small_disk.data).status()?.success());
+
+    let taken = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let without_port = Setup { peer_port: taken.local_addr()?.port(), ..adopting(&etcd)? };
+    for (setup, cause) in [(on_small_disk, "too little room"), (without_port, "cannot listen")] {
+        let (_, log) = setup.run_to_end(LIMIT)?;
+        ensure!(log.contains(cause), "{log}");
+        ensure!(setup.data.join("member/wal").is_dir() && !setup.data.join("adopting").exists(), "{cause}");
+    }
+    Ok(())
+}
+
+/// etcd's files after an adoption.
+fn kept_files(etcd: &Setup) -> Result<BTreeMap<String, Vec<u8>>> {
+    let mut kept = files(&etcd.data.join("before-adoption"))?;
+    kept.retain(|name, _| !name.contains("adopted-up-to"));
+    Ok(kept)
 }
 
 /// An etcd with the keys `a` and `b`, of which its database lacks the second.

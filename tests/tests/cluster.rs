@@ -262,7 +262,12 @@ fn replace_and_promote() -> Result<()> {
     });
     ensure!(started, "{members}\n{}", cluster.members[lost].log_tail(20));
     ensure!(members.lines().any(|line| line.contains("fresh") && line.ends_with("true")), "it only learns: {members}");
-    let refused = cluster.etcdctl(lost, &["put", "by", "a learner"])?;
+    // the client of Milvus goes on to a voter
+    for _ in 0..6 {
+        cluster.etcdctl_all(&[lost, stays], &["put", "by", "a voter"])?;
+        cluster.etcdctl_all(&[lost, stays], &["get", "by"])?;
+    }
+    let refused = cluster.members[lost].ctl(&["put", "by", "a learner"])?;
     ensure!(String::from_utf8_lossy(&refused.stderr).contains("rpc not supported for learner"), "{refused:?}");
     let new_id = format!("{:x}", cluster.id(lost)?);
     let mut promoted = None;

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::Program;
+use eyrie_tests::caller::retry;
+use eyrie_tests::cluster::Cluster;
 use eyrie_tests::load::{self, Ledger, Rng, Wire};
 use eyrie_tests::small_disk::SmallDisk;
 use eyrie_tests::store::Setup;
@@ -24,6 +26,58 @@ fn a_full_disk_refuses_writes_keeps_reading_and_recovers() -> Verdict {
     let dir = tempfile::tempdir()?;
     let disk = SmallDisk::mount(&dir.path().join("disk"), DISK_MIB)?;
     Ok(fill_and_free(&disk, dir.path())?)
+}
+
+#[test]
+fn a_full_disk_is_cured_by_deleting_and_compacting_all_keys_or_half_of_them() -> Result<()> {
+    for deleted in ["fill/", "fill/odd/"] {
+        let dir = tempfile::tempdir()?;
+        let disk = SmallDisk::mount(&dir.path().join("disk"), DISK_MIB)?;
+        let mut store =
+            Setup { data: disk.path().join("data"), ..Setup::new(&Program::under_test()?, dir.path())? }.start()?;
+        let (caller, value) = (store.caller()?, vec![b'x'; 100_000]);
+        let put = |number: u64| caller.put(&format!("fill/{}/{number}", ["even", "odd"][number as usize % 2]), &value);
+        let written = (0..4_000).take_while(|number| retry(Duration::from_secs(3), || put(*number)).is_ok()).count();
+        ensure!((100..4_000).contains(&written), "{written} writes");
+
+        store.etcdctl_ok(&["del", deleted, "--prefix"])?;
+        store.etcdctl_ok(&["compaction", &store.revision()?.to_string(), "--physical", "--command-timeout=60s"])?;
+        let defragmented = store.etcdctl(&["defrag", "--command-timeout=60s"])?;
+        let said = String::from_utf8_lossy(&defragmented.stderr);
+        ensure!(
+            defragmented.status.success() || deleted != "fill/" && said.contains("not enough space to defragment"),
+            "{said}"
+        );
+
+        for round in 0..2 {
+            for number in 0..50 {
+                retry(REFUSAL_LIMIT, || put(number))
+                    .with_context(|| format!("{deleted}, {round}: {}", store.log_tail(8)))?;
+            }
+            store.restart()?;
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn clients_of_all_members_do_not_notice_a_follower_with_a_full_disk() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let disk = SmallDisk::mount(&dir.path().join("disk"), 128)?;
+    let program = Program::under_test()?;
+    let mut setups = Cluster::setups(&program, dir.path(), 3, &[])?;
+    setups[0].data = disk.path().join("data");
+    let mut cluster = Cluster::of(&program, &setups)?;
+    cluster.move_leader_to(1)?;
+    disk.fill()?;
+
+    cluster.members[0].wait_for_log("the disk is full", REFUSAL_LIMIT)?;
+    for number in 0..20 {
+        cluster.etcdctl_all(&[0, 1, 2], &["put", "key", &number.to_string()])?;
+    }
+    let ready = setups[0].place.get(&format!("http://{}/readyz", setups[0].endpoint()));
+    ensure!(ready.as_deref() != Some("ok\n"), "it stays in its Service");
+    Ok(())
 }
 
 #[test]

@@ -40,6 +40,24 @@ fn certificates_change_without_a_restart() -> Verdict {
 }
 
 #[test]
+fn one_port_serves_clients_with_and_without_tls_if_it_is_listed_twice() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let setup = Setup::new(&Program::under_test()?, dir.path())?;
+    let (plain, secure) = (format!("http://{}", setup.endpoint()), format!("https://{}", setup.endpoint()));
+    let store = setup.flags(&["--auto-tls", &format!("--listen-client-urls={plain},{secure}")]).start()?;
+
+    store.etcdctl_ok(&["put", "a", "1"])?;
+    let mut get = Command::new(&Program::upstream()?.ctl[0]);
+    let output = bounded(
+        get.args(["--endpoints", &secure, "--insecure-transport=false", "--insecure-skip-tls-verify", "get", "a"])
+            .stdout(Stdio::piped()),
+        CALL_LIMIT,
+    )?;
+    ensure!(output.stdout == b"a\n1\n", "{output:?}");
+    Ok(())
+}
+
+#[test]
 fn a_member_makes_its_own_certificate() -> Verdict {
     Ok(automatic()?)
 }

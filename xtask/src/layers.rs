@@ -46,7 +46,7 @@ const SERVER_ORDER: &[&[&str]] = &[
     &["watch", "lease", "auth"],
     &["tls"],
     &["telemetry"],
-    &["convert", "socket", "errors", "config", "limits", "lifecycle", "offload", "request_body", "types"],
+    &["convert", "ports", "socket", "errors", "config", "limits", "lifecycle", "offload", "request_body", "types"],
 ];
 const SERVER_EXPORTS: &[(&str, &str)] = &[
     ("log", "telemetry"),

@@ -207,7 +207,7 @@ static DEL: [Flag; 4] = [
     Flag::bool("prefix", "delete keys with matching prefix"),
     Flag::bool("prev-kv", "return deleted key-value pairs"),
     Flag::bool("from-key", "delete keys that are greater than or equal to the given key using byte compare"),
-    Flag::bool("range", "delete range of keys"),
+    Flag::bool("range", "delete range of keys without a warning and a delay"),
 ];
 
 static DOWNGRADE: [Command; 3] = [
@@ -274,7 +274,9 @@ static TIME_TO_LIVE: [Flag; 1] = [Flag::bool("keys", "Get keys attached to this 
 
 static LOCK: [Flag; 1] = [Flag::int("ttl", "10", "timeout for session")];
 
-static MIRROR: [Flag; 9] = [
+static MIRROR: [Flag; 11] = [
+    Flag::int("rev", "0", "Revision from which changes are mirrored; existing keys are then not copied"),
+    Flag::int("max-txn-ops", "128", "Most operations in one transaction at the destination"),
     Flag::text("prefix", "", "Key-value prefix to mirror"),
     Flag::text(
         "dest-prefix",

@@ -34,7 +34,7 @@ pub const VERSION: u32 = 1;
 
 pub(crate) const IDENTITY: &str = "eyrie";
 pub(crate) const LOCK: &str = "LOCK";
-const PEERS: &str = "peers";
+pub(crate) const PEERS: &str = "peers";
 pub(crate) const TABLES: &str = "tables.redb";
 pub(crate) const WAL: &str = "wal";
 /// Certificates that a member generated for itself; not part of the store.

@@ -44,7 +44,7 @@ impl MembershipChange {
     ///
     /// # Errors
     /// The command is larger than the encoding allows.
-    pub(crate) fn encode(self, command: &Bytes) -> Result<Vec<u8>, RaftError> {
+    pub fn encode(self, command: &Bytes) -> Result<Vec<u8>, RaftError> {
         let mut change = self.to_raft();
         change.context = command.clone();
         change.write_to_bytes().map_err(|error| RaftError(format!("cannot encode a membership change: {error}")))

@@ -41,6 +41,15 @@ pub struct RaftTiming {
 #[error("raft: {0}")]
 pub struct RaftError(pub(crate) String);
 
+const LOG_WENT_BACK: &str = "the log lacks entries that this member has acknowledged";
+
+impl RaftError {
+    /// Whether the leader knows that this member has had more entries.
+    pub fn has_log_gone_back(&self) -> bool {
+        self.0 == LOG_WENT_BACK
+    }
+}
+
 impl From<raft::Error> for RaftError {
     fn from(error: raft::Error) -> Self {
         Self(error.to_string())
@@ -215,6 +224,12 @@ impl RaftNode {
     pub fn step(&mut self, message: Message) -> Result<(), RaftError> {
         if message.to() != self.id || message.is_local() || self.declines(&message) {
             return Ok(());
+        }
+        // a heartbeat commits only what this member has acknowledged
+        let is_heartbeat =
+            message.0.get_msg_type() == MessageType::MsgHeartbeat && message.0.term >= self.node.raft.term;
+        if is_heartbeat && message.0.commit > self.last_index() {
+            return Err(RaftError(LOG_WENT_BACK.into()));
         }
         match self.node.step(message.0) {
             Ok(()) | Err(raft::Error::StepPeerNotFound | raft::Error::ProposalDropped) => Ok(()),

@@ -222,6 +222,11 @@ pub struct Config {
 }
 
 impl Config {
+    /// The quota in bytes, with the default for 0; negative when there is none.
+    pub(crate) fn quota_setting(&self) -> i64 {
+        if self.quota_backend_bytes == 0 { crate::limits::QUOTA_BYTES_DEFAULT } else { self.quota_backend_bytes }
+    }
+
     /// Time limit of a request: 5 s plus two election timeouts, as in etcd.
     pub(crate) fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + 2 * self.election_timeout

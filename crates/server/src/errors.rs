@@ -49,6 +49,12 @@ pub enum ServeError {
     /// The disk has no space for the WAL; reads continue, and writes do once there is space.
     #[error("database space exceeded: no space left on the disk of the write-ahead log")]
     DiskFull,
+    /// This member cannot serve the request, which was not executed; another one can.
+    #[error("this member cannot serve the request: try another one")]
+    TryElsewhere,
+    /// Another store runs at an address of this cluster.
+    #[error("another store runs at an address of this cluster, so this member does not serve: see its log")]
+    Rival,
     /// A record on disk is corrupt.
     #[error("{0}")]
     Damaged(#[from] TableFault),
@@ -145,6 +151,10 @@ impl From<ServeError> for Status {
             ServeError::TooManyRequests => Status::unknown("etcdserver: too many requests"),
             ServeError::TooLarge => Status::invalid_argument("etcdserver: request is too large"),
             ServeError::DiskFull => Status::resource_exhausted("etcdserver: mvcc: database space exceeded"),
+            // Go's clients repeat a write only after exactly this text.
+            ServeError::TryElsewhere => Status::unavailable(eyrie_api::client::NO_CONNECTION),
+            ServeError::Rival => Status::unavailable(format!("etcdserver: {error}")),
+            ServeError::Damaged(TableFault::Io { .. }) => Status::internal(format!("etcdserver: {error}")),
             // The details are in the log; clients know this text.
             ServeError::Damaged(_) => Status::data_loss("etcdserver: corrupt cluster"),
             ServeError::Other { code, text } => Status::new(code, text),
@@ -170,6 +180,13 @@ pub enum Fatal {
          or recover what is left (eyrie utl rescue DATA-DIR --to NEW)"
     )]
     Raft(#[source] RaftError),
+    /// The leader knows that this member had more entries.
+    #[error(
+        "this member's log lacks entries that it had acknowledged: its data directory is an old copy, or its disk has lost \
+         writes. It must not vote with it. Give it its newest directory, or replace it: etcdctl member remove ID, then \
+         etcdctl member add NAME --peer-urls=URL, and start it with an empty --data-dir and --initial-cluster-state=existing"
+    )]
+    LogWentBack,
     /// Anything else.
     #[error("{0}")]
     Other(String),
@@ -186,6 +203,7 @@ impl Fatal {
                 )
             }
             Self::Tables(fault) | Self::Halt(FatalError::Tables(fault)) => matches!(fault, TableFault::Damaged { .. }),
+            Self::LogWentBack => true,
             Self::Halt(_) | Self::Raft(_) | Self::Other(_) => false,
         }
     }
@@ -197,7 +215,7 @@ impl Fatal {
         Self::Halt(error)
     }
     pub(crate) fn raft(error: RaftError) -> Self {
-        Self::Raft(error)
+        if error.has_log_gone_back() { Self::LogWentBack } else { Self::Raft(error) }
     }
     pub(crate) fn entry(index: u64, error: &dyn std::fmt::Display) -> Self {
         Self::Other(format!(

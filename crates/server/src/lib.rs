@@ -12,7 +12,7 @@
 //! node          the threads that run consensus, log and state machine; connections to peers
 //! watch  lease  auth      notified of every applied command
 //! tls  telemetry          certificates; log, metrics, version
-//! convert  socket  errors  config  limits  lifecycle  offload  request_body  types
+//! convert  ports  socket  errors  config  limits  lifecycle  offload  request_body  types
 //! ```
 
 mod auth;
@@ -29,6 +29,7 @@ mod listener;
 mod maintenance;
 mod node;
 mod offload;
+mod ports;
 mod request_body;
 mod server;
 mod socket;

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use crate::cluster::auto_start::{self, ArchiveCheck};
 use crate::cluster::peer_server::{self, PeerThread};
-use crate::config::{Config, Url};
+use crate::config::Config;
 use crate::errors::Fatal;
 use crate::grpc::{KvFastPath, KvService};
 use crate::http::source;
@@ -16,8 +16,9 @@ use crate::lifecycle::Phase;
 use crate::limits::{GRACE, GRPC_OVERHEAD_BYTES};
 use crate::listener::{ClientWorkers, Dispatch, Endpoint, Services};
 use crate::node::peer::Dialer;
+use crate::node::peer::rival;
 use crate::node::{self, Threads};
-use crate::socket::{Listener, bind};
+use crate::ports::{Port, Ports};
 use crate::store::Store;
 use crate::telemetry::metrics::GrpcCounted;
 use crate::tls::{PeerTls, ServerTls, Side};
@@ -52,7 +53,7 @@ impl Server {
     /// # Errors
     /// As for [`Server::start`]. No data was deleted.
     pub fn prepare(config: &Config, archive: Option<&ArchiveCheck>) -> Result<(), Fatal> {
-        node::adoption::adopt(config)?;
+        node::adoption::adopt(config, || Ports::bind(config).and(client_tls(config)).and(peer_tls(config)).map(drop))?;
         if config.auto_membership {
             let dialer = Dialer { tls: peer_tls(config)?, timeouts: config.peer_timeouts() };
             auto_start::prepare(config, &dialer, archive)?;
@@ -75,10 +76,7 @@ impl Server {
     /// As for [`Server::start`].
     pub fn start_after(config: &Config, damage: Option<&str>) -> Result<Self, Fatal> {
         // Bind first: no store must be created when a port is taken.
-        let listeners = config.listen_client_urls.iter().map(bind).collect::<Result<Vec<_>, _>>()?;
-        let pages_only = config.listen_client_http_urls.iter().map(bind).collect::<Result<Vec<_>, _>>()?;
-        let peers = config.listen_peer_urls.iter().map(bind).collect::<Result<Vec<_>, _>>()?;
-        let metrics_only = config.listen_metrics_urls.iter().map(bind).collect::<Result<Vec<_>, _>>()?;
+        let Ports { clients, pages_only, peers, metrics_only } = Ports::bind(config)?;
         let tls = client_tls(config)?;
         let peer_tls = peer_tls(config)?;
         // On a separate thread: memory that only the start needs is returned to the system when the thread ends.
@@ -108,16 +106,11 @@ impl Server {
         };
         let pages_only_port = Dispatch { services: services.clone(), fast_path: None, pages: Some(pages) };
         let metrics = Dispatch { services, fast_path: None, pages: Some(http::metrics_router(context)) };
-        let endpoint = |dispatch: &Dispatch, url: &Url, listener: Listener| {
-            (listener, Endpoint { dispatch: dispatch.clone(), tls: tls.clone().filter(|_| url.tls) })
-        };
         let mut serving = Vec::new();
-        for (urls, listeners, dispatch) in [
-            (&config.listen_client_urls, listeners, client_port),
-            (&config.listen_client_http_urls, pages_only, pages_only_port),
-            (&config.listen_metrics_urls, metrics_only, metrics),
-        ] {
-            serving.extend(urls.iter().zip(listeners).map(|(url, listener)| endpoint(&dispatch, url, listener)));
+        for (ports, dispatch) in [(clients, client_port), (pages_only, pages_only_port), (metrics_only, metrics)] {
+            serving.extend(ports.into_iter().map(|Port { listener, has_tls, has_plain }| {
+                (listener, Endpoint { dispatch: dispatch.clone(), tls: tls.clone().filter(|_| has_tls), has_plain })
+            }));
         }
         let client_workers = ClientWorkers::serve(config, store.shared_arc(), serving)?;
         log_client_urls(config);
@@ -258,7 +251,13 @@ fn run_maintenance(store: &Store, config: &Config) -> Result<(JoinHandle<()>, on
         let local = tokio::task::LocalSet::new();
         local.block_on(&runtime, async move {
             let work = async {
-                maintenance::publish(&store, &config).await;
+                // A look before the election keeps clients away; one after it finds a store that began at the same time.
+                tokio::join!(maintenance::publish(&store, &config), rival::look(store.shared(), &config));
+                rival::look(store.shared(), &config).await;
+                if store.shared().rival.is_seen() {
+                    let _ = published.send(());
+                    return std::future::pending().await;
+                }
                 store.shared().lifecycle.enter(Phase::Serving);
                 let _ = published.send(());
                 maintenance::run_maintenance(store.clone(), config).await;

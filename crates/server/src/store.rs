@@ -21,7 +21,6 @@ use crate::auth::{Caller, Credentials};
 use crate::config::{Config, EtcdRelease};
 use crate::errors::ServeError;
 use crate::lease::Lessor;
-use crate::limits::QUOTA_BYTES_DEFAULT;
 use crate::node::MemberState;
 use crate::telemetry::metrics::Metrics;
 use crate::types::{DurableState, Identity};
@@ -61,7 +60,7 @@ impl Store {
     pub(crate) fn new(shared: Arc<MemberState>, config: &Config) -> Self {
         let election = config.election_timeout;
         let ttl_min = (election.as_millis() * 3).div_ceil(2).div_ceil(1000);
-        let quota = if config.quota_backend_bytes == 0 { QUOTA_BYTES_DEFAULT } else { config.quota_backend_bytes };
+        let quota = config.quota_setting();
         let rules = Rules {
             request_timeout: config.request_timeout(),
             election_timeout: election,

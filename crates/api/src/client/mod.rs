@@ -27,6 +27,9 @@ pub use range::{RangeReader, prefix_end};
 pub use session::Session;
 pub(crate) use tls::identity;
 pub use tls::{Tls, TlsFiles};
+
+/// The text of `Unavailable` after which clients repeat any call, since it was not executed.
+pub const NO_CONNECTION: &str = "there is no connection available";
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tonic::metadata::AsciiMetadataValue;
@@ -242,8 +245,9 @@ impl Client {
                 self.log_in().await?;
                 continue;
             }
-            // A learner has not processed the request, and another endpoint may.
-            let elsewhere = error.is_from_learner() && self.config.endpoints.len() > 1;
+            // The member has not processed the request, and another one may.
+            let is_turned_away = error.code() == Some(Code::Unavailable) && error.message() == NO_CONNECTION;
+            let elsewhere = is_turned_away || error.is_from_learner() && self.config.endpoints.len() > 1;
             let again = elsewhere || repeat == Repeat::Read && error.code() == Some(Code::Unavailable);
             if !again || attempt >= READ_ATTEMPTS_MAX {
                 return Err(error);

@@ -3,7 +3,7 @@
 use eyrie_text::yaml::{self, Kind as ScalarKind, Node};
 
 use super::flag_values::{FlagValues, Note, from_file};
-use super::flags::{self, Kind};
+use super::flags::{self, Flag, Kind};
 
 /// A key that has the value of a flag with another name.
 type KeyOfFlag = (&'static str, &'static str);
@@ -80,23 +80,81 @@ pub(super) fn read(path: &str, text: &str) -> Result<FlagValues, String> {
         _ => return Err(format!("{path}: the file must be a map of flag names to values")),
     };
     let mut given = FlagValues::default();
+    let mut settings = Vec::new();
     for (key, value) in map {
+        // etcd ignores the case of keys
+        let key = key.to_ascii_lowercase();
         let name = OTHER_NAMES.iter().find(|(other, _)| *other == key).map_or(key.as_str(), |(_, name)| *name);
         if let Some((map, keys)) = MAPS.iter().find(|(name, _)| *name == key) {
-            nested(&mut given, path, map, keys, "", value)?;
+            nested((&mut given, &mut settings), path, map, keys, "", value)?;
         } else if let Some(flag) = flags::find(name) {
-            set(&mut given, path, flag.name, &key, value)?;
+            settings.extend(Setting::read(path, flag, key.clone(), &value)?);
         } else {
             let names = flags::all().map(|flag| flag.name).chain(MAPS.iter().map(|(name, _)| *name));
             unknown(&mut given, path, &key, flags::misspelt(&key, names))?;
         }
     }
+
+    for setting in &settings {
+        if setting.yields_to_another(&settings).map_err(|why| format!("{path}: {why}"))? {
+            given.notes.push(Note::OverruledKey(setting.key.clone()));
+        } else {
+            from_file(&mut given, setting.flag, &setting.key, setting.text.clone())
+                .map_err(|why| format!("{path}: {why}"))?;
+        }
+    }
     Ok(given)
+}
+
+/// A key of the file with a value.
+struct Setting {
+    flag: &'static Flag,
+    /// With the names of the maps around it.
+    key: String,
+    text: String,
+}
+
+impl Setting {
+    /// `None` if the value is empty.
+    fn read(path: &str, flag: &'static Flag, key: String, value: &Node) -> Result<Option<Self>, String> {
+        let text = scalar(value, flag.kind).map_err(|why| format!("{path}: key {key}: {why}"))?;
+        Ok(text.map(|text| Self { flag, key, text }))
+    }
+
+    /// Whether another key of the file has the last word about the same flag of TLS. etcd reads those only in their
+    /// maps, so a key outside of them must never take security away.
+    fn yields_to_another(&self, all: &[Self]) -> Result<bool, String> {
+        let has_flag = |keys: &[KeyOfFlag]| keys.iter().any(|(_, flag)| *flag == self.flag.canonical());
+        let Some((map, _)) = MAPS.iter().find(|(map, keys)| map.ends_with("-security") && has_flag(keys)) else {
+            return Ok(false);
+        };
+        let is_inside = |setting: &Self| setting.key.starts_with(map);
+        let is_off = |setting: &Self| matches!(setting.text.as_str(), "" | "false");
+
+        let is_other = |other: &&Self| other.flag.canonical() == self.flag.canonical() && other.text != self.text;
+        match all.iter().find(is_other) {
+            Some(other) if is_off(self) && !is_off(other) && is_inside(other) => Ok(true),
+            Some(other) if is_off(other) && (is_inside(self) || !is_inside(other) && other.key != self.key) => {
+                Ok(false)
+            }
+            Some(other) if other.key != self.key => {
+                Err(format!("the keys {} and {} contradict each other; keep one", self.key, other.key))
+            }
+            _ if self.key.ends_with("skip-client-san-verification")
+                && !is_off(self)
+                && !is_inside(self)
+                && all.iter().any(is_inside) =>
+            {
+                Err(format!("etcd ignores the key {}; remove it, or set {map}.skip-client-san-verification", self.key))
+            }
+            _ => Ok(false),
+        }
+    }
 }
 
 /// Reads a map whose keys begin with `above`: that of the setting `name`, or one inside.
 fn nested(
-    given: &mut FlagValues,
+    (given, settings): (&mut FlagValues, &mut Vec<Setting>),
     path: &str,
     name: &str,
     keys: &[KeyOfFlag],
@@ -112,25 +170,21 @@ fn nested(
         }
     };
     for (key, value) in map {
+        let key = key.to_ascii_lowercase();
         let (below, full) = (format!("{above}{key}."), format!("{above}{key}"));
         if let Some((_, flag)) = keys.iter().find(|(key, _)| *key == full) {
-            set(given, path, flag, &format!("{name}.{full}"), value)?;
+            match flags::find(flag) {
+                Some(flag) => settings.extend(Setting::read(path, flag, format!("{name}.{full}"), &value)?),
+                None => unknown(given, path, &format!("{name}.{full}"), None)?,
+            }
         } else if keys.iter().any(|(key, _)| key.starts_with(&below)) {
-            nested(given, path, name, keys, &below, value)?;
+            nested((given, settings), path, name, keys, &below, value)?;
         } else {
             let names = keys.iter().filter_map(|(key, _)| key.strip_prefix(above));
             unknown(given, path, &format!("{name}.{full}"), flags::misspelt(&key, names))?;
         }
     }
     Ok(())
-}
-
-fn set(given: &mut FlagValues, path: &str, flag: &str, key: &str, value: Node) -> Result<(), String> {
-    let Some(flag) = flags::find(flag) else { return unknown(given, path, key, None) };
-    let Some(text) = scalar(&value, flag.kind).map_err(|why| format!("{path}: key {key}: {why}"))? else {
-        return Ok(());
-    };
-    from_file(given, flag, key, text).map_err(|why| format!("{path}: {why}"))
 }
 
 /// Converts a value to its command-line form; `None` if it is empty. Strings keep their source text.

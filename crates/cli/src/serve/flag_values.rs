@@ -35,6 +35,8 @@ pub(crate) enum Note {
     UnknownVariable(String),
     /// A key of the configuration file does not correspond to any flag.
     UnknownKey(String),
+    /// A key of the file that would switch off what a map of TLS settings switches on.
+    OverruledKey(String),
     /// These flags and variables were ignored because a file was given.
     FileOnly(Vec<String>),
 }

@@ -106,6 +106,9 @@ fn log_note(note: &Note) {
         Note::GateNoEffect(gate, why) => {
             log::info!("feature gate is accepted and has no effect", "feature-gate" = gate, "reason" = why);
         }
+        Note::OverruledKey(key) => {
+            log::warn!("ignoring a key of the configuration file: its section of TLS settings sets this", "key" = key);
+        }
         Note::UnknownKey(key) => {
             log::warn!("ignoring an unknown key of the configuration file", "key" = key);
         }

@@ -49,7 +49,8 @@ pub(crate) fn config(given: &FlagValues) -> Result<Config, String> {
     let data_dir = data_dir.unwrap_or_else(|| format!("{name}.etcd").into());
     let peers = advertised(given, "initial-advertise-peer-urls", "http://localhost:2380")?;
     let clients = advertised(given, "advertise-client-urls", "http://localhost:2379")?;
-    if given.get("listen-client-urls").is_some() && given.get("advertise-client-urls").is_none() {
+    if !given.is_from_file && given.get("listen-client-urls").is_some() && given.get("advertise-client-urls").is_none()
+    {
         return Err("--advertise-client-urls is required when --listen-client-urls is set explicitly".into());
     }
     let (heartbeat, election) = ticks(given)?;

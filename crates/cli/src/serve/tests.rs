@@ -411,6 +411,28 @@ fn data_never_goes_where_nobody_meant_it_to_go() {
 }
 
 #[test]
+fn no_key_of_a_file_takes_away_what_a_section_of_tls_requires() {
+    let given = |text: &str| read("--config-file etcd.yaml", &[], text);
+    let (section, leftovers) = ("client-transport-security: {client-cert-auth: true}\n", "client-cert-auth: false\n");
+    for text in [[section, leftovers].concat(), [leftovers, section].concat(), section.to_uppercase()] {
+        assert_eq!(given(&text).unwrap().get("client-cert-auth"), Some("true"), "{text}");
+    }
+
+    for text in [
+        "client-transport-security: {auto-tls: false}\nauto-tls: true",
+        "client-transport-security: {allowed-cn: a}\nclient-cert-allowed-cn: b",
+        "peer-transport-security: {client-cert-auth: true}\npeer-skip-client-san-verification: true",
+    ] {
+        assert!(given(text).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn a_file_needs_no_advertised_url_beside_a_listening_one() {
+    assert!(file("data-dir: /nowhere\nlisten-client-urls: http://127.0.0.1:1").is_ok());
+}
+
+#[test]
 fn a_wrong_file_is_named_with_what_is_wrong() {
     let refused = |text: &str| file(text).unwrap_err();
     assert_eq!(refused("data-dirr: x"), "etcd.yaml: unknown key data-dirr; did you mean data-dir?");

@@ -8,7 +8,11 @@ use super::range;
 use crate::context::Context;
 use crate::exit::{CommandResult, Failure};
 use crate::go::number;
-use crate::screen::line;
+use crate::go::quote::quote;
+use crate::screen::{error_line, line};
+
+/// The time to cancel the deletion of a range that was not announced as one.
+const RANGE_DELAY: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// `get KEY [END]`
 pub(crate) async fn get(mut context: Context) -> CommandResult {
@@ -63,6 +67,15 @@ pub(crate) async fn put(mut context: Context) -> CommandResult {
 /// `del KEY [END]`
 pub(crate) async fn del(mut context: Context) -> CommandResult {
     let request = range::del(&context.parsed)?;
+    if context.parsed.args.len() == 2 && !context.parsed.bool("range") {
+        // two words are easily meant as two keys
+        let (first, end) = (quote(&request.key), quote(&request.range_end));
+        error_line(format!(
+            "Warning: ALL keys from {first} up to {end} will be deleted in {} seconds. Press Ctrl-C to cancel; --range skips this delay.",
+            RANGE_DELAY.as_secs()
+        ));
+        tokio::time::sleep(RANGE_DELAY).await;
+    }
     let link = context.connect().await?;
     let reply = link.client.call(link.deadline(), Repeat::Write, request).await?;
     link.printer.del(&reply)

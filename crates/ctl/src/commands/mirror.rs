@@ -41,8 +41,12 @@ pub(crate) async fn run(mut context: Context) -> CommandResult {
             line(reported.load(Ordering::Relaxed).to_string());
         }
     });
-    let revision = copy(&link, &to, &names, &total).await?;
-    follow(&link, &to, &names, &total, revision + 1).await
+    let first = match context.parsed.int("rev") {
+        ..=1 => copy(&link, &to, &names, &total).await? + 1,
+        revision => revision,
+    };
+    let ops_max = usize::try_from(context.parsed.int("max-txn-ops")).ok().filter(|max| *max > 0).unwrap_or(usize::MAX);
+    follow(&link, &to, &names, &total, (first, ops_max)).await
 }
 
 /// Maps keys of the source to keys of the destination.
@@ -106,15 +110,22 @@ async fn copy(link: &Link, to: &Client, names: &Names, total: &AtomicI64) -> Res
     Ok(pairs.revision())
 }
 
-/// Replicates later changes; each revision of the source becomes one transaction at the destination.
-async fn follow(link: &Link, to: &Client, names: &Names, total: &AtomicI64, start_revision: i64) -> CommandResult {
+/// Replicates later changes; each revision of the source becomes one transaction at the destination, or several of
+/// `ops_max` operations.
+async fn follow(
+    link: &Link,
+    to: &Client,
+    names: &Names,
+    total: &AtomicI64,
+    (start_revision, ops_max): (i64, usize),
+) -> CommandResult {
     let (key, range_end) = prefix_range(&names.prefix);
     let create = WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
     let mut watch = Follow::begin(&link.client, create).await?;
     while let Some(response) = watch.next().await? {
-        for operations in by_revision(names, response) {
+        for operations in by_revision(names, response).iter().flat_map(|revision| revision.chunks(ops_max)) {
             total.fetch_add(operations.len() as i64, Ordering::Relaxed);
-            txn(to, TxnRequest { success: operations, ..TxnRequest::default() }).await?;
+            txn(to, TxnRequest { success: operations.to_vec(), ..TxnRequest::default() }).await?;
         }
     }
     Err(Failure::error("etcdserver: mvcc: required revision has been compacted"))

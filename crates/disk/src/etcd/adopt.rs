@@ -9,12 +9,16 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::{EtcdDir, Imported};
+use super::{EtcdDir, Imported, kept};
 use crate::datadir::{self, BEFORE_ADOPTION, DataDir, IDENTITY, Kind, TABLES, WAL};
+use crate::lock::DirLock;
+use crate::tables::Options;
 use crate::{Error, ErrorKind, atomic};
 
 const STAGING: &str = "adopting";
-const MEMBER: &str = "member";
+pub(super) const MEMBER: &str = "member";
+/// What the new store needs beyond the reserve of its tables: two segments of its log, and the first commits.
+const ROOM_TO_RUN: u64 = 32 << 20;
 
 /// Result of an adoption.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,13 +29,23 @@ pub struct Adopted {
     pub kept: PathBuf,
 }
 
+/// A complete store beside etcd's files, which are still in their place. Dropping it removes the store.
+#[derive(Debug)]
+pub struct StagedAdoption {
+    dir: PathBuf,
+    /// `None` once etcd's files may have moved.
+    imported: Option<Imported>,
+    source: EtcdDir,
+    _lock: DirLock,
+}
+
 impl EtcdDir {
-    /// Replaces etcd's files in `dir`, from which this was opened, by a store of Eyrie for the same member.
+    /// Creates a store of Eyrie for the same member in `dir`, from which this was opened.
     ///
     /// # Errors
-    /// etcd's files are unchanged, in their place or in `before-adoption`.
-    pub fn adopt(self, dir: &Path, name: &str) -> Result<Adopted, Error> {
-        let _lock = datadir::acquire(dir)?;
+    /// The directory is as it was.
+    pub fn stage_adoption(self, dir: &Path, name: &str) -> Result<StagedAdoption, Error> {
+        let lock = datadir::acquire(dir)?;
         let kind = DataDir::inspect(dir)?;
         if kind != Kind::Etcd {
             return Err(datadir::refusal(dir, &kind));
@@ -51,15 +65,66 @@ impl EtcdDir {
         let staging = dir.join(STAGING);
         atomic::remove_dir(&staging).map_err(Error::io("remove", &staging))?;
         let imported = self.import(&staging, None, Some(name)).map_err(|error| {
+            let _ = atomic::remove_dir(&staging);
+            if error.kind == ErrorKind::NotImportable {
+                return error;
+            }
             error.advise("etcd's files are unchanged. Check the disk, which needs room for a copy, and start again")
         })?;
 
+        let staged = StagedAdoption { dir: dir.to_owned(), imported: Some(imported), source: self, _lock: lock };
+        check_room(dir)?;
+        Ok(staged)
+    }
+}
+
+impl StagedAdoption {
+    /// The new store, for checks.
+    ///
+    /// # Errors
+    /// It can't be opened.
+    pub fn open(&self) -> Result<DataDir, Error> {
+        DataDir::open(&self.dir.join(STAGING), None)
+    }
+
+    /// Puts the new store in the place of etcd's files.
+    ///
+    /// # Errors
+    /// etcd's files are unchanged, in their place or in `before-adoption`.
+    pub fn commit(mut self) -> Result<Adopted, Error> {
+        let kept = self.dir.join(BEFORE_ADOPTION);
         atomic::create_dir(&kept).map_err(Error::io("create", &kept))?;
+        kept::note_log_end(&kept, &self.source)?;
         datadir::create_guard(&kept)?;
-        datadir::swap_guard(&kept, dir)?;
-        move_up(dir)?;
+
+        let imported = self.imported.take().expect("only this takes it");
+        datadir::swap_guard(&kept, &self.dir)?;
+        move_up(&self.dir)?;
         Ok(Adopted { imported, kept })
     }
+}
+
+impl Drop for StagedAdoption {
+    fn drop(&mut self) {
+        if self.imported.is_some() {
+            let _ = atomic::remove_dir(&self.dir.join(STAGING));
+        }
+    }
+}
+
+/// A store that would reject its first write must not take the place of one that works.
+fn check_room(dir: &Path) -> Result<(), Error> {
+    let free = rustix::fs::statvfs(dir).map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
+    let missing = (Options::default().reserve_bytes + ROOM_TO_RUN).saturating_sub(free);
+    if missing == 0 {
+        return Ok(());
+    }
+    let what =
+        format!("the disk of {} has too little room for a copy of etcd's data. Nothing was changed", dir.display());
+    Err(Error::new(ErrorKind::NoSpace, what).advise(format!(
+        "free at least {} more, for example with `etcdctl defrag`, or enlarge the volume; etcd still starts",
+        eyrie_text::byte_size(missing)
+    )))
 }
 
 /// Completes an adoption that was interrupted after etcd's files were moved. Returns whether there was one.

@@ -156,7 +156,7 @@ fn steps(current: StorageVersion, target: StorageVersion) -> Result<Vec<StorageV
 }
 
 /// Index and term of the Raft snapshots in the directory, newest first.
-fn snapshot_files(dir: &Path) -> Result<Vec<(u64, u64)>, Error> {
+pub(super) fn snapshot_files(dir: &Path) -> Result<Vec<(u64, u64)>, Error> {
     let dir = dir.join("member/snap");
     let mut found = Vec::new();
     for entry in fs::read_dir(&dir).map_err(io(&dir))? {

@@ -19,6 +19,8 @@ use crate::{Error, atomic};
 
 /// The first term of a new cluster.
 pub(super) const FIRST_TERM: u64 = 1;
+/// The length with which etcd creates a segment. A shorter last one has been truncated.
+const SEGMENT_LEN: usize = 64_000_000;
 const ENTRY_CONF_CHANGE: i32 = 1;
 const CONF_ADD_NODE: i32 = 0;
 
@@ -29,6 +31,11 @@ pub(super) fn write(folder: &Path, identity: &Identity, members: &[Member]) -> R
         atomic::write(&path, &bytes).map_err(Error::io("write", &path))?;
     }
     Ok(())
+}
+
+/// The path of a Raft snapshot below the folder `member`.
+pub(super) fn snapshot_name(index: u64, term: u64) -> String {
+    format!("snap/{term:016x}-{index:016x}.snap")
 }
 
 /// Whether both files contain what [`write()`] wrote.
@@ -50,7 +57,7 @@ fn files(folder: &Path, identity: &Identity, members: &[Member]) -> [(PathBuf, V
         RaftSnapshot { data: v2_store(members).to_string().into_bytes(), metadata: Some(metadata) }.encode_to_vec();
     let snapshot = SnapshotFile { crc: crc32c::crc32c(&data), data }.encode_to_vec();
     [
-        (folder.join(format!("snap/{FIRST_TERM:016x}-{index:016x}.snap")), snapshot),
+        (folder.join(snapshot_name(index, FIRST_TERM)), snapshot),
         (folder.join(format!("wal/{:016x}-{:016x}.wal", 0, 0)), segment(identity, members, voters)),
     ]
 }
@@ -84,6 +91,7 @@ fn segment(identity: &Identity, members: &[Member], voters: ConfState) -> Vec<u8
         bytes.extend(record);
         bytes.resize(bytes.len() + padding, 0);
     }
+    bytes.resize(bytes.len().max(SEGMENT_LEN), 0);
     bytes
 }
 

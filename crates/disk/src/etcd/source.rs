@@ -1,15 +1,15 @@
 //! Opens a stopped etcd's data directory for an import: locks, reads and validates it.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::Read;
+use std::io::{Read, Seek};
 use std::path::{Path, PathBuf};
 
-use eyrie_state::{Bucket, Command, LogIndex, Member, MemberId, Term, parse_member_json};
+use eyrie_state::{AuthoredCommand, Bucket, LogIndex, MemberId, Term};
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
 
+use super::members::{Members, RaftSnapshot};
 use super::messages::{Entry, HardState};
-use super::translate::{self, Translated};
+use super::requests::{self, Action};
 use super::wal::{self, Log};
 use crate::datadir::is_guard;
 use crate::snapshot::{SnapshotFile, not_etcds};
@@ -53,6 +53,34 @@ fn several_members(dir: &Path, members: usize) -> Error {
     )
 }
 
+fn no_member(id: u64, members: &Members) -> Error {
+    let why =
+        if members.removed.contains(&MemberId(id)) { "was removed from" } else { "has not yet received the data of" };
+    Error::new(ErrorKind::NotImportable, format!("the log belongs to member {id:x}, which {why} its cluster")).advise(
+        "use the directory of another member. To have this one in the cluster, remove it if it is listed, add it again \
+         (etcdctl member add), and start it with an empty --data-dir and --initial-cluster-state=existing",
+    )
+}
+
+/// Opens the database; in its place a newer one that the member had received from its leader, but not yet installed.
+fn open_database(dir: &Path, path: PathBuf) -> Result<(PathBuf, SnapshotFile), Error> {
+    let open = |path: &Path| {
+        let database = SnapshotFile::open(path, true)?;
+        Ok((applied_of(&database)?.0, database))
+    };
+    let (applied, mut database) = open(&path).map_err(|cause| bad_database(&path, cause))?;
+
+    let newer = RaftSnapshot::read_newest(dir, u64::MAX).filter(|snapshot| snapshot.index > applied.0);
+    let received = newer.map(|snapshot| dir.join(format!("member/snap/{:016x}.snap.db", snapshot.index)));
+    let received = received.filter(|path| path.is_file());
+    if let Some(path) = &received {
+        (_, database) = open(path).map_err(|cause| bad_database(path, cause))?;
+    }
+    let path = received.unwrap_or(path);
+    database.check_content().map_err(|cause| bad_database(&path, cause))?;
+    Ok((path, database))
+}
+
 /// Advises on a log that is damaged or missing. That etcd does not start either, but its database may be intact.
 fn unusable_log(error: Error, dir: &Path, db_path: &Path) -> Error {
     if !matches!(error.kind, ErrorKind::NotImportable | ErrorKind::WrongDirectory) {
@@ -84,7 +112,7 @@ pub(super) struct TailEntry {
     pub index: LogIndex,
     pub term: Term,
     /// `None` if the entry changes nothing.
-    pub command: Option<Command>,
+    pub request: Option<AuthoredCommand>,
 }
 
 /// A validated data directory, locked against a running etcd until dropped.
@@ -95,8 +123,8 @@ pub struct EtcdDir {
     pub(super) tail: Vec<TailEntry>,
     pub(super) hard_state: HardState,
     pub(super) cluster: u64,
-    /// The members in the database, with client URLs that 3.5.1 stores only in its log.
-    pub(super) stored_members: Vec<Member>,
+    /// The members at the position of the database.
+    pub(super) members: Members,
     pub(super) member: MemberId,
     /// Number of members after the last log entry.
     member_count: usize,
@@ -138,31 +166,33 @@ impl EtcdDir {
         let db_lock = lock(&db_path, Lock::Flock)?;
         let locks = lock_segments(segments)?;
 
+        let (db_path, database) = open_database(dir, db_path.clone())?;
         let fault = |cause| bad_database(&db_path, cause);
-        let database = SnapshotFile::open(&db_path, true).map_err(fault)?;
-        database.check_content().map_err(fault)?;
         let applied = applied_of(&database).map_err(fault)?;
-        let log = read_log(&locks, applied.0).map_err(log_fault)?;
+        let snapshot = RaftSnapshot::read_newest(dir, applied.0.0);
+        // a damaged segment before the database's position costs no write
+        let since_snapshot = read_log(&locks, LogIndex(snapshot.as_ref().map_or(0, |snapshot| snapshot.index)));
+        let log = since_snapshot.or_else(|_| read_log(&locks, applied.0)).map_err(log_fault)?;
         let no_id = || log_fault(Error::new(ErrorKind::NotImportable, "the log has no member ID"));
         let metadata = log.metadata.ok_or_else(no_id)?;
-        let tail = translate_tail(entries_after(&log, applied.0).map_err(log_fault)?)?;
-        if database.auth_enabled().map_err(fault)? && tail.iter().any(|entry| entry.command.is_some()) {
-            return Err(Error::new(
-                ErrorKind::NotImportable,
-                "authentication is enabled, and the log has requests that are not in the database yet: only that etcd \
-                 can check their users' permissions",
-            ));
-        }
-        let members = members(&database, &tail).map_err(fault)?;
-        let Some(me) = members.iter().find(|member| member.id.0 == metadata.node_id) else {
-            let what = format!("the log belongs to member {:x}, which is not in the database", metadata.node_id);
-            return Err(Error::new(ErrorKind::NotImportable, what));
+
+        let rows = |bucket| database.small(bucket).map_err(fault);
+        let stored = Members::parse(&rows(Bucket::Members)?, &rows(Bucket::MembersRemoved)?);
+        let stored = stored.map_err(|cause| fault(not_etcds(cause)))?;
+        let actions = log.entries.iter().map(|entry| (entry.index, requests::translate(entry)));
+        let members = stored.correct(applied.0.0, snapshot, actions, &rows(Bucket::Meta)?);
+
+        let mut last_members = members.clone();
+        let entries = entries_after(&log, applied.0).map_err(log_fault)?;
+        let tail = entries.into_iter().map(|entry| translate_entry(entry, &mut last_members, &stored));
+        let tail = tail.collect::<Result<Vec<_>, _>>()?;
+        let Some(me) = last_members.list().find(|member| member.id.0 == metadata.node_id) else {
+            return Err(no_member(metadata.node_id, &last_members));
         };
-        let stored_members = stored_members(&database, &log).map_err(fault)?;
         Ok(Self {
-            stored_members,
+            members,
             applied: (applied.0, log.term_of(applied.0).or(applied.1).unwrap_or(Term(0))),
-            member_count: members.len(),
+            member_count: last_members.list().len(),
             hard_state: log.hard_state,
             cluster: metadata.cluster_id,
             member: me.id,
@@ -299,7 +329,7 @@ pub(super) fn read_log(segments: &[Segment], applied: LogIndex) -> Result<Log, E
     for (n, Segment { path, file, .. }) in segments.iter().enumerate().skip(first) {
         let mut bytes = Vec::new();
         let mut file: &File = file;
-        file.read_to_end(&mut bytes).map_err(io(path))?;
+        file.rewind().and_then(|()| file.read_to_end(&mut bytes)).map_err(io(path))?;
         reader.segment(path, &bytes, n + 1 == segments.len()).map_err(|damage| {
             Error::new(
                 ErrorKind::NotImportable,
@@ -328,59 +358,17 @@ fn entries_after(log: &Log, applied: LogIndex) -> Result<Vec<&Entry>, Error> {
     Ok(entries)
 }
 
-fn translate_tail(entries: Vec<&Entry>) -> Result<Vec<TailEntry>, Error> {
-    let translate = |entry: &Entry| match translate::entry(entry) {
-        Ok(translated) => Ok(TailEntry {
-            index: LogIndex(entry.index),
-            term: Term(entry.term),
-            command: match translated {
-                Translated::Nothing => None,
-                Translated::Apply(command) => Some(command),
-            },
-        }),
-        Err(what) => Err(Error::new(
-            ErrorKind::NotImportable,
-            format!("log entry {} is {what}, and is not in the database yet", entry.index),
-        )),
+/// Applies a change of the members to `members`. One that etcd refuses changes nothing.
+fn translate_entry(entry: &Entry, members: &mut Members, stored: &Members) -> Result<TailEntry, Error> {
+    let request = match requests::translate(entry) {
+        Action::Nothing => None,
+        Action::Apply(request) => members.apply(&request.command, stored).then_some(request),
+        Action::Unknown(what) => {
+            let what = format!("log entry {} is {what}, and is not in the database yet", entry.index);
+            return Err(Error::new(ErrorKind::NotImportable, what));
+        }
     };
-    entries.into_iter().map(translate).collect()
-}
-
-/// The members in the database. 3.5.1 writes client URLs only to the v2 store, so they are taken from its requests in
-/// the log.
-fn stored_members(database: &SnapshotFile, log: &Log) -> Result<Vec<Member>, Error> {
-    let mut members = members(database, &[])?;
-    let mut published = BTreeMap::new();
-    for entry in &log.entries {
-        if let Ok(Translated::Apply(Command::MemberPublish { id, client_urls, .. })) = translate::entry(entry) {
-            published.insert(id, client_urls);
-        }
-    }
-    for member in members.iter_mut().filter(|member| member.client_urls.is_empty()) {
-        member.client_urls = published.remove(&member.id).unwrap_or_default();
-    }
-    Ok(members)
-}
-
-/// The members after applying `tail`.
-fn members(database: &SnapshotFile, tail: &[TailEntry]) -> Result<Vec<Member>, Error> {
-    let mut members = Vec::new();
-    for (_, value) in database.small(Bucket::Members)? {
-        members.push(parse_member_json(&value).map_err(not_etcds)?);
-    }
-    for command in tail.iter().filter_map(|entry| entry.command.as_ref()) {
-        match command {
-            Command::MemberAdd(new) if members.iter().all(|member| member.id != new.id) => members.push(new.clone()),
-            Command::MemberRemove { id } => members.retain(|member| member.id != *id),
-            Command::MemberPublish { id, name, .. } => {
-                if let Some(member) = members.iter_mut().find(|member| member.id == *id) {
-                    member.name.clone_from(name);
-                }
-            }
-            _ => {}
-        }
-    }
-    Ok(members)
+    Ok(TailEntry { index: LogIndex(entry.index), term: Term(entry.term), request })
 }
 
 pub(super) fn io(path: &Path) -> impl FnOnce(std::io::Error) -> Error {

@@ -69,9 +69,6 @@ fn normal(data: &Bytes) -> Result<Translated, String> {
         return v2(&request);
     };
     let fields = messages::fields(data).unwrap_or_default();
-    if let Some(field) = fields.iter().find(|n| matches!(n, 1000..=1299)) {
-        return Err(format!("a change of users, roles or authentication (request field {field})"));
-    }
     if let Some(field) = fields.iter().find(|n| !matches!(**n, 1..=11 | 100 | 1300..=1302 | DOWNGRADE_VERSION_TEST)) {
         return Err(format!("a request that etcd {} does not know (field {field})", storage_version::supported()));
     }

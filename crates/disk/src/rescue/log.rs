@@ -6,16 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use eyrie_state::AuthoredCommand;
-
-/// What an entry does.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) enum Action {
-    Nothing,
-    Apply(AuthoredCommand),
-    /// The entry is intact, but this release cannot apply it, for this reason.
-    Unknown(String),
-}
+pub(super) use crate::etcd::requests::Action;
 
 /// An entry whose checksum matches.
 #[derive(Debug, Clone, PartialEq)]

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use eyrie_state::record::{AUTH_REVISION, LeaseRow};
 use eyrie_state::{
     Author, AuthoredCommand, Bucket, Change, Command, DeleteRange, FatalError, KeyRange, LeaseId, LogIndex, MemTables,
-    Member, MemberId, Op, Position, Put, RequestError, State, TableOp, Tables, Term, member_json, member_key,
+    Member, MemberId, Position, Put, State, TableOp, Tables, Term, member_json, member_key,
 };
 use eyrie_text::plural;
 
@@ -16,6 +16,7 @@ use super::limits::LOST_LEASE_TTL_SECS;
 use super::log::{Action, Founding, LogEntry};
 use super::merge::ClusterLog;
 use super::report::StoreFormat;
+use crate::etcd::requests;
 
 /// A recovered state, and what is known about it.
 pub(super) struct Replay {
@@ -247,48 +248,15 @@ impl Replay {
         Ok(is_repeatable && self.apply(request)?)
     }
 
-    /// The request with an author that Eyrie permits what etcd permits. etcd checks less when it applies an entry.
     fn with_etcds_author(&self, request: &AuthoredCommand) -> AuthoredCommand {
-        let mut request = request.clone();
-        if self.format != StoreFormat::Etcd {
-            return request;
+        match self.format {
+            StoreFormat::Etcd => requests::with_etcds_author(&self.state, request),
+            StoreFormat::Eyrie => request.clone(),
         }
-
-        let has_keys = |id: &LeaseId| self.state.lease(*id).is_some_and(|lease| lease.keys().len() > 0);
-        let current = self.state.auth().revision();
-        match (&request.command, &mut request.author) {
-            (Command::LeaseRevoke { id }, author) if !has_keys(id) => *author = Author::Store,
-            (Command::Auth(_), Author::User { revision, .. }) => *revision = current,
-            (
-                Command::Put(_)
-                | Command::DeleteRange(_)
-                | Command::Txn(_)
-                | Command::LeaseRevoke { .. }
-                | Command::Auth(_),
-                author,
-            ) => {
-                if let Author::User { revision, .. } = author {
-                    *revision = current.min(*revision);
-                }
-            }
-            (_, author) => *author = Author::Store,
-        }
-        request
     }
 
-    /// Whether Eyrie refuses a transaction that some releases of etcd accept: they do not check the leases of its puts,
-    /// or nested transactions.
     fn is_refusal_uncertain(&self, request: &AuthoredCommand) -> bool {
-        let Command::Txn(txn) = &request.command else { return false };
-        let is_unchecked = |op: &Op| match op {
-            Op::Put(put) => put.lease != LeaseId(0) || put.prev_kv,
-            other => matches!(other, Op::Txn(_)),
-        };
-        self.format == StoreFormat::Etcd
-            && !txn.is_read_only()
-            && txn.success.iter().chain(&txn.failure).any(is_unchecked)
-            && self.state.permit(&self.with_etcds_author(request).author, &request.command)
-                == Err(RequestError::PermissionDenied)
+        self.format == StoreFormat::Etcd && requests::is_refusal_uncertain(&self.state, request)
     }
 }
 

@@ -30,7 +30,7 @@ impl SnapshotFile {
     pub fn hash_kv(&self, revision: i64) -> Result<HashKv, Error> {
         let compact_revision = self.compact_revision()?;
         let mut current = compact_revision.max(1);
-        if revision > 0 && revision <= compact_revision {
+        if revision > 0 && revision < compact_revision {
             return Err(Error::new(ErrorKind::InvalidInput, "mvcc: required revision has been compacted"));
         }
         let upto = if revision == 0 { i64::MAX } else { revision };

@@ -11,8 +11,9 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use bytes::Bytes;
 use eyrie_raft::{Entry, HardState, LogStart};
+use eyrie_state::record::MEMBER_REMOVED;
 use eyrie_state::record::{META_COMPACT_FINISHED, META_COMPACT_SCHEDULED, revision_bytes};
-use eyrie_state::{Bucket, LogIndex, Member, Position, Term, member_json, member_key};
+use eyrie_state::{Bucket, LogIndex, Member, MemberId, Position, Term, member_json, member_key};
 
 use super::SnapshotFile;
 use super::file::is_bump;
@@ -59,8 +60,8 @@ impl Content for SnapshotFile {
 pub(crate) struct Edits {
     /// Replaces the members in the file.
     pub members: Option<Vec<Member>>,
-    /// Drops the list of removed members, whose ids are meaningless in a new cluster.
-    pub forget_removed: bool,
+    /// Replaces the removed members in the file, whose IDs are meaningless in a new cluster.
+    pub removed: Option<Vec<MemberId>>,
     /// Increases the revision by this much, and marks everything up to there as compacted.
     pub bump_revision: u64,
 }
@@ -154,7 +155,11 @@ fn fill(builder: &mut TablesBuilder, content: &impl Content, edits: &Edits) -> R
                     builder.put(bucket, member_key(member.id).as_bytes(), member_json(member).as_bytes())?;
                 }
             }
-            (Bucket::MembersRemoved, _) if edits.forget_removed => {}
+            (Bucket::MembersRemoved, _) if edits.removed.is_some() => {
+                for id in edits.removed.iter().flatten() {
+                    builder.put(bucket, member_key(*id).as_bytes(), MEMBER_REMOVED)?;
+                }
+            }
             (Bucket::Meta, _) => {
                 let scheduled = scheduled_compaction(content, edits, read.newest, read.bumped_to)?;
                 put_marks(builder, content, scheduled)?;

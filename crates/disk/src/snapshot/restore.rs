@@ -108,7 +108,7 @@ impl RestoreSetup {
             membership: Membership { voters, learners: Vec::new() },
         };
         let members = Some(target.members.clone());
-        let edits = Edits { members, forget_removed: true, bump_revision: target.bump_revision };
+        let edits = Edits { members, removed: Some(Vec::new()), bump_revision: target.bump_revision };
         let is_enabled = |(key, value): &(Bytes, Bytes)| key == AUTH_ENABLED && **value == [1];
         Ok(Self { edits, start, auth_enabled: content.rows(Bucket::Auth)?.iter().any(is_enabled) })
     }

@@ -90,3 +90,17 @@ fn put_small(
     }
     Ok(())
 }
+
+/// The bytes of all pages in use. Those that a commit has dropped are freed by the commits after it.
+pub(super) fn count_used_bytes(base: &ReadTransaction) -> Result<u64, redb::Error> {
+    let db = base.store().db()?;
+    for _ in 0..2 {
+        let mut empty = db.begin_write()?;
+        empty.set_quick_repair(true);
+        empty.commit()?;
+    }
+    let unused = db.begin_write()?;
+    let stats = unused.stats()?;
+    unused.abort()?;
+    Ok(stats.allocated_pages() * stats.page_size() as u64)
+}

@@ -37,10 +37,10 @@ const REST_MIN: Duration = Duration::from_millis(2);
 pub(super) fn defragment(shared: &Shared) -> Result<(), TableFault> {
     shared.check()?;
     let temporary = temporary_of(&shared.path);
-    check_room(shared)?;
     // Drops that aren't committed yet would be copied and leave unused space in the copy: right after a compaction,
     // most of it.
     shared.flush()?;
+    check_room(shared)?;
     let first = shared.on_writer(|writer| {
         writer.drop_log = Some(Vec::new());
         writer.base()
@@ -55,13 +55,13 @@ pub(super) fn defragment(shared: &Shared) -> Result<(), TableFault> {
 
 fn check_room(shared: &Shared) -> Result<(), TableFault> {
     let need = shared.base().header().bytes + shared.base().header().bytes / 8 + (8 << 20);
-    let space = shared.disk_space.status(need);
-    if !space.short {
+    let room = shared.disk_space.room_for_cure();
+    if need <= room {
         return Ok(());
     }
     let what = format!(
-        "not enough space to defragment: the copy needs {need} bytes and {} must stay free, but {} are free. Nothing was changed. Free some space and try again",
-        space.reserve_bytes, space.free_bytes
+        "not enough space to defragment: the copy needs {need} bytes, but there is room for {room}. Nothing was changed. Writes \
+         use the free space inside the file without it; to shrink the file, delete and compact more, or enlarge the disk"
     );
     Err(io_fault(&shared.path, what))
 }

@@ -2,13 +2,16 @@
 
 use std::{
     path::{Path, PathBuf},
-    sync::atomic::{AtomicBool, Ordering},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
     thread,
     time::Duration,
 };
 
 /// Interval between checks while a write waits for space.
 pub(super) const RETRY: Duration = Duration::from_millis(100);
+
+/// The part of the reserve that a cure may use: the commits of a compaction, and a defragmentation.
+const CURE_BYTES: u64 = 24 << 20;
 
 /// Free space on the tables' disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,21 +29,50 @@ pub struct Space {
 pub(super) struct DiskSpaceMonitor {
     dir: PathBuf,
     reserve: u64,
+    /// Bytes of the file that are on the disk, but free for new pages; at least.
+    reusable: AtomicU64,
     is_full: AtomicBool,
     stop: AtomicBool,
 }
 
 impl DiskSpaceMonitor {
     pub(super) fn new(dir: &Path, reserve: u64) -> Self {
-        Self { dir: dir.to_path_buf(), reserve, is_full: AtomicBool::new(false), stop: AtomicBool::new(false) }
+        Self {
+            dir: dir.to_path_buf(),
+            reserve,
+            reusable: AtomicU64::new(0),
+            is_full: AtomicBool::new(false),
+            stop: AtomicBool::new(false),
+        }
     }
 
     /// The state if `need` more bytes were written.
     pub(super) fn status(&self, need: u64) -> Space {
         // If the free space is unknown, nothing is rejected in advance; a failing write is still handled.
         let free_bytes = rustix::fs::statvfs(&self.dir).map_or(u64::MAX, |s| s.f_bavail.saturating_mul(s.f_frsize));
-        let short = free_bytes < self.reserve.saturating_add(need) || self.is_full.load(Ordering::Relaxed);
+        let room = free_bytes.saturating_add(self.reusable.load(Ordering::Relaxed));
+        let short = free_bytes < self.floor()
+            || room < self.reserve.saturating_add(need)
+            || self.is_full.load(Ordering::Relaxed);
         Space { free_bytes, reserve_bytes: self.reserve, short }
+    }
+
+    /// The bytes that work which frees space may write to a new file.
+    pub(super) fn room_for_cure(&self) -> u64 {
+        self.status(0).free_bytes.saturating_sub(self.floor())
+    }
+
+    pub(super) fn set_reusable(&self, bytes: u64) {
+        self.reusable.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Records that a commit has taken up to this many bytes.
+    pub(super) fn use_reusable(&self, bytes: u64) {
+        self.set_reusable(self.reusable.load(Ordering::Relaxed).saturating_sub(bytes));
+    }
+
+    fn floor(&self) -> u64 {
+        self.reserve.saturating_sub(CURE_BYTES)
     }
 
     /// Records a write that failed for lack of space and waits for [`RETRY`]. Returns `false` if the tables are

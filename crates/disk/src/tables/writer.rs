@@ -283,6 +283,8 @@ pub(super) struct Writer {
     pub(super) drop_log: Option<Vec<Position>>,
     /// Replaced files, closed once no snapshot reads them.
     retired: Vec<(Arc<Store>, Option<HeldFile>)>,
+    /// Whether no record was added or dropped since the free pages of the file were counted.
+    is_measured: bool,
 }
 
 enum Next {
@@ -293,7 +295,7 @@ enum Next {
 
 impl Writer {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, drop_log: None, retired: Vec::new() }
+        Self { shared, drop_log: None, retired: Vec::new(), is_measured: false }
     }
 
     /// Runs until stopped or until a fault.
@@ -342,6 +344,25 @@ impl Writer {
         }
     }
 
+    /// Whether a commit that writes this many bytes may begin. One that drops records may use a part of the reserve.
+    fn has_room(&mut self, need: u64) -> Result<bool, TableFault> {
+        self.measure_if_short(need)?;
+        let space = &self.shared.disk_space;
+        let has_drops = || !self.shared.mem.read().active.steps().drops.is_empty();
+        Ok(!space.status(need).short || has_drops() && space.room_for_cure() > 0)
+    }
+
+    /// Counts the free pages inside the file, if the disk has too little room without them. That reads the whole tree.
+    fn measure_if_short(&mut self, need: u64) -> Result<(), TableFault> {
+        let shared = self.shared.clone();
+        if !self.is_measured && shared.disk_space.status(need).short {
+            let used = catch_storage_panic(&shared.path, || commit::count_used_bytes(&shared.base()))?;
+            shared.disk_space.set_reusable(super::store::disk_bytes(&shared.path)?.saturating_sub(used));
+            self.is_measured = true;
+        }
+        Ok(())
+    }
+
     fn commit(&mut self) -> Result<(), TableFault> {
         let shared = self.shared.clone();
         {
@@ -353,7 +374,7 @@ impl Writer {
             }
         }
         let need = shared.staged_bytes() as u64 * 2 + COMMIT_EXTRA_BYTES;
-        if shared.disk_space.status(need).short {
+        if !self.has_room(need)? {
             let mut control = shared.control.lock();
             control.disk_full = true;
             shared.to_others.notify_all();
@@ -371,6 +392,8 @@ impl Writer {
         let (header, drops) = catch_storage_panic(&shared.path, || commit::write(&base, &frozen))??;
         shared.options.on_commit.report(begun.elapsed());
         shared.disk_space.record_success();
+        shared.disk_space.use_reusable(need - COMMIT_EXTRA_BYTES);
+        self.is_measured &= drops.is_empty() && header.records == base.header().records;
         let fresh = ReadTransaction::new(base.store())?;
         if *fresh.header() != header {
             return Err(damaged(&shared.path, "the data just committed is missing"));
@@ -379,6 +402,8 @@ impl Writer {
             log.extend(drops);
         }
         self.publish(Arc::new(fresh));
+        drop(base);
+        self.measure_if_short(0)?;
         let mut control = shared.control.lock();
         control.durable = staged;
         shared.to_others.notify_all();
@@ -410,6 +435,7 @@ impl Writer {
 
     /// Replaces the file in use with a completed copy.
     pub(super) fn replace_store(&mut self, store: Store, old_file: Option<HeldFile>) -> Result<(), TableFault> {
+        self.shared.disk_space.set_reusable(0);
         let fresh = Arc::new(ReadTransaction::new(&Arc::new(store))?);
         self.retired.push((self.shared.base().store().clone(), old_file));
         let old = mem::replace(&mut self.shared.mem.write().base, fresh);

@@ -183,6 +183,11 @@ impl KvFastPath {
         Self(Arc::new(Inner { kv, stats, methods, message_bytes_max }))
     }
 
+    /// Whether it may serve now. A member that turns calls away decides that on the generic path.
+    pub(crate) fn is_open(&self) -> bool {
+        !self.0.kv.store.is_restricted()
+    }
+
     /// Authenticates the caller and returns the service for it; `None` while authentication is disabled.
     fn caller(&self, request: &Request<RequestBody>) -> Option<Authenticating> {
         let store = &self.0.kv.store;

@@ -21,7 +21,7 @@ use crate::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNK_BYTES_BUSY, SNAPSHOT_ST
 use crate::node::background::{StreamThrottle, run_background};
 use crate::offload::{Lane, offload};
 use crate::store::Store;
-use crate::{convert, log_info};
+use crate::{convert, log_info, log_warn};
 
 /// Messages of a snapshot stream that may wait for a slow client.
 const SNAPSHOT_MESSAGES_WAITING_MAX: usize = 16;
@@ -104,7 +104,10 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
         let store = self.store.clone();
         let before = store.sizes()?;
         let outcome = run_background("defragment", move || store.defragment()).await?;
-        outcome.map_err(ServeError::from)?;
+        outcome
+            .inspect_err(|fault| log_warn!("failed to defragment", "error" = &fault.to_string()))
+            .map_err(ServeError::from)?;
+        self.store.check_disk_space()?;
         let after = self.store.sizes()?;
         log_info!("finished defragmenting", "bytes-before" = &before.file_bytes, "bytes-after" = &after.file_bytes);
         Ok(Response::new(pb::DefragmentResponse { header: None }))

@@ -41,6 +41,10 @@ pub trait HealthSource: Send + Sync + 'static {
     fn is_learner(&self) -> bool {
         false
     }
+    /// Whether its disk is full while another member leads.
+    fn is_full_follower(&self) -> bool {
+        false
+    }
     /// Reads one key without credentials; the error is the text that a client would get.
     fn read(&self, linearizable: bool) -> BoxFuture<'_, Result<(), String>>;
     /// Why a write would fail now without an alarm: a name for `exclude`, and the reason.

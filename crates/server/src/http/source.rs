@@ -73,6 +73,10 @@ impl HealthSource for Health {
         self.0.is_learner()
     }
 
+    fn is_full_follower(&self) -> bool {
+        self.0.is_full_follower()
+    }
+
     fn read(&self, linearizable: bool) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
             if linearizable {

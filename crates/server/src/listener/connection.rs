@@ -43,6 +43,8 @@ pub(super) struct EndpointShared {
     pub(super) dispatch: Arc<Dispatch>,
     /// `None`: without TLS.
     pub(super) tls: Option<ServerTls>,
+    /// Whether it serves clients that do not begin with TLS.
+    pub(super) has_plain: bool,
 }
 
 /// HTTP/2 settings of a connection.
@@ -100,9 +102,22 @@ pub(super) async fn connected(connection: Connection, context: ConnectionContext
 trait PollReadable: AsyncRead + AsyncWrite + Unpin + Send + 'static {
     /// Returns when there is data to read, or the client has disconnected.
     fn wait_readable(&self) -> impl Future<Output = std::io::Result<()>> + Send;
+
+    /// Whether the data begins with a TLS handshake. Only a TCP port is shared with clients without TLS.
+    fn begins_with_tls(&self) -> impl Future<Output = bool> + Send {
+        std::future::ready(true)
+    }
 }
 
 impl PollReadable for tokio::net::TcpStream {
+    async fn begins_with_tls(&self) -> bool {
+        /// The type of a handshake record.
+        const HANDSHAKE: u8 = 22;
+        let mut first = [0];
+        matches!(tokio::time::timeout(FIRST_BYTE_TIMEOUT, self.peek(&mut first)).await, Ok(Ok(1)))
+            && first == [HANDSHAKE]
+    }
+
     fn wait_readable(&self) -> impl Future<Output = std::io::Result<()>> + Send {
         self.readable()
     }
@@ -150,7 +165,10 @@ async fn handshake<S: PollReadable>(socket: S, endpoint: &EndpointShared) -> std
         Ok(readable) => readable?,
         Err(_) => return Ok(None),
     }
-    let Some(tls) = &endpoint.tls else { return Ok(Some(AcceptedStream { stream: Box::new(socket), identity: None })) };
+    let tls = match &endpoint.tls {
+        Some(tls) if !endpoint.has_plain || socket.begins_with_tls().await => tls,
+        _ => return Ok(Some(AcceptedStream { stream: Box::new(socket), identity: None })),
+    };
     let timed_out =
         || std::io::Error::new(std::io::ErrorKind::TimedOut, format!("no handshake within {HANDSHAKE_TIMEOUT:?}"));
     let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(socket)).await;

@@ -33,6 +33,7 @@ use crate::grpc::{
 };
 use crate::lifecycle::{Phase, end_at};
 use crate::limits::GRPC_OVERHEAD_BYTES;
+use crate::listener::restrictions;
 use crate::request_body::{RequestBody, is_grpc, too_large};
 use crate::store::Store;
 use crate::telemetry::metrics::GrpcCounted;
@@ -109,15 +110,22 @@ impl Services {
     /// Handles one gRPC request; one that still waits at shutdown fails with `Unavailable`.
     async fn respond(self, request: Request<Body>) -> Response<Body> {
         let stream_ends = stream_ends(request.uri().path());
+        let retry = self
+            .store
+            .is_learner()
+            .then(|| restrictions::retry_of_old_client(split(request.uri().path()), request.headers()));
         let ended = self.store.shared().lifecycle.reached(stream_ends.unwrap_or(Phase::Stopped));
         tokio::select! {
             biased;
             () = ended => Status::from(ServeError::Stopped).into_http(),
-            response = self.handle(request, stream_ends) => response,
+            response = self.handle(request, stream_ends) => restrictions::reword(response, retry.flatten()),
         }
     }
 
     async fn handle(mut self, request: Request<Body>, stream_ends: Option<Phase>) -> Response<Body> {
+        if let Some(refusal) = restrictions::refuse(&self.store, split(request.uri().path())) {
+            return Status::from(refusal).into_http();
+        }
         let wants_leader = wants_leader(request.headers());
         if wants_leader && !wait_for_leader(&self.store, stream_ends.is_some()).await {
             return Status::from(ServeError::NoLeader).into_http();
@@ -130,7 +138,7 @@ impl Services {
         }
         let (service, method) = split(request.uri().path());
         let (service, method) = (service.to_owned(), method.to_owned());
-        if !served_by_learners(&service, &method)
+        if !restrictions::is_served_by_learners(&service, &method)
             && let Err(refusal) = self.store.refuse_if_learner()
         {
             return Status::from(refusal).into_http();
@@ -228,7 +236,9 @@ impl Dispatch {
         sites: Sites,
         budget: Arc<ResponseBudget>,
     ) -> BoxFuture<'static, Result<Response<ResponseBody>, Infallible>> {
-        if let (Some(fast_path), Some(call)) = (&self.fast_path, Call::of(&request)) {
+        if let (Some(fast_path), Some(call)) = (&self.fast_path, Call::of(&request))
+            && fast_path.is_open()
+        {
             return Box::pin(fast_path.clone().respond(call, request, budget));
         }
         match reject_other_site(sites, &request) {
@@ -300,17 +310,6 @@ fn wants_leader(headers: &HeaderMap) -> bool {
 
 fn has_invalid_client_version(headers: &HeaderMap) -> bool {
     headers.get("client-api-version").is_some_and(|version| std::str::from_utf8(version.as_bytes()).is_err())
-}
-
-/// Whether a learner serves this method. It rejects all that are not listed here.
-fn served_by_learners(service: &str, method: &str) -> bool {
-    match service {
-        // Whether a range is serializable is only known after decoding the request.
-        "etcdserverpb.KV" => method == "Range",
-        "etcdserverpb.Maintenance" => matches!(method, "Status" | "Snapshot"),
-        "grpc.health.v1.Health" => true,
-        _ => false,
-    }
 }
 
 /// `/package.Service/Method`.

@@ -7,6 +7,7 @@ mod authority_fix;
 mod connection;
 mod dispatch;
 mod pending;
+mod restrictions;
 mod write_coalescing;
 
 use std::sync::Arc;
@@ -44,6 +45,8 @@ pub(crate) struct Endpoint {
     pub(crate) dispatch: Dispatch,
     /// `None`: without TLS.
     pub(crate) tls: Option<ServerTls>,
+    /// Whether it serves clients that do not begin with TLS.
+    pub(crate) has_plain: bool,
 }
 
 /// An accepted connection with its endpoint.
@@ -234,7 +237,11 @@ async fn accept_all(acceptor: Acceptor, listeners: Vec<(Listener, Endpoint)>) {
     let acceptor = Arc::new(acceptor);
     let mut accepting = tokio::task::JoinSet::new();
     for (listener, endpoint) in listeners {
-        let endpoint = Arc::new(EndpointShared { dispatch: Arc::new(endpoint.dispatch), tls: endpoint.tls });
+        let endpoint = Arc::new(EndpointShared {
+            dispatch: Arc::new(endpoint.dispatch),
+            tls: endpoint.tls,
+            has_plain: endpoint.has_plain,
+        });
         let acceptor = acceptor.clone();
         accepting.spawn(async move { acceptor.accept(listener, &endpoint).await });
     }

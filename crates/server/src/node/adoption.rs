@@ -1,25 +1,32 @@
 //! Adopts the data that an etcd has left in the data directory, if `--adopt-data` asks for it.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
 
 use eyrie_disk::datadir::{DataDir, Kind};
-use eyrie_disk::etcd::{EtcdDir, finish_adoption};
+use eyrie_disk::etcd::{EtcdDir, StagedAdoption, finish_adoption, refuse_later_use_by_etcd};
 
+use crate::auth::Authenticator;
 use crate::config::Config;
 use crate::errors::Fatal;
+use crate::node::bootstrap;
 use crate::{log_info, log_warn};
 
 /// Adopts etcd's data on request. An adoption that has already moved etcd's files is completed even without one.
+/// `check_settings` fails if the member could not start with them.
 ///
 /// # Errors
 /// etcd's files are unchanged.
-pub(crate) fn adopt(config: &Config) -> Result<(), Fatal> {
+pub(crate) fn adopt(config: &Config, check_settings: impl FnOnce() -> Result<(), Fatal>) -> Result<(), Fatal> {
     let dir = &config.data_dir;
     if finish_adoption(dir)? {
         log_info!("completed an interrupted adoption of etcd's data", "data-dir" = &dir.display().to_string());
     }
-    if !config.adopt_data || DataDir::inspect(dir)? != Kind::Etcd {
-        return Ok(());
+    // the start explains a directory that cannot be inspected, or repairs it
+    match DataDir::inspect(dir) {
+        Ok(Kind::Eyrie { .. }) => return Ok(refuse_later_use_by_etcd(dir, config.adopt_data)?),
+        Ok(Kind::Etcd) if config.adopt_data => {}
+        _ => return Ok(()),
     }
 
     if let Some(wal_dir) = &config.wal_dir {
@@ -33,13 +40,18 @@ pub(crate) fn adopt(config: &Config) -> Result<(), Fatal> {
     let source = EtcdDir::open_any_member(dir, None)?;
     let member_count = source.member_count();
     refuse_a_lone_member(config, member_count)?;
+    check_settings()?;
+    Authenticator::new(&config.auth, &eyrie_state::Auth::default())?;
     if let Some((file, offset)) = source.torn() {
         let file = file.display().to_string();
         log_warn!("skipped an incomplete record at the end of etcd's log", "file" = &file, "offset" = &offset);
     }
 
     log_info!("adopting etcd's data", "data-dir" = &dir.display().to_string(), "members" = &member_count);
-    let adopted = source.adopt(dir, &config.name)?;
+    let members = source.list_imported_members();
+    let staged = source.stage_adoption(dir, &config.name)?;
+    check_new_store(config, &staged, &members)?;
+    let adopted = staged.commit()?;
     log_info!(
         "adopted etcd's data; its files are kept, but get no later writes. Delete them when you no longer need them",
         "kept" = &adopted.kept.display().to_string(),
@@ -54,6 +66,22 @@ pub(crate) fn adopt(config: &Config) -> Result<(), Fatal> {
         );
     }
     Ok(())
+}
+
+/// Refuses a store on which this member would not start, or would reject writes that etcd accepts.
+fn check_new_store(config: &Config, staged: &StagedAdoption, members: &[eyrie_state::Member]) -> Result<(), Fatal> {
+    let store = staged.open()?;
+    bootstrap::refuse_the_wrong_directory(members, std::iter::empty(), &store, config)?;
+
+    let disk_bytes = |path: std::path::PathBuf| path.metadata().map_or(0, |file| file.len().min(file.blocks() * 512));
+    let (new, old) = (disk_bytes(store.tables_path()), disk_bytes(config.data_dir.join("member/snap/db")));
+    match u64::try_from(config.quota_setting()).ok() {
+        Some(quota) if (old + 1..=new).contains(&quota) => Err(Fatal::Other(format!(
+            "etcd's data takes {new} bytes in Eyrie's tables, which exceeds the quota of {quota}. Nothing was changed. Raise \
+             --quota-backend-bytes, and start again"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Each member of the list would otherwise go on alone with its copy.

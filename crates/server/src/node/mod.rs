@@ -86,6 +86,7 @@ pub(crate) struct MemberState {
     /// change.
     pub(super) changes: Mutex<Vec<(u64, Option<MembershipChange>)>>,
     pub(crate) peers: Peers,
+    pub(crate) rival: peer::rival::Rival,
     pub(crate) progress: Progress,
     /// The log's disk is full.
     pub(crate) disk_full: DiskFull,

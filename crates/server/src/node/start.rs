@@ -172,6 +172,7 @@ fn member_state(
         read_completions: Arc::new(CompletionQueues::new(config.client_workers())),
         changes: Default::default(),
         peers,
+        rival: Default::default(),
         progress,
         disk_full: DiskFull::default(),
         tables_full: DiskFull::default(),
@@ -220,7 +221,8 @@ fn open_wal(dir: &DataDir, identity: Identity) -> Result<(Wal, Recovered), Fatal
     if let Some(torn) = &recovered.torn {
         let (file, offset, bytes, why) = (torn.file.display().to_string(), torn.offset, torn.bytes, torn.why);
         log_warn!(
-            "removed an incomplete write at the end of the log, left by a crash; no acknowledged data is lost",
+            "removed an unreadable end of the log. A crash leaves such an end, which was never acknowledged; without a crash, \
+             the disk has damaged it, and the last writes of this member may be lost",
             "file" = &file,
             "offset" = &offset,
             "bytes" = &bytes,

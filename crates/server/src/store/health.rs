@@ -1,4 +1,4 @@
-//! Whether this member can write, which no read shows.
+//! Whether this member can serve, and whether it can write, which no read shows.
 
 use eyrie_state::Command;
 
@@ -17,6 +17,30 @@ pub(crate) enum WriteTrouble {
 }
 
 impl Store {
+    /// Whether it has joined a cluster, and has received nothing from it yet.
+    pub(crate) fn lacks_data(&self) -> bool {
+        self.shared.progress.applied() == 0
+    }
+
+    /// Whether there are calls that it turns away.
+    pub(crate) fn is_restricted(&self) -> bool {
+        self.is_learner() || self.lacks_data() || self.shared.rival.is_seen()
+    }
+
+    /// Whether its disk is full while another member leads, to which clients can turn.
+    pub(crate) fn is_full_follower(&self) -> bool {
+        (self.shared.progress.is_disk_full() || self.shared.tables_full.is_raised()) && self.follows_another()
+    }
+
+    /// The answer to a write that was rejected for a full disk.
+    pub(super) fn explain_full_disk(&self) -> ServeError {
+        if self.follows_another() { ServeError::TryElsewhere } else { ServeError::DiskFull }
+    }
+
+    fn follows_another(&self) -> bool {
+        ![0, self.identity().member.0].contains(&self.shared.progress.raft_status().leader)
+    }
+
     /// Why a write would fail now. If writes have failed or wait for long, it tries one that changes nothing.
     pub(crate) async fn write_trouble(&self) -> Option<WriteTrouble> {
         if self.shared.progress.is_disk_full() {

@@ -80,7 +80,7 @@ impl Store {
 
     fn queue_if_disk_has_room(&self, command: &Command) -> Result<Queued, ServeError> {
         if self.shared.tables_full.is_raised() && quota_cost(command) > 0 {
-            return Err(ServeError::DiskFull);
+            return Err(self.explain_full_disk());
         }
         self.queue(command, None)
     }
@@ -116,7 +116,8 @@ impl Store {
             let took = self.shared.clock.now().saturating_sub(since);
             self.shared.metrics.requests.completed(kind, applied.is_ok(), took);
         }
-        let (revision, outcome) = applied?;
+        let explain = |error| if matches!(error, ServeError::DiskFull) { self.explain_full_disk() } else { error };
+        let (revision, outcome) = applied.map_err(explain)?;
         Ok((revision, outcome?))
     }
 

@@ -25,6 +25,9 @@ impl Store {
     /// # Errors
     /// No leader confirmed the read index in time.
     pub async fn linearize(&self) -> Result<(), ServeError> {
+        if self.shared.rival.is_seen() {
+            return Err(ServeError::Rival);
+        }
         // A single voter cannot have been replaced: everything acknowledged is applied here.
         if self.shared.progress.is_alone() && self.shared.progress.leads_and_caught_up() {
             return Ok(());

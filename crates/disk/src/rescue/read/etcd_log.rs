@@ -5,8 +5,9 @@
 
 use prost::Message;
 
-use super::{Segment, etcd_requests};
+use super::Segment;
 use crate::etcd::messages::{self, Entry, HardState, Metadata, Record, SnapshotMark};
+use crate::etcd::requests;
 use crate::etcd::translate::ENTRY_NORMAL;
 use crate::etcd::wal::{CRC, ENTRY, FRAME_WORD_LEN, METADATA, SNAPSHOT, STATE, frame_at};
 use crate::rescue::log::{Founding, LogEntry, MemberLog, Origin};
@@ -107,7 +108,7 @@ impl EtcdLogReader {
                     founding.origin = founding.origin.max(Origin::Empty);
                 }
 
-                let action = etcd_requests::translate(&entry);
+                let action = requests::translate(&entry);
                 log.add_entry(
                     entry.index,
                     LogEntry { term: entry.term, checksum: crc32c::crc32c(&entry.data), action },

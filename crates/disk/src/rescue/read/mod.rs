@@ -2,7 +2,6 @@
 
 mod bbolt_pages;
 mod etcd_log;
-mod etcd_requests;
 mod own_log;
 mod redb_pages;
 
@@ -12,6 +11,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use eyrie_state::Bucket;
 use eyrie_text::plural;
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
 use rustix::io::Errno;
@@ -21,6 +21,7 @@ use super::limits::{NAMED_DAMAGE_MAX, PAGE_LEN, READ_LEN, SECTOR_LEN};
 use super::log::{MemberLog, Origin};
 use super::report::StoreFormat;
 use crate::datadir::{self, IDENTITY, Kind, LOCK, PeersFile, QUARANTINE_PREFIX, TABLES, WAL};
+use crate::etcd::members::{Members, RaftSnapshot};
 use crate::etcd::wal::parse_segment_name;
 use crate::transfer::COMPLETE_PREFIX;
 use crate::{Error, ErrorKind};
@@ -83,6 +84,9 @@ pub(super) fn read_directory(path: &Path, wal_dir: Option<&Path>) -> Result<Dire
         dir.read_database(file.as_ref(), path)?;
     }
     dir.read_log(&segments, wal_dir)?;
+    if format == StoreFormat::Etcd {
+        dir.correct_members();
+    }
     if let (Some(founding), Some(origin)) = (&mut dir.log.founding, origin) {
         founding.origin = origin;
     }
@@ -196,6 +200,24 @@ impl Directory {
         }
         self.log.is_end_lost |= segments.is_empty() || last < expected;
         Ok(())
+    }
+
+    /// Replaces the members in etcd's databases, which can be stale. They decide what a majority is.
+    fn correct_members(&mut self) {
+        for database in &mut self.databases {
+            let Some((applied, _)) = database.applied else { continue };
+            let rows = |bucket| database.buckets.get(&bucket).map_or(&[][..], Vec::as_slice);
+            let Ok(stored) = Members::parse(rows(Bucket::Members), rows(Bucket::MembersRemoved)) else { continue };
+
+            let snapshot = RaftSnapshot::read_newest(&self.path, applied);
+            let committed =
+                self.log.entries.iter().filter(|(index, entry)| self.log.commits.contains(**index, entry.term));
+            let entries = committed.map(|(index, entry)| (*index, entry.action.clone()));
+            let members = stored.correct(applied, snapshot, entries, rows(Bucket::Meta));
+            if let Some(rows) = database.buckets.get_mut(&Bucket::Members) {
+                *rows = members.to_rows();
+            }
+        }
     }
 
     fn add_damage(&mut self, file: &Path, mut damage: Vec<String>) {

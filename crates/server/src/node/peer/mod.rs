@@ -15,6 +15,7 @@ mod join;
 mod link;
 mod member;
 mod probe;
+pub(crate) mod rival;
 pub(crate) mod roster;
 pub(crate) mod snapshot_receiver;
 mod snapshot_sender;

@@ -1,14 +1,16 @@
-//! Translates entries of etcd's log for a rescue. Unlike an import, it needs their authors and the changes of users.
+//! The entries of etcd's log as requests with their authors, which a store permits as etcd does.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use eyrie_state::{Access, AuthChange, AuthRevision, Author, AuthoredCommand, Command, Permission};
+use eyrie_state::{
+    Access, AuthChange, AuthRevision, Author, AuthoredCommand, Command, LeaseId, Op, Permission, RequestError, State,
+    Tables,
+};
 use prost::Message;
 
-use crate::etcd::messages::{self, Entry, InternalRequest};
-use crate::etcd::translate::{self, ENTRY_NORMAL, Translated, V2_REQUEST};
-use crate::rescue::log::Action;
+use super::messages::{self, Entry, InternalRequest};
+use super::translate::{self, ENTRY_NORMAL, Translated, V2_REQUEST};
 
 /// The fields of etcdserverpb.InternalRaftRequest that belong to authentication.
 const AUTH_FIELDS: std::ops::RangeInclusive<u32> = 1000..=1299;
@@ -16,7 +18,22 @@ const AUTH_FIELDS: std::ops::RangeInclusive<u32> = 1000..=1299;
 const AUTH_READS: [u32; 6] = [1012, 1013, 1102, 1106, 1107, 1202];
 
 /// What an entry does.
-pub(super) fn translate(entry: &Entry) -> Action {
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Action {
+    Nothing,
+    Apply(AuthoredCommand),
+    /// The entry is intact, but this release cannot apply it, for this reason.
+    Unknown(String),
+}
+
+impl Action {
+    pub(crate) fn command(&self) -> Option<&Command> {
+        if let Self::Apply(request) = self { Some(&request.command) } else { None }
+    }
+}
+
+/// Keys of the v2 API are left out.
+pub(crate) fn translate(entry: &Entry) -> Action {
     let request = InternalRequest::decode(entry.data.clone()).ok().filter(|_| entry.kind == ENTRY_NORMAL);
     let fields = request.as_ref().and_then(|_| messages::fields(&entry.data)).unwrap_or_default();
     let author = match request.and_then(|request| request.header) {
@@ -41,6 +58,45 @@ pub(super) fn translate(entry: &Entry) -> Action {
         },
     };
     Action::Apply(AuthoredCommand { author, command })
+}
+
+/// The request with an author whom Eyrie permits what etcd permits. etcd checks less when it applies an entry.
+pub(crate) fn with_etcds_author<T: Tables>(state: &State<T>, request: &AuthoredCommand) -> AuthoredCommand {
+    let mut request = request.clone();
+    let has_keys = |id: &LeaseId| state.lease(*id).is_some_and(|lease| lease.keys().len() > 0);
+    let current = state.auth().revision();
+    match (&request.command, &mut request.author) {
+        (Command::LeaseRevoke { id }, author) if !has_keys(id) => *author = Author::Store,
+        (Command::Auth(_), Author::User { revision, .. }) => *revision = current,
+        (
+            Command::Put(_)
+            | Command::DeleteRange(_)
+            | Command::Txn(_)
+            | Command::LeaseRevoke { .. }
+            | Command::Auth(_),
+            author,
+        ) => {
+            if let Author::User { revision, .. } = author {
+                *revision = current.min(*revision);
+            }
+        }
+        (_, author) => *author = Author::Store,
+    }
+    request
+}
+
+/// Whether Eyrie refuses a transaction that some releases of etcd accept: they do not check the leases of its puts, or
+/// nested transactions.
+pub(crate) fn is_refusal_uncertain<T: Tables>(state: &State<T>, request: &AuthoredCommand) -> bool {
+    let Command::Txn(txn) = &request.command else { return false };
+    let is_unchecked = |op: &Op| match op {
+        Op::Put(put) => put.lease != LeaseId(0) || put.prev_kv,
+        other => matches!(other, Op::Txn(_)),
+    };
+    !txn.is_read_only()
+        && txn.success.iter().chain(&txn.failure).any(is_unchecked)
+        && state.permit(&with_etcds_author(state, request).author, &request.command)
+            == Err(RequestError::PermissionDenied)
 }
 
 /// The fields of etcdserverpb.InternalRaftRequest that change users and roles.

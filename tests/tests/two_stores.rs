@@ -1,0 +1,90 @@
+//! Clients of one name never get two stores, nor the data of a member that is not a part of theirs.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use eyrie_tests::binaries::Program;
+use eyrie_tests::caller::retry;
+use eyrie_tests::cluster::Cluster;
+use eyrie_tests::store::{Setup, Store};
+
+use crate::etcd_format::save;
+
+const LIMIT: Duration = Duration::from_secs(30);
+
+#[test]
+fn old_volumes_do_not_serve_beside_a_restored_store_until_the_operator_has_chosen() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &[])?;
+    let snapshot = save(&cluster.members[0], dir.path())?;
+    cluster.etcdctl_ok(0, &["put", "only", "in the old store"])?;
+    cluster.members.iter_mut().try_for_each(|member| member.stop().map(drop))?;
+
+    let first = cluster.members[0].setup.clone();
+    let alone = Setup { data: dir.path().join("restored"), initial_cluster: format!("m0={}", first.peer_url), ..first };
+    alone.restore(snapshot.as_ref())?;
+    let mut restored = alone.start()?;
+    for member in &mut cluster.members[1..] {
+        member.spawn_again()?;
+        member.wait_for_log("another store runs at an address of this cluster", LIMIT)?;
+    }
+
+    // they have a leader meanwhile
+    retry(LIMIT, || {
+        (cluster.members[1].caller()?.status()?.leader != 0).then_some(()).ok_or_else(|| anyhow::anyhow!("no leader"))
+    })?;
+    let old = &cluster.members[1];
+    ensure!(old.caller()?.put("a", b"1").is_err() && old.caller()?.get("only").is_err());
+    ensure!(old.setup.place.get(&format!("http://{}/readyz", old.endpoint())).is_none_or(|page| page != "ok\n"));
+    ensure!(old.caller()?.get_local("only")?.is_some(), "the operator cannot look at its data");
+
+    restored.stop()?;
+    std::thread::sleep(Duration::from_secs(2));
+    ensure!(old.caller()?.put("a", b"1").is_err(), "the other store may only be restarting");
+    cluster.members[1..].iter_mut().try_for_each(Store::restart)?;
+    retry(LIMIT, || cluster.members[1].caller()?.put("a", b"1"))
+}
+
+#[test]
+fn a_member_on_an_old_copy_of_its_volume_is_replaced() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &[])?;
+    cluster.move_leader_to(0)?;
+    let (data, copy, id) = (cluster.members[2].setup.data.clone(), dir.path().join("copy"), cluster.id(2)?);
+    cluster.members[2].stop()?;
+    ensure!(Command::new("cp").arg("-a").arg(&data).arg(&copy).status()?.success());
+    cluster.members[2].restart()?;
+    cluster.etcdctl_ok(2, &["put", "later", "1"])?;
+
+    cluster.members[2].stop()?;
+    std::fs::remove_dir_all(&data)?;
+    std::fs::rename(&copy, &data)?;
+    cluster.members[2].spawn_again()?;
+    cluster.members[2].wait_for_log("its data directory is an old copy", LIMIT)?;
+    retry(2 * LIMIT, || {
+        ensure!(cluster.members[2].caller()?.get("later")?.is_some() && cluster.id(2)? != id);
+        Ok(())
+    })?;
+    ensure!(!cluster.members[2].log_tail(usize::MAX).contains("panicked"));
+    Ok(())
+}
+
+#[test]
+fn a_joining_member_answers_nothing_from_its_empty_store() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let cluster = Cluster::start(&Program::under_test()?, dir.path(), 1, &[])?;
+    cluster.etcdctl_ok(0, &["put", "a", "1"])?;
+    let mut joiner = cluster.newcomer(dir.path(), "new", &[])?;
+    joiner.initial_cluster = format!("{},new={}", cluster.members[0].setup.initial_cluster, joiner.peer_url);
+    cluster.etcdctl_ok(0, &["member", "add", "new", "--learner", "--peer-urls", &joiner.peer_url])?;
+
+    // the leader cannot reach it
+    joiner.peer_port = eyrie_tests::ports::free()?;
+    let joiner = joiner.spawn()?;
+    let caller = joiner.caller()?;
+    retry(LIMIT, || caller.status())?;
+    let answer = caller.get_local("a");
+    ensure!(answer.is_err(), "{answer:?}");
+    Ok(())
+}
