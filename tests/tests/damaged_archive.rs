@@ -2,10 +2,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::files::paths_below;
-use eyrie_tests::small_milvus::SmallMilvus;
+use eyrie_tests::place::wait_until;
+use eyrie_tests::small_milvus::{FLUSHED, SmallMilvus};
 
 use crate::holds::{SHORT_RETENTION, snapshot_with};
 use crate::replicas::{keygen, restore};
@@ -272,6 +274,62 @@ fn a_new_machine_restores_from_the_replica_if_the_archive_has_lost_its_newest_re
     records.try_for_each(|record| if earlier.contains(&record) { Ok(()) } else { fs::remove_file(record) })?;
     fs::remove_dir_all(milvus.path("state"))?;
     restore(&milvus, "", &[1, 2])
+}
+
+#[test]
+fn a_replica_without_its_last_record_warns_that_its_point_may_be_old() -> Result<()> {
+    let milvus = SmallMilvus::start()?;
+    for segment in 1..=2 {
+        milvus.flush(segment)?;
+        milvus.backup_ok("take")?;
+        milvus.backup_ok("copy --to ./replica")?;
+    }
+    let line = "restore --archive ./replica --data-dir new --to-bucket ./new-bucket --dry-run";
+    ensure!(!milvus.backup_ok(line)?.contains("may have newer data"));
+
+    fs::remove_file(paths_below(&milvus.path("replica/catalog"))?.into_iter().max().context("a record")?)?;
+    fs::remove_dir_all(milvus.path("state"))?;
+    let text = milvus.backup_ok(line)?;
+    ensure!(text.contains("its origin may have newer data"), "{text}");
+    Ok(())
+}
+
+#[test]
+fn a_rebuilt_index_does_not_vouch_for_a_name_that_its_timeline_uses_again() -> Result<()> {
+    for is_running in [false, true] {
+        let mut milvus = SmallMilvus::start()?;
+        milvus.flush(1)?;
+        milvus.backup_ok("take")?;
+        let restored_revision = milvus.store.revision()?;
+        milvus.flush(2)?;
+        milvus.backup_ok("take")?;
+        let first_files = paths_below(&milvus.path("archive/index"))?;
+
+        // the second timeline begins before segment 2
+        fs::remove_dir_all(milvus.path("bucket"))?;
+        milvus.backup_ok(&format!("restore --at {restored_revision} --data-dir restored --to-bucket bucket"))?;
+        milvus.start_store_on("restored")?;
+        milvus.backup_ok("take")?;
+        let config = milvus.path("eyrie.yaml").display().to_string();
+        let mut tail = is_running.then(|| milvus.eyrie.tail(&["tail", "--config", &config])).transpose()?;
+        tail.iter_mut().try_for_each(|tail| tail.wait("recoverable", |_| true))?;
+
+        let files = paths_below(&milvus.path("archive/index"))?;
+        files.into_iter().filter(|file| !first_files.contains(file)).try_for_each(fs::remove_file)?;
+        milvus.backup_ok("verify --repair")?;
+
+        // its names come back, and the bucket has no objects for them
+        milvus.put_segment(2, FLUSHED)?;
+        let revision = milvus.store.revision()?;
+        let has_revision = || milvus.backup("list").is_ok_and(|list| list.text.contains(&revision.to_string()));
+        let mut tail = tail.map_or_else(|| milvus.eyrie.tail(&["tail", "--config", &config]), Ok)?;
+        ensure!(wait_until(Duration::from_secs(30), has_revision));
+        tail.kill();
+
+        let take = milvus.backup("take")?;
+        ensure!(take.code != 0 && take.text.contains("missing"), "running: {is_running}: {}", take.text);
+    }
+    Ok(())
 }
 
 #[test]

@@ -102,7 +102,8 @@ impl<'a> Reader<'a> {
         let reading = archive.read_catalog().await?;
         let damage = reading.damage.first();
         let warning = damage.map(|damage| Warning::CatalogDamaged { example: Some(damage.to_string()) });
-        let warnings = warning.into_iter().collect();
+        let is_behind = reading.catalog.replica().is_some_and(|replica| replica.has_unfinished_round());
+        let warnings = warning.or(is_behind.then_some(Warning::CopyUnfinished)).into_iter().collect();
         let catalog = reading.catalog;
         let notes = Vec::new();
         Ok(Self { archive, catalog, wanted, warnings, notes, partial, used_ids: 0, new_database: None, root })

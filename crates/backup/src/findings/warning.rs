@@ -30,6 +30,8 @@ pub enum Warning {
     NotNewest { chosen: Revision, newest: Revision, verdict: Box<Verdict>, partial: Option<PartialRestore> },
     /// Records of the catalog are damaged. Without an example, the notes name them.
     CatalogDamaged { example: Option<String> },
+    /// The last copy to this replica has no last record, so its points are not used.
+    CopyUnfinished,
     /// The archive has damaged files, and others were used. Each sentence says how.
     DamageAvoided(Vec<String>),
     /// Some keys or values are of an unknown kind.

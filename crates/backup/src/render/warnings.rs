@@ -30,6 +30,10 @@ impl Finding for Warning {
             Self::CatalogDamaged { example: Some(damage) } => {
                 format!("the archive's catalog is damaged, so newer data may be missing: {damage}")
             }
+            Self::CopyUnfinished => {
+                "the last copy to this replica is unfinished, or its last record is lost, so its origin may have newer data"
+                    .into()
+            }
             Self::DamageAvoided(findings) => {
                 let more =
                     if findings.len() > 1 { format!(" (and {} more)", findings.len() - 1) } else { String::new() };

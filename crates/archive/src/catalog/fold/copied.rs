@@ -25,6 +25,13 @@ pub struct Replica {
     pub(crate) staged: Vec<(Seq, CopiedItem)>,
 }
 
+impl Replica {
+    /// Whether its last round has no last record: a copy is running or was interrupted, or that record is lost.
+    pub fn has_unfinished_round(&self) -> bool {
+        !self.staged.is_empty()
+    }
+}
+
 impl Catalog {
     /// Its origin, if the archive is a replica that no backup has continued.
     pub fn replica(&self) -> Option<&Replica> {

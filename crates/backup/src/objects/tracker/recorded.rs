@@ -164,8 +164,18 @@ impl ObjectTracker {
         if let Some(known) = self.recorded.get_mut(path)
             && std::mem::take(&mut known.is_used)
         {
-            known.used_to = known.used_to.max(Some(to));
+            // An earlier run has seen a later reference only if it has recorded a use that begins there.
+            let has_later_use = self.used_since.contains_key(path);
+            known.used_to = known.used_to.filter(|_| has_later_use).max(Some(to));
             self.marks.push(IndexUpdate::Released { path: path.to_owned(), to });
+        }
+    }
+
+    /// Ends the uses that a rebuilt index may have assumed. They would vouch for a name that is used again later.
+    pub fn release_assumed_uses(&mut self) {
+        for (path, _) in self.recorded.iter().filter(|(_, known)| !known.is_used && known.content.is_some()) {
+            let to = self.open.read(&path, |open| open.since.before()).unwrap_or(self.now);
+            self.marks.push(IndexUpdate::Released { path, to });
         }
     }
 

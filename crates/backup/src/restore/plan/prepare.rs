@@ -200,6 +200,10 @@ pub(super) async fn plan_once(attempt: &Attempt<'_>, detour: &Detour, damage: &[
         damage.iter().map(|damage| format!("the archive's catalog is damaged: {damage}")).collect();
     if !notes.is_empty() {
         warnings.push(Warning::CatalogDamaged { example: None });
+    } else if catalog.replica().is_some_and(|replica| replica.has_unfinished_round())
+        && request.point.at() == PointInTime::Latest
+    {
+        warnings.push(Warning::CopyUnfinished);
     }
 
     let needed = catalog.keys_needed(catalog.required_timeline(point.timeline)?, point::revision_of(&point), None);
