@@ -4,6 +4,7 @@ mod bench;
 mod dependencies;
 mod dist;
 mod fuzz;
+mod judge;
 mod layers;
 mod lengths;
 mod peers;
@@ -18,6 +19,7 @@ cargo xtask verify [--no-tests]   all checks: format, clippy, dependency rules, 
 cargo xtask dependencies          only the dependency rules, between crates and within the server
 cargo xtask peers                 fetch the foreign programs that tests and benchmark stand beside
 cargo xtask bench [--help]        Eyrie beside upstream etcd, ratios printed
+cargo xtask judge [--help]        etcd's own tests on Eyrie
 cargo xtask dist [--help]         tar archive, Debian package and container root file system
 cargo xtask fuzz TARGET|all --seconds N [--seed S]
 cargo xtask fuzz --list           broken input for every decoder, for a bounded time";
@@ -30,6 +32,7 @@ fn main() -> ExitCode {
         "dependencies" => dependencies::check().and_then(|()| layers::check()),
         "peers" => shell::run("cargo", &["run", "--locked", "-p", "eyrie-tests", "--bin", "fetch-peers"], &[]),
         "bench" => bench::main(rest),
+        "judge" => judge::main(rest),
         "dist" => dist::main(rest),
         "fuzz" => fuzz::main(rest),
         "" | "help" | "--help" => {
