@@ -3,6 +3,7 @@
 //! | case | workload |
 //! |---|---|
 //! | `put`, `range`, `memory`, `start`, `snapshot` | consecutive steps on one data dir with a million keys |
+//! | `list` | ranges of a hundred keys in a small store; `range` has them in the large one |
 //! | `latency` | puts at half of upstream's maximum rate, with the same rate for both sides |
 //! | `watch` | a thousand watchers on one prefix, writers at full speed |
 //! | `cluster` | three members: puts through the leader, reads through a follower |
@@ -10,6 +11,7 @@
 //! | `housekeeping` | puts at a low fixed rate during defragmentation, snapshot and compaction |
 
 mod housekeeping;
+mod list;
 mod single;
 
 use std::path::{Path, PathBuf};
@@ -24,8 +26,8 @@ use super::wire;
 pub(crate) use single::{one_connection, one_writer};
 
 /// All cases in execution order.
-pub(crate) const ALL: [&str; 10] =
-    ["put", "range", "memory", "start", "snapshot", "latency", "single", "watch", "cluster", "housekeeping"];
+pub(crate) const ALL: [&str; 11] =
+    ["put", "range", "memory", "start", "snapshot", "list", "latency", "single", "watch", "cluster", "housekeeping"];
 /// The cases that share one store.
 pub(crate) const MANY_KEYS: [&str; 5] = ["put", "range", "memory", "start", "snapshot"];
 
@@ -121,8 +123,9 @@ impl Bench<'_> {
     /// If the side fails or loses acknowledged data, which makes a comparison meaningless.
     pub(crate) fn round(&self, side: &Side, results: &mut Results) -> Result<()> {
         type Case<'a> = fn(&Bench<'a>, &Side, &mut Results) -> Result<()>;
-        let parts: [(&str, &[&str], Case<'_>); 6] = [
+        let parts: [(&str, &[&str], Case<'_>); 7] = [
             ("many keys", &MANY_KEYS, Bench::many_keys),
+            ("list", &["list"], Bench::list),
             ("latency", &["latency"], Bench::latency),
             ("single", &["single"], Bench::single),
             ("watch", &["watch"], Bench::watch),
@@ -202,6 +205,7 @@ impl Bench<'_> {
         if self.wants("range") {
             self.range(side, &member, false, results)?;
             self.range(side, &member, true, results)?;
+            self.list_among(self.scale.keys, "range.list", &member, results)?;
         }
         let snapshot = self.dir.join("many_keys.snapshot");
         if self.wants("snapshot") {

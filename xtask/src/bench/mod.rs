@@ -29,6 +29,7 @@ mod turns;
 mod usage;
 mod wire;
 mod words;
+mod writes;
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -44,7 +45,7 @@ use crate::shell;
 const USAGE: &str = "\
 cargo xtask bench [options]
   --rounds N      alternating rounds (5)
-  --only CASES    some of: put, range, memory, start, snapshot, latency, single, watch, cluster, housekeeping (comma between)
+  --only CASES    some of: put, range, memory, start, snapshot, list, latency, single, watch, cluster, housekeeping (comma between)
   --rate N        puts a second in the case latency (half of what upstream does at full speed)
   --keys N        keys in the cases with many (1000000)
   --value N       size of their values in bytes, at most 256 (256)
@@ -66,7 +67,8 @@ cargo xtask bench [options]
   take --help     instead: backups of a Milvus with many objects, beside another build
   transfer --help instead: backup and restore of large and small objects on MinIO, beside rclone and restic
   trace --help    instead: every system call and wait of one put
-Upstream's binaries come from <target>/peers/etcd or ETCD_PEERS_DIR. EYRIE_BIN names another binary to stand in
+  writes --help   instead: the bytes that a member writes for a put, over ten minutes
+Upstream's binaries come from `cargo xtask peers` or ETCD_PEERS_DIR. EYRIE_BIN names another binary to stand in
 Eyrie's place; without it, `cargo build --profile shipped -p eyrie` makes it.";
 
 struct Options {
@@ -100,6 +102,7 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
             "logical" => return logical::main(rest),
             "transfer" => return transfer::main(rest),
             "trace" => return trace::main(rest),
+            "writes" => return writes::main(rest),
             _ => {}
         }
     }

@@ -29,7 +29,7 @@ cargo xtask bench rpo [options]
   --rate N        puts a second while the lag is measured (1000)
   --dir DIR       where the data dir lies (<target>/bench/rpo)
   --archive DIR   where the archive lies (/dev/shm: a bucket is not on the store's disk)
-Upstream's binaries come from <target>/peers/etcd or ETCD_PEERS_DIR. EYRIE_BIN names another binary.";
+Upstream's binaries come from `cargo xtask peers` or ETCD_PEERS_DIR. EYRIE_BIN names another binary.";
 
 /// Time for `tail` to start, or to record the last segment.
 const PATIENCE: Duration = Duration::from_secs(60);

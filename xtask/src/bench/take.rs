@@ -24,7 +24,7 @@ cargo xtask bench take --beside BINARY [options]
   --rounds N      alternating rounds (3)
   --objects N     objects of the Milvus (100000)
   --dir DIR       where objects and archives lie (<target>/bench/take)
-Upstream's etcd, which holds the metadata, comes from <target>/peers/etcd or ETCD_PEERS_DIR. EYRIE_BIN names another binary in
+Upstream's etcd, which holds the metadata, comes from `cargo xtask peers` or ETCD_PEERS_DIR. EYRIE_BIN names another binary in
 place of this build; without it, `cargo build --profile shipped -p eyrie` makes it.";
 
 const SIDES: [&str; 2] = ["beside", "eyrie"];

@@ -31,6 +31,12 @@ pub(crate) fn range(message: &mut Vec<u8>, key: &[u8], serializable: bool) {
     }
 }
 
+/// A `RangeRequest` from `start` to before `end`.
+pub(crate) fn range_between(message: &mut Vec<u8>, start: &[u8], end: &[u8]) {
+    field_bytes(message, 1, start);
+    field_bytes(message, 2, end);
+}
+
 /// A `WatchRequest` that creates a watch on all keys with this prefix.
 pub(crate) fn watch_create(message: &mut Vec<u8>, prefix: &[u8]) {
     let mut end = prefix.to_vec();

@@ -13,6 +13,7 @@ mod early_syncs;
 mod file_storage;
 pub(crate) mod format;
 mod panic_guard;
+mod record_cache;
 mod source;
 mod space;
 mod store;

@@ -24,6 +24,7 @@ use super::{
     file_storage::FileStorage,
     format::{self, ABOUT, HEADER_KEY, HISTORY, KEY_LEN, SMALL, TableHeader},
     panic_guard::{catch_storage_panic, damaged, io as io_fault, silence_panic_hook},
+    record_cache::RecordCache,
     space::DiskSpaceMonitor,
 };
 use crate::atomic;
@@ -126,6 +127,7 @@ pub(super) struct ReadTransaction {
     history: ReadOnlyTable<&'static [u8; KEY_LEN], &'static [u8]>,
     small: ReadOnlyTable<&'static [u8], &'static [u8]>,
     header: TableHeader,
+    cache: Arc<RecordCache>,
     // Declared after the tables, so that the transaction ends before the file is closed.
     store: Arc<Store>,
 }
@@ -151,7 +153,12 @@ impl ReadTransaction {
             );
             return Err(damaged(path, what));
         }
-        Ok(Self { history, small, header, store: store.clone() })
+        Ok(Self { history, small, header, cache: Arc::default(), store: store.clone() })
+    }
+
+    /// Keeps the cache of an earlier commit, all of whose records this one has.
+    pub(super) fn share_cache_of(&mut self, earlier: &Self) {
+        self.cache = earlier.cache.clone();
     }
 
     pub(super) fn header(&self) -> &TableHeader {
@@ -164,6 +171,10 @@ impl ReadTransaction {
 
     /// The record at exactly this position, and whether it is a tombstone.
     pub(super) fn record(&self, at: Position) -> Result<Option<(bool, Bytes)>, TableFault> {
+        if let Some(record) = self.cache.get(at, self.header.applied.0) {
+            return Ok(Some((false, record)));
+        }
+
         let key = format::key(at);
         let found = catch_storage_panic(self.store.path(), || {
             let Some(guard) = self.history.get(&key)? else { return Ok(None) };
@@ -172,7 +183,11 @@ impl ReadTransaction {
                 format::open_record(&key, value).map(|(tombstone, record)| (tombstone, Bytes::copy_from_slice(record))),
             ))
         })?;
-        found.transpose().map_err(|e| self.damaged_at(at, e))
+        let found = found.transpose().map_err(|e| self.damaged_at(at, e))?;
+        if let Some((false, record)) = &found {
+            self.cache.insert(at, self.header.applied.0, record);
+        }
+        Ok(found)
     }
 
     /// Position of the last record of history.

@@ -394,7 +394,10 @@ impl Writer {
         shared.disk_space.record_success();
         shared.disk_space.use_reusable(need - COMMIT_EXTRA_BYTES);
         self.is_measured &= drops.is_empty() && header.records == base.header().records;
-        let fresh = ReadTransaction::new(base.store())?;
+        let mut fresh = ReadTransaction::new(base.store())?;
+        if drops.is_empty() {
+            fresh.share_cache_of(&base);
+        }
         if *fresh.header() != header {
             return Err(damaged(&shared.path, "the data just committed is missing"));
         }

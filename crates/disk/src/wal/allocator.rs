@@ -23,7 +23,8 @@ use rustix::fs::FallocateFlags;
 use super::SEGMENT_BYTES_MIN;
 use crate::atomic;
 
-const ZEROS: &[u8] = &[0; 256 * 1024];
+/// One page. The kernel caches a larger write as one unit, and each later append would make all of that dirty.
+const ZEROS: &[u8] = &[0; 4096];
 /// Bytes between two syncs: a large dirty backlog would delay the WAL's own syncs.
 const ZEROS_PER_SYNC: u64 = 2 << 20;
 /// Pause of the background thread between two syncs.

@@ -1,0 +1,85 @@
+//! Verified records that were read last. A list needs one search in redb for each key, which is most of its time.
+//!
+//! A record never changes, so commits share a cache until one of them drops a record.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::Bytes;
+use eyrie_state::{LogIndex, Position};
+use parking_lot::Mutex;
+
+/// Each position has one slot. Consecutive revisions do not compete for it.
+const SLOTS: usize = 1 << 15;
+/// Spreads the records of one transaction.
+const SLOTS_PER_SUB: usize = 5003;
+/// The search is a small part of reading a longer record.
+const RECORD_BYTES_MAX: usize = 2048;
+const BYTES_MAX: usize = 12 << 20;
+
+#[derive(Default)]
+pub(super) struct RecordCache {
+    slots: OnceLock<Box<[Mutex<Option<Cached>>]>>,
+    bytes: AtomicUsize,
+}
+
+struct Cached {
+    at: Position,
+    /// The commit in which it was found. An earlier one may not have it.
+    found_in: LogIndex,
+    record: Bytes,
+}
+
+impl RecordCache {
+    /// The record for a reader of the commit with this applied index.
+    pub(super) fn get(&self, at: Position, commit: LogIndex) -> Option<Bytes> {
+        let slot = self.slots.get()?[slot_of(at)].lock();
+        slot.as_ref().filter(|cached| cached.at == at && cached.found_in <= commit).map(|cached| cached.record.clone())
+    }
+
+    pub(super) fn insert(&self, at: Position, found_in: LogIndex, record: &Bytes) {
+        if record.len() > RECORD_BYTES_MAX {
+            return;
+        }
+        let slots = self.slots.get_or_init(|| (0..SLOTS).map(|_| Mutex::new(None)).collect());
+        let mut slot = slots[slot_of(at)].lock();
+
+        // the old one goes in any case, so that a full cache keeps changing
+        if let Some(old) = slot.take() {
+            self.bytes.fetch_sub(old.record.len(), Ordering::Relaxed);
+        }
+        if self.bytes.load(Ordering::Relaxed) + record.len() <= BYTES_MAX {
+            self.bytes.fetch_add(record.len(), Ordering::Relaxed);
+            *slot = Some(Cached { at, found_in, record: record.clone() });
+        }
+    }
+}
+
+fn slot_of(at: Position) -> usize {
+    (at.main as usize).wrapping_add((at.sub as usize).wrapping_mul(SLOTS_PER_SUB)) % SLOTS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_is_found_only_at_its_position_and_from_its_commit_on() {
+        let (cache, at, record) = (RecordCache::default(), Position { main: 7, sub: 0 }, Bytes::from("pair"));
+        cache.insert(at, LogIndex(10), &record);
+
+        assert_eq!(cache.get(at, LogIndex(11)), Some(record));
+        assert_eq!(cache.get(at, LogIndex(9)), None);
+        assert_eq!(cache.get(Position { main: 7 + SLOTS as i64, sub: 0 }, LogIndex(11)), None);
+    }
+
+    #[test]
+    fn its_size_is_bounded() {
+        let (cache, record) = (RecordCache::default(), Bytes::from(vec![0; RECORD_BYTES_MAX]));
+        let positions = || (0..2 * SLOTS as i64).map(|main| Position { main, sub: 0 });
+        positions().for_each(|at| cache.insert(at, LogIndex(1), &record));
+
+        let kept = positions().filter_map(|at| cache.get(at, LogIndex(1))).count();
+        assert_eq!(kept, BYTES_MAX / RECORD_BYTES_MAX);
+    }
+}
