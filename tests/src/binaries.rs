@@ -48,13 +48,23 @@ impl Program {
         Ok(Program::eyrie(&peers::earlier_eyrie()?))
     }
 
-    /// Upstream etcd 3.5.1.
+    /// The newest release of upstream etcd.
     pub fn upstream() -> Result<Program> {
         Ok(Program::siblings(&peers::etcd()?))
     }
 
-    /// The same program, reporting the release of upstream's programs to its clients: 3.5.
-    pub fn like_upstream(mut self) -> Program {
+    /// Upstream etcd 3.5.1; see [`peers::old_etcd`].
+    pub fn old_upstream() -> Result<Program> {
+        Ok(Program::siblings(&peers::old_etcd()?))
+    }
+
+    /// The newest release of each line of upstream etcd, oldest line first.
+    pub fn maintained_upstreams() -> Result<Vec<Program>> {
+        peers::ETCD_RELEASES.into_iter().map(Program::etcd).collect()
+    }
+
+    /// The same program, reporting the release of [`Program::old_upstream`] to its clients: 3.5.
+    pub fn like_old_upstream(mut self) -> Program {
         if !self.is_upstream() {
             self.serve.push("--etcd-version=3.5".into());
         }

@@ -104,10 +104,10 @@ impl Cluster {
         self.members[member].etcdctl_ok(args)
     }
 
-    /// Runs upstream's `etcdctl` with all these members as endpoints: its stdout.
+    /// Runs an `etcdctl` as old as Milvus's client with all these members as endpoints: its stdout.
     pub fn etcdctl_all(&self, members: &[usize], args: &[&str]) -> Result<String> {
         let endpoints = members.iter().map(|at| self.members[*at].endpoint()).collect::<Vec<_>>().join(",");
-        let ctl = Program::upstream()?.ctl;
+        let ctl = Program::old_upstream()?.ctl;
         let mut command = Command::new(&ctl[0]);
         command.args(&ctl[1..]).args(["--endpoints", &endpoints]).args(args);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());

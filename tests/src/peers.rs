@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 use eyrie_test_support::brokers::Product;
-use eyrie_test_support::folders::target_dir;
+use eyrie_test_support::folders::{NEWEST_ETCD, target_dir};
 use eyrie_test_support::object_servers;
 
 pub use self::earlier_release::unpack_source as unpack_earlier_source;
@@ -49,7 +49,7 @@ exec node \"$(dirname \"$0\")/node_modules/azurite/dist/src/blob/main.js\" --blo
 ";
 
 /// The newest release of each line of etcd that is maintained.
-pub const ETCD_RELEASES: [&str; 3] = ["3.5.36", "3.6.17", "3.7.4"];
+pub const ETCD_RELEASES: [&str; 3] = ["3.5.36", "3.6.17", NEWEST_ETCD];
 
 /// The Go module of an emulator of Google's store.
 const FAKE_GCS_MODULE: &str = "github.com/fsouza/fake-gcs-server@v1.56.1";
@@ -78,10 +78,10 @@ const BROWSER_PACKAGES: [&str; 6] = [
 pub fn fetch_all() -> Result<()> {
     type Peer = (&'static str, fn() -> Result<PathBuf>);
     let peers: [Peer; 28] = [
-        ("etcd 3.5.1", etcd),
+        ("etcd 3.5.1", old_etcd),
         ("etcd 3.5", || etcd_release(ETCD_RELEASES[0])),
         ("etcd 3.6", || etcd_release(ETCD_RELEASES[1])),
-        ("etcd 3.7", || etcd_release(ETCD_RELEASES[2])),
+        ("etcd 3.7", etcd),
         ("Milvus 2.3.5", milvus),
         ("client of the chosen Milvus", milvus_python),
         ("MinIO", minio),
@@ -113,8 +113,13 @@ pub fn fetch_all() -> Result<()> {
     Ok(())
 }
 
-/// A folder with upstream `etcd`, `etcdctl` and `etcdutl` 3.5.1.
+/// A folder with upstream's newest `etcd`, `etcdctl` and `etcdutl`.
 pub fn etcd() -> Result<PathBuf> {
+    etcd_release(NEWEST_ETCD)
+}
+
+/// The same of 3.5.1. Milvus's client is of that time, and so are many servers that run beside Milvus.
+pub fn old_etcd() -> Result<PathBuf> {
     once("etcd", |dir| {
         let wheels = dir.join("wheels");
         run(Command::new("python3")

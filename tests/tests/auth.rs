@@ -202,7 +202,7 @@ fn read_all(dir: &Path, files: &mut Vec<(String, Vec<u8>)>) -> Result<()> {
 
 #[test]
 fn users_and_roles_travel_to_upstream_and_back() -> Verdict {
-    let (ours, upstream) = (Program::under_test()?.like_upstream(), Program::upstream()?);
+    let (ours, upstream) = (Program::under_test()?, Program::upstream()?);
     travels(&upstream, &ours)?;
     travels(&ours, &upstream)?;
     Ok(())

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 #[test]
 fn upstream_is_followed_and_listed() -> Verdict {
-    Ok(followed(&Program::upstream()?)?)
+    Ok(Program::maintained_upstreams()?.iter().try_for_each(followed)?)
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn followed(source: &Program) -> Result<()> {
 
 #[test]
 fn a_store_that_was_restored_begins_a_new_timeline() -> Verdict {
-    Ok(restored(&Program::upstream()?)?)
+    Ok(Program::maintained_upstreams()?.iter().try_for_each(restored)?)
 }
 
 fn restored(source: &Program) -> Result<()> {

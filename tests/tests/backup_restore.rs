@@ -19,7 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(90);
 
 #[test]
 fn any_revision_of_upstream_is_restored() -> Verdict {
-    Ok(revisions(&Program::upstream()?)?)
+    Ok(Program::maintained_upstreams()?.iter().try_for_each(revisions)?)
 }
 
 #[test]

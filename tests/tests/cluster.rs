@@ -49,6 +49,19 @@ fn one_restored_directory_for_all_is_refused_and_one_each_is_a_cluster() -> Verd
     Ok(restore_each()?)
 }
 
+#[test]
+fn member_add_prints_the_settings_although_the_second_member_ends_the_quorum() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let program = Program::under_test()?;
+    let one = Cluster::start(&program, dir.path(), 1, &QUICK)?;
+    let mut add = std::process::Command::new(&program.ctl[0]);
+    add.args(&program.ctl[1..]).args(["--endpoints", &one.members[0].endpoint()]);
+    let added = add.args(["member", "add", "second", "--peer-urls=http://127.0.0.1:1"]).output()?;
+    let text = String::from_utf8_lossy(&added.stdout);
+    ensure!(added.status.success() && text.contains("second=http://127.0.0.1:1"), "{added:?}");
+    Ok(())
+}
+
 fn long() -> bool {
     std::env::var_os("EYRIE_LONG").is_some()
 }

@@ -1,7 +1,13 @@
 //! The same conversation with upstream etcd and with Eyrie sounds the same.
 
-use eyrie_tests::conversation;
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::process::Command;
+
+use anyhow::Result;
+use eyrie_tests::conversation::{self, Peer};
 use eyrie_tests::verdict::Verdict;
+use regex::Regex;
 
 /// One test for each script, so that they run side by side.
 macro_rules! conversations {
@@ -10,9 +16,19 @@ macro_rules! conversations {
         $(
             #[test]
             fn $test() -> Verdict {
-                Ok(conversation::same($file)?)
+                Ok(conversation::same($file, Peer::Newest)?)
             }
         )*
+
+        mod with_3_5 {
+            use super::*;
+            $(
+                #[test]
+                fn $test() -> Verdict {
+                    Ok(conversation::same($file, Peer::Old)?)
+                }
+            )*
+        }
     };
 }
 
@@ -36,7 +52,7 @@ fn no_script_is_forgotten() {
     let mut there: Vec<String> = std::fs::read_dir(conversation::conversations())
         .expect("the folder of the scripts")
         .map(|entry| entry.expect("an entry").file_name().into_string().expect("a plain name"))
-        .filter(|name| name != "differences.txt")
+        .filter(|name| !name.starts_with("differences"))
         .collect();
     there.sort();
     let mut run = FILES.to_vec();
@@ -60,8 +76,56 @@ fn there_is_enough_to_talk_about() -> Verdict {
 #[test]
 fn every_kept_difference_has_its_reason_in_the_docs() -> Verdict {
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/differences.md"))?;
-    for why in conversation::reasons()? {
+    for why in [conversation::reasons(Peer::Newest)?, conversation::reasons(Peer::Old)?].concat() {
         assert!(page.lines().any(|l| l == format!("## {why}")), "docs/differences.md has no heading `## {why}`");
     }
     Ok(())
+}
+
+#[test]
+fn every_command_and_flag_of_the_newest_tools_exists() -> Verdict {
+    let (upstream, ours) = Peer::Newest.programs()?;
+    let mut missing = Vec::new();
+    let compared = compare_help(&upstream.ctl, &ours.ctl, &[], &mut missing)?
+        + compare_help(&upstream.utl, &ours.utl, &[], &mut missing)?;
+    assert!(missing.is_empty(), "{missing:#?}");
+    assert!(compared > 60, "only {compared} help pages");
+    Ok(())
+}
+
+/// Compares the help of a command and of those below it. Returns the number of pages.
+fn compare_help(upstream: &[OsString], ours: &[OsString], path: &[&str], missing: &mut Vec<String>) -> Result<usize> {
+    let help = |program: &[OsString], words: &[&str]| {
+        let output = Command::new(&program[0]).args(&program[1..]).args(words).output()?;
+        anyhow::Ok(String::from_utf8([output.stdout, output.stderr].concat())?)
+    };
+    let words = [path, &["--help"]].concat();
+    let (mut theirs, own) = (help(upstream, &words)?, help(ours, &words)?);
+    if path.is_empty() {
+        theirs += &help(upstream, &["options"])?;
+    }
+    if path.last().is_some_and(|name| !own.contains(name)) {
+        missing.push(path.join(" "));
+    }
+
+    let flags = |page: &str| -> Result<BTreeSet<String>> {
+        let flag = Regex::new(r"(?m)^\s+(?:-\w, )?(--[\w-]+)")?;
+        Ok(flag.captures_iter(page).map(|found| found[1].to_owned()).collect())
+    };
+    // a flag without an effect is accepted, but not listed
+    for flag in flags(&theirs)?.difference(&flags(&own)?) {
+        if help(ours, &[path, &[&format!("{flag}=1"), "--help"]].concat())?.contains("unknown flag") {
+            missing.push(format!("{} {flag}", path.join(" ")));
+        }
+    }
+
+    let mut pages = 1;
+    let lists = theirs
+        .split("\n\n")
+        .filter(|part| part.lines().next().is_some_and(|title| title.trim_end_matches(':').ends_with("ommands")));
+    let names = lists.flat_map(|list| list.lines().skip(1)).filter_map(|line| line.split_whitespace().next());
+    for name in names.filter(|name| !matches!(*name, "help" | "completion" | "options")) {
+        pages += compare_help(upstream, ours, &[path, &[name]].concat(), missing)?;
+    }
+    Ok(pages)
 }

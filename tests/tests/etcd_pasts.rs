@@ -52,7 +52,7 @@ fn an_etcd_with_any_past_is_adopted_and_can_go_back() -> Result<()> {
 fn run(seed: u64) -> Result<()> {
     let dir = tempfile::tempdir()?;
     let release = ETCD_RELEASES.get(seed as usize % 4);
-    let etcd = release.map_or_else(Program::upstream, |release| Program::etcd(release))?;
+    let etcd = release.map_or_else(Program::old_upstream, |release| Program::etcd(release))?;
     let mut world = World::start(etcd, dir.path(), Rng::new(seed))?;
 
     let outcome = world.live().and_then(|()| world.adopt()).and_then(|()| world.go_back());

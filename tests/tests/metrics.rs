@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::Program;
+use eyrie_tests::cluster::Cluster;
 use eyrie_tests::place::wait_until;
 use eyrie_tests::store::Setup;
 use eyrie_tests::verdict::Verdict;
@@ -64,6 +65,31 @@ fn compacted() -> Result<()> {
     for name in ["db_compaction_pause_duration_milliseconds", "index_compaction_pause_duration_milliseconds"] {
         ensure!(metric(&format!("{name}_count"))? >= 1.0, "{name}: at least one step");
     }
+    Ok(())
+}
+
+#[test]
+fn traffic_between_members_and_its_failures_are_counted() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &[])?;
+    let leader = cluster.leader()?;
+    let follower = (leader + 1) % 3;
+    let (at_leader, at_follower) = (cluster.members[leader].endpoint(), cluster.members[follower].endpoint());
+    let (to, from) =
+        (format!("{{To=\"{:x}\"}}", cluster.id(follower)?), format!("{{From=\"{:x}\"}}", cluster.id(leader)?));
+    let reaches = |endpoint: &str, name: String, least: f64| {
+        wait_until(NOTICE_LIMIT, || value(endpoint, &format!("etcd_{name}")).is_ok_and(|value| value >= least))
+    };
+
+    cluster.etcdctl_ok(leader, &["put", "key", &"v".repeat(100_000)])?;
+    ensure!(reaches(&at_leader, format!("network_peer_sent_bytes_total{to}"), 100_000.0));
+    ensure!(reaches(&at_follower, format!("network_peer_received_bytes_total{from}"), 100_000.0));
+    ensure!(reaches(&at_follower, "disk_wal_write_duration_seconds_count".into(), 1.0));
+
+    let failures = format!("network_peer_sent_failures_total{to}");
+    let before = value(&at_leader, &format!("etcd_{failures}"))?;
+    cluster.members[follower].kill9()?;
+    ensure!(reaches(&at_leader, failures, before + 1.0));
     Ok(())
 }
 

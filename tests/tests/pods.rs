@@ -100,7 +100,7 @@ fn run_script(command: &mut Command, script: &str) -> Result<()> {
 }
 
 fn cluster(state: &Path) -> Result<Command> {
-    peers::etcd()?;
+    peers::old_etcd()?;
     peers::milvus()?;
     let programs = peers::pods()?;
 

@@ -17,12 +17,14 @@ const BUMP: i64 = 1_000_000;
 
 #[test]
 fn eyries_snapshot_serves_upstream_equal() -> Verdict {
-    Ok(moved(&Program::under_test()?, &Program::upstream()?)?)
+    let eyrie = Program::under_test()?;
+    Ok(Program::maintained_upstreams()?.iter().try_for_each(|etcd| moved(&eyrie, etcd))?)
 }
 
 #[test]
 fn upstreams_snapshot_serves_eyrie_equal() -> Verdict {
-    Ok(moved(&Program::upstream()?, &Program::under_test()?)?)
+    let eyrie = Program::under_test()?;
+    Ok(Program::maintained_upstreams()?.iter().try_for_each(|etcd| moved(etcd, &eyrie))?)
 }
 
 #[test]
@@ -180,7 +182,7 @@ fn served(setup: &Setup, facts: &Facts) -> Result<()> {
 
 fn adopted() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let (upstream, ours) = (Program::upstream()?, Program::under_test()?.like_upstream());
+    let (upstream, ours) = (Program::upstream()?, Program::under_test()?);
     let old = Setup::new(&upstream, dir.path())?;
     let mut store = old.start()?;
     fill(&store)?;

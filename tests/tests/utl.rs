@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::{Program, source_dir};
+use eyrie_tests::conversation::Peer;
 use eyrie_tests::conversation::compare::{self, Difference};
-use eyrie_tests::conversation::later;
 use eyrie_tests::etcd_files::{Database, Log};
 use eyrie_tests::store::{Setup, bounded};
 use eyrie_tests::verdict::Verdict;
@@ -25,18 +25,23 @@ const LINES_MIN: usize = 50;
 
 #[test]
 fn the_offline_tool_prints_the_same_as_etcdutl() -> Verdict {
-    Ok(same()?)
+    Ok(same(Peer::Newest)?)
 }
 
-fn same() -> Result<()> {
-    let (upstream, ours) = (Program::upstream()?, Program::under_test()?.like_upstream());
+#[test]
+fn the_offline_tool_prints_the_same_as_etcdutl_3_5() -> Verdict {
+    Ok(same(Peer::Old)?)
+}
+
+fn same(peer: Peer) -> Result<()> {
+    let (upstream, ours) = peer.programs()?;
     let dir = tempfile::tempdir()?;
-    let files = make_files(dir.path())?;
+    let files = make_files(&upstream, dir.path())?;
     let named = dir.path().join("etcdutl");
     std::os::unix::fs::symlink(&ours.utl[0], &named)?;
     let by_name = if ours.is_upstream() { ours.utl.clone() } else { vec![named.into_os_string()] };
     let lines = lines()?;
-    let received = |name: &str, utl: &[OsString]| hold(&lines, utl, &place(dir.path(), name, &files)?);
+    let received = |name: &str, utl: &[OsString]| hold(peer, &lines, utl, &place(dir.path(), name, &files)?);
     let right = received("upstream", &upstream.utl)?;
     let other = received("ours", &by_name)?;
     let (mut found, mut seen) = (Vec::new(), BTreeMap::new());
@@ -44,7 +49,7 @@ fn same() -> Result<()> {
         let nth = seen.entry(line).and_modify(|n| *n += 1).or_insert(1);
         found.extend(Difference::between(format!("utl commands.txt #{nth} {line}"), right, other));
     }
-    let kept = if ours.is_upstream() { Vec::new() } else { compare::kept(&differences(), "commands.txt")? };
+    let kept = if ours.is_upstream() { Vec::new() } else { compare::kept(&differences(peer), "commands.txt")? };
     let report = compare::report_changes(&found, &kept);
     ensure!(report.is_empty(), "{report}");
     println!("{} command lines, {} kept differences", lines.len(), kept.len());
@@ -62,7 +67,7 @@ fn same() -> Result<()> {
 fn every_kept_difference_has_its_reason_in_the_docs() -> Verdict {
     let page = std::fs::read_to_string(source_dir().join("../docs/differences.md"))?;
     let section = page.split("\n## etcdutl\n").nth(1).context("docs/differences.md has no section etcdutl")?;
-    for why in compare::reasons(&differences())? {
+    for why in [compare::reasons(&differences(Peer::Newest))?, compare::reasons(&differences(Peer::Old))?].concat() {
         assert!(section.lines().any(|line| line == format!("### {why}")), "no heading `### {why}` in section etcdutl");
     }
     Ok(())
@@ -71,7 +76,7 @@ fn every_kept_difference_has_its_reason_in_the_docs() -> Verdict {
 #[test]
 fn etcdctl_restores_into_a_folder_of_the_members_name() -> Verdict {
     let dir = tempfile::tempdir()?;
-    for program in [Program::upstream()?, Program::under_test()?] {
+    for program in [Program::old_upstream()?, Program::under_test()?] {
         snapshot_of(&program, dir.path(), program.name)?;
         let folder = dir.path().join(program.name);
         let mut restore = Command::new(&program.ctl[0]);
@@ -141,7 +146,7 @@ const WORKING: [(&str, &str); 33] = [
 fn all_flags() -> Result<()> {
     let ours = Program::under_test()?;
     let dir = tempfile::tempdir()?;
-    let place = place(dir.path(), "working", &make_files(dir.path())?)?;
+    let place = place(dir.path(), "working", &make_files(&Program::upstream()?, dir.path())?)?;
     let database = Database::later("3.6.0");
     std::fs::write(place.join("later.db"), database.snapshot())?;
     let mut log = Log::applied();
@@ -190,8 +195,8 @@ fn all_flags() -> Result<()> {
     Ok(())
 }
 
-fn differences() -> PathBuf {
-    source_dir().join("utl/differences.txt")
+fn differences(peer: Peer) -> PathBuf {
+    source_dir().join("utl").join(peer.differences())
 }
 
 fn lines() -> Result<Vec<String>> {
@@ -200,8 +205,8 @@ fn lines() -> Result<Vec<String>> {
 }
 
 /// The files that the commands speak of, by name.
-fn make_files(dir: &Path) -> Result<BTreeMap<&'static str, Vec<u8>>> {
-    let up = snapshot_of(&Program::upstream()?, dir, "up")?;
+fn make_files(upstream: &Program, dir: &Path) -> Result<BTreeMap<&'static str, Vec<u8>>> {
+    let up = snapshot_of(upstream, dir, "up")?;
     let own = snapshot_of(&Program::under_test()?, dir, "own")?;
     let mut flip = up.clone();
     let middle = flip.len() / 2;
@@ -246,7 +251,7 @@ fn place(dir: &Path, name: &str, files: &BTreeMap<&str, Vec<u8>>) -> Result<Path
 }
 
 /// Gives all lines to one program; what it said, normalised.
-fn hold(lines: &[String], utl: &[OsString], place: &Path) -> Result<Vec<String>> {
+fn hold(peer: Peer, lines: &[String], utl: &[OsString], place: &Path) -> Result<Vec<String>> {
     lines
         .iter()
         .map(|line| {
@@ -257,7 +262,7 @@ fn hold(lines: &[String], utl: &[OsString], place: &Path) -> Result<Vec<String>>
             let out = bounded(&mut command, LIMIT).with_context(|| format!("etcdutl {line}"))?;
             let mut text = String::new();
             for (name, bytes) in [("out", &out.stdout), ("err", &out.stderr)] {
-                let said = normal(&String::from_utf8_lossy(bytes));
+                let said = peer.remove_later(normal(&peer.unify(&String::from_utf8_lossy(bytes))));
                 text.extend(said.lines().map(|line| format!("{name}: {line}\n")));
             }
             Ok(format!("{text}exit: {:?}\n", out.status.code()))
@@ -268,6 +273,8 @@ fn hold(lines: &[String], utl: &[OsString], place: &Path) -> Result<Vec<String>>
 /// A line of zap's console encoder: only its level and its message are promises.
 static LOG: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"(?m)^\d{4}-\d\d-\d\dT\S+\t(\w+)\t(?:\S+\t)?([^\t\n]+).*$").expect("a valid rule"));
+/// A line that etcd's database library logs.
+static BOLT_LOG: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"(?m)^\S+\t\w+\tbbolt\t.*\n").expect("a valid rule"));
 /// What Go says when it dies is compared only by its first line.
 static PANIC: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"(?ms)^(panic: [^\n]*)\n.*\z").expect("a valid rule"));
 /// The same, where the system stopped it.
@@ -277,13 +284,12 @@ static FAULT: LazyLock<Regex> =
 static TRACE: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"(?m)^\S+\n\t/\S+:\d+\n").expect("a valid rule"));
 /// How many pages a store takes depends on how its writes fell into commits.
 static PAGES: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\b\d+ pages of").expect("a valid rule"));
-static VERSION: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\b3\.5\.\d+\b").expect("a valid rule"));
 
 fn normal(text: &str) -> String {
     let text = PANIC.replace_all(text, "$1\n");
     let text = FAULT.replace_all(&text, "fatal error: fault\n");
     let text = TRACE.replace_all(&text, "");
+    let text = BOLT_LOG.replace_all(&text, "");
     let text = LOG.replace_all(&text, "log $1: $2");
-    let text = PAGES.replace_all(&text, "N pages of");
-    later::removed(&VERSION.replace_all(&text, "3.5.X"))
+    PAGES.replace_all(&text, "N pages of").into_owned()
 }

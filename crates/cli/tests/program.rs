@@ -85,7 +85,7 @@ fn it_is_what_it_is_called() {
     };
     let etcd = link("etcd");
     let (code, version, _) = run(&etcd, &["--version"]);
-    assert_eq!((code, version.lines().next()), (0, Some("etcd Version: 3.7.1")));
+    assert_eq!((code, version.lines().next()), (0, Some("etcd Version: 3.7.4")));
     assert_eq!(version.lines().count(), 5);
     assert!(version.contains(concat!("\nEyrie Version: ", env!("CARGO_PKG_VERSION"), "\n")), "{version}");
     for (program, command) in [(&etcd[..], "grpc-proxy"), (EYRIE, "grpc-proxy"), (EYRIE, "gateway")] {
@@ -94,9 +94,9 @@ fn it_is_what_it_is_called() {
         assert!(error.contains("--endpoints=HOST1:2379") && error.contains("HAProxy"), "{error}");
     }
     let (code, version, _) = run(&link("etcdctl"), &["version"]);
-    assert!(code == 0 && version.starts_with("etcdctl version: 3.7.1\n"), "{version}");
+    assert!(code == 0 && version.starts_with("etcdctl version: 3.7.4\n"), "{version}");
     let (code, version, _) = run(&link("etcdutl"), &["version"]);
-    assert!(code == 0 && version.starts_with("etcdutl version: 3.7.1\n"), "{version}");
+    assert!(code == 0 && version.starts_with("etcdutl version: 3.7.4\n"), "{version}");
     let (code, help, _) = run(EYRIE, &[]);
     assert!(code == 0 && help.contains("eyrie up"));
     let (code, _, error) = run(EYRIE, &["serv"]);

@@ -63,13 +63,13 @@ pub(crate) fn range(request: pb::RangeRequest) -> Result<Range, ServeError> {
 /// Validates and converts the request of a range stream, which has the order of the keys and no filters.
 ///
 /// # Errors
-/// As for [`range`], and if another order or a filter is requested. etcd accepts another sort target without an order,
-/// but then repeats and omits keys.
+/// As for [`range`], and if another order or a filter is requested. As in etcd, another sort target without an order
+/// passes.
 pub(crate) fn streamed_range(request: pb::RangeRequest) -> Result<Range, ServeError> {
     let range = range(request)?;
     let unsupported =
         |what: &str| ServeError::other(Code::Unimplemented, format!("RangeStream does not support {what}"));
-    if range.order == SortOrder::Descend || range.target != SortTarget::Key {
+    if range.order == SortOrder::Descend || range.order == SortOrder::Ascend && range.target != SortTarget::Key {
         return Err(unsupported("custom sort orders"));
     }
     let Range { min_mod_revision, max_mod_revision, min_create_revision, max_create_revision, .. } = range;

@@ -63,7 +63,11 @@ pub(crate) const RANGE_PART_BYTES: usize = 256 * 1024;
 /// read cannot keep old revisions on the disk.
 pub(crate) const REVISION_PINNED_MAX: Duration = Duration::from_secs(120);
 /// How often a delayed compaction checks whether it can begin.
-pub(crate) const COMPACTION_DELAY_CHECK: Duration = Duration::from_millis(100);
+pub(crate) const COMPACTION_DELAY_CHECK: Duration = Duration::from_millis(20);
+/// Compactions whose hash is remembered, as in etcd.
+pub(crate) const COMPACTION_HASHES_MAX: usize = 10;
+/// Those of them that are computed at once, each by a thread.
+pub(crate) const COMPACTION_HASHES_RUNNING_MAX: usize = 3;
 /// Size of one message in a snapshot stream: four times etcd's, which saves its client a quarter of the work.
 pub(crate) const SNAPSHOT_CHUNK_BYTES: usize = 128 * 1024;
 /// The same while entries are applied: etcd's size. The thread that sends the waiting messages also serves puts.

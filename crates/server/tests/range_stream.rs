@@ -80,6 +80,16 @@ fn all_messages_together_are_the_response_of_a_range() {
 }
 
 #[test]
+fn a_sort_target_without_an_order_sorts_all_pairs() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = Member::start(dir.path(), EtcdRelease::V3_7);
+    (0..30_u8).for_each(|number| member.put(&format!("key{number:02}"), vec![29 - number]));
+
+    let parts = streamed(&member, RangeRequest { sort_target: SortTarget::Value.into(), ..all() });
+    assert!(parts.iter().flat_map(|part| &part.kvs).map(|pair| pair.value[0]).eq(0..30));
+}
+
+#[test]
 fn refusals_are_etcds() {
     let dir = tempfile::tempdir().unwrap();
     let member = Member::start(dir.path(), EtcdRelease::V3_7);
@@ -101,7 +111,11 @@ fn refusals_are_etcds() {
             "etcdserver: invalid sort option",
         ),
         (RangeRequest { sort_order: descending, min_mod_revision: 1, ..all() }, Code::Unimplemented, sorts),
-        (RangeRequest { sort_target: SortTarget::Value.into(), ..all() }, Code::Unimplemented, sorts),
+        (
+            RangeRequest { sort_target: SortTarget::Value.into(), sort_order: SortOrder::Ascend.into(), ..all() },
+            Code::Unimplemented,
+            sorts,
+        ),
         (RangeRequest { max_create_revision: 1, revision: 99, ..all() }, Code::Unimplemented, filters),
         (
             RangeRequest { revision: 99, ..all() },

@@ -11,8 +11,8 @@ use tonic::{Code, Status};
 
 use crate::member::Member;
 
-const ONLY_3_5: &str = r#"{"etcdserver":"3.5.34","etcdcluster":"3.5.0"}"#;
-const ONLY_3_7: &str = r#"{"etcdserver":"3.7.1","etcdcluster":"3.7.0","storage":"3.7.0"}"#;
+const ONLY_3_5: &str = r#"{"etcdserver":"3.5.36","etcdcluster":"3.5.0"}"#;
+const ONLY_3_7: &str = r#"{"etcdserver":"3.7.4","etcdcluster":"3.7.0","storage":"3.7.0"}"#;
 
 fn downgrade(member: &Member, action: DowngradeAction, version: &str) -> Result<String, Status> {
     let request = pb::DowngradeRequest { action: action.into(), version: version.into() };
@@ -28,10 +28,10 @@ fn every_page_and_field_follows_the_reported_release() {
     let member = Member::start(dir.path(), V3_7);
     assert_eq!(member.page("/version"), ONLY_3_7);
     let status = member.status();
-    assert_eq!((status.version.as_str(), status.storage_version.as_str()), ("3.7.1", "3.7.0"));
+    assert_eq!((status.version.as_str(), status.storage_version.as_str()), ("3.7.4", "3.7.0"));
     assert_eq!((status.db_size_quota, status.downgrade_info), (2 << 30, Some(DowngradeInfo::default())));
     let metrics = member.page("/metrics");
-    for line in ["etcd_server_version{server_version=\"3.7.1\"} 1", "etcd_cluster_version{cluster_version=\"3.7\"} 1"] {
+    for line in ["etcd_server_version{server_version=\"3.7.4\"} 1", "etcd_cluster_version{cluster_version=\"3.7\"} 1"] {
         assert!(metrics.lines().any(|found| found == line), "{line}");
     }
     let mut snapshot = member.run(async |client| {
@@ -45,7 +45,7 @@ fn every_page_and_field_follows_the_reported_release() {
     let member = member.restart(V3_5);
     assert_eq!(member.page("/version"), ONLY_3_5);
     let status = member.status();
-    assert_eq!((status.version.as_str(), status.storage_version.as_str()), ("3.5.34", ""));
+    assert_eq!((status.version.as_str(), status.storage_version.as_str()), ("3.5.36", ""));
     assert_eq!((status.db_size_quota, status.downgrade_info), (0, None));
 }
 
@@ -53,7 +53,7 @@ fn every_page_and_field_follows_the_reported_release() {
 fn the_cluster_version_is_that_of_the_last_member_to_be_upgraded() {
     let dir = tempfile::tempdir().unwrap();
     let mut members = Member::start_all(dir.path(), &[V3_7, V3_5, V3_7]);
-    members[0].wait_for_version(r#"{"etcdserver":"3.7.1","etcdcluster":"3.5.0","storage":"3.5.0"}"#);
+    members[0].wait_for_version(r#"{"etcdserver":"3.7.4","etcdcluster":"3.5.0","storage":"3.5.0"}"#);
     members[1].wait_for_version(ONLY_3_5);
     members[0].put("key", b"value".to_vec());
     let upgraded = members.remove(1).restart(V3_7);
@@ -90,7 +90,7 @@ fn a_downgrade_lasts_until_all_members_report_its_target() {
 
     downgrade(&member, Enable, "3.6").unwrap();
     let member = member.restart(V3_6);
-    member.wait_for_version(r#"{"etcdserver":"3.6.14","etcdcluster":"3.6.0","storage":"3.6.0"}"#);
+    member.wait_for_version(r#"{"etcdserver":"3.6.17","etcdcluster":"3.6.0","storage":"3.6.0"}"#);
     assert_eq!(member.status().downgrade_info, info(false, ""), "it has ended");
 
     let member = member.restart(V3_5);

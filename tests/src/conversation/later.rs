@@ -9,9 +9,12 @@ use regex::Regex;
 static RULES: LazyLock<Vec<(Regex, &'static str)>> = LazyLock::new(|| {
     [
         // the release
-        (r"version: 3\.7\.\d+\nAPI version: 3\.7", "version: 3.5.X\nAPI version: 3.5"),
-        (r"VERSION:\n\t3\.7\.\d+", "VERSION:\n\t3.5.X"),
+        (r"version: 3\.7\.X\nAPI version: 3\.7", "version: 3.5.X\nAPI version: 3.5"),
+        (r"VERSION:\n\t3\.7\.X", "VERSION:\n\t3.5.X"),
         (r"API VERSION:\n\t3\.7", "API VERSION:\n\t3.5"),
+        // JSON of `watch` and of `member list --hex`
+        (r#","CancelReason":"[^"]*""#, ""),
+        (r#","clientURLs":\[[^\]]*\](,"clientURLS")"#, "$1"),
         // flags that every command accepts
         (r"(?m)^.*--(?:auth-jwt-token|max-recv-bytes|max-request-bytes|timeout duration)\b.*\n", ""),
         // `endpoint status`: six more columns
@@ -53,7 +56,7 @@ static RULES: LazyLock<Vec<(Regex, &'static str)>> = LazyLock::new(|| {
 });
 
 /// The text without what later releases added.
-pub fn removed(text: &str) -> String {
+pub(super) fn removed(text: &str) -> String {
     RULES.iter().fold(text.to_owned(), |text, (rule, to)| rule.replace_all(&text, *to).into_owned())
 }
 

@@ -12,8 +12,9 @@
 //! fails the test.
 
 pub mod compare;
-pub mod later;
+mod later;
 mod normal;
+mod peer;
 mod run;
 mod script;
 
@@ -21,6 +22,7 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 
+pub use self::peer::Peer;
 use crate::binaries::{Program, source_dir};
 
 /// Who plays the two roles.
@@ -32,18 +34,20 @@ pub struct Cast {
     pub client: Program,
     /// Whose server.
     pub server: Program,
+    /// The release that it is compared with.
+    pub peer: Peer,
 }
 
 /// Holds the conversation `name` (a file of `tests/conversation`) with all three casts and compares them.
 ///
 /// # Errors
 /// Every difference that is not on the list, and every entry of the list that no longer differs, in one message.
-pub fn same(name: &str) -> Result<()> {
-    let (upstream, ours) = (Program::upstream()?, Program::under_test()?.like_upstream());
+pub fn same(name: &str, peer: Peer) -> Result<()> {
+    let (upstream, ours) = peer.programs()?;
     let casts = [
-        Cast { name: "upstream", client: upstream.clone(), server: upstream.clone() },
-        Cast { name: "store", client: upstream, server: ours.clone() },
-        Cast { name: "ours", client: ours.clone(), server: ours.clone() },
+        Cast { name: "upstream", client: upstream.clone(), server: upstream.clone(), peer },
+        Cast { name: "store", client: upstream, server: ours.clone(), peer },
+        Cast { name: "ours", client: ours.clone(), server: ours.clone(), peer },
     ];
     let script = script::read(&conversations().join(name))?;
     let received = std::thread::scope(|threads| {
@@ -57,7 +61,7 @@ pub fn same(name: &str) -> Result<()> {
     }
     // Upstream in both roles has no differences to keep.
     let kept =
-        if ours.is_upstream() { Vec::new() } else { compare::kept(&conversations().join("differences.txt"), name)? };
+        if ours.is_upstream() { Vec::new() } else { compare::kept(&conversations().join(peer.differences()), name)? };
     let found = compare::differences(name, &received[0], &received[1], &received[2]);
     let report = compare::report_changes(&found, &kept);
     if !report.is_empty() {
@@ -73,8 +77,8 @@ pub fn commands(name: &str) -> Result<usize> {
 }
 
 /// The reasons named in `differences.txt`, each of which must be a heading of `docs/differences.md`.
-pub fn reasons() -> Result<Vec<String>> {
-    compare::reasons(&conversations().join("differences.txt"))
+pub fn reasons(peer: Peer) -> Result<Vec<String>> {
+    compare::reasons(&conversations().join(peer.differences()))
 }
 
 /// The folder of the scripts.

@@ -10,8 +10,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use regex::{Captures, Regex};
 
-use super::later;
-
 /// Ids that are computed from the member's URLs and so must be equal everywhere.
 const FIXED_IDS: [u64; 2] = [0x8e9e_05c5_2164_694d, 0xcdf8_1819_4e3a_8c32];
 
@@ -35,15 +33,18 @@ static RULES: LazyLock<Vec<(Regex, &'static str)>> = LazyLock::new(|| {
         (r#"("TTL" : )\d+(\n"GrantedTTL")"#, "${1}N${2}"),
         (r#"("TTL":")\d+(","grantedTTL")"#, "${1}N${2}"),
         // sizes of files
-        (r"\b\d+(?:\.\d+)? [kM]?B\b", "SIZE"),
+        (r"\b\d+(?:\.\d+)? [kMG]?B\b", "SIZE"),
         (r#"("?(?:dbSize|dbSizeInUse|totalSize|DBSize|Size|DBSizeInUse)"?[ ]?:[ ]?"?)\d+"#, "${1}SIZE"),
+        (
+            r"(?m)^(\S+, [0-9a-f]+, \S+, [^,]*, SIZE, SIZE), \d+%, (SIZE, \w+, \w+), \d+, \d+, \d+,",
+            "${1}, 0%, ${2}, 0, 0, 0,",
+        ),
+        (r"(\| +SIZE \| +SIZE \|) +\d+% \|", "${1} 0% |"),
         // a snapshot's hash covers the buckets of both programs' own bookkeeping
         (r"(?m)^[0-9a-f]{6,8}, (\d+), (\d+), SIZE", "HASH, ${1}, ${2}, SIZE"),
         (r#"("hash":)\d+(,"revision":\d+,"totalKey")"#, "${1}HASH${2}"),
         (r#"("Hash" : )\d+(\n"Revision" : \d+\n"Keys")"#, "${1}HASH${2}"),
         (r"(?m)^\| +[0-9a-f]{5,8} \|( +\d+ \| +\d+ \| +SIZE \|)", "| HASH |${1}"),
-        // versions
-        (r"\b3\.5\.\d+\b", "3.5.X"),
         // tables are as wide as their widest cell
         (r"-{2,}", "--"),
         (r"  +", " "),
@@ -96,7 +97,7 @@ impl Words {
         for (rule, to) in RULES.iter() {
             text = rule.replace_all(&text, *to).into_owned();
         }
-        later::removed(&text)
+        text
     }
 
     fn inside_base64(&mut self, text: &str) -> Option<String> {

@@ -182,7 +182,7 @@ impl<'a> Talk<'a> {
         }
         all.push_str(end);
         all.push('\n');
-        self.words.normal(&all)
+        self.cast.peer.remove_later(self.words.normal(&self.cast.peer.unify(&all)))
     }
 
     fn command(&self, call: &Call) -> Command {

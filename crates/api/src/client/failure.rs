@@ -29,7 +29,12 @@ impl CallError {
     pub fn is_old_login(&self) -> bool {
         let words = self.message();
         self.code() == Some(Code::Unauthenticated) && words.starts_with("etcdserver: invalid auth token")
-            || self.code() == Some(Code::InvalidArgument) && words == "etcdserver: revision of auth store is old"
+            || self.is_old_revision_of_users()
+    }
+
+    /// Whether users or roles have changed since the request was authenticated. The server did not process it.
+    pub(super) fn is_old_revision_of_users(&self) -> bool {
+        self.code() == Some(Code::InvalidArgument) && self.message() == "etcdserver: revision of auth store is old"
     }
 
     /// Whether a learner rejected the request. Only voting members serve most requests.

@@ -248,7 +248,9 @@ impl Client {
             // The member has not processed the request, and another one may.
             let is_turned_away = error.code() == Some(Code::Unavailable) && error.message() == NO_CONNECTION;
             let elsewhere = is_turned_away || error.is_from_learner() && self.config.endpoints.len() > 1;
-            let again = elsewhere || repeat == Repeat::Read && error.code() == Some(Code::Unavailable);
+            // The users have changed while the request of a certificate's user was under way.
+            let is_overtaken = self.config.user.is_none() && error.is_old_revision_of_users();
+            let again = elsewhere || is_overtaken || repeat == Repeat::Read && error.code() == Some(Code::Unavailable);
             if !again || attempt >= READ_ATTEMPTS_MAX {
                 return Err(error);
             }

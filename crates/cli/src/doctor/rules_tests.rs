@@ -18,7 +18,7 @@ fn member(number: u64) -> ObservedMember {
         took: Duration::from_millis(3),
         member: number,
         leader: 1,
-        version: "3.5.34".into(),
+        version: "3.5.36".into(),
         db_bytes: 100 << 20,
         db_used_bytes: 90 << 20,
         revision: 5000,

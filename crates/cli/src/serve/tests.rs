@@ -475,14 +475,8 @@ fn the_table_is_sound() {
 /// The table has every flag in etcd's help, if etcd is available.
 #[test]
 fn no_flag_of_upstream_is_missing() {
-    let peers = std::env::var_os("EYRIE_PEERS").map(std::path::PathBuf::from);
-    let peers = peers.unwrap_or_else(|| concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/peers").into());
-    let binary = peers.join("etcd/etcd");
-    assert!(
-        binary.exists(),
-        "no upstream etcd at {}: run `cargo run -p eyrie-tests --bin fetch-peers`",
-        binary.display()
-    );
+    let binary = eyrie_test_support::folders::newest_etcd_dir().unwrap().join("etcd");
+    assert!(binary.exists(), "no {}: run `cargo xtask peers`", binary.display());
     let help = std::process::Command::new(binary).arg("--help").output().unwrap();
     let help = [help.stdout, help.stderr].concat();
     let help = String::from_utf8_lossy(&help);

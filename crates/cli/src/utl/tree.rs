@@ -138,7 +138,7 @@ static RESTORE: [Flag; 12] = [
         "Restore all members that --initial-cluster names at once, each into a directory of its name in --data-dir",
     ),
     Flag::uint("bump-revision", "How much to increase the latest revision after restore"),
-    Flag::path("data-dir", "Path to the output data directory (default NAME.etcd)"),
+    Flag::path("data-dir", "Path to the output data directory"),
     Flag::text("data-dir-format", "eyrie", "Which server the data directory is for: eyrie or etcd"),
     Flag::text(
         "initial-advertise-peer-urls",

@@ -21,7 +21,7 @@ use crate::exit::{self, CommandResult, Failure};
 use crate::screen::{error_line, line, out};
 
 /// The release of etcd's tools with which the programs are compatible.
-const VERSION: &str = "3.7.1";
+const VERSION: &str = "3.7.4";
 /// The supported API version.
 const API_VERSION: &str = "3.7";
 

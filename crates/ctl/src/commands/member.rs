@@ -53,16 +53,15 @@ pub(crate) async fn add(mut context: Context) -> CommandResult {
     Ok(())
 }
 
-/// Fetches the member list until it contains the new member.
+/// The members with the new one. A cluster that has grown from one to two has no quorum for another call.
 async fn settled_members(link: &Link, added: &MemberAddResponse) -> Result<Vec<Member>, Failure> {
     let new = added.member.as_ref().map(|member| member.id).unwrap_or_default();
     let deadline = link.deadline();
-    loop {
-        let members = members(&link.client, deadline).await?.members;
-        if members.iter().any(|member| member.id == new) {
-            return Ok(members);
-        }
+    let mut listed = added.members.clone();
+    while listed.iter().all(|member| member.id != new) {
+        listed = members(&link.client, deadline).await?.members;
     }
+    Ok(listed)
 }
 
 /// Prints the settings with which to start the new member.

@@ -91,11 +91,10 @@ pub(crate) async fn revoke_permission(mut context: Context) -> CommandResult {
     let role = context.parsed.arg(0);
     let (key, range_end) = range(&context.parsed, 1)?;
     let link = context.connect().await?;
-    let request =
-        AuthRoleRevokePermissionRequest { role: role.clone(), key: key.clone(), range_end: range_end.clone() };
+    let request = AuthRoleRevokePermissionRequest { role: role.clone(), key, range_end: range_end.clone() };
     let reply = link.client.call(None, Repeat::Write, request).await?;
-    // If a single key was extended to a prefix, print the key as given.
-    link.printer.role_revoke(&role, &key, &range_end, &reply)
+    // An empty key was replaced by the first one, and is printed as given.
+    link.printer.role_revoke(&role, &context.parsed.args[1], &range_end, &reply)
 }
 
 /// The range given by the arguments from index `at` on and the flags.

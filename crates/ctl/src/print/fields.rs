@@ -17,29 +17,42 @@ use crate::go::quote::quote;
 use crate::screen::line;
 
 /// Printer of the `fields` format.
-pub(super) struct Fields;
+pub(super) struct Fields {
+    /// Whether to print IDs in hexadecimal.
+    pub(super) hex: bool,
+}
 
 /// Prints one value.
 pub(super) fn field(name: &str, value: impl std::fmt::Display) {
     line(format!("\"{name}\" : {value}"));
 }
 
-fn header(header: &Option<ResponseHeader>) -> CommandResult {
-    let header = header.unwrap_or_default();
-    field("ClusterID", header.cluster_id);
-    field("MemberID", header.member_id);
-    field("Revision", header.revision);
-    field("RaftTerm", header.raft_term);
-    Ok(())
-}
+impl Fields {
+    fn header(&self, header: &Option<ResponseHeader>) -> CommandResult {
+        let header = header.unwrap_or_default();
+        self.id("ClusterID", header.cluster_id);
+        self.id("MemberID", header.member_id);
+        field("Revision", header.revision);
+        field("RaftTerm", header.raft_term);
+        Ok(())
+    }
 
-fn kv(prefix: &str, kv: &KeyValue) {
-    field(&format!("{prefix}Key"), quote(&kv.key));
-    field(&format!("{prefix}CreateRevision"), kv.create_revision);
-    field(&format!("{prefix}ModRevision"), kv.mod_revision);
-    field(&format!("{prefix}Version"), kv.version);
-    field(&format!("{prefix}Value"), quote(&kv.value));
-    field(&format!("{prefix}Lease"), kv.lease);
+    fn kv(&self, prefix: &str, kv: &KeyValue) {
+        field(&format!("{prefix}Key"), quote(&kv.key));
+        field(&format!("{prefix}CreateRevision"), kv.create_revision);
+        field(&format!("{prefix}ModRevision"), kv.mod_revision);
+        field(&format!("{prefix}Version"), kv.version);
+        field(&format!("{prefix}Value"), quote(&kv.value));
+        self.lease(&format!("{prefix}Lease"), kv.lease);
+    }
+
+    fn id(&self, name: &str, id: u64) {
+        field(name, if self.hex { format!("{id:x}") } else { id.to_string() });
+    }
+
+    fn lease(&self, name: &str, id: i64) {
+        field(name, if self.hex { format!("{id:016x}") } else { id.to_string() });
+    }
 }
 
 impl Printer for Fields {
@@ -48,28 +61,28 @@ impl Printer for Fields {
     }
 
     fn del(&self, reply: &DeleteRangeResponse) -> CommandResult {
-        header(&reply.header)?;
+        self.header(&reply.header)?;
         field("Deleted", reply.deleted);
-        reply.prev_kvs.iter().for_each(|one| kv("Prev", one));
+        reply.prev_kvs.iter().for_each(|one| self.kv("Prev", one));
         Ok(())
     }
 
     fn get(&self, reply: &RangeResponse) -> CommandResult {
-        header(&reply.header)?;
-        reply.kvs.iter().for_each(|one| kv("", one));
+        self.header(&reply.header)?;
+        reply.kvs.iter().for_each(|one| self.kv("", one));
         field("More", reply.more);
         field("Count", reply.count);
         Ok(())
     }
 
     fn put(&self, reply: &PutResponse) -> CommandResult {
-        header(&reply.header)?;
-        reply.prev_kv.iter().for_each(|one| kv("Prev", one));
+        self.header(&reply.header)?;
+        reply.prev_kv.iter().for_each(|one| self.kv("Prev", one));
         Ok(())
     }
 
     fn txn(&self, reply: &TxnResponse) -> CommandResult {
-        header(&reply.header)?;
+        self.header(&reply.header)?;
         field("Succeeded", reply.succeeded);
         for response in &reply.responses {
             match &response.response {
@@ -85,36 +98,36 @@ impl Printer for Fields {
     }
 
     fn watch(&self, reply: &WatchResponse) -> CommandResult {
-        header(&reply.header)?;
+        self.header(&reply.header)?;
         for event in &reply.events {
             field("Type", event.r#type().as_str_name());
-            event.prev_kv.iter().for_each(|one| kv("Prev", one));
-            event.kv.iter().for_each(|one| kv("", one));
+            event.prev_kv.iter().for_each(|one| self.kv("Prev", one));
+            event.kv.iter().for_each(|one| self.kv("", one));
         }
         Ok(())
     }
 
     fn grant(&self, reply: &LeaseGrantResponse) -> CommandResult {
-        header(&reply.header)?;
-        field("ID", reply.id);
+        self.header(&reply.header)?;
+        self.lease("ID", reply.id);
         field("TTL", reply.ttl);
         Ok(())
     }
 
     fn revoke(&self, _: i64, reply: &LeaseRevokeResponse) -> CommandResult {
-        header(&reply.header)
+        self.header(&reply.header)
     }
 
     fn keep_alive(&self, reply: &LeaseKeepAliveResponse) -> CommandResult {
-        header(&reply.header)?;
-        field("ID", reply.id);
+        self.header(&reply.header)?;
+        self.lease("ID", reply.id);
         field("TTL", reply.ttl);
         Ok(())
     }
 
     fn time_to_live(&self, reply: &LeaseTimeToLiveResponse, _: bool) -> CommandResult {
-        header(&reply.header)?;
-        field("ID", reply.id);
+        self.header(&reply.header)?;
+        self.lease("ID", reply.id);
         field("TTL", reply.ttl);
         field("GrantedTTL", reply.granted_ttl);
         reply.keys.iter().for_each(|key| field("Key", quote(key)));
@@ -122,15 +135,15 @@ impl Printer for Fields {
     }
 
     fn leases(&self, reply: &LeaseLeasesResponse) -> CommandResult {
-        header(&reply.header)?;
-        reply.leases.iter().for_each(|lease| field("ID", lease.id));
+        self.header(&reply.header)?;
+        reply.leases.iter().for_each(|lease| self.lease("ID", lease.id));
         Ok(())
     }
 
     fn member_list(&self, reply: &MemberListResponse) -> CommandResult {
-        header(&reply.header)?;
+        self.header(&reply.header)?;
         for member in &reply.members {
-            field("ID", member.id);
+            self.id("ID", member.id);
             field("Name", quote(member.name.as_bytes()));
             member.peer_ur_ls.iter().for_each(|url| field("PeerURL", quote(url.as_bytes())));
             member.client_ur_ls.iter().for_each(|url| field("ClientURL", quote(url.as_bytes())));
@@ -153,7 +166,7 @@ impl Printer for Fields {
 
     fn status(&self, statuses: &[(String, StatusResponse)]) -> CommandResult {
         for (endpoint, status) in statuses {
-            header(&status.header)?;
+            self.header(&status.header)?;
             let downgrade = status.downgrade_info.clone().unwrap_or_default();
             field("Version", quote(status.version.as_bytes()));
             field("StorageVersion", quote(status.storage_version.as_bytes()));
@@ -176,7 +189,7 @@ impl Printer for Fields {
 
     fn hash_kv(&self, hashes: &[(String, HashKvResponse)]) -> CommandResult {
         for (endpoint, reply) in hashes {
-            header(&reply.header)?;
+            self.header(&reply.header)?;
             field("Endpoint", quote(endpoint.as_bytes()));
             field("Hash", reply.hash);
             field("HashRevision", reply.hash_revision);
@@ -186,9 +199,9 @@ impl Printer for Fields {
     }
 
     fn alarm(&self, reply: &AlarmResponse) -> CommandResult {
-        header(&reply.header)?;
+        self.header(&reply.header)?;
         for alarm in &reply.alarms {
-            field("MemberID", alarm.member_id);
+            self.id("MemberID", alarm.member_id);
             field("AlarmType", alarm.alarm().as_str_name());
             line("");
         }
@@ -196,11 +209,11 @@ impl Printer for Fields {
     }
 
     fn role_add(&self, _: &str, reply: &AuthRoleAddResponse) -> CommandResult {
-        header(&reply.header)
+        self.header(&reply.header)
     }
 
     fn role_get(&self, _: &str, reply: &AuthRoleGetResponse) -> CommandResult {
-        header(&reply.header)?;
+        self.header(&reply.header)?;
         for permission in &reply.perm {
             // etcdctl prints two spaces here; scripts may depend on it.
             field("PermType", format!(" {}", permission.perm_type().as_str_name()));
@@ -211,41 +224,41 @@ impl Printer for Fields {
     }
 
     fn role_delete(&self, _: &str, reply: &AuthRoleDeleteResponse) -> CommandResult {
-        header(&reply.header)
+        self.header(&reply.header)
     }
 
     fn role_list(&self, reply: &AuthRoleListResponse) -> CommandResult {
-        header(&reply.header)?;
+        self.header(&reply.header)?;
         let roles: String = reply.roles.iter().map(|role| format!(" {}", quote(role.as_bytes()))).collect();
         line(format!("\"Roles\" :{roles}"));
         Ok(())
     }
 
     fn role_grant(&self, _: &str, reply: &AuthRoleGrantPermissionResponse) -> CommandResult {
-        header(&reply.header)
+        self.header(&reply.header)
     }
 
     fn role_revoke(&self, _: &str, _: &[u8], _: &[u8], reply: &AuthRoleRevokePermissionResponse) -> CommandResult {
-        header(&reply.header)
+        self.header(&reply.header)
     }
 
     fn user_add(&self, _: &str, reply: &AuthUserAddResponse) -> CommandResult {
-        header(&reply.header)
+        self.header(&reply.header)
     }
 
     fn user_password(&self, reply: &AuthUserChangePasswordResponse) -> CommandResult {
-        header(&reply.header)
+        self.header(&reply.header)
     }
 
     fn user_grant(&self, _: &str, _: &str, reply: &AuthUserGrantRoleResponse) -> CommandResult {
-        header(&reply.header)
+        self.header(&reply.header)
     }
 
     fn user_revoke(&self, _: &str, _: &str, reply: &AuthUserRevokeRoleResponse) -> CommandResult {
-        header(&reply.header)
+        self.header(&reply.header)
     }
 
     fn user_delete(&self, _: &str, reply: &AuthUserDeleteResponse) -> CommandResult {
-        header(&reply.header)
+        self.header(&reply.header)
     }
 }

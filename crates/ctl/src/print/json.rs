@@ -68,7 +68,7 @@ impl Printer for Json {
     }
 }
 
-/// The member list with hexadecimal ids; etcdctl spells `clientURLS` differently here.
+/// The member list with hexadecimal ids. etcdctl 3.5 spells `clientURLS` differently here, so it has both.
 fn hex_members(reply: &MemberListResponse) -> String {
     let header = reply.header.unwrap_or_default();
     let header = Object::new()
@@ -84,6 +84,7 @@ fn hex_members(reply: &MemberListResponse) -> String {
             .text("ID", &format!("{:x}", member.id))
             .text("name", &member.name)
             .raw("peerURLs", urls(&member.peer_ur_ls))
+            .raw("clientURLs", urls(&member.client_ur_ls))
             .raw("clientURLS", urls(&member.client_ur_ls))
             .end()
     });
@@ -301,6 +302,7 @@ impl Reply for WatchResponse {
             .value("CompactRevision", self.compact_revision)
             .value("Canceled", self.canceled)
             .value("Created", self.created)
+            .text("CancelReason", &self.cancel_reason)
             .end()
     }
 

@@ -218,7 +218,7 @@ pub(crate) trait Printer {
 pub(crate) fn printer(format: Format, hex: bool, columns: Columns) -> Box<dyn Printer> {
     match format {
         Format::Simple => Box::new(simple::Simple::new(hex, columns)),
-        Format::Fields => Box::new(fields::Fields),
+        Format::Fields => Box::new(fields::Fields { hex }),
         Format::Json => Box::new(json::Json { hex }),
         Format::Protobuf => Box::new(protobuf::Protobuf),
         Format::Table => Box::new(table::Table { columns }),

@@ -107,7 +107,7 @@ mod tests {
         let header = ResponseHeader { member_id: 0xab, ..ResponseHeader::default() };
         let old = StatusResponse {
             header: Some(header),
-            version: "3.5.34".into(),
+            version: "3.5.36".into(),
             db_size: 20_480,
             db_size_in_use: 16_384,
             leader: 0xab,
@@ -115,7 +115,7 @@ mod tests {
             ..StatusResponse::default()
         };
         let new = StatusResponse {
-            version: "3.7.1".into(),
+            version: "3.7.4".into(),
             storage_version: "3.7.0".into(),
             db_size_quota: 2_147_483_648,
             downgrade_info: Some(DowngradeInfo { enabled: true, target_version: "3.6.0".into() }),
@@ -125,8 +125,8 @@ mod tests {
         assert_eq!(
             rows.iter().map(|row| row.join(", ")).collect::<Vec<_>>(),
             [
-                "a:1, ab, 3.5.34, , 20 kB, 16 kB, 20%, 0 B, true, false, 2, 0, 0, , , false",
-                "b:1, ab, 3.7.1, 3.7.0, 20 kB, 16 kB, 20%, 2.1 GB, true, false, 2, 0, 0, , 3.6.0, true",
+                "a:1, ab, 3.5.36, , 20 kB, 16 kB, 20%, 0 B, true, false, 2, 0, 0, , , false",
+                "b:1, ab, 3.7.4, 3.7.0, 20 kB, 16 kB, 20%, 2.1 GB, true, false, 2, 0, 0, , 3.6.0, true",
                 "c:1, 0, , , 0 B, 0 B, 0%, 0 B, true, false, 0, 0, 0, , , false",
             ]
         );

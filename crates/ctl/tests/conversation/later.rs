@@ -40,7 +40,7 @@ pub(crate) fn without_help(page: &str) -> String {
     let kept = page.split('\n').filter(|line| !HELP_LINES.iter().any(|later| line.contains(later)));
     let page = kept.collect::<Vec<_>>().join("\n").replace(STATUS_ITEMS[0], STATUS_ITEMS[1]);
     // Upstream's version is the newest that a package registry provides; this client implements a later one.
-    page.replace("3.7.1", "3.5.1").replace("API VERSION:\n\t3.7", "API VERSION:\n\t3.5")
+    page.replace("3.7.4", "3.5.1").replace("API VERSION:\n\t3.7", "API VERSION:\n\t3.5")
 }
 
 /// The output of a step without later columns and fields.

@@ -19,7 +19,7 @@ pub(crate) fn text(text: &str, loose: bool) -> String {
 fn line(text: &str, loose: bool) -> String {
     let mut text = if text.starts_with("{\"level\"") { log_line(text) } else { text.to_owned() };
     // This client implements a later version than upstream's binary.
-    text = text.replace("3.7.1", "3.5.1").replace("API version: 3.7", "API version: 3.5");
+    text = text.replace("3.7.4", "3.5.1").replace("API version: 3.7", "API version: 3.5");
     for (before, end) in [("took = ", ""), ("\"took\":\"", "\""), ("\"Took\" : ", "")] {
         text = replace_after(&text, before, end);
     }

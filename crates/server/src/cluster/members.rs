@@ -19,6 +19,8 @@ use crate::store::Store;
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A learner that has this share of the leader's log can be promoted (etcd's figure).
 const READY_PERCENT: u64 = 90;
+/// How long a promotion waits for that. The progress of followers is published with each tick only.
+const SYNC_AWAITED: Duration = Duration::from_secs(1);
 
 impl Store {
     /// Adds a member and returns it with its new id.
@@ -103,12 +105,13 @@ impl Store {
     /// Promotes a learner. To be called on the leader.
     pub(crate) async fn promote(&self, id: MemberId) -> Result<(), ServeError> {
         self.read(|state| state.check_member_promote(id))?;
-        let followers = self.shared().progress.followers();
-        let matched = |id: u64| followers.iter().find(|place| place.member == id).map_or(0, |place| place.matched);
-        let (own, learner) = (matched(self.identity().member.0), matched(id.0));
-        if learner * 100 < own * READY_PERCENT || learner == 0 {
-            let text = "etcdserver: can only promote a learner member which is in sync with leader";
-            return Err(ServeError::other(Code::FailedPrecondition, text));
+        let end = Instant::now() + SYNC_AWAITED;
+        while !self.is_in_sync(id) {
+            if Instant::now() >= end {
+                let text = "etcdserver: can only promote a learner member which is in sync with leader";
+                return Err(ServeError::other(Code::FailedPrecondition, text));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         if self.strict_reconfig_check() && !enough_to_promote(&self.all_members()) {
             return Err(not_enough_started());
@@ -117,6 +120,13 @@ impl Store {
         self.propose_change(Command::MemberPromote { id }, change).await?;
         self.metrics().server.learner_promote_successes.inc();
         Ok(())
+    }
+
+    fn is_in_sync(&self, learner: MemberId) -> bool {
+        let followers = self.shared().progress.followers();
+        let matched =
+            |id: MemberId| followers.iter().find(|place| place.member == id.0).map_or(0, |place| place.matched);
+        matched(learner) > 0 && matched(learner) * 100 >= matched(self.identity().member) * READY_PERCENT
     }
 
     /// Transfers leadership to a voter, and returns when it leads.

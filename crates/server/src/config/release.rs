@@ -20,12 +20,12 @@ impl EtcdRelease {
     /// The release that is reported by default.
     pub const DEFAULT: Self = Self::V3_7;
 
-    /// The complete version, such as `3.7.1`.
+    /// The complete version, such as `3.7.4`.
     pub const fn version(self) -> &'static str {
         match self {
-            Self::V3_5 => "3.5.34",
-            Self::V3_6 => "3.6.14",
-            Self::V3_7 => "3.7.1",
+            Self::V3_5 => "3.5.36",
+            Self::V3_6 => "3.6.17",
+            Self::V3_7 => "3.7.4",
         }
     }
 

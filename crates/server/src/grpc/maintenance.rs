@@ -123,13 +123,21 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
     async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Result<Response<pb::HashKvResponse>, Status> {
         let wanted = request.into_inner().revision;
         let wanted = (wanted > 0).then_some(Revision(wanted));
-        // Planning scans the index under the state's lock, so it must not have low priority.
-        let store = self.store.clone();
-        let plan = move || store.read(|state| (state.revision(), state.hash_kv(wanted)));
-        let (revision, plan) = offload(Lane::Reads, plan).await?;
-        let plan = plan.map_err(ServeError::from)?;
-        let answer = run_background("hash", move || plan.run()).await?;
-        let answer = answer.map_err(ServeError::from)?;
+        let remembered = match wanted {
+            Some(revision) => self.store.shared().compaction_hashes.find(revision).await,
+            None => None,
+        };
+        let (revision, answer) = match remembered {
+            Some(answer) => (self.store.revision(), answer),
+            None => {
+                // Planning scans the index under the state's lock, so it must not have low priority.
+                let store = self.store.clone();
+                let plan = offload(Lane::Reads, move || store.read(|state| state.hash_kv(wanted))).await?;
+                let plan = plan.map_err(ServeError::from)?;
+                let answer = run_background("hash", move || plan.run()).await?.map_err(ServeError::from)?;
+                (answer.revision, answer)
+            }
+        };
         Ok(Response::new(pb::HashKvResponse {
             header: Some(self.store.header(revision)),
             hash: answer.hash,

@@ -5,6 +5,7 @@
 use std::pin::Pin;
 
 use eyrie_api::pb;
+use eyrie_state::SortTarget;
 use futures::stream::{self, Stream};
 use tonic::Status;
 
@@ -25,6 +26,12 @@ impl KvService {
         let range = convert::streamed_range(request)?;
         if !serializable {
             self.store.linearize().await?;
+        }
+        // only all pairs can be sorted; etcd sorts each part, and then repeats and omits keys
+        if range.target != SortTarget::Key {
+            let (revision, output) = self.store.serve_range(&range).await?;
+            let range_response = Some(convert::range_response(self.store.header(revision), output));
+            return Ok(Box::pin(stream::iter([Ok(pb::RangeStreamResponse { range_response })])));
         }
         Ok(Box::pin(stream::try_unfold(self.store.range_parts(range)?, next)))
     }

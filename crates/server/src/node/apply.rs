@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use eyrie_cluster::LeaseClock;
 use eyrie_raft::{Entry, EntryKind, MembershipChange};
-use eyrie_state::{Applied, AuthoredCommand, CommandKind, CommandResponse, DeferredRange, LogIndex, Term};
+use eyrie_state::{Applied, AuthoredCommand, Command, CommandKind, CommandResponse, DeferredRange, LogIndex, Term};
 
 use crate::errors::{Fatal, ServeError};
 use crate::limits::{COMMANDS_PER_LOCK_MAX, REMOVED_GRACE};
@@ -138,6 +138,12 @@ impl Applier {
         let kind = CommandKind::of(&command.command);
         let is_complete = !command.command.asks_for_pairs() || self.shared.pending.has_waiter(index, term);
         let (at, of) = (LogIndex(index), Term(term));
+        let hash_before = match command.command {
+            Command::Compact { revision, .. } if self.shared.compaction_hashes.has_room() => {
+                state.hash_kv(Some(revision)).ok().map(|plan| (revision, plan))
+            }
+            _ => None,
+        };
         let applied = match is_complete {
             true if command.command.is_quick() => state.apply(at, of, command).map(|applied| (applied, Vec::new())),
             true => state.apply_deferring(at, of, command),
@@ -147,6 +153,10 @@ impl Applier {
 
         if let Ok(response) = &applied.outcome {
             self.shared.authenticator.on_applied(response, state.auth());
+        }
+        if let Some((revision, plan)) = hash_before.filter(|_| applied.outcome.is_ok()) {
+            let pin = self.shared.pinned_revisions.pin(revision.before());
+            self.shared.compaction_hashes.remember(revision, plan, pin);
         }
         if LeaseClock::is_affected_by(&applied.outcome) {
             self.shared.lessor.with(|clock, now| clock.applied(kind, &applied.outcome, now));

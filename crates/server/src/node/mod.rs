@@ -14,6 +14,7 @@ pub(crate) mod background;
 pub(crate) mod bootstrap;
 pub mod bootstrap_ids;
 mod clock;
+mod compaction_hashes;
 pub(crate) mod completions;
 mod force_new_cluster;
 mod inbox;
@@ -105,6 +106,7 @@ pub(crate) struct MemberState {
     pub(crate) applied_changed: Notify,
     /// Revisions that compaction has to keep for range streams.
     pub(crate) pinned_revisions: PinnedRevisions,
+    pub(crate) compaction_hashes: compaction_hashes::CompactionHashes,
     pub(crate) compaction_done: Notify,
     pub(crate) ending: ShutdownReason,
     pub(crate) lifecycle: Lifecycle,

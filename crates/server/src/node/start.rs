@@ -183,6 +183,7 @@ fn member_state(
         alarm_wanted: Notify::new(),
         applied_changed: Notify::new(),
         pinned_revisions: Default::default(),
+        compaction_hashes: Default::default(),
         compaction_done: Notify::new(),
         ending: ShutdownReason::default(),
         lifecycle: Lifecycle::default(),

@@ -319,7 +319,10 @@ impl Executor {
 
     fn execute(&mut self, command: &WalCommand) -> Result<(), eyrie_disk::Error> {
         match command {
-            WalCommand::Write { entries, hard_state, .. } => self.wal.append(entries, hard_state.as_ref()),
+            WalCommand::Write { entries, hard_state, .. } => {
+                let _timer = self.shared.metrics.disk.wal_write.start_timer();
+                self.wal.append(entries, hard_state.as_ref())
+            }
             WalCommand::Restart { start, hard_state, .. } => self.wal.restart_after(start, *hard_state),
             WalCommand::Reserve(bytes) => self.wal.reserve(*bytes, 0),
             WalCommand::Release(start) => self.wal.release_before(start),

@@ -59,6 +59,9 @@ impl wire::peer_server::Peer for PeerService {
                     let _ = pulses.send(Err(Status::permission_denied(REMOVED))).await;
                     return;
                 }
+                if let Some(link) = shared.peers.link(hello.from) {
+                    link.traffic.count_received(prost::Message::encoded_len(&batch));
+                }
                 if !receive(&shared, hello.from, batch.parts, &pulses).await {
                     return;
                 }

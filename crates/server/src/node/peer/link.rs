@@ -15,11 +15,13 @@ use tokio::sync::Notify;
 use tokio_stream::Stream;
 
 use crate::limits::{PEER_BATCH_BYTES, PEER_QUEUE_BYTES_MAX};
+use crate::telemetry::metrics::PeerTraffic;
 
 /// See the module.
 pub(crate) struct Link {
     /// The peer's id.
     pub(crate) member: u64,
+    pub(crate) traffic: PeerTraffic,
     urls: Mutex<Vec<String>>,
     /// Streams that were not established. Each begins with the next URL: an old one may answer as another member.
     failures: AtomicUsize,
@@ -48,6 +50,7 @@ impl Link {
     pub(crate) fn new(member: u64, urls: Vec<String>) -> Self {
         Self {
             member,
+            traffic: PeerTraffic::default(),
             urls: Mutex::new(urls),
             failures: AtomicUsize::new(0),
             dial_now: Notify::new(),
@@ -111,6 +114,7 @@ impl Link {
     pub(crate) fn push(&self, weight: usize, what: What) -> bool {
         let mut queue = self.queue.lock();
         if queue.open_since.is_none() || queue.closed || !queue.parts.push(weight, Part { what: Some(what) }) {
+            self.traffic.count_failure();
             return false;
         }
         let waker = queue.waker.take();
@@ -216,7 +220,11 @@ impl Stream for Outgoing {
             queue.waker = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        Poll::Ready(Some(Batch { hello: None, parts }))
+        drop(queue);
+
+        let batch = Batch { hello: None, parts };
+        self.link.traffic.count_sent(prost::Message::encoded_len(&batch));
+        Poll::Ready(Some(batch))
     }
 }
 

@@ -8,6 +8,8 @@ use crate::telemetry::metrics::register::{bounds, gauge, histogram};
 pub struct Disk {
     /// Duration of each WAL sync in seconds.
     pub wal_fsync: Histogram,
+    /// Duration of each write to the WAL in seconds, without its sync.
+    pub wal_write: Histogram,
     /// Bytes written to the WAL.
     pub wal_write_bytes: IntGauge,
     /// Duration of each commit of the tables in seconds.
@@ -27,6 +29,12 @@ impl Disk {
                 registry,
                 "etcd_disk_wal_fsync_duration_seconds",
                 "The latency distributions of fsync called by WAL.",
+                bounds(0.001, 14),
+            ),
+            wal_write: histogram(
+                registry,
+                "etcd_disk_wal_write_duration_seconds",
+                "Duration of writes to the WAL, without their sync.",
                 bounds(0.001, 14),
             ),
             wal_write_bytes: gauge(

@@ -31,6 +31,7 @@ pub use self::grpc::{GrpcCounted, GrpcStats};
 pub use self::lease::Lease;
 pub use self::mvcc::Mvcc;
 pub use self::network::Network;
+pub(crate) use self::network::PeerTraffic;
 pub use self::requests::{RequestKind, Requests};
 pub use self::server::{ApplyOp, Server};
 pub use self::watch::WatchTimes;

@@ -1,5 +1,6 @@
 //! `etcd_network_*` between members.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -17,8 +18,33 @@ pub struct Network {
     known: IntGaugeVec,
     disconnected: IntCounterVec,
     clock_ahead: GaugeVec,
+    sent_bytes: IntCounterVec,
+    received_bytes: IntCounterVec,
+    sent_failures: IntCounterVec,
     /// The peers at the last update: id, whether connected, and the last recorded round-trip time.
     previous: Mutex<Vec<(u64, bool, Duration)>>,
+}
+
+/// The traffic with one peer. Counting it needs no search for a label.
+#[derive(Debug, Default)]
+pub(crate) struct PeerTraffic {
+    sent_bytes: AtomicU64,
+    received_bytes: AtomicU64,
+    sent_failures: AtomicU64,
+}
+
+impl PeerTraffic {
+    pub(crate) fn count_sent(&self, bytes: usize) {
+        self.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count_received(&self, bytes: usize) {
+        self.received_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count_failure(&self) {
+        self.sent_failures.fetch_add(1, Ordering::Relaxed);
+    }
 }
 
 impl Network {
@@ -27,7 +53,20 @@ impl Network {
         let round_trip =
             HistogramOpts::new("etcd_network_peer_round_trip_time_seconds", "Round-Trip-Time histogram between peers");
         let gauges = |name: &str, help: &str| IntGaugeVec::new(Opts::new(name, help), &["Local", "Remote"]);
+        let counters =
+            |name: &str, help: &str, label| IntCounterVec::new(Opts::new(name, help), &[label]).expect(CONSTANT);
         let network = Self {
+            sent_bytes: counters("etcd_network_peer_sent_bytes_total", "Bytes of messages sent to a peer.", "To"),
+            received_bytes: counters(
+                "etcd_network_peer_received_bytes_total",
+                "Bytes of messages received from a peer.",
+                "From",
+            ),
+            sent_failures: counters(
+                "etcd_network_peer_sent_failures_total",
+                "Messages that could not be sent to a peer.",
+                "To",
+            ),
             round_trip: HistogramVec::new(round_trip.buckets(bounds), &["To"]).expect(CONSTANT),
             active: gauges("etcd_network_active_peers", "The current number of active peer connections.")
                 .expect(CONSTANT),
@@ -44,7 +83,10 @@ impl Network {
             .expect(CONSTANT),
             previous: Mutex::default(),
         };
-        let all: [Box<dyn prometheus::core::Collector>; 5] = [
+        let all: [Box<dyn prometheus::core::Collector>; 8] = [
+            Box::new(network.sent_bytes.clone()),
+            Box::new(network.received_bytes.clone()),
+            Box::new(network.sent_failures.clone()),
             Box::new(network.round_trip.clone()),
             Box::new(network.active.clone()),
             Box::new(network.known.clone()),
@@ -63,6 +105,18 @@ impl Network {
         self.known.reset();
         for member in members {
             self.known.with_label_values(&[&local, &format!("{member:x}")]).set(1);
+        }
+    }
+
+    /// Adds what a peer's counters have gathered since the last call.
+    pub(crate) fn take_traffic(&self, member: u64, traffic: &PeerTraffic) {
+        let remote = format!("{member:x}");
+        for (family, gathered) in [
+            (&self.sent_bytes, &traffic.sent_bytes),
+            (&self.received_bytes, &traffic.received_bytes),
+            (&self.sent_failures, &traffic.sent_failures),
+        ] {
+            family.with_label_values(&[&remote]).inc_by(gathered.swap(0, Ordering::Relaxed));
         }
     }
 

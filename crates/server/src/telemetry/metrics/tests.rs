@@ -1,12 +1,12 @@
-//! Compares the metrics with those of etcd 3.5.1 (`etcd-3.5.1.families`: name and type of each family of a running
-//! member).
+//! Compares the metrics with those of etcd. The files `etcd-*.families` have name and type of each family of a running
+//! member.
 
 use std::time::Duration;
 
 use crate::telemetry::metrics::*;
 
 /// Metrics of etcd that Eyrie does not have, and why.
-const NOT_HERE: [(&str, &str); 9] = [
+const NOT_HERE: [(&str, &str); 10] = [
     ("go_", "no Go runtime"),
     ("promhttp_", "the Go scrape handler"),
     ("etcd_server_go_version", "no Go runtime"),
@@ -15,6 +15,7 @@ const NOT_HERE: [(&str, &str); 9] = [
     ("etcd_debugging_disk_backend_commit_", "phases of a bbolt commit"),
     ("etcd_debugging_snap_save_", "raft snapshots of the v2 store"),
     ("process_virtual_memory_max_bytes", "always unlimited"),
+    ("process_network_", "they count for the whole network namespace"),
     ("grpc_server_handling_seconds", "only with --metrics extensive"),
 ];
 
@@ -26,9 +27,13 @@ fn families(text: &str) -> Vec<(String, String)> {
 fn fill(metrics: &Metrics) {
     // etcd exports labelled metrics once they have a value; a member sets these at start.
     metrics.server.set_id(0x8e9e_05c5_2164_694d);
-    metrics.server.set_version("3.5.34");
+    metrics.server.set_version("3.5.36");
     metrics.server.set_cluster_version("3.5");
     metrics.grpc.touch();
+    metrics.server.set_feature("InitialCorruptCheck", "ALPHA", true);
+    metrics.network.set_members(1, [1].into_iter());
+    metrics.requests.completed(RequestKind::Put, true, Duration::ZERO);
+    metrics.requests.range_read(true, Duration::ZERO);
 }
 
 #[test]
@@ -36,7 +41,7 @@ fn all_metrics_of_etcd_exist_with_their_types() {
     let metrics = Metrics::new(false);
     fill(&metrics);
     let here = families(&metrics.render().unwrap());
-    for line in include_str!("etcd-3.5.1.families").lines() {
+    for line in include_str!("etcd-3.5.1.families").lines().chain(include_str!("etcd-3.7.4.families").lines()) {
         let (name, kind) = line.split_once(' ').unwrap();
         if NOT_HERE.iter().any(|(prefix, _)| name.starts_with(prefix)) {
             continue;
@@ -105,7 +110,7 @@ fn values_and_buckets_are_formatted_as_in_etcd() {
         "etcd_mvcc_put_total 7",
         "etcd_server_id{server_id=\"8e9e05c52164694d\"} 1",
         "etcd_cluster_version{cluster_version=\"3.5\"} 1",
-        "etcd_server_version{server_version=\"3.5.34\"} 1",
+        "etcd_server_version{server_version=\"3.5.36\"} 1",
     ] {
         assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
     }
