@@ -189,6 +189,41 @@ fn a_second_adoption_never_serves_the_data_of_the_first() -> Result<()> {
 }
 
 #[test]
+fn kept_files_that_cannot_be_read_are_not_taken_for_unused() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let etcd = killed_etcd(dir.path())?;
+    adopting(&etcd)?.start()?.stop()?;
+    for segment in std::fs::read_dir(etcd.data.join("before-adoption/member/wal"))? {
+        std::fs::write(segment?.path(), [7; 4096])?;
+    }
+
+    let (status, log) = adopting(&etcd)?.run_to_end(LIMIT)?;
+    ensure!(!status.success() && log.contains("cannot tell whether etcd has taken writes"), "{log}");
+    std::fs::rename(etcd.data.join("before-adoption"), dir.path().join("away"))?;
+    ensure!(adopting(&etcd)?.start()?.etcdctl_ok(&ALL_KEYS)? == "a\n1\nb\n2\n");
+    Ok(())
+}
+
+#[test]
+fn a_second_learner_that_only_the_log_has_is_adopted() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let setup = Setup::new(&Program::upstream()?, dir.path())?.flags(&[LATE_DATABASE, "--max-learners=2"]);
+    let mut etcd = setup.start()?;
+    etcd.etcdctl_ok(&["put", "a", "1"])?;
+    etcd.etcdctl_ok(&["compaction", "2", "--physical"])?;
+    for port in [1, 2] {
+        etcd.etcdctl_ok(&["member", "add", "new", "--learner", &format!("--peer-urls=http://127.0.0.1:{port}")])?;
+    }
+    etcd.kill9()?;
+    shorten_log(&setup.data)?;
+
+    let members =
+        adopting(&setup)?.flags(&["--adopt-data", "--max-learners=2"]).start()?.etcdctl_ok(&["member", "list"])?;
+    ensure!(members.lines().count() == 3, "{members}");
+    Ok(())
+}
+
+#[test]
 fn nothing_is_moved_unless_the_new_store_can_serve() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let disk = SmallDisk::mount(&dir.path().join("disk"), 48)?;

@@ -215,7 +215,7 @@ fn all() -> Result<()> {
     (second.place, second.client_port) = (place.clone(), 12379);
     let _second = second.start()?;
     std::fs::create_dir_all(dir.path().join("etcd"))?;
-    let mut upstream = Setup::new(&Program::upstream()?, &dir.path().join("etcd"))?;
+    let mut upstream = Setup::new(&Program::etcd(eyrie_tests::peers::ETCD_RELEASES[1])?, &dir.path().join("etcd"))?;
     upstream.place = place.clone();
     let mut upstream = upstream.start()?;
     upstream.etcdctl_ok(&["put", "a", "1"])?;

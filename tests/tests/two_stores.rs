@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use eyrie_tests::binaries::Program;
 use eyrie_tests::caller::retry;
 use eyrie_tests::cluster::Cluster;
@@ -68,6 +68,79 @@ fn a_member_on_an_old_copy_of_its_volume_is_replaced() -> Result<()> {
     })?;
     ensure!(!cluster.members[2].log_tail(usize::MAX).contains("panicked"));
     Ok(())
+}
+
+#[test]
+fn a_member_with_writes_that_its_leader_has_lost_stops_and_keeps_them() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let mut cluster = Cluster::start(&Program::under_test()?, dir.path(), 3, &[])?;
+    let (data, copy) = (cluster.members[1].setup.data.clone(), dir.path().join("copy"));
+    cluster.members[1..].iter_mut().try_for_each(Store::kill9)?;
+    ensure!(Command::new("cp").arg("-a").arg(&data).arg(&copy).status()?.success());
+    cluster.members[1].restart()?;
+    (0..10).try_for_each(|number| {
+        retry(LIMIT, || cluster.members[0].caller()?.put(&format!("acknowledged{number}"), b"1"))
+    })?;
+
+    // the old copy and the member that was away elect a leader
+    cluster.members[..2].iter_mut().try_for_each(|member| member.stop().map(drop))?;
+    std::fs::remove_dir_all(&data)?;
+    std::fs::rename(&copy, &data)?;
+    cluster.members[1..].iter_mut().try_for_each(Store::spawn_again)?;
+    retry(LIMIT, || cluster.members[1].caller()?.get("acknowledged9"))?;
+
+    let setup = cluster.members[0].setup.clone();
+    let (status, log) = setup.run_to_end(LIMIT)?;
+    ensure!(!status.success() && log.contains("acknowledged writes that its leader lacks"), "{log}");
+    cluster.members[1..].iter_mut().try_for_each(Store::kill9)?;
+    ensure!(setup.flags(&["--force-new-cluster"]).start()?.caller()?.get("acknowledged9")?.is_some());
+    Ok(())
+}
+
+#[test]
+fn a_restored_store_does_not_serve_at_the_address_of_a_member_of_a_running_one() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    for (name, program) in [("eyrie", Program::under_test()?), ("etcd", Program::upstream()?)] {
+        let mut cluster = Cluster::start(&program, &dir.path().join(name), 3, &[])?;
+        let snapshot = save(&cluster.members[0], &dir.path().join(name))?;
+        cluster.members[0].stop()?;
+
+        // it does not list the members of Eyrie, which call it; those of etcd it knows only by its list
+        let first = cluster.members[0].setup.clone();
+        let data = dir.path().join(name).join("restored");
+        let initial_cluster = format!("m0={}", first.peer_url);
+        let mut alone = Setup { data, initial_cluster, program: Program::under_test()?, ..first.clone() };
+        alone.restore(snapshot.as_ref())?;
+        if program.is_upstream() {
+            alone.initial_cluster = first.initial_cluster;
+        }
+        let restored = alone.spawn()?;
+        restored.wait_for_log("another store runs at an address of this cluster", LIMIT)?;
+        ensure!(restored.caller()?.put("a", b"1").is_err());
+        retry(LIMIT, || cluster.members[1].caller()?.put("a", b"1"))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_leader_that_holds_back_still_lets_leases_expire() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let program = Program::under_test()?;
+    let mut cluster = Cluster::start(&program, &dir.path().join("own"), 3, &[])?;
+    let other = Cluster::start(&program, &dir.path().join("other"), 1, &[])?;
+    cluster.members[0].stop()?;
+    cluster.members[0].setup.initial_cluster += &format!(",stale={}", other.members[0].setup.peer_url);
+    cluster.members[0].spawn_again()?;
+    cluster.members[0].wait_for_log("another store runs at an address of this cluster", LIMIT)?;
+    let id = format!("{:x}", cluster.id(0)?);
+    retry(LIMIT, || {
+        let _ = cluster.etcdctl_all(&[1, 2], &["move-leader", &id]);
+        (format!("{:x}", cluster.members[1].caller()?.status()?.leader) == id).then_some(()).context("another leader")
+    })?;
+
+    let lease = cluster.etcdctl_ok(1, &["lease", "grant", "3"])?;
+    cluster.etcdctl_ok(1, &["put", "session", "1", "--lease", lease.split_whitespace().nth(1).context("an ID")?])?;
+    retry(LIMIT, || cluster.members[1].caller()?.get("session")?.is_none().then_some(()).context("it lives"))
 }
 
 #[test]

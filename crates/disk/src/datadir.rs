@@ -276,7 +276,8 @@ pub fn refusal(path: &Path, kind: &Kind) -> Error {
             Error::new(ErrorKind::NewerFormat, format!("{dir} was written by a newer release of Eyrie ({layout})"))
         }
         Kind::Etcd => wrong("is an etcd data directory").advise(format!(
-            "stop that etcd, then start with --adopt-data (ETCD_ADOPT_DATA=true), which keeps etcd's files. Or copy the \
+            "stop that etcd, then start with --adopt-data (ETCD_ADOPT_DATA=true; in a --config-file, adopt-data: true), \
+             which keeps etcd's files. Or copy the \
              data of a single member into a new directory: eyrie utl migrate --from {dir} --data-dir NEW"
         )),
         Kind::HalfDeleted { what } => wrong(&format!("contains an incomplete store: {what}"))

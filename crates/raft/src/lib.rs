@@ -7,6 +7,7 @@
 //! files, sockets, clocks, or the meaning of an entry.
 
 mod backlog;
+mod divergence;
 pub mod driver;
 mod election;
 pub mod in_flight;

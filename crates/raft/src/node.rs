@@ -42,8 +42,14 @@ pub struct RaftTiming {
 pub struct RaftError(pub(crate) String);
 
 const LOG_WENT_BACK: &str = "the log lacks entries that this member has acknowledged";
+const LEADER_LACKS_COMMITTED: &str = "the leader lacks entries that this member has committed";
 
 impl RaftError {
+    /// Whether this member has committed entries that its leader does not have.
+    pub fn is_ahead_of_leader(&self) -> bool {
+        self.0 == LEADER_LACKS_COMMITTED
+    }
+
     /// Whether the leader knows that this member has had more entries.
     pub fn has_log_gone_back(&self) -> bool {
         self.0 == LOG_WENT_BACK
@@ -230,6 +236,12 @@ impl RaftNode {
             message.0.get_msg_type() == MessageType::MsgHeartbeat && message.0.term >= self.node.raft.term;
         if is_heartbeat && message.0.commit > self.last_index() {
             return Err(RaftError(LOG_WENT_BACK.into()));
+        }
+        if self.contradicts_committed(&message.0) {
+            return Err(RaftError(LEADER_LACKS_COMMITTED.into()));
+        }
+        if self.answer_excess(&message.0) {
+            return Ok(());
         }
         match self.node.step(message.0) {
             Ok(()) | Err(raft::Error::StepPeerNotFound | raft::Error::ProposalDropped) => Ok(()),

@@ -187,6 +187,14 @@ pub enum Fatal {
          etcdctl member add NAME --peer-urls=URL, and start it with an empty --data-dir and --initial-cluster-state=existing"
     )]
     LogWentBack,
+    /// The leader lacks entries that this member has committed.
+    #[error(
+        "this member has acknowledged writes that its leader lacks: another member has started on an old copy of its data \
+         directory. Keep this directory, which may be their only copy; nothing was changed. Stop the clients. To go on with \
+         this member's data, stop the others and start it once with --force-new-cluster, which gives up what they have \
+         written since. To go on with theirs, replace this member: etcdctl member remove ID. See docs/clusters.md"
+    )]
+    AheadOfLeader,
     /// Anything else.
     #[error("{0}")]
     Other(String),
@@ -204,7 +212,7 @@ impl Fatal {
             }
             Self::Tables(fault) | Self::Halt(FatalError::Tables(fault)) => matches!(fault, TableFault::Damaged { .. }),
             Self::LogWentBack => true,
-            Self::Halt(_) | Self::Raft(_) | Self::Other(_) => false,
+            Self::Halt(_) | Self::Raft(_) | Self::AheadOfLeader | Self::Other(_) => false,
         }
     }
 
@@ -215,7 +223,11 @@ impl Fatal {
         Self::Halt(error)
     }
     pub(crate) fn raft(error: RaftError) -> Self {
-        if error.has_log_gone_back() { Self::LogWentBack } else { Self::Raft(error) }
+        match error {
+            _ if error.has_log_gone_back() => Self::LogWentBack,
+            _ if error.is_ahead_of_leader() => Self::AheadOfLeader,
+            _ => Self::Raft(error),
+        }
     }
     pub(crate) fn entry(index: u64, error: &dyn std::fmt::Display) -> Self {
         Self::Other(format!(

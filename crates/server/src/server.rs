@@ -254,13 +254,17 @@ fn run_maintenance(store: &Store, config: &Config) -> Result<(JoinHandle<()>, on
                 // A look before the election keeps clients away; one after it finds a store that began at the same time.
                 tokio::join!(maintenance::publish(&store, &config), rival::look(store.shared(), &config));
                 rival::look(store.shared(), &config).await;
-                if store.shared().rival.is_seen() {
-                    let _ = published.send(());
+                let is_held_back = store.shared().rival.is_seen();
+                if !is_held_back {
+                    store.shared().lifecycle.enter(Phase::Serving);
+                }
+                let _ = published.send(());
+
+                // It may lead members that serve, and must then let their leases expire.
+                if is_held_back && !has_peers {
                     return std::future::pending().await;
                 }
-                store.shared().lifecycle.enter(Phase::Serving);
-                let _ = published.send(());
-                maintenance::run_maintenance(store.clone(), config).await;
+                tokio::join!(maintenance::run_maintenance(store.clone(), config), rival::watch_callers(store.shared()));
             };
             tokio::select! {
                 () = work => {}

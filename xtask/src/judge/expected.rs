@@ -9,7 +9,8 @@ pub(super) struct Expected {
 }
 
 struct Entry {
-    is_run: bool,
+    /// `fails`, `skips` or `omit`.
+    kind: String,
     suite: String,
     /// A test or subtest; `*` stands for any text.
     pattern: String,
@@ -23,9 +24,9 @@ impl Expected {
             match line.split_whitespace().collect::<Vec<_>>()[..] {
                 [] => has_reason = false,
                 ["why:", _, ..] => has_reason = true,
-                [kind @ ("fails" | "omit"), suite, pattern] => {
+                [kind @ ("fails" | "skips" | "omit"), suite, pattern] => {
                     has_reason.then_some(()).with_context(|| format!("no `why:` before `{line}`"))?;
-                    entries.push(Entry { is_run: kind == "fails", suite: suite.into(), pattern: pattern.into() });
+                    entries.push(Entry { kind: kind.into(), suite: suite.into(), pattern: pattern.into() });
                 }
                 _ => bail!("neither a reason nor an entry: {line}"),
             }
@@ -34,18 +35,25 @@ impl Expected {
     }
 
     pub(super) fn leaves_out(&self, test: &Test) -> bool {
-        self.of_suite(test).any(|entry| !entry.is_run && matches(&entry.pattern, &test.name))
+        self.of_test(test, "omit").next().is_some()
+    }
+
+    /// Describes the entries that name none of a suite's tests.
+    pub(super) fn find_unused(&self, suite: &str, tests: &[Test]) -> Vec<String> {
+        let is_unused = |entry: &&Entry| entry.suite == suite && !tests.iter().any(|test| entry.names(test));
+        self.entries.iter().filter(is_unused).map(|entry| format!("{suite} has no test {}", entry.pattern)).collect()
     }
 
     /// Describes the failures that are not listed, and the entries of this test that no longer hold.
     pub(super) fn compare(&self, test: &Test, outcome: &Outcome) -> Vec<String> {
         let failed = match outcome {
             Outcome::Failed(names) => names.as_slice(),
-            Outcome::Skipped if test.suite == "robustness" => return vec![format!("{} was skipped", test.label)],
+            Outcome::Skipped if self.of_test(test, "skips").next().is_none() => {
+                return vec![format!("{} {} has skipped itself", test.suite, test.label)];
+            }
             Outcome::Passed | Outcome::Skipped => &[],
         };
-        let is_of_test = |entry: &&Entry| entry.pattern.split('/').next().is_some_and(|top| matches(top, &test.name));
-        let entries: Vec<&Entry> = self.of_suite(test).filter(is_of_test).collect();
+        let entries: Vec<&Entry> = self.of_test(test, "fails").collect();
 
         let unlisted = failed.iter().filter(|name| !entries.iter().any(|entry| entry.covers(name)));
         let outdated = entries.iter().filter(|entry| !failed.iter().any(|name| entry.covers(name)));
@@ -54,12 +62,16 @@ impl Expected {
         unlisted.chain(outdated.map(|entry| format!("{} {} no longer fails", entry.suite, entry.pattern))).collect()
     }
 
-    fn of_suite(&self, test: &Test) -> impl Iterator<Item = &Entry> {
-        self.entries.iter().filter(|entry| entry.suite == test.suite)
+    fn of_test(&self, test: &Test, kind: &str) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(move |entry| entry.kind == kind && entry.names(test))
     }
 }
 
 impl Entry {
+    fn names(&self, test: &Test) -> bool {
+        self.suite == test.suite && self.pattern.split('/').next().is_some_and(|top| matches(top, &test.name))
+    }
+
     fn covers(&self, name: &str) -> bool {
         matches(&self.pattern, name) || matches(&format!("{}/*", self.pattern), name)
     }
@@ -86,6 +98,7 @@ mod tests {
         assert!(compare(&["TestA/tls/two"]).is_empty());
         assert_eq!(compare(&["TestA/tls/two", "TestA/tls/one"]), ["common TestA/tls/one failed"]);
         assert_eq!(expected.compare(&test, &Outcome::Passed), ["common TestA/*/two no longer fails"]);
+        assert_eq!(expected.compare(&test, &Outcome::Skipped), ["common TestA has skipped itself"]);
         assert!(Expected::parse("fails common TestA").is_err());
     }
 

@@ -40,9 +40,10 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     let dir = shell::target_dir().join("judges");
     let runner = prepare(&dir)?;
 
-    let mut problems = Vec::new();
+    let (mut problems, mut tests_run) = (Vec::new(), 0);
     for suite in &options.suites {
         let mut tests = list_tests(suite, &build_suite(suite, &dir)?, options.runs)?;
+        problems.extend(expected.find_unused(suite, &tests));
         tests.retain(|test| test.label.contains(&options.only));
         let (left_out, tests): (Vec<_>, Vec<_>) = tests.into_iter().partition(|test| expected.leaves_out(test));
 
@@ -60,9 +61,11 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
             count(|outcome| *outcome == Outcome::Skipped),
             left_out.len(),
         );
+        tests_run += outcomes.len();
         problems.extend(outcomes.iter().flat_map(|(test, outcome)| expected.compare(test, outcome)));
     }
 
+    ensure!(tests_run > 0 && options.runs > 0, "--only and --runs have left nothing to check");
     ensure!(problems.is_empty(), "{}\nThe output of each test is in {}", problems.join("\n"), runner.logs.display());
     println!("every failure is in tests/judges/expected.txt");
     Ok(())

@@ -61,7 +61,7 @@ impl Runner {
 }
 
 impl Outcome {
-    /// A test that ended without its verdict has failed as a whole.
+    /// A test that ended without its verdict has failed in a way that no entry of the list excuses.
     fn read(name: &str, is_success: bool, log: &str) -> Self {
         let with_verdict = |verdict: &'static str| {
             log.lines().filter_map(move |line| line.trim_start().strip_prefix(verdict)?.split(' ').next())
@@ -75,7 +75,7 @@ impl Outcome {
 
         let failed: Vec<&str> = with_verdict("--- FAIL: ").collect();
         if failed.is_empty() || log.lines().any(|line| line.starts_with("panic: ")) {
-            return Self::Failed(vec![name.into()]);
+            return Self::Failed(vec![format!("{name} (no verdict)")]);
         }
         let is_innermost = |name: &&&str| !failed.iter().any(|other| other.starts_with(&format!("{name}/")));
         Self::Failed(failed.iter().filter(is_innermost).map(|name| (*name).to_owned()).collect())
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn only_a_verdict_with_a_good_exit_is_a_pass() {
-        let whole = Outcome::Failed(vec!["TestA".into()]);
+        let whole = Outcome::Failed(vec!["TestA (no verdict)".into()]);
         assert_eq!(Outcome::read("TestA", true, "--- PASS: TestA (1s)\n"), Outcome::Passed);
         assert_eq!(Outcome::read("TestA", false, "--- PASS: TestA (1s)\n"), whole);
         assert_eq!(Outcome::read("TestA", true, "testing: warning: no tests to run\n"), whole);

@@ -191,6 +191,8 @@ pub struct MembersResponse {
     pub applied: u64,
     #[prost(bool, tag = "9")]
     pub has_removed_caller: bool,
+    #[prost(bool, tag = "10")]
+    pub serves_clients: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaseRequest {

@@ -54,9 +54,9 @@ pub(super) async fn observe(mut config: Config, which: Members, root: Option<&st
     seen.listed = listed.iter().flatten().map(as_listed).collect();
     let of_cluster = async {
         match (&client, root) {
-            (Some(client), None) => (alarms(client).await, None, None),
+            (Some(client), None) => (alarms(client, &config).await, None, None),
             (Some(client), Some(root)) => {
-                tokio::join!(alarms(client), milvus::size(client, root), milvus::metadata(client, root))
+                tokio::join!(alarms(client, &config), milvus::size(client, root), milvus::metadata(client, root))
             }
             (None, _) => (Vec::new(), None, None),
         }
@@ -147,12 +147,23 @@ fn as_listed(member: &Member) -> Listed {
     }
 }
 
-/// The active alarms: member id and type.
-async fn alarms(client: &Client) -> Vec<(u64, String)> {
+/// The active alarms: member id and type. A member that is cut off cannot tell them, so the others are asked then.
+async fn alarms(first: &Client, config: &Config) -> Vec<(u64, String)> {
     let request = AlarmRequest { action: AlarmAction::Get.into(), member_id: 0, alarm: AlarmType::None.into() };
-    let alarms = client.call(deadline(), Repeat::Read, request);
+    let ask_other = async |endpoint: &Address| {
+        let client = Client::new(Config { endpoints: vec![endpoint.clone()], ..config.clone() }).await.ok()?;
+        client.call(deadline(), Repeat::Read, request).await.ok()
+    };
+    let mut answer = first.call(deadline(), Repeat::Read, request).await.ok();
+    // of any two others, one is usually of the majority
+    for endpoint in config.endpoints.iter().skip(1).rev().take(2) {
+        if answer.is_none() {
+            answer = ask_other(endpoint).await;
+        }
+    }
+
     let kind = |alarm| AlarmType::try_from(alarm).map_or("UNKNOWN", |alarm| alarm.as_str_name()).to_owned();
-    let alarms = alarms.await.map(|alarms| alarms.alarms).unwrap_or_default();
+    let alarms = answer.map(|answer| answer.alarms).unwrap_or_default();
     alarms.into_iter().map(|alarm| (alarm.member_id, kind(alarm.alarm))).collect()
 }
 
@@ -224,7 +235,9 @@ async fn ask(client: &Client) -> Result<MemberStatus, String> {
 /// The reason on a health page, if no other finding has it.
 fn write_trouble(page: &str) -> Option<String> {
     let page: serde_json::Value = serde_json::from_str(page).ok()?;
-    let is_own = |reason: &&str| ["DISK FULL", "DATA CORRUPT", "WRITE ERROR"].iter().any(|own| reason.starts_with(own));
+    let is_own = |reason: &&str| {
+        ["DISK FULL", "DATA CORRUPT", "WRITE ERROR", "RANGE ERROR"].iter().any(|own| reason.starts_with(own))
+    };
     page["reason"].as_str().filter(is_own).map(str::to_owned)
 }
 

@@ -132,7 +132,17 @@ impl Setting {
         let is_off = |setting: &Self| matches!(setting.text.as_str(), "" | "false");
 
         let is_other = |other: &&Self| other.flag.canonical() == self.flag.canonical() && other.text != self.text;
-        match all.iter().find(is_other) {
+        let is_ignored_by_etcd = !is_off(self) && !is_inside(self);
+        let asks_for_certificates =
+            |setting: &Self| setting.key == format!("{map}.client-cert-auth") && !is_off(setting);
+        let is_only_ca = self.key.ends_with("trusted-ca-file")
+            && all.iter().any(asks_for_certificates)
+            && !all.iter().any(|other| is_inside(other) && other.flag.canonical() == self.flag.canonical());
+        if is_ignored_by_etcd && is_only_ca {
+            return Err(format!("etcd ignores the key {}; remove it, or set {map}.trusted-ca-file", self.key));
+        }
+
+        match all.iter().filter(is_other).max_by_key(|other| (is_inside(other), !is_off(other))) {
             Some(other) if is_off(self) && !is_off(other) && is_inside(other) => Ok(true),
             Some(other) if is_off(other) && (is_inside(self) || !is_inside(other) && other.key != self.key) => {
                 Ok(false)
@@ -141,8 +151,7 @@ impl Setting {
                 Err(format!("the keys {} and {} contradict each other; keep one", self.key, other.key))
             }
             _ if self.key.ends_with("skip-client-san-verification")
-                && !is_off(self)
-                && !is_inside(self)
+                && is_ignored_by_etcd
                 && all.iter().any(is_inside) =>
             {
                 Err(format!("etcd ignores the key {}; remove it, or set {map}.skip-client-san-verification", self.key))
@@ -181,7 +190,9 @@ fn nested(
             nested((given, settings), path, name, keys, &below, value)?;
         } else {
             let names = keys.iter().filter_map(|(key, _)| key.strip_prefix(above));
-            unknown(given, path, &format!("{name}.{full}"), flags::misspelt(&key, names))?;
+            // a key of etcd 2, which later releases ignore
+            let meant = flags::misspelt(&key, names).filter(|_| key != "ca-file");
+            unknown(given, path, &format!("{name}.{full}"), meant)?;
         }
     }
     Ok(())

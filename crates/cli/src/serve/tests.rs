@@ -411,6 +411,14 @@ fn data_never_goes_where_nobody_meant_it_to_go() {
 }
 
 #[test]
+fn a_leftover_ca_does_not_admit_clients_that_etcd_rejects() {
+    let section = "client-transport-security: {cert-file: /c, key-file: /k, client-cert-auth: true, ca-file: /old}\n";
+    assert!(read("--config-file etcd.yaml", &[], section).is_ok());
+    let refused = read("--config-file etcd.yaml", &[], &format!("{section}trusted-ca-file: /old\n")).err();
+    assert!(refused.is_some_and(|why| why.contains("etcd ignores the key trusted-ca-file")));
+}
+
+#[test]
 fn no_key_of_a_file_takes_away_what_a_section_of_tls_requires() {
     let given = |text: &str| read("--config-file etcd.yaml", &[], text);
     let (section, leftovers) = ("client-transport-security: {client-cert-auth: true}\n", "client-cert-auth: false\n");
@@ -483,7 +491,7 @@ fn no_flag_of_upstream_is_missing() {
     let found: Vec<_> = help.lines().filter_map(|line| line.trim().strip_prefix("--")).collect();
     assert!(found.len() > 80, "{help}");
     for line in found {
-        let name = line.split([' ', '=', '\'']).next().unwrap_or_default();
+        let name = line.split([' ', '=', '\'', ')']).next().unwrap_or_default();
         assert!(flags::find(name).is_some(), "--{name}");
     }
 }

@@ -80,13 +80,13 @@ fn hex_members(reply: &MemberListResponse) -> String {
         if urls.is_empty() { "null".into() } else { list(urls, |url| crate::go::json::string(url)) }
     };
     let members = list(&reply.members, |member| {
-        Object::new()
+        let object = Object::new()
             .text("ID", &format!("{:x}", member.id))
             .text("name", &member.name)
             .raw("peerURLs", urls(&member.peer_ur_ls))
             .raw("clientURLs", urls(&member.client_ur_ls))
-            .raw("clientURLS", urls(&member.client_ur_ls))
-            .end()
+            .raw("clientURLS", urls(&member.client_ur_ls));
+        if member.is_learner { object.value("isLearner", true).end() } else { object.end() }
     });
     Object::new().raw("header", header).raw("members", members).end()
 }

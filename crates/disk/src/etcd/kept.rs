@@ -20,7 +20,8 @@ const LOG_END: &str = "adopted-up-to";
 pub(super) fn note_log_end(kept: &Path, source: &EtcdDir) -> Result<(), Error> {
     let (applied, path) = (source.applied.0, kept.join(LOG_END));
     let last = source.tail.last().map_or(applied, |entry| entry.index);
-    let text = format!("{applied} {last} {}\n", source.hard_state.term);
+    let term = source.tail.last().map_or(source.applied.1, |entry| entry.term).0.max(source.hard_state.term);
+    let text = format!("{applied} {last} {term}\n");
     atomic::write(&path, text.as_bytes()).map_err(Error::io("write", &path))
 }
 
@@ -32,15 +33,14 @@ pub fn refuse_later_use_by_etcd(dir: &Path, wants_adoption: bool) -> Result<(), 
     let (kept, moved_back) = (dir.join(BEFORE_ADOPTION), dir.join(MEMBER));
     let folder = if moved_back.is_dir() && (wants_adoption || kept.is_dir()) {
         MEMBER.to_owned()
-    } else if has_later_writes(&kept) {
+    } else if has_later_writes(&kept).map_err(|cause| cannot_tell(&kept, &cause))? {
         format!("{BEFORE_ADOPTION}/{MEMBER}")
     } else {
         return Ok(());
     };
 
     let what = format!(
-        "{} has two stores: Eyrie's from an earlier start, and etcd's in {folder}, which may have taken writes since. Nothing \
-         was changed",
+        "{} has two stores: Eyrie's from an earlier start, and etcd's in {folder}, which may have taken writes since",
         dir.display()
     );
     let own: Vec<&str> = [IDENTITY, TABLES, WAL, PEERS].into_iter().filter(|name| dir.join(name).exists()).collect();
@@ -53,16 +53,28 @@ pub fn refuse_later_use_by_etcd(dir: &Path, wants_adoption: bool) -> Result<(), 
     )))
 }
 
-/// Whether etcd runs on the kept files, or has logged more than a start since the adoption.
-fn has_later_writes(kept: &Path) -> bool {
-    let text = std::fs::read_to_string(kept.join(LOG_END)).unwrap_or_default();
-    let numbers: Vec<u64> = text.split_whitespace().filter_map(|word| word.parse().ok()).collect();
-    let [applied, last, term] = numbers[..] else { return false };
+fn cannot_tell(kept: &Path, cause: &Error) -> Error {
+    let what =
+        format!("cannot tell whether etcd has taken writes in {} since the adoption: {}", kept.display(), cause.what);
+    Error::new(ErrorKind::WrongDirectory, what)
+        .advise("make that folder readable. If no etcd has run on it, you can also move it out of the data directory")
+}
 
-    let segments = list_segments(&kept.join("member/wal")).and_then(lock_segments);
+/// Whether etcd runs on the kept files, or has logged more than a start since the adoption.
+fn has_later_writes(kept: &Path) -> Result<bool, Error> {
+    let (note, wal) = (kept.join(LOG_END), kept.join("member/wal"));
+    let exists = |path: &Path| path.try_exists().map_err(Error::io("read", path));
+    if !exists(&note)? || !exists(&wal)? {
+        return Ok(false);
+    }
+    let text = std::fs::read_to_string(&note).map_err(Error::io("read", &note))?;
+    let numbers: Vec<u64> = text.split_whitespace().filter_map(|word| word.parse().ok()).collect();
+    let [applied, last, term] = numbers[..] else { return Ok(false) };
+
+    let segments = list_segments(&wal).and_then(lock_segments);
     let log = match segments.and_then(|segments| read_log(&segments, LogIndex(applied))) {
-        Ok(log) => log,
-        Err(error) => return error.kind == ErrorKind::InUse,
+        Err(error) if error.kind == ErrorKind::InUse => return Ok(true),
+        log => log?,
     };
     let is_write = |action: Action| match action {
         Action::Apply(request) => !matches!(
@@ -79,5 +91,5 @@ fn has_later_writes(kept: &Path) -> bool {
     // etcd may have deleted the segments with the writes
     let has_lost_entries = log.entries.first().is_some_and(|entry| entry.index > last + 1);
     let mut later = log.entries.iter().filter(|entry| entry.index > last || entry.term > term);
-    has_lost_entries || later.any(|entry| is_write(requests::translate(entry)))
+    Ok(has_lost_entries || later.any(|entry| is_write(requests::translate(entry))))
 }

@@ -16,6 +16,9 @@ use super::convert::snapshot_files;
 use super::raft_files::snapshot_name;
 use super::requests::Action;
 
+/// etcd's default of `--max-learners`.
+pub(super) const LEARNERS_MAX_DEFAULT: usize = 1;
+
 /// The rows of a bucket.
 type Rows = [(Bytes, Bytes)];
 
@@ -69,12 +72,13 @@ impl Members {
     }
 
     /// Applies a command, and returns whether etcd accepts it. `stored` are the members in the database.
-    pub(super) fn apply(&mut self, command: &Command, stored: &Self) -> bool {
+    pub(super) fn apply(&mut self, command: &Command, stored: &Self, learners_max: usize) -> bool {
         match command {
             Command::MemberAdd(new) => {
-                // The limit of learners is a setting, one by default. The database shows that it was higher.
+                // The database may show that the limit was higher at that time.
                 let is_known = stored.by_id.contains_key(&new.id) || stored.removed.contains(&new.id);
-                let has_room = !new.learner || is_known || self.list().all(|member| !member.learner);
+                let has_room =
+                    !new.learner || is_known || self.list().filter(|member| member.learner).count() < learners_max;
                 let is_new = !self.removed.contains(&new.id) && !self.by_id.contains_key(&new.id);
                 is_new
                     && has_room
@@ -125,7 +129,7 @@ impl Members {
                 return None;
             }
             if let Some(command) = action.command() {
-                members.apply(command, self);
+                members.apply(command, self, LEARNERS_MAX_DEFAULT);
             }
         }
         (position == applied && (applied == 0 || !members.by_id.is_empty())).then_some(members)

@@ -158,6 +158,14 @@ impl EtcdDir {
     /// # Errors
     /// As for [`EtcdDir::open`].
     pub fn open_any_member(dir: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
+        Self::open_with_limit(dir, wal_dir, super::members::LEARNERS_MAX_DEFAULT)
+    }
+
+    /// The same for an etcd with this `--max-learners`, which decides about additions that only its log has.
+    ///
+    /// # Errors
+    /// As for [`EtcdDir::open`].
+    pub fn open_with_limit(dir: &Path, wal_dir: Option<&Path>, learners_max: usize) -> Result<Self, Error> {
         refuse_own_directory(dir)?;
         let db_path = dir.join("member/snap/db");
         let wal_path = wal_dir.map_or_else(|| dir.join("member/wal"), Path::to_path_buf);
@@ -184,7 +192,7 @@ impl EtcdDir {
 
         let mut last_members = members.clone();
         let entries = entries_after(&log, applied.0).map_err(log_fault)?;
-        let tail = entries.into_iter().map(|entry| translate_entry(entry, &mut last_members, &stored));
+        let tail = entries.into_iter().map(|entry| translate_entry(entry, &mut last_members, &stored, learners_max));
         let tail = tail.collect::<Result<Vec<_>, _>>()?;
         let Some(me) = last_members.list().find(|member| member.id.0 == metadata.node_id) else {
             return Err(no_member(metadata.node_id, &last_members));
@@ -359,10 +367,15 @@ fn entries_after(log: &Log, applied: LogIndex) -> Result<Vec<&Entry>, Error> {
 }
 
 /// Applies a change of the members to `members`. One that etcd refuses changes nothing.
-fn translate_entry(entry: &Entry, members: &mut Members, stored: &Members) -> Result<TailEntry, Error> {
+fn translate_entry(
+    entry: &Entry,
+    members: &mut Members,
+    stored: &Members,
+    learners_max: usize,
+) -> Result<TailEntry, Error> {
     let request = match requests::translate(entry) {
         Action::Nothing => None,
-        Action::Apply(request) => members.apply(&request.command, stored).then_some(request),
+        Action::Apply(request) => members.apply(&request.command, stored, learners_max).then_some(request),
         Action::Unknown(what) => {
             let what = format!("log entry {} is {what}, and is not in the database yet", entry.index);
             return Err(Error::new(ErrorKind::NotImportable, what));

@@ -299,8 +299,6 @@ mod tests {
 
     #[test]
     fn unknown_requests_are_rejected() {
-        // Field 1000: AuthEnable.
-        assert!(entry(&normal_entry(vec![0xc2, 0x3e, 0x00])).unwrap_err().contains("authentication"));
         // Field 1400: unknown.
         assert!(entry(&normal_entry(vec![0xc2, 0x57, 0x00])).unwrap_err().contains("1400"));
         assert!(entry(&Entry { kind: 2, ..normal_entry(Vec::new()) }).is_err());

@@ -357,6 +357,8 @@ impl Writer {
         let shared = self.shared.clone();
         if !self.is_measured && shared.disk_space.status(need).short {
             let used = catch_storage_panic(&shared.path, || commit::count_used_bytes(&shared.base()))?;
+            // its commits may have waited for space
+            shared.disk_space.record_success();
             shared.disk_space.set_reusable(super::store::disk_bytes(&shared.path)?.saturating_sub(used));
             self.is_measured = true;
         }

@@ -95,7 +95,8 @@ impl Authenticator {
     /// # Errors
     /// Authentication is disabled, or name or password is wrong.
     pub(crate) async fn log_in(&self, store: &Store, name: &str, password: &str) -> Result<String, ServeError> {
-        store.linearize().await?;
+        // also beside another store, so that the operator can look at the data
+        store.as_system().linearize().await?;
 
         // Users may change at every step. The password is compared again only if this user's hash has changed.
         let mut matched_hash = None;

@@ -74,6 +74,9 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
         if raft_status.leader == 0 {
             errors.push("etcdserver: no leader".to_owned());
         }
+        if self.store.shared().rival.is_seen() {
+            errors.push(format!("etcdserver: {}", ServeError::Rival));
+        }
         let alarms: Vec<Alarm> = self.store.read(|state| state.alarms().collect());
         errors.extend(alarms.iter().map(|alarm| {
             let kind = match alarm.kind {

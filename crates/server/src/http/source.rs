@@ -79,6 +79,9 @@ impl HealthSource for Health {
 
     fn read(&self, linearizable: bool) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
+            if linearizable && self.0.shared().rival.is_seen() {
+                return Err(tonic::Status::from(crate::errors::ServeError::Rival).message().to_owned());
+            }
             if linearizable {
                 self.0.linearize().await.map_err(|error| tonic::Status::from(error).message().to_owned())?;
             }

@@ -37,7 +37,7 @@ pub(crate) fn adopt(config: &Config, check_settings: impl FnOnce() -> Result<(),
             dir.display()
         )));
     }
-    let source = EtcdDir::open_any_member(dir, None)?;
+    let source = EtcdDir::open_with_limit(dir, None, config.max_learners)?;
     let member_count = source.member_count();
     refuse_a_lone_member(config, member_count)?;
     check_settings()?;

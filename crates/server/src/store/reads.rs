@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use eyrie_state::{Range, RangeOutput, Revision, TableFault, Txn, TxnOutput};
 
+use crate::auth::Caller;
 use crate::errors::ServeError;
 use crate::lifecycle::Phase;
 use crate::limits::{SHORT_READ_BYTES_MAX, SHORT_READ_KEYS_MAX};
@@ -25,7 +26,7 @@ impl Store {
     /// # Errors
     /// No leader confirmed the read index in time.
     pub async fn linearize(&self) -> Result<(), ServeError> {
-        if self.shared.rival.is_seen() {
+        if self.shared.rival.is_seen() && !matches!(self.caller, Caller::System) {
             return Err(ServeError::Rival);
         }
         // A single voter cannot have been replaced: everything acknowledged is applied here.

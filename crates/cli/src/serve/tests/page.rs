@@ -26,7 +26,9 @@ fn page() -> String {
          - Each flag is also an environment variable: `--data-dir` is `ETCD_DATA_DIR`. Giving both is an error, as in etcd. For an \
          unknown `ETCD_` variable, only its name is logged as a warning; its value may be a secret (etcd logs it).\n\
          - `--config-file` replaces all flags and variables. It is YAML or JSON; keys are names of flags, and as in etcd the maps \
-         `client-transport-security`, `peer-transport-security`, `socket-options` and `discovery-config`. An unknown key is logged \
+         `client-transport-security`, `peer-transport-security`, `socket-options` and `discovery-config`. A key outside of the \
+         two maps for TLS never switches off what they set; any other contradiction is an error. The case of keys does not \
+         matter. An unknown key is logged \
          and ignored; one that looks misspelt is an error that names the likely key. Lists may be YAML lists. A duration \
          without a unit is in nanoseconds. Text is used as written (`name: 00123`), and numbers may be quoted.\n\
          - Configuration, certificates and keys may be in UTF-8 or UTF-16, with any line ends. What copying from a web page or chat \

@@ -92,7 +92,7 @@ discovery-config: {endpoints: [], secure: {cert: '', server-name: x}, auth: {use
         "discovery-config.secure.server-name",
     ];
     let mut notes: Vec<Note> = unknown.map(|key| Note::UnknownKey(key.into())).into();
-    notes.insert(2, Note::NoEffect("socket-reuse-address", "always set"));
+    notes.push(Note::NoEffect("socket-reuse-address", "always set"));
     assert_eq!(given.notes, notes);
     assert!(settings::config(&given).is_ok());
     for (key, meant) in [

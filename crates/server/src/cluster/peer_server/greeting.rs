@@ -23,6 +23,7 @@ pub(super) async fn check_hello(shared: &Arc<MemberState>, hello: Option<wire::H
         if status.code() != tonic::Code::Unavailable {
             let (peer, why) = (format!("{:x}", hello.from), status.message().to_owned());
             log_warn!("rejected a connection from a peer", "remote-peer-id" = &peer, "error" = &why);
+            shared.rival.note_rejected(&hello.peer_urls);
         }
         return Err(status);
     }

@@ -151,7 +151,8 @@ fn explained(status: Status) -> Status {
             status.code(),
             format!(
                 "the server at this URL does not use Eyrie's peer protocol ({}): it may be an etcd member, or a \
-                 client port. etcd and Eyrie members cannot share a cluster: migrate the data with a snapshot",
+                 client port. etcd and Eyrie members cannot share a cluster: adopt all members, or migrate the data \
+                 with a snapshot",
                 status.message()
             ),
         ),
@@ -205,7 +206,7 @@ impl Dialer {
     }
 }
 
-async fn connect(tls: Option<&PeerTls>, url: &str) -> std::io::Result<Box<dyn Connection>> {
+pub(super) async fn connect(tls: Option<&PeerTls>, url: &str) -> std::io::Result<Box<dyn Connection>> {
     let other = |why: &str| std::io::Error::other(why.to_owned());
     let scheme_wrong = || other("peer URLs must begin with http://, https://, unix:// or unixs://");
     let (scheme, place) = url.split_once("://").ok_or_else(scheme_wrong)?;
