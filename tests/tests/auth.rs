@@ -44,7 +44,7 @@ fn a_full_store_asks_as_strictly() -> Verdict {
 #[test]
 fn upstream_agrees_with_the_matrix_but_for_its_known_holes() -> Verdict {
     let dir = tempfile::tempdir()?;
-    let mut world = World::new(&Program::upstream()?, dir.path(), &[])?;
+    let mut world = World::new(&Program::old_upstream()?, dir.path(), &[])?;
     println!("{} cells", walk(&mut world, &rows::all(), true)?);
     Ok(())
 }

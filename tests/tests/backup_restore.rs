@@ -301,7 +301,7 @@ fn drill() -> Result<()> {
     let report = &answer["report"];
     ensure!(out.status.success() && report["ok"] == true, "{answer:#}");
     ensure!(report["digest"]["keys"] == 50 && report["rto_ms"].as_u64() > Some(0), "{report:#}");
-    ensure!(report["command"]["output"].as_str().is_some_and(|said| said.starts_with("saw ")), "{report:#}");
+    ensure!(report["command"]["output"].as_str().is_some_and(|said| said.ends_with("saw 51\n")), "{report:#}");
     ensure!(answer["not_recorded"].is_null(), "{answer:#}");
     let list: Value = serde_json::from_slice(&archive.output("list", &["--output", "json"])?.stdout)?;
     ensure!(!list["fulls"][0]["verified"].is_null(), "the drill is not in the catalogue: {list:#}");

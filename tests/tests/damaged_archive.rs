@@ -296,7 +296,7 @@ fn a_replica_without_its_last_record_warns_that_its_point_may_be_old() -> Result
 
 #[test]
 fn a_rebuilt_index_does_not_vouch_for_a_name_that_its_timeline_uses_again() -> Result<()> {
-    for is_running in [false, true] {
+    for (is_running, has_gap) in [(false, false), (true, false), (false, true)] {
         let mut milvus = SmallMilvus::start()?;
         milvus.flush(1)?;
         milvus.backup_ok("take")?;
@@ -309,6 +309,7 @@ fn a_rebuilt_index_does_not_vouch_for_a_name_that_its_timeline_uses_again() -> R
         fs::remove_dir_all(milvus.path("bucket"))?;
         milvus.backup_ok(&format!("restore --at {restored_revision} --data-dir restored --to-bucket bucket"))?;
         milvus.start_store_on("restored")?;
+        milvus.store.etcdctl_ok(&["put", "after", "the restore"])?;
         milvus.backup_ok("take")?;
         let config = milvus.path("eyrie.yaml").display().to_string();
         let mut tail = is_running.then(|| milvus.eyrie.tail(&["tail", "--config", &config])).transpose()?;
@@ -320,14 +321,19 @@ fn a_rebuilt_index_does_not_vouch_for_a_name_that_its_timeline_uses_again() -> R
 
         // its names come back, and the bucket has no objects for them
         milvus.put_segment(2, FLUSHED)?;
-        let revision = milvus.store.revision()?;
-        let has_revision = || milvus.backup("list").is_ok_and(|list| list.text.contains(&revision.to_string()));
-        let mut tail = tail.map_or_else(|| milvus.eyrie.tail(&["tail", "--config", &config]), Ok)?;
-        ensure!(wait_until(Duration::from_secs(30), has_revision));
-        tail.kill();
+        if has_gap {
+            milvus.compact()?;
+        } else {
+            let revision = milvus.store.revision()?.to_string();
+            let mut tail = tail.map_or_else(|| milvus.eyrie.tail(&["tail", "--config", &config]), Ok)?;
+            ensure!(wait_until(Duration::from_secs(30), || milvus
+                .backup("list")
+                .is_ok_and(|list| list.text.contains(&revision))));
+            tail.kill();
+        }
 
-        let take = milvus.backup("take")?;
-        ensure!(take.code != 0 && take.text.contains("missing"), "running: {is_running}: {}", take.text);
+        let (list, take) = (milvus.backup("list")?, milvus.backup("take")?);
+        ensure!(take.code != 0 && take.text.contains("missing"), "running: {is_running}: {}{}", list.text, take.text);
     }
     Ok(())
 }

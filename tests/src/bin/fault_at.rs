@@ -25,6 +25,9 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
+/// Of the writes that fill a new segment of the log, one in this many bytes counts.
+const FILL_BYTES_PER_CALL: u64 = 256 << 10;
+
 /// A system call that changes files: its number on x86-64, name, and what of its arguments names the file.
 const CALLS: &[(u64, &str, Names)] = &[
     (1, "write", Names::Fd),
@@ -170,6 +173,11 @@ impl Tracer {
         }
         let is_sync = matches!(*name, "fsync" | "fdatasync");
         if matches!(self.kind, Kind::Eio | Kind::CountSyncs) && !is_sync {
+            return Ok(());
+        }
+        // a segment is filled page by page, and no reader tells one such page from the next
+        let is_filling = *name == "pwrite64" && file.as_deref().is_some_and(|file| file.ends_with("next.tmp"));
+        if is_filling && regs.r10 % FILL_BYTES_PER_CALL != 0 {
             return Ok(());
         }
         self.count += 1;

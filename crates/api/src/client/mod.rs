@@ -45,7 +45,7 @@ const READ_RETRY_PAUSE: Duration = Duration::from_millis(25);
 /// Delay after a connection broke during a read.
 const BROKEN_PAUSE: Duration = Duration::from_millis(100);
 /// The client version in requests (`client-api-version`), which servers count.
-const API_VERSION: &str = "3.5";
+const API_VERSION: &str = "3.7";
 
 /// Client configuration.
 #[derive(Clone, Debug)]

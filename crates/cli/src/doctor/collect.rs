@@ -147,20 +147,16 @@ fn as_listed(member: &Member) -> Listed {
     }
 }
 
-/// The active alarms: member id and type. A member that is cut off cannot tell them, so the others are asked then.
+/// The active alarms: member id and type. A member that is cut off cannot tell them, so two others are asked too.
 async fn alarms(first: &Client, config: &Config) -> Vec<(u64, String)> {
     let request = AlarmRequest { action: AlarmAction::Get.into(), member_id: 0, alarm: AlarmType::None.into() };
-    let ask_other = async |endpoint: &Address| {
+    let ask_other = async |from_end: usize| {
+        let endpoint = config.endpoints.iter().skip(1).nth_back(from_end)?;
         let client = Client::new(Config { endpoints: vec![endpoint.clone()], ..config.clone() }).await.ok()?;
         client.call(deadline(), Repeat::Read, request).await.ok()
     };
-    let mut answer = first.call(deadline(), Repeat::Read, request).await.ok();
-    // of any two others, one is usually of the majority
-    for endpoint in config.endpoints.iter().skip(1).rev().take(2) {
-        if answer.is_none() {
-            answer = ask_other(endpoint).await;
-        }
-    }
+    let answers = tokio::join!(first.call(deadline(), Repeat::Read, request), ask_other(0), ask_other(1));
+    let answer = answers.0.ok().or(answers.1).or(answers.2);
 
     let kind = |alarm| AlarmType::try_from(alarm).map_or("UNKNOWN", |alarm| alarm.as_str_name()).to_owned();
     let alarms = answer.map(|answer| answer.alarms).unwrap_or_default();

@@ -198,6 +198,7 @@ impl<'a> Run<'a> {
         let mut tracker = begun(tracker, state.revision, state.history).await?;
         if state.history == History::AfterGap {
             tracker.resume_after_gap(|path, since| state.written_at.get(path).is_some_and(|at| at <= since));
+            tracker.doubt_assumed_uses(self.writer.catalog().current().mirrored_to.unwrap_or_default(), |_| true);
         }
         self.start_mirror(tracker, milvus, (state.history == History::AfterGap).then_some(last_complete), roots);
         self.adopt_from_shards(milvus).await
@@ -233,6 +234,10 @@ impl<'a> Run<'a> {
             let modified_since = tracker.has_any_in_use().then_some(last_complete);
             let mut tracker = begun(tracker, revision, History::AfterGap).await?;
             resume_unchanged_absences(&mut tracker, &full)?;
+            if let Some(complete) = self.writer.catalog().current().mirrored_to.filter(|_| tracker.has_assumed_uses()) {
+                let anew = referenced_after(&full.downloaded, tracker.references(), |_| Some(complete))?;
+                tracker.doubt_assumed_uses(complete, |path| anew.contains(path));
+            }
             let are_losses_named = !self.writer.catalog().timelines().any(Timeline::lacks_more_than_named);
             if let Some(restored_to) = restored_to.filter(|_| are_losses_named) {
                 let mut anew = referenced_after(&full.downloaded, tracker.references(), |_| Some(restored_to))?;

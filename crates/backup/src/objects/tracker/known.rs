@@ -30,6 +30,8 @@ pub struct Known {
 pub(super) struct Recorded {
     /// Whether the index marks it as referenced by the newest revision.
     pub(super) is_used: bool,
+    /// Whether only a rebuilt index says so, for all revisions of a later timeline.
+    pub(super) is_assumed: bool,
     /// The last revision of the current timeline that is known to reference this content.
     pub(super) used_to: Option<Revision>,
     /// Earlier revisions of the current timeline reference another content.
@@ -124,6 +126,8 @@ impl Known {
                 }
                 known = Recorded {
                     is_used: open.is_some(),
+                    is_assumed: open.is_some_and(|one| one.from == Revision(1))
+                        && entry.uses.iter().any(|one| one.timeline < timeline),
                     used_to: uses().map(|one| one.to.unwrap_or(newest.max(one.from))).max(),
                     replaces_at: uses().map(|one| one.from).min().filter(|_| known.used_to.is_some()),
                     content: Some(Content { is_damaged: catalog.is_damaged(&entry.stored.path), ..Content::of(entry) }),

@@ -7,6 +7,7 @@ use eyrie_archive::names::{self, PackId};
 use eyrie_paged::PagedMap;
 
 use super::known::Recorded;
+use super::pending::Trust;
 use super::{Content, IndexUpdate, ObjectTracker};
 use crate::limits::PIECE_OBJECTS_MAX;
 
@@ -166,9 +167,30 @@ impl ObjectTracker {
         {
             // An earlier run has seen a later reference only if it has recorded a use that begins there.
             let has_later_use = self.used_since.contains_key(path);
+            known.is_assumed = false;
             known.used_to = known.used_to.filter(|_| has_later_use).max(Some(to));
             self.marks.push(IndexUpdate::Released { path: path.to_owned(), to });
         }
+    }
+
+    /// Whether any use is only assumed.
+    pub fn has_assumed_uses(&self) -> bool {
+        self.recorded.values().any(|known| known.is_used && known.is_assumed)
+    }
+
+    /// After a gap that began at `complete`: an assumed use does not vouch for a name that may have been used again in it.
+    pub fn doubt_assumed_uses(&mut self, complete: Revision, may_be_new: impl Fn(&str) -> bool) {
+        let all = std::mem::take(&mut self.milvus);
+        for (milvus, references) in all.iter().enumerate() {
+            for object in references.iter().filter(|object| may_be_new(&object.path)) {
+                if self.recorded.read(&object.path, |known| known.is_used && known.is_assumed) == Some(true) {
+                    self.release_recorded(&object.path, complete);
+                    self.open.get_mut(&object.path).into_iter().for_each(|open| open.trust = Trust::None);
+                    self.open_up(milvus, object, self.began_at);
+                }
+            }
+        }
+        self.milvus = all;
     }
 
     /// Ends the uses that a rebuilt index may have assumed. They would vouch for a name that is used again later.
