@@ -193,9 +193,10 @@ fn kept_files_that_cannot_be_read_are_not_taken_for_unused() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let etcd = killed_etcd(dir.path())?;
     adopting(&etcd)?.start()?.stop()?;
-    for segment in std::fs::read_dir(etcd.data.join("before-adoption/member/wal"))? {
-        std::fs::write(segment?.path(), [7; 4096])?;
-    }
+    // permissions would not stop root
+    let segments = etcd.data.join("before-adoption/member/wal");
+    std::fs::remove_dir_all(&segments)?;
+    std::fs::write(&segments, "no folder")?;
 
     let (status, log) = adopting(&etcd)?.run_to_end(LIMIT)?;
     ensure!(!status.success() && log.contains("cannot tell whether etcd has taken writes"), "{log}");

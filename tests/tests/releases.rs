@@ -54,7 +54,7 @@ fn moved() -> Result<()> {
     log.put("key-01", "after the database");
     log.put("new", "value");
     // what the content is worth: as upstream serves it
-    let old = Setup::new(&Program::upstream()?, &made(dir.path(), "upstream")?)?;
+    let old = Setup::new(&Program::old_upstream()?, &made(dir.path(), "upstream")?)?;
     Database::etcd_3_5().data_dir(&old.data, &Log::applied())?;
     let snapshot = hash(&old.start()?)?;
     std::fs::remove_dir_all(&old.data)?;
@@ -86,7 +86,7 @@ fn moved() -> Result<()> {
         // what it saves is what etcd 3.5 serves
         let again = dir.join("again.db");
         store.etcdctl_ok(&["snapshot", "save", text(&again)?])?;
-        let upstream = Program::upstream()?;
+        let upstream = Program::old_upstream()?;
         let back = Setup { data: dir.join("back"), ..Setup::new(&upstream, &dir)? };
         ok(&upstream, &["snapshot", "restore", text(&again)?, "--data-dir", text(&back.data)?])?;
         ensure!(hash(&back.start()?)? == whole, "{release}: upstream serves another content afterwards");
@@ -97,7 +97,7 @@ fn moved() -> Result<()> {
 fn backed_up() -> Result<()> {
     for (release, database) in releases() {
         let dir = tempfile::tempdir()?;
-        let setup = Setup::new(&Program::upstream()?, dir.path())?;
+        let setup = Setup::new(&Program::old_upstream()?, dir.path())?;
         served_by_3_5(database).data_dir(&setup.data, &Log::applied())?;
         let store = setup.start()?;
         let eyrie = Backup::new(dir.path(), &Place::Host);
@@ -154,7 +154,7 @@ fn rejected() -> Result<()> {
             says(&command.join(" "), utl(&ours, command)?)?;
             ensure!(!Path::new(data).exists(), "{command:?} wrote something");
         }
-        let live = Setup::new(&Program::upstream()?, dir.path())?;
+        let live = Setup::new(&Program::old_upstream()?, dir.path())?;
         served_by_3_5(database).data_dir(&live.data, &Log::applied())?;
         let store = live.start()?;
         let eyrie = Backup::new(dir.path(), &Place::Host);
@@ -181,7 +181,7 @@ fn converted() -> Result<()> {
     let to = |target: &str, more: &[&str]| -> Result<Output> {
         utl(&ours, &[&["migrate", "--data-dir", text(&etcd)?, "--target-version", target], more].concat())
     };
-    let upstream = Program::upstream()?;
+    let upstream = Program::old_upstream()?;
     for (target, stored) in [("3.6", "3.6.0"), ("3.5", ""), ("3.7", "3.7.0"), ("3.7", "3.7.0"), ("3.5", "")] {
         let out = to(target, &[])?;
         ensure!(out.status.success(), "to {target}: {}", String::from_utf8_lossy(&out.stderr));

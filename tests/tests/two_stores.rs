@@ -112,6 +112,7 @@ fn a_restored_store_does_not_serve_at_the_address_of_a_member_of_a_running_one()
         let mut alone = Setup { data, initial_cluster, program: Program::under_test()?, ..first.clone() };
         alone.restore(snapshot.as_ref())?;
         if program.is_upstream() {
+            alone.start()?.stop()?;
             alone.initial_cluster = first.initial_cluster;
         }
         let restored = alone.spawn()?;
