@@ -160,6 +160,14 @@ fn clients() -> Result<()> {
     authority.revoke(&revoked)?;
     let list = dir.path().join("list.pem");
     authority.revocation_list(&list)?;
+    // etcd 3.7 reads only this encoding
+    let (pem, list) = (list, dir.path().join("list.der"));
+    ensure!(
+        Command::new("openssl")
+            .args(["crl", "-outform", "DER", "-in", text(&pem), "-out", text(&list)])
+            .status()?
+            .success()
+    );
     let past = Says { valid: Some(("20200101000000Z", "20200201000000Z")), ..Says::named("past") };
     let future = Says { valid: Some(("20900101000000Z", "20910101000000Z")), ..Says::named("future") };
     let clients = [

@@ -234,7 +234,7 @@ fn token_error(store: &Store, token: &str, name: &str) -> Result<Option<String>>
 
 fn call_ok(store: &Store, token: &str, path: &str, request: Value) -> Result<()> {
     let response = call(store, token, path, request)?;
-    ensure!(response["error"].is_null(), "{path}: {response}");
+    ensure!(response["error"].is_null() && response["code"].is_null(), "{path}: {response}");
     Ok(())
 }
 

@@ -519,7 +519,7 @@ pub(super) const RULES: &[Rule] = &[
     },
     Rule {
         package: "xtask",
-        may_use: &["anyhow", "eyrie-test-support", "rustix", "serde_json"],
+        may_use: &["anyhow", "eyrie-test-support", "rustix", "serde_json", "tempfile"],
         tools: &[],
         reason: "it must build and run when the product's crates are broken",
     },
