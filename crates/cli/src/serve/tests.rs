@@ -415,7 +415,7 @@ fn a_leftover_ca_does_not_admit_clients_that_etcd_rejects() {
     let section = "client-transport-security: {cert-file: /c, key-file: /k, client-cert-auth: true, ca-file: /old}\n";
     assert!(read("--config-file etcd.yaml", &[], section).is_ok());
     let refused = read("--config-file etcd.yaml", &[], &format!("{section}trusted-ca-file: /old\n")).err();
-    assert!(refused.is_some_and(|why| why.contains("etcd ignores the key trusted-ca-file")));
+    assert!(format!("{refused:?}").contains("etcd ignores the key trusted-ca-file"));
 }
 
 #[test]

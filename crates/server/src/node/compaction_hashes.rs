@@ -25,7 +25,7 @@ impl CompactionHashes {
     }
 
     /// Computes the hash on another thread. The pin delays the compaction meanwhile, which could not reuse any page.
-    pub(super) fn remember(&self, revision: Revision, plan: HashPlan<impl Records + Send + 'static>, pin: RevisionPin) {
+    pub(super) fn remember(&self, revision: Revision, plan: HashPlan<impl Records>, pin: RevisionPin) {
         let (sender, hash) = watch::channel(None);
         let mut hashes = self.0.lock();
         if hashes.len() == COMPACTION_HASHES_MAX {
