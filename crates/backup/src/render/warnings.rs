@@ -8,6 +8,9 @@ use super::{Finding, Renderer};
 use crate::findings::{ObjectDoubt, PartialRestore, UnknownObjects, Warning};
 use crate::point::RequestedPoint;
 
+const COPY_UNFINISHED: &str =
+    "the last copy to this replica is unfinished, or its last record is lost, so its origin may have newer data";
+
 impl Finding for Warning {
     fn describe(&self, renderer: &Renderer) -> String {
         match self {
@@ -30,10 +33,7 @@ impl Finding for Warning {
             Self::CatalogDamaged { example: Some(damage) } => {
                 format!("the archive's catalog is damaged, so newer data may be missing: {damage}")
             }
-            Self::CopyUnfinished => {
-                "the last copy to this replica is unfinished, or its last record is lost, so its origin may have newer data"
-                    .into()
-            }
+            Self::CopyUnfinished => COPY_UNFINISHED.into(),
             Self::DamageAvoided(findings) => {
                 let more =
                     if findings.len() > 1 { format!(" (and {} more)", findings.len() - 1) } else { String::new() };
