@@ -159,6 +159,38 @@ fn a_bumped_restore_lifts_the_revision_and_hides_what_was() {
 }
 
 #[test]
+fn a_raised_store_and_its_snapshot_have_the_hash_of_etcd() {
+    let dir = tempfile::tempdir().unwrap();
+    let (saved, _, _) = upstream_snapshot(dir.path());
+    let hash_of = |data: &Path| {
+        let output = open(data).hash_kv(None).unwrap().run().unwrap();
+        (output.hash, output.compact_revision)
+    };
+    let (theirs, ours) = (dir.path().join("theirs"), dir.path().join("ours"));
+    let flags = ["--bump-revision=1000", "--mark-compacted", "--data-dir", theirs.to_str().unwrap()];
+    ok("etcdutl", &[&["snapshot", "restore", saved.to_str().unwrap()], &flags[..]].concat());
+    restore(&SnapshotFile::open(&saved, false).unwrap(), target(&ours, 1000)).unwrap();
+    let etcd = Etcd::start(&theirs);
+    assert_eq!(hash_of(&ours), etcd.hash_kv());
+
+    // with a record after the mark
+    etcd.ctl(&["put", "later", "1"]);
+    let (later, adopted) = (dir.path().join("later.db"), dir.path().join("adopted"));
+    etcd.ctl(&["snapshot", "save", later.to_str().unwrap()]);
+    restore(&SnapshotFile::open(&later, false).unwrap(), target(&adopted, 0)).unwrap();
+    assert_eq!(hash_of(&adopted), etcd.hash_kv());
+
+    for data in [ours, adopted] {
+        let path = data.with_extension("export");
+        let export = Export::plan(open(&data).tables().view()).unwrap();
+        export.write_to(std::fs::File::create(&path).unwrap()).unwrap();
+        drop(export);
+        let printed = ok("etcdutl", &["hashkv", path.to_str().unwrap()]);
+        assert_eq!(printed.split(',').next(), Some(&*hash_of(&data).0.to_string()));
+    }
+}
+
+#[test]
 fn a_filled_directory_is_left_alone() {
     let dir = tempfile::tempdir().unwrap();
     let (saved, _, _) = upstream_snapshot(dir.path());

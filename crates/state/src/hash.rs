@@ -6,6 +6,8 @@
 //! - up to C: those that would survive a compaction at *R* (not C), without tombstones;
 //! - if nothing would survive a compaction at R: those that survive the one at C, without tombstones.
 //!
+//! The empty record with which etcd raises a revision counts as a key that survives.
+//!
 //! Records that compaction has yet to delete are excluded, so the hash does not depend on its progress.
 
 use crate::ids::{Position, Revision};
@@ -23,6 +25,8 @@ pub struct HashPlan<R> {
     current: Revision,
     /// Positions of the included records up to the compacted revision.
     kept: Vec<Position>,
+    /// An included empty record, which the tables do not have.
+    raised: Option<Position>,
 }
 
 /// A hash and the revisions that it covers.
@@ -45,15 +49,32 @@ impl<T: Tables> State<T> {
     /// # Errors
     /// The revision is compacted or in the future.
     pub fn hash_kv(&self, revision: Option<Revision>) -> Result<HashPlan<T::Records>, RequestError> {
-        let revision = self.readable(revision)?;
-        let compacted = self.compacted();
-        let kept = compacted.map_or_else(Vec::new, |compacted| self.kept(compacted.0, revision.0));
-        Ok(HashPlan { records: self.tables.records(), revision, compacted, current: self.revision, kept })
+        self.plan_hash(revision, self.raised)
     }
 
-    fn kept(&self, compacted: i64, revision: i64) -> Vec<Position> {
+    /// The same for a comparison of members. It leaves out the mark of a raised revision, which a member lacks if an
+    /// earlier release has restored it.
+    ///
+    /// # Errors
+    /// As for [`State::hash_kv`].
+    pub fn hash_for_members(&self, revision: Revision) -> Result<HashPlan<T::Records>, RequestError> {
+        self.plan_hash(Some(revision), None)
+    }
+
+    fn plan_hash(
+        &self,
+        revision: Option<Revision>,
+        raised: Option<Position>,
+    ) -> Result<HashPlan<T::Records>, RequestError> {
+        let revision = self.readable(revision)?;
+        let (compacted, raised) = (self.compacted(), raised.filter(|at| at.main <= revision.0));
+        let kept = compacted.map_or_else(Vec::new, |compacted| self.kept(compacted.0, revision.0, raised.is_some()));
+        Ok(HashPlan { records: self.tables.records(), revision, compacted, current: self.revision, kept, raised })
+    }
+
+    fn kept(&self, compacted: i64, revision: i64, is_raised: bool) -> Vec<Position> {
         let survive = |at: i64| self.index.histories().filter_map(move |history| history.at(at));
-        let mut any = false;
+        let mut any = is_raised;
         let mut kept: Vec<_> = survive(revision).inspect(|_| any = true).filter(|at| at.main <= compacted).collect();
         if !any {
             kept = survive(compacted).collect();
@@ -73,14 +94,23 @@ impl<R: Records> HashPlan<R> {
         let compacted = self.compacted.map_or(-1, |revision| revision.0);
         let mut hash = crc32c::crc32c(b"key");
         let end = Position { main: self.revision.0.saturating_add(1), sub: 0 };
+        let mut add = |at: Position, tombstone: bool, record: &[u8]| {
+            let (key, len) = position_key(at, tombstone);
+            hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, &key[..len]), record);
+        };
         self.records.scan(Position::default(), end, &mut |at, tombstone, record| {
+            if let Some(raised) = self.raised.take_if(|raised| *raised < at) {
+                add(raised, false, &[]);
+            }
             if at.main > compacted || kept.next_if_eq(&&at).is_some() {
-                let (key, len) = position_key(at, tombstone);
-                hash = crc32c::crc32c_append(hash, &key[..len]);
-                hash = crc32c::crc32c_append(hash, record);
+                add(at, tombstone, record);
             }
             true
         })?;
+        if let Some(raised) = self.raised {
+            add(raised, false, &[]);
+        }
+
         match kept.next() {
             Some(at) => Err(crate::open::damaged_record(*at, "the record is in the index, but missing in the tables")),
             None => Ok(HashOutput {

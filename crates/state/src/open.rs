@@ -38,6 +38,7 @@ impl<T: Tables> State<T> {
             revision: Revision(newest.max(scheduled).max(1)),
             applied: tables.applied(),
             compaction,
+            raised: load_raised(&tables)?,
             index,
             leases,
             tables,
@@ -115,6 +116,17 @@ fn load_compaction<T: Tables>(tables: &T) -> Result<Compaction, FatalError> {
         Ok(())
     })?;
     Ok(Compaction::resume(scheduled, finished))
+}
+
+fn load_raised<T: Tables>(tables: &T) -> Result<Option<Position>, FatalError> {
+    let mut raised = None;
+    rows(tables, Bucket::Meta, |key, value| {
+        if key == record::META_RAISED {
+            raised = Some(parse_position_key(value).ok_or("not a revision of 17 bytes")?.0);
+        }
+        Ok(())
+    })?;
+    Ok(raised)
 }
 
 fn load_leases<T: Tables>(tables: &T) -> Result<Leases, FatalError> {

@@ -16,6 +16,9 @@ use crate::response::{Alarm, KeyValue};
 pub const META_COMPACT_SCHEDULED: &[u8] = b"scheduledCompactRev";
 /// Row of bucket `meta`: revision of the last completed compaction.
 pub const META_COMPACT_FINISHED: &[u8] = b"finishedCompactRev";
+/// Row of bucket `meta`: the revision to which a restore has last raised the store. etcd has a record without a key
+/// there, and so has a snapshot file.
+pub const META_RAISED: &[u8] = b"raisedRevision";
 /// Row of bucket `cluster`.
 pub const CLUSTER_VERSION: &[u8] = b"clusterVersion";
 /// Row of bucket `auth`.

@@ -6,7 +6,7 @@ use crate::auth::Auth;
 use crate::cluster::{Cluster, DOWNGRADE_MARK};
 use crate::command::{AlarmKind, Member};
 use crate::compaction::Compaction;
-use crate::ids::{LeaseId, LogIndex, MemberId, Revision, Term};
+use crate::ids::{LeaseId, LogIndex, MemberId, Position, Revision, Term};
 use crate::index::KeyIndex;
 use crate::lease::{Lease, Leases};
 use crate::response::Alarm;
@@ -25,6 +25,8 @@ pub struct State<T: Tables> {
     pub(crate) cluster: Cluster,
     pub(crate) revision: Revision,
     pub(crate) compaction: Compaction,
+    /// Where etcd would have the record that has raised the revision.
+    pub(crate) raised: Option<Position>,
     pub(crate) auth: Auth,
     /// Position of the last applied entry; equal to that of the tables.
     pub(crate) applied: (LogIndex, Term),

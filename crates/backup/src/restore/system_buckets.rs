@@ -7,7 +7,7 @@ use bytes::Bytes;
 use eyrie_disk::snapshot::SnapshotFile;
 use eyrie_disk::storage_version;
 use eyrie_state::record::{
-    AUTH_ENABLED, LeaseRow, META_COMPACT_FINISHED, META_COMPACT_SCHEDULED, parse_alarm_key, revision_bytes,
+    AUTH_ENABLED, LeaseRow, META_COMPACT_FINISHED, META_COMPACT_SCHEDULED, META_RAISED, parse_alarm_key, revision_bytes,
 };
 use eyrie_state::{AlarmKind, Bucket, LogIndex, Position, Term};
 
@@ -55,7 +55,7 @@ impl SystemBuckets {
     pub(super) fn adjust(&mut self, keys: &LiveKeys, final_revision: i64, disable_auth: bool) -> Adjustment {
         let mut adjustment = Adjustment::default();
         let meta = self.rows(Bucket::Meta);
-        meta.retain(|(key, _)| key != META_COMPACT_SCHEDULED && key != META_COMPACT_FINISHED);
+        meta.retain(|(key, _)| ![META_COMPACT_SCHEDULED, META_COMPACT_FINISHED, META_RAISED].contains(&&**key));
         if final_revision > 1 {
             let mark = Bytes::copy_from_slice(&revision_bytes(Position { main: final_revision, sub: 0 }));
             let marks = [META_COMPACT_FINISHED, META_COMPACT_SCHEDULED];

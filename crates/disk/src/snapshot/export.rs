@@ -5,8 +5,8 @@
 use std::io::{self, BufWriter, Write};
 
 use bytes::Bytes;
-use eyrie_state::record::{CLUSTER_VERSION, position_key};
-use eyrie_state::{Bucket, TableFault};
+use eyrie_state::record::{CLUSTER_VERSION, META_RAISED, parse_position_key, position_key, revision_bytes};
+use eyrie_state::{Bucket, Position, TableFault};
 use sha2::{Digest, Sha256};
 
 use super::{HASH_LEN, Source};
@@ -21,6 +21,8 @@ const WRITE_BUFFER_LEN: usize = 64 * 1024;
 pub struct Export<S> {
     source: S,
     image: Image,
+    /// Where the file gets the empty record with which etcd raises a revision.
+    raised: Option<Position>,
 }
 
 impl<S: Source> Export<S> {
@@ -29,12 +31,16 @@ impl<S: Source> Export<S> {
     /// # Errors
     /// [`TableFault`] if the tables are corrupt.
     pub fn plan(source: S) -> Result<Self, TableFault> {
-        let mut buckets = vec![(KEY_BUCKET.to_owned(), BucketPlan::Streamed(source.history_extent()?))];
+        let (mut buckets, mut raised) = (Vec::new(), None);
         for bucket in Bucket::ALL {
             let mut pairs = Vec::new();
             source.small(bucket, &mut |key, value| {
                 let value = match (bucket, key) {
                     (Bucket::Cluster, CLUSTER_VERSION) => written_cluster_version(value).into(),
+                    (Bucket::Meta, META_RAISED) => {
+                        raised = parse_position_key(value).map(|(at, _)| at);
+                        return;
+                    }
                     _ => Bytes::copy_from_slice(value),
                 };
                 pairs.push((Bytes::copy_from_slice(key), value));
@@ -46,8 +52,16 @@ impl<S: Source> Export<S> {
             }
             buckets.push((bucket.name().to_owned(), BucketPlan::Small(pairs)));
         }
+
+        let mut extent = source.history_extent()?;
+        if let Some(len) = raised.map(|at| revision_bytes(at).len()) {
+            extent.records += 1;
+            extent.bytes += len as u64;
+            extent.key_len_max = extent.key_len_max.max(len);
+        }
+        buckets.push((KEY_BUCKET.to_owned(), BucketPlan::Streamed(extent)));
         buckets.sort_by(|a, b| a.0.cmp(&b.0));
-        Ok(Self { source, image: Image::plan(buckets) })
+        Ok(Self { source, image: Image::plan(buckets), raised })
     }
 
     /// Length of the file in bytes, including the hash.
@@ -68,16 +82,15 @@ impl<S: Source> Export<S> {
         let hashing = Hashing { out, hash: Sha256::new() };
         let buffered = BufWriter::with_capacity(WRITE_BUFFER_LEN, hashing);
         let buffered = self.image.write(buffered, |_, sink| {
-            let mut fault = None;
+            let (mut fault, mut raised) = (None, self.raised);
             let read = self.source.history(&mut |at, tombstone, record| {
                 let (name, len) = position_key(at, tombstone);
-                fault = sink(&name[..len], record).err();
+                let before = raised.take_if(|raised| *raised < at).map_or(Ok(()), |at| sink(&revision_bytes(at), &[]));
+                fault = before.and_then(|()| sink(&name[..len], record)).err();
                 fault.is_none()
             });
-            match fault {
-                Some(cause) => Err(cause),
-                None => read.map_err(Error::from),
-            }
+            fault.map_or(read.map_err(Error::from), Err)?;
+            raised.map_or(Ok(()), |at| sink(&revision_bytes(at), &[]))
         })?;
         let Hashing { mut out, hash } = buffered.into_inner().map_err(io::IntoInnerError::into_error)?;
         out.write_all(&hash.finalize())?;

@@ -12,7 +12,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use bytes::Bytes;
 use eyrie_raft::{Entry, HardState, LogStart};
 use eyrie_state::record::MEMBER_REMOVED;
-use eyrie_state::record::{META_COMPACT_FINISHED, META_COMPACT_SCHEDULED, revision_bytes};
+use eyrie_state::record::{META_COMPACT_FINISHED, META_COMPACT_SCHEDULED, META_RAISED, revision_bytes};
 use eyrie_state::{Bucket, LogIndex, Member, MemberId, Position, Term, member_json, member_key};
 
 use super::SnapshotFile;
@@ -163,6 +163,9 @@ fn fill(builder: &mut TablesBuilder, content: &impl Content, edits: &Edits) -> R
             (Bucket::Meta, _) => {
                 let scheduled = scheduled_compaction(content, edits, read.newest, read.bumped_to)?;
                 put_marks(builder, content, scheduled)?;
+                if let Some(main) = scheduled.or((read.bumped_to > 0).then_some(read.bumped_to)) {
+                    builder.put(bucket, META_RAISED, &revision_bytes(Position { main, sub: 0 }))?;
+                }
             }
             _ => {
                 for (key, value) in content.rows(bucket)? {

@@ -53,7 +53,7 @@ impl Store {
         if tokio::time::timeout(CATCH_UP_MAX, caught_up).await.is_err() {
             return Err(ServeError::Timeout.into());
         }
-        let plan = self.read(|state| state.hash_kv(Some(Revision(revision)))).map_err(ServeError::from)?;
+        let plan = self.read(|state| state.hash_for_members(Revision(revision))).map_err(ServeError::from)?;
         let response = run_background("hash", move || plan.run()).await?;
         let response = response.inspect_err(|fault| self.report_corruption(fault)).map_err(ServeError::from)?;
         Ok(DigestResponse { hash: response.hash, compact_revision: response.compact_revision })
