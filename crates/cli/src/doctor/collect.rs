@@ -58,10 +58,13 @@ pub(super) async fn observe(mut config: Config, which: Members, root: Option<&st
             (Some(client), Some(root)) => {
                 tokio::join!(alarms(client, &config), milvus::size(client, root), milvus::metadata(client, root))
             }
-            (None, _) => (Vec::new(), None, None),
+            (None, _) => (None, None, None),
         }
     };
-    ((seen.alarms, seen.milvus, seen.metadata), seen.members) = tokio::join!(of_cluster, members(&config));
+    let active_alarms;
+    ((active_alarms, seen.milvus, seen.metadata), seen.members) = tokio::join!(of_cluster, members(&config));
+    seen.are_alarms_unknown = active_alarms.is_none();
+    seen.alarms = active_alarms.unwrap_or_default();
     seen
 }
 
@@ -148,7 +151,7 @@ fn as_listed(member: &Member) -> Listed {
 }
 
 /// The active alarms: member id and type. A member that is cut off cannot tell them, so two others are asked too.
-async fn alarms(first: &Client, config: &Config) -> Vec<(u64, String)> {
+async fn alarms(first: &Client, config: &Config) -> Option<Vec<(u64, String)>> {
     let request = AlarmRequest { action: AlarmAction::Get.into(), member_id: 0, alarm: AlarmType::None.into() };
     let ask_other = async |from_end: usize| {
         let endpoint = config.endpoints.iter().skip(1).nth_back(from_end)?;
@@ -156,11 +159,10 @@ async fn alarms(first: &Client, config: &Config) -> Vec<(u64, String)> {
         client.call(deadline(), Repeat::Read, request).await.ok()
     };
     let answers = tokio::join!(first.call(deadline(), Repeat::Read, request), ask_other(0), ask_other(1));
-    let answer = answers.0.ok().or(answers.1).or(answers.2);
+    let answer = answers.0.ok().or(answers.1).or(answers.2)?;
 
     let kind = |alarm| AlarmType::try_from(alarm).map_or("UNKNOWN", |alarm| alarm.as_str_name()).to_owned();
-    let alarms = answer.map(|answer| answer.alarms).unwrap_or_default();
-    alarms.into_iter().map(|alarm| (alarm.member_id, kind(alarm.alarm))).collect()
+    Some(answer.alarms.into_iter().map(|alarm| (alarm.member_id, kind(alarm.alarm))).collect())
 }
 
 async fn member(config: Config) -> ObservedMember {

@@ -17,6 +17,8 @@ pub(crate) struct Observations {
     pub(crate) listed: Vec<Listed>,
     /// Active alarms: member id and type.
     pub(crate) alarms: Vec<(u64, String)>,
+    /// No member has returned the list of alarms.
+    pub(crate) are_alarms_unknown: bool,
     /// The size of the Milvus in this cluster, if there is one.
     pub(crate) milvus: Option<Milvus>,
     /// Its metadata, if it was read.

@@ -355,6 +355,11 @@ impl Findings<'_> {
     }
 
     fn of_alarms(&mut self, seen: &Observations) {
+        if seen.are_alarms_unknown && seen.members.iter().any(|member| member.status.is_ok()) {
+            let what = "No member has returned the list of alarms, so an alarm may be active";
+            let then = format!("See why: {}", self.commands.ctl("alarm list", None));
+            self.add(Severity::Warning, "alarms-unknown", "cluster", what, then);
+        }
         for (member, kind) in &seen.alarms {
             let listed = self.commands.listed(*member);
             let about = listed.map_or_else(|| format!("member {member:x}"), |listed| format!("member {}", listed.name));
