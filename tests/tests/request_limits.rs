@@ -117,6 +117,19 @@ fn post(store: &Store, path: &str, body: &str) -> Result<String> {
 }
 
 #[test]
+fn a_member_starts_with_any_limit_that_allows_a_write() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let setup = Setup::new(&Program::under_test()?, dir.path())?;
+    let (status, log) = setup.clone().flags(&["--max-request-bytes=0"]).run_to_end(TIMEOUT)?;
+    assert!(!status.success() && log.contains("would refuse every write"), "{log}");
+
+    let store = setup.flags(&["--max-request-bytes=24"]).start()?;
+    store.caller()?.put("a", b"1")?;
+    assert!(store.caller()?.put("a", &[0; 24]).is_err());
+    Ok(())
+}
+
+#[test]
 fn oversized_messages_are_not_buffered() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let store = Setup::new(&Program::under_test()?, dir.path())?.start()?;

@@ -312,8 +312,11 @@ fn auto_compaction(given: &FlagValues) -> Result<AutoCompaction, String> {
 fn max_request_bytes(given: &FlagValues, default: usize) -> Result<usize, String> {
     /// A larger request would exceed the maximum size of a log record.
     const MOST: usize = 512 << 20;
-    let bytes = number(given, "max-request-bytes", default);
-    if bytes > MOST { Err(format!("--max-request-bytes={bytes} is more than {MOST}")) } else { Ok(bytes) }
+    match number(given, "max-request-bytes", default) {
+        0 => Err(format!("--max-request-bytes=0 would refuse every write; omit it for the default of {default}")),
+        bytes if bytes > MOST => Err(format!("--max-request-bytes={bytes} is more than {MOST}")),
+        bytes => Ok(bytes),
+    }
 }
 
 fn max_learners(given: &FlagValues) -> Result<usize, String> {

@@ -11,6 +11,7 @@ use eyrie_state::{AuthChange, Author, Command, CommandResponse, Op, RequestError
 
 use tokio::sync::oneshot;
 
+use crate::auth::Caller;
 use crate::errors::ServeError;
 use crate::node::completions::Waiter;
 use crate::node::{Outcome, Proposal};
@@ -98,7 +99,8 @@ impl Store {
     ) -> Result<Queued, ServeError> {
         let data = command.encode_by(author);
         // What the member proposes by itself is small, and must not fail because of a low limit for clients.
-        if data.len() > self.rules.request_bytes_max && only_in_term.is_none() {
+        let is_own = only_in_term.is_some() || matches!(self.caller, Caller::System);
+        if data.len() > self.rules.request_bytes_max && !is_own {
             return Err(ServeError::TooLarge);
         }
         let (waiter, outcome) = Waiter::new();
