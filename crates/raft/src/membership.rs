@@ -47,7 +47,7 @@ impl MembershipChange {
     pub fn encode(self, command: &Bytes) -> Result<Vec<u8>, RaftError> {
         let mut change = self.to_raft();
         change.context = command.clone();
-        change.write_to_bytes().map_err(|error| RaftError(format!("cannot encode a membership change: {error}")))
+        change.write_to_bytes().map_err(|error| RaftError::Other(format!("cannot encode a membership change: {error}")))
     }
 
     /// Decodes an entry: the change, and the state machine's command.
@@ -56,7 +56,9 @@ impl MembershipChange {
     /// The bytes are not a membership change.
     pub fn decode(bytes: &[u8]) -> Result<(Self, Bytes), RaftError> {
         let mut change = ConfChange::default();
-        change.merge_from_bytes(bytes).map_err(|error| RaftError(format!("invalid membership change: {error}")))?;
+        change
+            .merge_from_bytes(bytes)
+            .map_err(|error| RaftError::Other(format!("invalid membership change: {error}")))?;
         let vote = match change.get_change_type() {
             ConfChangeType::AddNode => VoteChange::Voter,
             ConfChangeType::AddLearnerNode => VoteChange::Learner,

@@ -28,7 +28,9 @@ impl Message {
     /// The bytes are not a message.
     pub fn decode(bytes: &[u8]) -> Result<Self, RaftError> {
         let mut message = eraftpb::Message::default();
-        message.merge_from_bytes(bytes).map_err(|error| RaftError(format!("cannot decode a message: {error}")))?;
+        message
+            .merge_from_bytes(bytes)
+            .map_err(|error| RaftError::Other(format!("cannot decode a message: {error}")))?;
         Ok(Self(message))
     }
 
@@ -37,7 +39,7 @@ impl Message {
     /// # Errors
     /// The message is larger than the encoding allows.
     pub fn encode(&self) -> Result<Vec<u8>, RaftError> {
-        self.0.write_to_bytes().map_err(|error| RaftError(format!("cannot encode a message: {error}")))
+        self.0.write_to_bytes().map_err(|error| RaftError::Other(format!("cannot encode a message: {error}")))
     }
 
     /// The sender.

@@ -38,27 +38,21 @@ pub struct RaftTiming {
 
 /// Consensus cannot continue: the log is inconsistent.
 #[derive(Debug, thiserror::Error)]
-#[error("raft: {0}")]
-pub struct RaftError(pub(crate) String);
-
-const LOG_WENT_BACK: &str = "the log lacks entries that this member has acknowledged";
-const LEADER_LACKS_COMMITTED: &str = "the leader lacks entries that this member has committed";
-
-impl RaftError {
-    /// Whether this member has committed entries that its leader does not have.
-    pub fn is_ahead_of_leader(&self) -> bool {
-        self.0 == LEADER_LACKS_COMMITTED
-    }
-
-    /// Whether the leader knows that this member has had more entries.
-    pub fn has_log_gone_back(&self) -> bool {
-        self.0 == LOG_WENT_BACK
-    }
+pub enum RaftError {
+    /// The leader knows that this member has had more entries.
+    #[error("raft: the log lacks entries that this member has acknowledged")]
+    LogWentBack,
+    /// This member has committed entries that its leader does not have.
+    #[error("raft: the leader lacks entries that this member has committed")]
+    AheadOfLeader,
+    /// Any other inconsistency.
+    #[error("raft: {0}")]
+    Other(String),
 }
 
 impl From<raft::Error> for RaftError {
     fn from(error: raft::Error) -> Self {
-        Self(error.to_string())
+        Self::Other(error.to_string())
     }
 }
 
@@ -235,10 +229,10 @@ impl RaftNode {
         let is_heartbeat =
             message.0.get_msg_type() == MessageType::MsgHeartbeat && message.0.term >= self.node.raft.term;
         if is_heartbeat && message.0.commit > self.last_index() {
-            return Err(RaftError(LOG_WENT_BACK.into()));
+            return Err(RaftError::LogWentBack);
         }
         if self.contradicts_committed(&message.0) {
-            return Err(RaftError(LEADER_LACKS_COMMITTED.into()));
+            return Err(RaftError::AheadOfLeader);
         }
         if self.answer_excess(&message.0) {
             return Ok(());
@@ -471,17 +465,20 @@ fn check_consistency(start: &LogStart, hard: HardState, entries: &[Entry], appli
     let last = entries.last().map_or(start.index, |entry| entry.index);
     for (expected, entry) in (start.index + 1..).zip(entries) {
         if entry.index != expected {
-            return Err(RaftError(format!("the log has entry {} in place of {expected}", entry.index)));
+            return Err(RaftError::Other(format!("the log has entry {} in place of {expected}", entry.index)));
         }
     }
     if hard.commit > last {
-        return Err(RaftError(format!("the log ends at entry {last}, but was committed up to {}", hard.commit)));
+        return Err(RaftError::Other(format!("the log ends at entry {last}, but was committed up to {}", hard.commit)));
     }
     if applied > last {
-        return Err(RaftError(format!("the tables contain entry {applied}, but the log ends at {last}")));
+        return Err(RaftError::Other(format!("the tables contain entry {applied}, but the log ends at {last}")));
     }
     if applied < start.index {
-        return Err(RaftError(format!("the tables end at entry {applied}, but the log starts after {}", start.index)));
+        return Err(RaftError::Other(format!(
+            "the tables end at entry {applied}, but the log starts after {}",
+            start.index
+        )));
     }
     Ok(())
 }

@@ -224,9 +224,9 @@ impl Fatal {
     }
     pub(crate) fn raft(error: RaftError) -> Self {
         match error {
-            _ if error.has_log_gone_back() => Self::LogWentBack,
-            _ if error.is_ahead_of_leader() => Self::AheadOfLeader,
-            _ => Self::Raft(error),
+            RaftError::LogWentBack => Self::LogWentBack,
+            RaftError::AheadOfLeader => Self::AheadOfLeader,
+            RaftError::Other(_) => Self::Raft(error),
         }
     }
     pub(crate) fn entry(index: u64, error: &dyn std::fmt::Display) -> Self {

@@ -297,7 +297,10 @@ impl<H: Host> Driver<H> {
 
     fn restart_log(&mut self, number: u64, mark: SnapshotMark, state: Option<HardState>) -> Result<(), RaftError> {
         let Some((_, snapshot)) = self.arrived.take_if(|(index, _)| *index == mark.index) else {
-            return Err(RaftError(format!("the snapshot of entry {} was accepted, but never arrived", mark.index)));
+            return Err(RaftError::Other(format!(
+                "the snapshot of entry {} was accepted, but never arrived",
+                mark.index
+            )));
         };
         let start = LogStart { index: mark.index, term: mark.term, membership: mark.membership.clone() };
         let state = state.unwrap_or_else(|| self.node.hard_state());
