@@ -193,13 +193,20 @@ fn kept_files_that_cannot_be_read_are_not_taken_for_unused() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let etcd = killed_etcd(dir.path())?;
     adopting(&etcd)?.start()?.stop()?;
-    // permissions would not stop root
+    let is_refused = || {
+        let (status, log) = adopting(&etcd)?.run_to_end(LIMIT)?;
+        ensure!(!status.success() && log.contains("cannot tell whether etcd has taken writes"), "{log}");
+        Ok(())
+    };
     let segments = etcd.data.join("before-adoption/member/wal");
+    std::fs::write(segments.join("0000000000000000-0000000000000000.wal"), "this is no log of etcd")?;
+    is_refused()?;
+
+    // permissions would not stop root
     std::fs::remove_dir_all(&segments)?;
     std::fs::write(&segments, "no folder")?;
+    is_refused()?;
 
-    let (status, log) = adopting(&etcd)?.run_to_end(LIMIT)?;
-    ensure!(!status.success() && log.contains("cannot tell whether etcd has taken writes"), "{log}");
     std::fs::rename(etcd.data.join("before-adoption"), dir.path().join("away"))?;
     ensure!(adopting(&etcd)?.start()?.etcdctl_ok(&ALL_KEYS)? == "a\n1\nb\n2\n");
     Ok(())

@@ -76,6 +76,10 @@ fn has_later_writes(kept: &Path) -> Result<bool, Error> {
         Err(error) if error.kind == ErrorKind::InUse => return Ok(true),
         log => log?,
     };
+    if log.torn.as_ref().is_some_and(|(_, offset)| *offset == 0) {
+        return Err(Error::new(ErrorKind::NotImportable, "its log is damaged from the first record on"));
+    }
+
     let is_write = |action: Action| match action {
         Action::Apply(request) => !matches!(
             request.command,
