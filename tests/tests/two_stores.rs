@@ -83,11 +83,24 @@ fn a_member_with_writes_that_its_leader_has_lost_stops_and_keeps_them() -> Resul
     })?;
 
     // the old copy and the member that was away elect a leader
+    let old_term = cluster.members[0].caller()?.status()?.raft_term;
     cluster.members[..2].iter_mut().try_for_each(|member| member.stop().map(drop))?;
     std::fs::remove_dir_all(&data)?;
     std::fs::rename(&copy, &data)?;
     cluster.members[1..].iter_mut().try_for_each(Store::spawn_again)?;
     retry(LIMIT, || cluster.members[1].caller()?.get("acknowledged9"))?;
+
+    // with a term as high as theirs, the member could win the next election instead
+    let ids = [cluster.id(1)?, cluster.id(2)?];
+    retry(LIMIT, || {
+        let status = cluster.members[1].caller()?.status()?;
+        if status.raft_term > old_term + 2 {
+            return cluster.members[1].caller()?.put("new", b"1");
+        }
+        let leader = usize::from(status.leader == ids[1]);
+        cluster.members[1 + leader].caller()?.move_leader(ids[1 - leader])?;
+        anyhow::bail!("their term is {}", status.raft_term)
+    })?;
 
     let setup = cluster.members[0].setup.clone();
     let (status, log) = setup.run_to_end(LIMIT)?;
