@@ -32,16 +32,16 @@ pub(super) const TARGET: Target = Target {
             return false;
         }
         let status = file.status().expect("the status of a checked file");
-        let mut pairs = 0;
-        file.history::<eyrie_disk::Error>(|_, _, _| {
-            pairs += 1;
+        let mut newest = 0;
+        file.history::<eyrie_disk::Error>(|at, _, _| {
+            newest = at.main;
             Ok(())
         })
         .expect("the history of a checked file");
         for bucket in Bucket::ALL {
-            pairs += file.small(bucket).expect("a bucket of a checked file").len() as u64;
+            file.small(bucket).expect("a bucket of a checked file");
         }
-        assert_eq!(pairs, status.total_key, "status and content count differently");
+        assert_eq!(newest, status.revision, "status and content end at different revisions");
         true
     },
 };

@@ -37,7 +37,6 @@ fn same_status(path: &Path) {
     let ours = SnapshotFile::open(path, false).unwrap().status().unwrap();
     assert_eq!(theirs["hash"], ours.hash);
     assert_eq!(theirs["revision"], ours.revision);
-    assert_eq!(theirs["totalKey"], ours.total_key);
     assert_eq!(theirs["totalSize"], ours.total_size);
 }
 

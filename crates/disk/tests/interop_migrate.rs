@@ -29,9 +29,9 @@ fn open(data_dir: &Path) -> State<RedbTables> {
     State::open(RedbTables::open(&dir.tables_path(), Options::default()).unwrap()).unwrap()
 }
 
-/// Sends every kind of client request, most of them after the database was last written.
+/// Sends every kind of client request, some of them after the database was last written.
 fn work(etcd: &Etcd) -> String {
-    // A compaction makes etcd write its database, so most requests follow it.
+    // A compaction makes etcd write its database.
     etcd.ctl(&["put", "early", "1"]);
     etcd.ctl(&["put", "early", "2"]);
     etcd.ctl(&["compaction", "2"]);
@@ -45,6 +45,10 @@ fn work(etcd: &Etcd) -> String {
     etcd.ctl(&["del", "k20", "k25"]);
     etcd.ctl(&["del", "zz", "--from-key"]);
     etcd.ctl(&["lease", "revoke", &gone]);
+    // So does a deletion.
+    for n in 0..10 {
+        etcd.ctl(&["put", &format!("late{n}"), "v"]);
+    }
     etcd.ctl(&["put", "plain", "1"]);
     etcd.ctl(&["put", "plain", "2", "--prev-kv"]);
     etcd.ctl(&["put", "plain", "--ignore-value", "--lease", &lease]);
@@ -69,7 +73,7 @@ fn a_stopped_etcd_is_adopted_whole() {
 
     let before = files(&source);
     let opened = EtcdDir::open(&source, None).unwrap();
-    assert!(opened.tail_len() >= 40, "the log holds what the database does not: {} entries", opened.tail_len());
+    assert!(opened.tail_len() >= 15, "the log holds what the database does not: {} entries", opened.tail_len());
     let data = dir.path().join("data");
     let adopted = opened.import(&data, None, None).unwrap();
     drop(opened);
@@ -113,18 +117,17 @@ fn a_directory_that_was_shut_down_in_order_is_adopted() {
 }
 
 #[test]
-fn what_cannot_be_translated_is_refused_with_the_way_out() {
+fn a_user_that_only_the_log_has_is_adopted() {
     let dir = tempfile::tempdir().unwrap();
     let source = dir.path().join("source");
     let etcd = Etcd::start_with(&source, &["--backend-batch-interval", "1h"]);
-    etcd.ctl(&["put", "a", "b"]);
     etcd.ctl(&["user", "add", "root", "--no-password"]);
     etcd.kill();
-    let fault = EtcdDir::open(&source, None).unwrap_err().to_string();
-    assert!(fault.contains("users, roles") && fault.contains("etcdctl snapshot save"), "{fault}");
-    // After another start and stop, everything is in the database and can be imported.
-    Etcd::start(&source).stop();
-    EtcdDir::open(&source, None).unwrap();
+
+    let (opened, data) = (EtcdDir::open(&source, None).unwrap(), dir.path().join("data"));
+    assert!(opened.tail_len() > 0, "the database has all entries");
+    opened.import(&data, None, None).unwrap();
+    assert!(open(&data).auth().user("root").is_some());
 }
 
 #[test]

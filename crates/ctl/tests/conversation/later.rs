@@ -4,7 +4,7 @@ use crate::place::Outcome;
 use crate::script::Step;
 
 /// Lines of help pages: flags and commands of later releases.
-const HELP_LINES: [&str; 15] = [
+const HELP_LINES: [&str; 17] = [
     "\tcompletion",
     "\tdowngrade ",
     "\toptions\t",
@@ -16,9 +16,11 @@ const HELP_LINES: [&str; 15] = [
     "--max-mod-rev",
     "--max-recv-bytes",
     "--max-request-bytes",
+    "--max-txn-ops",
     "--min-create-rev",
     "--min-mod-rev",
     "--range[",
+    "Revision from which changes are mirrored",
     "--stream[",
 ];
 /// The description of `endpoint status`, now and in 3.5.1.
@@ -39,8 +41,19 @@ const FIELDS: [&str; 6] =
 pub(crate) fn without_help(page: &str) -> String {
     let kept = page.split('\n').filter(|line| !HELP_LINES.iter().any(|later| line.contains(later)));
     let page = kept.collect::<Vec<_>>().join("\n").replace(STATUS_ITEMS[0], STATUS_ITEMS[1]);
-    // Upstream's version is the newest that a package registry provides; this client implements a later one.
     page.replace("3.7.4", "3.5.1").replace("API VERSION:\n\t3.7", "API VERSION:\n\t3.5")
+}
+
+/// The output of a step without later fields of JSON, and without the warning before a range is deleted.
+pub(crate) fn without_additions(outcome: Outcome) -> Outcome {
+    let mut stdout = outcome.stdout.replace(r#","CancelReason":"""#, "");
+    while let Some((before, rest)) = stdout.split_once(r#""clientURLs":"#)
+        && let Some(at) = rest.find(r#""clientURLS":"#)
+    {
+        stdout = format!("{before}{}", &rest[at..]);
+    }
+    let stderr = outcome.stderr.lines().filter(|line| !line.starts_with("Warning: ALL keys from"));
+    Outcome { stdout, stderr: stderr.collect::<Vec<_>>().join("\n"), ..outcome }
 }
 
 /// The output of a step without later columns and fields.

@@ -28,7 +28,7 @@ fn both_say_the_same() {
             let theirs = scope.spawn(|| upstream.run(&upstream_ctl, step));
             (ours.run(&our_ctl, step), theirs.join().expect("a side panicked"))
         });
-        let mut said = later::without_columns(step, ours.told(step, said));
+        let mut said = later::without_columns(step, later::without_additions(ours.told(step, said)));
         if said.stdout.starts_with("NAME:") {
             said.stdout = later::without_help(&said.stdout);
         }

@@ -30,8 +30,6 @@ pub struct Status {
     pub hash: u32,
     /// Revision of the last record.
     pub revision: i64,
-    /// Number of pairs in all buckets.
-    pub total_key: u64,
     /// Size of the database, in bytes.
     pub total_size: u64,
     /// The etcd release recorded in the database; etcd records it since 3.6.
@@ -152,14 +150,13 @@ impl SnapshotFile {
     /// If the file changes or cannot be read.
     pub fn status(&self) -> Result<Status, Error> {
         let (total_size, version) = (self.database.size(), self.version);
-        let mut status = Status { hash: 0, revision: 0, total_key: 0, total_size, version };
+        let mut status = Status { hash: 0, revision: 0, total_size, version };
         for name in self.database.buckets()? {
             status.hash = crc32c::crc32c_append(status.hash, &name);
             let Some(mut cursor) = self.database.bucket(&name)? else { continue };
             while let Some((key, value)) = cursor.next_pair_ref()? {
                 status.hash = crc32c::crc32c_append(status.hash, key);
                 status.hash = crc32c::crc32c_append(status.hash, value);
-                status.total_key += 1;
                 if name.as_ref() == b"key" {
                     status.revision =
                         parse_position_key(key).ok_or_else(|| record_fault(key, "name is not a revision"))?.0.main;
