@@ -92,7 +92,7 @@ fn a_stopped_etcd_is_adopted_whole() {
     assert_eq!(theirs["ID"].as_u64(), Some(member.id.0));
     assert_eq!(theirs["name"], member.name.as_str());
     assert_eq!(theirs["clientURLs"][0], member.client_urls[0].as_str());
-    assert_eq!(state.cluster_version(), Some("3.5.0"));
+    assert_eq!(state.cluster_version(), None, "the members agree on it after their start");
 
     // The source still starts and has the same hash.
     let etcd = Etcd::start(&source);
@@ -117,17 +117,20 @@ fn a_directory_that_was_shut_down_in_order_is_adopted() {
 }
 
 #[test]
-fn a_user_that_only_the_log_has_is_adopted() {
+fn a_write_of_a_user_that_only_the_log_has_is_adopted() {
     let dir = tempfile::tempdir().unwrap();
     let source = dir.path().join("source");
     let etcd = Etcd::start_with(&source, &["--backend-batch-interval", "1h"]);
-    etcd.ctl(&["user", "add", "root", "--no-password"]);
+    etcd.ctl(&["user", "add", "root:secret"]);
+    etcd.ctl(&["user", "grant-role", "root", "root"]);
+    etcd.ctl(&["auth", "enable"]);
+    etcd.ctl(&["--user=root:secret", "put", "a", "b"]);
     etcd.kill();
 
     let (opened, data) = (EtcdDir::open(&source, None).unwrap(), dir.path().join("data"));
     assert!(opened.tail_len() > 0, "the database has all entries");
     opened.import(&data, None, None).unwrap();
-    assert!(open(&data).auth().user("root").is_some());
+    assert_eq!(open(&data).key_count(), 1);
 }
 
 #[test]
