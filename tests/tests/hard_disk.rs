@@ -29,6 +29,20 @@ fn a_full_disk_refuses_writes_keeps_reading_and_recovers() -> Verdict {
 }
 
 #[test]
+fn the_log_leaves_room_for_writes_on_a_small_disk() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let disk = SmallDisk::mount(&dir.path().join("disk"), 90)?;
+    let store = Setup { data: disk.path().join("data"), ..Setup::new(&Program::under_test()?, dir.path())? }.start()?;
+
+    // the next segment is prepared meanwhile
+    for _ in 0..30 {
+        store.caller()?.put("key", &[0; 100_000])?;
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    Ok(())
+}
+
+#[test]
 fn a_full_disk_is_cured_by_deleting_and_compacting_all_keys_or_half_of_them() -> Result<()> {
     for deleted in ["fill/", "fill/odd/"] {
         let dir = tempfile::tempdir()?;

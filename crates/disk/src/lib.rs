@@ -20,3 +20,8 @@ pub mod wal;
 
 pub use error::{Error, ErrorKind};
 pub use priority::lower_thread_priority;
+
+/// The space that the disk of `dir` has for this user, if it is known.
+fn free_bytes(dir: &std::path::Path) -> Option<u64> {
+    rustix::fs::statvfs(dir).ok().map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+}

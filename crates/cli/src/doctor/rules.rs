@@ -383,7 +383,8 @@ impl Findings<'_> {
             self.add(Severity::Critical, "no-leader", about, "The member has no leader; writes are unavailable", then);
         }
         if let Some(reason) = &member.write_trouble {
-            let then = "Check the free space (df -h) and the log of this member, then those of the others";
+            let then = "Check the free space (df -h) and the log of this member, then those of the others. If the store \
+                        has filled its disk: delete keys, compact and defragment (docs/clusters.md, \"A full disk\")";
             self.add(Severity::Critical, "cannot-write", about, format!("Writes fail on this member: {reason}"), then);
         }
     }

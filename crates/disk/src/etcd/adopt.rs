@@ -17,8 +17,8 @@ use crate::{Error, ErrorKind, atomic};
 
 const STAGING: &str = "adopting";
 pub(super) const MEMBER: &str = "member";
-/// What the new store needs beyond the reserve of its tables: two segments of its log, and the first commits.
-const ROOM_TO_RUN: u64 = 32 << 20;
+/// What the new store needs beyond the reserve of its tables: some small segments of its log, and the first commits.
+const ROOM_TO_RUN: u64 = 68 << 20;
 
 /// Result of an adoption.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,7 +69,7 @@ impl EtcdDir {
             if error.kind == ErrorKind::NotImportable {
                 return error;
             }
-            error.advise("etcd's files are unchanged. Check the disk, which needs room for a copy, and start again")
+            error.advise("check the disk, which needs room for a copy of etcd's database and 100 MiB, and start again")
         })?;
 
         let staged = StagedAdoption { dir: dir.to_owned(), imported: Some(imported), source: self, _lock: lock };
@@ -114,13 +114,12 @@ impl Drop for StagedAdoption {
 
 /// A store that would reject its first write must not take the place of one that works.
 fn check_room(dir: &Path) -> Result<(), Error> {
-    let free = rustix::fs::statvfs(dir).map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
+    let free = crate::free_bytes(dir).unwrap_or(u64::MAX);
     let missing = (Options::default().reserve_bytes + ROOM_TO_RUN).saturating_sub(free);
     if missing == 0 {
         return Ok(());
     }
-    let what =
-        format!("the disk of {} has too little room for a copy of etcd's data. Nothing was changed", dir.display());
+    let what = format!("the disk of {} has too little room for a copy of etcd's data", dir.display());
     Err(Error::new(ErrorKind::NoSpace, what).advise(format!(
         "free at least {} more, for example with `etcdctl defrag`, or enlarge the volume; etcd still starts",
         eyrie_text::byte_size(missing)

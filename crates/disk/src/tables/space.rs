@@ -49,7 +49,7 @@ impl DiskSpaceMonitor {
     /// The state if `need` more bytes were written.
     pub(super) fn status(&self, need: u64) -> Space {
         // If the free space is unknown, nothing is rejected in advance; a failing write is still handled.
-        let free_bytes = rustix::fs::statvfs(&self.dir).map_or(u64::MAX, |s| s.f_bavail.saturating_mul(s.f_frsize));
+        let free_bytes = crate::free_bytes(&self.dir).unwrap_or(u64::MAX);
         let room = free_bytes.saturating_add(self.reusable.load(Ordering::Relaxed));
         let short = free_bytes < self.floor()
             || room < self.reserve.saturating_add(need)

@@ -30,6 +30,9 @@ const ZEROS_PER_SYNC: u64 = 2 << 20;
 /// Pause of the background thread between two syncs.
 const PAUSE: Duration = Duration::from_millis(4);
 
+/// A segment takes at most the free space divided by this, so that the tables keep their reserve on a small disk.
+const FREE_SPACE_DIVISOR: u64 = 4;
+
 /// Name of the file being preallocated.
 pub(super) const NEXT: &str = "next.tmp";
 
@@ -128,7 +131,7 @@ impl Drop for SegmentAllocator {
     }
 }
 
-/// Creates a file of `want` zero bytes. While space is short, the size is halved, but not below `min`.
+/// Creates a file of `want` zero bytes. While space is short, it is smaller, but not below `min`.
 ///
 /// With a `command` it runs in the background: it pauses between syncs and obeys the commands.
 pub(super) fn make(
@@ -137,7 +140,8 @@ pub(super) fn make(
     min: u64,
     command: Option<&PreallocCommand>,
 ) -> io::Result<PreallocatedSegment> {
-    let mut len = want.max(min).next_multiple_of(4096);
+    let share = crate::free_bytes(atomic::parent_of(path)).map_or(want, |free| free / FREE_SPACE_DIVISOR);
+    let mut len = want.min(share).max(min).next_multiple_of(4096);
     loop {
         match fill(path, len, command) {
             Ok(file) => return Ok(PreallocatedSegment { file, path: path.to_path_buf(), len }),
