@@ -110,8 +110,13 @@ impl Setup {
 
     /// Creates its data dir from a snapshot file.
     pub fn restore(&self, snapshot: &Path) -> Result<()> {
+        self.restore_with(snapshot, &[])
+    }
+
+    /// The same with further flags.
+    pub fn restore_with(&self, snapshot: &Path, flags: &[&str]) -> Result<()> {
         let mut restore = Command::new(&self.program.utl[0]);
-        restore.args(&self.program.utl[1..]).args(["snapshot", "restore"]).arg(snapshot);
+        restore.args(&self.program.utl[1..]).args(["snapshot", "restore"]).arg(snapshot).args(flags);
         restore.args(["--name", &self.name, "--initial-cluster", &self.initial_cluster]);
         restore.args(["--initial-advertise-peer-urls", &self.peer_url]).arg("--data-dir").arg(&self.data);
         let out = restore.output()?;

@@ -56,6 +56,7 @@ mod outputs;
 mod ownership;
 mod pack_upkeep;
 mod pods;
+mod raised_revision;
 mod released;
 mod released_interface;
 mod releases;

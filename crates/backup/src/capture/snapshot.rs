@@ -138,7 +138,7 @@ impl BackupJob {
             .source
             .snapshot(&members[0], &mut |bytes, of| self.reporter.report(Event::FullReading { bytes, of }))
             .await?;
-        let comparison = self.source.agree(&downloaded.digest, &members).await?;
+        let comparison = self.source.agree(&downloaded, &members).await?;
         let end = downloaded.last.as_ref().filter(|revised| !revised.events.is_empty()).map(source::digest);
         let milvus = milvus::find(&downloaded, self.milvus.as_ref())?;
         Ok(FullSnapshot { downloaded, comparison, taken_at, end, milvus, auth })

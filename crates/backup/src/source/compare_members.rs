@@ -12,7 +12,7 @@ use eyrie_disk::snapshot::HashKv;
 use eyrie_state::{MemberId, Revision};
 use tokio::time::Instant;
 
-use super::{Member, Source, soon};
+use super::{DownloadedSnapshot, Member, Source, soon};
 use crate::limits::AGREE_LIMIT;
 use crate::{Error, ErrorKind, Result};
 
@@ -48,12 +48,16 @@ impl Source {
     /// # Errors
     /// Two hashes differ at the same compacted revision.
     #[boxed]
-    pub async fn agree(&self, file: &HashKv, members: &[Member]) -> Result<MemberComparison> {
+    pub async fn agree(&self, snapshot: &DownloadedSnapshot, members: &[Member]) -> Result<MemberComparison> {
+        let file = &snapshot.digest;
         let until = Instant::now() + AGREE_LIMIT;
         let asked = members.iter().map(|member| self.digest(member, file, until));
         let (mut digests, mut not_compared) = (Vec::new(), Vec::new());
         for (member, response) in members.iter().zip(futures::future::join_all(asked).await) {
             match response {
+                Ok(digest) if Some(digest.hash) == snapshot.hash_of_other_release => {
+                    digests.push(MemberDigest { hash: file.hash, ..digest });
+                }
                 Ok(digest) => digests.push(digest),
                 Err(error) => not_compared.push(format!("{}: {}", member.endpoint, error.text())),
             }

@@ -27,12 +27,24 @@ struct LiveRecords {
     key_count: u64,
 }
 
-/// The number of live keys in a snapshot file, and its `HashKV` at its last revision.
+/// What a snapshot file has at its last revision.
+#[derive(Debug)]
+pub struct LiveSummary {
+    /// The number of keys.
+    pub key_count: u64,
+    /// Its `HashKV`.
+    pub digest: HashKv,
+    /// See [`SnapshotFile::hash_of_other_release`].
+    pub hash_of_other_release: Option<u32>,
+}
+
+/// Reads a snapshot file to its last revision.
 ///
 /// # Errors
 /// A record is invalid.
-pub fn count_and_hash(file: &SnapshotFile) -> Result<(u64, HashKv), eyrie_disk::Error> {
+pub fn count_and_hash(file: &SnapshotFile) -> Result<LiveSummary, eyrie_disk::Error> {
     let (mut by_key, mut count) = (Sorter::<KeyName, Numbered>::default(), 0);
+    let mut has_empty_record = false;
     file.history::<eyrie_disk::Error>(|_, is_tombstone, bytes| {
         let effect = match (is_tombstone, bytes.is_empty()) {
             (true, _) => Effect::Delete,
@@ -41,13 +53,18 @@ pub fn count_and_hash(file: &SnapshotFile) -> Result<(u64, HashKv), eyrie_disk::
         };
         by_key.push(name_of(&bytes[record::view(bytes).unwrap_or_default().key]), (count, effect));
         count += 1;
+        has_empty_record |= effect == Effect::Bump;
         Ok(())
     })?;
     let live: LiveRecords = by_key.finish();
 
-    let mut numbers = 0..;
-    let hash = file.hash_kv_of(|_, _| numbers.next().is_some_and(|number| live.contains(number)))?;
-    Ok((live.key_count, hash))
+    let list_flags = || (0..).map(|number| live.contains(number));
+    let (mut first_pass, mut second_pass) = (list_flags(), list_flags());
+    Ok(LiveSummary {
+        key_count: live.key_count,
+        digest: file.hash_kv_of(|_, _| first_pass.next() == Some(true))?,
+        hash_of_other_release: file.hash_of_other_release(has_empty_record, || second_pass.next() == Some(true))?,
+    })
 }
 
 fn name_of(key: &[u8]) -> KeyName {

@@ -33,7 +33,7 @@ use eyrie_api::pb::AuthStatusRequest;
 use eyrie_api::unary::Unary;
 use eyrie_archive::record::AuthState;
 pub(crate) use failure::unreachable;
-pub use live_records::count_and_hash;
+pub use live_records::{LiveSummary, count_and_hash};
 pub use members::Member;
 pub use snapshot::{DownloadedSnapshot, TrailerCheck, history};
 use tokio::time::Instant;

@@ -47,6 +47,8 @@ pub struct DownloadedSnapshot {
     pub key_count: u64,
     /// The `HashKV` that a member with the same data returns, with the compacted revision.
     pub digest: HashKv,
+    /// What such a member returns instead if it runs another release, and the revision was raised.
+    pub hash_of_other_release: Option<u32>,
     /// The changes of its last revision, by which a watch recognizes the store.
     pub last: Option<RevisionChanges>,
     /// Has seen all keys of its history.
@@ -261,10 +263,23 @@ impl Scratch {
             last = Some(revised);
         })
         .map_err(|fault| damaged(fault.to_string()))?;
-        let (key_count, digest) = super::count_and_hash(&database).map_err(|fault| damaged(fault.to_string()))?;
+        let super::LiveSummary { key_count, digest, hash_of_other_release } =
+            super::count_and_hash(&database).map_err(|fault| damaged(fault.to_string()))?;
         let file = self.file.try_clone().map_err(|cause| failed("reopen", self.path.display(), cause))?;
         let revision = Revision(revision.0.max(digest.revision));
-        Ok(DownloadedSnapshot { file, database, member, len, sha256, revision, key_count, digest, last, milvus })
+        Ok(DownloadedSnapshot {
+            file,
+            database,
+            member,
+            len,
+            sha256,
+            revision,
+            key_count,
+            digest,
+            hash_of_other_release,
+            last,
+            milvus,
+        })
     }
 }
 

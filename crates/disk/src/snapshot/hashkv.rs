@@ -3,9 +3,12 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use eyrie_state::record::{self, META_COMPACT_FINISHED, META_COMPACT_SCHEDULED, parse_position_key, position_key};
+use eyrie_state::record::{
+    self, META_COMPACT_FINISHED, META_COMPACT_SCHEDULED, META_RAISED, parse_position_key, position_key,
+};
 use eyrie_state::{Bucket, Position};
 
+use super::file::is_bump;
 use super::{SnapshotFile, not_etcds};
 use crate::{Error, ErrorKind};
 
@@ -75,6 +78,41 @@ impl SnapshotFile {
         if any { Ok(HashKv { hash, revision, compact_revision }) } else { self.hash_kv(0) }
     }
 
+    /// The hash of a member that differs from the sender only in the mark of a raised revision, which releases up to
+    /// 0.2.0 do not hash. `None` if the file has no such mark. `is_live` is that of [`SnapshotFile::hash_kv_of`].
+    ///
+    /// # Errors
+    /// If a record is invalid.
+    pub fn hash_of_other_release(
+        &self,
+        has_empty_record: bool,
+        mut is_live: impl FnMut() -> bool,
+    ) -> Result<Option<u32>, Error> {
+        let mut raised = raised_revision(&self.small(Bucket::Meta)?)?.map(|main| Position { main, sub: 0 });
+        if raised.is_none() && !has_empty_record {
+            return Ok(None);
+        }
+
+        let (compact_revision, mut hash) = (self.compact_revision()?, crc32c::crc32c(b"key"));
+        let mut add = |at: Position, tombstone: bool, record: &[u8]| {
+            let (name, len) = position_key(at, tombstone);
+            hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, &name[..len]), record);
+        };
+        self.history::<Error>(|at, tombstone, record| {
+            if let Some(raised) = raised.take_if(|raised| *raised < at) {
+                add(raised, false, &[]);
+            }
+            if (is_live() || at.main > compact_revision) && !is_bump(record) {
+                add(at, tombstone, record);
+            }
+            Ok(())
+        })?;
+        if let Some(raised) = raised {
+            add(raised, false, &[]);
+        }
+        Ok(Some(hash))
+    }
+
     /// The last compacted revision, or -1 if there was no compaction.
     ///
     /// # Errors
@@ -131,6 +169,13 @@ pub(crate) fn compact_revision(meta: &[(Bytes, Bytes)]) -> Result<i64, Error> {
         }
     }
     Ok(revision)
+}
+
+/// The raised revision in the rows of bucket `meta`. One above the compacted revision could meet a later record.
+pub(crate) fn raised_revision(meta: &[(Bytes, Bytes)]) -> Result<Option<i64>, Error> {
+    let compacted = compact_revision(meta)?;
+    let row = meta.iter().find(|(key, _)| key == META_RAISED);
+    Ok(row.and_then(|(_, value)| parse_position_key(value)).map(|(at, _)| at.main).filter(|main| *main <= compacted))
 }
 
 /// Positions of the records that aren't tombstones, ascending.

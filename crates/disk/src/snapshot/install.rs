@@ -17,7 +17,7 @@ use eyrie_state::{Bucket, LogIndex, Member, MemberId, Position, Term, member_jso
 
 use super::SnapshotFile;
 use super::file::is_bump;
-use super::hashkv::compact_revision;
+use super::hashkv::{compact_revision, raised_revision};
 use crate::datadir::DataDir;
 use crate::storage_version;
 use crate::tables::{Batch, ContentChecksum, Options, RedbTables, TablesBuilder, TemporaryTables};
@@ -163,7 +163,8 @@ fn fill(builder: &mut TablesBuilder, content: &impl Content, edits: &Edits) -> R
             (Bucket::Meta, _) => {
                 let scheduled = scheduled_compaction(content, edits, read.newest, read.bumped_to)?;
                 put_marks(builder, content, scheduled)?;
-                if let Some(main) = scheduled.or((read.bumped_to > 0).then_some(read.bumped_to)) {
+                let recorded = (read.bumped_to > 0).then_some(read.bumped_to);
+                if let Some(main) = scheduled.or(recorded).or(raised_revision(&content.rows(bucket)?)?) {
                     builder.put(bucket, META_RAISED, &revision_bytes(Position { main, sub: 0 }))?;
                 }
             }

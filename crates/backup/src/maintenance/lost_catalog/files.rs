@@ -101,7 +101,7 @@ async fn read_full(
         last = Some(changes);
     })
     .map_err(invalid)?;
-    let (keys, digest) = source::count_and_hash(&database).map_err(invalid)?;
+    let source::LiveSummary { key_count: keys, digest, .. } = source::count_and_hash(&database).map_err(invalid)?;
     if last.as_ref().map_or(1, |last| last.revision.0).max(digest.revision) != revision.0 {
         return Err(Error::new(ErrorKind::Damaged, "it has another revision than its name"));
     }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use eyrie_state::record::{self, META_COMPACT_FINISHED, META_COMPACT_SCHEDULED, parse_position_key};
+use eyrie_state::record::{self, META_COMPACT_FINISHED, META_COMPACT_SCHEDULED, META_RAISED, parse_position_key};
 use eyrie_state::{Bucket, Position};
 
 use crate::bbolt::format::{FIRST_DATA_PAGE, Meta, PAGE_HEADER_LEN, PageHeader};
@@ -85,7 +85,7 @@ impl PageFile<'_> {
             }
         }
 
-        let mut has_bump = false;
+        let mut bump = None;
         let mut damaged_records = 0;
         let mut add_leaf = |leaf: Option<&TreePage>| {
             let Some(leaf) = leaf else { return database.push_gap() };
@@ -93,7 +93,7 @@ impl PageFile<'_> {
                 match parse_record(&name, &bytes) {
                     Some((at, tombstone)) => database.push(at, tombstone, bytes),
                     // `etcdutl snapshot restore --bump-revision` writes an empty record.
-                    None if bytes.is_empty() => has_bump = true,
+                    None if bytes.is_empty() => bump = Some(name),
                     None => {
                         damaged_records += 1;
                         database.push_gap();
@@ -106,7 +106,7 @@ impl PageFile<'_> {
             None => add_leaf(None),
         }
 
-        read_meta(&mut database, has_bump, damage);
+        read_meta(&mut database, bump, damage);
         let known_gaps = database.gaps.len();
         database.find_gaps();
         if damaged_records > 0 || database.gaps.len() > known_gaps {
@@ -255,9 +255,12 @@ fn parse_record(name: &[u8], bytes: &[u8]) -> Option<(Position, bool)> {
     (fits && (2..i64::MAX / 2).contains(&at.main)).then_some((at, tombstone))
 }
 
-/// Reads the log position, and drops bucket `meta` if it contradicts the history.
-fn read_meta(database: &mut Database, has_bump: bool, damage: &mut Vec<String>) {
-    let Some(rows) = database.buckets.get(&Bucket::Meta) else { return };
+/// Reads the log position, and drops bucket `meta` if it contradicts the history. `bump`: the name of the last empty record.
+fn read_meta(database: &mut Database, bump: Option<Bytes>, damage: &mut Vec<String>) {
+    let has_bump = bump.is_some();
+    let Some(rows) = database.buckets.get_mut(&Bucket::Meta) else { return };
+    let raised = bump.filter(|name| parse_position_key(name).is_some());
+    rows.extend(raised.map(|name| (Bytes::from_static(META_RAISED), name)));
     let index = number(rows, b"consistent_index").filter(|index| *index < u64::MAX / 2);
     database.applied = index.map(|index| (index, number(rows, b"term").unwrap_or(0)));
 
