@@ -164,6 +164,19 @@ fn an_adoption_never_yields_an_empty_or_a_lone_store() -> Result<()> {
 }
 
 #[test]
+fn the_directory_of_another_member_is_refused_as_such() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let mut etcd = Cluster::start(&Program::upstream()?, dir.path(), 3, &[])?;
+    etcd.members.iter_mut().try_for_each(Store::kill9)?;
+
+    let data = etcd.members[1].setup.data.clone();
+    let (_, log) = Setup { data: data.clone(), ..adopting(&etcd.members[0].setup)? }.run_to_end(LIMIT)?;
+    ensure!(log.contains(&format!("{} contains the store of another member", data.display())), "{log}");
+    ensure!(data.join("member/wal").is_dir());
+    Ok(())
+}
+
+#[test]
 fn a_second_adoption_never_serves_the_data_of_the_first() -> Result<()> {
     for is_moved_back in [false, true] {
         let dir = tempfile::tempdir()?;

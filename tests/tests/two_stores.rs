@@ -118,21 +118,31 @@ fn a_restored_store_does_not_serve_at_the_address_of_a_member_of_a_running_one()
         let snapshot = save(&cluster.members[0], &dir.path().join(name))?;
         cluster.members[0].stop()?;
 
-        // it does not list the members of Eyrie, which call it; those of etcd it knows only by its list
+        // it does not list the others, which call it
         let first = cluster.members[0].setup.clone();
         let data = dir.path().join(name).join("restored");
         let initial_cluster = format!("m0={}", first.peer_url);
-        let mut alone = Setup { data, initial_cluster, program: Program::under_test()?, ..first.clone() };
+        let alone = Setup { data, initial_cluster, program: Program::under_test()?, ..first };
         alone.restore(snapshot.as_ref())?;
-        if program.is_upstream() {
-            alone.start()?.stop()?;
-            alone.initial_cluster = first.initial_cluster;
-        }
         let restored = alone.spawn()?;
         restored.wait_for_log("another store runs at an address of this cluster", LIMIT)?;
         ensure!(restored.caller()?.put("a", b"1").is_err());
         retry(LIMIT, || cluster.members[1].caller()?.put("a", b"1"))?;
     }
+    Ok(())
+}
+
+#[test]
+fn a_member_does_not_serve_beside_an_etcd_on_its_list() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let etcd = Cluster::start(&Program::upstream()?, &dir.path().join("etcd"), 1, &[])?;
+    let mut own = Cluster::start(&Program::under_test()?, &dir.path().join("own"), 1, &[])?.members.remove(0);
+    own.stop()?;
+
+    own.setup.initial_cluster += &format!(",stale={}", etcd.members[0].setup.peer_url);
+    own.spawn_again()?;
+    own.wait_for_log("another store runs at an address of this cluster", LIMIT)?;
+    ensure!(own.caller()?.put("a", b"1").is_err());
     Ok(())
 }
 

@@ -192,7 +192,7 @@ pub struct MembersResponse {
     #[prost(bool, tag = "9")]
     pub has_removed_caller: bool,
     #[prost(bool, tag = "10")]
-    pub serves_clients: bool,
+    pub holds_back: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaseRequest {

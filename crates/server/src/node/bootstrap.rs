@@ -234,36 +234,41 @@ pub(super) fn refuse_the_wrong_directory(
     let urls: BTreeSet<&String> = named.collect();
     let is_named =
         |member: &&Member| member.name == config.name || member.peer_urls.iter().any(|url| urls.contains(url));
-    let Some(other) = members.iter().find(is_named).filter(|other| other.id != own) else {
-        return refuse_a_foreign_copy(members, dir, config);
-    };
-    if members.iter().filter(|member| member.id == own).any(|member| is_named(&member)) {
+    if members.iter().find(is_named).is_none_or(|named| named.id == own) {
+        return refuse_a_foreign_copy(members, config);
+    }
+
+    let owner = members.iter().find(|member| member.id == own);
+    if owner.as_ref().is_some_and(is_named) {
         return Ok(());
     }
-    Err(another_members(&other.name, dir, config))
+    let name = match owner {
+        Some(owner) if owner.name.is_empty() => owner.peer_urls.join(","),
+        Some(owner) => owner.name.clone(),
+        None => dir.identity().name.clone(),
+    };
+    Err(refuse_directory(&format!("the store of another member ({name})"), config))
 }
 
 /// Rejects a directory that was restored for a single member, and copied to members of another cluster.
-fn refuse_a_foreign_copy(members: &[Member], dir: &DataDir, config: &Config) -> Result<(), Fatal> {
+fn refuse_a_foreign_copy(members: &[Member], config: &Config) -> Result<(), Fatal> {
     let names: BTreeSet<&str> = config.initial_cluster.iter().map(|(name, _)| name.as_str()).collect();
     let never_served = members.iter().all(|member| member.client_urls.is_empty());
     let alone = members.len() == 1 && names.len() > 1 && never_served;
-    if alone && !config.force_new_cluster { Err(another_members("", dir, config)) } else { Ok(()) }
+    if alone && !config.force_new_cluster {
+        return Err(refuse_directory("a store that was restored as a single-member cluster", config));
+    }
+    Ok(())
 }
 
-fn another_members(other: &str, dir: &DataDir, config: &Config) -> Fatal {
+fn refuse_directory(content: &str, config: &Config) -> Fatal {
     let all: Vec<String> = config.initial_cluster.iter().map(|(name, url)| format!("{name}={url}")).collect();
-    let whose = if other.is_empty() {
-        "a store that was restored as a single-member cluster".to_owned()
-    } else {
-        format!("the store of another member ({})", dir.identity().name)
-    };
     Fatal::Other(format!(
-        "{} contains {whose}, but this member is {}. Nothing was changed. A restored directory is valid for one \
-         member only: copies would have the same member ID. Restore the same snapshot file separately for each \
-         member: eyrie utl snapshot restore SNAPSHOT --name {} --initial-cluster {} --initial-cluster-token {} \
-         --initial-advertise-peer-urls {} --data-dir NEW",
-        dir.path().display(),
+        "{} contains {content}, but this member is {}. Nothing was changed. Check --name and --data-dir. If you have \
+         copied one restored directory to all members: copies would have the same member ID. Restore the same snapshot \
+         file separately for each member: eyrie utl snapshot restore SNAPSHOT --name {} --initial-cluster {} \
+         --initial-cluster-token {} --initial-advertise-peer-urls {} --data-dir NEW",
+        config.data_dir.display(),
         config.name,
         config.name,
         all.join(","),

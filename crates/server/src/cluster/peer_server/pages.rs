@@ -10,6 +10,11 @@ use crate::telemetry::version::page as page_of_versions;
 /// Responds to every request that is not a gRPC call of a peer.
 pub(super) fn respond<B>(service: &PeerService, request: &Request<B>) -> Response<Body> {
     let path = request.uri().path();
+    // etcd's members name themselves in their calls
+    if let Some(urls) = request.headers().get("x-peerurls").and_then(|urls| urls.to_str().ok()) {
+        service.shared.rival.note_rejected(&urls.split(',').map(str::to_owned).collect::<Vec<_>>());
+    }
+
     let mut response = match path {
         "/members" => page(StatusCode::OK, "application/json", members(service)),
         "/version" => page(StatusCode::OK, "application/json", version(service)),

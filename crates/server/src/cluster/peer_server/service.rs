@@ -130,8 +130,8 @@ impl wire::peer_server::Peer for PeerService {
             roster: Some(roster::to_wire(&roster)),
             applied: self.store.applied(),
             has_removed_caller,
-            serves_clients: self.shared.lifecycle.phase() == crate::lifecycle::Phase::Serving
-                && !self.shared.rival.is_seen(),
+            holds_back: self.shared.lifecycle.phase() != crate::lifecycle::Phase::Serving
+                || self.shared.rival.is_seen(),
         }))
     }
 

@@ -62,7 +62,7 @@ pub(crate) async fn watch_callers(shared: &MemberState) {
     let end = Instant::now() + CALLERS_WATCHED_FOR;
     while Instant::now() < end && !shared.rival.is_seen() {
         let urls = std::mem::take(&mut *shared.rival.callers.lock());
-        look_at(shared, urls, |answer| answer.leader != 0 && answer.serves_clients).await;
+        look_at(shared, urls, |answer| answer.leader != 0 && !answer.holds_back).await;
         tokio::time::sleep(CALLERS_PAUSE).await;
     }
 }
