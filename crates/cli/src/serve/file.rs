@@ -11,6 +11,13 @@ type KeyOfFlag = (&'static str, &'static str);
 /// Keys that are spelled differently from their flags.
 const OTHER_NAMES: [KeyOfFlag; 1] = [("experimental-snapshot-catch-up-entries", "snapshot-catchup-entries")];
 
+/// Fields of etcd's Go structure that its file can set too. They restrict access, so they must not be ignored.
+const GO_FIELDS: [(&str, &str); 3] = [
+    ("clienttlsinfo", "client-transport-security"),
+    ("peertlsinfo", "peer-transport-security"),
+    ("hostwhitelist", "host-whitelist"),
+];
+
 /// The nested maps, and the flag for each of their keys. A dot leads to a map inside.
 const MAPS: [(&str, &[KeyOfFlag]); 4] = [
     (
@@ -91,7 +98,8 @@ pub(super) fn read(path: &str, text: &str) -> Result<FlagValues, String> {
             settings.extend(Setting::read(path, flag, key.clone(), &value)?);
         } else {
             let names = flags::all().map(|flag| flag.name).chain(MAPS.iter().map(|(name, _)| *name));
-            unknown(&mut given, path, &key, flags::misspelt(&key, names))?;
+            let field = GO_FIELDS.iter().find(|(field, _)| *field == key).map(|(_, name)| *name);
+            unknown(&mut given, path, &key, field.or_else(|| flags::misspelt(&key, names)))?;
         }
     }
 

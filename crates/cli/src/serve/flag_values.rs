@@ -192,6 +192,7 @@ fn arguments(args: &[String]) -> Result<FlagValues, Stop> {
             (None, Kind::Bool) => "true".to_string(),
             (None, _) => args.next().cloned().ok_or_else(|| Stop::Usage(format!("flag needs an argument: -{name}")))?,
         };
+        let value = respell(flag, value);
         values::check(flag.kind, &value).map_err(|why| {
             Stop::Usage(match flag.kind {
                 Kind::Bool => format!("invalid boolean value {value:?} for -{name}: {why}"),
@@ -219,6 +220,7 @@ fn environment(given: &mut FlagValues, variables: &[(String, String)]) -> Result
     for (flag, name, value) in found {
         usable(flag, value)
             .map_err(|why| Stop::Verify(format!("invalid value {} for {name}: {why}", shown(flag, value))))?;
+        let value = &respell(flag, value.clone());
         values::check(flag.kind, value).map_err(|why| {
             Stop::Verify(match flag.kind {
                 Kind::OneOf(_) if verified_later(flag.name) => later_words(flag.name, value),
@@ -243,12 +245,25 @@ fn shown(flag: &Flag, value: &str) -> String {
 
 /// Sets one value from a configuration file.
 pub(super) fn from_file(given: &mut FlagValues, flag: &'static Flag, key: &str, value: String) -> Result<(), String> {
+    let value = respell(flag, value);
     values::check(flag.kind, &value).map_err(|why| match flag.kind {
         Kind::OneOf(_) if verified_later(flag.name) => later_words(flag.name, &value),
         _ => format!("invalid value {value:?} for key {key}: {why}{}", choices(flag.kind)),
     })?;
     flag.check_paths(&value).map_err(|why| format!("invalid value {value:?} for key {key}: {why}"))?;
     given.set(flag, value)
+}
+
+/// The usual form of a value that etcd also accepts in another one.
+fn respell(flag: &Flag, value: String) -> String {
+    match flag.kind {
+        _ if flag.name == "log-level" && value.is_empty() => "info".to_owned(),
+        _ if flag.name == "log-level" && value.bytes().all(|byte| byte.is_ascii_uppercase()) => value.to_lowercase(),
+        Kind::Int | Kind::Uint if value.starts_with("0x") => {
+            eyrie_text::integer(&value).map_or(value, |number| number.to_string())
+        }
+        _ => value,
+    }
 }
 
 /// Flags whose values etcd checks only during verification, with other error messages.

@@ -61,6 +61,13 @@ pub(crate) fn run(program: &str, args: Vec<OsString>) -> i32 {
     if is_default_dir {
         log::warn!("'data-dir' was empty; using default", "data-dir" = config.data_dir);
     }
+    let has_unit = given.get("auto-compaction-retention").is_some_and(|text| text.contains(char::is_alphabetic));
+    if has_unit && given.get("auto-compaction-mode") == Some("revision") {
+        log::warn!(
+            "history is never compacted: as in etcd, --auto-compaction-mode=revision needs a number of revisions. For a \
+             duration, set --auto-compaction-mode=periodic"
+        );
+    }
     let backup_config = given.get("backup-config-file").filter(|file| !file.is_empty());
     if backup_config.is_some() && !config.auto_membership {
         log::warn!("--backup-config-file has no effect without --auto-membership");

@@ -299,11 +299,10 @@ fn auto_compaction(given: &FlagValues) -> Result<AutoCompaction, String> {
         Ok(count) if count < 0 => Err(wrong(format!("--auto-compaction-retention={text} is negative"))),
         Ok(count) if revision => Ok(AutoCompaction::Revision(count)),
         Ok(hours) => Ok(AutoCompaction::Periodic(Duration::from_secs((hours as u64).saturating_mul(3600)))),
-        Err(_) if revision => Err(wrong(format!(
-            "--auto-compaction-retention={text} is not a number of revisions, as --auto-compaction-mode=revision requires"
-        ))),
         Err(_) => match values::duration(text).map_err(wrong)? {
             Duration::ZERO => Ok(AutoCompaction::Off),
+            // etcd takes its nanoseconds for a number of revisions, which no store reaches
+            _ if revision => Ok(AutoCompaction::Off),
             time => Ok(AutoCompaction::Periodic(time)),
         },
     }

@@ -254,6 +254,14 @@ fn syntax_is_that_of_gos_flags() {
 }
 
 #[test]
+fn other_spellings_that_etcd_starts_on_are_accepted() {
+    assert_eq!(read("--log-level INFO", &[], "").unwrap().get("log-level"), Some("info"));
+    assert_eq!(read("", &[("ETCD_LOG_LEVEL", "WARN")], "").unwrap().get("log-level"), Some("warn"));
+    assert_eq!(read("--log-level=", &[], "").unwrap().get("log-level"), Some("info"));
+    assert_eq!(read("--quota-backend-bytes=0x100", &[], "").unwrap().get("quota-backend-bytes"), Some("256"));
+}
+
+#[test]
 fn variables_yield_to_nothing_and_conflict_with_flags() {
     let conflict = read("--name a", &[("ETCD_NAME", "a")], "");
     assert_eq!(conflict, Err(Stop::Conflict("ETCD_NAME".into())));
@@ -321,7 +329,7 @@ fn retention_is_read_as_its_mode_says() {
         retention("--auto-compaction-mode revision --auto-compaction-retention 5"),
         Ok(AutoCompaction::Revision(5))
     );
-    assert!(retention("--auto-compaction-mode revision --auto-compaction-retention 5h").is_err());
+    assert_eq!(retention("--auto-compaction-mode revision --auto-compaction-retention 5h"), Ok(AutoCompaction::Off));
     assert!(retention("--auto-compaction-retention -1").is_err());
 }
 
@@ -452,6 +460,7 @@ fn a_wrong_file_is_named_with_what_is_wrong() {
         refused("snapshot-count: many"),
         "etcd.yaml: invalid value \"many\" for key snapshot-count: parse error"
     );
+    assert!(refused("ClientTLSInfo: {CRLFile: x}").ends_with("did you mean client-transport-security?"));
     assert!(refused("a: b: c").starts_with("etcd.yaml: "));
     assert_eq!(refused("[1]"), "etcd.yaml: the file must be a map of flag names to values");
     let gone = read("--config-file /gone", &[], "").unwrap_err();
