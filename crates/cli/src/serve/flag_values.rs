@@ -258,9 +258,9 @@ pub(super) fn from_file(given: &mut FlagValues, flag: &'static Flag, key: &str, 
 fn respell(flag: &Flag, value: String) -> String {
     match flag.kind {
         _ if flag.name == "log-level" && value.is_empty() => "info".to_owned(),
-        _ if flag.name == "log-level" && value.bytes().all(|byte| byte.is_ascii_uppercase()) => value.to_lowercase(),
-        Kind::Int | Kind::Uint if value.starts_with("0x") => {
-            eyrie_text::integer(&value).map_or(value, |number| number.to_string())
+        _ if flag.name == "log-level" => value.to_lowercase(),
+        Kind::Int | Kind::Uint if value.to_lowercase().starts_with("0x") => {
+            eyrie_text::integer(&value.to_lowercase()).map_or(value, |number| number.to_string())
         }
         _ => value,
     }

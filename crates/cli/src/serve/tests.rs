@@ -256,7 +256,7 @@ fn syntax_is_that_of_gos_flags() {
 #[test]
 fn other_spellings_that_etcd_starts_on_are_accepted() {
     assert_eq!(read("--log-level INFO", &[], "").unwrap().get("log-level"), Some("info"));
-    assert_eq!(read("", &[("ETCD_LOG_LEVEL", "WARN")], "").unwrap().get("log-level"), Some("warn"));
+    assert_eq!(read("", &[("ETCD_LOG_LEVEL", "Warn")], "").unwrap().get("log-level"), Some("warn"));
     assert_eq!(read("--log-level=", &[], "").unwrap().get("log-level"), Some("info"));
     assert_eq!(read("--quota-backend-bytes=0x100", &[], "").unwrap().get("quota-backend-bytes"), Some("256"));
 }

@@ -80,7 +80,7 @@ async fn look_at(shared: &MemberState, urls: BTreeSet<String>, counts: fn(&Membe
             "another store runs at an address of this cluster, so this member does not serve; no data was changed. See \
              which one has your data: etcdctl --endpoints=ONE_MEMBER get --prefix --keys-only --consistency=s \"\". Stop \
              the members of the other one, move their data directories away, and restart those of yours that show this \
-             line. If the address no longer belongs to this cluster, remove it from --initial-cluster, or correct it with \
+             line. If the address is listed, but no longer belongs to this cluster, remove it from --initial-cluster, or correct it with \
              etcdctl member update",
             "peer-url" = &url,
             "its-cluster-id" = &format!("{:x}", cluster),
