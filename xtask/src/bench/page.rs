@@ -97,12 +97,15 @@ mod tests {
     }
 
     #[test]
-    fn all_results_in_the_manual_are_of_one_build() {
+    fn all_results_of_the_store_are_of_one_build_and_all_others_name_theirs() {
         let page = fs::read_to_string(shell::root().join(PAGE)).unwrap();
         let build_of = |block: &Block| {
             page[block.results.clone()].trim().lines().next()?.split_once("`, with ").map(|(_, build)| build)
         };
-        let builds: Vec<_> = find_blocks(&page).unwrap().iter().map(build_of).collect();
-        assert!(builds[0].is_some() && builds.iter().all(|build| *build == builds[0]), "{builds:#?}");
+        let (blocks, store_end) = (find_blocks(&page).unwrap(), page.find("\n## The backup").unwrap());
+        assert!(blocks.iter().all(|block| build_of(block).is_some()));
+
+        let builds: Vec<_> = blocks.iter().filter(|block| block.results.end < store_end).map(build_of).collect();
+        assert!(builds.iter().all(|build| *build == builds[0]), "{builds:#?}");
     }
 }
