@@ -163,6 +163,9 @@ paths:
         - $ref: "#/components/parameters/timeline"
         - $ref: "#/components/parameters/as"
         - $ref: "#/components/parameters/replace"
+        - $ref: "#/components/parameters/undo_from"
+        - $ref: "#/components/parameters/undo_to"
+        - $ref: "#/components/parameters/inserts"
       responses:
         "200": {description: OK, content: {application/json: {schema: {$ref: "#/components/schemas/Offer"}}}}
         default: {$ref: "#/components/responses/Problem"}
@@ -219,11 +222,14 @@ components:
     findings: {name: findings, in: query, schema: {type: boolean}, description: "With false, the last sample without a new diagnosis"}
     period: {name: period, in: query, schema: {enum: [hour, day, month, year]}, description: "By default the shortest with all samples, at most a month"}
     action: {name: action, in: query, required: true, schema: {$ref: "#/components/schemas/ActionName"}}
-    name: {name: name, in: query, schema: {type: string}, description: "For `take-back`: the collection, as database.name"}
+    name: {name: name, in: query, schema: {type: string}, description: "For `take-back` and `undo`: the collection, as database.name"}
     restore_at: {name: at, in: query, schema: {type: string}, description: "Its point in time, as `at` of `/point`; by default the one before its last drop"}
     revision: {name: revision, in: query, schema: {type: integer}, description: "Instead of `at`: a revision, with the writes up to the next one"}
     as: {name: as, in: query, schema: {type: string}, description: "Another name for it"}
     replace: {name: replace, in: query, schema: {type: boolean}, description: "Replaces an existing collection, which is kept under another name"}
+    undo_from: {name: from, in: query, schema: {type: string}, description: "For `undo`: the first time of the period"}
+    undo_to: {name: to, in: query, schema: {type: string}, description: "Its last time; without a fraction, the whole second is included"}
+    inserts: {name: inserts, in: query, schema: {type: boolean}, description: "Also removes the rows that were added in the period"}
     plan: {name: plan, in: query, required: true, schema: {type: string}, description: "The ID of a plan"}
   schemas:
     Problem:
@@ -653,7 +659,7 @@ components:
         stored_bytes: {type: [integer, "null"], description: The last sample}
         growth_bytes: {type: [integer, "null"], description: The change of the stored size while it was measured}
         partial: {type: boolean, description: "A part of it was not measured, or a figure was unknown"}
-    ActionName: {enum: [take-back, heal, drill]}
+    ActionName: {enum: [take-back, heal, drill, undo]}
     ActionsSummary:
       type: object
       required: [running, version]

@@ -141,6 +141,28 @@ const takeBackBeside = () =>
 const takeBackInPlace = () =>
   takeBackDeleted(() => page.getByRole("checkbox", { name: /^Replace/ }).check(), "replaces default.birds");
 
+/** 250 rows of the collection birds were deleted, and 10 of them were written again. */
+async function undo() {
+  await page.goto(`${url}/#timeline`);
+  const event = page.getByRole("row", { name: /250 rows deleted/ });
+  await event.getByRole("button", { name: "Undo rows deleted in default.birds" }).click();
+  page.setDefaultTimeout(90000);
+  await sees("240 get their earlier values back", "dialog");
+  await inspect("undo-plan");
+
+  await page.getByRole("textbox", { name: "From" }).fill("<img src=x>");
+  await press("Plan again");
+  await sees("use a time such as", "dialog");
+  await press("Back");
+
+  await event.getByRole("button", { name: "Undo rows deleted in default.birds" }).click();
+  await press("Undo them");
+  await sees(/(succeeded|incomplete|failed|refused) Undo writes in default.birds/);
+  assert.equal((await runs())[0].state, "succeeded", JSON.stringify((await runs())[0]));
+  await sees("240 have their earlier values back");
+  await inspect("undo-result");
+}
+
 /** The jobs that write to the archive or delete from it. */
 async function changeArchive() {
   await press("Run full");
@@ -150,7 +172,7 @@ async function changeArchive() {
   await page.getByRole("row", { name: /^expire .* ok / }).waitFor();
 }
 
-const STEPS = { drill, charts, heal, takeBack, takeBackBeside, takeBackInPlace, changeArchive };
+const STEPS = { drill, charts, heal, takeBack, takeBackBeside, takeBackInPlace, undo, changeArchive };
 
 session(
   url,

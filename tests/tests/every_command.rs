@@ -106,6 +106,7 @@ json     backup diff --config {dir}/eyrie.yaml --to live
 goes-on  backup open --config {dir}/eyrie.yaml --listen-etcd 127.0.0.1:0
 json     backup verify --config {dir}/eyrie.yaml
 json     backup heal --config {dir}/eyrie.yaml
+fails    backup undo --config {dir}/eyrie.yaml --collection absent --from 2026-01-01T00:00:00Z --to 2026-01-01T00:00:01Z
 json     backup usage --config {dir}/eyrie.yaml
 json     backup copy --config {dir}/eyrie.yaml --to {dir}/replica
 json     backup keys list --config {dir}/eyrie.yaml

@@ -16,5 +16,6 @@ mod segment_faults;
 mod small_queue;
 mod sweep;
 mod transcripts;
+mod undo;
 mod woodpecker;
 mod woodpecker_peer;

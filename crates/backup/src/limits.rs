@@ -516,3 +516,24 @@ pub(crate) const RECORDS_AT_ONCE: usize = 2048;
 
 /// A reader whose pin is further behind than this many records follows the checkpoints back to it.
 pub(crate) const PIN_BEHIND_MAX: u64 = 1024;
+
+/// The rows in one request of an undo. Milvus needs about a tenth of a second for them, which adds to the race.
+pub const UNDO_BATCH_ROWS: usize = 4000;
+/// The same if Milvus calls a model for each row: the smallest limit of its providers.
+pub const UNDO_BATCH_ROWS_WITH_MODEL: usize = 30;
+/// The bytes in one request of an undo; Milvus accepts 64 MiB.
+pub const UNDO_BATCH_LEN: usize = 4 << 20;
+/// The bytes of rows that an undo assembles from the column groups of a segment at once.
+pub const UNDO_WINDOW_LEN: u64 = 16 << 20;
+/// The pause between two readings of the catalog during an undo.
+pub const UNDO_POLL: Duration = Duration::from_millis(100);
+/// An undo pauses while the row log lacks one of its own writes that is older than this. It bounds the race.
+pub const UNDO_LAG_MAX: Duration = Duration::from_secs(3);
+/// It also pauses while the row log has not advanced for this long. An idle one does every [`ROWS_IDLE_MARK_EVERY`].
+pub const UNDO_SILENCE_MAX: Duration = Duration::from_secs(7);
+/// How long an undo waits for a row log that does not advance.
+pub const UNDO_WAIT_MAX: Duration = Duration::from_secs(30);
+/// Rounds of an undo. Each after the first repairs the keys that the application wrote during the one before.
+pub const UNDO_ROUNDS_MAX: u32 = 20;
+/// How long after it was sent Milvus may still execute a request of a killed undo.
+pub const UNDO_REQUEST_AGE_MAX_MS: i64 = 60_000;

@@ -22,7 +22,7 @@ const SHARED_FLAGS: [&str; 9] = [
     "--recipient",
 ];
 /// The commands on an archive that messages propose, except those that start a backup or a copy.
-const VERBS: [&str; 13] = [
+const VERBS: [&str; 14] = [
     "acknowledge",
     "check",
     "drill",
@@ -35,6 +35,7 @@ const VERBS: [&str; 13] = [
     "rebuild",
     "restore",
     "show",
+    "undo",
     "verify",
 ];
 

@@ -11,6 +11,7 @@ const WORDS = {
   "take-back": ["Take back a collection", "Take it back"],
   heal: ["Heal Milvus's bucket", "Copy the files back"],
   drill: ["Run a drill", "Start the drill"],
+  undo: ["Undo deletes and overwrites", "Undo them"],
 };
 /** @type {Record<Api["Run"]["state"], string>} */
 const LEVELS = {
@@ -111,11 +112,36 @@ export function takeBack(name, point) {
   ]);
 }
 
+/** The column of an event table that offers an undo. */
+export const undoColumn = { title: "Action", show: undoButton };
+
+/** @param {Api["Event"]} event */
+function undoButton({ kind, action, collection, at_ms, before_time }) {
+  if (kind !== "rows" || !collection || !before_time || !["deleted", "upserted"].includes(action)) return null;
+  return button("Undo", () => undo(collection.name, at_ms), `Undo rows ${action} in ${collection.name}`);
+}
+
+/** Plans the undo of the second of an event. @param {string} name @param {number} at_ms */
+function undo(name, at_ms) {
+  const timeField = (/** @type {string} */ label, /** @type {string} */ name, /** @type {number} */ ms) =>
+    h("label", {}, label, h("input", { name, value: new Date(ms).toISOString(), required: true }));
+  const inserts = h("input", { type: "checkbox", name: "inserts", value: "true" });
+  plan("undo", { name }, [
+    note("The period is the second of this event. Widen it if the mistake took longer."),
+    timeField("From (--from)", "from", at_ms),
+    timeField("To (--to)", "to", at_ms - (at_ms % 1000) + 999),
+    h("label", { class: "check" }, inserts, "Also remove the rows that were added (--inserts)"),
+  ]);
+}
+
 /** The buttons that plan actions, and what the others need. @param {Api["Actions"]} found */
 export function buttons({ actions }) {
-  // a collection is chosen on its page
-  const begin = (/** @type {Api["ActionName"]} */ name) =>
-    name === "take-back" ? location.assign(address.to("milvus")) : plan(name);
+  const begin = (/** @type {Api["ActionName"]} */ name) => {
+    // a collection and an event are chosen on their pages
+    if (name === "take-back") location.assign(address.to("milvus"));
+    else if (name === "undo") location.assign(address.to("timeline", { kind: "rows" }));
+    else plan(name);
+  };
   return [
     row(actions.map(({ name, needs }) => !needs && button(WORDS[name][0], () => begin(name)))),
     actions.map(({ name, needs }) => needs && note(prose(`${WORDS[name][0]}: first ${needs}.`))),

@@ -13,7 +13,8 @@
 //!               Transform        (changes on restore)    ◀───────┘
 //! ```
 //!
-//! `logical` implements the format of milvus-backup, `binlog` the format of log files, `wal` the messages of the queue.
+//! `logical` implements the format of milvus-backup, `binlog` the format of log files, `wal` the messages of the queue,
+//! `undo` the decisions and requests that take back a period of writes.
 //!
 //! This crate is pure: it does no I/O, reads no clock and never deletes anything.
 
@@ -27,7 +28,7 @@ pub mod restore_names;
 
 pub use data::documents::SnapshotPart;
 pub use data::object::{ObjectClass, ObjectName, ObjectRoot};
-pub use data::{binlog, logical, object, salvage, wal};
+pub use data::{binlog, logical, object, salvage, undo, wal};
 pub use error::{Error, ErrorKind};
 pub use metadata::catalog::Catalog;
 pub use metadata::consistency::{ConsistencyCheck, Verdict};

@@ -38,7 +38,7 @@ fn the_buttons_of_the_console_bring_back_the_rows_of_a_real_milvus_and_plans_nam
 }
 
 /// Runs these steps of `actions.js` in a browser.
-fn press(machine: &Machine, steps: &str) -> Result<()> {
+pub(super) fn press(machine: &Machine, steps: &str) -> Result<()> {
     let (modules, script) = (peers::browser_tools()?.join("node_modules"), source_dir().join("browser/actions.js"));
     let arguments = format!("http://127.0.0.1:9280 \"$(cat eyrie/console-token)\" {steps}");
     machine.run(&format!("NODE_PATH='{}' node '{}' {arguments}", modules.display(), script.display())).map(drop)

@@ -26,6 +26,7 @@ mod take;
 mod trace;
 mod transfer;
 mod turns;
+mod undo;
 mod usage;
 mod wire;
 mod words;
@@ -58,6 +59,7 @@ cargo xtask bench [options]
                   with --resume after it, only those that have no results of this build
   collection --help
                   instead: one collection from the archive into a real Milvus, beside its own import
+  undo --help     instead: the undo of a delete in a real Milvus, beside the restore of its collection
   mirror --help   instead: a folder to an S3 server, beside rclone
   logical --help  instead: logical backups of a real Milvus, beside a plain parallel copy
   open --help     instead: a Milvus on an opened point in time, beside a restore
@@ -92,6 +94,7 @@ pub(crate) fn main(args: &[String]) -> Result<()> {
     if let Some((first, rest)) = args.split_first() {
         match first.as_str() {
             "--markdown" => return page::main(rest),
+            "undo" => return undo::main(rest),
             "collection" => return collection::main(rest),
             "mirror" => return mirror::main(rest),
             "open" => return open::main(rest),

@@ -259,6 +259,18 @@ impl Unary for crate::milvus::SearchRequest {
     const PATH: &'static str = "/milvus.proto.milvus.MilvusService/Search";
     type Response = crate::milvus::SearchResults;
 }
+impl Unary for crate::milvus::InsertRequest {
+    const PATH: &'static str = "/milvus.proto.milvus.MilvusService/Insert";
+    type Response = crate::milvus::MutationResult;
+}
+impl Unary for crate::milvus::UpsertRequest {
+    const PATH: &'static str = "/milvus.proto.milvus.MilvusService/Upsert";
+    type Response = crate::milvus::MutationResult;
+}
+impl Unary for crate::milvus::DeleteRequest {
+    const PATH: &'static str = "/milvus.proto.milvus.MilvusService/Delete";
+    type Response = crate::milvus::MutationResult;
+}
 impl Unary for crate::milvus::ShowPartitionsRequest {
     const PATH: &'static str = "/milvus.proto.milvus.MilvusService/ShowPartitions";
     type Response = crate::milvus::ShowPartitionsResponse;

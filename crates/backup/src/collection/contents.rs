@@ -26,7 +26,7 @@ use crate::wording::plural;
 use crate::{Error, ErrorKind, Result};
 
 /// The versions of each log in the index, by its name below any root.
-type ArchivedLogs = BTreeMap<ObjectName, Vec<Entry>>;
+pub(super) type ArchivedLogs = BTreeMap<ObjectName, Vec<Entry>>;
 
 /// A collection with the files that it needs.
 #[derive(Debug)]
@@ -48,14 +48,27 @@ impl Reader<'_> {
         reporter: &Reporter,
     ) -> Result<Vec<Contents>> {
         reporter.step("checking the binlogs in the archive");
+        let reading = self.read_index().await?;
+        let ids = collections.iter().map(|collection| collection.archived.backup.collection_id).collect();
+        self.find_binlogs_in(&reading, &archived_logs(&reading, &ids), collections).await
+    }
+
+    pub(super) async fn read_index(&mut self) -> Result<Reading> {
         let reading = rebuild::read(&self.archive.bucket, &self.catalog, None, &self.archive.identities).await?;
         self.notes.extend(reading.description());
-        let ids = collections.iter().map(|collection| collection.archived.backup.collection_id).collect();
-        let logs = archived_logs(&reading, &ids);
+        Ok(reading)
+    }
 
+    /// Like [`Reader::find_binlogs`], with an index that was read.
+    pub(super) async fn find_binlogs_in(
+        &mut self,
+        reading: &Reading,
+        logs: &ArchivedLogs,
+        collections: Vec<CollectionAtPoint>,
+    ) -> Result<Vec<Contents>> {
         let mut all = Vec::new();
         for mut at_point in collections {
-            let intact = self.intact_binlogs(&at_point, &reading, &logs).await?;
+            let intact = self.intact_binlogs(&at_point, reading, logs).await?;
             let find = |name: &ObjectName| intact.get(name).map(|entry| (entry.source.to_string(), entry.len));
             let removed = remove_incomplete(&mut at_point.archived.backup, &at_point.version, &find);
             if removed != Removed::default() {
@@ -93,12 +106,9 @@ impl Reader<'_> {
         reading: &Reading,
         logs: &'i ArchivedLogs,
     ) -> Result<BTreeMap<ObjectName, &'i Entry>> {
-        let CollectionAtPoint { timeline, revision, .. } = *collection;
         let names = collection.archived.backup.segments().flat_map(log_names);
         let listed = names.filter_map(|(name, _)| {
-            let is_of_revision =
-                |entry: &&Entry| entry.uses.iter().any(|range| range.meets(timeline, revision, revision));
-            let entry = logs.get(&name)?.iter().max_by_key(is_of_revision)?;
+            let entry = find_log(logs, &name, collection)?;
             let is_usable = entry.len > 0
                 && collection.sizes.get(&name).is_none_or(|len| *len == entry.len)
                 && !self.catalog.is_damaged(&entry.stored.path)
@@ -233,7 +243,14 @@ impl Contents {
     }
 }
 
-fn archived_logs(reading: &Reading, collections: &BTreeSet<i64>) -> ArchivedLogs {
+/// The version of a log that a collection has at its point in time.
+pub(super) fn find_log<'l>(logs: &'l ArchivedLogs, name: &ObjectName, of: &CollectionAtPoint) -> Option<&'l Entry> {
+    let is_of_revision =
+        |entry: &&Entry| entry.uses.iter().any(|range| range.meets(of.timeline, of.revision, of.revision));
+    logs.get(name)?.iter().max_by_key(is_of_revision)
+}
+
+pub(super) fn archived_logs(reading: &Reading, collections: &BTreeSet<i64>) -> ArchivedLogs {
     let mut logs = ArchivedLogs::new();
     for entry in reading.index.entries() {
         let path = entry.source.as_str();

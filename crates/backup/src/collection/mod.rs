@@ -10,6 +10,7 @@
 //! prepare    what Milvus has under these names ─▶ plan
 //! execute    binlogs to Milvus's bucket ─▶ import under a temporary name ─▶ count, load, search ─▶ name and aliases
 //! export     binlogs and metadata files to a bucket
+//! undo       only the rows that a period has changed, through Milvus's API
 //! ```
 //!
 //! [`prepare`] changes nothing. [`PreparedCollections::run`] can be interrupted at any point; the same request
@@ -32,6 +33,7 @@ mod metadata;
 mod point;
 mod prepare;
 mod text;
+pub mod undo;
 mod unflushed;
 
 use std::path::PathBuf;

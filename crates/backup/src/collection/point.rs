@@ -389,7 +389,11 @@ impl<'a> Reader<'a> {
         Ok(None)
     }
 
-    async fn keys(&mut self, at: PointInTime, timeline: Option<TimelineId>) -> Result<(TimelineId, KeySpace)> {
+    pub(super) async fn keys(
+        &mut self,
+        at: PointInTime,
+        timeline: Option<TimelineId>,
+    ) -> Result<(TimelineId, KeySpace)> {
         let mut detour = Detour::new(
             self.archive,
             self.catalog.clone(),

@@ -13,7 +13,7 @@ use super::metadata::CollectionAtPoint;
 use super::point::{Reader, Wanted, parse_name};
 use super::text::{check_name, refusal};
 use super::{CollectionPlan, CollectionRequest, PlannedCollection, RestorePoint, Selection, TargetAction};
-use crate::config::Config;
+use crate::config::{Config, MilvusSection};
 use crate::findings::{CollectionWarning, PartitionSwap, Remedy, Warning};
 use crate::render::Renderer;
 use crate::repository::{Archive, RequestedPoint};
@@ -105,16 +105,23 @@ async fn connect(config: &Config, request: &CollectionRequest) -> Result<Running
         return Err(Error::new(ErrorKind::Config, "Milvus imports from its own bucket, but that is not configured")
             .advise("add the section `milvus` with `bucket` and `address`; or add --bucket and --milvus-address"));
     };
-    if section.address.is_none() {
-        return Err(Error::new(ErrorKind::Config, "the address of Milvus is not configured")
-            .advise("set `milvus.address`, or add --milvus-address HOST:PORT"));
-    }
+    require_address(config)?;
     let local_path = request.local_path.as_deref();
     let connected =
         RunningMilvus::connect(section.connection()?, &section.bucket, &section.root_path, local_path).await;
-    connected.map_err(|error| {
-        refusal(error).advise("check that Milvus is running, and the section `milvus`: address, user and TLS")
+    connected.map_err(refuse_connection)
+}
+
+/// The section `milvus`, if it has an address.
+pub(super) fn require_address(config: &Config) -> Result<&MilvusSection> {
+    config.milvus.as_ref().filter(|section| section.address.is_some()).ok_or_else(|| {
+        Error::new(ErrorKind::Config, "the address of Milvus is not configured")
+            .advise("set `milvus.address`, or add --milvus-address HOST:PORT")
     })
+}
+
+pub(super) fn refuse_connection(error: eyrie_milvus_backup::Error) -> Error {
+    refusal(error).advise("check that Milvus is running, and the section `milvus`: address, user and TLS")
 }
 
 fn target_name(request: &CollectionRequest, source: &CollectionName) -> Result<CollectionName> {

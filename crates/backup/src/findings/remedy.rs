@@ -1,6 +1,6 @@
 //! What the user can do after a refusal or a restore. Most are changes to the request that was made.
 
-use eyrie_archive::{MissingData, Revision};
+use eyrie_archive::{MissingData, Revision, UnixMillis};
 use eyrie_message_queue::QueueConfig;
 
 use crate::point::RequestedPoint;
@@ -66,6 +66,13 @@ pub enum Remedy {
     RenameOrReplace(String),
     /// Restore a partition as a collection of this name, or in place of the existing one.
     PlacePartition { point: RequestedPoint, other_name: String, swap: PartitionSwap },
+
+    /// Instead of an undo, restore the collection as it was at this time, under this name.
+    RestoreCopy { at_ms: UnixMillis, other_name: String },
+    /// Let an undo generate keys; or, if Milvus can do that, let it accept the old ones.
+    AllowNewKeys { may_keep_keys: bool },
+    /// Run an undo again after doing this.
+    RepeatUndo(String),
 }
 
 /// A restore of the objects that exist.

@@ -1,4 +1,4 @@
-//! Finds where the largest delete of a history began: a script deletes in batches, over several seconds.
+//! Finds the period of the largest delete or upsert of a history: a script writes in batches, over several seconds.
 
 use eyrie_archive::{TimelineId, UnixMillis};
 
@@ -8,44 +8,71 @@ use crate::limits::DELETES_PAUSE_MAX_MS;
 /// A second belongs to the largest delete only with at least this part of its rows, so that everyday deletes do not.
 const PART_OF_LARGEST: u64 = 20;
 
-/// The seconds with deletes, in the order of the history.
+/// The seconds with deletes and with upserts, in the order of the history.
 #[derive(Debug, Default)]
-pub struct Deletes(Vec<DeleteRun>);
+pub struct Deletes {
+    deletes: Vec<DeleteRun>,
+    upserts: Vec<DeleteRun>,
+}
 
-/// Deletes in one collection without a long pause.
+/// Deletes, or upserts, in one collection without a long pause.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteRun {
     /// Their timeline.
     pub timeline: TimelineId,
     /// The last time without any of them.
     pub before_ms: UnixMillis,
+    /// The end of the last second with any of them.
+    pub until_ms: UnixMillis,
     /// The name of the collection.
     pub collection: String,
-    /// The deleted rows.
+    /// Its database.
+    pub database: Option<String>,
+    /// Their rows.
     pub rows: u64,
 }
 
 impl Deletes {
-    /// Remembers an entry if it is a delete of the row log.
+    /// Remembers an entry if it is a delete or an upsert of the row log.
     pub fn add(&mut self, entry: &HistoryEntry) {
         let (Some(before_ms), Some(event)) = (entry.before_ms, entry.what.in_milvus()) else { return };
-        if entry.what.names() == ["rows", "deleted"] {
-            let (collection, rows) = (event.collection.clone().unwrap_or_default(), event.rows.unwrap_or(0));
-            self.0.push(DeleteRun { timeline: entry.at.timeline, before_ms, collection, rows: rows.unsigned_abs() });
-        }
+        let seconds = match entry.what.names() {
+            ["rows", "deleted"] => &mut self.deletes,
+            ["rows", "upserted"] => &mut self.upserts,
+            _ => return,
+        };
+        seconds.push(DeleteRun {
+            timeline: entry.at.timeline,
+            before_ms,
+            until_ms: UnixMillis(entry.at.at_ms.0 / 1000 * 1000 + 999),
+            collection: event.collection.clone().unwrap_or_default(),
+            database: event.database.clone(),
+            rows: event.rows.unwrap_or(0).unsigned_abs(),
+        });
     }
 
     /// The run that has the second with the most deleted rows.
     pub fn largest(&self) -> Option<DeleteRun> {
-        let largest = self.0.iter().max_by_key(|second| second.rows)?;
-        let is_part = |second: &&DeleteRun| {
-            (second.timeline, &second.collection) == (largest.timeline, &largest.collection)
-                && second.rows >= largest.rows / PART_OF_LARGEST
-        };
-        let seconds: Vec<&DeleteRun> = self.0.iter().filter(is_part).collect();
-
-        let mut runs = seconds.chunk_by(|one, next| next.before_ms.since(one.before_ms) <= DELETES_PAUSE_MAX_MS);
-        let run = runs.find(|run| run.contains(&largest))?;
-        Some(DeleteRun { rows: run.iter().map(|second| second.rows).sum(), ..(*run.first()?).clone() })
+        find_largest(&self.deletes)
     }
+
+    /// The same for upserts.
+    pub fn largest_upsert(&self) -> Option<DeleteRun> {
+        find_largest(&self.upserts)
+    }
+}
+
+fn find_largest(seconds: &[DeleteRun]) -> Option<DeleteRun> {
+    let largest = seconds.iter().max_by_key(|second| second.rows)?;
+    let is_part = |second: &&DeleteRun| {
+        (second.timeline, &second.database, &second.collection)
+            == (largest.timeline, &largest.database, &largest.collection)
+            && second.rows >= largest.rows / PART_OF_LARGEST
+    };
+    let seconds: Vec<&DeleteRun> = seconds.iter().filter(is_part).collect();
+
+    let mut runs = seconds.chunk_by(|one, next| next.before_ms.since(one.before_ms) <= DELETES_PAUSE_MAX_MS);
+    let run = runs.find(|run| run.contains(&largest))?;
+    let (rows, until_ms) = (run.iter().map(|second| second.rows).sum(), run.last()?.until_ms);
+    Some(DeleteRun { rows, until_ms, ..(*run.first()?).clone() })
 }

@@ -7,6 +7,7 @@ mod command_line;
 mod losses;
 mod remedies;
 mod rows;
+mod undo;
 mod warnings;
 
 use std::fmt;
@@ -38,6 +39,8 @@ pub enum Operation {
     Open,
     /// `eyrie backup export`
     Export,
+    /// `eyrie backup undo`
+    Undo,
 }
 
 /// Words the findings of one operation.
@@ -69,6 +72,7 @@ impl Operation {
             Self::Drill => "drill",
             Self::Open => "open",
             Self::Export => "export",
+            Self::Undo => "undo",
         }
     }
 }

@@ -93,6 +93,10 @@ impl Finding for Remedy {
             }
             Self::RenameOrReplace(name) => renderer.rename_or_replace(name),
             Self::PlacePartition { point, other_name, swap } => renderer.place_partition(*point, other_name, *swap),
+
+            Self::RestoreCopy { at_ms, other_name } => renderer.offer_copy(*at_ms, other_name),
+            Self::AllowNewKeys { may_keep_keys } => renderer.offer_new_keys(*may_keep_keys),
+            Self::RepeatUndo(before) => format!("{before}; then run {typed}, which continues"),
         }
     }
 }

@@ -27,6 +27,7 @@ mod restore;
 mod settings;
 mod show;
 pub(crate) mod take;
+mod undo;
 mod usage;
 mod verify;
 mod whole;
@@ -57,6 +58,7 @@ const REFUSED: i32 = 2;
     after_help = "\
 After a loss:    eyrie backup recover
 After a drop:    eyrie backup restore --collection birds --at before-drop
+After a delete:  eyrie backup undo --collection birds --from 10:42:07 --to 10:42:09
 More examples:   eyrie backup --help",
     after_long_help = "\
 Common tasks:
@@ -66,6 +68,7 @@ Common tasks:
   Show the contents:             eyrie backup show --config eyrie.yaml
   Find out what happened:        eyrie backup history --config eyrie.yaml
   Take back a collection:        eyrie backup restore --config eyrie.yaml --collection birds --at before-drop
+  Undo deletes and overwrites:   eyrie backup undo --config eyrie.yaml --collection birds --from 10:42:07 --to 10:42:09
   Run a Milvus on the past:      eyrie backup open --config eyrie.yaml --at 10:42:06
   Back up now:                   eyrie backup take --config eyrie.yaml
   Monitor the backup:            eyrie backup check --config eyrie.yaml
@@ -138,6 +141,8 @@ enum Command {
     /// Restore to a point in time: metadata to data directories or a snapshot file, objects to a bucket; or one
     /// collection into a running Milvus
     Restore(Box<restore::Restore>),
+    /// Take back the deletes and overwrites of a period in the running Milvus, and keep all later writes
+    Undo(Box<undo::Undo>),
     /// Find out what Milvus has lost, and restore it; start here after a loss
     Recover(Box<recover::Recover>),
     #[command(hide = true)]
@@ -174,6 +179,7 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
         Command::Take(_)
             | Command::Tail(_)
             | Command::Restore(_)
+            | Command::Undo(_)
             | Command::Verify(_)
             | Command::Expire(_)
             | Command::Copy(_)
@@ -215,6 +221,7 @@ pub(crate) fn run(args: Vec<OsString>) -> i32 {
             Command::Ls(ls) => ls.run().await,
             Command::Get(get) => get.run().await,
             Command::Restore(restore) => restore.run().await,
+            Command::Undo(undo) => undo.run().await,
             Command::Recover(recover) => recover.run().await,
             Command::RecoverWorker(worker) => worker.run().await,
             Command::Export(export) => export.run().await,

@@ -10,6 +10,7 @@ mod drill;
 mod heal;
 mod ledger;
 mod take_back;
+mod undo;
 
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
@@ -33,6 +34,7 @@ use tokio::sync::watch;
 pub(crate) use self::ledger::Refusal;
 use self::ledger::{Ledger, Outcome, RunState, ShownPlan};
 pub(crate) use self::take_back::TakeBack;
+pub(crate) use self::undo::Undo;
 use crate::limits::ACTION_STACK_LEN;
 use crate::server::Shared;
 
@@ -43,6 +45,7 @@ pub(crate) enum ActionKind {
     TakeBack,
     Heal,
     Drill,
+    Undo,
 }
 
 /// An action with its options.
@@ -52,6 +55,7 @@ pub(crate) enum ActionRequest {
     Heal,
     /// Without a point in time, the plan chooses one.
     Drill(Option<(TimelineId, Revision)>),
+    Undo(Undo),
 }
 
 /// What an action will do, in sentences.
@@ -81,7 +85,7 @@ pub(crate) struct Actions {
 }
 
 impl ActionKind {
-    pub(crate) const ALL: [Self; 3] = [Self::TakeBack, Self::Heal, Self::Drill];
+    pub(crate) const ALL: [Self; 4] = [Self::TakeBack, Self::Heal, Self::Drill, Self::Undo];
 
     /// What to set before the action can work.
     pub(crate) fn missing_setting(self, config: &Config) -> Option<&'static str> {
@@ -92,7 +96,7 @@ impl ActionKind {
             }
             Self::Drill => None,
             _ if config.milvus.is_none() => Some("add the section `milvus` to the configuration"),
-            Self::TakeBack if config.milvus.as_ref().is_some_and(|milvus| milvus.address.is_none()) => {
+            Self::TakeBack | Self::Undo if config.milvus.as_ref().is_some_and(|milvus| milvus.address.is_none()) => {
                 Some("set `milvus.address`")
             }
             _ => needs_key.then_some("set `console.identity`, or use `eyrie console --identity FILE`"),
@@ -190,8 +194,10 @@ async fn run_if_unchanged(shared: &Arc<Shared>, shown: &ShownPlan) -> Outcome {
         Ok(prepared) => prepared,
         Err(error) => return refuse(format!("It cannot be planned now: {}.", error.what())),
     };
+    // The counts of an undo change with each write of the application, which only takes keys out of it.
+    let has_same_words = prepared.plan == shown.plan || prepared.plan.action == ActionKind::Undo;
     match prepared.work {
-        Some(work) if prepared.plan == shown.plan && prepared.details == shown.details => {
+        Some(work) if has_same_words && prepared.details == shown.details => {
             work.await.unwrap_or_else(|error| Outcome::new(RunState::Failed, [error.to_string()]))
         }
         Some(_) => refuse("It would now do something else than was shown.".into()),
@@ -205,6 +211,7 @@ async fn prepare(shared: &Arc<Shared>, request: ActionRequest, reporter: &Report
         ActionRequest::TakeBack(_) => ActionKind::TakeBack,
         ActionRequest::Heal => ActionKind::Heal,
         ActionRequest::Drill(_) => ActionKind::Drill,
+        ActionRequest::Undo(_) => ActionKind::Undo,
     };
     if let Some(next) = kind.missing_setting(&shared.config) {
         return Err(Error::new(ErrorKind::Request, "this action is not configured").advise(next));
@@ -214,6 +221,7 @@ async fn prepare(shared: &Arc<Shared>, request: ActionRequest, reporter: &Report
         ActionRequest::TakeBack(wanted) => take_back::prepare(shared, wanted, reporter).await,
         ActionRequest::Heal => heal::prepare(shared, reporter).await,
         ActionRequest::Drill(point) => drill::prepare(&shared.config, point, reporter).await,
+        ActionRequest::Undo(wanted) => undo::prepare(shared, wanted, reporter).await,
     }?;
 
     // addresses may have secrets, and readers see the plan of a run

@@ -5,10 +5,11 @@ use axum::http::StatusCode;
 use eyrie_archive::{PointInTime, Revision};
 use eyrie_backup::agent::Job;
 use eyrie_backup::collection::RestorePoint;
+use eyrie_backup::collection::undo::{parse_end, parse_start};
 use serde_json::json;
 
 use super::{Call, Json, Problem, RouteResult};
-use crate::actions::{self, ActionKind, ActionRequest, Refusal, TakeBack};
+use crate::actions::{self, ActionKind, ActionRequest, Refusal, TakeBack, Undo};
 
 pub(super) async fn list(call: Call) -> Json {
     let describe = |kind: ActionKind| json!({"name": kind, "needs": kind.missing_setting(&call.shared.config)});
@@ -21,6 +22,7 @@ pub(super) async fn plan(call: Call) -> RouteResult {
         ActionKind::TakeBack => ActionRequest::TakeBack(take_back(&call)?),
         ActionKind::Heal => ActionRequest::Heal,
         ActionKind::Drill => ActionRequest::Drill(None),
+        ActionKind::Undo => ActionRequest::Undo(undo(&call)?),
     };
     let (id, plan) = actions::plan(&call.shared, request).await.map_err(Problem::with_own_advice)?;
     Ok(Json(json!({"id": id, "plan": plan})))
@@ -56,6 +58,16 @@ fn take_back(call: &Call) -> Result<TakeBack, Problem> {
         timeline,
         new_name: call.get("as")?,
         replace: call.get("replace")?.unwrap_or(false),
+    })
+}
+
+fn undo(call: &Call) -> Result<Undo, Problem> {
+    let missing = |name| Problem::invalid(format!("`{name}` is missing"));
+    Ok(Undo {
+        name: call.get("name")?.ok_or_else(|| missing("name"))?,
+        from_ms: call.parse("from", parse_start)?.ok_or_else(|| missing("from"))?,
+        to_ms: call.parse("to", parse_end)?.ok_or_else(|| missing("to"))?,
+        removes_inserts: call.get("inserts")?.unwrap_or(false),
     })
 }
 

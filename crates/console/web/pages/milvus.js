@@ -1,6 +1,6 @@
 // Milvus: the collections at a moment, dropped ones, and one collection with its parts and history.
 
-import { takeBack } from "../actions.js";
+import { takeBack, undoColumn } from "../actions.js";
 import * as address from "../address.js";
 import * as api from "../api.js";
 import { h } from "../dom.js";
@@ -57,7 +57,7 @@ export function open(overview) {
         "div",
         { class: "columns" },
         parts,
-        card("Its history", eventTable("History", events, "No archived event.")),
+        card("Its history", eventTable("History", events, "No archived event.", isAdmin ? [undoColumn] : [])),
       );
     });
   }

@@ -1,5 +1,6 @@
 // Timeline: the chart, the events of its period, and the chosen moment.
 
+import { undoColumn } from "../actions.js";
 import * as address from "../address.js";
 import * as api from "../api.js";
 import * as chart from "../chart.js";
@@ -47,6 +48,7 @@ const HELP =
 export function open(overview) {
   // Long because its inner functions share the state of the page.
   const [gaps, list, details] = [region(), region(), region()];
+  const isAdmin = overview.role === "admin";
   const view = new View(chart.recent(overview), (key) => pressed(key));
   const form = filters([
     field("Find", "find", "a name"),
@@ -83,7 +85,12 @@ export function open(overview) {
       listed = await api.get("/events", { ...pinned(), find, kind, offset }, signal);
       news.hidden = true;
       return [
-        eventTable("Events", listed, "No event of Milvus matches. The page Keys has the changes of other keys."),
+        eventTable(
+          "Events",
+          listed,
+          "No event of Milvus matches. The page Keys has the changes of other keys.",
+          isAdmin ? [undoColumn] : [],
+        ),
         pager(listed.more),
       ];
     });
@@ -126,7 +133,7 @@ export function open(overview) {
         view.chosen ??= found.content?.at_ms;
         view.draw();
         if (document.activeElement !== view.element) setTimeout(() => reveal(details.element));
-        return point(found, overview.role === "admin");
+        return point(found, isAdmin);
       });
     },
     live(latest) {

@@ -332,6 +332,7 @@ answers! {
     ListCredUsersResponse SelectRoleResponse SelectGrantResponse FlushAllResponse GetFlushAllStateResponse
     DescribeSnapshotResponse ExportSnapshotResponse GetExportSnapshotStateResponse RestoreExternalSnapshotResponse
     GetRestoreSnapshotStateResponse GetReplicateConfigurationResponse SearchResults RunAnalyzerResponse
+    MutationResult
 }
 
 calls! {
@@ -354,6 +355,9 @@ calls! {
     Read get_collection_statistics(GetCollectionStatisticsRequest) -> GetCollectionStatisticsResponse;
     Read query(QueryRequest) -> QueryResults;
     Read search(SearchRequest) -> SearchResults;
+    Write insert(InsertRequest) -> MutationResult;
+    Write upsert(UpsertRequest) -> MutationResult;
+    Write delete(DeleteRequest) -> MutationResult;
     Read show_partitions(ShowPartitionsRequest) -> ShowPartitionsResponse;
     Read has_partition(HasPartitionRequest) -> BoolResponse;
     Write create_partition(CreatePartitionRequest) -> Status;

@@ -6,5 +6,6 @@ pub(crate) mod http;
 pub(crate) mod milvus;
 pub(crate) mod rbac;
 pub(crate) mod rest;
+pub mod rows;
 pub(crate) mod schema;
 pub mod search;

@@ -5,4 +5,5 @@ pub(crate) mod documents;
 pub mod logical;
 pub mod object;
 pub mod salvage;
+pub mod undo;
 pub mod wal;

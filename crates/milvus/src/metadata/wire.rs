@@ -58,8 +58,7 @@ pub(crate) fn set_number(message: &[u8], number: u32, value: u64) -> Result<Vec<
             out.extend_from_slice(field.whole);
         }
     }
-    put_varint(&mut out, u64::from(number) << 3);
-    put_varint(&mut out, value);
+    put_number(&mut out, number, value);
     Ok(out)
 }
 
@@ -170,7 +169,7 @@ fn varint(rest: &mut &[u8]) -> Result<u64, Error> {
     Err(Error::new(ErrorKind::Protobuf, "number too long"))
 }
 
-fn put_varint(out: &mut Vec<u8>, mut value: u64) {
+pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
         value >>= 7;
@@ -178,7 +177,12 @@ fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-fn put_bytes(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
+pub(crate) fn put_number(out: &mut Vec<u8>, number: u32, value: u64) {
+    put_varint(out, u64::from(number) << 3);
+    put_varint(out, value);
+}
+
+pub(crate) fn put_bytes(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
     put_varint(out, u64::from(number) << 3 | 2);
     put_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
-use eyrie_archive::{PointInTime, TimelineId};
+use eyrie_archive::{PointInTime, TimelineId, UnixMillis};
 use eyrie_backup::history::{self, DeleteRun, Deletes, HistoryEntry, HistoryQuery, KeySelection, KindFilter};
 use eyrie_backup::limits::FOLLOW_EVERY;
 use eyrie_backup::repository::point_in_time::{local_time, parse_at_or_label};
@@ -159,11 +159,37 @@ impl History {
         }
     }
 
+    fn offer_undo(&self, run: &DeleteRun, writes: &str, current: TimelineId) {
+        if run.timeline != current {
+            return;
+        }
+        let database = run.database.iter().filter(|database| *database != "default");
+        let name = database.chain([&run.collection]).map(String::as_str).collect::<Vec<_>>().join(".");
+        eprintln!(
+            "\nTo undo the largest run of {writes} ({} in `{}`), and keep later writes:\n  eyrie backup undo {} \
+             --collection {} --from {} --to {}",
+            plural(run.rows, "row"),
+            eyrie_text::printable(&name),
+            self.settings.flags(&self.identity),
+            shell_word(&name),
+            UnixMillis(run.before_ms.0 + 1).to_rfc3339_millis(),
+            run.until_ms.to_rfc3339_millis()
+        );
+    }
+
     fn conclude(&self, printer: &Printer) {
         if printer.count == 0 {
             eprintln!("No change matches. The history begins at the oldest full snapshot; see `eyrie backup list`.");
         }
-        if let Some(DeleteRun { timeline, before_ms, collection, rows }) =
+        if let Some(runs) = &printer.deletes {
+            // every application upserts, so those are offered only to a user who looks for something
+            let upserts = runs.largest_upsert().filter(|_| self.collection.is_some() || !self.kind.is_empty());
+            let runs = [(runs.largest(), "deletes"), (upserts, "upserts")];
+            for (run, writes) in runs.into_iter().filter_map(|(run, writes)| Some((run?, writes))) {
+                self.offer_undo(&run, writes, printer.current);
+            }
+        }
+        if let Some(DeleteRun { timeline, before_ms, collection, rows, .. }) =
             printer.deletes.as_ref().and_then(Deletes::largest)
         {
             eprintln!(

@@ -9,6 +9,7 @@
 //! All integers are little endian. All lengths are checked against the available bytes.
 
 mod ends;
+mod lists;
 mod parquet;
 mod values;
 mod write;

@@ -17,7 +17,7 @@ use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData, ParquetMetaD
 use parquet::file::serialized_reader::SerializedPageReader;
 use parquet::schema::types::ColumnDescriptor;
 
-use super::{Column, Physical, Values};
+use super::{Column, Physical, Values, lists};
 use crate::Error;
 use crate::limits::LOG_VALUES_MAX;
 
@@ -151,6 +151,15 @@ impl Parquet {
         self.columns.iter().position(|column| column.field == Some(field))
     }
 
+    /// The same for a field that may be a list, whose ID is that of the list and not of its items.
+    pub fn position_of_any(&self, field: i64) -> Option<usize> {
+        let schema = self.metadata.file_metadata().schema_descr();
+        (0..schema.num_columns()).find(|column| {
+            let info = schema.get_column_root(*column).get_basic_info();
+            info.has_id() && i64::from(info.id()) == field
+        })
+    }
+
     /// Decodes a field of a complete column group.
     ///
     /// # Errors
@@ -212,8 +221,24 @@ impl Parquet {
     /// # Errors
     /// As [`Parquet::read_column`].
     pub fn read_chunk(&self, chunk: &Chunk, bytes: Bytes) -> Result<Column, Error> {
-        self.check_row_count()?;
         let physical = self.columns[chunk.column].physical.ok_or(UNSUPPORTED)?;
+        self.decode_chunk(chunk, bytes, Some(physical))
+    }
+
+    /// Like [`Parquet::read_chunk`]. In a column of lists, the value of a row is the bytes of its items.
+    ///
+    /// # Errors
+    /// As [`Parquet::read_column`].
+    pub fn read_any_chunk(&self, chunk: &Chunk, bytes: Bytes) -> Result<Column, Error> {
+        match self.metadata.file_metadata().schema_descr().column(chunk.column).max_rep_level() {
+            1 => self.decode_chunk(chunk, bytes, None),
+            _ => self.read_chunk(chunk, bytes),
+        }
+    }
+
+    /// Without a physical type, the rows are lists.
+    fn decode_chunk(&self, chunk: &Chunk, bytes: Bytes, physical: Option<Physical>) -> Result<Column, Error> {
+        self.check_row_count()?;
         let rows = (chunk.rows.end - chunk.rows.start) as usize;
 
         let column = call_library(BAD_PAGE, || {
@@ -221,7 +246,14 @@ impl Parquet {
             let descriptor = metadata.column_descr_ptr();
             let at_start = metadata.into_builder().set_dictionary_page_offset(None).set_data_page_offset(0).build()?;
             let pages = SerializedPageReader::new(Arc::new(bytes), &at_start, rows, None)?;
-            decode(get_column_reader(descriptor, Box::new(CheckedPages { pages, rows_left: rows })), physical, rows)
+
+            let (item_level, items) = (descriptor.max_def_level(), at_start.num_values().unsigned_abs());
+            let rows_left = if physical.is_some() { rows } else { items.min(LOG_VALUES_MAX) as usize };
+            let reader = get_column_reader(descriptor, Box::new(CheckedPages { pages, rows_left }));
+            match physical {
+                Some(physical) => decode(reader, physical, rows),
+                None => lists::decode(reader, rows, item_level),
+            }
         })?;
 
         let value_count = column.valid.iter().filter(|is_valid| **is_valid).count();

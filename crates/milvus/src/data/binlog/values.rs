@@ -1,5 +1,7 @@
 //! The values of a column in memory.
 
+use std::borrow::Cow;
+
 use crate::Error;
 
 /// The physical type of a column.
@@ -88,6 +90,15 @@ impl Values {
             }
             _ => Err(Error::binlog("the column changes its type")),
         }
+    }
+
+    /// The bytes of each value; numbers are little endian.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Cow<'_, [u8]>> {
+        (0..self.len()).map(move |index| match self {
+            Values::Numbers(numbers) => Cow::Owned(numbers[index].to_le_bytes().to_vec()),
+            Values::Texts(texts) => Cow::Borrowed(&texts[index][..]),
+            Values::Fixed(width, bytes) => Cow::Borrowed(&bytes[index * width..][..*width]),
+        })
     }
 
     /// Whether there are no values.

@@ -25,6 +25,14 @@ impl PrimaryKey {
         mixed ^ mixed >> 31
     }
 
+    /// The value as a binlog has it.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        match self {
+            PrimaryKey::Number(number) => number.to_le_bytes().to_vec(),
+            PrimaryKey::Text(text) => text.to_vec(),
+        }
+    }
+
     /// Size of the key's value in bytes.
     pub fn len(&self) -> usize {
         match self {
@@ -44,6 +52,16 @@ impl fmt::Display for PrimaryKey {
         match self {
             PrimaryKey::Number(number) => number.fmt(f),
             PrimaryKey::Text(text) => String::from_utf8_lossy(text).fmt(f),
+        }
+    }
+}
+
+/// A number or a string in JSON.
+impl serde::Serialize for PrimaryKey {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            PrimaryKey::Number(number) => serializer.serialize_i64(*number),
+            PrimaryKey::Text(_) => serializer.collect_str(self),
         }
     }
 }

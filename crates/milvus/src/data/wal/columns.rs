@@ -11,6 +11,7 @@ use crate::data::logical::bm25::{self, TermField};
 use crate::data::logical::hidden_dynamic_field;
 use crate::data::logical::meta::{CollectionSchema, FieldSchema};
 use crate::data::salvage::schema::{ROW_ID_FIELD, TIME_FIELD, type_name};
+use crate::data::salvage::{PrimaryKey, format_delete};
 use crate::metadata::wire::{read_bytes, read_number, read_packed};
 use crate::{Error, ErrorKind};
 
@@ -29,15 +30,15 @@ const VALUES: u32 = 1;
 /// Milvus's numbers of data types.
 const INT64: i32 = 5;
 const STRING: i32 = 20;
-const VARCHAR: i32 = 21;
-const JSON: i32 = 23;
-const GEOMETRY: i32 = 24;
-const TIMESTAMPTZ: i32 = 26;
+pub(crate) const JSON: i32 = 23;
+pub(crate) const GEOMETRY: i32 = 24;
+pub(crate) const TIMESTAMPTZ: i32 = 26;
+pub(crate) const ARRAY_OF_VECTORS: i32 = 106;
 const PATH_OF_TEXTS: &[u32] = &[SCALARS, 6, VALUES];
 
 /// The values of one field that are not in a log yet.
 #[derive(Clone, Debug)]
-pub(super) struct Column {
+pub(crate) struct Column {
     field: i64,
     name: String,
     data_type: i32,
@@ -137,24 +138,47 @@ impl Column {
             return Ok(());
         }
 
-        let (mut values, valid) = self.decode(message, rows)?;
+        let binlog::Column { values, valid } = self.read(message, rows)?;
+        if let Some(all) = &mut self.valid {
+            all.extend(valid);
+        }
+        self.values = std::mem::replace(&mut self.values, self.physical.none()).and(values)?;
+        Ok(())
+    }
+
+    /// The values that a message with this number of rows has for the field.
+    pub(crate) fn read(&self, message: &LogMessage<'_>, rows: usize) -> Result<binlog::Column, Error> {
+        let (values, valid) = self.decode(message, rows)?;
         let count = values.len();
         let is_whole = !matches!(&values, Values::Fixed(width, bytes) if !bytes.len().is_multiple_of(*width));
         if count != rows || !is_whole || !valid.is_empty() && valid.len() != rows {
             return Err(invalid(format!("a message with {rows} rows has {count} values of {}", self.name)));
         }
+        Ok(self.without_placeholders(values, valid))
+    }
 
-        // a message has a placeholder for each null
-        match &mut self.valid {
-            Some(all) if valid.is_empty() => all.resize(all.len() + rows, true),
-            Some(all) => {
-                values = values.only(&|row| valid[row]);
-                all.extend(valid);
-            }
-            None => {}
+    /// The value of a row that was inserted before the field was added; `None` if it cannot have been added.
+    pub(crate) fn read_default(&self) -> Result<Option<binlog::Column>, Error> {
+        let filled = self.valid.is_some().then(|| self.repeat_default(1)).transpose()?;
+        Ok(filled.map(|(values, valid)| self.without_placeholders(values, valid)))
+    }
+
+    /// The type of its values.
+    pub(crate) fn physical(&self) -> Physical {
+        self.physical
+    }
+
+    /// The field numbers that lead from a column of a request to its values.
+    pub(crate) fn path(&self) -> &'static [u32] {
+        if let Source::Column(path) = self.source { path } else { &[] }
+    }
+
+    /// A message has a placeholder for each null.
+    fn without_placeholders(&self, values: Values, valid: Vec<bool>) -> binlog::Column {
+        if self.valid.is_none() || valid.is_empty() {
+            return binlog::Column { valid: vec![true; values.len()], values };
         }
-        self.values = std::mem::replace(&mut self.values, self.physical.none()).and(values)?;
-        Ok(())
+        binlog::Column { values: values.only(&|row| valid[row]), valid }
     }
 
     /// Removes the values, and returns them as a log. `at` needs no field and no type.
@@ -175,7 +199,8 @@ impl Column {
         Self { field, name, data_type, physical, source, values: physical.none(), valid: None, default: Vec::new() }
     }
 
-    fn of_field(field: &FieldSchema) -> Result<Self, Error> {
+    /// The empty column of a field.
+    pub(crate) fn of_field(field: &FieldSchema) -> Result<Self, Error> {
         let FieldSchema { field_id, name, data_type, .. } = field;
         let vector = |bits: usize| {
             let dimension = field.type_params.iter().find(|pair| pair.key == "dim");
@@ -199,6 +224,7 @@ impl Column {
             "SparseFloatVector" => (Physical::Text, &[VECTORS, 6, VALUES]),
             "Int8Vector" => (vector(8)?, &[VECTORS, 7]),
             _ if *data_type == GEOMETRY => (Physical::Text, &[SCALARS, 10, VALUES]),
+            _ if *data_type == ARRAY_OF_VECTORS => (Physical::Text, &[VECTORS, 8, 2]),
             _ if *data_type == TIMESTAMPTZ => (Physical::Int64, &[SCALARS, 11, VALUES]),
             other => return Err(invalid(format!("the field {name} is of {other}, which cannot be converted"))),
         };
@@ -236,7 +262,10 @@ impl Column {
         if self.valid.is_none() || !is_newer || !has_rows {
             return Ok((self.physical.none(), Vec::new()));
         }
+        self.repeat_default(rows)
+    }
 
+    fn repeat_default(&self, rows: usize) -> Result<(Values, Vec<bool>), Error> {
         let unreadable = || invalid(format!("the default value of {} cannot be converted", self.name));
         let default = ValueField::decode(&self.default[..]).map_err(|_| unreadable())?;
         let fixed = |bytes: &[u8]| Values::Fixed(bytes.len(), bytes.repeat(rows));
@@ -296,18 +325,26 @@ fn decode_values(physical: Physical, message: &[u8], number: u32) -> Values {
     }
 }
 
+/// The keys of a delete.
+pub(crate) fn decode_deleted_keys(message: &LogMessage<'_>) -> Vec<PrimaryKey> {
+    decode_keys(read_bytes(message.payload, KEYS_OF_DELETE).next().unwrap_or_default())
+}
+
+/// The keys in an encoded `IDs`.
+pub fn decode_keys(keys: &[u8]) -> Vec<PrimaryKey> {
+    let numbers = read_bytes(keys, NUMBERS_OF_KEYS).flat_map(|array| read_packed(array, VALUES));
+    let texts = read_bytes(keys, TEXTS_OF_KEYS).flat_map(|array| read_bytes(array, VALUES));
+    let numbers = numbers.map(|number| PrimaryKey::Number(number.cast_signed()));
+    numbers.chain(texts.map(|text| PrimaryKey::Text(text.into()))).collect()
+}
+
 /// The entries of a delta log, as `DeleteLog` in Milvus's `storage/data_codec.go` has them.
 fn decode_deletes(message: &LogMessage<'_>) -> Result<Values, Error> {
-    let keys = read_bytes(message.payload, KEYS_OF_DELETE).next().unwrap_or_default();
-    let numbers = read_bytes(keys, NUMBERS_OF_KEYS).flat_map(|array| read_packed(array, VALUES));
-    let numbers = numbers.map(|number| Ok((number.cast_signed().to_string(), INT64)));
-    let texts = read_bytes(keys, TEXTS_OF_KEYS).flat_map(|array| read_bytes(array, VALUES)).map(|text| {
-        let text = str::from_utf8(text).map_err(|_| invalid("a deleted primary key is not UTF-8".into()))?;
-        Ok::<_, Error>((serde_json::Value::from(text).to_string(), VARCHAR))
-    });
-
-    let entries = numbers.chain(texts).zip(decode_times(message)).map(|(key, time)| {
-        key.map(|(key, data_type)| format!(r#"{{"pk":{key},"ts":{time},"pkType":{data_type}}}"#).into_bytes())
+    let entries = decode_deleted_keys(message).into_iter().zip(decode_times(message)).map(|(key, time)| match &key {
+        PrimaryKey::Text(text) if str::from_utf8(text).is_err() => {
+            Err(invalid("a deleted primary key is not UTF-8".into()))
+        }
+        _ => Ok(format_delete(&key, time)),
     });
     entries.collect::<Result<_, _>>().map(Values::Texts)
 }

@@ -5,7 +5,7 @@
 //! ```
 //! A *physical channel* is one log of the queue. Each shard of a collection writes to one, which it shares with others.
 
-mod columns;
+pub(crate) mod columns;
 mod delete_order;
 mod message;
 mod pending_inserts;

@@ -1,0 +1,393 @@
+//! Writes what the keys lack, reads the row log until it has these writes, and repeats that until nothing differs.
+//!
+//! Milvus has no conditional write. So a request may overtake a write of the application that the row log did not have
+//! yet. The next round sees both, and repeats that of the application.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Instant;
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::UnixMillis;
+use eyrie_milvus::ids::{HybridTs, PartitionId};
+use eyrie_milvus::salvage::PrimaryKey;
+use eyrie_milvus::undo::{Fate, Step};
+use eyrie_milvus_backup as logical;
+use eyrie_milvus_backup::client::rows::{self, RowWrite, Written};
+use eyrie_object_storage::progress::Reporter;
+
+use super::imports::refuse_imports;
+use super::journal::{Intent, Line};
+use super::ledger::{KeyIndex, hash_write};
+use super::prepare::{KeySource, PreparedUndo, Session};
+use super::{UndoReport, text};
+use crate::findings::Remedy;
+use crate::limits::{
+    MILVUS_CLOCK_LEAD_MAX_MS, UNDO_BATCH_LEN, UNDO_BATCH_ROWS, UNDO_BATCH_ROWS_WITH_MODEL, UNDO_LAG_MAX, UNDO_POLL,
+    UNDO_REQUEST_AGE_MAX_MS, UNDO_ROUNDS_MAX, UNDO_SILENCE_MAX, UNDO_WAIT_MAX,
+};
+use crate::repository::rows::millis_of;
+use crate::wording::plural;
+use crate::{Error, ErrorKind, Result};
+
+/// Keys that one request can write. It has one shard, so that Milvus responds with its exact time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Group {
+    is_delete: bool,
+    partition: PartitionId,
+    shard: u16,
+}
+
+/// The content of one request.
+#[derive(Default)]
+struct Batch {
+    steps: Vec<(KeyIndex, Step)>,
+    rows: Vec<Vec<u8>>,
+}
+
+/// What shows that the row log has a request.
+enum Trace {
+    Time(HybridTs),
+    Content(Intent),
+    NewKey(PrimaryKey),
+}
+
+struct Writer<'a> {
+    session: Session,
+    reporter: &'a Reporter,
+    /// The requests that the row log does not have yet, and when they were acknowledged.
+    pending: VecDeque<(Trace, Instant)>,
+    /// When the last request was acknowledged, by this machine's clock.
+    acknowledged_ms: UnixMillis,
+    polled_at: Instant,
+    written: u64,
+    repaired: BTreeSet<KeyIndex>,
+}
+
+impl PreparedUndo {
+    /// Executes the plan. Succeeds only if the row log shows that every key has the wanted row.
+    ///
+    /// # Errors
+    /// What has failed. The same request continues.
+    #[boxed(?Send)]
+    pub async fn run(self, reporter: &Reporter) -> Result<UndoReport> {
+        self.check_keys()?;
+        let (began, mut session) = (Instant::now(), self.session);
+        session.journal.begin()?;
+        if let Some(map) = &mut session.key_map {
+            map.append(std::iter::empty())?;
+        }
+
+        let (archive, point, renderer) = (session.archive.clone(), session.log.point, session.request.renderer.clone());
+        let (pending, acknowledged_ms, repaired) = Default::default();
+        let mut writer = Writer { session, reporter, pending, acknowledged_ms, polled_at: began, written: 0, repaired };
+        let converged = archive.holding(&[point], reporter, writer.converge()).await;
+        converged.and_then(|()| writer.finish(began)).map_err(|error| renderer.complete(describe_interruption(error)))
+    }
+}
+
+impl Writer<'_> {
+    async fn converge(&mut self) -> Result<()> {
+        self.poll().await?;
+        for _ in 0..UNDO_ROUNDS_MAX {
+            self.check_collection().await?;
+            let groups = self.group_keys();
+            if groups.is_empty() {
+                self.remove_unwanted_copies().await?;
+                let Session { archive, log, roots, collection, .. } = &self.session;
+                return refuse_imports(archive, log, roots, collection.id).await;
+            }
+
+            for (group, keys) in groups {
+                self.write_group(group, keys).await?;
+            }
+            self.confirm().await?;
+        }
+        Err(self.describe_divergence())
+    }
+
+    /// Reads the partitions again. Rows of another schema would lack a field.
+    async fn check_collection(&mut self) -> Result<()> {
+        let Session { milvus, collection, ledger, .. } = &mut self.session;
+        let now = rows::describe(milvus, &collection.name).await.map_err(fail)?;
+        if (now.id, &now.schema.fields) != (collection.id, &collection.schema.fields) {
+            return Err(Error::new(
+                ErrorKind::Unverified,
+                format!("{} was replaced, or has other fields now", now.name),
+            )
+            .advise("wait until that change is complete"));
+        }
+        ledger.rules.partitions = now.partitions.keys().copied().collect();
+        collection.partitions = now.partitions;
+        Ok(())
+    }
+
+    fn group_keys(&self) -> BTreeMap<Group, VecDeque<KeyIndex>> {
+        let mut groups: BTreeMap<Group, VecDeque<KeyIndex>> = BTreeMap::new();
+        for index in 0..self.session.ledger.keys.len() {
+            for step in self.session.ledger.list_steps(index) {
+                groups.entry(self.group_of(index, step)).or_default().push_back(index);
+            }
+        }
+        groups
+    }
+
+    /// Where an upsert would generate a key, one round deletes and the next inserts.
+    fn group_of(&self, index: KeyIndex, step: Step) -> Group {
+        let is_delete = step.row.is_none() || step.has_row && self.session.keys != KeySource::Client;
+        Group { is_delete, partition: step.partition, shard: self.session.ledger.shards[index] }
+    }
+
+    async fn write_group(&mut self, group: Group, mut keys: VecDeque<KeyIndex>) -> Result<()> {
+        while !keys.is_empty() {
+            self.reporter.step(format!("writing: {} so far", plural(self.written, "row")));
+            self.catch_up().await?;
+            let batch = self.take_batch(group, &mut keys)?;
+            if !batch.steps.is_empty() {
+                self.send(group, &batch).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Decides about each key again, with the newest writes.
+    fn take_batch(&mut self, group: Group, keys: &mut VecDeque<KeyIndex>) -> Result<Batch> {
+        let has_model = text::list_models(&self.session).next().is_some();
+        let rows_max = if has_model && !group.is_delete { UNDO_BATCH_ROWS_WITH_MODEL } else { UNDO_BATCH_ROWS };
+
+        let (mut batch, mut len) = (Batch::default(), 0);
+        while batch.steps.len() < rows_max
+            && len < UNDO_BATCH_LEN
+            && let Some(index) = keys.pop_front()
+        {
+            let mut steps = self.session.ledger.list_steps(index).into_iter();
+            let Some(step) = steps.find(|step| self.group_of(index, *step) == group) else { continue };
+            len += self.session.ledger.keys[index].len();
+            if let Some(row) = step.row.filter(|_| !group.is_delete) {
+                let row = self.session.ledger.rows.read(row)?;
+                len += row.len();
+                batch.rows.push(row);
+            }
+            batch.steps.push((index, step));
+        }
+        Ok(batch)
+    }
+
+    async fn send(&mut self, group: Group, batch: &Batch) -> Result<()> {
+        let Session { ledger, keys: source, .. } = &self.session;
+        let keys: Vec<&PrimaryKey> = batch.steps.iter().map(|(index, _)| &ledger.keys[*index]).collect();
+        let has_new_keys = !group.is_delete && *source == KeySource::Milvus;
+        let write = if group.is_delete {
+            RowWrite::Delete(ledger.layout.select_keys(&keys))
+        } else {
+            let columns = ledger.layout.encode_columns((!has_new_keys).then_some(&keys), &batch.rows);
+            let (columns, rows) =
+                (columns.map_err(|error| Error::new(ErrorKind::Unverified, error.to_string()))?, keys.len() as u32);
+            if *source == KeySource::Client {
+                RowWrite::Upsert { columns, rows }
+            } else {
+                RowWrite::Insert { columns, rows }
+            }
+        };
+        let rows = batch.steps.iter().map(|(_, step)| step.row.filter(|_| !group.is_delete));
+        let digest = keys.iter().zip(rows).fold(0u64, |sum, (key, row)| sum.wrapping_add(hash_write(key, row)));
+
+        let (intent, written) = self.call(group, digest, write).await?;
+        if has_new_keys {
+            self.record_copies(batch, written.keys)?;
+        } else if let Some(time) = written.time {
+            self.session.ledger.awaited.insert(time);
+            self.pending.push_back((Trace::Time(time), Instant::now()));
+        } else {
+            self.session.ledger.unanswered.push(intent);
+            self.pending.push_back((Trace::Content(intent), Instant::now()));
+        }
+
+        let is_repair = |index: &KeyIndex| {
+            matches!(self.session.ledger.fate_of(*index), Some(Fate::WrittenLater | Fate::DeletedLater))
+        };
+        let repaired: Vec<KeyIndex> = batch.steps.iter().map(|(index, _)| *index).filter(is_repair).collect();
+        self.written += batch.steps.len() as u64;
+        self.repaired.extend(repaired);
+        Ok(())
+    }
+
+    /// Sends a request, with a line of the journal before and after it.
+    async fn call(&mut self, group: Group, digest: u64, write: RowWrite) -> Result<(Intent, Written)> {
+        let Session { milvus, collection, journal, log, ledger, .. } = &mut self.session;
+        let known_ms = log.mark.complete_ms;
+        let intent = Intent {
+            // the clocks of Milvus's channels differ a little
+            from_ms: UnixMillis(known_ms.0.saturating_sub_unsigned(MILVUS_CLOCK_LEAD_MAX_MS)),
+            to_ms: UnixMillis(known_ms.max(UnixMillis::now()).0 + UNDO_REQUEST_AGE_MAX_MS),
+            digest,
+            is_delete: group.is_delete,
+        };
+        journal.append(&[Line::Sending(intent)])?;
+
+        let partition = collection.partitions.get(&group.partition).map(String::as_str);
+        let written = rows::write(milvus, &collection.name, partition, write).await.map_err(fail)?;
+        self.acknowledged_ms = UnixMillis::now();
+        if let Some(time) = written.time {
+            journal.append(&[Line::Acknowledged(time.0)])?;
+            ledger.rules.own.insert(time);
+        }
+        Ok((intent, written))
+    }
+
+    fn record_copies(&mut self, batch: &Batch, new_keys: Vec<PrimaryKey>) -> Result<()> {
+        if new_keys.len() != batch.steps.len() {
+            return Err(Error::new(ErrorKind::Unverified, "Milvus has not returned a key for each row"));
+        }
+        let copies = &mut self.session.ledger.copies;
+        self.pending.extend(new_keys.last().map(|key| (Trace::NewKey(key.clone()), Instant::now())));
+        for (&(index, step), key) in batch.steps.iter().zip(new_keys) {
+            copies.add_written(index, step, key);
+            copies.found.push(index);
+        }
+        self.write_key_map()
+    }
+
+    fn write_key_map(&mut self) -> Result<()> {
+        let Session { key_map: Some(map), ledger, .. } = &mut self.session else { return Ok(()) };
+        let found = std::mem::take(&mut ledger.copies.found);
+        if found.is_empty() {
+            return Ok(());
+        }
+        map.append(found.iter().map(|index| (&ledger.keys[*index], &ledger.copies.new_keys[index])))
+    }
+
+    /// Deletes the copies whose old key the application has deleted before it could know of them.
+    async fn remove_unwanted_copies(&mut self) -> Result<()> {
+        let ledger = &self.session.ledger;
+        let is_unwanted = |index: &&KeyIndex| ledger.fate_of(**index) == Some(Fate::DeletedLater);
+        let unwanted: Vec<KeyIndex> = ledger.copies.own.iter().filter(is_unwanted).copied().collect();
+        for indexes in unwanted.chunks(UNDO_BATCH_ROWS) {
+            let Session { ledger, milvus, collection, .. } = &self.session;
+            let keys: Vec<&PrimaryKey> = indexes.iter().map(|index| &ledger.copies.new_keys[index]).collect();
+            let delete = RowWrite::Delete(ledger.layout.select_keys(&keys));
+            rows::write(milvus, &collection.name, None, delete).await.map_err(fail)?;
+        }
+        self.repaired.extend(unwanted);
+        Ok(())
+    }
+
+    /// Waits until the row log is recent enough for the next request.
+    async fn catch_up(&mut self) -> Result<()> {
+        if self.polled_at.elapsed() >= UNDO_POLL {
+            self.poll().await?;
+        }
+        self.wait_until(|writer| {
+            let is_lagging = writer.pending.front().is_some_and(|(_, at)| at.elapsed() > UNDO_LAG_MAX);
+            !is_lagging && writer.session.log.advances.1.elapsed() <= UNDO_SILENCE_MAX
+        })
+        .await
+    }
+
+    /// Waits until the row log has all requests, and every write that precedes one of them.
+    async fn confirm(&mut self) -> Result<()> {
+        self.reporter.step("checking the result in the row log");
+        self.wait_until(|writer| writer.pending.is_empty() && writer.session.ledger.copies.awaited.is_empty()).await?;
+
+        // The streaming service has no ticks, and may append a write just after a later one.
+        let advances = self.session.log.advances.0;
+        self.wait_until(|writer| {
+            let Session { log, ledger, .. } = &writer.session;
+            match log.is_streaming {
+                true => log.mark.until_ms > writer.acknowledged_ms || log.advances.0 > advances,
+                false => ledger.rules.own.last().is_none_or(|time| log.is_complete_at(*time)),
+            }
+        })
+        .await
+    }
+
+    async fn wait_until(&mut self, is_done: impl Fn(&Self) -> bool) -> Result<()> {
+        let (mut progress_at, mut pending) = (Instant::now(), self.pending.len());
+        while !is_done(self) {
+            if self.pending.len() < pending {
+                (progress_at, pending) = (Instant::now(), self.pending.len());
+            }
+            if progress_at.elapsed() > UNDO_WAIT_MAX {
+                let cause = format!(
+                    "the row log does not show the newest writes; it ends at {}",
+                    self.session.log.mark.until_ms
+                );
+                return Err(Error::new(ErrorKind::Unverified, cause).advise(
+                    "see that the backup of this very Milvus runs, and that `eyrie backup check` finds it current",
+                ));
+            }
+            tokio::time::sleep(UNDO_POLL).await;
+            self.poll().await?;
+        }
+        Ok(())
+    }
+
+    /// Reads the newest messages.
+    async fn poll(&mut self) -> Result<()> {
+        let Session { log, ledger, journal, .. } = &mut self.session;
+        log.refresh().await?;
+        log.follow(&mut |_, message| ledger.add(message)).await?;
+        for time in ledger.claim_unanswered() {
+            journal.append(&[Line::Found(time.0)])?;
+        }
+
+        self.pending.retain(|(trace, _)| match trace {
+            Trace::Time(time) => ledger.awaited.contains(time),
+            Trace::Content(intent) => ledger.unanswered.contains(intent),
+            Trace::NewKey(key) => ledger.copies.awaited.contains(key),
+        });
+        self.polled_at = Instant::now();
+        self.write_key_map()
+    }
+
+    fn describe_divergence(&self) -> Error {
+        let keys: BTreeSet<KeyIndex> = self.group_keys().into_values().flatten().collect();
+        let example = keys.first().map(|index| eyrie_text::printable(self.session.ledger.keys[*index].to_string()));
+        let cause = format!(
+            "after {UNDO_ROUNDS_MAX} rounds, the row log still has other values than wanted for {}, such as {}",
+            plural(keys.len() as u64, "key"),
+            example.unwrap_or_default()
+        );
+        Error::new(ErrorKind::Unverified, cause).advise("pause the application's writes to these keys")
+    }
+
+    fn finish(mut self, began: Instant) -> Result<UndoReport> {
+        let Session { ledger, journal, request, collection, keys, key_map, .. } = &mut self.session;
+        let own: BTreeSet<HybridTs> = ledger.rules.own.union(&ledger.copies.times).copied().collect();
+        let written_ms = own.first().zip(own.last()).map(|(first, last)| (millis_of(*first), millis_of(*last)));
+        journal.finish(&own, written_ms)?;
+
+        let mut rows = BTreeMap::new();
+        for fate in (0..ledger.keys.len()).filter_map(|index| ledger.fate_of(index)) {
+            *rows.entry(fate).or_insert(0) += 1;
+        }
+        let needs_new_keys = *keys == KeySource::Milvus && rows.contains_key(&Fate::Remove);
+        Ok(UndoReport {
+            collection: collection.name.to_string(),
+            rows,
+            repaired: self.repaired.len() as u64,
+            key_map: key_map.take().map(|map| map.path).filter(|_| !ledger.copies.new_keys.is_empty()),
+            written_ms,
+            reversal: written_ms.map(|period| request.renderer.write_reversal(period, needs_new_keys)),
+            took_ms: began.elapsed().as_millis() as u64,
+        })
+    }
+}
+
+fn fail(error: logical::Error) -> Error {
+    Error::new(ErrorKind::Unverified, &error.what).advise(error.next_step().to_owned()).caused_by(error)
+}
+
+/// No error may claim that nothing was changed once rows may have been written.
+fn describe_interruption(error: Error) -> Error {
+    let state =
+        "The undo is not complete: only some rows may be back, and it may have overtaken writes of its last seconds";
+    let interrupted = Error::new(ErrorKind::Unverified, format!("{}. {state}", error.what()));
+    match error.kind {
+        // a gap stays
+        ErrorKind::NotRestorable => interrupted.advise(
+            "compare the rows with a copy from before the period: `eyrie backup restore --collection NAME --at TIME --as COPY`",
+        ),
+        _ => interrupted.with_remedy(Remedy::RepeatUndo(error.next_step().to_owned())),
+    }
+    .caused_by(error)
+}

@@ -1,0 +1,206 @@
+//! The keys that the period has touched, with all their writes. Finds the undo's own requests among these.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
+use std::ops::RangeInclusive;
+
+use eyrie_milvus::ids::{HybridTs, PartitionId};
+use eyrie_milvus::salvage::PrimaryKey;
+use eyrie_milvus::undo::{Change, Fate, KeyHistory, RowLayout, Rules, Step, StoredRow};
+use eyrie_milvus::wal::{Body, LogMessage};
+
+use super::journal::Intent;
+use super::row_store::{RowStore, hash};
+use crate::repository::rows::millis_of;
+use crate::{Error, ErrorKind, Result};
+
+/// A key by its position in [`Ledger::keys`].
+pub(super) type KeyIndex = usize;
+
+#[derive(Debug)]
+pub(super) struct Ledger {
+    pub(super) layout: RowLayout,
+    pub(super) rules: Rules,
+    /// In ascending order.
+    pub(super) keys: Vec<PrimaryKey>,
+    /// The shard of each key.
+    pub(super) shards: Vec<u16>,
+    pub(super) histories: Vec<KeyHistory>,
+    pub(super) rows: RowStore,
+    /// The times of acknowledged requests that the row log does not have yet.
+    pub(super) awaited: BTreeSet<HybridTs>,
+    /// The requests whose time is not known.
+    pub(super) unanswered: Vec<Intent>,
+    /// The digests of the requests that may be among those, by time and by whether they delete.
+    candidates: BTreeMap<(HybridTs, bool), u64>,
+    pub(super) copies: Copies,
+}
+
+/// The rows that come back under generated keys.
+#[derive(Debug, Default)]
+pub(super) struct Copies {
+    /// The new key of each old one.
+    pub(super) new_keys: BTreeMap<KeyIndex, PrimaryKey>,
+    /// Those of them that this undo has inserted.
+    pub(super) own: Vec<KeyIndex>,
+    /// The values of `new_keys`.
+    taken: BTreeSet<PrimaryKey>,
+    /// The rows without a new key, by their digest. A later insert with the same values is their copy.
+    wanted: BTreeSet<(NonZeroU64, KeyIndex, PartitionId)>,
+    /// The copies that were found in this way, and are not in the file yet.
+    pub(super) found: Vec<KeyIndex>,
+    /// The new keys that the row log does not have yet.
+    pub(super) awaited: BTreeSet<PrimaryKey>,
+    /// The times of the inserts of all copies.
+    pub(super) times: BTreeSet<HybridTs>,
+}
+
+impl Ledger {
+    /// `touched` has each key once, in order, with its shard.
+    pub(super) fn new(layout: RowLayout, rules: Rules, touched: Vec<(PrimaryKey, u16)>, rows: RowStore) -> Self {
+        let (keys, shards): (Vec<_>, Vec<_>) = touched.into_iter().unzip();
+        let histories = vec![KeyHistory::default(); keys.len()];
+        let (awaited, unanswered, candidates, copies) = Default::default();
+        Self { layout, rules, keys, shards, histories, rows, awaited, unanswered, candidates, copies }
+    }
+
+    pub(super) fn find(&self, key: &PrimaryKey) -> Option<KeyIndex> {
+        self.keys.binary_search(key).ok()
+    }
+
+    /// Whether one of the keys of a shard is in this range.
+    pub(super) fn has_key_in(&self, range: &RangeInclusive<PrimaryKey>, shard: Option<u16>) -> bool {
+        let start = self.keys.partition_point(|key| key < range.start());
+        let end = self.keys.partition_point(|key| key <= range.end()).max(start);
+        self.shards[start..end].iter().any(|own| shard.is_none_or(|shard| shard == *own))
+    }
+
+    pub(super) fn fate_of(&self, index: KeyIndex) -> Option<Fate> {
+        self.histories[index].judge(&self.rules).map(|(_, fate)| fate)
+    }
+
+    /// The writes that a key still needs.
+    pub(super) fn list_steps(&self, index: KeyIndex) -> Vec<Step> {
+        if self.copies.new_keys.contains_key(&index) {
+            return Vec::new();
+        }
+        self.histories[index].list_steps(&self.rules)
+    }
+
+    /// Takes an insert or a delete of the row log.
+    pub(super) fn add(&mut self, message: &LogMessage<'_>) -> Result<()> {
+        let (Body::Insert(written) | Body::Delete(written)) = message.body else { return Ok(()) };
+        let (time, partition) = (message.time, written.path.partition);
+        let keys = self.layout.read_keys(message).map_err(|error| unreadable(message, &error))?;
+        let known = (0..).zip(&keys).filter_map(|(position, key)| Some((position, self.find(key)?)));
+        let (positions, indexes): (Vec<u64>, Vec<KeyIndex>) = known.unzip();
+        let rows = self.layout.read_rows(message, &positions).map_err(|error| unreadable(message, &error))?;
+
+        let mut digest = 0u64;
+        for (number, index) in indexes.into_iter().enumerate() {
+            let row = rows.get(number).map(|row| self.store(row, time)).transpose()?;
+            self.histories[index].add(Change { time, partition, row });
+            digest = digest.wrapping_add(hash_write(&self.keys[index], row));
+        }
+
+        self.awaited.remove(&time);
+        let may_be = |intent: &Intent| (intent.from_ms..=intent.to_ms).contains(&millis_of(time));
+        if time > *self.rules.period.end() && self.unanswered.iter().any(may_be) {
+            let sum = self.candidates.entry((time, matches!(message.body, Body::Delete(_)))).or_default();
+            *sum = sum.wrapping_add(digest);
+        }
+        self.find_copies(message)
+    }
+
+    /// Takes the requests that match unanswered ones as the undo's own, and returns their times.
+    pub(super) fn claim_unanswered(&mut self) -> Vec<HybridTs> {
+        let (candidates, own, mut claimed) = (&self.candidates, &mut self.rules.own, Vec::new());
+        self.unanswered.retain(|intent| {
+            let is_match = |&(&(time, is_delete), digest): &(&(HybridTs, bool), &u64)| {
+                let is_upsert = is_delete && candidates.contains_key(&(time, false));
+                (is_delete, *digest) == (intent.is_delete, intent.digest)
+                    && (intent.from_ms..=intent.to_ms).contains(&millis_of(time))
+                    && !is_upsert
+                    && !own.contains(&time)
+            };
+            let time = candidates.iter().find(is_match).map(|((time, _), _)| *time);
+            own.extend(time);
+            claimed.extend(time);
+            time.is_none()
+        });
+        claimed
+    }
+
+    /// From now on, later inserts are compared with the rows that need a new key.
+    pub(super) fn expect_copies(&mut self) {
+        for index in 0..self.keys.len() {
+            for step in self.list_steps(index) {
+                self.copies.wanted.extend(step.row.map(|row| (row.digest, index, step.partition)));
+            }
+        }
+    }
+
+    /// Takes an insert that may have copies of earlier rows.
+    pub(super) fn find_copies(&mut self, message: &LogMessage<'_>) -> Result<()> {
+        let (Body::Insert(written), copies) = (message.body, &mut self.copies) else { return Ok(()) };
+        if message.time <= *self.rules.period.end() || copies.wanted.is_empty() && copies.taken.is_empty() {
+            return Ok(());
+        }
+        let keys = self.layout.read_keys(message).map_err(|error| unreadable(message, &error))?;
+        let (known, others): (Vec<_>, Vec<_>) = (0..).zip(keys).partition(|(_, key)| copies.taken.contains(key));
+        for (_, key) in &known {
+            copies.awaited.remove(key);
+            copies.times.insert(message.time);
+        }
+
+        let (positions, keys): (Vec<u64>, Vec<_>) = others.into_iter().filter(|_| !copies.wanted.is_empty()).unzip();
+        let rows = self.layout.read_rows(message, &positions).map_err(|error| unreadable(message, &error))?;
+        for (key, digest) in keys.into_iter().zip(rows.iter().map(|row| hash(row))) {
+            let equal = copies.wanted.range((digest, 0, PartitionId(i64::MIN))..).take_while(|one| one.0 == digest);
+            let mut placed = equal.filter(|(.., partition)| partition.0 <= 0 || *partition == written.path.partition);
+            if let Some(&(_, index, partition)) = placed.next() {
+                copies.wanted.remove(&(digest, index, partition));
+                copies.add(index, key);
+                copies.found.push(index);
+                // only the undo's own inserts are taken back with it
+                if self.unanswered.iter().any(|one| (one.from_ms..=one.to_ms).contains(&millis_of(message.time))) {
+                    copies.times.insert(message.time);
+                    copies.own.push(index);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The rows of the undo's own requests are never written again.
+    fn store(&mut self, row: &[u8], time: HybridTs) -> Result<StoredRow> {
+        if self.rules.own.contains(&time) { Ok(StoredRow { digest: hash(row), offset: 0 }) } else { self.rows.add(row) }
+    }
+}
+
+impl Copies {
+    pub(super) fn add(&mut self, index: KeyIndex, new_key: PrimaryKey) {
+        self.taken.insert(new_key.clone());
+        self.new_keys.insert(index, new_key);
+    }
+
+    /// Takes the key that Milvus has acknowledged for a step.
+    pub(super) fn add_written(&mut self, index: KeyIndex, step: Step, new_key: PrimaryKey) {
+        if let Some(row) = step.row {
+            self.wanted.remove(&(row.digest, index, step.partition));
+        }
+        self.awaited.insert(new_key.clone());
+        self.own.push(index);
+        self.add(index, new_key);
+    }
+}
+
+/// The part of one key in the digest of a request.
+pub(super) fn hash_write(key: &PrimaryKey, row: Option<StoredRow>) -> u64 {
+    let digest = row.map_or(0, |row| row.digest.get());
+    hash(&[&key.to_bytes()[..], &digest.to_le_bytes()].concat()).get()
+}
+
+pub(super) fn unreadable(message: &LogMessage<'_>, error: &eyrie_milvus::Error) -> Error {
+    Error::new(ErrorKind::NotRestorable, format!("the write at {} cannot be read: {error}", millis_of(message.time)))
+}

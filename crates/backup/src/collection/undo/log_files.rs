@@ -1,0 +1,123 @@
+//! Assembles rows from the logs of a segment that have the same rows: one for each field, or for each group of columns.
+
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use eyrie_archive::Entry;
+use eyrie_milvus::binlog::{Chunk, Column, Log, Parquet};
+use eyrie_milvus::undo::RowLayout;
+use eyrie_object_storage::bucket::Bucket;
+use futures::TryStreamExt;
+
+use super::row_store::{create_unnamed, lack_room};
+use crate::limits::UNDO_WINDOW_LEN;
+use crate::repository::relocation::CurrentIndex;
+use crate::repository::{Archive, download};
+use crate::{Error, ErrorKind, Result};
+
+/// The bytes at the end of a Parquet file that give the length of its footer.
+const END_LEN: u64 = 8;
+
+/// A verified log in a temporary file. A group of columns can have a gigabyte, so it is decoded chunk by chunk.
+pub(super) struct LogFile {
+    file: File,
+    folder: PathBuf,
+    len: u64,
+    /// The ID of its folder, which is that of its field unless it is a group.
+    group: i64,
+    /// The footer of a group.
+    footer: Option<Parquet>,
+}
+
+impl LogFile {
+    pub(super) async fn fetch(archive: &Archive, entry: &Entry, group: i64, folder: &Path) -> Result<Self> {
+        let copy = |from: Bucket, entry: Entry| async move {
+            let stored = download::open_object(&from, &entry).await?;
+            let mut content = download::object_stream(stored, &entry, &archive.identities).await?;
+            let mut file = create_unnamed(folder)?;
+            while let Some(bytes) = content.try_next().await? {
+                file.write_all(&bytes).map_err(|cause| lack_room(folder, cause))?;
+            }
+            Ok(file)
+        };
+        let file = CurrentIndex::new(archive).read_anywhere(entry, copy).await?;
+
+        let mut log = Self { file, folder: folder.to_owned(), len: entry.len, group, footer: None };
+        if Parquet::is_start(&log.read(0..END_LEN.min(log.len))?) {
+            let footer_len = Parquet::footer_len(&log.read_end(END_LEN)?, log.len).map_err(invalid)?;
+            log.footer = Parquet::of_tail(&log.read_end(footer_len)?, log.len).map_err(invalid)?;
+        }
+        Ok(log)
+    }
+
+    pub(super) fn has(&self, field: i64) -> bool {
+        self.footer.as_ref().map_or(self.group == field, |footer| footer.position_of_any(field).is_some())
+    }
+
+    /// Decodes the parts of a field that `is_wanted` accepts by their rows, and gives each to `take` with its first row.
+    pub(super) fn read_field(
+        &self,
+        field: i64,
+        is_wanted: &dyn Fn(&Chunk) -> bool,
+        take: &mut dyn FnMut(Column, u64) -> Result<()>,
+    ) -> Result<()> {
+        let Some(footer) = &self.footer else {
+            let column = Log::read(&self.read(0..self.len)?).and_then(|log| log.column()).map_err(invalid)?;
+            return take(column, 0);
+        };
+        let chunks = footer.position_of_any(field).map(|column| footer.chunks(column)).unwrap_or_default();
+        for chunk in chunks.iter().filter(|chunk| is_wanted(chunk)) {
+            take(footer.read_any_chunk(chunk, self.read(chunk.bytes.clone())?).map_err(invalid)?, chunk.rows.start)?;
+        }
+        Ok(())
+    }
+
+    fn read_end(&self, len: u64) -> Result<Bytes> {
+        self.read(self.len.saturating_sub(len)..self.len)
+    }
+
+    fn read(&self, range: std::ops::Range<u64>) -> Result<Bytes> {
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        let read = self.file.read_exact_at(&mut bytes, range.start);
+        read.map(|()| bytes.into()).map_err(|cause| Error::local("read a temporary file in", &self.folder, cause))
+    }
+}
+
+/// How many rows of these logs are assembled at once. A log of one field can only be decoded as a whole.
+pub(super) fn count_rows_at_once(logs: &[LogFile], rows: u64) -> usize {
+    if logs.iter().any(|log| log.footer.is_none()) {
+        return usize::MAX;
+    }
+    let row_len = logs.iter().map(|log| log.len).sum::<u64>() / rows.max(1);
+    (UNDO_WINDOW_LEN / row_len.max(64)).max(1) as usize
+}
+
+/// The rows at these ascending positions, of logs with `count` rows.
+pub(super) fn assemble(layout: &RowLayout, logs: &[LogFile], count: u64, positions: &[u64]) -> Result<Vec<Vec<u8>>> {
+    let has_position = |chunk: &Chunk| {
+        let next = positions.partition_point(|position| *position < chunk.rows.start);
+        positions.get(next).is_some_and(|position| chunk.rows.contains(position))
+    };
+
+    let mut rows = vec![Vec::new(); positions.len()];
+    for (index, field) in layout.field_ids().enumerate() {
+        let Some(log) = logs.iter().find(|log| log.has(field)) else {
+            layout.append_default(index, &mut rows).map_err(invalid)?;
+            continue;
+        };
+        log.read_field(field, &has_position, &mut |column, first| {
+            if log.footer.as_ref().map_or(column.valid.len() as u64, |footer| footer.rows) != count {
+                return Err(invalid("the logs of its fields differ in their number of rows"));
+            }
+            layout.append_field(index, (&column, first), positions, &mut rows).map_err(invalid)
+        })?;
+    }
+    Ok(rows)
+}
+
+pub(super) fn invalid(cause: impl ToString) -> Error {
+    Error::new(ErrorKind::NotRestorable, cause.to_string())
+}

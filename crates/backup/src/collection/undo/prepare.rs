@@ -1,0 +1,400 @@
+//! Makes the plan of an undo: the keys of the period, their earlier rows, and what was written since.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use async_recursion::async_recursion as boxed;
+use eyrie_archive::{PointInTime, TimelineId, UnixMillis};
+use eyrie_milvus::Roots;
+use eyrie_milvus::ids::HybridTs;
+use eyrie_milvus::logical::CollectionName;
+use eyrie_milvus::salvage::PrimaryKey;
+use eyrie_milvus::salvage::schema::type_name;
+use eyrie_milvus::undo::{Effect, Fate, RowLayout, Rules};
+use eyrie_milvus::wal::LogPositions;
+use eyrie_milvus_backup::client::rows::{self, LiveCollection};
+use eyrie_milvus_backup::{Milvus, Version};
+use eyrie_object_storage::progress::Reporter;
+
+use super::super::metadata::Instance;
+use super::super::point::{Reader, Wanted, parse_name};
+use super::super::prepare::{refuse_connection, require_address};
+use super::super::text::refusal;
+use super::super::unflushed::clock_of;
+use super::imports::refuse_imports;
+use super::journal::{Journal, Recorded};
+use super::key_map::KeyMap;
+use super::ledger::{Ledger, unreadable};
+use super::row_log::RowLogReader;
+use super::row_store::RowStore;
+use super::segments::read_earlier_rows;
+use super::{UndoPlan, UndoRequest, text};
+use crate::config::Config;
+use crate::findings::Remedy;
+use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, UNDO_POLL, UNDO_WAIT_MAX};
+use crate::maintenance::requests::is_backup_running;
+use crate::repository::Archive;
+use crate::repository::archive_reader::KeySpace;
+use crate::repository::pin::state_folder;
+use crate::repository::rows::last_of;
+use crate::{Error, ErrorKind, Result};
+
+/// The first release with the property [`ACCEPTS_KEYS`].
+const ACCEPTS_KEYS_SINCE: Version = Version(2, 6, 3);
+/// The property with which Milvus accepts inserted keys although it generates them.
+const ACCEPTS_KEYS: &str = "allow_insert_auto_id";
+const TTL_SECS: &str = "collection.ttl.seconds";
+/// A period may end this far in the future: `--to` includes its whole second.
+const FUTURE_MAX_MS: u64 = 2000;
+
+/// A validated undo. Nothing is changed yet.
+#[derive(Debug)]
+pub struct PreparedUndo {
+    pub(super) plan: UndoPlan,
+    pub(super) session: Session,
+}
+
+/// Everything that an undo works with.
+#[derive(Debug)]
+pub(super) struct Session {
+    pub(super) request: UndoRequest,
+    pub(super) archive: Archive,
+    pub(super) milvus: Milvus,
+    pub(super) collection: LiveCollection,
+    pub(super) roots: Roots,
+    pub(super) keys: KeySource,
+    pub(super) log: RowLogReader,
+    pub(super) ledger: Ledger,
+    pub(super) journal: Journal,
+    pub(super) key_map: Option<KeyMap>,
+}
+
+/// Who chooses the key of a row that comes back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum KeySource {
+    /// The client.
+    Client,
+    /// The client in an insert, but Milvus in an upsert.
+    ClientInInserts,
+    /// Milvus.
+    Milvus,
+}
+
+/// What is known before the archive is read.
+struct Start<'a> {
+    config: &'a Config,
+    archive: &'a Archive,
+    reporter: &'a Reporter,
+    milvus: Milvus,
+    collection: LiveCollection,
+    began_ms: UnixMillis,
+}
+
+impl PreparedUndo {
+    /// The plan.
+    pub fn plan(&self) -> &UndoPlan {
+        &self.plan
+    }
+
+    /// The keys that the plan counts under a fate, in ascending order.
+    pub fn list_keys(&self, fate: Fate) -> impl Iterator<Item = &PrimaryKey> {
+        let ledger = &self.session.ledger;
+        (0..ledger.keys.len())
+            .filter(move |index| ledger.fate_of(*index) == Some(fate))
+            .map(|index| &ledger.keys[index])
+    }
+
+    /// Whether running it changes anything.
+    pub fn has_work(&self) -> bool {
+        let has_unmapped_keys = self.session.key_map.is_some() && !self.session.ledger.copies.found.is_empty();
+        self.plan.to_write > 0 || self.plan.is_resumed || has_unmapped_keys
+    }
+
+    /// Checks that the request allows the plan.
+    ///
+    /// # Errors
+    /// Rows can come back only under new keys, and the request names no file for them.
+    pub fn check_keys(&self) -> Result<()> {
+        let Session { request, milvus, collection, .. } = &self.session;
+        if !self.plan.has_new_keys || request.key_map.is_some() {
+            return Ok(());
+        }
+        let cause = format!("Milvus generates the keys of {}, and cannot give a row its old key back", collection.name);
+        let remedy = Remedy::AllowNewKeys { may_keep_keys: milvus.version() >= ACCEPTS_KEYS_SINCE };
+        Err(request.renderer.complete(Error::new(ErrorKind::Request, cause).with_remedy(remedy)))
+    }
+}
+
+/// Reads the row log from the period until now, and the earlier rows of its keys. Writes only temporary files.
+///
+/// # Errors
+/// What is missing or conflicting, and what to do instead.
+#[boxed(?Send)]
+pub async fn prepare(
+    config: &Config,
+    archive: &Archive,
+    request: UndoRequest,
+    reporter: &Reporter,
+) -> Result<PreparedUndo> {
+    let (renderer, at_ms) = (request.renderer.clone(), UnixMillis(request.from_ms.0 - 1));
+    let start = Start::connect(config, archive, &request, reporter).await.map_err(|error| renderer.complete(error))?;
+    let other_name = format!("{}_before", start.collection.name.name);
+
+    start.plan(request).await.map_err(|error| match error.kind {
+        ErrorKind::NotRestorable | ErrorKind::ObjectsMissing => {
+            renderer.complete(error.with_remedy(Remedy::RestoreCopy { at_ms, other_name }))
+        }
+        _ => renderer.complete(super::super::copy::advise_on_archive(error)),
+    })
+}
+
+impl<'a> Start<'a> {
+    async fn connect(
+        config: &'a Config,
+        archive: &'a Archive,
+        request: &UndoRequest,
+        reporter: &'a Reporter,
+    ) -> Result<Self> {
+        let (began_ms, UndoRequest { from_ms, to_ms, .. }) = (UnixMillis::now(), request);
+        if from_ms > to_ms || to_ms.since(began_ms) > FUTURE_MAX_MS {
+            let fault = if from_ms > to_ms { "ends before it begins" } else { "has not ended yet" };
+            return Err(Error::new(ErrorKind::Request, format!("the period from {from_ms} to {to_ms} {fault}"))
+                .advise("correct --from and --to; `eyrie backup history --kind rows` shows when rows were written"));
+        }
+
+        let name = parse_name(&request.collection, "default", "--collection")?;
+        let milvus = Milvus::connect(&require_address(config)?.connection()?).await.map_err(refuse_connection)?;
+        let collection = rows::describe(&milvus, &name).await.map_err(|error| match error.kind {
+            eyrie_milvus_backup::ErrorKind::NotFound => {
+                Error::new(ErrorKind::Request, format!("Milvus has no collection {name}")).advise(format!(
+                    "check the name; after a drop, run `eyrie backup restore --collection {name} --at before-drop`"
+                ))
+            }
+            _ => refusal(error),
+        })?;
+        Ok(Self { config, archive, reporter, milvus, collection, began_ms })
+    }
+
+    async fn plan(self, request: UndoRequest) -> Result<PreparedUndo> {
+        self.reporter.step("reading the catalog");
+        let CollectionName { database, name } = self.collection.name.clone();
+        let wanted = Wanted { database: Some(database), collection: Some(name), partition: None };
+        let mut reader = Reader::open(self.config.milvus_root(), self.archive, wanted, false).await?;
+        let (timeline, keys) = read_keys_before(&mut reader, request.from_ms).await?;
+
+        let lease = self.archive.hold(&[(timeline, keys.revision)], self.reporter).await;
+        let prepared = self.plan_from(request, &mut reader, (timeline, &keys)).await;
+        lease.release().await;
+        prepared
+    }
+
+    async fn plan_from(
+        self,
+        request: UndoRequest,
+        reader: &mut Reader<'_>,
+        (timeline, keys): (TimelineId, &KeySpace),
+    ) -> Result<PreparedUndo> {
+        let (config, archive, reporter, id) = (self.config, self.archive, self.reporter, self.collection.id);
+        let instance = Instance::find(keys, timeline, config.milvus_root(), &reader.wanted)?;
+        let instance = instance.filter(|instance| instance.stored.collections().any(|(known, _)| known == id));
+        let instance = instance.ok_or_else(|| self.refuse_newer_collection(keys))?;
+        let roots = instance.layout.roots.clone();
+        let mut shards = LogPositions::read(&roots, keys.iter()).shards;
+        shards.retain(|shard| shard.collection == id);
+
+        let reading = archive.read_catalog().await?;
+        let mut log = RowLogReader::open(archive, reading, (timeline, keys.revision), shards.clone())?;
+        if log.mark.until_ms <= request.to_ms || !log.is_complete_at(last_of(request.to_ms)) && !log.is_streaming {
+            self.wait_for_log(&mut log, request.to_ms).await?;
+        }
+
+        reporter.step("reading the row log");
+        let period = (request.from_ms, request.to_ms);
+        let (journal, recorded) = Journal::read(&state_folder(config.state.as_deref()), id, period)?;
+        let mut ledger = self.read_period(&request, &mut log, (&journal, recorded)).await?;
+        log.follow(&mut |_, message| ledger.add(message)).await?;
+
+        let collection = instance.describe(id, &Wanted::default())?;
+        let segments = collection.archived.backup.segments().filter(|segment| !segment.is_l0).count() as u64;
+        let segments_read = match ledger.keys.is_empty() {
+            true => 0,
+            false => read_earlier_rows(reader, (&instance, &shards), collection, &mut ledger, reporter).await?,
+        };
+
+        self.wait_for_log(&mut log, self.began_ms).await?;
+        log.follow(&mut |_, message| ledger.add(message)).await?;
+        ledger.claim_unanswered();
+        refuse_imports(archive, &log, &roots, id).await?;
+
+        let Self { milvus, collection, .. } = self;
+        let (archive, keys) = (archive.clone(), find_key_source(&collection, &ledger.layout));
+        let mut session =
+            Session { request, archive, milvus, collection, roots, keys, log, ledger, journal, key_map: None };
+        if session.keys == KeySource::Milvus {
+            session.find_earlier_copies().await?;
+        }
+        Ok(PreparedUndo { plan: session.describe(segments, segments_read), session })
+    }
+
+    fn refuse_newer_collection(&self, keys: &KeySpace) -> Error {
+        let LiveCollection { name, id, .. } = &self.collection;
+        let cause = format!(
+            "the archive does not have {name} (ID {id}) at {}, before the period: it was created or restored later, or \
+             this is another Milvus",
+            keys.at_ms
+        );
+        Error::new(ErrorKind::Request, cause).advise(format!(
+            "choose a period after its creation, which `eyrie backup history --collection {name}` shows; for rows of an \
+             earlier collection, use `eyrie backup restore --collection {name} --at TIME --as NAME`"
+        ))
+    }
+
+    /// Waits until the log has every write from before a time. It must also advance, which shows that the backup runs; three
+    /// advances after that time suffice if the clocks differ.
+    async fn wait_for_log(&self, log: &mut RowLogReader, at_ms: UnixMillis) -> Result<()> {
+        self.reporter.step("waiting for the backup to archive the newest writes");
+        tokio::time::sleep(Duration::from_millis(at_ms.since(UnixMillis::now()))).await;
+        let (began, advances) = (Instant::now(), log.advances.0);
+        loop {
+            log.refresh().await?;
+            if log.advances.0 > 0 && log.mark.until_ms > at_ms {
+                return Ok(());
+            }
+            if log.advances.0 >= advances + 3 && is_current(log) {
+                return Ok(());
+            }
+            if began.elapsed() > UNDO_WAIT_MAX || !is_backup_running(&log.reading.catalog) {
+                let cause = format!("the row log ends at {}, so later writes are not known", log.mark.until_ms);
+                let before = "start the backup if it is stopped, and see that `eyrie backup check` finds it current";
+                return Err(Error::new(ErrorKind::Request, cause).with_remedy(Remedy::RepeatUndo(before.into())));
+            }
+            tokio::time::sleep(UNDO_POLL).await;
+        }
+    }
+
+    /// A ledger with the keys of the period, and none of their writes.
+    async fn read_period(
+        &self,
+        request: &UndoRequest,
+        log: &mut RowLogReader,
+        (journal, recorded): (&Journal, Recorded),
+    ) -> Result<Ledger> {
+        let schema = &self.collection.schema;
+        let layout = RowLayout::of(schema).map_err(|error| Error::new(ErrorKind::NotRestorable, error.to_string()))?;
+        let expired_ms =
+            find_ttl_ms(&self.collection).map_or(0, |ttl_ms| self.began_ms.unsigned().saturating_sub(ttl_ms));
+        let rules = Rules {
+            period: HybridTs::from_unix_ms(request.from_ms.unsigned())..=last_of(request.to_ms),
+            requests: journal.find_reversed()?,
+            own: recorded.times,
+            removes_inserts: request.removes_inserts,
+            partitions: self.collection.partitions.keys().copied().collect(),
+            has_partition_key: schema.fields.iter().any(|field| field.is_partition_key),
+            expired_before: HybridTs::from_unix_ms(expired_ms),
+        };
+
+        let mut touched = BTreeSet::new();
+        log.scan(request.from_ms, request.to_ms, &mut |shard, message| {
+            if rules.selects(message.time) {
+                let keys = layout.read_keys(message).map_err(|error| unreadable(message, &error))?;
+                touched.extend(keys.into_iter().map(|key| (key, shard as u16)));
+            }
+            Ok(())
+        })
+        .await?;
+        let mut touched = Vec::from_iter(touched);
+        touched.dedup_by(|next, one| next.0 == one.0);
+
+        let mut ledger = Ledger::new(layout, rules, touched, RowStore::create(&self.archive.scratch)?);
+        ledger.unanswered = recorded.unanswered;
+        Ok(ledger)
+    }
+}
+
+impl Session {
+    /// Finds the rows that are back already, under new keys: in the file, or by their values in the row log.
+    async fn find_earlier_copies(&mut self) -> Result<()> {
+        let ledger = &mut self.ledger;
+        if let Some(path) = &self.request.key_map {
+            let (map, pairs) = KeyMap::read(path, type_name(ledger.layout.key_field().data_type) != "Int64")?;
+            for (old, new) in pairs {
+                let Some(index) = ledger.find(&old) else { continue };
+                ledger.copies.add(index, new);
+                ledger.copies.own.extend(self.journal.is_resumed().then_some(index));
+            }
+            self.key_map = Some(map);
+        }
+        ledger.expect_copies();
+        self.log.scan(self.request.to_ms, UnixMillis(i64::MAX), &mut |_, message| ledger.find_copies(message)).await?;
+        if !self.journal.is_resumed() {
+            ledger.copies.times.clear();
+        }
+        Ok(())
+    }
+
+    fn describe(&self, segments: u64, segments_read: u64) -> UndoPlan {
+        let (mut effects, mut rows, mut to_write, mut writes_rows) = (BTreeMap::new(), BTreeMap::new(), 0, false);
+        for (index, history) in self.ledger.histories.iter().enumerate() {
+            let Some((effect, fate)) = history.judge(&self.ledger.rules) else { continue };
+            *effects.entry(effect).or_insert(0) += 1;
+            *rows.entry(fate).or_insert(0) += 1;
+
+            let steps = self.ledger.list_steps(index);
+            to_write += u64::from(!steps.is_empty());
+            writes_rows |= steps.iter().any(|step| step.row.is_some());
+        }
+
+        let count = |effect| effects.get(&effect).copied().unwrap_or(0);
+        let mut plan = UndoPlan {
+            collection: self.collection.name.to_string(),
+            milvus: self.milvus.place().to_owned(),
+            from_ms: self.request.from_ms,
+            to_ms: self.request.to_ms,
+            deleted: count(Effect::Deleted),
+            overwritten: count(Effect::Overwritten),
+            inserted: count(Effect::Inserted),
+            rows,
+            to_write,
+            is_resumed: self.journal.is_resumed(),
+            has_new_keys: writes_rows && self.keys == KeySource::Milvus,
+            segments,
+            segments_read,
+            warnings: Vec::new(),
+            notes: Vec::new(),
+        };
+        text::explain(&mut plan, self);
+        plan
+    }
+}
+
+/// The keys of a revision whose binlogs have nothing of the period.
+async fn read_keys_before(reader: &mut Reader<'_>, from_ms: UnixMillis) -> Result<(TimelineId, KeySpace)> {
+    let (timeline, keys) = reader.keys(PointInTime::Time(UnixMillis(from_ms.0 - 1)), None).await?;
+    let roots = crate::live::layouts_of(&keys, None);
+    let clock_ms = roots.iter().filter_map(|layout| clock_of(&keys, &layout.roots)).max().unwrap_or(0);
+
+    // The period is by Milvus's clock, and revisions are by the backup's.
+    let lead_ms = clock_ms.saturating_sub(keys.at_ms.unsigned());
+    if lead_ms <= MILVUS_CLOCK_LEAD_MAX_MS {
+        return Ok((timeline, keys));
+    }
+    reader.keys(PointInTime::Time(UnixMillis(from_ms.0.saturating_sub_unsigned(lead_ms))), Some(timeline)).await
+}
+
+/// Whether the log is as new as the last record, by the backup's own clock.
+fn is_current(log: &RowLogReader) -> bool {
+    log.reading.catalog.head_at_ms().since(log.mark.until_ms) <= MILVUS_CLOCK_LEAD_MAX_MS
+}
+
+fn find_key_source(collection: &LiveCollection, layout: &RowLayout) -> KeySource {
+    match collection.properties.get(ACCEPTS_KEYS).map(|value| value.to_ascii_lowercase()).as_deref() {
+        _ if !layout.key_field().auto_id => KeySource::Client,
+        Some("true" | "t" | "1") => KeySource::ClientInInserts,
+        _ => KeySource::Milvus,
+    }
+}
+
+pub(super) fn find_ttl_ms(collection: &LiveCollection) -> Option<u64> {
+    let secs: u64 = collection.properties.get(TTL_SECS)?.parse().ok()?;
+    (secs > 0).then(|| secs.saturating_mul(1000))
+}

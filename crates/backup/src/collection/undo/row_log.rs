@@ -1,0 +1,226 @@
+//! Reads the inserts and deletes of one collection from the row log, and follows it while it grows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use eyrie_archive::record::{RowFile, RowMark};
+use eyrie_archive::{Reading, Revision, TimelineId, UnixMillis};
+use eyrie_message_queue::Message;
+use eyrie_milvus::ids::HybridTs;
+use eyrie_milvus::wal::{Body, LogMessage, Shard, Transactions};
+use eyrie_object_storage::bucket::Bucket;
+
+use crate::repository::rows::{PartReader, millis_of};
+use crate::repository::{Archive, download};
+use crate::restore::{decode_all, is_damage};
+use crate::{Error, ErrorKind, Result};
+
+/// The end of the row log, wherever that is.
+const END: UnixMillis = UnixMillis(i64::MAX);
+
+/// Gets each insert and delete, with the number of its shard.
+pub(super) type Visitor<'v> = dyn FnMut(usize, &LogMessage<'_>) -> Result<()> + 'v;
+
+/// The row log from the checkpoints of a revision on. A gap is an error of the kind [`ErrorKind::NotRestorable`].
+#[derive(Debug)]
+pub(super) struct RowLogReader {
+    archive: Archive,
+    pub(super) reading: Reading,
+    pub(super) point: (TimelineId, Revision),
+    shards: Vec<Shard>,
+    /// How far [`RowLogReader::follow`] has read.
+    cursor: Cursor,
+    /// The state of the log when it last did.
+    pub(super) mark: RowMark,
+    pub(super) is_streaming: bool,
+    /// How often the log has advanced, and when it last did.
+    pub(super) advances: (u64, Instant),
+}
+
+#[derive(Debug, Default)]
+struct Cursor {
+    next_part: u64,
+    channels: BTreeMap<String, Transactions<Message>>,
+}
+
+impl RowLogReader {
+    pub(super) fn open(
+        archive: &Archive,
+        reading: Reading,
+        point: (TimelineId, Revision),
+        shards: Vec<Shard>,
+    ) -> Result<Self> {
+        let (cursor, mark, is_streaming) = Default::default();
+        let advances = (0, Instant::now());
+        let mut log = Self { archive: archive.clone(), reading, point, shards, cursor, mark, is_streaming, advances };
+        (_, log.mark, log.is_streaming) = log.select(log.checkpoint_ms(), END)?;
+        Ok(log)
+    }
+
+    /// Reads newer records of the catalog.
+    pub(super) async fn refresh(&mut self) -> Result<()> {
+        if let Some(newer) = self.archive.read_newer_catalog(&self.reading).await? {
+            self.reading = newer;
+        }
+        let mark = self.select(self.mark.newest_ms, END)?.1;
+        if mark.until_ms != self.mark.until_ms {
+            self.advances = (self.advances.0 + 1, Instant::now());
+        }
+        self.mark = mark;
+        Ok(())
+    }
+
+    /// Whether it has all messages up to a time of Milvus.
+    pub(super) fn is_complete_at(&self, time: HybridTs) -> bool {
+        self.mark.complete_ms >= millis_of(time) || self.mark.complete_ts >= Some(time.0)
+    }
+
+    /// Reads at least the messages of a period.
+    pub(super) async fn scan(&mut self, from_ms: UnixMillis, to_ms: UnixMillis, visit: &mut Visitor<'_>) -> Result<()> {
+        self.read(&mut Cursor::default(), (from_ms, to_ms), visit).await
+    }
+
+    /// Reads the messages that it has not read yet, up to [`RowLogReader::mark`] at least.
+    pub(super) async fn follow(&mut self, visit: &mut Visitor<'_>) -> Result<()> {
+        let mut cursor = std::mem::take(&mut self.cursor);
+        let read = self.read(&mut cursor, (self.checkpoint_ms(), END), visit).await;
+        self.cursor = cursor;
+        read
+    }
+
+    fn checkpoint_ms(&self) -> UnixMillis {
+        self.shards.iter().map(|shard| millis_of(shard.checkpoint)).min().unwrap_or_default()
+    }
+
+    async fn read(
+        &mut self,
+        cursor: &mut Cursor,
+        (from_ms, to_ms): (UnixMillis, UnixMillis),
+        visit: &mut Visitor<'_>,
+    ) -> Result<()> {
+        let mut missing = BTreeSet::new();
+        'files: loop {
+            let mut files = self.select(from_ms, to_ms)?.0;
+            files.retain(|file| file.last >= cursor.next_part);
+            let stored = files.iter().map(|file| file.stored.clone()).collect();
+            let bucket = download::prefetch(&self.archive.bucket, stored).await;
+
+            for file in &files {
+                match self.read_file(&bucket, file, (cursor, from_ms), visit).await {
+                    Ok(()) => {}
+                    // the backup may have merged it with others
+                    Err(error)
+                        if is_damage(&error)
+                            && cursor.next_part <= file.first
+                            && missing.insert(file.stored.path.clone()) =>
+                    {
+                        self.refresh().await?;
+                        continue 'files;
+                    }
+                    Err(error) if is_damage(&error) => return Err(gap(&error.what())),
+                    Err(error) => return Err(error),
+                }
+            }
+            return Ok(());
+        }
+    }
+
+    async fn read_file(
+        &self,
+        bucket: &Bucket,
+        file: &RowFile,
+        (cursor, from_ms): (&mut Cursor, UnixMillis),
+        visit: &mut Visitor<'_>,
+    ) -> Result<()> {
+        let mut parts = PartReader::open(bucket, &self.archive.identities, file).await?;
+        let mut number = file.first;
+        while let Some(messages) = parts.next().await? {
+            number += 1;
+            if number <= cursor.next_part {
+                continue;
+            }
+            cursor.next_part = number;
+            for (physical, message) in messages {
+                self.visit_message(cursor, (&physical, &message), from_ms, visit)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn visit_message(
+        &self,
+        cursor: &mut Cursor,
+        (physical, message): (&str, &Message),
+        from_ms: UnixMillis,
+        visit: &mut Visitor<'_>,
+    ) -> Result<()> {
+        let Some(number) = self.shards.iter().position(|shard| shard.physical == physical) else { return Ok(()) };
+        let (shard, decoded) = (&self.shards[number], LogMessage::decode(&message.properties, &message.payload));
+        if decoded.body == Body::Unreadable {
+            return Err(gap(&format!("a message in the channel {physical} cannot be read")));
+        }
+        let transactions = cursor.channels.entry(physical.to_owned()).or_default();
+        let Some(request) = transactions.push(&decoded, message.clone()) else { return Ok(()) };
+        if request.time < shard.checkpoint || millis_of(request.time) < from_ms {
+            return Ok(());
+        }
+
+        for message in decode_all(&request) {
+            match message.body {
+                Body::Insert(rows) | Body::Delete(rows) if rows.path.collection == shard.collection => {
+                    if !request.is_whole {
+                        return Err(gap(&format!("a request at {} lacks its beginning", millis_of(request.time))));
+                    }
+                    visit(number, &message)?;
+                }
+                Body::Unknown => {
+                    let at_ms = millis_of(request.time);
+                    return Err(gap(&format!("a message at {at_ms} has a type that this release does not know")));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// The files of a period, the state of their log, and whether it is one of the streaming service.
+    fn select(&self, from_ms: UnixMillis, to_ms: UnixMillis) -> Result<(Vec<RowFile>, RowMark, bool)> {
+        let (catalog, (timeline, revision)) = (&self.reading.catalog, self.point);
+        let line = catalog.current();
+        if line.id != timeline {
+            return Err(gap(&format!("the source was restored or replaced since, which began timeline {}", line.id)));
+        }
+        let Some(reach) = catalog.row_reach(line, revision, Some(from_ms), to_ms) else {
+            return Err(match (line.rows.logs.first(), &line.rows.stopped) {
+                (Some(log), _) => gap(&format!("it begins only at {}", log.start.began_ms)),
+                (None, Some(stopped)) => gap(&stopped.cause),
+                (None, None) => {
+                    Error::new(ErrorKind::NotRestorable, "the archive has no row log, which `milvus.queue` turns on")
+                }
+            });
+        };
+
+        let (log, checkpoint_ms) = (reach.log, self.checkpoint_ms());
+        let unread = self.shards.iter().find(|shard| !log.has_channel(&shard.physical, millis_of(shard.checkpoint)));
+        let successor = line.rows.logs.last().filter(|last| last.start != log.start);
+        let causes = [
+            reach.gap.as_ref().map(ToString::to_string),
+            log.lost.clone(),
+            successor.map(|next| format!("it has ended, and another has begun at {}", next.start.began_ms)),
+            log.gap_after(checkpoint_ms).map(|until_ms| format!("it lacks writes before {until_ms}")),
+            (!line.rows.is_enabled()).then(|| "`milvus.queue` was turned off".to_owned()),
+            unread.map(|shard| format!("the channel {} was not read", shard.physical)),
+        ];
+        match causes.into_iter().flatten().next() {
+            Some(cause) => Err(gap(&cause)),
+            None => {
+                Ok((reach.files.iter().map(|one| one.file.clone()).collect(), log.mark.clone(), log.start.is_streaming))
+            }
+        }
+    }
+}
+
+pub(super) fn gap(cause: &str) -> Error {
+    let what = "the row log does not have every write between the period and now, so an undo could destroy later ones";
+    Error::new(ErrorKind::NotRestorable, format!("{what}: {cause}"))
+}

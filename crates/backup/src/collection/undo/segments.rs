@@ -1,0 +1,231 @@
+//! Finds the rows that the keys had before the period in the binlogs of a revision.
+//!
+//! A segment is left out if its shard, or the range in its statistics, has none of the keys. Of the others, the keys are
+//! read first, and the remaining fields only of the logs that have a wanted row.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use eyrie_archive::Entry;
+use eyrie_milvus::binlog::Values;
+use eyrie_milvus::ids::{FieldId, HybridTs, PartitionId};
+use eyrie_milvus::logical::meta::SegmentBackup;
+use eyrie_milvus::logical::{Grouping, layout};
+use eyrie_milvus::salvage::schema::{ROW_ID_FIELD, TIME_FIELD};
+use eyrie_milvus::salvage::{PrimaryKey, read_deletes};
+use eyrie_milvus::undo::{Change, read_key_range};
+use eyrie_milvus::wal::Shard;
+use eyrie_milvus::{LogKind, ObjectName, ObjectRoot, References};
+use eyrie_object_storage::progress::Reporter;
+use futures::{StreamExt, TryStreamExt};
+
+use super::super::contents::{ArchivedLogs, Contents, archived_logs, find_log};
+use super::super::copy::Binlog;
+use super::super::metadata::{CollectionAtPoint, Instance};
+use super::super::point::Reader;
+use super::ledger::{KeyIndex, Ledger};
+use super::log_files::{LogFile, assemble, count_rows_at_once, invalid};
+use crate::Result;
+use crate::limits::SEGMENTS_COUNTED_AT_ONCE;
+use crate::repository::relocation::CurrentIndex;
+use crate::repository::{Archive, download};
+
+/// Reads the binlogs of one collection.
+struct SegmentReader<'a> {
+    archive: &'a Archive,
+    contents: &'a Contents,
+    ledger: &'a mut Ledger,
+}
+
+/// Adds the earlier rows and deletes to the ledger. Returns the number of segments that were read.
+pub(super) async fn read_earlier_rows(
+    reader: &mut Reader<'_>,
+    (instance, shards): (&Instance<'_>, &[Shard]),
+    mut collection: CollectionAtPoint,
+    ledger: &mut Ledger,
+    reporter: &Reporter,
+) -> Result<u64> {
+    let index = reader.read_index().await?;
+    let logs = archived_logs(&index, &[collection.archived.backup.collection_id].into());
+    let needless = list_needless(reader.archive, (instance, shards), (&collection, &logs), ledger).await;
+    let backup = &mut collection.archived.backup;
+    let lists = backup.partition_backups.iter_mut().map(|partition| &mut partition.segment_backups);
+    for segments in lists.chain([&mut backup.l0_segments]) {
+        segments.retain(|segment| !needless.contains(&segment.segment_id));
+    }
+
+    let mut count = 0;
+    for contents in &reader.find_binlogs_in(&index, &logs, vec![collection]).await? {
+        let segments = || contents.at_point.archived.backup.segments();
+        let mut reader = SegmentReader { archive: reader.archive, contents, ledger };
+        for segment in segments() {
+            reader.read_deletes(segment).await.map_err(|error| error.context(describe(segment)))?;
+        }
+        for segment in segments().filter(|segment| !segment.is_l0) {
+            count += 1;
+            reporter.step(format!("reading the earlier rows in segment {}", segment.segment_id));
+            reader.read_rows(segment).await.map_err(|error| error.context(describe(segment)))?;
+        }
+    }
+    Ok(count)
+}
+
+/// The IDs of the segments that cannot have any of the keys. Statistics that cannot be read exclude nothing.
+async fn list_needless(
+    archive: &Archive,
+    (instance, shards): (&Instance<'_>, &[Shard]),
+    (collection, logs): (&CollectionAtPoint, &ArchivedLogs),
+    ledger: &Ledger,
+) -> Vec<i64> {
+    let mut statistics: BTreeMap<i64, Vec<ObjectName>> = BTreeMap::new();
+    for object in References::of(instance.layout.roots.clone(), ObjectRoot::bucket(""), instance.keys.iter()).iter() {
+        if let ObjectName::Log(LogKind::Stats, path, field, _) = object.name
+            && field.0 == ledger.layout.key_field().field_id
+        {
+            statistics.entry(path.segment.0).or_default().push(object.name);
+        }
+    }
+
+    let statistics = &statistics;
+    let checks = collection.archived.backup.segments().map(|segment| async move {
+        let shard = (0..).zip(shards).find(|(_, shard)| shard.channel == segment.v_channel).map(|(number, _)| number);
+        if shard.is_some_and(|shard| !ledger.shards.contains(&shard)) {
+            return Some(segment.segment_id);
+        }
+        for name in statistics.get(&segment.segment_id)? {
+            let log = download_log(archive, find_log(logs, name, collection)?).await.ok()?;
+            if ledger.has_key_in(&read_key_range(&log)?, shard) {
+                return None;
+            }
+        }
+        Some(segment.segment_id)
+    });
+    let checked = futures::stream::iter(checks).buffer_unordered(SEGMENTS_COUNTED_AT_ONCE);
+    checked.filter_map(std::future::ready).collect().await
+}
+
+impl SegmentReader<'_> {
+    async fn read_deletes(&mut self, segment: &SegmentBackup) -> Result<()> {
+        for path in layout::delta_logs(segment, Grouping::Groups) {
+            for entry in read_deletes(&download_log(self.archive, self.find(&path)?).await?).map_err(invalid)? {
+                let (key, time) = entry.ok_or_else(|| invalid("a delete has an unknown format"))?;
+                // the row log has the later ones
+                if let Some(index) = self.ledger.find(&key).filter(|_| time < self.ledger.rules.period.start().0) {
+                    let partition = PartitionId(segment.partition_id);
+                    self.ledger.histories[index].add(Change { time: HybridTs(time), partition, row: None });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_rows(&mut self, segment: &SegmentBackup) -> Result<()> {
+        if segment.storage_version > layout::COLUMN_GROUPS {
+            return Err(invalid(format!("its storage version {} is not supported", segment.storage_version)));
+        }
+        let list_logs = |group| (group, layout::field_logs(segment, Grouping::Groups, FieldId(group)));
+        let groups: BTreeMap<i64, Vec<String>> = segment.binlogs.iter().map(|one| list_logs(one.field_id)).collect();
+        let count = groups.values().map(Vec::len).max().unwrap_or(0);
+        if groups.values().any(|logs| !logs.is_empty() && logs.len() != count) {
+            return Err(invalid("its fields differ in their number of logs"));
+        }
+
+        for number in 0..count {
+            let paths = groups.iter().filter_map(|(group, logs)| Some((*group, logs.get(number)?.as_str())));
+            self.read_logs(segment, paths.collect()).await?;
+        }
+        Ok(())
+    }
+
+    /// `paths` has one log of each group.
+    async fn read_logs(&mut self, segment: &SegmentBackup, mut paths: BTreeMap<i64, &str>) -> Result<()> {
+        let (partition, mut logs) = (PartitionId(segment.partition_id), Vec::new());
+        let keys = self.read_field(segment, self.ledger.layout.key_field().field_id, (&mut paths, &mut logs)).await?;
+        let keys = PrimaryKey::from_values(keys).ok_or_else(|| invalid("its keys have an unknown type"))?;
+        let (count, ledger) = (keys.len() as u64, &*self.ledger);
+        let found: Vec<(u64, KeyIndex)> =
+            (0..).zip(keys).filter_map(|(at, key)| Some((at, ledger.find(&key)?))).collect();
+        if found.is_empty() {
+            return Ok(());
+        }
+
+        let times = match self.read_field(segment, TIME_FIELD, (&mut paths, &mut logs)).await? {
+            Values::Numbers(times) if times.len() as u64 == count => times,
+            _ => return Err(invalid("the logs of its keys and times do not match")),
+        };
+        let time_at = |position: u64| HybridTs(times[position as usize].cast_unsigned());
+        let Ledger { histories, rules, .. } = &*self.ledger;
+        let is_wanted =
+            |(position, index): &(u64, KeyIndex)| histories[*index].may_need(rules, time_at(*position), partition);
+        let wanted: Vec<_> = found.into_iter().filter(is_wanted).collect();
+        if wanted.is_empty() {
+            return Ok(());
+        }
+
+        if segment.storage_version < layout::COLUMN_GROUPS {
+            paths.remove(&ROW_ID_FIELD);
+        }
+        let fetches = futures::stream::iter(paths).map(|(group, path)| self.fetch(group, path));
+        logs.extend(fetches.buffered(SEGMENTS_COUNTED_AT_ONCE).try_collect::<Vec<_>>().await?);
+        for window in wanted.chunks(count_rows_at_once(&logs, count)) {
+            let positions: Vec<u64> = window.iter().map(|(position, _)| *position).collect();
+            for ((position, index), row) in window.iter().zip(assemble(&self.ledger.layout, &logs, count, &positions)?)
+            {
+                let row = Some(self.ledger.rows.add(&row)?);
+                self.ledger.histories[*index].add(Change { time: time_at(*position), partition, row });
+            }
+        }
+        Ok(())
+    }
+
+    /// The values of a field without nulls. Moves the logs that it needs from `paths` to `logs`.
+    async fn read_field(
+        &self,
+        segment: &SegmentBackup,
+        field: i64,
+        (paths, logs): (&mut BTreeMap<i64, &str>, &mut Vec<LogFile>),
+    ) -> Result<Values> {
+        for group in layout::groups_for(&self.contents.at_point.archived.backup, segment, field) {
+            if !logs.iter().any(|log| log.has(field))
+                && let Some(path) = paths.remove(&group)
+            {
+                logs.push(self.fetch(group, path).await?);
+            }
+        }
+
+        let lacking = || invalid(format!("it lacks the field {field}"));
+        let mut all: Option<eyrie_milvus::binlog::Column> = None;
+        logs.iter().find(|log| log.has(field)).ok_or_else(lacking)?.read_field(
+            field,
+            &|_| true,
+            &mut |column, _| {
+                all = Some(match all.take() {
+                    Some(all) => all.and(column).map_err(invalid)?,
+                    None => column,
+                });
+                Ok(())
+            },
+        )?;
+        all.map_or(Ok(Values::Numbers(Vec::new())), |all| all.without_nulls().map_err(invalid))
+    }
+
+    async fn fetch(&self, group: i64, path: &str) -> Result<LogFile> {
+        LogFile::fetch(self.archive, self.find(path)?, group, &self.ledger.rows.folder()).await
+    }
+
+    fn find(&self, path: &str) -> Result<&Entry> {
+        match self.contents.binlogs.get(path) {
+            Some(Binlog::Archived(entry)) => Ok(entry),
+            _ => Err(invalid("a log is missing")),
+        }
+    }
+}
+
+async fn download_log(archive: &Archive, entry: &Entry) -> Result<Bytes> {
+    let read = |from, entry| async move { download::object(&from, &archive.identities, &entry).await };
+    CurrentIndex::new(archive).read_anywhere(entry, read).await
+}
+
+fn describe(segment: &SegmentBackup) -> String {
+    format!("cannot read segment {}", segment.segment_id)
+}

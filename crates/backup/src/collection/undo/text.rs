@@ -1,0 +1,185 @@
+//! Plans and reports of an undo as text, and the times that users type.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use eyrie_archive::{PointInTime, UnixMillis};
+use eyrie_milvus::undo::Fate;
+use eyrie_text::printable;
+
+use super::prepare::{KeySource, Session, find_ttl_ms};
+use super::{UndoPlan, UndoReport};
+use crate::render::write_list;
+use crate::repository::point_in_time::parse_at;
+use crate::wording::{duration, plural};
+
+/// Milvus's number of the function that computes term vectors. All others call a model.
+const BM25: i32 = 1;
+
+/// Parses the first time of a period.
+///
+/// # Errors
+/// Describes the expected format.
+pub fn parse_start(text: &str) -> Result<UnixMillis, String> {
+    match parse_at(text) {
+        Ok(PointInTime::Time(at_ms)) if text.contains(':') => Ok(at_ms),
+        // the same command must mean the same period when it continues
+        Ok(PointInTime::Time(at_ms)) => Err(format!("an undo needs a fixed time; at the moment, this is {at_ms}")),
+        _ => Err("use a time such as 10:42:07, 10:42:07.250 or 2026-11-22T10:42:07Z".into()),
+    }
+}
+
+/// Parses the last time of a period. Without a fraction, it includes its whole second.
+///
+/// # Errors
+/// As [`parse_start`].
+pub fn parse_end(text: &str) -> Result<UnixMillis, String> {
+    parse_start(text).map(|at_ms| if text.contains('.') { at_ms } else { UnixMillis(at_ms.0 + 999) })
+}
+
+/// What a plan says of the rows with this fate, after their number.
+pub fn describe_fate(fate: Fate, rows: u64) -> &'static str {
+    let (one, several) = match fate {
+        Fate::Restore => ("gets its earlier values back", "get their earlier values back"),
+        Fate::Remove => ("is new, and is removed", "are new, and are removed"),
+        Fate::KeepNew => ("is new, and stays; --inserts removes it", "are new, and stay; --inserts removes them"),
+        Fate::WrittenLater => {
+            ("was written again later, and stays as it is", "were written again later, and stay as they are")
+        }
+        Fate::DeletedLater => ("was deleted later, and stays deleted", "were deleted later, and stay deleted"),
+        Fate::PartitionDropped => {
+            ("was in a partition that was dropped since", "were in a partition that was dropped since")
+        }
+        Fate::Expired => {
+            ("would have expired by now, and stays as it is", "would have expired by now, and stay as they are")
+        }
+    };
+    if rows == 1 { one } else { several }
+}
+
+/// Adds the warnings and notes.
+pub(super) fn explain(plan: &mut UndoPlan, session: &Session) {
+    let (restores, ledger) = (plan.to_write > 0 && plan.rows.contains_key(&Fate::Restore), &session.ledger);
+    if plan.has_new_keys {
+        plan.warnings.push("Milvus generates the keys of this collection, so the rows come back under new keys".into());
+    }
+    if restores && session.keys != KeySource::Client && plan.rows.contains_key(&Fate::KeepNew) {
+        let text = "an upsert into this collection deletes a key and adds a new one. If the period has upserts, their rows \
+                    stay beside the earlier ones, unless you add --inserts";
+        plan.warnings.push(text.into());
+    }
+    if let Some(ttl_ms) = find_ttl_ms(&session.collection).filter(|_| restores) {
+        plan.warnings
+            .push(format!("the collection's TTL of {} begins again for the rows that come back", duration(ttl_ms)));
+    }
+    for name in list_models(session).filter(|_| restores) {
+        plan.warnings.push(format!("Milvus calls the model of the function {} again for each row", printable(name)));
+    }
+
+    if ledger.rules.requests.is_some() {
+        plan.notes.push("this is the period of an earlier undo; only its own writes are taken back".into());
+    }
+    if plan.is_resumed {
+        plan.notes.push(format!("this continues an interrupted undo, with {} to write", plural(plan.to_write, "row")));
+    }
+    if !ledger.copies.new_keys.is_empty() {
+        plan.notes
+            .push(format!("back already, under new keys: {}", plural(ledger.copies.new_keys.len() as u64, "row")));
+    }
+}
+
+/// The names of the functions that call a model.
+pub(super) fn list_models(session: &Session) -> impl Iterator<Item = &str> {
+    session.collection.schema.functions.iter().filter(|one| one.kind != BM25).map(|one| one.name.as_str())
+}
+
+impl fmt::Display for UndoPlan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.warnings.iter().try_for_each(|warning| writeln!(f, "WARNING: {warning}.\n"))?;
+        let (from, to) = (self.from_ms.to_rfc3339_millis(), self.to_ms.to_rfc3339_millis());
+        writeln!(f, "Undo in {}, in Milvus at {}: from {from} to {to}", printable(&self.collection), self.milvus)?;
+
+        let effects = [(self.deleted, "deleted"), (self.overwritten, "overwritten"), (self.inserted, "inserted")];
+        let mut parts = Vec::new();
+        for (rows, effect) in effects.into_iter().filter(|(rows, _)| *rows > 0) {
+            let subject = if !parts.is_empty() {
+                ""
+            } else if rows == 1 {
+                " row was"
+            } else {
+                " rows were"
+            };
+            parts.push(format!("{}{subject} {effect}", group_digits(rows)));
+        }
+        match parts.split_last() {
+            None => writeln!(f, "No row was deleted, overwritten or inserted in that period.")?,
+            Some((only, [])) => writeln!(f, "{only} in that period.")?,
+            Some((last, others)) => writeln!(f, "{} and {last} in that period.", others.join(", "))?,
+        }
+        write_counts(f, &self.rows, describe_fate)?;
+        write_list(f, "Notes:", &self.notes)
+    }
+}
+
+impl fmt::Display for UndoReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "Undone in {}, and checked in the row log. This took {}.",
+            self.collection,
+            duration(self.took_ms)
+        )?;
+        write_counts(f, &self.rows, |fate, rows| match (fate, rows) {
+            (Fate::Restore, 1) => "has its earlier values back",
+            (Fate::Restore, _) => "have their earlier values back",
+            (Fate::Remove, 1) => "was new, and is removed",
+            (Fate::Remove, _) => "were new, and are removed",
+            _ => describe_fate(fate, rows),
+        })?;
+        if self.repaired > 0 {
+            let rows = plural(self.repaired, "row");
+            writeln!(f, "The undo had overtaken the application's write to {rows}, and has repeated that write.")?;
+        }
+        if let Some(path) = &self.key_map {
+            writeln!(
+                f,
+                "The rows have new keys. {} maps the old ones to them.",
+                printable(path.display().to_string())
+            )?;
+        }
+        self.reversal.iter().try_for_each(|command| writeln!(f, "To take this undo back:\n  {command}"))
+    }
+}
+
+fn write_counts(
+    f: &mut fmt::Formatter<'_>,
+    counts: &BTreeMap<Fate, u64>,
+    describe: fn(Fate, u64) -> &'static str,
+) -> fmt::Result {
+    let width = counts.values().map(|rows| group_digits(*rows).len()).max().unwrap_or(0);
+    counts
+        .iter()
+        .try_for_each(|(fate, rows)| writeln!(f, "  {:>width$} {}", group_digits(*rows), describe(*fate, *rows)))
+}
+
+fn group_digits(number: u64) -> String {
+    if number < 1000 { number.to_string() } else { format!("{},{:03}", group_digits(number / 1000), number % 1000) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_end_includes_its_second_unless_it_has_a_fraction() {
+        let start = parse_start("2026-11-22T10:42:09Z").unwrap();
+        assert_eq!(parse_end("2026-11-22T10:42:09Z").unwrap().since(start), 999);
+        assert_eq!(parse_end(&start.to_rfc3339_millis()), Ok(start));
+    }
+
+    #[test]
+    fn a_time_that_moves_is_refused() {
+        assert!(parse_start("15m ago").unwrap_err().contains("fixed time"));
+        assert!(["latest", "4711", ""].iter().all(|text| parse_start(text).is_err()));
+    }
+}

@@ -1,0 +1,162 @@
+//! `undo`: takes back the writes of a period in a running Milvus.
+
+use std::io::IsTerminal;
+use std::path::PathBuf;
+
+use eyrie_backup::Result;
+use eyrie_backup::collection::undo::{PreparedUndo, UndoRequest, describe_fate, parse_end, parse_start, prepare};
+use eyrie_backup::render::Operation;
+use eyrie_basics::UnixMillis;
+use eyrie_text::printable;
+use serde_json::json;
+
+use super::settings::{Settings, identities};
+use super::whole::renderer;
+use super::{DONE, FAILED, Output, REFUSED, invalid, print_error};
+use crate::output::out;
+use crate::progress::{self, Progress};
+
+/// The keys that are printed at once.
+const KEYS_PER_WRITE: usize = 4096;
+
+#[derive(clap::Args)]
+#[command(after_help = "\
+Common tasks:
+  Find the period:    eyrie backup history --config eyrie.yaml --collection birds --kind rows
+  List its keys:      eyrie backup undo --config eyrie.yaml --collection birds --from 10:42:07 --to 10:42:09 --dry-run
+  Undo it:            eyrie backup undo --config eyrie.yaml --collection birds --from 10:42:07 --to 10:42:09
+
+A row that was written or deleted after the period stays as it is. The backup must run, with milvus.queue.
+After an interruption, the same command continues.")]
+pub(super) struct Undo {
+    #[command(flatten)]
+    settings: Settings,
+    /// The collection: NAME or DATABASE.NAME
+    #[arg(long, value_name = "NAME")]
+    collection: String,
+    /// The first time of the period, such as 10:42:07 or 2026-11-22T10:42:07.250Z
+    #[arg(long, value_name = "TIME", value_parser = parse_start)]
+    from: UnixMillis,
+    /// Its last time; without a fraction, the whole second is included
+    #[arg(long, value_name = "TIME", value_parser = parse_end)]
+    to: UnixMillis,
+    /// Also remove the rows that were added in the period
+    #[arg(long)]
+    inserts: bool,
+    /// If Milvus generates the keys: accept new ones, and map the old ones to them in this CSV file
+    #[arg(long, value_name = "FILE")]
+    new_keys: Option<PathBuf>,
+    /// Show the plan with its keys, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    /// File with a private key, if the archive is encrypted; may be repeated
+    #[arg(long, value_name = "FILE")]
+    identity: Vec<PathBuf>,
+    /// The running Milvus [default: milvus.address]
+    #[arg(long, value_name = "HOST:PORT", hide_short_help = true)]
+    milvus_address: Option<String>,
+    /// Directory for temporary files, which hold the rows to write
+    #[arg(long, value_name = "DIR", hide_short_help = true)]
+    scratch: Option<PathBuf>,
+    /// Output format
+    #[arg(short = 'w', long, alias = "write-out", value_enum, default_value = "text")]
+    output: Output,
+}
+
+impl Undo {
+    pub(super) async fn run(self) -> i32 {
+        let prepared = match self.prepare().await {
+            Ok(prepared) => prepared,
+            Err(error) => return print_error(self.output, &error, REFUSED),
+        };
+        self.print_plan(&prepared);
+        if self.dry_run || !prepared.has_work() {
+            if self.output == Output::Text {
+                out("Nothing was changed.\n");
+                prepared
+                    .check_keys()
+                    .err()
+                    .into_iter()
+                    .for_each(|error| out(&format!("Next: {}.\n", error.next_step())));
+            }
+            return DONE;
+        }
+        if let Err(error) = prepared.check_keys().and_then(|()| self.confirm()) {
+            return print_error(self.output, &error, REFUSED);
+        }
+
+        let progress = Progress::status(self.output);
+        let undone = prepared.run(&progress.reporter()).await;
+        progress.finish();
+        match (undone, self.output) {
+            (Ok(report), Output::Json) => progress::json(&json!({"event": "done", "done": report})),
+            (Ok(report), Output::Text) => out(&format!("\n{report}")),
+            (Err(error), _) => return print_error(self.output, &error, FAILED),
+        }
+        DONE
+    }
+
+    async fn prepare(&self) -> Result<PreparedUndo> {
+        let (mut config, mut archive) = self.settings.archive_with(&identities(&self.identity)?)?;
+        if let (Some(section), Some(address)) = (&mut config.milvus, &self.milvus_address) {
+            section.address = Some(address.clone());
+        }
+        if let Some(scratch) = &self.scratch {
+            archive.scratch.clone_from(scratch);
+        }
+
+        let request = UndoRequest {
+            collection: self.collection.clone(),
+            from_ms: self.from,
+            to_ms: self.to,
+            removes_inserts: self.inserts,
+            key_map: self.new_keys.clone(),
+            renderer: renderer(Operation::Undo),
+        };
+        let progress = Progress::status(self.output);
+        let prepared = prepare(&config, &archive, request, &progress.reporter()).await;
+        progress.finish();
+        prepared
+    }
+
+    fn print_plan(&self, prepared: &PreparedUndo) {
+        let plan = prepared.plan();
+        if self.output == Output::Json {
+            let mut event = json!({"event": "plan", "plan": plan});
+            let keys = plan.rows.keys().map(|fate| (*fate, prepared.list_keys(*fate).collect::<Vec<_>>()));
+            event["plan"]["keys"] = json!(keys.collect::<std::collections::BTreeMap<_, _>>());
+            return progress::json(&event);
+        }
+
+        for (fate, rows) in plan.rows.iter().filter(|_| self.dry_run) {
+            out(&format!("{rows} {}:\n", describe_fate(*fate, *rows)));
+            for keys in prepared.list_keys(*fate).collect::<Vec<_>>().chunks(KEYS_PER_WRITE) {
+                out(&keys.iter().map(|key| format!("  {}\n", printable(key.to_string()))).collect::<String>());
+            }
+            out("\n");
+        }
+        out(&plan.to_string());
+    }
+
+    fn confirm(&self) -> Result<()> {
+        if self.yes {
+            return Ok(());
+        }
+        let refuse = |cause| Err(invalid(cause).advise("to run this plan, add --yes"));
+        if self.output == Output::Json {
+            return refuse("the plan needs a confirmation");
+        }
+
+        eprint!("Continue? [y/N] ");
+        let mut typed = String::new();
+        let read = std::io::stdin().read_line(&mut typed);
+        if !std::io::stdin().is_terminal() {
+            eprintln!("{}", printable(typed.trim()));
+        }
+        let is_yes = read.is_ok() && ["y", "yes"].iter().any(|yes| typed.trim().eq_ignore_ascii_case(yes));
+        if is_yes { Ok(()) } else { refuse("the plan was not confirmed") }
+    }
+}

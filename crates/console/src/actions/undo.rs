@@ -1,0 +1,64 @@
+//! The action that takes back the deletes and overwrites of a period.
+
+use eyrie_archive::UnixMillis;
+use eyrie_backup::Result;
+use eyrie_backup::collection::undo::{self, UndoPlan, UndoRequest};
+use eyrie_backup::render::{Operation, Renderer};
+use eyrie_backup::repository::Archive;
+use eyrie_object_storage::crypto::Identities;
+use eyrie_object_storage::progress::Reporter;
+
+use super::ledger::{Outcome, RunState};
+use super::{ActionKind, ActionPlan, ActionRequest, PreparedAction, hash_of};
+use crate::server::Shared;
+
+/// Which writes are taken back.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Undo {
+    /// `DATABASE.NAME` or `NAME`.
+    pub(crate) name: String,
+    pub(crate) from_ms: UnixMillis,
+    pub(crate) to_ms: UnixMillis,
+    pub(crate) removes_inserts: bool,
+}
+
+pub(super) async fn prepare(shared: &Shared, wanted: Undo, reporter: &Reporter) -> Result<PreparedAction> {
+    let config = &shared.config;
+    let archive = Archive::open(config, &Identities::load(config.console.identity.as_ref())?)?;
+    let request = UndoRequest {
+        collection: wanted.name.clone(),
+        from_ms: wanted.from_ms,
+        to_ms: wanted.to_ms,
+        removes_inserts: wanted.removes_inserts,
+        key_map: None,
+        renderer: renderer(shared, &wanted),
+    };
+    let prepared = undo::prepare(config, &archive, request, reporter).await?;
+    prepared.check_keys()?;
+
+    let planned = prepared.plan();
+    let plan = ActionPlan {
+        action: ActionKind::Undo,
+        title: format!("Undo writes in {}", planned.collection),
+        lines: list_lines(&UndoPlan { warnings: Vec::new(), ..planned.clone() }),
+        warnings: planned.warnings.clone(),
+    };
+    let details = hash_of(&(&planned.collection, planned.deleted, planned.overwritten, planned.inserted));
+
+    let (has_work, reporter) = (prepared.has_work(), reporter.clone());
+    let work = async move { Ok(Outcome::new(RunState::Succeeded, list_lines(&prepared.run(&reporter).await?))) };
+    let work = if has_work { Some(Box::pin(work) as _) } else { None };
+    Ok(PreparedAction { plan, pinned: ActionRequest::Undo(wanted), details, work })
+}
+
+/// The same request for a terminal; advice derives its commands from it.
+fn renderer(shared: &Shared, wanted: &Undo) -> Renderer {
+    let (from, to) = (wanted.from_ms.to_rfc3339_millis(), wanted.to_ms.to_rfc3339_millis());
+    let flags = ["--collection", &wanted.name, "--from", &from, "--to", &to];
+    let flags = flags.into_iter().chain(wanted.removes_inserts.then_some("--inserts")).map(str::to_owned);
+    Renderer::new(Operation::Undo, shared.commands.words.iter().cloned().chain(flags))
+}
+
+fn list_lines(text: &impl ToString) -> Vec<String> {
+    text.to_string().lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect()
+}

@@ -1,0 +1,47 @@
+//! Decodes a Parquet column of lists, which is how Milvus stores an array of vectors.
+
+use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
+use parquet::data_type::DataType;
+use parquet::errors::{ParquetError, Result as ParquetResult};
+
+use super::{Column, Values};
+
+/// The value of each row is the bytes of its items. `item_level` is the definition level of an item that exists.
+pub(super) fn decode(reader: ColumnReader, rows: usize, item_level: i16) -> ParquetResult<Column> {
+    match reader {
+        ColumnReader::FloatColumnReader(reader) => {
+            join_items(reader, rows, item_level, |row, number| row.extend(number.to_le_bytes()))
+        }
+        // Parquet has no smaller integers
+        ColumnReader::Int32ColumnReader(reader) => {
+            join_items(reader, rows, item_level, |row, byte| row.push(byte as u8))
+        }
+        ColumnReader::FixedLenByteArrayColumnReader(reader) => {
+            join_items(reader, rows, item_level, |row, vector| row.extend_from_slice(vector.data()))
+        }
+        _ => Err(ParquetError::General("the type of the items is not supported".into())),
+    }
+}
+
+fn join_items<T: DataType>(
+    mut reader: ColumnReaderImpl<T>,
+    rows: usize,
+    item_level: i16,
+    append: fn(&mut Vec<u8>, T::T),
+) -> ParquetResult<Column> {
+    let (mut definitions, mut repetitions, mut items) = (Vec::new(), Vec::new(), Vec::new());
+    reader.read_records(rows, Some(&mut definitions), Some(&mut repetitions), &mut items)?;
+
+    let (mut lists, mut items) = (Vec::new(), items.into_iter());
+    for (definition, repetition) in definitions.into_iter().zip(repetitions) {
+        if repetition == 0 {
+            lists.push(Vec::new());
+        }
+        if definition == item_level {
+            let pair = lists.last_mut().zip(items.next());
+            let (list, item) = pair.ok_or_else(|| ParquetError::General("an item is outside of a list".into()))?;
+            append(list, item);
+        }
+    }
+    Ok(Column { valid: vec![true; lists.len()], values: Values::Texts(lists) })
+}

@@ -1,0 +1,239 @@
+//! Decides from all writes of one primary key what an undo does with it.
+//!
+//! The *wanted* rows never depend on the undo's own writes, and the *actual* rows include them. So the same comparison
+//! gives the first write, the rest of an interrupted undo, and the repair after a race with the application.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use serde::Serialize;
+
+use crate::ids::{HybridTs, PartitionId};
+
+/// The partition of a delete or a request that names none.
+const ANY_PARTITION: PartitionId = PartitionId(-1);
+
+/// The values of a row, which the caller keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoredRow {
+    /// A hash of the values, without the key.
+    pub digest: std::num::NonZeroU64,
+    /// Where they are.
+    pub offset: u64,
+}
+
+/// An insert or a delete of one key. An upsert is both, with the same time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Change {
+    /// When it took effect.
+    pub time: HybridTs,
+    /// Its partition; for a delete in all of them, 0 or less.
+    pub partition: PartitionId,
+    /// The inserted row; `None` for a delete.
+    pub row: Option<StoredRow>,
+}
+
+/// What is undone, and what is known of the collection.
+#[derive(Clone, Debug)]
+pub struct Rules {
+    /// The times of the writes to undo.
+    pub period: RangeInclusive<HybridTs>,
+    /// If set, only the requests with these times are undone.
+    pub requests: Option<BTreeSet<HybridTs>>,
+    /// The times of the undo's own requests.
+    pub own: BTreeSet<HybridTs>,
+    /// Whether new rows are removed.
+    pub removes_inserts: bool,
+    /// The partitions that exist now.
+    pub partitions: BTreeSet<PartitionId>,
+    /// Whether Milvus chooses the partition of a row.
+    pub has_partition_key: bool,
+    /// Rows from before this time have outlived the collection's TTL.
+    pub expired_before: HybridTs,
+}
+
+/// What the period did to a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Effect {
+    /// Its row was gone afterwards.
+    Deleted,
+    /// Its row had other values afterwards.
+    Overwritten,
+    /// It got a row where it had none.
+    Inserted,
+}
+
+/// What the undo does with a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Fate {
+    /// It gets its earlier values back.
+    Restore,
+    /// Its new row is removed.
+    Remove,
+    /// Its new row stays.
+    KeepNew,
+    /// It was written after the period.
+    WrittenLater,
+    /// It was deleted after the period.
+    DeletedLater,
+    /// The partition of its earlier row no longer exists.
+    PartitionDropped,
+    /// Its earlier row would have expired by now.
+    Expired,
+}
+
+/// A write that brings one partition closer to what is wanted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Step {
+    /// The partition; -1 if Milvus chooses it.
+    pub partition: PartitionId,
+    /// The only row that the key is to have there; `None` to delete.
+    pub row: Option<StoredRow>,
+    /// Whether the key has a row there now.
+    pub has_row: bool,
+}
+
+/// The known writes of one key, in any order.
+#[derive(Clone, Debug, Default)]
+pub struct KeyHistory(Vec<Change>);
+
+impl Rules {
+    /// Whether the request with this time is to be undone.
+    pub fn selects(&self, time: HybridTs) -> bool {
+        let is_listed = self.requests.as_ref().is_none_or(|requests| requests.contains(&time));
+        self.period.contains(&time) && is_listed && !self.own.contains(&time)
+    }
+
+    /// The partition that a request names for a row of this one.
+    fn target_of(&self, row: &Change) -> PartitionId {
+        if self.has_partition_key { ANY_PARTITION } else { row.partition }
+    }
+}
+
+impl Change {
+    fn removes(&self, row: &Change) -> bool {
+        self.row.is_none() && self.time > row.time && self.reaches(row)
+    }
+
+    fn reaches(&self, row: &Change) -> bool {
+        self.partition.0 <= 0 || self.partition == row.partition
+    }
+}
+
+impl KeyHistory {
+    /// Adds a write. Binlogs and the row log may both have it.
+    pub fn add(&mut self, change: Change) {
+        let identify = |one: &Change| (one.time, one.partition, one.row.map(|row| row.digest));
+        if self.0.iter().all(|known| identify(known) != identify(&change)) {
+            // there may be millions of keys, most of them with four changes or fewer
+            self.0.reserve_exact(1);
+            self.0.push(change);
+        }
+    }
+
+    /// Whether a row of a binlog with this time and partition may be the state before the period.
+    pub fn may_need(&self, rules: &Rules, time: HybridTs, partition: PartitionId) -> bool {
+        let (row, start) = (Change { time, partition, row: None }, *rules.period.start());
+        time < start && !self.0.iter().any(|change| change.time < start && change.removes(&row))
+    }
+
+    /// What the period did, and what follows from that; `None` if it left the key as it was.
+    pub fn judge(&self, rules: &Rules) -> Option<(Effect, Fate)> {
+        let period = self.find_period(rules)?;
+        let before = self.list_rows(rules, &|time| time < *period.start());
+        let after = self.list_rows(rules, &|time| time <= *period.end());
+
+        let is_kept = |row: &Change| after.iter().any(|other| is_same_row(rules, row, other));
+        let is_old = |row: &Change| before.iter().any(|other| is_same_row(rules, row, other));
+        let effect = match (before.iter().all(is_kept), after.iter().all(is_old)) {
+            (true, true) => return None,
+            (true, false) => Effect::Inserted,
+            (false, true) => Effect::Deleted,
+            (false, false) => Effect::Overwritten,
+        };
+
+        let fate = match self.find_later_write(rules, &period) {
+            Some(Change { row: Some(_), .. }) => Fate::WrittenLater,
+            Some(_) => Fate::DeletedLater,
+            None if effect == Effect::Inserted && rules.removes_inserts => Fate::Remove,
+            None if effect == Effect::Inserted => Fate::KeepNew,
+            None if before.iter().all(|row| !rules.partitions.contains(&row.partition)) => Fate::PartitionDropped,
+            None if before.iter().all(|row| row.time < rules.expired_before) => Fate::Expired,
+            None => Fate::Restore,
+        };
+        Some((effect, fate))
+    }
+
+    /// The writes that are still needed.
+    pub fn list_steps(&self, rules: &Rules) -> Vec<Step> {
+        let (Some(period), Some((_, fate))) = (self.find_period(rules), self.judge(rules)) else { return Vec::new() };
+        let mut wanted = match fate {
+            Fate::Restore | Fate::Remove => self.list_rows(rules, &|time| time < *period.start()),
+            Fate::WrittenLater | Fate::DeletedLater => self.list_rows(rules, &|time| !rules.own.contains(&time)),
+            Fate::KeepNew | Fate::PartitionDropped | Fate::Expired => return Vec::new(),
+        };
+        let mut actual = self.list_rows(rules, &|_| true);
+        for rows in [&mut wanted, &mut actual] {
+            rows.retain(|row| rules.partitions.contains(&row.partition));
+        }
+
+        let targets: BTreeSet<PartitionId> = wanted.iter().chain(&actual).map(|row| rules.target_of(row)).collect();
+        let step_in = |partition| {
+            let find =
+                |rows: &[Change]| rows.iter().find(|row| rules.target_of(row) == partition).and_then(|row| row.row);
+            let (row, present) = (find(&wanted), find(&actual));
+            let is_equal = row.map(|row| row.digest) == present.map(|row| row.digest);
+            // An insert of the application beside the undo's row would leave the key with two.
+            let is_doubled = self.has_own_duplicate(rules, partition);
+            (!is_equal || is_doubled).then_some(Step { partition, row, has_row: present.is_some() })
+        };
+        targets.into_iter().filter_map(step_in).collect()
+    }
+
+    /// Whether the undo has written this key.
+    pub fn has_own_write(&self, rules: &Rules) -> bool {
+        self.0.iter().any(|change| rules.own.contains(&change.time))
+    }
+
+    /// The times of its first and last write that are undone.
+    fn find_period(&self, rules: &Rules) -> Option<RangeInclusive<HybridTs>> {
+        let times = || self.0.iter().map(|change| change.time).filter(|time| rules.selects(*time));
+        Some(times().min()?..=times().max()?)
+    }
+
+    /// The newest write of the application that follows one of the period. A delete in a partition in which the key has
+    /// never been does not count.
+    fn find_later_write(&self, rules: &Rules, period: &RangeInclusive<HybridTs>) -> Option<&Change> {
+        let is_later = |change: &&Change| {
+            change.time > *period.start() && !rules.selects(change.time) && !rules.own.contains(&change.time)
+        };
+        let counts = |change: &&Change| self.0.iter().any(|row| row.row.is_some() && change.reaches(row));
+        self.0.iter().filter(is_later).filter(counts).max_by_key(|change| (change.time, change.row.is_some()))
+    }
+
+    /// The row that a query returns in each partition, if only the writes with these times count.
+    fn list_rows(&self, rules: &Rules, counts: &dyn Fn(HybridTs) -> bool) -> Vec<Change> {
+        let mut rows: Vec<Change> = self.list_live(counts).copied().collect();
+        rows.sort_by_key(|row| (rules.target_of(row), std::cmp::Reverse(row.time)));
+        rows.dedup_by_key(|row| rules.target_of(row));
+        rows
+    }
+
+    fn list_live<'h>(&'h self, counts: &'h dyn Fn(HybridTs) -> bool) -> impl Iterator<Item = &'h Change> {
+        let changes = move || self.0.iter().filter(move |change| counts(change.time));
+        changes().filter(move |row| row.row.is_some() && !changes().any(|change| change.removes(row)))
+    }
+
+    fn has_own_duplicate(&self, rules: &Rules, partition: PartitionId) -> bool {
+        let rows = || self.list_live(&|_| true).filter(|row| rules.target_of(row) == partition);
+        rows().count() > 1 && rows().any(|row| rules.own.contains(&row.time))
+    }
+}
+
+fn is_same_row(rules: &Rules, one: &Change, other: &Change) -> bool {
+    rules.target_of(one) == rules.target_of(other) && one.row.map(|row| row.digest) == other.row.map(|row| row.digest)
+}
+
+#[cfg(test)]
+mod tests;

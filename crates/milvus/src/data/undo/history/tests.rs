@@ -1,0 +1,139 @@
+use std::num::NonZeroU64;
+
+use proptest::prelude::*;
+
+use super::*;
+
+const ALL: i64 = -1;
+
+/// The period is from 100 to 199.
+fn rules() -> Rules {
+    Rules {
+        period: HybridTs(100)..=HybridTs(199),
+        requests: None,
+        own: BTreeSet::new(),
+        removes_inserts: false,
+        partitions: [PartitionId(1), PartitionId(2)].into(),
+        has_partition_key: false,
+        expired_before: HybridTs(0),
+    }
+}
+
+fn row(value: u64) -> Option<StoredRow> {
+    NonZeroU64::new(value).map(|digest| StoredRow { digest, offset: 0 })
+}
+
+/// Each write is a time, a partition and a value. The value 0 deletes, and any other is an upsert.
+fn history(writes: &[(u64, i64, u64)]) -> KeyHistory {
+    let mut history = KeyHistory::default();
+    writes.iter().for_each(|&(time, partition, value)| write(&mut history, time, partition, row(value)));
+    history
+}
+
+fn write(history: &mut KeyHistory, time: u64, partition: i64, row: Option<StoredRow>) {
+    let change = Change { time: HybridTs(time), partition: PartitionId(partition), row };
+    history.add(Change { row: None, ..change });
+    history.add(change);
+}
+
+fn steps(history: &KeyHistory, rules: &Rules) -> Vec<(i64, u64)> {
+    let steps = history.list_steps(rules).into_iter();
+    steps.map(|step| (step.partition.0, step.row.map_or(0, |row| row.digest.get()))).collect()
+}
+
+#[test]
+fn a_deleted_or_overwritten_row_gets_its_last_values_before_the_period() {
+    let deleted = history(&[(10, 1, 6), (20, 1, 7), (150, ALL, 0)]);
+    assert_eq!(
+        (deleted.judge(&rules()), steps(&deleted, &rules())),
+        (Some((Effect::Deleted, Fate::Restore)), vec![(1, 7)])
+    );
+
+    let overwritten = history(&[(20, 1, 7), (100, 1, 8), (199, 1, 9)]);
+    assert_eq!(overwritten.judge(&rules()), Some((Effect::Overwritten, Fate::Restore)));
+    assert_eq!(steps(&overwritten, &rules()), [(1, 7)]);
+}
+
+#[test]
+fn a_row_that_was_deleted_before_or_after_the_period_stays_deleted() {
+    assert_eq!(history(&[(10, 1, 7), (50, ALL, 0), (150, ALL, 0)]).judge(&rules()), None);
+
+    let again = history(&[(10, 1, 7), (150, ALL, 0), (200, ALL, 0)]);
+    assert_eq!((again.judge(&rules()), steps(&again, &rules())), (Some((Effect::Deleted, Fate::DeletedLater)), vec![]));
+
+    let elsewhere = history(&[(10, 1, 7), (150, ALL, 0), (200, 2, 0)]);
+    assert_eq!(steps(&elsewhere, &rules()), [(1, 7)]);
+}
+
+#[test]
+fn a_new_row_is_removed_only_on_request_even_if_another_partition_has_its_key() {
+    let with_inserts = Rules { removes_inserts: true, ..rules() };
+    for new in [history(&[(150, 2, 8)]), history(&[(10, 1, 7), (150, 2, 8)])] {
+        assert_eq!((new.judge(&rules()), steps(&new, &rules())), (Some((Effect::Inserted, Fate::KeepNew)), vec![]));
+        assert_eq!(steps(&new, &with_inserts), [(2, 0)]);
+    }
+}
+
+#[test]
+fn a_moved_row_returns_to_its_partition() {
+    assert_eq!(steps(&history(&[(10, 1, 7), (150, ALL, 0), (151, 2, 8)]), &rules()), [(1, 7), (2, 0)]);
+}
+
+#[test]
+fn rows_of_dropped_partitions_and_expired_rows_do_not_return() {
+    let fate = |history: KeyHistory, rules: &Rules| (history.judge(rules).unwrap().1, steps(&history, rules));
+    assert_eq!(fate(history(&[(10, 3, 7), (150, ALL, 0)]), &rules()), (Fate::PartitionDropped, vec![]));
+    let with_ttl = Rules { expired_before: HybridTs(11), ..rules() };
+    assert_eq!(fate(history(&[(10, 1, 7), (150, ALL, 0)]), &with_ttl), (Fate::Expired, vec![]));
+}
+
+#[test]
+fn a_write_that_the_undo_has_overtaken_is_repeated() {
+    let rules = Rules { own: [HybridTs(301)].into(), ..rules() };
+    assert_eq!(steps(&history(&[(10, 1, 7), (150, ALL, 0), (300, 1, 9), (301, 1, 7)]), &rules), [(1, 9)]);
+    assert_eq!(steps(&history(&[(10, 1, 7), (150, ALL, 0), (300, ALL, 0), (301, 1, 7)]), &rules), [(1, 0)]);
+    assert_eq!(steps(&history(&[(10, 1, 7), (150, ALL, 0), (301, 1, 7), (302, 1, 9)]), &rules), []);
+
+    let mut doubled = history(&[(10, 1, 7), (150, ALL, 0), (301, 1, 7)]);
+    doubled.add(Change { time: HybridTs(302), partition: PartitionId(1), row: row(9) });
+    assert_eq!(steps(&doubled, &rules), [(1, 9)]);
+}
+
+#[test]
+fn of_listed_requests_only_those_are_undone() {
+    let rules = Rules { requests: Some([HybridTs(150)].into()), ..rules() };
+    assert_eq!(steps(&history(&[(10, 1, 7), (120, 1, 8), (150, 1, 9)]), &rules), [(1, 8)]);
+    assert_eq!(steps(&history(&[(10, 1, 7), (150, 1, 9), (160, 1, 8)]), &rules), []);
+    assert_eq!(history(&[(10, 1, 7), (120, 1, 8)]).judge(&rules), None);
+}
+
+proptest! {
+    /// The application writes between each decision and its execution.
+    #[test]
+    fn races_end_with_the_rows_of_the_application(
+        past in prop::collection::vec((1..200u64, 1..3i64, 0..4u64), 1..8),
+        races in prop::collection::vec((1..3i64, 0..4u64), 1..4),
+    ) {
+        let (mut rules, mut history) = (rules(), history(&past));
+        let mut without_undo = history.clone();
+        let mut races = races.into_iter();
+
+        for time in (300..).step_by(10).take(6) {
+            let planned = history.list_steps(&rules);
+            if let Some((partition, value)) = races.next() {
+                write(&mut history, time, partition, row(value + 10));
+                write(&mut without_undo, time, partition, row(value + 10));
+            }
+            for (time, step) in (time + 1..).zip(planned) {
+                rules.own.insert(HybridTs(time));
+                write(&mut history, time, step.partition.0, step.row);
+            }
+        }
+
+        let rows = |history: &KeyHistory| {
+            history.list_rows(&rules, &|_| true).iter().map(|row| (row.partition, row.row)).collect::<Vec<_>>()
+        };
+        prop_assert_eq!(rows(&history), rows(&without_undo));
+        prop_assert!(history.list_steps(&rules).is_empty());
+    }
+}

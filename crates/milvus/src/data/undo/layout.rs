@@ -1,0 +1,186 @@
+//! One form for a row, whether it comes from a binlog or from a message.
+//!
+//! ```text
+//! row = for each field that a client writes, except the key: length 4 | value        a null has the length 2^32 - 1
+//! ```
+//! Values are those of binlogs. Equal rows have equal bytes.
+
+use crate::data::binlog::{self, Physical, Values};
+use crate::data::logical::hidden_dynamic_field;
+use crate::data::logical::meta::{CollectionSchema, FieldSchema};
+use crate::data::salvage::PrimaryKey;
+use crate::data::wal::columns::{ARRAY_OF_VECTORS, Column, JSON, decode_deleted_keys};
+use crate::data::wal::{Body, LogMessage};
+use crate::metadata::wire::{Content, fields, read_bytes};
+use crate::{Error, ErrorKind};
+
+const NULL_LEN: u32 = u32::MAX;
+/// The field of a `VectorField` whose floats are in a message of their own.
+pub(super) const FLOAT_VECTORS: u32 = 2;
+
+/// The fields of a collection that a client writes. Milvus computes the outputs of functions again.
+#[derive(Clone, Debug)]
+pub struct RowLayout {
+    pub(super) key: Field,
+    pub(super) fields: Vec<Field>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Field {
+    pub(super) schema: FieldSchema,
+    pub(super) column: Column,
+    /// The name of the array of structs that it is a member of.
+    pub(super) parent: Option<String>,
+}
+
+impl RowLayout {
+    /// The layout for a schema as Milvus describes it.
+    ///
+    /// # Errors
+    /// The type of a field is unknown.
+    pub fn of(schema: &CollectionSchema) -> Result<Self, Error> {
+        let dynamic = hidden_dynamic_field(schema).map(|field_id| FieldSchema {
+            field_id,
+            name: "$meta".into(),
+            data_type: JSON,
+            is_dynamic: true,
+            ..FieldSchema::default()
+        });
+        let plain = schema.fields.iter().chain(&dynamic).filter(|field| !field.is_function_output);
+        let members =
+            schema.struct_array_fields.iter().flat_map(|array| array.fields.iter().map(|one| (one, Some(&array.name))));
+
+        let (mut key, mut fields) = (None, Vec::new());
+        for (schema, parent) in plain.map(|field| (field, None)).chain(members) {
+            let field = Field { schema: schema.clone(), column: Column::of_field(schema)?, parent: parent.cloned() };
+            if schema.is_primary_key { key = Some(field) } else { fields.push(field) }
+        }
+        Ok(Self { key: key.ok_or_else(|| invalid("the collection has no primary key"))?, fields })
+    }
+
+    /// The field of the primary key.
+    pub fn key_field(&self) -> &FieldSchema {
+        &self.key.schema
+    }
+
+    /// The IDs of the other fields, in the order of a row.
+    pub fn field_ids(&self) -> impl Iterator<Item = i64> {
+        self.fields.iter().map(|field| field.schema.field_id)
+    }
+
+    /// The keys of an insert or a delete.
+    ///
+    /// # Errors
+    /// They cannot be read, for example because Milvus has encrypted the message.
+    pub fn read_keys(&self, message: &LogMessage<'_>) -> Result<Vec<PrimaryKey>, Error> {
+        let (keys, count) = match message.body {
+            Body::Delete(rows) => (decode_deleted_keys(message), rows.count),
+            Body::Insert(rows) => {
+                let values = self.key.column.read(message, rows.count as usize)?.without_nulls()?;
+                (PrimaryKey::from_values(values).unwrap_or_default(), rows.count)
+            }
+            _ => return Ok(Vec::new()),
+        };
+        if keys.len() as u64 == count { Ok(keys) } else { Err(invalid("the keys of a message cannot be read")) }
+    }
+
+    /// The rows of an insert at these ascending positions.
+    ///
+    /// # Errors
+    /// The message lacks a field, or is invalid.
+    pub fn read_rows(&self, message: &LogMessage<'_>, positions: &[u64]) -> Result<Vec<Vec<u8>>, Error> {
+        let (Body::Insert(inserted), false) = (message.body, positions.is_empty()) else { return Ok(Vec::new()) };
+        let mut rows = vec![Vec::new(); positions.len()];
+        for (index, field) in self.fields.iter().enumerate() {
+            let mut column = field.column.read(message, inserted.count as usize)?;
+            if let (ARRAY_OF_VECTORS, Values::Texts(arrays)) = (field.schema.data_type, &mut column.values) {
+                arrays.iter_mut().for_each(|array| *array = unwrap_vectors(array));
+            }
+            self.append_field(index, (&column, 0), positions, &mut rows)?;
+        }
+        Ok(rows)
+    }
+
+    /// Appends the field with this index to `rows`, which are at these ascending positions. The column begins at the
+    /// position `first`; rows outside of it are not changed.
+    ///
+    /// # Errors
+    /// The column has another type than the field.
+    pub fn append_field(
+        &self,
+        index: usize,
+        (column, first): (&binlog::Column, u64),
+        positions: &[u64],
+        rows: &mut [Vec<u8>],
+    ) -> Result<(), Error> {
+        let field = &self.fields[index];
+        if !has_type(&column.values, field.column.physical()) {
+            return Err(invalid(format!(
+                "the stored values of {} have another type than the field",
+                field.schema.name
+            )));
+        }
+
+        let skipped = positions.partition_point(|position| *position < first);
+        let mut wanted = positions.iter().zip(rows).skip(skipped).peekable();
+        let mut values = column.values.iter();
+        for (position, is_valid) in (first..).zip(&column.valid) {
+            let value = if *is_valid { values.next() } else { None };
+            if let Some((_, row)) = wanted.next_if(|(wanted, _)| **wanted == position) {
+                append_value(row, value.as_deref());
+            }
+        }
+        Ok(())
+    }
+
+    /// Appends the field with this index to rows that were inserted before it was added.
+    ///
+    /// # Errors
+    /// Every row must have this field.
+    pub fn append_default(&self, index: usize, rows: &mut [Vec<u8>]) -> Result<(), Error> {
+        let Field { schema, column, .. } = &self.fields[index];
+        let default =
+            column.read_default()?.ok_or_else(|| invalid(format!("a segment lacks the field {}", schema.name)))?;
+        let value = default.values.iter().next();
+        rows.iter_mut().for_each(|row| append_value(row, value.as_deref()));
+        Ok(())
+    }
+}
+
+/// Removes the next value from the rest of a row; `None` for a null.
+pub(super) fn take_value<'r>(rest: &mut &'r [u8]) -> Result<Option<&'r [u8]>, Error> {
+    let cut = || invalid("a row has too few values");
+    let (len, after) = rest.split_first_chunk().ok_or_else(cut)?;
+    *rest = after;
+    match u32::from_le_bytes(*len) {
+        NULL_LEN => Ok(None),
+        len => rest.split_off(..len as usize).map(Some).ok_or_else(cut),
+    }
+}
+
+pub(super) fn invalid(cause: impl Into<std::borrow::Cow<'static, str>>) -> Error {
+    Error::new(ErrorKind::Unconvertible, cause)
+}
+
+fn append_value(row: &mut Vec<u8>, value: Option<&[u8]>) {
+    row.extend(value.map_or(NULL_LEN, |value| value.len() as u32).to_le_bytes());
+    row.extend_from_slice(value.unwrap_or_default());
+}
+
+fn has_type(values: &Values, physical: Physical) -> bool {
+    match (values, physical.none()) {
+        (Values::Fixed(width, _), Values::Fixed(wanted, _)) => *width == wanted,
+        (Values::Numbers(_), Values::Numbers(_)) | (Values::Texts(_), Values::Texts(_)) => true,
+        _ => false,
+    }
+}
+
+/// The bytes of the vectors in an encoded `VectorField`.
+fn unwrap_vectors(encoded: &[u8]) -> Vec<u8> {
+    let parts = fields(encoded).flatten().map(|field| match field.content {
+        Content::Bytes(floats) if field.number == FLOAT_VECTORS => read_bytes(floats, 1).collect::<Vec<_>>().concat(),
+        Content::Bytes(bytes) => bytes.to_vec(),
+        Content::Number(_) | Content::Fixed => Vec::new(),
+    });
+    parts.flatten().collect()
+}

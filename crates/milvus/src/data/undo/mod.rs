@@ -1,0 +1,33 @@
+//! Takes back the writes of a period, key by key.
+//!
+//! ```text
+//! binlogs, messages ─▶ RowLayout ─▶ rows ─▶ KeyHistory ─▶ Step ─▶ RowLayout ─▶ the columns of a request
+//! ```
+//! docs/design/undo.md has the reasons.
+
+mod history;
+mod key_range;
+mod layout;
+mod request;
+
+pub use self::history::{Change, Effect, Fate, KeyHistory, Rules, Step, StoredRow};
+pub use self::key_range::read_key_range;
+pub use self::layout::RowLayout;
+pub use super::wal::columns::decode_keys;
+use crate::ids::CollectionId;
+use crate::metadata::wire::read_number;
+use crate::{Key, Roots};
+
+/// Field numbers of the collection in `ImportJob` (since 2.4) and in `ImportTaskInfo` (2.3).
+const COLLECTION_OF_JOB: u32 = 3;
+const COLLECTION_OF_OLD_TASK: u32 = 4;
+
+/// The collection that an import fills, if this is the key of an import. Its rows do not pass the message queue.
+pub fn find_import_target(roots: &Roots, key: &[u8], value: &[u8]) -> Option<CollectionId> {
+    let field = match Key::parse(roots, key).ok()? {
+        Key::ImportJob(_) => COLLECTION_OF_JOB,
+        Key::OldImportTask(_) => COLLECTION_OF_OLD_TASK,
+        _ => return None,
+    };
+    Some(CollectionId(read_number(value, field).cast_signed()))
+}

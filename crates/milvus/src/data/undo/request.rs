@@ -1,0 +1,194 @@
+//! Encodes rows and keys as a client of Milvus sends them.
+//!
+//! Field numbers are those of `schema.proto` in milvus-proto v3.0.0.
+
+use chrono::{DateTime, SecondsFormat};
+
+use super::layout::{FLOAT_VECTORS, Field, RowLayout, invalid, take_value};
+use crate::Error;
+use crate::data::binlog::Physical;
+use crate::data::salvage::PrimaryKey;
+use crate::data::salvage::schema::type_name;
+use crate::data::wal::columns::{ARRAY_OF_VECTORS, GEOMETRY, TIMESTAMPTZ};
+use crate::metadata::wire::{put_bytes, put_number, put_varint};
+
+const TYPE_OF_COLUMN: u32 = 1;
+const NAME_OF_COLUMN: u32 = 2;
+const SCALARS: u32 = 3;
+const VECTORS: u32 = 4;
+const IS_DYNAMIC: u32 = 6;
+const VALID_OF_COLUMN: u32 = 7;
+const STRUCTS: u32 = 8;
+const VALUES: u32 = 1;
+const DIMENSION: u32 = 1;
+const DIMENSION_OF_SPARSE: u32 = 2;
+const TYPE_OF_ELEMENTS: u32 = 2;
+const TYPE_OF_VECTORS: u32 = 3;
+/// Clients send times and geometries as text.
+const PATH_OF_TIMES: &[u32] = &[SCALARS, 6, VALUES];
+const PATH_OF_GEOMETRIES: &[u32] = &[SCALARS, 12, VALUES];
+const ARRAY_OF_STRUCTS: u64 = 200;
+
+impl RowLayout {
+    /// The encoded `FieldData` of an insert or upsert. Without keys, Milvus generates them.
+    ///
+    /// # Errors
+    /// A value is invalid.
+    pub fn encode_columns(&self, keys: Option<&[&PrimaryKey]>, rows: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, Error> {
+        let mut columns = Vec::new();
+        if let Some(keys) = keys {
+            let keys: Vec<Vec<u8>> = keys.iter().map(|key| key.to_bytes()).collect();
+            columns.push(self.key.encode(&keys.iter().map(|key| Some(&key[..])).collect::<Vec<_>>())?);
+        }
+
+        let mut rests: Vec<&[u8]> = rows.iter().map(Vec::as_slice).collect();
+        for group in self.fields.chunk_by(|one, next| one.parent.is_some() && one.parent == next.parent) {
+            let mut members = Vec::new();
+            for field in group {
+                members.push(field.encode(&rests.iter_mut().map(take_value).collect::<Result<Vec<_>, _>>()?)?);
+            }
+            match &group[0].parent {
+                Some(name) => columns.push(encode_structs(name, &members)),
+                None => columns.append(&mut members),
+            }
+        }
+        Ok(columns)
+    }
+
+    /// The expression that selects these keys.
+    pub fn select_keys(&self, keys: &[&PrimaryKey]) -> String {
+        let literals = keys.iter().map(|key| match key {
+            PrimaryKey::Number(number) => number.to_string(),
+            PrimaryKey::Text(_) => {
+                let text = key.to_string().replace('\\', r"\\").replace('"', r#"\""#);
+                format!("\"{}\"", text.replace('\n', r"\n").replace('\r', r"\r"))
+            }
+        });
+        format!("{} in [{}]", self.key.schema.name, literals.collect::<Vec<_>>().join(","))
+    }
+}
+
+impl Field {
+    /// A request has no placeholders for nulls.
+    fn encode(&self, values: &[Option<&[u8]>]) -> Result<Vec<u8>, Error> {
+        let (schema, present) = (&self.schema, values.iter().flatten().copied());
+        let (path, converted): (_, Option<Result<Vec<_>, _>>) = match schema.data_type {
+            TIMESTAMPTZ => (PATH_OF_TIMES, Some(present.clone().map(format_time).collect())),
+            GEOMETRY => (PATH_OF_GEOMETRIES, Some(present.clone().map(format_geometry).collect())),
+            ARRAY_OF_VECTORS => (self.column.path(), Some(present.clone().map(|one| self.wrap_vectors(one)).collect())),
+            _ => (self.column.path(), None),
+        };
+        let data = match converted.transpose()? {
+            Some(texts) => self.encode_data(path, Physical::Text, &texts.iter().map(Vec::as_slice).collect::<Vec<_>>()),
+            None => self.encode_data(path, self.column.physical(), &present.collect::<Vec<_>>()),
+        };
+
+        let mut column = Vec::new();
+        put_number(&mut column, TYPE_OF_COLUMN, schema.data_type as u64);
+        put_bytes(&mut column, NAME_OF_COLUMN, schema.name.as_bytes());
+        put_bytes(&mut column, path[0], &data);
+        put_number(&mut column, IS_DYNAMIC, u64::from(schema.is_dynamic));
+        if schema.nullable || !schema.encoded_default()?.is_empty() {
+            let valid: Vec<u8> = values.iter().map(|value| u8::from(value.is_some())).collect();
+            put_bytes(&mut column, VALID_OF_COLUMN, &valid);
+        }
+        Ok(column)
+    }
+
+    /// A `ScalarField` or a `VectorField`.
+    fn encode_data(&self, path: &[u32], physical: Physical, values: &[&[u8]]) -> Vec<u8> {
+        let (mut data, mut array) = (Vec::new(), Vec::new());
+        let is_sparse = type_name(self.schema.data_type) == "SparseFloatVector";
+        let dimension = if is_sparse { find_sparse_dimension(values) } else { self.dimension() };
+        if path[0] == VECTORS {
+            put_number(&mut data, DIMENSION, dimension);
+        }
+        let Some(number) = path.get(2) else {
+            put_bytes(&mut data, path[1], &values.concat());
+            return data;
+        };
+
+        match physical {
+            Physical::Text => values.iter().for_each(|value| put_bytes(&mut array, *number, value)),
+            Physical::Int32 | Physical::Int64 => put_bytes(&mut array, *number, &pack_integers(values)),
+            Physical::Bool | Physical::Float | Physical::Double | Physical::Fixed(_) => {
+                put_bytes(&mut array, *number, &values.concat());
+            }
+        }
+        let element_type = self.schema.element_type as u64;
+        if is_sparse {
+            put_number(&mut array, DIMENSION_OF_SPARSE, dimension);
+        } else if self.schema.data_type == ARRAY_OF_VECTORS {
+            put_number(&mut array, DIMENSION, dimension);
+            put_number(&mut array, TYPE_OF_VECTORS, element_type);
+        } else if type_name(self.schema.data_type) == "Array" {
+            put_number(&mut array, TYPE_OF_ELEMENTS, element_type);
+        }
+        put_bytes(&mut data, path[1], &array);
+        data
+    }
+
+    /// The `VectorField` with the vectors of one row.
+    fn wrap_vectors(&self, vectors: &[u8]) -> Result<Vec<u8>, Error> {
+        let (mut encoded, mut floats) = (Vec::new(), Vec::new());
+        put_number(&mut encoded, DIMENSION, self.dimension());
+        match type_name(self.schema.element_type).as_str() {
+            "FloatVector" => {
+                put_bytes(&mut floats, VALUES, vectors);
+                put_bytes(&mut encoded, FLOAT_VECTORS, &floats);
+            }
+            "BinaryVector" => put_bytes(&mut encoded, 3, vectors),
+            "Float16Vector" => put_bytes(&mut encoded, 4, vectors),
+            "BFloat16Vector" => put_bytes(&mut encoded, 5, vectors),
+            "Int8Vector" => put_bytes(&mut encoded, 7, vectors),
+            other => return Err(invalid(format!("the field {} is an array of {other}", self.schema.name))),
+        }
+        Ok(encoded)
+    }
+
+    fn dimension(&self) -> u64 {
+        let dimension = self.schema.type_params.iter().find(|pair| pair.key == "dim");
+        dimension.and_then(|pair| pair.value.parse().ok()).unwrap_or(0)
+    }
+}
+
+fn encode_structs(name: &str, members: &[Vec<u8>]) -> Vec<u8> {
+    let (mut column, mut array) = (Vec::new(), Vec::new());
+    members.iter().for_each(|member| put_bytes(&mut array, VALUES, member));
+    put_number(&mut column, TYPE_OF_COLUMN, ARRAY_OF_STRUCTS);
+    put_bytes(&mut column, NAME_OF_COLUMN, name.as_bytes());
+    put_bytes(&mut column, STRUCTS, &array);
+    column
+}
+
+fn pack_integers(values: &[&[u8]]) -> Vec<u8> {
+    let mut packed = Vec::new();
+    values.iter().for_each(|value| put_varint(&mut packed, read_integer(value).cast_unsigned()));
+    packed
+}
+
+fn read_integer(value: &[u8]) -> i64 {
+    let short = || value.try_into().map_or(0, |bytes| i64::from(i32::from_le_bytes(bytes)));
+    value.try_into().map_or_else(|_| short(), i64::from_le_bytes)
+}
+
+/// A sparse vector is pairs of an index and a float, by index.
+fn find_sparse_dimension(vectors: &[&[u8]]) -> u64 {
+    let last_pairs = vectors.iter().filter_map(|vector| vector.last_chunk::<8>());
+    last_pairs.map(|pair| u64::from(u64::from_le_bytes(*pair) as u32) + 1).max().unwrap_or(0)
+}
+
+fn format_time(micros: &[u8]) -> Result<Vec<u8>, Error> {
+    let time =
+        DateTime::from_timestamp_micros(read_integer(micros)).ok_or_else(|| invalid("a time is out of range"))?;
+    Ok(time.to_rfc3339_opts(SecondsFormat::Micros, true).into_bytes())
+}
+
+fn format_geometry(binary: &[u8]) -> Result<Vec<u8>, Error> {
+    let converted = eyrie_basics::catch_panic("a geometry is damaged, and this process cannot continue", || {
+        let mut text = String::new();
+        wkt::to_wkt::write_geometry(&mut text, &wkb::reader::read_wkb(binary).ok()?).ok()?;
+        Some(text.into_bytes())
+    });
+    converted.ok().flatten().ok_or_else(|| invalid("a geometry is not valid"))
+}

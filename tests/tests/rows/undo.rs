@@ -1,0 +1,204 @@
+//! `eyrie backup undo` in a real Milvus, judged by its rows.
+//!
+//! The long form (`EYRIE_LONG=1`) runs 30 seeds instead of 2. `EYRIE_SEED` is the first of them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use eyrie_tests::load::Rng;
+use eyrie_tests::milvus::{Milvus, Storage, queue_setting};
+use eyrie_tests::place::wait_until;
+use eyrie_tests::runbook::{DATA_DIR, ENDPOINT, Machine, Runbook};
+use serde_json::{Value, json};
+
+use super::mistakes::press;
+
+/// Seeds that run at the same time, in one Milvus.
+const SEEDS_AT_ONCE: usize = 3;
+/// Seeds after which Milvus is restarted, compared and replaced.
+const SEEDS_PER_MILVUS: usize = 15;
+
+/// A Milvus with its store and its backup.
+struct Scene {
+    milvus: Milvus,
+    machine: Machine,
+}
+
+#[test]
+fn a_real_milvus_has_the_rows_of_a_model_after_undos_beside_writes_and_kills() -> Result<()> {
+    let (first, count) =
+        (Rng::from_env().below(1_000_000), if std::env::var_os("EYRIE_LONG").is_some() { 30 } else { 2 });
+    let seeds: Vec<String> = (first..first + count).map(|seed| seed.to_string()).collect();
+
+    for seeds in seeds.chunks(SEEDS_PER_MILVUS) {
+        let mut scene = Scene::start()?;
+        for seeds in seeds.chunks(SEEDS_AT_ONCE) {
+            println!("{}", scene.run_seeds("run", seeds)?);
+        }
+        scene.milvus.kill9()?;
+        scene.milvus = start_milvus(&scene.machine)?;
+        scene.run_seeds("compare", seeds)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn an_operator_undoes_mistakes_in_a_real_milvus_or_learns_why_not() -> Result<()> {
+    let mut scene = Scene::start()?;
+    scene.write(json!([
+        ["create", "birds", false],
+        ["create", "generated", true],
+        ["insert", "generated", 0, 9000, 1]
+    ]))?;
+    scene.write(json!([["insert", "birds", 5000, 6000, 1], ["flush", "birds"], ["insert", "birds", 0, 2000, 1]]))?;
+
+    follow_the_runbook(&scene)?;
+    press_the_button(&scene)?;
+    continue_with_new_keys_after_a_kill(&scene)?;
+    refuse_without_every_later_write(&mut scene)
+}
+
+fn follow_the_runbook(scene: &Scene) -> Result<()> {
+    let (machine, page) = (&scene.machine, Runbook::read("rows-deleted.md")?);
+    let times = scene.write(json!([
+        ["pause"],
+        ["delete", "birds", 0, 1276],
+        ["upsert", "birds", 1500, 1540, 666],
+        ["pause"],
+        ["upsert", "birds", 0, 15, 2],
+        ["insert", "birds", 2000, 2100, 2],
+    ]))?;
+    machine.poll("the writes are archived", || {
+        Ok(machine.run(&page.block("Find the period")?)?.contains("100 rows inserted"))
+    })?;
+    let (_, history) = machine.try_run(&page.block("Find the period")?)?;
+    ensure!(history.contains(&format!("--collection birds --from {}", times[0])), "{history}");
+
+    let with_times = |after| {
+        Ok::<_, anyhow::Error>(page.block(after)?.replace("10:42:07", &times[0]).replace("10:42:09", &times[1]))
+    };
+    let plan = machine.run_json(&format!("{} -w json", with_times("Check the keys")?))?["plan"].take();
+    assert_eq!(plan["keys"]["written_later"], json!(Vec::from_iter(0..15)));
+    assert_eq!(plan["segments_read"], 0, "the flushed segment has other keys: {}", plan["segments"]);
+    let (is_done, refusal) = machine.try_run(&format!("echo n | {}", with_times("Undo it")?))?;
+    ensure!(!is_done && refusal.contains("not confirmed"), "{refusal}");
+    assert_eq!(scene.read("birds")?["count"], 1839);
+
+    let transcript = machine.run(&format!("echo y | {} 2>&1 | grep -v '^[a-z]'", with_times("Undo it")?))?;
+    let undone = json!([[0, 15, 2], [15, 2000, 1], [2000, 2100, 2], [5000, 6000, 1]]);
+    assert_eq!(scene.read("birds")?["ranges"], undone);
+    page.check_transcript("It shows its plan", &transcript, machine)?;
+
+    machine.run_expecting(&with_times("Undo it")?, "Nothing was changed")?;
+    machine.run_expecting(&page.block("Find the period")?, "1301 rows upserted").map(drop)
+}
+
+fn press_the_button(scene: &Scene) -> Result<()> {
+    scene.write(json!([["pause"], ["delete", "birds", 5000, 5250], ["pause"], ["upsert", "birds", 5000, 5010, 3]]))?;
+    scene.machine.poll("the write is archived", || {
+        Ok(scene.machine.run("eyrie backup history --kind rows")?.contains(" 10 rows upserted"))
+    })?;
+    press(&scene.machine, "undo")?;
+
+    let rows = scene.read("birds")?;
+    assert_eq!(rows["ranges"], json!([[0, 15, 2], [15, 2000, 1], [2000, 2100, 2], [5000, 5010, 3], [5010, 6000, 1]]));
+    assert_eq!(rows["count"], 3100);
+    Ok(())
+}
+
+/// An insert with generated keys cannot be repeated harmlessly.
+fn continue_with_new_keys_after_a_kill(scene: &Scene) -> Result<()> {
+    let (machine, old_keys) = (&scene.machine, scene.read("generated")?["keys"].take());
+    let times = scene.write(json!([["flush", "generated"], ["delete", "generated", 100, 9000]]))?;
+    let second = &times[0][..19];
+    let undo = format!("eyrie backup undo --collection generated --from {second}Z --to {second}Z --yes");
+    let (is_done, refusal) = machine.try_run(&undo)?;
+    ensure!(!is_done && refusal.contains("--new-keys new-keys.csv"), "{refusal}");
+    assert_eq!(scene.read("generated")?["count"], 100);
+
+    let (undo, map) = (format!("{undo} --new-keys new-keys.csv"), machine.path("new-keys.csv"));
+    let first = machine.start("undo.log", &undo)?;
+    let has_pairs = || std::fs::read_to_string(&map).is_ok_and(|text| text.lines().count() > 1);
+    ensure!(wait_until(Duration::from_secs(90), has_pairs), "{}", first.output());
+    drop(first);
+    // as if the responses had been lost
+    std::fs::remove_file(&map)?;
+    machine.run_expecting(&undo, "8,900 have their earlier values back")?;
+
+    let rows = scene.read("generated")?;
+    assert_eq!((&rows["ranges"], &rows["count"]), (&json!([[0, 9000, 1]]), &json!(9000)));
+    let pairs: BTreeSet<String> =
+        (100..9000).map(|number| format!("{},{}", old_keys[number], rows["keys"][number])).collect();
+    ensure!(
+        std::fs::read_to_string(&map)?.lines().skip(1).map(str::to_owned).collect::<BTreeSet<_>>() == pairs,
+        "the map is wrong"
+    );
+    machine.run_expecting(&undo, "Nothing was changed").map(drop)
+}
+
+fn refuse_without_every_later_write(scene: &mut Scene) -> Result<()> {
+    let time = scene.write(json!([["pause"], ["delete", "birds", 100, 200]]))?.remove(0);
+    let undo = format!("eyrie backup undo --collection birds --from {time} --to {time} --yes");
+    let refuse = |scene: &Scene, words: &str| {
+        let (is_done, refusal) = scene.machine.try_run(&undo)?;
+        ensure!(!is_done && refusal.contains(words) && refusal.contains("Nothing was changed"), "{refusal}");
+        Ok(refusal)
+    };
+    scene.machine.poll("the delete is archived", || {
+        Ok(scene.machine.run("eyrie backup history --kind rows")?.contains(" 100 rows deleted"))
+    })?;
+
+    let file = scene.machine.path("milvus/objects/import.json");
+    scene.write(json!([["import", "birds", file, 100, 110, 4]]))?;
+    refuse(scene, "an import into the collection")?;
+
+    scene.machine.backup.take().context("the agent")?.stop()?;
+    refuse(scene, "start the backup")?;
+
+    scene.machine.run("cp eyrie.yaml with-queue.yaml; sed -i 's/queue: {[^}]*}, //' eyrie.yaml; eyrie backup take")?;
+    let refusal = refuse(scene, "`milvus.queue` was turned off")?;
+    let advice = refusal.split('`').find(|text| text.starts_with("eyrie backup restore")).context("a command")?;
+    scene.machine.run(advice)?;
+    assert_eq!([scene.read("birds")?["count"].take(), scene.read("birds_before")?["count"].take()], [3010, 3100]);
+    Ok(())
+}
+
+impl Scene {
+    fn start() -> Result<Self> {
+        let mut machine = Machine::new("/var/lib/milvus/objects", "/var/lib/archive")?;
+        let queue = queue_setting(&machine.path("milvus"));
+        machine.add_milvus_settings(&format!("address: '127.0.0.1:19530', queue: {{{queue}}}"))?;
+        machine.start_store(&format!("eyrie serve --data-dir {DATA_DIR}"))?;
+        let milvus = start_milvus(&machine)?;
+
+        machine.backup = Some(machine.start("backup.log", "eyrie agent")?);
+        machine.poll("the backup is current", || Ok(machine.try_run("eyrie backup check")?.0))?;
+        Ok(Self { milvus, machine })
+    }
+
+    fn run_seeds(&self, verb: &str, seeds: &[String]) -> Result<String> {
+        let folder = self.machine.path("").display().to_string();
+        let words: Vec<&str> = [verb, &folder].into_iter().chain(seeds.iter().map(String::as_str)).collect();
+        self.milvus.python("milvus_undo.py", &words)
+    }
+
+    /// Returns the time of each write.
+    fn write(&self, steps: Value) -> Result<Vec<String>> {
+        Ok(serde_json::from_value(self.call(steps)?["times"].take())?)
+    }
+
+    fn read(&self, collection: &str) -> Result<Value> {
+        self.call(json!([["read", collection]]))
+    }
+
+    fn call(&self, steps: Value) -> Result<Value> {
+        let steps: Vec<String> = serde_json::from_value::<Vec<Value>>(steps)?.iter().map(Value::to_string).collect();
+        let printed = self.milvus.python("milvus_prices.py", &steps.iter().map(String::as_str).collect::<Vec<_>>())?;
+        Ok(serde_json::from_str(&printed)?)
+    }
+}
+
+fn start_milvus(machine: &Machine) -> Result<Milvus> {
+    Milvus::start_tuned(&machine.path("milvus"), &machine.place, ENDPOINT, Storage::Folder, &[])
+}
