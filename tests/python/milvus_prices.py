@@ -8,10 +8,11 @@ Each step is a JSON list:
   ["delete", NAME, FIRST, END]
   ["import", NAME, FILE, FIRST, END, PRICE]
   ["flush", NAME]
-  ["pause"]                                         until the next second of the history has begun
+  ["pause"]                                         longer than the second of an event in the history
+  ["time"]                                          notes a time between the writes before and after it
+  ["read", NAME]                                    notes its rows as ranges [FIRST, END, PRICE], their count, and their keys
 
-It prints JSON for the collection of the last step: the times of each write, and with ["read", NAME] also its rows as ranges
-[FIRST, END, PRICE], their number and their keys by number.
+It prints these notes as JSON.
 """
 
 import json
@@ -19,7 +20,7 @@ import sys
 import time
 
 from milvus_rows import retry
-from milvus_undo import format_ms
+from milvus_undo import Clock, format_ms
 from pymilvus import Collection, CollectionSchema, DataType, FieldSchema, connections, utility
 
 TIMEOUT = 120
@@ -79,6 +80,8 @@ def main():
     for verb, *arguments in map(json.loads, steps):
         if verb == "pause":
             time.sleep(2)
+        elif verb == "time":
+            result["times"].append(format_ms(Clock().find_gap()))
         elif verb == "create":
             create(*arguments)
         elif verb == "flush":
@@ -88,7 +91,7 @@ def main():
         elif verb == "read":
             result.update(read(Collection(arguments[0])))
         else:
-            result["times"].append(format_ms(write(verb, Collection(arguments[0]), *arguments[1:]).timestamp >> 18))
+            write(verb, Collection(arguments[0]), *arguments[1:])
     print(json.dumps(result))
 
 

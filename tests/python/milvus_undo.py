@@ -16,9 +16,10 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timezone
+from functools import partial
 
 from milvus_rows import retry
-from pymilvus import Collection, connections
+from pymilvus import Collection, CollectionSchema, DataType, FieldSchema, connections
 from undo_rows import PARTITIONS, TIMEOUT, Shape, normalize
 
 OLD_KEYS = 600
@@ -33,7 +34,7 @@ class Writer:
     def __init__(self, seed):
         self.shape, self.dice = Shape(seed), random.Random(seed)
         self.collection = self.shape.create(f"seed_{seed}")
-        self.rows, self.version, self.time_ms = {}, 0, 0
+        self.rows, self.version = {}, 0
         # the keys of each write since this was last emptied
         self.touched = set()
 
@@ -45,14 +46,16 @@ class Writer:
             self.delete(numbers, in_partition=False)
         rows = [self.shape.make_row(number, self.version) for number in numbers]
         send = self.collection.upsert if may_move else self.collection.insert
-        self.observe(send(rows, partition_name=partition, timeout=TIMEOUT), numbers)
+        send(rows, partition_name=partition, timeout=TIMEOUT)
+        self.touched.update(numbers)
         self.rows.update({number: (self.version, partition) for number in numbers})
 
     def delete(self, numbers, in_partition):
         partition = self.dice.choice(PARTITIONS) if in_partition and self.shape.placement == "partitions" else None
         if partition:
             numbers = [number for number in numbers if self.rows.get(number, (0, None))[1] == partition] or [UNUSED_KEY]
-        self.observe(self.collection.delete(self.shape.select(numbers), partition_name=partition, timeout=TIMEOUT), numbers)
+        self.collection.delete(self.shape.select(numbers), partition_name=partition, timeout=TIMEOUT)
+        self.touched.update(numbers)
         for number in numbers:
             self.rows.pop(number, None)
 
@@ -69,21 +72,28 @@ class Writer:
             if self.dice.random() < 0.7:
                 self.collection.compact(timeout=TIMEOUT)
 
-    def pass_millisecond(self):
-        """Returns a millisecond that no earlier write has passed, and that every later one has."""
-        last_ms = self.time_ms
-        while self.time_ms <= last_ms:
+
+class Clock:
+    """Milvus's clock, read by inserts: in 2.3, the response to a delete has no time."""
+
+    def __init__(self):
+        fields = [FieldSchema("id", DataType.INT64, is_primary=True), FieldSchema("vector", DataType.FLOAT_VECTOR, dim=2)]
+        self.collection = Collection("clock", CollectionSchema(fields), timeout=TIMEOUT)
+
+    def find_gap(self):
+        """Returns a millisecond that follows every earlier write, and precedes every later one."""
+        gap_ms = self.pass_ms(self.pass_ms(0))
+        self.pass_ms(gap_ms)
+        return gap_ms
+
+    def pass_ms(self, last_ms):
+        # since 2.6, the clocks of the channels differ a little
+        while (now_ms := self.collection.insert([[0], [[0.0, 0.0]]], timeout=TIMEOUT).timestamp >> 18) <= last_ms + 100:
             time.sleep(0.1)
-            self.delete([UNUSED_KEY], in_partition=False)
-        time.sleep(0.1)
-        return last_ms
-
-    def observe(self, result, numbers):
-        self.time_ms = max(self.time_ms, result.timestamp >> 18)
-        self.touched.update(numbers)
+        return now_ms
 
 
-def run(folder, seed):
+def run(folder, seed, clock):
     writer = Writer(seed)
     dice, everything = writer.dice, list(range(ALL_KEYS))
     writer.collection.load(timeout=TIMEOUT)
@@ -95,12 +105,12 @@ def run(folder, seed):
         writer.maintain()
     await_archived(folder, writer.collection.name)
 
-    before, from_ms = dict(writer.rows), writer.pass_millisecond() + 1
+    before, from_ms = dict(writer.rows), clock.find_gap()
     writer.write(list(range(OLD_KEYS, OLD_KEYS + 50)))
     for _ in range(5):
         writer.change(everything[:OLD_KEYS], 200, in_partition=dice.random() < 0.3)
     changed = [number for number in everything if before.get(number) != writer.rows.get(number)]
-    to_ms = writer.pass_millisecond()
+    to_ms = clock.find_gap()
 
     writer.touched.clear()
     for _ in range(2):
@@ -209,8 +219,9 @@ def format_ms(unix_ms):
 def main():
     address, verb, folder, *seeds = sys.argv[1:]
     retry(lambda: connections.connect(uri=f"http://{address}", timeout=10))
+    work = partial(run, folder, clock=Clock()) if verb == "run" else partial(compare_saved, folder)
     with ThreadPoolExecutor(len(seeds)) as pool:
-        print(json.dumps(list(pool.map(lambda seed: {"run": run, "compare": compare_saved}[verb](folder, int(seed)), seeds))))
+        print(json.dumps(list(pool.map(work, map(int, seeds)))))
 
 
 if __name__ == "__main__":

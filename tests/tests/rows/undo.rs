@@ -63,8 +63,10 @@ fn follow_the_runbook(scene: &Scene) -> Result<()> {
     let (machine, page) = (&scene.machine, Runbook::read("rows-deleted.md")?);
     let times = scene.write(json!([
         ["pause"],
+        ["time"],
         ["delete", "birds", 0, 1276],
         ["upsert", "birds", 1500, 1540, 666],
+        ["time"],
         ["pause"],
         ["upsert", "birds", 0, 15, 2],
         ["insert", "birds", 2000, 2100, 2],
@@ -73,7 +75,7 @@ fn follow_the_runbook(scene: &Scene) -> Result<()> {
         Ok(machine.run(&page.block("Find the period")?)?.contains("100 rows inserted"))
     })?;
     let (_, history) = machine.try_run(&page.block("Find the period")?)?;
-    ensure!(history.contains(&format!("--collection birds --from {}", times[0])), "{history}");
+    ensure!(history.contains("deletes (1276 rows in `birds`), and keep later writes:\n  eyrie backup undo "), "{history}");
 
     let with_times = |after| {
         Ok::<_, anyhow::Error>(page.block(after)?.replace("10:42:07", &times[0]).replace("10:42:09", &times[1]))
@@ -91,7 +93,7 @@ fn follow_the_runbook(scene: &Scene) -> Result<()> {
     page.check_transcript("It shows its plan", &transcript, machine)?;
 
     machine.run_expecting(&with_times("Undo it")?, "Nothing was changed")?;
-    machine.run_expecting(&page.block("Find the period")?, "1301 rows upserted").map(drop)
+    machine.run_expecting(&page.block("Find the period")?, "1,301 rows upserted").map(drop)
 }
 
 fn press_the_button(scene: &Scene) -> Result<()> {
@@ -110,9 +112,9 @@ fn press_the_button(scene: &Scene) -> Result<()> {
 /// An insert with generated keys cannot be repeated harmlessly.
 fn continue_with_new_keys_after_a_kill(scene: &Scene) -> Result<()> {
     let (machine, old_keys) = (&scene.machine, scene.read("generated")?["keys"].take());
-    let times = scene.write(json!([["flush", "generated"], ["delete", "generated", 100, 9000]]))?;
-    let second = &times[0][..19];
-    let undo = format!("eyrie backup undo --collection generated --from {second}Z --to {second}Z --yes");
+    let steps = json!([["flush", "generated"], ["time"], ["delete", "generated", 100, 9000], ["time"]]);
+    let times = scene.write(steps)?;
+    let undo = format!("eyrie backup undo --collection generated --from {} --to {} --yes", times[0], times[1]);
     let (is_done, refusal) = machine.try_run(&undo)?;
     ensure!(!is_done && refusal.contains("--new-keys new-keys.csv"), "{refusal}");
     assert_eq!(scene.read("generated")?["count"], 100);
@@ -138,8 +140,8 @@ fn continue_with_new_keys_after_a_kill(scene: &Scene) -> Result<()> {
 }
 
 fn refuse_without_every_later_write(scene: &mut Scene) -> Result<()> {
-    let time = scene.write(json!([["pause"], ["delete", "birds", 100, 200]]))?.remove(0);
-    let undo = format!("eyrie backup undo --collection birds --from {time} --to {time} --yes");
+    let times = scene.write(json!([["pause"], ["time"], ["delete", "birds", 100, 200], ["time"]]))?;
+    let undo = format!("eyrie backup undo --collection birds --from {} --to {} --yes", times[0], times[1]);
     let refuse = |scene: &Scene, words: &str| {
         let (is_done, refusal) = scene.machine.try_run(&undo)?;
         ensure!(!is_done && refusal.contains(words) && refusal.contains("Nothing was changed"), "{refusal}");
@@ -183,7 +185,7 @@ impl Scene {
         self.milvus.python("milvus_undo.py", &words)
     }
 
-    /// Returns the time of each write.
+    /// Returns the times that the steps have noted.
     fn write(&self, steps: Value) -> Result<Vec<String>> {
         Ok(serde_json::from_value(self.call(steps)?["times"].take())?)
     }

@@ -29,11 +29,9 @@ const BACKUP_MAX: Duration = Duration::from_secs(300);
 /// The pause around a delete, in which the machine comes to rest.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// Arguments: address, and `load`, `count`, `drop NAME` or `delete FIRST END STEP`, which prints the times before and of
-/// its writes.
+/// Arguments: address, and `load`, `count`, `drop NAME` or `delete FIRST END STEP`.
 const SESSION: &str = "\
 import sys
-from datetime import datetime, timezone
 from pymilvus import Collection, connections, utility
 host, port = sys.argv[1].split(':')
 what, *rest = sys.argv[2:]
@@ -48,9 +46,8 @@ elif what == 'count':
     print(collection.query('id >= 0', output_fields=['count(*)'], consistency_level='Strong', timeout=600)[0]['count(*)'])
 else:
     keys = list(range(*map(int, rest)))
-    times = [collection.delete(f'id in {keys[at:at + 10000]}').timestamp >> 18 for at in range(0, len(keys), 10000)]
-    for ms in [times[0] - 1, times[-1]]:
-        print(datetime.fromtimestamp(ms // 1000, timezone.utc).strftime('%FT%T') + f'.{ms % 1000:03}Z')
+    for at in range(0, len(keys), 10000):
+        collection.delete(f'id in {keys[at:at + 10000]}')
 ";
 
 struct Options {
@@ -152,10 +149,12 @@ impl Bench<'_> {
         }
         std::thread::sleep(PAUSE);
 
-        let times = self.session(&["delete", &first.to_string(), &self.options.rows.to_string(), &step.to_string()])?;
+        let print_time = |time| shell::output("date", &["-u", "-d", time, "+%FT%TZ"]).map(|text| text.trim().to_owned());
+        let from = print_time("2 seconds ago")?;
+        self.session(&["delete", &first.to_string(), &self.options.rows.to_string(), &step.to_string()])?;
+        let to = print_time("now")?;
         std::thread::sleep(PAUSE);
-        let (from, to) = times.trim().split_once('\n').with_context(|| times.clone())?;
-        Ok((from.to_owned(), to.to_owned()))
+        Ok((from, to))
     }
 
     fn undo(&self, (from, to): &(String, String)) -> Result<Usage> {
