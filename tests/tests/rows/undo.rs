@@ -75,7 +75,10 @@ fn follow_the_runbook(scene: &Scene) -> Result<()> {
         Ok(machine.run(&page.block("Find the period")?)?.contains("100 rows inserted"))
     })?;
     let (_, history) = machine.try_run(&page.block("Find the period")?)?;
-    ensure!(history.contains("deletes (1276 rows in `birds`), and keep later writes:\n  eyrie backup undo "), "{history}");
+    ensure!(
+        history.contains("deletes (1276 rows in `birds`), and keep later writes:\n  eyrie backup undo "),
+        "{history}"
+    );
 
     let with_times = |after| {
         Ok::<_, anyhow::Error>(page.block(after)?.replace("10:42:07", &times[0]).replace("10:42:09", &times[1]))

@@ -149,7 +149,8 @@ impl Bench<'_> {
         }
         std::thread::sleep(PAUSE);
 
-        let print_time = |time| shell::output("date", &["-u", "-d", time, "+%FT%TZ"]).map(|text| text.trim().to_owned());
+        let print_time =
+            |time| shell::output("date", &["-u", "-d", time, "+%FT%TZ"]).map(|text| text.trim().to_owned());
         let from = print_time("2 seconds ago")?;
         self.session(&["delete", &first.to_string(), &self.options.rows.to_string(), &step.to_string()])?;
         let to = print_time("now")?;

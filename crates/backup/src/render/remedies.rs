@@ -96,7 +96,7 @@ impl Finding for Remedy {
 
             Self::RestoreCopy { at_ms, other_name } => renderer.offer_copy(*at_ms, other_name),
             Self::AllowNewKeys { may_keep_keys } => renderer.offer_new_keys(*may_keep_keys),
-            Self::RepeatUndo(before) => format!("{before}; then run {typed}, which continues"),
+            Self::RepeatUndo(before) => format!("{before}; then run {typed} again"),
         }
     }
 }

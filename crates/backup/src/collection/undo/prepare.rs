@@ -31,8 +31,7 @@ use super::segments::read_earlier_rows;
 use super::{UndoPlan, UndoRequest, text};
 use crate::config::Config;
 use crate::findings::Remedy;
-use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, UNDO_POLL, UNDO_WAIT_MAX};
-use crate::maintenance::requests::is_backup_running;
+use crate::limits::{MILVUS_CLOCK_LEAD_MAX_MS, UNDO_POLL, UNDO_SILENCE_MAX, UNDO_WAIT_MAX};
 use crate::repository::Archive;
 use crate::repository::archive_reader::KeySpace;
 use crate::repository::pin::state_folder;
@@ -263,7 +262,7 @@ impl<'a> Start<'a> {
             if log.advances.0 >= advances + 3 && is_current(log) {
                 return Ok(());
             }
-            if began.elapsed() > UNDO_WAIT_MAX || !is_backup_running(&log.reading.catalog) {
+            if began.elapsed() > UNDO_WAIT_MAX || log.advances.1.max(began).elapsed() > 2 * UNDO_SILENCE_MAX {
                 let cause = format!("the row log ends at {}, so later writes are not known", log.mark.until_ms);
                 let before = "start the backup if it is stopped, and see that `eyrie backup check` finds it current";
                 return Err(Error::new(ErrorKind::Request, cause).with_remedy(Remedy::RepeatUndo(before.into())));

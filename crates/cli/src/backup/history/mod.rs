@@ -166,7 +166,11 @@ impl History {
         let database = run.database.iter().filter(|database| *database != "default");
         let name = database.chain([&run.collection]).map(String::as_str).collect::<Vec<_>>().join(".");
         let (from, to) = (UnixMillis(run.before_ms.0 + 1).to_rfc3339_millis(), run.until_ms.to_rfc3339_millis());
-        let flags = format!("{} --collection {} --from {from} --to {to}", self.settings.flags(&self.identity), shell_word(&name));
+        let flags = format!(
+            "{} --collection {} --from {from} --to {to}",
+            self.settings.flags(&self.identity),
+            shell_word(&name)
+        );
         eprintln!(
             "\nTo undo the largest run of {writes} ({} in `{}`), and keep later writes:\n  eyrie backup undo {}\n\
              That includes all other deletes and overwrites of this period. It shows its plan first.",
