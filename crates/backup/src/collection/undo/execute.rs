@@ -189,9 +189,11 @@ impl Writer<'_> {
             }
         };
         let rows = batch.steps.iter().map(|(_, step)| step.row.filter(|_| !group.is_delete));
-        let digest = keys.iter().zip(rows).fold(0u64, |sum, (key, row)| sum.wrapping_add(hash_write(key, row)));
+        let digest =
+            keys.iter().zip(rows).fold(0u64, |sum, (key, row)| sum.wrapping_add(hash_write(key, group.partition, row)));
 
-        let (intent, written) = self.call(group, digest, write).await?;
+        let intent = self.describe_intent(group, batch, digest);
+        let written = self.call(group, intent, write).await?;
         if has_new_keys {
             self.record_copies(batch, written.keys)?;
         } else if let Some(time) = written.time {
@@ -211,17 +213,23 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Sends a request, with a line of the journal before and after it.
-    async fn call(&mut self, group: Group, digest: u64, write: RowWrite) -> Result<(Intent, Written)> {
-        let Session { milvus, collection, journal, log, ledger, .. } = &mut self.session;
-        let known_ms = log.mark.complete_ms;
-        let intent = Intent {
-            // the clocks of Milvus's channels differ a little
-            from_ms: UnixMillis(known_ms.0.saturating_sub_unsigned(MILVUS_CLOCK_LEAD_MAX_MS)),
+    /// A known write of its keys must not be taken for the request, even if it is the same.
+    fn describe_intent(&self, group: Group, batch: &Batch, digest: u64) -> Intent {
+        let (ledger, known_ms) = (&self.session.ledger, self.session.log.mark.complete_ms);
+        let known = batch.steps.iter().map(|(index, _)| ledger.histories[*index].newest_time());
+        // the clocks of Milvus's channels differ a little
+        let recent = HybridTs::from_unix_ms(known_ms.unsigned().saturating_sub(MILVUS_CLOCK_LEAD_MAX_MS));
+        Intent {
+            after: known.fold(recent, HybridTs::max).0,
             to_ms: UnixMillis(known_ms.max(UnixMillis::now()).0 + UNDO_REQUEST_AGE_MAX_MS),
             digest,
             is_delete: group.is_delete,
-        };
+        }
+    }
+
+    /// Sends a request, with a line of the journal before and after it.
+    async fn call(&mut self, group: Group, intent: Intent, write: RowWrite) -> Result<Written> {
+        let Session { milvus, collection, journal, ledger, .. } = &mut self.session;
         journal.append(&[Line::Sending(intent)])?;
 
         let partition = collection.partitions.get(&group.partition).map(String::as_str);
@@ -231,7 +239,7 @@ impl Writer<'_> {
             journal.append(&[Line::Acknowledged(time.0)])?;
             ledger.rules.own.insert(time);
         }
-        Ok((intent, written))
+        Ok(written)
     }
 
     fn record_copies(&mut self, batch: &Batch, new_keys: Vec<PrimaryKey>) -> Result<()> {

@@ -12,6 +12,7 @@ use eyrie_disk::atomic;
 use eyrie_milvus::ids::{CollectionId, HybridTs};
 use serde::{Deserialize, Serialize};
 
+use crate::repository::rows::millis_of;
 use crate::{Error, ErrorKind, Result};
 
 /// The version of the format.
@@ -20,11 +21,11 @@ const JOURNAL_FORMAT: u32 = 1;
 /// A request that is about to be sent. If its response is lost, this finds it in the row log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Intent {
-    /// Its time is not before this one.
-    pub(super) from_ms: UnixMillis,
-    /// Nor is it after this one.
+    /// Its hybrid timestamp is above this one.
+    pub(super) after: u64,
+    /// Its time is not after this one.
     pub(super) to_ms: UnixMillis,
-    /// The sum of the hashes of its rows, or of its keys if it deletes.
+    /// The sum of the hashes of its keys, each with its partition and its row.
     pub(super) digest: u64,
     pub(super) is_delete: bool,
 }
@@ -58,6 +59,13 @@ pub(super) struct Journal {
     len: usize,
     /// The file, and the lock on its collection.
     opened: Option<(File, File)>,
+}
+
+impl Intent {
+    /// Whether the request may have this time.
+    pub(super) fn allows(&self, time: HybridTs) -> bool {
+        time.0 > self.after && millis_of(time) <= self.to_ms
+    }
 }
 
 impl Journal {
@@ -170,13 +178,13 @@ mod tests {
     use super::*;
 
     const PERIOD: (UnixMillis, UnixMillis) = (UnixMillis(1000), UnixMillis(1999));
-    const INTENT: Intent = Intent { from_ms: UnixMillis(5), to_ms: UnixMillis(6), digest: u64::MAX, is_delete: true };
+    const INTENT: Intent = Intent { after: 5, to_ms: UnixMillis(6), digest: u64::MAX, is_delete: true };
     /// Version 1 of the format, with a line that a crash has cut.
     const INTERRUPTED: &str = r#"{"eyrie_undo":1}
-{"sending":{"from_ms":3,"to_ms":4,"digest":1,"is_delete":false}}
+{"sending":{"after":3,"to_ms":4,"digest":1,"is_delete":false}}
 {"acknowledged":70}
 {"found":71}
-{"sending":{"from_ms":5,"to_ms":6,"digest":18446744073709551615,"is_delete":true}}
+{"sending":{"after":5,"to_ms":6,"digest":18446744073709551615,"is_delete":true}}
 {"acknowl"#;
 
     fn read(state: &Path, period: (UnixMillis, UnixMillis)) -> (Journal, Recorded) {

@@ -100,12 +100,11 @@ impl Ledger {
         for (number, index) in indexes.into_iter().enumerate() {
             let row = rows.get(number).map(|row| self.store(row, time)).transpose()?;
             self.histories[index].add(Change { time, partition, row });
-            digest = digest.wrapping_add(hash_write(&self.keys[index], row));
+            digest = digest.wrapping_add(hash_write(&self.keys[index], self.rules.target_in(partition), row));
         }
 
         self.awaited.remove(&time);
-        let may_be = |intent: &Intent| (intent.from_ms..=intent.to_ms).contains(&millis_of(time));
-        if time > *self.rules.period.end() && self.unanswered.iter().any(may_be) {
+        if time > *self.rules.period.end() && self.unanswered.iter().any(|intent| intent.allows(time)) {
             let sum = self.candidates.entry((time, matches!(message.body, Body::Delete(_)))).or_default();
             *sum = sum.wrapping_add(digest);
         }
@@ -119,7 +118,7 @@ impl Ledger {
             let is_match = |&(&(time, is_delete), digest): &(&(HybridTs, bool), &u64)| {
                 let is_upsert = is_delete && candidates.contains_key(&(time, false));
                 (is_delete, *digest) == (intent.is_delete, intent.digest)
-                    && (intent.from_ms..=intent.to_ms).contains(&millis_of(time))
+                    && intent.allows(time)
                     && !is_upsert
                     && !own.contains(&time)
             };
@@ -163,7 +162,7 @@ impl Ledger {
                 copies.add(index, key);
                 copies.found.push(index);
                 // only the undo's own inserts are taken back with it
-                if self.unanswered.iter().any(|one| (one.from_ms..=one.to_ms).contains(&millis_of(message.time))) {
+                if self.unanswered.iter().any(|intent| intent.allows(message.time)) {
                     copies.times.insert(message.time);
                     copies.own.push(index);
                 }
@@ -196,11 +195,14 @@ impl Copies {
 }
 
 /// The part of one key in the digest of a request.
-pub(super) fn hash_write(key: &PrimaryKey, row: Option<StoredRow>) -> u64 {
+pub(super) fn hash_write(key: &PrimaryKey, partition: PartitionId, row: Option<StoredRow>) -> u64 {
     let digest = row.map_or(0, |row| row.digest.get());
-    hash(&[&key.to_bytes()[..], &digest.to_le_bytes()].concat()).get()
+    hash(&[&key.to_bytes()[..], &partition.0.to_le_bytes(), &digest.to_le_bytes()].concat()).get()
 }
 
 pub(super) fn unreadable(message: &LogMessage<'_>, error: &eyrie_milvus::Error) -> Error {
     Error::new(ErrorKind::NotRestorable, format!("the write at {} cannot be read: {error}", millis_of(message.time)))
 }
+
+#[cfg(test)]
+mod tests;

@@ -368,7 +368,12 @@ impl Session {
 
 /// The keys of a revision whose binlogs have nothing of the period.
 async fn read_keys_before(reader: &mut Reader<'_>, from_ms: UnixMillis) -> Result<(TimelineId, KeySpace)> {
-    let (timeline, keys) = reader.keys(PointInTime::Time(UnixMillis(from_ms.0 - 1)), None).await?;
+    // A moment after the mistake, the change log may still end before it. An earlier revision only means more messages.
+    let line = reader.catalog.current();
+    let newest =
+        line.newest_revision().filter(|newest| line.current_until(*newest).is_some_and(|until| until < from_ms));
+    let at = newest.map_or(PointInTime::Time(UnixMillis(from_ms.0 - 1)), PointInTime::Revision);
+    let (timeline, keys) = reader.keys(at, None).await?;
     let roots = crate::live::layouts_of(&keys, None);
     let clock_ms = roots.iter().filter_map(|layout| clock_of(&keys, &layout.roots)).max().unwrap_or(0);
 
@@ -377,7 +382,8 @@ async fn read_keys_before(reader: &mut Reader<'_>, from_ms: UnixMillis) -> Resul
     if lead_ms <= MILVUS_CLOCK_LEAD_MAX_MS {
         return Ok((timeline, keys));
     }
-    reader.keys(PointInTime::Time(UnixMillis(from_ms.0.saturating_sub_unsigned(lead_ms))), Some(timeline)).await
+    let at_ms = keys.at_ms.min(UnixMillis(from_ms.0.saturating_sub_unsigned(lead_ms)));
+    reader.keys(PointInTime::Time(at_ms), Some(timeline)).await
 }
 
 /// Whether the log is as new as the last record, by the backup's own clock.

@@ -106,8 +106,12 @@ impl Rules {
     }
 
     /// The partition that a request names for a row of this one.
+    pub fn target_in(&self, partition: PartitionId) -> PartitionId {
+        if self.has_partition_key { ANY_PARTITION } else { partition }
+    }
+
     fn target_of(&self, row: &Change) -> PartitionId {
-        if self.has_partition_key { ANY_PARTITION } else { row.partition }
+        self.target_in(row.partition)
     }
 }
 
@@ -191,9 +195,9 @@ impl KeyHistory {
         targets.into_iter().filter_map(step_in).collect()
     }
 
-    /// Whether the undo has written this key.
-    pub fn has_own_write(&self, rules: &Rules) -> bool {
-        self.0.iter().any(|change| rules.own.contains(&change.time))
+    /// The time of its last known write.
+    pub fn newest_time(&self) -> HybridTs {
+        self.0.iter().map(|change| change.time).max().unwrap_or_default()
     }
 
     /// The times of its first and last write that are undone.

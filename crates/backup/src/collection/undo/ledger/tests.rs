@@ -1,0 +1,52 @@
+use eyrie_archive::UnixMillis;
+use eyrie_milvus::logical::meta::{CollectionSchema, FieldSchema};
+use eyrie_milvus::wal::Properties;
+use prost::encoding::{bytes, uint64};
+
+use super::*;
+
+const KEY: PrimaryKey = PrimaryKey::Number(5);
+const PARTITION: PartitionId = PartitionId(1);
+
+fn make_ledger(folder: &std::path::Path) -> Ledger {
+    let key = FieldSchema { field_id: 100, is_primary_key: true, data_type: 5, ..FieldSchema::default() };
+    let layout = RowLayout::of(&CollectionSchema { fields: vec![key], ..CollectionSchema::default() }).unwrap();
+    let rules = Rules {
+        period: HybridTs(100)..=HybridTs(199),
+        requests: None,
+        own: BTreeSet::new(),
+        removes_inserts: false,
+        partitions: [PARTITION].into(),
+        has_partition_key: false,
+        expired_before: HybridTs(0),
+    };
+    Ledger::new(layout, rules, vec![(KEY, 0)], RowStore::create(folder).unwrap())
+}
+
+/// The message of Milvus 2.3 that deletes [`KEY`].
+fn encode_delete(time: u64, partition: i64) -> Vec<u8> {
+    let (mut base, mut payload) = (Vec::new(), Vec::new());
+    uint64::encode(1, &401, &mut base);
+    bytes::encode(1, &base, &mut payload);
+    uint64::encode(8, &partition.cast_unsigned(), &mut payload);
+    uint64::encode_packed(10, &[time], &mut payload);
+    bytes::encode(12, &vec![0x0a, 3, 0x0a, 1, 5], &mut payload);
+    payload
+}
+
+#[test]
+fn a_delete_of_the_application_is_not_taken_for_the_undos_own() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut ledger = make_ledger(folder.path());
+    let digest = hash_write(&KEY, PARTITION, None);
+    let intent = Intent { after: 300, to_ms: UnixMillis(1), digest, is_delete: true };
+    // the first keeps the earlier deletes among the candidates
+    ledger.unanswered = vec![Intent { after: 200, digest: 0, ..intent }, intent];
+
+    for (time, partition) in [(300, PARTITION.0), (301, -1), (302, PARTITION.0), (303, PARTITION.0)] {
+        ledger.add(&LogMessage::decode(&Properties::new(), &encode_delete(time, partition))).unwrap();
+    }
+
+    assert_eq!(ledger.claim_unanswered(), [HybridTs(302)]);
+    assert_eq!(ledger.unanswered.len(), 1);
+}
